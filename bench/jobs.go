@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// A background job keeps the only slot busy, and a person asks short questions.
+// A background job keeps the only slot busy, and a user asks short questions.
 const (
 	jobResponses    = 4
 	jobPromptTokens = 2000

@@ -17,7 +17,7 @@ type table struct {
 	compared    bool // with OllamaMax's figure
 }
 
-// manualTables have the figures that help a person choose. docs/reference/benchmarks.md has only these.
+// manualTables have the figures that help a user choose. docs/reference/benchmarks.md has only these.
 var manualTables = []table{
 	{"Load balancing", choiceMethod, mean, balancing, true},
 	{"Agent sessions: mean time per turn", "Mean seconds per turn. Lower is better.\n\n" + agentsMethod, mean, agents, true},
@@ -27,7 +27,7 @@ var manualTables = []table{
 	{"Memory per stream", memoryMethod, func(f figures) float64 { return f.memory / 1024 }, slow, false},
 }
 
-// detailTables are for people who work on the gateway. They are only printed.
+// detailTables are for users who work on the gateway. They are only printed.
 var detailTables = []table{
 	{"Responses per second, for all numbers of clients", "Higher is better.", perSecond, busy, true},
 	{"Microseconds of CPU time per request", "Lower is better.", func(f figures) float64 { return f.cpu * 1e6 }, busy, true},

@@ -19,8 +19,8 @@ func faults(t *testing.T, m *member) (list api.Faults) {
 	return list
 }
 
-// TestAFrozenEngineIsRestartedWithoutAPerson only waits, for two minutes.
-func TestAFrozenEngineIsRestartedWithoutAPerson(t *testing.T) {
+// TestAFrozenEngineIsRestartedWithoutAUser only waits, for two minutes.
+func TestAFrozenEngineIsRestartedWithoutAUser(t *testing.T) {
 	fromTheStart(t, aFrozenEngineIsRestarted)
 }
 

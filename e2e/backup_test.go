@@ -61,7 +61,7 @@ func backupFile(t *testing.T, text string) string {
 // The moments of the kills are spread over the time that an undisturbed command takes.
 func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
 	besideOthers(t)
-	const models, people = 3, 150
+	const models, users = 3, 150
 	moments, victims := 1, []string{"the command"} // cmd/ollamamax kills the nodes, in a simulated cluster
 	if quiet {
 		moments, victims = 15, append(victims, "the asked node", "the leader")
@@ -71,9 +71,9 @@ func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
 	another := func() string { // a backup with new names, which needs several parts
 		round++
 		s := cluster.NewState()
-		for i := range people {
+		for i := range users {
 			name := fmt.Sprintf("n%d-%d", round, i)
-			s.Keyless[name] = cluster.Person{Name: name, Role: cluster.User, Models: strings.Fields(strings.Repeat(strings.Repeat("x", 200)+" ", 4))}
+			s.Keyless[name] = cluster.UserRights{Name: name, Role: cluster.RoleUser, Models: strings.Fields(strings.Repeat(strings.Repeat("x", 200)+" ", 4))}
 			if i < models {
 				s.Models[name] = cluster.Wanted{Name: name, Digest: strings.Repeat("a", 64), Replicas: 1, Labels: map[string]string{"on": "no machine"}}
 			}
@@ -112,12 +112,12 @@ func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
 	}
 	for i := range len(victims) * moments {
 		victim := victims[i%len(victims)]
-		c[0].expect(t, 0, "", "key", "create", "--name", "n1-0") // a new version with the same people
+		c[0].expect(t, 0, "", "key", "create", "--name", "n1-0") // a new version with the same users
 		before := backupIn(t, file)
 		_, err := disturb(victim, moment(i, backupTakes), "backup", file)
 		after := backupIn(t, file)
-		if len(after.People) != people || err == nil && !after.Unconfirmed && after.Version == before.Version {
-			t.Fatalf("killed %s: %v; the backup has version %d and %d people", victim, err, after.Version, len(after.People))
+		if len(after.Users) != users || err == nil && !after.Unconfirmed && after.Version == before.Version {
+			t.Fatalf("killed %s: %v; the backup has version %d and %d people", victim, err, after.Version, len(after.Users))
 		}
 		outcomes[fmt.Sprintf("backup, killed %s, new file: %v", victim, after.Version > before.Version)]++
 	}
@@ -128,9 +128,9 @@ func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
 		for _, m := range c {
 			b := backupOf(t, m)
 			mustBeWhole := whole || err == nil
-			whole = len(b.Models) == round*models && len(b.People) == round*people
-			if !whole && (mustBeWhole || len(b.Models) != (round-1)*models || len(b.People) != (round-1)*people) {
-				t.Fatalf("killed %s in round %d: %v; %s has %d models and %d people", victim, round, err, m.name, len(b.Models), len(b.People))
+			whole = len(b.Models) == round*models && len(b.Users) == round*users
+			if !whole && (mustBeWhole || len(b.Models) != (round-1)*models || len(b.Users) != (round-1)*users) {
+				t.Fatalf("killed %s in round %d: %v; %s has %d models and %d people", victim, round, err, m.name, len(b.Models), len(b.Users))
 			}
 		}
 		outcomes[fmt.Sprintf("restore, killed %s, restored: %v", victim, whole)]++

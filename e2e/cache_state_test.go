@@ -22,10 +22,10 @@ func awaitCacheSays(t *testing.T, m *member, words string) {
 func TestTheCacheIsOnOnlyOnceAModelCanBeSaved(t *testing.T) {
 	t.Parallel()
 	home := homeDir(t)
-	person := []string{"HOME=" + home, "XDG_CONFIG_HOME="}
-	ollama := startOllamaWith(t, person)
+	user := []string{"HOME=" + home, "XDG_CONFIG_HOME="}
+	ollama := startOllamaWith(t, user)
 	create(t, ollama, "m", filepath.Join(engineDir(t), "sentence.gguf"))
-	m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), env: person, args: []string{"--engine-url", ollama}}
+	m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), env: user, args: []string{"--engine-url", ollama}}
 	c := form(t, m)
 	chat := newLongChat(t, 0, 20)
 	chat.ask(m, "")

@@ -83,7 +83,7 @@ func TestACrashIsNoticedAndMended(t *testing.T) {
 	c.score()
 }
 
-// TestChaosOfOrdinaryDays has load that comes and goes, short pauses, and machines that people switch off and on.
+// TestChaosOfOrdinaryDays has load that comes and goes, short pauses, and machines that users switch off and on.
 func TestChaosOfOrdinaryDays(t *testing.T) {
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine)
@@ -104,7 +104,7 @@ func TestChaosOfOrdinaryDays(t *testing.T) {
 			c.engineFault(m, `{"kind":"freeze"}`)
 			time.Sleep(15 * time.Second)
 			c.engineFault(m, `{"kind":"none"}`)
-		case 3: // a person switches the machine off
+		case 3: // a user switches the machine off
 			c.load.avoid(m.url, true)
 			time.Sleep(time.Second)
 			m.stop(t)

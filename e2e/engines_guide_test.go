@@ -30,9 +30,9 @@ func TestTheGuideForEnginesAndFallbackProviders(t *testing.T) {
 		eventually(t, time.Minute, "the fake engine answers", func() bool { return answers("http://" + addr + "/v1/models") })
 		places = append(places, inGuide, addr)
 	}
-	person := &reader{t: t, key: "a-key", sets: func(_, text string) { appendTo(t, settings, text) }}
-	person.types = func(s step) (string, error) {
-		if err := os.WriteFile(keyFile, []byte(person.key+"\n"), 0o600); err != nil {
+	user := &reader{t: t, key: "a-key", sets: func(_, text string) { appendTo(t, settings, text) }}
+	user.types = func(s step) (string, error) {
+		if err := os.WriteFile(keyFile, []byte(user.key+"\n"), 0o600); err != nil {
 			return "", err
 		}
 		command := strings.NewReplacer(places...).Replace(s.command)
@@ -45,7 +45,7 @@ func TestTheGuideForEnginesAndFallbackProviders(t *testing.T) {
 		}
 		return text, nil
 	}
-	person.follow(steps(t, "engines.md"))
+	user.follow(steps(t, "engines.md"))
 
 	served := func(model, byProvider string) {
 		t.Helper()

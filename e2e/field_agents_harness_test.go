@@ -90,7 +90,7 @@ func (r agentRun) String() string {
 	return fmt.Sprintf("%v\nanswer: %s\nlog: %s", r.err, r.answer, r.log)
 }
 
-// work has the agent do one task in a new home, without a person.
+// work has the agent do one task in a new home, without a user.
 func (a codingAgent) work(t *testing.T, url, model, task string) agentRun {
 	t.Helper()
 	return a.session(t, url, model)(task)

@@ -30,10 +30,10 @@ func savesAndRestores(t *testing.T, m *member, forget func()) {
 // TestFieldYourOwnOllamaRestores types `cache on` while the model is loaded, as one user who runs both programs.
 func TestFieldYourOwnOllamaRestores(t *testing.T) {
 	model, home := filepath.Join(trainedDir(t), "chat.gguf"), homeDir(t)
-	person := []string{"HOME=" + home, "XDG_CONFIG_HOME=", "SUDO_USER=", "SUDO_UID="}
-	ollama := startOllamaWith(t, person)
+	user := []string{"HOME=" + home, "XDG_CONFIG_HOME=", "SUDO_USER=", "SUDO_UID="}
+	ollama := startOllamaWith(t, user)
 	create(t, ollama, "m", model)
-	m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), env: person}
+	m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), env: user}
 	m.args = []string{"--engine-url", ollama, "--config", configured(t, unfrozen)}
 	c := form(t, m)
 	newLongChat(t, 0, 20).ask(m, "")
@@ -41,7 +41,7 @@ func TestFieldYourOwnOllamaRestores(t *testing.T) {
 
 	for _, dryRun := range []string{"--dry-run", "--dry-run=false"} { // so root never changes the machine's own folders
 		on := exec.Command(binary, "cache", "on", dryRun)
-		on.Env = append(os.Environ(), person...)
+		on.Env = append(os.Environ(), user...)
 		if text, err := on.CombinedOutput(); err != nil || !strings.Contains(string(text), home) {
 			t.Fatalf("cache on %s: %v\n%s", dryRun, err, text)
 		}

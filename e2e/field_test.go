@@ -31,7 +31,7 @@ var fieldClients = []struct {
 func TestFieldClientsGetTheSameFromAClusterAsFromOllama(t *testing.T) {
 	fieldDir(t)
 	remote := remoteModel(t)
-	alone := fieldServer{url: fieldOllama(t), key: "ollama", remote: remote} // the key that Ollama's documentation tells people to send
+	alone := fieldServer{url: fieldOllama(t), key: "ollama", remote: remote} // the key that Ollama's documentation tells users to send
 
 	asked := realMember(t, "asked")
 	holder := &member{name: "holder", dataDir: filepath.Join(t.TempDir(), "holder"), args: []string{"--engine-url", fieldOllama(t)}}

@@ -133,7 +133,7 @@ func narrowLines(text string) (lines []string) {
 	return lines
 }
 
-// reader is a person who does what guides say.
+// reader is a user who does what guides say.
 type reader struct {
 	t          *testing.T
 	types      func(step) (output string, err error)
@@ -164,7 +164,7 @@ func (r *reader) follow(guide []step) {
 		}
 		began := time.Now()
 		text, err := r.types(s)
-		for s.given = ""; (err != nil && len(s.shows) > 0 || !shown(text)) && time.Since(began) < time.Minute; { // a person looks again
+		for s.given = ""; (err != nil && len(s.shows) > 0 || !shown(text)) && time.Since(began) < time.Minute; { // a user looks again
 			time.Sleep(500 * time.Millisecond)
 			text, err = r.types(s)
 		}

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// office is three computers with systemd and a real Ollama, and a person who follows the guides on them.
+// office is three computers with systemd and a real Ollama, and a user who follows the guides on them.
 type office struct {
 	reader
 	home      *home

@@ -59,7 +59,7 @@ func TestTheImageWithTheComposeFile(t *testing.T) {
 		t.Errorf("the image has %d certificates: %v", n, err)
 	}
 
-	// A model that the person makes with Ollama is copied, and answers through the machine's address, and only with a key.
+	// A model that the user makes with Ollama is copied, and answers through the machine's address, and only with a key.
 	if err := os.WriteFile(ollama.root+"/tmp/Modelfile", []byte("FROM "+engineDir(t)+"/sentence.gguf\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -79,14 +79,14 @@ func loadOllamaImage(t *testing.T) {
 	outputOf(t, "make-image", name, root, "OLLAMA_NO_CLOUD=1", "LLAMA_ARG_THREADS=1", "GIN_MODE=release", "/usr/bin/paced")
 }
 
-// kubeUser is a person with the files of `make package`, and with a namespace of their own that admits only restricted pods.
+// kubeUser is a user with the files of `make package`, and with a namespace of their own that admits only restricted pods.
 type kubeUser struct {
 	reader
 	home string
 	env  []string // arguments of env
 }
 
-// newUser returns a person who adds these values to those of the guide.
+// newUser returns a user who adds these values to those of the guide.
 func (k *privateKubernetes) newUser(t *testing.T, values string) *kubeUser {
 	t.Helper()
 	helm, err := filepath.Abs("../.cache/helm")

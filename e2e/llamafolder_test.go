@@ -109,7 +109,7 @@ func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
 	b.up(t)
 	eventually(t, 20*time.Second, "b holds it still", func() bool { return len(heldBy(t, a, "team%2Fwords:v1")) == 2 })
 
-	// Deleting the model leaves other people's files.
+	// Deleting the model leaves other users' files.
 	if err := os.WriteFile(filepath.Join(dir, "mine.gguf"), want, 0o600); err != nil {
 		t.Fatal(err)
 	}

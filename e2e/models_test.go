@@ -269,7 +269,7 @@ func TestARestartCopiesNothing(t *testing.T) {
 	t.Parallel()
 	members := []*member{realMember(t, "a"), realMember(t, "b"), realMember(t, "c")}
 	for _, m := range members {
-		m.models = `replicas: 2, mirror: "http://127.0.0.1:9"` // and otherwise as people have it
+		m.models = `replicas: 2, mirror: "http://127.0.0.1:9"` // and otherwise as users have it
 	}
 	c := form(t, members...)
 	create(t, c[0].url, "m", filepath.Join(engineDir(t), "noise.gguf"))

@@ -25,28 +25,28 @@ func TestARealOllamaThatIsOnlySlowAnswersEverybody(t *testing.T) {
 	tests := map[string]func(t *testing.T){}
 	for promise, live := range map[string]func(engine *slowDisk, door string) error{
 		"five people wait for long answers": func(_ *slowDisk, door string) error {
-			var people errgroup.Group
+			var users errgroup.Group
 			for range 5 {
-				people.Go(func() error { return talk(context.Background(), door, 4500*time.Millisecond, func() {}) })
+				users.Go(func() error { return talk(context.Background(), door, 4500*time.Millisecond, func() {}) })
 			}
-			return people.Wait()
+			return users.Wait()
 		},
 		"somebody uses the engine directly": func(engine *slowDisk, door string) error {
-			var people errgroup.Group
-			people.Go(func() error { return talkDirectly(engine.url, 13*time.Second) })
+			var users errgroup.Group
+			users.Go(func() error { return talkDirectly(engine.url, 13*time.Second) })
 			time.Sleep(time.Second)
-			people.Go(func() error { return short(door, "noise") })
-			return people.Wait()
+			users.Go(func() error { return short(door, "noise") })
+			return users.Wait()
 		},
 		"another model is loaded first": func(engine *slowDisk, door string) error {
 			if err := errors.Join(short(engine.url, "noise", `"keep_alive":0`), engine.slow()); err != nil { // the model is to be loaded again, behind the other
 				return err
 			}
-			var people errgroup.Group
-			people.Go(func() error { return short(engine.url, "sentence") })
+			var users errgroup.Group
+			users.Go(func() error { return short(engine.url, "sentence") })
 			time.Sleep(time.Second)
-			people.Go(func() error { return short(door, "noise") })
-			return people.Wait()
+			users.Go(func() error { return short(door, "noise") })
+			return users.Wait()
 		},
 	} {
 		tests[promise] = func(t *testing.T) {

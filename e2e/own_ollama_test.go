@@ -105,7 +105,7 @@ func (c *computer) asksForTheCache() {
 
 func (c *computer) turnsTheCacheOnAndOff() {
 	c.t.Helper()
-	person := reader{t: c.t, strict: true, types: func(s step) (string, error) {
+	user := reader{t: c.t, strict: true, types: func(s step) (string, error) {
 		return c.run("root", "umask 077; "+strings.TrimPrefix(s.command, "sudo "))
 	}}
 	c.root("mkdir /etc/llama.cpp; echo threads = 1 >/etc/llama.cpp/config.ini")
@@ -115,7 +115,7 @@ func (c *computer) turnsTheCacheOnAndOff() {
 	c.hasNoCache("a dry run")
 
 	guide := steps(c.t, "failover.md", "Keep the KV cache when a model is unloaded")
-	person.follow(guide[:1])
+	user.follow(guide[:1])
 	c.loadsAnew("with the cache on")
 	// These files lack the node's prefix, so that the running node leaves them alone.
 	if text := c.askRunner("save", "saved"); !strings.Contains(text, "n_saved") {
@@ -132,8 +132,8 @@ func (c *computer) turnsTheCacheOnAndOff() {
 
 	c.asNode("cd " + sharedPrompts + " && mv renamed omx-1 && mv copied omx-2")
 	c.refuses("alice", "ollamamax cache off", "with sudo")
-	person.strict = false
-	person.follow(guide[1:])
+	user.strict = false
+	user.follow(guide[1:])
 	c.hasNoCache("`ollamamax cache off`")
 	c.loadsAnew("with the cache off")
 	if text := c.askRunner("save", "saved"); strings.Contains(text, "n_saved") {

@@ -80,7 +80,7 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 	const name = "../dist/ollamamax-linux-amd64"
 	unpacked := filepath.Join(t.TempDir(), "my downloads")
 	outputOf(t, "sh", "-c", `mkdir "$0" && cp "$1.tar.gz" "$0"`, unpacked, name)
-	person := reader{t: t, types: func(s step) (string, error) {
+	user := reader{t: t, types: func(s step) (string, error) {
 		if s.command == "./ollamamax demo" {
 			worksOutsideTheCheckout(t, filepath.Join(unpacked, "ollamamax"), func(node string) {
 				t.Run("shells", func(t *testing.T) { tryTheShells(t, name+".deb", node) })
@@ -89,7 +89,7 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 		}
 		return outputWith(t, []string{"HOME=" + unpacked, "PATH=/usr/bin:/bin"}, "sh", "-c", "cd; "+s.command), nil
 	}}
-	person.follow(steps(t, "install.md", "Run the demo", "Shell completion and the man page"))
+	user.follow(steps(t, "install.md", "Run the demo", "Shell completion and the man page"))
 	for _, file := range []string{"share/bash-completion/completions/ollamamax", "share/man/man1/ollamamax.1"} {
 		if !bytes.Equal(contentOf(t, unpacked, ".local", file), contentOf(t, unpacked, file)) {
 			t.Errorf("the program prints another %s than its archive has", file)
@@ -117,7 +117,7 @@ func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
 	}
 }
 
-// worksOutsideTheCheckout runs the demo of a program, which is not on the PATH, for a person who has an Ollama with a model.
+// worksOutsideTheCheckout runs the demo of a program, which is not on the PATH, for a user who has an Ollama with a model.
 // It calls meanwhile with the URL of a node.
 func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node string)) {
 	t.Helper()

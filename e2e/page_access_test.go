@@ -18,7 +18,7 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// TestAccessAndSettingsOnThePage manages people, keys, engines and backups in a real browser, and then looks with each lesser role.
+// TestAccessAndSettingsOnThePage manages users, keys, engines and backups in a real browser, and then looks with each lesser role.
 // With OLLAMAMAX_SHOTS=DIR it saves a picture of everything that it checks.
 func TestAccessAndSettingsOnThePage(t *testing.T) {
 	t.Parallel()

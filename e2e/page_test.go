@@ -31,7 +31,7 @@ func browser(t *testing.T) string {
 	return path
 }
 
-// readableStory returns a GGUF file with a slow model whose text people can read.
+// readableStory returns a GGUF file with a slow model whose text users can read.
 func readableStory(t *testing.T) string {
 	t.Helper()
 	return testModel(t, "-model", "sentence", "-layers", "60")
@@ -91,7 +91,7 @@ func asJSON(t *testing.T, v any) string {
 }
 
 // TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower uses the page on a phone. With OLLAMAMAX_PICTURES=DIR it records the
-// phone's screen, with a model whose text people can read.
+// phone's screen, with a model whose text users can read.
 func TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)

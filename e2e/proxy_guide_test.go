@@ -26,8 +26,8 @@ func TestTheGuideForAReverseProxyWithTLS(t *testing.T) {
 	start(t, nil, fakeBinary, "-listen", engine, "-model", "m", "-token-gap", "1h")
 	settings := quietConfig(t)
 	studio.args = []string{"--engine-url", "http://" + engine, "--config", settings}
-	person := reader{t: t, sets: func(_, text string) { appendTo(t, settings, text) }}
-	person.follow(steps(t, "network.md", "Use HTTPS with a reverse proxy"))
+	user := reader{t: t, sets: func(_, text string) { appendTo(t, settings, text) }}
+	user.follow(steps(t, "network.md", "Use HTTPS with a reverse proxy"))
 	studio.start(t)
 	studio.up(t)
 	withKey := http.Header{"Authorization": {"Bearer " + studio.newKeyFor(t, "laptop")}}

@@ -228,7 +228,7 @@ func TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed(t *testing.T) {
 	c.refuses("alice", "ollamamax invite phone", "then needs an API key")
 
 	exported := ""
-	person := reader{t: t, types: func(s step) (string, error) {
+	user := reader{t: t, types: func(s step) (string, error) {
 		if strings.HasPrefix(s.command, "export ") {
 			exported = "export OLLAMA_HOST=" + strings.TrimSpace(c.alice(s.command+"; echo $OLLAMA_HOST")) + "; "
 			return "", nil
@@ -240,9 +240,9 @@ func TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed(t *testing.T) {
 		return c.answering(exported + s.command)
 	}}
 	guide := steps(t, "network.md", "Expose a node on the network")
-	person.follow(guide[1:]) // README's lines, which must work whatever the answer was
+	user.follow(guide[1:]) // README's lines, which must work whatever the answer was
 	before := exported
-	person.follow(guide)
+	user.follow(guide)
 	if strings.Contains(text, endOfQuestion) || !strings.Contains(text, guide[1].command) {
 		t.Errorf("install asks again, or prints another line than the guide's:\n%s", text)
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestALongConversationIsNotReadTwice follows one conversation through an unload, a death and a damaged file, until its person is removed.
+// TestALongConversationIsNotReadTwice follows one conversation through an unload, a death and a damaged file, until its user is removed.
 func TestALongConversationIsNotReadTwice(t *testing.T) {
 	t.Parallel()
 	a, b := saver(t, "a", "prompt_cache: {standby: true}\n"), saver(t, "b", "")

@@ -217,7 +217,7 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	}
 }
 
-// TestThePackageInstallsUpgradesAndGoesAsDebiansDo installs the .deb for a person who has run `ollamamax serve` before.
+// TestThePackageInstallsUpgradesAndGoesAsDebiansDo installs the .deb for a user who has run `ollamamax serve` before.
 func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
 	t.Parallel()
 	debianTree(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// TestTheShow begins with three Debians that have an Ollama and the .deb, and nothing of the checkout. They join, the owner invites a person
-// on the page, and the person chats from a phone while each machine loses its power in turn.
+// TestTheShow begins with three Debians that have an Ollama and the .deb, and nothing of the checkout. They join, the owner invites a user
+// on the page, and the user chats from a phone while each machine loses its power in turn.
 func TestTheShow(t *testing.T) {
 	if os.Getenv("OLLAMAMAX_SHOW") == "" {
 		t.Skip("takes minutes: run `make field` as root")

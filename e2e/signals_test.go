@@ -58,7 +58,7 @@ func TestANodeTellsThatItsOllamaCrashed(t *testing.T) {
 		})
 		killed := time.Now()
 		running.kill()
-		running = ollama() // as a person does
+		running = ollama() // as a user does
 		if had := symptoms(t, url); had != "[]" && time.Since(killed) < 8*time.Second {
 			t.Errorf("after a restart: %s", had)
 		}

@@ -90,7 +90,7 @@ func (h *home) background(m *machine, command string) *program {
 	return start(h.t, m.env, "nsenter", enter(m.pid, "cd ~ && exec "+command)...)
 }
 
-// types runs a command on a machine as a person would type it, and returns what it wrote.
+// types runs a command on a machine as a user would type it, and returns what it wrote.
 func (h *home) types(m *machine, command string) (string, error) {
 	h.t.Helper()
 	if name, value, is := strings.Cut(strings.TrimPrefix(command, "export "), "="); is && strings.HasPrefix(command, "export ") {

@@ -127,10 +127,10 @@ func (r *room) hasAgain(what string, then gjson.Result, now func() gjson.Result)
 	})
 }
 
-// checkWhoseCopies deletes two models. A copy that the cluster made on another machine must go, and a person's copy must stay.
+// checkWhoseCopies deletes two models. A copy that the cluster made on another machine must go, and a user's copy must stay.
 func (r *room) checkWhoseCopies(noted bool) {
 	r.t.Helper()
-	_, _ = r.try(roomCommand("studio", "rm personal")...) // may be refused, because a person made this model
+	_, _ = r.try(roomCommand("studio", "rm personal")...) // may be refused, because a user made this model
 	r.at("studio", "rm shared")
 	r.until("the deleted copies are gone", func() bool { return !r.holds("studio", "shared") && r.holds("tower", "shared") != noted })
 	if !r.holds("tower", "personal") {
@@ -158,7 +158,7 @@ func (r *room) checkBackup() {
 	r.at("studio", "rm pinned") // the last of the three models
 	r.unsetClusterSettings()
 	restore("studio", "{models,machines,settings}")
-	r.start("gone") // founds a new cluster, because people who were removed do not come back to the same one
+	r.start("gone") // founds a new cluster, because users who were removed do not come back to the same one
 	r.settled("gone")
 	restore("gone", "people")
 }

@@ -76,7 +76,7 @@ func TestRecordWhatIsStored(t *testing.T) {
 	facts := storedFacts{Shown: map[string]json.RawMessage{}}
 	r.addMachines(&facts)
 	r.addModels()
-	r.addPeople(&facts)
+	r.addUsers(&facts)
 	r.addEngines(&facts)
 	r.addClusterSettings()
 	r.at("studio", "backup /mnt/backup.json")
@@ -126,7 +126,7 @@ func (r *room) addMachines(facts *storedFacts) {
 	r.at("studio", "drain mini")
 }
 
-// addModels leaves a copy of "shared" on tower that is the cluster's, and a copy of "personal" that is a person's.
+// addModels leaves a copy of "shared" on tower that is the cluster's, and a copy of "personal" that is a user's.
 func (r *room) addModels() {
 	r.at("studio", "pull shared --replicas 2 --nodes studio,tower")
 	r.at("studio", "pull pinned --nodes studio")
@@ -153,8 +153,8 @@ func (r *room) addChangedKey(name string) {
 	r.at("studio", "key change "+key+" --priority high --limit 50/m")
 }
 
-// addPeople makes keys of several kinds, and uses them.
-func (r *room) addPeople(facts *storedFacts) {
+// addUsers makes keys of several kinds, and uses them.
+func (r *room) addUsers(facts *storedFacts) {
 	facts.Key = firstWord(r.at("studio", "key create --name open-webui --models shar* --limit 600/m --limit 5000/d"))
 	r.addChangedKey("batch")
 	r.at("tower", "key create --name backups --role administrator")

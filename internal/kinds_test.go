@@ -16,7 +16,7 @@ var mayKnowKinds = []string{
 	"../internal/engine/",
 	"../internal/cluster/engine.go",       // declares the kinds
 	"../internal/cluster/older.go",        // older nodes tell only a kind
-	"../internal/fault/incident/words.go", // texts for people
+	"../internal/fault/incident/words.go", // texts for users
 	"../internal/machine/machinetest/",    // pretends machines
 	"../internal/clustertest/",            // starts fake engines
 }

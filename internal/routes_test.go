@@ -24,7 +24,7 @@ var mayNameRoutes = []string{
 	"../internal/clustertest/clienttest/", // pretends clients in tests
 }
 
-// A text for people may mention a route, so only a string that is one counts.
+// A text for users may mention a route, so only a string that is one counts.
 func TestOnlyDialectNamesTheRoutesThatGenerate(t *testing.T) {
 	for _, root := range []string{"../internal", "../cmd"} {
 		err := filepath.WalkDir(root, func(path string, _ os.DirEntry, err error) error {

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// sentences are the fields that are written for people. Code reads the cluster.Cause beside them.
-var sentences = []string{"Why", "why", "Unavailable", "NoWake", "Apart", "Spread", "BadSettings", "What", "Person", "Evidence"}
+// sentences are the fields that are written for users. Code reads the cluster.Cause beside them.
+var sentences = []string{"Why", "why", "Unavailable", "NoWake", "Apart", "Spread", "BadSettings", "What", "Advice", "Evidence"}
 
 // searches are the functions of package strings that look into a text.
 var searches = []string{"Contains", "HasPrefix", "HasSuffix", "Cut", "CutPrefix", "CutSuffix", "Index", "EqualFold", "Split"}

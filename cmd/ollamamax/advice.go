@@ -24,15 +24,15 @@ import (
 var advised = regexp.MustCompile("(there )?`(sudo )?ollamamax ([^`\n]+)`( there| on )?")
 
 // adviser completes the commands that a text advises, so that they work in this terminal. Nodes write most of these texts,
-// and do not know how the person has started this program.
+// and do not know how the user has started this program.
 type adviser struct {
 	finding *sync.Mutex // guards root: a search changes its commands, and many goroutines write the log
 	root    *cobra.Command
-	flags   map[string]string // say which node the person means, by their names
+	flags   map[string]string // say which node the user means, by their names
 	remote  bool              // that node is on another machine
 }
 
-// newAdviser returns the adviser for the command that the person has typed.
+// newAdviser returns the adviser for the command that the user has typed.
 func newAdviser(typed *cobra.Command) adviser {
 	a := adviser{finding: new(sync.Mutex), root: typed.Root(), flags: map[string]string{}}
 	for _, name := range nodeFlags() {
@@ -48,7 +48,7 @@ func newAdviser(typed *cobra.Command) adviser {
 
 func nodeFlags() []string { return []string{"api", "config", "data-dir"} }
 
-// complete returns the text with this program's path and the person's flags in each advised command.
+// complete returns the text with this program's path and the user's flags in each advised command.
 func (a adviser) complete(text string) string {
 	return advised.ReplaceAllStringFunc(text, func(match string) string {
 		part := advised.FindStringSubmatch(match)
@@ -74,7 +74,7 @@ func (a adviser) complete(text string) string {
 	})
 }
 
-// programName returns what a person types to run OllamaMax. sudo has a PATH of its own, without folders such as ~/go/bin.
+// programName returns what a user types to run OllamaMax. sudo has a PATH of its own, without folders such as ~/go/bin.
 func programName(withSudo bool) string {
 	const name = "ollamamax"
 	path, err := exec.LookPath(name)

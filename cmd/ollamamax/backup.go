@@ -46,7 +46,7 @@ func backupCommand() *cobra.Command {
 		if b.Unconfirmed {
 			fmt.Fprintln(cmd.ErrOrStderr(), "This node cannot reach a quorum, so the backup may be missing the latest changes.")
 		}
-		counts := backup.Counts(len(b.Models), len(b.People), len(b.Settings))
+		counts := backup.Counts(len(b.Models), len(b.Users), len(b.Settings))
 		return fmt.Sprintf("saved %s (%s). It contains no API keys, model files or configuration files", where, counts), nil
 	})
 	cmd.Long = cmd.Short + ". The cluster keeps running.\n" +
@@ -160,12 +160,12 @@ func restoreCommand() *cobra.Command {
 		}
 		w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
 		fmt.Fprintf(w, "The backup is from %s. Restoring only adds what is missing; nothing is deleted or replaced.\n", b.MadeAt.Local().Format("2006-01-02 15:04"))
-		models, people := printRestored(w, "model", plan.Models), printRestored(w, "user", plan.People)
+		models, users := printRestored(w, "model", plan.Models), printRestored(w, "user", plan.Users)
 		settings := printRestored(w, "setting", plan.Settings)
 		switch err := w.Flush(); {
 		case err != nil:
 			return "", err
-		case models[api.RestoreAdd]+people[api.RestoreAdd]+settings[api.RestoreAdd] == 0:
+		case models[api.RestoreAdd]+users[api.RestoreAdd]+settings[api.RestoreAdd] == 0:
 			return "nothing to restore", nil
 		case dryRun:
 			return "nothing was changed (--dry-run)", nil
@@ -177,9 +177,9 @@ func restoreCommand() *cobra.Command {
 		} else if err != nil {
 			return "", fmt.Errorf("%w. Either everything was restored or nothing was, so it is safe to run the command again", err)
 		}
-		counts := backup.Counts(models[api.RestoreAdd], people[api.RestoreAdd], settings[api.RestoreAdd])
-		done := fmt.Sprintf("restored (%s, skipped: %d)", counts, models[api.RestoreSkip]+people[api.RestoreSkip]+settings[api.RestoreSkip])
-		if people[api.RestoreAdd] > 0 {
+		counts := backup.Counts(models[api.RestoreAdd], users[api.RestoreAdd], settings[api.RestoreAdd])
+		done := fmt.Sprintf("restored (%s, skipped: %d)", counts, models[api.RestoreSkip]+users[api.RestoreSkip]+settings[api.RestoreSkip])
+		if users[api.RestoreAdd] > 0 {
 			done += "\nThese users have no API keys yet. " +
 				"`ollamamax invite NAME` or `ollamamax key create NAME` creates one with the permissions listed above"
 		}
@@ -230,11 +230,11 @@ func printRestored(w io.Writer, kind string, items []api.RestoredItem) map[strin
 }
 
 func agreesToRestore(cmd *cobra.Command) bool {
-	answer := askPerson(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr(), "Restore this? [y/N] ")
+	answer := askUser(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr(), "Restore this? [y/N] ")
 	return answer == "y" || answer == "yes"
 }
 
-// sayRestoredRights tells which rights a person from a backup gets, since they are not the defaults.
+// sayRestoredRights tells which rights a user from a backup gets, since they are not the defaults.
 func sayRestoredRights(cmd *cobra.Command, user, rights string) {
 	if rights != "" {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s was restored from a backup and gets the %s.\n", user, rights)

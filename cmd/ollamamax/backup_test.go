@@ -20,14 +20,14 @@ func TestANightlyBackupKeepsWhatTheClusterHasLost(t *testing.T) {
 		change func(*cluster.State)
 		files  int
 	}{
-		"a new person":  {func(s *cluster.State) { s.Keyless["bob"] = cluster.Person{Name: "bob", Role: cluster.User} }, 1},
+		"a new person":  {func(s *cluster.State) { s.Keyless["bob"] = cluster.UserRights{Name: "bob", Role: cluster.RoleUser} }, 1},
 		"a lost person": {func(s *cluster.State) { clear(s.Keyless) }, 2},
 		"a lost model":  {func(s *cluster.State) { clear(s.Models) }, 2},
 		"a recovery":    {func(s *cluster.State) { s.Incarnation++ }, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, file := cluster.NewState(), filepath.Join(t.TempDir(), "cluster.json")
-			s.Keyless["ann"] = cluster.Person{Name: "ann", Role: cluster.User}
+			s.Keyless["ann"] = cluster.UserRights{Name: "ann", Role: cluster.RoleUser}
 			s.Models["m:latest"] = cluster.Wanted{Name: "m", Digest: strings.Repeat("a", 64), Replicas: 1}
 			night := func() (checksum string) {
 				s.Version++

@@ -84,7 +84,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	if err != nil {
 		return withRightsAdvice(err)
 	}
-	// llama.cpp prefers a person's own place to that of the machine.
+	// llama.cpp prefers a user's own place to that of the machine.
 	replaced := slices.DeleteFunc(existingPlaces(), func(p slotfolder.Place) bool { return p.NeedsRoot || p == choice.Place })
 	printCachePlan(out, choice, node, replaced)
 	if dryRun {
@@ -108,7 +108,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	return nil
 }
 
-// nodeAccount returns the user of this machine's node: that of the service, or else the person who types.
+// nodeAccount returns the user of this machine's node: that of the service, or else the user who types.
 func nodeAccount() (slotfolder.Account, error) {
 	who, err := service.Installer()
 	if s := service.Here(who.Home); err == nil && s.Installed() {
@@ -147,7 +147,7 @@ func printCachePlan(out io.Writer, c slotfolder.Choice, node slotfolder.Account,
 	}
 }
 
-// cachePlaces returns the places for the engines of the person who types, also with sudo.
+// cachePlaces returns the places for the engines of the user who types, also with sudo.
 func cachePlaces() []slotfolder.Place {
 	home, _ := os.UserHomeDir() // without one, there is only the machine's place
 	if who, err := service.Installer(); err == nil && who.UID != os.Geteuid() {

@@ -71,9 +71,9 @@ func backUpUnderWrites(t *testing.T, writer, asked *clustertest.Node, file strin
 			t.Fatalf("backup: status %d", code)
 		}
 		saved = parseBackup(t, readText(t, file))
-		n := len(saved.People) - 1 // without ann
-		if n < before || n > 0 && saved.People[n].Name != fmt.Sprintf("u%05d", n-1) {
-			t.Fatalf("%d people were added before the backup, which has %v", before, saved.People)
+		n := len(saved.Users) - 1 // without ann
+		if n < before || n > 0 && saved.Users[n].Name != fmt.Sprintf("u%05d", n-1) {
+			t.Fatalf("%d people were added before the backup, which has %v", before, saved.Users)
 		}
 	}
 	return saved
@@ -129,7 +129,7 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 		refusesBadBackups(t, b, readText(t, file))
 		command(t, b, "backup "+file, 1, "another cluster")
 		command(t, b, "restore --dry-run "+file, 0, "only on b")
-		if got := backupOf(b); len(got.Models) != 0 || len(got.People) != 1 {
+		if got := backupOf(b); len(got.Models) != 0 || len(got.Users) != 1 {
 			t.Fatalf("changed before the restore: %+v", got)
 		}
 
@@ -144,7 +144,7 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 		if want := strings.ReplaceAll(string(wantModels), string(oldB.ID()), string(b.ID())); string(gotModels) != want {
 			t.Errorf("the models are %s, want %s", gotModels, want)
 		}
-		if diff := cmp.Diff(append(saved.People, cluster.Person{Name: "zoe", Role: cluster.Administrator}), got.People); diff != "" {
+		if diff := cmp.Diff(append(saved.Users, cluster.UserRights{Name: "zoe", Role: cluster.RoleAdministrator}), got.Users); diff != "" {
 			t.Error(diff)
 		}
 		c.AwaitWithin(10*time.Second, "the model on the new b", func() bool {
@@ -161,11 +161,11 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 }
 
 // largeBackup writes a backup that is restored in several parts. Each round has other names.
-func largeBackup(t *testing.T, round, models, people int) (file string) {
+func largeBackup(t *testing.T, round, models, users int) (file string) {
 	s, long := cluster.NewState(), slices.Repeat([]string{strings.Repeat("x", 200)}, 4)
-	for i := range people {
+	for i := range users {
 		name := fmt.Sprintf("n%d-%d", round, i)
-		s.Keyless[name] = cluster.Person{Name: name, Role: cluster.User, Models: long}
+		s.Keyless[name] = cluster.UserRights{Name: name, Role: cluster.RoleUser, Models: long}
 		if i < models {
 			nowhere := map[string]string{"on": "no machine"}
 			s.Models[name] = cluster.Wanted{Name: name, Digest: strings.Repeat("a", 64), Replicas: 1, Labels: nowhere}
@@ -209,7 +209,7 @@ func TestKillingANodeInABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) 
 	for _, victim := range []string{"the asked node", "the leader"} {
 		t.Run(victim, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				const models, people = 3, 150
+				const models, users = 3, 150
 				nodes := c.Start(3)
 				timed := func(line string) time.Duration {
 					asked, began := c.Followers()[0], time.Now()
@@ -217,27 +217,27 @@ func TestKillingANodeInABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) 
 					return time.Since(began)
 				}
 				file := filepath.Join(t.TempDir(), "backup")
-				restoreTakes, backupTakes := timed("restore --force "+largeBackup(t, 1, models, people)), timed("backup "+file)
+				restoreTakes, backupTakes := timed("restore --force "+largeBackup(t, 1, models, users)), timed("backup "+file)
 
-				command(t, nodes[0], "key create --name n1-0", 0) // a new version with the same people
+				command(t, nodes[0], "key create --name n1-0", 0) // a new version with the same users
 				before := parseBackup(t, readText(t, file))
 				succeeded := disturb(t, c, victim, backupTakes/4, "backup", file)
 				after, err := backup.Read(strings.NewReader(readText(t, file)))
 				stale := succeeded && !after.Unconfirmed && after.Version == before.Version
-				if err != nil || len(after.People) != people || stale {
-					t.Fatalf("the backup has version %d and %d people: %v", after.Version, len(after.People), err)
+				if err != nil || len(after.Users) != users || stale {
+					t.Fatalf("the backup has version %d and %d people: %v", after.Version, len(after.Users), err)
 				}
 
 				for i, moment := range []time.Duration{restoreTakes / 4, restoreTakes / 2} {
 					round := 2 + i
-					file := largeBackup(t, round, models, people)
+					file := largeBackup(t, round, models, users)
 					restored := disturb(t, c, victim, moment, "restore", "--force", file)
 					for _, n := range nodes {
 						b := parseBackup(t, n.Ask("POST", "/api/v1/backup", "").Body)
-						has := func(rounds int) bool { return len(b.Models) == rounds*models && len(b.People) == rounds*people }
+						has := func(rounds int) bool { return len(b.Models) == rounds*models && len(b.Users) == rounds*users }
 						restored = restored || has(round)
 						if restored && !has(round) || !restored && !has(round-1) {
-							t.Fatalf("killed after %v: %s has %d models and %d people", moment, n.Name, len(b.Models), len(b.People))
+							t.Fatalf("killed after %v: %s has %d models and %d people", moment, n.Name, len(b.Models), len(b.Users))
 						}
 					}
 					command(t, nodes[0], "restore --force "+file, 0)

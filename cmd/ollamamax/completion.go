@@ -123,7 +123,7 @@ func nodeNames(cmd *cobra.Command) []string { return listed("/api/v1/nodes", "no
 func modelNames(cmd *cobra.Command) []string { return listed("/api/v1/models", "models.#.name")(cmd) }
 
 // listed returns the choices that a route of the node lists, at a path of gjson. If the node does not answer, there are none:
-// an error would land in the middle of the person's line.
+// an error would land in the middle of the user's line.
 func listed(route, path string) choices {
 	return func(cmd *cobra.Command) (names []string) {
 		var f clientFlags

@@ -49,7 +49,7 @@ func (w *wordFlag) String() string { return string(*w) }
 
 func (w *wordFlag) Type() string { return "string" }
 
-// pastedKey returns a person's key without what is often pasted with it: quotes, line breaks, and the word Bearer.
+// pastedKey returns a user's key without what is often pasted with it: quotes, line breaks, and the word Bearer.
 func pastedKey(text string) string {
 	words := strings.Fields(input.Unquote(text))
 	if len(words) > 1 && strings.EqualFold(words[0], "Bearer") {

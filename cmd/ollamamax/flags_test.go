@@ -39,7 +39,7 @@ func sentBy(t *testing.T, args ...string) (string, error) {
 	return <-sent, nil
 }
 
-func TestArgumentsAreReadAsPeopleTypeThem(t *testing.T) {
+func TestArgumentsAreReadAsUsersTypeThem(t *testing.T) {
 	create := func(flags ...string) []string { return append([]string{"key", "create", "--name", "a"}, flags...) }
 	for want, forms := range map[string][][]string{
 		`"models":["a","b*"]`:             {create("--models", "a,b*"), create("--models", "a, b*"), create("--models", "a", "--models", "b*")},
@@ -63,7 +63,7 @@ func TestArgumentsAreReadAsPeopleTypeThem(t *testing.T) {
 	}
 }
 
-func TestAnEnginesKeyIsReadFromAFileAsPeopleSaveIt(t *testing.T) {
+func TestAnEnginesKeyIsReadFromAFileAsUsersSaveIt(t *testing.T) {
 	n := startRoutes(t, map[string]string{"POST /api/v1/engines": "{}"})
 	file := filepath.Join(t.TempDir(), "key.txt")
 	for _, tc := range []struct{ text, key, says string }{

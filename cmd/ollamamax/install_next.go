@@ -32,7 +32,7 @@ func printMembership(out io.Writer, status api.Status, joined bool) {
 }
 
 // printNextSteps says what the user can do next, with the service that answers at a URL.
-func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, status api.Status, at string, who service.Person) {
+func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, status api.Status, at string, who service.InstallingUser) {
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, `OllamaMax is running and will start at boot.
 
@@ -83,16 +83,16 @@ func firstLine(system, program, at string, withKey bool) string {
 }
 
 // inviteInstaller gives the user at the terminal an invitation, if nobody has a key yet.
-func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.Person) error {
+func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.InstallingUser) error {
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
-	var people api.People
-	err := c.Get(ctx, "/api/v1/users", &people)
-	if err != nil || slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 || p.Invited }) {
+	var users api.Users
+	err := c.Get(ctx, "/api/v1/users", &users)
+	if err != nil || slices.ContainsFunc(users.Users, func(p api.User) bool { return p.Keys > 0 || p.Invited }) {
 		return err
 	}
 	fmt.Fprintln(out, "\nThis invitation signs you in to the web UI as an admin, on any device. "+
 		"To invite other users, run `ollamamax invite NAME`.")
-	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.Administrator)})
+	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.RoleAdministrator)})
 	if err == nil {
 		fmt.Fprintln(out, link)
 	}

@@ -37,7 +37,7 @@ func (q *questions) agrees(ctx context.Context, explanation, question string) bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	answer := askPerson(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, answerTimeout))
+	answer := askUser(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, answerTimeout))
 	if ctx.Err() != nil {
 		q.attended = false // this question's read goes on, and would take the next answer
 		fmt.Fprintln(q.out)

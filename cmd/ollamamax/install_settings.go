@@ -95,7 +95,7 @@ func setSetting(text []byte, path, value string) []byte {
 	return slices.Concat(bytes.TrimSuffix(text, []byte("\n")), []byte("\n"+section+":\n"+line+"\n"))
 }
 
-// isFirstSettings reports whether a file has nothing that a person has added, except the address.
+// isFirstSettings reports whether a file has nothing that a user has added, except the address.
 func isFirstSettings(s service.Service, text []byte) bool {
 	return bytes.Equal(setSetting(text, "api.listen", ""), setSetting(firstSettings(s), "api.listen", ""))
 }

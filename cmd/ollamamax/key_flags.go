@@ -40,7 +40,7 @@ type role string
 
 func (r *role) Set(text string) error {
 	if strings.EqualFold(text, "admin") {
-		text = string(cluster.Administrator)
+		text = string(cluster.RoleAdministrator)
 	}
 	*r = role(text)
 	return nil
@@ -52,7 +52,7 @@ func (r *role) Type() string { return "role" }
 
 // warnOfRestrictedAdmin warns about a key that is listed as an admin's, but is refused on the admins' routes.
 func warnOfRestrictedAdmin(cmd *cobra.Command, user string, role cluster.UserRole, models []string) {
-	if role == cluster.Administrator && len(models) > 0 {
+	if role == cluster.RoleAdministrator && len(models) > 0 {
 		const warning = "warning: a key of %s has the admin role, but cannot manage users, keys or settings " +
 			"while it is restricted to some models. Lift that with `ollamamax key change KEY --all-models`.\n"
 		fmt.Fprintf(cmd.ErrOrStderr(), warning, user)

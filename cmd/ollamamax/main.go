@@ -60,7 +60,7 @@ func execute(ctx context.Context, program *cobra.Command) int {
 	return failed
 }
 
-// errorText returns the error of a command as the person gets it.
+// errorText returns the error of a command as the user gets it.
 func errorText(cmd *cobra.Command, err error) string {
 	a, text := newAdviser(cmd), err.Error()
 	if address := cmd.Flags().Lookup("api"); address != nil && errors.As(err, new(*net.OpError)) {

@@ -110,7 +110,7 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 
 // askAboutCopies asks the user what to do about models that only one node has. Both results are false if the command is to stop.
 func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string) (copies, force bool) {
-	switch askPerson(ctx, in, out, why+".\nCopy these models to other nodes first (c), continue without them (f, like --force), or stop (s)? ") {
+	switch askUser(ctx, in, out, why+".\nCopy these models to other nodes first (c), continue without them (f, like --force), or stop (s)? ") {
 	case "c", "copy":
 		return true, false
 	case "f", "force", "g", "go": // versions before 0.4.0 offered g
@@ -119,8 +119,8 @@ func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string
 	return false, false
 }
 
-// askPerson prints a question, and returns the answer in lower case. After Ctrl-C it returns "".
-func askPerson(ctx context.Context, in io.Reader, out io.Writer, question string) string {
+// askUser prints a question, and returns the answer in lower case. After Ctrl-C it returns "".
+func askUser(ctx context.Context, in io.Reader, out io.Writer, question string) string {
 	fmt.Fprint(out, question)
 	answer := make(chan string, 1)
 	go func() {

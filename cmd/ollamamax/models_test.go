@@ -81,7 +81,7 @@ func TestCommandsSendTheirFlags(t *testing.T) {
 	}
 }
 
-func TestOnlyThePersonGivesUpTheLastCopyOfAModel(t *testing.T) {
+func TestOnlyTheUserGivesUpTheLastCopyOfAModel(t *testing.T) {
 	for _, tc := range []struct{ args, asked, says string }{
 		{"drain house", "POST /api/v1/nodes/house/drain", "only house can answer for m: --copy"},
 		{"drain house --force", "POST /api/v1/nodes/house/drain?force=true", ""},

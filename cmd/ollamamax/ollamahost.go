@@ -91,7 +91,7 @@ func (h ollamaHost) notAsked() string {
 		h.Host, h.flag("--api"))
 }
 
-// diagnose is for the doctor on the machine of a running node. Its findings are no problems: the person may want it so.
+// diagnose is for the doctor on the machine of a running node. Its findings are no problems: the user may want it so.
 func (h ollamaHost) diagnose(s api.Status, at string) []doctor.Finding {
 	i := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
 	own, err := api.Base(at)

@@ -22,7 +22,7 @@ func printFaults(w *tabwriter.Writer, l api.Faults) {
 			printEvidence(w, f)
 			fmt.Fprintf(w, "  Probable cause: %s.\n  Self-healing:   %s.\n", f.Cause, f.Cluster)
 			printRemedies(w, f, l.Remedies)
-			fmt.Fprintf(w, "  What to do:     %s.\n\n", f.Person)
+			fmt.Fprintf(w, "  What to do:     %s.\n\n", f.Advice)
 		}
 	}
 	for _, n := range l.Down {
@@ -88,7 +88,7 @@ func printPredictions(w *tabwriter.Writer, p api.Predictions) {
 		if !f.Likely.IsZero() {
 			when = fmt.Sprintf(" around %s (between %s and %s)", moment(f.Likely), moment(f.Earliest), moment(f.Latest))
 		}
-		fmt.Fprintf(w, "%s%s\n  Evidence:       %s.\n  Self-healing:   %s.\n  What to do:     %s.\n\n", f.What, when, f.Evidence, f.Cluster, f.Person)
+		fmt.Fprintf(w, "%s%s\n  Evidence:       %s.\n  Self-healing:   %s.\n  What to do:     %s.\n\n", f.What, when, f.Evidence, f.Cluster, f.Advice)
 	}
 	if p.Scored > 0 {
 		fmt.Fprintf(w, "Of the last %d predictions, %d came true.\n\n", p.Scored, p.CameTrue)

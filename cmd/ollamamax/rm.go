@@ -51,7 +51,7 @@ func printDeletion(out io.Writer, m api.Model) {
 }
 
 func agreesToDelete(cmd *cobra.Command) bool {
-	answer := askPerson(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr(), "This cannot be undone. Delete it? [y/N] ")
+	answer := askUser(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr(), "This cannot be undone. Delete it? [y/N] ")
 	return answer == "y" || answer == "yes"
 }
 

@@ -46,7 +46,7 @@ func uiCommand() *cobra.Command {
 	return cmd
 }
 
-// reachOverSSH is for a person whose browser is on another machine. It gives the URL the node's address on the network. If
+// reachOverSSH is for a user whose browser is on another machine. It gives the URL the node's address on the network. If
 // the node has none, it returns a text that says what to do.
 func reachOverSSH(ctx context.Context, c *api.Client, at *url.URL) (note string) {
 	var status api.Status

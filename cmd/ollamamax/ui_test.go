@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestTheLinkToThePageOpensWhereThePersonIs(t *testing.T) {
+func TestTheLinkToThePageOpensWhereTheUserIs(t *testing.T) {
 	t.Setenv("PATH", "") // no browser
 	for _, tc := range []struct{ ssh, listens, want string }{
 		{"", "192.0.2.1:11435", "http://HERE/ui/#c\n"},

@@ -111,9 +111,9 @@ func leaveCluster(cmd *cobra.Command, s service.Service, copies, force bool) err
 		return nil
 	}
 	if len(status.Nodes) < 2 {
-		var people api.People
-		err := c.Get(cmd.Context(), "/api/v1/users", &people)
-		if err == nil && !force && slices.ContainsFunc(people.Users, func(p api.Person) bool { return p.Keys > 0 }) {
+		var users api.Users
+		err := c.Get(cmd.Context(), "/api/v1/users", &users)
+		if err == nil && !force && slices.ContainsFunc(users.Users, func(p api.User) bool { return p.Keys > 0 }) {
 			err = errors.New("this is the only node, so its users would lose their API keys: `ollamamax user list` shows them")
 		}
 		return err

@@ -133,7 +133,7 @@ func (u *updater) confirm(ctx context.Context, checked []api.Update) (confirmed 
 	if u.yes {
 		return confirmed
 	}
-	answer := askPerson(ctx, u.cmd.InOrStdin(), u.cmd.ErrOrStderr(),
+	answer := askUser(ctx, u.cmd.InOrStdin(), u.cmd.ErrOrStderr(),
 		"Replace them too? This cannot be undone. The cluster's own replicas are updated either way. [y/N] ")
 	if !isTerminal(u.cmd.InOrStdin()) {
 		fmt.Fprintln(u.cmd.ErrOrStderr())

@@ -26,17 +26,17 @@ type GuardConfig struct {
 func (c GuardConfig) roleWithoutKey(r *http.Request, own bool) cluster.UserRole {
 	switch {
 	case !own && c.FreeClients:
-		return cluster.Operator
+		return cluster.RoleOperator
 	case c.trusts(r) && overLoopback(r):
-		return cluster.Administrator
+		return cluster.RoleAdministrator
 	case c.trusts(r):
-		return cluster.Operator // so a removed machine cannot create a join token for itself
+		return cluster.RoleOperator // so a removed machine cannot create a join token for itself
 	case !own || !c.FreeLocal || !fromThisMachine(r):
 		return everybody
 	case fromBrowser(r):
-		return cluster.Viewer
+		return cluster.RoleViewer
 	}
-	return cluster.Operator // it can delete models through Ollama's routes anyway
+	return cluster.RoleOperator // it can delete models through Ollama's routes anyway
 }
 
 // trusts reports whether TrustPrograms applies to a request.

@@ -24,7 +24,7 @@ const (
 )
 
 // visit sends a form to a route, through the door and the guard.
-func (p *people) visit(v visitor, loopback bool, pattern string) (served bool, text string) {
+func (p *users) visit(v visitor, loopback bool, pattern string) (served bool, text string) {
 	e := example(pattern)
 	r := httptest.NewRequest(e.Method, e.URL.Path, nil)
 	if e.Method != http.MethodGet {
@@ -45,7 +45,7 @@ func (p *people) visit(v visitor, loopback bool, pattern string) (served bool, t
 func operatorsRoutes() map[string]cluster.UserRole {
 	routes := map[string]cluster.UserRole{}
 	for pattern, need := range Permissions {
-		if ownRoute(example(pattern).URL.Path) && need != everybody && need != cluster.User {
+		if ownRoute(example(pattern).URL.Path) && need != everybody && need != cluster.RoleUser {
 			routes[pattern] = need
 		}
 	}
@@ -53,7 +53,7 @@ func operatorsRoutes() map[string]cluster.UserRole {
 }
 
 func TestWhatProgramsMayDoWithoutAKey(t *testing.T) {
-	const operator, administrator = cluster.Operator, cluster.Administrator
+	const operator, administrator = cluster.RoleOperator, cluster.RoleAdministrator
 	node := map[string]string{"Accept-Language": "*", "Sec-Fetch-Mode": "cors"}
 	powerShell := map[string]string{"User-Agent": "Mozilla/5.0 (Windows NT; Windows NT 10.0; en-US) WindowsPowerShell/5.1"}
 	for name, tc := range map[string]struct {
@@ -72,9 +72,9 @@ func TestWhatProgramsMayDoWithoutAKey(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := GuardConfig{FreeClients: tc.loopback, FreeLocal: tc.loopback}
-			auto, required := newPeople(t, cfg), newPeople(t, GuardConfig{KeysRequired: true})
+			auto, required := newUsers(t, cfg), newUsers(t, GuardConfig{KeysRequired: true})
 			cfg.TrustPrograms = true
-			trusted := newPeople(t, cfg)
+			trusted := newUsers(t, cfg)
 			for pattern, need := range operatorsRoutes() {
 				served, text := auto.visit(tc.visitor, tc.loopback, pattern)
 				settingHelps := !served && tc.trusted.Includes(need)
@@ -105,9 +105,9 @@ func TestHostilePagesGetNothingFromTrust(t *testing.T) {
 		"rebound in the network":       {network, "evil.example", map[string]string{"Accept-Language": "", "User-Agent": "curl/8"}},
 	} {
 		for _, loopback := range []bool{true, false} {
-			p := newPeople(t, GuardConfig{FreeClients: loopback, FreeLocal: loopback, TrustPrograms: true})
+			p := newUsers(t, GuardConfig{FreeClients: loopback, FreeLocal: loopback, TrustPrograms: true})
 			for pattern, need := range operatorsRoutes() {
-				unreadable := loopback && need == cluster.Viewer && loopbackHost(v.host) && v.header["Origin"] == "" // by the browser's own rules
+				unreadable := loopback && need == cluster.RoleViewer && loopbackHost(v.host) && v.header["Origin"] == "" // by the browser's own rules
 				if served, _ := p.visit(v, loopback, pattern); served && !unreadable {
 					t.Errorf("%s reaches %s; loopback: %t", name, pattern, loopback)
 				}
@@ -120,9 +120,9 @@ func TestHostilePagesGetNothingFromTrust(t *testing.T) {
 }
 
 func TestAKeyForSomeModelsGetsOnlyRoutesThatAreKnownToBeSafe(t *testing.T) {
-	p, key := newPeople(t, GuardConfig{FreeClients: true, FreeLocal: true, TrustPrograms: true}), cluster.NewSecret()
+	p, key := newUsers(t, GuardConfig{FreeClients: true, FreeLocal: true, TrustPrograms: true}), cluster.NewSecret()
 	p.do(t, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{
-		User: "ann", Role: cluster.Administrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(key), Models: []string{"llama*"},
+		User: "ann", Role: cluster.RoleAdministrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(key), Models: []string{"llama*"},
 	}}})
 	session := issued(t, p, cluster.Caller{Key: cluster.KeyID(cluster.HashSecret(key))})
 	wide := []string{"/", "GET /metrics", "/api/blobs/{digest}", "POST /api/v1/nodes/{node}/drain", "POST /api/v1/plans/{id}/approve"}
@@ -133,7 +133,7 @@ func TestAKeyForSomeModelsGetsOnlyRoutesThatAreKnownToBeSafe(t *testing.T) {
 			if served != (need == everybody || forRestrictedKeys[pattern]) || !served && !strings.Contains(text, allModelsKeyHint) {
 				t.Errorf("%s: served %t: %s", pattern, served, text)
 			}
-			widens := need == cluster.Administrator && pattern != "POST /api/v1/auth/code" // a code has the rights of its maker
+			widens := need == cluster.RoleAdministrator && pattern != "POST /api/v1/auth/code" // a code has the rights of its maker
 			if served && (widens || slices.Contains(wide, pattern)) {
 				t.Errorf("%s is open", pattern)
 			}

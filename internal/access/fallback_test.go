@@ -9,7 +9,7 @@ import (
 )
 
 func TestABarredKeyStaysBarredAlsoWhereNoKeyIsNeeded(t *testing.T) {
-	p := newPeople(t, GuardConfig{FreeClients: true})
+	p := newUsers(t, GuardConfig{FreeClients: true})
 	barred := func(role cluster.UserRole, ends time.Time) string {
 		secret := cluster.NewSecret()
 		k := cluster.Key{User: "ann", Role: role, Kind: cluster.SecretKey, Hash: cluster.HashSecret(secret), ExpiresAt: ends}
@@ -17,7 +17,7 @@ func TestABarredKeyStaysBarredAlsoWhereNoKeyIsNeeded(t *testing.T) {
 		p.do(t, cluster.Command{At: time.Now().Add(-time.Hour), CreateKey: &cluster.CreateKey{Key: k}})
 		return secret
 	}
-	user := barred(cluster.User, time.Time{})
+	user := barred(cluster.RoleUser, time.Time{})
 	session, _, err := p.sessions.Issue(cluster.Caller{Key: cluster.KeyID(cluster.HashSecret(user))}, p.state.ClusterID, "", time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func TestABarredKeyStaysBarredAlsoWhereNoKeyIsNeeded(t *testing.T) {
 	}{
 		{"a barred key", user, true},
 		{"its session", session, true},
-		{"another key", p.key(t, "bob", cluster.User), false},
+		{"another key", p.key(t, "bob", cluster.RoleUser), false},
 		{"a text that is no key", "ollama", false},
 	} {
 		r := example("/api/chat")

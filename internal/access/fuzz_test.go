@@ -28,7 +28,7 @@ func guardWith(kind cluster.KeyKind, secret string) (*Guard, string) {
 	hash := cluster.HashSecret(secret)
 	state, id := cluster.NewState(), cluster.KeyID(hash)
 	state.ClusterID, state.Members = "c", map[cluster.NodeID]cluster.Member{"node": {ID: "node"}}
-	state.Keys[id] = cluster.Key{ID: id, Hash: hash, User: "alice", Role: cluster.User, Kind: kind}
+	state.Keys[id] = cluster.Key{ID: id, Hash: hash, User: "alice", Role: cluster.RoleUser, Kind: kind}
 	public := func(cluster.NodeID) (ed25519.PublicKey, error) { return fixedKey.Public().(ed25519.PublicKey), nil }
 	sessions := Sessions{Self: "node", Key: fixedKey, Boot: "boot", PublicKey: public}
 	return NewGuard(GuardConfig{}, sessions, cluster.NewSecret(), func() *cluster.State { return state }, nil), id

@@ -82,14 +82,14 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 	if !known {
 		panic("access: add the route to Permissions: " + pattern)
 	}
-	if need != cluster.Viewer && need != cluster.User {
+	if need != cluster.RoleViewer && need != cluster.RoleUser {
 		next = g.recordChanges(need, next)
 	}
 	if need == everybody {
 		g.mux.Handle(pattern, g.keyedIfForeign(next))
 		return
 	}
-	own := ownRoute(pattern[strings.IndexByte(pattern, '/'):]) && need != cluster.User // prompts under /api/v1 count as Ollama's routes
+	own := ownRoute(pattern[strings.IndexByte(pattern, '/'):]) && need != cluster.RoleUser // prompts under /api/v1 count as Ollama's routes
 	g.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		byCookie := r.URL.Path == api.RefreshPath && r.Header["Authorization"] == nil && r.Header["X-Api-Key"] == nil
 		caller, err := g.identify(r)
@@ -251,10 +251,10 @@ func (g *Guard) bearer(text string) (cluster.Caller, error) {
 
 const machineKey = cluster.MachineKey
 
-// machine is the person who runs this machine.
-var machine = cluster.Caller{Key: machineKey, Role: cluster.Administrator}
+// machine is the user who runs this machine.
+var machine = cluster.Caller{Key: machineKey, Role: cluster.RoleAdministrator}
 
-// RunsThisMachine reports whether a caller is the person who runs this machine.
+// RunsThisMachine reports whether a caller is the user who runs this machine.
 func RunsThisMachine(c cluster.Caller) bool { return c.Key == machineKey }
 
 func callerOf(k cluster.Key) cluster.Caller {

@@ -21,8 +21,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// people is a cluster with keys, and a guard with every route.
-type people struct {
+// users is a cluster with keys, and a guard with every route.
+type users struct {
 	state    *cluster.State
 	guard    *Guard
 	machine  string
@@ -31,7 +31,7 @@ type people struct {
 	noted    []string
 }
 
-func (p *people) do(t *testing.T, c cluster.Command) {
+func (p *users) do(t *testing.T, c cluster.Command) {
 	t.Helper()
 	if c.At.IsZero() {
 		c.At = time.Now()
@@ -44,20 +44,20 @@ func (p *people) do(t *testing.T, c cluster.Command) {
 }
 
 // key creates a key and returns its text.
-func (p *people) key(t *testing.T, user string, role cluster.UserRole) string {
+func (p *users) key(t *testing.T, user string, role cluster.UserRole) string {
 	t.Helper()
 	secret := cluster.NewSecret()
 	p.do(t, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{User: user, Role: role, Kind: cluster.SecretKey, Hash: cluster.HashSecret(secret)}}})
 	return secret
 }
 
-func newPeople(t *testing.T, cfg GuardConfig) *people {
+func newUsers(t *testing.T, cfg GuardConfig) *users {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &people{state: cluster.NewState(), sessions: Sessions{Self: "node", Key: private, PublicKey: func(cluster.NodeID) (ed25519.PublicKey, error) { return public, nil }}}
+	p := &users{state: cluster.NewState(), sessions: Sessions{Self: "node", Key: private, PublicKey: func(cluster.NodeID) (ed25519.PublicKey, error) { return public, nil }}}
 	p.do(t, cluster.NewFound(time.Now(), "node", "node", nil))
 	p.machine = cluster.NewSecret()
 	p.guard = NewGuard(cfg, p.sessions, p.machine, func() *cluster.State { return p.state }, func(r *http.Request, what string, status int, refused bool) {
@@ -73,7 +73,7 @@ func newPeople(t *testing.T, cfg GuardConfig) *people {
 	return p
 }
 
-func (p *people) ask(r *http.Request) (status int, text string) {
+func (p *users) ask(r *http.Request) (status int, text string) {
 	p.served = nil
 	w := httptest.NewRecorder()
 	p.guard.ServeHTTP(w, r)
@@ -100,21 +100,21 @@ func TestEveryRouteWithEveryRoleAndKey(t *testing.T) {
 	roles := append([]cluster.UserRole{everybody}, cluster.UserRoles()...)
 	for name, cfg := range map[string]GuardConfig{"closed": {}, "open": {FreeClients: true}, "loopback": {FreeClients: true, FreeLocal: true}} {
 		t.Run(name, func(t *testing.T) {
-			p, machines := newPeople(t, cfg), 0
+			p, machines := newUsers(t, cfg), 0
 			keys := map[cluster.UserRole]string{everybody: ""}
 			for _, role := range roles[1:] {
 				keys[role] = p.key(t, string(role), role)
 			}
 			expired := cluster.NewSecret()
 			p.do(t, cluster.Command{At: time.Now().Add(-time.Hour), CreateKey: &cluster.CreateKey{Key: cluster.Key{
-				User: "late", Role: cluster.Administrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(expired), ExpiresAt: time.Now().Add(-time.Minute),
+				User: "late", Role: cluster.RoleAdministrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(expired), ExpiresAt: time.Now().Add(-time.Minute),
 			}}})
-			revoked := p.key(t, "gone", cluster.Administrator)
+			revoked := p.key(t, "gone", cluster.RoleAdministrator)
 			p.do(t, cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: "gone"}})
 			for pattern, need := range Permissions {
-				operators := strings.Contains(pattern, "/api/v1/") && need != cluster.User || pattern == "GET /metrics"
-				free := need == everybody || cfg.FreeClients && !operators || cfg.FreeLocal && need == cluster.Viewer
-				freeWithoutKey := cfg.FreeLocal && need == cluster.Operator
+				operators := strings.Contains(pattern, "/api/v1/") && need != cluster.RoleUser || pattern == "GET /metrics"
+				free := need == everybody || cfg.FreeClients && !operators || cfg.FreeLocal && need == cluster.RoleViewer
+				freeWithoutKey := cfg.FreeLocal && need == cluster.RoleOperator
 				expect := func(who, key string, want int) {
 					t.Helper()
 					keyless := !strings.HasPrefix(key, cluster.KeyPrefix)
@@ -174,9 +174,9 @@ func TestRoutesForAdministratorsOnly(t *testing.T) {
 	for pattern, need := range Permissions {
 		method, _, _ := strings.Cut(pattern, " ")
 		switch {
-		case need == cluster.Administrator:
+		case need == cluster.RoleAdministrator:
 			got = append(got, pattern)
-		case need != cluster.Operator && strings.Contains(pattern, "/api/v1/") && method != "GET" &&
+		case need != cluster.RoleOperator && strings.Contains(pattern, "/api/v1/") && method != "GET" &&
 			!slices.Contains([]string{"/api/v1/", "/api/v1/generate", "/api/v1/chat", "/api/v1/embeddings", "/api/v1/schedule/explain", "POST /api/v1/auth/login", "POST /api/v1/auth/refresh", "POST /api/v1/auth/logout", "POST /api/v1/invitations/accept"}, pattern):
 			t.Errorf("%s changes something, and a %q may use it", pattern, need)
 		}
@@ -189,8 +189,8 @@ func TestRoutesForAdministratorsOnly(t *testing.T) {
 
 func TestOnlyWrongKeysAreSlowedDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPeople(t, GuardConfig{})
-		key := p.key(t, "alice", cluster.User)
+		p := newUsers(t, GuardConfig{})
+		key := p.key(t, "alice", cluster.RoleUser)
 		ask := func(from, key string) int {
 			r := httptest.NewRequest("POST", "/api/chat", nil)
 			r.RemoteAddr = from
@@ -219,8 +219,8 @@ func TestOnlyWrongKeysAreSlowedDown(t *testing.T) {
 }
 
 func TestHostileRequestsReachNoRoute(t *testing.T) {
-	p := newPeople(t, GuardConfig{FreeClients: true, FreeLocal: true})
-	key := p.key(t, "alice", cluster.User)
+	p := newUsers(t, GuardConfig{FreeClients: true, FreeLocal: true})
+	key := p.key(t, "alice", cluster.RoleUser)
 	for _, tc := range []struct {
 		name, method, path string
 		header             http.Header
@@ -248,8 +248,8 @@ func TestHostileRequestsReachNoRoute(t *testing.T) {
 }
 
 func TestChangesAndRefusalsAreRecorded(t *testing.T) {
-	p := newPeople(t, GuardConfig{})
-	key := p.key(t, "alice", cluster.Operator)
+	p := newUsers(t, GuardConfig{})
+	key := p.key(t, "alice", cluster.RoleOperator)
 	for _, r := range []*http.Request{
 		httptest.NewRequest("POST", "/api/pull", nil), httptest.NewRequest("POST", "/api/chat", nil), httptest.NewRequest("GET", "/api/v1/nodes", nil),
 		httptest.NewRequest("POST", "/api/v1/nodes/b/drain", nil), httptest.NewRequest("POST", "/api/v1/tokens", nil),
@@ -271,11 +271,11 @@ func BenchmarkGuard(b *testing.B) {
 	for i := range 100_000 {
 		hash := cluster.HashSecret(fmt.Sprint(i))
 		id := cluster.KeyID(hash)
-		state.Keys[id] = cluster.Key{ID: id, Hash: hash, User: "u", Role: cluster.User, Kind: cluster.SecretKey}
+		state.Keys[id] = cluster.Key{ID: id, Hash: hash, User: "u", Role: cluster.RoleUser, Kind: cluster.SecretKey}
 	}
 	secret := cluster.NewSecret()
 	hash := cluster.HashSecret(secret)
-	state.Keys[cluster.KeyID(hash)] = cluster.Key{ID: cluster.KeyID(hash), Hash: hash, User: "alice", Role: cluster.User, Kind: cluster.SecretKey}
+	state.Keys[cluster.KeyID(hash)] = cluster.Key{ID: cluster.KeyID(hash), Hash: hash, User: "alice", Role: cluster.RoleUser, Kind: cluster.SecretKey}
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		b.Fatal(err)
@@ -285,7 +285,7 @@ func BenchmarkGuard(b *testing.B) {
 		b.Fatal(err)
 	}
 	hash = cluster.HashSecret(string(signer.PublicKey().Marshal()))
-	state.Keys[cluster.KeyID(hash)] = cluster.Key{ID: cluster.KeyID(hash), Hash: hash, User: "bob", Role: cluster.User, Kind: cluster.SSHKey}
+	state.Keys[cluster.KeyID(hash)] = cluster.Key{ID: cluster.KeyID(hash), Hash: hash, User: "bob", Role: cluster.RoleUser, Kind: cluster.SSHKey}
 	guard := NewGuard(GuardConfig{}, Sessions{}, "", func() *cluster.State { return state }, nil)
 	guard.Routes(nil).HandleFunc("/api/chat", func(http.ResponseWriter, *http.Request) {})
 	ts := fmt.Sprint(time.Now().Unix())
@@ -310,7 +310,7 @@ func BenchmarkGuard(b *testing.B) {
 }
 
 func TestAnEndedSessionDoesNotLockOutALocalBrowser(t *testing.T) {
-	p := newPeople(t, GuardConfig{FreeClients: true, FreeLocal: true})
+	p := newUsers(t, GuardConfig{FreeClients: true, FreeLocal: true})
 	cookie, _, err := p.sessions.Issue(cluster.Caller{Key: "revoked"}, p.state.ClusterID, "half", time.Now())
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 )
 
 // through sends an example of a route through the door of a loopback listener, and reports whether the route got it.
-func (p *people) through(pattern, host string, header map[string]string) (bool, *httptest.ResponseRecorder) {
+func (p *users) through(pattern, host string, header map[string]string) (bool, *httptest.ResponseRecorder) {
 	r := example(pattern)
 	r.RemoteAddr, r.Host = here, host
 	r.Header.Set("Content-Type", "application/json")
@@ -29,7 +29,7 @@ func (p *people) through(pattern, host string, header map[string]string) (bool, 
 var lenient = GuardConfig{FreeClients: true, FreeLocal: true, TrustPrograms: true}
 
 func TestUnderAForeignNameAKeyHasItsOwnRightsAndNoMore(t *testing.T) {
-	p := newPeople(t, lenient)
+	p := newUsers(t, lenient)
 	for _, role := range cluster.UserRoles() {
 		key := p.key(t, string(role), role)
 		for pattern, need := range Permissions {
@@ -44,7 +44,7 @@ func TestUnderAForeignNameAKeyHasItsOwnRightsAndNoMore(t *testing.T) {
 }
 
 func TestUnderAForeignNameNothingButThePageWorksWithoutAValidKey(t *testing.T) {
-	p := newPeople(t, lenient)
+	p := newUsers(t, lenient)
 	for name, header := range map[string]map[string]string{
 		"nothing":           {},
 		"any text":          {"Authorization": "Bearer ollama"},
@@ -67,8 +67,8 @@ func TestUnderAForeignNameNothingButThePageWorksWithoutAValidKey(t *testing.T) {
 }
 
 func TestThePageWorksThroughAProxyThatChangesTheHost(t *testing.T) {
-	p := newPeople(t, lenient)
-	key := p.key(t, "ann", cluster.Operator)
+	p := newUsers(t, lenient)
+	key := p.key(t, "ann", cluster.RoleOperator)
 	session := issued(t, p, cluster.Caller{Key: cluster.KeyID(cluster.HashSecret(key))})
 	for name, tc := range map[string]struct {
 		pattern string
@@ -91,7 +91,7 @@ func TestThePageWorksThroughAProxyThatChangesTheHost(t *testing.T) {
 }
 
 func TestAnAllowedPageCanSendItsKeyToAForeignName(t *testing.T) {
-	served, w := newPeople(t, lenient).through("OPTIONS /api/chat", "ai.example", map[string]string{"Origin": "app://obsidian.md"})
+	served, w := newUsers(t, lenient).through("OPTIONS /api/chat", "ai.example", map[string]string{"Origin": "app://obsidian.md"})
 	if served || w.Code != http.StatusNoContent {
 		t.Errorf("its preflight: served %t: %d %s", served, w.Code, w.Body)
 	}

@@ -15,7 +15,7 @@ import (
 // sessionTTL is how long a session is valid. The clocks of two nodes may differ by as much.
 const sessionTTL = 15 * time.Minute
 
-// keptSessionTTL is how long a page stays signed in after its last use. machineSessionTTL is the same for the person who runs the machine.
+// keptSessionTTL is how long a page stays signed in after its last use. machineSessionTTL is the same for the user who runs the machine.
 const (
 	keptSessionTTL    = 30 * 24 * time.Hour
 	machineSessionTTL = 12 * time.Hour
@@ -31,7 +31,7 @@ const sessionPrefix = "eyJ"
 type Sessions struct {
 	Self cluster.NodeID
 	Key  ed25519.PrivateKey
-	// Boot differs at each start of the node. So a restart ends the sessions of the person who runs the machine.
+	// Boot differs at each start of the node. So a restart ends the sessions of the user who runs the machine.
 	Boot string
 	// PublicKey returns the public key of a node.
 	PublicKey func(cluster.NodeID) (ed25519.PublicKey, error)
@@ -82,7 +82,7 @@ func (s *Sessions) caller(text, half string, state *cluster.State, now time.Time
 	case err != nil:
 		return cluster.Caller{}, fmt.Errorf("%w: the session belongs to another cluster", errRefused)
 	}
-	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the same person on another machine has no rights here
+	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the same user on another machine has no rights here
 		return machine, nil
 	}
 	if claims.Subject == machineKey {

@@ -17,8 +17,8 @@ import (
 
 func TestASessionEndsWithItsKeyOrNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPeople(t, GuardConfig{})
-		key := p.key(t, "alice", cluster.Operator)
+		p := newUsers(t, GuardConfig{})
+		key := p.key(t, "alice", cluster.RoleOperator)
 		ask := func(session string) int {
 			r := httptest.NewRequest("POST", "/api/pull", nil)
 			r.Header.Set("Authorization", "Bearer "+session)
@@ -76,8 +76,8 @@ func TestASessionEndsWithItsKeyOrNode(t *testing.T) {
 
 func TestTheCookieOnlyRenewsSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPeople(t, GuardConfig{})
-		caller, err := p.guard.bearer(p.key(t, "alice", cluster.Administrator))
+		p := newUsers(t, GuardConfig{})
+		caller, err := p.guard.bearer(p.key(t, "alice", cluster.RoleAdministrator))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,7 +123,7 @@ func TestTheCookieOnlyRenewsSessions(t *testing.T) {
 	})
 }
 
-func issued(t *testing.T, p *people, caller cluster.Caller) string {
+func issued(t *testing.T, p *users, caller cluster.Caller) string {
 	t.Helper()
 	text, _, err := p.sessions.Issue(caller, p.state.ClusterID, "", time.Now())
 	if err != nil {
@@ -134,7 +134,7 @@ func issued(t *testing.T, p *people, caller cluster.Caller) string {
 
 func TestACodeSignsInOnceWithinAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPeople(t, GuardConfig{})
+		p := newUsers(t, GuardConfig{})
 		ask := func(bearer string) int {
 			r := httptest.NewRequest("POST", "/api/v1/tokens", nil)
 			r.Header.Set("Authorization", "Bearer "+bearer)

@@ -44,7 +44,7 @@ func newSigner(t *testing.T) ssh.Signer {
 }
 
 func TestTheOllamaCommandSignsIn(t *testing.T) {
-	p, laptop := newPeople(t, GuardConfig{}), newSigner(t)
+	p, laptop := newUsers(t, GuardConfig{}), newSigner(t)
 	now := time.Now()
 	if status, text := p.ask(signed(t, laptop, "POST", "/api/chat", now)); status != http.StatusForbidden || !strings.Contains(text, "ollamamax key add NAME 'ssh-ed25519 AAAA") {
 		t.Errorf("before it is added: %d %s", status, text)
@@ -54,7 +54,7 @@ func TestTheOllamaCommandSignsIn(t *testing.T) {
 	if status, text := p.ask(r); status != http.StatusForbidden || !strings.Contains(text, "set OLLAMA_HOST=http://"+r.Host+"/key/KEY") {
 		t.Errorf("without a signature: %d %s", status, text)
 	}
-	p.do(t, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{User: "alice", Role: cluster.User, Kind: cluster.SSHKey, Hash: cluster.HashSecret(string(laptop.PublicKey().Marshal()))}}})
+	p.do(t, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{User: "alice", Role: cluster.RoleUser, Kind: cluster.SSHKey, Hash: cluster.HashSecret(string(laptop.PublicKey().Marshal()))}}})
 	altered := func(change func(r *http.Request)) *http.Request {
 		r := signed(t, laptop, "POST", "/api/chat", now)
 		change(r)
@@ -85,7 +85,7 @@ func TestTheOllamaCommandSignsIn(t *testing.T) {
 		}
 	}
 	// Where no key is needed, the guard ignores signatures, as Ollama does.
-	if status, text := newPeople(t, GuardConfig{FreeClients: true}).ask(signed(t, laptop, "POST", "/api/chat", now)); status != 200 {
+	if status, text := newUsers(t, GuardConfig{FreeClients: true}).ask(signed(t, laptop, "POST", "/api/chat", now)); status != 200 {
 		t.Errorf("on loopback: %d %s", status, text)
 	}
 }

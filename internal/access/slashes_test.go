@@ -7,7 +7,7 @@ import (
 )
 
 func TestANameWithSlashesReachesItsRouteWhetherOrNotAProxyHasDecodedThem(t *testing.T) {
-	p := newPeople(t, lenient)
+	p := newUsers(t, lenient)
 	for request, want := range map[string]string{
 		"POST /api/v1/models/hf.co/ann/m:q4/download":       "POST /api/v1/models/{model}/download hf.co/ann/m:q4",
 		"POST /api/v1/models/hf.co%2Fann%2Fm%3Aq4/download": "POST /api/v1/models/{model}/download hf.co/ann/m:q4",

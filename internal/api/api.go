@@ -163,7 +163,7 @@ type Request struct {
 	Place    int             `json:"place,omitempty"`  // in the queue, from 1
 	Node     string          `json:"node"`             // the node that writes the answer, or wrote it; "" while the request waits
 	Engine   string          `json:"engine,omitempty"` // of that node; "" for its main engine
-	Why      string          `json:"why"`              // why that node was chosen, in words for people
+	Why      string          `json:"why"`              // why that node was chosen, in words for users
 	Priority string          `json:"priority"`         // high, normal or low
 	Since    time.Time       `json:"since"`
 	Deadline *time.Time      `json:"deadline,omitempty"`

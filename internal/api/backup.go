@@ -20,7 +20,7 @@ type Backup struct {
 	Models      []cluster.Wanted `json:"models"`
 	// Machines has the names of the nodes that Models and Settings mention.
 	Machines map[cluster.NodeID]string `json:"machines"`
-	People   []cluster.Person          `json:"people"`
+	Users    []cluster.UserRights      `json:"people"`
 	// Settings are the cluster's settings, without the webhook.
 	Settings cluster.Settings `json:"settings,omitempty"`
 	// SHA256 is the checksum of all other fields. It shows damage, and is no signature.
@@ -33,11 +33,11 @@ type Restored struct {
 	// Plan identifies the changes. With ?plan=, a restore is refused if it would make other changes.
 	Plan     string         `json:"plan"`
 	Models   []RestoredItem `json:"models"`
-	People   []RestoredItem `json:"people"`
+	Users    []RestoredItem `json:"people"`
 	Settings []RestoredItem `json:"settings,omitempty"`
 }
 
-// RestoredItem says what a restore does with a model or a person of the backup.
+// RestoredItem says what a restore does with a model or a user of the backup.
 type RestoredItem struct {
 	Name   string `json:"name"`
 	Action string `json:"action"`

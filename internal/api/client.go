@@ -24,10 +24,10 @@ const (
 	maxRecord   = 1 << 20  // bytes in one record of a stream, or in an error
 )
 
-// longMembers have a join token, which people must get whole.
+// longMembers have a join token, which users must get whole.
 var longMembers = []string{"token", "command"}
 
-// Client sends requests to the operators' API of one node. Responses quote engines and people, and the node may be too old to have
+// Client sends requests to the operators' API of one node. Responses quote engines and users, and the node may be too old to have
 // checked those texts. So the client makes each string of a response one short line that is safe to print: see plaintext.JSON.
 type Client struct {
 	base  string
@@ -36,7 +36,7 @@ type Client struct {
 	exact bool
 }
 
-// Base parses the address of a node and adds what people leave out: "mini" means http://mini:11435.
+// Base parses the address of a node and adds what users leave out: "mini" means http://mini:11435.
 func Base(text string) (*url.URL, error) {
 	bare := !strings.Contains(text, "://")
 	if bare {

@@ -24,12 +24,12 @@ func JoinListen(asked *cluster.Node) string {
 	return fmt.Sprintf(" --listen :%d", port)
 }
 
-// ServeCommand returns what a person types on a new machine with Linux or macOS to join without a service.
+// ServeCommand returns what a user types on a new machine with Linux or macOS to join without a service.
 func ServeCommand(token string, asked *cluster.Node) string {
 	return anyProgram + " serve --join " + token + JoinListen(asked)
 }
 
-// JoinCommands returns what a person types on a new machine: in a shell of Linux or macOS, and in an administrator's PowerShell.
+// JoinCommands returns what a user types on a new machine: in a shell of Linux or macOS, and in an administrator's PowerShell.
 //
 // The token is never an argument of a program: all users of a machine can read those.
 func JoinCommands(token string, asked *cluster.Node) (unix, windows string) {

@@ -68,7 +68,7 @@ type Models struct {
 	Models []Model `json:"models"`
 }
 
-// Deleted is the response of DELETE /api/v1/models/{model} if copies remain that people put on other machines.
+// Deleted is the response of DELETE /api/v1/models/{model} if copies remain that users put on other machines.
 type Deleted struct {
 	Kept []string `json:"kept"` // names of the nodes with these copies
 }
@@ -127,7 +127,7 @@ type Placement struct {
 	Preload *bool              `json:"preload,omitempty"`
 	// Split has several machines run the model together. Nodes may name the one that leads them.
 	Split *bool `json:"split,omitempty"`
-	// Force allows a split that is slower than people read.
+	// Force allows a split that is slower than users read.
 	Force bool `json:"force,omitempty"`
 	// Remove is the name or id of a node whose replica is deleted now, even if a user added it. The desired replicas drop to the number that
 	// remain. Only Seen may be set with it.

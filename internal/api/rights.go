@@ -13,9 +13,9 @@ type Rights struct {
 
 // Me is the response of GET /api/v1/me.
 type Me struct {
-	// Key is the key of the request. It is missing if the request has no key of a person.
+	// Key is the key of the request. It is missing if the request has no key of a user.
 	Key *Key `json:"key,omitempty"`
-	// Usage is that of all keys of this person, in the last 14 days.
+	// Usage is that of all keys of this user, in the last 14 days.
 	Usage []Usage `json:"usage"`
 	// Missing has the names of the nodes that did not answer.
 	Missing []string `json:"missing"`

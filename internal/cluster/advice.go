@@ -2,7 +2,7 @@ package cluster
 
 import "slices"
 
-// The methods of this file say what a person can do on a machine, in the words of its system. Each returns an order that names the
+// The methods of this file say what a user can do on a machine, in the words of its system. Each returns an order that names the
 // machine. It begins with a small letter and has no full stop. Commands are in backquotes.
 
 // HowToRestartOllamaMax says how to start or restart OllamaMax on the machine.

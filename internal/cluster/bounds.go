@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The limits are far above what people need. Without them a script could fill every node's memory.
+// The limits are far above what users need. Without them a script could fill every node's memory.
 const (
 	maxBarred = 1000
 	maxTokens = 1000

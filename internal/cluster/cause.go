@@ -1,6 +1,6 @@
 package cluster
 
-// Cause says why something is as it is. Code reads the Cause, and people read the sentence beside it. So a sentence can change, and can
+// Cause says why something is as it is. Code reads the Cause, and users read the sentence beside it. So a sentence can change, and can
 // quote anything. A newer node may tell a Cause that this one does not know.
 type Cause string
 
@@ -43,7 +43,7 @@ type Reason struct {
 	Text  string
 }
 
-// Because returns a reason that only people need to understand. Without a text, it is no reason.
+// Because returns a reason that only users need to understand. Without a text, it is no reason.
 func Because(text string) Reason {
 	if text == "" {
 		return Reason{}

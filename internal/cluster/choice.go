@@ -8,20 +8,20 @@ import (
 
 // candidate is one of the different models of a name. Each number is greater for the better one.
 type candidate struct {
-	model    Model
-	native   int // 1 if an engine with it needs no translation
-	personal int // 1 if a person put it into the viewer's main engine
-	agreed   int // 2 if its digest is agreed, 1 if that of its variant is
-	own      int // 2 if the viewer's main engine holds it, 1 if another of its engines does
-	alive    int // 1 if a living node holds it
-	main     int // 1 if a main engine holds it
-	count    int // engines on living nodes that hold it
+	model       Model
+	native      int // 1 if an engine with it needs no translation
+	addedByUser int // 1 if a user put it into the viewer's main engine
+	agreed      int // 2 if its digest is agreed, 1 if that of its variant is
+	own         int // 2 if the viewer's main engine holds it, 1 if another of its engines does
+	alive       int // 1 if a living node holds it
+	main        int // 1 if a main engine holds it
+	count       int // engines on living nodes that hold it
 }
 
 // rank returns the different models of a name whose engines can serve a request, the chosen one first. It prefers, in this order:
 //
 //  1. a model in an engine that has the client's own route
-//  2. the model that a person put into the viewer's main engine
+//  2. the model that a user put into the viewer's main engine
 //  3. the agreed digest, or else its variant, if a living node holds it
 //  4. the model that the viewer holds
 //  5. a model that a living node holds
@@ -63,7 +63,7 @@ func (v *View) rank(replicas []Replica, r *Request) []candidate {
 		}
 	}
 	slices.SortFunc(ranked, func(b, a candidate) int {
-		return cmp.Or(a.native-b.native, a.personal-b.personal, a.agreed*a.alive-b.agreed*b.alive, a.own-b.own, a.alive-b.alive,
+		return cmp.Or(a.native-b.native, a.addedByUser-b.addedByUser, a.agreed*a.alive-b.agreed*b.alive, a.own-b.own, a.alive-b.alive,
 			a.main-b.main, a.count-b.count, a.model.ModifiedAt.Compare(b.model.ModifiedAt), cmp.Compare(a.model.Of(), b.model.Of()),
 			cmp.Compare(a.model.Size, b.model.Size))
 	})
@@ -91,7 +91,7 @@ func (c *candidate) holdHere(r Replica) {
 	}
 	c.model, c.own = r.Model, 2
 	if !r.Model.Placed {
-		c.personal = 1
+		c.addedByUser = 1
 	}
 }
 

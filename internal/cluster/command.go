@@ -177,7 +177,7 @@ func (c Command) Format() int {
 	if c.CreateKey != nil && c.CreateKey.Key.Priority != Normal {
 		return 9
 	}
-	if c.Restore != nil && HavePriorities(c.Restore.People) {
+	if c.Restore != nil && HavePriorities(c.Restore.Users) {
 		return 9
 	}
 	if c.Restore != nil {

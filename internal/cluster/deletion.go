@@ -12,7 +12,7 @@ const (
 	InDoubt    DeletionKind = "doubt"    // by the owner, or the model store was lost
 )
 
-// Deletion is a replica that a person has deleted from a node. The node tells it until it gets the model again, so it needs no quorum.
+// Deletion is a replica that a user has deleted from a node. The node tells it until it gets the model again, so it needs no quorum.
 type Deletion struct {
 	Name    string       `json:"name"` // as CanonicalModel returns it
 	Kind    DeletionKind `json:"kind"`

@@ -33,19 +33,19 @@ const (
 // Engine describes an inference server.
 type Engine struct {
 	Name      string          `json:"name,omitempty"` // "" for a node's main engine
-	Kind      EngineKind      `json:"kind"`           // for people; code reads Can
+	Kind      EngineKind      `json:"kind"`           // for users; code reads Can
 	Version   string          `json:"version"`        // as the engine reports it; "" while unknown
 	Condition EngineCondition `json:"condition"`
-	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a person
+	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a user
 	Cause     Cause           `json:"cause,omitempty"`
-	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is for people.
+	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is for users.
 	// Newer engines get no Kind of their own, because 0.2.0 knows only three.
 	Product string `json:"product,omitempty"`
 	// Routes are the routes for a model that the engine has. An Ollama has only those of ModelRoutes here that are Extra.
 	Routes []string `json:"routes,omitempty"`
 	// Abilities is nil for an older node. Read it with Can.
 	Abilities *Abilities `json:"abilities,omitempty"`
-	// LeftOut says which of the engine's models the node does not use, and why. It is for a person.
+	// LeftOut says which of the engine's models the node does not use, and why. It is for a user.
 	LeftOut string `json:"left_out,omitempty"`
 	// Fallback is set for an engine outside this cluster.
 	Fallback *Fallback `json:"reserve,omitempty"`
@@ -79,7 +79,7 @@ const (
 	CauseNeedsPort80 Cause = "needs_port_80" // the engine can only use a registry at port 80
 )
 
-// Called returns what people call the engine's program, such as "ollama" or "vLLM".
+// Called returns what users call the engine's program, such as "ollama" or "vLLM".
 func (e *Engine) Called() string { return cmp.Or(e.Product, string(e.Kind), "engine") }
 
 // Has reports whether the engine serves a client's route. Every engine serves its Routes and the lists of models. An Ollama may also

@@ -94,7 +94,7 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 	if m, ok := v.Chosen("m", path); !ok || m.Digest != "1" || v.Meaning(&Request{Model: "m", Path: path}).Digest != "1" {
 		t.Errorf("the name means %+v, with the digest %q", m, v.Meaning(&Request{Model: "m", Path: path}).Digest)
 	}
-	for self, want := range map[NodeID]string{"a": "2", "d": ""} { // on d a person has another model of that name
+	for self, want := range map[NodeID]string{"a": "2", "d": ""} { // on d a user has another model of that name
 		v = NewView(self, time.Time{}, nodes(Dead))
 		v.Node("a").Models[0].Placed = true
 		v = NewView(self, time.Time{}, v.Nodes)

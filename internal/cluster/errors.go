@@ -52,7 +52,7 @@ var (
 	ErrUnknownModel = errors.New("unknown model")
 	// ErrUnknownPlan: no plan with this id is proposed or running.
 	ErrUnknownPlan = errors.New("no such plan is proposed or running")
-	// ErrTheirs: only other machines have the model, and people put it there. Only those people may change it.
+	// ErrTheirs: only other machines have the model, and users put it there. Only those users may change it.
 	ErrTheirs = errors.New("model was added by a user on another node")
 	// ErrContradiction: the request contradicts itself.
 	ErrContradiction = errors.New("contradiction")

@@ -54,7 +54,7 @@ func (c *Choice) Text(node string, waited time.Duration) string {
 	return fmt.Sprintf("waited %v for %s: %s", waited.Round(shortestWait), node, why)
 }
 
-// shortestWait is the shortest time that a person notices as waiting.
+// shortestWait is the shortest time that a user notices as waiting.
 const shortestWait = 100 * time.Millisecond
 
 // Explanation says to which node a request would go now, and why. It is the wire form of /api/v1/schedule/explain.
@@ -63,7 +63,7 @@ type Explanation struct {
 	Model      string      `json:"model"`
 	Policy     string      `json:"policy"`
 	Chosen     string      `json:"chosen"`  // "" if no node can serve the request now
-	Reason     string      `json:"reason"`  // one sentence for people
+	Reason     string      `json:"reason"`  // one sentence for users
 	Waiting    int         `json:"waiting"` // requests in the queue
 	Candidates []Candidate `json:"candidates"`
 	// Fallbacks has each fallback provider of the cluster.

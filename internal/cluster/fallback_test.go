@@ -13,7 +13,7 @@ func TestTheBarFromFallbackProvidersIsStoredAmongThePatterns(t *testing.T) {
 			if got, is := SplitBar(stored); is != barred || !slices.Equal(got, models) {
 				t.Errorf("%q, barred %v comes back as %q, %v", models, barred, got, is)
 			}
-			if why := (Person{Name: "ann", Role: User, Models: stored}).malformed(); why != "" {
+			if why := (UserRights{Name: "ann", Role: RoleUser, Models: stored}).malformed(); why != "" {
 				t.Errorf("%q: %s", stored, why)
 			}
 			for _, name := range []string{"llama3", "hf.co/a/b:q4"} { // as an older node reads the key

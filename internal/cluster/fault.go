@@ -81,7 +81,7 @@ type Prediction struct {
 	What     string     `json:"what"`
 	Evidence string     `json:"evidence"`
 	Cluster  string     `json:"cluster"`
-	Person   string     `json:"person"`
+	Advice   string     `json:"person"`
 	Since    time.Time  `json:"since"` // when it was foreseen
 	// The times are as in Forecast. A machine that may fail again because it has failed lately only has Latest.
 	Earliest time.Time `json:"earliest,omitzero"`

@@ -44,7 +44,7 @@ func FuzzJoinToken(f *testing.F) {
 	})
 }
 
-// FuzzKeyTexts tries what people type for a key: its text, its user, a pattern of models, and a limit.
+// FuzzKeyTexts tries what users type for a key: its text, its user, a pattern of models, and a limit.
 func FuzzKeyTexts(f *testing.F) {
 	for _, seed := range []string{KeyPrefix + strings.Repeat("a", 26), "Alice B.", "library/llama*:[a-c]?", "600/m", "100k tokens/d", "4 streams"} {
 		f.Add(seed)
@@ -75,21 +75,21 @@ func FuzzKeyTexts(f *testing.F) {
 func seedCommands() []Command {
 	hash, digest, later := HashSecret("secret"), digestOf(0), start.Add(time.Hour)
 	limits := []Limit{{Of: LimitedRequests, Count: 600, Per: time.Minute}}
-	invitation := Key{User: "u", Role: User, Kind: Invitation, Hash: hash, Models: []string{"m*"}, Limits: limits, ExpiresAt: later}
+	invitation := Key{User: "u", Role: RoleUser, Kind: Invitation, Hash: hash, Models: []string{"m*"}, Limits: limits, ExpiresAt: later}
 	return []Command{
 		{Found: &Found{ClusterID: "k", ID: "a", Name: "alpha", Addrs: addrsOf("a")}},
 		{CreateToken: &CreateToken{ID: "t", Hash: hash, ExpiresAt: later, Uses: 2}, By: "a"},
 		{Join: &Join{ID: "b", Name: "alpha", TokenID: "t", SecretHash: hash}},
 		{Place: &Place{Model: "m", Digest: &digest, Replicas: ref(EveryNode), Also: []NodeID{"b"}, Labels: &map[string]string{"k": "v"}}},
 		{CreateKey: &CreateKey{Key: invitation}},
-		{ChangeRights: &ChangeRights{User: "u", Role: new(Operator), Models: &[]string{}, NoFallback: new(true), Limits: &[]Limit{}}},
+		{ChangeRights: &ChangeRights{User: "u", Role: new(RoleOperator), Models: &[]string{}, NoFallback: new(true), Limits: &[]Limit{}}},
 		// FuzzCommands begins with the State at this point.
 		{CreateKey: &CreateKey{Key: Key{Kind: SecretKey, Hash: HashSecret("other")}, Invitation: hash}},
 		{Drain: &Drain{ID: "b", On: true}, ID: "c", Since: 1, Again: true},
 		{Update: &Update{ID: "b", Name: ref("beta"), Addrs: ref(addrsOf("b"))}, By: "b"},
 		{Place: &Place{Model: "m", Nodes: &[]NodeID{"b"}, Replicas: ref(Replicas(1)), Split: ref(true), Pin: ref(true)}},
 		{SetRoot: &SetRoot{Blob: digest, Root: Root{Hash: digest, Size: 1}}},
-		{Restore: &Restore{ID: "r", More: true, People: []Person{{Name: "p", Role: Viewer, Limits: limits}}}},
+		{Restore: &Restore{ID: "r", More: true, Users: []UserRights{{Name: "p", Role: RoleViewer, Limits: limits}}}},
 		{Restore: &Restore{ID: "r", Part: 1, Models: []Wanted{{Name: "n", Digest: digest, Replicas: 1, Nodes: []NodeID{"a"}}}}},
 		{Remove: &Remove{ID: "b", Why: "lost"}},
 		{Forget: &Forget{Model: "m", Digest: digest}},

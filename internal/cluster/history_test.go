@@ -222,7 +222,7 @@ func (h *history) command() Command {
 	case 12, 13:
 		c.Forget = &Forget{Model: strings.ToUpper(model), Digest: digest, Kept: h.IntN(3) == 0, Seen: seen}
 	case 14:
-		c.CreateKey = &CreateKey{Key: Key{User: "u", Role: User, Kind: SecretKey, Hash: hash, Models: []string{"m*"}}}
+		c.CreateKey = &CreateKey{Key: Key{User: "u", Role: RoleUser, Kind: SecretKey, Hash: hash, Models: []string{"m*"}}}
 	case 15:
 		c.RevokeKeys = &RevokeKeys{ID: KeyID(hash)}
 	}

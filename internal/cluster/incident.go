@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Severity says how much an incident matters to the people who use the cluster.
+// Severity says how much an incident matters to the users who use the cluster.
 type Severity string
 
 // The severities, the lowest first.
 const (
 	Notice   Severity = "notice"   // good to know; nobody needs to do anything
 	Warning  Severity = "warning"  // something is slower or less safe than it should be
-	Critical Severity = "critical" // a machine is out of service, or people cannot use a model
+	Critical Severity = "critical" // a machine is out of service, or users cannot use a model
 )
 
 // Incident is one fault, together with everything that it causes. Each node makes its own incidents from its own View. It is also the wire
@@ -27,12 +27,12 @@ type Incident struct {
 	Machines []Affected `json:"machines"`
 	Models   []string   `json:"models"` // as CanonicalModel returns them
 
-	// What happened, Cause, which is the most likely one, what the cluster does about it, and what a person could do. They are sentences
+	// What happened, Cause, which is the most likely one, what the cluster does about it, and what a user could do. They are sentences
 	// without the full stop. Commands are in backquotes.
 	What    string `json:"what"`
 	Cause   string `json:"cause"`
 	Cluster string `json:"cluster"`
-	Person  string `json:"person"`
+	Advice  string `json:"person"`
 
 	// Since is when the fault began, Noticed when this node was sure of it. Both are times of this node's clock.
 	Since   time.Time  `json:"since"`

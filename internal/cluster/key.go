@@ -16,19 +16,19 @@ import (
 	"time"
 )
 
-// UserRole says what a person or a program may do. Each role includes the lesser ones.
+// UserRole says what a user or a program may do. Each role includes the lesser ones.
 type UserRole string
 
 // The roles.
 const (
-	Viewer        UserRole = "viewer"        // reads lists and status
-	User          UserRole = "user"          // sends prompts
-	Operator      UserRole = "operator"      // pulls, creates, deletes and places models, drains machines
-	Administrator UserRole = "administrator" // manages people, keys and machines
+	RoleViewer        UserRole = "viewer"        // reads lists and status
+	RoleUser          UserRole = "user"          // sends prompts
+	RoleOperator      UserRole = "operator"      // pulls, creates, deletes and places models, drains machines
+	RoleAdministrator UserRole = "administrator" // manages users, keys and machines
 )
 
 // UserRoles returns all roles, the least first.
-func UserRoles() []UserRole { return []UserRole{Viewer, User, Operator, Administrator} }
+func UserRoles() []UserRole { return []UserRole{RoleViewer, RoleUser, RoleOperator, RoleAdministrator} }
 
 // Includes reports whether the role may do everything that the other role may.
 func (r UserRole) Includes(other UserRole) bool {
@@ -38,7 +38,7 @@ func (r UserRole) Includes(other UserRole) bool {
 // ParseRole returns the role with that name. "admin" is short for "administrator".
 func ParseRole(text string) (UserRole, error) {
 	if strings.EqualFold(text, "admin") {
-		return Administrator, nil
+		return RoleAdministrator, nil
 	}
 	if r := UserRole(strings.ToLower(text)); slices.Contains(UserRoles(), r) {
 		return r, nil
@@ -56,11 +56,11 @@ const (
 	Invitation KeyKind = "invitation" // exchanges a secret text for a key, once
 )
 
-// Key lets a person or a program use the cluster. All keys with the same User belong to one user.
+// Key lets a user or a program use the cluster. All keys with the same User belong to one user.
 type Key struct {
 	// ID is the first part of the hash; see KeyID.
 	ID string `json:"id"`
-	// User is the name of the person or program, in lower case.
+	// User is the name of the user or program, in lower case.
 	User string   `json:"user"`
 	Role UserRole `json:"role"`
 	Kind KeyKind  `json:"kind"`
@@ -180,7 +180,7 @@ func (c *CreateKey) malformed() string {
 	case c.Invitation != nil:
 		return ""
 	}
-	return k.Person().malformed()
+	return k.UserRights().malformed()
 }
 
 // sameAs compares two keys, but not their CreatedAt.
@@ -252,7 +252,7 @@ func ValidPattern(pattern string) bool {
 	return err == nil && pattern != "" && len(pattern) <= 200 && !strings.ContainsFunc(pattern, func(r rune) bool { return r <= ' ' || r == 0x7f })
 }
 
-// Caller is the person or program that sent a request.
+// Caller is the user or program that sent a request.
 type Caller struct {
 	User     string // "" if the node does not ask for keys
 	Key      string // the id of the key
@@ -266,7 +266,7 @@ type Caller struct {
 	Trusted bool
 }
 
-// MachineKey takes the place of a key's id for the person who runs a machine. The State has no such key.
+// MachineKey takes the place of a key's id for the user who runs a machine. The State has no such key.
 const MachineKey = "machine"
 
 // Restricted reports whether the caller's key is for some models only.

@@ -35,7 +35,7 @@ func TestAnInvitationGivesOneKeyEvenIfTheResponseIsLost(t *testing.T) {
 	at := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	s, do := keyed(t)
 	code, key := HashSecret(NewSecret()), HashSecret(NewSecret())
-	invite := Command{CreateKey: &CreateKey{Key: Key{User: "alice", Role: Operator, Kind: Invitation, Hash: code, Models: []string{"llama*"}, ExpiresAt: at.Add(time.Hour)}}}
+	invite := Command{CreateKey: &CreateKey{Key: Key{User: "alice", Role: RoleOperator, Kind: Invitation, Hash: code, Models: []string{"llama*"}, ExpiresAt: at.Add(time.Hour)}}}
 	accept := func(hash []byte) Command {
 		return Command{CreateKey: &CreateKey{Key: Key{Kind: SecretKey, Hash: hash}, Invitation: code}}
 	}
@@ -50,7 +50,7 @@ func TestAnInvitationGivesOneKeyEvenIfTheResponseIsLost(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if k, err := s.FindKey(key, at.Add(time.Minute)); err != nil || k.User != "alice" || k.Role != Operator || k.Kind != SecretKey || len(k.Models) != 1 || !k.ExpiresAt.IsZero() {
+	if k, err := s.FindKey(key, at.Add(time.Minute)); err != nil || k.User != "alice" || k.Role != RoleOperator || k.Kind != SecretKey || len(k.Models) != 1 || !k.ExpiresAt.IsZero() {
 		t.Errorf("the key is %+v, %v", k, err)
 	}
 	if err := do(at.Add(time.Minute), accept(HashSecret(NewSecret()))); !errors.Is(err, ErrKeyUnknown) {
@@ -68,17 +68,17 @@ func TestKeysAreCreatedOnceAndRevoked(t *testing.T) {
 		return do(at, Command{CreateKey: &CreateKey{Key: Key{User: user, Role: role, Kind: SecretKey, Hash: HashSecret(secret), ExpiresAt: expires}}})
 	}
 	for range 2 {
-		if err := create("alice", "one", User, at.Add(time.Hour)); err != nil {
+		if err := create("alice", "one", RoleUser, at.Add(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := create("bob", "one", User, time.Time{}); !errors.Is(err, ErrKeyTaken) {
+	if err := create("bob", "one", RoleUser, time.Time{}); !errors.Is(err, ErrKeyTaken) {
 		t.Errorf("somebody else's key: %v", err)
 	}
-	if err := create("alice", "one", Administrator, at.Add(time.Hour)); !errors.Is(err, ErrKeyTaken) {
+	if err := create("alice", "one", RoleAdministrator, at.Add(time.Hour)); !errors.Is(err, ErrKeyTaken) {
 		t.Errorf("the same key with another role: %v", err)
 	}
-	for _, bad := range []Key{{User: "Alice", Role: User}, {User: "", Role: User}, {User: "a b", Role: User}, {User: "alice", Role: "king"}, {User: "alice", Role: User, Models: []string{"["}}} {
+	for _, bad := range []Key{{User: "Alice", Role: RoleUser}, {User: "", Role: RoleUser}, {User: "a b", Role: RoleUser}, {User: "alice", Role: "king"}, {User: "alice", Role: RoleUser, Models: []string{"["}}} {
 		bad.Kind, bad.Hash = SecretKey, HashSecret("bad")
 		if err := do(at, Command{CreateKey: &CreateKey{Key: bad}}); !errors.Is(err, ErrBadCommand) {
 			t.Errorf("%+v: %v", bad, err)
@@ -88,7 +88,7 @@ func TestKeysAreCreatedOnceAndRevoked(t *testing.T) {
 		t.Errorf("after its end: %v", err)
 	}
 	for _, secret := range []string{"two", "three"} {
-		if err := create("bob", secret, User, time.Time{}); err != nil {
+		if err := create("bob", secret, RoleUser, time.Time{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -136,7 +136,7 @@ func TestThePreviousVersionReadsAStateWithoutKeys(t *testing.T) {
 	if err != nil || !strings.HasPrefix(string(before), `{"format":4,`) || strings.Contains(string(before), `"keys"`) {
 		t.Errorf("without keys: %s %v", before, err)
 	}
-	if err := do(time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC), Command{CreateKey: &CreateKey{Key: Key{User: "alice", Role: User, Kind: SecretKey, Hash: HashSecret("x")}}}); err != nil {
+	if err := do(time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC), Command{CreateKey: &CreateKey{Key: Key{User: "alice", Role: RoleUser, Kind: SecretKey, Hash: HashSecret("x")}}}); err != nil {
 		t.Fatal(err)
 	}
 	after, err := s.Encode()

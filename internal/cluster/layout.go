@@ -59,7 +59,7 @@ func FillGPUs(gpus []GPU, layers []int64) []int {
 // ErrOllamaOnly says that a model cannot be spread, because llama.cpp cannot read it.
 var ErrOllamaOnly = errors.New("only Ollama's own runner can read this file")
 
-// CannotSpread returns an ErrOllamaOnly for people if llama.cpp cannot read the model; nil if it can, or if nobody knows.
+// CannotSpread returns an ErrOllamaOnly for users if llama.cpp cannot read the model; nil if it can, or if nobody knows.
 func (f *Footprint) CannotSpread(model string) error {
 	if f == nil || f.OllamaOnly == "" {
 		return nil

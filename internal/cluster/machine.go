@@ -28,7 +28,7 @@ type Machine struct {
 	Load           Load  `json:"load"`
 	// GPUs are the makers of the GPUs that an engine may use, as far as the system reports them.
 	GPUs []string `json:"gpus,omitempty"`
-	// Portable says that the machine has a battery. People often close such a machine or carry it away.
+	// Portable says that the machine has a battery. Users often close such a machine or carry it away.
 	Portable bool `json:"portable,omitempty"`
 	// OnBattery says that it runs on that battery now. Versions up to 0.5.0 do not tell.
 	OnBattery bool `json:"on_battery,omitempty"`

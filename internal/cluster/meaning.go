@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Engines may hold different models under one name: other versions from a registry, a model that a person made, or the same weights in
+// Engines may hold different models under one name: other versions from a registry, a model that a user made, or the same weights in
 // another program. A name means one of them, the chosen model. This file says which of the others may answer too.
 
 // Accepts says which holders of a name may answer a request.
@@ -15,7 +15,7 @@ type Accepts int8
 const (
 	// ChosenModel accepts the chosen model and its variants for other runners.
 	ChosenModel Accepts = iota
-	// ExactModel accepts not even a variant. People store the result or compare it with earlier ones, as with embeddings.
+	// ExactModel accepts not even a variant. Users store the result or compare it with earlier ones, as with embeddings.
 	ExactModel
 	// ChosenFirst is ChosenModel, but any other holder answers if the chosen model cannot.
 	ChosenFirst
@@ -115,8 +115,8 @@ func (m Meaning) isInSameUpdate(replica Replica) bool {
 	return hasNext || getsChosen
 }
 
-// partner returns the best digest, if its holders may share the load with models that have no digest. A model that a person made from
-// another one may not: it has that person's system prompt or template.
+// partner returns the best digest, if its holders may share the load with models that have no digest. A model that a user made from
+// another one may not: it has that user's system prompt or template.
 func partner(ranked []candidate) string {
 	hasDigest := func(c candidate) bool { return c.model.Of() != "" }
 	i := slices.IndexFunc(ranked, hasDigest)

@@ -166,7 +166,7 @@ type Node struct {
 	// Blobs are the files of models that the node can send to other nodes or is fetching.
 	Blobs   []Blob  `json:"blobs,omitempty"`
 	Fetches []Fetch `json:"fetches,omitempty"`
-	// Deletions are the replicas that people have deleted from this node.
+	// Deletions are the replicas that users have deleted from this node.
 	Deletions []Deletion `json:"deletions,omitempty"`
 	// Demand has the models that this node's clients use, whichever node answers. It is sorted by name.
 	Demand []Demand `json:"demand,omitempty"`

@@ -53,7 +53,7 @@ func (c Caller) PriorityFor(asked Priority) Priority {
 	return asked
 }
 
-// HavePriorities reports whether one of the people has a priority.
-func HavePriorities(people []Person) bool {
-	return slices.ContainsFunc(people, func(p Person) bool { return p.Priority != Normal })
+// HavePriorities reports whether one of the users has a priority.
+func HavePriorities(users []UserRights) bool {
+	return slices.ContainsFunc(users, func(p UserRights) bool { return p.Priority != Normal })
 }

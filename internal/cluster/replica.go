@@ -59,9 +59,9 @@ type Model struct {
 	// Damaged says that a file of the model no longer matches its digest.
 	Damaged bool `json:"damaged,omitempty"`
 	// Placed says that the cluster put this copy there on its own, and may remove or replace it. Every other copy
-	// belongs to a person.
+	// belongs to a user.
 	Placed bool `json:"placed,omitempty"`
-	// Made says that a client of another node created this placed copy. The cluster removes it only when a person
+	// Made says that a client of another node created this placed copy. The cluster removes it only when a user
 	// deletes the model.
 	Made bool `json:"made,omitempty"`
 	// Spread says how the node runs the model together with others, such as "about 6 tokens a second over studio and closet",

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Person is a user with the rights that a Key gives, but without the key.
-type Person struct {
+// UserRights is a user with the rights that a Key gives, but without the key.
+type UserRights struct {
 	Name     string   `json:"name"`
 	Role     UserRole `json:"role"`
 	Models   []string `json:"models,omitempty"`
@@ -17,11 +17,13 @@ type Person struct {
 	Priority Priority `json:"priority,omitzero"`
 }
 
-// Person returns the key's user and rights.
-func (k Key) Person() Person { return Person{k.User, k.Role, k.Models, k.Limits, k.Priority} }
+// UserRights returns the key's user and rights.
+func (k Key) UserRights() UserRights {
+	return UserRights{k.User, k.Role, k.Models, k.Limits, k.Priority}
+}
 
-// malformed returns what is malformed about the person, or "".
-func (p Person) malformed() string {
+// malformed returns what is malformed about the user, or "".
+func (p UserRights) malformed() string {
 	switch {
 	case !validName(p.Name) || strings.ToLower(p.Name) != p.Name:
 		return "the user's name is malformed"
@@ -49,7 +51,7 @@ func (s *State) Users() map[string]bool {
 	return names
 }
 
-// Restore adds models and people from a backup: all of them, or none. It changes no model that the cluster wants, and no person whom the
+// Restore adds models and users from a backup: all of them, or none. It changes no model that the cluster wants, and no user whom the
 // cluster knows. So the State only goes forward, and keeps its Incarnation.
 //
 // A large Restore comes in parts, because Raft must get each command through a thin link in time. The last part puts all into effect.
@@ -59,8 +61,8 @@ type Restore struct {
 	Part int    `json:"part,omitempty"`
 	More bool   `json:"more,omitempty"`
 	// The Version of each model is that of the deletion which the proposer saw; 0 if the State did not know the name.
-	Models []Wanted `json:"models,omitempty"`
-	People []Person `json:"people,omitempty"`
+	Models []Wanted     `json:"models,omitempty"`
+	Users  []UserRights `json:"people,omitempty"`
 	// Settings are those that the cluster lacks.
 	Settings Settings `json:"settings,omitempty"`
 }
@@ -80,9 +82,9 @@ func (r Restore) Parts() []*Restore {
 		part := partFor(w)
 		part.Models = append(part.Models, w)
 	}
-	for _, p := range r.People {
+	for _, p := range r.Users {
 		part := partFor(p)
-		part.People = append(part.People, p)
+		part.Users = append(part.Users, p)
 	}
 	for _, s := range r.Settings {
 		part := partFor(s)
@@ -91,7 +93,7 @@ func (r Restore) Parts() []*Restore {
 	return parts
 }
 
-// Malformed returns what is malformed about the models, people and settings, or "".
+// Malformed returns what is malformed about the models, users and settings, or "".
 func (r Restore) Malformed() string {
 	if len(r.Settings) > maxSettings {
 		return "it has too many settings"
@@ -113,7 +115,7 @@ func (r Restore) Malformed() string {
 			return fmt.Sprintf("model %.80q: %s", w.Name, why)
 		}
 	}
-	for _, p := range r.People {
+	for _, p := range r.Users {
 		if why := p.malformed(); why != "" {
 			return fmt.Sprintf("user %.80q: %s", p.Name, why)
 		}
@@ -127,7 +129,7 @@ func (s *State) restore(r Restore) (*State, error) {
 		if earlier == nil || earlier.ID != r.ID || earlier.Part != r.Part-1 {
 			return s, Explained(ErrChanged, "another restore was started in the meantime")
 		}
-		r.Models, r.People = slices.Concat(earlier.Models, r.Models), slices.Concat(earlier.People, r.People)
+		r.Models, r.Users = slices.Concat(earlier.Models, r.Models), slices.Concat(earlier.Users, r.Users)
 		r.Settings = slices.Concat(earlier.Settings, r.Settings)
 	}
 	added := 0
@@ -136,7 +138,7 @@ func (s *State) restore(r Restore) (*State, error) {
 			added++
 		}
 	}
-	if max(len(r.Models), len(s.Models)+added) > maxWanted || len(s.Keyless)+len(r.People) > maxKeys {
+	if max(len(r.Models), len(s.Models)+added) > maxWanted || len(s.Keyless)+len(r.Users) > maxKeys {
 		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would have more than %d models or %d users: restore into a new cluster", maxWanted, maxKeys))
 	}
 	n := s.next()
@@ -157,7 +159,7 @@ func (s *State) restore(r Restore) (*State, error) {
 		n.Models[key] = w
 	}
 	known := s.Users()
-	for _, p := range r.People {
+	for _, p := range r.Users {
 		if known[p.Name] {
 			return s, Explained(ErrChanged, "the user "+p.Name+" was added in the meantime")
 		}
@@ -169,7 +171,7 @@ func (s *State) restore(r Restore) (*State, error) {
 	return n, nil
 }
 
-// dropKeyless removes a person from s.Keyless. The caller must own s: see next.
+// dropKeyless removes a user from s.Keyless. The caller must own s: see next.
 func (s *State) dropKeyless(name string) {
 	if _, ok := s.Keyless[name]; ok {
 		s.Keyless = maps.Clone(s.Keyless)

@@ -19,7 +19,7 @@ type ChangeRights struct {
 	Limits     *[]Limit  `json:"limits,omitempty"`
 	Priority   *Priority `json:"priority,omitempty"`
 
-	// KeepAdministrator refuses the change if no key could manage people afterwards.
+	// KeepAdministrator refuses the change if no key could manage users afterwards.
 	KeepAdministrator bool `json:"keep_administrator,omitempty"`
 }
 
@@ -31,11 +31,11 @@ func (c *ChangeRights) malformed() string {
 	if (c.ID == "") == (c.User == "") || len(c.ID)+len(c.User) > 128 {
 		return "it must name either a key or a user"
 	}
-	return c.changed(Person{Name: "anybody", Role: User}).malformed()
+	return c.changed(UserRights{Name: "anybody", Role: RoleUser}).malformed()
 }
 
-// changed returns a person with the new rights.
-func (c *ChangeRights) changed(p Person) Person {
+// changed returns a user with the new rights.
+func (c *ChangeRights) changed(p UserRights) UserRights {
 	models, barred := SplitBar(p.Models)
 	p.Models = JoinBar(slices.Clone(valueOr(c.Models, models)), valueOr(c.NoFallback, barred))
 	p.Role, p.Priority = valueOr(c.Role, p.Role), valueOr(c.Priority, p.Priority)
@@ -60,7 +60,7 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 	n := s.next()
 	n.Keys = maps.Clone(s.Keys)
 	waiting, found := s.Keyless[c.User]
-	changed := []Person{}
+	changed := []UserRights{}
 	if found {
 		n.Keyless = maps.Clone(s.Keyless)
 		n.Keyless[c.User] = c.changed(waiting)
@@ -68,7 +68,7 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 	}
 	for id, k := range s.Keys {
 		if c.Concerns(k) {
-			p := c.changed(k.Person())
+			p := c.changed(k.UserRights())
 			k.Role, k.Models, k.Limits, k.Priority = p.Role, p.Models, p.Limits, p.Priority
 			n.Keys[id], changed = k, append(changed, p)
 		}
@@ -78,7 +78,7 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 		return s, Explained(ErrKeyUnknown, "there is no user named "+c.User)
 	case len(changed) == 0:
 		return s, Explained(ErrKeyUnknown, "there is no API key with the id "+c.ID)
-	case slices.ContainsFunc(changed, func(p Person) bool { return p.malformed() != "" }): // the bar counts as a pattern
+	case slices.ContainsFunc(changed, func(p UserRights) bool { return p.malformed() != "" }): // the bar counts as a pattern
 		return s, Explained(ErrNotAllowed, "an API key would have too many model patterns: use fewer")
 	case c.KeepAdministrator && !n.hasAdministrator(at):
 		return s, Explained(ErrNotAllowed, "no admin would be left: first give another user the admin role, with access to all models")
@@ -86,11 +86,11 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 	return n, nil
 }
 
-// hasAdministrator reports whether a valid key can manage people on the page and through the API.
+// hasAdministrator reports whether a valid key can manage users on the page and through the API.
 func (s *State) hasAdministrator(at time.Time) bool {
 	for _, k := range s.Keys {
 		models, _ := SplitBar(k.Models)
-		if k.Role == Administrator && k.Kind == SecretKey && len(models) == 0 && !k.expired(at) {
+		if k.Role == RoleAdministrator && k.Kind == SecretKey && len(models) == 0 && !k.expired(at) {
 			return true
 		}
 	}

@@ -27,23 +27,23 @@ func idOf(secret string) string { return KeyID(HashSecret(secret)) }
 func TestAChangeOfRightsTouchesOnlyWhatItNames(t *testing.T) {
 	limits := []Limit{{Of: LimitedStreams, Count: 2}}
 	s, change := withKeys(t, map[string]Key{
-		"phone":  {User: "ann", Role: User, Kind: SecretKey, Models: JoinBar([]string{"llama*"}, true), Limits: limits},
-		"letter": {User: "ann", Role: Viewer, Kind: Invitation},
-		"other":  {User: "bob", Role: User, Kind: SecretKey},
+		"phone":  {User: "ann", Role: RoleUser, Kind: SecretKey, Models: JoinBar([]string{"llama*"}, true), Limits: limits},
+		"letter": {User: "ann", Role: RoleViewer, Kind: Invitation},
+		"other":  {User: "bob", Role: RoleUser, Kind: SecretKey},
 	})
 	before := *s
-	if err := change(ChangeRights{User: "ann", Role: new(Operator), Models: &[]string{}}); err != nil {
+	if err := change(ChangeRights{User: "ann", Role: new(RoleOperator), Models: &[]string{}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := change(ChangeRights{ID: idOf("letter"), Priority: new(Low)}); err != nil {
 		t.Fatal(err)
 	}
 	phone, letter, other := before.Keys[idOf("phone")], before.Keys[idOf("letter")], before.Keys[idOf("other")]
-	if phone.Role != User {
+	if phone.Role != RoleUser {
 		t.Error("the earlier State has changed")
 	}
-	phone.Role, phone.Models = Operator, JoinBar(nil, true)
-	letter.Role, letter.Priority = Operator, Low
+	phone.Role, phone.Models = RoleOperator, JoinBar(nil, true)
+	letter.Role, letter.Priority = RoleOperator, Low
 	if diff := cmp.Diff(map[string]Key{phone.ID: phone, letter.ID: letter, other.ID: other}, s.Keys); diff != "" {
 		t.Error(diff)
 	}
@@ -59,22 +59,22 @@ func TestAChangeOfRightsTouchesOnlyWhatItNames(t *testing.T) {
 
 func TestTheLastAdministratorStays(t *testing.T) {
 	_, change := withKeys(t, map[string]Key{
-		"ann":     {User: "ann", Role: Administrator, Kind: SecretKey},
-		"bob":     {User: "bob", Role: Administrator, Kind: SecretKey},
-		"invited": {User: "cy", Role: Administrator, Kind: Invitation},
-		"narrow":  {User: "di", Role: Administrator, Kind: SecretKey, Models: []string{"llama*"}},
-		"expired": {User: "ed", Role: Administrator, Kind: SecretKey, ExpiresAt: time.Date(2026, 1, 2, 0, 1, 0, 0, time.UTC)},
+		"ann":     {User: "ann", Role: RoleAdministrator, Kind: SecretKey},
+		"bob":     {User: "bob", Role: RoleAdministrator, Kind: SecretKey},
+		"invited": {User: "cy", Role: RoleAdministrator, Kind: Invitation},
+		"narrow":  {User: "di", Role: RoleAdministrator, Kind: SecretKey, Models: []string{"llama*"}},
+		"expired": {User: "ed", Role: RoleAdministrator, Kind: SecretKey, ExpiresAt: time.Date(2026, 1, 2, 0, 1, 0, 0, time.UTC)},
 	})
 	for _, step := range []struct {
 		name   string
 		change ChangeRights
 		want   error
 	}{
-		{"one of two", ChangeRights{User: "bob", Role: new(User), KeepAdministrator: true}, nil},
-		{"the last one", ChangeRights{User: "ann", Role: new(Operator), KeepAdministrator: true}, ErrNotAllowed},
+		{"one of two", ChangeRights{User: "bob", Role: new(RoleUser), KeepAdministrator: true}, nil},
+		{"the last one", ChangeRights{User: "ann", Role: new(RoleOperator), KeepAdministrator: true}, ErrNotAllowed},
 		{"her models", ChangeRights{ID: idOf("ann"), Models: &[]string{"m"}, KeepAdministrator: true}, ErrNotAllowed},
 		{"her reserves", ChangeRights{User: "ann", NoFallback: new(true), KeepAdministrator: true}, nil},
-		{"by the owner of a machine", ChangeRights{User: "ann", Role: new(User)}, nil},
+		{"by the owner of a machine", ChangeRights{User: "ann", Role: new(RoleUser)}, nil},
 	} {
 		if err := change(step.change); !errors.Is(err, step.want) {
 			t.Errorf("%s: %v, want %v", step.name, err, step.want)

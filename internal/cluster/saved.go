@@ -15,7 +15,7 @@ type PromptCache struct {
 	Bytes int64 `json:"bytes"`
 	// Standby says that the node copies each file to a second machine.
 	Standby bool `json:"standby,omitempty"`
-	// Trouble says why the node saves nothing now, or nothing of a model. It is for a person.
+	// Trouble says why the node saves nothing now, or nothing of a model. It is for a user.
 	Trouble string `json:"trouble,omitempty"`
 	// Unverified says that no loaded model has shown yet that the engine can save.
 	Unverified bool `json:"unverified,omitempty"`
@@ -58,7 +58,7 @@ type Restored struct {
 	Saved time.Duration
 }
 
-// Text returns a short sentence for people.
+// Text returns a short sentence for users.
 func (r *Restored) Text() string {
 	saved := r.Saved.Round(100 * time.Millisecond)
 	return fmt.Sprintf("restored %d tokens from the persistent KV cache on %s, which saved about %v", r.Tokens, r.From, saved)

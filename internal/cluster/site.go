@@ -20,7 +20,7 @@ type Site struct {
 	Machine string `json:"machine,omitempty"`
 }
 
-// Address returns the host and the port, for a person. It is "" for a nil Site.
+// Address returns the host and the port, for a user. It is "" for a nil Site.
 func (s *Site) Address() string {
 	if s == nil {
 		return ""
@@ -113,7 +113,7 @@ func isLoopback(ip string) bool {
 	return err == nil && (addr.IsLoopback() || addr.IsUnspecified())
 }
 
-// HowToMend says what a person can do about an engine beside the main one that does not run.
+// HowToMend says what a user can do about an engine beside the main one that does not run.
 func (t Target) HowToMend() string {
 	if t.Engine.Ours {
 		return "check the OllamaMax log on " + t.Node.Name + ", the node that starts this engine"
@@ -121,7 +121,7 @@ func (t Target) HowToMend() string {
 	return "start it, or " + t.HowToRemove()
 }
 
-// HowToRemove says how a person removes an added engine.
+// HowToRemove says how a user removes an added engine.
 func (t Target) HowToRemove() string {
 	return "run `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
 }

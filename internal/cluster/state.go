@@ -58,10 +58,10 @@ type State struct {
 	Models map[string]Wanted `json:"models"`
 	// Roots are a remainder of earlier versions; see Root. The keys are digests of blobs.
 	Roots map[string]Root `json:"roots"`
-	// Keys are the keys of the people and programs that may use the cluster, by id.
+	// Keys are the keys of the users and programs that may use the cluster, by id.
 	Keys map[string]Key `json:"keys,omitempty"`
-	// Keyless are the people who came back from a backup and have no key yet, by name. They have no access.
-	Keyless map[string]Person `json:"keyless,omitempty"`
+	// Keyless are the users who came back from a backup and have no key yet, by name. They have no access.
+	Keyless map[string]UserRights `json:"keyless,omitempty"`
 	// Restoring holds the first parts of a Restore, which have no effect yet. If the last part never comes, the next Restore drops them.
 	Restoring *Restore `json:"restoring,omitempty"`
 	// Settings replace the defaults of the nodes' configurations. SettingsVersion is the Version at which an admin last changed them.
@@ -129,7 +129,7 @@ func NewState() *State {
 		Models:     map[string]Wanted{},
 		Roots:      map[string]Root{},
 		Keys:       map[string]Key{},
-		Keyless:    map[string]Person{},
+		Keyless:    map[string]UserRights{},
 	}
 }
 

@@ -123,7 +123,7 @@ func (t Target) ID() EngineID {
 	return EngineID{t.Node.ID, t.Engine.Name}
 }
 
-// Name returns the engine's name for people: "pc" for the main engine of that node, and "pc/vllm" for another one.
+// Name returns the engine's name for users: "pc" for the main engine of that node, and "pc/vllm" for another one.
 func (t Target) Name() string {
 	if t.IsMain() {
 		return t.Node.Name

@@ -10,7 +10,7 @@ import (
 )
 
 // One name in a registry may have variants: a Mac pulls the one for MLX, and a PC the GGUF. They have different digests, and are the same
-// model for people. Ollama does not tell which variants a name has besides the pulled one. So an MLX and a GGUF of one name count as
+// model for users. Ollama does not tell which variants a name has besides the pulled one. So an MLX and a GGUF of one name count as
 // variants unless something speaks against it.
 
 // MLX is the Runner of the variants for Apple silicon. All other runners read GGUF.
@@ -61,7 +61,7 @@ func (d description) sameFamily(o description) bool {
 // similarSize reports whether two models may have the same weights, one with 4 bits each and one with 16. A size of 0 is unknown.
 func similarSize(a, b int64) bool { return min(a, b) <= 0 || max(a, b)/4 <= min(a, b) }
 
-// markVariants sets VariantOf in the replicas of one name. made is a digest that a person made; "" if none is known.
+// markVariants sets VariantOf in the replicas of one name. made is a digest that a user made; "" if none is known.
 func markVariants(replicas []Replica, made string) {
 	mlx := func(r Replica) bool { return r.Model.MLX() }
 	if !slices.ContainsFunc(replicas, mlx) {
@@ -88,7 +88,7 @@ type pulledModel struct {
 	description
 }
 
-// pulledModels returns one replica for each digest that may come from a registry. The one that a person pulled last comes first.
+// pulledModels returns one replica for each digest that may come from a registry. The one that a user pulled last comes first.
 func pulledModels(replicas []Replica, made string) (pulled []pulledModel) {
 	skip := map[string]bool{"": true, made: true}
 	models := make([]Model, len(replicas))

@@ -69,7 +69,7 @@ func TestModelsOfVeryDifferentSizesAreNoVariants(t *testing.T) {
 	}
 }
 
-func TestAModelThatAPersonMadeHasNoVariant(t *testing.T) {
+func TestAModelThatAUserMadeHasNoVariant(t *testing.T) {
 	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), holder(t, "pc", "b", ggufDetails, 1))
 	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b", Made: true}})
 	if v.SameModel("q", "a", "b") || v.SameModel("q", "b", "a") {

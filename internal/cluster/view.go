@@ -30,7 +30,7 @@ type View struct {
 	catalog   *catalog                    // of engines
 	loaded    []map[string]*Loaded        // for each of engines, by CanonicalModel
 	holders   []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
-	made      map[string]string           // the wanted digests that people have made, by CanonicalModel
+	made      map[string]string           // the wanted digests that users have made, by CanonicalModel
 	fallbacks fallbackIndex
 }
 

@@ -95,9 +95,9 @@ type Wanted struct {
 	// Split says that the model is larger than any machine. Nodes then names only the lead, which holds the files and
 	// spreads the layers over the memory that other nodes lend. See package split.
 	Split bool `json:"split,omitempty"`
-	// OrWhole says that no person has asked for the split. While it is not possible, the lead runs the model alone, as it did before.
+	// OrWhole says that no user has asked for the split. While it is not possible, the lead runs the model alone, as it did before.
 	OrWhole bool `json:"or_whole,omitempty"`
-	// Made says that a person made this digest, so no registry has it. Only that person may replace it by another
+	// Made says that a user made this digest, so no registry has it. Only that user may replace it by another
 	// digest.
 	Made bool `json:"made,omitempty"`
 	// Replaces are the replicas that users added, and that an update to this digest may replace.
@@ -340,7 +340,7 @@ func (s *State) WantedModel(name string) (Wanted, bool) {
 	return w, ok && w.Deleted == nil
 }
 
-// Takes reports whether the deletion of the model also deletes this copy. A copy that a person pulled or made on this
+// Takes reports whether the deletion of the model also deletes this copy. A copy that a user pulled or made on this
 // machine stays. So does a copy that another node's client made, if the cluster had agreed on another digest for the
 // name.
 func (w Wanted) Takes(m Model) bool {

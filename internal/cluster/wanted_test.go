@@ -172,11 +172,11 @@ func TestAFootprintGrowsWithTheContext(t *testing.T) {
 	}
 }
 
-func TestAPersonsLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
+func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 	for what, tc := range map[string]struct {
 		wanted    string
 		condition Condition
-		own       bool // a person put the old model on this machine
+		own       bool // a user put the old model on this machine
 		digest    string
 	}{
 		"nothing is agreed":          {"", Alive, false, "old"},

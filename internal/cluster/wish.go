@@ -17,7 +17,7 @@ type Wish struct {
 	Update bool `json:"update,omitempty"`
 	// Manifest is a node that has the model's manifest.
 	Manifest NodeID `json:"manifest,omitempty"`
-	// Asked is the machine on which a person asked for the model; empty: none.
+	// Asked is the machine on which a user asked for the model; empty: none.
 	Asked NodeID `json:"asked,omitempty"`
 	// Deferred: the change was made without a quorum. The leader refuses it unless the name's Wanted still has the version Place.Seen,
 	// which is 0 if there was none.
@@ -30,7 +30,7 @@ type Placed struct {
 	Version uint64   `json:"version,omitempty"` // the version of the name's Wanted
 	// Refusals tell which nodes get no replica of a model that every node is to hold.
 	Refusals []Refusal `json:"refusals,omitempty"`
-	// Warnings are whole sentences for the person who asked, such as that the model may not fit into memory.
+	// Warnings are whole sentences for the user who asked, such as that the model may not fit into memory.
 	Warnings []string `json:"warnings,omitempty"`
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAdminIsShortForAdministrator(t *testing.T) {
-	if role, err := ParseRole("Admin"); role != Administrator || err != nil {
+	if role, err := ParseRole("Admin"); role != RoleAdministrator || err != nil {
 		t.Errorf("got %q, %v", role, err)
 	}
 }

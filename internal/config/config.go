@@ -78,7 +78,7 @@ type Node struct {
 	StopDelay time.Duration `yaml:"stop_delay"`
 	// StopGrace is how long a stopping node then waits for running responses, from 1s to 1h. Default 30s.
 	StopGrace time.Duration `yaml:"stop_grace"`
-	// RunDir is the folder where a service leaves its address and a secret for the person who installed it. It is "" if a person runs the node.
+	// RunDir is the folder where a service leaves its address and a secret for the user who installed it. It is "" if a user runs the node.
 	RunDir string `yaml:"-"`
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/goccy/go-yaml"
 )
 
-func TestEnginesAreReadAsPeopleWriteThemAndShownWithoutSecrets(t *testing.T) {
+func TestEnginesAreReadAsUsersWriteThemAndShownWithoutSecrets(t *testing.T) {
 	c, err := Parse("c.yaml", []byte(`
 engines:
   - url: localhost:8000/v1/

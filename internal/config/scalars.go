@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The greatest values that a node uses. People write greater ones for "no limit", and those would overflow in sums and products.
+// The greatest values that a node uses. Users write greater ones for "no limit", and those would overflow in sums and products.
 const (
 	longest   = 50 * 365 * 24 * time.Hour
 	mostBytes = 1 << 50

@@ -20,7 +20,7 @@ type Status struct {
 	// Voters and Observers are Raft's servers, sorted. A new member is in neither until the leader has added it.
 	Voters    []cluster.NodeID
 	Observers []cluster.NodeID
-	// Apart is the reason why this node takes no part in Raft now, for a person; "" if it does.
+	// Apart is the reason why this node takes no part in Raft now, for a user; "" if it does.
 	Apart string
 	// Version is State().Version.
 	Version uint64

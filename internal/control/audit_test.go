@@ -13,7 +13,7 @@ import (
 func TestTheAuditLogDescribesEveryChangeInWords(t *testing.T) {
 	for pattern, role := range access.Permissions {
 		method, path, _ := strings.Cut(pattern, " ")
-		changes := method != http.MethodGet && strings.HasPrefix(path, "/api/v1/") && role != cluster.Viewer && role != cluster.User
+		changes := method != http.MethodGet && strings.HasPrefix(path, "/api/v1/") && role != cluster.RoleViewer && role != cluster.RoleUser
 		if changes && auditTexts[pattern] == "" {
 			t.Errorf("auditTexts lacks %s", pattern)
 		}

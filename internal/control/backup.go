@@ -36,7 +36,7 @@ func (c *Control) registerBackup(routes *catalog) {
 	})
 }
 
-// backup also works without a majority: then people need a backup most.
+// backup also works without a majority: then users need a backup most.
 func (c *Control) backup(r *http.Request) (int, any, error) {
 	confirmed := c.deps.CatchUp(r.Context()) == nil
 	state := c.deps.State()
@@ -63,8 +63,8 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 		return told, badRequest("read backup: "+err.Error(), backup.Advice(err))
 	}
 	c.deps.WakeVoters(r.Context())
-	people := cluster.Command{Restore: &cluster.Restore{People: b.People}}
-	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(r.Context(), people)); err != nil {
+	users := cluster.Command{Restore: &cluster.Restore{Users: b.Users}}
+	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(r.Context(), users)); err != nil {
 		return told, err
 	}
 	state := c.deps.State()
@@ -80,7 +80,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	if err := c.checkRestoredSettings(r.Context(), state, change); err != nil {
 		return told, err
 	}
-	if asked["dry_run"] || len(change.Models)+len(change.People)+len(change.Settings) == 0 {
+	if asked["dry_run"] || len(change.Models)+len(change.Users)+len(change.Settings) == 0 {
 		cluster.Note(r.Context(), "compare a backup with the cluster")
 		return told, nil
 	}
@@ -89,7 +89,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 			return told, err
 		}
 	}
-	cluster.Note(r.Context(), fmt.Sprintf("restore a backup (%s)", backup.Counts(len(change.Models), len(change.People), len(change.Settings))))
+	cluster.Note(r.Context(), fmt.Sprintf("restore a backup (%s)", backup.Counts(len(change.Models), len(change.Users), len(change.Settings))))
 	return told, nil
 }
 

@@ -126,8 +126,8 @@ type Deps struct {
 	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, the result has
 	// the nodes that get none.
 	Place func(ctx context.Context, model string, p api.Placement) (api.PlacementNotes, error)
-	// Delete deletes a model from this node, and the copies that the cluster made. Copies that people put on other nodes stay; kept has the
-	// names of these nodes. The error is cluster.ErrUnknownModel if there is no such model, and cluster.ErrTheirs if only people's copies
+	// Delete deletes a model from this node, and the copies that the cluster made. Copies that users put on other nodes stay; kept has the
+	// names of these nodes. The error is cluster.ErrUnknownModel if there is no such model, and cluster.ErrTheirs if only users' copies
 	// on other nodes exist.
 	Delete func(ctx context.Context, model string) (kept []string, err error)
 	// DeleteEverywhere also deletes the replicas that users added, if all replicas are confirmed.
@@ -222,7 +222,7 @@ func (c *Control) Register(to Routes) {
 	c.registerModels(routes)
 	c.registerTransfers(routes)
 	c.registerHistory(routes)
-	c.registerPeople(routes)
+	c.registerUsers(routes)
 	c.registerRights(routes)
 	c.registerBackup(routes)
 	c.registerFaults(routes)

@@ -15,7 +15,7 @@ import (
 
 func TestWhatComesFromABarredKeyIsBarred(t *testing.T) {
 	state, mux := cluster.NewState(), http.NewServeMux()
-	state.Keyless["back"] = cluster.Person{Name: "back", Role: cluster.User, Models: cluster.JoinBar(nil, true)}
+	state.Keyless["back"] = cluster.UserRights{Name: "back", Role: cluster.RoleUser, Models: cluster.JoinBar(nil, true)}
 	var made cluster.Key
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: time.Now,
@@ -33,7 +33,7 @@ func TestWhatComesFromABarredKeyIsBarred(t *testing.T) {
 			{`{"user":"ann"}`, true, true},
 			{`{"user":"back","models":["llama*"]}`, false, true},
 		} {
-			ctx := cluster.WithCaller(t.Context(), cluster.Caller{Role: cluster.Administrator, NoFallback: tc.byBarred})
+			ctx := cluster.WithCaller(t.Context(), cluster.Caller{Role: cluster.RoleAdministrator, NoFallback: tc.byBarred})
 			w := httptest.NewRecorder()
 			mux.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, path, strings.NewReader(tc.body)))
 			_, barred := cluster.SplitBar(made.Models)

@@ -14,7 +14,7 @@ import (
 
 func TestRolesBelowOperatorSearchOnlyTheirOwnHistory(t *testing.T) {
 	n := newTalkative()
-	for role, own := range map[cluster.UserRole]bool{cluster.Viewer: true, cluster.User: true, cluster.Operator: false} {
+	for role, own := range map[cluster.UserRole]bool{cluster.RoleViewer: true, cluster.RoleUser: true, cluster.RoleOperator: false} {
 		var owner *history.Owner
 		n.control.deps.History = func(_ context.Context, q history.Query) api.History { owner = q.Owner; return api.History{} }
 		status, _ := n.ask(cluster.Caller{User: "ann", Role: role}, "GET /api/v1/history?user=bob", "")

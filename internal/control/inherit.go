@@ -19,7 +19,7 @@ func (c *Control) withInheritedRights(request api.KeyRequest) (api.KeyRequest, s
 	}
 	inherits := false
 	models, barred := cluster.SplitBar(from.Models)
-	if request.Role == "" && !from.Role.Includes(cluster.User) {
+	if request.Role == "" && !from.Role.Includes(cluster.RoleUser) {
 		request.Role, inherits = string(from.Role), true
 	}
 	if request.Models == nil && len(models) > 0 && !asksForAdmin(request) {
@@ -38,25 +38,25 @@ func (c *Control) withInheritedRights(request api.KeyRequest) (api.KeyRequest, s
 		return request, ""
 	}
 	k, _ := newKey(request, from.Kind, nil) // the caller reports the error
-	return request, backup.Rights(k.Person())
+	return request, backup.Rights(k.UserRights())
 }
 
 // asksForAdmin reports whether a request names the admin role.
 // Such a key inherits no model restriction, with which it could not administer.
 func asksForAdmin(request api.KeyRequest) bool {
 	role, _ := cluster.ParseRole(request.Role) // newKey reports the error
-	return role == cluster.Administrator
+	return role == cluster.RoleAdministrator
 }
 
 // withoutRestrictions returns a user without the restrictions that a new key would inherit.
-func withoutRestrictions(p cluster.Person) cluster.Person {
-	if models, _ := cluster.SplitBar(p.Models); len(models) > 0 && p.Role == cluster.Administrator {
-		p.Role = cluster.Operator // they could not administer, and only --role grants that
+func withoutRestrictions(p cluster.UserRights) cluster.UserRights {
+	if models, _ := cluster.SplitBar(p.Models); len(models) > 0 && p.Role == cluster.RoleAdministrator {
+		p.Role = cluster.RoleOperator // they could not administer, and only --role grants that
 	}
 	p.Models = nil
 	p.Limits = nil
-	if !p.Role.Includes(cluster.User) {
-		p.Role = cluster.User
+	if !p.Role.Includes(cluster.RoleUser) {
+		p.Role = cluster.RoleUser
 	}
 	if p.Priority == cluster.Low {
 		p.Priority = cluster.Normal

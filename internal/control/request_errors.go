@@ -13,7 +13,7 @@ const othersError = "the error is shown only to operators and to the user who se
 // response in its error, and the gateway cannot recognize every such quotation. It also hides their timings and token
 // counts, as the history does.
 func withoutOthersErrors(who cluster.Caller, list []api.Request) []api.Request {
-	if who.User == "" || who.Role.Includes(cluster.Operator) {
+	if who.User == "" || who.Role.Includes(cluster.RoleOperator) {
 		return list
 	}
 	return each(list, func(r api.Request) api.Request {

@@ -20,8 +20,8 @@ func TestOnlyItsSenderAndOperatorsSeeARequestsErrorAndTimings(t *testing.T) {
 		role cluster.UserRole
 		sees bool
 	}{
-		{"anna", cluster.User, true}, {"ann", cluster.User, false}, {"bob", cluster.Viewer, false},
-		{"bob", cluster.Operator, true}, {"", "", true},
+		{"anna", cluster.RoleUser, true}, {"ann", cluster.RoleUser, false}, {"bob", cluster.RoleViewer, false},
+		{"bob", cluster.RoleOperator, true}, {"", "", true},
 	} {
 		_, text := n.ask(cluster.Caller{User: tc.user, Role: tc.role}, "GET /api/v1/requests?recent", "")
 		if !strings.Contains(text, "llama3") || strings.Contains(text, "4711") != tc.sees {

@@ -277,7 +277,7 @@ func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
 		ID: id, Class: f.Class, Severity: f.Severity, Machines: machines, Models: allowed(who, f.Models, func(m string) string { return m }),
 		What:  "A fault on " + strings.Join(names, ", ") + ": " + strings.ReplaceAll(string(f.Class), "_", " "),
 		Cause: "hidden from API keys that are restricted to some models", Cluster: "Repairs are hidden from API keys that are restricted to some models",
-		Person: "Tell an admin of this cluster",
+		Advice: "Tell an admin of this cluster",
 		Since:  f.Since, Noticed: f.Noticed, Ended: f.Ended, Timeline: []cluster.IncidentEvent{},
 	}
 }

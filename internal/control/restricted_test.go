@@ -22,7 +22,7 @@ import (
 // hidden is the name of a model that ann may not see.
 const hidden = "secret-merger"
 
-var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.Administrator, Models: []string{"llama*"}}
+var ann = cluster.Caller{User: "ann", Key: "k", Role: cluster.RoleAdministrator, Models: []string{"llama*"}}
 
 // harmless has the fields that cannot name another model than that of their own record.
 var harmless = strings.Fields(`
@@ -267,7 +267,7 @@ func TestAKeyForSomeModelsChangesOnlyThese(t *testing.T) {
 
 func TestAKeyForSomeModelsPullsOnlyFromRegistriesThatItMayTrust(t *testing.T) {
 	for pattern, want := range map[string]int{"*coder*": 403, "box.example/*": 202} {
-		n, who := newTalkative(), cluster.Caller{User: "ann", Role: cluster.Operator, Models: []string{pattern}}
+		n, who := newTalkative(), cluster.Caller{User: "ann", Role: cluster.RoleOperator, Models: []string{pattern}}
 		status, text := n.ask(who, "POST /api/v1/models/box.example%2Fa%2Fcoder/download", "{}")
 		if status != want || (len(n.changes) > 0) != (want == 202) {
 			t.Errorf("a key for %s: %d %s, after %q", pattern, status, text, n.changes)

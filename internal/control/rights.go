@@ -29,7 +29,7 @@ func (c *Control) registerRights(routes *catalog) {
 
 func (c *Control) me(r *http.Request) (int, any, error) {
 	k, err := c.deps.State().Key(cluster.CallerOf(r.Context()).Key, c.deps.Now())
-	if err != nil { // the person who runs the machine, or a caller who needs no key
+	if err != nil { // the user who runs the machine, or a caller who needs no key
 		return http.StatusOK, api.Me{Usage: []api.Usage{}, Missing: []string{}}, nil
 	}
 	key := keyForAPI(k)
@@ -81,7 +81,7 @@ func readChange(r *http.Request) (*cluster.ChangeRights, error) {
 	change := &cluster.ChangeRights{
 		ID: r.PathValue("id"), User: strings.ToLower(r.PathValue("user")),
 		Models: wish.Models, Limits: wish.Limits, NoFallback: wish.NoFallback,
-		KeepAdministrator: who.User != "", // the person who runs the machine needs no key to get in again
+		KeepAdministrator: who.User != "", // the user who runs the machine needs no key to get in again
 	}
 	if strings.HasPrefix(change.ID, cluster.KeyPrefix) { // an error must not repeat a key
 		return nil, badRequest("this is an API key, not the id of one", "`ollamamax key list` shows the ids")

@@ -39,7 +39,7 @@ func newKeyring(t *testing.T, format int) *keyring {
 		"expired": {User: "ann", Kind: cluster.SecretKey, ExpiresAt: noon.Add(-time.Minute)},
 		"bob":     {User: "bob", Kind: cluster.SecretKey},
 	} {
-		key.Role, key.Hash = cluster.User, cluster.HashSecret(secret)
+		key.Role, key.Hash = cluster.RoleUser, cluster.HashSecret(secret)
 		if err := apply(t.Context(), cluster.Command{At: noon.Add(-time.Hour), CreateKey: &cluster.CreateKey{Key: key}}); err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +95,7 @@ func TestRightsChangeAlikeBesideAnOlderNode(t *testing.T) {
 		results[format] = k.state
 	}
 	want := results[cluster.StateFormat].Keys
-	if want[idOf("invited")].Role != cluster.Operator {
+	if want[idOf("invited")].Role != cluster.RoleOperator {
 		t.Errorf("nothing has changed: %v", want)
 	}
 	for format, got := range results {
@@ -105,7 +105,7 @@ func TestRightsChangeAlikeBesideAnOlderNode(t *testing.T) {
 	}
 }
 
-func TestAChangeOfRightsBringsBackNoRemovedPerson(t *testing.T) {
+func TestAChangeOfRightsBringsBackNoRemovedUser(t *testing.T) {
 	k := newKeyring(t, 8)
 	remove := func() (int, string) { return k.ask(t, cluster.Caller{}, "DELETE /api/v1/users/ann", "") }
 	k.between = func() {
@@ -149,7 +149,7 @@ func TestARefusedChangeOfRightsChangesNothing(t *testing.T) {
 	}
 }
 
-func TestPeopleSeeOnlyTheirOwnUsage(t *testing.T) {
+func TestUsersSeeOnlyTheirOwnUsage(t *testing.T) {
 	k := newKeyring(t, cluster.StateFormat)
 	for _, tc := range []struct {
 		who  cluster.Caller

@@ -49,7 +49,7 @@ func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
 	for _, grace := range []string{"1h", "1d"} {
 		_, text := rotate(idOf("bob"), `{"grace":"`+grace+`"}`)
 		made, old := k.state.Keys[idOf(gjson.Get(text, "key.key").Str)], k.state.Keys[idOf("bob")]
-		if made.Role != cluster.Operator || len(made.Limits) != 1 || !old.ExpiresAt.Equal(noon.Add(time.Hour)) {
+		if made.Role != cluster.RoleOperator || len(made.Limits) != 1 || !old.ExpiresAt.Equal(noon.Add(time.Hour)) {
 			t.Errorf("grace %s: %s, old key %+v", grace, text, old)
 		}
 	}
@@ -73,7 +73,7 @@ func TestARestoredUsersRestrictionsYieldToTheRequest(t *testing.T) {
 		`,"no_inherit":true`: `["operator",[]]`,
 	} {
 		k := newKeyring(t, cluster.StateFormat)
-		k.state.Keyless = map[string]cluster.Person{"eve": {Name: "eve", Role: cluster.Operator, Models: []string{"a"}}}
+		k.state.Keyless = map[string]cluster.UserRights{"eve": {Name: "eve", Role: cluster.RoleOperator, Models: []string{"a"}}}
 		_, key := k.ask(t, cluster.Caller{}, "POST /api/v1/keys", `{"user":"eve"`+flags+`}`)
 		if got := gjson.Get(key, "[role,models]").Raw; got != want {
 			t.Errorf("with %q: got %s, want %s", flags, got, want)
@@ -83,7 +83,7 @@ func TestARestoredUsersRestrictionsYieldToTheRequest(t *testing.T) {
 
 func TestNoInheritAloneDoesNotLetARestoredUserAdminister(t *testing.T) {
 	k := newKeyring(t, cluster.StateFormat)
-	k.state.Keyless = map[string]cluster.Person{"eve": {Name: "eve", Role: cluster.Administrator, Models: []string{"a"}}}
+	k.state.Keyless = map[string]cluster.UserRights{"eve": {Name: "eve", Role: cluster.RoleAdministrator, Models: []string{"a"}}}
 	_, key := k.ask(t, cluster.Caller{}, "POST /api/v1/keys", `{"user":"eve","no_inherit":true}`)
 	if got := gjson.Get(key, "[role,models]").Raw; got != `["operator",[]]` {
 		t.Errorf("got %s", got)

@@ -110,7 +110,7 @@ func (c Commands) WriteSecret(secret string) (remove func()) {
 	}
 }
 
-// writeForCommands writes a file that the commands of this machine's user read. The folder of a service lets only that person in, who does not own the file.
+// writeForCommands writes a file that the commands of this machine's user read. The folder of a service lets only that user in, who does not own the file.
 func (c Commands) writeForCommands(file string, text []byte) error {
 	if c.RunDir != "" {
 		return atomicfile.WriteShared(file, text)

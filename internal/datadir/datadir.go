@@ -1,7 +1,7 @@
 // Package datadir knows a node's data directory: which files belong there, who may read them, and how they move to another folder. It
 // also has the files by which commands on this machine find their node.
 //
-// The components read and write their own files. A new file needs a name here, in lasting or in Files: otherwise it counts as a person's.
+// The components read and write their own files. A new file needs a name here, in lasting or in Files: otherwise it counts as a user's.
 package datadir
 
 import (
@@ -97,7 +97,7 @@ func Files() []string {
 	}, lasting...)
 }
 
-// Deletable returns those of Files that have nothing of a person in this data directory.
+// Deletable returns those of Files that have nothing of a user in this data directory.
 func Deletable(dir string) []string {
 	return slices.DeleteFunc(Files(), func(name string) bool {
 		return name == slotfolder.Name && slotfolder.HasOthers(slotfolder.Own(dir))

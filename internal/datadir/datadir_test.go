@@ -42,7 +42,7 @@ func TestEachStartHasAGreaterNumber(t *testing.T) {
 	}
 }
 
-func TestAPersonsPromptsAreNotTheNodes(t *testing.T) {
+func TestAUsersPromptsAreNotTheNodes(t *testing.T) {
 	dir := t.TempDir()
 	folder := slotfolder.Own(dir)
 	saved, theirs := filepath.Join(folder, "omx-12345678-"+strings.Repeat("a", 26)+".cache"), filepath.Join(folder, "config-writer.md")

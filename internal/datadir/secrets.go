@@ -35,14 +35,14 @@ func closeIdentity(dir string, log *slog.Logger) error {
 	return atomicfile.Restrict(file)
 }
 
-// protect closes a data directory that has only a node's files. In a directory with a person's files, it closes only the node's secrets.
+// protect closes a data directory that has only a node's files. In a directory with a user's files, it closes only the node's secrets.
 func protect(dir string) error {
 	if !atomicfile.KeepsRights(dir) {
 		return errors.New("its file system does not support permissions: choose a folder on the system disk with --data-dir")
 	}
 	var errs []error
 	_, err := os.Lstat(filepath.Join(dir, "models"))
-	shared := err == nil || Foreign(dir) != "" // a person's Ollama may use these models
+	shared := err == nil || Foreign(dir) != "" // a user's Ollama may use these models
 	if !shared && atomicfile.Exposed(dir) {
 		errs = append(errs, atomicfile.Restrict(dir))
 	}
@@ -54,7 +54,7 @@ func protect(dir string) error {
 	}
 	for _, name := range append(secretFiles(), secretFolders...) {
 		path := filepath.Join(dir, name)
-		if info, err := os.Lstat(path); err == nil && info.Mode().Type()&^fs.ModeDir == 0 { // a link leads to what a person has arranged
+		if info, err := os.Lstat(path); err == nil && info.Mode().Type()&^fs.ModeDir == 0 { // a link leads to what a user has arranged
 			errs = append(errs, atomicfile.Restrict(path))
 		}
 	}

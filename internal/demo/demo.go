@@ -280,7 +280,7 @@ Press Ctrl-C to stop the demo.
 `, first.url(), prompt, list, strings.Join(addrs, ", "), killText, typedName(d.program))
 }
 
-// typedName returns what a person types to run the program at a path: its name if the PATH leads to it, or else the path.
+// typedName returns what a user types to run the program at a path: its name if the PATH leads to it, or else the path.
 func typedName(path string) string {
 	name := strings.TrimSuffix(filepath.Base(path), ".exe")
 	found, _ := exec.LookPath(name) // "" is no file

@@ -31,7 +31,7 @@ const (
 	storyPrompt     = "Tell me a long story." // the full stop makes the model sentence begin its story
 )
 
-// killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. Small models write faster than people
+// killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. Small models write faster than users
 // read, so the node is killed after the first words, before the reader gets there.
 func (d *demo) killDuringAnswer(ctx context.Context) error {
 	d.say("\n%d nodes are ready.\n", d.nodes)

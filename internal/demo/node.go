@@ -126,7 +126,7 @@ func (d *demo) start(n *demoNode, token string) (*exec.Cmd, error) {
 	}
 	cmd.Env = append(environWithoutOllama(), "HOME="+n.home(), "OLLAMA_NO_CLOUD=1")
 	if d.small {
-		// One thread writes faster than people read. Several wait for each other in busy loops, and are much slower on a busy machine.
+		// One thread writes faster than users read. Several wait for each other in busy loops, and are much slower on a busy machine.
 		cmd.Env = append(cmd.Env, "LLAMA_ARG_THREADS=1")
 	}
 	detach(cmd)

@@ -60,7 +60,7 @@ func (f Finding) String() string {
 // addFunc takes the parts of a Finding from a rule.
 type addFunc func(where, what, remedy string)
 
-// Diagnose checks the machines of a running cluster. Problems come last, where people look first.
+// Diagnose checks the machines of a running cluster. Problems come last, where users look first.
 func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
 	var found collector
 	add, warn := found.add(""), found.warn("")
@@ -134,6 +134,6 @@ func diagnoseFaults(faults []cluster.Incident, add addFunc) {
 		if len(f.Machines) == 1 {
 			where = f.Machines[0].Name
 		}
-		add(where, f.What, f.Person)
+		add(where, f.What, f.Advice)
 	}
 }

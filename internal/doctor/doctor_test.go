@@ -96,7 +96,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 }
 
 func TestTheDoctorAgreesWithTheFaults(t *testing.T) {
-	frozen := cluster.Incident{Class: cluster.EngineFrozen, Severity: cluster.Critical, Machines: []cluster.Affected{{Name: "mini"}}, What: "Ollama on mini answers nothing any more", Person: "Restart it"}
+	frozen := cluster.Incident{Class: cluster.EngineFrozen, Severity: cluster.Critical, Machines: []cluster.Affected{{Name: "mini"}}, What: "Ollama on mini answers nothing any more", Advice: "Restart it"}
 	over, notice := frozen, frozen
 	over.Ended, notice.Severity = new(time.Time), cluster.Notice
 	var out strings.Builder

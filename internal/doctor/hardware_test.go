@@ -28,7 +28,7 @@ func rtx(use cluster.AcceleratorUse) cluster.Accelerator {
 
 func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 	slipped := []cluster.Incident{{Class: cluster.OffGPU, Severity: cluster.Warning, Machines: []cluster.Affected{{ID: "pc", Name: "pc"}},
-		What: "m has slipped", Person: "Restart it"}}
+		What: "m has slipped", Advice: "Restart it"}}
 	updated := rtx(cluster.Used)
 	updated.Cause, updated.Why = cluster.CauseDriverUpdated, "its driver was updated"
 	twoUpdated, contained := pcWith(updated, 10e9), pcWith(rtx(cluster.Used), 10e9)

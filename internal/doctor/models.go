@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseModelVersions reports each model that has different versions on different machines. People may want that, so it is no error.
+// diagnoseModelVersions reports each model that has different versions on different machines. Users may want that, so it is no error.
 func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
 	v, names := cluster.NewView("", time.Time{}, slices.Clone(nodes)), map[string]bool{}
 	for _, n := range nodes {

@@ -18,7 +18,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// AddedFile has the engines that people have added with a command, and their keys. It is in the data directory.
+// AddedFile has the engines that users have added with a command, and their keys. It is in the data directory.
 const AddedFile = "added-engines.json"
 
 // findTimeout is how long Add waits for an engine. A command waits a little longer for its node.
@@ -57,7 +57,7 @@ func (s *Set) addedPath() string { return filepath.Join(s.deps.DataDir, AddedFil
 
 // saveAdded writes the added engines, and then puts them into effect. The caller holds the lock.
 func (s *Set) saveAdded(added []Other) error {
-	if s.unreadable != "" { // a person may still get something out of it
+	if s.unreadable != "" { // a user may still get something out of it
 		if err := os.Rename(s.addedPath(), s.addedPath()+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("move the corrupt engine list aside: %w", err)
 		}
@@ -112,7 +112,7 @@ func (s *Set) admits(o Other, others []Other) error {
 	return nil
 }
 
-// Problems says why added engines are not used, for a person.
+// Problems says why added engines are not used, for a user.
 func (s *Set) Problems() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TidyURL completes the address of an engine as people write it: only a port, without http://, or with a slash, /v1, a route or
+// TidyURL completes the address of an engine as users write it: only a port, without http://, or with a slash, /v1, a route or
 // a web UI's #fragment at its end.
 func TidyURL(text string) string {
 	text = strings.TrimSpace(text)
@@ -38,7 +38,7 @@ func TidyURL(text string) string {
 // onlyPort matches an address that has a port, but no host.
 var onlyPort = regexp.MustCompile(`^(:|[0-9]+(/|#|$))`)
 
-// pastedRoute matches the routes that people copy together with an engine's address. A lone /api is not one of them, because the
+// pastedRoute matches the routes that users copy together with an engine's address. A lone /api is not one of them, because the
 // routes of OpenRouter begin with /api/v1.
 var pastedRoute = regexp.MustCompile(`(/v1(/(chat/completions|completions|embeddings|responses|messages|models))?` +
 	`|/api/(chat|generate|embed|embeddings|tags|ps|show|version))$`)

@@ -180,7 +180,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		text, _, _ := strings.Cut(cfg.URL, "?") // requests have their own queries
 		text = strings.TrimSuffix(text, "/")
 		if !k.can.AnyRoute {
-			text = strings.TrimSuffix(text, "/v1") // people often include it in the address
+			text = strings.TrimSuffix(text, "/v1") // users often include it in the address
 		}
 		u, err := url.Parse(text)
 		if err != nil {
@@ -235,7 +235,7 @@ func (e *Engine) kind() *kind { return e.is.Load() }
 // report. 0 means unknown.
 func (e *Engine) Slots() int { return cmp.Or(e.cfg.Slots, e.Status().Slots) }
 
-// Where returns the engine's URL or command, for a person. It has no secret.
+// Where returns the engine's URL or command, for a user. It has no secret.
 func (e *Engine) Where() string {
 	if !e.cfg.HasEngine() {
 		return "none: all requests go to the other nodes"

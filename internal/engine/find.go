@@ -16,7 +16,7 @@ import (
 // Find asks once what is at cfg.URL, as a node does for an added engine. It starts no work there, and loads no model. Of deps it needs
 // no field. A server that loads its model gives a Status with EngineStarting, and may have no Kind yet.
 //
-// The errors are for a person and have no secret. They may wrap ErrNotListening, ErrKeyRefused, ErrNoEngine or ErrOllamaMax.
+// The errors are for a user and have no secret. They may wrap ErrNotListening, ErrKeyRefused, ErrNoEngine or ErrOllamaMax.
 func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
 	if cfg.URL == "" {
 		return nil, fmt.Errorf("specify the engine's URL, such as %s", DefaultURL)

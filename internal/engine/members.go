@@ -183,5 +183,5 @@ func (s *Set) tidy(folder string, ended *member) {
 		s.deps.Log.Warn("cannot stop an engine left over from an earlier run", "err", err)
 	}
 	_ = os.Remove(filepath.Join(folder, HeldFile)) // an engine without models has none
-	_ = os.Remove(folder)                          // it stays if a person has put something there
+	_ = os.Remove(folder)                          // it stays if a user has put something there
 }

@@ -14,7 +14,7 @@ import (
 
 const maxURL = 2048 // bytes
 
-// Other describes an engine beside the main one: an entry of the settings' engines, or one that a person has added with a command.
+// Other describes an engine beside the main one: an entry of the settings' engines, or one that a user has added with a command.
 // The fields that Config has too mean the same. Only the settings can name a command: AddedFile has only the fields with a name in JSON.
 type Other struct {
 	Name      string             `yaml:"name" json:"name"`

@@ -47,12 +47,12 @@ func (s *Set) CanSave() bool { return s.main.kind().runnerOf != nil && !s.main.e
 // Savers are the engines that could save prompts.
 type Savers struct {
 	Started  []string // by the node, which has told them its folder
-	Attached []string // a person has started them on this machine
+	Attached []string // a user has started them on this machine
 	Err      error    // why a started engine has no folder
 }
 
 // Savers returns the engines that could save prompts. It makes the folder of the started ones again if somebody has deleted it, and
-// renews the copy of a person's settings there.
+// renews the copy of a user's settings there.
 func (s *Set) Savers() (found Savers) {
 	all := []*Engine{s.main}
 	for _, m := range s.members.Load().serving {

@@ -30,7 +30,7 @@ type Set struct {
 // ErrUnknown is the error for a name that no engine of this node has.
 var ErrUnknown = errors.New("this node has no such engine")
 
-// OpenSet returns the engines of the settings, and those that people have added. Run must be called to connect to them.
+// OpenSet returns the engines of the settings, and those that users have added. Run must be called to connect to them.
 // Only the main engine calls deps.Answered, and only reserves call deps.OtherCluster.
 func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 	if err := ValidateOthers(main, listed); err != nil {

@@ -141,7 +141,7 @@ func (a *account) model(name string) *modelState {
 	return a.models[name]
 }
 
-// note records a trouble for people to see.
+// note records a trouble for users to see.
 func (a *account) note(why cluster.Reason, now time.Time) { a.trouble, a.troubleAt = why, now }
 
 // answered forgets the troubles that a good response of a model disproves.

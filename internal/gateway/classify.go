@@ -27,7 +27,7 @@ import (
 // failure is something that went wrong with a request.
 type failure struct {
 	kind   failover.Kind
-	err    error          // for people
+	err    error          // for users
 	target cluster.Target // the zero value if no engine was involved
 
 	response   *attempt      // the engine's error response, still open; nil if there is none

@@ -185,7 +185,7 @@ type Deps struct {
 	Record func(api.HistoryEntry)
 }
 
-// Ledger counts what people use, and enforces their limits.
+// Ledger counts what users use, and enforces their limits.
 type Ledger interface {
 	// Begin admits a prompt, and returns the rest of the caller's quota. Its error is a *cluster.LimitError or the context's.
 	Begin(ctx context.Context, c cluster.Caller, address string) (cluster.Quota, error)

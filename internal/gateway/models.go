@@ -27,8 +27,8 @@ type Models interface {
 	// FetchBase copies a model from another node to this one, so that a model can be created from it here.
 	FetchBase(ctx context.Context, base cluster.Replica) error
 	// Delete deletes a model on this node and the cluster's copies of it. Copies on unreachable nodes are deleted later.
-	// Copies that people put on other nodes stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has
-	// the model, and cluster.ErrTheirs if only other people have it.
+	// Copies that users put on other nodes stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has
+	// the model, and cluster.ErrTheirs if only other users have it.
 	Delete(ctx context.Context, name string) (kept []string, err error)
 }
 
@@ -150,7 +150,7 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 	}
 }
 
-// whyProtected returns why another node's client must not change a model that people put on this node, "" if the client may.
+// whyProtected returns why another node's client must not change a model that users put on this node, "" if the client may.
 func whyProtected(own cluster.Target, req *request) string {
 	name := req.newModel()
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {

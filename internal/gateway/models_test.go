@@ -25,7 +25,7 @@ type keeper struct {
 	says []string // records of a pull, before err
 	// goesOn: a pull does not end by itself.
 	goesOn bool
-	kept   []string // where people's copies of a deleted model stay
+	kept   []string // where users' copies of a deleted model stay
 }
 
 func (k *keeper) Valid(name string) bool { return !strings.Contains(name, " ") }
@@ -329,7 +329,7 @@ func TestALoadEndsOnlyWhenASlowNodeListsTheModel(t *testing.T) {
 	})
 }
 
-func TestAnotherNodesClientChangesNothingThatPeopleHerePutThere(t *testing.T) {
+func TestAnotherNodesClientChangesNothingThatUsersHerePutThere(t *testing.T) {
 	nodes, after := testNodes("a"), testNodes("a")
 	nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "spare", Digest: "5", Placed: true})
 	after[0].Models = append(after[0].Models, cluster.Model{Name: "new", Digest: "7"})

@@ -31,10 +31,10 @@ type Cluster struct {
 	Peers peercall.Caller
 }
 
-// tellTimeout is how long another node may take to hear what was used here. A node that does not hear it lets people use a little more.
+// tellTimeout is how long another node may take to hear what was used here. A node that does not hear it lets users use a little more.
 const tellTimeout = 2 * time.Second
 
-// Run runs the node's ledger until ctx ends, and tells all other nodes what people with limits have used here.
+// Run runs the node's ledger until ctx ends, and tells all other nodes what users with limits have used here.
 func (c Cluster) Run(ctx context.Context) {
 	var informed []start
 	c.Own.Run(ctx, func(changes map[string]Counts) { informed = c.tell(ctx, changes, informed) })

@@ -1,4 +1,4 @@
-// Package ledger counts what people use, enforces their limits, and records who changed what.
+// Package ledger counts what users use, enforces their limits, and records who changed what.
 //
 // Each node records the requests that it gets from clients. Twice a second, the nodes tell each other how much callers with limits have used, so a
 // limit holds for the whole cluster. The nodes do not use Raft for this, so requests at several nodes in the same half second can exceed a limit a
@@ -25,8 +25,8 @@ import (
 
 // Config has the limits for everybody. Keys can have more.
 type Config struct {
-	// Person lists the limits of each user, across all of that user's API keys, such as [600/m, 5000/d]. Default none.
-	Person []cluster.Limit `yaml:"person"`
+	// User lists the limits of each user, across all of that user's API keys, such as [600/m, 5000/d]. Default none.
+	User []cluster.Limit `yaml:"person"`
 	// Address lists the limits of each client IP address that sends requests without an API key. Default none.
 	Address []cluster.Limit `yaml:"address"`
 }
@@ -183,8 +183,8 @@ func (l *Ledger) holders(c cluster.Caller, address string) (all []holder) {
 	if len(c.Limits) > 0 {
 		all = append(all, holder{"key " + c.Key, "this API key of " + c.User, c.Limits})
 	}
-	if c.User != "" && len(cfg.Person) > 0 {
-		all = append(all, holder{"user " + c.User, c.User, cfg.Person})
+	if c.User != "" && len(cfg.User) > 0 {
+		all = append(all, holder{"user " + c.User, c.User, cfg.User})
 	}
 	if c.Key == "" && len(cfg.Address) > 0 {
 		address = cluster.Neighbours(address)
@@ -195,7 +195,7 @@ func (l *Ledger) holders(c cluster.Caller, address string) (all []holder) {
 
 // Validate returns an error that tells an operator what is wrong with the configuration.
 func (c Config) Validate() error {
-	if err := errors.Join(cluster.CheckLimits(c.Person), cluster.CheckLimits(c.Address)); err != nil {
+	if err := errors.Join(cluster.CheckLimits(c.User), cluster.CheckLimits(c.Address)); err != nil {
 		return fmt.Errorf("access.limits: %w", err)
 	}
 	return nil

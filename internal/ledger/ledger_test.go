@@ -269,10 +269,10 @@ func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
 	})
 }
 
-func TestTheConfigurationLimitsAddressesAndPeople(t *testing.T) {
+func TestTheConfigurationLimitsAddressesAndUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := limited("1/d").Limits
-		l := open(t, t.TempDir(), Config{Person: one, Address: one})
+		l := open(t, t.TempDir(), Config{User: one, Address: one})
 		for _, tc := range []struct {
 			c       cluster.Caller
 			address string

@@ -25,7 +25,7 @@ type evidence struct {
 	failing bool // NVIDIA's program fails for all GPUs that the engine would use
 	despite bool // the engine has loaded a model on them since, so only the program has trouble
 
-	overstated string // for a person, while the engine reports more memory than exists
+	overstated string // for a user, while the engine reports more memory than exists
 }
 
 // learn takes the engine's report. exists is the most memory that its accelerators can have.

@@ -158,7 +158,7 @@ func (m *Member) foundCluster(ctx context.Context) error {
 	return m.kept.change(func(k *membership) { k.ClusterID = c.State().ClusterID })
 }
 
-// writeMembership makes this node a member of another cluster. The models that it holds stay, as people's.
+// writeMembership makes this node a member of another cluster. The models that it holds stay, as users'.
 func (m *Member) writeMembership(next *membership) error {
 	if err := m.deps.Disown(); err != nil {
 		return err

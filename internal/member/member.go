@@ -1,5 +1,5 @@
 // Package member keeps this node's place in a cluster. It founds, joins and leaves a cluster, takes part in the agreement, ends forks of
-// the agreed State, hands the leadership over, and spreads news after a person's command.
+// the agreed State, hands the leadership over, and spreads news after a user's command.
 //
 // It knows nothing of engines, models or requests, and a node answers prompts whatever happens here. It never deletes an agreed State: it
 // sets it aside. After a crash the node is in its old cluster or in its new one, never in both.
@@ -71,7 +71,7 @@ type Deps struct {
 	Audit func(api.AuditEntry)
 	// Forget drops what is known of a node that was removed. It returns false if nothing was known.
 	Forget func(cluster.NodeID) bool
-	// Disown makes the models that the cluster has placed here people's, so that no other agreement removes them.
+	// Disown makes the models that the cluster has placed here users', so that no other agreement removes them.
 	Disown func() error
 }
 

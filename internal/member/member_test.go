@@ -129,7 +129,7 @@ func TestAnOlderVersionCannotJoinOnceAKeyHasHadAPriority(t *testing.T) {
 	}
 	must(t, joins("before", 0))
 	m, _ = start(t, t.TempDir(), "")
-	key := cluster.Key{User: "night", Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x"), Priority: cluster.Low}
+	key := cluster.Key{User: "night", Role: cluster.RoleUser, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x"), Priority: cluster.Low}
 	must(t, m.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: key}}))
 	must(t, m.Apply(t.Context(), cluster.Command{At: time.Now(), RevokeKeys: &cluster.RevokeKeys{User: "night"}})) // the log keeps it
 	if err := joins("old", 0); !errors.Is(err, cluster.ErrNotAllowed) {

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/member/join"
 )
 
-// Machines that share a secret form a cluster without a person. A new one joins whichever of them has a cluster. Only the first of
+// Machines that share a secret form a cluster without a user. A new one joins whichever of them has a cluster. Only the first of
 // Config.Founders founds one, and only after all other founders have said that they have none. A majority would not do: the silent one
 // may be the last with the cluster's State.
 

@@ -13,7 +13,7 @@ import (
 )
 
 // News reaches every node by itself, within about a second. That is too late for a script that creates a key on one machine and uses it on
-// another. So a person's command ends with Spread.
+// another. So a user's command ends with Spread.
 
 // askAgain is the pause between two calls to a node that does not answer.
 const askAgain = 20 * time.Millisecond

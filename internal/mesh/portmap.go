@@ -74,7 +74,7 @@ func (t *traversal) mapPorts(ctx context.Context) {
 }
 
 // openPorts opens one port for TCP and one for UDP, and adds them to opened. Their number follows from the node's id. So it is the same at each
-// start, and is not the 11436 that a person may have forwarded.
+// start, and is not the 11436 that a user may have forwarded.
 func (t *traversal) openPorts(ctx context.Context, r router, opened map[forward]router) (mapped []ma.Multiaddr, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*routerTimeout)
 	defer cancel()

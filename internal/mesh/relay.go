@@ -24,7 +24,7 @@ import (
 // RelayMode is the value of Config.Relay.
 type RelayMode string
 
-// The modes. People may also write true and false.
+// The modes. Users may also write true and false.
 const (
 	RelayAuto RelayMode = "auto"
 	RelayOn   RelayMode = "on"

@@ -34,12 +34,12 @@ type deferredChange struct {
 
 const deferredFile = "deferred.json"
 
-// agreeWithin is how long a person who wants a model on this machine waits for the cluster's agreement.
+// agreeWithin is how long a user who wants a model on this machine waits for the cluster's agreement.
 const agreeWithin = 3 * time.Second
 
 var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
 
-// placeSoon has the leader place a model, with a short timeout: a person waits at this machine. It returns errUnagreed if the cluster cannot agree in time.
+// placeSoon has the leader place a model, with a short timeout: a user waits at this machine. It returns errUnagreed if the cluster cannot agree in time.
 func (m *Models) placeSoon(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
 	asking, cancel := context.WithTimeout(ctx, agreeWithin)
 	defer cancel()
@@ -103,7 +103,7 @@ func (m *Models) loadDeferred() {
 	}
 }
 
-// Disown makes all models people's in the data directory of a node that does not run: the cluster may remove none of them.
+// Disown makes all models users' in the data directory of a node that does not run: the cluster may remove none of them.
 func Disown(dataDir string) error {
 	dir := filepath.Join(dataDir, spoolDir)
 	err := os.Remove(filepath.Join(dir, deferredFile))

@@ -18,13 +18,13 @@ import (
 // cluster made. Nodes that are away delete theirs when they come back. Without a quorum, the deletion of a model that is here is
 // deferred, and any other is refused. Replicas that users added on other nodes stay: kept has the names of these nodes.
 //
-// The error is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if only other people have it.
+// The error is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if only other users have it.
 func (m *Models) Delete(ctx context.Context, name string) (kept []string, err error) {
 	key := cluster.CanonicalModel(name)
 	hasQuorum := m.catchUp(ctx)
 	view := m.deps.View()
 	w, wanted := m.deps.State().WantedModel(key)
-	if !wanted { // but the person may have made it through this node
+	if !wanted { // but the user may have made it through this node
 		w = cluster.Wanted{Digest: m.owners.Made(key)}
 	}
 	own := "" // the digest of this node's replica, if a user added it

@@ -27,7 +27,7 @@ type inventory struct {
 	mu       sync.Mutex
 	watched  bool        // the engine has been ready ever since it listed Held
 	blobs    os.FileInfo // the folder of blobs at that time; nil if it cannot be read
-	removals sync.Map    // the cluster.DeletionKind of each listedCopy that this node removes itself; "" if no person has asked
+	removals sync.Map    // the cluster.DeletionKind of each listedCopy that this node removes itself; "" if no user has asked
 }
 
 type listedCopy struct {
@@ -93,7 +93,7 @@ func (m *Models) noteDeletions() {
 	}
 }
 
-// newDeletions returns the replicas that people have deleted since the inventory was taken.
+// newDeletions returns the replicas that users have deleted since the inventory was taken.
 func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, view *cluster.View) (found []cluster.Deletion) {
 	for key, was := range m.inventory.Held {
 		if _, there := held[key]; there {

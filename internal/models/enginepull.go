@@ -24,7 +24,7 @@ import (
 // ownPull is what a job needs to let the engine pull.
 type ownPull struct {
 	install.Own
-	here bool // the copy is a person's
+	here bool // the copy is a user's
 }
 
 // ownPull returns how the engine would pull the model, or why it cannot.
@@ -46,7 +46,7 @@ func (p *pull) ownPull() (*ownPull, error) {
 	return own, nil
 }
 
-// whereToPull says what a person can do whose machine has no Ollama.
+// whereToPull says what a user can do whose machine has no Ollama.
 func (m *Models) whereToPull() string {
 	const most = 3
 	var names []string
@@ -62,7 +62,7 @@ func (m *Models) whereToPull() string {
 	return "pull it on " + strings.Join(names, " or ")
 }
 
-// byEngine lets this machine's Ollama pull the model, and tells the person why. An error is final if no other way should be tried:
+// byEngine lets this machine's Ollama pull the model, and tells the user why. An error is final if no other way should be tried:
 // the engine has got the manifest, or somebody has ended the pull.
 func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) {
 	own, err := p.ownPull()
@@ -88,11 +88,11 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 	}
 	req := FetchRequest{Name: p.name.String(), Version: p.m.deps.State().Version}
 	if own.here {
-		req.Version = math.MaxUint64 // what others delete does not end a person's own pull
+		req.Version = math.MaxUint64 // what others delete does not end a user's own pull
 	}
 	err = p.m.doJob(ctx, req, own, func(record []byte) error {
 		if final = final || install.BeyondManifest(record); !final {
-			return nil // the person has seen "pulling manifest"
+			return nil // the user has seen "pulling manifest"
 		}
 		if !told {
 			told = true
@@ -166,7 +166,7 @@ func (m *Models) awaitOwnPull(ctx context.Context, j *job) (arrived bool, err er
 	return own.err == nil && held.Digest == j.digest, nil
 }
 
-// shareOwn has the cluster copy what the engine has pulled. A person who has asked at this machine has the model, so a failure is only a warning.
+// shareOwn has the cluster copy what the engine has pulled. A user who has asked at this machine has the model, so a failure is only a warning.
 func (p *pull) shareOwn(ctx context.Context) error {
 	m := p.m
 	held, there := m.heldHere(p.key)

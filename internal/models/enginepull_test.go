@@ -121,7 +121,7 @@ func TestAnOperatorsPrivateModelEndsUpOnlyWhereItIsWanted(t *testing.T) {
 	})
 }
 
-func TestAnOperatorsPullLeavesAPersonsModelAlone(t *testing.T) {
+func TestAnOperatorsPullLeavesAUsersModelAlone(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a")
 		a := g.guarded(refuses(http.StatusUnauthorized, "/"))[0]
@@ -153,7 +153,7 @@ func TestAPullWithoutTheRegistryWarnsThatTheModelMayBeOld(t *testing.T) {
 	})
 }
 
-func TestALeadersRefusalDoesNotStopAPersonsPull(t *testing.T) {
+func TestALeadersRefusalDoesNotStopAUsersPull(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a")
 		a := g.start()[0]

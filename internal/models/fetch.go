@@ -192,7 +192,7 @@ func (m *Models) removeIfDeleted(ctx context.Context, j *job) error {
 	if m.deps.Files == nil {
 		held, _ := m.heldHere(j.name)
 		if _, placed := m.owners.CopyOf(held); !placed {
-			return nil // a person wants it here
+			return nil // a user wants it here
 		}
 	}
 	return errors.Join(errDeleted, m.removeCopy(ctx, j.request.Name, j.digest))

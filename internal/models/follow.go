@@ -21,7 +21,7 @@ type failure struct {
 	model string
 	texts []string // of each node
 	lost  int      // how many of the nodes cannot be reached: they may get the model still
-	// stopped: a person has cancelled a fetch, or has deleted the model.
+	// stopped: a user has cancelled a fetch, or has deleted the model.
 	stopped bool
 	// elsewhere: the asked machine has no copy, but others have one. That is enough if its engine cannot pull either.
 	elsewhere bool
@@ -130,7 +130,7 @@ func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed clus
 	return failed
 }
 
-// needsNoFetch tells whether a node has the model of a wish. A variant will do, except on the machine where a person has asked.
+// needsNoFetch tells whether a node has the model of a wish. A variant will do, except on the machine where a user has asked.
 func (m follower) needsNoFetch(id cluster.NodeID, wish cluster.Wish) bool {
 	if own, here := m.heldHere(cluster.CanonicalModel(wish.Place.Model)); here && id == wish.Asked && m.deps.Files == nil {
 		return own.Digest == *wish.Place.Digest

@@ -73,7 +73,7 @@ func (m *Models) placeMade(ctx context.Context, wish cluster.Wish) error {
 	return m.owners.Set(key, &c)
 }
 
-// othersHave tells whether people have another model of that name on other nodes than the named one.
+// othersHave tells whether users have another model of that name on other nodes than the named one.
 func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
 	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.ID != than && !r.Model.Placed && r.Model.Of() != digest

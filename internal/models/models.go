@@ -1,6 +1,6 @@
 // Package models brings models to the nodes that are to have them.
 //
-// A person pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go, place.go). The node has the leader agree on what is wanted. The
+// A user pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go, place.go). The node has the leader agree on what is wanted. The
 // leader has the chosen nodes fetch the model (package plan); this package does that on each of them (fetch.go): it gets the manifest from a member, has
 // package supply bring the blobs into the spool, and has the engine pull the model from the node's registry (package install, way.go). A llama-server of the
 // node's own is given the weights as a file (files.go).

@@ -95,7 +95,7 @@ func (m *Models) Mark(of *cluster.Model) {
 	}
 }
 
-// Disown makes all models people's, as before this node belonged to the cluster.
+// Disown makes all models users', as before this node belonged to the cluster.
 func (m *Models) Disown() error {
 	m.mu.Lock()
 	m.deferred = map[string]deferredChange{}
@@ -103,7 +103,7 @@ func (m *Models) Disown() error {
 	return errors.Join(m.owners.Disown(), Disown(m.deps.DataDir))
 }
 
-// claim notes that a person wants a model on this machine.
+// claim notes that a user wants a model on this machine.
 func (m *Models) claim(name, digest string) {
 	if err := m.owners.Claim(name, digest); err != nil {
 		m.deps.Log.Warn("cannot record that a user added a model on this node", "model", name, "err", err)

@@ -52,7 +52,7 @@ func (n *member) learnAll(name string) {
 	}
 }
 
-// engineDoes is what a person does with the plain Ollama of a node.
+// engineDoes is what a user does with the plain Ollama of a node.
 func (n *member) engineDoes(route string, body map[string]any) {
 	n.g.t.Helper()
 	if err := n.install.Do(n.g.t.Context(), route, body); err != nil {
@@ -316,7 +316,7 @@ func TestADeletionTakesTheClustersCopiesAndTheAskedMachinesOwn(t *testing.T) {
 	})
 }
 
-func TestWhatAnotherNodesClientMadeStaysUntilAPersonDeletesIt(t *testing.T) {
+func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		newer := g.publish("m", some(3000, 1), some(300, 2))
@@ -545,7 +545,7 @@ func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
 	})
 }
 
-func TestAPullThatItsPersonGaveUpReplacesNothing(t *testing.T) {
+func TestAPullThatItsUserGaveUpReplacesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		nodes := g.start()
@@ -590,7 +590,7 @@ func TestAPullDoesNotReplaceAModelThatNoRegistryKnows(t *testing.T) {
 	})
 }
 
-func TestARepairGivesAPersonsModelBackAsThatPersons(t *testing.T) {
+func TestARepairGivesAUsersModelBackAsThatUsers(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		blobs := [][]byte{some(3000, 1), some(300, 2)}

@@ -25,9 +25,9 @@ type Request struct {
 	Replicas *cluster.Replicas
 	Nodes    *[]cluster.NodeID
 	Labels   *map[string]string
-	// Here: a person wants the model on this machine, as with `ollama pull`, and does not order how the cluster holds it.
+	// Here: a user wants the model on this machine, as with `ollama pull`, and does not order how the cluster holds it.
 	Here bool
-	// ByAlias: that person has named an alias of the model. So the replica here becomes a user's only if it is one already.
+	// ByAlias: that user has named an alias of the model. So the replica here becomes a user's only if it is one already.
 	ByAlias bool
 	// Detach: Pull returns when the download has begun, and the rest goes on without the caller.
 	Detach bool
@@ -361,7 +361,7 @@ func (p *pull) say(record []byte) error {
 	return p.gone
 }
 
-// warn tells the person something now, and again with the success: a client that does not stream sees only that.
+// warn tells the user something now, and again with the success: a client that does not stream sees only that.
 func (p *pull) warn(text string) error {
 	text = plaintext.Line(text)
 	p.m.deps.Log.Info("a pull produced a warning", "model", p.name, "warning", text)

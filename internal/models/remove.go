@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// Remove deletes a copy that the cluster put beside this node's engine: a person has deleted the model, or there are copies enough. It refuses
+// Remove deletes a copy that the cluster put beside this node's engine: a user has deleted the model, or there are copies enough. It refuses
 // everything else: only RemoveReplica deletes what a user added on another node. A digest of "" is any.
 func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
@@ -114,7 +114,7 @@ func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, 
 	return others, nil
 }
 
-// discard deletes what this node's engine has under a name, whoever put it there: a person at this machine wants it.
+// discard deletes what this node's engine has under a name, whoever put it there: a user at this machine wants it.
 func (m *Models) discard(ctx context.Context, name string) error {
 	return m.discardAs(ctx, name, cluster.ByOperator)
 }

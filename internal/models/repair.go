@@ -387,7 +387,7 @@ func (m *Models) inSpool(b manifest.Blob) bool {
 	return err == nil && p.Missing() == 0
 }
 
-// spoolGood gets a good copy of a bad blob into the spool. Its registry is asked by all names of the models that have the blob, since a person may have
+// spoolGood gets a good copy of a bad blob into the spool. Its registry is asked by all names of the models that have the blob, since a user may have
 // copied a model to a name that no registry knows.
 func (m *Models) spoolGood(ctx context.Context, r repair, b manifest.Blob) error {
 	var errs []error

@@ -103,7 +103,7 @@ func (p *pull) held() string {
 	return chosen.Digest
 }
 
-// heldInstead returns the model that the cluster holds under the name, after the registry has not helped. The person is told.
+// heldInstead returns the model that the cluster holds under the name, after the registry has not helped. The user is told.
 func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) {
 	m, unknown := p.m, errors.Is(why, upstream.ErrNoModel)
 	held := p.held()
@@ -124,7 +124,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 				"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
 		}
 	}
-	if w, _ := m.deps.State().WantedModel(p.key); !unknown || !w.Made { // no registry has what a person made
+	if w, _ := m.deps.State().WantedModel(p.key); !unknown || !w.Made { // no registry has what a user made
 		if err := p.warn(fmt.Sprintf("using the cluster's replica of %s, which may not be the latest version: %v", p.name, why)); err != nil {
 			return stock.Model{}, err
 		}

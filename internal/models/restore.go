@@ -20,7 +20,7 @@ const deletedFile = "away.json"
 // deletedName is a name that a repair deletes and installs again.
 type deletedName struct {
 	FetchRequest
-	// Placed: it was a copy of the cluster's, and is to be one again. Every other one comes back as the person's that it was.
+	// Placed: it was a copy of the cluster's, and is to be one again. Every other one comes back as the user's that it was.
 	Placed bool `json:"placed,omitempty"`
 }
 
@@ -142,7 +142,7 @@ func (m *Models) noteRestored(d deletedName) error {
 	return nil
 }
 
-// giveUpRestoring forgets a name that a person has deleted.
+// giveUpRestoring forgets a name that a user has deleted.
 func (m *Models) giveUpRestoring(key string) (err error) {
 	m.mu.Lock()
 	list := m.repairs.deleted

@@ -125,7 +125,7 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	return a
 }
 
-// keepsAgreedVariant tells whether a person on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays then,
+// keepsAgreedVariant tells whether a user on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays then,
 // because only the GGUF can be copied to every machine.
 func (p *pull) keepsAgreedVariant(wish cluster.Wish) bool {
 	w, wanted := p.m.deps.State().WantedModel(p.key)

@@ -23,7 +23,7 @@ func newSessions(key crypto.PrivKey, self cluster.NodeID) (access.Sessions, erro
 	return access.Sessions{Self: self, Key: private, Boot: rand.Text(), PublicKey: mesh.PublicKey}, err
 }
 
-// newGuard returns the guard of the API, which finds out who a client is. The ledger notes what people change.
+// newGuard returns the guard of the API, which finds out who a client is. The ledger notes what users change.
 func (n *Node) newGuard() *access.Guard {
 	local, mode := n.cfg.LoopbackOnly(), n.cfg.Access.Mode
 	n.secret = cluster.NewSecret()
@@ -51,11 +51,11 @@ func (n *Node) session(c cluster.Caller, cookieSecret string) (api.Session, erro
 	return api.Session{Token: text, ExpiresAt: expires.UTC(), User: c.User, Role: c.Role}, err
 }
 
-// logAccess logs how people can use this node, and whether they need a key.
+// logAccess logs how users can use this node, and whether they need a key.
 func (n *Node) logAccess() {
 	state, administered := n.member.State(), false
 	for _, k := range state.Keys {
-		administered = administered || k.Role == cluster.Administrator
+		administered = administered || k.Role == cluster.RoleAdministrator
 	}
 	switch {
 	case n.cfg.Access.Mode == config.AccessTrusted:

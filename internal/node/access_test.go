@@ -70,7 +70,7 @@ func TestTheSecretIsThereAsSoonAsTheAPIAnswers(t *testing.T) {
 	})
 }
 
-func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
+func TestAUserIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		a, b := c.Add(keysRequired, ownModel, withoutService), c.Add(keysRequired, ownModel)
 		c.AwaitWithin(toSpread, "both", func() bool {
@@ -87,7 +87,7 @@ func TestAPersonIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 		// The link would name an address of the network, which this test has not.
 		invitation := cluster.NewSecret()
 		createKey(t, a, cluster.Key{
-			User: "alice", Role: cluster.User, Kind: cluster.Invitation, Hash: cluster.HashSecret(invitation), Models: []string{"a", "c*"},
+			User: "alice", Role: cluster.RoleUser, Kind: cluster.Invitation, Hash: cluster.HashSecret(invitation), Models: []string{"a", "c*"},
 		})
 		key := cluster.NewSecret()
 		c.AwaitWithin(toSpread, "the invitation at b", func() bool { return len(stateOf(b).Keys) == 1 })
@@ -161,7 +161,7 @@ func TestWhoseClusterHasUsersDoesNotJoinAnother(t *testing.T) {
 	t.Parallel()
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		a, b := c.Add(), c.Add(alone)
-		createKey(t, b, cluster.Key{User: "alice", Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x")})
+		createKey(t, b, cluster.Key{User: "alice", Role: cluster.RoleUser, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x")})
 		if err := join(t, b, a); !errors.Is(err, cluster.ErrHasUsers) {
 			t.Errorf("join: %v", err)
 		}
@@ -170,8 +170,8 @@ func TestWhoseClusterHasUsersDoesNotJoinAnother(t *testing.T) {
 			t.Errorf("join without users: %v", err)
 		}
 
-		// Among others it is not told to remove people: their keys would end, and it still could not join.
-		createKey(t, a, cluster.Key{User: "bob", Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret("y")})
+		// Among others it is not told to remove users: their keys would end, and it still could not join.
+		createKey(t, a, cluster.Key{User: "bob", Role: cluster.RoleUser, Kind: cluster.SecretKey, Hash: cluster.HashSecret("y")})
 		c.AwaitWithin(toSpread, "bob's key", func() bool { return len(stateOf(b).Keys) == 1 })
 		if err := join(t, b, c.Add(alone)); !errors.Is(err, cluster.ErrNotAlone) {
 			t.Errorf("join of a node that is not alone: %v", err)

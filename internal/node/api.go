@@ -76,7 +76,7 @@ func (n *Node) openAPI() error {
 		Log: n.log, Gatherer: registry, Roles: access.Permissions, View: n.View, State: n.member.State, Stopping: n.unready.Load, Now: time.Now,
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
 		ApplyBoth: n.applyBoth, SettingsOf: n.settingsOf, DiagnosticsOf: n.diagnosticsOf,
-		Apply: n.applyForPerson, Transfer: n.transferForPerson, Join: n.joinForPerson, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
+		Apply: n.applyForUser, Transfer: n.transferForUser, Join: n.joinForUser, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
 		Requests: n.survey.Requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		LogOf: n.logOf, PeerFaults: n.peerFaults,
@@ -87,7 +87,7 @@ func (n *Node) openAPI() error {
 		},
 		Rename: n.renameAt,
 
-		Engines: peoplesEngines{n}, DeleteEverywhere: n.deleteEverywhere,
+		Engines: usersEngines{n}, DeleteEverywhere: n.deleteEverywhere,
 		CancelPull: n.cancelPull, CheckUpdates: n.models.CheckUpdates, Update: n.updateModels, Aliases: n.scheduler.Aliases,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
 		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,

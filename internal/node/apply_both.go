@@ -13,7 +13,7 @@ import (
 const insistFor = 10 * time.Minute
 
 // applyBoth has two commands agreed with no wait between them. If the first may have taken effect, it repeats the second until a leader
-// answers, even if the person has left. So the second must be safe to repeat.
+// answers, even if the user has left. So the second must be safe to repeat.
 func (n *Node) applyBoth(asked context.Context, first, second cluster.Command) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(asked), insistFor)
 	defer cancel()

@@ -10,11 +10,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 )
 
-// peoplesEngines is what the operators' API needs of the engines.
-type peoplesEngines struct{ n *Node }
+// usersEngines is what the operators' API needs of the engines.
+type usersEngines struct{ n *Node }
 
 // Add adds an engine, and returns when all nodes can use it.
-func (p peoplesEngines) Add(ctx context.Context, wish api.NewEngine) (string, error) {
+func (p usersEngines) Add(ctx context.Context, wish api.NewEngine) (string, error) {
 	name, err := p.n.engines.Add(ctx, engine.Other{
 		Name: wish.Name, URL: wish.URL, APIKey: engine.APIKey(wish.APIKey), Slots: wish.Slots, Fallback: wish.Fallback,
 		DailyTokens: cluster.Tokens(wish.DailyTokens), MaxWait: time.Duration(wish.MaxWait), Timeout: time.Duration(wish.Timeout),
@@ -23,12 +23,12 @@ func (p peoplesEngines) Add(ctx context.Context, wish api.NewEngine) (string, er
 }
 
 // Remove removes an engine, and returns when no node sends it requests any more.
-func (p peoplesEngines) Remove(ctx context.Context, name string) error {
+func (p usersEngines) Remove(ctx context.Context, name string) error {
 	return p.n.member.SpreadAfter(ctx, engineError(p.n.engines.Remove(name)))
 }
 
 // Problems says why added engines are not used.
-func (p peoplesEngines) Problems() []string { return p.n.engines.Problems() }
+func (p usersEngines) Problems() []string { return p.n.engines.Problems() }
 
 // engineError gives an error of the engines its code and its hint.
 func engineError(err error) error {

@@ -47,7 +47,7 @@ func (n *Node) newWebhook() *webhook.Caller {
 	})
 }
 
-// needsApproval reports whether a person must approve the repair of such a fault.
+// needsApproval reports whether a user must approve the repair of such a fault.
 func (n *Node) needsApproval(class cluster.FaultClass) bool {
 	return n.settings.Now().Fault.Healing == config.HealingPropose && heal.Treats(class)
 }
@@ -72,7 +72,7 @@ func (n *Node) waitingRequests() (waiting []incident.Waiting, answer time.Durati
 	return waiting, answer
 }
 
-// faults returns the incidents for people.
+// faults returns the incidents for users.
 func (n *Node) faults() []cluster.Incident {
 	if n.settings.Now().Fault.Healing == config.HealingOff {
 		return slices.Clone(n.incidents.Incidents())

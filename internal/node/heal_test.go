@@ -41,7 +41,7 @@ func rememberFault(t *testing.T, on *clustertest.Node) {
 	}
 }
 
-func TestAPersonApprovesWhatTheClusterProposesAndTheWebhookHearsOfFaults(t *testing.T) {
+func TestAUserApprovesWhatTheClusterProposesAndTheWebhookHearsOfFaults(t *testing.T) {
 	t.Parallel()
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		var mu sync.Mutex

@@ -71,14 +71,14 @@ func (n *Node) found(id cluster.NodeID, name string, addrs []string) {
 	n.member.Seen(id, name, addrs)
 }
 
-// applyForPerson has a command agreed. It wakes the voters that it needs, and returns when all nodes know the result.
-func (n *Node) applyForPerson(ctx context.Context, c cluster.Command) error {
+// applyForUser has a command agreed. It wakes the voters that it needs, and returns when all nodes know the result.
+func (n *Node) applyForUser(ctx context.Context, c cluster.Command) error {
 	n.wakeVoters(ctx)
 	return n.member.SpreadAfter(ctx, n.member.Apply(ctx, c))
 }
 
-// joinForPerson joins another cluster for a person, whose next command may name this machine.
-func (n *Node) joinForPerson(ctx context.Context, token string) error {
+// joinForUser joins another cluster for a user, whose next command may name this machine.
+func (n *Node) joinForUser(ctx context.Context, token string) error {
 	if err := n.member.Join(ctx, token); err != nil {
 		return err
 	}
@@ -86,8 +86,8 @@ func (n *Node) joinForPerson(ctx context.Context, token string) error {
 	return nil
 }
 
-// transferForPerson hands the leadership over, and returns when all nodes know the new leader.
-func (n *Node) transferForPerson(ctx context.Context, to cluster.NodeID) error {
+// transferForUser hands the leadership over, and returns when all nodes know the new leader.
+func (n *Node) transferForUser(ctx context.Context, to cluster.NodeID) error {
 	if err := n.member.Transfer(ctx, to); err != nil {
 		return err
 	}

@@ -174,7 +174,7 @@ func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica) error
 	return c.n.models.FetchBase(ctx, base)
 }
 
-// Delete deletes a model for a person at this machine.
+// Delete deletes a model for a user at this machine.
 func (c clientModels) Delete(ctx context.Context, name string) ([]string, error) {
 	return c.n.deleteModel(ctx, name)
 }
@@ -276,7 +276,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 	return notes, n.member.SpreadAfter(ctx, err)
 }
 
-// deleteModel deletes a model for a person at this machine, and returns the names of the nodes where copies of other people stay.
+// deleteModel deletes a model for a user at this machine, and returns the names of the nodes where copies of other users stay.
 func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err error) {
 	if err := n.member.Check(); err != nil {
 		return nil, err

@@ -32,21 +32,21 @@ func (n *Node) savesIn() string {
 	return n.cfg.Node.DataDir
 }
 
-// promptsPlace returns where the engines save: in the data directory if the node has started them, or else where a person has said.
+// promptsPlace returns where the engines save: in the data directory if the node has started them, or else where a user has said.
 func (n *Node) promptsPlace() promptcache.Place {
 	savers, own, named := n.engines.Savers(), slotfolder.Own(n.cfg.Node.DataDir), n.cfg.PromptCache.Folder
-	place, persons := promptcache.Place{Former: own}, ""
+	place, users := promptcache.Place{Former: own}, ""
 	if len(savers.Attached) > 0 {
-		persons = cmp.Or(named, n.sharedSlotFolder())
+		users = cmp.Or(named, n.sharedSlotFolder())
 	}
 	switch {
 	case len(savers.Started) > 0:
 		place.Folder, place.Engines = own, savers.Started
-		if persons != "" {
+		if users != "" {
 			place.Why = "the KV cache of your own engines is not saved, because OllamaMax starts another engine on this machine"
 		}
-	case persons != "":
-		place.Folder, place.Engines = persons, savers.Attached
+	case users != "":
+		place.Folder, place.Engines = users, savers.Attached
 		place.Attached, place.Foreign = true, named != ""
 	case savers.Err != nil:
 		place.Why = savers.Err.Error()

@@ -161,7 +161,7 @@ func TestARecoveryBringsNoRevokedKeyBack(t *testing.T) {
 		a, witness, survivor := c.Add(), c.Add(), c.Add()
 		awaitVoters(t, c, toGetAVote, a, witness, survivor)
 		create := func(n *clustertest.Node, user string, at time.Time) {
-			key := cluster.Key{User: user, Role: cluster.User, Kind: cluster.SecretKey, Hash: cluster.HashSecret(user)}
+			key := cluster.Key{User: user, Role: cluster.RoleUser, Kind: cluster.SecretKey, Hash: cluster.HashSecret(user)}
 			if err := n.Process().Member().Apply(t.Context(), cluster.Command{At: at, CreateKey: &cluster.CreateKey{Key: key}}); err != nil {
 				t.Fatal(err)
 			}

@@ -34,7 +34,7 @@ func TestAKeyForSomeModelsSeesNoOtherOnAnyRoute(t *testing.T) {
 		a, b := c.Add(keysRequired, ownModel), c.Add(keysRequired, ownModel)
 		key := cluster.NewSecret()
 		createKey(t, a, cluster.Key{
-			User: "ann", Role: cluster.Administrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(key), Models: []string{"a"},
+			User: "ann", Role: cluster.RoleAdministrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(key), Models: []string{"a"},
 		})
 		c.AwaitWithin(toSpread, "both models", func() bool { return len(a.View().Replicas("a")) == 1 && len(a.View().Replicas("b")) == 1 })
 		if status, text := call(t, a, "POST", "/api/generate", a.Secret(), map[string]any{"model": "b:latest", "prompt": "x"}); status != 200 {
@@ -69,7 +69,7 @@ func TestNoRouteShowsASecret(t *testing.T) {
 		c.AwaitWithin(toSpread, "the engine's error", func() bool { return n.View().SelfNode().Engine.Why != "" })
 
 		token := tokenOf(t, n).Text()
-		call(t, n, "DELETE", "/api/v1/tokens/"+token, n.Secret(), nil) // people take the text for the id
+		call(t, n, "DELETE", "/api/v1/tokens/"+token, n.Secret(), nil) // users take the text for the id
 		call(t, n, "DELETE", "/api/v1/keys/"+n.Secret(), n.Secret(), nil)
 		texts := readEverything(t, n, n.Secret())
 		_, texts["a prompt"] = call(t, n, "POST", "/api/generate", "", map[string]any{"model": "a", "prompt": "x"})

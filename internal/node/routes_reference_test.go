@@ -77,7 +77,7 @@ func TestRoutesAreThoseOfTheReference(t *testing.T) {
 		text := routesIntroduction
 		for _, section := range []string{ollamaRoutes, openAIRoutes, extraRoutes, ownRoutes, pageRoutes} {
 			text += "\n## " + section + "\n" + rows[section]
-			for _, role := range []cluster.UserRole{noKey, cluster.Viewer, cluster.User, cluster.Operator, cluster.Administrator} {
+			for _, role := range []cluster.UserRole{noKey, cluster.RoleViewer, cluster.RoleUser, cluster.RoleOperator, cluster.RoleAdministrator} {
 				if paths := byRole[section][string(role)]; paths != nil {
 					text += fmt.Sprintf("| %s | %s |\n", role, strings.Join(paths, ", "))
 				}

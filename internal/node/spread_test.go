@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
-// command sends a request to a node's API, as the person who runs the machine, and fails the test unless it succeeds.
+// command sends a request to a node's API, as the user who runs the machine, and fails the test unless it succeeds.
 func command(t *testing.T, n *clustertest.Node, method, path string, body map[string]string) {
 	t.Helper()
 	if status, text := call(t, n, method, path, n.Secret(), body); status >= 300 {

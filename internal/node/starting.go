@@ -15,7 +15,7 @@ import (
 const explainStartAfter = 7 * time.Second
 
 // startGate holds requests until the node has started, so that a restart causes no errors. A start can also take for ever, for example
-// while a founder is missing. GET and HEAD requests, with which people look at a node, then get status 503 and the reason.
+// while a founder is missing. GET and HEAD requests, with which users look at a node, then get status 503 and the reason.
 type startGate struct {
 	next    http.Handler
 	started chan struct{}

@@ -116,5 +116,5 @@ func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
 	}
 }
 
-// wakeVoters wakes the voters that a change needs. Only a person's change is worth that.
+// wakeVoters wakes the voters that a change needs. Only a user's change is worth that.
 func (n *Node) wakeVoters(ctx context.Context) { n.waker.WakeVoters(ctx, member.TransferTimeout) }

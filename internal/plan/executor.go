@@ -42,7 +42,7 @@ type executor struct {
 
 	mu       sync.Mutex
 	last     map[target]*attempt
-	proposed map[target]Entry // steps that wait for a person
+	proposed map[target]Entry // steps that wait for a user
 }
 
 // target is what a step changes. There is one step at a time for each.
@@ -115,7 +115,7 @@ func (e *executor) ended(now time.Time) (done, failed []placement.Action) {
 		switch rest := now.Sub(a.ended); {
 		case a.run != nil:
 		case a.step.Kind == Treat:
-			if rest > time.Hour { // until then people can see it, and a refused one counts
+			if rest > time.Hour { // until then users can see it, and a refused one counts
 				delete(e.last, of)
 			}
 		case a.failed == 0 && rest < settleFor:

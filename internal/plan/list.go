@@ -21,14 +21,14 @@ type State string
 
 // The states of a step.
 const (
-	Proposed  State = "proposed" // waits for a person's approval
+	Proposed  State = "proposed" // waits for a user's approval
 	Running   State = "running"
 	Done      State = "done"
 	Failed    State = "failed" // and is tried again later
 	Cancelled State = "cancelled"
 )
 
-// Entry is a step in the list for people.
+// Entry is a step in the list for users.
 type Entry struct {
 	Step
 	ID    string    `json:"id"`
@@ -38,7 +38,7 @@ type Entry struct {
 	Error string    `json:"error,omitempty"`
 }
 
-// errCancelled ends a step that a person has cancelled.
+// errCancelled ends a step that a user has cancelled.
 var errCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by an operator")
 
 const (
@@ -47,7 +47,7 @@ const (
 	cancelPath  = "/internal/plan/cancel"  // POST the id of a proposed or running step
 )
 
-// id returns what people name the step by. Another step for the same target has another id, so nobody approves what has not been shown.
+// id returns what users name the step by. Another step for the same target has another id, so nobody approves what has not been shown.
 func (s Step) id() string {
 	of := s.target()
 	sum := sha256.Sum256(fmt.Append(nil, of.node, "\n", of.model, "\n", s.Kind, "\n", s.Remedy.Kind))

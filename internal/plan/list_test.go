@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-func TestAPersonApprovesOnlyWhatShowedThen(t *testing.T) {
+func TestAUserApprovesOnlyWhatShowedThen(t *testing.T) {
 	steps := &executor{ctx: t.Context(), last: map[target]*attempt{}}
 	propose := func(kind cluster.RemedyKind) string {
 		steps.propose([]Step{{Remedy: cluster.Remedy{Kind: kind}, Action: placement.Action{Kind: Treat, Node: "a"}}})

@@ -147,7 +147,7 @@ func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.
 	if noRoom, is := errors.AsType[*placement.NoRoomError](err); is && wish.Update && noRoom.Later > 0 {
 		err = nil // the nodes follow when they are back
 	}
-	// Only a person splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
+	// Only a user splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
 	_, managed := state.WantedModel(name)
 	hasCopies := wish.Update || managed && len(view.Replicas(name)) > 0
 	var noSplit error // why several machines do not run the model together
@@ -202,7 +202,7 @@ func (p *Planner) Without(w cluster.Wanted, id cluster.NodeID) (change *cluster.
 	return placement.Without(p.deps.Config(), placement.Input{View: p.deps.View(), Now: time.Now()}, w, id)
 }
 
-// puller returns the machine through which a person pulls the model; "" if the wish is no pull.
+// puller returns the machine through which a user pulls the model; "" if the wish is no pull.
 func puller(wish cluster.Wish) cluster.NodeID {
 	if wish.Place.Made || wish.Awake || wish.Update { // Awake: a machine that leaves hands its models over
 		return ""
@@ -211,7 +211,7 @@ func puller(wish cluster.Wish) cluster.NodeID {
 }
 
 // chooseAnyway chooses one machine for a pulled model that fits nowhere: an Ollama alone never refuses a pull for memory. It is the machine
-// where the person pulls. If that has no Ollama, it is the one with the most memory.
+// where the user pulls. If that has no Ollama, it is the one with the most memory.
 func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wish cluster.Wish) (
 	nodes []cluster.NodeID, refusals []cluster.Refusal, err error,
 ) {

@@ -60,7 +60,7 @@ func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
 	}
 }
 
-func TestAPersonsPullIsNeverRefusedForMemory(t *testing.T) {
+func TestAUsersPullIsNeverRefusedForMemory(t *testing.T) {
 	for name, c := range map[string]struct {
 		wish cluster.Wish
 		want []cluster.NodeID // nil: refused

@@ -41,7 +41,7 @@ type Deps struct {
 	Peers   peercall.Caller
 	// Do carries out a step on its node, and returns when it is done. To gets records of its progress.
 	Do func(ctx context.Context, s Step, to func(record []byte) error) error
-	// Remedies returns the steps of kind Treat that are due now, and whether a person must approve them. treated are the nodes with a
+	// Remedies returns the steps of kind Treat that are due now, and whether a user must approve them. treated are the nodes with a
 	// running one, and resting those that get none now.
 	Remedies func(treated, resting []cluster.NodeID) (due []Step, ask bool)
 }

@@ -45,7 +45,7 @@ func TestARefusedRemedyTakesNobodysTurn(t *testing.T) {
 	})
 }
 
-func TestAPersonCanUndoARest(t *testing.T) {
+func TestAUserCanUndoARest(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	machine := heal.NewWorker(heal.WorkerDeps{Log: log, File: filepath.Join(t.TempDir(), "remedies.json"), Changed: func() {},
 		Machine: func() cluster.Machine { return cluster.Machine{} }})

@@ -104,7 +104,7 @@ func TestAFileServesOnlyItsKeyAndGoesWithIt(t *testing.T) {
 	})
 }
 
-func TestAnotherPersonsPromptIsNeverSaved(t *testing.T) {
+func TestAnotherUsersPromptIsNeverSaved(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.send("ann", chat(1, 4))
 		time.Sleep(settle / 2)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestThePersonWhoRunsTheMachineHasFilesToo(t *testing.T) {
+func TestTheUserWhoRunsTheMachineHasFilesToo(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.send("machine", chat(1, 4))
 		a.settle()

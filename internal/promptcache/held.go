@@ -166,7 +166,7 @@ func (s *seat) chance(t *talk) float64 {
 }
 
 // findSlot finds the slot of a turn that has just ended. A runner does not tell it. So it must be the only idle slot that has had a
-// request of such a length since the last look. Otherwise the turn is not saved: it might be another person's. The caller holds Keeper.mu.
+// request of such a length since the last look. Otherwise the turn is not saved: it might be another user's. The caller holds Keeper.mu.
 func (s *seat) findSlot(t *talk, slots []runner.Slot) {
 	const mostBytesPerToken = 16
 	var found []runner.Slot

@@ -48,7 +48,7 @@ type Runner interface {
 type Place struct {
 	Folder  string // "" if they do not
 	Engines []string
-	// Attached says that a person has started the engines. Foreign says that the folder may have a person's files too.
+	// Attached says that a user has started the engines. Foreign says that the folder may have a user's files too.
 	Attached, Foreign bool
 	Why               string // an engine has no folder although it should have one
 	Former            string // a folder of this node alone, where earlier runs may have saved

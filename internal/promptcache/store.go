@@ -35,7 +35,7 @@ var (
 	errDailyLimit = errors.New("today's writes have reached prompt_cache.daily_writes")
 )
 
-// store has this node's files. Their names begin with its prefix. It touches no others, because nodes and people may share the folder.
+// store has this node's files. Their names begin with its prefix. It touches no others, because nodes and users may share the folder.
 type store struct {
 	prefix  string
 	config  func() *Config

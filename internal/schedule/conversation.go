@@ -58,7 +58,7 @@ type conversation struct {
 	own       bool
 	caller    string
 	answer    int               // bytes of the last answer
-	why       string            // the last decision, for people
+	why       string            // the last decision, for users
 	restored  *cluster.Restored // the last time that an engine got the prompt from a file
 	changedAt time.Time
 }

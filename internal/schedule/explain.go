@@ -136,7 +136,7 @@ func whyNotServing(t cluster.Target) string {
 
 func duration(seconds float64) time.Duration { return time.Duration(min(seconds, 1e9) * 1e9) }
 
-// roughly returns a time for people.
+// roughly returns a time for users.
 func roughly(seconds float64) time.Duration { return duration(seconds).Round(100 * time.Millisecond) }
 
 func durationText(seconds float64) string { return duration(seconds).Round(time.Microsecond).String() }

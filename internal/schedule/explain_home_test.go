@@ -18,7 +18,7 @@ func turnOf(caller string, digests ...uint64) *cluster.Claim {
 	return r
 }
 
-func TestAnExplanationConfirmsNoGuessOfAnotherPersonsPrompt(t *testing.T) {
+func TestAnExplanationConfirmsNoGuessOfAnotherUsersPrompt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), ready("a", "m"), ready("b", "m"))
 		send := func(r *cluster.Claim) {
@@ -43,7 +43,7 @@ func TestAnExplanationConfirmsNoGuessOfAnotherPersonsPrompt(t *testing.T) {
 	})
 }
 
-func TestAnExplanationShowsNoForkFromAnotherPersonsConversation(t *testing.T) {
+func TestAnExplanationShowsNoForkFromAnotherUsersConversation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const system, secret, wrong = 11, 22, 33
 		s := twoHomes(t)

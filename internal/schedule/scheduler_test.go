@@ -228,7 +228,7 @@ func TestExplainGivesAReasonForEachReplica(t *testing.T) {
 	}
 }
 
-func TestAChoiceHasAReasonForPeople(t *testing.T) {
+func TestAChoiceHasAReasonForUsers(t *testing.T) {
 	a, b := slots(loaded(ready("a", "m"), "m", 4096), 1), slots(ready("b", "m"), 1)
 	s := scheduler(t, Default(), a, b)
 	first := s.Try(prompt(10), nil)

@@ -23,9 +23,9 @@ type workload struct {
 	engines  func() []*ollama
 	gateways int // 0 means one
 
-	people int           // clients that send their next request after a pause
+	users  int           // clients that send their next request after a pause
 	pause  time.Duration // mean
-	rate   float64       // requests a second, if there are no people
+	rate   float64       // requests a second, if there are no users
 	burst  int           // number of requests that arrive at once; 0 means one
 	direct float64       // requests a second that the first engine gets from outside the cluster
 
@@ -70,17 +70,17 @@ func six(keep int) func() []*ollama {
 
 // Six machines serve 2.5 chats a second, three 1.4.
 var workloads = []*workload{
-	{name: "6 people ask again at once", engines: office, people: 6, prompt: 25, output: 50, mean: 1.05, p99: 1.1},
-	{name: "20 people ask again at once", engines: office, people: 20, prompt: 25, output: 50, mean: 1.05, p99: 0.9},
+	{name: "6 people ask again at once", engines: office, users: 6, prompt: 25, output: 50, mean: 1.05, p99: 1.1},
+	{name: "20 people ask again at once", engines: office, users: 20, prompt: 25, output: 50, mean: 1.05, p99: 0.9},
 	{name: "30 % of capacity", engines: six(0), rate: 0.75, prompt: 200, output: 150, spread: 0.9, mean: 0.6, p99: 0.6},
 	{name: "70 % of capacity", engines: six(0), rate: 1.75, prompt: 200, output: 150, spread: 0.9, mean: 0.8, p99: 0.7},
 	{name: "bursts of 15", engines: six(0), rate: 1.25, burst: 15, prompt: 200, output: 150, spread: 0.9, mean: 0.7, p99: 0.8},
 	{name: "chats and agents", engines: six(0), rate: 0.85, prompt: 200, output: 150, spread: 0.7, agents: true, mean: 0.7, p99: 0.8},
-	{name: "conversations", engines: six(0), people: 20, pause: 5 * time.Second, prompt: 200, output: 150, spread: 0.9, turns: 8, mean: 0.9, p99: 0.9},
+	{name: "conversations", engines: six(0), users: 20, pause: 5 * time.Second, prompt: 200, output: 150, spread: 0.9, turns: 8, mean: 0.9, p99: 0.9},
 	{name: "an engine is also used directly", engines: three(0), rate: 0.6, direct: 0.6, prompt: 200, output: 150, spread: 0.9, mean: 1.1, p99: 1},
 	{name: "3 gateways, 70 % of capacity", engines: six(0), gateways: 3, rate: 1.75, prompt: 200, output: 150, spread: 0.9, mean: 0.9, p99: 0.9},
-	{name: "6 gateways, 50 people", engines: six(0), gateways: 6, people: 50, prompt: 200, output: 150, spread: 0.9, mean: 1.1, p99: 1.4},
-	{name: "3 models, memory for 1", engines: three(1), people: 6, prompt: 25, output: 50, spread: 0.2, models: []float64{1, 1, 1}, mean: 0.8, p99: 1.3},
+	{name: "6 gateways, 50 people", engines: six(0), gateways: 6, users: 50, prompt: 200, output: 150, spread: 0.9, mean: 1.1, p99: 1.4},
+	{name: "3 models, memory for 1", engines: three(1), users: 6, prompt: 25, output: 50, spread: 0.2, models: []float64{1, 1, 1}, mean: 0.8, p99: 1.3},
 	{name: "3 models, one wanted most", engines: six(1), rate: 1.5, prompt: 200, output: 150, spread: 0.9, models: []float64{6, 2, 1}, mean: 0.15, p99: 0.3},
 	{name: "6 models, memory for 2", engines: six(2), rate: 0.75, prompt: 200, output: 150, spread: 0.9, models: []float64{6, 3, 2, 2, 1, 1}, mean: 0.8, p99: 1.3},
 	{name: "the same through 3 gateways", engines: six(2), gateways: 3, rate: 0.75, prompt: 200, output: 150, spread: 0.9, models: []float64{6, 3, 2, 2, 1, 1}, mean: 0.9, p99: 1.5},
@@ -159,7 +159,7 @@ func (w *workload) run(engines []*ollama, choose balancer) *figures {
 			f.mu.Unlock()
 		}
 	}
-	for i := range w.people {
+	for i := range w.users {
 		all.Go(func() {
 			for c := w.client(i); time.Since(began) < simulated; time.Sleep(time.Duration(c.ExpFloat64() * float64(w.pause))) {
 				r, tokens := c.next()

@@ -16,7 +16,7 @@ func TestTheConnectServiceStaysOutOfANodesFolders(t *testing.T) {
 }
 
 func TestLaunchdRunsConnectUnderItsOwnLabel(t *testing.T) {
-	text := plist(connectOn("darwin", "/Users/al"), Person{Name: "al", Home: "/Users/al"})
+	text := plist(connectOn("darwin", "/Users/al"), InstallingUser{Name: "al", Home: "/Users/al"})
 	for _, want := range []string{"<string>ollamamax-connect</string>", "<string>connect</string><string>--service</string></array>"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %s in:\n%s", want, text)

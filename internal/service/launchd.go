@@ -38,7 +38,7 @@ func (m launchd) installed(Service) bool {
 	return err == nil
 }
 
-func (m launchd) install(ctx context.Context, s Service, who Person) error {
+func (m launchd) install(ctx context.Context, s Service, who InstallingUser) error {
 	if err := m.handOver(ctx, s, who); err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func (m launchd) install(ctx context.Context, s Service, who Person) error {
 	return run(ctx, "launchctl", "bootstrap", "system", m.file)
 }
 
-// handOver gives the files that root has written to the person as whom the service runs.
-func (launchd) handOver(ctx context.Context, s Service, who Person) error {
+// handOver gives the files that root has written to the user as whom the service runs.
+func (launchd) handOver(ctx context.Context, s Service, who InstallingUser) error {
 	if s.connects {
 		return run(ctx, "chown", "-R", who.Name, s.Data)
 	}
@@ -83,7 +83,7 @@ func (m launchd) uninstall(ctx context.Context, s Service) error {
 // Without the ProcessType Interactive, launchd throttles the CPU and I/O of the service and of an engine that it starts.
 // There is no NumberOfFiles: launchd.plist(5) says that a daemon's value also becomes the limit of the whole machine,
 // and Go raises the limit of its own process anyway.
-func plist(s Service, who Person) string {
+func plist(s Service, who InstallingUser) string {
 	stopTime := max(s.StopTime, usualStopTime)
 	text := `<?xml version="1.0" encoding="UTF-8"?>
 <!DOCTYPE plist PUBLIC "-//Apple//DTD PLIST 1.0//EN" "http://www.apple.com/DTDs/PropertyList-1.0.dtd">

@@ -10,14 +10,14 @@ import (
 	"strings"
 )
 
-// ollama is the Ollama application of the person who installs the service on Windows or macOS. The service sends it prompts and models over HTTP,
+// ollama is the Ollama application of the user who installs the service on Windows or macOS. The service sends it prompts and models over HTTP,
 // as any program does. For a model that is spread over machines, it also starts the programs itself.
 type ollama struct {
-	programs []string // the folders of Ollama and llama.cpp, which may be on this person's PATH only
+	programs []string // the folders of Ollama and llama.cpp, which may be on this user's PATH only
 	models   string
 }
 
-// OllamaApplication returns the paths at which the Ollama application of a person on Windows or macOS has its program.
+// OllamaApplication returns the paths at which the Ollama application of a user on Windows or macOS has its program.
 func OllamaApplication(system, home string) []string {
 	const inApp = "Applications/Ollama.app/Contents/Resources/ollama"
 	switch system {
@@ -29,7 +29,7 @@ func OllamaApplication(system, home string) []string {
 	return nil
 }
 
-// findOllama looks for a person's Ollama as that person's terminal does, and where the application usually is.
+// findOllama looks for a user's Ollama as that user's terminal does, and where the application usually is.
 func findOllama(system, home string) ollama {
 	candidates := append([]string{"ollama", "llama-server", "ggml-rpc-server"}, OllamaApplication(system, home)...)
 	o := ollama{models: cmp.Or(strings.Trim(os.Getenv("OLLAMA_MODELS"), `"' `), filepath.Join(home, ".ollama", "models"))}
@@ -42,7 +42,7 @@ func findOllama(system, home string) ollama {
 }
 
 // Limits returns a text that tells the installer what the service can and cannot do with his Ollama. It is "" on Linux.
-func (s Service) Limits(who Person) string {
+func (s Service) Limits(who InstallingUser) string {
 	const whileLoggedIn = "The Ollama app runs only while you are logged in. Without it, this node still forwards requests to the other nodes.\n"
 	switch s.manager.(type) {
 	case launchd:
@@ -53,7 +53,7 @@ func (s Service) Limits(who Person) string {
 	return ""
 }
 
-// howToLetRead says how a person gives the service of Windows the right to read his Ollama. Install never changes the rights of a person's files.
+// howToLetRead says how a user gives the service of Windows the right to read his Ollama. Install never changes the rights of a user's files.
 func howToLetRead(o ollama) string {
 	text := "The service sends requests and models to your Ollama, but runs under its own account, which cannot read your private folders.\n" +
 		"It may therefore be unable to verify model files or take part in a split model. To give it read access, run:\n\n"

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-func TestTheServiceLearnsWhereThePersonsOllamaIs(t *testing.T) {
-	who := Person{Name: "al", Home: filepath.Join(t.TempDir(), "O'Neil")}
+func TestTheServiceLearnsWhereTheUsersOllamaIs(t *testing.T) {
+	who := InstallingUser{Name: "al", Home: filepath.Join(t.TempDir(), "O'Neil")}
 	t.Setenv("PATH", t.TempDir())
 	t.Setenv("OLLAMA_MODELS", `"/d/my models"`)
 	for _, program := range []string{"AppData/Local/Programs/Ollama/ollama.exe", "Applications/Ollama.app/Contents/Resources/ollama"} {
@@ -33,7 +33,7 @@ func TestTheServiceLearnsWhereThePersonsOllamaIs(t *testing.T) {
 func TestOnWindowsTheServiceGetsOnlyItsOwnFilesInAnotherDataDirectory(t *testing.T) {
 	s := scmService("programs", "data")
 	s.Data, s.Files = t.TempDir(), []string{"raft", "spool"}
-	if got := s.manager.(scm).rights(s, Person{})[4]; got[3] != account+":(OI)(CI)F" {
+	if got := s.manager.(scm).rights(s, InstallingUser{})[4]; got[3] != account+":(OI)(CI)F" {
 		t.Errorf("new folders give the service no rights: %q", got)
 	}
 	if err := errors.Join(os.Mkdir(filepath.Join(s.Data, "raft"), 0o700), os.Mkdir(filepath.Join(s.Data, "models"), 0o700)); err != nil {
@@ -43,7 +43,7 @@ func TestOnWindowsTheServiceGetsOnlyItsOwnFilesInAnotherDataDirectory(t *testing
 		{"icacls", s.Data, "/grant", account + ":F", "*S-1-3-0:(OI)(CI)(IO)F"},
 		{"icacls", filepath.Join(s.Data, "raft"), "/grant", account + ":F", "/T"},
 	}
-	if got := s.manager.(scm).rights(s, Person{})[4:]; !slices.EqualFunc(got, want, slices.Equal) {
+	if got := s.manager.(scm).rights(s, InstallingUser{})[4:]; !slices.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("%q", got)
 	}
 }

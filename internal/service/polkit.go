@@ -14,7 +14,7 @@ const (
 // allowSleep writes the polkit rule with the service's rights. Without it, logind refuses a user who has no session.
 // The service never gets the right to ignore a program that forbids sleep.
 func allowSleep(file string, s Service) error {
-	if old, _ := os.ReadFile(file); len(old) > 0 && !strings.HasPrefix(string(old), ruleHead) { // a person's file
+	if old, _ := os.ReadFile(file); len(old) > 0 && !strings.HasPrefix(string(old), ruleHead) { // a user's file
 		return nil
 	}
 	actions := "inhibit-block-sleep"
@@ -38,7 +38,7 @@ polkit.addRule(function(action, subject) {
 
 // removeRule removes what allowSleep has written.
 func removeRule(file string) error {
-	if text, _ := os.ReadFile(file); !strings.HasPrefix(string(text), ruleHead) { // none, or a person's
+	if text, _ := os.ReadFile(file); !strings.HasPrefix(string(text), ruleHead) { // none, or a user's
 		return nil
 	}
 	return os.Remove(file)

@@ -59,7 +59,7 @@ func (m scm) installed(s Service) bool {
 	return !errors.Is(err, service.ErrNotInstalled)
 }
 
-func (m scm) install(ctx context.Context, s Service, who Person) error {
+func (m scm) install(ctx context.Context, s Service, who InstallingUser) error {
 	is, err := m.service(s, nil)
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (m scm) extendPath() {
 
 // rights returns commands that let only the service and administrators use the service's folder, whoever created the folder.
 // *S-1-5-18 means the system and *S-1-5-32-544 the administrators, in every language.
-func (m scm) rights(s Service, who Person) [][]string {
+func (m scm) rights(s Service, who InstallingUser) [][]string {
 	commands := [][]string{
 		{"icacls", m.folder, "/setowner", "*S-1-5-32-544", "/T"},
 		{"icacls", m.folder, "/reset", "/T"},
@@ -121,7 +121,7 @@ func (m scm) rights(s Service, who Person) [][]string {
 	}
 	// The service needs rights in another data directory, and in all that it makes there. The node closes its own files when it starts.
 	grant := []string{"icacls", s.Data, "/grant", account + ":(OI)(CI)F"}
-	if _, err := os.Lstat(filepath.Join(s.Data, "models")); err == nil { // perhaps a person's, so the service must not inherit them
+	if _, err := os.Lstat(filepath.Join(s.Data, "models")); err == nil { // perhaps a user's, so the service must not inherit them
 		grant = []string{"icacls", s.Data, "/grant", account + ":F", "*S-1-3-0:(OI)(CI)(IO)F"} // *S-1-3-0 means the owner of each file
 	}
 	commands = append(commands, grant)

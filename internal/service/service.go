@@ -1,9 +1,9 @@
 // Package service installs OllamaMax as a service. The system's service manager then starts it with the machine and keeps it running.
 //
 //   - Linux: a systemd unit with its own user, folder and configuration file.
-//   - macOS: a launchd daemon that runs as the person who installed it. On macOS, Ollama is an application of that person, and keeps its models in
+//   - macOS: a launchd daemon that runs as the user who installed it. On macOS, Ollama is an application of that user, and keeps its models in
 //     a folder that nobody else can read.
-//   - Windows: a service with its own account. It uses the Ollama of the person who is logged in; ollama.go says what it cannot do.
+//   - Windows: a service with its own account. It uses the Ollama of the user who is logged in; ollama.go says what it cannot do.
 //
 // Install can be repeated: it replaces the program and restarts it. If Install fails, repeat it. Uninstall removes what Install made, but no models.
 //
@@ -35,7 +35,7 @@ const Name = "ollamamax"
 type Service struct {
 	// Program, Config and Data are the paths of the service's program, configuration file and data directory.
 	Program, Config, Data string
-	// RunDir is the folder where the running service leaves its address and a secret for the person who installed it.
+	// RunDir is the folder where the running service leaves its address and a secret for the user who installed it.
 	RunDir string
 	// Log is the command that shows the log.
 	Log string
@@ -58,19 +58,19 @@ type manager interface {
 	able(Service) error
 	installed(Service) bool
 	// install creates or changes the service, and restarts it.
-	install(context.Context, Service, Person) error
+	install(context.Context, Service, InstallingUser) error
 	// uninstall stops the service and removes what exists of it.
 	uninstall(context.Context, Service) error
 }
 
-// Person is the person who installs the service. Afterwards, this person may use the operators' commands.
-type Person struct {
+// InstallingUser is the user who installs the service. Afterwards, this user may use the operators' commands.
+type InstallingUser struct {
 	Name, Home string
 	UID        int // 0 on Windows
 }
 
-// Installer returns the person who runs this program. With sudo, it returns the person who typed sudo, not root.
-func Installer() (Person, error) {
+// Installer returns the user who runs this program. With sudo, it returns the user who typed sudo, not root.
+func Installer() (InstallingUser, error) {
 	var u *user.User
 	var err error
 	if id := os.Getenv("SUDO_UID"); id != "" && os.Geteuid() == 0 {
@@ -79,9 +79,9 @@ func Installer() (Person, error) {
 		u, err = user.Current()
 	}
 	if err != nil {
-		return Person{}, fmt.Errorf("look up the current user: %w", err)
+		return InstallingUser{}, fmt.Errorf("look up the current user: %w", err)
 	}
-	p := Person{Name: u.Username, Home: u.HomeDir}
+	p := InstallingUser{Name: u.Username, Home: u.HomeDir}
 	p.UID, _ = strconv.Atoi(u.Uid) // Windows has no numeric ids
 	return p, nil
 }
@@ -102,27 +102,27 @@ func on(system, home string) Service {
 // Installed reports whether the service manager has the service.
 func (s Service) Installed() bool { return s.manager.installed(s) }
 
-// Able returns an error if this person cannot install the service on this machine. The error says what to do.
+// Able returns an error if this user cannot install the service on this machine. The error says what to do.
 func (s Service) Able() error { return s.manager.able(s) }
 
-// RunsAs returns the user of the installed service. who is the person who installed it.
-func (s Service) RunsAs(who Person) (Person, error) {
+// RunsAs returns the user of the installed service. who is the user who installed it.
+func (s Service) RunsAs(who InstallingUser) (InstallingUser, error) {
 	switch s.manager.(type) {
 	case launchd:
 		return who, nil
 	case scm:
-		return Person{Name: account}, nil
+		return InstallingUser{Name: account}, nil
 	}
 	u, err := user.Lookup(Name)
 	if err != nil {
-		return Person{}, fmt.Errorf("find the service's user: %w: run `sudo ollamamax install` again", err)
+		return InstallingUser{}, fmt.Errorf("find the service's user: %w: run `sudo ollamamax install` again", err)
 	}
 	uid, err := strconv.Atoi(u.Uid)
-	return Person{Name: Name, Home: u.HomeDir, UID: uid}, err
+	return InstallingUser{Name: Name, Home: u.HomeDir, UID: uid}, err
 }
 
 // Install creates or changes the service, and restarts it. A node's configuration file must exist.
-func (s Service) Install(ctx context.Context, who Person) error {
+func (s Service) Install(ctx context.Context, who InstallingUser) error {
 	if err := s.copyProgram(); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 func TestTheUnitAlwaysRestartsAndOnlyItsInstallerReadsTheSecret(t *testing.T) {
-	text := unit(systemdService(), Person{Name: "alice", UID: 1000})
+	text := unit(systemdService(), InstallingUser{Name: "alice", UID: 1000})
 	for _, line := range []string{
 		"ExecStart=/usr/local/bin/ollamamax serve --service", "User=ollamamax", "Restart=always", "StartLimitIntervalSec=0", "WantedBy=multi-user.target",
 		"ExecStartPre=+/usr/bin/install -d -o 1000 -g ollamamax -m 0570 /run/ollamamax/operator",
@@ -26,13 +26,13 @@ func TestTheUnitAlwaysRestartsAndOnlyItsInstallerReadsTheSecret(t *testing.T) {
 	if uid := installedBy.FindStringSubmatch(text); uid == nil || uid[1] != "1000" {
 		t.Errorf("an upgrade would not know who installed it: %q", uid)
 	}
-	if text := unit(systemdService(), Person{Name: "root"}); strings.Contains(text, "ExecStartPre") {
+	if text := unit(systemdService(), InstallingUser{Name: "root"}); strings.Contains(text, "ExecStartPre") {
 		t.Errorf("root, who reads everything, gets a folder of his own:\n%s", text)
 	}
 }
 
 func TestThePlistIsValidWithAnyFolderName(t *testing.T) {
-	who := Person{Name: "al", Home: "/Users/a <&> b"}
+	who := InstallingUser{Name: "al", Home: "/Users/a <&> b"}
 	s := on("darwin", who.Home)
 	text := plist(s, who)
 	var words []string
@@ -56,7 +56,7 @@ func TestThePlistIsValidWithAnyFolderName(t *testing.T) {
 
 func TestOnWindowsOnlyTheServiceAndAdministratorsCanUseItsFolder(t *testing.T) {
 	s := scmService("programs", "data")
-	rights := scm{filepath.Join("data", "OllamaMax")}.rights(s, Person{Name: `PC\alice`})
+	rights := scm{filepath.Join("data", "OllamaMax")}.rights(s, InstallingUser{Name: `PC\alice`})
 	if folder := rights[2]; !slices.Contains(folder, "/inheritance:r") || strings.Contains(strings.Join(folder, " "), "alice") {
 		t.Errorf("the folder's rights: %q", folder)
 	}
@@ -68,10 +68,10 @@ func TestOnWindowsOnlyTheServiceAndAdministratorsCanUseItsFolder(t *testing.T) {
 // fakeManager is a service manager that does nothing.
 type fakeManager struct{ err error }
 
-func (fakeManager) able(Service) error                               { return nil }
-func (fakeManager) installed(Service) bool                           { return true }
-func (m fakeManager) install(context.Context, Service, Person) error { return m.err }
-func (m fakeManager) uninstall(context.Context, Service) error       { return m.err }
+func (fakeManager) able(Service) error                                       { return nil }
+func (fakeManager) installed(Service) bool                                   { return true }
+func (m fakeManager) install(context.Context, Service, InstallingUser) error { return m.err }
+func (m fakeManager) uninstall(context.Context, Service) error               { return m.err }
 
 func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 	dir := t.TempDir()
@@ -90,7 +90,7 @@ func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 				write(s.Program, tc.had)
 			}
 			for range 2 { // an upgrade is an installation too
-				if err := s.Install(t.Context(), Person{}); err != nil {
+				if err := s.Install(t.Context(), InstallingUser{}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -143,7 +143,7 @@ func TestTheServiceGetsOnlyTheRightsThatItsSleepSettingsNeed(t *testing.T) {
 }
 
 func TestLaunchdNeitherThrottlesTheServiceNorChangesTheMachinesLimits(t *testing.T) {
-	who := Person{Name: "al", Home: "/Users/al"}
+	who := InstallingUser{Name: "al", Home: "/Users/al"}
 	for _, s := range []Service{on("darwin", who.Home), connectOn("darwin", who.Home)} {
 		text := plist(s, who)
 		if !strings.Contains(text, "<key>ProcessType</key><string>Interactive</string>") {

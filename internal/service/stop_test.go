@@ -12,7 +12,7 @@ func TestLaunchdWaitsAsLongAsTheNode(t *testing.T) {
 	for stopTime, want := range map[time.Duration]string{0: "60", 31 * time.Second: "60", 635 * time.Second: "635"} {
 		s := launchdService("/Users/al")
 		s.StopTime = stopTime
-		if text := plist(s, Person{Name: "al"}); !strings.Contains(text, "<key>ExitTimeOut</key><integer>"+want+"<") {
+		if text := plist(s, InstallingUser{Name: "al"}); !strings.Contains(text, "<key>ExitTimeOut</key><integer>"+want+"<") {
 			t.Errorf("for a stop of %v:\n%s", stopTime, text)
 		}
 	}

@@ -60,7 +60,7 @@ func (systemd) installed(s Service) bool {
 	return err == nil && strings.HasPrefix(string(text), unitHead)
 }
 
-func (m systemd) install(ctx context.Context, s Service, who Person) error {
+func (m systemd) install(ctx context.Context, s Service, who InstallingUser) error {
 	if exec.Command("id", s.name()).Run() != nil {
 		if err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", s.Data, "--no-create-home", "--shell", "/usr/sbin/nologin", "--comment", madeHere, s.name()); err != nil {
 			return err
@@ -83,7 +83,7 @@ func (m systemd) install(ctx context.Context, s Service, who Person) error {
 	if err := run(ctx, "chgrp", Name, s.Config); err != nil {
 		return err
 	}
-	if old, err := os.ReadFile(unitFile(s)); err == nil { // after an upgrade, the same person keeps the rights
+	if old, err := os.ReadFile(unitFile(s)); err == nil { // after an upgrade, the same user keeps the rights
 		if uid := installedBy.FindSubmatch(old); uid != nil {
 			who.UID, _ = strconv.Atoi(string(uid[1]))
 		}
@@ -111,11 +111,11 @@ func (systemd) start(ctx context.Context, s Service, content string) error {
 	return runWithin(ctx, stopTimeout, "systemctl", "restart", s.name())
 }
 
-// installedBy finds the id of the person who first installed the service, in the unit file.
+// installedBy finds the id of the user who first installed the service, in the unit file.
 var installedBy = regexp.MustCompile(`(?m)^ExecStartPre=.* -o (\d+) `)
 
 // unit returns the systemd unit. The service restarts until it can listen, because the machine may get its network addresses later.
-func unit(s Service, who Person) string {
+func unit(s Service, who InstallingUser) string {
 	share := ""
 	if who.UID != 0 { // root can read everything
 		share = fmt.Sprintf("# Only the user who installed the service can read the secret in this folder. The CLI needs it for admin commands.\nExecStartPre=+/usr/bin/install -d -o %d -g %s -m 0570 %s\n", who.UID, Name, s.RunDir)
@@ -163,7 +163,7 @@ func (m systemd) uninstall(ctx context.Context, s Service) error {
 			return err
 		}
 	}
-	if account, _ := exec.Command("getent", "passwd", s.name()).Output(); strings.Contains(string(account), madeHere) { // else a person or a package made the account
+	if account, _ := exec.Command("getent", "passwd", s.name()).Output(); strings.Contains(string(account), madeHere) { // else a user or a package made the account
 		return run(ctx, "userdel", s.name())
 	}
 	return nil

@@ -54,7 +54,7 @@ type state struct {
 	window int    // tokens of context for each answer
 	loaded bool   // requests may go to the engine
 	whole  bool   // requests go to the usual engine
-	text   string // how it runs, for people
+	text   string // how it runs, for users
 	note   string // what to add to text, about the last answer
 	err    error
 	at     time.Time // of err
@@ -152,7 +152,7 @@ func (g *group) run() {
 	began := time.Now()
 	var without []cluster.NodeID // lenders that have failed since the last plan that worked
 	var failure error            // the last one's
-	problem := ""                // of the last start, for people
+	problem := ""                // of the last start, for users
 	had := map[cluster.NodeID]int64{}
 	for g.ctx.Err() == nil {
 		known := lenders(g.deps.View())

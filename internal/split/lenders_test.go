@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestPeopleSoonHearWhichLenderIsMissingAndThatItIsBack(t *testing.T) {
+func TestUsersSoonHearWhichLenderIsMissingAndThatItIsBack(t *testing.T) {
 	lends := func(n *cluster.Node) {
 		n.Condition, n.State, n.Unavailable, n.Lends = cluster.Alive, cluster.Active, "", &cluster.Lends{Total: 1e9, Free: 1e9, Version: "8.0.0"}
 	}

@@ -9,7 +9,7 @@ import (
 // Needed reports whether this node should spread a model without being told to. The model is given by its CanonicalModel. It stays whole if:
 //   - it is loaded, or may fit on a machine that has it;
 //   - llama.cpp cannot read it;
-//   - a person has chosen its machines;
+//   - a user has chosen its machines;
 //   - the split would remove copies.
 func Needed(v *cluster.View, s *cluster.State, model string) bool {
 	if !v.Quorum || !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.Lends != nil && n.ID != v.Self && whyAbsent(n) == "" }) {

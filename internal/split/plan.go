@@ -15,7 +15,7 @@ import (
 const DefaultContext = 4096
 
 const (
-	// readable is how many tokens a second people read: 240 words a minute, with 4 tokens for 3 words.
+	// readable is how many tokens a second users read: 240 words a minute, with 4 tokens for 3 words.
 	readable   = 5
 	maxLenders = cluster.MaxLenders
 	// worthMore is how many times as fast a slow plan must become with another machine.
@@ -35,12 +35,12 @@ const (
 	usualBandwidth = 100e6
 )
 
-// ErrSlow says that a plan is slower than people read. The plan is complete: use it if the alternative is no answer.
+// ErrSlow says that a plan is slower than users read. The plan is complete: use it if the alternative is no answer.
 var ErrSlow = fmt.Errorf("slower than reading speed (%d tokens/s)", readable)
 
 // Input is what Choose decides on.
 type Input struct {
-	Model    string // its name, for people
+	Model    string // its name, for users
 	Layout   cluster.Layout
 	Context  int            // tokens; 0 means DefaultContext
 	Lead     cluster.NodeID // the machine that has the model's files
@@ -78,9 +78,9 @@ type Plan struct {
 	Parts      []Part        `json:"Parts"`
 	Context    int           `json:"Context"` // tokens
 	Speed      float64       `json:"Speed"`   // expected tokens a second, for one short chat
-	Slow       bool          `json:"Slow"`    // too slow to be chosen unless a person insists
+	Slow       bool          `json:"Slow"`    // too slow to be chosen unless a user insists
 	Load       time.Duration `json:"Load"`    // to send the lenders their layers; they keep them for the next start
-	Text       string        `json:"Text"`    // what to expect, for people
+	Text       string        `json:"Text"`    // what to expect, for users
 }
 
 // Part is the memory of a lender, for the layers behind those of the Part before it.
@@ -92,7 +92,7 @@ type Part struct {
 }
 
 // Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more machines only if fewer are
-// slower than people read. The error says in numbers why no plan is possible. With an ErrSlow there is a plan.
+// slower than users read. The error says in numbers why no plan is possible. With an ErrSlow there is a plan.
 //
 // A model that fits on the GPUs of the lead stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
 //

@@ -29,7 +29,7 @@ func TestAnEngineWithTooManyModelsDoesNotSilenceItsNode(t *testing.T) {
 	fitted := false
 	for _, step := range []struct {
 		main, other int
-		down        string // the engine's name for people
+		down        string // the engine's name for users
 		reports     int
 	}{
 		{1, 1, "", 0}, {1, most, "pc/box", 1}, {2, most, "pc/box", 1}, {1, 1, "", 1}, {2, 1, "", 1},

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// HoldAwake tells the system that this machine is not idle, until ctx ends. A person can still put it to sleep.
+// HoldAwake tells the system that this machine is not idle, until ctx ends. A user can still put it to sleep.
 func HoldAwake(ctx context.Context, _ string) error {
 	const continuous, systemRequired = 0x80000000, 0x1
 	runtime.LockOSThread() // the state belongs to the thread

@@ -38,7 +38,7 @@ func outputOf(cmd *exec.Cmd) (string, error) {
 // busyLoad is the load average from which on some program works: half of one core.
 const busyLoad = 0.5
 
-// InUse asks Linux whether a person or a program uses this machine, and returns "" if not. A machine that cannot tell counts as used.
+// InUse asks Linux whether a user or a program uses this machine, and returns "" if not. A machine that cannot tell counts as used.
 func InUse(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -29,7 +29,7 @@ func (h *home) followAdvice(m *machine) {
 
 func (h *home) advice(m *machine) (commands []string) {
 	for _, f := range h.faults(m) {
-		for _, found := range advisedCommand.FindAllStringSubmatch(f.Person, -1) {
+		for _, found := range advisedCommand.FindAllStringSubmatch(f.Advice, -1) {
 			if isOpen(f) {
 				commands = append(commands, found[1])
 			}

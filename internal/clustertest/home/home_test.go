@@ -162,7 +162,7 @@ func (h *home) runHour() {
 	}
 }
 
-// useCluster does what a person or a program might do on a machine in one hour.
+// useCluster does what a user or a program might do on a machine in one hour.
 func (h *home) useCluster(m *machine) {
 	switch n := h.random.IntN(100); {
 	case n < 15:

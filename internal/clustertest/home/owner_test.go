@@ -13,7 +13,7 @@ import (
 // freedWithin is how long a game may wait for its VRAM.
 const freedWithin = 45 * time.Second
 
-// owner is what the person at a machine does with its Ollama.
+// owner is what the user at a machine does with its Ollama.
 type owner struct {
 	servedClient         atomic.Bool // since the owner's model was loaded
 	hasLoaded            bool

@@ -77,7 +77,7 @@ func viewOf(nodes ...*cluster.Node) *cluster.View {
 	return v
 }
 
-// pulled returns what the leader decides when a person at the first node pulls one copy of a model.
+// pulled returns what the leader decides when a user at the first node pulls one copy of a model.
 func pulled(t *testing.T, size int64, nodes ...*cluster.Node) cluster.Placed {
 	t.Helper()
 	view, state := viewOf(nodes...), cluster.NewState()
@@ -161,7 +161,7 @@ type onComputer struct {
 	onGPU    int64 // the bytes of its model that are on the accelerators when all is well
 }
 
-// startOn starts a patient with a person's own Ollama, which has a model of 4 GB loaded.
+// startOn starts a patient with a user's own Ollama, which has a model of 4 GB loaded.
 func startOn(t *testing.T, kind kindOfMachine) onComputer {
 	p := onComputer{patient: newPatient(t), computer: kind.computer()}
 	t.Cleanup(func() { p.shutdown() })
@@ -199,7 +199,7 @@ func (p onComputer) hasOnly(class cluster.FaultClass, remedy string) {
 		return
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(i cluster.Incident) bool { return i.Ended != nil })
-	if len(all) != 1 || all[0].Class != class || !strings.Contains(all[0].Person, remedy) {
+	if len(all) != 1 || all[0].Class != class || !strings.Contains(all[0].Advice, remedy) {
 		p.t.Errorf("want %s with %q: %+v", class, remedy, all)
 	}
 }

@@ -201,7 +201,7 @@ var days = []day{
 		requests: []request{long, {at: 5 * second, path: "/api/embed", model: "embed", first: 200 * ms, within: second}}},
 	{promise: "two models that are loaded answer side by side", known: []string{"m", "other"}, requests: slices.Concat(times(3, long), times(3, long.of("other")))},
 	{promise: "an engine that answers four at a time does so", maxMachines: 2, slots: 4, requests: times(8, long)},
-	// Other people's machines are not used without need.
+	// Other users' machines are not used without need.
 	{promise: "a slow cloud model is not asked on another person's account too", minMachines: 2, maxMachines: 2, requests: []request{{model: "big:cloud", words: 10, every: 100 * ms, first: 15 * second}}},
 	{promise: "another person's slow picture does not take this machine too", minMachines: 2, maxMachines: 2, requests: []request{{words: 10, every: 100 * ms, first: 3 * minute}, short.later(20 * second).answeredWithin(5 * second)}},
 	{promise: "another person's embedding batch does not take this machine too", known: []string{"embed"}, minMachines: 2, maxMachines: 2,

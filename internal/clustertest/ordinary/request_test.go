@@ -27,7 +27,7 @@ func (a *request) send(ctx context.Context, to *memoryListener) (got answer) {
 	question := a.json()
 	r.Body, r.ContentLength = io.NopCloser(slowReader{strings.NewReader(question), a.sendDelay}), int64(len(question))
 	r.Header.Set("X-Request-Id", a.id)
-	r.Header.Set("Authorization", "Bearer of "+a.id) // each request comes from another person
+	r.Header.Set("Authorization", "Bearer of "+a.id) // each request comes from another user
 	if name, value, ok := strings.Cut(a.header, ": "); ok {
 		r.Header.Set(name, value)
 	}

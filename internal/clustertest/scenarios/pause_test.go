@@ -24,7 +24,7 @@ const (
 	quickAnswer = 10*jobGap + 500*time.Millisecond
 )
 
-// plainOllama is an Ollama as most people run it. Its node is not told the number of slots.
+// plainOllama is an Ollama as most users run it. Its node is not told the number of slots.
 func plainOllama(s *clustertest.Setup) {
 	s.Engine.Slots, s.Engine.TokenGap, s.Engine.LoadTime = 1, jobGap, 2*time.Second
 }

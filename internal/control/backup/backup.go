@@ -1,7 +1,7 @@
 // Package backup makes and checks backups of the agreed state, and plans what a restore changes. It only computes: it has no files, clock or
 // network.
 //
-// A backup has the wanted models with their settings, and the people with their rights. It has nothing that lets anybody in, and no deletions. A restore
+// A backup has the wanted models with their settings, and the users with their rights. It has nothing that lets anybody in, and no deletions. A restore
 // only adds. Start reading at Of, then Plan.
 package backup
 
@@ -24,7 +24,7 @@ import (
 const (
 	firstFormat    = 1        // nobody has a priority; older versions read such a backup
 	priorityFormat = 2        // there are no settings
-	format         = 3        // raise it with each new field, also of cluster.Wanted and cluster.Person
+	format         = 3        // raise it with each new field, also of cluster.Wanted and cluster.UserRights
 	maxSize        = 16 << 20 // bytes
 )
 
@@ -32,7 +32,7 @@ const (
 func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	b := api.Backup{
 		Format: firstFormat, ClusterID: s.ClusterID, MadeAt: now.UTC().Truncate(time.Second), Incarnation: s.Incarnation, Version: s.Version, Unconfirmed: !confirmed,
-		Models: []cluster.Wanted{}, Machines: map[cluster.NodeID]string{}, People: []cluster.Person{},
+		Models: []cluster.Wanted{}, Machines: map[cluster.NodeID]string{}, Users: []cluster.UserRights{},
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Models)) {
 		w := s.Models[key]
@@ -46,11 +46,11 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 			b.Machines[id] = s.Members[id].Name
 		}
 	}
-	all := people(s, now)
+	all := users(s, now)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		b.People = append(b.People, all[name])
+		b.Users = append(b.Users, all[name])
 	}
-	if cluster.HavePriorities(b.People) {
+	if cluster.HavePriorities(b.Users) {
 		b.Format = priorityFormat
 	}
 	addSettings(&b, s)
@@ -58,9 +58,9 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	return b
 }
 
-// people returns each user with the rights of one valid key: the newest of those with the highest role. An invitation counts only for a user without a key.
+// users returns each user with the rights of one valid key: the newest of those with the highest role. An invitation counts only for a user without a key.
 // If any of a user's keys is barred from reserves, the user is.
-func people(s *cluster.State, now time.Time) map[string]cluster.Person {
+func users(s *cluster.State, now time.Time) map[string]cluster.UserRights {
 	rank := func(k cluster.Key) int {
 		if k.Kind == cluster.Invitation {
 			return -1
@@ -72,7 +72,7 @@ func people(s *cluster.State, now time.Time) map[string]cluster.Person {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	}) {
 		if _, err := s.Key(k.ID, now); err == nil {
-			p := k.Person()
+			p := k.UserRights()
 			_, wasBarred := cluster.SplitBar(all[k.User].Models)
 			models, barred := cluster.SplitBar(p.Models)
 			p.Models = cluster.JoinBar(models, barred || wasBarred)
@@ -143,20 +143,20 @@ func malformed(b api.Backup) string {
 			}
 		}
 	}
-	if len(names(b)) < len(b.Models)+len(b.People)+len(b.Settings) {
+	if len(names(b)) < len(b.Models)+len(b.Users)+len(b.Settings) {
 		return "it has a name twice"
 	}
-	return cluster.Restore{Models: b.Models, People: b.People, Settings: b.Settings}.Malformed()
+	return cluster.Restore{Models: b.Models, Users: b.Users, Settings: b.Settings}.Malformed()
 }
 
-// names returns the names of the models, people and settings in some backups. A model's has a colon, and a setting's a space.
+// names returns the names of the models, users and settings in some backups. A model's has a colon, and a setting's a space.
 func names(backups ...api.Backup) map[string]bool {
 	all := map[string]bool{}
 	for _, b := range backups {
 		for _, w := range b.Models {
 			all[cluster.CanonicalModel(w.Name)] = true
 		}
-		for _, p := range b.People {
+		for _, p := range b.Users {
 			all[p.Name] = true
 		}
 		for _, s := range b.Settings {
@@ -166,7 +166,7 @@ func names(backups ...api.Backup) map[string]bool {
 	return all
 }
 
-// Covers reports whether b has all models and people of an earlier backup, and no recovery can have undone their settings.
+// Covers reports whether b has all models and users of an earlier backup, and no recovery can have undone their settings.
 func Covers(b, earlier api.Backup) bool {
 	return b.Incarnation == earlier.Incarnation && len(names(b, earlier)) == len(names(b))
 }

@@ -148,10 +148,10 @@ func TestAModelThatAnOllamaHadBeforeComesBackFromItsRegistry(t *testing.T) {
 	}
 }
 
-func TestPeopleComeBackWithoutAccess(t *testing.T) {
-	guest := key("guest", cluster.User)
+func TestUsersComeBackWithoutAccess(t *testing.T) {
+	guest := key("guest", cluster.RoleUser)
 	guest.CreateKey.Key.ExpiresAt = now.Add(time.Minute)
-	old := must(t, clusterOf("old"), key("ann", cluster.Viewer), key("bob", cluster.Operator), key("bob", cluster.User), guest)
+	old := must(t, clusterOf("old"), key("ann", cluster.RoleViewer), key("bob", cluster.RoleOperator), key("bob", cluster.RoleUser), guest)
 	b := Of(old, now.Add(time.Hour), true)
 	for id, k := range old.Keys {
 		if text := string(encode(t, b)); strings.Contains(text, id) || strings.Contains(text, base64.StdEncoding.EncodeToString(k.Hash)) {
@@ -159,16 +159,16 @@ func TestPeopleComeBackWithoutAccess(t *testing.T) {
 		}
 	}
 	removeBob := cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: "bob"}}
-	if _, told := restore(b, must(t, old, removeBob)); told.People[1].Action != api.RestoreSkip {
-		t.Errorf("a removed person: %+v", told.People)
+	if _, told := restore(b, must(t, old, removeBob)); told.Users[1].Action != api.RestoreSkip {
+		t.Errorf("a removed person: %+v", told.Users)
 	}
-	before := must(t, clusterOf("new"), key("ann", cluster.Administrator))
+	before := must(t, clusterOf("new"), key("ann", cluster.RoleAdministrator))
 	commands, _ := restore(b, before)
 	after := must(t, before, commands...)
-	if diff := cmp.Diff(before.Keys, after.Keys) + cmp.Diff(map[string]cluster.Person{"bob": {Name: "bob", Role: cluster.Operator}}, after.Keyless); diff != "" {
+	if diff := cmp.Diff(before.Keys, after.Keys) + cmp.Diff(map[string]cluster.UserRights{"bob": {Name: "bob", Role: cluster.RoleOperator}}, after.Keyless); diff != "" {
 		t.Error(diff)
 	}
-	for s, waits := range map[*cluster.State]bool{before: false, after: true, must(t, after, removeBob): false, must(t, after, key("bob", cluster.User)): false} {
+	for s, waits := range map[*cluster.State]bool{before: false, after: true, must(t, after, removeBob): false, must(t, after, key("bob", cluster.RoleUser)): false} {
 		if text, err := s.Encode(); err != nil || bytes.Contains(text, []byte(`"format":8`)) != waits {
 			t.Errorf("older versions must read the State unless a person waits: %v %s", err, text)
 		}
@@ -176,7 +176,7 @@ func TestPeopleComeBackWithoutAccess(t *testing.T) {
 }
 
 func TestALargeRestoreTakesEffectWholeOrNotAtAll(t *testing.T) {
-	old := must(t, clusterOf("old"), key("ann", cluster.User))
+	old := must(t, clusterOf("old"), key("ann", cluster.RoleUser))
 	for i := range 1500 {
 		old.Models[fmt.Sprint("m:", i)] = cluster.Wanted{Name: fmt.Sprint("m:", i), Digest: one, Replicas: 1}
 	}
@@ -191,29 +191,29 @@ func TestALargeRestoreTakesEffectWholeOrNotAtAll(t *testing.T) {
 	if err != nil || len(parts) < 3 || len(s.Models) > 0 {
 		t.Fatalf("before the last of %d parts: %v", len(parts), err)
 	}
-	for _, meanwhile := range []cluster.Command{place("m:7", other), forget("m:7"), key("ann", cluster.Viewer), again[0]} {
+	for _, meanwhile := range []cluster.Command{place("m:7", other), forget("m:7"), key("ann", cluster.RoleViewer), again[0]} {
 		if after, err := try(s, meanwhile, last); !errors.Is(err, cluster.ErrChanged) || len(after.Models) > 1 || len(after.Keyless) > 0 {
 			t.Errorf("after %s: %v, %d models", meanwhile.Kind(), err, len(after.Models))
 		}
 	}
 	for _, after := range []*cluster.State{must(t, s, forget("unrelated"), last), must(t, s, again...)} {
-		if got := Of(after, now, true); !cmp.Equal(b.Models, got.Models) || !cmp.Equal(b.People, got.People) || after.Restoring != nil {
-			t.Errorf("%d models, people %v", len(got.Models), got.People)
+		if got := Of(after, now, true); !cmp.Equal(b.Models, got.Models) || !cmp.Equal(b.Users, got.Users) || after.Restoring != nil {
+			t.Errorf("%d models, people %v", len(got.Models), got.Users)
 		}
 	}
 }
 
 func TestTheBackupOfAnotherClusterFitsOnlyANewOne(t *testing.T) {
-	old, fresh := must(t, clusterOf("old"), place("m", one), key("ann", cluster.User)), clusterOf("new")
+	old, fresh := must(t, clusterOf("old"), place("m", one), key("ann", cluster.RoleUser)), clusterOf("new")
 	b := Of(old, now, true)
 	commands, _ := restore(b, fresh)
 	for s, fits := range map[*cluster.State]bool{
 		fresh:                       true,
 		must(t, fresh, commands...): true,
-		must(t, fresh, key("root", cluster.Administrator)): true,
-		must(t, old, place("n", one)):                      true,
-		must(t, fresh, place("m", other)):                  false,
-		must(t, fresh, key("bob", cluster.User)):           false,
+		must(t, fresh, key("root", cluster.RoleAdministrator)): true,
+		must(t, old, place("n", one)):                          true,
+		must(t, fresh, place("m", other)):                      false,
+		must(t, fresh, key("bob", cluster.RoleUser)):           false,
 	} {
 		if err := CheckCluster(b, s, now); (err == nil) != fits {
 			t.Errorf("%+v: %v", s, err)
@@ -222,7 +222,7 @@ func TestTheBackupOfAnotherClusterFitsOnlyANewOne(t *testing.T) {
 }
 
 func TestReadRefusesWhatIsNoWholeBackup(t *testing.T) {
-	b := Of(must(t, clusterOf("old"), place("m", one), key("ann", cluster.User)), now, true)
+	b := Of(must(t, clusterOf("old"), place("m", one), key("ann", cluster.RoleUser)), now, true)
 	text := encode(t, b)
 	if got, err := Read(bytes.NewReader(text)); err != nil || !cmp.Equal(b, got) {
 		t.Fatalf("%v %+v", err, got)
@@ -242,7 +242,7 @@ func TestReadRefusesWhatIsNoWholeBackup(t *testing.T) {
 	for says, forge := range map[string]func(*api.Backup){
 		"newer version":   func(b *api.Backup) { b.Format = format + 1 },
 		"name twice":      func(b *api.Backup) { b.Models = append(b.Models, b.Models...) },
-		"role is unknown": func(b *api.Backup) { b.People = []cluster.Person{{Name: "ann", Role: "king"}} },
+		"role is unknown": func(b *api.Backup) { b.Users = []cluster.UserRights{{Name: "ann", Role: "king"}} },
 		"it is deleted":   func(b *api.Backup) { b.Models = []cluster.Wanted{{Name: "m", Digest: one, Replicas: 1, Deleted: &now}} },
 	} {
 		forged := b

@@ -6,10 +6,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestAPersonWithABarredKeyComesBackBarred(t *testing.T) {
-	barred := key("ann", cluster.User)
+func TestAUserWithABarredKeyComesBackBarred(t *testing.T) {
+	barred := key("ann", cluster.RoleUser)
 	barred.CreateKey.Key.Models = cluster.JoinBar(nil, true)
-	b := Of(must(t, clusterOf("old"), barred, key("ann", cluster.Operator), key("bob", cluster.User)), now, true)
+	b := Of(must(t, clusterOf("old"), barred, key("ann", cluster.RoleOperator), key("bob", cluster.RoleUser)), now, true)
 	commands, _ := restore(b, clusterOf("new"))
 	after := must(t, clusterOf("new"), commands...)
 	for name, want := range map[string]string{"ann": "role operator, no fallback", "bob": "role user"} {

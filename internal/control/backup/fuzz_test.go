@@ -13,12 +13,12 @@ import (
 func FuzzBackup(f *testing.F) {
 	placed := place("user/m:1", one)
 	placed.Place.Nodes, placed.Place.Labels = &ids{"old-attic", "old-shed"}, &map[string]string{"gpu": "yes"}
-	person := key("alice", cluster.Operator)
-	person.CreateKey.Key.Models = []string{"m*"}
-	person.CreateKey.Key.Limits = []cluster.Limit{{Of: cluster.LimitedStreams, Count: 4}}
+	user := key("alice", cluster.RoleOperator)
+	user.CreateKey.Key.Models = []string{"m*"}
+	user.CreateKey.Key.Limits = []cluster.Limit{{Of: cluster.LimitedStreams, Count: 4}}
 	split, yes := place("large", other), true
 	split.Place.Nodes, split.Place.Split = &ids{"old-attic"}, &yes
-	for _, commands := range [][]cluster.Command{nil, {placed, person}, {split}} {
+	for _, commands := range [][]cluster.Command{nil, {placed, user}, {split}} {
 		s, err := try(clusterOf("old", "attic", "shed"), commands...)
 		if err != nil {
 			f.Fatal(err)
@@ -51,12 +51,12 @@ func FuzzBackup(f *testing.F) {
 			t.Fatalf("the backup of the restored cluster cannot be read: %v", err)
 		}
 		added := 0
-		for _, item := range append(told.Models, told.People...) {
+		for _, item := range append(told.Models, told.Users...) {
 			if item.Action == api.RestoreAdd {
 				added++
 			}
 		}
-		if have := len(again.Models) + len(again.People); have != added {
+		if have := len(again.Models) + len(again.Users); have != added {
 			t.Errorf("the plan adds %d, and the cluster has %d", added, have)
 		}
 	})

@@ -31,11 +31,11 @@ func heldDigests(v *cluster.View) map[string]bool {
 	return held
 }
 
-// Plan returns the change that restores a backup, and says what happens to each model and person in the backup. inRegistry has the canonical
+// Plan returns the change that restores a backup, and says what happens to each model and user in the backup. inRegistry has the canonical
 // names of the Lost models that their registries still have.
 func Plan(b api.Backup, s *cluster.State, v *cluster.View, inRegistry map[string]bool) (cluster.Restore, api.Restored) {
 	var change cluster.Restore
-	told := api.Restored{Models: []api.RestoredItem{}, People: []api.RestoredItem{}}
+	told := api.Restored{Models: []api.RestoredItem{}, Users: []api.RestoredItem{}}
 	p := planner{backup: b, state: s, view: v, held: heldDigests(v), inRegistry: inRegistry}
 	for _, w := range b.Models {
 		action, note := p.model(&w)
@@ -44,45 +44,45 @@ func Plan(b api.Backup, s *cluster.State, v *cluster.View, inRegistry map[string
 		}
 		told.Models = append(told.Models, api.RestoredItem{Name: w.Name, Action: action, Note: note})
 	}
-	// A cluster that was recovered since may have lost people. Otherwise an administrator has removed those who are missing.
+	// A cluster that was recovered since may have lost users. Otherwise an administrator has removed those who are missing.
 	lostNothing := s.ClusterID == b.ClusterID && s.Incarnation == b.Incarnation && s.Version >= b.Version
 	known := s.Users()
-	for _, person := range b.People {
-		item := api.RestoredItem{Name: person.Name}
+	for _, user := range b.Users {
+		item := api.RestoredItem{Name: user.Name}
 		switch {
-		case known[person.Name]:
+		case known[user.Name]:
 			item.Action = api.RestoreKeep
 		case lostNothing:
-			item.Action, item.Note = api.RestoreSkip, "was removed since the backup; had the "+Rights(person)
+			item.Action, item.Note = api.RestoreSkip, "was removed since the backup; had the "+Rights(user)
 		default:
-			item.Action, item.Note = api.RestoreAdd, Rights(person)
-			change.People = append(change.People, person)
+			item.Action, item.Note = api.RestoreAdd, Rights(user)
+			change.Users = append(change.Users, user)
 		}
-		told.People = append(told.People, item)
+		told.Users = append(told.Users, item)
 	}
 	change.Settings, told.Settings = p.clusterSettings()
 	told.Plan = checksum(change)
 	return change, told
 }
 
-// CheckCluster returns an error if the backup is from another cluster, and this cluster has a model or a person that the backup lacks. One
+// CheckCluster returns an error if the backup is from another cluster, and this cluster has a model or a user that the backup lacks. One
 // administrator does not count: a new cluster needs one. So a restore into a new cluster can be repeated.
 func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
 	if b.ClusterID == s.ClusterID {
 		return nil
 	}
-	models, users := maps.Clone(s.Models), people(s, now)
+	models, users := maps.Clone(s.Models), users(s, now)
 	maps.DeleteFunc(models, func(_ string, w cluster.Wanted) bool { return w.Deleted != nil })
 	for _, w := range b.Models {
 		if key := cluster.CanonicalModel(w.Name); models[key].Digest == w.Digest {
 			delete(models, key)
 		}
 	}
-	for _, p := range b.People {
+	for _, p := range b.Users {
 		delete(users, p.Name)
 	}
 	own := slices.Concat(slices.Sorted(maps.Keys(models)), slices.Sorted(maps.Keys(users)))
-	if len(own) == 0 || len(own) == 1 && users[own[0]].Role == cluster.Administrator {
+	if len(own) == 0 || len(own) == 1 && users[own[0]].Role == cluster.RoleAdministrator {
 		return nil
 	}
 	return &api.Error{
@@ -92,8 +92,8 @@ func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
 	}
 }
 
-// Rights describes what a person may do, such as "role user, models llama*, limit 600/m".
-func Rights(p cluster.Person) string {
+// Rights describes what a user may do, such as "role user, models llama*, limit 600/m".
+func Rights(p cluster.UserRights) string {
 	text := "role " + string(p.Role)
 	models, barred := cluster.SplitBar(p.Models)
 	if len(models) > 0 {

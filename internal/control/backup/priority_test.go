@@ -17,7 +17,7 @@ func TestOnlyAPriorityNeedsTheNewFormatsAndItSurvivesARestore(t *testing.T) {
 		{cluster.Normal, "role user", 1, 8},
 		{cluster.Low, "role user, low priority", 2, 9},
 	} {
-		create := key("night", cluster.User)
+		create := key("night", cluster.RoleUser)
 		create.CreateKey.Key.Priority = tc.priority
 		text, _ := json.Marshal(Of(must(t, clusterOf("old"), create), now, true))
 		b, err := Read(bytes.NewReader(text))

@@ -62,7 +62,7 @@ func (p Place) suits(node Account, e Engine) bool {
 	return node.UID == os.Geteuid() && e.User.UID == node.UID && e.config() == p.Setting
 }
 
-// moveAdvice says how a person frees the path of the machine's config.ini.
+// moveAdvice says how a user frees the path of the machine's config.ini.
 func (p Place) moveAdvice(e Engine) string {
 	if own := e.config(); own != "" && own != p.Setting {
 		return fmt.Sprintf("move its lines to %s, which %s reads too, and remove it", own, e.Program)
@@ -94,7 +94,7 @@ func checkUsers(system string, node Account, engines []Engine) error {
 	return nil
 }
 
-// checkEngines returns an error if a person has given one of the engines a folder already.
+// checkEngines returns an error if a user has given one of the engines a folder already.
 func checkEngines(engines []Engine, places []Place) error {
 	const advice = "set prompt_cache.folder to that folder in OllamaMax's configuration file instead of running this command. " +
 		"Or remove that setting, and run this command again"
@@ -104,13 +104,13 @@ func checkEngines(engines []Engine, places []Place) error {
 			return fmt.Errorf("%s was started with --%s or %s: %s", e.Program, setting, variable, advice)
 		}
 		for _, file := range []string{systemConfig(os.Environ()), e.config()} {
-			if _, err := personsConfig(file); errors.Is(err, errNamed) {
+			if _, err := usersConfig(file); errors.Is(err, errNamed) {
 				return fmt.Errorf("%w: %s", err, advice)
 			} else if err != nil {
 				return err
 			}
 		}
-		text, _ := readConfig(e.config()) // personsConfig has read it
+		text, _ := readConfig(e.config()) // usersConfig has read it
 		known := slices.ContainsFunc(places, func(p Place) bool { return p.hasSetting(e.config()) })
 		if ourLines.Match(text) && !known {
 			return fmt.Errorf("%s has enabled the persistent KV cache for another node: run `ollamamax cache off` as that user first", e.User.Name)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// People have folders with the name "prompts" too. So only a file's whole name shows that a node has made it.
+// Users have folders with the name "prompts" too. So only a file's whole name shows that a node has made it.
 var (
 	promptName  = regexp.MustCompile(`^` + Prefix + `[0-9a-f]{8}-[a-z2-7]{26}\.(cache|json)$`)
 	countName   = regexp.MustCompile(`^` + Prefix + `[0-9a-f]{8}-writes\.json$`)
@@ -23,7 +23,7 @@ func madeByNode(e fs.DirEntry) bool {
 
 func madeByOthers(e fs.DirEntry) bool { return !madeByNode(e) && e.Name() != Tag }
 
-// Taken reports whether a person has something at the path of a folder for prompts, and no node has used it.
+// Taken reports whether a user has something at the path of a folder for prompts, and no node has used it.
 func Taken(folder string) bool {
 	entries, _ := os.ReadDir(folder) // none: there is no folder yet
 	return HasOthers(folder) && !slices.ContainsFunc(entries, madeByNode)

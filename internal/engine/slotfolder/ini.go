@@ -33,7 +33,7 @@ var namesFolder = regexp.MustCompile(`(^|[\r\n])[ \t]*(` + setting + `|` + varia
 // ourLines matches what configFor returns, also after an editor has changed the ends of the lines.
 var ourLines = regexp.MustCompile(regexp.QuoteMeta(head) + `\r?\n` + setting + ` = ([^\r\n]*)\r?\n?`)
 
-// configFor returns a config.ini that names a folder. The setting stands before any section, so a person's sections
+// configFor returns a config.ini that names a folder. The setting stands before any section, so a user's sections
 // can follow it: llama.cpp keeps only the last of two sections with one name.
 func configFor(folder string) []byte { return []byte(head + "\n" + setting + " = " + folder + "\n") }
 
@@ -61,7 +61,7 @@ func configIn(home string) string {
 	return filepath.Join(home, "llama.cpp", configName)
 }
 
-// systemConfig returns the path of the config.ini for all users. A person's own file overrides its settings.
+// systemConfig returns the path of the config.ini for all users. A user's own file overrides its settings.
 func systemConfig(environ []string) string {
 	if runtime.GOOS == "windows" {
 		return configIn(lookup(environ, "PROGRAMDATA"))
@@ -69,8 +69,8 @@ func systemConfig(environ []string) string {
 	return configIn("/etc")
 }
 
-// personsConfig returns the lines of a config.ini that a person wrote. It returns an error if they name a folder.
-func personsConfig(path string) ([]byte, error) {
+// usersConfig returns the lines of a config.ini that a user wrote. It returns an error if they name a folder.
+func usersConfig(path string) ([]byte, error) {
 	text, err := readConfig(path)
 	if err != nil {
 		return nil, fmt.Errorf("read llama.cpp's config.ini: %w", err)

@@ -7,7 +7,7 @@
 //   - Whoever finds the config.ini can read it.
 //   - A saved slot cannot replace the config.ini, whatever name a client gives it.
 //
-// Prepare serves the engines that the node starts. A Place serves a person's own Ollama. Start reading at these two.
+// Prepare serves the engines that the node starts. A Place serves a user's own Ollama. Start reading at these two.
 package slotfolder
 
 import (
@@ -35,7 +35,7 @@ const (
 	// Tag is the file that keeps backup programs out of a folder.
 	Tag = "CACHEDIR.TAG"
 
-	// homePrefix begins the names of the folders that stand in for a person's folder of settings.
+	// homePrefix begins the names of the folders that stand in for a user's folder of settings.
 	homePrefix = "config-"
 )
 
@@ -50,7 +50,7 @@ func Own(dataDir string) string {
 // Prepare makes the folder Own(dataDir), and returns the variables that make an engine save there. environ is the
 // engine's environment without these variables. After an error, start the engine without them.
 //
-// The engine gets a copy of the person's config.ini, which each call renews. A call writes only what has changed.
+// The engine gets a copy of the user's config.ini, which each call renews. A call writes only what has changed.
 func Prepare(dataDir string, environ []string) (env []string, err error) {
 	folder := Own(dataDir)
 	if err := checkPath(runtime.GOOS, folder); err != nil {
@@ -63,10 +63,10 @@ func Prepare(dataDir string, environ []string) (env []string, err error) {
 	if theirs != "" && (!filepath.IsAbs(theirs) || filepath.Dir(theirs) == folder) {
 		return nil, fmt.Errorf("the engine's configuration folder is in an unsupported location, %q", theirs)
 	}
-	if _, err := personsConfig(systemConfig(environ)); err != nil {
+	if _, err := usersConfig(systemConfig(environ)); err != nil {
 		return nil, err
 	}
-	settings, err := personsConfig(configIn(theirs))
+	settings, err := usersConfig(configIn(theirs))
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func linkAll(home, theirs string) error {
 	return nil
 }
 
-// homeVariable returns the variable that names a person's folder of settings.
+// homeVariable returns the variable that names a user's folder of settings.
 func homeVariable() string {
 	if runtime.GOOS == "windows" {
 		return "APPDATA"

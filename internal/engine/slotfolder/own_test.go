@@ -50,7 +50,7 @@ func TestTheSettingLiesInThePrivateFolderThatItNames(t *testing.T) {
 	}
 }
 
-func TestAPersonsSettingsGoOnApplying(t *testing.T) {
+func TestAUsersSettingsGoOnApplying(t *testing.T) {
 	data, home := t.TempDir(), t.TempDir()
 	driver, theirs := filepath.Join("vulkan", "icd.d", "card.json"), configIn(filepath.Join(home, ".config"))
 	write(t, filepath.Join(home, ".config", driver), "driver")

@@ -56,7 +56,7 @@ func (p Place) Exists() bool {
 	return p.isLinked() || p.hasSetting(p.config) || p.hasSetting(p.Setting)
 }
 
-// Check returns an error if On would fail, or would take the place of a person's file. It changes nothing.
+// Check returns an error if On would fail, or would take the place of a user's file. It changes nothing.
 func (p Place) Check() error {
 	if _, err := os.Lstat(p.Setting); err == nil && !p.isLinked() && !p.hasSetting(p.Setting) {
 		return fmt.Errorf("%s %w", p.Setting, ErrTaken)
@@ -70,7 +70,7 @@ func (p Place) Check() error {
 	return checkPath(runtime.GOOS, p.Folder)
 }
 
-// ErrTaken says that a person has a config.ini at the path which a place needs.
+// ErrTaken says that a user has a config.ini at the path which a place needs.
 var ErrTaken = errors.New("was not created by OllamaMax")
 
 // On makes the folder, for these two users only, and then the setting. It can be repeated, also with other users.
@@ -127,7 +127,7 @@ func (p Place) removeFolder() error {
 	return nil
 }
 
-// removeSetting reports whether a person has added lines. These stay at the path where llama.cpp looks.
+// removeSetting reports whether a user has added lines. These stay at the path where llama.cpp looks.
 func (p Place) removeSetting() (kept bool, err error) {
 	file := p.Setting
 	if p.isLinked() {

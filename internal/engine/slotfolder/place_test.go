@@ -15,7 +15,7 @@ import (
 
 var me = Account{Name: "me", UID: os.Geteuid()}
 
-// turnedOn returns a person's own place in a new home, which Shared finds.
+// turnedOn returns a user's own place in a new home, which Shared finds.
 func turnedOn(t *testing.T) (p Place, home string) {
 	t.Helper()
 	home = t.TempDir()

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Places returns the places for the engines of a person: first the person's own, then that of the whole machine. If both
+// Places returns the places for the engines of a user: first the user's own, then that of the whole machine. If both
 // are on, llama.cpp uses the first one.
 func Places(home string, environ []string) []Place {
 	own, all := filepath.Join(home, ".cache"), "/var/cache"

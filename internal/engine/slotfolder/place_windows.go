@@ -12,7 +12,7 @@ import (
 )
 
 // Places returns the one place of Windows, which is llama.cpp's own folder for all users. A link would need an
-// administrator, and a person's own folder of settings may be copied to a server.
+// administrator, and a user's own folder of settings may be copied to a server.
 func Places(_ string, environ []string) []Place {
 	file := systemConfig(environ)
 	if file == "" {

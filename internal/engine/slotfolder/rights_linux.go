@@ -10,7 +10,7 @@ import (
 )
 
 // letIn lets only two users into a folder that the engine owns. It uses an access list, because a group may have more
-// members: Ollama's installer adds the person to the group ollama. New files inherit the list, whatever the umask is.
+// members: Ollama's installer adds the user to the group ollama. New files inherit the list, whatever the umask is.
 func letIn(folder string, node, engine Account) error {
 	list := accessList(min(node.UID, engine.UID), max(node.UID, engine.UID))
 	for _, name := range []string{"system.posix_acl_access", "system.posix_acl_default"} {

@@ -6,7 +6,7 @@
 //
 // Invariants:
 //
-//   - A remedy that did not help twice gives way to the next one, and the last one to a person. A machine never does more than
+//   - A remedy that did not help twice gives way to the next one, and the last one to a user. A machine never does more than
 //     maxAnHour remedies in an hour, whoever leads. It does none again before the fault shows again.
 //   - At most a quarter of the machines are treated at once, but always one.
 //   - If more than a third of the machines fell ill at about the same time, and at least two, nothing is done for them: the cause is probably the
@@ -27,7 +27,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// remedies are those for each class, from gentle to harsh. The other classes need a person, or what the cluster always does. A slow engine has none:
+// remedies are those for each class, from gentle to harsh. The other classes need a user, or what the cluster always does. A slow engine has none:
 // usually somebody uses the machine for something else, and the scheduler knows its speed.
 var remedies = map[cluster.FaultClass][]cluster.RemedyKind{
 	cluster.EngineFrozen: {cluster.RestartEngine},
@@ -76,7 +76,7 @@ type Input struct {
 	Incidents []cluster.Incident
 	// Treated are the machines on which a remedy is being carried out.
 	Treated []cluster.NodeID
-	// Resting are the machines that get no remedy now, because the last one has just ended, failed or was refused by a person.
+	// Resting are the machines that get no remedy now, because the last one has just ended, failed or was refused by a user.
 	Resting []cluster.NodeID
 }
 

@@ -61,7 +61,7 @@ func gpu(trouble cluster.Cause) func(*cluster.Node) {
 	}
 }
 
-func TestRemediesGoFromGentleToHarshAndThenItIsAPersonsTurn(t *testing.T) {
+func TestRemediesGoFromGentleToHarshAndThenItIsAUsersTurn(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		class  cluster.FaultClass

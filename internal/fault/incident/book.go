@@ -55,7 +55,7 @@ func (b *book) incidents() map[string]*cluster.Incident {
 }
 
 // update takes the findings of this moment. It returns the incidents that need attention from now on, those that are over, and whether
-// anything has changed that people see.
+// anything has changed that users see.
 func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.Incident, changed bool) {
 	b.forgivePause(now)
 	pending := map[string]time.Time{}
@@ -159,7 +159,7 @@ func (b *book) begin(now, first time.Time, f *finding) *entry {
 }
 
 // confirm brings an open incident up to date. The incidents that the fault has caused become a part of it. confirm returns whether anything
-// that people see has changed.
+// that users see has changed.
 func (b *book) confirm(now time.Time, e *entry, f *finding) (changed bool) {
 	if f.stale {
 		if now.Sub(e.news) < staleFor {
@@ -169,7 +169,7 @@ func (b *book) confirm(now time.Time, e *entry, f *finding) (changed bool) {
 	}
 	e.seen, e.news, e.Confirmed = now, now, now
 	before := e.Incident
-	e.Severity, e.Machines, e.Models, e.What, e.Cause, e.Cluster, e.Person = f.Severity, f.Machines, f.Models, f.What, f.Cause, f.Cluster, f.Person
+	e.Severity, e.Machines, e.Models, e.What, e.Cause, e.Cluster, e.Advice = f.Severity, f.Machines, f.Models, f.What, f.Cause, f.Cluster, f.Advice
 	if now.Sub(e.began) < f.calm && e.returns() < manyReturns {
 		e.Severity = cluster.Notice
 	}

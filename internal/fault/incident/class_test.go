@@ -222,7 +222,7 @@ func TestAnEngineThatOllamaMaxStartedHasNoService(t *testing.T) {
 	w.node("b").Engine.Ours = true
 	symptom(w.node("b"), cluster.EngineFrozen, "")
 	w.pass(10 * time.Second)
-	if text := w.book.list()[0].Person; !strings.Contains(text, "restart OllamaMax on b") || strings.Contains(text, "systemctl") {
+	if text := w.book.list()[0].Advice; !strings.Contains(text, "restart OllamaMax on b") || strings.Contains(text, "systemctl") {
 		t.Error(text)
 	}
 }
@@ -276,7 +276,7 @@ func TestCutPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were truncated" {
 		t.Fatalf("%+v", all)
 	}
-	if !strings.Contains(all[0].Person, "context.max") {
-		t.Error(all[0].Person)
+	if !strings.Contains(all[0].Advice, "context.max") {
+		t.Error(all[0].Advice)
 	}
 }

@@ -49,13 +49,13 @@ func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
 	if t.IsFallback() {
 		what, remedy := t.FallbackTrouble()
 		w.what, w.cause = "The fallback provider "+t.Name()+" "+Clean(what), "The provider changed something, or the connection to it failed"
-		w.cluster, w.person = "Requests that it cannot serve wait for one of the cluster's nodes, or fail if no node has the model", plaintext.Capital(remedy)
+		w.cluster, w.advice = "Requests that it cannot serve wait for one of the cluster's nodes, or fail if no node has the model", plaintext.Capital(remedy)
 		return
 	}
-	w.what, w.person = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())
+	w.what, w.advice = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())
 	if t.Engine.Cause != cluster.CauseRefused {
 		w.what, w.cause = "The engine "+t.Name()+" cannot be used", plaintext.Capital(Clean(t.Engine.Why))
-		w.person = "Fix that, or " + t.HowToRemove()
+		w.advice = "Fix that, or " + t.HowToRemove()
 	}
 	if only := onlyIn(v, t, nil); len(only) > 0 {
 		w.cluster = "Requests for " + list(only, short) + " fail, because no other healthy engine has a replica"

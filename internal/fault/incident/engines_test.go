@@ -25,7 +25,7 @@ func TestAnAddedEngineThatIsDownIsNamedAndItsMachineIsWell(t *testing.T) {
 	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "The engine b/vllm is not running" {
 		t.Fatalf("%+v", all)
 	}
-	if !strings.HasPrefix(all[0].Cluster, "Requests for big fail") || !strings.Contains(all[0].Person, "engine remove vllm` on b") {
+	if !strings.HasPrefix(all[0].Cluster, "Requests for big fail") || !strings.Contains(all[0].Advice, "engine remove vllm` on b") {
 		t.Errorf("%+v", all[0])
 	}
 }

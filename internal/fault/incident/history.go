@@ -16,7 +16,7 @@ func Closed(all []cluster.Incident) []cluster.Incident {
 }
 
 // History returns a node's own open incidents, and then one record of each fault that it or another node has seen end, the
-// newest first. Every node chooses the same records. The result is for people: repairs rely only on a node's own evidence.
+// newest first. Every node chooses the same records. The result is for users: repairs rely only on a node's own evidence.
 func History(own, others []cluster.Incident) []cluster.Incident {
 	list, byID := []cluster.Incident{}, map[string][]cluster.Incident{}
 	keep := func(i cluster.Incident) {

@@ -1,4 +1,4 @@
-// Package incident turns the many signs of a fault into one incident: what happened, what the cluster does about it, and what a person could
+// Package incident turns the many signs of a fault into one incident: what happened, what the cluster does about it, and what a user could
 // do. Each node does this alone, from its own View, so it works without a leader and without messages. The package repairs nothing.
 //
 // Slow is not broken, and a machine that somebody switched off is no fault. A fault has one incident, which also has what the fault brings

@@ -12,7 +12,7 @@ var nowIntermittentWords = words{
 	what:     "{machine} now counts as intermittent",
 	cause:    "It has a battery, or it was suspended or shut down twice",
 	cluster:  "Its absence raises no alert, and the nodes that stay on hold the quorum",
-	person:   "If it should stay on, run `ollamamax config set --node {machine} node.always_on true`",
+	advice:   "If it should stay on, run `ollamamax config set --node {machine} node.always_on true`",
 }
 
 // newlyIntermittent returns a notice for each node that has come to count as intermittent, without its owner saying so.

@@ -42,7 +42,7 @@ func TestAnOrdinaryHourIsNoFault(t *testing.T) {
 		hiccups(10 * time.Second)
 	}
 
-	// Three people ask much at once, and one has a night's work done: their requests wait.
+	// Three users ask much at once, and one has a night's work done: their requests wait.
 	for wait := range 8 {
 		w.waiting = []Waiting{{"shared", "maya", time.Duration(wait) * time.Minute}, {"shared", "jonas", time.Duration(wait) * time.Minute}, {"shared", "batch", time.Duration(wait) * 10 * time.Minute}}
 		hiccups(time.Minute)

@@ -11,7 +11,7 @@ var outOfSyncWords = words{
 	what:     "{machine} no longer follows configuration changes",
 	cause:    "Its version of OllamaMax is too old, or its data directory is full or damaged",
 	cluster:  "{machine} still serves requests with the settings and API keys that it knew, including keys that were revoked since",
-	person:   "Upgrade {machine} if it runs an older version than the other nodes. Otherwise run `ollamamax doctor` there",
+	advice:   "Upgrade {machine} if it runs an older version than the other nodes. Otherwise run `ollamamax doctor` there",
 }
 
 // outOfSync returns a finding if a running node follows no configuration changes. Older versions do not report that, but their

@@ -35,8 +35,8 @@ func TestARemedyNamesOnlyCommandsOfItsSystem(t *testing.T) {
 			w.pass(10 * time.Second)
 			i := w.book.list()[0]
 			for _, command := range commands {
-				if i.Class != class || i.Person == "" || strings.Contains(i.Person, command) != (command == want) {
-					t.Errorf("%s on %q, in a container: %v: %s: %s", class, tc.os, tc.contained, i.Class, i.Person)
+				if i.Class != class || i.Advice == "" || strings.Contains(i.Advice, command) != (command == want) {
+					t.Errorf("%s on %q, in a container: %v: %s: %s", class, tc.os, tc.contained, i.Class, i.Advice)
 					break
 				}
 			}
@@ -47,7 +47,7 @@ func TestARemedyNamesOnlyCommandsOfItsSystem(t *testing.T) {
 func TestAnOlderNodeThatLostAGPUKeepsItsRemedy(t *testing.T) {
 	w := newWorld("self", "b")
 	symptom(w.node("b"), cluster.GPULost, "")
-	if w.pass(10 * time.Second); !strings.HasPrefix(w.book.list()[0].Person, "Reboot b; if `nvidia-smi`") {
-		t.Error(w.book.list()[0].Person)
+	if w.pass(10 * time.Second); !strings.HasPrefix(w.book.list()[0].Advice, "Reboot b; if `nvidia-smi`") {
+		t.Error(w.book.list()[0].Advice)
 	}
 }

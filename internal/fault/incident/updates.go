@@ -97,9 +97,9 @@ func (w *words) blame(class cluster.FaultClass, n *cluster.Node, u version) {
 	w.cause = "The fault began after " + engine + " on " + n.Name + " changed from version " + u.Earlier + " to " + u.Now + ", which may be the cause"
 	back := "go back to version " + u.Earlier + " of " + engine + " on " + n.Name
 	if class == cluster.ModelFails { // the usual advice is an update
-		w.person = "If the model ran before, " + back + "; otherwise use a smaller model"
+		w.advice = "If the model ran before, " + back + "; otherwise use a smaller model"
 	} else {
-		w.person += ". If the problem persists, " + back
+		w.advice += ". If the problem persists, " + back
 	}
 }
 

@@ -49,14 +49,14 @@ func TestTroubleThatBeginsWithAnUpdateSaysSo(t *testing.T) {
 			w.pass(30 * time.Second)
 		}
 		i := w.book.list()[0]
-		cause, remedy := strings.Contains(i.Cause, "Ollama on b changed from version 0.33 to 0.40"), strings.Contains(i.Person, "back to version 0.33")
+		cause, remedy := strings.Contains(i.Cause, "Ollama on b changed from version 0.33 to 0.40"), strings.Contains(i.Advice, "back to version 0.33")
 		if i.Ended != nil || cause != tc.blamed || remedy != tc.blamed || !tc.blamed && strings.Contains(i.Cause, "version") {
 			t.Errorf("%s: %+v", name, i)
 		}
 	}
 }
 
-// People update Ollama and then restart the machine.
+// Users update Ollama and then restart the machine.
 func TestAnUpdateIsNoticedAcrossARestart(t *testing.T) {
 	folder := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 )
 
 // quorum returns a finding if the cluster cannot agree on changes. If a machine has died, the finding is a consequence, and then it is also
-// one that the next failure would do it. Without a fault this is no news: every night, people switch machines off.
+// one that the next failure would do it. Without a fault this is no news: every night, users switch machines off.
 func (f Facts) quorum(away []*finding) []*finding {
 	v := f.View
 	if v.SelfNode().State == cluster.Removed {
@@ -35,7 +35,7 @@ func (f Facts) quorum(away []*finding) []*finding {
 	case !v.Quorum:
 		risk.evidence = []string{"the cluster has no quorum"}
 		if here < majority {
-			risk.Severity, risk.Machines = cluster.Notice, affected(off...) // people have stopped these machines
+			risk.Severity, risk.Machines = cluster.Notice, affected(off...) // users have stopped these machines
 		}
 	case len(away) > 0 && v.Voters > 2 && here <= majority:
 		risk.evidence = []string{"the cluster will lose its quorum if one more node fails"}
@@ -87,7 +87,7 @@ const (
 	manyAnswers  = 5
 )
 
-// overload returns a finding if requests of several callers wait too long. One caller with many requests is no fault: that is how people
+// overload returns a finding if requests of several callers wait too long. One caller with many requests is no fault: that is how users
 // have a night's work done. Waiting for a model that a dead machine has is a consequence of its death.
 func (f Facts) overload(away []*finding) []*finding {
 	over := newFinding(cluster.Overload, "", nil)
@@ -138,5 +138,5 @@ func list[T any](items []T, name func(T) string) string {
 	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// short returns a model's name as people write it.
+// short returns a model's name as users write it.
 func short(model string) string { return strings.TrimSuffix(model, ":latest") }

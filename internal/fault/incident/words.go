@@ -14,7 +14,7 @@ import (
 // are replaced. advise replaces the remedies that depend on the machine's system.
 type words struct {
 	severity                     cluster.Severity
-	what, cause, cluster, person string
+	what, cause, cluster, advice string
 }
 
 const goesElsewhere = "Requests are routed to the node that will finish first, so {machine} gets fewer of them"
@@ -107,7 +107,7 @@ func inSentence(kind cluster.EngineKind) string {
 func (f *finding) write(facts Facts) {
 	w, self := vocabulary[f.Class], facts.View.SelfNode()
 	if !facts.View.Quorum {
-		w.person = cmp.Or(withoutQuorum[f.Class], w.person)
+		w.advice = cmp.Or(withoutQuorum[f.Class], w.advice)
 		if f.Class == cluster.NodeDead {
 			w.cluster = "Its requests fail over to other nodes with the same models"
 		}
@@ -142,21 +142,21 @@ func (f *finding) write(facts Facts) {
 		w.ofEngine(facts.View, *f.engine)
 	case f.Class == cluster.Partition && len(f.explains) > 0:
 		w.what, w.cause = "{self} has lost contact with all other nodes", "Its network connection has failed, or the other nodes have lost power"
-		w.cluster, w.person = "{self} still serves requests for its own models", "Check the network cable or Wi-Fi of {self}, and the power of the other nodes"
+		w.cluster, w.advice = "{self} still serves requests for its own models", "Check the network cable or Wi-Fi of {self}, and the power of the other nodes"
 	case f.Class == cluster.Partition && facts.lostRelay(f.Machines[0].ID) != nil:
 		relay := facts.lostRelay(f.Machines[0].ID).Name
-		w.cause, w.person = "The relay "+relay+" is unreachable; {machine} itself may be healthy", "Bring "+relay+" back online. If a second node were reachable from other networks, it would take over as the relay"
+		w.cause, w.advice = "The relay "+relay+" is unreachable; {machine} itself may be healthy", "Bring "+relay+" back online. If a second node were reachable from other networks, it would take over as the relay"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).RunsOldRelease():
 		w.what, w.cause = "{machine} runs a version of OllamaMax that is too old", "Version 0.1.0 cannot communicate with newer versions"
-		w.person = "Upgrade {machine} to the version that {self} runs, as described in docs/upgrade.md"
+		w.advice = "Upgrade {machine} to the version that {self} runs, as described in docs/upgrade.md"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).Cause == cluster.CauseRefused:
-		w.cause, w.person = "OllamaMax crashed or was killed there; the machine itself is still on",
+		w.cause, w.advice = "OllamaMax crashed or was killed there; the machine itself is still on",
 			unlessBack+facts.View.Node(f.Machines[0].ID).HowToRestartOllamaMax()
 	case f.Class == cluster.EngineCrashed && absent:
-		w.what, w.cause, w.person = "{engine} has never responded on {machine}", "It is not installed, or it has not been started", "Start it, or run `ollamamax doctor` on {machine}"
+		w.what, w.cause, w.advice = "{engine} has never responded on {machine}", "It is not installed, or it has not been started", "Start it, or run `ollamamax doctor` on {machine}"
 	case f.Class == cluster.DiskFull && facts.View.Node(f.Machines[0].ID).DataDiskIsFuller():
 		w.what, w.cause = "The disk with OllamaMax's data directory on {machine} is full", "Other files are using the space; the models are on a different disk"
-		w.person = "Free up space on that disk"
+		w.advice = "Free up space on that disk"
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
@@ -164,10 +164,10 @@ func (f *finding) write(facts Facts) {
 	case f.Class == cluster.PromptCut && len(f.Models) == 0:
 		w.what = "Prompts were truncated"
 	case f.Class == cluster.QuorumAtRisk && len(f.Machines) == 0:
-		w.cause, w.person = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"
+		w.cause, w.advice = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"
 	}
 	if f.Class == cluster.EngineCrashed && back { // it may crash again
-		w.what, w.cluster, w.person = "{engine} on {machine} exited and is running again", "{machine} is receiving requests again", "No action is needed. If it happens often, check the engine's log"
+		w.what, w.cluster, w.advice = "{engine} on {machine} exited and is running again", "{machine} is receiving requests again", "No action is needed. If it happens often, check the engine's log"
 	}
 	if n, u := facts.updateBefore(f); n != nil {
 		w.blame(f.Class, n, u)
@@ -185,7 +185,7 @@ func (f *finding) write(facts Facts) {
 	}
 	fill := strings.NewReplacer("{first}", first, "{machine}", list(f.Machines, func(m cluster.Affected) string { return m.Name }), "{engine}", engine, "{model}", list(f.Models, short),
 		"{self}", self.Name, "{repair}", plain(facts.RepairAfter))
-	f.What, f.Cause, f.Cluster, f.Person = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.person)
+	f.What, f.Cause, f.Cluster, f.Advice = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.advice)
 }
 
 const unlessBack = "If it does not come back by itself, "
@@ -195,15 +195,15 @@ func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
 	gpu, ill := n.IllAccelerator()
 	switch class {
 	case cluster.EngineCrashed, cluster.EngineFrozen:
-		w.person = unlessBack + n.HowToRestartEngine()
+		w.advice = unlessBack + n.HowToRestartEngine()
 		return
 	case cluster.GPULost:
 		if n.Room == nil && len(n.Accelerators) == 0 { // an older node notices only these
 			gpu.Maker = cluster.NVIDIA
 		}
-		w.person = plaintext.Capital(n.HowToRepairTheGPU(gpu))
+		w.advice = plaintext.Capital(n.HowToRepairTheGPU(gpu))
 	case cluster.OffGPU:
-		w.person = plaintext.Capital(n.HowToFindTheGPU())
+		w.advice = plaintext.Capital(n.HowToFindTheGPU())
 	default:
 		return
 	}

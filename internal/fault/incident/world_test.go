@@ -25,7 +25,7 @@ type world struct {
 	book    *book
 	engines versions
 	alarms  []cluster.Incident // that were ever above the lowest severity
-	changes int                // that people saw
+	changes int                // that users saw
 }
 
 func newWorld(names ...string) *world {
@@ -107,7 +107,7 @@ func (w *world) returns(names ...string) {
 	}
 }
 
-// stops has a person stop a machine properly.
+// stops has a user stop a machine properly.
 func (w *world) stops(name string) {
 	n := w.node(name)
 	n.Condition, n.Leaving, n.State, n.Why = cluster.Dead, true, cluster.Draining, "stopped"

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// withdrawnAfter is how long a trend must be gone before people do not see its forecast any more.
+	// withdrawnAfter is how long a trend must be gone before users do not see its forecast any more.
 	withdrawnAfter = 10 * time.Minute
 	// atLimit is how many values in a row are a fault.
 	atLimit = 3
@@ -45,7 +45,7 @@ func (o *outlook) add(now time.Time, left float64, f foreseen, falls bool, text 
 	next := cluster.Forecast{
 		Since: now.UTC().Truncate(time.Second), Earliest: moment(max(f.earliest, soonest)), Likely: moment(max(f.likely, soonest)), Latest: moment(f.latest),
 	}
-	if open { // its first promise counts, but people see the newest one
+	if open { // its first promise counts, but users see the newest one
 		next.Since = o.told.Since
 	} else {
 		o.due = next.Latest
@@ -59,7 +59,7 @@ func (o *outlook) add(now time.Time, left float64, f foreseen, falls bool, text 
 
 func moment(seconds float64) time.Time { return time.Unix(int64(seconds), 0).UTC() }
 
-// shown reports whether people should see the forecast.
+// shown reports whether users should see the forecast.
 func (o *outlook) shown(now time.Time) bool {
 	return !o.due.IsZero() && now.Sub(o.confirmed) < withdrawnAfter
 }

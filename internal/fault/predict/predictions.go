@@ -27,8 +27,8 @@ const (
 // onProbation are the faults that count as failures of a machine.
 var onProbation = []cluster.FaultClass{cluster.NodeDead, cluster.GPULost, cluster.DiskFailing, cluster.Overheating}
 
-// words are sentences without the full stop: what will happen, what the cluster does, and what a person could do.
-type words struct{ what, cluster, person string }
+// words are sentences without the full stop: what will happen, what the cluster does, and what a user could do.
+type words struct{ what, cluster, advice string }
 
 var vocabulary = map[cluster.FaultClass]words{
 	cluster.OutOfMemory: {"{machine} will run out of memory", "Shortly before that happens, requests are routed to other nodes that have the models",
@@ -61,7 +61,7 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 				fill := strings.NewReplacer("{machine}", n.Name)
 				all = append(all, cluster.Prediction{
 					Machine: machine, Class: f.Class, Since: f.Since, Earliest: f.Earliest, Likely: f.Likely, Latest: f.Latest,
-					What: fill.Replace(w.what), Evidence: incident.Clean(f.Text), Cluster: fill.Replace(w.cluster), Person: fill.Replace(w.person),
+					What: fill.Replace(w.what), Evidence: incident.Clean(f.Text), Cluster: fill.Replace(w.cluster), Advice: fill.Replace(w.advice),
 				})
 			}
 		}
@@ -70,7 +70,7 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 			again = append(again, cluster.Prediction{
 				Machine: machine, Class: last.Class, Since: *last.Ended, Latest: until, What: n.Name + " may fail again",
 				Evidence: fmt.Sprintf("It has failed %d times in the last 7 days", len(failures)),
-				Cluster:  "Requests are routed to other nodes if those are equally fast", Person: "Check its past faults with `ollamamax faults`, and make sure that their cause is fixed",
+				Cluster:  "Requests are routed to other nodes if those are equally fast", Advice: "Check its past faults with `ollamamax faults`, and make sure that their cause is fixed",
 			})
 		}
 	}

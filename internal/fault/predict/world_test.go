@@ -149,7 +149,7 @@ func memory(r *rand.Rand, hours int, harm harm) []float64 {
 	return left
 }
 
-// day is how much people work, from 0 to 1: from 9 to 18 o'clock, more and more until the evening.
+// day is how much users work, from 0 to 1: from 9 to 18 o'clock, more and more until the evening.
 func day(i int) float64 {
 	h := float64(i%(24*hour)) / float64(hour)
 	switch {
@@ -161,7 +161,7 @@ func day(i int) float64 {
 	return 1 - math.Exp(-(h-9)/2)
 }
 
-// disk is the free space in GB. People download and delete models, logs grow slowly, and temporary files come and go.
+// disk is the free space in GB. Users download and delete models, logs grow slowly, and temporary files come and go.
 func disk(r *rand.Rand, hours int, harm harm) []float64 {
 	free := 20 + 400*r.Float64()
 	whole := free

@@ -114,7 +114,7 @@ func (r *rules) judgeDisk(s sample) {
 
 func (r *rules) judgeEngine(e Engine) {
 	ready := e.Condition == cluster.EngineReady
-	text, begins, ends := "", 10*time.Second, 5*time.Second // a person who restarts the engine needs some seconds
+	text, begins, ends := "", 10*time.Second, 5*time.Second // a user who restarts the engine needs some seconds
 	switch {
 	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent one runs
 		text, begins = "the engine exited unexpectedly: "+shorten(e.Ended, 160), 0

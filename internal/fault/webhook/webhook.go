@@ -35,7 +35,7 @@ type Deps struct {
 	File string
 	// Lasts reports whether a fault is not over yet, given all incidents.
 	Lasts func(fault cluster.Incident, all []cluster.Incident) bool
-	// NeedsApproval reports whether a person must approve the repair of such a fault.
+	// NeedsApproval reports whether a user must approve the repair of such a fault.
 	NeedsApproval func(cluster.FaultClass) bool
 }
 
@@ -82,7 +82,7 @@ func (w *Caller) Run(ctx context.Context) {
 }
 
 func newCall(i cluster.Incident, needsApproval bool) Call {
-	text := fmt.Sprintf("%s. %s. What you can do: %s.", i.What, i.Cluster, i.Person)
+	text := fmt.Sprintf("%s. %s. What you can do: %s.", i.What, i.Cluster, i.Advice)
 	switch {
 	case i.Ended != nil:
 		text = "Resolved: " + i.What + "."
@@ -98,7 +98,7 @@ func (w *Caller) post(ctx context.Context, client *http.Client, c Call) (hasLeft
 	if err != nil {
 		return false, err
 	}
-	data = plaintext.JSON(data) // the texts may come from other machines, and people will read them
+	data = plaintext.JSON(data) // the texts may come from other machines, and users will read them
 	var wrote atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { wrote.Store(true) }})
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, w.deps.URL(), bytes.NewReader(data))

@@ -1,4 +1,4 @@
-// Package input turns files and arguments, as people save and type them, into their clean form.
+// Package input turns files and arguments, as users save and type them, into their clean form.
 //
 // It knows encodings, pasted quotes, lists and paths. It does not know what a text means, and it never guesses between two meanings.
 //

@@ -1,4 +1,4 @@
-// Package plaintext makes text from engines, registries and people safe to show in a terminal, a log or a chat. A character that a
+// Package plaintext makes text from engines, registries and users safe to show in a terminal, a log or a chat. A character that a
 // terminal would obey becomes a visible escape such as \x1b, and a long text loses its middle.
 //
 // Commands rarely call this package: api.Client passes every response through it, and main every error. The logger does the same for the

@@ -1,4 +1,4 @@
-// Package machinetest pretends the machines that people have. It gives the real reader of package machine the files and the
+// Package machinetest pretends the machines that users have. It gives the real reader of package machine the files and the
 // programs' outputs of each, in their real formats.
 //
 // Start reading at Nine.

@@ -33,7 +33,7 @@ func (i *Installer) PullOwn(ctx context.Context, own Own, progress func(record [
 	if err != nil && !errors.Is(err, ErrNoModel) {
 		return err
 	}
-	keep := err == nil // a person has pulled it from the mirror by that name
+	keep := err == nil // a user has pulled it from the mirror by that name
 	err = i.download(ctx, own, progress)
 	// Go on even if the caller has left: the engine may have given the mirror's name by then.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)

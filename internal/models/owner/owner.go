@@ -1,8 +1,8 @@
-// Package owner knows whose the models on this machine are. The cluster may remove or replace only the copies that it put here itself, without a person
-// at this machine asking for them. Every other copy is a person's.
+// Package owner knows whose the models on this machine are. The cluster may remove or replace only the copies that it put here itself, without a user
+// at this machine asking for them. Every other copy is a user's.
 //
-// Each copy of the cluster's has an entry in a file. As soon as a person pulls, creates or copies a model of the same name, the digest or the time
-// differs from the entry, and the copy is that person's. If the file is lost, every copy stays.
+// Each copy of the cluster's has an entry in a file. As soon as a user pulls, creates or copies a model of the same name, the digest or the time
+// differs from the entry, and the copy is that user's. If the file is lost, every copy stays.
 //
 // Package models asks it before it removes or replaces anything (remove.go, Models.mayReplace). Start reading at Owners.CopyOf.
 package owner
@@ -42,7 +42,7 @@ type Copy struct {
 	Digest  string `json:"digest"`            // the model's
 	// Version is that of the State at which the copy was wanted. An older State (from a backup, say) decides nothing about the copy.
 	Version uint64 `json:"version,omitempty"`
-	// Made: a client of another node made the model here, and this is perhaps its only copy. It goes only when a person deletes the model,
+	// Made: a client of another node made the model here, and this is perhaps its only copy. It goes only when a user deletes the model,
 	// or creates it again after the cluster had Agreed on this version.
 	Made   bool `json:"made,omitempty"`
 	Agreed bool `json:"agreed,omitempty"`
@@ -82,12 +82,12 @@ type Owners struct {
 	made   map[string]string
 }
 
-// claim says that a person asks this machine for a model. The copy that comes is that person's. It may take the place of the model that had the name
-// when the person asked, and of no other one.
+// claim says that a user asks this machine for a model. The copy that comes is that user's. It may take the place of the model that had the name
+// when the user asked, and of no other one.
 type claim struct {
 	digest   string
 	replaces cluster.Model
-	people   int // who ask for it
+	users    int // who ask for it
 }
 
 // Open reads the entries. Keep says which of them still hold.
@@ -117,7 +117,7 @@ func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 
 func (o *Owners) file(name string) string { return filepath.Join(o.deps.Dir, name) }
 
-// Disown deletes the entries in a folder: all models are people's from now on.
+// Disown deletes the entries in a folder: all models are users' from now on.
 func Disown(dir string) error {
 	for _, file := range []string{copiesFile, madeFile} {
 		if err := os.Remove(filepath.Join(dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -127,7 +127,7 @@ func Disown(dir string) error {
 	return nil
 }
 
-// Disown deletes the entries: all models are people's from now on.
+// Disown deletes the entries: all models are users' from now on.
 func (o *Owners) Disown() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -167,13 +167,13 @@ func (o *Owners) Release(key, digest string) error {
 func (o *Owners) save() error {
 	all := slices.SortedFunc(maps.Values(o.copies), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
 	if err := atomicfile.WriteJSON(o.file(copiesFile), all); err != nil {
-		// An old entry could give the cluster a copy that is a person's by now. A file can be deleted on a full disk too.
+		// An old entry could give the cluster a copy that is a user's by now. A file can be deleted on a full disk too.
 		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(copiesFile)))
 	}
 	return nil
 }
 
-// Get returns the entry of a model. The copy may be a person's by now: see CopyOf.
+// Get returns the entry of a model. The copy may be a user's by now: see CopyOf.
 func (o *Owners) Get(key string) (Copy, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -214,24 +214,24 @@ func (o *Owners) Placed(m cluster.Model, version uint64, made bool) error {
 	return o.Set(cluster.CanonicalModel(m.Name), &c)
 }
 
-// Claim notes that a person asks this machine for a model.
+// Claim notes that a user asks this machine for a model.
 func (o *Owners) Claim(name, digest string) error {
 	key := cluster.CanonicalModel(name)
 	held, _ := o.deps.Held(key)
 	if held.Digest == digest {
-		return o.Set(key, nil) // it is here, and that person's from now on
+		return o.Set(key, nil) // it is here, and that user's from now on
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	people := 1
+	users := 1
 	if was := o.claims[key]; was.digest == digest {
-		people += was.people
+		users += was.users
 	}
-	o.claims[key] = claim{digest, held, people}
+	o.claims[key] = claim{digest, held, users}
 	return nil
 }
 
-// Unclaim notes that a person does not wait for a model any more. It may still come, and takes the place of nothing.
+// Unclaim notes that a user does not wait for a model any more. It may still come, and takes the place of nothing.
 func (o *Owners) Unclaim(name, digest string) {
 	key := cluster.CanonicalModel(name)
 	o.mu.Lock()
@@ -240,14 +240,14 @@ func (o *Owners) Unclaim(name, digest string) {
 	if c.digest != digest {
 		return
 	}
-	if c.people--; c.people > 0 {
+	if c.users--; c.users > 0 {
 		o.claims[key] = c
 	} else {
 		delete(o.claims, key)
 	}
 }
 
-// Claimed tells whether a person asks this machine for a model of this digest.
+// Claimed tells whether a user asks this machine for a model of this digest.
 func (o *Owners) Claimed(key, digest string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -281,14 +281,14 @@ func (o *Owners) MayReplace(held cluster.Model, by string, version uint64) error
 	return fmt.Errorf("assign the name %s to model %.12s: %w", held.Name, by, ErrNotOurs)
 }
 
-// Made is the digest of the model of that name which a person made through this node; "": none.
+// Made is the digest of the model of that name which a user made through this node; "": none.
 func (o *Owners) Made(key string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.made[key]
 }
 
-// SetMade notes which model a person made through this node.
+// SetMade notes which model a user made through this node.
 func (o *Owners) SetMade(key, digest string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -165,7 +165,7 @@ func (r *Remote) document(ctx context.Context, at *url.URL, accept string) (data
 		}
 		resp, err := r.get(ctx, at, http.Header{"Accept": {accept}})
 		if unreachable := new(net.OpError); errors.As(err, &unreachable) && unreachable.Op == "dial" {
-			return finalError{err} // a person waits for the result, and may have no internet
+			return finalError{err} // a user waits for the result, and may have no internet
 		}
 		if err != nil {
 			return err

@@ -22,7 +22,7 @@ type NoRoomError struct {
 // maxRefusals limits the text of Error; Refusals has them all.
 const maxRefusals = 20
 
-// Unwrap makes it a conflict for people who asked for the copies.
+// Unwrap makes it a conflict for users who asked for the copies.
 func (e *NoRoomError) Unwrap() error { return cluster.ErrContradiction }
 
 func (e *NoRoomError) Error() string {

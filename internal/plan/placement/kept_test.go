@@ -17,21 +17,21 @@ func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 		a, b *cluster.Node
 		want string
 	}{
-		"another node is named":     {want(1, only("b")), node("a", with(right), personal), node("b", with(right)), byUser},
-		"before the copy has begun": {want(1, only("b")), node("a", with(right), personal), node("b"), byUser},
-		"a label":                   {want(1, labelled("k", "v")), node("a", with(right), personal), node("b", with(right), label("k", "v")), byUser},
-		"a lower count":             {want(1), node("a", with(right), personal, memory(8*gb, gb)), node("b", with(right), personal), byUser},
-		"the managed one goes":      {want(1), node("a", with(right), personal), node("b", with(right)), ""},
+		"another node is named":     {want(1, only("b")), node("a", with(right), addedByUser), node("b", with(right)), byUser},
+		"before the copy has begun": {want(1, only("b")), node("a", with(right), addedByUser), node("b"), byUser},
+		"a label":                   {want(1, labelled("k", "v")), node("a", with(right), addedByUser), node("b", with(right), label("k", "v")), byUser},
+		"a lower count":             {want(1), node("a", with(right), addedByUser, memory(8*gb, gb)), node("b", with(right), addedByUser), byUser},
+		"the managed one goes":      {want(1), node("a", with(right), addedByUser), node("b", with(right)), ""},
 		"a managed one is excluded": {want(1, only("b")), node("a", with(right)), node("b", with(right)), ""},
-		"both are desired":          {want(2), node("a", with(right), personal), node("b", with(right), personal), ""},
-		"every node":                {want(cluster.EveryNode), node("a", with(right), personal), node("b", with(right)), ""},
+		"both are desired":          {want(2), node("a", with(right), addedByUser), node("b", with(right), addedByUser), ""},
+		"every node":                {want(cluster.EveryNode), node("a", with(right), addedByUser), node("b", with(right)), ""},
 		"pinned":                    {want(1, only("b"), pinned), node("a", with(right)), node("b", with(right)), "a: the model is pinned (true)"},
 		"drained":                   {want(1, only("b")), node("a", with(right), state(cluster.Drained)), node("b", with(right)), "a: its node is drained (true)"},
-		"another version": {want(1, only("b")), node("a", with(wrong), personal), node("b", with(right)),
+		"another version": {want(1, only("b")), node("a", with(wrong), addedByUser), node("b", with(right)),
 			"a: it is a different version of the model, which a user added (false)"},
 		"only weights would remain": {want(1, only("b")), node("a", with(right)), node("b", weights(right)),
 			"a: no other Ollama will have the model, and a llama-server gets only its weights (false)"},
-		"another engine": {want(1, only("b")), node("a", with(""), personal, llama), node("b", with(right)), "a: its engine cannot delete models (false)"},
+		"another engine": {want(1, only("b")), node("a", with(""), addedByUser, llama), node("b", with(right)), "a: its engine cannot delete models (false)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in, got := input(tc.w, tc.a, tc.b), ""

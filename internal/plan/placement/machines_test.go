@@ -69,7 +69,7 @@ func TestOneMachinesCacheSaysNothingAboutAnother(t *testing.T) {
 	expect(t, input(want(2), node("a", with(right), parallel), node("laptop", memory(8*gb, 4*gb))), "fetch laptop M")
 }
 
-func TestAMachineThatAPersonNamesIsNotRefusedForMemory(t *testing.T) {
+func TestAMachineThatAUserNamesIsNotRefusedForMemory(t *testing.T) {
 	small := memory(2*gb, gb)
 	expect(t, input(want(2), node("a", with(right)), node("b", small)))
 	expect(t, input(want(2, also("b")), node("a", with(right)), node("b", small)), "fetch b M")

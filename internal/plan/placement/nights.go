@@ -43,7 +43,7 @@ func (p *planner) addNightReplica(key string, w cluster.Wanted) {
 	var takers []*candidate
 	for _, c := range p.candidates(key, w) {
 		if isSteady(c) && c.node.Deletion(key).Kind != "" {
-			return // a person has removed such a replica
+			return // a user has removed such a replica
 		}
 		since := c.node.CoversNightsSince
 		isNewer := func(r cluster.Replica) bool { return r.Model.ModifiedAt.After(since) }

@@ -52,7 +52,7 @@ func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
 func isOllama(n *cluster.Node) bool { return n.Engine.Can().Stores }
 
 // mayRunMLX reports whether the node's engine may have MLX. An Ollama has it on Apple silicon, and for NVIDIA GPUs if somebody has added it.
-// An Ollama without MLX refuses such a model, but only after its node has fetched the files. named says that a person wants the model there.
+// An Ollama without MLX refuses such a model, but only after its node has fetched the files. named says that a user wants the model there.
 func mayRunMLX(n *cluster.Node, named bool) bool {
 	switch {
 	case !isOllama(n):

@@ -5,7 +5,7 @@
 // A plan depends only on the agreed state and on the nodes' reports, so a new leader continues where the last one stopped.
 // These rules hold whatever the nodes report:
 //
-//   - Only copies that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All other copies belong to people,
+//   - Only copies that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All other copies belong to users,
 //     and are replaced only with a cluster.Consent.
 //   - A surplus replica is removed only if the wanted number remains on other nodes, all of them alive. The last replica
 //     is removed only if somebody deleted the model.
@@ -13,7 +13,7 @@
 //   - A node's own llama-server gets a model's weights only if an operator named that node. They count there as a replica. But an
 //     Ollama's replica is removed only if another Ollama keeps one: the model cannot be restored from its weights.
 //   - Memory and disk limit which nodes get a replica, not which nodes keep one. An existing replica is assumed to
-//     run: its engine may have memory that nobody reports. A node that a person names is never refused for memory.
+//     run: its engine may have memory that nobody reports. A node that a user names is never refused for memory.
 //   - A new replica goes where the model runs fastest, and equal nodes share the models.
 //   - A model with two or more replicas gets one on a node that stays on, if need be an extra one.
 //   - A replica moves only to such a node, or if it is in use and a much faster node has come.
@@ -56,7 +56,7 @@ type Action struct {
 	Digest string `json:"digest"`
 	// Size is the model's size in bytes, for a Fetch that begins before any node reports the size; else 0.
 	Size int64  `json:"size,omitempty"`
-	Why  string `json:"why"` // for a person
+	Why  string `json:"why"` // for a user
 }
 
 // Config has the limits of a plan.
@@ -82,9 +82,9 @@ type Input struct {
 	// Failed are the actions that failed recently and wait for their retry. Plan does not repeat them now. Instead of a failed
 	// Fetch it plans one on another node.
 	Failed []Action
-	// Asked is the machine where a person asked for the model. There the model may replace that person's own one; "": none.
+	// Asked is the machine where a user asked for the model. There the model may replace that user's own one; "": none.
 	Asked cluster.NodeID
-	// Puller is the machine through which a person pulls the model. Its Ollama can pull by itself, without the spool; "": none.
+	// Puller is the machine through which a user pulls the model. Its Ollama can pull by itself, without the spool; "": none.
 	Puller cluster.NodeID
 	// Anyway is a machine that may get the model although it has too little memory; "": none.
 	Anyway cluster.NodeID
@@ -92,7 +92,7 @@ type Input struct {
 	Runner string
 	// Requires is that model's cluster.Model.Requires.
 	Requires string
-	// Requested says that a person asks for replicas now, so nodes whose owners have deleted the model may get it again.
+	// Requested says that a user asks for replicas now, so nodes whose owners have deleted the model may get it again.
 	Requested bool
 	// Awake is as in cluster.Wish.
 	Awake bool

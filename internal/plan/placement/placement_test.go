@@ -72,8 +72,8 @@ func damaged(n *cluster.Node) {
 	}
 }
 
-// personal makes the node's replicas a person's own copies.
-func personal(n *cluster.Node) {
+// addedByUser makes the node's replicas a user's own copies.
+func addedByUser(n *cluster.Node) {
 	for i := range n.Models {
 		n.Models[i].Placed = false
 	}
@@ -222,16 +222,16 @@ func TestPlanFollowsEachRule(t *testing.T) {
 		{"every node: no replica is surplus", want(cluster.EveryNode), []*cluster.Node{node("a", with(right), disk(1)), node("b", with(right), memory(gb, 0)), node("c", with(right), reserved)}, nil},
 
 		{"deleted: the cluster's copies are removed everywhere, people's copies stay, however old they are", want(1, deleted), []*cluster.Node{node("a", with(right)), node("b", with(wrong), state(cluster.Draining)),
-			node("c", with(right), personal), node("d", with(right), condition(cluster.Dead)),
-			node("e", with(right), personal, func(n *cluster.Node) { n.Models[0].ModifiedAt = time.Time{} })},
+			node("c", with(right), addedByUser), node("d", with(right), condition(cluster.Dead)),
+			node("e", with(right), addedByUser, func(n *cluster.Node) { n.Models[0].ModifiedAt = time.Time{} })},
 			[]string{"remove a m:latest", "remove b m:latest"}},
-		{"people's copies count, and are never surplus", want(1), []*cluster.Node{node("a", with(right), personal), node("b", with(right), personal), node("c")}, nil},
-		{"the cluster's surplus copy is removed, not a person's", want(1), []*cluster.Node{node("a", with(right)), node("b", with(right), personal), node("c", with(right), personal, memory(8*gb, gb))}, []string{"remove a m:latest"}},
-		{"a person's other model of the name is not replaced", want(2), []*cluster.Node{node("a", with(right)), node("b", with(wrong), personal)}, nil},
-		{"a person's other model of the name is not replaced: another node gets the replica", want(2, pinned), []*cluster.Node{node("a", with(right)), node("b", with(wrong), personal), node("c")}, []string{"fetch c M"}},
-		{"a person's other model of the name is not removed", want(1), []*cluster.Node{node("a", with(right)), node("b", with(wrong), personal)}, nil},
-		{"a person's copy on an excluded node stays", want(1, only("b")), []*cluster.Node{node("a", with(right), personal), node("b", with(right))}, nil},
-		{"a person's damaged copy is fetched again", want(2), []*cluster.Node{node("a", with(right)), node("b", with(right), personal, damaged)}, []string{"fetch b M"}},
+		{"people's copies count, and are never surplus", want(1), []*cluster.Node{node("a", with(right), addedByUser), node("b", with(right), addedByUser), node("c")}, nil},
+		{"the cluster's surplus copy is removed, not a person's", want(1), []*cluster.Node{node("a", with(right)), node("b", with(right), addedByUser), node("c", with(right), addedByUser, memory(8*gb, gb))}, []string{"remove a m:latest"}},
+		{"a person's other model of the name is not replaced", want(2), []*cluster.Node{node("a", with(right)), node("b", with(wrong), addedByUser)}, nil},
+		{"a person's other model of the name is not replaced: another node gets the replica", want(2, pinned), []*cluster.Node{node("a", with(right)), node("b", with(wrong), addedByUser), node("c")}, []string{"fetch c M"}},
+		{"a person's other model of the name is not removed", want(1), []*cluster.Node{node("a", with(right)), node("b", with(wrong), addedByUser)}, nil},
+		{"a person's copy on an excluded node stays", want(1, only("b")), []*cluster.Node{node("a", with(right), addedByUser), node("b", with(right))}, nil},
+		{"a person's damaged copy is fetched again", want(2), []*cluster.Node{node("a", with(right)), node("b", with(right), addedByUser, damaged)}, []string{"fetch b M"}},
 		{"a model that nobody placed is left alone", cluster.Wanted{}, []*cluster.Node{node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour)), node("c", with(wrong))}, nil},
 
 		{"preload: every node that holds the model loads it", want(2, preloaded), []*cluster.Node{node("a", with(right), loaded(0)), node("b", with(right))}, []string{"load b m:latest"}},

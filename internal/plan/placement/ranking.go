@@ -71,7 +71,7 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 	n, need := r.Node, p.memoryNeeded(r.Model.Of())
 	total := memoryOf(n).Total
 	return []int64{
-		toInt(!r.Model.Placed), // a person's copy stays in any case
+		toInt(!r.Model.Placed), // a user's copy stays in any case
 		speed(n, need),
 		toInt(!n.Intermittent),
 		ratio(total, need),

@@ -65,7 +65,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 		for m := range models {
 			if ollama(n) && w.r.IntN(3) == 0 {
 				w.give(n, m, digestOf(m, w.r.IntN(2)))
-				n.Models[len(n.Models)-1].Placed = w.r.IntN(3) > 0 // else a person's
+				n.Models[len(n.Models)-1].Placed = w.r.IntN(3) > 0 // else a user's
 			}
 		}
 		w.nodes = append(w.nodes, n)

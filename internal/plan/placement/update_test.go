@@ -57,10 +57,10 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 		"all holders are off":        {want(1), nodes{nas(), pc(old, off(time.Hour))}, []string{"fetch nas M"}},
 		"the night's replica":        {want(1), nodes{nas(old), pc(updated)}, []string{"fetch nas M"}},
 		"a surplus beside a sleeper": {want(2), nodes{nas(updated), laptop(updated, off(time.Hour)), pc(old)}, []string{"fetch pc M"}},
-		"a user's replica":           {want(1), nodes{nas(updated), pc(old, personal)}, nil},
-		"it is confirmed":            {want(1, confirmed), nodes{nas(updated), pc(old, personal)}, []string{"fetch pc M"}},
-		"the user has made it new":   {want(1, confirmed), nodes{nas(updated), pc(old, personal, changed)}, nil},
-		"another one is confirmed":   {want(1, confirmed), nodes{nas(updated), laptop(old, personal)}, nil},
+		"a user's replica":           {want(1), nodes{nas(updated), pc(old, addedByUser)}, nil},
+		"it is confirmed":            {want(1, confirmed), nodes{nas(updated), pc(old, addedByUser)}, []string{"fetch pc M"}},
+		"the user has made it new":   {want(1, confirmed), nodes{nas(updated), pc(old, addedByUser, changed)}, nil},
+		"another one is confirmed":   {want(1, confirmed), nodes{nas(updated), laptop(old, addedByUser)}, nil},
 	} {
 		got := summary(placement.Plan(placement.Config{RepairAfter: 10 * time.Minute}, input(c.want, c.nodes...)))
 		if !slices.Equal(got, c.plan) {

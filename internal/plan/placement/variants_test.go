@@ -26,7 +26,7 @@ func TestAVariantCountsAsACopyAndStays(t *testing.T) {
 		"two copies are there":       {input(want(2), pc(), air, node("c")), nil},
 		"a third one is made":        {input(want(3), pc(), air, node("c")), []string{"fetch c M"}},
 		"it is no surplus":           {input(want(1), pc(), air), nil},
-		"it makes no GGUF a surplus": {input(want(2), pc(), node("b", with(right)), node("air", withMLX(wrong), mac, personal)), nil},
+		"it makes no GGUF a surplus": {input(want(2), pc(), node("b", with(right)), node("air", withMLX(wrong), mac, addedByUser)), nil},
 		"a third GGUF is a surplus":  {input(want(2), pc(), node("b", with(right)), node("c", with(right), disk(gb)), air), []string{"remove c m:latest"}},
 		"an old GGUF is removed":     {input(want(2), pc(), air, node("c", with(stale))), []string{"remove c m:latest"}},
 		"every node, and pinned":     {input(want(cluster.EveryNode, pinned), pc(), air), nil},

@@ -146,7 +146,7 @@ func next(answers *bufio.Scanner) (layers []int, err error) {
 	return f.Layers, f.Err()
 }
 
-// disconnected returns an error for people, who need not know the cause.
+// disconnected returns an error for users, who need not know the cause.
 func disconnected(cause error) error {
 	return cluster.Explained(cause, "the connection to the worker node was lost")
 }

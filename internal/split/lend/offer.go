@@ -42,7 +42,7 @@ func (o *Offer) Set(to api.Lend) error {
 	return nil
 }
 
-// CheckOffer returns an error if a person may not make this offer. configured is the setting engine.lend.
+// CheckOffer returns an error if a user may not make this offer. configured is the setting engine.lend.
 func CheckOffer(to api.Lend, byOwner bool, configured cluster.Size, m cluster.Machine) error {
 	known := m.ForModels().All.Total > 0 // else a GPU has an unknown size
 	switch total := m.Memory.Total + m.VRAM().Total; {

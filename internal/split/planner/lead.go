@@ -35,7 +35,7 @@ func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 }
 
 // ChooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
-// plan that is slower than people read. It also refuses if none of them has a plan, because the model would stop working.
+// plan that is slower than users read. It also refuses if none of them has a plan, because the model would stop working.
 // A machine on whose GPUs the model fits comes first, and will run it alone.
 func (p *Planner) ChooseLead(ctx context.Context, place *cluster.Place, force bool) error {
 	if w, _ := p.deps.State().WantedModel(place.Model); w.Split {

@@ -9,7 +9,7 @@ import (
 // KeyRequest is the body of POST /api/v1/keys.
 type KeyRequest struct {
 	User string `json:"user"`
-	// Role defaults to user. For a person from a backup who has no key yet, Role, Models, Limits and Priority default to those in the backup.
+	// Role defaults to user. For a user from a backup who has no key yet, Role, Models, Limits and Priority default to those in the backup.
 	Role string `json:"role,omitempty"`
 	// Models has patterns such as "llama*"; empty: all models.
 	Models []string `json:"models,omitempty"`
@@ -56,12 +56,12 @@ type Keys struct {
 	Keys []Key `json:"keys"`
 }
 
-// Person is a user of the cluster. Role is the highest role of the user's keys. A person from a backup has no keys at first.
-type Person struct {
+// User is a user of the cluster. Role is the highest role of the user's keys. A user from a backup has no keys at first.
+type User struct {
 	Name string           `json:"name"`
 	Role cluster.UserRole `json:"role"`
 	Keys int              `json:"keys"`
-	// Invited is true until the person accepts the invitation.
+	// Invited is true until the user accepts the invitation.
 	Invited bool `json:"invited"`
 }
 
@@ -78,15 +78,15 @@ type Code struct {
 	Code string `json:"code"`
 }
 
-// People is the response of GET /api/v1/users.
-type People struct {
-	Users []Person `json:"users"`
+// Users is the response of GET /api/v1/users.
+type Users struct {
+	Users []User `json:"users"`
 }
 
 // InvitationRequest is the body of POST /api/v1/invitations.
 type InvitationRequest struct {
 	User string `json:"user"`
-	// Role, Models, Limits, Priority and NoFallback are for the key that the person gets, as in KeyRequest.
+	// Role, Models, Limits, Priority and NoFallback are for the key that the user gets, as in KeyRequest.
 	Role       string          `json:"role,omitempty"`
 	Models     []string        `json:"models,omitempty"`
 	Limits     []cluster.Limit `json:"limits,omitempty"`
@@ -97,7 +97,7 @@ type InvitationRequest struct {
 	Address string `json:"address,omitempty"`
 }
 
-// Invitation is a link that gives one person a key.
+// Invitation is a link that gives one user a key.
 type Invitation struct {
 	User      string    `json:"user"`
 	OtherKeys int       `json:"other_keys,omitempty"` // number of keys that the user has already

@@ -186,7 +186,7 @@ func addKeyCommand() *cobra.Command {
 
 func userCommand() *cobra.Command {
 	return groupCommand("user", "List, change and remove users", changeUserCommand(),
-		listCommand("list", "List the users and applications that have API keys", "/api/v1/users", func(w *tabwriter.Writer, l api.People) {
+		listCommand("list", "List the users and applications that have API keys", "/api/v1/users", func(w *tabwriter.Writer, l api.Users) {
 			if len(l.Users) == 0 {
 				fmt.Fprintln(w, "There are no users yet. Invite one with `ollamamax invite NAME`, "+
 					"or create an API key for an application with `ollamamax key create NAME`.")

@@ -21,8 +21,8 @@ const (
 	maxKeyTTL     = 10 * 365 * 24 * time.Hour // for keys that expire
 )
 
-// registerPeople adds the routes about people and their keys.
-func (c *Control) registerPeople(routes *catalog) {
+// registerUsers adds the routes about users and their keys.
+func (c *Control) registerUsers(routes *catalog) {
 	routes.add("POST /api/v1/invitations", does("Invite a user").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
 	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for an API key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
 	routes.add("GET /api/v1/keys", does("List the API keys").gives(200, api.Keys{}), c.handle(c.keys))
@@ -32,7 +32,7 @@ func (c *Control) registerPeople(routes *catalog) {
 	routes.add("DELETE /api/v1/keys/{id}", does("Revoke an API key").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{ID: r.PathValue("id")})
 	}))
-	routes.add("GET /api/v1/users", does("List the users").gives(200, api.People{}), c.handle(c.people))
+	routes.add("GET /api/v1/users", does("List the users").gives(200, api.Users{}), c.handle(c.users))
 	routes.add("DELETE /api/v1/users/{user}", does("Revoke all API keys of a user").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
 	}))
@@ -199,7 +199,7 @@ func newKey(request api.KeyRequest, kind cluster.KeyKind, hash []byte) (cluster.
 	if err := cluster.CheckUserName(user); err != nil {
 		return cluster.Key{}, badRequest(err.Error(), "")
 	}
-	role, err := cluster.ParseRole(cmp.Or(request.Role, string(cluster.User)))
+	role, err := cluster.ParseRole(cmp.Or(request.Role, string(cluster.RoleUser)))
 	if err = cmp.Or(err, cluster.CheckLimits(request.Limits)); err != nil {
 		return cluster.Key{}, badRequest(err.Error(), "")
 	}
@@ -257,16 +257,16 @@ func (c *Control) keys(*http.Request) (int, any, error) {
 	return http.StatusOK, list, nil
 }
 
-// people lists the users, sorted by name. It ignores expired keys.
-func (c *Control) people(*http.Request) (int, any, error) {
-	by := map[string]*api.Person{}
+// users lists the users, sorted by name. It ignores expired keys.
+func (c *Control) users(*http.Request) (int, any, error) {
+	by := map[string]*api.User{}
 	for _, k := range c.deps.State().Keys {
 		if _, err := c.deps.State().Key(k.ID, c.deps.Now()); err != nil {
 			continue
 		}
 		p := by[k.User]
 		if p == nil {
-			p = &api.Person{Name: k.User, Role: k.Role, Invited: true}
+			p = &api.User{Name: k.User, Role: k.Role, Invited: true}
 			by[k.User] = p
 		}
 		if k.Kind == cluster.Invitation {
@@ -280,14 +280,14 @@ func (c *Control) people(*http.Request) (int, any, error) {
 	}
 	for name, p := range c.deps.State().Keyless {
 		if by[name] == nil {
-			by[name] = &api.Person{Name: name, Role: p.Role}
+			by[name] = &api.User{Name: name, Role: p.Role}
 		}
 	}
-	list := api.People{Users: []api.Person{}}
+	list := api.Users{Users: []api.User{}}
 	for _, p := range by {
 		list.Users = append(list.Users, *p)
 	}
-	slices.SortFunc(list.Users, func(a, b api.Person) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(list.Users, func(a, b api.User) int { return cmp.Compare(a.Name, b.Name) })
 	return http.StatusOK, list, nil
 }
 
