@@ -75,7 +75,7 @@ func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
 			name := fmt.Sprintf("n%d-%d", round, i)
 			s.Keyless[name] = cluster.UserRights{Name: name, Role: cluster.RoleUser, Models: strings.Fields(strings.Repeat(strings.Repeat("x", 200)+" ", 4))}
 			if i < models {
-				s.Models[name] = cluster.Wanted{Name: name, Digest: strings.Repeat("a", 64), Replicas: 1, Labels: map[string]string{"on": "no machine"}}
+				s.Models[name] = cluster.Desired{Name: name, Digest: strings.Repeat("a", 64), Replicas: 1, Labels: map[string]string{"on": "no machine"}}
 			}
 		}
 		return backupFile(t, asJSON(t, backup.Of(s, time.Now(), true)))

@@ -64,7 +64,7 @@ func TestAGatewayWithoutAnEngineMakesAndPullsModelsOnOneOfTheOthers(t *testing.T
 	exerciseCommand(t, bare.url)
 	create(t, bare.url, "noise", filepath.Join(dir, "noise.gguf")) // its blob and its create find one engine
 	_, text := ask(t, "GET", bare.url+"/api/v1/models/noise", "")
-	if held, wanted := gjson.Get(text, "replicas.#").Int(), gjson.Get(text, "wanted.digest").Str; held != 1 || wanted == "" {
+	if held, desired := gjson.Get(text, "replicas.#").Int(), gjson.Get(text, "wanted.digest").Str; held != 1 || desired == "" {
 		t.Errorf("held by one node and wanted of it, as the node that was asked sees it at once: %s", text)
 	}
 	for path, want := range map[string]string{"/api/pull": "pulling manifest", "/api/push": "retrieving manifest"} {

@@ -112,7 +112,7 @@ func (c *exposedCluster) killEntryNodeDuringStreams(t *testing.T, model *pausing
 	}
 	killAndWait()
 	for i, a := range all {
-		if diff := cmp.Diff(model.pausing.family.wanted(a), tidy(readTurn(streams[i].String()))); diff != "" {
+		if diff := cmp.Diff(model.pausing.family.desired(a), tidy(readTurn(streams[i].String()))); diff != "" {
 			t.Errorf("%s on %s (-want +got):\n%s", a.name, paths[i], diff)
 		}
 	}

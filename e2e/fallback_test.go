@@ -146,10 +146,10 @@ func expectIn(t *testing.T, text string, parts ...string) {
 func tale(id string) prompt { return clienttest.NewPrompt(id, "/api/chat", "noise", id, 40, true) }
 
 // tell sends a tale, and returns when its request is as wanted.
-func tell(t *testing.T, m *member, id string, wanted func(api.Request) bool) (wait func() reply) {
+func tell(t *testing.T, m *member, id string, desired func(api.Request) bool) (wait func() reply) {
 	t.Helper()
 	all := askAll(t.Context(), m.url, []prompt{tale(id)})
-	eventually(t, time.Minute, id+" is under way", func() bool { return wanted(underWay(t, m)[id]) })
+	eventually(t, time.Minute, id+" is under way", func() bool { return desired(underWay(t, m)[id]) })
 	return func() reply {
 		t.Helper()
 		r := all()[0]

@@ -107,8 +107,8 @@ func (k *kubernetes) start(names ...string) {
 		k.pods[name] = p
 		k.mu.Unlock()
 	}
-	if wanted := spec.Get("containers.0.image").Str; wanted != k.ours.tag {
-		k.t.Fatalf("the manifest names %s, and the image is called %s", wanted, k.ours.tag)
+	if desired := spec.Get("containers.0.image").Str; desired != k.ours.tag {
+		k.t.Fatalf("the manifest names %s, and the image is called %s", desired, k.ours.tag)
 	}
 	for _, name := range names {
 		k.pods[name].container = k.container(name, pids[name], spec.Get("containers.0"), k.ours)

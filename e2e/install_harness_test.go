@@ -77,8 +77,8 @@ func startBesideOf(t *testing.T, ollama string, source registry.Source) *beside 
 	b.install = install.New(install.Deps{
 		Log: slog.New(slog.DiscardHandler), Engine: b, Follow: b.registry.Follow,
 		Reach: func(_ context.Context, transfer func(string) error) error { return transfer(listener.Addr().String()) },
-		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
-			return b.registry.Receive(model, wanted...)
+		Receive: func(model string, desired ...manifest.Wanted) (install.Receipt, error) {
+			return b.registry.Receive(model, desired...)
 		},
 	})
 	return b
@@ -289,13 +289,13 @@ func (h *held) fromPush(t *testing.T, b *beside, name, model string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var wanted []manifest.Wanted
+	var desired []manifest.Wanted
 	files := map[string]*strings.Builder{}
 	for _, blob := range h.add(t, data) {
 		files[blob.Digest] = &strings.Builder{}
-		wanted = append(wanted, manifest.Wanted{Blob: blob, To: files[blob.Digest]})
+		desired = append(desired, manifest.Wanted{Blob: blob, To: files[blob.Digest]})
 	}
-	if _, err := b.install.Export(t.Context(), parseName(t, name), model, wanted...); err != nil {
+	if _, err := b.install.Export(t.Context(), parseName(t, name), model, desired...); err != nil {
 		t.Fatal(err)
 	}
 	for digest, file := range files {

@@ -51,7 +51,7 @@ func lentMemory(t *testing.T) string {
 		}
 	})
 	eventually(t, time.Minute, "the node offers its memory", func() bool { return l.Lends().Free > 0 })
-	loan, err := lend.Borrow(t.Context(), studio, lender.ID(), "big", cluster.LoanWish{Bytes: 900e6})
+	loan, err := lend.Borrow(t.Context(), studio, lender.ID(), "big", cluster.LoanRequest{Bytes: 900e6})
 	if err != nil {
 		t.Fatal(err)
 	}

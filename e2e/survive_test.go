@@ -149,7 +149,7 @@ func survive(t *testing.T, ollama string, f family) {
 			}
 			continue
 		}
-		if diff := cmp.Diff(f.wanted(a), tidy(got)); diff != "" || a.strays {
+		if diff := cmp.Diff(f.desired(a), tidy(got)); diff != "" || a.strays {
 			t.Errorf("%s on %s (-want +got):\n%s\nthe second machine's prompt ends with %q", a.name, paths[i], diff, ending(second.prompts[i]))
 		}
 	}
@@ -187,8 +187,8 @@ func (f family) mayLose(a accident) bool {
 
 func ending(prompt string) string { return prompt[max(0, len(prompt)-150):] }
 
-// wanted returns the turn that joins the client's part from machine b with the rest from machine a.
-func (f family) wanted(a accident) turn {
+// desired returns the turn that joins the client's part from machine b with the rest from machine a.
+func (f family) desired(a accident) turn {
 	words := func(letter string, from, to int, machine string) string {
 		return strings.Join(numbered(letter, from, to, machine, a.lines), "")
 	}

@@ -28,7 +28,7 @@ func TestANightlyBackupKeepsWhatTheClusterHasLost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, file := cluster.NewState(), filepath.Join(t.TempDir(), "cluster.json")
 			s.Keyless["ann"] = cluster.UserRights{Name: "ann", Role: cluster.RoleUser}
-			s.Models["m:latest"] = cluster.Wanted{Name: "m", Digest: strings.Repeat("a", 64), Replicas: 1}
+			s.Models["m:latest"] = cluster.Desired{Name: "m", Digest: strings.Repeat("a", 64), Replicas: 1}
 			night := func() (checksum string) {
 				s.Version++
 				b := backup.Of(s, time.Now(), true)

@@ -38,7 +38,7 @@ func engineCommand() *cobra.Command {
 }
 
 func engineAddCommand() *cobra.Command {
-	var wish api.NewEngine
+	var request api.NewEngine
 	var keyFile string
 	var cmd *cobra.Command
 	add := func(ctx context.Context, f *clientFlags, args []string) ([]byte, error) {
@@ -46,11 +46,11 @@ func engineAddCommand() *cobra.Command {
 		if err != nil {
 			return nil, err
 		}
-		wish.URL = input.Unquote(args[0])
-		if wish.APIKey, err = engineKey(cmd, wish.APIKey, keyFile); err != nil {
+		request.URL = input.Unquote(args[0])
+		if request.APIKey, err = engineKey(cmd, request.APIKey, keyFile); err != nil {
 			return nil, err
 		}
-		return c.Do(ctx, http.MethodPost, enginesPath, wish)
+		return c.Do(ctx, http.MethodPost, enginesPath, request)
 	}
 	const short = "Add an engine that runs on this or another machine, or a fallback provider"
 	cmd = showCommand("add URL", short, exactArgs(1, "one URL, such as localhost:8000"), add, printAdded)
@@ -59,12 +59,12 @@ func engineAddCommand() *cobra.Command {
 		"The cluster never changes the models of an added engine."
 	cmd.Example = "  ollamamax engine add localhost:8000\n  ollamamax engine add http://192.168.1.20:1234/v1 --name mac --api-key-file key.txt" +
 		"\n  ollamamax engine add https://office.example:11435 --fallback --name office --api-key-file key.txt"
-	cmd.Flags().StringVar(&wish.Name, "name", "", "the engine's `NAME` (default: its program and port, such as vllm-8000)")
-	cmd.Flags().StringVar(&wish.APIKey, "api-key", "", "the engine's API `KEY` (default: $OLLAMAMAX_ENGINE_KEY)")
+	cmd.Flags().StringVar(&request.Name, "name", "", "the engine's `NAME` (default: its program and port, such as vllm-8000)")
+	cmd.Flags().StringVar(&request.APIKey, "api-key", "", "the engine's API `KEY` (default: $OLLAMAMAX_ENGINE_KEY)")
 	cmd.Flags().StringVar(&keyFile, "api-key-file", "",
 		"read the API key from a `FILE` (- for standard input), which keeps it out of the process list and the shell history")
-	cmd.Flags().Var((*intFlag)(&wish.Slots), "slots", "concurrency: the `NUMBER` of requests that the engine serves at once (default: detected)")
-	fallbackFlags(cmd, &wish)
+	cmd.Flags().Var((*intFlag)(&request.Slots), "slots", "concurrency: the `NUMBER` of requests that the engine serves at once (default: detected)")
+	fallbackFlags(cmd, &request)
 	return cmd
 }
 

@@ -13,21 +13,21 @@ import (
 )
 
 // fallbackFlags adds the flags of `engine add` for a fallback provider.
-func fallbackFlags(cmd *cobra.Command, wish *api.NewEngine) {
+func fallbackFlags(cmd *cobra.Command, request *api.NewEngine) {
 	flags := cmd.Flags()
-	flags.BoolVar(&wish.Fallback, "fallback", false,
+	flags.BoolVar(&request.Fallback, "fallback", false,
 		"add it as a fallback provider, used only if no node has the model, all that have it are down, or the wait would exceed --max-wait")
-	flags.BoolVar(&wish.Fallback, "reserve", false, "same as --fallback")
+	flags.BoolVar(&request.Fallback, "reserve", false, "same as --fallback")
 	flags.Func("daily-tokens", "a fallback provider's daily quota: a `NUMBER` of tokens such as 200k (default: 1M)", func(text string) error {
 		tokens, err := cluster.ParseTokens(text)
-		wish.DailyTokens = int64(tokens)
+		request.DailyTokens = int64(tokens)
 		return err
 	})
 	flags.Func("max-wait", "the `duration` that a request may wait in the queue before it goes to the fallback provider (default: 30s)",
-		positiveDuration(&wish.MaxWait))
+		positiveDuration(&request.MaxWait))
 	flags.Func("timeout",
 		"give up on a request if the fallback provider sends nothing for this `duration` (default: 2m; 10m for a cluster or an Ollama)",
-		positiveDuration(&wish.Timeout))
+		positiveDuration(&request.Timeout))
 }
 
 func positiveDuration(into *api.Duration) func(string) error {

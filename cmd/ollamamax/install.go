@@ -79,7 +79,7 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	if _, err := cluster.ParseToken(token); token != "" && err != nil {
 		return usageError{err}
 	}
-	wanted, err := wantedSettings(flags)
+	desired, err := desiredSettings(flags)
 	if err != nil {
 		return err
 	}
@@ -100,10 +100,10 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		return fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. "+
 			"The service then takes its place in the cluster", at)
 	}
-	if err := offerExposure(ctx, &ask, s, wanted); err != nil {
+	if err := offerExposure(ctx, &ask, s, desired); err != nil {
 		return err
 	}
-	settings, cfg, err := serviceSettings(s, wanted)
+	settings, cfg, err := serviceSettings(s, desired)
 	if err != nil {
 		return err
 	}

@@ -111,8 +111,8 @@ func chooseListen(cmd *cobra.Command, s service.Service, given string) (string, 
 	if s.Installed() {
 		old = savedListen(s)
 	}
-	wanted := cmp.Or(given, old)
-	host, port, err := net.SplitHostPort(cmp.Or(wanted, ollamaAddress))
+	desired := cmp.Or(given, old)
+	host, port, err := net.SplitHostPort(cmp.Or(desired, ollamaAddress))
 	if err != nil {
 		return "", err
 	}
@@ -122,7 +122,7 @@ func chooseListen(cmd *cobra.Command, s service.Service, given string) (string, 
 		trial = net.JoinHostPort(host, "0")
 	}
 	listener, err := listenIfUnused(cmd.Context(), netx.System{}, trial)
-	if err != nil && wanted == "" {
+	if err != nil && desired == "" {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Port 11434 is in use, probably by a local Ollama, so the cluster gets port 11435.\n"+
 			"To use 11434, quit that program, and repeat this command with --listen "+ollamaAddress+".")
 		listener, err = listenIfUnused(cmd.Context(), netx.System{}, besideOllama)
@@ -134,11 +134,11 @@ func chooseListen(cmd *cobra.Command, s service.Service, given string) (string, 
 	if !ownPort {
 		port = chosen
 	}
-	wanted = net.JoinHostPort(host, port)
+	desired = net.JoinHostPort(host, port)
 	if !connect.IsLoopback(listener) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: whoever reaches %s uses the cluster with your API key.\n", wanted)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: whoever reaches %s uses the cluster with your API key.\n", desired)
 	}
-	return wanted, listener.Close()
+	return desired, listener.Close()
 }
 
 func savedListen(s service.Service) string {

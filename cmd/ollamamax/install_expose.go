@@ -14,15 +14,15 @@ import (
 
 // offerExposure asks whether other devices should connect, and adds a yes to the wanted settings. It does not ask if --listen or
 // a configuration file has decided already.
-func offerExposure(ctx context.Context, ask *questions, s service.Service, wanted map[string]string) error {
+func offerExposure(ctx context.Context, ask *questions, s service.Service, desired map[string]string) error {
 	_, err := os.Stat(s.Config)
-	if wanted["api.listen"] != "" || !errors.Is(err, fs.ErrNotExist) {
+	if desired["api.listen"] != "" || !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	const explanation = "Other devices, such as a phone or a laptop, can connect only if this node is exposed on the network, at port 11435.\n" +
 		"Every client of that port then needs an API key, even on this machine. Ollama's own port stays as it is."
 	if ask.agrees(ctx, explanation, "Let other devices connect?") {
-		wanted["api.listen"] = ":" + usualPort
+		desired["api.listen"] = ":" + usualPort
 	}
 	if ctx.Err() != nil {
 		return errors.New("interrupted: nothing was installed")

@@ -36,10 +36,10 @@ func TestOnlyAYesToAnOpenQuestionExposesANode(t *testing.T) {
 			}
 			var out strings.Builder
 			ask := questions{in: strings.NewReader(tc.typed), out: &out, attended: !tc.script}
-			wanted := map[string]string{"api.listen": tc.flag}
-			err := offerExposure(t.Context(), &ask, s, wanted)
-			if err != nil || wanted["api.listen"] != tc.want || (out.Len() == 0) != tc.silent {
-				t.Errorf("%v, listens at %q, and printed %q", err, wanted["api.listen"], &out)
+			desired := map[string]string{"api.listen": tc.flag}
+			err := offerExposure(t.Context(), &ask, s, desired)
+			if err != nil || desired["api.listen"] != tc.want || (out.Len() == 0) != tc.silent {
+				t.Errorf("%v, listens at %q, and printed %q", err, desired["api.listen"], &out)
 			}
 		})
 	}
@@ -52,11 +52,11 @@ func TestAnUnansweredQuestionIsTheLastAndCtrlCEndsTheInstallation(t *testing.T) 
 		defer keyboard.Close()
 		var out strings.Builder
 		ask := questions{in: terminal, out: &out, attended: true}
-		wanted := map[string]string{}
+		desired := map[string]string{}
 		began := time.Now()
-		err := offerExposure(t.Context(), &ask, s, wanted)
-		if err != nil || len(wanted) > 0 || time.Since(began) != answerTimeout {
-			t.Errorf("without an answer, after %v: %v, %v", time.Since(began), err, wanted)
+		err := offerExposure(t.Context(), &ask, s, desired)
+		if err != nil || len(desired) > 0 || time.Since(began) != answerTimeout {
+			t.Errorf("without an answer, after %v: %v, %v", time.Since(began), err, desired)
 		}
 		if ask.agrees(t.Context(), "", "Another?") || strings.Contains(out.String(), "Another?") {
 			t.Errorf("install asks again:\n%s", &out)
@@ -65,7 +65,7 @@ func TestAnUnansweredQuestionIsTheLastAndCtrlCEndsTheInstallation(t *testing.T) 
 		interrupted, cancel := context.WithCancel(t.Context())
 		cancel()
 		ask.attended = true
-		if err := offerExposure(interrupted, &ask, s, wanted); err == nil {
+		if err := offerExposure(interrupted, &ask, s, desired); err == nil {
 			t.Error("install goes on after Ctrl-C")
 		}
 	})

@@ -28,8 +28,8 @@ func flagSettings(c config.Config) map[string]string {
 	}
 }
 
-// wantedSettings returns the settings that the given flags change, by their paths. A new engine replaces the old one.
-func wantedSettings(flags config.Config) (map[string]string, error) {
+// desiredSettings returns the settings that the given flags change, by their paths. A new engine replaces the old one.
+func desiredSettings(flags config.Config) (map[string]string, error) {
 	flags.Tidy()
 	if err := oneEngine(flags); err != nil {
 		return nil, err
@@ -43,16 +43,16 @@ func wantedSettings(flags config.Config) (map[string]string, error) {
 			return nil, fmt.Errorf("find engine: %w", err)
 		}
 	}
-	wanted := flagSettings(flags)
-	maps.DeleteFunc(wanted, func(_, value string) bool { return value == "" })
+	desired := flagSettings(flags)
+	maps.DeleteFunc(desired, func(_, value string) bool { return value == "" })
 	if e := flags.Engine; e.URL != "" || e.Command != "" || e.Kind == "none" {
-		wanted["engine.url"], wanted["engine.command"] = e.URL, e.Command
+		desired["engine.url"], desired["engine.command"] = e.URL, e.Command
 	}
-	return wanted, nil
+	return desired, nil
 }
 
 // serviceSettings returns the text of the service's configuration file with the wanted settings. All other lines stay.
-func serviceSettings(s service.Service, wanted map[string]string) ([]byte, config.Config, error) {
+func serviceSettings(s service.Service, desired map[string]string) ([]byte, config.Config, error) {
 	text, err := os.ReadFile(s.Config)
 	if errors.Is(err, fs.ErrNotExist) {
 		text = firstSettings(s)
@@ -60,13 +60,13 @@ func serviceSettings(s service.Service, wanted map[string]string) ([]byte, confi
 		return nil, config.Config{}, fmt.Errorf("read settings: %w", err)
 	}
 	cfg, err := config.Parse(s.Config, text)
-	for _, path := range slices.Sorted(maps.Keys(wanted)) {
-		if err == nil && flagSettings(cfg)[path] == wanted[path] {
+	for _, path := range slices.Sorted(maps.Keys(desired)) {
+		if err == nil && flagSettings(cfg)[path] == desired[path] {
 			continue
 		}
-		text = setSetting(input.Text(text), path, wanted[path])
+		text = setSetting(input.Text(text), path, desired[path])
 		before := err // the new line may mend a mistake of the file
-		if cfg, err = config.Parse(s.Config, text); err != nil || flagSettings(cfg)[path] != wanted[path] {
+		if cfg, err = config.Parse(s.Config, text); err != nil || flagSettings(cfg)[path] != desired[path] {
 			const cannot = "%s sets %s in a way that this command cannot change: edit the file yourself, and then run `%s`"
 			return nil, cfg, cmp.Or(before, fmt.Errorf(cannot, s.Config, path, s.Restart))
 		}
@@ -74,7 +74,7 @@ func serviceSettings(s service.Service, wanted map[string]string) ([]byte, confi
 	if err == nil {
 		err = cfg.Validate()
 	}
-	if err == nil && wanted["engine.url"] != "" {
+	if err == nil && desired["engine.url"] != "" {
 		err = cfg.Engine.CheckNotAt("127.0.0.1:" + port(cfg))
 	}
 	return text, cfg, err

@@ -78,9 +78,9 @@ func TestInstallWritesTheEnginesFlagsIntoTheSettings(t *testing.T) {
 				t.Fatal(err)
 			}
 			var text []byte
-			wanted, err := wantedSettings(config.Config{Engine: tc.flags})
+			desired, err := desiredSettings(config.Config{Engine: tc.flags})
 			if err == nil {
-				text, _, err = serviceSettings(s, wanted)
+				text, _, err = serviceSettings(s, desired)
 			}
 			if tc.wrong != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.wrong) {

@@ -115,7 +115,7 @@ func unloadModel(ctx context.Context, c *api.Client, args []string) (string, err
 		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
 	}
 	var m api.Model
-	if err == nil && c.Get(ctx, modelPath(args[0], ""), &m) == nil && m.Wanted != nil && m.Wanted.Preload {
+	if err == nil && c.Get(ctx, modelPath(args[0], ""), &m) == nil && m.Desired != nil && m.Desired.Preload {
 		const text = "unloaded %s, but it is preloaded and will load again. To prevent that, run `ollamamax place %s --preload=false`."
 		return fmt.Sprintf(text, args[0], cluster.Quote(runtime.GOOS, args[0])), nil
 	}

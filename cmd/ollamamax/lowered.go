@@ -55,7 +55,7 @@ func loweredReplicas(ctx context.Context, c *api.Client, name string) (warnings 
 		return nil
 	}
 	for _, m := range list.Models {
-		w := m.Wanted
+		w := m.Desired
 		if w == nil || !slices.Contains(w.Nodes, name) || !w.Replicas.NeedsAllOf(len(w.Nodes)) {
 			continue
 		}

@@ -61,19 +61,19 @@ func printModels(w *tabwriter.Writer, l api.Models, all bool) {
 	fmt.Fprintln(w, "MODEL\tSIZE\tDIGEST\tDESIRED\tLAST USED\tUNIQUE SIZE\tREPLICAS") // scripts read the nodes from the end of a line
 	for _, m := range l.Models {
 		size, digest := sizeAndDigest(m)
-		wanted, replicas := wantedSummary(m.Wanted), replicasSummary(m)
+		desired, replicas := desiredSummary(m.Desired), replicasSummary(m)
 		if all {
-			wanted, replicas = wantedText(m.Wanted), replicasText(m)
+			desired, replicas = desiredText(m.Desired), replicasText(m)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			m.Name, size, digest, wanted, lastUsedText(m.LastUsed), uniqueSizeText(m.Replicas), replicas)
+			m.Name, size, digest, desired, lastUsedText(m.LastUsed), uniqueSizeText(m.Replicas), replicas)
 	}
 }
 
 func sizeAndDigest(m api.Model) (size, digest string) {
 	size, digest = "-", "-"
-	if m.Wanted != nil {
-		digest = shortDigest(m.Wanted.Digest)
+	if m.Desired != nil {
+		digest = shortDigest(m.Desired.Digest)
 	}
 	if len(m.Replicas) > 0 {
 		size, digest = cluster.FormatSize(m.Replicas[0].Size), shortDigest(m.Replicas[0].Of())
@@ -123,8 +123,8 @@ func engineText(node, engine string) string {
 	return node + "/" + engine
 }
 
-// wantedText describes where a model should be, such as "2 on alpha,beta disk=ssd pinned".
-func wantedText(w *api.Wanted) string {
+// desiredText describes where a model should be, such as "2 on alpha,beta disk=ssd pinned".
+func desiredText(w *api.Desired) string {
 	if w == nil {
 		return "-"
 	}
@@ -163,13 +163,13 @@ func pullCommand() *cobra.Command {
 			_, err := c.Do(ctx, http.MethodDelete, modelPath(args[0], "/download"), nil)
 			return "cancelled the pull of " + args[0], err
 		}
-		wish := api.Download{Nodes: nodes, Stream: true, Insecure: insecure}
+		request := api.Download{Nodes: nodes, Stream: true, Insecure: insecure}
 		var err error
-		if wish.Replicas, err = replicasFlag(cmd, replicas); err != nil {
+		if request.Replicas, err = replicasFlag(cmd, replicas); err != nil {
 			return "", err
 		}
 		bar := newProgress(cmd.ErrOrStderr())
-		err = c.Stream(ctx, http.MethodPost, modelPath(args[0], "/download"), wish, bar.record)
+		err = c.Stream(ctx, http.MethodPost, modelPath(args[0], "/download"), request, bar.record)
 		bar.end()
 		switch {
 		case ctx.Err() != nil:

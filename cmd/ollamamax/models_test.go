@@ -251,7 +251,7 @@ func table(text string) (lines []string) {
 	return lines
 }
 
-func TestModelsShowsWantedAndExistingCopies(t *testing.T) {
+func TestModelsShowsDesiredAndExistingCopies(t *testing.T) {
 	const answer = `{"models":[
 {"name":"m:latest","conflict":true,"wanted":{"digest":"aaaaaaaaaaaaaaaa","replicas":2,"nodes":["alpha","beta"],"labels":{"zone":"a","gpu":"yes"},"pin":true,"preload":true,"version":1},
  "replicas":[{"node":"alpha","condition":"alive","digest":"aaaaaaaaaaaaaaaa","size":2000,"loaded":true},{"node":"beta","condition":"dead","digest":"bbbbbbbbbbbbbbbb","size":2000,"loaded":false}]},

@@ -94,7 +94,7 @@ func placeModel(ctx context.Context, c *api.Client, model string, p api.Placemen
 	if p.Remove != "" {
 		lines = append(lines, "removed the replica of "+model+" from "+p.Remove)
 	}
-	if placed.Wanted != nil {
+	if placed.Desired != nil {
 		lines = append(lines, placedText(model, placed))
 	}
 	return strings.Join(lines, "\n"), nil
@@ -102,13 +102,13 @@ func placeModel(ctx context.Context, c *api.Client, model string, p api.Placemen
 
 // placedText describes a new placement, and the nodes that will not follow it.
 func placedText(model string, placed api.Placed) string {
-	text := model + " will be placed on " + placeText(placed.Wanted) + "; see `ollamamax models`"
+	text := model + " will be placed on " + placeText(placed.Desired) + "; see `ollamamax models`"
 	for _, r := range placed.Replicas {
-		if placed.Wanted.Split && r.Spread != "" {
+		if placed.Desired.Split && r.Spread != "" {
 			text = model + ": " + r.Spread
 		}
 	}
-	if placed.Wanted.Preload {
+	if placed.Desired.Preload {
 		text += "\nIt is preloaded on each of its nodes."
 	}
 	if placed.Warning != "" {
@@ -124,7 +124,7 @@ func placedText(model string, placed api.Placed) string {
 }
 
 // placeText names the nodes that should have a model, such as "studio, tower" or "2 nodes".
-func placeText(w *api.Wanted) string {
+func placeText(w *api.Desired) string {
 	switch {
 	case w.Split:
 		return strings.Join(w.Nodes, ", ") + ", split across worker nodes"

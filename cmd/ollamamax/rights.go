@@ -43,13 +43,13 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 		if noLimits && has("limit") || allModels && has("models") {
 			return "", usageError{errors.New("use either --limit or --no-limits, and either --models or --all-models")}
 		}
-		wish := api.Rights{
+		request := api.Rights{
 			Role: onlyIf(has("role"), given.Role), Priority: onlyIf(has("priority"), given.Priority),
 			Limits:     onlyIf(noLimits || has("limit"), append([]cluster.Limit{}, given.Limits...)),
 			Models:     onlyIf(allModels || has("models"), append([]string{}, given.Models...)),
 			NoFallback: onlyIf(has("no-fallback") || has("no-reserve"), given.NoFallback),
 		}
-		if wish == (api.Rights{}) {
+		if request == (api.Rights{}) {
 			return "", usageError{errors.New("nothing to change: add a flag such as --role operator or --limit '2M tokens/d'")}
 		}
 		path, err := pathOf(ctx, c, args[0])
@@ -57,7 +57,7 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 			return "", err
 		}
 		var changed api.Keys
-		if err := c.Call(ctx, http.MethodPatch, path, wish, &changed); err != nil {
+		if err := c.Call(ctx, http.MethodPatch, path, request, &changed); err != nil {
 			return "", err
 		}
 		warnOfUnmatched(ctx, cmd, c, given.Models)

@@ -85,9 +85,9 @@ func replicasSummary(m api.Model) string {
 	return fmt.Sprintf("%d (%s)", len(replicas), countsText(states))
 }
 
-// wantedSummary is wantedText, but counts the nodes of a long list.
-func wantedSummary(w *api.Wanted) string {
-	text := wantedText(w)
+// desiredSummary is desiredText, but counts the nodes of a long list.
+func desiredSummary(w *api.Desired) string {
+	text := desiredText(w)
 	if w == nil {
 		return text
 	}

@@ -21,7 +21,7 @@ import (
 func showLab(t *testing.T, size int, args ...string) string {
 	t.Helper()
 	var network api.Network
-	model := api.Model{Name: "m:latest", Wanted: &api.Wanted{Replicas: cluster.Replicas(size)}}
+	model := api.Model{Name: "m:latest", Desired: &api.Desired{Replicas: cluster.Replicas(size)}}
 	for i := range size {
 		name := fmt.Sprint("pc-", i)
 		for j := range size {
@@ -30,7 +30,7 @@ func showLab(t *testing.T, size int, args ...string) string {
 				network.Links = append(network.Links, link)
 			}
 		}
-		model.Wanted.Nodes = append(model.Wanted.Nodes, name)
+		model.Desired.Nodes = append(model.Desired.Nodes, name)
 		model.Replicas = append(model.Replicas, api.Replica{Node: name, Loaded: i < 2})
 	}
 	network.Links[0].RoundTrip = api.Duration(80 * time.Millisecond)

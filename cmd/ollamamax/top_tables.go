@@ -99,7 +99,7 @@ func printReplicas(w *tabwriter.Writer, l api.Models) {
 	fmt.Fprintln(w, "MODEL\tSIZE\tREPLICAS\tDESIRED")
 	for _, m := range l.Models {
 		size, _ := sizeAndDigest(m)
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Name, size, replicasSummary(m), wantedSummary(m.Wanted))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Name, size, replicasSummary(m), desiredSummary(m.Desired))
 	}
 }
 

@@ -128,8 +128,8 @@ func TestAnUpdateChangesNothingIfEveryOllamaIsTooOld(t *testing.T) {
 		command(l.t, l.c, "update", 1, "a: needs Ollama 0.40.0", "b: needs Ollama 0.40.0", "the old version goes on serving")
 		l.want("m", first, first, "")
 		wantStatus(l.t, l.c.Generate("m", "x"), http.StatusOK)
-		if wanted := l.model("m").Get("wanted.digest").Str; wanted != first {
-			l.t.Errorf("the desired version is %.8s, want %.8s", wanted, first)
+		if desired := l.model("m").Get("wanted.digest").Str; desired != first {
+			l.t.Errorf("the desired version is %.8s, want %.8s", desired, first)
 		}
 		if sent = l.Registry().Total() - sent; sent > configReads {
 			l.t.Errorf("the registry has sent %d bytes of a version that no node can run", sent)

@@ -228,8 +228,8 @@ func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
 			l.t.Errorf("the other update has status %d, and the registry has sent %d bytes", status, l.Registry().Total())
 		}
 		l.want("m", "", second, second)
-		if wanted := l.model("m").Get("wanted"); wanted.IsObject() {
-			l.t.Errorf("the update has given the users' model a placement: %s", wanted)
+		if desired := l.model("m").Get("wanted"); desired.IsObject() {
+			l.t.Errorf("the update has given the users' model a placement: %s", desired)
 		}
 	})
 }
@@ -247,8 +247,8 @@ func TestAFailedUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
 				command(l.t, l.c, "update", 1, "failed", "the old version goes on serving")
 				l.Registry().Set(registrytest.Faults{})
 				l.want("m", first, first, "")
-				if wanted := l.model("m").Get("wanted"); wanted.Get("digest").Str != first || wanted.Get("nodes").Raw != `["a","b"]` {
-					l.t.Errorf("the placement is %s", wanted)
+				if desired := l.model("m").Get("wanted"); desired.Get("digest").Str != first || desired.Get("nodes").Raw != `["a","b"]` {
+					l.t.Errorf("the placement is %s", desired)
 				}
 			})
 		})
@@ -317,9 +317,9 @@ func TestCancellingAnUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
 				cancel(l)
 				l.wantDownloading(false)
 				l.want("m", first, first, "")
-				wanted := l.model("m").Get("wanted")
-				if wanted.Get("digest").Str != first || wanted.Get("nodes").Raw != `["a","b"]` || wanted.Get("replicas").Int() != 2 {
-					l.t.Errorf("the placement is %s", wanted)
+				desired := l.model("m").Get("wanted")
+				if desired.Get("digest").Str != first || desired.Get("nodes").Raw != `["a","b"]` || desired.Get("replicas").Int() != 2 {
+					l.t.Errorf("the placement is %s", desired)
 				}
 				command(l.t, l.b, "pull --cancel m", 1, "is not being downloaded")
 			})

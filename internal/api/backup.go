@@ -16,8 +16,8 @@ type Backup struct {
 	Incarnation uint64 `json:"incarnation,string"`
 	Version     uint64 `json:"version,string"`
 	// Unconfirmed says that the node reached no majority, so the backup may lack the newest changes.
-	Unconfirmed bool             `json:"unconfirmed,omitempty"`
-	Models      []cluster.Wanted `json:"models"`
+	Unconfirmed bool              `json:"unconfirmed,omitempty"`
+	Models      []cluster.Desired `json:"models"`
 	// Machines has the names of the nodes that Models and Settings mention.
 	Machines map[cluster.NodeID]string `json:"machines"`
 	Users    []cluster.UserRights      `json:"people"`

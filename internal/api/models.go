@@ -36,8 +36,8 @@ type Replica struct {
 // Of returns the digest of the replica's model, also if the replica has only the weights.
 func (r Replica) Of() string { return cmp.Or(r.Digest, r.Weights) }
 
-// Wanted says where the cluster should keep a model.
-type Wanted struct {
+// Desired says where the cluster should keep a model.
+type Desired struct {
 	Digest   string            `json:"digest"` // of every replica
 	Replicas cluster.Replicas  `json:"replicas"`
 	Nodes    []string          `json:"nodes"`          // names of the only nodes that may hold the model; empty: all may
@@ -53,7 +53,7 @@ type Wanted struct {
 type Model struct {
 	Name     string    `json:"name"`     // canonical, with the tag
 	Conflict bool      `json:"conflict"` // the replicas have different digests, and are no variants of one model
-	Wanted   *Wanted   `json:"wanted"`   // null if nobody placed the model
+	Desired  *Desired  `json:"wanted"`   // null if nobody placed the model
 	Replicas []Replica `json:"replicas"` // empty if the model is wanted, but no node has it yet
 	// InOtherEngines has the name in engines beside the main ones. They answer prompts, and are no copies of the cluster.
 	InOtherEngines []Replica `json:"in_other_engines,omitempty"`

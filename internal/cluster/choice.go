@@ -72,7 +72,7 @@ func (v *View) rank(replicas []Replica, r *Request) []candidate {
 
 // agreed returns candidate.agreed for a replica.
 func (v *View) agreed(r Replica) int {
-	switch agreed := v.Wanted[CanonicalModel(r.Model.Name)]; {
+	switch agreed := v.Desired[CanonicalModel(r.Model.Name)]; {
 	case agreed == "":
 		return 0
 	case agreed == r.Model.Of():

@@ -23,12 +23,12 @@ func (c Consent) equal(other Consent) bool {
 }
 
 // HasConsent reports whether an operator has confirmed that the wanted version replaces this replica.
-func (w Wanted) HasConsent(node NodeID, m Model) bool {
+func (w Desired) HasConsent(node NodeID, m Model) bool {
 	return slices.ContainsFunc(w.Replaces, ConsentTo(node, m).equal)
 }
 
 // MayReplace reports whether the wanted version may take the place of a replica: the cluster manages it, or an operator has confirmed it.
-func (w Wanted) MayReplace(node NodeID, m Model) bool {
+func (w Desired) MayReplace(node NodeID, m Model) bool {
 	return !m.AddedByUser() || w.HasConsent(node, m)
 }
 

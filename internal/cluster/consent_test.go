@@ -17,7 +17,7 @@ func TestReadsAStoredStateWithAConfirmedUpdate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, _ := s.WantedModel("m")
+	w, _ := s.DesiredModel("m")
 	confirmed := Model{Name: "m:latest", Digest: strings.Repeat("a", 64), ModifiedAt: time.Date(2026, 3, 4, 5, 6, 7, 890, time.UTC)}
 	pulledAgain := confirmed
 	pulledAgain.ModifiedAt = confirmed.ModifiedAt.Add(time.Nanosecond)

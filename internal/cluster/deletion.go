@@ -29,7 +29,7 @@ func (n *Node) Deletion(key string) Deletion {
 }
 
 // DeletedByOwners returns how many replicas their owners have deleted since the model's placement last changed.
-func (v *View) DeletedByOwners(key string, w Wanted) (count int) {
+func (v *View) DeletedByOwners(key string, w Desired) (count int) {
 	for _, n := range v.Nodes {
 		if d := n.Deletion(key); d.Kind == ByOwner && d.Version == w.Version {
 			count++
@@ -39,13 +39,13 @@ func (v *View) DeletedByOwners(key string, w Wanted) (count int) {
 }
 
 // IsKeptBy reports whether a replica has the wanted version, or will get it from the registry. A user's other model of that name does neither.
-func (w Wanted) IsKeptBy(r Replica) bool {
+func (w Desired) IsKeptBy(r Replica) bool {
 	return r.Is(w.Digest) || (!w.Made && w.MayReplace(r.Node.ID, r.Model))
 }
 
 // Abandoned reports whether a model has no replica because owners have deleted the last ones. It is false if a replica
 // outlived their deletions and was then lost.
-func (v *View) Abandoned(key string, w Wanted) bool {
+func (v *View) Abandoned(key string, w Desired) bool {
 	if slices.ContainsFunc(v.Replicas(key), w.IsKeptBy) {
 		return false
 	}

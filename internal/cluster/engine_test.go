@@ -90,7 +90,7 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 		}
 	}
 	v := NewView("a", time.Time{}, nodes(Alive))
-	v.Wanted = map[string]string{"m:latest": "1"}
+	v.Desired = map[string]string{"m:latest": "1"}
 	if m, ok := v.Chosen("m", path); !ok || m.Digest != "1" || v.Meaning(&Request{Model: "m", Path: path}).Digest != "1" {
 		t.Errorf("the name means %+v, with the digest %q", m, v.Meaning(&Request{Model: "m", Path: path}).Digest)
 	}
@@ -98,7 +98,7 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 		v = NewView(self, time.Time{}, nodes(Dead))
 		v.Node("a").Models[0].Placed = true
 		v = NewView(self, time.Time{}, v.Nodes)
-		v.Wanted = map[string]string{"m:latest": "2"}
+		v.Desired = map[string]string{"m:latest": "2"}
 		if m, _ := v.Chosen("m", path); m.Of() != want || v.Meaning(&Request{Model: "m", Path: path}).Digest != want {
 			t.Errorf("on %s the name means %+v, with the digest %q", self, m, v.Meaning(&Request{Model: "m", Path: path}).Digest)
 		}

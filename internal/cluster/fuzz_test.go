@@ -90,7 +90,7 @@ func seedCommands() []Command {
 		{Place: &Place{Model: "m", Nodes: &[]NodeID{"b"}, Replicas: ref(Replicas(1)), Split: ref(true), Pin: ref(true)}},
 		{SetRoot: &SetRoot{Blob: digest, Root: Root{Hash: digest, Size: 1}}},
 		{Restore: &Restore{ID: "r", More: true, Users: []UserRights{{Name: "p", Role: RoleViewer, Limits: limits}}}},
-		{Restore: &Restore{ID: "r", Part: 1, Models: []Wanted{{Name: "n", Digest: digest, Replicas: 1, Nodes: []NodeID{"a"}}}}},
+		{Restore: &Restore{ID: "r", Part: 1, Models: []Desired{{Name: "n", Digest: digest, Replicas: 1, Nodes: []NodeID{"a"}}}}},
 		{Remove: &Remove{ID: "b", Why: "lost"}},
 		{Forget: &Forget{Model: "m", Digest: digest}},
 		{RevokeKeys: &RevokeKeys{User: "u"}},

@@ -37,8 +37,8 @@ type GPU struct {
 	Free int64  // bytes of memory
 }
 
-// LoanWish is what the lead of a split model asks of a lender.
-type LoanWish struct {
+// LoanRequest is what the lead of a split model asks of a lender.
+type LoanRequest struct {
 	Bytes  int64   // of memory in all
 	Layers []int64 // bytes of memory for each layer; without them, one device computes the whole part
 	GPUs   int     // the most GPUs that the lender may use

@@ -24,7 +24,7 @@ func TestBothVersionsServeDuringAnUpdate(t *testing.T) {
 		"a user's version stays":  {holder("nas", "new", true), holder("pc", "old", false), ChosenModel, []NodeID{"nas"}},
 	} {
 		v := NewView("nas", time.Now(), []*Node{c.nas, c.pc})
-		v.Wanted = map[string]string{"m:latest": "new"}
+		v.Desired = map[string]string{"m:latest": "new"}
 		r := &Request{Model: "m", Path: "/api/chat", Accepts: c.accepts}
 		var serving []NodeID
 		for _, replica := range v.Holders("m:latest") {

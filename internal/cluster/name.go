@@ -50,9 +50,9 @@ func NameTaken(name string) error {
 }
 
 // NameRemedy says what to do about a node that got a numbered name because the one that it wants is taken.
-func NameRemedy(name, wanted string) string {
-	return "If " + name + " replaces " + wanted + ", run `ollamamax remove " + wanted + "`, and then " +
-		"`ollamamax rename " + name + " " + wanted + "`"
+func NameRemedy(name, desired string) string {
+	return "If " + name + " replaces " + desired + ", run `ollamamax remove " + desired + "`, and then " +
+		"`ollamamax rename " + name + " " + desired + "`"
 }
 
 // freeName returns name if no member other than id has it. Otherwise it returns the first free one of name-2, name-3

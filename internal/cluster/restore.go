@@ -61,7 +61,7 @@ type Restore struct {
 	Part int    `json:"part,omitempty"`
 	More bool   `json:"more,omitempty"`
 	// The Version of each model is that of the deletion which the proposer saw; 0 if the State did not know the name.
-	Models []Wanted     `json:"models,omitempty"`
+	Models []Desired    `json:"models,omitempty"`
 	Users  []UserRights `json:"people,omitempty"`
 	// Settings are those that the cluster lacks.
 	Settings Settings `json:"settings,omitempty"`
@@ -138,8 +138,8 @@ func (s *State) restore(r Restore) (*State, error) {
 			added++
 		}
 	}
-	if max(len(r.Models), len(s.Models)+added) > maxWanted || len(s.Keyless)+len(r.Users) > maxKeys {
-		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would have more than %d models or %d users: restore into a new cluster", maxWanted, maxKeys))
+	if max(len(r.Models), len(s.Models)+added) > maxDesired || len(s.Keyless)+len(r.Users) > maxKeys {
+		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would have more than %d models or %d users: restore into a new cluster", maxDesired, maxKeys))
 	}
 	n := s.next()
 	if r.More {
@@ -153,7 +153,7 @@ func (s *State) restore(r Restore) (*State, error) {
 			return s, Explained(ErrChanged, "the model "+w.Name+" was changed in the meantime")
 		}
 		w.Nodes, w.Also, w.Version = mergeNodes(nil, w.Nodes), mergeNodes(nil, w.Also), n.Version
-		if err := s.checkWanted(w.Name, w); err != nil {
+		if err := s.checkDesired(w.Name, w); err != nil {
 			return s, err
 		}
 		n.Models[key] = w

@@ -55,7 +55,7 @@ type State struct {
 	Tokens map[string]Token `json:"tokens"`
 	// Models are the models that somebody placed or deleted, by CanonicalModel. The cluster leaves all other models
 	// alone.
-	Models map[string]Wanted `json:"models"`
+	Models map[string]Desired `json:"models"`
 	// Roots are a remainder of earlier versions; see Root. The keys are digests of blobs.
 	Roots map[string]Root `json:"roots"`
 	// Keys are the keys of the users and programs that may use the cluster, by id.
@@ -126,7 +126,7 @@ func NewState() *State {
 		Members:    map[NodeID]Member{},
 		Barred:     map[NodeID]Bar{},
 		Tokens:     map[string]Token{},
-		Models:     map[string]Wanted{},
+		Models:     map[string]Desired{},
 		Roots:      map[string]Root{},
 		Keys:       map[string]Key{},
 		Keyless:    map[string]UserRights{},

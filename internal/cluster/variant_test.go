@@ -71,7 +71,7 @@ func TestModelsOfVeryDifferentSizesAreNoVariants(t *testing.T) {
 
 func TestAModelThatAUserMadeHasNoVariant(t *testing.T) {
 	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), holder(t, "pc", "b", ggufDetails, 1))
-	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b", Made: true}})
+	v.SetDesired(map[string]cluster.Desired{"q:latest": {Digest: "b", Made: true}})
 	if v.SameModel("q", "a", "b") || v.SameModel("q", "b", "a") {
 		t.Error("the agreed model that a person made is mixed with the Mac's")
 	}
@@ -96,7 +96,7 @@ func TestOnlyTheLastPulledVersionIsTheVariant(t *testing.T) {
 func TestTheVariantStandsInForTheAgreedModel(t *testing.T) {
 	pc := holder(t, "pc", "b", ggufDetails, 1)
 	v := viewOf(holder(t, "mac", "a", mlxDetails, 1), pc, holder(t, "other", "c", `{"parent_model":"x"}`, 5))
-	v.SetWanted(map[string]cluster.Wanted{"q:latest": {Digest: "b"}})
+	v.SetDesired(map[string]cluster.Desired{"q:latest": {Digest: "b"}})
 	if got := v.Meaning(&cluster.Request{Model: "q", Path: "/api/chat"}).Digest; got != "b" {
 		t.Errorf("the name means %s", got)
 	}

@@ -22,8 +22,8 @@ type View struct {
 	Apart     string // why the viewer takes no part in Raft now; "" if it does
 	Voters    int
 
-	// Wanted holds the agreed digests of models, by CanonicalModel. It may be nil.
-	Wanted map[string]string
+	// Desired holds the agreed digests of models, by CanonicalModel. It may be nil.
+	Desired map[string]string
 
 	byID      map[NodeID]*Node
 	engines   []Target                    // all but the fallback providers, in the order of Nodes
@@ -76,12 +76,12 @@ func newView(self NodeID, at time.Time, nodes []*Node, earlier *View) *View {
 	return v
 }
 
-// SetWanted gives the View the agreed models, by CanonicalModel. Call it before the View is published.
-func (v *View) SetWanted(models map[string]Wanted) {
-	v.Wanted, v.made = make(map[string]string, len(models)), map[string]string{}
+// SetDesired gives the View the agreed models, by CanonicalModel. Call it before the View is published.
+func (v *View) SetDesired(models map[string]Desired) {
+	v.Desired, v.made = make(map[string]string, len(models)), map[string]string{}
 	clear(v.holders) // their variants may be others now
 	for key, w := range models {
-		v.Wanted[key] = w.Digest
+		v.Desired[key] = w.Digest
 		if w.Made {
 			v.made[key] = w.Digest
 		}
@@ -91,7 +91,7 @@ func (v *View) SetWanted(models map[string]Wanted) {
 // IsPulled reports whether the cluster manages a model that nobody created through it, and all its replicas are that model.
 func (v *View) IsPulled(model string) bool {
 	key := CanonicalModel(model)
-	digest, replicas := v.Wanted[key], v.Replicas(key)
+	digest, replicas := v.Desired[key], v.Replicas(key)
 	differs := func(r Replica) bool { return !r.Is(digest) }
 	return digest != "" && v.made[key] == "" && len(replicas) > 0 && !slices.ContainsFunc(replicas, differs)
 }

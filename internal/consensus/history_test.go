@@ -273,7 +273,7 @@ func (h *history) client(number int, id cluster.NodeID, rng *rand.Rand) {
 		}
 		o := porcupine.Operation{ClientId: number, Input: in, Call: h.clock.Add(1)}
 		err := n.Apply(n.ctx, cmd)
-		if w, ok := n.State().WantedModel(in.register); ok {
+		if w, ok := n.State().DesiredModel(in.register); ok {
 			o.Output = int(w.Replicas)
 		} else {
 			o.Output = 0

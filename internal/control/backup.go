@@ -94,7 +94,7 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 }
 
 // inRegistry returns the canonical names of the models that their registries still have. A registry that is too slow has none.
-func (c *Control) inRegistry(ctx context.Context, models []cluster.Wanted) map[string]bool {
+func (c *Control) inRegistry(ctx context.Context, models []cluster.Desired) map[string]bool {
 	const within, atOnce = 10 * time.Second, 8
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

@@ -38,24 +38,24 @@ func (c *Control) registerClusterConfig(routes *catalog) {
 }
 
 func (c *Control) changeSetting(r *http.Request) (int, any, error) {
-	var wish api.SettingChange
-	if err := decode(r, &wish); err != nil {
+	var request api.SettingChange
+	if err := decode(r, &request); err != nil {
 		return 0, nil, err
 	}
-	if wish.Unset == (wish.Value != nil) {
+	if request.Unset == (request.Value != nil) {
 		return 0, nil, badRequest("the request needs either value or unset", `send {"name": "context.max", "value": "32k"}`)
 	}
-	change := cluster.Configure{Setting: cluster.Setting{Name: wish.Name}, Unset: wish.Unset}
-	note := "unset " + auditValue(wish.Name)
-	if !wish.Unset {
-		change.Value = withoutQuotes(*wish.Value)
-		note = "set " + auditValue(wish.Name)
+	change := cluster.Configure{Setting: cluster.Setting{Name: request.Name}, Unset: request.Unset}
+	note := "unset " + auditValue(request.Name)
+	if !request.Unset {
+		change.Value = withoutQuotes(*request.Value)
+		note = "set " + auditValue(request.Name)
 	}
-	if !wish.Unset && !change.Secret() {
+	if !request.Unset && !change.Secret() {
 		note += " to " + auditValue(change.Value)
 	}
-	if wish.Node != "" {
-		member, err := c.deps.State().Member(wish.Node)
+	if request.Node != "" {
+		member, err := c.deps.State().Member(request.Node)
 		if err != nil {
 			return 0, nil, err
 		}

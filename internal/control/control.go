@@ -108,7 +108,7 @@ type Deps struct {
 	// Pull returns once the download has begun. Otherwise Pull returns when the replicas are there. Until then it calls
 	// progress with records, one at a time: api.Progress as JSON, the last with the status api.Success. If progress returns an error,
 	// Pull returns. The download then stops, unless another client waits for it.
-	Pull func(ctx context.Context, model string, wish api.Download, progress func(record []byte) error) error
+	Pull func(ctx context.Context, model string, request api.Download, progress func(record []byte) error) error
 	// CancelPull stops the download of a model on all nodes.
 	CancelPull func(ctx context.Context, model string) error
 	// Aliases, if set, returns this node's aliases.
@@ -122,7 +122,7 @@ type Deps struct {
 	// Room knows where models fit. If it is nil, no model counts as an only copy.
 	Room Room
 	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
-	InRegistry func(context.Context, cluster.Wanted) error
+	InRegistry func(context.Context, cluster.Desired) error
 	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, the result has
 	// the nodes that get none.
 	Place func(ctx context.Context, model string, p api.Placement) (api.PlacementNotes, error)

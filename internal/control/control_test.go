@@ -34,14 +34,14 @@ type room struct {
 	view  *cluster.View
 	state *cluster.State
 
-	model     string // in the last call
-	wish      api.Download
-	streamed  bool
-	placement api.Placement
-	cancelled string
-	kept      []string
-	left      []api.LeftOut
-	done      []string // changes to members, in order
+	model        string // in the last call
+	placeRequest api.Download
+	streamed     bool
+	placement    api.Placement
+	cancelled    string
+	kept         []string
+	left         []api.LeftOut
+	done         []string // changes to members, in order
 
 	pull      func(ctx context.Context, progress func([]byte) error) error
 	err       error // what Place, Delete and CancelTransfer return
@@ -59,7 +59,7 @@ func newRoom(t *testing.T) *room {
 		"id-alpha": {ID: "id-alpha", Name: "alpha", Serial: 1}, "id-beta": {ID: "id-beta", Name: "beta", Serial: 2},
 	}
 	deleted := noon.Add(-time.Hour)
-	state.Models = map[string]cluster.Wanted{
+	state.Models = map[string]cluster.Desired{
 		"m:latest":      {Name: "m", Digest: digest, Replicas: 2, Nodes: []cluster.NodeID{"id-gone", "id-beta", "id-alpha"}, Labels: map[string]string{"gpu": "yes"}, Pin: true, Version: 7},
 		"user/new:q4":   {Name: "User/New:Q4", Digest: other, Replicas: cluster.EveryNode, Preload: true, Version: 8},
 		"old:latest":    {Name: "old", Replicas: 1, Deleted: &deleted, Version: 3},
@@ -81,8 +81,8 @@ func newRoom(t *testing.T) *room {
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon },
 		View: func() *cluster.View { return h.view }, State: func() *cluster.State { return h.state },
-		Pull: func(ctx context.Context, model string, wish api.Download, progress func([]byte) error) error {
-			h.model, h.wish, h.streamed = model, wish, wish.Stream
+		Pull: func(ctx context.Context, model string, request api.Download, progress func([]byte) error) error {
+			h.model, h.placeRequest, h.streamed = model, request, request.Stream
 			return h.pull(ctx, progress)
 		},
 		Place: func(_ context.Context, model string, p api.Placement) (api.PlacementNotes, error) {
@@ -140,13 +140,13 @@ func (h *room) refused(t *testing.T, method, path, body string, status int, code
 	}
 }
 
-func TestModelsListsWantedAndExistingReplicas(t *testing.T) {
+func TestModelsListsDesiredAndExistingReplicas(t *testing.T) {
 	h := newRoom(t)
 	var got api.Models
 	h.ask(t, "GET", "/api/v1/models", "", &got)
 	m := api.Model{
 		Name: "m:latest", Conflict: true,
-		Wanted: &api.Wanted{Digest: digest, Replicas: 2, Nodes: []string{"alpha", "beta", "id-gone"}, Labels: map[string]string{"gpu": "yes"}, Pin: true, Version: 7},
+		Desired: &api.Desired{Digest: digest, Replicas: 2, Nodes: []string{"alpha", "beta", "id-gone"}, Labels: map[string]string{"gpu": "yes"}, Pin: true, Version: 7},
 		Replicas: []api.Replica{
 			{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: digest, Size: 5, Loaded: true},
 			{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Digest: other, Size: 6},
@@ -156,7 +156,7 @@ func TestModelsListsWantedAndExistingReplicas(t *testing.T) {
 		m,
 		{Name: "remade:latest", Replicas: []api.Replica{{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: other, Damaged: true}}},
 		{Name: "stray:latest", Replicas: []api.Replica{{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Digest: digest}}},
-		{Name: "user/new:q4", Wanted: &api.Wanted{Digest: other, Replicas: cluster.EveryNode, Nodes: []string{}, Labels: map[string]string{}, Preload: true, Version: 8}, Replicas: []api.Replica{}},
+		{Name: "user/new:q4", Desired: &api.Desired{Digest: other, Replicas: cluster.EveryNode, Nodes: []string{}, Labels: map[string]string{}, Preload: true, Version: 8}, Replicas: []api.Replica{}},
 	}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -200,7 +200,7 @@ func TestModelNamesKeepTheirSpelling(t *testing.T) {
 func TestPlacementChangesOnlyGivenFields(t *testing.T) {
 	h := newRoom(t)
 	var m api.Model
-	if w := h.ask(t, "PUT", "/api/v1/models/M/placement", `{"replicas":2,"nodes":["Beta","alpha","id-beta"],"labels":{},"pin":false,"preload":true,"version":7}`, &m); w.Code != 200 || m.Wanted == nil {
+	if w := h.ask(t, "PUT", "/api/v1/models/M/placement", `{"replicas":2,"nodes":["Beta","alpha","id-beta"],"labels":{},"pin":false,"preload":true,"version":7}`, &m); w.Code != 200 || m.Desired == nil {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 	two, no, yes := cluster.Replicas(2), false, true
@@ -381,7 +381,7 @@ func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
 
 func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
 	h := newRoom(t)
-	h.state.Models["big:latest"] = cluster.Wanted{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"id-alpha"}, Split: true}
+	h.state.Models["big:latest"] = cluster.Desired{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"id-alpha"}, Split: true}
 	lender := func(name string) *cluster.Node {
 		return &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Lends: &cluster.Lends{Total: 12e9, Version: "8"}}
 	}

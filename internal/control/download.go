@@ -19,32 +19,32 @@ const writeTimeout = time.Minute
 
 // download makes the cluster download a model, and streams the progress if the client asks for it.
 func (c *Control) download(w http.ResponseWriter, r *http.Request) {
-	var wish api.Download
+	var request api.Download
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 	name, err := modelToPull(r)
 	if err == nil {
-		err = decode(r, &wish)
+		err = decode(r, &request)
 	}
 	if err == nil {
-		wish.Nodes, err = c.ids(wish.Nodes)
+		request.Nodes, err = c.ids(request.Nodes)
 	}
 	if err != nil {
 		c.failWith(w, r, err)
 		return
 	}
-	if !wish.Stream {
-		c.beginDownload(w, r, name, wish)
+	if !request.Stream {
+		c.beginDownload(w, r, name, request)
 		return
 	}
 	s := &stream{w: w, r: r, control: http.NewResponseController(w)}
 	who := cluster.CallerOf(r.Context())
-	c.end(s, c.pull(r.Context(), name, wish, func(record []byte) error { return s.write(progressFor(who, record)) }))
+	c.end(s, c.pull(r.Context(), name, request, func(record []byte) error { return s.write(progressFor(who, record)) }))
 }
 
 // pull replaces the hints about changing a placement, unless the caller has given one.
-func (c *Control) pull(ctx context.Context, name string, wish api.Download, progress func([]byte) error) error {
-	err := c.deps.Pull(ctx, name, wish, progress)
-	switch hasPlacement := wish.Replicas != nil || len(wish.Nodes) > 0; {
+func (c *Control) pull(ctx context.Context, name string, request api.Download, progress func([]byte) error) error {
+	err := c.deps.Pull(ctx, name, request, progress)
+	switch hasPlacement := request.Replicas != nil || len(request.Nodes) > 0; {
 	case hasPlacement:
 	case errors.Is(err, cluster.ErrChanged):
 		return withHint{err, "pull it again if you still want it"}
@@ -55,9 +55,9 @@ func (c *Control) pull(ctx context.Context, name string, wish api.Download, prog
 }
 
 // beginDownload answers when a download has begun.
-func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name string, wish api.Download) {
+func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name string, request api.Download) {
 	var warnings []string
-	err := c.pull(r.Context(), name, wish, func(record []byte) error {
+	err := c.pull(r.Context(), name, request, func(record []byte) error {
 		var said struct {
 			Status  string `json:"Status"`
 			Warning string `json:"Warning"`

@@ -20,15 +20,15 @@ import (
 func TestDownloadRespondsOnceItIsAgreed(t *testing.T) {
 	h := newRoom(t)
 	var m api.Model
-	if w := h.ask(t, "POST", "/api/v1/models/M/download", "", &m); w.Code != 202 || m.Wanted == nil || m.Name != "m:latest" || h.streamed {
+	if w := h.ask(t, "POST", "/api/v1/models/M/download", "", &m); w.Code != 202 || m.Desired == nil || m.Name != "m:latest" || h.streamed {
 		t.Errorf("%d %+v, streamed %v", w.Code, m, h.streamed)
 	}
-	if diff := cmp.Diff(api.Download{Nodes: []string{}}, h.wish); diff != "" {
+	if diff := cmp.Diff(api.Download{Nodes: []string{}}, h.placeRequest); diff != "" {
 		t.Errorf("an empty body sets fields:\n%s", diff)
 	}
 	all := cluster.EveryNode
 	h.ask(t, "POST", "/api/v1/models/M/download", `{"replicas":"all","nodes":["BETA","id-alpha","beta"],"labels":{"a":"b"},"insecure":true}`, nil)
-	if diff := cmp.Diff(api.Download{Replicas: &all, Nodes: []string{"id-beta", "id-alpha"}, Labels: map[string]string{"a": "b"}, Insecure: true}, h.wish); diff != "" {
+	if diff := cmp.Diff(api.Download{Replicas: &all, Nodes: []string{"id-beta", "id-alpha"}, Labels: map[string]string{"a": "b"}, Insecure: true}, h.placeRequest); diff != "" {
 		t.Error(diff)
 	}
 	if w := h.ask(t, "POST", "/api/v1/models/brand-new/download", "", &m); w.Code != 202 || m.Name != "brand-new:latest" {

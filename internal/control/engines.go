@@ -52,11 +52,11 @@ func describeEngine(t cluster.Target) api.Engine {
 }
 
 func (c *Control) addEngine(r *http.Request) (int, any, error) {
-	var wish api.NewEngine
-	if err := decode(r, &wish); err != nil {
+	var request api.NewEngine
+	if err := decode(r, &request); err != nil {
 		return 0, nil, err
 	}
-	name, err := c.deps.Engines.Add(r.Context(), wish)
+	name, err := c.deps.Engines.Add(r.Context(), request)
 	if err != nil {
 		return 0, nil, err
 	}

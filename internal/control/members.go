@@ -121,7 +121,7 @@ func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (model
 			}
 		}
 		for _, m := range lead.Models {
-			w, _ := state.WantedModel(m.Name)
+			w, _ := state.DesiredModel(m.Name)
 			room := lead.ForModels()
 			onGPUs := room.Fast.Total > 0 && m.Size <= room.Fast.Total
 			tooLittle := rest == 0 || room.All.Total > 0 && m.Size > room.All.Total+rest

@@ -207,7 +207,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 	}
 	for name, w := range s.Models {
 		if w.Deleted == nil {
-			model(name).Wanted = wanted(w, s)
+			model(name).Desired = desired(w, s)
 		}
 	}
 	for _, n := range v.Nodes {
@@ -234,9 +234,9 @@ func conflict(v *cluster.View, m *api.Model) bool {
 	})
 }
 
-// wanted converts a placement for the API: with names of nodes instead of ids.
-func wanted(w cluster.Wanted, s *cluster.State) *api.Wanted {
-	onWire := &api.Wanted{Digest: w.Digest, Replicas: w.Replicas, Nodes: []string{}, Labels: w.Labels, Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version}
+// desired converts a placement for the API: with names of nodes instead of ids.
+func desired(w cluster.Desired, s *cluster.State) *api.Desired {
+	onWire := &api.Desired{Digest: w.Digest, Replicas: w.Replicas, Nodes: []string{}, Labels: w.Labels, Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version}
 	if onWire.Labels == nil {
 		onWire.Labels = map[string]string{}
 	}

@@ -191,8 +191,8 @@ func modelsFor(who cluster.Caller, list []api.Model) []api.Model {
 
 func safeModel(m api.Model) api.Model {
 	shown := api.Model{Name: m.Name, Conflict: m.Conflict, OnlyCopy: m.OnlyCopy, LastUsed: m.LastUsed}
-	if w := m.Wanted; w != nil {
-		shown.Wanted = &api.Wanted{
+	if w := m.Desired; w != nil {
+		shown.Desired = &api.Desired{
 			Digest: w.Digest, Replicas: w.Replicas, Nodes: w.Nodes, Also: w.Also, Labels: w.Labels,
 			Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version,
 		}

@@ -119,7 +119,7 @@ func newTalkative() *talkative {
 	n, nodes, state := &talkative{ServeMux: http.NewServeMux()}, both[*cluster.Node](), cluster.NewState()
 	nodes[1].ID, nodes[1].Name = "y", "y"
 	state.ClusterID, state.Members = "c", map[cluster.NodeID]cluster.Member{"x": {ID: "x", Name: "x"}, "y": {ID: "y", Name: "y"}}
-	state.Models = map[string]cluster.Wanted{hidden + ":latest": {Name: hidden, Digest: digest, Replicas: 1}}
+	state.Models = map[string]cluster.Desired{hidden + ":latest": {Name: hidden, Digest: digest, Replicas: 1}}
 	view := cluster.NewView("x", noon, nodes)
 	view.Apart = hidden
 	type ctx = context.Context

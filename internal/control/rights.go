@@ -63,50 +63,50 @@ func (c *Control) changeRights(r *http.Request) (int, any, error) {
 
 // readChange reads and checks a request to change rights.
 func readChange(r *http.Request) (*cluster.ChangeRights, error) {
-	var wish api.Rights
-	if err := decode(r, &wish); err != nil {
+	var request api.Rights
+	if err := decode(r, &request); err != nil {
 		return nil, err
 	}
 	who := cluster.CallerOf(r.Context())
 	switch {
-	case wish == api.Rights{}:
+	case request == api.Rights{}:
 		return nil, badRequest("the request changes nothing", "give role, limits, models, priority or no_reserve")
-	case wish.Models != nil && len(*wish.Models) > maxPatterns:
+	case request.Models != nil && len(*request.Models) > maxPatterns:
 		return nil, badRequest(fmt.Sprintf("there are more than %d model patterns", maxPatterns), "give fewer, such as llama*")
-	case who.NoFallback && wish.NoFallback != nil && !*wish.NoFallback:
+	case who.NoFallback && request.NoFallback != nil && !*request.NoFallback:
 		return nil, &api.Error{
 			Code: api.CodeForbidden, Message: "an API key without access to fallback providers cannot grant that access", Hint: "ask another admin",
 		}
 	}
 	change := &cluster.ChangeRights{
 		ID: r.PathValue("id"), User: strings.ToLower(r.PathValue("user")),
-		Models: wish.Models, Limits: wish.Limits, NoFallback: wish.NoFallback,
+		Models: request.Models, Limits: request.Limits, NoFallback: request.NoFallback,
 		KeepAdministrator: who.User != "", // the user who runs the machine needs no key to get in again
 	}
 	if strings.HasPrefix(change.ID, cluster.KeyPrefix) { // an error must not repeat a key
 		return nil, badRequest("this is an API key, not the id of one", "`ollamamax key list` shows the ids")
 	}
-	if wish.Role != nil {
-		role, err := cluster.ParseRole(*wish.Role)
+	if request.Role != nil {
+		role, err := cluster.ParseRole(*request.Role)
 		if err != nil {
 			return nil, badRequest(err.Error(), "")
 		}
 		change.Role = &role
 	}
-	if wish.Priority != nil {
-		priority, err := cluster.ParsePriority(*wish.Priority)
+	if request.Priority != nil {
+		priority, err := cluster.ParsePriority(*request.Priority)
 		if err != nil {
 			return nil, badRequest(err.Error(), "")
 		}
 		change.Priority = &priority
 	}
-	if wish.Limits != nil {
-		if err := cluster.CheckLimits(*wish.Limits); err != nil {
+	if request.Limits != nil {
+		if err := cluster.CheckLimits(*request.Limits); err != nil {
 			return nil, badRequest(err.Error(), "")
 		}
 	}
-	if wish.Models != nil {
-		return change, checkPatterns(*wish.Models)
+	if request.Models != nil {
+		return change, checkPatterns(*request.Models)
 	}
 	return change, nil
 }

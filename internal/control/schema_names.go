@@ -109,7 +109,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.Updates]():           "Updates",
 	reflect.TypeFor[api.Usage]():             "Usage",
 	reflect.TypeFor[api.UsageList]():         "UsageList",
-	reflect.TypeFor[api.Wanted]():            "Wanted",
+	reflect.TypeFor[api.Desired]():           "Wanted",
 
 	reflect.TypeFor[cluster.Abilities]():       "ClusterAbilities",
 	reflect.TypeFor[cluster.Accelerator]():     "ClusterAccelerator",
@@ -155,7 +155,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[cluster.Slots]():           "ClusterSlots",
 	reflect.TypeFor[cluster.Symptom]():         "ClusterSymptom",
 	reflect.TypeFor[cluster.Use]():             "ClusterUse",
-	reflect.TypeFor[cluster.Wanted]():          "ClusterWanted",
+	reflect.TypeFor[cluster.Desired]():         "ClusterWanted",
 
 	reflect.TypeFor[compat.Profile](): "CompatProfile",
 

@@ -13,10 +13,10 @@ import (
 func WarnOfOldOllamas(nodes []*cluster.Node, models []api.Model) (findings []Finding) {
 	view := cluster.NewView("", time.Time{}, slices.Clone(nodes))
 	for _, m := range models {
-		if m.Wanted == nil {
+		if m.Desired == nil {
 			continue
 		}
-		requires := view.Requires(m.Wanted.Digest)
+		requires := view.Requires(m.Desired.Digest)
 		var old []*cluster.Node
 		for _, n := range view.Nodes {
 			if n.Engine.TooOldFor(requires) && needsModel(n, m) {
@@ -33,7 +33,7 @@ func WarnOfOldOllamas(nodes []*cluster.Node, models []api.Model) (findings []Fin
 
 // needsModel reports whether a node has a replica of a placed model, or could make up for a missing one.
 func needsModel(n *cluster.Node, m api.Model) bool {
-	w := m.Wanted
+	w := m.Desired
 	var current cluster.Replicas
 	for _, r := range m.Replicas {
 		if r.Node == n.Name {

@@ -15,17 +15,17 @@ func TestAnOldOllamaIsNamedWhereItCostsAReplica(t *testing.T) {
 	nodes := []*cluster.Node{node("nas", "0.33.0"), node("pc", "0.40.4", cluster.Model{Name: "m:latest", Digest: "new", Requires: "0.40.0"})}
 	onPC := api.Replica{Node: "pc", Digest: "new"}
 	for name, c := range map[string]struct {
-		wanted   api.Wanted
+		wanted   api.Desired
 		replicas []api.Replica
 		warns    bool
 	}{
-		"a replica is missing":     {api.Wanted{Replicas: 2}, []api.Replica{onPC}, true},
-		"it keeps the old version": {api.Wanted{Replicas: 1}, []api.Replica{onPC, {Node: "nas", Digest: "old"}}, true},
-		"it is not needed":         {api.Wanted{Replicas: 1}, []api.Replica{onPC}, false},
-		"it is not allowed":        {api.Wanted{Replicas: 2, Nodes: []string{"pc", "mac"}}, []api.Replica{onPC}, false},
+		"a replica is missing":     {api.Desired{Replicas: 2}, []api.Replica{onPC}, true},
+		"it keeps the old version": {api.Desired{Replicas: 1}, []api.Replica{onPC, {Node: "nas", Digest: "old"}}, true},
+		"it is not needed":         {api.Desired{Replicas: 1}, []api.Replica{onPC}, false},
+		"it is not allowed":        {api.Desired{Replicas: 2, Nodes: []string{"pc", "mac"}}, []api.Replica{onPC}, false},
 	} {
 		c.wanted.Digest = "new"
-		got := WarnOfOldOllamas(nodes, []api.Model{{Name: "m:latest", Wanted: &c.wanted, Replicas: c.replicas}, {Name: "unplaced:latest"}})
+		got := WarnOfOldOllamas(nodes, []api.Model{{Name: "m:latest", Desired: &c.wanted, Replicas: c.replicas}, {Name: "unplaced:latest"}})
 		if (len(got) == 1) != c.warns || c.warns && got[0].What != "m:latest requires Ollama 0.40.0 or newer: upgrade Ollama on nas (0.33.0)" {
 			t.Errorf("%s: %v", name, got)
 		}

@@ -115,7 +115,7 @@ func place(t *testing.T, m *Member, name string) {
 }
 
 func wants(m *Member, name string) bool {
-	_, ok := m.State().WantedModel(name)
+	_, ok := m.State().DesiredModel(name)
 	return ok
 }
 

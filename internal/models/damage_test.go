@@ -270,7 +270,7 @@ func TestATransferThatBringsAModelBackIsNotCancelled(t *testing.T) {
 		if cancelled != 1 || bad.names()["mine:latest"] != model || !bad.right(hex) {
 			t.Errorf("after %d attempts to cancel there are %v", cancelled, bad.names())
 		}
-		if _, wanted := w.state.WantedModel("mine"); !wanted {
+		if _, desired := w.state.DesiredModel("mine"); !desired {
 			t.Error("the model is not wanted any more")
 		}
 	})

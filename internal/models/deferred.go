@@ -26,7 +26,7 @@ import (
 type deferredChange struct {
 	// Wish.Place.Seen is the version of the model's Wanted that the node knew. For a deletion, Wish.Place.Digest is that of the
 	// deleted replica if a user had added it, and otherwise "".
-	cluster.Wish
+	cluster.PlaceRequest
 	Deletes bool      `json:"deletes,omitempty"`
 	Removed string    `json:"removed,omitempty"` // the digest of the deleted replica, whoever had added it
 	At      time.Time `json:"at"`                // zero in a file of 0.5.0 or older
@@ -40,10 +40,10 @@ const agreeWithin = 3 * time.Second
 var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
 
 // placeSoon has the leader place a model, with a short timeout: a user waits at this machine. It returns errUnagreed if the cluster cannot agree in time.
-func (m *Models) placeSoon(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
+func (m *Models) placeSoon(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	asking, cancel := context.WithTimeout(ctx, agreeWithin)
 	defer cancel()
-	placed, err := m.deps.Place(asking, wish)
+	placed, err := m.deps.Place(asking, request)
 	if err != nil && ctx.Err() == nil && (isUnagreed(err) || asking.Err() != nil) {
 		err = fmt.Errorf("%w: %w", errUnagreed, err)
 	}
@@ -61,10 +61,10 @@ func (m *Models) catchUp(ctx context.Context) bool {
 	return m.deps.View().Leader != "" && m.deps.CatchUp(ctx) == nil
 }
 
-// deferWish keeps a wish until the cluster can agree on it.
-func (m *Models) deferWish(wish cluster.Wish) {
-	m.deps.Log.Info("the model is on this node and will be replicated when the cluster has a quorum again", "model", wish.Place.Model)
-	m.deferChange(deferredChange{Wish: wish, At: time.Now()})
+// deferPlaceRequest keeps a wish until the cluster can agree on it.
+func (m *Models) deferPlaceRequest(request cluster.PlaceRequest) {
+	m.deps.Log.Info("the model is on this node and will be replicated when the cluster has a quorum again", "model", request.Place.Model)
+	m.deferChange(deferredChange{PlaceRequest: request, At: time.Now()})
 }
 
 func (m *Models) deferChange(d deferredChange) {
@@ -180,7 +180,7 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange
 	}
 	m.heldByNow(ctx, key) // the View must have the other nodes' replicas
 	w, known := m.deps.State().Models[key]
-	last := m.exchangeLastWanted(ctx, lastWanted{Name: key})
+	last := m.exchangeLastDesired(ctx, lastDesired{Name: key})
 	switch {
 	case known && (m.isOverruled(d, w) || last.overrules(d)):
 		m.deps.Log.Info("a change of a model stays on this node, because the model was changed later through another node", "model", key)
@@ -192,13 +192,13 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange
 	case d.Deletes:
 		return m.deps.Apply(ctx, cluster.Command{At: d.At, Forget: &cluster.Forget{Model: d.Place.Model, Seen: w.Version}})
 	}
-	wish := d.Wish
-	wish.Place.Seen = w.Version
-	if wish.Place.Made {
-		return m.placeMade(ctx, wish)
+	request := d.PlaceRequest
+	request.Place.Seen = w.Version
+	if request.Place.Made {
+		return m.placeMade(ctx, request)
 	}
-	wish.Place.Replicas = m.replicasIfNew(key)
-	_, err := m.deps.Place(ctx, wish)
+	request.Place.Replicas = m.replicasIfNew(key)
+	_, err := m.deps.Place(ctx, request)
 	return err
 }
 
@@ -206,7 +206,7 @@ func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange
 //
 // The State has no time for a pull or a create. That is when a user last added the agreed version to a node or, if no user has a
 // replica, when the cluster made its first one.
-func (m *Models) isOverruled(d deferredChange, w cluster.Wanted) bool {
+func (m *Models) isOverruled(d deferredChange, w cluster.Desired) bool {
 	changed := w.Version != d.Place.Seen
 	switch {
 	case d.At.IsZero():
@@ -233,7 +233,7 @@ func (m *Models) isOverruled(d deferredChange, w cluster.Wanted) bool {
 
 // replicasIfNew returns the configured number of replicas, or nil for a model whose number is set already.
 func (m *Models) replicasIfNew(key string) *cluster.Replicas {
-	if _, wanted := m.deps.State().WantedModel(key); wanted {
+	if _, desired := m.deps.State().DesiredModel(key); desired {
 		return nil
 	}
 	return &m.config.Load().Replicas

@@ -45,12 +45,12 @@ func TestTheLastNodePullsAndMakesModelsAndTheOthersGetThemWhenTheyAreBack(t *tes
 		g.open(c)
 		g.lead(a)
 		until(t, "a second copy of what was pulled", func() bool { return a.has("pulled", pulled) == nil || c.has("pulled", pulled) == nil })
-		if w, wanted := g.agreed().WantedModel("pulled"); !wanted || w.Digest != pulled.Model || w.Replicas != 2 {
+		if w, desired := g.agreed().DesiredModel("pulled"); !desired || w.Digest != pulled.Model || w.Replicas != 2 {
 			t.Errorf("of what was pulled is wanted: %+v", w)
 		}
 		until(t, "a second copy of what was made", func() bool { return a.has("made", made) == nil || c.has("made", made) == nil })
 		until(t, "nothing is left to agree on", func() bool { b.mu.Lock(); defer b.mu.Unlock(); return len(b.deferred) == 0 })
-		if w, _ := g.agreed().WantedModel("other"); w.Digest != theirs.Model {
+		if w, _ := g.agreed().DesiredModel("other"); w.Digest != theirs.Model {
 			t.Error("a pull from before has changed what the majority agreed on")
 		}
 		b.holdsStill("other", other)
@@ -112,10 +112,10 @@ func TestWhatWasAgreedMeanwhileWinsOverADeferredPull(t *testing.T) {
 				t.Errorf("%s is to be agreed again: %v", key, err)
 			}
 		}
-		if w, _ := g.agreed().WantedModel("placed"); w.Replicas != cluster.EveryNode {
+		if w, _ := g.agreed().DesiredModel("placed"); w.Replicas != cluster.EveryNode {
 			t.Errorf("an operator wanted the model on every node, and now %v copies are wanted", w.Replicas)
 		}
-		if _, wanted := g.agreed().WantedModel("deleted"); wanted {
+		if _, desired := g.agreed().DesiredModel("deleted"); desired {
 			t.Error("a model that was deleted is wanted again")
 		}
 		b.holdsStill("deleted", deleted)
@@ -148,7 +148,7 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 		g.setCut(false)
 		g.lead(a)
 		until(t, "no replica is left", func() bool { return len(g.view(a.id).Replicas("m")) == 0 })
-		if _, wanted := g.agreed().WantedModel("m"); wanted {
+		if _, desired := g.agreed().DesiredModel("m"); desired {
 			t.Error("it is still wanted")
 		}
 	})
@@ -163,7 +163,7 @@ func TestADeferredDeletionUndoesOnlyWhatCameBeforeIt(t *testing.T) {
 		return nil
 	}
 	ahead := func(n *member) error {
-		n.noteWanted(lastWanted{Name: "m:latest", Placed: time.Now().AddDate(1, 0, 0)})
+		n.noteDesired(lastDesired{Name: "m:latest", Placed: time.Now().AddDate(1, 0, 0)})
 		return nil
 	}
 	for name, c := range map[string]struct {
@@ -201,8 +201,8 @@ func TestADeferredDeletionUndoesOnlyWhatCameBeforeIt(t *testing.T) {
 				if err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
 					t.Fatal(err)
 				}
-				if _, wanted := g.agreed().WantedModel("m"); wanted != c.isLater {
-					t.Errorf("the model is wanted: %v", wanted)
+				if _, desired := g.agreed().DesiredModel("m"); desired != c.isLater {
+					t.Errorf("the model is wanted: %v", desired)
 				}
 			})
 		})
@@ -242,11 +242,11 @@ func TestTheLaterOfTwoChangesWins(t *testing.T) {
 			nodes = append(nodes, &cluster.Node{ID: cluster.NodeID(strconv.Itoa(i)), EngineState: state})
 		}
 		m := &Models{deps: Deps{View: func() *cluster.View { return cluster.NewView("self", at, nodes) }}}
-		d := deferredChange{Wish: cluster.Wish{Place: cluster.Place{Seen: seen}}}
+		d := deferredChange{PlaceRequest: cluster.PlaceRequest{Place: cluster.Place{Seen: seen}}}
 		if !tc.ofOldNode {
 			d.At = at
 		}
-		w := cluster.Wanted{Name: "m", Digest: "agreed", Version: tc.version, Deleted: tc.deleted}
+		w := cluster.Desired{Name: "m", Digest: "agreed", Version: tc.version, Deleted: tc.deleted}
 		if got := m.isOverruled(d, w); got != tc.overruled {
 			t.Errorf("%s: overruled is %v", what, got)
 		}
@@ -274,7 +274,7 @@ func TestADeferredDeletionSparesAModelThatWasCreatedMeanwhile(t *testing.T) {
 		if err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
 			t.Fatal(err)
 		}
-		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+		if _, desired := g.agreed().DesiredModel("m"); !desired {
 			t.Error("the created model was deleted")
 		}
 	})

@@ -23,9 +23,9 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	key := cluster.CanonicalModel(name)
 	hasQuorum := m.catchUp(ctx)
 	view := m.deps.View()
-	w, wanted := m.deps.State().WantedModel(key)
-	if !wanted { // but the user may have made it through this node
-		w = cluster.Wanted{Digest: m.owners.Made(key)}
+	w, desired := m.deps.State().DesiredModel(key)
+	if !desired { // but the user may have made it through this node
+		w = cluster.Desired{Digest: m.owners.Made(key)}
 	}
 	own := "" // the digest of this node's replica, if a user added it
 	if held, _ := view.SelfNode().Model(key); !held.Placed {
@@ -56,9 +56,9 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
 			"model '%s' exists only on %s, where a user added it: delete it there, or with ollamamax rm --everywhere",
 			name, strings.Join(kept, ", ")))
-	case !here && !placed && !wanted:
+	case !here && !placed && !desired:
 		return nil, cluster.Explained(cluster.ErrUnknownModel, "no node has "+name)
-	case placed || wanted:
+	case placed || desired:
 		err := m.agreeDeleted(ctx, name, w.Digest)
 		if here && isUnagreed(err) {
 			return kept, m.deferDeletion(ctx, name, own)
@@ -73,7 +73,7 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 
 // sparesCreated reports whether a user who deletes their own replica, of this digest, must leave the cluster's. That is so if these
 // are all that is left of another model, which somebody created and no registry has.
-func (m *Models) sparesCreated(w cluster.Wanted, own string) bool {
+func (m *Models) sparesCreated(w cluster.Desired, own string) bool {
 	if own == "" || own == w.Digest || !w.Made {
 		return false
 	}
@@ -89,8 +89,8 @@ func (m *Models) deferDeletion(ctx context.Context, name, own string) error {
 	}
 	m.deps.Log.Info("the model was deleted on this node, and its replicas will be when the cluster has a quorum again", "model", name)
 	seen := m.deps.State().Models[cluster.CanonicalModel(name)].Version
-	wish := cluster.Wish{Place: cluster.Place{Model: name, Digest: &own, Seen: seen}}
-	m.deferChange(deferredChange{Wish: wish, Deletes: true, Removed: removed.Digest, At: time.Now()})
+	request := cluster.PlaceRequest{Place: cluster.Place{Model: name, Digest: &own, Seen: seen}}
+	m.deferChange(deferredChange{PlaceRequest: request, Deletes: true, Removed: removed.Digest, At: time.Now()})
 	return nil
 }
 

@@ -76,8 +76,8 @@ func (m *Models) noteDeletions() {
 	}
 	deletions := slices.DeleteFunc(slices.Clone(inv.Deletions), func(d cluster.Deletion) bool {
 		_, back := held[d.Name]
-		_, wanted := state.WantedModel(d.Name)
-		return back || !wanted && state.Version > d.Version
+		_, desired := state.DesiredModel(d.Name)
+		return back || !desired && state.Version > d.Version
 	})
 	deletions = append(deletions, m.newDeletions(held, state, view)...)
 	if dir == "" {
@@ -100,14 +100,14 @@ func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, 
 			continue
 		}
 		asked, byNode := m.inventory.removals.LoadAndDelete(was)
-		w, wanted := state.WantedModel(key)
+		w, desired := state.DesiredModel(key)
 		switch {
 		case m.isDeleted(was.Digest), m.isFetching(was.Digest):
 			continue
-		case wanted && (was.Digest == w.Digest || was.MLX):
+		case desired && (was.Digest == w.Digest || was.MLX):
 		case !view.Quorum && !byNode: // the node may have missed a pull
 			w.Version = state.Version
-		case wanted: // another version: the name must not come back, but no desired replica is missing
+		case desired: // another version: the name must not come back, but no desired replica is missing
 			w.Version = 0
 		default:
 			continue
@@ -124,7 +124,7 @@ func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, 
 	return found
 }
 
-func replicasElsewhere(view *cluster.View, key string, w cluster.Wanted) (count int) {
+func replicasElsewhere(view *cluster.View, key string, w cluster.Desired) (count int) {
 	for _, r := range view.Replicas(key) {
 		if r.Node.ID != view.Self && w.IsKeptBy(r) {
 			count++

@@ -39,7 +39,7 @@ func TestAnOwnersDeletionOutlivesARestartAndEndsWithAPull(t *testing.T) {
 			n.EngineChanged()
 		}
 		time.Sleep(time.Minute)
-		if _, wanted := g.agreed().WantedModel("m"); wanted {
+		if _, desired := g.agreed().DesiredModel("m"); desired {
 			t.Error("the model is still wanted after its last replica was deleted")
 		}
 	})
@@ -107,7 +107,7 @@ func TestDeletingTheLastReplicaEndsAPlacementDespiteAUsersOtherModel(t *testing.
 		a.engineDoesDelete("m")
 		a.EngineChanged()
 		time.Sleep(time.Minute)
-		if _, wanted := g.agreed().WantedModel("m"); wanted {
+		if _, desired := g.agreed().DesiredModel("m"); desired {
 			t.Error("the model is still wanted")
 		}
 	})
@@ -167,7 +167,7 @@ func TestALostStoreIsRepairedAfterAnotherOwnersDeletion(t *testing.T) {
 		b.folder = t.TempDir() // it starts with an empty store
 		g.open(b)
 		time.Sleep(2 * time.Minute)
-		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+		if _, desired := g.agreed().DesiredModel("m"); !desired {
 			t.Fatal("the loss of the last replica has ended the placement")
 		}
 		if _, back := a.heldHere("m:latest"); back || b.has("m", m) != nil {

@@ -173,7 +173,7 @@ func (p *pull) shareOwn(ctx context.Context) error {
 	model, known := m.stock.Model(held.Digest)
 	err := errors.New("its files cannot be read from this node's Ollama: run `ollamamax doctor`")
 	if there && known {
-		w, _ := m.deps.State().WantedModel(p.key)
+		w, _ := m.deps.State().DesiredModel(p.key)
 		if leader := m.deps.View().Leader; leader != "" && leader != m.deps.Self && w.Digest != held.Digest {
 			sleep(ctx, supply.UntilTold) // the leader must count this copy
 		}

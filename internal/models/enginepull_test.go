@@ -106,7 +106,7 @@ func TestTheEnginePullsWhatTheClusterCannotAndTheClusterCopiesIt(t *testing.T) {
 	}
 }
 
-func TestAnOperatorsPrivateModelEndsUpOnlyWhereItIsWanted(t *testing.T) {
+func TestAnOperatorsPrivateModelEndsUpOnlyWhereItIsDesired(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		all := g.guarded(refuses(http.StatusUnauthorized, "/"))
@@ -164,7 +164,7 @@ func TestALeadersRefusalDoesNotStopAUsersPull(t *testing.T) {
 		if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "needs 20 GB") {
 			t.Errorf("%q, %v", warning, err)
 		}
-		if w, _ := g.agreed().WantedModel("m"); w.Digest != m.Model {
+		if w, _ := g.agreed().DesiredModel("m"); w.Digest != m.Model {
 			t.Errorf("wanted: %+v", w)
 		}
 	})
@@ -246,7 +246,7 @@ func TestAMacGetsItsVariantAndTheClusterKeepsTheGGUF(t *testing.T) {
 			t.Fatal(err)
 		}
 		all[0].hasSoon("m", mlx)
-		w, _ := g.agreed().WantedModel("m")
+		w, _ := g.agreed().DesiredModel("m")
 		if err := all[0].InRegistry(t.Context(), w); w.Digest != gguf.Model || err != nil {
 			t.Errorf("wanted: %+v, %v", w, err)
 		}

@@ -123,7 +123,7 @@ func TestALeadThatLeavesHandsItsSplitModelToTheLargestMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodes[2].hasSoon("mine", m)
-		if w, _ := g.agreed().WantedModel("mine"); !w.Split || !w.Made || w.Nodes[0] != "c" {
+		if w, _ := g.agreed().DesiredModel("mine"); !w.Split || !w.Made || w.Nodes[0] != "c" {
 			t.Errorf("wanted: %+v", w)
 		}
 	})

@@ -28,9 +28,9 @@ type discarding struct {
 func (m *Models) DeleteEverywhere(ctx context.Context, name string, confirmed []api.ConfirmedReplica) (api.DeletedEverywhere, error) {
 	result := api.DeletedEverywhere{Deleted: []string{}, Kept: []api.Kept{}}
 	key, view := cluster.CanonicalModel(name), m.deps.View()
-	w, wanted := m.deps.State().WantedModel(key)
+	w, desired := m.deps.State().DesiredModel(key)
 	replicas := view.Replicas(key)
-	if !wanted && len(replicas) == 0 {
+	if !desired && len(replicas) == 0 {
 		return result, cluster.Explained(cluster.ErrUnknownModel, "no node's main engine has "+name)
 	}
 	for _, r := range replicas {

@@ -157,14 +157,14 @@ func (m *Models) run(ctx context.Context, j *job) {
 	m.mu.Lock()
 	delete(m.jobs, j.target)
 	j.err = err
-	if errors.Is(err, supply.ErrUnwanted) || errors.Is(err, ErrCancelled) {
+	if errors.Is(err, supply.ErrUndesired) || errors.Is(err, ErrCancelled) {
 		m.paused[j.digest] = time.Now()
 	}
 	m.mu.Unlock()
 	close(j.done)
 	log, what := m.deps.Log.Info, "model fetched"
 	switch {
-	case errors.Is(err, supply.ErrUnwanted):
+	case errors.Is(err, supply.ErrUndesired):
 		what = "stopped fetching a model"
 	case err != nil:
 		log, what = m.deps.Log.Warn, "cannot fetch a model"
@@ -212,25 +212,25 @@ func (m *Models) leave(j *job) {
 	switch {
 	case j.users > 0:
 	case j.own != nil:
-		j.stop(supply.ErrUnwanted) // as with Ollama alone; it keeps the parts that it has
+		j.stop(supply.ErrUndesired) // as with Ollama alone; it keeps the parts that it has
 	default:
-		time.AfterFunc(linger, func() { m.cancelUnwanted(j) })
+		time.AfterFunc(linger, func() { m.cancelUndesired(j) })
 	}
 }
 
-// cancelUnwanted cancels a job that nobody waits for. If the cluster wants the model here, the job goes on: its leader is lost, and the next leader counts on
+// cancelUndesired cancels a job that nobody waits for. If the cluster wants the model here, the job goes on: its leader is lost, and the next leader counts on
 // the job.
-func (m *Models) cancelUnwanted(j *job) {
-	w, wanted := m.deps.State().WantedModel(j.name)
-	wanted = wanted && w.Digest == j.digest && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, m.deps.Self))
+func (m *Models) cancelUndesired(j *job) {
+	w, desired := m.deps.State().DesiredModel(j.name)
+	desired = desired && w.Digest == j.digest && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, m.deps.Self))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case j.users > 0 || j.cancelled || m.jobs[j.target] != j:
-	case wanted:
-		time.AfterFunc(linger, func() { m.cancelUnwanted(j) })
+	case desired:
+		time.AfterFunc(linger, func() { m.cancelUndesired(j) })
 	default:
-		j.stop(supply.ErrUnwanted)
+		j.stop(supply.ErrUndesired)
 	}
 }
 

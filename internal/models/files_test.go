@@ -144,7 +144,7 @@ func TestAFileGoesAgainWhenItsModelWasDeletedMeanwhile(t *testing.T) {
 	m, dir, _ := filing(t)
 	at := time.Now()
 	m.deps.State = func() *cluster.State {
-		return &cluster.State{Version: 9, Models: map[string]cluster.Wanted{"m:latest": {Name: "m", Deleted: &at, Version: 5}}}
+		return &cluster.State{Version: 9, Models: map[string]cluster.Desired{"m:latest": {Name: "m", Deleted: &at, Version: 5}}}
 	}
 	r := &job{target: target{"m:latest", strings.Repeat("1", 64)}, request: FetchRequest{Name: "M"}, version: 6}
 	if err := m.removeIfDeleted(t.Context(), r); err != nil {

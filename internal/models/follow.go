@@ -37,13 +37,13 @@ type follower struct {
 }
 
 // follow passes on the progress of the nodes that fetch a model, as that of one pull, and returns which nodes they were at last.
-func (m follower) follow(ctx context.Context, wish cluster.Wish, placed cluster.Placed, said *progress.Progress, to func([]byte) error) (last cluster.Placed, err error) {
+func (m follower) follow(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress, to func([]byte) error) (last cluster.Placed, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		last, err = m.await(ctx, wish, placed, said)
+		last, err = m.await(ctx, request, placed, said)
 	}()
 	if gone := said.Follow(ctx, done, to); gone != nil {
 		cancel(gone)
@@ -54,17 +54,17 @@ func (m follower) follow(ctx context.Context, wish cluster.Wish, placed cluster.
 }
 
 // await returns when the model is where it is wanted. If a node or the way to it is lost, await turns to the nodes that the leader has chosen by then.
-func (m follower) await(ctx context.Context, wish cluster.Wish, placed cluster.Placed, said *progress.Progress) (cluster.Placed, error) {
-	again := wish // asks for nothing new, and fails if the cluster wants something else by now
-	again.Place = cluster.Place{Model: wish.Place.Model, Digest: wish.Place.Digest, Seen: placed.Version}
+func (m follower) await(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress) (cluster.Placed, error) {
+	again := request // asks for nothing new, and fails if the cluster wants something else by now
+	again.Place = cluster.Place{Model: request.Place.Model, Digest: request.Place.Digest, Seen: placed.Version}
 	var lost time.Time // since when nodes have been lost without any progress
 	for last := said.Count(); ; {
 		begun := time.Now()
-		failed := m.awaitNodes(ctx, wish, placed, said)
+		failed := m.awaitNodes(ctx, request, placed, said)
 		if failed == nil {
 			return placed, nil
 		}
-		if failed.lost == 0 || failed.elsewhere || wish.Strict && failed.lost < len(failed.texts) || ctx.Err() != nil {
+		if failed.lost == 0 || failed.elsewhere || request.Strict && failed.lost < len(failed.texts) || ctx.Err() != nil {
 			return placed, failed
 		}
 		heard := said.Count()
@@ -86,8 +86,8 @@ func (m follower) await(ctx context.Context, wish cluster.Wish, placed cluster.P
 }
 
 // awaitNodes waits until the chosen nodes have fetched the model.
-func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed cluster.Placed, said *progress.Progress) *failure {
-	fetch := FetchRequest{Name: wish.Place.Model, Digest: *wish.Place.Digest, From: wish.Manifest, Version: placed.Version}
+func (m follower) awaitNodes(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress) *failure {
+	fetch := FetchRequest{Name: request.Place.Model, Digest: *request.Place.Digest, From: request.Manifest, Version: placed.Version}
 	merged := newMerged(said)
 	errs := make([]error, len(placed.Nodes))
 	var running sync.WaitGroup
@@ -95,7 +95,7 @@ func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed clus
 		running.Go(func() {
 			to := func(record []byte) error { merged.say(id, record); return nil }
 			switch {
-			case m.needsNoFetch(id, wish):
+			case m.needsNoFetch(id, request):
 			case id == m.deps.Self && !m.onlyWatches: // this needs no leader
 				errs[i] = m.Fetch(ctx, fetch, to)
 			default:
@@ -112,15 +112,15 @@ func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed clus
 		if id := placed.Nodes[i]; err != nil {
 			failed.texts = append(failed.texts, fmt.Sprintf("node %s: %v", m.nameOf(id), err))
 			failed.stopped = failed.stopped || errors.Is(err, cluster.ErrChanged)
-			failedHere = failedHere || id == wish.Asked
+			failedHere = failedHere || id == request.Asked
 			if (id != m.deps.Self || m.onlyWatches) && peercall.LeaderLost(err) {
 				failed.lost++
 			}
 		}
 	}
 	own, here := m.heldHere(cluster.CanonicalModel(fetch.Name))
-	old := wish.Asked == m.deps.Self && here && own.Digest != fetch.Digest // the name still means another model on this machine
-	enough := !wish.Strict && !old && len(failed.texts) < len(errs)
+	old := request.Asked == m.deps.Self && here && own.Digest != fetch.Digest // the name still means another model on this machine
+	enough := !request.Strict && !old && len(failed.texts) < len(errs)
 	switch {
 	case len(failed.texts) == 0, enough && !failedHere:
 		return nil
@@ -131,9 +131,9 @@ func (m follower) awaitNodes(ctx context.Context, wish cluster.Wish, placed clus
 }
 
 // needsNoFetch tells whether a node has the model of a wish. A variant will do, except on the machine where a user has asked.
-func (m follower) needsNoFetch(id cluster.NodeID, wish cluster.Wish) bool {
-	if own, here := m.heldHere(cluster.CanonicalModel(wish.Place.Model)); here && id == wish.Asked && m.deps.Files == nil {
-		return own.Digest == *wish.Place.Digest
+func (m follower) needsNoFetch(id cluster.NodeID, request cluster.PlaceRequest) bool {
+	if own, here := m.heldHere(cluster.CanonicalModel(request.Place.Model)); here && id == request.Asked && m.deps.Files == nil {
+		return own.Digest == *request.Place.Digest
 	}
-	return m.deps.View().Holds(id, wish.Place.Model, *wish.Place.Digest)
+	return m.deps.View().Holds(id, request.Place.Model, *request.Place.Digest)
 }

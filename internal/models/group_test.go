@@ -244,18 +244,18 @@ func (g *group) open(n *member) {
 }
 
 // askLeader has the leader place a model.
-func (n *member) askLeader(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
+func (n *member) askLeader(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	n.g.mu.Lock()
 	refusal, starting := n.g.refusal, n.g.refuses > 0
 	n.g.refuses--
 	n.g.mu.Unlock()
 	if starting {
-		return cluster.Placed{}, &placement.NoRoomError{Model: wish.Place.Model}
+		return cluster.Placed{}, &placement.NoRoomError{Model: request.Place.Model}
 	}
-	if refusal != nil && len(n.g.view(n.id).Replicas(wish.Place.Model)) == 0 {
+	if refusal != nil && len(n.g.view(n.id).Replicas(request.Place.Model)) == 0 {
 		return cluster.Placed{}, refusal
 	}
-	return n.plan.Place(ctx, wish)
+	return n.plan.Place(ctx, request)
 }
 
 // do carries out a step of the plan.

@@ -37,7 +37,7 @@ func (m *Models) pullListed(ctx context.Context) {
 	missing := map[string]*listedModel{}
 	periodic.Poll(ctx, listedEvery, func() {
 		for _, name := range m.config.Load().Pull {
-			if _, isWanted := m.deps.State().WantedModel(name); isWanted {
+			if _, isDesired := m.deps.State().DesiredModel(name); isDesired {
 				continue
 			}
 			if missing[name] == nil {
@@ -74,7 +74,7 @@ func (m *Models) isDue(model *listedModel) bool {
 func (m *Models) pullOneListed(ctx context.Context, name string, model *listedModel) {
 	defer model.pulling.Store(false)
 	err := m.deps.CatchUp(ctx) // with an old State, the pull could update a model
-	if _, isWanted := m.deps.State().WantedModel(name); err == nil && !isWanted && !m.isOnItsWay(ctx, name) {
+	if _, isDesired := m.deps.State().DesiredModel(name); err == nil && !isDesired && !m.isOnItsWay(ctx, name) {
 		m.deps.Log.Info("pulling a model because models.pull lists it", "model", name)
 		req := Request{Name: name, Stopping: func() bool { return ctx.Err() != nil }}
 		err = m.Pull(ctx, req, func([]byte) error { return nil })

@@ -11,13 +11,13 @@ import (
 // Made is called when a user has created or copied a model through this node. The cluster's replicas of that name follow, now or when
 // there is a quorum. Made returns before they are there.
 func (m *Models) Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error {
-	wish := cluster.Wish{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: size, Manifest: on}
+	request := cluster.PlaceRequest{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: size, Manifest: on}
 	err := m.owners.SetMade(cluster.CanonicalModel(name), digest)
 	switch {
 	case on == m.deps.Self:
-		m.shareMade(ctx, wish)
+		m.shareMade(ctx, request)
 	case m.catchUp(ctx): // a node of 0.5.0 or older has not shared it in MadeForPeer
-		err = errors.Join(err, m.placeMade(ctx, wish))
+		err = errors.Join(err, m.placeMade(ctx, request))
 	}
 	return err
 }
@@ -32,36 +32,36 @@ func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
 	if err := m.owners.Placed(held, m.deps.State().Version, true); err != nil {
 		m.deps.Log.Warn("cannot record that a model was created here through another node; it stays until a user deletes it", "model", name, "err", err)
 	}
-	m.shareMade(ctx, cluster.Wish{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: held.Size, Manifest: m.deps.Self})
+	m.shareMade(ctx, cluster.PlaceRequest{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: held.Size, Manifest: m.deps.Self})
 }
 
 // shareMade has the cluster agree on a model that was made on this node, or defers that.
-func (m *Models) shareMade(ctx context.Context, wish cluster.Wish) {
-	key := cluster.CanonicalModel(wish.Place.Model)
+func (m *Models) shareMade(ctx context.Context, request cluster.PlaceRequest) {
+	key := cluster.CanonicalModel(request.Place.Model)
 	m.stock.Look(ctx) // the other nodes are to find the model
 	m.tell()
 	m.deps.Refresh(ctx)
-	if m.catchUp(ctx) && m.placeMade(ctx, wish) == nil {
+	if m.catchUp(ctx) && m.placeMade(ctx, request) == nil {
 		m.dropDeferred(key)
 		return
 	}
-	wish.Place.Seen = m.deps.State().Models[key].Version
-	wish.Deferred = true
-	m.deferWish(wish)
+	request.Place.Seen = m.deps.State().Models[key].Version
+	request.Deferred = true
+	m.deferPlaceRequest(request)
 }
 
 // placeMade has the cluster agree on a created model. It does not begin to manage a name that users use for other models.
-func (m *Models) placeMade(ctx context.Context, wish cluster.Wish) error {
-	key, digest := cluster.CanonicalModel(wish.Place.Model), *wish.Place.Digest
-	w, wanted := m.deps.State().WantedModel(key)
-	if !wanted && m.othersHave(key, digest, wish.Manifest) {
+func (m *Models) placeMade(ctx context.Context, request cluster.PlaceRequest) error {
+	key, digest := cluster.CanonicalModel(request.Place.Model), *request.Place.Digest
+	w, desired := m.deps.State().DesiredModel(key)
+	if !desired && m.othersHave(key, digest, request.Manifest) {
 		m.deps.Log.Info("a newly created model is not replicated, because other nodes have a different model with that name",
-			"model", key, "node", m.nameOf(wish.Manifest))
+			"model", key, "node", m.nameOf(request.Manifest))
 		return nil
 	}
-	wish.Place.Replicas = m.replicasIfNew(key)
-	wish.Place.Made = !wanted || w.Made || w.Digest != digest // a pulled model stays one if it is copied away and back
-	if _, err := m.placeSoon(ctx, wish); err != nil {
+	request.Place.Replicas = m.replicasIfNew(key)
+	request.Place.Made = !desired || w.Made || w.Digest != digest // a pulled model stays one if it is copied away and back
+	if _, err := m.placeSoon(ctx, request); err != nil {
 		return err
 	}
 	c, there := m.owners.Get(key)
@@ -84,8 +84,8 @@ func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
 // The user did not choose the node, so the result must be the same as if the second create had run here too.
 func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 	for key, c := range m.owners.All() {
-		w, wanted := state.WantedModel(key)
-		isRecreated := wanted && w.Made && w.Digest != c.Digest && w.Version > c.Version
+		w, desired := state.DesiredModel(key)
+		isRecreated := desired && w.Made && w.Digest != c.Digest && w.Version > c.Version
 		if !c.Made || !c.Agreed || !isRecreated {
 			continue
 		}

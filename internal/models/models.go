@@ -157,10 +157,10 @@ type Deps struct {
 	// Apply has a command agreed, by whichever node leads.
 	Apply func(context.Context, cluster.Command) error
 	// Place has the leader agree on where a model goes, and bring it there.
-	Place func(context.Context, cluster.Wish) (cluster.Placed, error)
+	Place func(context.Context, cluster.PlaceRequest) (cluster.Placed, error)
 	// Without returns the change to a placement that keeps a node's removed replica from coming back; nil if none is needed. Possible is
 	// false if the placement allows none of the other replicas.
-	Without func(w cluster.Wanted, id cluster.NodeID) (change *cluster.Place, possible bool)
+	Without func(w cluster.Desired, id cluster.NodeID) (change *cluster.Place, possible bool)
 	// FetchOn and RemoveOn have the leader do that on another node, and return when it is done. To gets records of the progress.
 	FetchOn  func(ctx context.Context, id cluster.NodeID, req FetchRequest, to func(record []byte) error) error
 	RemoveOn func(ctx context.Context, id cluster.NodeID, name string) error
@@ -221,9 +221,9 @@ type Models struct {
 	failedUpdates sync.Map // the last *failedUpdate of each model, by canonical name
 	failedPulls   sync.Map // the last *failedPull of each model, by canonical name
 
-	undos      *undos
-	lastWanted *lastWantedTimes
-	inventory  inventory // its lock comes before mu
+	undos       *undos
+	lastDesired *lastDesiredTimes
+	inventory   inventory // its lock comes before mu
 
 	nudge     chan struct{}           // asks for a look at the engine
 	untold    chan struct{}           // see tellSoon
@@ -276,8 +276,8 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	m.stock, err = stock.New(stock.Deps{
 		Log: deps.Log, Dir: dir, ModelsDir: deps.ModelsDir, Engine: deps.Engine, Models: deps.EngineModels, Changed: m.damageChanged,
 		Refresh: deps.Refresh, Apart: func() bool { return m.way.now().apart },
-		Export: func(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error) {
-			return m.install.Export(ctx, name, model, wanted...)
+		Export: func(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error) {
+			return m.install.Export(ctx, name, model, desired...)
 		},
 		Checks: func() bool { return m.config.Load().CheckRate > 0 },
 	})
@@ -291,7 +291,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 		return nil, err
 	}
 	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
-	m.lastWanted = openLastWanted(deps.Log, filepath.Join(dir, lastWantedFile), deps.State)
+	m.lastDesired = openLastDesired(deps.Log, filepath.Join(dir, lastDesiredFile), deps.State)
 	m.loadDeferred()
 	m.loadInventory()
 	if m.spool, err = blob.OpenSpool(filepath.Join(dir, blobsDir)); err != nil {
@@ -337,8 +337,8 @@ func (m *Models) openRegistry(cfg Config, dir string) error {
 	}
 	m.install = install.New(install.Deps{
 		Log: log, Engine: m.deps.Engine, Reach: m.way.use, Secret: secret, Follow: m.registry.Follow,
-		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
-			return m.registry.Receive(model, wanted...)
+		Receive: func(model string, desired ...manifest.Wanted) (install.Receipt, error) {
+			return m.registry.Receive(model, desired...)
 		},
 		MayReplace: m.mayReplace, Named: m.noteNamed,
 	})

@@ -128,21 +128,21 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 		for _, step := range []struct {
 			name  string
 			place cluster.Place
-			want  cluster.Wanted
+			want  cluster.Desired
 		}{
-			{"a number", cluster.Place{Replicas: &two}, cluster.Wanted{Replicas: 2}},
-			{"one node", cluster.Place{Nodes: &[]cluster.NodeID{"b"}}, cluster.Wanted{Replicas: 1, Nodes: []cluster.NodeID{"b"}}},
-			{"three nodes and a number", cluster.Place{Nodes: &[]cluster.NodeID{"a", "b", "d"}, Replicas: &two}, cluster.Wanted{Replicas: 2, Nodes: []cluster.NodeID{"a", "b", "d"}}},
-			{"any nodes", cluster.Place{Nodes: &[]cluster.NodeID{}}, cluster.Wanted{Replicas: 2}},
-			{"one more", cluster.Place{Also: []cluster.NodeID{"c"}}, cluster.Wanted{Replicas: 3, Also: []cluster.NodeID{"c"}}},
-			{"the same again", cluster.Place{Also: []cluster.NodeID{"c"}}, cluster.Wanted{Replicas: 3, Also: []cluster.NodeID{"c"}}},
-			{"one that has it", cluster.Place{Also: []cluster.NodeID{"a"}}, cluster.Wanted{Replicas: 3, Also: []cluster.NodeID{"a", "c"}}},
+			{"a number", cluster.Place{Replicas: &two}, cluster.Desired{Replicas: 2}},
+			{"one node", cluster.Place{Nodes: &[]cluster.NodeID{"b"}}, cluster.Desired{Replicas: 1, Nodes: []cluster.NodeID{"b"}}},
+			{"three nodes and a number", cluster.Place{Nodes: &[]cluster.NodeID{"a", "b", "d"}, Replicas: &two}, cluster.Desired{Replicas: 2, Nodes: []cluster.NodeID{"a", "b", "d"}}},
+			{"any nodes", cluster.Place{Nodes: &[]cluster.NodeID{}}, cluster.Desired{Replicas: 2}},
+			{"one more", cluster.Place{Also: []cluster.NodeID{"c"}}, cluster.Desired{Replicas: 3, Also: []cluster.NodeID{"c"}}},
+			{"the same again", cluster.Place{Also: []cluster.NodeID{"c"}}, cluster.Desired{Replicas: 3, Also: []cluster.NodeID{"c"}}},
+			{"one that has it", cluster.Place{Also: []cluster.NodeID{"a"}}, cluster.Desired{Replicas: 3, Also: []cluster.NodeID{"a", "c"}}},
 		} {
 			step.place.Model = "mine"
 			if left, err := nodes[1].Place(t.Context(), step.place); err != nil || len(left.Refusals) > 0 {
 				t.Fatalf("%s: %v %v", step.name, left, err)
 			}
-			got, _ := g.agreed().WantedModel("mine")
+			got, _ := g.agreed().DesiredModel("mine")
 			step.want.Name, step.want.Digest, step.want.Version, step.want.Made = got.Name, got.Digest, got.Version, true
 			if diff := cmp.Diff(step.want, got); diff != "" {
 				t.Errorf("%s: %s", step.name, diff)
@@ -179,7 +179,7 @@ func TestModelsOfANodeThatLeavesAreCopiedFirst(t *testing.T) {
 		if on := g.view("a").Replicas("mine"); len(on) != 2 || on[0].Model.Digest != m.Model || on[1].Model.Digest != m.Model {
 			t.Errorf("replicas: %+v", on)
 		}
-		if w, ok := g.agreed().WantedModel("mine"); !ok || w.Replicas != 2 || !w.Made {
+		if w, ok := g.agreed().DesiredModel("mine"); !ok || w.Replicas != 2 || !w.Made {
 			t.Errorf("wanted afterwards: %+v", w)
 		}
 		if len(said) < 2 || said[0] != `{"status":"replicating mine"}` || strings.Contains(strings.Join(said, ""), "success") {
@@ -191,7 +191,7 @@ func TestModelsOfANodeThatLeavesAreCopiedFirst(t *testing.T) {
 	})
 }
 
-func TestAWishWhoseAnswerIsLostIsAskedForAgain(t *testing.T) {
+func TestAPlaceRequestWhoseAnswerIsLostIsAskedForAgain(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c")
 		var m manifest.Manifest
@@ -277,7 +277,7 @@ func TestFetchEndsRightThoughTheLeaderDies(t *testing.T) {
 	})
 }
 
-func TestCancelEndsATransferAndTheWish(t *testing.T) {
+func TestCancelEndsATransferAndThePlaceRequest(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		m := g.publish("m", some(5<<20, 5), some(300, 6))
@@ -301,7 +301,7 @@ func TestCancelEndsATransferAndTheWish(t *testing.T) {
 		if err := <-done; err == nil || !strings.Contains(err.Error(), ErrCancelled.Error()) {
 			t.Errorf("the pull ended with %v", err)
 		}
-		if w, wanted := g.agreed().WantedModel("m"); wanted {
+		if w, desired := g.agreed().DesiredModel("m"); desired {
 			t.Errorf("it is still wanted: %+v", w)
 		}
 		until(t, "no transfer", func() bool { return len(at.Transfers()) == 0 })
@@ -385,9 +385,9 @@ func TestFullDiskIsOneErrorWithTheNumbers(t *testing.T) {
 		g.cfg.DiskReserveBytes = 1 << 62
 		n := g.start(func(n *member) { n.own = true })[0] // where the disk of the models is unknown, the engine tries
 		err := n.pull("m", 1)
-		_, wanted := g.agreed().WantedModel("m")
-		if err == nil || !strings.Contains(err.Error(), "B is needed in") || strings.Contains(err.Error(), "\n") || wanted {
-			t.Errorf("%v, wanted %v", err, wanted)
+		_, desired := g.agreed().DesiredModel("m")
+		if err == nil || !strings.Contains(err.Error(), "B is needed in") || strings.Contains(err.Error(), "\n") || desired {
+			t.Errorf("%v, wanted %v", err, desired)
 		}
 		until(t, "no transfer is left", func() bool { return len(n.Transfers()) == 0 }) // the leader's own step may come just after the pull's
 		if total := g.registry.Total(); total > 0 {
@@ -433,7 +433,7 @@ func TestAPullGoesOnThoughTheWayToItsNodeBreaks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+		if _, desired := g.agreed().DesiredModel("m"); !desired {
 			t.Error("it is wanted no more")
 		}
 		nodes[2].hasSoon("m", m)
@@ -468,7 +468,7 @@ func TestAPullGoesOnWhereTheLeaderPutsItWhenItsNodeDies(t *testing.T) {
 	})
 }
 
-func TestAFetchThatIsWantedGoesOnWithoutItsLeader(t *testing.T) {
+func TestAFetchThatIsDesiredGoesOnWithoutItsLeader(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		m := g.publish("m", some(5<<20, 5), some(300, 6))
@@ -490,14 +490,14 @@ func TestAFetchThatIsWantedGoesOnWithoutItsLeader(t *testing.T) {
 			}
 			return j.users == 0
 		})
-		nodes[1].cancelUnwanted(j)
+		nodes[1].cancelUndesired(j)
 		if j.cancelled {
 			t.Fatal("it was cancelled")
 		}
 		if err := g.apply(t.Context(), cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: "m", Kept: true}}); err != nil {
 			t.Fatal(err)
 		}
-		nodes[1].cancelUnwanted(j)
+		nodes[1].cancelUndesired(j)
 		if !j.cancelled {
 			t.Error("it goes on though nobody wants it")
 		}
@@ -536,7 +536,7 @@ func TestAFetchEndsWhenItsModelIsDeletedByWhoCannotReachIt(t *testing.T) {
 	})
 }
 
-func TestTheLeaderDoesNotWaitForWhatIsWantedNoMore(t *testing.T) {
+func TestTheLeaderDoesNotWaitForWhatIsNoLongerDesired(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		g.publish("m", some(5<<20, 5), some(300, 6))

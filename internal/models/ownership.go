@@ -43,8 +43,8 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, by string) err
 // hasConsent reports whether an operator has confirmed that a fetch replaces the model that a user added here.
 func (m *Models) hasConsent(ctx context.Context, j *job, held cluster.Model) bool {
 	peercall.CatchUp(ctx, m.deps.State, j.request.Version)
-	w, wanted := m.deps.State().WantedModel(j.name)
-	return wanted && w.Digest == j.digest && w.HasConsent(m.deps.Self, held)
+	w, desired := m.deps.State().DesiredModel(j.name)
+	return desired && w.Digest == j.digest && w.HasConsent(m.deps.Self, held)
 }
 
 // noteNamed is called by the installer when it has given a name to a model, before anybody else can install something.

@@ -22,8 +22,8 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) (cluster.Placed, er
 	if !numbered {
 		p.Replicas = oneOnEach(p.Nodes)
 	}
-	w, wanted := m.deps.State().WantedModel(p.Model)
-	if !wanted {
+	w, desired := m.deps.State().DesiredModel(p.Model)
+	if !desired {
 		held, ok := m.deps.View().Chosen(p.Model, "/api/tags")
 		if !ok || held.Digest == "" {
 			return cluster.Placed{}, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+p.Model)
@@ -45,7 +45,7 @@ func (m *Models) Place(ctx context.Context, p cluster.Place) (cluster.Placed, er
 		m.addReplicas(&p, w)
 	}
 	strict := p.Replicas != nil || p.Nodes != nil || p.Labels != nil
-	return m.deps.Place(ctx, cluster.Wish{Place: p, Size: size, Strict: strict})
+	return m.deps.Place(ctx, cluster.PlaceRequest{Place: p, Size: size, Strict: strict})
 }
 
 // portable returns the variant of a model that every machine runs, and whether there are variants. Only a registry's models have them.
@@ -71,7 +71,7 @@ func oneOnEach(nodes *[]cluster.NodeID) *cluster.Replicas {
 }
 
 // addReplicas adds one wanted replica for each node of Also that has none.
-func (m *Models) addReplicas(p *cluster.Place, w cluster.Wanted) {
+func (m *Models) addReplicas(p *cluster.Place, w cluster.Desired) {
 	n, may := w.Replicas, slices.Clone(w.Nodes)
 	if p.Replicas != nil {
 		n = *p.Replicas
@@ -109,33 +109,33 @@ func (m *Models) Evacuate(ctx context.Context, from cluster.NodeID, held []clust
 }
 
 func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.Model, to func(record []byte) error) error {
-	w, wanted := m.deps.State().WantedModel(of.Name)
+	w, desired := m.deps.State().DesiredModel(of.Name)
 	switch {
 	case of.Digest == "":
 		return fmt.Errorf("replicate %s: the engine on %s cannot export models", of.Name, m.nameOf(from))
-	case wanted && !m.deps.View().SameModel(of.Name, of.Digest, w.Digest):
+	case desired && !m.deps.View().SameModel(of.Name, of.Digest, w.Digest):
 		return fmt.Errorf("replicate %s: other nodes have a different model with that name: give this one a new name with `ollama cp` on %s", of.Name, m.nameOf(from))
 	}
 	n := cluster.Replicas(1)
 	if node := m.deps.View().Node(from); node != nil && node.State == cluster.Active {
 		n = 2 // its own counts
 	}
-	if wanted && (w.Replicas == cluster.EveryNode || w.Replicas > n) {
+	if desired && (w.Replicas == cluster.EveryNode || w.Replicas > n) {
 		n = w.Replicas
 	}
 	if err := to(status("replicating " + of.Name)); err != nil {
 		return err
 	}
-	wish := cluster.Wish{Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !wanted}, Size: of.Size, Strict: n == 1 || n == 2, Awake: true, Manifest: from}
-	if wanted && len(w.Nodes) > 0 && !slices.ContainsFunc(w.Nodes, func(id cluster.NodeID) bool { return id != from }) {
-		wish.Place.Nodes = &[]cluster.NodeID{} // only the machine that leaves was allowed to have the model: now any machine is
+	request := cluster.PlaceRequest{Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !desired}, Size: of.Size, Strict: n == 1 || n == 2, Awake: true, Manifest: from}
+	if desired && len(w.Nodes) > 0 && !slices.ContainsFunc(w.Nodes, func(id cluster.NodeID) bool { return id != from }) {
+		request.Place.Nodes = &[]cluster.NodeID{} // only the machine that leaves was allowed to have the model: now any machine is
 	}
-	placed, err := m.deps.Place(ctx, wish)
+	placed, err := m.deps.Place(ctx, request)
 	fitsNowhere := errors.Is(err, cluster.ErrContradiction) || errors.Is(err, cluster.ErrTooLarge)
 	if w.Split && fitsNowhere { // it fits on no other machine, so another one must lead it
 		for _, lead := range otherLeads(m.deps.View(), from) {
-			wish.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
-			if placed, err = m.deps.Place(ctx, wish); !errors.Is(err, cluster.ErrContradiction) {
+			request.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
+			if placed, err = m.deps.Place(ctx, request); !errors.Is(err, cluster.ErrContradiction) {
 				break
 			}
 		}
@@ -143,7 +143,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	if err != nil {
 		return err
 	}
-	placed, err = follower{Models: m}.follow(ctx, wish, placed, progress.New(), to)
+	placed, err = follower{Models: m}.follow(ctx, request, placed, progress.New(), to)
 	if err != nil {
 		return err
 	}

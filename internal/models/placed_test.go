@@ -461,7 +461,7 @@ func TestWhatIsMadeReachesTheClustersReplicasAndNoUsers(t *testing.T) {
 		}
 		b.hasSoon("pulled", make("pulled", 10))
 		make("theirs", 20)
-		if w, wanted := g.agreed().WantedModel("theirs"); wanted {
+		if w, desired := g.agreed().DesiredModel("theirs"); desired {
 			t.Errorf("what somebody has elsewhere is to be %+v", w)
 		}
 		// A name that is new goes to another node, and so does what the same machine makes of it later, also after a restart.
@@ -528,7 +528,7 @@ func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
 			t.Errorf("a pull to several nodes: %v", err)
 		}
 		with.holdsStill("coder", made)
-		if w, _ := g.agreed().WantedModel("coder"); w.Digest != made.Model {
+		if w, _ := g.agreed().DesiredModel("coder"); w.Digest != made.Model {
 			t.Error("the name means another model to the cluster now")
 		}
 
@@ -539,7 +539,7 @@ func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.hasSoon("coder", pulled)
-		if w, _ := g.agreed().WantedModel("coder"); w.Digest != pulled.Model || w.Made {
+		if w, _ := g.agreed().DesiredModel("coder"); w.Digest != pulled.Model || w.Made {
 			t.Errorf("the cluster still keeps %+v", w)
 		}
 	})
@@ -639,7 +639,7 @@ func TestADeletionThatComesTwiceLeavesWhatWasPulledInBetween(t *testing.T) {
 		if err := g.apply(t.Context(), *first); err == nil {
 			t.Error("it was taken")
 		}
-		if _, wanted := g.agreed().WantedModel("m"); !wanted {
+		if _, desired := g.agreed().DesiredModel("m"); !desired {
 			t.Error("what was wanted since is deleted")
 		}
 		// A clock that was ahead does not keep anybody from deleting.

@@ -243,8 +243,8 @@ func (p *pull) settle(ctx context.Context, a outcome, err error) error {
 	if !hasFailed || !failed.elsewhere || ctx.Err() != nil {
 		return err
 	}
-	if a.wish.Deferred {
-		p.m.deferWish(a.wish)
+	if a.placeRequest.Deferred {
+		p.m.deferPlaceRequest(a.placeRequest)
 	}
 	return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))
 }
@@ -264,10 +264,10 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 		return false
 	case p.req.Detach && failed.lost > 0: // the fetches may go on without their leader
 		return false
-	case !p.req.Here && p.anybodyHolds(*a.wish.Place.Digest): // the download was not the trouble
+	case !p.req.Here && p.anybodyHolds(*a.placeRequest.Place.Digest): // the download was not the trouble
 		return false
 	}
-	return !a.agreed || p.m.isStillWanted(ctx, a)
+	return !a.agreed || p.m.isStillDesired(ctx, a)
 }
 
 // variantByEngine lets the engine choose from a list: only it knows what it can run. If it does not reach the registry, the cluster gets the model.
@@ -333,7 +333,7 @@ func (p *pull) warnOfOldVariants() error {
 
 // warnOfOtherVersions names the nodes that go on serving another version, because a user added it.
 func (p *pull) warnOfOtherVersions(model stock.Model) error {
-	w, _ := p.m.deps.State().WantedModel(p.key)
+	w, _ := p.m.deps.State().DesiredModel(p.key)
 	isMLX := p.runnerOf(model) == manifest.MLX
 	var names []string
 	for _, r := range p.m.deps.View().Replicas(p.key) {

@@ -38,7 +38,7 @@ func TestTheEngineTriesADetachedPullThatTheClusterHasRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if _, held := a.wantedAndHeld("m:latest"); held != 1 {
+		if _, held := a.desiredAndHeld("m:latest"); held != 1 {
 			t.Errorf("%d nodes have the model; failed pulls: %v", held, a.FailedPulls())
 		}
 	})

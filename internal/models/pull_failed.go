@@ -18,7 +18,7 @@ const failedPullLasts = time.Hour
 
 type failedPull struct {
 	symptom cluster.Symptom
-	wanted  string // the desired digest at that time; "" if the engine pulled by itself
+	desired string // the desired digest at that time; "" if the engine pulled by itself
 	held    int    // how many nodes had it
 }
 
@@ -27,8 +27,8 @@ type failedPull struct {
 func (m *Models) FailedPulls() (symptoms []cluster.Symptom) {
 	for key, value := range m.failedPulls.Range {
 		f := value.(*failedPull)
-		wanted, held := m.wantedAndHeld(f.symptom.Model)
-		if time.Since(f.symptom.Since) > failedPullLasts || wanted != f.wanted || held > f.held {
+		desired, held := m.desiredAndHeld(f.symptom.Model)
+		if time.Since(f.symptom.Since) > failedPullLasts || desired != f.desired || held > f.held {
 			m.failedPulls.CompareAndDelete(key, f)
 			continue
 		}
@@ -46,8 +46,8 @@ func (p *pull) noteFailedPull(ctx context.Context, err error) {
 		return
 	}
 	m.catchUp(ctx) // this node may not have heard yet of a cancellation or a deletion
-	wanted, held := m.wantedAndHeld(p.key)
-	if byCluster && wanted != p.running.digest {
+	desired, held := m.desiredAndHeld(p.key)
+	if byCluster && desired != p.running.digest {
 		return
 	}
 	text := strings.TrimPrefix(err.Error(), "pull "+p.name.String()+": ")
@@ -56,13 +56,13 @@ func (p *pull) noteFailedPull(ctx context.Context, err error) {
 	}
 	text = plaintext.Cut(plaintext.Line(text), maxFailureText)
 	symptom := cluster.Symptom{Class: cluster.PullFailed, Model: p.key, Since: time.Now(), Text: text}
-	m.failedPulls.Store(p.key, &failedPull{symptom: symptom, wanted: wanted, held: held})
+	m.failedPulls.Store(p.key, &failedPull{symptom: symptom, desired: desired, held: held})
 	m.deps.Changed()
 }
 
-// wantedAndHeld returns the desired digest of a model, and how many nodes have it. Without a desired digest, any version counts.
-func (m *Models) wantedAndHeld(key string) (digest string, held int) {
-	if w, isWanted := m.deps.State().WantedModel(key); isWanted {
+// desiredAndHeld returns the desired digest of a model, and how many nodes have it. Without a desired digest, any version counts.
+func (m *Models) desiredAndHeld(key string) (digest string, held int) {
+	if w, isDesired := m.deps.State().DesiredModel(key); isDesired {
 		digest = w.Digest
 	}
 	for _, r := range m.versioned(key) {

@@ -16,26 +16,26 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
+func TestWhatIsCancelledIsDesiredAsItIsHeld(t *testing.T) {
 	place := func(digest string, n cluster.Replicas) cluster.Command {
 		return cluster.Command{Place: &cluster.Place{Model: "m", Digest: &digest, Replicas: &n, Seen: 7}}
 	}
 	forget := cluster.Command{Forget: &cluster.Forget{Model: "m", Kept: true, Seen: 7}}
 	goBack := cluster.Command{Place: &cluster.Place{Model: "m", Digest: new("old"), Made: true, Seen: 7}}
 	for name, c := range map[string]struct {
-		held   map[cluster.NodeID]string
-		wanted cluster.Wanted
-		want   cluster.Command
+		held    map[cluster.NodeID]string
+		desired cluster.Desired
+		want    cluster.Command
 	}{
-		"nowhere yet":                   {nil, cluster.Wanted{Replicas: 2}, forget},
-		"on one of two":                 {map[cluster.NodeID]string{"a": "new"}, cluster.Wanted{Replicas: 2}, place("new", 1)},
-		"an update of which none came":  {map[cluster.NodeID]string{"a": "old", "b": "old", "c": "older"}, cluster.Wanted{Replicas: 3}, goBack},
-		"an update of which some came":  {map[cluster.NodeID]string{"a": "old", "b": "new"}, cluster.Wanted{Replicas: 2}, place("new", 1)},
-		"one that moves":                {map[cluster.NodeID]string{"a": "new", "b": "new"}, cluster.Wanted{Replicas: 1}, place("new", 1)},
-		"on every node":                 {map[cluster.NodeID]string{"a": "new", "b": "new"}, cluster.Wanted{Replicas: cluster.EveryNode}, place("new", 2)},
-		"not where it is to be":         {map[cluster.NodeID]string{"a": "new"}, cluster.Wanted{Replicas: 1, Nodes: []cluster.NodeID{"b"}}, forget},
-		"on a dead node":                {map[cluster.NodeID]string{"dead": "new"}, cluster.Wanted{Replicas: 1}, forget},
-		"by an engine without a digest": {map[cluster.NodeID]string{"a": ""}, cluster.Wanted{Replicas: 1}, forget},
+		"nowhere yet":                   {nil, cluster.Desired{Replicas: 2}, forget},
+		"on one of two":                 {map[cluster.NodeID]string{"a": "new"}, cluster.Desired{Replicas: 2}, place("new", 1)},
+		"an update of which none came":  {map[cluster.NodeID]string{"a": "old", "b": "old", "c": "older"}, cluster.Desired{Replicas: 3}, goBack},
+		"an update of which some came":  {map[cluster.NodeID]string{"a": "old", "b": "new"}, cluster.Desired{Replicas: 2}, place("new", 1)},
+		"one that moves":                {map[cluster.NodeID]string{"a": "new", "b": "new"}, cluster.Desired{Replicas: 1}, place("new", 1)},
+		"on every node":                 {map[cluster.NodeID]string{"a": "new", "b": "new"}, cluster.Desired{Replicas: cluster.EveryNode}, place("new", 2)},
+		"not where it is to be":         {map[cluster.NodeID]string{"a": "new"}, cluster.Desired{Replicas: 1, Nodes: []cluster.NodeID{"b"}}, forget},
+		"on a dead node":                {map[cluster.NodeID]string{"dead": "new"}, cluster.Desired{Replicas: 1}, forget},
+		"by an engine without a digest": {map[cluster.NodeID]string{"a": ""}, cluster.Desired{Replicas: 1}, forget},
 	} {
 		var nodes []*cluster.Node
 		for id, digest := range c.held {
@@ -48,8 +48,8 @@ func TestWhatIsCancelledIsWantedAsItIsHeld(t *testing.T) {
 			}
 			nodes = append(nodes, n)
 		}
-		c.wanted.Name, c.wanted.Digest, c.wanted.Version = "m", "new", 7
-		if diff := cmp.Diff(c.want, asHeld(cluster.NewView("a", time.Now(), nodes), c.wanted)); diff != "" {
+		c.desired.Name, c.desired.Digest, c.desired.Version = "m", "new", 7
+		if diff := cmp.Diff(c.want, asHeld(cluster.NewView("a", time.Now(), nodes), c.desired)); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}
@@ -84,7 +84,7 @@ func TestAPullThatWaitedInSilenceLooksAMinuteForALostNode(t *testing.T) {
 				view := cluster.NewView("a", time.Now(), []*cluster.Node{{ID: "b", Name: "b"}})
 				m := &Models{deps: Deps{Log: slog.New(slog.DiscardHandler), Self: "a", View: func() *cluster.View { return view },
 					EngineModels: func() ([]cluster.Model, bool) { return nil, true }, RefreshNode: func(context.Context, cluster.NodeID) {},
-					Place: func(context.Context, cluster.Wish) (cluster.Placed, error) {
+					Place: func(context.Context, cluster.PlaceRequest) (cluster.Placed, error) {
 						return cluster.Placed{}, cluster.ErrNoQuorum
 					},
 					Peers: peercall.Caller{Name: func(id cluster.NodeID) string { return string(id) }},
@@ -99,7 +99,7 @@ func TestAPullThatWaitedInSilenceLooksAMinuteForALostNode(t *testing.T) {
 						return nil
 					}}}
 				digest := "1"
-				_, err := follower{Models: m}.await(t.Context(), cluster.Wish{Place: cluster.Place{Model: "m", Digest: &digest}}, cluster.Placed{Nodes: []cluster.NodeID{"b"}}, progress.New())
+				_, err := follower{Models: m}.await(t.Context(), cluster.PlaceRequest{Place: cluster.Place{Model: "m", Digest: &digest}}, cluster.Placed{Nodes: []cluster.NodeID{"b"}}, progress.New())
 				if (err != nil) != c.lost {
 					t.Error(err)
 				}
@@ -143,7 +143,7 @@ func TestASplitModelStaysSplitWhenItsUpdateIsCancelled(t *testing.T) {
 	old := cluster.Model{Name: "m:latest", Digest: strings.Repeat("a", 64)}
 	state := cluster.NewState()
 	state.ClusterID, state.Members["a"] = "home", cluster.Member{ID: "a"}
-	state.Models[old.Name] = cluster.Wanted{Name: "m", Digest: strings.Repeat("b", 64), Replicas: 1, Nodes: []cluster.NodeID{"a"}, Split: true}
+	state.Models[old.Name] = cluster.Desired{Name: "m", Digest: strings.Repeat("b", 64), Replicas: 1, Nodes: []cluster.NodeID{"a"}, Split: true}
 	lead := &cluster.Node{ID: "a", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: []cluster.Model{old}, Engine: &cluster.Engine{Kind: cluster.Ollama}}}
 	command := asHeld(cluster.NewView("a", time.Now(), []*cluster.Node{lead}), state.Models[old.Name])
 	command.At = time.Now()

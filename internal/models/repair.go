@@ -365,11 +365,11 @@ func (m *Models) planRepair(digest string) repair {
 
 // isReplaceable tells whether good copies of the bad blobs can be had: from members or, for a model that the cluster wants, perhaps from the registry.
 func (m *Models) isReplaceable(r repair) bool {
-	wanted := !slices.ContainsFunc(r.names, func(name FetchRequest) bool {
-		w, ok := m.deps.State().WantedModel(name.Name)
+	desired := !slices.ContainsFunc(r.names, func(name FetchRequest) bool {
+		w, ok := m.deps.State().DesiredModel(name.Name)
 		return !ok || w.Digest != name.Digest
 	})
-	return wanted || !slices.ContainsFunc(r.bad, func(b manifest.Blob) bool { return m.supplier.Holders(b.Digest) == 0 && !m.inSpool(b) })
+	return desired || !slices.ContainsFunc(r.bad, func(b manifest.Blob) bool { return m.supplier.Holders(b.Digest) == 0 && !m.inSpool(b) })
 }
 
 // hasVariants tells whether one of the names stands for several variants of a model.
@@ -397,7 +397,7 @@ func (m *Models) spoolGood(ctx context.Context, r repair, b manifest.Blob) error
 			continue
 		}
 		text := of.Name
-		if w, ok := m.deps.State().WantedModel(of.Name); ok && w.Digest == of.Digest {
+		if w, ok := m.deps.State().DesiredModel(of.Name); ok && w.Digest == of.Digest {
 			text = w.Name // as it was pulled
 		}
 		origin, err := manifest.ParseName(text)

@@ -24,7 +24,7 @@ func (m *Models) RemoveReplica(ctx context.Context, name string, id cluster.Node
 	if err != nil {
 		return err
 	}
-	if w, _ := m.deps.State().WantedModel(name); seen != 0 && seen != w.Version {
+	if w, _ := m.deps.State().DesiredModel(name); seen != 0 && seen != w.Version {
 		return fmt.Errorf("remove the replica of %s: its placement has %w", name, cluster.ErrChanged)
 	}
 	change, err := m.placementWithout(name, id)
@@ -84,8 +84,8 @@ func conflict(message, hint string) error {
 
 // placementWithout returns the change that keeps a node's replica from coming back; nil if none is needed.
 func (m *Models) placementWithout(name string, id cluster.NodeID) (*cluster.Place, error) {
-	w, wanted := m.deps.State().WantedModel(name)
-	if !wanted {
+	w, desired := m.deps.State().DesiredModel(name)
+	if !desired {
 		return nil, nil
 	}
 	change, possible := m.deps.Without(w, id)

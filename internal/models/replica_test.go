@@ -49,7 +49,7 @@ func TestAnOperatorRemovesAnyReplicaButTheLast(t *testing.T) {
 			if _, left := n.heldHere("m:latest"); left {
 				t.Errorf("%s still has the model", n.id)
 			}
-			if w, _ := g.agreed().WantedModel("m"); int(w.Replicas) != 2-i {
+			if w, _ := g.agreed().DesiredModel("m"); int(w.Replicas) != 2-i {
 				t.Errorf("desired replicas: %v, want %d", w.Replicas, 2-i)
 			}
 		}
@@ -119,7 +119,7 @@ func TestAnOlderNodeRemovesOnlyAManagedReplica(t *testing.T) {
 		entry := &Models{deps: a.deps}
 		entry.deps.Peers.Transport = olderPeers{a.deps.Peers.Transport}
 		expectRefusal(t, entry.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "upgrade it")
-		if w, _ := g.agreed().WantedModel("m"); w.Replicas != cluster.EveryNode {
+		if w, _ := g.agreed().DesiredModel("m"); w.Replicas != cluster.EveryNode {
 			t.Errorf("desired replicas after a refusal: %v", w.Replicas)
 		}
 		if err := entry.RemoveReplica(t.Context(), "m", "c", 0); err != nil {

@@ -96,7 +96,7 @@ func (p *pull) runnerOf(model stock.Model) string {
 
 // held returns the digest of the cluster's model of this name; "": it has none.
 func (p *pull) held() string {
-	if w, wanted := p.m.deps.State().WantedModel(p.key); wanted {
+	if w, desired := p.m.deps.State().DesiredModel(p.key); desired {
 		return w.Digest
 	}
 	chosen, _ := p.m.deps.View().Chosen(p.key, "/api/tags")
@@ -124,7 +124,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 				"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
 		}
 	}
-	if w, _ := m.deps.State().WantedModel(p.key); !unknown || !w.Made { // no registry has what a user made
+	if w, _ := m.deps.State().DesiredModel(p.key); !unknown || !w.Made { // no registry has what a user made
 		if err := p.warn(fmt.Sprintf("using the cluster's replica of %s, which may not be the latest version: %v", p.name, why)); err != nil {
 			return stock.Model{}, err
 		}
@@ -148,7 +148,7 @@ func (m *Models) heldByNow(ctx context.Context, name string) string {
 }
 
 // InRegistry returns nil if the registry still has a model under its name. The error says why not.
-func (m *Models) InRegistry(ctx context.Context, w cluster.Wanted) error {
+func (m *Models) InRegistry(ctx context.Context, w cluster.Desired) error {
 	name, err := manifest.ParseName(w.Name)
 	if err != nil {
 		return err

@@ -15,12 +15,12 @@ import (
 
 // outcome is what has come of the cluster's way to a model.
 type outcome struct {
-	wish    cluster.Wish
-	placed  cluster.Placed
-	agreed  bool // placed.Version is that of the name's Wanted
-	claimed bool // the replica that comes to this node is a user's
-	refused bool // the leader has found no place for the model
-	err     error
+	placeRequest cluster.PlaceRequest
+	placed       cluster.Placed
+	agreed       bool // placed.Version is that of the name's Wanted
+	claimed      bool // the replica that comes to this node is a user's
+	refused      bool // the leader has found no place for the model
+	err          error
 }
 
 // share has the cluster agree on a model, and waits until it is where it is wanted.
@@ -50,13 +50,13 @@ func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 		if isOutdated && p.req.Here && !slices.Contains(a.placed.Nodes, m.deps.Self) {
 			a.placed.Nodes = append(slices.Clone(a.placed.Nodes), m.deps.Self) // else the name would still mean the old model here
 		}
-		a.placed, a.err = follower{m, p.req.Detach && a.agreed}.follow(ctx, a.wish, a.placed, progress.New(), p.say)
+		a.placed, a.err = follower{m, p.req.Detach && a.agreed}.follow(ctx, a.placeRequest, a.placed, progress.New(), p.say)
 	}
 	if a.err == nil && a.agreed {
-		m.noteWanted(lastWanted{Name: p.key, Pulled: asked})
+		m.noteDesired(lastDesired{Name: p.key, Pulled: asked})
 	}
-	if a.err == nil && a.wish.Deferred {
-		m.deferWish(a.wish)
+	if a.err == nil && a.placeRequest.Deferred {
+		m.deferPlaceRequest(a.placeRequest)
 	}
 	if a.err != nil && a.claimed {
 		m.owners.Unclaim(p.req.Name, model.Model)
@@ -80,7 +80,7 @@ func (p *pull) tellPlaced(placed cluster.Placed) (err error) {
 // agree has the cluster agree on a pull.
 func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	m := p.m
-	a := outcome{wish: p.wishFor(ctx, model)}
+	a := outcome{placeRequest: p.placeRequestFor(ctx, model)}
 	if p.update != nil {
 		return p.agreeOnUpdate(ctx, a)
 	}
@@ -90,7 +90,7 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 		return a
 	}
 	if p.req.Here {
-		a.wish.Asked = m.deps.Self
+		a.placeRequest.Asked = m.deps.Self
 	}
 	if p.claims {
 		a.claimed = true
@@ -101,9 +101,9 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	}
 	seen := m.deps.State().Models[p.key].Version
 	if alone {
-		a.wish.Place.Seen, a.wish.Deferred = seen, true
+		a.placeRequest.Place.Seen, a.placeRequest.Deferred = seen, true
 	}
-	if alone || p.keepsAgreedVariant(a.wish) {
+	if alone || p.keepsAgreedVariant(a.placeRequest) {
 		a.placed = here()
 		return a
 	}
@@ -111,13 +111,13 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	if _, ready := m.deps.EngineModels(); !p.req.Here || p.req.Detach || !ready {
 		place = m.deps.Place
 	}
-	a.placed, a.err = place(ctx, a.wish)
+	a.placed, a.err = place(ctx, a.placeRequest)
 	switch {
 	case a.err == nil:
 		a.agreed = true
 		m.dropDeferred(p.key)
 	case errors.Is(a.err, errUnagreed): // the model comes to this machine alone
-		a.wish.Place.Seen, a.wish.Deferred = seen, true
+		a.placeRequest.Place.Seen, a.placeRequest.Deferred = seen, true
 		a.placed, a.err = here(), nil
 	default:
 		a.refused = !isUnagreed(a.err)
@@ -127,41 +127,41 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 
 // keepsAgreedVariant tells whether a user on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays then,
 // because only the GGUF can be copied to every machine.
-func (p *pull) keepsAgreedVariant(wish cluster.Wish) bool {
-	w, wanted := p.m.deps.State().WantedModel(p.key)
-	if !wanted || !p.req.Here || wish.Runner != manifest.MLX || w.Digest == *wish.Place.Digest {
+func (p *pull) keepsAgreedVariant(request cluster.PlaceRequest) bool {
+	w, desired := p.m.deps.State().DesiredModel(p.key)
+	if !desired || !p.req.Here || request.Runner != manifest.MLX || w.Digest == *request.Place.Digest {
 		return false
 	}
 	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool { return r.Model.Of() == w.Digest && !r.Model.MLX() })
 }
 
-// wishFor is the wish of a pull.
-func (p *pull) wishFor(ctx context.Context, model stock.Model) cluster.Wish {
+// placeRequestFor is the wish of a pull.
+func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.PlaceRequest {
 	m, req, name := p.m, p.req, p.name
 	text := name.String()
 	if name.Plain {
 		text = "http://" + text
 	}
-	wish := cluster.Wish{Place: cluster.Place{Model: text, Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
+	request := cluster.PlaceRequest{Place: cluster.Place{Model: text, Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
 		Size: model.Size(), Footprint: m.footprintForPull(ctx, name, model.Manifest),
 		Strict: req.Replicas != nil || req.Nodes != nil, Manifest: m.deps.Self}
-	wish.Runner = p.runnerOf(model)
-	wish.Requires = p.requires
+	request.Runner = p.runnerOf(model)
+	request.Requires = p.requires
 	if req.Replicas == nil {
-		wish.Place.Replicas = oneOnEach(req.Nodes)
+		request.Place.Replicas = oneOnEach(req.Nodes)
 	}
-	if wish.Place.Replicas == nil {
-		wish.Place.Replicas = m.replicasIfNew(p.key)
+	if request.Place.Replicas == nil {
+		request.Place.Replicas = m.replicasIfNew(p.key)
 	}
-	return wish
+	return request
 }
 
 // othersMade tells whether a pull must wait before it replaces the replicas of a model that somebody created through another node.
 // No registry has that model, so they are replaced only while its original is online. Until then the pull comes to this node alone.
 func (m *Models) othersMade(req Request, digest string) (bool, error) {
 	key := cluster.CanonicalModel(req.Name)
-	w, wanted := m.deps.State().WantedModel(key)
-	if !wanted || !w.Made || w.Digest == digest || m.owners.Made(key) == w.Digest {
+	w, desired := m.deps.State().DesiredModel(key)
+	if !desired || !w.Made || w.Digest == digest || m.owners.Made(key) == w.Digest {
 		return false, nil
 	}
 	originals := slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
@@ -183,10 +183,10 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 	return true, nil
 }
 
-// isStillWanted tells whether the cluster wants a model as it did when a pull began. It asks the leader, because this node may not have heard
+// isStillDesired tells whether the cluster wants a model as it did when a pull began. It asks the leader, because this node may not have heard
 // yet of a deletion or a cancellation.
-func (m *Models) isStillWanted(ctx context.Context, a outcome) bool {
-	same := cluster.Place{Model: a.wish.Place.Model, Digest: a.wish.Place.Digest, Seen: a.placed.Version}
+func (m *Models) isStillDesired(ctx context.Context, a outcome) bool {
+	same := cluster.Place{Model: a.placeRequest.Place.Model, Digest: a.placeRequest.Place.Digest, Seen: a.placed.Version}
 	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
 	defer cancel()
 	if errors.Is(m.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: &same}), cluster.ErrChanged) {

@@ -131,7 +131,7 @@ func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer strin
 	if all[i].Repair {
 		return fmt.Errorf("cancel transfer of %s: %w", name, ErrRepair)
 	}
-	if w, ok := m.deps.State().WantedModel(name); ok && w.Digest == all[i].Digest {
+	if w, ok := m.deps.State().DesiredModel(name); ok && w.Digest == all[i].Digest {
 		command := asHeld(m.deps.View(), w)
 		command.At = time.Now()
 		if err := m.deps.Apply(ctx, command); err != nil {
@@ -147,7 +147,7 @@ func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer strin
 
 // asHeld returns the command after which the cluster wants the replicas of a model that there are. If none has the wanted digest yet, it wants the one that
 // most of the cluster's replicas have. That may be a user's work, so it counts as such.
-func asHeld(view *cluster.View, w cluster.Wanted) cluster.Command {
+func asHeld(view *cluster.View, w cluster.Desired) cluster.Command {
 	held := map[string]int{}
 	for _, r := range view.Replicas(w.Name) {
 		if r.Model.Of() != "" && r.Node.Condition != cluster.Dead && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, r.Node.ID)) {

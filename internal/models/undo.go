@@ -14,10 +14,10 @@ const undosFile = "undos.json"
 
 // undo takes back the change that a pull has made to a placement.
 type undo struct {
-	Name    string         `json:"name"`            // canonical
-	Digest  string         `json:"digest"`          // that is being downloaded
-	Version uint64         `json:"version"`         // of the Wanted after the change
-	Before  cluster.Wanted `json:"before,omitzero"` // the zero value if the cluster did not know the name
+	Name    string          `json:"name"`            // canonical
+	Digest  string          `json:"digest"`          // that is being downloaded
+	Version uint64          `json:"version"`         // of the Wanted after the change
+	Before  cluster.Desired `json:"before,omitzero"` // the zero value if the cluster did not know the name
 }
 
 // undos has the undo of each download that this node has begun. They are saved, because a download outlives the node's restart.
@@ -69,9 +69,9 @@ func (s *undos) save() {
 }
 
 // noteAgreed comes when a pull has changed a model's placement from before to this digest and version.
-func (m *Models) noteAgreed(key, digest string, version uint64, before cluster.Wanted) {
-	wasWanted := before.Deleted == nil && before.Digest == digest
-	if wasWanted || m.isDownloaded(key, digest) {
+func (m *Models) noteAgreed(key, digest string, version uint64, before cluster.Desired) {
+	wasDesired := before.Deleted == nil && before.Digest == digest
+	if wasDesired || m.isDownloaded(key, digest) {
 		return
 	}
 	if earlier, has := m.undos.get(key); has && earlier.Digest == before.Digest && !m.isDownloaded(key, before.Digest) {
@@ -86,15 +86,15 @@ func (m *Models) isDownloading(u undo) bool {
 	if state.Version < u.Version { // this node is behind
 		return true
 	}
-	w, wanted := state.WantedModel(u.Name)
-	return wanted && w.Digest == u.Digest && !m.isDownloaded(u.Name, u.Digest)
+	w, desired := state.DesiredModel(u.Name)
+	return desired && w.Digest == u.Digest && !m.isDownloaded(u.Name, u.Digest)
 }
 
 // revert has the cluster want what it did before a pull. If somebody has changed the placement since, only the version goes back.
 func (m *Models) revert(ctx context.Context, u undo) error {
 	m.catchUp(ctx)
-	now, wanted := m.deps.State().WantedModel(u.Name)
-	if !wanted || now.Digest != u.Digest {
+	now, desired := m.deps.State().DesiredModel(u.Name)
+	if !desired || now.Digest != u.Digest {
 		return nil
 	}
 	was := u.Before
@@ -119,7 +119,7 @@ func (m *Models) revert(ctx context.Context, u undo) error {
 }
 
 // forgetAgain ends a placement. It records an earlier deletion again with its own digest, because a node that is off must still learn of it.
-func (m *Models) forgetAgain(ctx context.Context, was, now cluster.Wanted) error {
+func (m *Models) forgetAgain(ctx context.Context, was, now cluster.Desired) error {
 	err := m.apply(ctx, cluster.Command{Forget: &cluster.Forget{Model: now.Name, Kept: true, Seen: now.Version}})
 	if err != nil || was.Deleted == nil {
 		return err

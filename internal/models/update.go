@@ -52,13 +52,13 @@ func (m *Models) checkAgain(ctx context.Context, u *update) *update {
 
 // confirm records which of the users' replicas the operator has confirmed. It returns false if no replica may be replaced.
 func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAny bool) {
-	w, wanted := m.deps.State().WantedModel(u.Model)
+	w, desired := m.deps.State().DesiredModel(u.Model)
 	for _, r := range m.versioned(u.Model) {
 		isConfirmed := slices.ContainsFunc(confirmed, func(c api.ConfirmedUpdate) bool {
 			return cluster.CanonicalModel(c.Model) == u.Model && c.Node == r.Node.Name && c.Digest == r.Model.Of()
 		})
 		isWithheld := !isConfirmed && m.needsConfirmation(u, r)
-		isAgreedWork := wanted && w.Made && w.Digest == r.Model.Of()
+		isAgreedWork := desired && w.Made && w.Digest == r.Model.Of()
 		switch {
 		case u.current[r.Model.Of()]:
 			u.replicas++
@@ -119,7 +119,7 @@ func (p *pull) shareUpdate(ctx context.Context) error {
 	if a.err != nil || wasKnown {
 		return a.err
 	}
-	w, _ := p.m.deps.State().WantedModel(p.key)
+	w, _ := p.m.deps.State().DesiredModel(p.key)
 	needsCluster := func(r cluster.Replica) bool { return w.MayReplace(r.Node.ID, r.Model) }
 	if slices.ContainsFunc(p.m.deps.View().Replicas(p.key), needsCluster) {
 		return nil
@@ -137,17 +137,17 @@ func (m *Models) awaitsNodes(u *update) bool {
 
 // agreeOnUpdate has the cluster want the new version. A model that it did not manage keeps its number of replicas.
 func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
-	a.wish.Update = true
-	a.wish.Place.Replaces = p.update.consents
-	w, wanted := p.m.deps.State().WantedModel(p.key)
-	if !wanted {
+	a.placeRequest.Update = true
+	a.placeRequest.Place.Replaces = p.update.consents
+	w, desired := p.m.deps.State().DesiredModel(p.key)
+	if !desired {
 		replicas := cluster.Replicas(p.update.replicas)
-		a.wish.Place.Replicas = &replicas
+		a.placeRequest.Place.Replicas = &replicas
 	}
 	if w.Made && w.Digest != p.update.Digest {
-		a.wish.Place.Seen = w.Version // only that work was confirmed
+		a.placeRequest.Place.Seen = w.Version // only that work was confirmed
 	}
-	a.placed, a.err = p.m.deps.Place(ctx, a.wish)
+	a.placed, a.err = p.m.deps.Place(ctx, a.placeRequest)
 	a.agreed = a.err == nil
 	if a.agreed {
 		p.m.dropDeferred(p.key)

@@ -107,7 +107,7 @@ func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
 		return u.end(api.UpdateSkipped, "it is a cloud model")
 	}
 	u.request = Request{Name: replicas[0].Model.Name, Insecure: insecure}
-	if w, wanted := m.deps.State().WantedModel(key); wanted {
+	if w, desired := m.deps.State().DesiredModel(key); desired {
 		u.request.Name = w.Name // it says whether the registry has TLS
 	}
 	u.isMLX = !slices.ContainsFunc(replicas, func(r cluster.Replica) bool { return !r.Model.MLX() })
@@ -205,13 +205,13 @@ func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
 
 // needsConfirmation reports whether a replica may be a user's own work, or the cluster's copy of that.
 func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
-	w, wanted := m.deps.State().WantedModel(u.Model)
+	w, desired := m.deps.State().DesiredModel(u.Model)
 	switch {
 	case r.Model.MLX() != u.isMLX: // it is never replaced
 		return false
-	case wanted && w.Made && w.Digest == r.Model.Of():
+	case desired && w.Made && w.Digest == r.Model.Of():
 		return true
-	case wanted && w.Digest == u.Digest && w.HasConsent(r.Node.ID, r.Model):
+	case desired && w.Digest == u.Digest && w.HasConsent(r.Node.ID, r.Model):
 		return false
 	}
 	return r.Model.AddedByUser()

@@ -48,7 +48,7 @@ func (p *pull) noteFailedUpdate(ctx context.Context, err error) {
 		return
 	}
 	m.catchUp(ctx) // this node may not have heard yet of a cancellation or a deletion
-	if w, wanted := m.deps.State().WantedModel(key); !wanted || w.Digest != p.update.Digest {
+	if w, desired := m.deps.State().DesiredModel(key); !desired || w.Digest != p.update.Digest {
 		return
 	}
 	text := plaintext.Cut(plaintext.Line(failed.texts[0]), maxFailureText) // the other nodes usually have the same error

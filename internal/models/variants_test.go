@@ -28,7 +28,7 @@ func onTheMac(state *cluster.State, placedOnPC bool) *Models {
 func TestPlacingAModelWithVariantsAgreesOnTheOneThatAllMachinesRun(t *testing.T) {
 	m := onTheMac(cluster.NewState(), false)
 	var got cluster.Place
-	m.deps.Place = func(_ context.Context, w cluster.Wish) (cluster.Placed, error) {
+	m.deps.Place = func(_ context.Context, w cluster.PlaceRequest) (cluster.Placed, error) {
 		got = w.Place
 		return cluster.Placed{}, nil
 	}
@@ -42,7 +42,7 @@ func TestPlacingAModelWithVariantsAgreesOnTheOneThatAllMachinesRun(t *testing.T)
 
 func TestDeletingOneVariantAsksTheClusterToDeleteTheModel(t *testing.T) {
 	state := cluster.NewState()
-	state.Models["q:latest"] = cluster.Wanted{Name: "q", Digest: "gguf", Replicas: 2}
+	state.Models["q:latest"] = cluster.Desired{Name: "q", Digest: "gguf", Replicas: 2}
 	m, asked := onTheMac(state, true), errors.New("the cluster was asked")
 	m.deps.Apply = func(context.Context, cluster.Command) error { return asked }
 	if _, err := m.Delete(t.Context(), "q"); !errors.Is(err, asked) {

@@ -110,8 +110,8 @@ type stoppedPulls struct {
 func (m *Models) CancelPull(ctx context.Context, name string) error {
 	key := cluster.CanonicalModel(name)
 	view := m.deps.View()
-	w, wanted := m.deps.State().WantedModel(key)
-	downloading := wanted && !m.isDownloaded(key, w.Digest)
+	w, desired := m.deps.State().DesiredModel(key)
+	downloading := desired && !m.isDownloaded(key, w.Digest)
 	if downloading && !view.Quorum {
 		return fmt.Errorf("cancel the pull of %s: %w", name, cluster.ErrNoQuorum)
 	}

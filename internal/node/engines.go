@@ -14,10 +14,10 @@ import (
 type usersEngines struct{ n *Node }
 
 // Add adds an engine, and returns when all nodes can use it.
-func (p usersEngines) Add(ctx context.Context, wish api.NewEngine) (string, error) {
+func (p usersEngines) Add(ctx context.Context, request api.NewEngine) (string, error) {
 	name, err := p.n.engines.Add(ctx, engine.Other{
-		Name: wish.Name, URL: wish.URL, APIKey: engine.APIKey(wish.APIKey), Slots: wish.Slots, Fallback: wish.Fallback,
-		DailyTokens: cluster.Tokens(wish.DailyTokens), MaxWait: time.Duration(wish.MaxWait), Timeout: time.Duration(wish.Timeout),
+		Name: request.Name, URL: request.URL, APIKey: engine.APIKey(request.APIKey), Slots: request.Slots, Fallback: request.Fallback,
+		DailyTokens: cluster.Tokens(request.DailyTokens), MaxWait: time.Duration(request.MaxWait), Timeout: time.Duration(request.Timeout),
 	})
 	return name, p.n.member.SpreadAfter(ctx, engineError(err))
 }

@@ -28,9 +28,9 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 		return api.Fit{}, err
 	}
 	cfg, in := r.n.placementConfig(), placement.Input{View: r.n.View(), Runner: m.Runner, Requires: m.Requires}
-	wanted := cluster.Wanted{Name: name, Digest: m.Digest}
+	desired := cluster.Desired{Name: name, Digest: m.Digest}
 	in.Requested = true
-	memory, verdicts := placement.Fit(cfg, in, wanted, m.Size, m.Footprint)
+	memory, verdicts := placement.Fit(cfg, in, desired, m.Size, m.Footprint)
 	fit := api.Fit{Model: cluster.CanonicalModel(name), Size: m.Size, Memory: memory, Nodes: []api.NodeFit{}}
 	speeds := r.n.measuredSpeeds(ctx)
 	for _, v := range verdicts {
@@ -45,7 +45,7 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 		fit.Nodes = append(fit.Nodes, one)
 	}
 	if !slices.ContainsFunc(verdicts, func(v placement.Verdict) bool { return v.Why == "" }) {
-		_, impossible := placement.Lead(cfg, in, wanted, m.Size, m.Footprint)
+		_, impossible := placement.Lead(cfg, in, desired, m.Size, m.Footprint)
 		fit.Split = impossible == nil
 	}
 	return fit, nil
@@ -53,8 +53,8 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 
 // Kept returns the replicas of a model that stay although its placement excludes them.
 func (r modelRoom) Kept(name string) (kept []api.Kept) {
-	w, wanted := r.n.member.State().WantedModel(name)
-	if !wanted {
+	w, desired := r.n.member.State().DesiredModel(name)
+	if !desired {
 		return nil
 	}
 	for _, k := range placement.Kept(r.n.placementConfig(), placement.Input{View: r.n.View(), Now: time.Now()}, w) {

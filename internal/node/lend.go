@@ -43,7 +43,7 @@ func (n *Node) lendingProgram() string {
 
 // leads returns nil if the cluster has agreed that a node leads a split model.
 func (n *Node) leads(id cluster.NodeID, model string) error {
-	if w, ok := n.member.State().WantedModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
+	if w, ok := n.member.State().DesiredModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
 		return nil
 	}
 	return cluster.Explained(cluster.ErrNotAllowed, fmt.Sprintf("%s is not the head node of %s", n.nameOf(id), model))

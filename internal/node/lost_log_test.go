@@ -61,7 +61,7 @@ func TestARecoveredMachineThatLosesItsStateDoesNotLeadAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.Start()
-		awaitWanted(t, c, toRejoin, "since", a)
+		awaitDesired(t, c, toRejoin, "since", a)
 		awaitVoters(t, c, toGetAVote, nodes...)
 	})
 }

@@ -43,7 +43,7 @@ func TestAMachineGetsItsLostStateFromTheLeader(t *testing.T) {
 			t.Errorf("a machine that has just joined says %q", why)
 		}
 		place(t, a, "m")
-		awaitWanted(t, c, toSpread, "m", b)
+		awaitDesired(t, c, toSpread, "m", b)
 		b.Stop()
 		if err := os.RemoveAll(raftDir(b)); err != nil {
 			t.Fatal(err)

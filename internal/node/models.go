@@ -180,21 +180,21 @@ func (c clientModels) Delete(ctx context.Context, name string) ([]string, error)
 }
 
 // pullModel does what an operator wants of a model.
-func (n *Node) pullModel(ctx context.Context, name string, wish api.Download, progress func([]byte) error) error {
+func (n *Node) pullModel(ctx context.Context, name string, request api.Download, progress func([]byte) error) error {
 	if err := n.member.Check(); err != nil {
 		return err
 	}
 	if err := n.checkModelName(name); err != nil {
 		return err
 	}
-	req := models.Request{Name: name, Insecure: wish.Insecure, Replicas: wish.Replicas, Detach: !wish.Stream, Stopping: n.stopping.Load}
-	req.Here = wish.Replicas == nil && len(wish.Nodes) == 0 && len(wish.Labels) == 0 // as `ollama pull`
-	if len(wish.Nodes) > 0 {
-		nodes := nodeIDs(wish.Nodes)
+	req := models.Request{Name: name, Insecure: request.Insecure, Replicas: request.Replicas, Detach: !request.Stream, Stopping: n.stopping.Load}
+	req.Here = request.Replicas == nil && len(request.Nodes) == 0 && len(request.Labels) == 0 // as `ollama pull`
+	if len(request.Nodes) > 0 {
+		nodes := nodeIDs(request.Nodes)
 		req.Nodes = &nodes
 	}
-	if len(wish.Labels) > 0 {
-		req.Labels = &wish.Labels
+	if len(request.Labels) > 0 {
+		req.Labels = &request.Labels
 	}
 	n.wakeVoters(ctx)
 	return n.member.SpreadAfter(ctx, n.models.Pull(ctx, req, progress))

@@ -42,7 +42,7 @@ func restored(t *testing.T, c *clustertest.Cluster, others int) (a *clustertest.
 	}
 	c.AwaitWithin(toGetAVote, "the votes", func() bool { return a.View().Voters == others|1 })
 	place(t, a, "since")
-	awaitWanted(t, c, toSpread, "since", joined...)
+	awaitDesired(t, c, toSpread, "since", joined...)
 	for _, n := range append(joined, a) { // as in a power cut, so that no vote is handed over
 		n.Kill()
 		n.Stop()
@@ -63,9 +63,9 @@ func TestATokenBringsAMachineBackThatAnOldBackupDoesNotKnow(t *testing.T) {
 		if err := join(t, others[0], a); err != nil {
 			t.Fatal(err)
 		}
-		awaitWanted(t, c, toRejoin, "since", a, others[0])
+		awaitDesired(t, c, toRejoin, "since", a, others[0])
 		place(t, a, "after")
-		awaitWanted(t, c, toSpread, "after", others...)
+		awaitDesired(t, c, toSpread, "after", others...)
 	})
 }
 
@@ -77,9 +77,9 @@ func TestATokenBringsAMachineBackThatHasAnOldBackup(t *testing.T) {
 		if err := join(t, a, others[0]); err != nil {
 			t.Fatal(err)
 		}
-		awaitWanted(t, c, toRejoin, "since", a)
+		awaitDesired(t, c, toRejoin, "since", a)
 		place(t, a, "after")
-		awaitWanted(t, c, toSpread, "after", others...)
+		awaitDesired(t, c, toSpread, "after", others...)
 	})
 }
 
@@ -95,7 +95,7 @@ func TestTwoRecoveriesAtTheSameTimeGiveOneCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := three(t, c)
-		awaitWanted(t, c, toSpread, "m", nodes...)
+		awaitDesired(t, c, toSpread, "m", nodes...)
 		for _, n := range slices.Backward(nodes) {
 			n.Stop()
 		}
@@ -112,8 +112,8 @@ func TestTwoRecoveriesAtTheSameTimeGiveOneCluster(t *testing.T) {
 			return leader != "" && leaderOf(nodes[1]) == leader && leaderOf(nodes[2]) == leader && nodes[0].View().Voters == 3
 		})
 		place(t, nodes[0], "after")
-		awaitWanted(t, c, toSpread, "after", nodes...)
-		awaitWanted(t, c, toSpread, "m", nodes...)
+		awaitDesired(t, c, toSpread, "after", nodes...)
+		awaitDesired(t, c, toSpread, "m", nodes...)
 	})
 }
 
@@ -162,7 +162,7 @@ func TestRecoverAsksForTheMachineThatKnowsMost(t *testing.T) {
 		a, b, behind := nodes[0], nodes[1], nodes[2]
 		behind.Stop()
 		place(t, a, "since")
-		awaitWanted(t, c, toSpread, "since", b)
+		awaitDesired(t, c, toSpread, "since", b)
 		b.Stop() // before a, which hands nothing over then
 		a.Stop()
 		b.Start()
@@ -192,7 +192,7 @@ func TestTheOthersGoOnIfTheRecoveredMachineGetsAnOlderBackup(t *testing.T) {
 		b.Start()
 		awaitLeads(t, c, a)
 		place(t, a, "since")
-		awaitWanted(t, c, toRejoin, "since", b)
+		awaitDesired(t, c, toRejoin, "since", b)
 		b.Stop()
 		a.Stop()
 		restore()

@@ -24,12 +24,12 @@ func place(t *testing.T, n *clustertest.Node, name string) {
 }
 
 func wants(n *clustertest.Node, name string) bool {
-	_, ok := stateOf(n).WantedModel(name)
+	_, ok := stateOf(n).DesiredModel(name)
 	return ok
 }
 
-// awaitWanted waits until the nodes know of a model that was placed.
-func awaitWanted(t *testing.T, c *clustertest.Cluster, within time.Duration, name string, nodes ...*clustertest.Node) {
+// awaitDesired waits until the nodes know of a model that was placed.
+func awaitDesired(t *testing.T, c *clustertest.Cluster, within time.Duration, name string, nodes ...*clustertest.Node) {
 	t.Helper()
 	lacks := func(n *clustertest.Node) bool { return !wants(n, name) }
 	c.AwaitWithin(within, "the agreement on the model "+name, func() bool { return !slices.ContainsFunc(nodes, lacks) })
@@ -97,7 +97,7 @@ func TestLostMachinesThatComeBackTakeOverTheRecoveredCluster(t *testing.T) {
 		c.AwaitWithin(toRejoin, "both to follow the survivor", func() bool { return follows(a) && follows(b) })
 		c.AwaitWithin(toGetAVote, "three votes again", func() bool { return survivor.View().Voters == 3 })
 		place(t, a, "more")
-		awaitWanted(t, c, toSpread, "more", b, survivor)
+		awaitDesired(t, c, toSpread, "more", b, survivor)
 	})
 }
 
@@ -112,19 +112,19 @@ func TestAVoterFromABackupLosesNothingThatWasAgreedSince(t *testing.T) {
 			clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 				a, b := c.Add(), c.Add()
 				place(t, a, "before")
-				awaitWanted(t, c, toSpread, "before", b)
+				awaitDesired(t, c, toSpread, "before", b)
 				end(a)
 				restore := backUp(t, a)
 				a.Start()
 				c.AwaitWithin(toElect, "a leader", func() bool { return leaderOf(a) != "" })
 				place(t, a, "since")
-				awaitWanted(t, c, toRejoin, "since", b)
+				awaitDesired(t, c, toRejoin, "since", b)
 				end(a)
 				restore()
 				a.Start()
-				awaitWanted(t, c, toRejoin, "since", a, b)
+				awaitDesired(t, c, toRejoin, "since", a, b)
 				place(t, a, "after")
-				awaitWanted(t, c, toSpread, "after", b)
+				awaitDesired(t, c, toSpread, "after", b)
 			})
 		})
 	}

@@ -92,8 +92,8 @@ func endSplitOrphans(dataDir string, log *slog.Logger) error {
 }
 
 // borrow has another node lend memory.
-func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (split.Loan, error) {
-	l, err := lend.BorrowAsNewLead(ctx, n.host, lender, model, wish)
+func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, request cluster.LoanRequest) (split.Loan, error) {
+	l, err := lend.BorrowAsNewLead(ctx, n.host, lender, model, request)
 	if err != nil {
 		return split.Loan{}, err
 	}

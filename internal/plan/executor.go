@@ -31,8 +31,8 @@ const (
 	lastPause  = 5 * time.Minute
 )
 
-// errUnwanted ends a fetch of a model that is no longer wanted.
-var errUnwanted = errors.New("the model was deleted or replaced by another version")
+// errUndesired ends a fetch of a model that is no longer wanted.
+var errUndesired = errors.New("the model was deleted or replaced by another version")
 
 // executor carries out steps as long as this node leads.
 type executor struct {
@@ -129,21 +129,21 @@ func (e *executor) ended(now time.Time) (done, failed []placement.Action) {
 	return done, failed
 }
 
-// cancelUnwanted ends the fetching and loading of models that are no longer wanted, so that they can be removed.
-func (e *executor) cancelUnwanted() {
+// cancelUndesired ends the fetching and loading of models that are no longer wanted, so that they can be removed.
+func (e *executor) cancelUndesired() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	state := e.deps.State() // after the steps: everything that they began for is agreed in it
 	for _, a := range e.last {
 		if a.run != nil && a.step.Kind != placement.Remove && a.step.Kind != Treat && !wants(state, a.step.Action) {
-			a.run.cancel(errUnwanted)
+			a.run.cancel(errUndesired)
 		}
 	}
 }
 
 func wants(state *cluster.State, a placement.Action) bool {
-	w, wanted := state.WantedModel(a.Name)
-	return wanted && w.Digest == a.Digest
+	w, desired := state.DesiredModel(a.Name)
+	return desired && w.Digest == a.Digest
 }
 
 // begin carries out a step, unless another one for the same target is running. It returns the run that is under way; nil: this node leads no more.
@@ -169,10 +169,10 @@ func (e *executor) begin(s Step) *run {
 		defer cancel(nil)
 		err := e.do(ctx, s, func(record []byte) error { r.progress.Say(record); return nil })
 		defer close(r.done)
-		unwanted := errors.Is(err, errUnwanted) || errors.Is(context.Cause(ctx), errUnwanted)
+		undesired := errors.Is(err, errUndesired) || errors.Is(context.Cause(ctx), errUndesired)
 		switch {
-		case err != nil && unwanted:
-			r.err = errUnwanted
+		case err != nil && undesired:
+			r.err = errUndesired
 		case err != nil && errors.Is(context.Cause(ctx), errCancelled):
 			r.err = errCancelled
 		case err != nil && e.ctx.Err() != nil:
@@ -183,7 +183,7 @@ func (e *executor) begin(s Step) *run {
 		e.mu.Lock()
 		a.run, a.ended, a.err = nil, time.Now(), r.err
 		switch {
-		case unwanted:
+		case undesired:
 			delete(e.last, of) // it has not failed
 		case err != nil:
 			a.failed++
@@ -193,7 +193,7 @@ func (e *executor) begin(s Step) *run {
 			a.failed, a.loaded = 0, 0
 		}
 		e.mu.Unlock()
-		if err != nil && !unwanted && ctx.Err() == nil {
+		if err != nil && !undesired && ctx.Err() == nil {
 			what := "cannot change a node's models; will retry"
 			if s.Kind == Treat {
 				what = "a repair failed"
@@ -208,7 +208,7 @@ func (e *executor) begin(s Step) *run {
 func (e *executor) await(ctx context.Context, s Step, to func(record []byte) error) error {
 	for {
 		if s.Kind == placement.Fetch && !wants(e.deps.State(), s.Action) {
-			return errUnwanted // do not wait for another version of the model first
+			return errUndesired // do not wait for another version of the model first
 		}
 		r := e.begin(s)
 		if r == nil {
@@ -236,12 +236,12 @@ func (e *executor) do(ctx context.Context, s Step, to func(record []byte) error)
 	if s.Kind == placement.Fetch {
 		state := e.deps.State()
 		if !wants(state, s.Action) {
-			return errUnwanted // since a moment ago
+			return errUndesired // since a moment ago
 		}
 		if holdsVariant(e.deps.View(), s.Action) {
 			return nil // a node of 466aa22 asks for this step: it knows no variants
 		}
-		w, _ := state.WantedModel(s.Name)
+		w, _ := state.DesiredModel(s.Name)
 		s.Version = w.Version
 	}
 	return e.deps.Do(ctx, s, to)

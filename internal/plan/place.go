@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	placePath    = "/internal/models/place" // POST a cluster.Wish to the leader: cluster.Placed
+	placePath    = "/internal/models/place" // POST a cluster.PlaceRequest to the leader: cluster.Placed
 	stepPath     = "/internal/plan/step"    // POST a Step to the leader: a stream of its progress
 	placeTimeout = 30 * time.Second
 	askAgain     = 250 * time.Millisecond
@@ -24,9 +24,9 @@ const (
 // RegisterPeers adds the route by which other nodes ask this one as their leader.
 func (p *Planner) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+placePath, func(w http.ResponseWriter, r *http.Request) {
-		var wish cluster.Wish
-		if peercall.Read(w, r, peercall.Small, &wish) {
-			placed, err := p.place(r.Context(), wish)
+		var request cluster.PlaceRequest
+		if peercall.Read(w, r, peercall.Small, &request) {
+			placed, err := p.place(r.Context(), request)
 			peercall.Answer(w, placed, err)
 		}
 	})
@@ -68,11 +68,11 @@ func (p *Planner) await(ctx context.Context, s Step, to func(record []byte) erro
 
 // Place has the leader agree on a wish, choose the nodes and bring the model there. It returns when that has begun. If the answer of the leader is lost,
 // Place asks again: the same wish changes nothing the second time.
-func (p *Planner) Place(ctx context.Context, wish cluster.Wish) (cluster.Placed, error) {
+func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
 	defer cancel()
 	for {
-		placed, err := p.askLeader(ctx, wish)
+		placed, err := p.askLeader(ctx, request)
 		if !peercall.LeaderLost(err) || errors.Is(err, cluster.ErrNoQuorum) && !p.deps.View().Quorum {
 			return placed, err
 		}
@@ -84,7 +84,7 @@ func (p *Planner) Place(ctx context.Context, wish cluster.Wish) (cluster.Placed,
 	}
 }
 
-func (p *Planner) askLeader(ctx context.Context, wish cluster.Wish) (placed cluster.Placed, err error) {
+func (p *Planner) askLeader(ctx context.Context, request cluster.PlaceRequest) (placed cluster.Placed, err error) {
 	view := p.deps.View()
 	switch view.Leader {
 	case "":
@@ -100,9 +100,9 @@ func (p *Planner) askLeader(ctx context.Context, wish cluster.Wish) (placed clus
 		}
 		return placed, cluster.NoMajority(voters, up)
 	case p.deps.Self:
-		return p.place(ctx, wish)
+		return p.place(ctx, request)
 	}
-	if err := p.deps.Peers.Call(ctx, view.Leader, http.MethodPost, placePath, wish, &placed); err != nil {
+	if err := p.deps.Peers.Call(ctx, view.Leader, http.MethodPost, placePath, request, &placed); err != nil {
 		return cluster.Placed{}, err
 	}
 	peercall.CatchUp(ctx, p.deps.State, placed.Version) // so that the caller sees what it did
@@ -110,109 +110,109 @@ func (p *Planner) askLeader(ctx context.Context, wish cluster.Wish) (placed clus
 }
 
 // place does what Place promises, on the leader.
-func (p *Planner) place(ctx context.Context, wish cluster.Wish) (placed cluster.Placed, err error) {
+func (p *Planner) place(ctx context.Context, request cluster.PlaceRequest) (placed cluster.Placed, err error) {
 	if p.deps.View().Leader != p.deps.Self {
 		return placed, cluster.ErrNotLeader
 	}
-	name := wish.Place.Model
-	if wish.Place.Made && wish.Manifest != p.deps.Self { // that node has just made the model: its replica counts
-		p.deps.Refresh(ctx, wish.Manifest)
+	name := request.Place.Model
+	if request.Place.Made && request.Manifest != p.deps.Self { // that node has just made the model: its replica counts
+		p.deps.Refresh(ctx, request.Manifest)
 	}
 	view, state := p.deps.View(), p.deps.State()
-	if now := state.Models[cluster.CanonicalModel(name)]; wish.Deferred && now.Version != wish.Place.Seen {
+	if now := state.Models[cluster.CanonicalModel(name)]; request.Deferred && now.Version != request.Place.Seen {
 		return placed, fmt.Errorf("place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
 	}
-	in := placement.Input{View: view, Asked: wish.Asked, Puller: puller(wish), Runner: wish.Runner, Requires: wish.Requires, Awake: wish.Awake}
-	in.Requested = !wish.Awake && !wish.Update && (wish.Place.Digest != nil || wish.Strict || len(wish.Place.Also) > 0)
+	in := placement.Input{View: view, Asked: request.Asked, Puller: puller(request), Runner: request.Runner, Requires: request.Requires, Awake: request.Awake}
+	in.Requested = !request.Awake && !request.Update && (request.Place.Digest != nil || request.Strict || len(request.Place.Also) > 0)
 	steps := p.steps.Load()
 	if steps != nil {
 		in.Running = steps.running()
 	}
 	cfg := p.deps.Config()
-	if wish.Update {
+	if request.Update {
 		in.Now = time.Now()
 	} else {
 		cfg.RepairAfter = 0 // somebody asks for the model now: a replica on a dead node does not count
 	}
-	if split := wish.Place.Split; split != nil && *split && wish.Place.Nodes == nil {
-		if wish, err = spread(cfg, in, state, wish); err != nil {
+	if split := request.Place.Split; split != nil && *split && request.Place.Nodes == nil {
+		if request, err = spread(cfg, in, state, request); err != nil {
 			return placed, err
 		}
 	}
-	wanted, err := wantedAfter(state, wish.Place)
+	desired, err := desiredAfter(state, request.Place)
 	if err != nil {
 		return placed, err
 	}
-	nodes, refusals, err := placement.Choose(cfg, in, wanted, wish.Size, wish.Footprint)
-	if noRoom, is := errors.AsType[*placement.NoRoomError](err); is && wish.Update && noRoom.Later > 0 {
+	nodes, refusals, err := placement.Choose(cfg, in, desired, request.Size, request.Footprint)
+	if noRoom, is := errors.AsType[*placement.NoRoomError](err); is && request.Update && noRoom.Later > 0 {
 		err = nil // the nodes follow when they are back
 	}
 	// Only a user splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
-	_, managed := state.WantedModel(name)
-	hasCopies := wish.Update || managed && len(view.Replicas(name)) > 0
+	_, managed := state.DesiredModel(name)
+	hasCopies := request.Update || managed && len(view.Replicas(name)) > 0
 	var noSplit error // why several machines do not run the model together
-	if len(nodes) == 0 && !wish.Strict && len(wanted.Nodes) == 0 && !hasCopies {
-		if over, impossible := spread(cfg, in, state, wish); impossible == nil { // it fits nowhere whole
-			wish = over
-			if wanted, err = wantedAfter(state, wish.Place); err != nil {
+	if len(nodes) == 0 && !request.Strict && len(desired.Nodes) == 0 && !hasCopies {
+		if over, impossible := spread(cfg, in, state, request); impossible == nil { // it fits nowhere whole
+			request = over
+			if desired, err = desiredAfter(state, request.Place); err != nil {
 				return placed, err
 			}
-			nodes, refusals, err = placement.Choose(cfg, in, wanted, wish.Size, wish.Footprint)
+			nodes, refusals, err = placement.Choose(cfg, in, desired, request.Size, request.Footprint)
 		} else if errors.Is(impossible, cluster.ErrTooLarge) {
 			err, noSplit = impossible, impossible
 		}
 	}
-	if len(nodes) == 0 && !wish.Strict && in.Puller != "" {
-		nodes, refusals, err = chooseAnyway(cfg, in, wanted, wish)
+	if len(nodes) == 0 && !request.Strict && in.Puller != "" {
+		nodes, refusals, err = chooseAnyway(cfg, in, desired, request)
 	}
-	warnings := placement.Warnings(cfg, in, wanted, wish.Size, wish.Footprint, nodes)
+	warnings := placement.Warnings(cfg, in, desired, request.Size, request.Footprint, nodes)
 	if len(warnings) > 0 && noSplit != nil {
 		warnings = append(warnings, noSplit.Error())
 	}
 	for _, r := range refusals {
-		if slices.Contains(wish.Place.Also, r.Node) {
+		if slices.Contains(request.Place.Also, r.Node) {
 			return placed, fmt.Errorf("place model %s: cannot add a replica on %s: %s", name, r.Name, r.Why)
 		}
 	}
-	if err != nil && (wish.Strict || len(nodes) == 0) {
+	if err != nil && (request.Strict || len(nodes) == 0) {
 		return placed, err
 	}
-	if err := p.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: &wish.Place}); err != nil {
+	if err := p.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: &request.Place}); err != nil {
 		return placed, err
 	}
-	agreed, ok := p.deps.State().WantedModel(name)
+	agreed, ok := p.deps.State().DesiredModel(name)
 	if !ok {
 		return placed, fmt.Errorf("place model %s: the model was deleted", name)
 	}
 	for _, id := range nodes {
-		if steps != nil && !p.deps.View().Holds(id, wanted.Name, wanted.Digest) {
-			steps.begin(Step{Manifest: wish.Manifest, Action: placement.Action{
-				Kind: placement.Fetch, Node: id, Name: wanted.Name, Digest: wanted.Digest, Size: wish.Size, Why: "the placement asks for a replica there",
+		if steps != nil && !p.deps.View().Holds(id, desired.Name, desired.Digest) {
+			steps.begin(Step{Manifest: request.Manifest, Action: placement.Action{
+				Kind: placement.Fetch, Node: id, Name: desired.Name, Digest: desired.Digest, Size: request.Size, Why: "the placement asks for a replica there",
 			}})
 		}
 	}
-	if wanted.Replicas != cluster.EveryNode {
+	if desired.Replicas != cluster.EveryNode {
 		refusals = nil // nobody expects a replica on every node
 	}
 	return cluster.Placed{Nodes: nodes, Version: agreed.Version, Refusals: refusals, Warnings: warnings}, nil
 }
 
 // Without is placement.Without for what this node sees now.
-func (p *Planner) Without(w cluster.Wanted, id cluster.NodeID) (change *cluster.Place, possible bool) {
+func (p *Planner) Without(w cluster.Desired, id cluster.NodeID) (change *cluster.Place, possible bool) {
 	return placement.Without(p.deps.Config(), placement.Input{View: p.deps.View(), Now: time.Now()}, w, id)
 }
 
 // puller returns the machine through which a user pulls the model; "" if the wish is no pull.
-func puller(wish cluster.Wish) cluster.NodeID {
-	if wish.Place.Made || wish.Awake || wish.Update { // Awake: a machine that leaves hands its models over
+func puller(request cluster.PlaceRequest) cluster.NodeID {
+	if request.Place.Made || request.Awake || request.Update { // Awake: a machine that leaves hands its models over
 		return ""
 	}
-	return cmp.Or(wish.Asked, wish.Manifest)
+	return cmp.Or(request.Asked, request.Manifest)
 }
 
 // chooseAnyway chooses one machine for a pulled model that fits nowhere: an Ollama alone never refuses a pull for memory. It is the machine
 // where the user pulls. If that has no Ollama, it is the one with the most memory.
-func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wish cluster.Wish) (
+func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Desired, request cluster.PlaceRequest) (
 	nodes []cluster.NodeID, refusals []cluster.Refusal, err error,
 ) {
 	tried := []cluster.NodeID{in.Puller}
@@ -222,40 +222,40 @@ func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Wanted, wi
 		}
 	}
 	for _, in.Anyway = range tried {
-		if nodes, refusals, err = placement.Choose(cfg, in, w, wish.Size, wish.Footprint); len(nodes) > 0 {
+		if nodes, refusals, err = placement.Choose(cfg, in, w, request.Size, request.Footprint); len(nodes) > 0 {
 			break
 		}
 	}
 	return nodes, refusals, err
 }
 
-// wantedAfter returns what would be wanted of a model after a change.
-func wantedAfter(state *cluster.State, change cluster.Place) (cluster.Wanted, error) {
+// desiredAfter returns what would be wanted of a model after a change.
+func desiredAfter(state *cluster.State, change cluster.Place) (cluster.Desired, error) {
 	next, err := state.Apply(cluster.Command{At: time.Now(), Place: &change})
 	if err != nil {
-		return cluster.Wanted{}, err
+		return cluster.Desired{}, err
 	}
-	wanted, ok := next.WantedModel(change.Model)
+	desired, ok := next.DesiredModel(change.Model)
 	if !ok {
-		return wanted, fmt.Errorf("place model %s: %w", change.Model, cluster.ErrUnknownModel)
+		return desired, fmt.Errorf("place model %s: %w", change.Model, cluster.ErrUnknownModel)
 	}
-	return wanted, nil
+	return desired, nil
 }
 
 // spread returns the wish for a model that runs on several machines, with the one that leads them.
-func spread(cfg placement.Config, in placement.Input, state *cluster.State, wish cluster.Wish) (cluster.Wish, error) {
-	whole := wish.Place
+func spread(cfg placement.Config, in placement.Input, state *cluster.State, request cluster.PlaceRequest) (cluster.PlaceRequest, error) {
+	whole := request.Place
 	whole.Split = nil
-	wanted, err := wantedAfter(state, whole)
+	desired, err := desiredAfter(state, whole)
 	if err != nil {
-		return wish, err
+		return request, err
 	}
-	wanted.Nodes = nil
-	lead, err := placement.Lead(cfg, in, wanted, wish.Size, wish.Footprint)
+	desired.Nodes = nil
+	lead, err := placement.Lead(cfg, in, desired, request.Size, request.Footprint)
 	if err != nil {
-		return wish, err
+		return request, err
 	}
 	one, split := cluster.Replicas(1), true
-	wish.Place.Replicas, wish.Place.Nodes, wish.Place.Split = &one, &[]cluster.NodeID{lead}, &split
-	return wish, nil
+	request.Place.Replicas, request.Place.Nodes, request.Place.Split = &one, &[]cluster.NodeID{lead}, &split
+	return request, nil
 }

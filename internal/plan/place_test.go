@@ -26,7 +26,7 @@ func TestWhoWantsAModelThatFitsNowhereHearsHowMachinesRunItTogether(t *testing.T
 		},
 	})
 	two, other := cluster.Replicas(2), strings.Repeat("e", 64)
-	_, err := p.Place(t.Context(), cluster.Wish{Place: cluster.Place{Model: "big", Digest: &other, Replicas: &two}, Size: 24e9})
+	_, err := p.Place(t.Context(), cluster.PlaceRequest{Place: cluster.Place{Model: "big", Digest: &other, Replicas: &two}, Size: 24e9})
 	want := "big needs 24.0 GB of memory: studio has 16.0 GB of memory, and no other node lends it memory; closet has 16.0 GB of memory, and no other node lends it memory. " +
 		"It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 	if !errors.Is(err, cluster.ErrTooLarge) || err.Error() != want {
@@ -34,7 +34,7 @@ func TestWhoWantsAModelThatFitsNowhereHearsHowMachinesRunItTogether(t *testing.T
 	}
 }
 
-func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
+func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesDesired(t *testing.T) {
 	big := cluster.Model{Name: "big:latest", Digest: strings.Repeat("e", 64), Size: 24e9, Placed: true}
 	small, large := []*cluster.Node{node("a"), node("b")}, []*cluster.Node{node("c", big), node("d", big)}
 	for i := range 2 {
@@ -45,13 +45,13 @@ func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
 	view.Leader = "a"
 	state := cluster.NewState()
 	state.ClusterID, state.Members["a"], state.Members["b"] = "home", cluster.Member{ID: "a"}, cluster.Member{ID: "b"}
-	state.Models[big.Name] = cluster.Wanted{Name: big.Name, Digest: big.Digest, Replicas: 2}
+	state.Models[big.Name] = cluster.Desired{Name: big.Name, Digest: big.Digest, Replicas: 2}
 	p := New(Deps{
 		Self: "a", Config: func() placement.Config { return placement.Config{} },
 		State: func() *cluster.State { return state }, View: func() *cluster.View { return view },
 		Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
 	})
-	_, err := p.Place(t.Context(), cluster.Wish{Place: cluster.Place{Model: big.Name, Digest: &big.Digest}, Size: big.Size})
+	_, err := p.Place(t.Context(), cluster.PlaceRequest{Place: cluster.Place{Model: big.Name, Digest: &big.Digest}, Size: big.Size})
 	if err == nil || !strings.Contains(err.Error(), "c: is unreachable") {
 		t.Errorf("the pull ends with %v", err)
 	}
@@ -62,17 +62,17 @@ func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesWanted(t *testing.T) {
 
 func TestAUsersPullIsNeverRefusedForMemory(t *testing.T) {
 	for name, c := range map[string]struct {
-		wish cluster.Wish
-		want []cluster.NodeID // nil: refused
+		placeRequest cluster.PlaceRequest
+		want         []cluster.NodeID // nil: refused
 	}{
-		"it fits on another machine":      {cluster.Wish{Asked: "laptop", Size: 20e9}, []cluster.NodeID{"pc"}},
-		"it fits nowhere":                 {cluster.Wish{Asked: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
-		"ollamamax pull":                  {cluster.Wish{Manifest: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
-		"the machine has no engine":       {cluster.Wish{Asked: "door", Size: 40e9}, []cluster.NodeID{"pc"}},
-		"a machine hands its models over": {cluster.Wish{Manifest: "door", Awake: true, Size: 40e9}, nil},
-		"the system's disk is small":      {cluster.Wish{Asked: "laptop", Size: 200e9}, []cluster.NodeID{"laptop"}},
-		"the models' disk is too small":   {cluster.Wish{Asked: "laptop", Size: 600e9}, nil},
-		"two copies are ordered":          {cluster.Wish{Asked: "laptop", Size: 40e9, Strict: true}, nil},
+		"it fits on another machine":      {cluster.PlaceRequest{Asked: "laptop", Size: 20e9}, []cluster.NodeID{"pc"}},
+		"it fits nowhere":                 {cluster.PlaceRequest{Asked: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
+		"ollamamax pull":                  {cluster.PlaceRequest{Manifest: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
+		"the machine has no engine":       {cluster.PlaceRequest{Asked: "door", Size: 40e9}, []cluster.NodeID{"pc"}},
+		"a machine hands its models over": {cluster.PlaceRequest{Manifest: "door", Awake: true, Size: 40e9}, nil},
+		"the system's disk is small":      {cluster.PlaceRequest{Asked: "laptop", Size: 200e9}, []cluster.NodeID{"laptop"}},
+		"the models' disk is too small":   {cluster.PlaceRequest{Asked: "laptop", Size: 600e9}, nil},
+		"two copies are ordered":          {cluster.PlaceRequest{Asked: "laptop", Size: 40e9, Strict: true}, nil},
 	} {
 		door, laptop, pc := node("door"), node("laptop"), node("pc")
 		door.Engine, laptop.Memory.Total, pc.Memory.Total = nil, 8e9, 32e9
@@ -86,17 +86,17 @@ func TestAUsersPullIsNeverRefusedForMemory(t *testing.T) {
 			State: func() *cluster.State { return state }, View: func() *cluster.View { return view },
 			Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
 		})
-		c.wish.Place = cluster.Place{Model: "big", Digest: new(strings.Repeat("e", 64)), Replicas: new(cluster.Replicas(2))}
-		placed, err := p.Place(t.Context(), c.wish)
+		c.placeRequest.Place = cluster.Place{Model: "big", Digest: new(strings.Repeat("e", 64)), Replicas: new(cluster.Replicas(2))}
+		placed, err := p.Place(t.Context(), c.placeRequest)
 		if !slices.Equal(placed.Nodes, c.want) || (err != nil) != (c.want == nil) {
 			t.Errorf("%s: placed on %v: %v", name, placed.Nodes, err)
 		}
-		if c.wish.Size > 500e9 && !strings.Contains(err.Error(), "on the disk with the engine's models") {
+		if c.placeRequest.Size > 500e9 && !strings.Contains(err.Error(), "on the disk with the engine's models") {
 			t.Errorf("%s: the reason is missing: %v", name, err)
 		}
 		said := strings.Join(placed.Warnings, "\n")
 		warned := strings.Contains(said, "big may be too large for ") && strings.Contains(said, "engine.lend")
-		if warned != (err == nil && c.wish.Size > 32e9) {
+		if warned != (err == nil && c.placeRequest.Size > 32e9) {
 			t.Errorf("%s: the warnings are %q", name, said)
 		}
 	}

@@ -72,7 +72,7 @@ func (p *Planner) Lead(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 		}
-		steps.cancelUnwanted()
+		steps.cancelUndesired()
 		p.compare(steps, seen)
 		p.treatNext(steps)
 	}

@@ -26,11 +26,11 @@ func node(id string, models ...cluster.Model) *cluster.Node {
 }
 
 // lead has node a lead nodes that never change, until the test ends. Do carries out the steps. Forget makes the model unwanted.
-func lead(t *testing.T, w cluster.Wanted, nodes []*cluster.Node, do func(context.Context, Step) error) (p *Planner, forget func()) {
+func lead(t *testing.T, w cluster.Desired, nodes []*cluster.Node, do func(context.Context, Step) error) (p *Planner, forget func()) {
 	var state atomic.Pointer[cluster.State]
-	wanted := cluster.NewState()
-	wanted.Models["m:latest"] = w
-	state.Store(wanted)
+	desired := cluster.NewState()
+	desired.Models["m:latest"] = w
+	state.Store(desired)
 	p = New(Deps{
 		Remedies: func(_, _ []cluster.NodeID) ([]Step, bool) { return nil, false },
 		Log:      slog.New(slog.DiscardHandler), Self: "a", Config: func() placement.Config { return placement.Config{RepairAfter: time.Minute} },
@@ -56,18 +56,18 @@ func lead(t *testing.T, w cluster.Wanted, nodes []*cluster.Node, do func(context
 
 func TestWhatFailsOrDoesNotStayIsDoneLessAndLessOften(t *testing.T) {
 	for name, c := range map[string]struct {
-		wanted cluster.Wanted
-		nodes  []*cluster.Node
-		err    error
+		desired cluster.Desired
+		nodes   []*cluster.Node
+		err     error
 	}{
-		"a model that the engine unloads again": {cluster.Wanted{Name: "m", Digest: digest, Replicas: 1, Preload: true}, []*cluster.Node{node("a", cluster.Model{Name: "m:latest", Digest: digest})}, nil},
-		"a fetch that fails":                    {cluster.Wanted{Name: "m", Digest: digest, Replicas: 1}, []*cluster.Node{node("a")}, errors.New("no such model")},
+		"a model that the engine unloads again": {cluster.Desired{Name: "m", Digest: digest, Replicas: 1, Preload: true}, []*cluster.Node{node("a", cluster.Model{Name: "m:latest", Digest: digest})}, nil},
+		"a fetch that fails":                    {cluster.Desired{Name: "m", Digest: digest, Replicas: 1}, []*cluster.Node{node("a")}, errors.New("no such model")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var mu sync.Mutex
 				done := 0
-				lead(t, c.wanted, c.nodes, func(context.Context, Step) error {
+				lead(t, c.desired, c.nodes, func(context.Context, Step) error {
 					mu.Lock()
 					defer mu.Unlock()
 					done++
@@ -84,10 +84,10 @@ func TestWhatFailsOrDoesNotStayIsDoneLessAndLessOften(t *testing.T) {
 	}
 }
 
-func TestAFetchIsCancelledWhenItsModelIsNoLongerWantedAndHasNotFailed(t *testing.T) {
+func TestAFetchIsCancelledWhenItsModelIsNoLongerDesiredAndHasNotFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun := make(chan context.Context, 10)
-		p, forget := lead(t, cluster.Wanted{Name: "m", Digest: digest, Replicas: 1}, []*cluster.Node{node("a")}, func(ctx context.Context, _ Step) error {
+		p, forget := lead(t, cluster.Desired{Name: "m", Digest: digest, Replicas: 1}, []*cluster.Node{node("a")}, func(ctx context.Context, _ Step) error {
 			begun <- ctx
 			<-ctx.Done()
 			return ctx.Err()
@@ -103,10 +103,10 @@ func TestAFetchIsCancelledWhenItsModelIsNoLongerWantedAndHasNotFailed(t *testing
 		}
 		forget()
 		time.Sleep(2 * time.Second)
-		if !errors.Is(context.Cause(fetch), errUnwanted) {
+		if !errors.Is(context.Cause(fetch), errUndesired) {
 			t.Errorf("it goes on: %v", context.Cause(fetch))
 		}
-		if err := <-followed; !errors.Is(err, errUnwanted) {
+		if err := <-followed; !errors.Is(err, errUndesired) {
 			t.Errorf("who follows it hears %v", err)
 		}
 		if done, failed := p.steps.Load().ended(time.Now()); len(done)+len(failed) > 0 {
@@ -117,11 +117,11 @@ func TestAFetchIsCancelledWhenItsModelIsNoLongerWantedAndHasNotFailed(t *testing
 
 func TestACopyThatIsGoneFromARunningNodeIsMadeAgainOnlyAfterAWhile(t *testing.T) {
 	now := time.Now()
-	wanted := cluster.Wanted{Name: "m", Digest: digest, Replicas: 2, Version: 3}
+	desired := cluster.Desired{Name: "m", Digest: digest, Replicas: 2, Version: 3}
 	held := cluster.Model{Name: "m", Digest: digest, Placed: true}
 	input := func(nodes ...*cluster.Node) placement.Input {
 		s := cluster.NewState()
-		s.Models["m:latest"] = wanted
+		s.Models["m:latest"] = desired
 		return placement.Input{View: cluster.NewView("a", now, nodes), State: s, Now: now}
 	}
 	fetch := []placement.Action{{Kind: placement.Fetch, Node: "c", Name: "m", Digest: digest}}
@@ -131,7 +131,7 @@ func TestACopyThatIsGoneFromARunningNodeIsMadeAgainOnlyAfterAWhile(t *testing.T)
 	}{
 		"somebody deleted it with plain Ollama": {func(*placement.Input) {}, true},
 		"an operator wants more of them": {func(in *placement.Input) {
-			w := wanted
+			w := desired
 			w.Replicas, w.Version = 3, 4
 			in.State.Models["m:latest"] = w
 		}, false},

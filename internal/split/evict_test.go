@@ -21,7 +21,7 @@ func newCrowdedLead(t *testing.T) *lead {
 	}
 	s := cluster.NewState()
 	for _, name := range []string{"big:latest", "other:latest", "huge:latest"} {
-		s.Models[name] = cluster.Wanted{Name: name, Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"lead"}, Split: true}
+		s.Models[name] = cluster.Desired{Name: name, Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"lead"}, Split: true}
 		l.change("lead", func(n *cluster.Node) { n.Models = append(n.Models, cluster.Model{Name: name, Digest: digest}) })
 	}
 	lent := func() int64 {
@@ -37,11 +37,11 @@ func newCrowdedLead(t *testing.T) *lead {
 			}
 			return split.Plan{Parts: []split.Part{{Lender: "a", Layers: 4, Bytes: 1}}}, nil
 		},
-		Borrow: func(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (split.Loan, error) {
+		Borrow: func(ctx context.Context, lender cluster.NodeID, model string, asked cluster.LoanRequest) (split.Loan, error) {
 			if lent() > 0 {
 				return split.Loan{}, errors.New("nothing is left")
 			}
-			return l.borrow(ctx, lender, model, wish)
+			return l.borrow(ctx, lender, model, asked)
 		},
 	})
 	go l.Run(t.Context())

@@ -57,8 +57,8 @@ func (s *search) alone(reason string) Plan {
 }
 
 // askFor returns what to ask of the lender of a part.
-func (p Plan) askFor(part Part) cluster.LoanWish {
-	return cluster.LoanWish{Bytes: part.Bytes, Layers: part.Sizes, GPUs: maxLentDevices/len(p.Parts) - 1} // and its processor
+func (p Plan) askFor(part Part) cluster.LoanRequest {
+	return cluster.LoanRequest{Bytes: part.Bytes, Layers: part.Sizes, GPUs: maxLentDevices/len(p.Parts) - 1} // and its processor
 }
 
 // tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The lead's processor is no such

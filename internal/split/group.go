@@ -337,7 +337,7 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 
 // orWhole reports whether the usual engine gets the prompts while the model cannot be spread.
 func (g *group) orWhole() bool {
-	w, _ := g.deps.State().WantedModel(g.key)
+	w, _ := g.deps.State().DesiredModel(g.key)
 	return w.OrWhole
 }
 

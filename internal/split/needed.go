@@ -16,7 +16,7 @@ func Needed(v *cluster.View, s *cluster.State, model string) bool {
 		return false
 	}
 	own, has := v.SelfNode().Model(model)
-	if w, wanted := s.WantedModel(model); !has || wanted && (w.Digest != own.Digest || len(w.Nodes)+len(w.Also)+len(w.Labels) > 0) {
+	if w, desired := s.DesiredModel(model); !has || desired && (w.Digest != own.Digest || len(w.Nodes)+len(w.Also)+len(w.Labels) > 0) {
 		return false
 	}
 	if own.Footprint.CannotSpread(model) != nil {

@@ -11,7 +11,7 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 	const name = "big:latest"
 	type world struct {
 		self, other cluster.Node
-		wanted      map[string]cluster.Wanted
+		desired     map[string]cluster.Desired
 	}
 	for what, tc := range map[string]struct {
 		change func(*world)
@@ -32,13 +32,13 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 			w.self.Symptoms = []cluster.Symptom{{Class: cluster.ModelFails, Model: name}}
 		}, true},
 		"only Ollama reads it": {func(w *world) { w.self.Models[0].Footprint.OllamaOnly = "gptoss" }, false},
-		"a person placed it":   {func(w *world) { w.wanted[name] = cluster.Wanted{Digest: "d", Nodes: []cluster.NodeID{"self"}} }, false},
+		"a person placed it":   {func(w *world) { w.desired[name] = cluster.Desired{Digest: "d", Nodes: []cluster.NodeID{"self"}} }, false},
 		"it fails beside a card": {func(w *world) {
 			w.self.GPUs, w.self.Symptoms = []string{"NVIDIA"}, []cluster.Symptom{{Class: cluster.ModelFails, Model: name}}
 		}, true},
 	} {
 		s := cluster.NewState()
-		w := world{wanted: s.Models}
+		w := world{desired: s.Models}
 		w.self = cluster.Node{ID: "self", EngineState: cluster.EngineState{
 			Models: []cluster.Model{{Name: name, Digest: "d", Footprint: &cluster.Footprint{Weights: 24e9}}},
 		}}

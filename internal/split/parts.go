@@ -81,7 +81,7 @@ func (g *group) runPlan(plan Plan) error {
 }
 
 // borrow borrows the memory for a part. It waits long for a slow lender, but not for a dead one.
-func (g *group) borrow(lender cluster.NodeID, wish cluster.LoanWish) (Loan, error) {
+func (g *group) borrow(lender cluster.NodeID, asked cluster.LoanRequest) (Loan, error) {
 	ctx, cancel := context.WithTimeout(g.ctx, borrowTimeout)
 	defer cancel()
 	go func() {
@@ -93,7 +93,7 @@ func (g *group) borrow(lender cluster.NodeID, wish cluster.LoanWish) (Loan, erro
 		}
 		cancel()
 	}()
-	return g.deps.Borrow(ctx, lender, g.key, wish)
+	return g.deps.Borrow(ctx, lender, g.key, asked)
 }
 
 // environment returns what makes an Ollama, and the llama-server that it starts, use the loans at these addresses. Both take each device of a

@@ -34,7 +34,7 @@ type Deps struct {
 	// the View may not show yet, or would get them from evicted models.
 	Plan func(ctx context.Context, model cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (Plan, error)
 	// Borrow has another node lend memory for a model of this node.
-	Borrow func(ctx context.Context, lender cluster.NodeID, model string, wish cluster.LoanWish) (Loan, error)
+	Borrow func(ctx context.Context, lender cluster.NodeID, model string, asked cluster.LoanRequest) (Loan, error)
 	// Start returns an Ollama that can use the loans with these addresses, separated by commas. Its own data is in a folder of this name. Environment returns more
 	// variables for it, and needs this machine's GPUs. The Engine uses Answered and Elsewhere of
 	// observers. Its Run starts it.
@@ -96,21 +96,21 @@ func (r *Runner) Run(ctx context.Context) {
 	ticker := periodic.NewTicker(ctx, lookEvery)
 	defer ticker.Stop()
 	for {
-		wanted := r.wanted()
+		desired := r.desired()
 		r.mu.Lock()
 		for key, g := range r.groups {
-			if m, still := wanted[key]; !still || m.Digest != g.model.Digest {
+			if m, still := desired[key]; !still || m.Digest != g.model.Digest {
 				g.end()
 				if !g.ended() {
-					delete(wanted, key) // until the former engine has ended
+					delete(desired, key) // until the former engine has ended
 					continue
 				}
 				delete(r.groups, key)
 			} else {
-				delete(wanted, key)
+				delete(desired, key)
 			}
 		}
-		for key, m := range wanted {
+		for key, m := range desired {
 			g := newGroup(ctx, r.deps, key, m, r.all)
 			r.groups[key] = g
 			running.Go(g.run)
@@ -124,8 +124,8 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// wanted returns the split models that this node leads and whose files are here, by their canonical names.
-func (r *Runner) wanted() map[string]cluster.Model {
+// desired returns the split models that this node leads and whose files are here, by their canonical names.
+func (r *Runner) desired() map[string]cluster.Model {
 	models := map[string]cluster.Model{}
 	for key := range r.deps.State().Models {
 		if m, leads := r.leads(key); leads {
@@ -137,7 +137,7 @@ func (r *Runner) wanted() map[string]cluster.Model {
 
 // leads returns the model if this node leads it and has its files.
 func (r *Runner) leads(key string) (m cluster.Model, leads bool) {
-	w, ok := r.deps.State().WantedModel(key)
+	w, ok := r.deps.State().DesiredModel(key)
 	v := r.deps.View()
 	if self := v.SelfNode(); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{v.Self}) && self != nil {
 		m, leads = self.Model(key)

@@ -130,7 +130,7 @@ func newLead(t *testing.T) *lead {
 		Log: slog.New(slog.DiscardHandler), View: l.view, Unload: func(context.Context, string) error { return nil }, Changed: func() {}, Plan: l.plan, Borrow: l.borrow, Start: l.start, WakeLenders: l.wake,
 		State: func() *cluster.State {
 			s := cluster.NewState()
-			s.Models["big:latest"] = cluster.Wanted{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"lead"}, Split: true, OrWhole: l.orWhole.Load()}
+			s.Models["big:latest"] = cluster.Desired{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"lead"}, Split: true, OrWhole: l.orWhole.Load()}
 			return s
 		},
 	})
@@ -175,7 +175,7 @@ func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int
 	return p, nil
 }
 
-func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cluster.LoanWish) (split.Loan, error) {
+func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cluster.LoanRequest) (split.Loan, error) {
 	select {
 	case <-time.After(l.lends):
 	case <-ctx.Done():

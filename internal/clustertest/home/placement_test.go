@@ -62,8 +62,8 @@ func (h *home) checkDesiredReplicas(m *machine) {
 	for _, listed := range list.Models {
 		mod := h.models[strings.TrimSuffix(listed.Name, ":latest")]
 		wasAdopted := mod != nil && mod.wasAdopted
-		if listed.Wanted != nil && listed.Wanted.Replicas != defaultReplicas && !wasAdopted {
-			h.violate("the desired replicas have changed", "%s has %v on %s", listed.Name, listed.Wanted.Replicas, m.Name)
+		if listed.Desired != nil && listed.Desired.Replicas != defaultReplicas && !wasAdopted {
+			h.violate("the desired replicas have changed", "%s has %v on %s", listed.Name, listed.Desired.Replicas, m.Name)
 		}
 	}
 }

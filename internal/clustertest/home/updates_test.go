@@ -20,7 +20,7 @@ func (h *home) update(m *machine, mod *model) {
 		}
 	}
 	var before api.Model
-	if err := m.API().Get(h.t.Context(), "/api/v1/models/"+mod.name, &before); err == nil && before.Wanted == nil {
+	if err := m.API().Get(h.t.Context(), "/api/v1/models/"+mod.name, &before); err == nil && before.Desired == nil {
 		mod.wasAdopted = true
 	}
 	e := h.beginEdit(m, mod, "update")

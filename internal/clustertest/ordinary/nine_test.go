@@ -88,7 +88,7 @@ func pulled(t *testing.T, size int64, nodes ...*cluster.Node) cluster.Placed {
 		Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
 	})
 	place := cluster.Place{Model: "m", Digest: new(strings.Repeat("e", 64)), Replicas: new(cluster.Replicas(1))}
-	placed, err := leader.Place(t.Context(), cluster.Wish{Place: place, Size: size, Manifest: view.Self})
+	placed, err := leader.Place(t.Context(), cluster.PlaceRequest{Place: place, Size: size, Manifest: view.Self})
 	if err != nil {
 		t.Fatalf("a model of %s: %v", cluster.FormatSize(size), err)
 	}

@@ -110,8 +110,8 @@ func (o *operator) desiredReplicas(name string) (desired cluster.Replicas, err e
 		}
 		var wants cluster.Replicas
 		for _, model := range list.Models {
-			if model.Name == cluster.CanonicalModel(name) && model.Wanted != nil {
-				wants = model.Wanted.Replicas
+			if model.Name == cluster.CanonicalModel(name) && model.Desired != nil {
+				wants = model.Desired.Replicas
 			}
 		}
 		if i > 0 && wants != desired {

@@ -24,7 +24,7 @@ import (
 const (
 	firstFormat    = 1        // nobody has a priority; older versions read such a backup
 	priorityFormat = 2        // there are no settings
-	format         = 3        // raise it with each new field, also of cluster.Wanted and cluster.UserRights
+	format         = 3        // raise it with each new field, also of cluster.Desired and cluster.UserRights
 	maxSize        = 16 << 20 // bytes
 )
 
@@ -32,7 +32,7 @@ const (
 func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	b := api.Backup{
 		Format: firstFormat, ClusterID: s.ClusterID, MadeAt: now.UTC().Truncate(time.Second), Incarnation: s.Incarnation, Version: s.Version, Unconfirmed: !confirmed,
-		Models: []cluster.Wanted{}, Machines: map[cluster.NodeID]string{}, Users: []cluster.UserRights{},
+		Models: []cluster.Desired{}, Machines: map[cluster.NodeID]string{}, Users: []cluster.UserRights{},
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Models)) {
 		w := s.Models[key]

@@ -93,7 +93,7 @@ func encode(t *testing.T, b api.Backup) []byte {
 }
 
 func TestARestoreAdaptsModelsAndReplacesNone(t *testing.T) {
-	type W = cluster.Wanted
+	type W = cluster.Desired
 	for name, tc := range map[string]struct {
 		saved W
 		since []cluster.Command
@@ -135,7 +135,7 @@ func TestARestoreAdaptsModelsAndReplacesNone(t *testing.T) {
 
 func TestAModelThatAnOllamaHadBeforeComesBackFromItsRegistry(t *testing.T) {
 	old := clusterOf("old", "attic")
-	old.Models["m:latest"] = cluster.Wanted{Name: "m", Digest: one, Replicas: 1, Made: true}
+	old.Models["m:latest"] = cluster.Desired{Name: "m", Digest: one, Replicas: 1, Made: true}
 	b, s, view := Of(old, now, true), clusterOf("new", "attic"), cluster.NewView("new-attic", now, nil)
 	if lost := Lost(b, s, view); len(lost) != 1 || len(Lost(b, old, view)) != 0 {
 		t.Fatalf("lost: %+v", lost)
@@ -178,7 +178,7 @@ func TestUsersComeBackWithoutAccess(t *testing.T) {
 func TestALargeRestoreTakesEffectWholeOrNotAtAll(t *testing.T) {
 	old := must(t, clusterOf("old"), key("ann", cluster.RoleUser))
 	for i := range 1500 {
-		old.Models[fmt.Sprint("m:", i)] = cluster.Wanted{Name: fmt.Sprint("m:", i), Digest: one, Replicas: 1}
+		old.Models[fmt.Sprint("m:", i)] = cluster.Desired{Name: fmt.Sprint("m:", i), Digest: one, Replicas: 1}
 	}
 	b, s := Of(old, now, true), clusterOf("new")
 	parts, _ := restore(b, s)
@@ -243,7 +243,9 @@ func TestReadRefusesWhatIsNoWholeBackup(t *testing.T) {
 		"newer version":   func(b *api.Backup) { b.Format = format + 1 },
 		"name twice":      func(b *api.Backup) { b.Models = append(b.Models, b.Models...) },
 		"role is unknown": func(b *api.Backup) { b.Users = []cluster.UserRights{{Name: "ann", Role: "king"}} },
-		"it is deleted":   func(b *api.Backup) { b.Models = []cluster.Wanted{{Name: "m", Digest: one, Replicas: 1, Deleted: &now}} },
+		"it is deleted": func(b *api.Backup) {
+			b.Models = []cluster.Desired{{Name: "m", Digest: one, Replicas: 1, Deleted: &now}}
+		},
 	} {
 		forged := b
 		forge(&forged)

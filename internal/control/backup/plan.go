@@ -12,11 +12,11 @@ import (
 )
 
 // Lost returns the models of a backup that the cluster neither wants nor has. Only a registry can bring them back.
-func Lost(b api.Backup, s *cluster.State, v *cluster.View) []cluster.Wanted {
+func Lost(b api.Backup, s *cluster.State, v *cluster.View) []cluster.Desired {
 	held := heldDigests(v)
-	return slices.DeleteFunc(slices.Clone(b.Models), func(w cluster.Wanted) bool {
-		_, wanted := s.WantedModel(w.Name)
-		return wanted || held[w.Digest]
+	return slices.DeleteFunc(slices.Clone(b.Models), func(w cluster.Desired) bool {
+		_, desired := s.DesiredModel(w.Name)
+		return desired || held[w.Digest]
 	})
 }
 
@@ -72,7 +72,7 @@ func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
 		return nil
 	}
 	models, users := maps.Clone(s.Models), users(s, now)
-	maps.DeleteFunc(models, func(_ string, w cluster.Wanted) bool { return w.Deleted != nil })
+	maps.DeleteFunc(models, func(_ string, w cluster.Desired) bool { return w.Deleted != nil })
 	for _, w := range b.Models {
 		if key := cluster.CanonicalModel(w.Name); models[key].Digest == w.Digest {
 			delete(models, key)
@@ -120,18 +120,18 @@ type planner struct {
 }
 
 // model decides what happens to a model of the backup, and adapts w to this cluster.
-func (p planner) model(w *cluster.Wanted) (action, note string) {
+func (p planner) model(w *cluster.Desired) (action, note string) {
 	nodes, missing := p.machines(w.Nodes)
 	also, alsoMissing := p.machines(w.Also)
 	w.Nodes, w.Also = nodes, also
-	now, wanted := p.state.WantedModel(w.Name)
+	now, desired := p.state.DesiredModel(w.Name)
 	pull := "use `ollamamax pull " + w.Name + "`"
 	switch {
-	case wanted && now.Digest != w.Digest:
+	case desired && now.Digest != w.Digest:
 		return api.RestoreKeep, "the cluster has another model of this name now"
-	case wanted && !now.SameAs(*w):
+	case desired && !now.SameAs(*w):
 		return api.RestoreKeep, "has other settings now; in the backup: " + p.settings(*w)
-	case wanted:
+	case desired:
 		return api.RestoreKeep, ""
 	case len(nodes) == 0 && len(missing) > 0: // it may be private, or too large for the others
 		return api.RestoreSkip, "may only be on " + strings.Join(missing, ", ") + ": add a node of that name and restore again, or " + pull
@@ -185,7 +185,7 @@ func (p planner) machines(ids []cluster.NodeID) (found []cluster.NodeID, missing
 }
 
 // settings describes where a model should be, such as "replicas: 2, only on attic studio, pinned".
-func (p planner) settings(w cluster.Wanted) string {
+func (p planner) settings(w cluster.Desired) string {
 	text := "replicas: " + w.Replicas.String()
 	add := func(is bool, words string, ids ...cluster.NodeID) {
 		if is {

@@ -13,8 +13,8 @@ import (
 // Facts is what a node knows at one moment.
 type Facts struct {
 	View *cluster.View
-	// Wanted are the agreed models, as in cluster.State.
-	Wanted map[string]cluster.Wanted
+	// Desired are the agreed models, as in cluster.State.
+	Desired map[string]cluster.Desired
 	// LeastFormat is as in cluster.State.
 	LeastFormat int
 	// Uncopied are the models that need another copy, although the leader makes none.

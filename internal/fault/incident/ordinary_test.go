@@ -101,7 +101,7 @@ func TestAnOrdinaryHourIsNoFault(t *testing.T) {
 	}
 
 	// A large model is on its way for the rest of the hour. Another machine is taken out of the cluster.
-	w.wanted["large:latest"] = cluster.Wanted{Name: "large", Digest: digest[1:] + "c", Replicas: 2}
+	w.desired["large:latest"] = cluster.Desired{Name: "large", Digest: digest[1:] + "c", Replicas: 2}
 	w.node("attic").Fetches = []cluster.Fetch{{Name: "large", Digest: digest[1:] + "c"}}
 	w.removed["id-closet"] = true
 	if left := hour.Sub(w.now); left < 10*time.Minute {

@@ -11,7 +11,7 @@ func (f Facts) vanished() []*finding {
 	gone := newFinding(cluster.ReplicaVanished, "", nil)
 	for _, n := range f.View.Nodes {
 		for _, d := range n.Deletions {
-			w, known := f.Wanted[d.Name]
+			w, known := f.Desired[d.Name]
 			tooFew := known && w.Deleted == nil && len(f.View.Replicas(d.Name)) < w.Replicas.Of(len(f.View.Nodes))
 			if d.Kind == cluster.InDoubt && tooFew && !slices.Contains(gone.Models, d.Name) {
 				gone.Models = append(gone.Models, d.Name)

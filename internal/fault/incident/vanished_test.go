@@ -11,7 +11,7 @@ func TestADeletedLastReplicaIsANoticeOnlyInDoubt(t *testing.T) {
 	for kind, notices := range map[cluster.DeletionKind]int{cluster.ByOwner: 0, cluster.InDoubt: 1} {
 		n := &cluster.Node{ID: "a", Name: "a", Deletions: []cluster.Deletion{{Name: "m:latest", Kind: kind}}}
 		f := Facts{View: cluster.NewView("a", time.Time{}, []*cluster.Node{n})}
-		f.Wanted = map[string]cluster.Wanted{"m:latest": {Digest: "d", Replicas: 1}}
+		f.Desired = map[string]cluster.Desired{"m:latest": {Digest: "d", Replicas: 1}}
 		if len(f.copies(nil)) > 0 || len(f.vanished()) != notices {
 			t.Errorf("%s: %d faults, %d notices", kind, len(f.copies(nil)), len(f.vanished()))
 		}

@@ -50,7 +50,7 @@ func (f Facts) quorum(away []*finding) []*finding {
 func (f Facts) copies(away []*finding) []*finding {
 	missing := newFinding(cluster.ReplicaMissing, "", nil)
 	missing.after = f.RepairAfter + time.Minute
-	for key, w := range f.Wanted {
+	for key, w := range f.Desired {
 		good := slices.ContainsFunc(f.View.Replicas(key), func(r cluster.Replica) bool {
 			return r.Model.Of() != "" && !r.Model.Damaged // another version serves until the wanted one is there
 		})

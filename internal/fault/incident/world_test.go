@@ -16,7 +16,7 @@ var digest = strings.Repeat("a", 64)
 type world struct {
 	now     time.Time
 	nodes   []*cluster.Node
-	wanted  map[string]cluster.Wanted
+	desired map[string]cluster.Desired
 	waiting []Waiting
 	missing []string
 	quorum  bool
@@ -30,7 +30,7 @@ type world struct {
 
 func newWorld(names ...string) *world {
 	w := &world{now: noon, quorum: true, removed: map[cluster.NodeID]bool{}, book: newBook(), engines: versions{},
-		wanted: map[string]cluster.Wanted{"shared:latest": {Name: "shared", Digest: digest, Replicas: 2}}}
+		desired: map[string]cluster.Desired{"shared:latest": {Name: "shared", Digest: digest, Replicas: 2}}}
 	for _, name := range names {
 		w.nodes = append(w.nodes, &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Role: cluster.Voter, Boot: 1,
 			EngineState: cluster.EngineState{
@@ -74,7 +74,7 @@ func (w *world) facts() Facts {
 	v.Quorum, v.Voters = w.quorum, voters
 	w.engines.note(v, w.now)
 	return Facts{now: w.now, closed: w.book.closed, versions: w.engines,
-		View: v, Relays: w.relays, Wanted: w.wanted, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
+		View: v, Relays: w.relays, Desired: w.desired, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
 }
 
 // pass lets the time pass in which nothing else changes.

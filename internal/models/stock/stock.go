@@ -44,7 +44,7 @@ type Deps struct {
 	// Apart tells whether the engine is known to run in a container or on another machine. Nil: the folder that the engine names is its own.
 	Apart func() bool
 	// Export has the engine push a model, of which only the wanted blobs cross, and returns its manifest.
-	Export func(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error)
+	Export func(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error)
 	// Checks tells whether blobs are checked for damage.
 	Checks func() bool
 	// Changed is called when a blob was found to be damaged, or is not damaged any more.
@@ -258,14 +258,14 @@ func parse(data []byte) (Model, error) {
 }
 
 // Push has the engine push a model, of which only the wanted blobs cross, and returns its manifest.
-func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error) {
+func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error) {
 	select {
 	case s.pushing <- struct{}{}:
 		defer func() { <-s.pushing }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	data, err := s.deps.Export(ctx, name, model, wanted...)
+	data, err := s.deps.Export(ctx, name, model, desired...)
 	if err != nil {
 		return nil, err
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
-// ErrUnwanted ends a Supply that nobody needs any more.
-var ErrUnwanted = errors.New("it is no longer needed")
+// ErrUndesired ends a Supply that nobody needs any more.
+var ErrUndesired = errors.New("it is no longer needed")
 
 // Deps is what a Supplier needs of its node. All functions may be called from many goroutines.
 type Deps struct {
@@ -104,7 +104,7 @@ func (x *Supplier) Get(b manifest.Blob, origin manifest.Name) (s *Supply, done f
 		used()
 		x.mu.Lock()
 		if s.users--; s.users == 0 {
-			s.cancel(ErrUnwanted)
+			s.cancel(ErrUndesired)
 		}
 		last := x.forget(s)
 		x.mu.Unlock()

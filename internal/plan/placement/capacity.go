@@ -90,7 +90,7 @@ func (p *planner) diskShortage(n *cluster.Node, digest string) *shortage {
 
 // fitsNoDisk returns a cluster.ErrTooLarge if a model is too large for the disk of every node that could otherwise fetch it now, and else nil.
 // It names only the node that lacks the least.
-func (p *planner) fitsNoDisk(w cluster.Wanted, all []*candidate) error {
+func (p *planner) fitsNoDisk(w cluster.Desired, all []*candidate) error {
 	var closest *shortage
 	for _, c := range all {
 		if c.excluded || !c.available {

@@ -11,10 +11,10 @@ import (
 
 // NoRoomError says that fewer nodes than wanted can hold a model.
 type NoRoomError struct {
-	Model  string
-	Wanted cluster.Replicas
-	Room   int // how many nodes can hold it
-	Later  int // how many more have an outdated replica, and can take the model when they are available again
+	Model   string
+	Desired cluster.Replicas
+	Room    int // how many nodes can hold it
+	Later   int // how many more have an outdated replica, and can take the model when they are available again
 	// Refusals say why the other nodes cannot, in the order of the View. If only some nodes may hold the model, the others are left out.
 	Refusals []cluster.Refusal
 }
@@ -27,10 +27,10 @@ func (e *NoRoomError) Unwrap() error { return cluster.ErrContradiction }
 
 func (e *NoRoomError) Error() string {
 	var b strings.Builder
-	if e.Wanted == cluster.EveryNode {
+	if e.Desired == cluster.EveryNode {
 		fmt.Fprintf(&b, "place model %s: no node can hold it", e.Model)
 	} else {
-		fmt.Fprintf(&b, "place model %s: desired replicas: %d, nodes that can hold one: %d", e.Model, e.Wanted, e.Room)
+		fmt.Fprintf(&b, "place model %s: desired replicas: %d, nodes that can hold one: %d", e.Model, e.Desired, e.Room)
 	}
 	separator := ":"
 	for i, r := range e.Refusals {
@@ -52,46 +52,46 @@ func (e *NoRoomError) Error() string {
 // Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than wanted can hold the model, or
 // if a model for every node fits nowhere. It is a cluster.ErrTooLarge instead if no nodes are named and every disk is too small.
 // Choose needs neither State nor times in the Input.
-func Choose(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
-	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
-	chosen, all := p.choose(cluster.CanonicalModel(wanted.Name), wanted)
+func Choose(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
+	p := plannerFor(cfg, in, desired.Digest, size, footprint)
+	chosen, all := p.choose(cluster.CanonicalModel(desired.Name), desired)
 	for _, c := range chosen {
 		if !c.postponed {
 			nodes = append(nodes, c.node.ID)
 		}
 	}
 	for _, c := range all {
-		if c.refusal != "" && (len(wanted.Nodes) == 0 || slices.Contains(wanted.Nodes, c.node.ID)) {
+		if c.refusal != "" && (len(desired.Nodes) == 0 || slices.Contains(desired.Nodes, c.node.ID)) {
 			refusals = append(refusals, cluster.Refusal{Node: c.node.ID, Name: cmp.Or(c.node.Name, string(c.node.ID)), Why: c.refusal})
 		}
 	}
-	for _, id := range slices.Concat(wanted.Nodes, wanted.Also) {
+	for _, id := range slices.Concat(desired.Nodes, desired.Also) {
 		if p.in.View.Node(id) == nil {
 			refusals = append(refusals, cluster.Refusal{Node: id, Name: string(id), Why: "is not known to the cluster"})
 		}
 	}
-	if len(chosen) == 0 && len(wanted.Nodes) == 0 {
-		if err := p.fitsNoDisk(wanted, all); err != nil {
+	if len(chosen) == 0 && len(desired.Nodes) == 0 {
+		if err := p.fitsNoDisk(desired, all); err != nil {
 			return nil, refusals, err
 		}
 	}
-	if len(chosen) < minReplicas(wanted) || len(nodes) == 0 {
-		err = &NoRoomError{Model: wanted.Name, Wanted: wanted.Replicas, Room: len(nodes), Later: followLater(all), Refusals: refusals}
+	if len(chosen) < minReplicas(desired) || len(nodes) == 0 {
+		err = &NoRoomError{Model: desired.Name, Desired: desired.Replicas, Room: len(nodes), Later: followLater(all), Refusals: refusals}
 	}
 	return nodes, refusals, err
 }
 
 // Warnings returns a sentence for each of the nodes that gets a model although it has too little memory, and one about the
 // Ollamas that are too old for it. The other arguments are as for Choose.
-func Warnings(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint, nodes []cluster.NodeID) (all []string) {
-	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
+func Warnings(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint, nodes []cluster.NodeID) (all []string) {
+	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	for _, id := range nodes {
 		n := p.in.View.Node(id)
-		if why := p.memoryRefusal(n, wanted.Digest); why != "" && !wanted.Split && !p.in.View.Holds(id, wanted.Name, wanted.Digest) {
-			all = append(all, fmt.Sprintf("%s may be too large for %s: it %s", wanted.Name, n.Name, why))
+		if why := p.memoryRefusal(n, desired.Digest); why != "" && !desired.Split && !p.in.View.Holds(id, desired.Name, desired.Digest) {
+			all = append(all, fmt.Sprintf("%s may be too large for %s: it %s", desired.Name, n.Name, why))
 		}
 	}
-	return append(all, p.upgradeWarnings(wanted)...)
+	return append(all, p.upgradeWarnings(desired)...)
 }
 
 // plannerFor returns a planner that knows a model which no node may hold yet.
@@ -106,7 +106,7 @@ func plannerFor(cfg Config, in Input, digest string, size int64, footprint *clus
 	return p
 }
 
-func minReplicas(w cluster.Wanted) int {
+func minReplicas(w cluster.Desired) int {
 	if w.Replicas == cluster.EveryNode {
 		return 1
 	}
@@ -144,7 +144,7 @@ type candidate struct {
 }
 
 // isNamed reports whether an operator has asked for the model on this very node.
-func (c *candidate) isNamed(w cluster.Wanted) bool {
+func (c *candidate) isNamed(w cluster.Desired) bool {
 	isConfirmed := c.replica != nil && w.HasConsent(c.node.ID, c.replica.Model)
 	return c.required || slices.Contains(w.Nodes, c.node.ID) || isConfirmed
 }
@@ -154,13 +154,13 @@ func (c *candidate) isNamed(w cluster.Wanted) bool {
 // Nodes in Wanted.Also come first, then nodes that hold the model, then nodes that need to fetch the least. Among equals, the replicas are spread over zones,
 // racks and hosts; then the score decides. The result has the wanted number of nodes, or fewer if the others cannot hold the model. For a pinned model,
 // every node with another digest of the name is added: its replica is replaced and not removed. See also withUpdates.
-func (p *planner) choose(key string, w cluster.Wanted) (chosen, all []*candidate) {
+func (p *planner) choose(key string, w cluster.Desired) (chosen, all []*candidate) {
 	all = p.candidates(key, w)
 	return pick(all, w), all
 }
 
 // pick is choose for nodes that are rated already.
-func pick(all []*candidate, w cluster.Wanted) (chosen []*candidate) {
+func pick(all []*candidate, w cluster.Desired) (chosen []*candidate) {
 	var able []*candidate
 	for _, c := range all {
 		if c.refusal == "" {
@@ -191,7 +191,7 @@ func pick(all []*candidate, w cluster.Wanted) (chosen []*candidate) {
 	return withUpdates(chosen, able, &rank)
 }
 
-func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
+func (p *planner) candidates(key string, w cluster.Desired) []*candidate {
 	replicas := map[*cluster.Node]*cluster.Replica{}
 	for _, r := range p.in.View.Replicas(key) {
 		if isManaged(r) {
@@ -241,7 +241,7 @@ func (p *planner) candidates(key string, w cluster.Wanted) []*candidate {
 }
 
 // spareBatteries refuses the nodes on battery if enough other nodes can hold the model.
-func spareBatteries(all []*candidate, w cluster.Wanted) {
+func spareBatteries(all []*candidate, w cluster.Desired) {
 	others := 0
 	for _, c := range all {
 		if c.refusal == "" && !c.unplugged {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAModelThatFitsNoDiskIsRefusedInOneSentence(t *testing.T) {
-	choose := func(w cluster.Wanted, nodes ...*cluster.Node) error {
+	choose := func(w cluster.Desired, nodes ...*cluster.Node) error {
 		_, _, err := placement.Choose(placement.Config{DiskReserve: gb}, input(w, nodes...), w, 40*gb, nil)
 		return err
 	}

@@ -12,7 +12,7 @@ const whyFaster = "the model is in use, and runs much faster on this node"
 func (a Action) Repairs() bool { return a.Kind == Fetch && a.Why != whyFaster && a.Why != whyNights }
 
 // followHardware plans to copy a model in use to a much faster node. A later plan removes the slowest replica as a surplus.
-func (p *planner) followHardware(key string, w cluster.Wanted) {
+func (p *planner) followHardware(key string, w cluster.Desired) {
 	if w.Pin || w.Split || !p.inUse(key) || !p.mayCopyNow(key, w) {
 		return
 	}
@@ -45,7 +45,7 @@ func (p *planner) followHardware(key string, w cluster.Wanted) {
 }
 
 // mayCopyNow reports whether a copy that is no repair can begin: nothing else happens to the model, and a node can send it.
-func (p *planner) mayCopyNow(key string, w cluster.Wanted) bool {
+func (p *planner) mayCopyNow(key string, w cluster.Desired) bool {
 	sources, _ := p.sources(w.Digest)
 	if len(sources) == 1 && p.isBusySource(sources[0], w.Digest) {
 		return false

@@ -14,12 +14,12 @@ type Verdict struct {
 }
 
 // Fit returns the memory that a model needs, and a verdict for each node of the View. The arguments are as for Choose.
-func Fit(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (memory int64, verdicts []Verdict) {
-	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
-	for _, c := range p.candidates(cluster.CanonicalModel(wanted.Name), wanted) {
+func Fit(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (memory int64, verdicts []Verdict) {
+	p := plannerFor(cfg, in, desired.Digest, size, footprint)
+	for _, c := range p.candidates(cluster.CanonicalModel(desired.Name), desired) {
 		verdicts = append(verdicts, Verdict{Node: c.node, Holds: c.holding == holdsModel, Why: c.refusal})
 	}
-	return p.memoryNeeded(wanted.Digest), verdicts
+	return p.memoryNeeded(desired.Digest), verdicts
 }
 
 // OnlyCopies returns the canonical names of the models that one machine alone has, although another one could take a copy now. It leaves
@@ -33,11 +33,11 @@ func OnlyCopies(cfg Config, in Input) (names []string) {
 		}
 		for _, m := range n.Models {
 			key := cluster.CanonicalModel(m.Name)
-			_, managed := in.State.WantedModel(key)
+			_, managed := in.State.DesiredModel(key)
 			if managed || m.Damaged || cluster.CloudModel(key) || len(in.View.Holders(key)) > 1 {
 				continue
 			}
-			if slices.ContainsFunc(p.candidates(key, cluster.Wanted{Name: m.Name, Digest: m.Digest}), couldTake) {
+			if slices.ContainsFunc(p.candidates(key, cluster.Desired{Name: m.Name, Digest: m.Digest}), couldTake) {
 				names = append(names, key)
 			}
 		}

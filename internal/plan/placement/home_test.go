@@ -26,7 +26,7 @@ func TestReplicasInAHome(t *testing.T) {
 	laptop := func(c ...change) *cluster.Node { return node("laptop", append(c, server, nightly)...) }
 	pc := func(c ...change) *cluster.Node { return node("pc", append(c, oneGPU(24*gb, 24*gb), nightly)...) }
 	for name, c := range map[string]struct {
-		want  cluster.Wanted
+		want  cluster.Desired
 		nodes nodes
 		plan  string
 	}{

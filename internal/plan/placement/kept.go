@@ -16,7 +16,7 @@ type Leftover struct {
 
 // Kept returns the replicas that stay although the nodes, labels or number of replicas of a placement exclude them. It describes the state
 // after the chosen nodes have received the model, and follows the rules of planner.removeSurplus.
-func Kept(cfg Config, in Input, w cluster.Wanted) (kept []Leftover) {
+func Kept(cfg Config, in Input, w cluster.Desired) (kept []Leftover) {
 	p, key := newPlanner(cfg, in), cluster.CanonicalModel(w.Name)
 	chosen, all := p.choose(key, w)
 	ollamaKeepsOne := slices.ContainsFunc(chosen, func(c *candidate) bool { return isOllama(c.node) })
@@ -44,7 +44,7 @@ func Kept(cfg Config, in Input, w cluster.Wanted) (kept []Leftover) {
 }
 
 // whyKept says why no plan removes a replica that was not chosen; "" if a plan does.
-func whyKept(r cluster.Replica, w cluster.Wanted, ollamaKeepsOne bool) (why string, removable bool) {
+func whyKept(r cluster.Replica, w cluster.Desired, ollamaKeepsOne bool) (why string, removable bool) {
 	byUser := r.Model.AddedByUser()
 	switch {
 	case byUser && !r.Is(w.Digest):
@@ -65,7 +65,7 @@ func whyKept(r cluster.Replica, w cluster.Wanted, ollamaKeepsOne bool) (why stri
 
 // Without returns the change to a placement that keeps the cluster from replacing the replica on a node. The change is nil if the placement
 // needs none. Possible is false if the placement allows none of the remaining replicas.
-func Without(cfg Config, in Input, w cluster.Wanted, id cluster.NodeID) (change *cluster.Place, possible bool) {
+func Without(cfg Config, in Input, w cluster.Desired, id cluster.NodeID) (change *cluster.Place, possible bool) {
 	var remaining cluster.Replicas
 	for _, c := range newPlanner(cfg, in).candidates(cluster.CanonicalModel(w.Name), w) {
 		switch {

@@ -13,7 +13,7 @@ import (
 func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 	const byUser = "a: it was added by a user (true)"
 	for name, tc := range map[string]struct {
-		w    cluster.Wanted
+		w    cluster.Desired
 		a, b *cluster.Node
 		want string
 	}{
@@ -51,7 +51,7 @@ func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 
 func TestWithoutKeepsARemovedReplicaFromComingBack(t *testing.T) {
 	for name, tc := range map[string]struct {
-		w    cluster.Wanted
+		w    cluster.Desired
 		c    *cluster.Node // a and b have the model, and a loses it
 		want string
 	}{

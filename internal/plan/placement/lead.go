@@ -10,16 +10,16 @@ import (
 
 // Lead returns the node that should lead a model which runs on several machines: it holds the files, and others lend it memory (cluster.Node.Lends). Size and
 // footprint are as for Choose. Lead only compares sums. The lead itself plans with the sizes of the layers when it has the files.
-func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
-	p := plannerFor(cfg, in, wanted.Digest, size, footprint)
-	d := p.digest(wanted.Digest)
-	wanted.Split = true
-	_, all := p.choose(cluster.CanonicalModel(wanted.Name), wanted)
+func Lead(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
+	p := plannerFor(cfg, in, desired.Digest, size, footprint)
+	d := p.digest(desired.Digest)
+	desired.Split = true
+	_, all := p.choose(cluster.CanonicalModel(desired.Name), desired)
 	var rank ranking
 	slices.SortFunc(all, rank.compare)
-	need, why := p.memoryNeeded(wanted.Digest), []string{}
-	if err := d.footprint.CannotSpread(wanted.Name); err != nil {
-		return "", cluster.Explained(cluster.ErrTooLarge, fmt.Sprintf("%s needs %s of memory. %v", wanted.Name, cluster.FormatSize(need), err))
+	need, why := p.memoryNeeded(desired.Digest), []string{}
+	if err := d.footprint.CannotSpread(desired.Name); err != nil {
+		return "", cluster.Explained(cluster.ErrTooLarge, fmt.Sprintf("%s needs %s of memory. %v", desired.Name, cluster.FormatSize(need), err))
 	}
 	kind, advice := cluster.ErrContradiction, ""
 	for _, c := range all {
@@ -55,5 +55,5 @@ func Lead(cfg Config, in Input, wanted cluster.Wanted, size int64, footprint *cl
 			kind, advice = cluster.ErrTooLarge, ". It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 		}
 	}
-	return "", cluster.Explained(kind, fmt.Sprintf("%s needs %s of memory: %s%s", wanted.Name, cluster.FormatSize(need), strings.Join(why, "; "), advice))
+	return "", cluster.Explained(kind, fmt.Sprintf("%s needs %s of memory: %s%s", desired.Name, cluster.FormatSize(need), strings.Join(why, "; "), advice))
 }

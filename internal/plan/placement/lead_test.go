@@ -33,7 +33,7 @@ func TestAModelThatFitsNowhereGetsALeadWithEnoughLentMemory(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			view := cluster.NewView("a", now, tc.nodes)
-			got, err := placement.Lead(placement.Config{}, placement.Input{View: view, Now: now}, cluster.Wanted{Name: "m", Digest: right, Replicas: 1}, 40*gb, nil)
+			got, err := placement.Lead(placement.Config{}, placement.Input{View: view, Now: now}, cluster.Desired{Name: "m", Digest: right, Replicas: 1}, 40*gb, nil)
 			if got != tc.want || (err == nil) != (tc.says == "") || err != nil && !strings.Contains(err.Error(), tc.says) {
 				t.Errorf("%q leads: %v", got, err)
 			}
@@ -43,8 +43,8 @@ func TestAModelThatFitsNowhereGetsALeadWithEnoughLentMemory(t *testing.T) {
 
 func TestAModelThatLlamaCppCannotReadGetsNoLead(t *testing.T) {
 	view := cluster.NewView("a", now, []*cluster.Node{node("a", memory(16*gb, 12*gb)), node("b", memory(32*gb, 30*gb), lends(30*gb))})
-	wanted, footprint := cluster.Wanted{Name: "m", Digest: right, Replicas: 1}, &cluster.Footprint{OllamaOnly: "gptoss"}
-	got, err := placement.Lead(placement.Config{}, placement.Input{View: view, Now: now}, wanted, 40*gb, footprint)
+	desired, footprint := cluster.Desired{Name: "m", Digest: right, Replicas: 1}, &cluster.Footprint{OllamaOnly: "gptoss"}
+	got, err := placement.Lead(placement.Config{}, placement.Input{View: view, Now: now}, desired, 40*gb, footprint)
 	if err == nil || !strings.Contains(err.Error(), "gptoss") {
 		t.Errorf("%q leads: %v", got, err)
 	}

@@ -131,11 +131,11 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 
 // placeMany puts models of 4 GB on the first node. Each is wanted with that many replicas.
 func placeMany(models int, replicas cluster.Replicas, nodes ...*cluster.Node) placement.Input {
-	in := input(cluster.Wanted{}, nodes...)
+	in := input(cluster.Desired{}, nodes...)
 	for i := range models {
 		name, digest := fmt.Sprintf("m%02d:latest", i), fmt.Sprintf("%064d", i)
 		named(name, digest, 4*gb)(nodes[0])
-		in.State.Models[name] = cluster.Wanted{Name: name, Digest: digest, Replicas: replicas}
+		in.State.Models[name] = cluster.Desired{Name: name, Digest: digest, Replicas: replicas}
 	}
 	in.View = cluster.NewView("a", now, nodes)
 	return in
@@ -267,14 +267,14 @@ func TestAnEmptyViewAndZeroValuesPlanNothingAndDoNotPanic(t *testing.T) {
 		t.Errorf("plan of nothing: %v", plan)
 	}
 	expect(t, input(want(3)))
-	if got, _, err := placement.Choose(placement.Config{}, placement.Input{}, cluster.Wanted{}, 0, nil); len(got) != 0 || err == nil {
+	if got, _, err := placement.Choose(placement.Config{}, placement.Input{}, cluster.Desired{}, 0, nil); len(got) != 0 || err == nil {
 		t.Errorf("chosen %v, error %v", got, err)
 	}
 	if got, _, err := placement.Choose(placement.Config{}, placement.Input{View: &cluster.View{}}, want(cluster.EveryNode), 0, nil); len(got) != 0 || err == nil || strings.HasSuffix(err.Error(), ":") {
 		t.Errorf("chosen %v, error %v", got, err)
 	}
 	expect(t, input(want(1), &cluster.Node{}, &cluster.Node{ID: "b", EngineState: cluster.EngineState{Engine: &cluster.Engine{}}}))
-	in := input(cluster.Wanted{Name: "M"}, node("a"), node("b", with("")))
+	in := input(cluster.Desired{Name: "M"}, node("a"), node("b", with("")))
 	expect(t, in)
 }
 

@@ -33,7 +33,7 @@ func lastReplica(best *candidate, chosen, able []*candidate) *candidate {
 
 // addNightReplica plans an extra replica on a node that stays on, if only intermittent nodes have the desired ones. If that node is
 // at least as fast as one of them, a later plan removes the other replica as a surplus.
-func (p *planner) addNightReplica(key string, w cluster.Wanted) {
+func (p *planner) addNightReplica(key string, w cluster.Desired) {
 	replicas := p.in.View.Replicas(key)
 	isCovered := slices.ContainsFunc(replicas, func(r cluster.Replica) bool { return !r.Node.Intermittent })
 	isUsersChoice := w.Replicas < 2 || len(w.Nodes) > 0

@@ -23,7 +23,7 @@ func upgraded(ago time.Duration) change {
 }
 
 // settle carries out plans until one is empty, and returns their actions.
-func settle(t *testing.T, w cluster.Wanted, nodes []*cluster.Node) string {
+func settle(t *testing.T, w cluster.Desired, nodes []*cluster.Node) string {
 	t.Helper()
 	var done []string
 	for len(done) < 20 {
@@ -59,7 +59,7 @@ func TestAModelCanBeUsedAtNight(t *testing.T) {
 	removed := func(n *cluster.Node) { n.Deletions = []cluster.Deletion{{Name: "m:latest", Kind: cluster.ByOperator}} }
 	gpu := label("gpu", "yes")
 	for name, c := range map[string]struct {
-		want  cluster.Wanted
+		want  cluster.Desired
 		nodes nodes
 		done  string
 	}{
@@ -120,7 +120,7 @@ func TestAnUpgradeMovesNoReplica(t *testing.T) {
 		state := cluster.NewState()
 		for m := range 1 + r.IntN(8) {
 			replicas := 1 + r.IntN(min(3, len(nodes)))
-			state.Models[nameOf(m)] = cluster.Wanted{Name: nameOf(m), Digest: digestOf(m, 0), Replicas: cluster.Replicas(replicas)}
+			state.Models[nameOf(m)] = cluster.Desired{Name: nameOf(m), Digest: digestOf(m, 0), Replicas: cluster.Replicas(replicas)}
 			for _, i := range r.Perm(len(nodes))[:replicas] {
 				n := nodes[i]
 				named(nameOf(m), digestOf(m, 0), sizeOf(m))(n)

@@ -50,7 +50,7 @@ const (
 type Action struct {
 	Kind Kind           `json:"kind"`
 	Node cluster.NodeID `json:"node"`
-	// Name is the model's name: for a Fetch as in cluster.Wanted, else as the node's engine lists it.
+	// Name is the model's name: for a Fetch as in cluster.Desired, else as the node's engine lists it.
 	Name string `json:"name"`
 	// Digest is the digest to fetch or load. For a Remove, it is the digest that the node reported.
 	Digest string `json:"digest"`
@@ -94,7 +94,7 @@ type Input struct {
 	Requires string
 	// Requested says that a user asks for replicas now, so nodes whose owners have deleted the model may get it again.
 	Requested bool
-	// Awake is as in cluster.Wish.
+	// Awake is as in cluster.PlaceRequest.
 	Awake bool
 	// Down is since when the engine of each node has not been ready. The replicas there count as long as those of an
 	// unreachable node. Without an entry, the engine has just stopped.

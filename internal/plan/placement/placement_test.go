@@ -96,28 +96,28 @@ func fetching(name, digest string) change {
 }
 
 // want asks for replicas of m with the right digest.
-func want(replicas cluster.Replicas, changes ...func(*cluster.Wanted)) cluster.Wanted {
-	w := cluster.Wanted{Name: "M", Digest: right, Replicas: replicas}
+func want(replicas cluster.Replicas, changes ...func(*cluster.Desired)) cluster.Desired {
+	w := cluster.Desired{Name: "M", Digest: right, Replicas: replicas}
 	for _, c := range changes {
 		c(&w)
 	}
 	return w
 }
 
-func pinned(w *cluster.Wanted)    { w.Pin = true }
-func preloaded(w *cluster.Wanted) { w.Preload = true }
-func deleted(w *cluster.Wanted)   { at := now.Add(-time.Minute); w.Deleted = &at }
-func only(ids ...cluster.NodeID) func(*cluster.Wanted) {
-	return func(w *cluster.Wanted) { w.Nodes = ids }
+func pinned(w *cluster.Desired)    { w.Pin = true }
+func preloaded(w *cluster.Desired) { w.Preload = true }
+func deleted(w *cluster.Desired)   { at := now.Add(-time.Minute); w.Deleted = &at }
+func only(ids ...cluster.NodeID) func(*cluster.Desired) {
+	return func(w *cluster.Desired) { w.Nodes = ids }
 }
-func also(ids ...cluster.NodeID) func(*cluster.Wanted) {
-	return func(w *cluster.Wanted) { w.Also = ids }
+func also(ids ...cluster.NodeID) func(*cluster.Desired) {
+	return func(w *cluster.Desired) { w.Also = ids }
 }
-func labelled(k, v string) func(*cluster.Wanted) {
-	return func(w *cluster.Wanted) { w.Labels = map[string]string{k: v} }
+func labelled(k, v string) func(*cluster.Desired) {
+	return func(w *cluster.Desired) { w.Labels = map[string]string{k: v} }
 }
 
-func input(w cluster.Wanted, nodes ...*cluster.Node) placement.Input {
+func input(w cluster.Desired, nodes ...*cluster.Node) placement.Input {
 	s := cluster.NewState()
 	if w.Name != "" {
 		s.Models[cluster.CanonicalModel(w.Name)] = w
@@ -137,7 +137,7 @@ func summary(actions []placement.Action) []string {
 func TestPlanFollowsEachRule(t *testing.T) {
 	tests := []struct {
 		name  string
-		want  cluster.Wanted
+		want  cluster.Desired
 		nodes []*cluster.Node
 		plan  []string
 	}{
@@ -232,7 +232,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 		{"a person's other model of the name is not removed", want(1), []*cluster.Node{node("a", with(right)), node("b", with(wrong), addedByUser)}, nil},
 		{"a person's copy on an excluded node stays", want(1, only("b")), []*cluster.Node{node("a", with(right), addedByUser), node("b", with(right))}, nil},
 		{"a person's damaged copy is fetched again", want(2), []*cluster.Node{node("a", with(right)), node("b", with(right), addedByUser, damaged)}, []string{"fetch b M"}},
-		{"a model that nobody placed is left alone", cluster.Wanted{}, []*cluster.Node{node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour)), node("c", with(wrong))}, nil},
+		{"a model that nobody placed is left alone", cluster.Desired{}, []*cluster.Node{node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour)), node("c", with(wrong))}, nil},
 
 		{"preload: every node that holds the model loads it", want(2, preloaded), []*cluster.Node{node("a", with(right), loaded(0)), node("b", with(right))}, []string{"load b m:latest"}},
 		{"preload: not if the free memory is too small", want(2, preloaded), []*cluster.Node{node("a", with(right), memory(64*gb, 4*gb)), node("b", with(right), memory(64*gb, 5*gb))}, []string{"load b m:latest"}},
@@ -266,7 +266,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 func TestChoosePrefersTheBestNodes(t *testing.T) {
 	tests := []struct {
 		name  string
-		want  cluster.Wanted
+		want  cluster.Desired
 		nodes []*cluster.Node
 		get   []cluster.NodeID
 	}{

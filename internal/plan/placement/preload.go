@@ -3,7 +3,7 @@ package placement
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
 // preload plans to load a model with Wanted.Preload on every node that holds it, if there is enough free memory. Requests load all other models.
-func (p *planner) preload(key string, w cluster.Wanted) {
+func (p *planner) preload(key string, w cluster.Desired) {
 	if !w.Preload {
 		return
 	}

@@ -14,9 +14,9 @@ import (
 // check fails the test if an action breaks a rule of the package. It looks at the real nodes, not at the leader's View.
 func (w *world) check(in placement.Input, a placement.Action, before []placement.Action) {
 	w.t.Helper()
-	n, wanted := in.View.Node(a.Node), w.state.Models[a.Name]
+	n, desired := in.View.Node(a.Node), w.state.Models[a.Name]
 	fail := func(why string) {
-		w.t.Fatalf("step %d: %s: %v (wanted %+v)", w.step, why, summary([]placement.Action{a}), wanted)
+		w.t.Fatalf("step %d: %s: %v (wanted %+v)", w.step, why, summary([]placement.Action{a}), desired)
 	}
 	others := append(slices.Clone(in.Running), before...)
 	for _, o := range others {
@@ -37,8 +37,8 @@ func (w *world) check(in placement.Input, a placement.Action, before []placement
 			fail("planned after its opposite")
 		}
 	}
-	if wanted.Digest == "" {
-		if wanted.Deleted != nil && a.Kind != placement.Remove || wanted.Deleted == nil && a.Kind != placement.Load {
+	if desired.Digest == "" {
+		if desired.Deleted != nil && a.Kind != placement.Remove || desired.Deleted == nil && a.Kind != placement.Load {
 			fail("the model is not wanted")
 		}
 		return
@@ -57,28 +57,28 @@ func (w *world) check(in placement.Input, a placement.Action, before []placement
 			})
 			if m, ok := other.Model(a.Name); ok && !going && ready(other) && other.State == cluster.Active {
 				names++
-				if m.Of() == wanted.Digest {
+				if m.Of() == desired.Digest {
 					left++
 				}
-				if m.Digest == wanted.Digest {
+				if m.Digest == desired.Digest {
 					whole++
 				}
 			}
 		}
-		if left < max(1, int(wanted.Replicas)) || names == 0 {
+		if left < max(1, int(desired.Replicas)) || names == 0 {
 			fail(fmt.Sprintf("%d replicas would be left", left))
 		}
 		if ollama(n) && whole == 0 {
 			fail("only weights would be left")
 		}
-		if wanted.Pin || n.State != cluster.Active {
+		if desired.Pin || n.State != cluster.Active {
 			fail("the model is pinned, or the node is drained")
 		}
 	}
 }
 
 func (w *world) checkFetch(in placement.Input, a placement.Action, others []placement.Action, fail func(string)) {
-	n, wanted := in.View.Node(a.Node), w.state.Models[a.Name]
+	n, desired := in.View.Node(a.Node), w.state.Models[a.Name]
 	under := map[string]bool{}
 	for _, f := range n.Fetches {
 		under[f.Name] = true
@@ -97,17 +97,17 @@ func (w *world) checkFetch(in placement.Input, a placement.Action, others []plac
 		}
 	}
 	switch {
-	case a.Digest != wanted.Digest || n.State != cluster.Active || n.Unavailable != "":
+	case a.Digest != desired.Digest || n.State != cluster.Active || n.Unavailable != "":
 		fail("wrong digest, or the node is drained or reserved")
 	case len(under) >= 2:
 		fail("the node already fetches two models")
-	case len(wanted.Nodes) > 0 && !slices.Contains(wanted.Nodes, n.ID):
+	case len(desired.Nodes) > 0 && !slices.Contains(desired.Nodes, n.ID):
 		fail("the node is not named")
-	case !ollama(n) && !slices.Contains(wanted.Nodes, n.ID):
+	case !ollama(n) && !slices.Contains(desired.Nodes, n.ID):
 		fail("the node of a llama-server is not named")
-	case wanted.Labels["gpu"] != "" && wanted.Labels["gpu"] != n.Labels["gpu"]:
+	case desired.Labels["gpu"] != "" && desired.Labels["gpu"] != n.Labels["gpu"]:
 		fail("the node lacks the label")
-	case size > n.Memory.Total && !slices.Contains(wanted.Nodes, n.ID):
+	case size > n.Memory.Total && !slices.Contains(desired.Nodes, n.ID):
 		fail("too little memory")
 	case n.DiskFree < 2*size+reserve && n.DiskFree > 0:
 		fail("too little disk space")
@@ -118,8 +118,8 @@ func (w *world) checkFetch(in placement.Input, a placement.Action, others []plac
 func (w *world) checkSettled() {
 	view := w.view()
 	for _, key := range slices.Sorted(maps.Keys(w.state.Models)) {
-		wanted := w.state.Models[key]
-		if wanted.Deleted != nil {
+		desired := w.state.Models[key]
+		if desired.Deleted != nil {
 			for _, n := range w.nodes {
 				if m, ok := n.Model(key); ok && ready(n) && m.Placed {
 					w.t.Errorf("%s is deleted, and %s holds it", key, n.ID)
@@ -127,24 +127,24 @@ func (w *world) checkSettled() {
 			}
 			continue
 		}
-		chosen, _, err := placement.Choose(placement.Config{DiskReserve: reserve}, placement.Input{View: view}, wanted, 0, nil)
+		chosen, _, err := placement.Choose(placement.Config{DiskReserve: reserve}, placement.Input{View: view}, desired, 0, nil)
 		whole, sources, model := true, false, false
 		for _, r := range view.Replicas(key) {
-			sources = sources || r.Node.Condition != cluster.Dead && r.Model.Digest == wanted.Digest
+			sources = sources || r.Node.Condition != cluster.Dead && r.Model.Digest == desired.Digest
 		}
 		for _, id := range chosen {
 			n := view.Node(id)
 			m, ok := n.Model(key)
-			whole, model = whole && ok && m.Of() == wanted.Digest && ready(n), model || ollama(n)
-			if n.Condition == cluster.Alive && (!ok || m.Of() != wanted.Digest) && (sources || err == nil && len(chosen) == 1) {
-				if s, suspect := holders(view, key, wanted.Digest); s == 0 && suspect > 0 {
+			whole, model = whole && ok && m.Of() == desired.Digest && ready(n), model || ollama(n)
+			if n.Condition == cluster.Alive && (!ok || m.Of() != desired.Digest) && (sources || err == nil && len(chosen) == 1) {
+				if s, suspect := holders(view, key, desired.Digest); s == 0 && suspect > 0 {
 					continue // the plan waits for the suspect node
 				}
 				w.t.Errorf("%s is wanted on %s, which has %q", key, id, m.Of())
 			}
 		}
-		awaitsUpdate := len(chosen) < int(wanted.Replicas)
-		if !whole || err != nil || awaitsUpdate || wanted.Pin || wanted.Replicas == cluster.EveryNode {
+		awaitsUpdate := len(chosen) < int(desired.Replicas)
+		if !whole || err != nil || awaitsUpdate || desired.Pin || desired.Replicas == cluster.EveryNode {
 			continue
 		}
 		for _, r := range view.Replicas(key) {
@@ -152,7 +152,7 @@ func (w *world) checkSettled() {
 				if ollama(r.Node) && !model {
 					continue // only weights would be left
 				}
-				w.t.Errorf("%s is wanted %s times on %v, and %s holds it too", key, wanted.Replicas, chosen, r.Node.ID)
+				w.t.Errorf("%s is wanted %s times on %v, and %s holds it too", key, desired.Replicas, chosen, r.Node.ID)
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // exclusion says why the operator's choice of nodes and labels excludes a node; "" if it does not.
-func exclusion(n *cluster.Node, w cluster.Wanted) string {
+func exclusion(n *cluster.Node, w cluster.Desired) string {
 	if len(w.Nodes) > 0 && !slices.Contains(w.Nodes, n.ID) {
 		return "is not one of the nodes that the placement allows"
 	}
@@ -29,7 +29,7 @@ func exclusion(n *cluster.Node, w cluster.Wanted) string {
 }
 
 // refusal says why a node that may hold the model cannot; "" if it can.
-func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
+func (p *planner) refusal(key string, w cluster.Desired, c *candidate) string {
 	n, hasReplica := c.node, c.holding == holdsModel || c.holding == fetchesModel
 	deletion := n.Deletion(key).Kind
 	switch {
@@ -82,7 +82,7 @@ func (p *planner) refusal(key string, w cluster.Wanted, c *candidate) string {
 }
 
 // mayBeVariant reports whether a replica may turn out to be the variant of the wanted model. The View pairs variants only when both have come.
-func (p *planner) mayBeVariant(m cluster.Model, w cluster.Wanted) bool {
+func (p *planner) mayBeVariant(m cluster.Model, w cluster.Desired) bool {
 	d := p.digest(w.Digest)
 	return !d.listed && !w.Made && m.MLX() != d.mlx
 }

@@ -16,7 +16,7 @@ const (
 )
 
 // removeDeleted plans to remove the cluster's copies of a deleted model. They are left on nodes that were away when somebody deleted it.
-func (p *planner) removeDeleted(key string, w cluster.Wanted) {
+func (p *planner) removeDeleted(key string, w cluster.Desired) {
 	for _, r := range p.in.View.Replicas(key) {
 		if w.Takes(r.Model) && isManaged(r) && isReady(r.Node) {
 			p.addAction(Action{Kind: Remove, Node: r.Node.ID, Name: r.Model.Name, Digest: r.Model.Of(), Why: "the model was deleted"})
@@ -25,7 +25,7 @@ func (p *planner) removeDeleted(key string, w cluster.Wanted) {
 }
 
 // replicate plans the fetches and the removal that a model needs to be on the right nodes.
-func (p *planner) replicate(key string, w cluster.Wanted) {
+func (p *planner) replicate(key string, w cluster.Desired) {
 	if p.isComplete(key, w) {
 		return
 	}
@@ -35,7 +35,7 @@ func (p *planner) replicate(key string, w cluster.Wanted) {
 }
 
 // withoutDeleted leaves out the chosen nodes that would only make up for replicas which their owners have deleted.
-func (p *planner) withoutDeleted(key string, w cluster.Wanted, chosen []*candidate) []*candidate {
+func (p *planner) withoutDeleted(key string, w cluster.Desired, chosen []*candidate) []*candidate {
 	deleted := p.in.View.DeletedByOwners(key, w)
 	switch {
 	case p.in.View.Abandoned(key, w):
@@ -49,7 +49,7 @@ func (p *planner) withoutDeleted(key string, w cluster.Wanted, chosen []*candida
 }
 
 // isComplete reports whether a model has exactly the wanted replicas. This is nearly always so, and saves rating all nodes.
-func (p *planner) isComplete(key string, w cluster.Wanted) bool {
+func (p *planner) isComplete(key string, w cluster.Desired) bool {
 	replicas := p.in.View.Replicas(key)
 	for _, r := range replicas {
 		if !isManaged(r) || r.Node.Condition == cluster.Dead || !inService(r.Node) || p.goneTooLong(r.Node) ||
@@ -66,7 +66,7 @@ func (p *planner) isComplete(key string, w cluster.Wanted) bool {
 }
 
 // fetchMissing plans fetches for the chosen nodes that lack the model.
-func (p *planner) fetchMissing(key string, w cluster.Wanted, chosen, all []*candidate) {
+func (p *planner) fetchMissing(key string, w cluster.Desired, chosen, all []*candidate) {
 	have, replacing, awaited := 0, false, false
 	for _, c := range all {
 		if c.holding == holdsModel && c.refusal == "" {
@@ -113,7 +113,7 @@ func (p *planner) isBusySource(holder *cluster.Node, digest string) bool {
 
 // removeSurplus plans to remove one replica that is not among the chosen ones, the worst first. It waits until all chosen nodes hold the model
 // and are ready, and until no other fetch or removal of the model is under way.
-func (p *planner) removeSurplus(key string, w cluster.Wanted, chosen, all []*candidate) {
+func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*candidate) {
 	leadsLongEnough := p.in.Since.IsZero() || p.in.Now.Sub(p.in.Since) >= surplusDelay
 	if w.Pin || len(chosen) < minReplicas(w) || !leadsLongEnough || p.changing[key] {
 		return

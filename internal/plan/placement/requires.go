@@ -18,13 +18,13 @@ func (p *planner) versionRefusal(n *cluster.Node, digest string) string {
 
 // keepsOldVersion reports whether the node has another version of the model, and an Ollama that is too old for the wanted one.
 // That replica stays until the Ollama is upgraded, unless the placement excludes the node.
-func (p *planner) keepsOldVersion(c *candidate, w cluster.Wanted) bool {
+func (p *planner) keepsOldVersion(c *candidate, w cluster.Desired) bool {
 	isOutdated := c.replica != nil && !c.replica.Is(w.Digest)
 	return isOutdated && !c.excluded && p.versionRefusal(c.node, w.Digest) != ""
 }
 
 // upgradeWarnings names the nodes that are too old for a model, if they have a replica or would get one.
-func (p *planner) upgradeWarnings(w cluster.Wanted) []string {
+func (p *planner) upgradeWarnings(w cluster.Desired) []string {
 	d := p.digest(w.Digest)
 	requires := d.requires
 	if requires == "" {

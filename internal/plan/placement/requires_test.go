@@ -22,7 +22,7 @@ func TestNoReplicaGoesToAnOllamaThatIsTooOld(t *testing.T) {
 	type nodes = []*cluster.Node
 	current := upgraded(24 * time.Hour)
 	for name, c := range map[string]struct {
-		want  cluster.Wanted
+		want  cluster.Desired
 		nodes nodes
 		done  string
 	}{

@@ -14,7 +14,7 @@ import (
 func pullMany(t *testing.T, models int, nodes []*cluster.Node) (counts []int) {
 	t.Helper()
 	for m := range models {
-		w := cluster.Wanted{Name: nameOf(m), Digest: digestOf(m, 0), Replicas: 2}
+		w := cluster.Desired{Name: nameOf(m), Digest: digestOf(m, 0), Replicas: 2}
 		in := input(w, slices.Clone(nodes)...)
 		chosen, _, err := placement.Choose(placement.Config{}, in, w, 4*gb, nil)
 		if err != nil {

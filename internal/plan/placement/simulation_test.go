@@ -126,7 +126,7 @@ func (w *world) unload(n *cluster.Node, name string) {
 }
 
 func (w *world) place(m int) {
-	v := cluster.Wanted{Name: nameOf(m), Digest: digestOf(m, w.r.IntN(2)), Replicas: cluster.Replicas(1 + w.r.IntN(4)), Pin: w.r.IntN(6) == 0, Preload: w.r.IntN(4) == 0}
+	v := cluster.Desired{Name: nameOf(m), Digest: digestOf(m, w.r.IntN(2)), Replicas: cluster.Replicas(1 + w.r.IntN(4)), Pin: w.r.IntN(6) == 0, Preload: w.r.IntN(4) == 0}
 	switch w.r.IntN(8) {
 	case 0:
 		v.Replicas = cluster.EveryNode
@@ -141,7 +141,7 @@ func (w *world) place(m int) {
 		v.Replicas = max(1, min(v.Replicas, cluster.Replicas(len(v.Nodes))))
 	case 3:
 		at := now.Add(time.Duration(w.step) * time.Second)
-		v = cluster.Wanted{Name: v.Name, Replicas: 1, Deleted: &at}
+		v = cluster.Desired{Name: v.Name, Replicas: 1, Deleted: &at}
 	case 4:
 		delete(w.state.Models, nameOf(m))
 		return

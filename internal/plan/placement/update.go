@@ -9,7 +9,7 @@ import (
 // A new version goes to the nodes that have the old one. A node that is off, reserved or on battery keeps its place, and follows later.
 
 // isOutdated reports whether the node has another version under the name, which the wanted one may replace.
-func (p *planner) isOutdated(c *candidate, w cluster.Wanted) bool {
+func (p *planner) isOutdated(c *candidate, w cluster.Desired) bool {
 	if c.replica == nil || c.replica.Is(w.Digest) {
 		return false
 	}
@@ -17,7 +17,7 @@ func (p *planner) isOutdated(c *candidate, w cluster.Wanted) bool {
 }
 
 // mustPostpone reports whether a node cannot take a new version now, but is expected to do so later.
-func (p *planner) mustPostpone(key string, w cluster.Wanted, n *cluster.Node) bool {
+func (p *planner) mustPostpone(key string, w cluster.Desired, n *cluster.Node) bool {
 	if p.versionRefusal(n, w.Digest) != "" {
 		return false
 	}
@@ -29,7 +29,7 @@ func (p *planner) mustPostpone(key string, w cluster.Wanted, n *cluster.Node) bo
 }
 
 // postponeOnBattery has the nodes on battery wait with an update, if another node can take it. Whoever names a node wants it now.
-func postponeOnBattery(all []*candidate, w cluster.Wanted) {
+func postponeOnBattery(all []*candidate, w cluster.Desired) {
 	isPluggedIn := func(c *candidate) bool { return c.refusal == "" && !c.postponed && !c.node.OnBattery }
 	if !slices.ContainsFunc(all, isPluggedIn) {
 		return

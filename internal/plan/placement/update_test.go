@@ -36,7 +36,7 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 	}
 	unplugged := func(n *cluster.Node) { n.OnBattery = true }
 	changed := func(n *cluster.Node) { n.Models[0].ModifiedAt = now }
-	confirmed := func(w *cluster.Wanted) {
+	confirmed := func(w *cluster.Desired) {
 		w.Replaces = []cluster.Consent{cluster.ConsentTo("pc", node("pc", with(wrong)).Models[0])}
 	}
 	updated, old := with(right), with(wrong)
@@ -44,7 +44,7 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 	laptop := func(c ...change) *cluster.Node { return node("laptop", append(c, server, nightly)...) }
 	pc := func(c ...change) *cluster.Node { return node("pc", append(c, oneGPU(24*gb, 24*gb), nightly)...) }
 	for name, c := range map[string]struct {
-		want  cluster.Wanted
+		want  cluster.Desired
 		nodes nodes
 		plan  []string
 	}{

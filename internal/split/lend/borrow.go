@@ -33,26 +33,26 @@ type Loan struct {
 const agreementLag = 3 * time.Second
 
 // BorrowAsNewLead is Borrow with retries: a lender may hear a moment late that this node leads the group.
-func BorrowAsNewLead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, wish cluster.LoanWish) (*Loan, error) {
-	l, err := Borrow(ctx, mesh, lender, group, wish)
+func BorrowAsNewLead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
+	l, err := Borrow(ctx, mesh, lender, group, asked)
 	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
 		select {
 		case <-ctx.Done():
 		case <-time.After(100 * time.Millisecond):
 		}
-		l, err = Borrow(ctx, mesh, lender, group, wish)
+		l, err = Borrow(ctx, mesh, lender, group, asked)
 	}
 	return l, err
 }
 
 // Borrow has another node start a server with so much memory for a group that this node leads. It ends the group's earlier loan from that node. Ctx
 // limits only the wait for the server.
-func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, wish cluster.LoanWish) (*Loan, error) {
-	if wish.Bytes <= 0 {
-		return nil, fmt.Errorf("borrow %d bytes for %s: the amount must be greater than 0", wish.Bytes, group)
+func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
+	if asked.Bytes <= 0 {
+		return nil, fmt.Errorf("borrow %d bytes for %s: the amount must be greater than 0", asked.Bytes, group)
 	}
-	r := request{Group: group, Bytes: wish.Bytes, GPUs: wish.GPUs}
-	for _, size := range wish.Layers {
+	r := request{Group: group, Bytes: asked.Bytes, GPUs: asked.GPUs}
+	for _, size := range asked.Layers {
 		r.LayerMiB = append(r.LayerMiB, uint32((size+1<<20-1)>>20))
 	}
 	control, err := open(ctx, mesh, lender, r)
@@ -62,7 +62,7 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	answers := bufio.NewScanner(control)
 	stop := context.AfterFunc(ctx, func() { control.Close() })
 	layers, err := next(answers)
-	if err == nil && !fitsWish(layers, wish) {
+	if err == nil && !fitsRequest(layers, asked) {
 		err = errors.New("it assigned different layers to its devices than were requested")
 	}
 	if cause := answers.Err(); cause != nil { // such as a refusal, because this node is no member
@@ -96,16 +96,16 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	return l, nil
 }
 
-// fitsWish reports whether a lender has given each layer to one of its devices. A lender of 466aa22 has one device, and tells nothing.
-func fitsWish(layers []int, wish cluster.LoanWish) bool {
-	left := len(wish.Layers)
+// fitsRequest reports whether a lender has given each layer to one of its devices. A lender of 466aa22 has one device, and tells nothing.
+func fitsRequest(layers []int, asked cluster.LoanRequest) bool {
+	left := len(asked.Layers)
 	for _, n := range layers {
 		if n <= 0 || n > left {
 			return false
 		}
 		left -= n
 	}
-	return len(layers) == 0 || left == 0 && len(layers) <= wish.GPUs+1
+	return len(layers) == 0 || left == 0 && len(layers) <= asked.GPUs+1
 }
 
 // Err returns why the loan has ended, or nil while it lasts.

@@ -15,8 +15,8 @@ import (
 )
 
 // layersOf returns a wish for layers of 1 GiB.
-func layersOf(n, gpus int) cluster.LoanWish {
-	return cluster.LoanWish{Bytes: int64(n)<<30 + 200e6, Layers: slices.Repeat([]int64{1 << 30}, n), GPUs: gpus}
+func layersOf(n, gpus int) cluster.LoanRequest {
+	return cluster.LoanRequest{Bytes: int64(n)<<30 + 200e6, Layers: slices.Repeat([]int64{1 << 30}, n), GPUs: gpus}
 }
 
 func TestALoanFillsTheGPUsAndThenTheProcessor(t *testing.T) {

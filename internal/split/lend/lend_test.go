@@ -146,7 +146,7 @@ func echo(t *testing.T, loan *Loan, text string) string {
 
 func borrow(t *testing.T, m Mesh, group string, bytes int64) *Loan {
 	t.Helper()
-	loan, err := Borrow(t.Context(), m, "mini", group, cluster.LoanWish{Bytes: bytes})
+	loan, err := Borrow(t.Context(), m, "mini", group, cluster.LoanRequest{Bytes: bytes})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestOnlyTheLeadOfAModelGetsMemory(t *testing.T) {
 	loan := borrow(t, studio, "big", 1e9)
 	for id, want := range map[cluster.NodeID]string{"closet": "only the machine that leads", "stranger": "not a member"} {
 		other := node(t, m, id)
-		if _, err := Borrow(t.Context(), other, "mini", "big", cluster.LoanWish{Bytes: 1e9}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Borrow(t.Context(), other, "mini", "big", cluster.LoanRequest{Bytes: 1e9}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s borrows: %v", id, err)
 		}
 		conn, err := open(t.Context(), other, "mini", request{Group: "big"}) // past Borrow
@@ -206,7 +206,7 @@ func TestNobodyGetsMoreMemoryThanThereIs(t *testing.T) {
 	mini.free.Store(8e9)
 	refused := func(bytes int64, want string) {
 		t.Helper()
-		if _, err := Borrow(t.Context(), studio, "mini", "second", cluster.LoanWish{Bytes: bytes}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Borrow(t.Context(), studio, "mini", "second", cluster.LoanRequest{Bytes: bytes}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%d bytes: %v", bytes, err)
 		}
 	}

@@ -38,7 +38,7 @@ func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 // plan that is slower than users read. It also refuses if none of them has a plan, because the model would stop working.
 // A machine on whose GPUs the model fits comes first, and will run it alone.
 func (p *Planner) ChooseLead(ctx context.Context, place *cluster.Place, force bool) error {
-	if w, _ := p.deps.State().WantedModel(place.Model); w.Split {
+	if w, _ := p.deps.State().DesiredModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*planTimeout)
@@ -106,7 +106,7 @@ func (p *Planner) Await(ctx context.Context, model string) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		if w, ok := p.deps.State().WantedModel(model); !ok || !w.Split || slices.ContainsFunc(p.deps.View().Replicas(model), func(r cluster.Replica) bool {
+		if w, ok := p.deps.State().DesiredModel(model); !ok || !w.Split || slices.ContainsFunc(p.deps.View().Replicas(model), func(r cluster.Replica) bool {
 			return r.Model.Spread != "" && slices.Contains(w.Nodes, r.Node.ID)
 		}) {
 			return

@@ -1,7 +1,7 @@
 package cluster
 
-// Wish asks the leader to have a Place agreed on, to choose the nodes and to bring the model there.
-type Wish struct {
+// PlaceRequest asks the leader to have a Place agreed on, to choose the nodes and to bring the model there.
+type PlaceRequest struct {
 	Place     Place      `json:"place"`
 	Size      int64      `json:"size"` // bytes of the model
 	Footprint *Footprint `json:"footprint,omitempty"`

@@ -20,8 +20,8 @@ func ref[T any](v T) *T { return &v }
 func TestAPlacementCanChange(t *testing.T) {
 	s, tok := founded(t)
 	s = must(t, s, placed("User/M", func(p *Place) { p.Digest, p.Replicas = ref(digestOf(0)), ref(Replicas(3)) }))
-	w, ok := s.WantedModel("user/m:latest")
-	if want := (Wanted{Name: "User/M", Digest: digestOf(0), Replicas: 3, Version: s.Version}); !ok || cmp.Diff(want, w) != "" {
+	w, ok := s.DesiredModel("user/m:latest")
+	if want := (Desired{Name: "User/M", Digest: digestOf(0), Replicas: 3, Version: s.Version}); !ok || cmp.Diff(want, w) != "" {
 		t.Fatal(cmp.Diff(want, w))
 	}
 	again := must(t, s, placed("user/M:latest", func(p *Place) { p.Replicas = ref(Replicas(3)) }))
@@ -29,19 +29,19 @@ func TestAPlacementCanChange(t *testing.T) {
 		t.Error("the same placement changed something")
 	}
 	s = must(t, s, placed("user/M", func(p *Place) { p.Nodes, p.Replicas = &[]NodeID{"a"}, ref(EveryNode) }))
-	if w, _ = s.WantedModel("user/m"); w.Digest != digestOf(0) || w.Replicas != EveryNode || len(w.Nodes) != 1 {
+	if w, _ = s.DesiredModel("user/m"); w.Digest != digestOf(0) || w.Replicas != EveryNode || len(w.Nodes) != 1 {
 		t.Errorf("%+v", w)
 	}
 	s = must(t, s, joins("b", "beta", tok, start))
 	s = must(t, s, placed("user/M", func(p *Place) { p.Also = []NodeID{"b"} }))
-	if w, _ = s.WantedModel("user/m"); cmp.Diff([]NodeID{"a", "b"}, w.Nodes) != "" || cmp.Diff([]NodeID{"b"}, w.Also) != "" {
+	if w, _ = s.DesiredModel("user/m"); cmp.Diff([]NodeID{"a", "b"}, w.Nodes) != "" || cmp.Diff([]NodeID{"b"}, w.Also) != "" {
 		t.Errorf("on another node too: %+v", w)
 	}
 	if again := must(t, s, placed("user/M", func(p *Place) { p.Also = []NodeID{"b"} })); again != s {
 		t.Error("the same node twice changed something")
 	}
 	s = must(t, s, placed("user/M", func(p *Place) { p.Nodes = &[]NodeID{} }))
-	if w, _ = s.WantedModel("user/m"); w.Nodes != nil || w.Also != nil {
+	if w, _ = s.DesiredModel("user/m"); w.Nodes != nil || w.Also != nil {
 		t.Errorf("anywhere: %+v", w)
 	}
 }
@@ -76,14 +76,14 @@ func TestADeletionIsRememberedUntilTheModelIsPulledAgain(t *testing.T) {
 	s, _ := founded(t)
 	s = must(t, s, placed("m", func(p *Place) { p.Digest = ref(digestOf(0)) }))
 	s = must(t, s, Command{At: start.Add(time.Hour), Forget: &Forget{Model: "M"}})
-	if _, ok := s.WantedModel("m"); ok || s.Models["m:latest"].Deleted == nil || !s.Models["m:latest"].Deleted.Equal(start.Add(time.Hour)) {
+	if _, ok := s.DesiredModel("m"); ok || s.Models["m:latest"].Deleted == nil || !s.Models["m:latest"].Deleted.Equal(start.Add(time.Hour)) {
 		t.Fatalf("%+v", s.Models)
 	}
 	if _, err := s.Apply(placed("m", func(p *Place) { p.Replicas = ref(Replicas(2)) })); !errors.Is(err, ErrUnknownModel) {
 		t.Error(err)
 	}
 	s = must(t, s, placed("m", func(p *Place) { p.Digest = ref(digestOf(1)) }))
-	if w, ok := s.WantedModel("m"); !ok || w.Digest != digestOf(1) {
+	if w, ok := s.DesiredModel("m"); !ok || w.Digest != digestOf(1) {
 		t.Errorf("%+v", w)
 	}
 	s = must(t, s, Command{At: start, Forget: &Forget{Model: "m", Kept: true}})
@@ -174,7 +174,7 @@ func TestAFootprintGrowsWithTheContext(t *testing.T) {
 
 func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 	for what, tc := range map[string]struct {
-		wanted    string
+		desired   string
 		condition Condition
 		own       bool // a user put the old model on this machine
 		digest    string
@@ -192,7 +192,7 @@ func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 		self := node("a", Alive, "old")
 		self.Models[0].Placed = !tc.own
 		v := NewView("a", start, []*Node{self, node("b", Alive, "old"), node("c", tc.condition, "new")})
-		v.Wanted = map[string]string{"m:latest": tc.wanted}
+		v.Desired = map[string]string{"m:latest": tc.desired}
 		if got := v.Meaning(&Request{Model: "m", Path: "/api/chat"}).Digest; got != tc.digest {
 			t.Errorf("%s: the name means %s", what, got)
 		}

@@ -73,9 +73,9 @@ func (r Replicas) Of(nodes int) int {
 // any node may hold the model.
 func (r Replicas) NeedsAllOf(named int) bool { return named > 1 && r.Of(named) >= named }
 
-// Wanted says which digest of a model the cluster wants, how many replicas, and on which nodes. A deleted model has one
+// Desired says which digest of a model the cluster wants, how many replicas, and on which nodes. A deleted model has one
 // too.
-type Wanted struct {
+type Desired struct {
 	// Name is the model's name, as somebody first wrote it.
 	Name string `json:"name"`
 	// Digest is the manifest's digest, 64 hexadecimal digits. Every replica should have it. For a deleted model it is
@@ -140,7 +140,7 @@ type Forget struct {
 }
 
 const (
-	maxWanted    = 20_000 // including deleted models; the oldest deleted ones make room for new models
+	maxDesired   = 20_000 // including deleted models; the oldest deleted ones make room for new models
 	maxModelName = 600
 	maxLabels    = 32
 	maxNodeList  = 1000
@@ -203,11 +203,11 @@ func (s *State) place(p *Place) (*State, error) {
 		if p.Digest == nil {
 			return s, fmt.Errorf("place model %s: %w; pull it first", p.Model, ErrUnknownModel)
 		}
-		w = Wanted{Name: p.Model, Replicas: 1}
+		w = Desired{Name: p.Model, Replicas: 1}
 	}
 	old := w
 	w = w.changed(p)
-	if err := s.checkWanted(p.Model, w); err != nil {
+	if err := s.checkDesired(p.Model, w); err != nil {
 		return s, err
 	}
 	if known && s.Models[key].Deleted == nil && old.SameAs(w) {
@@ -219,15 +219,15 @@ func (s *State) place(p *Place) (*State, error) {
 	n := s.next()
 	w.Version = n.Version
 	n.Models = maps.Clone(s.Models)
-	if !known && len(n.Models) >= maxWanted && !n.dropOldestDeleted() {
-		return s, fmt.Errorf("place model %s: the limit of %d placed models is reached: %w", p.Model, maxWanted, ErrBadCommand)
+	if !known && len(n.Models) >= maxDesired && !n.dropOldestDeleted() {
+		return s, fmt.Errorf("place model %s: the limit of %d placed models is reached: %w", p.Model, maxDesired, ErrBadCommand)
 	}
 	n.Models[key] = w
 	return n, nil
 }
 
-// checkWanted returns an error if w names a node that is no member, or contradicts itself.
-func (s *State) checkWanted(name string, w Wanted) error {
+// checkDesired returns an error if w names a node that is no member, or contradicts itself.
+func (s *State) checkDesired(name string, w Desired) error {
 	for _, id := range slices.Concat(w.Nodes, w.Also) {
 		if _, ok := s.Members[id]; !ok {
 			return fmt.Errorf("place model %s: node %s: %w", name, id, ErrUnknownNode)
@@ -243,7 +243,7 @@ func (s *State) checkWanted(name string, w Wanted) error {
 }
 
 // changed returns w with the changes of p.
-func (w Wanted) changed(p *Place) Wanted {
+func (w Desired) changed(p *Place) Desired {
 	isNewDigest := p.Digest != nil && *p.Digest != w.Digest
 	if isNewDigest || len(p.Replaces) > 0 {
 		w.Replaces = slices.Clone(p.Replaces)
@@ -290,7 +290,7 @@ func mergeNodes(nodes, more []NodeID) []NodeID {
 }
 
 // SameAs compares the name, the digest and the settings.
-func (w Wanted) SameAs(o Wanted) bool {
+func (w Desired) SameAs(o Desired) bool {
 	return w.Name == o.Name && w.Digest == o.Digest && w.Replicas == o.Replicas && slices.Equal(w.Nodes, o.Nodes) && slices.Equal(w.Also, o.Also) &&
 		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made &&
 		slices.EqualFunc(w.Replaces, o.Replaces, Consent.equal)
@@ -326,16 +326,16 @@ func (s *State) forget(f *Forget, at time.Time, anonymous bool) (*State, error) 
 		delete(n.Models, key)
 		return n, nil
 	}
-	if !known && len(n.Models) >= maxWanted && !n.dropOldestDeleted() {
-		return s, fmt.Errorf("forget model %s: the limit of %d placed models is reached: %w", f.Model, maxWanted, ErrBadCommand)
+	if !known && len(n.Models) >= maxDesired && !n.dropOldestDeleted() {
+		return s, fmt.Errorf("forget model %s: the limit of %d placed models is reached: %w", f.Model, maxDesired, ErrBadCommand)
 	}
-	n.Models[key] = Wanted{Name: f.Model, Digest: cmp.Or(w.Digest, f.Digest), Replicas: 1, Deleted: &at, Version: n.Version}
+	n.Models[key] = Desired{Name: f.Model, Digest: cmp.Or(w.Digest, f.Digest), Replicas: 1, Deleted: &at, Version: n.Version}
 	return n, nil
 }
 
-// WantedModel returns the Wanted of a model, whose name may have any spelling. It returns false if nobody placed the
+// DesiredModel returns the Wanted of a model, whose name may have any spelling. It returns false if nobody placed the
 // model or somebody deleted it.
-func (s *State) WantedModel(name string) (Wanted, bool) {
+func (s *State) DesiredModel(name string) (Desired, bool) {
 	w, ok := s.Models[CanonicalModel(name)]
 	return w, ok && w.Deleted == nil
 }
@@ -343,12 +343,12 @@ func (s *State) WantedModel(name string) (Wanted, bool) {
 // Takes reports whether the deletion of the model also deletes this copy. A copy that a user pulled or made on this
 // machine stays. So does a copy that another node's client made, if the cluster had agreed on another digest for the
 // name.
-func (w Wanted) Takes(m Model) bool {
+func (w Desired) Takes(m Model) bool {
 	return m.Placed && (!m.Made || w.Digest == m.Of())
 }
 
 // withoutNode returns the models after the removal of a node.
-func withoutNode(models map[string]Wanted, id NodeID, version uint64) map[string]Wanted {
+func withoutNode(models map[string]Desired, id NodeID, version uint64) map[string]Desired {
 	changed := maps.Clone(models)
 	for key, w := range models {
 		if !slices.Contains(w.Nodes, id) && !slices.Contains(w.Also, id) {

@@ -18,19 +18,19 @@ import (
 // They are not in the State, because a new format would then shut out older nodes after the first pull.
 
 const (
-	lastWantedPath = "/internal/models/last-wanted" // POST a lastWanted: the latest times that the node knows
-	lastWantedFile = "last-wanted.json"
+	lastDesiredPath = "/internal/models/last-wanted" // POST a lastDesired: the latest times that the node knows
+	lastDesiredFile = "last-wanted.json"
 )
 
-// lastWanted says when users last pulled and placed a model.
-type lastWanted struct {
+// lastDesired says when users last pulled and placed a model.
+type lastDesired struct {
 	Name   string    `json:"name"` // canonical
 	Pulled time.Time `json:"pulled,omitzero"`
 	Placed time.Time `json:"placed,omitzero"`
 }
 
 // withoutFuture forgets the times of a clock that was ahead, which would overrule every deferred change until they have passed.
-func (l lastWanted) withoutFuture() lastWanted {
+func (l lastDesired) withoutFuture() lastDesired {
 	limit := time.Now().Add(time.Minute)
 	if l.Pulled.After(limit) {
 		l.Pulled = time.Time{}
@@ -41,7 +41,7 @@ func (l lastWanted) withoutFuture() lastWanted {
 	return l
 }
 
-func (l lastWanted) merge(other lastWanted) lastWanted {
+func (l lastDesired) merge(other lastDesired) lastDesired {
 	l = l.withoutFuture()
 	other = other.withoutFuture()
 	if other.Pulled.After(l.Pulled) {
@@ -55,33 +55,33 @@ func (l lastWanted) merge(other lastWanted) lastWanted {
 
 // overrules reports whether a user has asked for the model since a deferred change. A placement says nothing about the version, so it
 // overrules only a deletion.
-func (l lastWanted) overrules(d deferredChange) bool {
+func (l lastDesired) overrules(d deferredChange) bool {
 	if d.At.IsZero() {
 		return false
 	}
 	return l.Pulled.After(d.At) || d.Deletes && l.Placed.After(d.At)
 }
 
-// lastWantedTimes has the lastWanted of each model that the cluster manages.
-type lastWantedTimes struct {
+// lastDesiredTimes has the lastDesired of each model that the cluster manages.
+type lastDesiredTimes struct {
 	log   *slog.Logger
 	file  string
 	state func() *cluster.State
 
 	mu  sync.Mutex
-	all map[string]lastWanted // by name
+	all map[string]lastDesired // by name
 }
 
-func openLastWanted(log *slog.Logger, file string, state func() *cluster.State) *lastWantedTimes {
-	s := &lastWantedTimes{log: log, file: file, state: state}
+func openLastDesired(log *slog.Logger, file string, state func() *cluster.State) *lastDesiredTimes {
+	s := &lastDesiredTimes{log: log, file: file, state: state}
 	if atomicfile.ReadJSON(file, &s.all) != nil || s.all == nil {
-		s.all = map[string]lastWanted{}
+		s.all = map[string]lastDesired{}
 	}
 	return s
 }
 
 // merge notes the times that are later than the known ones, and returns the latest.
-func (s *lastWantedTimes) merge(news lastWanted) lastWanted {
+func (s *lastDesiredTimes) merge(news lastDesired) lastDesired {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.all[news.Name]
@@ -91,9 +91,9 @@ func (s *lastWantedTimes) merge(news lastWanted) lastWanted {
 		return known
 	}
 	state := s.state()
-	maps.DeleteFunc(s.all, func(name string, _ lastWanted) bool {
-		_, wanted := state.WantedModel(name)
-		return !wanted
+	maps.DeleteFunc(s.all, func(name string, _ lastDesired) bool {
+		_, desired := state.DesiredModel(name)
+		return !desired
 	})
 	s.all[news.Name] = latest
 	if err := atomicfile.WriteJSON(s.file, s.all); err != nil {
@@ -104,24 +104,24 @@ func (s *lastWantedTimes) merge(news lastWanted) lastWanted {
 
 // NotePlaced is called when a user has changed or confirmed a model's placement.
 func (m *Models) NotePlaced(name string) {
-	m.noteWanted(lastWanted{Name: cluster.CanonicalModel(name), Placed: time.Now()})
+	m.noteDesired(lastDesired{Name: cluster.CanonicalModel(name), Placed: time.Now()})
 }
 
-// noteWanted does not make the user wait for the other nodes.
-func (m *Models) noteWanted(news lastWanted) {
-	m.lastWanted.merge(news)
-	m.life.Go(func(ctx context.Context) { m.exchangeLastWanted(ctx, news) })
+// noteDesired does not make the user wait for the other nodes.
+func (m *Models) noteDesired(news lastDesired) {
+	m.lastDesired.merge(news)
+	m.life.Go(func(ctx context.Context) { m.exchangeLastDesired(ctx, news) })
 }
 
-// exchangeLastWanted tells the nodes that are online what this one knows, and returns the latest times of all.
-func (m *Models) exchangeLastWanted(ctx context.Context, news lastWanted) lastWanted {
-	answers, _ := peercall.Gather(ctx, m.deps.View().Nodes, func(ctx context.Context, n *cluster.Node) ([]lastWanted, error) {
+// exchangeLastDesired tells the nodes that are online what this one knows, and returns the latest times of all.
+func (m *Models) exchangeLastDesired(ctx context.Context, news lastDesired) lastDesired {
+	answers, _ := peercall.Gather(ctx, m.deps.View().Nodes, func(ctx context.Context, n *cluster.Node) ([]lastDesired, error) {
 		if n.ID == m.deps.Self {
-			return []lastWanted{m.lastWanted.merge(news)}, nil
+			return []lastDesired{m.lastDesired.merge(news)}, nil
 		}
-		var known lastWanted
-		err := m.deps.Peers.Call(ctx, n.ID, http.MethodPost, lastWantedPath, news, &known)
-		return []lastWanted{known}, err
+		var known lastDesired
+		err := m.deps.Peers.Call(ctx, n.ID, http.MethodPost, lastDesiredPath, news, &known)
+		return []lastDesired{known}, err
 	})
 	latest := news
 	for _, known := range answers {
@@ -130,9 +130,9 @@ func (m *Models) exchangeLastWanted(ctx context.Context, news lastWanted) lastWa
 	return latest
 }
 
-func (m *Models) serveLastWanted(w http.ResponseWriter, r *http.Request) {
-	var news lastWanted
+func (m *Models) serveLastDesired(w http.ResponseWriter, r *http.Request) {
+	var news lastDesired
 	if peercall.Read(w, r, peercall.Small, &news) {
-		peercall.Answer(w, m.lastWanted.merge(news), nil)
+		peercall.Answer(w, m.lastDesired.merge(news), nil)
 	}
 }
