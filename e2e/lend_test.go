@@ -35,8 +35,8 @@ func lentMemory(t *testing.T) string {
 	l := lend.New(lend.Deps{
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})), Mesh: lender, DataDir: t.TempDir(), Environ: os.Environ(), Changed: func() {},
 		Program: func() string { return program }, Memory: func() int64 { return 1e9 }, Free: func(context.Context) int64 { return 0 }, Closed: func() string { return "" }, Room: func(int64) bool { return true },
-		Leads: func(cluster.NodeID, string) error { return nil },
-		VRAM:  func() cluster.Memory { return cluster.Memory{} }, OneDevice: func() bool { return false },
+		CheckHead: func(cluster.NodeID, string) error { return nil },
+		VRAM:      func() cluster.Memory { return cluster.Memory{} }, OneDevice: func() bool { return false },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -126,17 +126,17 @@ func official(t *testing.T) string {
 	return filepath.Join(dir, "bin", "ollama")
 }
 
-func TestAnOfficialOllamaCanLeadWithTheLlamaServerOfARelease(t *testing.T) {
+func TestAnOfficialOllamaCanBeTheHeadNodeWithTheLlamaServerOfARelease(t *testing.T) {
 	ollama, folder, loan := official(t), t.TempDir(), lentMemory(t)
-	if _, _, err := lend.Leader(t.Context(), ollama, folder, loan); err == nil || !strings.Contains(err.Error(), "RPC not supported in this build") {
+	if _, _, err := lend.HeadOllama(t.Context(), ollama, folder, loan); err == nil || !strings.Contains(err.Error(), "RPC not supported in this build") {
 		t.Errorf("without a release: %v", err)
 	}
 	t.Setenv("PATH", filepath.Dir(llamaServer(t))+":"+os.Getenv("PATH"))
-	command, _, err := lend.Leader(t.Context(), ollama, folder, loan)
+	command, _, err := lend.HeadOllama(t.Context(), ollama, folder, loan)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if same, _, err := lend.Leader(t.Context(), newest(t), folder, loan); err != nil || same != newest(t) {
+	if same, _, err := lend.HeadOllama(t.Context(), newest(t), folder, loan); err != nil || same != newest(t) {
 		t.Errorf("an Ollama that can lead was replaced by %s: %v", same, err)
 	}
 	say := func(url string) string {

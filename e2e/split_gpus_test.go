@@ -45,8 +45,8 @@ func TestAModelOverTwoGPUsAndTheProcessorOfALenderSaysTheSameAsWhole(t *testing.
 	create(t, a.engineURL(), "big", filepath.Join(engineDir(t), "noise.gguf"))
 	c.readWhole(t, a)
 	eventually(t, time.Minute, "all know the model and the lender", func() bool {
-		lead, lends := nodeOf(t, b, "a"), nodeOf(t, a, "b").Lends
-		return len(lead.Models) == 1 && lead.Models[0].Footprint != nil && lends != nil && lends.Free > 0 && lends.GPUs == 2
+		head, lends := nodeOf(t, b, "a"), nodeOf(t, a, "b").Lends
+		return len(head.Models) == 1 && head.Models[0].Footprint != nil && lends != nil && lends.Free > 0 && lends.GPUs == 2
 	})
 	c.split(t)
 	if text, problem, _ := c.read(t, a, nil); text != c.whole || problem != "" {

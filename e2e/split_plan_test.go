@@ -55,7 +55,7 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 		{2, 180e6, planner.Link{RoundTrip: 20 * time.Millisecond, Bandwidth: 10e6}},
 		{2, 180e6, planner.Link{RoundTrip: 50 * time.Millisecond, Bandwidth: 100e6}},
 	} {
-		in := planner.Input{Model: "big", Layout: layout, Context: 2048, Lead: "lead", Machines: []planner.Machine{{ID: "lead", Name: "lead", Free: 200e6}}}
+		in := planner.Input{Model: "big", Layout: layout, Context: 2048, Head: "lead", Machines: []planner.Machine{{ID: "lead", Name: "lead", Free: 200e6}}}
 		addrs := map[cluster.NodeID]string{}
 		for i := range tc.lenders {
 			id := cluster.NodeID(strconv.Itoa(i))
@@ -77,7 +77,7 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 		}
 		var rpc, layers []string
 		parts, lent := expect(20).Parts, 0
-		parts[len(parts)-1].Layers++ // the output layer counts as one, although -ot keeps it on the lead
+		parts[len(parts)-1].Layers++ // the output layer counts as one, although -ot keeps it on the head node
 		for _, p := range parts {
 			lent += p.Layers
 			rpc, layers = append(rpc, addrs[p.Lender]), append(layers, strconv.Itoa(p.Layers))
@@ -93,7 +93,7 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 		whole, got := alone[2], together[2] // the medians
 		plan := expect(whole)
 		t.Logf("%d layers on the lead, the others on %d lenders, %v and %.0f MB/s between them: %.1f tokens a second, expected %.1f (%+.0f %%); whole %.1f",
-			plan.LeadLayers, tc.lenders, tc.link.RoundTrip, tc.link.Bandwidth/1e6, got, plan.Speed, 100*(plan.Speed/got-1), whole)
+			plan.HeadLayers, tc.lenders, tc.link.RoundTrip, tc.link.Bandwidth/1e6, got, plan.Speed, 100*(plan.Speed/got-1), whole)
 		if plan.Speed < .7*got || plan.Speed > 1.3*got {
 			t.Errorf("%q: in fact it is %.1f", plan.Text, got)
 		}

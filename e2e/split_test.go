@@ -60,13 +60,13 @@ func splitClusterOf(t *testing.T, model []string, parameters map[string]any, mac
 		c.testCluster = append(c.testCluster, m)
 	}
 	form(t, c.testCluster...)
-	lead := c.testCluster[0]
-	createWith(t, lead.engineURL(), "big", file, parameters)
-	c.readWhole(t, lead)
+	head := c.testCluster[0]
+	createWith(t, head.engineURL(), "big", file, parameters)
+	c.readWhole(t, head)
 	for _, m := range c.testCluster {
 		eventually(t, time.Minute, "all know the model and the lenders", func() bool {
-			n := nodeOf(t, m, lead.name)
-			lends := nodeOf(t, lead, m.name).Lends
+			n := nodeOf(t, m, head.name)
+			lends := nodeOf(t, head, m.name).Lends
 			return len(n.Models) == 1 && n.Models[0].Footprint != nil && len(n.Loaded) == 0 && lends != nil && lends.Free > 0
 		})
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestSplitTakesOneLeadAndNoCopies(t *testing.T) {
+func TestSplitTakesOneHeadNodeAndNoCopies(t *testing.T) {
 	for _, flag := range []string{"--nodes=studio,tower", "--replicas=2", "--also=tower"} {
 		cmd := placeCommand()
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true

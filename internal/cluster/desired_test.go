@@ -199,7 +199,7 @@ func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 	}
 }
 
-func TestASplitModelHasOneLead(t *testing.T) {
+func TestASplitModelHasOneHeadNode(t *testing.T) {
 	s, tok := founded(t)
 	s = must(t, s, joins("b", "beta", tok, start))
 	s = must(t, s, placed("m", func(p *Place) { p.Digest, p.Replicas = ref(digestOf(0)), ref(Replicas(2)) }))

@@ -37,7 +37,7 @@ type GPU struct {
 	Free int64  // bytes of memory
 }
 
-// LoanRequest is what the lead of a split model asks of a lender.
+// LoanRequest is what the head node of a split model asks of a lender.
 type LoanRequest struct {
 	Bytes  int64   // of memory in all
 	Layers []int64 // bytes of memory for each layer; without them, one device computes the whole part

@@ -385,12 +385,12 @@ func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
 	lender := func(name string) *cluster.Node {
 		return &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Lends: &cluster.Lends{Total: 12e9, Version: "8"}}
 	}
-	lead := lender("alpha")
-	lead.Memory.Total, lead.Models = 16e9, []cluster.Model{{Name: "big", Digest: digest, Size: 24e9, Spread: "about 6 tokens a second"}}
-	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{lead, lender("beta")})
+	head := lender("alpha")
+	head.Memory.Total, head.Models = 16e9, []cluster.Model{{Name: "big", Digest: digest, Size: 24e9, Spread: "about 6 tokens a second"}}
+	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{head, lender("beta")})
 	h.refused(t, "POST", "/api/v1/nodes/beta/drain", "", 409, "last_lender", "big cannot run without the memory that beta provides")
 	h.ask(t, "POST", "/api/v1/nodes/beta/drain?force=true", "", nil)
-	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{lead, lender("beta"), lender("gamma")})
+	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{head, lender("beta"), lender("gamma")})
 	h.ask(t, "POST", "/api/v1/nodes/beta/drain", "", nil)
 	if !cmp.Equal(h.done, []string{"drain", "drain"}) {
 		t.Errorf("forced, and then with another lender: %v", h.done)

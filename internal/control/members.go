@@ -110,19 +110,19 @@ func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (model
 	lends := func(n *cluster.Node) bool {
 		return n != nil && n.Lends != nil && n.Lends.Version != "" && n.Condition != cluster.Dead && n.State == cluster.Active
 	}
-	for _, lead := range v.Nodes {
-		if lead.ID == id || !lends(v.Node(id)) {
+	for _, head := range v.Nodes {
+		if head.ID == id || !lends(v.Node(id)) {
 			continue
 		}
 		var rest int64
 		for _, n := range v.Nodes {
-			if n != lead && n.ID != id && lends(n) {
+			if n != head && n.ID != id && lends(n) {
 				rest += n.Lends.Total
 			}
 		}
-		for _, m := range lead.Models {
+		for _, m := range head.Models {
 			w, _ := state.DesiredModel(m.Name)
-			room := lead.ForModels()
+			room := head.ForModels()
 			onGPUs := room.Fast.Total > 0 && m.Size <= room.Fast.Total
 			tooLittle := rest == 0 || room.All.Total > 0 && m.Size > room.All.Total+rest
 			if m.Spread != "" && !m.CannotRun && !w.OrWhole && !onGPUs && tooLittle {

@@ -105,7 +105,7 @@ func TestAModelThatWasToStayOnTheMachineThatLeavesIsCopiedToAnother(t *testing.T
 	})
 }
 
-func TestALeadThatLeavesHandsItsSplitModelToTheLargestMachine(t *testing.T) {
+func TestAHeadNodeThatLeavesHandsItsSplitModelToTheLargestMachine(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c")
 		var m manifest.Manifest

@@ -45,7 +45,7 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 		fit.Nodes = append(fit.Nodes, one)
 	}
 	if !slices.ContainsFunc(verdicts, func(v placement.Verdict) bool { return v.Why == "" }) {
-		_, impossible := placement.Lead(cfg, in, desired, m.Size, m.Footprint)
+		_, impossible := placement.HeadNode(cfg, in, desired, m.Size, m.Footprint)
 		fit.Split = impossible == nil
 	}
 	return fit, nil

@@ -19,7 +19,7 @@ import (
 func (n *Node) newLender() *lend.Lender {
 	n.offer = lend.OpenOffer(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), n.log)
 	return lend.New(lend.Deps{
-		Log: n.log, Mesh: n.host, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, Leads: n.leads, Closed: n.lendsNothing,
+		Log: n.log, Mesh: n.host, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, CheckHead: n.leads, Closed: n.lendsNothing,
 		Program: n.lendingProgram,
 		Memory:  func() int64 { return cmp.Or(int64(n.settings.Now().Engine.Lend), n.offer.Bytes()) },
 		Room: func(bytes int64) bool {

@@ -258,7 +258,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 		place.Nodes = &nodes
 	}
 	if p.Split != nil && *p.Split {
-		if err := n.splitPlanner.ChooseLead(ctx, &place, p.Force); err != nil {
+		if err := n.splitPlanner.ChooseHead(ctx, &place, p.Force); err != nil {
 			return notes, err
 		}
 	}

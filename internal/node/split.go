@@ -36,7 +36,7 @@ func (n *Node) newSplitPlanner() *planner.Planner {
 		Latest: n.machine.Latest, Measure: n.machine.Measure, Counted: n.counted, GPUs: n.lender.GPUs,
 		MainMemory: func(ctx context.Context) cluster.Memory { return n.machine.Space(ctx).Memory },
 		Variable:   func(name string) string { return cmp.Or(n.cfg.Engine.Env[name], os.Getenv(name)) },
-		Patched:    func() bool { return lend.LeadsWithPatches(cmp.Or(n.cfg.Engine.Command, "ollama")) },
+		Patched:    func() bool { return lend.CanHeadWithPatches(cmp.Or(n.cfg.Engine.Command, "ollama")) },
 		Place: func(ctx context.Context, place cluster.Place) error {
 			_, err := n.models.Place(ctx, place)
 			return err
@@ -55,7 +55,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 		return nil, errors.New("the folder of Ollama's models is unknown or cannot be read: set engine.models_dir")
 	}
 	all := filepath.Join(n.cfg.Node.DataDir, datadir.Split)
-	command, gpus, err := lend.Leader(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
+	command, gpus, err := lend.HeadOllama(ctx, cmp.Or(cfg.Command, "ollama"), all, loans)
 	if err != nil {
 		return nil, fmt.Errorf("on %s: %w", n.nameOf(n.id), err)
 	}
@@ -93,7 +93,7 @@ func endSplitOrphans(dataDir string, log *slog.Logger) error {
 
 // borrow has another node lend memory.
 func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, request cluster.LoanRequest) (split.Loan, error) {
-	l, err := lend.BorrowAsNewLead(ctx, n.host, lender, model, request)
+	l, err := lend.BorrowAsNewHead(ctx, n.host, lender, model, request)
 	if err != nil {
 		return split.Loan{}, err
 	}

@@ -91,7 +91,7 @@ func (n *Node) watchWork() func() bool {
 // answering reports whether this machine writes an answer, passes one on, or lends memory for one. A model that is only loaded does not count.
 func (n *Node) answering() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
-	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.LeadAnswers(n.View())
+	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())
 }
 
 // describeSleep adds to the description of this machine whether, when and how it may be woken.

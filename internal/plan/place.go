@@ -251,7 +251,7 @@ func spread(cfg placement.Config, in placement.Input, state *cluster.State, requ
 		return request, err
 	}
 	desired.Nodes = nil
-	lead, err := placement.Lead(cfg, in, desired, request.Size, request.Footprint)
+	lead, err := placement.HeadNode(cfg, in, desired, request.Size, request.Footprint)
 	if err != nil {
 		return request, err
 	}

@@ -7,17 +7,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The engine of a split model is not the one that loads the lead's other models.
-func TestASplitModelEvictsNoOtherModelOfItsLead(t *testing.T) {
+// The engine of a split model is not the one that loads the head node's other models.
+func TestASplitModelEvictsNoOtherModelOfItsHeadNode(t *testing.T) {
 	n := scheduler(t, Default()).engineState(cluster.EngineID{})
 	n.memoryLimit = 16e9
-	lead := &cluster.Node{
+	head := &cluster.Node{
 		ID: "lead", EngineState: cluster.EngineState{
 			Loaded: []cluster.Loaded{{Name: "big:latest"}, {Name: "small:latest"}},
 			Models: []cluster.Model{{Name: "big:latest", Size: 40e9, Spread: "about 6 tokens a second"}, {Name: "small:latest", Size: 4e9}, {Name: "other:latest", Size: 4e9}},
 		},
 	}
-	n.applyView(lead.Main(), time.Now())
+	n.applyView(head.Main(), time.Now())
 	other := n.pair("other:latest")
 	other.size = 4e9
 	if victims, _ := n.victims(other, &cluster.Machine{}, time.Now()); len(victims) > 0 {

@@ -18,9 +18,9 @@ type hold struct {
 }
 
 // addTo adds the bytes that the plan takes on each machine.
-func (h *hold) addTo(bytes map[cluster.NodeID]int64, lead cluster.NodeID) {
-	for _, size := range h.plan.LeadSizes {
-		bytes[lead] += size
+func (h *hold) addTo(bytes map[cluster.NodeID]int64, head cluster.NodeID) {
+	for _, size := range h.plan.HeadSizes {
+		bytes[head] += size
 	}
 	for _, p := range h.plan.Parts {
 		bytes[p.Lender] += p.Bytes

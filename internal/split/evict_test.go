@@ -13,9 +13,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 )
 
-// newCrowdedLead leads three models. The only lender has room for "big" or "other", and never for "huge".
-func newCrowdedLead(t *testing.T) *lead {
-	l := &lead{t: t, nodes: map[cluster.NodeID]cluster.Node{}, lost: map[cluster.NodeID]chan struct{}{}}
+// newCrowdedHead leads three models. The only lender has room for "big" or "other", and never for "huge".
+func newCrowdedHead(t *testing.T) *head {
+	l := &head{t: t, nodes: map[cluster.NodeID]cluster.Node{}, lost: map[cluster.NodeID]chan struct{}{}}
 	for _, id := range []cluster.NodeID{"lead", "a"} {
 		l.nodes[id] = cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active}
 	}
@@ -50,7 +50,7 @@ func newCrowdedLead(t *testing.T) *lead {
 
 func TestAnIdleSplitModelMakesRoomForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newCrowdedLead(t)
+		l := newCrowdedHead(t)
 		for _, pause := range []time.Duration{0, time.Minute} {
 			for _, model := range []string{"big", "other"} {
 				time.Sleep(pause)
@@ -65,7 +65,7 @@ func TestAnIdleSplitModelMakesRoomForAnother(t *testing.T) {
 
 func TestASplitModelIsNotEvictedInVainOrInMidAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newCrowdedLead(t)
+		l := newCrowdedHead(t)
 		l.expect("a")
 		big := l.started()[0]
 		time.Sleep(time.Hour)

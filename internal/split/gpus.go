@@ -8,13 +8,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// llama.cpp computes on 16 devices at most. Two of them may be the lead's processor and its library for matrices.
+// llama.cpp computes on 16 devices at most. Two of them may be the head node's processor and its library for matrices.
 const (
 	maxDevices     = 14
 	maxLentDevices = 12
 )
 
-// MachineOf returns what a node's report says about it as a lead and as a lender. Meter.Fill adds the speeds.
+// MachineOf returns what a node's report says about it as a head node and as a lender. Meter.Fill adds the speeds.
 func MachineOf(n *cluster.Node) Machine {
 	room := n.ForModels()
 	m := Machine{ID: n.ID, Name: n.Name, Free: max(room.All.Free-n.Memory.Total/20, 0)}
@@ -47,12 +47,12 @@ func LenderOf(n *cluster.Node, had int64) Machine {
 	return m
 }
 
-// alone returns the plan for a model that the lead's usual engine runs. The reason follows the word "because".
+// alone returns the plan for a model that the head node's usual engine runs. The reason follows the word "because".
 func (s *search) alone(reason string) Plan {
-	lead := *s.lead
-	lead.OnGPUs = lead.GPUs
-	seconds := lead.seconds(s.Layout.Rest.Read+s.read[len(s.read)-1], s.memory[len(s.memory)-1])
-	text := fmt.Sprintf("runs on %s alone, because %s", lead.Name, reason)
+	head := *s.head
+	head.OnGPUs = head.GPUs
+	seconds := head.seconds(s.Layout.Rest.Read+s.read[len(s.read)-1], s.memory[len(s.memory)-1])
+	text := fmt.Sprintf("runs on %s alone, because %s", head.Name, reason)
 	return Plan{Whole: true, Context: s.Context, Speed: 1 / max(seconds, 1e-6), Text: text}
 }
 
@@ -61,8 +61,8 @@ func (p Plan) askFor(part Part) cluster.LoanRequest {
 	return cluster.LoanRequest{Bytes: part.Bytes, Layers: part.Sizes, GPUs: maxLentDevices/len(p.Parts) - 1} // and its processor
 }
 
-// tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The lead's processor is no such
-// device: it gets the first layers, as far as the lead's GPUs have no room for them. llama.cpp numbers the devices of all loans in one row.
+// tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The head node's processor is no such
+// device: it gets the first layers, as far as the head node's GPUs have no room for them. llama.cpp numbers the devices of all loans in one row.
 func tensorSplit(plan Plan, loans []Loan, gpus []cluster.GPU) (devices []string, layers []int) {
 	var lent []int
 	for i, p := range plan.Parts {
@@ -70,10 +70,10 @@ func tensorSplit(plan Plan, loans []Loan, gpus []cluster.GPU) (devices []string,
 			lent = append(lent, p.Layers)
 		}
 	}
-	lent[len(lent)-1]++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps on the lead
+	lent[len(lent)-1]++ // the output layer, which LLAMA_ARG_OVERRIDE_TENSOR keeps on the head node
 
 	gpus = gpus[:min(len(gpus), max(maxDevices-len(lent), 0))]
-	lastFirst := slices.Clone(plan.LeadSizes)
+	lastFirst := slices.Clone(plan.HeadSizes)
 	slices.Reverse(lastFirst)
 	for i, n := range slices.Backward(cluster.FillGPUs(gpus, lastFirst)) {
 		if n > 0 {

@@ -22,8 +22,8 @@ func TestAPlanKeepsLayersOnGPUs(t *testing.T) {
 	blind.Lends.GPUs, blind.Lends.VRAM = 0, 0
 	for _, tc := range []struct {
 		name         string
-		lead, lender *cluster.Node
-		onLead       int // layers; -1: the model stays whole
+		head, lender *cluster.Node
+		onHead       int // layers; -1: the model stays whole
 		slow         bool
 	}{
 		{"it fits on two cards of the lead", withGPUs("lead", 2), withGPUs("lender", 2), -1, false},
@@ -33,16 +33,16 @@ func TestAPlanKeepsLayersOnGPUs(t *testing.T) {
 	} {
 		lender := LenderOf(tc.lender, 0)
 		lender.Speed, lender.GPUSpeed = 20*gb, 800*gb
-		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: []Machine{MachineOf(tc.lead), lender}})
-		if plan.Whole != (tc.onLead < 0) || plan.LeadLayers != max(tc.onLead, 0) || errors.Is(err, ErrSlow) != tc.slow {
-			t.Errorf("%s: %d layers on the lead, %s: %v", tc.name, plan.LeadLayers, plan.Text, err)
+		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Head: "lead", Machines: []Machine{MachineOf(tc.head), lender}})
+		if plan.Whole != (tc.onHead < 0) || plan.HeadLayers != max(tc.onHead, 0) || errors.Is(err, ErrSlow) != tc.slow {
+			t.Errorf("%s: %d layers on the lead, %s: %v", tc.name, plan.HeadLayers, plan.Text, err)
 		}
 	}
 }
 
 func TestAModelThatLlamaCppCannotReadStaysWhole(t *testing.T) {
 	machines := []Machine{MachineOf(withGPUs("lead", 0)), LenderOf(withGPUs("lender", 2), 0)}
-	plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: machines, Unreadable: cluster.ErrOllamaOnly})
+	plan, err := Choose(Input{Model: "big", Layout: llama70B(), Head: "lead", Machines: machines, Unreadable: cluster.ErrOllamaOnly})
 	if !plan.Whole || !errors.Is(err, cluster.ErrOllamaOnly) {
 		t.Errorf("%+v: %v", plan, err)
 	}
@@ -52,10 +52,10 @@ func TestAModelThatLlamaCppCannotReadStaysWhole(t *testing.T) {
 func TestAModelThatFillsUnifiedMemoryIsSpread(t *testing.T) {
 	for gib, whole := range map[int64]bool{44: false, 64: true} {
 		spark := pretend.New("spark", "linux", "arm64", gib).Install("nvidia-smi", pretend.Prints("GPU-1, NVIDIA GB10, [N/A], [N/A], 0, 38", nil))
-		lead := MachineOf(&cluster.Node{ID: "lead", Name: "lead", Machine: spark.Machine(t.Context())})
-		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Lead: "lead", Machines: []Machine{lead, LenderOf(withGPUs("lender", 2), 0)}})
+		head := MachineOf(&cluster.Node{ID: "lead", Name: "lead", Machine: spark.Machine(t.Context())})
+		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Head: "lead", Machines: []Machine{head, LenderOf(withGPUs("lender", 2), 0)}})
 		if plan.Whole != whole {
-			t.Errorf("%d GiB, of which %s are free: %s: %v", gib, cluster.FormatSize(lead.Free), plan.Text, err)
+			t.Errorf("%d GiB, of which %s are free: %s: %v", gib, cluster.FormatSize(head.Free), plan.Text, err)
 		}
 	}
 }

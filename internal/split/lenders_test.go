@@ -20,7 +20,7 @@ func TestUsersSoonHearWhichLenderIsMissingAndThatItIsBack(t *testing.T) {
 	} {
 		t.Run(want, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLead(t)
+				l := newHead(t)
 				l.change("c", func(n *cluster.Node) { n.Condition = cluster.Dead }) // it has never lent memory
 				l.change("b", lends)
 				time.Sleep(5 * time.Second)

@@ -70,7 +70,7 @@ func (m *Meter) Run(ctx context.Context) error {
 	}
 }
 
-// Fill sets the speeds of machines, and the links from this node, the lead, to those that lend. It measures what it does not know yet. A machine that
+// Fill sets the speeds of machines, and the links from this node, the head node, to those that lend. It measures what it does not know yet. A machine that
 // cannot tell keeps the zero value, for which Choose assumes what is usual.
 func (m *Meter) Fill(ctx context.Context, view *cluster.View, machines []Machine) {
 	m.measure(ctx, m.host.ID()) // first, because it keeps the processor busy

@@ -63,8 +63,8 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 		for range 2 {
 			machines := []Machine{{ID: "lead"}, {ID: "near", Lent: 1}, {ID: "silent", Lent: 1}, {ID: "old", Lent: 1}, {ID: "lends nothing"}}
 			meter.Fill(t.Context(), view, machines)
-			if lead, near := machines[0], machines[1]; lead.Speed <= 0 || lead.Link != (Link{}) || near.Speed <= 0 || near.Link != host.links["near"] {
-				t.Errorf("lead %+v, near %+v", lead, near)
+			if head, near := machines[0], machines[1]; head.Speed <= 0 || head.Link != (Link{}) || near.Speed <= 0 || near.Link != host.links["near"] {
+				t.Errorf("lead %+v, near %+v", head, near)
 			}
 			want := []Machine{
 				{ID: "silent", Lent: 1, Link: Link{RoundTrip: time.Second}},

@@ -20,7 +20,7 @@ func TestASilentLenderMayComeBackIfNobodyCanReplaceIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLead(t)
+				l := newHead(t)
 				l.expect("a,b")
 				l.change("c", func(n *cluster.Node) { n.Lends = &cluster.Lends{Free: tc.spare} })
 				l.change("a", func(n *cluster.Node) { n.Condition, n.LastSeen = cluster.Dead, time.Now() })

@@ -15,7 +15,7 @@ import (
 
 // lostError says which lender a plan has lost.
 type lostError struct {
-	lender cluster.NodeID // "" for the lead's own part
+	lender cluster.NodeID // "" for the head node's own part
 	text   string
 	ran    bool // the model had been loaded
 }

@@ -43,7 +43,7 @@ type Input struct {
 	Model    string // its name, for users
 	Layout   cluster.Layout
 	Context  int            // tokens; 0 means DefaultContext
-	Lead     cluster.NodeID // the machine that has the model's files
+	Head     cluster.NodeID // the machine that has the model's files
 	Machines []Machine
 	// Unreadable is why the llama-server of a split cannot load the model; nil if it can, or if nobody knows.
 	Unreadable error
@@ -53,14 +53,14 @@ type Input struct {
 type Machine struct {
 	ID   cluster.NodeID
 	Name string
-	Free int64 // bytes that it can use as the lead
+	Free int64 // bytes that it can use as the head node
 	Lent int64 // bytes that it can lend now
 	// Speed is how many bytes of weights its engine reads in a second while it writes an answer; 0 when unknown. This limits the speed of every answer.
 	Speed float64
 	// GPUs is the bytes of the GPUs that its usual engine has, and OnGPUs the bytes of layers that fit on its GPUs now.
 	GPUs, OnGPUs int64
 	GPUSpeed     float64 // like Speed, for the layers on GPUs
-	Link         Link    // to the lead
+	Link         Link    // to the head node
 }
 
 // Link is the connection between two machines. Zero means unknown.
@@ -71,10 +71,10 @@ type Link struct {
 
 // Plan says which machine computes which layers of a model.
 type Plan struct {
-	// Whole says that the model is not spread: the lead's usual engine runs it. Such a plan has no layers.
+	// Whole says that the model is not spread: the head node's usual engine runs it. Such a plan has no layers.
 	Whole      bool          `json:"Whole"`
-	LeadLayers int           `json:"LeadLayers"` // the first ones; the lead also has Layout.Rest
-	LeadSizes  []int64       `json:"-"`          // bytes of memory for each of them
+	HeadLayers int           `json:"LeadLayers"` // the first ones; the head node also has Layout.Rest
+	HeadSizes  []int64       `json:"-"`          // bytes of memory for each of them
 	Parts      []Part        `json:"Parts"`
 	Context    int           `json:"Context"` // tokens
 	Speed      float64       `json:"Speed"`   // expected tokens a second, for one short chat
@@ -94,15 +94,15 @@ type Part struct {
 // Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more machines only if fewer are
 // slower than users read. The error says in numbers why no plan is possible. With an ErrSlow there is a plan.
 //
-// A model that fits on the GPUs of the lead stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
+// A model that fits on the GPUs of the head node stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
 //
-// For each token, the machines compute one after the other. So a token takes the sum of their times, and a round trip from the lead to each lender. A machine
+// For each token, the machines compute one after the other. So a token takes the sum of their times, and a round trip from the head node to each lender. A machine
 // needs the time in which it reads the weights of its layers from its memory.
 func Choose(in Input) (Plan, error) {
 	s := newSearch(in)
 	switch {
-	case s.lead == nil:
-	case len(s.Layout.Layers) > 0 && s.leadOverhead()+s.memory[len(s.memory)-1] <= s.lead.GPUs:
+	case s.head == nil:
+	case len(s.Layout.Layers) > 0 && s.headOverhead()+s.memory[len(s.memory)-1] <= s.head.GPUs:
 		return s.alone("it fits on that node's GPUs"), nil
 	case in.Unreadable != nil:
 		return s.alone("the llama.cpp that runs split models cannot read its file"), in.Unreadable
@@ -124,7 +124,7 @@ func Choose(in Input) (Plan, error) {
 // search looks for the fastest plan with a given number of lenders.
 type search struct {
 	Input
-	lead    *Machine // nil if it is not available
+	head    *Machine // nil if it is not available
 	lenders []*Machine
 	// memory[n] and read[n] are the sums of the first n layers: bytes of memory, and bytes that each token reads.
 	memory, read []int64
@@ -134,7 +134,7 @@ type search struct {
 // stage is the last machine of an incomplete plan.
 type stage struct {
 	*Machine
-	before *stage // nil for the lead
+	before *stage // nil for the head node
 	// seconds[n] is the least time for a token in which the machines so far compute the first n layers. It is infinite if they cannot hold them.
 	seconds []float64
 	begin   []int // begin[n] is the first of these n layers that this machine has
@@ -149,8 +149,8 @@ func newSearch(in Input) *search {
 	}
 	for i := range in.Machines {
 		switch m := &in.Machines[i]; {
-		case m.ID == in.Lead:
-			s.lead = m
+		case m.ID == in.Head:
+			s.head = m
 		case m.Lent > 0:
 			s.lenders = append(s.lenders, m)
 		}
@@ -174,14 +174,14 @@ func (s *search) sizes(begin, end int) (sizes []int64) {
 // lenderOverhead returns the bytes that a lender needs besides its layers. The factor was measured.
 func (s *search) lenderOverhead() int64 { return programSize + 10*batch*4*int64(s.Layout.Width) }
 
-// leadOverhead returns the bytes that a lead needs besides its layers.
-func (s *search) leadOverhead() int64 {
+// headOverhead returns the bytes that a head node needs besides its layers.
+func (s *search) headOverhead() int64 {
 	return s.lenderOverhead() + s.size(s.Layout.Rest) + batch*4*int64(s.Layout.Vocabulary)
 }
 
 func (s *search) fastest(lenders int) (Plan, bool) {
 	s.best = nil
-	if s.lead != nil {
+	if s.head != nil {
 		s.extend(s.first(), lenders)
 	}
 	if s.best == nil {
@@ -210,16 +210,16 @@ func (last *stage) has(m *Machine) bool {
 	return last != nil && (last.Machine == m || last.before.has(m))
 }
 
-// first gives the lead the first layers, as many as it can hold, or fewer.
+// first gives the head node the first layers, as many as it can hold, or fewer.
 func (s *search) first() *stage {
-	lead := &stage{Machine: s.lead, seconds: make([]float64, len(s.memory))}
-	for n := range lead.seconds {
-		lead.seconds[n] = math.Inf(1)
-		if s.leadOverhead()+s.memory[n] <= s.lead.Free {
-			lead.seconds[n] = s.lead.seconds(s.Layout.Rest.Read, 0) + s.lead.seconds(s.read[n], s.memory[n])
+	head := &stage{Machine: s.head, seconds: make([]float64, len(s.memory))}
+	for n := range head.seconds {
+		head.seconds[n] = math.Inf(1)
+		if s.headOverhead()+s.memory[n] <= s.head.Free {
+			head.seconds[n] = s.head.seconds(s.Layout.Rest.Read, 0) + s.head.seconds(s.read[n], s.memory[n])
 		}
 	}
-	return lead
+	return head
 }
 
 // add gives a lender the layers behind those of the other machines, at least one.
@@ -248,7 +248,7 @@ func (m *Machine) seconds(read, layers int64) float64 {
 	return float64(read) * (onGPUs/max(speed, cmp.Or(m.GPUSpeed, usualGPUSpeed)) + (1-onGPUs)/speed)
 }
 
-// exchange returns the seconds that the network needs for each token between the lead and a lender. The lead sends the state behind the last layer twice, with
+// exchange returns the seconds that the network needs for each token between the head node and a lender. The head node sends the state behind the last layer twice, with
 // some small tables, and gets the new state.
 func (s *search) exchange(lender *Machine) float64 {
 	return cmp.Or(lender.Link.RoundTrip, usualRoundTrip).Seconds() + float64(3*4*s.Layout.Width+4096)/lender.bandwidth()
@@ -276,7 +276,7 @@ func (s *search) plan(last *stage) Plan {
 		}
 		end = begin
 	}
-	p.LeadLayers, p.LeadSizes = end, s.sizes(0, end)
+	p.HeadLayers, p.HeadSizes = end, s.sizes(0, end)
 	slices.Reverse(p.Parts)
 	names = append(names, last.Name)
 	slices.Reverse(names)
@@ -292,15 +292,15 @@ func (s *search) plan(last *stage) Plan {
 
 // refusal says in numbers why no plan is possible.
 func (s *search) refusal() error {
-	if s.lead == nil {
+	if s.head == nil {
 		return fmt.Errorf("the head node, which has the files of %s, is not available", s.Model)
 	}
-	has, names := s.lead.Free, []string{fmt.Sprintf("%s has %s free", s.lead.Name, cluster.FormatSize(s.lead.Free))}
+	has, names := s.head.Free, []string{fmt.Sprintf("%s has %s free", s.head.Name, cluster.FormatSize(s.head.Free))}
 	for _, m := range s.lenders[:min(len(s.lenders), maxLenders)] {
 		has += m.Lent
 		names = append(names, fmt.Sprintf("%s lends %s", m.Name, cluster.FormatSize(m.Lent)))
 	}
-	needs := s.leadOverhead() + s.memory[len(s.memory)-1] + int64(max(1, len(names)-1))*s.lenderOverhead()
+	needs := s.headOverhead() + s.memory[len(s.memory)-1] + int64(max(1, len(names)-1))*s.lenderOverhead()
 	text := fmt.Sprintf("%s needs %s of memory with a context window of %d tokens", s.Model, cluster.FormatSize(needs), s.Context)
 	if len(s.lenders) > maxLenders {
 		text += fmt.Sprintf(", from at most %d nodes", 1+maxLenders)

@@ -43,7 +43,7 @@ func TestAPlanSaysWhatToExpect(t *testing.T) {
 		layout   cluster.Layout
 		machines []Machine
 		text     string
-		layers   []int // the lead's, then the lenders'
+		layers   []int // the head node's, then the lenders'
 		slow     bool
 	}{
 		{"two machines", experts(), []Machine{studio, closet}, "about 9 tokens/s across studio and closet; the first start takes about 2 minutes", []int{53, 27}, false},
@@ -54,8 +54,8 @@ func TestAPlanSaysWhatToExpect(t *testing.T) {
 			"about 7 tokens/s across studio, closet and attic; the first start takes about 6 minutes", []int{15, 35, 30}, false},
 		{"slower than people read", llama70B(), []Machine{studio, closet}, "about 1.1 tokens/s across studio and closet; the first start takes about 2 minutes", []int{53, 27}, true},
 	} {
-		plan, err := Choose(Input{Model: "big", Layout: tc.layout, Machines: tc.machines, Lead: "s"})
-		layers := []int{plan.LeadLayers}
+		plan, err := Choose(Input{Model: "big", Layout: tc.layout, Machines: tc.machines, Head: "s"})
+		layers := []int{plan.HeadLayers}
 		for _, p := range plan.Parts {
 			layers = append(layers, p.Layers)
 		}
@@ -67,14 +67,14 @@ func TestAPlanSaysWhatToExpect(t *testing.T) {
 
 func TestARefusalHasTheNumbers(t *testing.T) {
 	t.Parallel()
-	lead, lender := Machine{ID: "s", Name: "studio", Free: 20 * gb}, Machine{ID: "c", Name: "closet", Lent: 12 * gb}
+	head, lender := Machine{ID: "s", Name: "studio", Free: 20 * gb}, Machine{ID: "c", Name: "closet", Lent: 12 * gb}
 	for _, tc := range []struct {
 		name     string
 		machines []Machine
 		want     string
 	}{
-		{"too small together", []Machine{lead, lender}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free and closet lends 12.0 GB: that is 12.4 GB too little"},
-		{"nobody lends", []Machine{lead}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)"},
+		{"too small together", []Machine{head, lender}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free and closet lends 12.0 GB: that is 12.4 GB too little"},
+		{"nobody lends", []Machine{head}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)"},
 		{"the lead lends only itself", []Machine{{ID: "s", Name: "studio", Free: 20 * gb, Lent: 30 * gb}},
 			"big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)"},
 		{"slower than people read", []Machine{{ID: "s", Name: "studio", Free: 30 * gb}, {ID: "c", Name: "closet", Lent: 30 * gb}},
@@ -83,7 +83,7 @@ func TestARefusalHasTheNumbers(t *testing.T) {
 		{"parts smaller than a layer", []Machine{{ID: "s", Name: "studio", Free: 44 * gb}, {ID: "c", Name: "closet", Lent: 0.7 * gb}},
 			"big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 44.0 GB free and closet lends 700.0 MB: that is enough in total, but the model's layers cannot be divided to fit"},
 	} {
-		if plan, err := Choose(Input{Model: "big", Layout: llama70B(), Machines: tc.machines, Lead: "s"}); err == nil || err.Error() != tc.want {
+		if plan, err := Choose(Input{Model: "big", Layout: llama70B(), Machines: tc.machines, Head: "s"}); err == nil || err.Error() != tc.want {
 			t.Errorf("%s: %+v, %v\nwant %s", tc.name, plan, err, tc.want)
 		}
 	}
@@ -131,7 +131,7 @@ func TestNoPlanIsBetter(t *testing.T) {
 }
 
 func randomInput(r *rand.Rand) Input {
-	in := Input{Model: "m", Lead: "a", Layout: cluster.Layout{Rest: cluster.Layer{Weights: r.Int64N(gb), Read: r.Int64N(gb)}, Width: 1 + r.IntN(8192)}}
+	in := Input{Model: "m", Head: "a", Layout: cluster.Layout{Rest: cluster.Layer{Weights: r.Int64N(gb), Read: r.Int64N(gb)}, Width: 1 + r.IntN(8192)}}
 	for range 1 + r.IntN(5) {
 		w := 1 + r.Int64N(2*gb)
 		in.Layout.Layers = append(in.Layout.Layers, cluster.Layer{Weights: w, Read: w / (1 + r.Int64N(10)), PerToken: r.Int64N(1e5)})
@@ -157,7 +157,7 @@ func eachPlan(in Input, lenders int, try func(seconds float64)) {
 			return
 		}
 		for _, m := range in.Machines {
-			if m.Lent == 0 || m.ID == in.Lead || slices.ContainsFunc(p.Parts, func(q Part) bool { return q.Lender == m.ID }) {
+			if m.Lent == 0 || m.ID == in.Head || slices.ContainsFunc(p.Parts, func(q Part) bool { return q.Lender == m.ID }) {
 				continue
 			}
 			for n := 1; n <= left; n++ {
@@ -168,7 +168,7 @@ func eachPlan(in Input, lenders int, try func(seconds float64)) {
 		}
 	}
 	for n := range len(in.Layout.Layers) + 1 {
-		extend(Plan{LeadLayers: n}, len(in.Layout.Layers)-n, lenders)
+		extend(Plan{HeadLayers: n}, len(in.Layout.Layers)-n, lenders)
 	}
 }
 
@@ -191,10 +191,10 @@ func secondsOf(in Input, p Plan) (seconds float64, fits bool) {
 		return memory, read
 	}
 	buffers := int64(programSize + 20480*in.Layout.Width)
-	lead, rest := machine(in.Lead), in.Layout.Layers[p.LeadLayers:]
-	memory, read := sum(append(slices.Clone(in.Layout.Layers[:p.LeadLayers]), in.Layout.Rest))
-	fits = memory+buffers+int64(2048*in.Layout.Vocabulary) <= lead.Free
-	seconds = float64(read) / speed(lead)
+	head, rest := machine(in.Head), in.Layout.Layers[p.HeadLayers:]
+	memory, read := sum(append(slices.Clone(in.Layout.Layers[:p.HeadLayers]), in.Layout.Rest))
+	fits = memory+buffers+int64(2048*in.Layout.Vocabulary) <= head.Free
+	seconds = float64(read) / speed(head)
 	for _, part := range p.Parts {
 		m := machine(part.Lender)
 		memory, read := sum(rest[:part.Layers])

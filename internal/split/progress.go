@@ -57,7 +57,7 @@ func (p *progress) answered(a engine.Answer) {
 	p.deps.Changed()
 }
 
-// waitedSince returns how long the lead has waited for each part since the last call.
+// waitedSince returns how long the head node has waited for each part since the last call.
 func (p *progress) waitedSince() (more []time.Duration) {
 	p.counting.Lock()
 	defer p.counting.Unlock()

@@ -1,7 +1,7 @@
-// Package split runs models that are larger than any machine of the cluster. One machine, the lead, has a model's files and computes its first layers. Other
+// Package split runs models that are larger than any machine of the cluster. One machine, the head node, has a model's files and computes its first layers. Other
 // machines lend memory for the rest.
 //
-// The Runner works on the lead. For each split model it plans who computes which layers. When somebody asks for the model, it borrows the memory, and starts an
+// The Runner works on the head node. For each split model it plans who computes which layers. When somebody asks for the model, it borrows the memory, and starts an
 // Ollama for this model alone. When that Ollama has unloaded the model, it ends, and the lenders get their memory back. If a part
 // is lost, the whole engine is useless: llama-server aborts, or waits for ever. So the Runner ends it, plans without that part, and starts another one. Requests
 // wait meanwhile, and the gateway continues the broken answers.
@@ -41,7 +41,7 @@ type Deps struct {
 	Start func(ctx context.Context, folder, loans string, environment Environment, observers engine.Deps) (Engine, error)
 	// WakeLenders wakes the lenders that sleep, and waits for them. It returns false if there are none. It may be nil.
 	WakeLenders func(context.Context) bool
-	// Spread makes this node the lead of a model that a client asks for and that fits nowhere whole, if there is a good plan.
+	// Spread makes this node the head node of a model that a client asks for and that fits nowhere whole, if there is a good plan.
 	Spread func(ctx context.Context, model string)
 	// Unload has the main engine unload a model that is about to be spread.
 	Unload func(ctx context.Context, model string) error
@@ -128,21 +128,21 @@ func (r *Runner) Run(ctx context.Context) {
 func (r *Runner) desired() map[string]cluster.Model {
 	models := map[string]cluster.Model{}
 	for key := range r.deps.State().Models {
-		if m, leads := r.leads(key); leads {
+		if m, isHead := r.headedModel(key); isHead {
 			models[key] = m
 		}
 	}
 	return models
 }
 
-// leads returns the model if this node leads it and has its files.
-func (r *Runner) leads(key string) (m cluster.Model, leads bool) {
+// headedModel returns the model if this node leads it and has its files.
+func (r *Runner) headedModel(key string) (m cluster.Model, isHead bool) {
 	w, ok := r.deps.State().DesiredModel(key)
 	v := r.deps.View()
 	if self := v.SelfNode(); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{v.Self}) && self != nil {
-		m, leads = self.Model(key)
+		m, isHead = self.Model(key)
 	}
-	return m, leads && m.Digest == w.Digest
+	return m, isHead && m.Digest == w.Digest
 }
 
 // Spread says how a split model runs now, or why it cannot. It returns "" for other models, and until the first plan is made.
@@ -226,7 +226,7 @@ func (r *Runner) Serve(req *http.Request) (*http.Response, error) {
 		if g != nil {
 			return g.roundTrip(req)
 		}
-		if _, leads := r.leads(prompt.Key()); !leads {
+		if _, isHead := r.headedModel(prompt.Key()); !isHead {
 			return nil, engine.ErrNotSplit
 		}
 		select { // until Run has noticed

@@ -87,8 +87,8 @@ type usual struct{}
 
 func (usual) RoundTrip(*http.Request) (*http.Response, error) { return respond("usual"), nil }
 
-// lead is a machine that leads the split model "big", of which each lender can take half.
-type lead struct {
+// head is a machine that leads the split model "big", of which each lender can take half.
+type head struct {
 	*split.Runner
 	t *testing.T
 
@@ -99,8 +99,8 @@ type lead struct {
 	refuses map[cluster.NodeID]bool
 	foreign string // the lender with another llama.cpp
 	orWhole atomic.Bool
-	whole   atomic.Bool              // the model fits on the GPUs of the lead
-	gpus    []cluster.GPU            // of the lead
+	whole   atomic.Bool              // the model fits on the GPUs of the head node
+	gpus    []cluster.GPU            // of the head node
 	layers  map[cluster.NodeID][]int // on the devices of each lender
 	lent    int                      // loans now
 	lends   time.Duration            // how long a lender needs
@@ -108,20 +108,20 @@ type lead struct {
 }
 
 // RoundTrip sends a client's request as an engine.Set does.
-func (l *lead) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l *head) RoundTrip(r *http.Request) (*http.Response, error) {
 	l.Prepare(r)
 	return l.serve(r)
 }
 
-func (l *lead) serve(r *http.Request) (*http.Response, error) {
+func (l *head) serve(r *http.Request) (*http.Response, error) {
 	if resp, err := l.Serve(r); !errors.Is(err, engine.ErrNotSplit) {
 		return resp, err
 	}
 	return usual{}.RoundTrip(r)
 }
 
-func newLead(t *testing.T) *lead {
-	l := &lead{t: t, nodes: map[cluster.NodeID]cluster.Node{}, lost: map[cluster.NodeID]chan struct{}{}, refuses: map[cluster.NodeID]bool{}}
+func newHead(t *testing.T) *head {
+	l := &head{t: t, nodes: map[cluster.NodeID]cluster.Node{}, lost: map[cluster.NodeID]chan struct{}{}, refuses: map[cluster.NodeID]bool{}}
 	for _, id := range []cluster.NodeID{"lead", "a", "b", "c"} {
 		l.nodes[id] = cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active}
 	}
@@ -141,7 +141,7 @@ func newLead(t *testing.T) *lead {
 	return l
 }
 
-func (l *lead) change(id cluster.NodeID, f func(*cluster.Node)) {
+func (l *head) change(id cluster.NodeID, f func(*cluster.Node)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := l.nodes[id]
@@ -149,7 +149,7 @@ func (l *lead) change(id cluster.NodeID, f func(*cluster.Node)) {
 	l.nodes[id] = n
 }
 
-func (l *lead) view() *cluster.View {
+func (l *head) view() *cluster.View {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var nodes []*cluster.Node
@@ -159,8 +159,8 @@ func (l *lead) view() *cluster.View {
 	return cluster.NewView("lead", time.Now(), nodes)
 }
 
-func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
-	p := split.Plan{Speed: 20, LeadLayers: 5, LeadSizes: slices.Repeat([]int64{1 << 30}, 5)}
+func (l *head) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int64, without []cluster.NodeID) (split.Plan, error) {
+	p := split.Plan{Speed: 20, HeadLayers: 5, HeadSizes: slices.Repeat([]int64{1 << 30}, 5)}
 	if l.whole.Load() {
 		return split.Plan{Whole: true, Text: "alone"}, nil
 	}
@@ -175,7 +175,7 @@ func (l *lead) plan(_ context.Context, _ cluster.Model, _ map[cluster.NodeID]int
 	return p, nil
 }
 
-func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cluster.LoanRequest) (split.Loan, error) {
+func (l *head) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cluster.LoanRequest) (split.Loan, error) {
 	select {
 	case <-time.After(l.lends):
 	case <-ctx.Done():
@@ -190,7 +190,7 @@ func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cl
 	l.lost[lender] = lost
 	l.lent++
 	began := time.Now()
-	waited := func() (time.Duration, bool) { // the lead always waits for a
+	waited := func() (time.Duration, bool) { // the head node always waits for a
 		if lender == "a" {
 			return time.Since(began), true
 		}
@@ -199,13 +199,13 @@ func (l *lead) borrow(ctx context.Context, lender cluster.NodeID, _ string, _ cl
 	return split.Loan{Waited: waited, Addr: string(lender), Layers: l.layers[lender], Lost: lost, Why: func() error { return errors.New("killed") }, Release: l.release}, nil
 }
 
-func (l *lead) release() {
+func (l *head) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lent--
 }
 
-func (l *lead) start(_ context.Context, _, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
+func (l *head) start(_ context.Context, _, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.foreign != "" && strings.Contains(loans, l.foreign) {
@@ -217,14 +217,14 @@ func (l *lead) start(_ context.Context, _, loans string, environment split.Envir
 }
 
 // started returns all engines so far.
-func (l *lead) started() []*fakeEngine {
+func (l *head) started() []*fakeEngine {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.engines)
 }
 
 // ask returns what answers a prompt, and the status.
-func (l *lead) ask(model string) (string, int) {
+func (l *head) ask(model string) (string, int) {
 	l.t.Helper()
 	ctx := cluster.WithRequest(l.t.Context(), &cluster.Request{Model: model})
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/chat", nil)
@@ -243,7 +243,7 @@ func (l *lead) ask(model string) (string, int) {
 	return string(text), resp.StatusCode
 }
 
-func (l *lead) expect(want string) {
+func (l *head) expect(want string) {
 	l.t.Helper()
 	if got, _ := l.ask("big"); got != want {
 		l.t.Errorf("the prompt was answered by %q, want %q", got, want)
@@ -252,7 +252,7 @@ func (l *lead) expect(want string) {
 
 func TestOnlyPromptsForTheSplitModelGoToItsEngine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		synctest.Wait()
 		l.expect("a,b")
 		if diff := cmp.Diff(map[cluster.NodeID]int64{"lead": 5 << 30, "a": 1, "b": 1}, l.Held()); diff != "" {
@@ -268,14 +268,14 @@ func TestOnlyPromptsForTheSplitModelGoToItsEngine(t *testing.T) {
 }
 
 func TestTheEngineStartsAgainWithoutALostPart(t *testing.T) {
-	for name, lose := range map[string]func(*lead){
-		"the lender tells": func(l *lead) { close(l.lost["a"]) },
-		"the part hangs":   func(l *lead) { l.started()[0].hangs.Store(true) },
-		"the node is dead": func(l *lead) { l.change("a", func(n *cluster.Node) { n.Condition = cluster.Dead }) },
+	for name, lose := range map[string]func(*head){
+		"the lender tells": func(l *head) { close(l.lost["a"]) },
+		"the part hangs":   func(l *head) { l.started()[0].hangs.Store(true) },
+		"the node is dead": func(l *head) { l.change("a", func(n *cluster.Node) { n.Condition = cluster.Dead }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLead(t)
+				l := newHead(t)
 				synctest.Wait()
 				l.expect("a,b")
 				lose(l)
@@ -291,7 +291,7 @@ func TestTheEngineStartsAgainWithoutALostPart(t *testing.T) {
 
 func TestASlowOrSuspectPartIsNotLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.expect("a,b")
 		l.change("a", func(n *cluster.Node) { n.Condition = cluster.Suspect })
 		time.Sleep(time.Hour)
@@ -310,7 +310,7 @@ func TestALenderThatIsNeededElsewhereFinishesTheRunningAnswers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLead(t)
+				l := newHead(t)
 				l.expect("a,b")
 				l.started()[0].busy.Store(true)
 				l.change("a", need)
@@ -328,7 +328,7 @@ func TestALenderThatIsNeededElsewhereFinishesTheRunningAnswers(t *testing.T) {
 
 func TestTheErrorSaysWhatIsMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.expect("a,b")
 		l.mu.Lock()
 		l.refuses["b"], l.refuses["c"] = true, true
@@ -353,7 +353,7 @@ func TestTheErrorSaysWhatIsMissing(t *testing.T) {
 
 func TestAPromptCannotUndoThePlan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		synctest.Wait()
 		for _, tc := range []struct{ sent, want string }{
 			{`{"model":"big","options":{"num_gpu":0,"main_gpu":1,"num_ctx":99999,"seed":1},"prompt":"num_gpu"}`, `{"model":"big","options":{"seed":1},"prompt":"num_gpu","truncate":false}`},
@@ -390,7 +390,7 @@ func TestAPromptThatAsksForMoreContextIsNotCutInSilence(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := newLead(t).RoundTrip(r)
+		resp, err := newHead(t).RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -403,7 +403,7 @@ func TestAPromptThatAsksForMoreContextIsNotCutInSilence(t *testing.T) {
 
 func TestMemoryIsBorrowedOnlyWhileSomebodyUsesTheModel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		lent := func() int {
 			synctest.Wait()
 			l.mu.Lock()
@@ -430,7 +430,7 @@ func TestMemoryIsBorrowedOnlyWhileSomebodyUsesTheModel(t *testing.T) {
 
 func TestAClientThatGivesUpDoesNotEndALongLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.loads = 30 * time.Minute
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"}), 5*time.Minute)
@@ -452,7 +452,7 @@ func TestAClientThatGivesUpDoesNotEndALongLoad(t *testing.T) {
 
 func TestALenderMayBeSlowButNotDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.lends = 30 * time.Second // it swaps
 		l.expect("a,b")
 		close(l.lost["a"])
@@ -472,7 +472,7 @@ func TestALenderMayBeSlowButNotDead(t *testing.T) {
 
 func TestStoppingAModelDoesNotLoadIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		synctest.Wait()
 		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"})
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/generate", strings.NewReader(`{"model":"big","keep_alive":0}`))
@@ -492,7 +492,7 @@ func TestStoppingAModelDoesNotLoadIt(t *testing.T) {
 
 func TestAnEmbeddingThatUnloadsAfterwardsDoesNotLoadTheModelWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"})
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/embed", strings.NewReader(`{"model":"big","input":"sea","keep_alive":0}`))
 		if err != nil {
@@ -511,7 +511,7 @@ func TestAnEmbeddingThatUnloadsAfterwardsDoesNotLoadTheModelWhole(t *testing.T) 
 
 func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		r, err := http.NewRequestWithContext(cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"}), http.MethodPost, "/api/generate", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -527,7 +527,7 @@ func TestTheNodesOwnRequestsForASplitModelDoNotLoadItWhole(t *testing.T) {
 	})
 }
 
-func TestTheLeadsGPUGetsTheLayersThatFit(t *testing.T) {
+func TestTheHeadNodesGPUGetsTheLayersThatFit(t *testing.T) {
 	large, small := cluster.GPU{Name: "CUDA1", Free: 4 << 30}, cluster.GPU{Name: "CUDA0", Free: 2 << 30}
 	for _, tc := range []struct {
 		gpus []cluster.GPU
@@ -541,7 +541,7 @@ func TestTheLeadsGPUGetsTheLayersThatFit(t *testing.T) {
 		{b: []int{3, 1}, want: [3]string{"RPC0,RPC1,RPC2", "4,3,2", "9"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newLead(t)
+			l := newHead(t)
 			l.gpus, l.layers = tc.gpus, map[cluster.NodeID][]int{"a": tc.a, "b": tc.b}
 			l.expect("a,b")
 			env := l.started()[0].env
@@ -554,7 +554,7 @@ func TestTheLeadsGPUGetsTheLayersThatFit(t *testing.T) {
 
 func TestTheUsualEngineAnswersWhileTheModelFitsOnItsGPUs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.whole.Store(true)
 		time.Sleep(2 * time.Minute)
 		l.expect("usual")
@@ -569,7 +569,7 @@ func TestTheUsualEngineAnswersWhileTheModelFitsOnItsGPUs(t *testing.T) {
 
 func TestAModelThatCannotBeLoadedIsNotLoadedForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.loads = time.Hour
 		stop := make(chan struct{})
 		defer close(stop)
@@ -602,7 +602,7 @@ func TestAModelThatCannotBeLoadedIsNotLoadedForEver(t *testing.T) {
 
 func TestAnOldErrorIsNotToldAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		gone := func(condition cluster.Condition) {
 			for _, id := range []cluster.NodeID{"b", "c"} {
 				l.change(id, func(n *cluster.Node) { n.Condition = condition })
@@ -620,7 +620,7 @@ func TestAnOldErrorIsNotToldAgain(t *testing.T) {
 
 func TestAFailedPlanOfAStartingNodeIsSoonMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		for _, condition := range []cluster.Condition{cluster.Dead, cluster.Alive} {
 			for _, id := range []cluster.NodeID{"b", "c"} {
 				l.change(id, func(n *cluster.Node) { n.Condition = condition })
@@ -635,7 +635,7 @@ func TestAFailedPlanOfAStartingNodeIsSoonMadeAgain(t *testing.T) {
 
 func TestALenderWithAnotherLlamaCppIsLeftOutAndNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.foreign = "a"
 		l.expect("b,c")
 		l.change("c", func(n *cluster.Node) { n.Condition = cluster.Dead })
@@ -648,7 +648,7 @@ func TestALenderWithAnotherLlamaCppIsLeftOutAndNamed(t *testing.T) {
 
 func TestASlowAnswerNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.expect("a,b")
 		time.Sleep(time.Minute)
 		answered := l.started()[0].observers.Answered
@@ -666,7 +666,7 @@ func TestASlowAnswerNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T
 
 func TestAModelThatNobodyAskedToSplitRunsWholeWithoutItsLenders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		l.orWhole.Store(true)
 		l.expect("a,b")
 		for _, id := range []cluster.NodeID{"a", "b"} {

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func (l *lead) wake(context.Context) (slept bool) {
+func (l *head) wake(context.Context) (slept bool) {
 	for _, n := range l.view().Nodes {
 		if n.Asleep {
 			time.Sleep(time.Second / 2)
@@ -22,7 +22,7 @@ func (l *lead) wake(context.Context) (slept bool) {
 
 func TestOnlyAPromptWakesTheLenders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLead(t)
+		l := newHead(t)
 		for _, id := range []cluster.NodeID{"b", "c"} {
 			l.change(id, func(n *cluster.Node) { n.Condition, n.Asleep = cluster.Dead, true })
 		}

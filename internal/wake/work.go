@@ -6,11 +6,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// LeadAnswers reports whether a living node that leads a split model is busy. Each heartbeat says so, also while a slow part computes in silence.
-func LeadAnswers(v *cluster.View) bool {
+// HeadIsResponding reports whether a living node that leads a split model is busy. Each heartbeat says so, also while a slow part computes in silence.
+func HeadIsResponding(v *cluster.View) bool {
 	split := func(m cluster.Model) bool { return m.Spread != "" }
-	return slices.ContainsFunc(v.Nodes, func(lead *cluster.Node) bool {
-		return lead.Condition != cluster.Dead && lead.Slots.Busy > 0 && slices.ContainsFunc(lead.Models, split)
+	return slices.ContainsFunc(v.Nodes, func(head *cluster.Node) bool {
+		return head.Condition != cluster.Dead && head.Slots.Busy > 0 && slices.ContainsFunc(head.Models, split)
 	})
 }
 

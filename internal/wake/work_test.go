@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestALenderStaysAwakeOnlyWhileALeadAnswers(t *testing.T) {
+func TestALenderStaysAwakeOnlyWhileAHeadNodeAnswers(t *testing.T) {
 	for name, tc := range map[string]struct {
 		condition cluster.Condition
 		busy      int
@@ -20,9 +20,9 @@ func TestALenderStaysAwakeOnlyWhileALeadAnswers(t *testing.T) {
 		"it died meanwhile": {cluster.Dead, 1, "over two", false},
 		"no split model":    {cluster.Alive, 1, "", false},
 	} {
-		lead := &cluster.Node{ID: "lead", Condition: tc.condition, EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: tc.busy}}}
-		lead.Models = []cluster.Model{{Name: "m:latest", Spread: tc.spread}}
-		if got := LeadAnswers(cluster.NewView("lead", time.Now(), []*cluster.Node{lead})); got != tc.want {
+		head := &cluster.Node{ID: "lead", Condition: tc.condition, EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: tc.busy}}}
+		head.Models = []cluster.Model{{Name: "m:latest", Spread: tc.spread}}
+		if got := HeadIsResponding(cluster.NewView("lead", time.Now(), []*cluster.Node{head})); got != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

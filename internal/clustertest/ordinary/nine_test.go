@@ -148,7 +148,7 @@ func splitFrom(t *testing.T, kind kindOfMachine) {
 		t.Errorf("spread without being asked: %v", got)
 	}
 	machines := []split.Machine{split.MachineOf(lead), split.LenderOf(lender, 0)}
-	got, err := split.Choose(split.Input{Model: "big", Layout: layout, Lead: lead.ID, Machines: machines})
+	got, err := split.Choose(split.Input{Model: "big", Layout: layout, Head: lead.ID, Machines: machines})
 	if err != nil && !errors.Is(err, split.ErrSlow) || got.Whole != kind.whole || !got.Whole && len(got.Parts) == 0 {
 		t.Errorf("asked to spread it: whole %v, %s: %v", got.Whole, got.Text, err)
 	}

@@ -91,7 +91,7 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 		b     *cluster.Node
 		down  time.Duration // how long its engine has not been ready
 		plan  []string
-		leads time.Duration // how long the leader has led
+		heads time.Duration // how long the leader has led
 	}{
 		{"dead for a moment", node("b", with(right), away(2*time.Second)), 0, nil, 48 * time.Hour},
 		{"dead for nearly ten minutes", node("b", with(right), away(10*time.Minute-time.Second)), 0, nil, 48 * time.Hour},
@@ -110,7 +110,7 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 		{"its engine was down", node("b", with(right)), 10 * time.Minute, nil, 48 * time.Hour},
 	} {
 		in := input(want(2), node("a", with(right)), tc.b, node("c"))
-		in.Since = now.Add(-tc.leads)
+		in.Since = now.Add(-tc.heads)
 		in.Down = map[cluster.NodeID]time.Time{"b": now.Add(-tc.down)}
 		plan := placement.Plan(placement.Config{RepairAfter: 10 * time.Minute}, in)
 		if diff := cmp.Diff(append([]string{}, tc.plan...), summary(plan)); diff != "" {

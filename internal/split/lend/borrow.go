@@ -32,8 +32,8 @@ type Loan struct {
 // agreementLag is how long all nodes may need to hear of a change.
 const agreementLag = 3 * time.Second
 
-// BorrowAsNewLead is Borrow with retries: a lender may hear a moment late that this node leads the group.
-func BorrowAsNewLead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
+// BorrowAsNewHead is Borrow with retries: a lender may hear a moment late that this node leads the group.
+func BorrowAsNewHead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
 	l, err := Borrow(ctx, mesh, lender, group, asked)
 	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
 		select {

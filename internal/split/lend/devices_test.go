@@ -133,7 +133,7 @@ func TestOnlyAPatchedLlamaServerThatCanBorrowReadsOllamasFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := LeadsWithPatches(filepath.Join(dir, "ollama")); got != tc.want {
+		if got := CanHeadWithPatches(filepath.Join(dir, "ollama")); got != tc.want {
 			t.Errorf("%+v: %v", tc, got)
 		}
 	}

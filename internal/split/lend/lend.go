@@ -91,8 +91,8 @@ type Deps struct {
 	OneDevice func() bool
 	// Room reports whether the disk of DataDir has room for so many bytes. If so, the server keeps the weights there for its next start.
 	Room func(bytes int64) bool
-	// Leads returns nil if a node leads a group.
-	Leads func(id cluster.NodeID, group string) error
+	// CheckHead returns nil if a node leads a group.
+	CheckHead func(id cluster.NodeID, group string) error
 	// Closed returns why there are no new loans now, or "".
 	Closed func() string
 	// Changed is called when Lends has changed. It must not block.
@@ -114,7 +114,7 @@ type Lender struct {
 // loan is memory that another node uses.
 type loan struct {
 	group string
-	lead  cluster.NodeID
+	head  cluster.NodeID
 	bytes int64
 	// shares say which devices compute, and onGPUs how many of the bytes need no main memory. Reserve sets both.
 	shares []share
@@ -192,7 +192,7 @@ func (l *Lender) Idle() bool {
 
 // serve answers the request at the beginning of a stream.
 func (l *Lender) serve(ctx context.Context, conn net.Conn) {
-	lead, in := cluster.NodeID(conn.RemoteAddr().String()), bufio.NewReader(conn)
+	head, in := cluster.NodeID(conn.RemoteAddr().String()), bufio.NewReader(conn)
 	_ = conn.SetReadDeadline(time.Now().Add(requestTime)) // an error is that of the next Read, here and below
 	var r request
 	line, err := in.ReadSlice('\n')
@@ -204,23 +204,23 @@ func (l *Lender) serve(ctx context.Context, conn net.Conn) {
 	}
 	_ = conn.SetReadDeadline(time.Time{})
 	if r.Bytes == 0 {
-		l.connect(ctx, lead, r.Group, conn, in)
+		l.connect(ctx, head, r.Group, conn, in)
 		return
 	}
-	if err := l.lend(ctx, lead, r, conn); err != nil {
-		l.deps.Log.Info("refused to lend memory", "group", r.Group, "to", lead, "why", err)
+	if err := l.lend(ctx, head, r, conn); err != nil {
+		l.deps.Log.Info("refused to lend memory", "group", r.Group, "to", head, "why", err)
 		_ = answer(conn, err) // a borrower that has left does not need it
 	}
 }
 
 // lend runs a server for the borrower at the other end of the stream, until the loan ends. It returns an error if the loan does not begin.
-func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn net.Conn) error {
-	if err := l.deps.Leads(lead, r.Group); err != nil {
+func (l *Lender) lend(ctx context.Context, head cluster.NodeID, r request, conn net.Conn) error {
+	if err := l.deps.CheckHead(head, r.Group); err != nil {
 		return err
 	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	loan := &loan{group: r.Group, lead: lead, bytes: r.Bytes, end: end, ended: make(chan struct{}), computes: make(chan struct{}, 1)}
+	loan := &loan{group: r.Group, head: head, bytes: r.Bytes, end: end, ended: make(chan struct{}), computes: make(chan struct{}, 1)}
 	if err := l.reserve(ctx, loan, r); err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 	if err := answer(conn, nil, layers...); err != nil {
 		return err
 	}
-	l.deps.Log.Info("lending memory to a split model", "group", r.Group, "to", lead, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
+	l.deps.Log.Info("lending memory to a split model", "group", r.Group, "to", head, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
 	var why error
 	for why == nil {
 		select {
@@ -253,7 +253,7 @@ func (l *Lender) lend(ctx context.Context, lead cluster.NodeID, r request, conn 
 			_ = answer(conn, nil) // the loan ends if the borrower is gone
 		}
 	}
-	l.deps.Log.Info("stopped lending memory", "group", r.Group, "to", lead, "why", why)
+	l.deps.Log.Info("stopped lending memory", "group", r.Group, "to", head, "why", why)
 	_ = answer(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
 	return nil
 }
@@ -361,14 +361,14 @@ func (l *Lender) release(loan *loan) {
 }
 
 // connect joins a stream with the group's server.
-func (l *Lender) connect(ctx context.Context, lead cluster.NodeID, group string, conn net.Conn, in io.Reader) {
+func (l *Lender) connect(ctx context.Context, head cluster.NodeID, group string, conn net.Conn, in io.Reader) {
 	l.mu.Lock()
 	addr := ""
-	if loan := l.loans[group]; loan != nil && loan.lead == lead {
+	if loan := l.loans[group]; loan != nil && loan.head == head {
 		addr = loan.addr
 	}
 	l.mu.Unlock()
-	if addr == "" || l.deps.Leads(lead, group) != nil {
+	if addr == "" || l.deps.CheckHead(head, group) != nil {
 		return // the loan has ended, or belongs to another node
 	}
 	server, err := new(net.Dialer).DialContext(ctx, "tcp", addr)

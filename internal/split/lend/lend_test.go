@@ -54,7 +54,7 @@ type owner struct {
 	free      atomic.Int64
 	onGPUs    atomic.Int64 // free bytes; 0: the GPUs have no memory of their own
 	oneDevice atomic.Bool
-	leads     atomic.Value // the id of the node that leads each group
+	heads     atomic.Value // the id of the node that leads each group
 	closed    atomic.Value
 	stop      func()
 }
@@ -65,7 +65,7 @@ func lender(t *testing.T, m *mesh.Memory) *owner {
 	l := &owner{dir: t.TempDir()}
 	l.memory.Store(10e9)
 	l.free.Store(20e9)
-	l.leads.Store(cluster.NodeID("studio"))
+	l.heads.Store(cluster.NodeID("studio"))
 	l.closed.Store("")
 	program, err := os.Executable()
 	if err != nil {
@@ -74,8 +74,8 @@ func lender(t *testing.T, m *mesh.Memory) *owner {
 	l.Lender = New(Deps{
 		Log: slog.New(slog.DiscardHandler), Mesh: node(t, m, "mini"), DataDir: l.dir, Environ: os.Environ(), Program: func() string { return program },
 		Memory: l.memory.Load, Free: func(context.Context) int64 { return l.free.Load() }, Room: func(bytes int64) bool { return bytes < 5e9 }, Changed: func() {},
-		Leads: func(id cluster.NodeID, _ string) error {
-			if id != l.leads.Load() {
+		CheckHead: func(id cluster.NodeID, _ string) error {
+			if id != l.heads.Load() {
 				return cluster.Explained(cluster.ErrNotAllowed, "only the machine that leads the model may use this memory")
 			}
 			return nil
@@ -170,7 +170,7 @@ func TestABorrowerReachesItsServerUntilItReleasesIt(t *testing.T) {
 	until(t, "the memory is free again", func() bool { return mini.Idle() && mini.Lends().Free == 10e9 })
 }
 
-func TestOnlyTheLeadOfAModelGetsMemory(t *testing.T) {
+func TestOnlyTheHeadNodeOfAModelGetsMemory(t *testing.T) {
 	m := mesh.NewMemory()
 	mini, studio := lender(t, m), node(t, m, "studio")
 	loan := borrow(t, studio, "big", 1e9)
@@ -192,7 +192,7 @@ func TestOnlyTheLeadOfAModelGetsMemory(t *testing.T) {
 	if got := echo(t, loan, "x"); got != "x" {
 		t.Errorf("the lead gets %q", got)
 	}
-	mini.leads.Store(cluster.NodeID("closet"))
+	mini.heads.Store(cluster.NodeID("closet"))
 	<-loan.Lost
 	if err := loan.Err(); !errors.Is(err, cluster.ErrNotAllowed) {
 		t.Errorf("a node that leads no more lost its loan: %v", err)
@@ -284,7 +284,7 @@ func TestAServerGetsNoWeightsThatWereWrittenInPart(t *testing.T) {
 	}
 }
 
-func TestALeadThatStartsAnewGetsANewServer(t *testing.T) {
+func TestAHeadNodeThatStartsAnewGetsANewServer(t *testing.T) {
 	m := mesh.NewMemory()
 	_, studio := lender(t, m), node(t, m, "studio")
 	first := borrow(t, studio, "big", 6e9)

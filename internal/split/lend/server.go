@@ -249,7 +249,7 @@ func (l *Lender) check() {
 	var used int64
 	var worst *loan
 	for _, loan := range l.loans {
-		if err := l.deps.Leads(loan.lead, loan.group); err != nil {
+		if err := l.deps.CheckHead(loan.head, loan.group); err != nil {
 			loan.end(err)
 		}
 		if loan.pid != 0 && loan.measure() {

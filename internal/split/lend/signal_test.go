@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-func TestALeadHearsThatItsServerIsGone(t *testing.T) {
+func TestAHeadNodeHearsThatItsServerIsGone(t *testing.T) {
 	m := mesh.NewMemory()
 	mini, studio := lender(t, m), node(t, m, "studio")
 	for _, tc := range []struct {

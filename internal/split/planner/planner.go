@@ -1,7 +1,7 @@
-// Package planner gathers what split.Choose needs for the plan of a model that this node would lead, and chooses the lead of a model
+// Package planner gathers what split.Choose needs for the plan of a model that this node would lead, and chooses the head node of a model
 // among the nodes that have it.
 //
-// It runs no engine and borrows no memory: split.Runner does that. Start reading at Plan, then ChooseLead.
+// It runs no engine and borrows no memory: split.Runner does that. Start reading at Plan, then ChooseHead.
 package planner
 
 import (
@@ -72,7 +72,7 @@ func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.Nod
 	p.deps.Meter.Fill(ctx, p.deps.View(), machines)
 	window := cmp.Or(layout.Context, p.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext)
 	answers := max(1, p.engineNumber("OLLAMA_NUM_PARALLEL"))
-	in := split.Input{Model: m.Name, Layout: layout, Context: window * answers, Lead: p.deps.Self, Machines: machines}
+	in := split.Input{Model: m.Name, Layout: layout, Context: window * answers, Head: p.deps.Self, Machines: machines}
 	if err := m.Footprint.CannotSpread(m.Name); err != nil && !p.deps.Patched() {
 		in.Unreadable = err
 	}
@@ -81,9 +81,9 @@ func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.Nod
 	if err != nil && !errors.Is(err, split.ErrSlow) {
 		return plan, err
 	}
-	lead := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == p.deps.Self })] // each plan has its lead
-	unmeasured := lead.GPUs == 0 || lead.GPUSpeed == 0
-	if self := p.deps.View().SelfNode(); self.Accelerated() && unmeasured && plan.LeadLayers > 0 {
+	head := machines[slices.IndexFunc(machines, func(m split.Machine) bool { return m.ID == p.deps.Self })] // each plan has its head node
+	unmeasured := head.GPUs == 0 || head.GPUSpeed == 0
+	if self := p.deps.View().SelfNode(); self.Accelerated() && unmeasured && plan.HeadLayers > 0 {
 		plan.Text += "; the GPU of " + self.Name + " makes it faster"
 	} else if err != nil { // better than nothing, once the model is split
 		plan.Slow, plan.Text = true, fmt.Sprint(plan.Text, "; ", split.ErrSlow)
@@ -106,7 +106,7 @@ func (p *Planner) machines(ctx context.Context, had map[cluster.NodeID]int64, wi
 		switch {
 		case node.Condition == cluster.Dead || node.State != cluster.Active || node.Leaving:
 		case node.ID == p.deps.Self:
-			machines = append(machines, p.asLead(ctx, node, had))
+			machines = append(machines, p.asHead(ctx, node, had))
 		case !slices.Contains(without, node.ID):
 			machines = append(machines, split.LenderOf(node, had[node.ID]))
 		}
@@ -114,26 +114,26 @@ func (p *Planner) machines(ctx context.Context, had map[cluster.NodeID]int64, wi
 	return machines
 }
 
-// asLead returns this machine as the lead of a plan. The View may be half a minute old, and count an engine that has just ended.
-func (p *Planner) asLead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
+// asHead returns this machine as the head node of a plan. The View may be half a minute old, and count an engine that has just ended.
+func (p *Planner) asHead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
 	node := *self
 	now := p.deps.Latest()
 	if len(had) > 0 { // else the GPUs may sleep on
 		now = p.deps.Measure(ctx)
 	}
 	node.Machine = p.deps.Counted(now)
-	lead := split.MachineOf(&node)
+	head := split.MachineOf(&node)
 	if now.Accelerated() { // llama.cpp's programs come together, so llama-server has the GPUs of ggml-rpc-server
 		if gpus, known := p.deps.GPUs(ctx); known && len(gpus) == 0 {
-			lead.OnGPUs = 0
+			head.OnGPUs = 0
 		}
 	}
 	own := now.VRAM()
-	own.Free = min(own.Free, lead.OnGPUs)
+	own.Free = min(own.Free, head.OnGPUs)
 	main := p.deps.MainMemory(ctx)
 	main.Free += had[p.deps.Self] - main.Total/20
 	now.Memory, now.Room = main, &cluster.Room{All: cluster.Memory{Total: main.Total + own.Total, Free: main.Free + own.Free}}
 	now = p.deps.Counted(now)
-	lead.Free = now.ForModels().All.Free
-	return lead
+	head.Free = now.ForModels().All.Free
+	return head
 }

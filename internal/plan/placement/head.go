@@ -8,9 +8,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Lead returns the node that should lead a model which runs on several machines: it holds the files, and others lend it memory (cluster.Node.Lends). Size and
-// footprint are as for Choose. Lead only compares sums. The lead itself plans with the sizes of the layers when it has the files.
-func Lead(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
+// HeadNode returns the node that should lead a model which runs on several machines: it holds the files, and others lend it memory (cluster.Node.Lends). Size and
+// footprint are as for Choose. Lead only compares sums. The head node itself plans with the sizes of the layers when it has the files.
+func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	d := p.digest(desired.Digest)
 	desired.Split = true

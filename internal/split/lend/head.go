@@ -16,10 +16,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// Leader returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the GPUs that it can use, too. Ollama's own llama-server cannot, but
+// HeadOllama returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the GPUs that it can use, too. Ollama's own llama-server cannot, but
 // that of llama.cpp's releases can. An Ollama looks for it only beside its own binary. So Leader puts a copy of the Ollama into the folder, with a link to the
 // other llama-server's folder, if necessary.
-func Leader(ctx context.Context, ollama, folder, loans string) (command string, gpus []cluster.GPU, err error) {
+func HeadOllama(ctx context.Context, ollama, folder, loans string) (command string, gpus []cluster.GPU, err error) {
 	binary, err := realPath(ollama)
 	if err != nil {
 		return "", nil, fmt.Errorf("find Ollama: %w", err)
@@ -47,9 +47,9 @@ func Leader(ctx context.Context, ollama, folder, loans string) (command string, 
 	return "", nil, fmt.Errorf("no llama-server here can use the memory of other nodes (%w): install the same llama.cpp release as on the worker nodes, in a folder on OllamaMax's PATH", failure)
 }
 
-// LeadsWithPatches reports whether an Ollama's own llama-server has both Ollama's patches and the library for loans. The published one lacks
+// CanHeadWithPatches reports whether an Ollama's own llama-server has both Ollama's patches and the library for loans. The published one lacks
 // the library. With both, a split can use the files that only Ollama reads.
-func LeadsWithPatches(ollama string) bool {
+func CanHeadWithPatches(ollama string) bool {
 	binary, err := realPath(ollama)
 	if err != nil {
 		return false

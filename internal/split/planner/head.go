@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 )
 
-const splitPath = "/internal/split" // POST a model's name to a node that has it: the split.Plan with that node as the lead
+const splitPath = "/internal/split" // POST a model's name to a node that has it: the split.Plan with that node as the head node
 
 // trySplit returns the plan for a model if this node led it. It changes nothing.
 func (p *Planner) trySplit(ctx context.Context, model string) (split.Plan, error) {
@@ -34,17 +34,17 @@ func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ChooseLead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the lead. It refuses a
+// ChooseHead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the head node. It refuses a
 // plan that is slower than users read. It also refuses if none of them has a plan, because the model would stop working.
 // A machine on whose GPUs the model fits comes first, and will run it alone.
-func (p *Planner) ChooseLead(ctx context.Context, place *cluster.Place, force bool) error {
+func (p *Planner) ChooseHead(ctx context.Context, place *cluster.Place, force bool) error {
 	if w, _ := p.deps.State().DesiredModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*planTimeout)
 	defer cancel()
 	var best split.Plan
-	var lead cluster.NodeID
+	var head cluster.NodeID
 	var failure error
 	chosen, _ := p.deps.View().Chosen(place.Model, "/api/tags")
 	for _, r := range p.deps.View().Replicas(place.Model) {
@@ -59,20 +59,20 @@ func (p *Planner) ChooseLead(ctx context.Context, place *cluster.Place, force bo
 		}
 		failure = cmp.Or(failure, err)
 		if err == nil && (plan.Whole && !best.Whole || plan.Whole == best.Whole && plan.Speed > best.Speed) {
-			best, lead = plan, r.Node.ID
+			best, head = plan, r.Node.ID
 		}
 	}
-	if err := unreadable(p.deps.View().Replicas(place.Model), chosen.Digest); err != nil && lead == "" { // also with force: waiting does not help
+	if err := unreadable(p.deps.View().Replicas(place.Model), chosen.Digest); err != nil && head == "" { // also with force: waiting does not help
 		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "nothing was changed"}
 	}
-	if lead == "" && failure != nil && !force {
+	if head == "" && failure != nil && !force {
 		return &api.Error{Code: api.CodeConflict, Message: failure.Error(), Hint: "nothing was changed; check the worker nodes with `ollamamax doctor`, or choose another head node with --nodes"}
 	}
 	if best.Slow && !force {
 		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("%s would generate only %s", place.Model, best.Text), Hint: "nothing was changed; use --force to split it anyway"}
 	}
-	if lead != "" && place.Nodes == nil {
-		place.Nodes = &[]cluster.NodeID{lead}
+	if head != "" && place.Nodes == nil {
+		place.Nodes = &[]cluster.NodeID{head}
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func unreadable(replicas []cluster.Replica, digest string) error {
 	return nil
 }
 
-// Spread makes this node the lead of a model that somebody asks for and that fits nowhere whole.
+// Spread makes this node the head node of a model that somebody asks for and that fits nowhere whole.
 func (p *Planner) Spread(ctx context.Context, model string) {
 	plan, err := p.trySplit(ctx, model)
 	if err == nil && (plan.Slow || plan.Whole) {
@@ -101,7 +101,7 @@ func (p *Planner) Spread(ctx context.Context, model string) {
 	}
 }
 
-// Await waits until the lead of a split model has told how it runs the model, but not while it still fetches the files.
+// Await waits until the head node of a split model has told how it runs the model, but not while it still fetches the files.
 func (p *Planner) Await(ctx context.Context, model string) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
