@@ -16,7 +16,7 @@ SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax 
 MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md SECURITY.md docs internal/config/example.yaml \
   deploy/prometheus deploy/grafana
 # Tests that only compute, and would take minutes under the race detector.
-COMPUTING := TenThousandWaiting|PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsCutThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
+COMPUTING := TenThousandWaiting|PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsTruncatedThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
 COMPUTING_IN := $(addprefix ./internal/,schedule clustertest/ordinary gateway models/exchange)
 # Packages that compute for long, and have no goroutines for the race detector to watch.
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \

@@ -22,7 +22,7 @@ import (
 
 // timedEngines generate 50 tokens a second on a, and 25 on b.
 func timedEngines(s *clustertest.Setup) {
-	s.Engine.Prefill, s.Engine.TokenGap, s.Engine.Cuts = 500, time.Duration(s.Index+1)*20*time.Millisecond, true
+	s.Engine.Prefill, s.Engine.TokenGap, s.Engine.Truncates = 500, time.Duration(s.Index+1)*20*time.Millisecond, true
 }
 
 // wantRows runs the command, and looks for rows whose cells are one space apart.

@@ -13,25 +13,25 @@ import (
 
 // The ways to break a rule, with its number from the package's comment.
 const (
-	otherStatus   = "1 (status)"
-	otherResponse = "1 (response)"
-	otherSampling = "1 (sampling)"
-	otherPrompt   = "1 (prompt)"
-	readsLess     = "2 (reads less)"
-	cutSilently   = "3 (truncated silently)"
-	cutEarly      = "3 (truncated early)"
-	cutFalsely    = "3 (false header)"
-	cutUnwanted   = "3 (truncated against the client's wish)"
-	offersLess    = "3 (advertises less)"
-	cutNow        = "4 (was read whole)"
-	otherLoaded   = "5 (loaded models)"
-	otherList     = "5 (model list)"
-	moreLoads     = "6 (loads)"
-	moreWork      = "6 (prompts)"
-	notPaused     = "7 (the question waits)"
+	otherStatus       = "1 (status)"
+	otherResponse     = "1 (response)"
+	otherSampling     = "1 (sampling)"
+	otherPrompt       = "1 (prompt)"
+	readsLess         = "2 (reads less)"
+	truncatedSilently = "3 (truncated silently)"
+	truncatedEarly    = "3 (truncated early)"
+	truncatedFalsely  = "3 (false header)"
+	truncatedUnwanted = "3 (truncated against the client's wish)"
+	offersLess        = "3 (advertises less)"
+	truncatedNow      = "4 (was read whole)"
+	otherLoaded       = "5 (loaded models)"
+	otherList         = "5 (model list)"
+	moreLoads         = "6 (loads)"
+	moreWork          = "6 (prompts)"
+	notPaused         = "7 (the question waits)"
 )
 
-const cutHeader = "X-Ollamamax-Cut"
+const truncationHeader = "X-Ollamamax-Cut"
 
 // checkStatus allows one difference: a larger window may hold a prompt that Ollama alone cannot use.
 func (d *day) checkStatus(alone, ours outcome) {
@@ -69,23 +69,23 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 		d.broke(moreWork, "the model has read %d prompts", len(ours.prompts))
 	}
 
-	saysCut := ours.header.Get(cutHeader) != ""
+	saysTruncated := ours.header.Get(truncationHeader) != ""
 	length := max(alone.counted, ours.counted) + r.imageRoom
 	switch {
-	case whole && saysCut && length < ours.read().Window:
-		d.broke(cutFalsely, "%s", &ours)
+	case whole && saysTruncated && length < ours.read().Window:
+		d.broke(truncatedFalsely, "%s", &ours)
 	case whole && !d.choseWindow(c):
 		d.readWhole[c.model] = max(d.readWhole[c.model], ours.read().Tokens)
 	case whole:
 	case c.truncate == false:
-		d.broke(cutUnwanted, "%s", &ours)
-	case !saysCut:
-		d.broke(cutSilently, "of %d tokens: %s", length, &ours)
+		d.broke(truncatedUnwanted, "%s", &ours)
+	case !saysTruncated:
+		d.broke(truncatedSilently, "of %d tokens: %s", length, &ours)
 	case d.choseWindow(c), d.isLimited(c.model):
 	case length < d.readWhole[c.model]:
-		d.broke(cutNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[c.model], length, &ours)
+		d.broke(truncatedNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[c.model], length, &ours)
 	case length < min(d.advertised[c.model], d.advertisedNow()[c.model]):
-		d.broke(cutEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[c.model], length, &ours)
+		d.broke(truncatedEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[c.model], length, &ours)
 	}
 }
 

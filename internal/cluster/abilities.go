@@ -14,8 +14,8 @@ type Abilities struct {
 	Cloud bool `json:"cloud,omitempty"`
 	// TellsSizes says that the engine tells how much of a loaded model is on a GPU.
 	TellsSizes bool `json:"tells_sizes,omitempty"`
-	// Cuts says that each request chooses its context, and that the engine cuts a longer prompt. Other engines refuse it.
-	Cuts bool `json:"cuts,omitempty"`
+	// Truncates says that each request chooses its context, and that the engine cuts a longer prompt. Other engines refuse it.
+	Truncates bool `json:"cuts,omitempty"`
 	// TellsContext says that the engine tells the context of each model that it has loaded.
 	TellsContext bool `json:"tells_context,omitempty"`
 	// StreamsTools says that the engine sends a tool call piece by piece. Others are silent until the call is whole.

@@ -8,20 +8,20 @@ type FaultClass string
 // The classes of faults. A node notices those of the first group about its own machine and engine, and tells them as Symptoms. The
 // others show only from outside, or only in the picture of the whole cluster.
 const (
-	EngineCrashed FaultClass = "engine_crashed" // the engine's process ended
-	EngineFrozen  FaultClass = "engine_frozen"  // the engine accepts connections and answers nothing, not even /api/version
-	GPULost       FaultClass = "gpu_lost"       // a GPU is gone, or its driver hangs
-	OffGPU        FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the processor
-	Slow          FaultClass = "slow"           // the engine writes much slower than it used to, and its peers do not
-	ModelFails    FaultClass = "model_fails"    // the engine cannot load a model, or crashes with it
-	OutOfMemory   FaultClass = "out_of_memory"  // the machine swaps hard, or its system has killed a process
-	DiskFull      FaultClass = "disk_full"
-	DiskFailing   FaultClass = "disk_failing"  // reading or writing gives errors
-	Overheating   FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
-	Failing       FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
-	PromptCut     FaultClass = "prompt_cut"    // a client's prompt was longer than the context of every machine
-	PullFailed    FaultClass = "pull_failed"   // a pull for which no client waited has failed
-	UpdateFailed  FaultClass = "update_failed" // an update for which no client waited has failed
+	EngineCrashed   FaultClass = "engine_crashed" // the engine's process ended
+	EngineFrozen    FaultClass = "engine_frozen"  // the engine accepts connections and answers nothing, not even /api/version
+	GPULost         FaultClass = "gpu_lost"       // a GPU is gone, or its driver hangs
+	OffGPU          FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the processor
+	Slow            FaultClass = "slow"           // the engine writes much slower than it used to, and its peers do not
+	ModelFails      FaultClass = "model_fails"    // the engine cannot load a model, or crashes with it
+	OutOfMemory     FaultClass = "out_of_memory"  // the machine swaps hard, or its system has killed a process
+	DiskFull        FaultClass = "disk_full"
+	DiskFailing     FaultClass = "disk_failing"  // reading or writing gives errors
+	Overheating     FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
+	Failing         FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
+	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than the context of every machine
+	PullFailed      FaultClass = "pull_failed"   // a pull for which no client waited has failed
+	UpdateFailed    FaultClass = "update_failed" // an update for which no client waited has failed
 
 	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work
 

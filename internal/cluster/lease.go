@@ -138,8 +138,8 @@ type Outcome struct {
 	Load, Prefill, Eval, Total time.Duration
 	// Restored is set if the engine has got a part of the prompt from a file. Its times then say nothing about loading and reading.
 	Restored *Restored
-	// MayBeCut says that PromptTokens may count only a part of the prompt.
-	MayBeCut bool
+	// MayBeTruncated says that PromptTokens may count only a part of the prompt.
+	MayBeTruncated bool
 	// Paused says that the attempt was abandoned because its job gave way. It says nothing about the engine.
 	Paused bool
 }

@@ -215,7 +215,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 		}
 		return api.Request{
 			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
-			Cut: r.Cut, Fallback: r.Fallback,
+			Truncated: r.Truncated, Fallback: r.Fallback,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
 			Pauses: r.Pauses, FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
@@ -257,7 +257,7 @@ func faultsFor(who cluster.Caller, list []cluster.Incident) []cluster.Incident {
 // concerns reports whether a fault is about a machine as a whole, or about a model that the caller may use.
 func concerns(who cluster.Caller, f cluster.Incident) bool {
 	aboutModels := slices.Contains([]cluster.FaultClass{
-		cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing, cluster.ReplicaVanished, cluster.PromptCut,
+		cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing, cluster.ReplicaVanished, cluster.PromptTruncated,
 		cluster.PullFailed, cluster.UpdateFailed,
 	}, f.Class)
 	return !aboutModels || len(f.Models) == 0 || slices.ContainsFunc(f.Models, who.MayUse)

@@ -61,7 +61,7 @@ func (c connections) closeIdle() {
 // noteRestart counts a closed connection as a restart, because an Ollama closes none while it runs. A restart between two probes
 // would otherwise go unnoticed. If a proxy has closed it, the node only learns the engine's defaults again.
 func (e *Engine) noteRestart() {
-	if e.kind().can.Cuts {
+	if e.kind().can.Truncates {
 		e.restarts.Add(1)
 		e.client.CloseIdleConnections() // each would count again
 	}
@@ -70,7 +70,7 @@ func (e *Engine) noteRestart() {
 // MayHaveRestarted reports whether the engine has restarted since Status was read. It sends nothing.
 func (e *Engine) MayHaveRestarted() bool {
 	base := e.base.Load()
-	if base == nil || !e.kind().can.Cuts {
+	if base == nil || !e.kind().can.Truncates {
 		return false
 	}
 	e.client.Check(base.Host)

@@ -52,7 +52,7 @@ func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
 		return e.send(r)
 	case k.loadsLast:
 		return e.sendAndNoteModel(r, prompt.Key())
-	case !k.can.Cuts:
+	case !k.can.Truncates:
 		return e.send(r)
 	}
 	c := e.contexts
@@ -129,7 +129,7 @@ func (c *contexts) learn(status *Status, shown map[string]int) *Status {
 		}
 		loaded := loadedContext(status.Loaded, held.Blob, name)
 		begun, isShown := shown[name]
-		isDefault := !status.Engine.Can().Cuts || isShown && begun == m.othersBegun // other engines let no client choose
+		isDefault := !status.Engine.Can().Truncates || isShown && begun == m.othersBegun // other engines let no client choose
 		if isDefault && loaded > 0 {
 			m.tokens = loaded
 		}

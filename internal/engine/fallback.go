@@ -65,7 +65,7 @@ func (o Other) asFallback(state *cluster.EngineState) {
 	if can.AnyRoute {
 		e.Routes = slices.DeleteFunc(routesOfACluster(), func(path string) bool { return !e.Has(path) })
 	}
-	can.AnyRoute, can.Cloud, can.Cuts, can.TellsContext, can.TellsSizes = false, false, false, false, false
+	can.AnyRoute, can.Cloud, can.Truncates, can.TellsContext, can.TellsSizes = false, false, false, false, false
 	e.Abilities, state.Loaded = &can, []cluster.Loaded{}
 }
 

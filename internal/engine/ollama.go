@@ -23,7 +23,7 @@ const DefaultURL = "http://127.0.0.1:11434"
 var ollamaKind = &kind{
 	id: cluster.Ollama, name: "Ollama", usualURL: DefaultURL, defaultURL: DefaultURL, reuse: reuseAll, politely: true,
 	can: cluster.Abilities{
-		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Cuts: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
+		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Truncates: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
 	},
 	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, often: true, runnerOf: (*Engine).runnerOfOllama,
 	start: func(_ *Engine, addr, models string) (args, env []string, err error) {

@@ -174,7 +174,7 @@ func (m *meter) soFar() int64 {
 }
 
 // total returns the tokens of prompt and answer. Each is the fallback provider's own count if that can be true, and else the estimate. lied says
-// that a count is surely false. A small count of the prompt is not: the fallback provider may have cut the prompt, or left out what it had cached.
+// that a count is surely false. A small count of the prompt is not: the fallback provider may have truncated the prompt, or left out what it had cached.
 func (m *meter) total() (tokens int64, lied bool) {
 	if m.free {
 		return 0, false

@@ -153,8 +153,8 @@ func (w *aliveWriter) beginEarly() {
 	if at := p.target.Load(); at != nil && !p.waiting.Load() && !isEntry(*at) {
 		nameEngine(h, *at)
 		w.x.tellRelay(h, *at, w.req)
-		if context := p.cutting.Load(); context > 0 {
-			h.Set(cutHeader, strconv.FormatInt(context, 10))
+		if context := p.truncating.Load(); context > 0 {
+			h.Set(truncationHeader, strconv.FormatInt(context, 10))
 		}
 	}
 	if name := p.leftFor(); name != "" {

@@ -118,7 +118,7 @@ func TestAnEarlyResponseHasTheHeadersThatAreKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := oneNode(t, queued{context: 4096}, time.Minute+time.Second, inTwoRecords(dialect.Chat, 0))
 		resp := waitFor(booked(g, rationed{}), dialect.ChatRoute, anyStream).Result()
-		for key, want := range map[string]string{"X-Ollamamax-Node": "a", cutHeader: "4096", "X-RateLimit-Remaining": "7"} {
+		for key, want := range map[string]string{"X-Ollamamax-Node": "a", truncationHeader: "4096", "X-RateLimit-Remaining": "7"} {
 			if got := resp.Header.Get(key); got != want {
 				t.Errorf("%s is %q, want %q", key, got, want)
 			}

@@ -172,7 +172,7 @@ func (b *batch) noteAnswer(p *piece) {
 	if b.embedded[id] > b.embedded[b.most.ID()] {
 		b.most = p.lease.Target
 	}
-	b.x.noteCut(b.req, p.attempt)
+	b.x.noteTruncation(b.req, p.attempt)
 }
 
 // takeFailure puts the texts of a piece back, unless no other engine would do better.

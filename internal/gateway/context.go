@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// An Ollama cuts a prompt that is longer than its context, and says nothing. The count in its answer comes late, and may be far below the
+// An Ollama truncates a prompt that is longer than its context, and says nothing. The count in its answer comes late, and may be far below the
 // context. So the gateway finds out before: first the context, if the scheduler is not sure of it, and then whether the prompt exceeds it.
 // A node that chooses context windows does both itself: see fit.go.
 
@@ -31,7 +31,7 @@ const (
 type attemptContext struct {
 	context     int           // of the engine for this request, in tokens; 0 means unknown
 	loading     time.Duration // that the engine took to load the model before it got the prompt
-	cut         bool          // the engine truncates the prompt
+	truncated   bool          // the engine truncates the prompt
 	leastTokens int           // of the prompt, if that was needed
 	fit         local.Fit     // if the engine's node has chosen the context window
 }
@@ -55,53 +55,53 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 		}
 		a.context = cmp.Or(found, a.context)
 	}
-	a.outcome.MayBeCut = req.mayBeCutOn(a.target) && lease.MostTokens >= cmp.Or(a.context, local.LeastWindow)
-	if !a.outcome.MayBeCut || a.context == 0 {
+	a.outcome.MayBeTruncated = req.mayBeTruncatedOn(a.target) && lease.MostTokens >= cmp.Or(a.context, local.LeastWindow)
+	if !a.outcome.MayBeTruncated || a.context == 0 {
 		return g.sendAttempt(ctx, req, a)
 	}
 	if a.claim.Exceeds >= a.context { // the scheduler knows that
-		a.expectCut(true)
+		a.expectTruncation(true)
 		return g.sendAttempt(ctx, req, a)
 	}
 	// Ollama embeds a batch's other texts before it refuses one. That is worth it only if another node has more room.
 	refusalIsWasted := req.hasSeveralInputs() && lease.Exceeded(a.context, a.excluded)
 	if !a.claim.Refusable || refusalIsWasted {
 		a.leastTokens = leastTokens(req.reread().Texts())
-		a.expectCut(a.leastTokens > a.context)
-		if a.cut && !lease.Exceeded(a.context, a.excluded) {
+		a.expectTruncation(a.leastTokens > a.context)
+		if a.truncated && !lease.Exceeded(a.context, a.excluded) {
 			return nil, lessContextError{exceeds: a.context}
 		}
 		return g.sendAttempt(ctx, req, a)
 	}
-	resp, err := g.sendAttempt(ctx, req.uncut(), a)
+	resp, err := g.sendAttempt(ctx, req.withoutTruncation(), a)
 	if err != nil {
 		return nil, err
 	}
 	// Any refusal may be for the field that the client did not send.
-	a.expectCut(resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(local.Peek(resp)))
-	if !a.cut && resp.StatusCode != http.StatusBadRequest {
-		a.outcome.MayBeCut = false
+	a.expectTruncation(resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(local.Peek(resp)))
+	if !a.truncated && resp.StatusCode != http.StatusBadRequest {
+		a.outcome.MayBeTruncated = false
 		return resp, nil
 	}
 	_ = resp.Body.Close() // only read from
-	if a.cut && !lease.Exceeded(a.context, a.excluded) {
+	if a.truncated && !lease.Exceeded(a.context, a.excluded) {
 		return nil, lessContextError{exceeds: a.context}
 	}
 	a.admitted = true
 	return g.sendAttempt(ctx, req, a)
 }
 
-// expectCut notes whether the engine will cut the prompt. The client may get its headers while the engine still reads.
-func (a *attempt) expectCut(cut bool) {
-	a.cut = cut
-	if cut {
-		a.x.progress.cutting.Store(int64(a.context))
+// expectTruncation notes whether the engine will truncate the prompt. The client may get its headers while the engine still reads.
+func (a *attempt) expectTruncation(truncated bool) {
+	a.truncated = truncated
+	if truncated {
+		a.x.progress.truncating.Store(int64(a.context))
 	}
 }
 
-// mayBeCutOn tells whether the node's engine would cut the prompt if it is too long. Other engines than Ollama refuse it, and so does MLX.
-func (req *request) mayBeCutOn(t cluster.Target) bool {
-	if !req.Infers || req.origin != fromClient || req.has(dialect.WrongType|dialect.NoTruncation) || !t.Engine.Can().Cuts {
+// mayBeTruncatedOn tells whether the node's engine would truncate the prompt if it is too long. Other engines than Ollama refuse it, and so does MLX.
+func (req *request) mayBeTruncatedOn(t cluster.Target) bool {
+	if !req.Infers || req.origin != fromClient || req.has(dialect.WrongType|dialect.NoTruncation) || !t.Engine.Can().Truncates {
 		return false
 	}
 	_, generates := dialect.FormOf(req.Path)
@@ -109,8 +109,8 @@ func (req *request) mayBeCutOn(t cluster.Target) bool {
 	return !held.MLX() && (generates || req.Path == "/api/embed" || req.Path == "/v1/embeddings")
 }
 
-// uncut returns the request with a body that an Ollama refuses if the prompt is too long. Only Ollama's own routes have that field.
-func (req *request) uncut() *request {
+// withoutTruncation returns the request with a body that an Ollama refuses if the prompt is too long. Only Ollama's own routes have that field.
+func (req *request) withoutTruncation() *request {
 	fields := []rawjson.Field{{Name: "truncate", Value: rawjson.Literal("false")}}
 	if req.renamed() {
 		fields = append(fields, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(req.Model)}})

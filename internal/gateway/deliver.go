@@ -52,7 +52,7 @@ func (g *Gateway) takeHeaders(x *exchange, req *request, a *attempt) {
 	x.tellRelay(header, a.target, req)
 	header["X-Request-Id"] = []string{x.id}
 	g.noteVersion(header, req, a.target)
-	x.noteCut(req, a)
+	x.noteTruncation(req, a)
 	x.nameDropped(a.dropped)
 }
 

@@ -114,7 +114,7 @@ func (g *Gateway) finish(x *exchange) {
 	g.metrics.observe(x, took)
 	g.book(x)
 	if x.route.infers() {
-		g.reportCut(x)
+		g.reportTruncation(x)
 	}
 	if x.route.infers() && !x.progress.unlisted.Load() {
 		g.remember(x, took)

@@ -43,7 +43,7 @@ func (x *exchange) lengthOn(lease *cluster.Lease) local.Length {
 // fitOnNode is sendIfItFits for a node that chooses context windows.
 func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*http.Response, error) {
 	lease, length := a.lease.Context, a.x.lengthOn(a.lease)
-	if lease.Exceeded == nil || !req.mayBeCutOn(a.target) {
+	if lease.Exceeded == nil || !req.mayBeTruncatedOn(a.target) {
 		resp, err := g.sendAttempt(ctx, req.withLength(length), a)
 		if err == nil && resp.StatusCode == http.StatusOK && a.losesPrompt() {
 			_ = resp.Body.Close() // only read from
@@ -70,11 +70,11 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 		if !lease.Exceeded(exceeds, a.excluded) && mayMoveOn {
 			return nil, lessContextError{exceeds: exceeds}
 		}
-		a.expectCut(refused >= a.context)
+		a.expectTruncation(refused >= a.context)
 		a.x.tooLong.Store(int64(refused))
 		a.admitted = true
 		resp, err = g.sendAttempt(ctx, req.withLength(a.x.lengthOn(a.lease)), a)
-		a.expectCut(!a.fit.Whole)
+		a.expectTruncation(!a.fit.Whole)
 	}
 	a.judgeFit(req)
 	return resp, err
@@ -83,16 +83,16 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 // losesPrompt reports whether a response would be resumed without a part of the prompt that the first engine has read whole. A node
 // may give less than it advertises, such as beside a busy model.
 func (a *attempt) losesPrompt() bool {
-	return !a.fit.Whole && a.fit.Window > 0 && a.fit.Window < a.claim.MinContext && a.x.progress.cutting.Load() == 0
+	return !a.fit.Whole && a.fit.Window > 0 && a.fit.Window < a.claim.MinContext && a.x.progress.truncating.Load() == 0
 }
 
 // judgeFit notes whether the engine has truncated the prompt, or may have.
 func (a *attempt) judgeFit(req *request) {
 	a.context = cmp.Or(a.context, a.lease.Context.Tokens)
-	a.outcome.MayBeCut = a.cut || !a.fit.Whole && a.lease.Context.MostTokens >= a.context
-	if a.outcome.MayBeCut && !a.cut && a.context > 0 {
+	a.outcome.MayBeTruncated = a.truncated || !a.fit.Whole && a.lease.Context.MostTokens >= a.context
+	if a.outcome.MayBeTruncated && !a.truncated && a.context > 0 {
 		a.leastTokens = leastTokens(req.reread().Texts())
-		a.expectCut(a.leastTokens > a.context)
+		a.expectTruncation(a.leastTokens > a.context)
 	}
 }
 

@@ -72,7 +72,7 @@ func (g *Gateway) recheckOwnEngine(x *exchange, model string) {
 	}
 	view := g.deps.View()
 	own := view.SelfNode().Main()
-	if own.Engine == nil || !own.Engine.Can().Cuts {
+	if own.Engine == nil || !own.Engine.Can().Truncates {
 		return
 	}
 	key, _ := view.Lookup(model)

@@ -25,7 +25,7 @@
 //   - continuation.go, takeover.go, splice.go: another engine goes on with a stream.
 //   - job_pause.go, pauser.go, pause_peers.go: a background job gives way, and is resumed.
 //   - translate.go, rewrite.go, names.go: the body is changed where it must be.
-//   - context.go, cut.go: a long prompt stays whole, or the client is told that it was truncated.
+//   - context.go, truncation.go: a long prompt stays whole, or the client is told that it was truncated.
 //   - fit.go: the engine's node gives the prompt the context window that it needs.
 //   - saved.go: the engine's node restores the KV cache of a long prompt.
 //   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
@@ -172,9 +172,9 @@ type Deps struct {
 	ResponseLedger func(name string) Ledger
 	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
 	Tracer trace.Tracer
-	// Cut is told of each prompt that an engine has cut because no machine had room for it: its CanonicalModel, about how many tokens
+	// NoteTruncation is told of each prompt that an engine has cut because no machine had room for it: its CanonicalModel, about how many tokens
 	// it has, and the context. It may be nil.
-	Cut func(model string, tokens, context int)
+	NoteTruncation func(model string, tokens, context int)
 	// Scratch is a folder for files that may be lost.
 	Scratch string
 	// Stopping tells whether the node is shutting down and takes no new requests.

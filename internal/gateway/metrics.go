@@ -19,7 +19,7 @@ type metrics struct {
 	answered, failed, abandoned prometheus.Counter
 	resumes                     *prometheus.CounterVec
 	pause                       prometheus.Histogram
-	cut                         prometheus.Counter
+	aborted                     prometheus.Counter
 	peers                       prometheus.Counter
 	left                        prometheus.Counter
 	prompts                     *promptMetrics
@@ -42,7 +42,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 				"and by resume method (raw, template, prefill, replay, finish, stayed, failed)."}, []string{"broke", "method"}),
 		pause: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "ollamamax_resume_pause_seconds", Help: "Time from a stream's interruption to the first chunk of the resumed response.", Buckets: buckets}),
-		cut: prometheus.NewCounter(prometheus.CounterOpts{
+		aborted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_answers_cut_total", Help: "Responses that were aborted after their first byte."}),
 		peers: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engines served for other entry nodes."}),
@@ -52,7 +52,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "ollamamax_attempts_total", Help: "Attempts to serve a request on an engine, including retries, by result: answered, failed or abandoned."}, []string{"result"})
 	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"), attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
-	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.cut, m.peers, m.left)
+	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.aborted, m.peers, m.left)
 	return m
 }
 
@@ -85,7 +85,7 @@ func (m *metrics) observe(x *exchange, took time.Duration) {
 		x.counts.first.Observe(x.first.Sub(x.began).Seconds())
 	}
 	if x.aborted {
-		m.cut.Inc()
+		m.aborted.Inc()
 	}
 	if x.progress.leftFor() != "" {
 		m.left.Inc()

@@ -101,7 +101,7 @@ func syntheticPrompt(to cluster.Target, r *cluster.Request) (path string, body [
 		path, fields["messages"] = dialect.ChatRoute, []map[string]string{{"role": "user", "content": text}}
 		options["num_predict"] = max(r.MaxTokens, 1)
 	}
-	if to.Engine.Can().Cuts {
+	if to.Engine.Can().Truncates {
 		fields["truncate"] = true // so that the node does not enlarge the context window
 	}
 	// Ollama keeps a model's keep_alive unless it reloads the model, as it does for another window or other options.

@@ -60,7 +60,7 @@ func (n *Node) openAPI() error {
 	n.restoreSpeeds()
 	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
 		Log: n.log, Registry: registry, View: n.View, Engines: n.local, Peers: n.toPeers, WasPunched: n.host.WasPunched,
-		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, Cut: n.signals.Cut,
+		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, NoteTruncation: n.signals.NoteTruncation,
 		Aliases:        n.scheduler.Aliases,
 		UseFacts:       n.useFacts,
 		IsOutdated:     n.isOutdated,

@@ -13,7 +13,7 @@ import (
 // A restore may succeed and gain nothing: some models cannot go back to an earlier token, and some templates change a prompt's beginning
 // in each turn. Not every route tells the cached tokens, so the node watches the slot while the engine begins with the prompt.
 
-// maxMisses is the number of restores in a row that may be in vain. The cause is often in one conversation only: its prompt is cut, or
+// maxMisses is the number of restores in a row that may be in vain. The cause is often in one conversation only: its prompt is truncated, or
 // the template has a new date.
 const maxMisses = 3
 

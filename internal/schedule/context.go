@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// An Ollama cuts a prompt that is longer than its context, and says nothing. So a prompt goes only to nodes with room for it, and else to
+// An Ollama truncates a prompt that is longer than its context, and says nothing. So a prompt goes only to nodes with room for it, and else to
 // those with the largest context. A node whose context is not sure is no exception: the gateway finds it out. Room is also what a node can
 // gain by loading the model again with a larger context, at the cost of that load.
 
@@ -93,7 +93,7 @@ func givenWindow(o *offer, r *cluster.Claim) window {
 	switch {
 	case o.model.MLX():
 		return window{tokens: usual}
-	case !o.Engine.Can().Cuts || o.model.Spread != "": // no client chooses the context here
+	case !o.Engine.Can().Truncates || o.model.Spread != "": // no client chooses the context here
 		p.found.confirmed = loaded > 0
 		return window{tokens: cmp.Or(loaded, usual)}
 	case r.NumCtx > 0:
@@ -118,7 +118,7 @@ func (m *model) likelyTokens(r *cluster.Claim) int {
 	return max(r.Tokens(cmp.Or(m.longBytesPerToken, guessBytes)), m.ownTokens)
 }
 
-// fits reports whether the prompt and the answer fit into a context. If the engine would cut the prompt, that must be sure. If it would
+// fits reports whether the prompt and the answer fit into a context. If the engine would truncate the prompt, that must be sure. If it would
 // refuse the prompt, it must be likely. Clients often set the answer's limit far too high, so at most half
 // of the context counts for it.
 func (m *model) fits(o *offer, r *cluster.Claim, context int) bool {
@@ -126,7 +126,7 @@ func (m *model) fits(o *offer, r *cluster.Claim, context int) bool {
 		return !cluster.Outgrows(m.likelyTokens(r), max(r.MaxTokens, 1), context)
 	}
 	tokens := m.mostTokens(r)
-	if r.Refusable || o.model.MLX() || o.Engine != nil && !o.Engine.Can().Cuts {
+	if r.Refusable || o.model.MLX() || o.Engine != nil && !o.Engine.Can().Truncates {
 		tokens = m.likelyTokens(r)
 	}
 	return tokens+min(r.MaxTokens, context/2) <= context
@@ -186,7 +186,7 @@ func (m *model) followVersion(digest string) {
 
 // learnLength learns from an answer how many tokens the model makes of a prompt.
 func (m *model) learnLength(r *cluster.Claim, o cluster.Outcome) {
-	if o.PromptTokens <= 0 || r.PromptBytes <= 0 || o.MayBeCut {
+	if o.PromptTokens <= 0 || r.PromptBytes <= 0 || o.MayBeTruncated {
 		return
 	}
 	updateMean(&m.bytesPerToken, min(max(1, float64(r.PromptBytes)/float64(o.PromptTokens)), 16), 0.2)

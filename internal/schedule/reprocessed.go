@@ -23,7 +23,7 @@ func (s *Scheduler) Reprocessed() (seconds map[cluster.NodeID]uint32) {
 // prompt's whole tokens, in took seconds. In doubt, nothing is counted.
 func (a *attempt) countReprocessed(o cluster.Outcome, whole, read, took float64, now time.Time) {
 	t, p := a.turn, a.pair
-	if t.processedBy != p.home || t.turns != t.number || a.r.ImageBytes > 0 || o.MayBeCut {
+	if t.processedBy != p.home || t.turns != t.number || a.r.ImageBytes > 0 || o.MayBeTruncated {
 		return
 	}
 	// New text has at most one token for each byte. Above that, or without any cache, old tokens were certainly processed too.

@@ -26,7 +26,7 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 		"a hit":                         {first: first, second: v1(5000, 3000)},
 		"a hit without a count":         {first: first, second: with(v1(5000, 3000), func(o *cluster.Outcome) { o.CachedTokens = 0 })},
 		"a hit with dense new text":     {first: first, second: v1(10000, 3000)},
-		"a truncated prompt":            {first: first, second: with(miss, func(o *cluster.Outcome) { o.MayBeCut = true })},
+		"a truncated prompt":            {first: first, second: with(miss, func(o *cluster.Outcome) { o.MayBeTruncated = true })},
 		"a restore":                     {first: first, second: with(miss, func(o *cluster.Outcome) { o.Restored = &cluster.Restored{} })},
 		"the first turn was given up":   {first: cluster.Outcome{Result: cluster.Abandoned}, second: miss},
 		"a move to another engine":      {first: first, second: miss, moves: true},

@@ -383,7 +383,7 @@ func TestAPromptCannotUndoThePlan(t *testing.T) {
 	})
 }
 
-func TestAPromptThatAsksForMoreContextIsNotCutInSilence(t *testing.T) {
+func TestAPromptThatAsksForMoreContextIsNotTruncatedInSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: "big"})
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/generate", strings.NewReader(`{"options":{"num_ctx":8192},"prompt":"long"}`))

@@ -28,7 +28,7 @@ func withContexts(t *testing.T, cfg enginetest.Config, contexts []int, play func
 		var listeners []*memoryListener
 		for _, tokens := range contexts {
 			cfg.Models = []enginetest.Model{{Name: "m"}, {Name: "e", Embedding: true}}
-			cfg.Context, cfg.Cuts, cfg.Length = tokens, true, 2
+			cfg.Context, cfg.Truncates, cfg.Length = tokens, true, 2
 			e, l := enginetest.New(cfg), newMemoryListener()
 			defer l.serve(e)()
 			c.engines, listeners = append(c.engines, e), append(listeners, l)
@@ -57,9 +57,9 @@ func (c *contextCluster) ask(machine int, path, body string) http.Header {
 	return resp.Header
 }
 
-func (c *contextCluster) cut() (n int64) {
+func (c *contextCluster) truncated() (n int64) {
 	for _, e := range c.engines {
-		n += e.Stats().Cut
+		n += e.Stats().Truncated
 	}
 	return n
 }
@@ -75,7 +75,7 @@ var promptForms = []struct{ path, body string }{
 	{"/api/embed", `{"model":"e","input":["a","%s"]}`},
 }
 
-func TestNoPromptIsCutThatAMachineCouldHold(t *testing.T) {
+func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
 	contexts := []int{4096, 32768, 131072}
 	random := rand.New(rand.NewPCG(28, 3))
 	answered := map[string]int{}
@@ -93,9 +93,9 @@ func TestNoPromptIsCutThatAMachineCouldHold(t *testing.T) {
 				}
 				token := []string{" ", "a ", "word "}[random.IntN(2+4096/limit)] // down to one byte
 				form := promptForms[random.IntN(len(promptForms))]
-				before := c.cut()
+				before := c.truncated()
 				header := c.ask(random.IntN(3), form.path, fmt.Sprintf(form.body, "a "+strings.Repeat(token, tokens-1)))
-				cut, said := c.cut() > before, header.Get("X-Ollamamax-Cut")
+				cut, said := c.truncated() > before, header.Get("X-Ollamamax-Cut")
 				estimated := token == " " && strings.HasPrefix(form.path, "/v1/") // nobody counts where no context is larger
 				if cut && tokens < 131072-10 || !cut && said != "" || tokens > 131072 && said != "131072" && !estimated {
 					c.t.Errorf("%v, %s, %d tokens %q: cut %t, header %q", contexts, form.path, tokens, token, cut, said)
@@ -109,14 +109,14 @@ func TestNoPromptIsCutThatAMachineCouldHold(t *testing.T) {
 	}
 }
 
-func TestACutIsToldOnEveryRoute(t *testing.T) {
+func TestATruncationIsToldOnEveryRoute(t *testing.T) {
 	withContexts(t, enginetest.Config{}, []int{1024, 2048}, func(c *contextCluster) {
 		for _, form := range promptForms {
 			for tokens, want := range map[int]int{2000: 0, 2100: 2048} {
 				header := c.ask(0, form.path, fmt.Sprintf(form.body, strings.Repeat("word ", tokens)))
 				time.Sleep(time.Second)
 				listed := c.machines[0].gateway.Requests(true)
-				if got := listed[len(listed)-1].Cut; got != want || (header.Get("X-Ollamamax-Cut") == "2048") != (want > 0) {
+				if got := listed[len(listed)-1].Truncated; got != want || (header.Get("X-Ollamamax-Cut") == "2048") != (want > 0) {
 					c.t.Errorf("%s, %d tokens: listed with %d, %v", form.path, tokens, got, header)
 				}
 			}
@@ -144,7 +144,7 @@ func TestASlowReaderKeepsItsLongPrompt(t *testing.T) {
 	withContexts(t, enginetest.Config{Prefill: 100}, []int{1024, 32768}, func(c *contextCluster) {
 		c.ask(0, "/api/generate", `{"model":"m"}`)
 		c.ask(0, "/v1/completions", `{"model":"m","prompt":"`+strings.Repeat("a ", 20000)+`"}`)
-		if c.cut() > 0 {
+		if c.truncated() > 0 {
 			c.t.Error("the small machine took the prompt while the large one was reading it")
 		}
 	})

@@ -38,11 +38,11 @@ func TestConnectResumesALongPromptWithoutTruncation(t *testing.T) {
 					t.Error("the engine with the large window was not lost")
 				}
 				for _, n := range c.Nodes() {
-					if cut := n.Engine.Stats().Cut; cut > 0 {
+					if cut := n.Engine.Stats().Truncated; cut > 0 {
 						t.Errorf("%s truncated %d prompts", n.Name, cut)
 					}
 				}
-			}, func(s *clustertest.Setup) { s.Engine.Cuts = true })
+			}, func(s *clustertest.Setup) { s.Engine.Truncates = true })
 		})
 	}
 }

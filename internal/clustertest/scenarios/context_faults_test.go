@@ -63,8 +63,8 @@ func TestTenPromptsOfDifferentLengthsCauseOneLoadForEachStep(t *testing.T) {
 				expect(t, 200, askLong(nodes[0], 0, 20))
 				time.Sleep(news)
 				askAtOnce(t, nodes, 5000, 5000, 9000, 5000, 20_000, 9000, 40_000, 5000, 20_000, 9000)
-				if stats := nodes[0].Engine.Stats(); stats.Loads > 5 || stats.Cut > 0 {
-					t.Errorf("four steps of growth: %d loads and %d truncations", stats.Loads, stats.Cut)
+				if stats := nodes[0].Engine.Stats(); stats.Loads > 5 || stats.Truncated > 0 {
+					t.Errorf("four steps of growth: %d loads and %d truncations", stats.Loads, stats.Truncated)
 				}
 			})
 		})
@@ -147,7 +147,7 @@ func TestAWindowStillGrowsAfterItsClientOrItsEngineWasGone(t *testing.T) {
 		a.StartEngine()
 		time.Sleep(time.Minute)
 		expect(t, 200, askLong(a, 0, 9000))
-		if cut := a.Engine.Stats().Cut; cut > 0 {
+		if cut := a.Engine.Stats().Truncated; cut > 0 {
 			t.Errorf("%d prompts were truncated", cut)
 		}
 	})

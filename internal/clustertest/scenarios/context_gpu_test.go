@@ -404,7 +404,7 @@ func TestATrimmedConversationIsResumedOnAnotherNode(t *testing.T) {
 					if textOf(got) != textOf(want) || got.Header.Get("X-Ollamamax-Cut") != "8192" {
 						t.Errorf("got %q with %v, want %q\n%s", textOf(got), got.Header, textOf(want), nodes[0].Log())
 					}
-					cut := nodes[0].Engine.Stats().Cut + nodes[1].Engine.Stats().Cut
+					cut := nodes[0].Engine.Stats().Truncated + nodes[1].Engine.Stats().Truncated
 					if resumes := nodes[0].Metric("ollamamax_resumes_total"); resumes != 1 || cut > 0 {
 						t.Errorf("%v resumes, and the engines have truncated %d prompts", resumes, cut)
 					}

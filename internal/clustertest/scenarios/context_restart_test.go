@@ -21,7 +21,7 @@ func TestAQuickRestartWithASmallerDefaultWindowIsNoticed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				withDefault := func(tokens int) *enginetest.Server {
-					return enginetest.New(enginetest.Config{Models: []enginetest.Model{{Name: "m"}}, Cuts: true, Context: tokens})
+					return enginetest.New(enginetest.Config{Models: []enginetest.Model{{Name: "m"}}, Truncates: true, Context: tokens})
 				}
 				var running atomic.Pointer[enginetest.Server]
 				running.Store(withDefault(32768))

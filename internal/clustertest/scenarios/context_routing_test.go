@@ -85,7 +85,7 @@ func TestASecondGPUTakesAShareOfLongPrompts(t *testing.T) {
 					})
 				}
 				clients.Wait()
-				if onB, cut := strings.Count(fmt.Sprint(served), "b"), total(nodes...).Cut; onB < 4 || onB > 8 || cut > 0 {
+				if onB, cut := strings.Count(fmt.Sprint(served), "b"), total(nodes...).Truncated; onB < 4 || onB > 8 || cut > 0 {
 					t.Errorf("the prompts went to %v, and %d were truncated", served, cut)
 				}
 			})

@@ -20,7 +20,7 @@ import (
 
 // truncating gives a node an Ollama at its defaults: one slot, and a context window of 4,096 tokens.
 func truncating(s *clustertest.Setup) {
-	s.Engine.Cuts, s.Engine.Slots, s.Engine.Length, s.Engine.LoadTime = true, 1, 2, 5*time.Second
+	s.Engine.Truncates, s.Engine.Slots, s.Engine.Length, s.Engine.LoadTime = true, 1, 2, 5*time.Second
 }
 
 // withGPU gives a node 12 GiB of VRAM.
@@ -67,8 +67,8 @@ func expectEngine(t *testing.T, n *clustertest.Node, loads, cut, window int64) {
 	t.Helper()
 	stats := n.Engine.Stats()
 	loaded := gjson.Get(askDirectly(t, n, "/api/ps", ""), `models.#(name=="m:latest").context_length`).Int()
-	if stats.Loads != loads || stats.Cut != cut || loaded != window {
-		t.Errorf("%s: %d loads, %d truncations and a window of %d; want %d, %d and %d", n.Name, stats.Loads, stats.Cut, loaded, loads, cut, window)
+	if stats.Loads != loads || stats.Truncated != cut || loaded != window {
+		t.Errorf("%s: %d loads, %d truncations and a window of %d; want %d, %d and %d", n.Name, stats.Loads, stats.Truncated, loaded, loads, cut, window)
 	}
 }
 
@@ -267,7 +267,7 @@ func TestALongPromptGoesToTheNodeWhoseWindowCanGrow(t *testing.T) {
 		for i := range chatRoutes {
 			servedBy(t, "b", askLong(nodes[0], i, 9000))
 		}
-		if cut := total(nodes...).Cut; cut > 0 {
+		if cut := total(nodes...).Truncated; cut > 0 {
 			t.Errorf("%d prompts were truncated", cut)
 		}
 	})

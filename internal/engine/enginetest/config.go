@@ -44,8 +44,8 @@ type Config struct {
 	Queue int
 	// Context is the context length, in tokens, with which a model is loaded for a request without num_ctx; 0 means 4096.
 	Context int
-	// Cuts makes the length of a prompt count. An Ollama then cuts a prompt that is too long, and other kinds refuse it.
-	Cuts bool
+	// Truncates makes the length of a prompt count. An Ollama then truncates a prompt that is too long, and other kinds refuse it.
+	Truncates bool
 	// OnGPU is the longest context with which a model stays on the GPU, and Loads the longest with which it loads; 0 means any.
 	OnGPU, Loads int
 	// GPU gives an Ollama limited memory. It then also treats context windows as Ollama 0.40 does: rendering loads the model and drops

@@ -22,7 +22,7 @@ func (s *Server) context(m Model, req *request) int {
 // is still too long, it keeps half a context of its end.
 func (s *Server) fit(a *answer, m Model, req *request, text string) (string, bool) {
 	context := s.context(m, req)
-	if !s.cfg.Cuts || tokens(text) < context {
+	if !s.cfg.Truncates || tokens(text) < context {
 		return text, true
 	}
 	if s.cfg.Kind != KindOllama || req.Truncate != nil && !*req.Truncate {
@@ -32,7 +32,7 @@ func (s *Server) fit(a *answer, m Model, req *request, text string) (string, boo
 		a.fail(http.StatusBadRequest, fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens)", tokens(text), context))
 		return "", false
 	}
-	s.count.cut.Add(1)
+	s.count.truncated.Add(1)
 	text = s.dropMessages(m, req, text)
 	if n := tokens(text); n >= context {
 		for range n - context/2 {
@@ -53,7 +53,7 @@ func (s *Server) dropMessages(m Model, req *request, text string) string {
 
 // refusesToEmbed answers with an error if a text is too long and must not be cut, or else if the model does not embed.
 func (s *Server) refusesToEmbed(a *answer, m Model, req *api.EmbedRequest, texts []any) bool {
-	if !s.cfg.Cuts || req.Input == nil {
+	if !s.cfg.Truncates || req.Input == nil {
 		return false
 	}
 	tooLong := slices.ContainsFunc(texts, func(text any) bool { return tokens(fmt.Sprint(text)) > s.context(m, &request{}) })
@@ -64,7 +64,7 @@ func (s *Server) refusesToEmbed(a *answer, m Model, req *api.EmbedRequest, texts
 		a.fail(http.StatusNotImplemented, "This server does not support embeddings. Start it with `--embeddings`")
 	default:
 		if tooLong {
-			s.count.cut.Add(1)
+			s.count.truncated.Add(1)
 		}
 		return false
 	}

@@ -10,21 +10,21 @@ type Stats struct {
 	Cancelled int64 `json:"cancelled"` // clients that left before their answer was whole
 	Faulted   int64 `json:"faulted"`   // answers that a fault spoilt
 	Loads     int64 `json:"loads"`     // of models
-	Cut       int64 `json:"cut"`       // prompts that were cut; see Config.Cuts
+	Truncated int64 `json:"cut"`       // prompts that were truncated; see Config.Truncates
 
 	PromptTokens    int64 `json:"prompt_tokens"`    // of all prompts
 	PrefilledTokens int64 `json:"prefilled_tokens"` // of these, tokens that no cache had
 }
 
 type counters struct {
-	requests, cancelled, faulted, loads, cut, promptTokens, prefilledTokens atomic.Int64
+	requests, cancelled, faulted, loads, truncated, promptTokens, prefilledTokens atomic.Int64
 }
 
 // Stats returns the counts so far. They are not taken at one instant.
 func (s *Server) Stats() Stats {
 	c := &s.count
 	st := Stats{
-		Requests: c.requests.Load(), Cancelled: c.cancelled.Load(), Faulted: c.faulted.Load(), Loads: c.loads.Load(), Cut: c.cut.Load(),
+		Requests: c.requests.Load(), Cancelled: c.cancelled.Load(), Faulted: c.faulted.Load(), Loads: c.loads.Load(), Truncated: c.truncated.Load(),
 		PromptTokens: c.promptTokens.Load(), PrefilledTokens: c.prefilledTokens.Load(),
 	}
 	st.InFlight, st.Waiting = s.slots.load()

@@ -105,10 +105,10 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 		v[0].Deletions = []cluster.Deletion{{Name: "shared:latest", Kind: cluster.InDoubt}}
 	},
 	cluster.OutOfSync: func(w *world, r *rand.Rand, v []*cluster.Node) { v[0].Apart = "it has no state" },
-	cluster.PromptCut: func(w *world, r *rand.Rand, v []*cluster.Node) {
+	cluster.PromptTruncated: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for _, n := range v[:1+r.IntN(3)] { // each has its own clients
-			symptom(n, cluster.PromptCut, "shared")
-			symptom(n, cluster.PromptCut, "of-"+n.Name)
+			symptom(n, cluster.PromptTruncated, "shared")
+			symptom(n, cluster.PromptTruncated, "of-"+n.Name)
 		}
 	},
 	cluster.PullFailed: func(w *world, r *rand.Rand, v []*cluster.Node) {
@@ -267,10 +267,10 @@ func TestAModelThatNobodyCanUseIsNamed(t *testing.T) {
 }
 
 // A machine with a fault counts as ill, and several of them would stop all healing.
-func TestCutPromptsAreOneFaultOfNoMachine(t *testing.T) {
+func TestTruncatedPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	w := newWorld("self", "b", "c")
-	symptom(w.node("b"), cluster.PromptCut, "shared")
-	symptom(w.node("c"), cluster.PromptCut, "of-c")
+	symptom(w.node("b"), cluster.PromptTruncated, "shared")
+	symptom(w.node("c"), cluster.PromptTruncated, "of-c")
 	w.pass(time.Minute)
 	all := w.book.list()
 	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were truncated" {

@@ -155,7 +155,7 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 
 // told are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the others.
 var told = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
-	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptCut,
+	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
 	cluster.PullFailed, cluster.UpdateFailed}
 
 // symptoms returns what a machine tells about itself. It may be wrong or malicious: everything is bounded, and its times are ignored.
@@ -171,7 +171,7 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 			scope = model
 		}
 		symptom := newFinding(s.Class, model, affected(n), scope)
-		if s.Class == cluster.PromptCut { // the machine that received the prompt is well, and one fault is enough for all models
+		if s.Class == cluster.PromptTruncated { // the machine that received the prompt is well, and one fault is enough for all models
 			symptom = newFinding(s.Class, model, nil)
 		}
 		if s.Class == cluster.PullFailed || s.Class == cluster.UpdateFailed { // the node that began the download is well too

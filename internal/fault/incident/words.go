@@ -63,7 +63,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		"Requests are served as usual", "Start the nodes that are offline"},
 	cluster.OutOfSync:       outOfSyncWords,
 	cluster.NowIntermittent: nowIntermittentWords,
-	cluster.PromptCut: {cluster.Warning, "Prompts for {model} were truncated", "The prompts did not fit the context window of any node that could serve them",
+	cluster.PromptTruncated: {cluster.Warning, "Prompts for {model} were truncated", "The prompts did not fit the context window of any node that could serve them",
 		"Unless context.enabled is false, a context window grows as far as context.max and the node's memory allow. " +
 			"Beyond that, Ollama truncates the prompt, and a response header reports that",
 		"Run `ollamamax explain {first}` to see the largest windows. Check context.enabled and raise context.max, or free memory with a smaller model or OLLAMA_KV_CACHE_TYPE=q8_0. " +
@@ -161,7 +161,7 @@ func (f *finding) write(facts Facts) {
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
 		w.what, w.cluster = "A model fails to load on {machine}", "Requests for it are routed to other nodes that have it"
-	case f.Class == cluster.PromptCut && len(f.Models) == 0:
+	case f.Class == cluster.PromptTruncated && len(f.Models) == 0:
 		w.what = "Prompts were truncated"
 	case f.Class == cluster.QuorumAtRisk && len(f.Machines) == 0:
 		w.cause, w.advice = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"

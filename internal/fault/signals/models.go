@@ -64,7 +64,7 @@ type model struct {
 	failedAt time.Time
 	failure  cluster.Reason
 
-	cut string // the evidence for a prompt that was cut since the last sample
+	truncated string // the evidence for a prompt that was truncated since the last sample
 
 	place place
 }
@@ -247,8 +247,8 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 		of.place.learn(l, s.now)
 	}
 	for name, of := range m.known {
-		note(cluster.PromptCut, name, cluster.Because(of.cut), 0, cutLately)
-		of.cut = ""
+		note(cluster.PromptTruncated, name, cluster.Because(of.truncated), 0, truncatedLately)
+		of.truncated = ""
 
 		var fails cluster.Reason
 		ends := time.Duration(0)

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// cutLately is how long a prompt that was cut stays a symptom.
-const cutLately = time.Hour
+// truncatedLately is how long a prompt that was truncated stays a symptom.
+const truncatedLately = time.Hour
 
-// Cut notes that a prompt of this node's client is cut, because no machine has room for it. The model is a CanonicalModel. The prompt
+// NoteTruncation notes that a prompt of this node's client is cut, because no machine has room for it. The model is a CanonicalModel. The prompt
 // has about so many tokens, and context is the largest one that a machine has; each is 0 if unknown. Cut never blocks for long.
-func (w *Watch) Cut(model string, tokens, context int) {
+func (w *Watch) NoteTruncation(model string, tokens, context int) {
 	text := "a prompt was longer than the context window of every node"
 	if tokens > context && context > 0 {
 		text = fmt.Sprintf("a prompt had about %d tokens, but the largest context window holds %d", tokens, context)
 	}
 	w.models.mu.Lock()
 	defer w.models.mu.Unlock()
-	w.models.get(model, time.Now()).cut = text
+	w.models.get(model, time.Now()).truncated = text
 }

@@ -184,18 +184,18 @@ func TestADiskThatBecameReadOnlyIsNoticed(t *testing.T) {
 	})
 }
 
-func TestCutPromptsAreToldOnceAndForAnHour(t *testing.T) {
+func TestTruncatedPromptsAreToldOnceAndForAnHour(t *testing.T) {
 	d := deps()
 	var changes atomic.Int64
 	d.Changed = func() { changes.Add(1) }
 	watch(t, d, func(w *Watch) {
 		for i := range 100 {
-			w.Cut("m:latest", 60000+i, 4096)
+			w.NoteTruncation("m:latest", 60000+i, 4096)
 			time.Sleep(1500 * time.Millisecond)
 		}
 		time.Sleep(55 * time.Minute)
 		got := w.Symptoms()
-		if len(got) != 1 || got[0].Class != cluster.PromptCut || !strings.Contains(got[0].Text, "60000") || changes.Load() != 1 {
+		if len(got) != 1 || got[0].Class != cluster.PromptTruncated || !strings.Contains(got[0].Text, "60000") || changes.Load() != 1 {
 			t.Errorf("after %d changes: %+v", changes.Load(), got)
 		}
 		if time.Sleep(10 * time.Minute); classes(w) != "" {

@@ -10,7 +10,7 @@ import (
 func AsLoaded(t cluster.Target, model string, body []byte) []byte {
 	loaded, is := t.RunnerOf(model)
 	held, _ := t.Model(model)
-	if !is || !t.Engine.Can().Cuts || loaded.ContextLength == held.Context {
+	if !is || !t.Engine.Can().Truncates || loaded.ContextLength == held.Context {
 		return body
 	}
 	return WithWindow(body, loaded.ContextLength)

@@ -57,7 +57,7 @@ type contest struct {
 func (e *Engines) Describe(self *cluster.Node) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !self.Engine.Can().Cuts {
+	if !self.Engine.Can().Truncates {
 		return
 	}
 	e.renameManifests(self)

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// cutHeader tells the client that the engine has cut the prompt. Its value is the context in tokens that was too small.
-const cutHeader = "X-Ollamamax-Cut"
+// truncationHeader tells the client that the engine has truncated the prompt. Its value is the context in tokens that was too small.
+const truncationHeader = "X-Ollamamax-Cut"
 
 // leastTokens returns a number of tokens that the texts have with any usual tokenizer: one for a word, and one for 16 letters of a long one.
 func leastTokens(texts []rawjson.Escaped) (tokens int) {
@@ -41,14 +41,14 @@ type doubt struct {
 	unwanted    bool // if the prompt is truncated, the client has not asked for that
 }
 
-// noteCut records what is known about the prompt of the answer that the client gets.
-func (x *exchange) noteCut(req *request, a *attempt) {
-	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeCut || a.context == 0 {
+// noteTruncation records what is known about the prompt of the answer that the client gets.
+func (x *exchange) noteTruncation(req *request, a *attempt) {
+	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeTruncated || a.context == 0 {
 		return
 	}
 	x.doubt.unwanted = req.NumCtx == 0 && !req.has(dialect.Truncation)
-	if a.cut {
-		x.setCut(a.context)
+	if a.truncated {
+		x.setTruncation(a.context)
 	} else if !req.hasSeveralInputs() { // the count of several texts says nothing about one
 		x.doubt.context, x.doubt.leastTokens, x.doubt.bytes = a.context, a.leastTokens, req.PromptBytes
 	}
@@ -69,7 +69,7 @@ func (x *exchange) checkCount(tokens int) {
 	tooFew := d.leastTokens > d.context/2 && tokens < d.leastTokens*3/4
 	halved := d.bytes > dialect.BytesPerToken*d.context && isHalved(tokens, d.context)
 	if tokens == d.context || tooFew || halved {
-		x.setCut(d.context)
+		x.setTruncation(d.context)
 	}
 }
 
@@ -79,20 +79,20 @@ func isHalved(tokens, context int) bool {
 	return tokens == context-(context-4)/2 || tokens == context-(context-5)/2
 }
 
-// setCut says in the list of requests that the prompt was cut, and in the header unless that has been sent.
-func (x *exchange) setCut(context int) {
-	x.progress.cut.Store(int64(context))
+// setTruncation says in the list of requests that the prompt was truncated, and in the header unless that has been sent.
+func (x *exchange) setTruncation(context int) {
+	x.progress.truncated.Store(int64(context))
 	if x.status == 0 {
-		x.w.Header().Set(cutHeader, strconv.Itoa(context))
+		x.w.Header().Set(truncationHeader, strconv.Itoa(context))
 	}
 }
 
-// reportCut tells Deps.Cut of a finished exchange whose prompt was cut against the client's will.
-func (g *Gateway) reportCut(x *exchange) {
+// reportTruncation tells Deps.NoteTruncation of a finished exchange whose prompt was truncated against the client's will.
+func (g *Gateway) reportTruncation(x *exchange) {
 	if !x.clientLeft && !x.aborted {
 		x.checkCount(int(x.spent.prompt.Load()))
 	}
-	if context := int(x.progress.cut.Load()); context > 0 && x.doubt.unwanted && g.deps.Cut != nil {
-		g.deps.Cut(cluster.CanonicalModel(x.model), int(x.spent.bytes.Load()/dialect.BytesPerToken), context)
+	if context := int(x.progress.truncated.Load()); context > 0 && x.doubt.unwanted && g.deps.NoteTruncation != nil {
+		g.deps.NoteTruncation(cluster.CanonicalModel(x.model), int(x.spent.bytes.Load()/dialect.BytesPerToken), context)
 	}
 }
