@@ -89,12 +89,12 @@ func agent(ctx context.Context, g *gateway, client *http.Client, system string, 
 	for range agentTurns {
 		messages = append(messages, message{"user", words(random, 200+random.IntN(2600))})
 		began := time.Now()
-		answer, err := g.chat(ctx, client, map[string]any{"model": "m", "messages": messages}, header)
+		response, err := g.chat(ctx, client, map[string]any{"model": "m", "messages": messages}, header)
 		if err != nil {
 			return nil, err
 		}
 		turns = append(turns, time.Since(began).Seconds())
-		messages = append(messages, message{"assistant", answer.text})
+		messages = append(messages, message{"assistant", response.text})
 		time.Sleep(time.Duration(100+random.IntN(800)) * time.Millisecond) // a tool runs
 	}
 	return turns, nil

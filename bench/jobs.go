@@ -92,11 +92,11 @@ func measureJobs(ctx context.Context) (string, error) {
 func (r *jobRun) measure(ctx context.Context, g *gateway) error {
 	random := rand.New(rand.NewPCG(1, 0))
 	for range idleQuestions {
-		answer, err := g.complete(ctx, words(random, questionTokens), questionTokens, nil)
+		response, err := g.complete(ctx, words(random, questionTokens), questionTokens, nil)
 		if err != nil {
 			return err
 		}
-		r.idle = append(r.idle, answer.firstToken.Seconds())
+		r.idle = append(r.idle, response.firstToken.Seconds())
 	}
 	jobEnded := make(chan struct{})
 	var jobErr error
@@ -112,11 +112,11 @@ func (r *jobRun) runJob(ctx context.Context, g *gateway) error {
 	random := rand.New(rand.NewPCG(2, 0))
 	began := time.Now()
 	for range jobResponses {
-		answer, err := g.complete(ctx, words(random, jobPromptTokens), jobTokens, http.Header{"X-Priority": {"low"}})
+		response, err := g.complete(ctx, words(random, jobPromptTokens), jobTokens, http.Header{"X-Priority": {"low"}})
 		if err != nil {
 			return fmt.Errorf("the job: %w", err)
 		}
-		r.text += answer.text
+		r.text += response.text
 	}
 	r.total = time.Since(began).Seconds()
 	return nil
@@ -135,10 +135,10 @@ func (r *jobRun) askUntil(ctx context.Context, g *gateway, random *rand.Rand, jo
 		}
 		question := words(random, questionTokens)
 		asking.Go(func() {
-			answer, failed := g.complete(ctx, question, questionTokens, nil)
+			response, failed := g.complete(ctx, question, questionTokens, nil)
 			mu.Lock()
 			defer mu.Unlock()
-			r.busy = append(r.busy, answer.firstToken.Seconds())
+			r.busy = append(r.busy, response.firstToken.Seconds())
 			err = errors.Join(err, failed)
 		})
 	}

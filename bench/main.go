@@ -25,7 +25,7 @@ import (
 	vegeta "github.com/tsenart/vegeta/v12/lib"
 )
 
-// workload describes the clients and engines of one measurement. Each client sends its next request as soon as it has the answer.
+// workload describes the clients and engines of one measurement. Each client sends its next request as soon as it has the response.
 type workload struct {
 	name    string
 	clients int
@@ -76,8 +76,8 @@ const (
 
 // figures has the results of one gateway in one round.
 type figures struct {
-	perSecond         float64 // complete answers
-	mean, median, p99 float64 // seconds to a complete answer
+	perSecond         float64 // complete responses
+	mean, median, p99 float64 // seconds to a complete response
 	longest           float64 // seconds; only of agents
 	cpu               float64 // seconds of processor time that the gateway uses for a request
 	memory            float64 // bytes that the gateway uses for a client

@@ -24,24 +24,24 @@ func onNode(t *testing.T, m *member, command string, status int, texts ...string
 	return output
 }
 
-func TestAnAnswerGoesOnInAnotherEngineOfItsNode(t *testing.T) {
+func TestAResponseGoesOnInAnotherEngineOfItsNode(t *testing.T) {
 	t.Parallel()
 	folder, ollamas, addrs := t.TempDir(), map[string]*program{}, map[string]string{}
 	for _, name := range []string{"one", "two"} { // as for two GPUs
 		addrs[name] = freeAddr(t)
 		env := []string{"HOME=" + t.TempDir(), "OLLAMA_MODELS=" + folder, "OLLAMA_HOST=" + addrs[name], "OLLAMA_NO_CLOUD=1", "OLLAMA_NOPRUNE=1"}
 		ollamas[name] = start(t, slices.Concat(exact, env), newest(t), "serve")
-		eventually(t, time.Minute, "Ollama answers", func() bool { return answers("http://" + addrs[name] + "/api/version") })
+		eventually(t, time.Minute, "Ollama answers", func() bool { return responses("http://" + addrs[name] + "/api/version") })
 	}
 	create(t, "http://"+addrs["one"], "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	a := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), args: []string{"--engine", "none", "--config", configured(t, unfrozen)}}
 	a.start(t)
-	eventually(t, time.Minute, "the node serves", func() bool { return answers(a.url + "/healthz") })
+	eventually(t, time.Minute, "the node serves", func() bool { return responses(a.url + "/healthz") })
 	for name, addr := range addrs {
 		ask(t, "POST", "http://"+addr+"/api/generate", `{"model":"noise"}`) // loads it
 		onNode(t, a, fmt.Sprintf("engine add %s/v1/ --name %s --slots %d", addr, name, realSlots), 0, "added a/"+name+": ollama", "noise")
 	}
-	if !answers(a.url + "/readyz") {
+	if !responses(a.url + "/readyz") {
 		t.Error("the node is not ready")
 	}
 

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestWithoutSleepSettingsBothMachinesStayAwakeDuringAnAnswer(t *testing.T) {
+func TestWithoutSleepSettingsBothMachinesStayAwakeDuringAResponse(t *testing.T) {
 	t.Parallel()
 	asked := fakeMember(t, "asked")
 	writer := &member{name: "writer", dataDir: filepath.Join(t.TempDir(), "writer"), args: []string{"--engine-url", startFake(t, "-token-gap", "1s")}}
@@ -40,11 +40,11 @@ func TestWithoutSleepSettingsBothMachinesStayAwakeDuringAnAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := client.Do(r)
+	response, err := client.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	eventually(t, 40*time.Second, "both forbid sleep", func() bool { return held() == 2 })
 	leave()
 	eventually(t, time.Minute, "both may sleep again", func() bool { return held() == 0 })

@@ -186,7 +186,7 @@ func (c *chaos) askEngine(m *member, path, body string) (string, error) {
 	return c.askEngineFor(m, 2*time.Second, path, body)
 }
 
-// askEngineFor is askEngine, and waits so long for the answer.
+// askEngineFor is askEngine, and waits so long for the response.
 func (c *chaos) askEngineFor(m *member, patience time.Duration, path, body string) (string, error) {
 	all := engineAddress.FindAllStringSubmatch(m.output.String(), -1)
 	if len(all) == 0 {

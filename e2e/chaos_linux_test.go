@@ -44,7 +44,7 @@ func chaosSeed(t *testing.T) *rand.Rand {
 
 const (
 	quickEngine = "-slots 8 -first-token 20ms -token-gap 5ms"
-	// steadyEngine needs seconds for an answer, so a busy machine makes it little slower.
+	// steadyEngine needs seconds for a response, so a busy machine makes it little slower.
 	steadyEngine = "-slots 8 -first-token 100ms -token-gap 50ms"
 )
 
@@ -232,7 +232,7 @@ func TestChaosKillsHalfOfTheMachines(t *testing.T) {
 func TestChaosOfASlowEngine(t *testing.T) {
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine, "--config", configured(t, "fault: {healing: off}\n"))
-	// The engines have had busy moments. If one has never written two answers at once, nobody can know whether half the speed is usual for that.
+	// The engines have had busy moments. If one has never written two responses at once, nobody can know whether half the speed is usual for that.
 	for _, rate := range []int{18, 12, 9} {
 		c.begin(rate, 24)
 		time.Sleep(15 * time.Second)
@@ -257,7 +257,7 @@ func TestChaosOfASlowEngine(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		c.engineFault(m, `{"kind":"none"}`)
-		// Prompts avoid the machine until the others are busy, and only its answers can show that it is well again.
+		// Prompts avoid the machine until the others are busy, and only its responses can show that it is well again.
 		busy := &load{rate: 20, model: "m", tokens: 24, targets: c.load.targets}
 		busy.begin()
 		eventually(t, 3*time.Minute, "nobody is slow", func() bool { return len(c.slow()) == 0 })

@@ -152,7 +152,7 @@ func countChecks(t *testing.T, script string) int {
 	return bytes.Count(source, []byte("\ncheck("))
 }
 
-// askJSON sends a request and decodes its answer, which must be good.
+// askJSON sends a request and decodes its response, which must be good.
 func askJSON(t *testing.T, url, body string, into any) {
 	t.Helper()
 	code, text := ask(t, "POST", url, body)
@@ -227,7 +227,7 @@ func (d *badDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", resp.Header.Get("Content-Type"))
 	w.WriteHeader(status)
 	if resp.ContentLength >= 0 {
-		body, _ := io.ReadAll(resp.Body) // an answer cut short is as bad as any
+		body, _ := io.ReadAll(resp.Body) // a response cut short is as bad as any
 		body = bytes.ReplaceAll(body, []byte(`"noise`), []byte(`"voice`))
 		body = bytes.ReplaceAll(body, []byte(`"other`), []byte(`"outer`))
 		body = bytes.ReplaceAll(body, []byte(`"content":"{`), []byte(`"content":"[`))

@@ -35,7 +35,7 @@ func TestAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
 				status, header, text := askHeader(t, "POST", url+tc.path, body, "Content-Type", "application/json")
 				head := fmt.Sprint(status, header.Get("Content-Type"), header.Get("X-Ollamamax-Cut"))
 				if status == 200 && body == whole {
-					return []string{head, fmt.Sprint(wholeAnswer(t, text))}
+					return []string{head, fmt.Sprint(wholeResponse(t, text))}
 				}
 				return append(strings.Split(varying.ReplaceAllString(text, "…"), "\n"), head)
 			}

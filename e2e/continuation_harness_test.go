@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// delivered is an answer as a client got it: the text of each record, and what the last one counted.
+// delivered is a response as a client got it: the text of each record, and what the last one counted.
 type delivered struct {
 	pieces         []string
 	thinking       []string // what was thought before the text, likewise
@@ -27,7 +27,7 @@ type delivered struct {
 
 func (d delivered) text() string { return strings.Join(d.pieces, "") }
 
-// streamed asks an engine for a streamed answer and reads it in the dialect of the route.
+// streamed asks an engine for a streamed response and reads it in the dialect of the route.
 func streamed(t *testing.T, url, path, body string) delivered {
 	t.Helper()
 	status, text := ask(t, "POST", url+path, body, "Content-Type", "application/json", "Connection", "close") // which a llama-server does anyway
@@ -113,8 +113,8 @@ func rendering(t *testing.T, url string, path string, body rawjson.Pieces, err e
 	return r
 }
 
-// goOn asks another Ollama for the rest of an answer, with the method that resume chooses. alter changes the rendered prompt first.
-func goOn(t *testing.T, url string, a resume.Answer, f resume.Facts, alter func(string) string) (resume.Method, delivered) {
+// goOn asks another Ollama for the rest of a response, with the method that resume chooses. alter changes the rendered prompt first.
+func goOn(t *testing.T, url string, a resume.Response, f resume.Facts, alter func(string) string) (resume.Method, delivered) {
 	t.Helper()
 	method, why := resume.Decide(a, f)
 	var body rawjson.Pieces
@@ -198,8 +198,8 @@ func withBOS(t *testing.T, file, token, chatTemplate string) string {
 // reads a text and when it writes the text.
 const tie = 0.1
 
-// cutAnswer is a whole answer of one engine. Another engine gets a part of it and must finish it.
-type cutAnswer struct {
+// cutResponse is a whole response of one engine. Another engine gets a part of it and must finish it.
+type cutResponse struct {
 	url, path, body string
 	method          resume.Method // by which the rest is to be got
 	before          string        // what the model writes before the text, or before what it thinks
@@ -209,14 +209,14 @@ type cutAnswer struct {
 	margins []float64
 }
 
-func newCut(t *testing.T, first, second, path, model, body string) *cutAnswer {
+func newCut(t *testing.T, first, second, path, model, body string) *cutResponse {
 	t.Helper()
-	c := &cutAnswer{url: second, path: path, body: body, method: resume.Raw, facts: facts(t, second, model), whole: streamed(t, first, path, body)}
+	c := &cutResponse{url: second, path: path, body: body, method: resume.Raw, facts: facts(t, second, model), whole: streamed(t, first, path, body)}
 	if len(c.whole.pieces) < 30 {
 		t.Fatalf("too short an answer to cut: %q", c.whole.text())
 	}
-	// The rendered prompt alone must give the same answer.
-	a := resume.Answer{Path: path, Body: []byte(body)}
+	// The rendered prompt alone must give the same response.
+	a := resume.Response{Path: path, Body: []byte(body)}
 	renderPath, rendered, err := resume.Render(a, c.facts)
 	raw, err := resume.RawBody(a, rendering(t, first, renderPath, rendered, err), c.facts)
 	if err != nil {
@@ -243,23 +243,23 @@ func newCut(t *testing.T, first, second, path, model, body string) *cutAnswer {
 	return c
 }
 
-// answer returns the answer as if only so many records had reached the client.
-func (c *cutAnswer) answer(records int) resume.Answer {
-	return resume.Answer{
+// response returns the response as if only so many records had reached the client.
+func (c *cutResponse) response(records int) resume.Response {
+	return resume.Response{
 		Path: c.path, Body: []byte(c.body), Text: strings.Join(c.whole.pieces[:records], ""),
 		Thinking: strings.Join(c.whole.thinking, ""), Pieces: len(c.whole.thinking) + records,
 	}
 }
 
-// check cuts the answer after so many records. It returns whether the second engine finished it with the same text.
-func (c *cutAnswer) check(t *testing.T, records int) bool {
+// check cuts the response after so many records. It returns whether the second engine finished it with the same text.
+func (c *cutResponse) check(t *testing.T, records int) bool {
 	t.Helper()
-	a, whole := c.answer(records), c.whole
+	a, whole := c.response(records), c.whole
 	method, rest := goOn(t, c.url, a, c.facts, unaltered)
 	if method != c.method {
 		t.Errorf("it goes on by %s, want %s", method, c.method)
 	}
-	// The gateway counts a record of several tokens as one token, and does not count the tokens between thinking and text. So the answer may be
+	// The gateway counts a record of several tokens as one token, and does not count the tokens between thinking and text. So the response may be
 	// longer by this number.
 	uncounted := len(c.before) + len(a.Text) - a.Pieces
 	got, want := a.Text+rest.text(), whole.text()
@@ -287,9 +287,9 @@ func (c *cutAnswer) check(t *testing.T, records int) bool {
 }
 
 // control checks that a wrong prompt gives another text.
-func (c *cutAnswer) control(t *testing.T, records int) {
+func (c *cutResponse) control(t *testing.T, records int) {
 	t.Helper()
-	a := c.answer(records)
+	a := c.response(records)
 	_, other := goOn(t, c.url, a, c.facts, func(prompt string) string { return prompt[:4] + "#" + prompt[5:] })
 	if alike := same(other.text(), c.whole.text()[len(a.Text):]); alike > 8 {
 		t.Errorf("cut after %d records it went on alike for %d tokens behind another prompt: the comparison shows nothing", records, alike)

@@ -59,7 +59,7 @@ func cutAfterThinking(t *testing.T, first, second string) {
 				c.check(t, at)
 			}
 			c.control(t, 3)
-			if cut := c.answer(0); tc.method == resume.Probe {
+			if cut := c.response(0); tc.method == resume.Probe {
 				cut.Thinking = cut.Thinking[:3]
 				if method, _ := resume.Decide(cut, c.facts); method != resume.Replay {
 					t.Errorf("cut while thinking it goes on by %s", method)
@@ -76,7 +76,7 @@ func startLlamaServer(t *testing.T) string {
 	host, port, _ := strings.Cut(addr, ":")
 	start(t, nil, llamaServer(t), "--host", host, "--port", port, "--model", filepath.Join(engineDir(t), "noise.gguf"), "--alias", "noise", "--ctx-size", "2048", "--parallel", "1")
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "llama-server answers", func() bool { return answers(url + "/health") })
+	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responses(url + "/health") })
 	return url
 }
 
@@ -102,7 +102,7 @@ func TestALlamaServerGoesOnInTheTextOfAnother(t *testing.T) {
 			}
 			wholly := 0
 			for _, at := range []int{1, 19, 48} {
-				a := resume.Answer{Path: tc.path, Body: []byte(body("Where")), Text: strings.Join(whole.pieces[:at], ""), Pieces: at}
+				a := resume.Response{Path: tc.path, Body: []byte(body("Where")), Text: strings.Join(whole.pieces[:at], ""), Pieces: at}
 				if method, why := resume.Decide(a, facts); method != resume.Prefill {
 					t.Fatalf("it goes on by %s: %s", method, why)
 				}
@@ -135,7 +135,7 @@ func TestALlamaServerGoesOnInTheTextOfAnother(t *testing.T) {
 }
 
 // rounds reports whether the next two tokens are so close that rounding decides between them.
-func rounds(t *testing.T, url string, a resume.Answer, text string) bool {
+func rounds(t *testing.T, url string, a resume.Response, text string) bool {
 	t.Helper()
 	prompt := gjson.GetBytes(a.Body, "prompt").Str + gjson.GetBytes(a.Body, "prompt.0").Str
 	if prompt == "" {
@@ -170,8 +170,8 @@ func rounds(t *testing.T, url string, a resume.Answer, text string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, answer := ask(t, "POST", url+"/completion", string(body), "Connection", "close")
-	top := gjson.Get(answer, "completion_probabilities.0.top_logprobs")
+	_, response := ask(t, "POST", url+"/completion", string(body), "Connection", "close")
+	top := gjson.Get(response, "completion_probabilities.0.top_logprobs")
 	margin := top.Get("0.logprob").Num - top.Get("1.logprob").Num
 	t.Logf("after %d tokens the first is ahead by %.4f: %s", len(text), margin, top.Raw)
 	return len(top.Array()) > 1 && margin < tie

@@ -16,7 +16,7 @@ import (
 type talks struct {
 	talks, turns int
 	rounds       int           // one after the other in each of the places, so that nodes see some that have ended
-	answer       int           // tokens
+	response     int           // tokens
 	pause        time.Duration // at most, before a turn
 }
 
@@ -84,7 +84,7 @@ func (k talks) one(url string, seed uint64) (tokens int, first time.Duration, er
 		}
 		history = append(history, message{"user", strings.Join(words, " ")})
 		body, err := json.Marshal(map[string]any{"model": "m", "messages": history, "stream": true,
-			"options": map[string]any{"num_predict": k.answer, "temperature": 0}})
+			"options": map[string]any{"num_predict": k.response, "temperature": 0}})
 		if err != nil {
 			return 0, 0, err
 		}
@@ -93,7 +93,7 @@ func (k talks) one(url string, seed uint64) (tokens int, first time.Duration, er
 		if err != nil {
 			return 0, 0, err
 		}
-		var answer strings.Builder
+		var response strings.Builder
 		for records := json.NewDecoder(resp.Body); ; {
 			var r struct {
 				Message         message
@@ -106,10 +106,10 @@ func (k talks) one(url string, seed uint64) (tokens int, first time.Duration, er
 				_ = resp.Body.Close()
 				return 0, 0, fmt.Errorf("status %d: %v %s", resp.StatusCode, err, r.Error)
 			}
-			if answer.Len() == 0 {
+			if response.Len() == 0 {
 				first += time.Since(began)
 			}
-			answer.WriteString(r.Message.Content)
+			response.WriteString(r.Message.Content)
 			if r.Done {
 				tokens = r.PromptEvalCount - written // all prompts are the beginning of the last
 				written += r.EvalCount
@@ -120,7 +120,7 @@ func (k talks) one(url string, seed uint64) (tokens int, first time.Duration, er
 		if err := resp.Body.Close(); err != nil || resp.StatusCode != http.StatusOK {
 			return 0, 0, fmt.Errorf("status %d: %v", resp.StatusCode, err)
 		}
-		history = append(history, message{"assistant", answer.String()})
+		history = append(history, message{"assistant", response.String()})
 	}
 	return tokens, first, nil
 }
@@ -160,7 +160,7 @@ func TestFiguresOfConversations(t *testing.T) {
 	figures(t)
 	for n, rounds := range map[int]int{9: 1, 12: 2} { // of twelve caches
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			talks{talks: n, turns: 8, rounds: rounds, answer: 32, pause: 200 * time.Millisecond}.compare(t, 0.5)
+			talks{talks: n, turns: 8, rounds: rounds, response: 32, pause: 200 * time.Millisecond}.compare(t, 0.5)
 		})
 	}
 }

@@ -24,7 +24,7 @@ func takeUsualPorts(t *testing.T) {
 	t.Cleanup(usualPorts.Unlock)
 }
 
-// startDemo runs the demo in a folder like the project's, with this file as the trained model. It waits until the demo has shown its answer.
+// startDemo runs the demo in a folder like the project's, with this file as the trained model. It waits until the demo has shown its response.
 func startDemo(t *testing.T, trained string, env ...string) *program {
 	t.Helper()
 	project := t.TempDir()
@@ -37,7 +37,7 @@ func startDemo(t *testing.T, trained string, env ...string) *program {
 	return p
 }
 
-// waitForDemo waits until a demo has shown its answer.
+// waitForDemo waits until a demo has shown its response.
 func waitForDemo(t *testing.T, p *program) {
 	t.Helper()
 	eventually(t, 10*time.Minute, "the demo invites", func() bool {
@@ -59,16 +59,16 @@ func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {
 	}
 }
 
-func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing.T) {
+func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	engineDir(t)
 	takeUsualPorts(t)
 	// The user's own node already uses the default ports.
 	const own = "http://127.0.0.1:11435"
-	if !answers(own + "/healthz") {
+	if !responses(own + "/healthz") {
 		start(t, nil, binary, "serve", "--config", quietConfig(t), "--data-dir", filepath.Join(t.TempDir(), "data"), "--name", "mine",
 			"--listen", "127.0.0.1:11435", "--p2p-listen", "/ip4/0.0.0.0/tcp/11436", "--engine-url", startFake(t))
-		eventually(t, 20*time.Second, "the user's own node answers", func() bool { return answers(own + "/healthz") })
+		eventually(t, 20*time.Second, "the user's own node answers", func() bool { return responses(own + "/healthz") })
 	}
 	_, before := ask(t, "GET", own+"/api/v1/nodes", "")
 	tmp := t.TempDir()
@@ -108,7 +108,7 @@ func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing
 		t.Errorf("want %q in:\n%s", whole, p.output)
 	}
 
-	// When the user kills a machine, its engine ends too, another machine continues the answer, and the demo restarts the first one.
+	// When the user kills a machine, its engine ends too, another machine continues the response, and the demo restarts the first one.
 	engines := map[string]int{}
 	for _, name := range []string{"node-1", "node-2", "node-3"} {
 		data, err := filepath.Glob(filepath.Join(tmp, "*", name, "data"))
@@ -127,10 +127,10 @@ func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing
 	victim := request("node")
 	sh(said(`(?m)^  (kill .*)$`)[1])
 	eventually(t, 30*time.Second, "the long answer goes on elsewhere", func() bool { return request("resumes") == "1" && request("node") != victim })
-	reader.stop(t) // else the demo waits for the answer's end when it stops
+	reader.stop(t) // else the demo waits for the response's end when it stops
 	eventually(t, 30*time.Second, "the killed machine's engine has ended", func() bool { return len(group(t, engines[victim])) == 0 })
 	eventually(t, 30*time.Second, "the killed machine is back", func() bool {
-		return answers(said(regexp.QuoteMeta(victim) + ` (http://[^, \n]*)`)[1] + "/readyz")
+		return responses(said(regexp.QuoteMeta(victim) + ` (http://[^, \n]*)`)[1] + "/readyz")
 	})
 
 	if err := p.Process.Signal(syscall.SIGINT); err != nil {
@@ -148,7 +148,7 @@ func TestDemoShowsHowAnAnswerSurvivesItsMachineAndLeavesNothingBehind(t *testing
 	if rest, err := os.ReadDir(tmp); err != nil || len(rest) > 0 {
 		t.Errorf("the demo left %v behind: %v", rest, err)
 	}
-	if answers(long[2] + "/healthz") {
+	if responses(long[2] + "/healthz") {
 		t.Error("a node is still there")
 	}
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// recorder stands between a node and its engine and keeps the bytes of every answer, by request id.
+// recorder stands between a node and its engine and keeps the bytes of every response, by request id.
 type recorder struct {
 	*httptest.Server
-	mu      sync.Mutex
-	answers map[string]*bytes.Buffer
+	mu        sync.Mutex
+	responses map[string]*bytes.Buffer
 }
 
 func newRecorder(t *testing.T, engine string) *recorder {
@@ -30,7 +30,7 @@ func newRecorder(t *testing.T, engine string) *recorder {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rec := &recorder{answers: map[string]*bytes.Buffer{}}
+	rec := &recorder{responses: map[string]*bytes.Buffer{}}
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.FlushInterval = -1
 	proxy.Transport = &http.Transport{DisableKeepAlives: true, DisableCompression: true} // a llama-server hangs up after each stream
@@ -54,23 +54,23 @@ func (t *tee) Read(p []byte) (int, error) {
 	n, err := t.ReadCloser.Read(p)
 	t.rec.mu.Lock()
 	defer t.rec.mu.Unlock()
-	if t.rec.answers[t.id] == nil {
-		t.rec.answers[t.id] = &bytes.Buffer{}
+	if t.rec.responses[t.id] == nil {
+		t.rec.responses[t.id] = &bytes.Buffer{}
 	}
-	t.rec.answers[t.id].Write(p[:n])
+	t.rec.responses[t.id].Write(p[:n])
 	return n, err
 }
 
-func (rec *recorder) answer(id string) string {
+func (rec *recorder) response(id string) string {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
-	if b := rec.answers[id]; b != nil {
+	if b := rec.responses[id]; b != nil {
 		return b.String()
 	}
 	return ""
 }
 
-// masks match what differs between two answers of Ollama to the same request: ids, times, durations, and the cached part of the prompt.
+// masks match what differs between two responses of Ollama to the same request: ids, times, durations, and the cached part of the prompt.
 var masks = []*regexp.Regexp{
 	regexp.MustCompile(`"(created_at|modified_at|expires_at)":"[^"]*"`),
 	regexp.MustCompile(`"(created|completed_at|total_duration|load_duration|prompt_eval_duration|eval_duration|created_at)":\d+`),
@@ -114,7 +114,7 @@ var inference = []struct{ name, path, body string }{
 	{"wrong type", "/api/generate", `{"model":"noise","prompt":7%s}`},
 }
 
-func TestAnswersAreTheBytesOfTheirEngine(t *testing.T) {
+func TestResponsesAreTheBytesOfTheirEngine(t *testing.T) {
 	t.Parallel()
 	engine := startOllama(t, "noise", "embed")
 	rec := newRecorder(t, engine)
@@ -124,13 +124,13 @@ func TestAnswersAreTheBytesOfTheirEngine(t *testing.T) {
 	near.up(t)
 	far.start(t, "--join", newToken(t, near))
 	far.up(t)
-	t.Run("its own node", func(t *testing.T) { compareAnswers(t, rec, engine, near.url) })
-	t.Run("another node", func(t *testing.T) { compareAnswers(t, rec, engine, far.url) })
+	t.Run("its own node", func(t *testing.T) { compareResponses(t, rec, engine, near.url) })
+	t.Run("another node", func(t *testing.T) { compareResponses(t, rec, engine, far.url) })
 	t.Run("an older Ollama", func(t *testing.T) {
 		engine := startOllamaOf(t, older(t), nil, "noise", "embed")
 		rec := newRecorder(t, engine)
 		_, node := startReadyNode(t, "--engine-url", rec.URL)
-		compareAnswers(t, rec, engine, node)
+		compareResponses(t, rec, engine, node)
 	})
 
 	// The control: the comparison notices one changed byte in the prompt.
@@ -141,9 +141,9 @@ func TestAnswersAreTheBytesOfTheirEngine(t *testing.T) {
 	}
 }
 
-// compareAnswers sends every kind of request through a node. The client must get exactly the bytes that the engine sent, and the same answer
+// compareResponses sends every kind of request through a node. The client must get exactly the bytes that the engine sent, and the same response
 // as directly from the engine.
-func compareAnswers(t *testing.T, rec *recorder, engine, node string) {
+func compareResponses(t *testing.T, rec *recorder, engine, node string) {
 	for _, tc := range inference {
 		for _, stream := range []string{"", `,"stream":true`, `,"stream":false`} {
 			t.Run(strings.TrimSuffix(tc.name+" "+strings.TrimPrefix(stream, ","), " "), func(t *testing.T) {
@@ -151,7 +151,7 @@ func compareAnswers(t *testing.T, rec *recorder, engine, node string) {
 				id := fmt.Sprintf("%s-%d", strings.ReplaceAll(t.Name(), "/", "-"), len(body))
 				id = regexp.MustCompile(`[^a-zA-Z0-9-]`).ReplaceAllString(id, "")
 				status, header, got := askHeader(t, "POST", node+tc.path, body, "X-Request-Id", id, "Content-Type", "application/json")
-				if sent := rec.answer(id); got != sent || sent == "" {
+				if sent := rec.response(id); got != sent || sent == "" {
 					t.Errorf("the client received other bytes than the engine sent:\n%s", cmp.Diff(sent, got))
 				}
 				if header.Get("X-Ollamamax-Node") != "node" || header.Get("X-Request-Id") != id {

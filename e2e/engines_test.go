@@ -49,7 +49,7 @@ func sameBytes(t *testing.T, node *member, rec *recorder, from string) {
 			t.Errorf("%s: %s", tc.name, header.Get("Content-Type"))
 		}
 		if rec != nil {
-			if sent := rec.answer(node.name + tc.name); got != sent || sent == "" {
+			if sent := rec.response(node.name + tc.name); got != sent || sent == "" {
 				t.Errorf("%s: the client received other bytes than the engine sent:\n%s", tc.name, cmp.Diff(sent, got))
 			}
 		}

@@ -80,7 +80,7 @@ func (p *tap) note(body []byte) chan struct{} {
 	return nil
 }
 
-// hold stops the answers to prompts with a text, until release is called.
+// hold stops the responses to prompts with a text, until release is called.
 func (p *tap) hold(text string) (release func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -222,7 +222,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 		t.Errorf("the barred prompt has the status %d, or the third has come back", code)
 	}
 
-	// The engine at home breaks off in the middle of an answer.
+	// The engine at home breaks off in the middle of a response.
 	eventually(t, time.Minute, "the slot at home is free", func() bool { return len(serving(t, h.pc)) == 0 })
 	freeHome = h.homeTap.hold("cut-at-home")
 	cut := tell(t, h.pc, "cut-at-home", heldAtHome)
@@ -239,7 +239,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 		t.Errorf("the office has sent something back: %s", text)
 	}
 
-	// The office is cut off in the middle of an answer.
+	// The office is cut off in the middle of a response.
 	h.officeTap.hold("cut-at-work")
 	cut = tell(t, h.pc, "cut-at-work", heldInReserve)
 	h.homeTap.down.Store(false)

@@ -81,13 +81,13 @@ func (a codingAgent) settings(t *testing.T) string {
 
 // agentRun is what an agent has left behind.
 type agentRun struct {
-	answer, log string // its standard output and error
-	folder      string // in which it has worked
-	err         error
+	response, log string // its standard output and error
+	folder        string // in which it has worked
+	err           error
 }
 
 func (r agentRun) String() string {
-	return fmt.Sprintf("%v\nanswer: %s\nlog: %s", r.err, r.answer, r.log)
+	return fmt.Sprintf("%v\nanswer: %s\nlog: %s", r.err, r.response, r.log)
 }
 
 // work has the agent do one task in a new home, without a user.
@@ -131,8 +131,8 @@ func runAgent(t *testing.T, command []string, folder string) agentRun {
 	agent := exec.CommandContext(ctx, "env", command...)
 	agent.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	agent.Cancel = func() error { return syscall.Kill(-agent.Process.Pid, syscall.SIGKILL) }
-	var answer, log lockedBuffer
-	agent.Stdout, agent.Stderr, agent.WaitDelay = &answer, &log, 10*time.Second
+	var response, log lockedBuffer
+	agent.Stdout, agent.Stderr, agent.WaitDelay = &response, &log, 10*time.Second
 	err := agent.Run()
-	return agentRun{answer: answer.String(), log: log.String(), folder: folder, err: err}
+	return agentRun{response: response.String(), log: log.String(), folder: folder, err: err}
 }

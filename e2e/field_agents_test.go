@@ -42,12 +42,12 @@ func TestFieldAgentsFinishTheirTaskWhileMachinesDie(t *testing.T) {
 				steps := strings.Fields(string(made))
 				slices.Sort(steps) // the two calls of a turn may run at the same time
 				t.Logf("seed %d, run %d: %s", *agentSeed, run+1, where)
-				switch answer := machineLetters.ReplaceAllString(strings.TrimSpace(got.answer), "$1"); {
+				switch response := machineLetters.ReplaceAllString(strings.TrimSpace(got.response), "$1"); {
 				case dead == nil:
 					t.Fatalf("no machine has died: %v", got)
 				case got.err != nil || strings.Join(steps, " ") != "step0 step1 step2 step3 step4":
 					t.Errorf("the steps are %q: %v", made, got)
-				case answer != strings.Join(numbered("w", 0, lastWords, "", false), ""):
+				case response != strings.Join(numbered("w", 0, lastWords, "", false), ""):
 					t.Errorf("the last answer is wrong: %v", got)
 				}
 				dead.revive(t, shop)
@@ -146,7 +146,7 @@ func newWorker(t *testing.T, name, ollama string, runner func(*worker) http.Hand
 	w.startOllama = func() *program {
 		p := start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr,
 			"OLLAMA_NO_CLOUD=1", "OLLAMA_CONTEXT_LENGTH=65536", "SCRIPTED_TOKENS=" + tokens.URL}, ollama, "serve")
-		eventually(t, time.Minute, "Ollama answers", func() bool { return answers(w.engine + "/api/version") })
+		eventually(t, time.Minute, "Ollama answers", func() bool { return responses(w.engine + "/api/version") })
 		return p
 	}
 	w.ollama = w.startOllama()

@@ -133,7 +133,7 @@ func codexBehindConnect(t *testing.T, c *exposedCluster) func(string) error {
 				return fmt.Errorf("%w: %v", err, got)
 			}
 		}
-		return checkNumberedWords(got.answer, lastWords)
+		return checkNumberedWords(got.response, lastWords)
 	}
 }
 

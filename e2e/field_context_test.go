@@ -29,7 +29,7 @@ func TestFieldAgentsGetTheWindowThatTheyNeed(t *testing.T) {
 				got := turn(task)
 				tokens := slices.Max(append(engine.lengths(), 0))
 				t.Logf("turn %d: %d tokens, after %d loads", i+1, tokens, loadsIn(engine.program))
-				if got.err != nil || !strings.Contains(got.answer, "A cluster is") || tokens < longest+500 {
+				if got.err != nil || !strings.Contains(got.response, "A cluster is") || tokens < longest+500 {
 					t.Fatalf("turn %d has %d tokens after %d: %v", i+1, tokens, longest, got)
 				}
 				longest = tokens

@@ -158,7 +158,7 @@ func TestFieldSavedPromptsBesideReading(t *testing.T) {
 	compare("a short prompt", 1.03, with, without)
 }
 
-// TestFieldAHundredBadFilesGiveNoWrongText uses the model noise, whose answer depends on each byte of its cache.
+// TestFieldAHundredBadFilesGiveNoWrongText uses the model noise, whose response depends on each byte of its cache.
 func TestFieldAHundredBadFilesGiveNoWrongText(t *testing.T) {
 	trainedDir(t) // it is too slow for `make test`
 	a, b := saver(t, "a", ""), saver(t, "b", "")

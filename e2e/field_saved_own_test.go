@@ -13,7 +13,7 @@ import (
 // ownChatBytes is the size of a first message that the trained model reads for several seconds.
 const ownChatBytes = 2800
 
-// savesAndRestores has a conversation saved. After forget, its next turn must be restored, and get the same answer.
+// savesAndRestores has a conversation saved. After forget, its next turn must be restored, and get the same response.
 func savesAndRestores(t *testing.T, m *member, forget func()) {
 	t.Helper()
 	chat := newLongChat(t, 1, ownChatBytes)
@@ -64,7 +64,7 @@ func TestFieldYourOwnLlamaServerRestores(t *testing.T) {
 	serve := func(folder string) *program {
 		p := start(t, nil, llamaServer(t), "--model", model, "--alias", "m", "--ctx-size", "4096",
 			"--host", host, "--port", port, "--slot-save-path", folder)
-		eventually(t, time.Minute, "llama-server answers", func() bool { return answers("http://" + addr + "/health") })
+		eventually(t, time.Minute, "llama-server answers", func() bool { return responses("http://" + addr + "/health") })
 		return p
 	}
 	named, other := t.TempDir(), t.TempDir()

@@ -139,7 +139,7 @@ func startOpenWebUIAt(t *testing.T, at fieldServer, addr string, launcher []stri
 			t.Fatalf("Open WebUI ended: %v", webui.err)
 		default:
 		}
-		return answers(at.url + "/health")
+		return responses(at.url + "/health")
 	})
 	return at
 }

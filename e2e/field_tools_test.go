@@ -76,7 +76,7 @@ func agentUser(agent codingAgent) func(*testing.T) toolUser {
 		if got.err != nil {
 			t.Error(got)
 		}
-		return got.answer
+		return got.response
 	}
 	return func(*testing.T) toolUser { return use }
 }

@@ -127,7 +127,7 @@ func agentWaits(t *testing.T, agent codingAgent, url string, engine *slowEngine)
 	for _, tc := range []struct {
 		words    string
 		requests int
-		failure  string // in the log; "" if the agent must get an answer
+		failure  string // in the log; "" if the agent must get a response
 	}{
 		{"SLOW SLOW", 1, ""},
 		{"PAUSE PAUSE", 1, ""},
@@ -137,7 +137,7 @@ func agentWaits(t *testing.T, agent codingAgent, url string, engine *slowEngine)
 		cases[strings.ToLower(tc.words)] = func(t *testing.T) {
 			task := tc.words + " for " + agent.name
 			run := agent.work(t, url, "m", task)
-			answered := run.err == nil && len(strings.Fields(run.answer)) > 10
+			answered := run.err == nil && len(strings.Fields(run.response)) > 10
 			if answered != (tc.failure == "") || !strings.Contains(run.log, tc.failure) || engine.count(task) != tc.requests {
 				t.Errorf("%d requests, want %d: %v", engine.count(task), tc.requests, run)
 			}

@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// wholeRequests ask for answers in one piece. The gateway asks the engine for a stream instead, except where the name ends in "as it came".
+// wholeRequests ask for responses in one piece. The gateway asks the engine for a stream instead, except where the name ends in "as it came".
 var wholeRequests = []struct{ name, path, model, body string }{
 	{"chat", "/v1/chat/completions", "noise", `"max_tokens":60`},
 	{"chat without a limit, with a stop", "/v1/chat/completions", "noise", `"stop":["%s"]`},
@@ -70,8 +70,8 @@ func wholeBody(path, model, more, stop string) string {
 	return fmt.Sprintf(`{"model":%q,%s,%s}`, model, ask, more)
 }
 
-// wholeAnswer decodes an answer and masks ids, times and cached tokens.
-func wholeAnswer(t *testing.T, text string) any {
+// wholeResponse decodes a response and masks ids, times and cached tokens.
+func wholeResponse(t *testing.T, text string) any {
 	t.Helper()
 	v, err := enginetest.Replaced([]byte(withCached(text)), func(key string, _ any) (any, bool) {
 		return "…", slices.Contains([]string{"id", "created", "created_at", "completed_at", "timings", "prompt_tokens_details", "input_tokens_details", "request_id"}, key)
@@ -97,13 +97,13 @@ func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []s
 			if kind, want := header.Get("Content-Type"), directHeader.Get("Content-Type"); kind != want {
 				t.Errorf("it is %q, directly %q", kind, want)
 			}
-			if diff := cmp.Diff(wholeAnswer(t, direct), wholeAnswer(t, got)); diff != "" {
+			if diff := cmp.Diff(wholeResponse(t, direct), wholeResponse(t, got)); diff != "" {
 				t.Errorf("another answer than directly (-direct +through the node):\n%s", diff)
 			}
 			if got[len(got)-1] != direct[len(direct)-1] {
 				t.Errorf("it ends in %q, directly in %q", got[len(got)-1], direct[len(direct)-1])
 			}
-			sent := rec.answer(id)
+			sent := rec.response(id)
 			streamed := strings.HasPrefix(sent, "data: ") || strings.HasPrefix(sent, "event: ")
 			if want := status == 200 && !strings.HasSuffix(tc.name, "came"); streamed != want {
 				t.Errorf("status %d; it was asked for as a stream: %v: %.200s", status, streamed, sent)
@@ -118,7 +118,7 @@ func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []s
 	}
 }
 
-func TestAFoldedAnswerIsTheOneThatAnOllamaGives(t *testing.T) {
+func TestAFoldedResponseIsTheOneThatAnOllamaGives(t *testing.T) {
 	t.Parallel()
 	engine := startOllama(t, "noise")
 	createFrom(t, engine, "go", "noise", map[string]any{"template": goTemplate})
@@ -129,7 +129,7 @@ func TestAFoldedAnswerIsTheOneThatAnOllamaGives(t *testing.T) {
 	compareWhole(t, rec, engine, node, ollamaRequests, "a")
 }
 
-func TestAFoldedAnswerIsTheOneThatALlamaServerGives(t *testing.T) {
+func TestAFoldedResponseIsTheOneThatALlamaServerGives(t *testing.T) {
 	t.Parallel()
 	engine := startLlamaServer(t)
 	rec := newRecorder(t, engine)

@@ -11,9 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TestANodeThatStandsStillForSomeSecondsKeepsItsAnswers stops a node's process, as if the machine swapped or was suspended. Its kernel still
+// TestANodeThatStandsStillForSomeSecondsKeepsItsResponses stops a node's process, as if the machine swapped or was suspended. Its kernel still
 // accepts data.
-func TestANodeThatStandsStillForSomeSecondsKeepsItsAnswers(t *testing.T) {
+func TestANodeThatStandsStillForSomeSecondsKeepsItsResponses(t *testing.T) {
 	t.Parallel()
 	const still = 5 * time.Second
 	patient := configured(t, "gateway: {stall: {floor: 1m, ceiling: 2m}}\n") // so that only the nodes judge each other

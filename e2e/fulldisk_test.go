@@ -75,8 +75,8 @@ func TestAFullDiskInMidTransferIsOneErrorAndWhatCameIsKept(t *testing.T) {
 	}
 }
 
-// TestAFullDiskEndsNoAnswerAtAnElectionAndNoStart fills the disk of a node's data directory, has the others elect, and starts the node again.
-func TestAFullDiskEndsNoAnswerAtAnElectionAndNoStart(t *testing.T) {
+// TestAFullDiskEndsNoResponseAtAnElectionAndNoStart fills the disk of a node's data directory, has the others elect, and starts the node again.
+func TestAFullDiskEndsNoResponseAtAnElectionAndNoStart(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	a, b, c := fakeMember(t, "a", "m"), fakeMember(t, "b", "m"), fakeMember(t, "c", "m")
@@ -118,7 +118,7 @@ func TestAFullDiskEndsNoAnswerAtAnElectionAndNoStart(t *testing.T) {
 	if err := exec.Command("kill", was).Run(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 60*time.Second, "b starts on a full disk", func() bool { return serve() != was && answers(b.url+"/readyz") })
+	eventually(t, 60*time.Second, "b starts on a full disk", func() bool { return serve() != was && responses(b.url+"/readyz") })
 	answersWell("after a start on a full disk")
 
 	inside(`rm "$1"`)

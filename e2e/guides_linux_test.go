@@ -95,7 +95,7 @@ func (o *office) run(s step) (string, error) {
 	return c.run("alice", s.command)
 }
 
-// upgrade follows upgrade.md for one computer. Meanwhile a program asks another computer without a pause, and must get every answer.
+// upgrade follows upgrade.md for one computer. Meanwhile a program asks another computer without a pause, and must get every response.
 func (o *office) upgrade(name, asked string) {
 	const prompts = `until [ -e stop ]; do echo "$(curl http://127.0.0.1:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Hello","stream":false}')"; sleep 0.1; done; rm stop`
 	asks := start(o.t, nil, "nsenter", o.computers[asked].command("alice", fmt.Sprintf(prompts, o.key)).Args[1:]...)
@@ -116,13 +116,13 @@ func (o *office) upgrade(name, asked string) {
 	}
 	o.computers[asked].alice("touch stop")
 	<-asks.exited
-	answers := slices.Collect(strings.Lines(asks.output.String()))
-	for _, answer := range answers {
-		if !gjson.Get(answer, "done").Bool() {
-			o.t.Errorf("while %s was upgraded, %s answered %q", name, asked, answer)
+	responses := slices.Collect(strings.Lines(asks.output.String()))
+	for _, response := range responses {
+		if !gjson.Get(response, "done").Bool() {
+			o.t.Errorf("while %s was upgraded, %s answered %q", name, asked, response)
 		}
 	}
-	o.t.Logf("%d answers while %s was upgraded", len(answers), name)
+	o.t.Logf("%d answers while %s was upgraded", len(responses), name)
 }
 
 // TestTheGuides does what the guides say, line by line. The computers begin with oldestPeer, and are upgraded.

@@ -108,7 +108,7 @@ func TestTenThousandConnectionsThatSendNothingKeepNobodyOut(t *testing.T) {
 		asked := time.Now()
 		body := `{"model":"m","prompt":"hello","stream":false,"options":{"num_predict":8}}`
 		fresh := dial(t, m.url, post("/api/generate", len(body), body)) // not one that was open before
-		if status, text, err := answerOn(fresh, 20*time.Second); err != nil || status != http.StatusOK {
+		if status, text, err := responseOn(fresh, 20*time.Second); err != nil || status != http.StatusOK {
 			t.Fatalf("a real client: %d %s %v", status, text, err)
 		}
 		fresh.Close()

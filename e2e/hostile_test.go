@@ -47,8 +47,8 @@ func post(path string, length int, body string) string {
 	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", path, length, body)
 }
 
-// answerOn reads the answer to what was sent on a connection.
-func answerOn(conn net.Conn, limit time.Duration) (status int, text string, err error) {
+// responseOn reads the response to what was sent on a connection.
+func responseOn(conn net.Conn, limit time.Duration) (status int, text string, err error) {
 	if err := conn.SetReadDeadline(time.Now().Add(limit)); err != nil {
 		return 0, "", err
 	}
@@ -85,7 +85,7 @@ func goroutines(t *testing.T, url string) float64 {
 func TestAnUnknownRouteIsRefusedAlthoughHalfOfItsBodyIsMissing(t *testing.T) {
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-url", startFake(t), "--config", configured(t, "gateway: {timeouts: {read: 1s}}\n"))
-	status, text, err := answerOn(dial(t, node, post("/nowhere", 1000, "{")), 10*time.Second)
+	status, text, err := responseOn(dial(t, node, post("/nowhere", 1000, "{")), 10*time.Second)
 	if err != nil || status != http.StatusNotFound {
 		t.Errorf("%d %s %v", status, text, err)
 	}

@@ -88,7 +88,7 @@ func startBesideOf(t *testing.T, ollama string, source registry.Source) *beside 
 func (b *beside) run(t *testing.T) {
 	t.Helper()
 	b.process = start(t, b.env, b.ollama, "serve")
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return answers(b.url + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(b.url + "/api/version") })
 }
 
 // tags are the names that the Ollama lists, with their digests.
@@ -161,7 +161,7 @@ func (b *beside) partial(t *testing.T) (completed int64) {
 	return completed
 }
 
-// says returns the model's answer at temperature 0.
+// says returns the model's response at temperature 0.
 func (b *beside) says(t *testing.T, model string) string {
 	t.Helper()
 	body, err := json.Marshal(map[string]any{"model": model, "prompt": "The same text", "stream": false,

@@ -47,13 +47,13 @@ func TestOllamaLaunchSignsInWithAKeyInTheAddress(t *testing.T) {
 		said, err := cmd.CombinedOutput()
 		return string(said), err
 	}
-	const answer = "A cluster is a small village"
-	if said, err := launch(m.url + "/key/" + key); err != nil || !strings.Contains(said, answer) {
+	const response = "A cluster is a small village"
+	if said, err := launch(m.url + "/key/" + key); err != nil || !strings.Contains(said, response) {
 		t.Errorf("with the key: %v: %s", err, said)
 	}
 	wrong := key[:len(key)-8] + "aaaaaaaa"
 	for _, host := range []string{m.url, m.url + "/key/" + wrong} {
-		if said, err := launch(host); err == nil || strings.Contains(said, answer) {
+		if said, err := launch(host); err == nil || strings.Contains(said, response) {
 			t.Errorf("%s: %v: %s", host, err, said)
 		}
 	}

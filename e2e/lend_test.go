@@ -68,7 +68,7 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) string 
 		t.Fatal(err)
 	}
 	start(t, []string{"OMP_WAIT_POLICY=passive"}, llamaServer(t), append([]string{"--host", host, "--port", port, "--model", model, "--ctx-size", "2048", "--parallel", "1", "--no-ui"}, args...)...)
-	eventually(t, 30*time.Second, "llama-server answers", func() bool { return answers("http://" + addr + "/health") })
+	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responses("http://" + addr + "/health") })
 	return func(tokens int) string {
 		t.Helper()
 		_, body := ask(t, "POST", "http://"+addr+"/completion", fmt.Sprintf(`{"prompt":"The sea","n_predict":%d,"temperature":0,"ignore_eos":true,"stream":true}`, tokens))
@@ -141,10 +141,10 @@ func TestAnOfficialOllamaCanBeTheHeadNodeWithTheLlamaServerOfARelease(t *testing
 	}
 	say := func(url string) string {
 		t.Helper()
-		_, answer := ask(t, "POST", url+"/api/generate", `{"model":"noise","prompt":"The sea","stream":false,"options":{"temperature":0,"num_predict":30}}`)
+		_, response := ask(t, "POST", url+"/api/generate", `{"model":"noise","prompt":"The sea","stream":false,"options":{"temperature":0,"num_predict":30}}`)
 		var said struct{ Response string }
-		if err := json.Unmarshal([]byte(answer), &said); err != nil || said.Response == "" {
-			t.Fatalf("%v: %s", err, answer)
+		if err := json.Unmarshal([]byte(response), &said); err != nil || said.Response == "" {
+			t.Fatalf("%v: %s", err, response)
 		}
 		return said.Response
 	}

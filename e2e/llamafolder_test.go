@@ -35,12 +35,12 @@ func filesIn(t *testing.T, dir string) (names []string) {
 func saidBy(t *testing.T, m *member, model string, header ...string) (text, node string) {
 	t.Helper()
 	body := fmt.Sprintf(`{"model":%q,"messages":[{"role":"user","content":"a cluster"}],"max_tokens":8,"temperature":0}`, model)
-	code, head, answer := askHeader(t, "POST", m.url+"/v1/chat/completions", body, append([]string{"Content-Type", "application/json"}, header...)...)
+	code, head, response := askHeader(t, "POST", m.url+"/v1/chat/completions", body, append([]string{"Content-Type", "application/json"}, header...)...)
 	var said struct {
 		Choices []struct{ Message struct{ Content string } }
 	}
-	if err := json.Unmarshal([]byte(answer), &said); err != nil || code != 200 || len(said.Choices) != 1 {
-		t.Fatalf("%d from %q: %s", code, head.Get("X-Ollamamax-Node"), answer)
+	if err := json.Unmarshal([]byte(response), &said); err != nil || code != 200 || len(said.Choices) != 1 {
+		t.Fatalf("%d from %q: %s", code, head.Get("X-Ollamamax-Node"), response)
 	}
 	return said.Choices[0].Message.Content, head.Get("X-Ollamamax-Node")
 }
@@ -188,7 +188,7 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 	create(t, a.url, "words", filepath.Join(engineDir(t), "sentence.gguf"))
 	create(t, a.url, "third", filepath.Join(engineDir(t), "sentence.gguf"))
 
-	// pulled gives b a model while b writes a long answer. It returns whether the engine's process stayed the same.
+	// pulled gives b a model while b writes a long response. It returns whether the engine's process stayed the same.
 	pulled := func(model, other string) bool {
 		t.Helper()
 		before := enginePID(t, b.dataDir)
@@ -199,15 +199,15 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		answer := make(chan string, 1)
+		response := make(chan string, 1)
 		go func() {
 			text, _ := io.ReadAll(resp.Body) // a broken stream fails the check below
-			answer <- string(text)
+			response <- string(text)
 		}()
 		if text, code := run(t, "pull", model, "--nodes", "b", "--api", a.url); code != 0 {
 			t.Fatalf("pull: %d %s\n%s", code, text, b.output)
 		}
-		if text := <-answer; !strings.Contains(text, `"completion_tokens":300`) && !strings.Contains(text, `"predicted_n":300`) || strings.Count(text, "[DONE]") != 1 || strings.Contains(text, `"error"`) {
+		if text := <-response; !strings.Contains(text, `"completion_tokens":300`) && !strings.Contains(text, `"predicted_n":300`) || strings.Count(text, "[DONE]") != 1 || strings.Contains(text, `"error"`) {
 			t.Errorf("the answer was broken:\n%.2000s", text[max(0, len(text)-2000):])
 		}
 		if strings.Contains(b.output.String(), "resumed an interrupted stream") {

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// load sends requests at a fixed rate, without waiting for answers. It leaves requests out while more than four seconds' worth are
+// load sends requests at a fixed rate, without waiting for responses. It leaves requests out while more than four seconds' worth are
 // unanswered.
 type load struct {
 	rate    int // requests a second
@@ -32,7 +32,7 @@ type load struct {
 	mu      sync.Mutex
 	avoided map[string]bool // targets that get no requests now, because their machine is to fail
 	orphans int             // requests whose own target failed
-	lost    []string        // no byte of an answer reached the client, or an error did
+	lost    []string        // no byte of a response reached the client, or an error did
 	cut     []string        // broke off after its first byte
 	whole   int
 	slowest time.Duration
@@ -61,7 +61,7 @@ func (l *load) begin() {
 	})
 }
 
-// end stops the load, waits for the answers and reports.
+// end stops the load, waits for the responses and reports.
 func (l *load) end(t *testing.T) {
 	t.Helper()
 	close(l.stop)
@@ -124,7 +124,7 @@ func (l *load) avoid(target string, now bool) {
 
 var errCut = errors.New("the answer ended without its last record")
 
-// complete sends a request and reads the answer to its end. got is how many bytes of a good answer came.
+// complete sends a request and reads the response to its end. got is how many bytes of a good answer came.
 func complete(url, body string) (got int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()

@@ -77,7 +77,7 @@ func TestAModelOfOneNodeReachesThreeRealOllamas(t *testing.T) {
 		if len(names) != len(wantNames) {
 			t.Errorf("%s has the names %v", m.name, names)
 		}
-		// All nodes give the same answer.
+		// All nodes give the same response.
 		code, header, text := askHeader(t, "POST", m.url+"/api/generate", `{"model":"team/big.model:v1","prompt":"Hello","stream":false,"options":{"num_predict":8,"temperature":0}}`)
 		var said struct{ Response string }
 		if err := json.Unmarshal([]byte(text), &said); err != nil || code != 200 {

@@ -185,7 +185,7 @@ func TestFiguresOfNATs(t *testing.T) {
 		t.Errorf("without any fault:\n%s", strings.Join(all, "\n"))
 	}
 
-	// during pulls a cable in the middle of an answer that takes 5 s.
+	// during pulls a cable in the middle of a response that takes 5 s.
 	during := func(what string, from, to *member, pull func()) {
 		done := make(chan error, 1)
 		began = time.Now()
@@ -225,7 +225,7 @@ func TestFiguresOfNATs(t *testing.T) {
 	}
 }
 
-// Over TCP, as in a VPN, an answer simply waits until the line is back.
+// Over TCP, as in a VPN, a response simply waits until the line is back.
 func TestFiguresOfAnOutageOnAPunchedPath(t *testing.T) {
 	figures(t)
 	c := newInternet(t, site{"rented", noNAT}, site{"house", portRestricted}, site{"office", portRestricted})

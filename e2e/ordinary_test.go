@@ -65,7 +65,7 @@ func TestARealOllamaThatIsOnlySlowAnswersEverybody(t *testing.T) {
 	atOnce(t, tests)
 }
 
-// short asks for a short answer and checks that it is complete.
+// short asks for a short response and checks that it is complete.
 func short(url, model string, more ...string) error {
 	body := fmt.Sprintf(`{"model":%q,"prompt":"Hello","stream":false,"options":{"num_predict":8,"num_thread":1}%s}`, model, strings.Join(append([]string{""}, more...), ","))
 	resp, err := client.Post(url+"/api/generate", "application/json", strings.NewReader(body))
@@ -85,7 +85,7 @@ func talkDirectly(url string, lasts time.Duration) error {
 	var conn net.Conn
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
 	return talk(httptrace.WithClientTrace(context.Background(), trace), url, lasts, func() {
-		_, _ = conn.Write([]byte("\r\n")) // a broken connection has ended the answer anyway
+		_, _ = conn.Write([]byte("\r\n")) // a broken connection has ended the response anyway
 		time.Sleep(500 * time.Millisecond)
 	})
 }
@@ -132,7 +132,7 @@ func startSlowDisk(t *testing.T) *slowDisk {
 	dir, addr := t.TempDir(), freeAddr(t)
 	d := &slowDisk{url: "http://" + addr, marker: marker}
 	start(t, []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, program, "serve")
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return answers(d.url + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(d.url + "/api/version") })
 	for _, model := range []string{"noise", "sentence"} {
 		create(t, d.url, model, filepath.Join(engineDir(t), model+".gguf"))
 	}

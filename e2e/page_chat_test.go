@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// TestTheChat uses the chat in a real browser, beside two real nodes that do not listen on the network. The script writes the answers
+// TestTheChat uses the chat in a real browser, beside two real nodes that do not listen on the network. The script writes the responses
 // of the engine itself, so it decides when each word comes.
 func TestTheChat(t *testing.T) {
 	besideOthers(t)

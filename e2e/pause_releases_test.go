@@ -64,8 +64,8 @@ func meetQuestion(t *testing.T, m meeting) {
 		lowPriority := &http.Client{Transport: withLowPriority{loadClient.Transport}}
 		wait := clienttest.AskAll(t.Context(), lowPriority, m.entry.url, []prompt{job})
 		eventually(t, 20*time.Second, "the job generates", func() bool { return underWay(t, m.entry)[job.ID].Pieces >= 5 })
-		answer := question.Ask(t.Context(), loadClient, m.asked.url)
-		for i, got := range []reply{wait()[0], answer} {
+		response := question.Ask(t.Context(), loadClient, m.asked.url)
+		for i, got := range []reply{wait()[0], response} {
 			if why := got.Incomplete() + got.Differs(&want[i]); why != "" {
 				t.Fatal(why)
 			}
@@ -74,7 +74,7 @@ func meetQuestion(t *testing.T, m meeting) {
 		if pauses := pausesOf(t, m.entry, job.ID); pauses != m.pauses {
 			t.Errorf("the job was paused %d times, want %d", pauses, m.pauses)
 		}
-		if m.pauses > 0 && !endOf(answer).Before(endOf(wait()[0])) {
+		if m.pauses > 0 && !endOf(response).Before(endOf(wait()[0])) {
 			t.Error("the question waited for the end of the job")
 		}
 		expectFreeSlot(t, m.entry, m.holder)

@@ -21,7 +21,7 @@ func (m *member) engineHas(t *testing.T, model string) (is bool, pid int) {
 	}
 	data, err := os.ReadFile(filepath.Join(m.dataDir, "engine.json"))
 	var record struct{ PID int }
-	if err != nil || json.Unmarshal(data, &record) != nil || !answers("http://"+addr+"/api/version") {
+	if err != nil || json.Unmarshal(data, &record) != nil || !responses("http://"+addr+"/api/version") {
 		return false, 0
 	}
 	var wire struct {

@@ -161,18 +161,18 @@ func (p *newcomer) phoneReaches(step string) {
 const endOfQuestion = "[y/N] "
 
 // answersIn returns what a guide shows behind each question of a step.
-func answersIn(s step) (answers []string) {
+func answersIn(s step) (responses []string) {
 	for _, line := range s.shows {
-		if _, answer, is := strings.Cut(line, endOfQuestion); is {
-			answers = append(answers, answer)
+		if _, response, is := strings.Cut(line, endOfQuestion); is {
+			responses = append(responses, response)
 		}
 	}
-	return answers
+	return responses
 }
 
-// answering runs a command of alice, which may have sudo, in a pseudo-terminal, and returns what that shows. It types each answer
+// answering runs a command of alice, which may have sudo, in a pseudo-terminal, and returns what that shows. It types each response
 // once its question is on the screen, and Enter at any further question.
-func (c *computer) answering(command string, answers ...string) (string, error) {
+func (c *computer) answering(command string, responses ...string) (string, error) {
 	c.t.Helper()
 	user := "alice"
 	if strings.Contains(command, "sudo ") { // the computers have no sudo
@@ -201,12 +201,12 @@ func (c *computer) answering(command string, answers ...string) (string, error) 
 		if strings.Count(screen.String(), endOfQuestion) == answered {
 			continue
 		}
-		answer := ""
-		if answered < len(answers) {
-			answer = answers[answered]
+		response := ""
+		if answered < len(responses) {
+			response = responses[answered]
 		}
 		answered++
-		if _, err := keyboard.Write([]byte(answer + "\n")); err != nil {
+		if _, err := keyboard.Write([]byte(response + "\n")); err != nil {
 			return onScreen(screen.String()), err
 		}
 	}
@@ -240,7 +240,7 @@ func TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed(t *testing.T) {
 		return c.answering(exported + s.command)
 	}}
 	guide := steps(t, "network.md", "Expose a node on the network")
-	user.follow(guide[1:]) // README's lines, which must work whatever the answer was
+	user.follow(guide[1:]) // README's lines, which must work whatever the response was
 	before := exported
 	user.follow(guide)
 	if strings.Contains(text, endOfQuestion) || !strings.Contains(text, guide[1].command) {

@@ -25,7 +25,7 @@ import (
 const realSlots = 12
 
 // exact makes a real engine round in the same way whether it reads or writes a text, and whatever else it writes at the same time. With
-// flash attention, or with one cache for all slots, rounding would decide some tokens of a long answer, so even undisturbed answers would
+// flash attention, or with one cache for all slots, rounding would decide some tokens of a long response, so even undisturbed answers would
 // differ. One thread is enough: the threads of several engines on one machine mostly wait for each other.
 var exact = []string{"OLLAMA_FLASH_ATTENTION=0", "LLAMA_ARG_FLASH_ATTN=off", "LLAMA_ARG_THREADS=1",
 	"OLLAMA_CONTEXT_LENGTH=1024", fmt.Sprintf("OLLAMA_NUM_PARALLEL=%d", realSlots), fmt.Sprintf("LLAMA_ARG_N_PARALLEL=%d", realSlots)}
@@ -71,7 +71,7 @@ func TestFiguresOfRealStreamsWhoseNodesDie(t *testing.T) {
 	losingRealNodes(t, 4)
 }
 
-// losingRealNodes kills a node and its real engine in the middle of answers, once in each round.
+// losingRealNodes kills a node and its real engine in the middle of responses, once in each round.
 func losingRealNodes(t *testing.T, rounds int) {
 	t.Helper()
 	c := realCluster(t)
@@ -82,7 +82,7 @@ func losingRealNodes(t *testing.T, rounds int) {
 		victim := c[1+i%2]
 		r := killing(t, c[0], prompts, 20, victim)
 		if i+1 < rounds {
-			back(t, c, victim) // while the answers go on
+			back(t, c, victim) // while the responses go on
 			loadEverywhere(t, c[0], "noise", victim)
 		}
 		all.add(r, want, 0)
@@ -166,7 +166,7 @@ func TestAByteOfThePromptAlteredOnTheSecondNodeIsSeen(t *testing.T) {
 	proxy := newAlteringProxy(t, startOllamaWith(t, exact, "noise"), "sing me", "sinh me")
 	door, first := fakeMember(t, "a"), realTeller(t, "b")
 	door.args = append(door.args, "--config", configured(t, "schedule: {policy: weighted, weights: {c: 0}}\n"+unfrozen))
-	first.args = append(first.args, "--config", configured(t, "engine: {slots: 16}\n")) // all answers begin there
+	first.args = append(first.args, "--config", configured(t, "engine: {slots: 16}\n")) // all responses begin there
 	second := &member{name: "c", dataDir: filepath.Join(t.TempDir(), "c"), args: []string{"--engine-url", proxy.URL}}
 	form(t, door, first, second)
 	create(t, first.url, "noise", filepath.Join(engineDir(t), "noise.gguf"))

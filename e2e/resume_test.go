@@ -53,7 +53,7 @@ func underWay(t *testing.T, m *member) map[string]api.Request {
 	return all
 }
 
-// begun waits until each prompt's answer has the given number of pieces. It returns which node writes each answer.
+// begun waits until each prompt's response has the given number of pieces. It returns which node writes each response.
 func begun(t *testing.T, door *member, prompts []prompt, pieces int64) (first map[string]string) {
 	t.Helper()
 	first, ready := map[string]string{}, map[string]bool{}
@@ -69,16 +69,16 @@ func begun(t *testing.T, door *member, prompts []prompt, pieces int64) (first ma
 	return first
 }
 
-// interrupted has prompts whose nodes fail in the middle of the answers.
+// interrupted has prompts whose nodes fail in the middle of the responses.
 type interrupted struct {
 	prompts []prompt
 	wait    func() []reply
-	first   map[string]string // which node each answer began on
+	first   map[string]string // which node each response began on
 	failed  []string
 	at      time.Time // before they failed
 }
 
-// interrupt sends all prompts, calls fail in the middle of the answers, and waits until other nodes continue the broken answers.
+// interrupt sends all prompts, calls fail in the middle of the responses, and waits until other nodes continue the broken responses.
 func interrupt(t *testing.T, door *member, prompts []prompt, pieces int64, fail func(), failed ...string) *interrupted {
 	t.Helper()
 	s := &interrupted{prompts: prompts, wait: askAll(t.Context(), door.url, prompts), failed: failed}
@@ -95,13 +95,13 @@ func interrupt(t *testing.T, door *member, prompts []prompt, pieces int64, fail 
 	return s
 }
 
-// broken reports whether a prompt's node failed before the end of the answer.
+// broken reports whether a prompt's node failed before the end of the response.
 func (s *interrupted) broken(i int) bool {
 	lines := s.wait()[i].Lines
 	return slices.Contains(s.failed, s.first[s.prompts[i].ID]) && (len(lines) == 0 || lines[len(lines)-1].At.After(s.at))
 }
 
-// goneOn returns how many answers another node must have continued.
+// goneOn returns how many responses another node must have continued.
 func (s *interrupted) goneOn() (n int) {
 	for i := range s.prompts {
 		if s.broken(i) {
@@ -199,7 +199,7 @@ func TestFiguresOfStreamsWhoseNodesDie(t *testing.T) {
 					victims = append(victims, c[1+(round+i)%len(tc.tellers)])
 				}
 				r := killing(t, door, prompts, int64(10+10*(round%7)), victims...)
-				back(t, c, victims...) // while the answers go on
+				back(t, c, victims...) // while the responses go on
 				all.add(r, want, firstToken)
 			}
 			all.report(t, fmt.Sprintf("%s killed, %d rounds", tc.name, tc.rounds))

@@ -67,7 +67,7 @@ func newLongChat(t *testing.T, seed uint64, bytes int) *longChat {
 	return &longChat{t: t, messages: []map[string]string{{"role": "user", "content": text[:bytes] + ". What are these notes about?"}}}
 }
 
-// longReply is an answer in a longChat.
+// longReply is a response in a longChat.
 type longReply struct {
 	text, node     string
 	first          time.Duration // until the first token

@@ -66,7 +66,7 @@ func supervised(t *testing.T, dataDir string, extra ...string) (*servedNode, int
 	args := append([]string{"serve", "--config", quietConfig(t), "--p2p-listen", "/ip4/127.0.0.1/tcp/0", "--name", "node", "--data-dir", dataDir, "--listen", addr, "--engine-command", fakeBinary, "--log-level", "debug"}, extra...)
 	p := start(t, []string{"HOME=" + homeDir(t), "FAKEENGINE_CHILD=1", "FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=-token-gap 50ms -length 60"}, binary, args...)
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "the node is ready", func() bool { return answers(url + "/readyz") })
+	eventually(t, 30*time.Second, "the node is ready", func() bool { return responses(url + "/readyz") })
 	pid := enginePID(t, dataDir)
 	t.Cleanup(func() { _ = syscall.Kill(-pid, syscall.SIGKILL) })
 	return &servedNode{p, url}, pid
@@ -155,7 +155,7 @@ func TestStoppingANodeLetsStreamsEndAndLeavesNoProcess(t *testing.T) {
 	if err := node.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, "readiness falls", func() bool { return !answers(node.url + "/readyz") })
+	eventually(t, 30*time.Second, "readiness falls", func() bool { return !responses(node.url + "/readyz") })
 	last := ""
 	n := 1
 	for lines.Scan() {

@@ -178,10 +178,10 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 		return strings.Contains(token.output.String(), "tower has joined the cluster")
 	})
 	key := h.accepts(h.machines["phone"], link)
-	answer := ""
+	response := ""
 	eventually(t, 30*time.Second, "the phone has an answer", func() bool {
-		answer, _ = h.types(h.machines["phone"], `curl -s http://10.11.43.3:11435/api/generate -H "Authorization: Bearer `+key+`" -d '{"model":"llama3.2","prompt":"Hello","stream":false}'`)
-		return gjson.Get(answer, "done").Bool()
+		response, _ = h.types(h.machines["phone"], `curl -s http://10.11.43.3:11435/api/generate -H "Authorization: Bearer `+key+`" -d '{"model":"llama3.2","prompt":"Hello","stream":false}'`)
+		return gjson.Get(response, "done").Bool()
 	})
 	t.Logf("from two bare machines to an answer on a phone: %.1f s", time.Since(began).Seconds())
 

@@ -41,7 +41,7 @@ func TestANodeTellsThatItsOllamaCrashed(t *testing.T) {
 		home, addr := t.TempDir(), freeAddr(t)
 		ollama := func() *program {
 			p := start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, newest(t), "serve")
-			eventually(t, 30*time.Second, "Ollama answers", func() bool { return answers("http://" + addr + "/api/version") })
+			eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses("http://" + addr + "/api/version") })
 			return p
 		}
 		running := ollama()

@@ -41,7 +41,7 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 		_, port, _ := net.SplitHostPort(addr)
 		server = start(t, []string{"OMP_WAIT_POLICY=passive"}, filepath.Join(helpers, "llama-server"),
 			append([]string{"-m", file, "--port", port, "-t", "1", "-c", "2048", "-np", "1", "--fit", "off", "-fa", "on"}, args...)...)
-		eventually(t, time.Minute, "llama-server answers", func() bool { return answers("http://" + addr + "/health") })
+		eventually(t, time.Minute, "llama-server answers", func() bool { return responses("http://" + addr + "/health") })
 		return server, "http://" + addr
 	}
 	_, one := run("-ngl", "0")
@@ -100,19 +100,19 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 	}
 }
 
-// tokensPerSecond returns how fast a llama-server writes an answer.
+// tokensPerSecond returns how fast a llama-server writes a response.
 func tokensPerSecond(t *testing.T, url string) float64 {
 	t.Helper()
 	_, text := ask(t, "POST", url+"/completion", `{"prompt":"Hello","n_predict":40,"temperature":0,"ignore_eos":true}`)
-	var answer struct {
+	var response struct {
 		Timings struct {
 			Predicted float64 `json:"predicted_per_second"`
 		}
 	}
-	if err := json.Unmarshal([]byte(text), &answer); err != nil || answer.Timings.Predicted == 0 {
+	if err := json.Unmarshal([]byte(text), &response); err != nil || response.Timings.Predicted == 0 {
 		t.Fatalf("%v: %s", err, text)
 	}
-	return answer.Timings.Predicted
+	return response.Timings.Predicted
 }
 
 // measured returns what a node finds out about a link.

@@ -38,7 +38,7 @@ const (
 	nineLayers  cluster.Size = 260e6
 )
 
-// smallBatches keeps rounding from deciding an answer that goes on after a late cut. A split model always has flash attention, which
+// smallBatches keeps rounding from deciding a response that goes on after a late cut. A split model always has flash attention, which
 // rounds in another way if it reads 64 tokens or more at once.
 var smallBatches = map[string]any{"num_batch": 32}
 
@@ -179,7 +179,7 @@ func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 	}
 }
 
-func TestASplitAnswerThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
+func TestASplitResponseThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
 	t.Parallel()
 	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]

@@ -168,7 +168,7 @@ func (h *home) acceptsInBrowser(m *machine, link string) string {
 	return strings.TrimSpace(text)
 }
 
-// losesTheWriter runs a command with a long answer, and unplugs the machine that writes the answer. It returns the output.
+// losesTheWriter runs a command with a long response, and unplugs the machine that writes the response. It returns the output.
 func (h *home) losesTheWriter(m *machine, command string) string {
 	h.t.Helper()
 	entry := h.machines["mini"]
@@ -176,15 +176,15 @@ func (h *home) losesTheWriter(m *machine, command string) string {
 	if err != nil {
 		h.t.Fatal(whole, err)
 	}
-	answer := h.background(m, command)
+	response := h.background(m, command)
 	writer := ""
 	eventually(h.t, 2*time.Minute, "a part of the answer is there", func() bool {
 		select {
-		case <-answer.exited: // it takes less than a second, and may have ended between two looks
-			if answer.err != nil {
-				h.t.Fatal(answer.output, answer.err)
+		case <-response.exited: // it takes less than a second, and may have ended between two looks
+			if response.err != nil {
+				h.t.Fatal(response.output, response.err)
 			}
-			answer = h.background(m, command)
+			response = h.background(m, command)
 		default:
 		}
 		text, _ := h.types(entry, "ollamamax requests --json")
@@ -195,13 +195,13 @@ func (h *home) losesTheWriter(m *machine, command string) string {
 	h.within(h.network, "ip link set "+writer+" down")
 	h.t.Logf("%s is unplugged", writer)
 	at := time.Now()
-	<-answer.exited
+	<-response.exited
 	eventually(h.t, 10*time.Second, "the end of the answer has been read", func() bool { // the process may have ended before
-		text := answer.output.String()
+		text := response.output.String()
 		return strings.Contains(text, `"done":true`) || strings.Contains(text, `"error"`)
 	})
-	if got := said(answer.output.String()); answer.err != nil || got != said(whole) {
-		h.t.Errorf("%v\n%s\nwithout a loss:\n%s", answer.err, got, said(whole))
+	if got := said(response.output.String()); response.err != nil || got != said(whole) {
+		h.t.Errorf("%v\n%s\nwithout a loss:\n%s", response.err, got, said(whole))
 	}
 	h.t.Logf("the answer ended %.1f s later, whole", time.Since(at).Seconds())
 	h.within(h.network, "ip link set "+writer+" up")
@@ -210,10 +210,10 @@ func (h *home) losesTheWriter(m *machine, command string) string {
 		return gjson.Get(text, `nodes.#(name=="`+writer+`").condition`).String() == "alive"
 	})
 	h.t.Logf("%s is back after %.1f s", writer, time.Since(at).Seconds())
-	return answer.output.String()
+	return response.output.String()
 }
 
-// said returns the text of a streamed answer of /api/generate.
+// said returns the text of a streamed response of /api/generate.
 func said(stream string) (text string) {
 	for line := range strings.Lines(stream) {
 		text += gjson.Get(line, "response").String()
@@ -263,7 +263,7 @@ func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
 		t.Errorf("%.1f s after studio is unplugged the phone has %s %v", time.Since(at).Seconds(), text, err)
 	}
 	t.Logf("%.1f s after studio is unplugged the phone reaches the cluster", time.Since(at).Seconds())
-	text, err := asks("10.11.43.1") // the cluster may have to notice first that studio does not write the answer
+	text, err := asks("10.11.43.1") // the cluster may have to notice first that studio does not write the response
 	if err != nil || quiet && time.Since(at) > 20*time.Second {
 		t.Errorf("%.1f s after studio is unplugged: %s %v", time.Since(at).Seconds(), text, err)
 	}

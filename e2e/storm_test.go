@@ -29,7 +29,7 @@ type weather struct {
 	good       []int         // answers in each second
 	recovered  time.Duration // from the end of the overload on; -1: never
 	calmed     bool          // enough was answered in three seconds of the calm in a row
-	lasted     time.Duration // until the last answer
+	lasted     time.Duration // until the last response
 	amplified  float64
 	statuses   map[int]int
 }
@@ -124,7 +124,7 @@ func (s storm) calmed(sent, whole []atomic.Int64, elapsed time.Duration) bool {
 	return row == 3
 }
 
-// impatient sends a request and waits 3 s for the answer. It returns the status, or 0 without a whole answer.
+// impatient sends a request and waits 3 s for the response. It returns the status, or 0 without a whole response.
 func impatient(ctx context.Context, url string, i int) int {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

@@ -20,7 +20,7 @@ func askAll(ctx context.Context, url string, prompts []prompt) (wait func() []re
 	return clienttest.AskAll(ctx, loadClient, url, prompts)
 }
 
-// undisturbed sends all prompts at once, and fails the test if an answer is not complete.
+// undisturbed sends all prompts at once, and fails the test if a response is not complete.
 func undisturbed(t *testing.T, url string, prompts []prompt) []reply {
 	t.Helper()
 	replies := askAll(t.Context(), url, prompts)()
@@ -39,7 +39,7 @@ type tally struct {
 	problems                         []string
 }
 
-// add counts the replies of a round. own is the time before the second node's first token that its answer does not report.
+// add counts the replies of a round. own is the time before the second node's first token that its response does not report.
 func (s *tally) add(round *interrupted, want []reply, own time.Duration) {
 	got := round.wait()
 	for i, p := range round.prompts {
@@ -78,7 +78,7 @@ func quantile(d []time.Duration, share float64) time.Duration {
 	return d[min(int(share*float64(len(d))), len(d)-1)].Round(time.Millisecond)
 }
 
-// report logs the tally. It fails the test if an answer was not complete, or had another text.
+// report logs the tally. It fails the test if a response was not complete, or had another text.
 func (s *tally) report(t *testing.T, what string) {
 	t.Helper()
 	percent := func(n int) float64 { return 100 * float64(n) / float64(max(s.streams, 1)) }

@@ -55,14 +55,14 @@ type family struct {
 	lateThoughts bool // its parser passes thinking on only when white space follows
 }
 
-// accident is an answer, and the place at which its machine dies.
+// accident is a response, and the place at which its machine dies.
 type accident struct {
 	name          string
 	tools, thinks bool
 	result        bool   // the conversation ends with the result of a tool
-	words, calls  int    // of the answer
+	words, calls  int    // of the response
 	lines         bool   // each word ends with a line break, instead of beginning with a space
-	schema        bool   // the answer is JSON
+	schema        bool   // the response is JSON
 	strays        bool   // without its grammar, the model leaves the schema
 	after         string // the last token of the first machine, without its name
 	seen          string // the last token that the client gets before the death; "" for none
@@ -141,7 +141,7 @@ type scriptedMachine struct {
 	ollama    *program
 	family    family
 	accidents []accident // by the number in the prompt
-	dies      bool       // it stops each answer at its accident
+	dies      bool       // it stops each response at its accident
 	diesOnce  bool       // but only the first time
 
 	mu      sync.Mutex
@@ -181,7 +181,7 @@ func (m *scriptedMachine) start(t *testing.T, name, ollama, config string) {
 	m.ollama = start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1",
 		"OLLAMA_CONTEXT_LENGTH=2048", fmt.Sprint("OLLAMA_NUM_PARALLEL=", len(m.accidents)), "SCRIPTED_TOKENS=" + tokens.URL}, ollama, "serve")
 	m.engine = "http://" + addr
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return answers(m.engine + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(m.engine + "/api/version") })
 	create(t, m.engine, "base", filepath.Join(engineDir(t), "sentence.gguf"))
 	f := m.family
 	createFrom(t, m.engine, "m", "base", map[string]any{"renderer": f.renderer, "parser": f.parser, "template": f.template})

@@ -75,7 +75,7 @@ var accidents = []accident{
 	{name: "JSON that strays", schema: true, strays: true, words: 9, after: "w4", seen: "w4"},
 }
 
-func TestAnswersWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T) {
+func TestResponsesWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T) {
 	t.Parallel()
 	ollama := scriptedOllama(t, newest(t))
 	for _, f := range families[:2] {
@@ -83,7 +83,7 @@ func TestAnswersWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T) {
 	}
 }
 
-func TestFieldAnswersOfEveryRendererSurviveOrAreRetried(t *testing.T) {
+func TestFieldResponsesOfEveryRendererSurviveOrAreRetried(t *testing.T) {
 	fieldDir(t)
 	all := func(ollama string) func(*testing.T) {
 		return func(t *testing.T) {
@@ -163,7 +163,7 @@ func survive(t *testing.T, ollama string, f family) {
 	t.Logf("%d answers; ended in the error to retry: %v; resumes: %v", len(all), retried, by)
 }
 
-// writes tells whether a model of the family can write the answer.
+// writes tells whether a model of the family can write the response.
 func (f family) writes(a accident) bool {
 	switch {
 	case a.thinks && f.think[0] == "", !a.thinks && f.alwaysThinks:
@@ -174,7 +174,7 @@ func (f family) writes(a accident) bool {
 	return true
 }
 
-// mayLose tells whether the answer may end in the error that agents retry.
+// mayLose tells whether the response may end in the error that agents retry.
 func (f family) mayLose(a accident) bool {
 	switch {
 	case a.strays:

@@ -100,7 +100,7 @@ func (w *wiretap) before(t *testing.T, node, engine string) string {
 	return server.URL
 }
 
-// pass copies the engine's answer to the node. At the place, it waits until the node is dead.
+// pass copies the engine's response to the node. At the place, it waits until the node is dead.
 func (s *tapped) pass(out http.ResponseWriter, r *http.Request, at place) {
 	request, err := http.NewRequestWithContext(r.Context(), http.MethodPost, s.engine+r.URL.Path, strings.NewReader(s.request))
 	if err != nil {

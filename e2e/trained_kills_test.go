@@ -18,7 +18,7 @@ import (
 
 const (
 	trainedKills = 50
-	trainedLimit = 32 // tokens of an answer
+	trainedLimit = 32 // tokens of a response
 )
 
 var chatRoutes = []string{"/api/chat", "/v1/chat/completions", "/v1/responses", "/v1/messages"}
@@ -37,8 +37,8 @@ var questions = []struct{ kind, text string }{
 	{"code", "Write a SQL query that counts the orders of each customer. Only code."},
 }
 
-// TestFieldTrainedAnswersSurviveFiftyKills holds each answer against what the two engines really wrote. docs/reference/tested.md describes the method.
-func TestFieldTrainedAnswersSurviveFiftyKills(t *testing.T) {
+// TestFieldTrainedResponsesSurviveFiftyKills holds each response against what the two engines really wrote. docs/reference/tested.md describes the method.
+func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap
 	door := &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
@@ -57,7 +57,7 @@ func TestFieldTrainedAnswersSurviveFiftyKills(t *testing.T) {
 	door.start(t, "--join", newToken(t, c[0]))
 	door.up(t)
 
-	whole := undisturbedAnswers(t, engines)
+	whole := undisturbedResponses(t, engines)
 
 	random := rand.New(rand.NewPCG(1, 1))
 	asked, equal, killed := map[string]int{}, map[string]int{}, map[string]int{}
@@ -108,16 +108,16 @@ func TestFieldTrainedAnswersSurviveFiftyKills(t *testing.T) {
 	}
 }
 
-// undisturbedAnswers returns each engine's answer to each question. An engine rounds differently when a prompt is in its cache, as it
+// undisturbedResponses returns each engine's response to each question. An engine rounds differently when a prompt is in its cache, as it
 // will be later. So each engine reads the question once before.
-func undisturbedAnswers(t *testing.T, engines map[string]string) map[string]map[string]written {
+func undisturbedResponses(t *testing.T, engines map[string]string) map[string]map[string]written {
 	t.Helper()
 	all := map[string]map[string]written{}
 	for name, engine := range engines {
 		all[name] = map[string]written{}
 		for _, q := range questions {
-			answerOf(t, engine, q.text, 1)
-			all[name][q.text] = answerOf(t, engine, q.text, trainedLimit)
+			responseOf(t, engine, q.text, 1)
+			all[name][q.text] = responseOf(t, engine, q.text, trainedLimit)
 		}
 	}
 	return all
@@ -137,8 +137,8 @@ func chatPrompt(id, path, question string, limit int) prompt {
 	return p
 }
 
-// answerOf asks an engine directly.
-func answerOf(t *testing.T, engine, question string, limit int) written {
+// responseOf asks an engine directly.
+func responseOf(t *testing.T, engine, question string, limit int) written {
 	t.Helper()
 	return writtenIn(undisturbed(t, engine, []prompt{chatPrompt("direct", "/api/chat", question, limit)})[0].Lines)
 }
@@ -148,7 +148,7 @@ func (c testCluster) usable(t *testing.T, door *member, model string) bool {
 	t.Helper()
 	for _, m := range c {
 		n := nodeOf(t, door, m.name)
-		if _, loaded := n.LoadedModel(model + ":latest"); !loaded || n.Condition != cluster.Alive || !n.Serves() || !answers(m.url+"/readyz") {
+		if _, loaded := n.LoadedModel(model + ":latest"); !loaded || n.Condition != cluster.Alive || !n.Serves() || !responses(m.url+"/readyz") {
 			return false
 		}
 	}
@@ -164,7 +164,7 @@ func (c testCluster) named(name string) *member {
 	panic("no member " + name)
 }
 
-// haltedWriter waits until the answer has halted at its place, and the door has the pieces before it. It returns the node that writes.
+// haltedWriter waits until the response has halted at its place, and the door has the pieces before it. It returns the node that writes.
 func haltedWriter(t *testing.T, tap *wiretap, door *member, p prompt, at place) string {
 	t.Helper()
 	eventually(t, time.Minute, "an engine has the request", func() bool { return len(tap.recorded()) > 0 })
@@ -210,7 +210,7 @@ func faultsOf(r reply, streams []*tapped, question string, want written) (faults
 	return faults
 }
 
-// miscounted returns by how many tokens the client's count of an answer differs from the tokens that the two engines wrote.
+// miscounted returns by how many tokens the client's count of a response differs from the tokens that the two engines wrote.
 func miscounted(t *testing.T, got written, streams []*tapped, question string, want written) int {
 	t.Helper()
 	if got.text == want.text {
@@ -219,7 +219,7 @@ func miscounted(t *testing.T, got written, streams []*tapped, question string, w
 	// A killed stream has no count. So find the least limit with which its engine writes that text again.
 	begun, counted := streams[0].written(), got.output-streams[1].written().output
 	enough := func(limit int) bool {
-		return len(answerOf(t, streams[0].engine, question, limit).text) >= len(begun.text)
+		return len(responseOf(t, streams[0].engine, question, limit).text) >= len(begun.text)
 	}
 	needed := max(counted, 1)
 	for needed < trainedLimit && !enough(needed) {

@@ -42,9 +42,9 @@ func TestFieldTrainedJobIsPausedForQuestions(t *testing.T) {
 		t.Run(id, func(t *testing.T) {
 			lowPriority := &http.Client{Transport: withLowPriority{loadClient.Transport}}
 			wait := clienttest.AskAll(t.Context(), lowPriority, node.url, []prompt{backgroundJob(id, id == "streamed")})
-			var lastAnswer time.Time
+			var lastResponse time.Time
 			for range questionsPerJob {
-				lastAnswer = interruptJob(t, node, id)
+				lastResponse = interruptJob(t, node, id)
 			}
 			got := wait()[0]
 			if why := got.Incomplete(); why != "" {
@@ -53,7 +53,7 @@ func TestFieldTrainedJobIsPausedForQuestions(t *testing.T) {
 			if got.Text != want.Text || got.Reason != want.Reason || got.Tokens != want.Tokens {
 				t.Errorf("the job has %q (%s, %d tokens), want %q (%s, %d)", got.Text, got.Reason, got.Tokens, want.Text, want.Reason, want.Tokens)
 			}
-			if !lastAnswer.Before(endOf(got)) {
+			if !lastResponse.Before(endOf(got)) {
 				t.Error("the job ended before the last question")
 			}
 			expectPausedJobs(t, node, i+1)
@@ -79,12 +79,12 @@ func interruptJob(t *testing.T, node *member, id string) time.Time {
 	due := underWay(t, node)[id].Pieces + piecesPerQuestion
 	eventually(t, 20*time.Second, "the job generates", func() bool { return underWay(t, node)[id].Pieces >= due })
 	asked := time.Now()
-	answer := undisturbed(t, node.url, []prompt{chatPrompt("question", "/api/chat", "What is the capital of France?", 8)})[0]
-	t.Logf("the question's first token came after %v: %q", answer.Lines[0].At.Sub(asked), answer.Text)
+	response := undisturbed(t, node.url, []prompt{chatPrompt("question", "/api/chat", "What is the capital of France?", 8)})[0]
+	t.Logf("the question's first token came after %v: %q", response.Lines[0].At.Sub(asked), response.Text)
 	if _, runs := underWay(t, node)[id]; !runs {
 		t.Fatal("the question waited for the end of the job")
 	}
-	return endOf(answer)
+	return endOf(response)
 }
 
 func endOf(r reply) time.Time { return r.Lines[len(r.Lines)-1].At }

@@ -18,7 +18,7 @@ func realLlamaMember(t *testing.T, model string, flags ...string) *member {
 		"--model", filepath.Join(engineDir(t), model+".gguf"), "--alias", model)...)
 	m := &member{name: model, dataDir: filepath.Join(t.TempDir(), model), engine: "http://" + addr}
 	m.args = []string{"--engine", "llama-server", "--engine-url", m.engine}
-	eventually(t, time.Minute, "the llama-server has loaded its model", func() bool { return answers(m.engine + "/health") })
+	eventually(t, time.Minute, "the llama-server has loaded its model", func() bool { return responses(m.engine + "/health") })
 	return m
 }
 
@@ -26,8 +26,8 @@ func TestTheOllamaCommandUsesAClusterWithoutAnyOllama(t *testing.T) {
 	t.Parallel()
 	c := form(t, realLlamaMember(t, "noise", "--temp", "0", "--predict", "12"), realLlamaMember(t, "embed", "--embeddings"))
 	_, direct := ask(t, "POST", c[0].engine+"/v1/chat/completions", `{"messages":[{"role":"user","content":"Hello"}]}`)
-	answer := strings.TrimSpace(gjson.Get(direct, "choices.0.message.content").Str)
-	if answer == "" {
+	response := strings.TrimSpace(gjson.Get(direct, "choices.0.message.content").Str)
+	if response == "" {
 		t.Fatalf("the engine itself says %s", direct)
 	}
 	for _, m := range c {
@@ -38,7 +38,7 @@ func TestTheOllamaCommandUsesAClusterWithoutAnyOllama(t *testing.T) {
 			{"list", []string{"noise:latest", "embed:latest"}},
 			{"show noise", []string{"completion", "context length"}},
 			{"show embed", []string{"embedding length"}},
-			{"run noise --nowordwrap Hello", []string{answer}},
+			{"run noise --nowordwrap Hello", []string{response}},
 			{"ps", []string{"noise:latest", "Forever"}},
 			{"stop noise", nil},
 		} {

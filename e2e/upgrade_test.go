@@ -13,28 +13,28 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
 
-// TestARollingUpgradeLosesNoAnswer upgrades three nodes of oldestPeer one by one. Meanwhile both releases continue each other's answers.
-func TestARollingUpgradeLosesNoAnswer(t *testing.T) {
+// TestARollingUpgradeLosesNoResponse upgrades three nodes of oldestPeer one by one. Meanwhile both releases continue each other's responses.
+func TestARollingUpgradeLosesNoResponse(t *testing.T) {
 	t.Parallel()
 	u, a, b, c := newUpgrade(t, oldestPeer, oldProgram(t))
 	u.underLoad(b, a, c)
-	u.breakAnswers(a, c, b) // an old node asks: from old to new
-	u.breakAnswers(a, b, c) // and from new to old
+	u.breakResponses(a, c, b) // an old node asks: from old to new
+	u.breakResponses(a, b, c) // and from new to old
 	u.underLoad(a, b, c)
-	u.breakAnswers(a, c, b) // a new node asks
-	u.breakAnswers(a, b, c)
+	u.breakResponses(a, c, b) // a new node asks
+	u.breakResponses(a, b, c)
 	u.underLoad(c, a, b)
 }
 
-// TestARollingUpgradeFromTheLatestReleaseLosesNoAnswer does the same from newestPeer, with one failover in each direction.
-func TestARollingUpgradeFromTheLatestReleaseLosesNoAnswer(t *testing.T) {
+// TestARollingUpgradeFromTheLatestReleaseLosesNoResponse does the same from newestPeer, with one failover in each direction.
+func TestARollingUpgradeFromTheLatestReleaseLosesNoResponse(t *testing.T) {
 	t.Parallel()
 	program := builtOrSkip(t, func() (string, error) { return buildRelease(newestPeer) })
 	u, a, b, c := newUpgrade(t, newestPeer, program)
 	u.underLoad(b, a, c)
-	u.breakAnswers(a, c, b) // an old node asks: from old to new
+	u.breakResponses(a, c, b) // an old node asks: from old to new
 	u.underLoad(a, b, c)
-	u.breakAnswers(a, b, c) // a new node asks: from new to old
+	u.breakResponses(a, b, c) // a new node asks: from new to old
 	u.underLoad(c, a, b)
 }
 
@@ -59,7 +59,7 @@ func TestNodesOfDifferentReleasesShowEachOthersSettings(t *testing.T) {
 // newUpgrade starts three nodes with the program of a release.
 func newUpgrade(t *testing.T, release, program string) (u *upgrade, a, b, c *member) {
 	const settings = "schedule: {policy: weighted}\nengine: {slots: 16}\n" + unfrozen
-	a = tuned(t, "a", settings) // has no model, so each answer comes from another node
+	a = tuned(t, "a", settings) // has no model, so each response comes from another node
 	b = tuned(t, "b", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
 	c = tuned(t, "c", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
 	a.executable, b.executable, c.executable = program, program, program
@@ -74,7 +74,7 @@ type upgrade struct {
 	t       *testing.T
 	release string // that the nodes begin with
 	nodes   testCluster
-	prompts []prompt // first one stream on each route, then one whole answer on each
+	prompts []prompt // first one stream on each route, then one whole response on each
 	want    []reply
 }
 
@@ -96,30 +96,30 @@ func (u *upgrade) underLoad(m *member, asked ...*member) {
 			}
 		})
 	}
-	moreAnswers := func() {
+	moreResponses := func() {
 		enough := answered.Load() + int64(len(u.prompts))
 		eventually(u.t, time.Minute, "the clients get answers", func() bool { return answered.Load() >= enough })
 	}
-	moreAnswers()
+	moreResponses()
 	u.drain(m)
 	m.stop(u.t)
 	m.executable = ""
 	m.start(u.t)
 	u.nodes.settled(u.t)
 	u.undrain(m)
-	moreAnswers()
+	moreResponses()
 	if v := nodeOf(u.t, asked[0], m.name).Version; strings.HasSuffix(v, u.release) {
 		u.t.Errorf("%s still runs the old program", m.name)
 	}
 	u.t.Logf("%d answers while %s was upgraded", answered.Load(), m.name)
 }
 
-// breakAnswers kills a node in the middle of its streams, which the other node must continue.
-func (u *upgrade) breakAnswers(door, from, to *member) {
+// breakResponses kills a node in the middle of its streams, which the other node must continue.
+func (u *upgrade) breakResponses(door, from, to *member) {
 	streams := u.prompts[:len(clienttest.Routes)]
 	_, before := resumes(u.t, door)
 	u.drain(to)
-	fault(u.t, from, `{"kind":"freeze","after":15}`) // so that no answer ends before the kill
+	fault(u.t, from, `{"kind":"freeze","after":15}`) // so that no response ends before the kill
 	wait := askAll(u.t.Context(), door.url, streams)
 	begun(u.t, door, streams, 5)
 	u.undrain(to)

@@ -458,7 +458,7 @@ func TestFiguresOfALenderThatStaysAwake(t *testing.T) {
 	holds(false)
 }
 
-func TestAMachineThatMaySleepButOnlySwapsKeepsItsAnswer(t *testing.T) {
+func TestAMachineThatMaySleepButOnlySwapsKeepsItsResponse(t *testing.T) {
 	besideOthers(t)
 	c := newHouse(t, "mini", "tower")
 	mini, tower := c.members[0], c.maySleep(c.members[1], "wake_timeout: 5s")

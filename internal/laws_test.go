@@ -44,7 +44,7 @@ var mayImport = map[string][]string{
 	"internal/gateway/failover":  {"internal/cluster"},
 	"internal/control":           {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup", "internal/doctor"},
 	"internal/schedule":          {"internal/cluster"},
-	// The wire forms of answers, and how the rest of one is asked for: values only.
+	// The wire forms of responses, and how the rest of one is asked for: values only.
 	"internal/lib/rawjson":    {},
 	"internal/dialect":        {"internal/lib/rawjson"},
 	"internal/dialect/compat": {},

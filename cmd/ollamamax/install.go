@@ -26,7 +26,7 @@ import (
 
 const (
 	startTimeout = 2 * time.Minute // for the service to start
-	idleTimeout  = 2 * time.Minute // for running answers to end, before the service restarts
+	idleTimeout  = 2 * time.Minute // for running responses to end, before the service restarts
 )
 
 // thisService returns the service of this machine, installed or not.
@@ -202,7 +202,7 @@ func port(cfg config.Config) string {
 	return port
 }
 
-// waitUntilIdle waits until the service has no running answers, because a restart would cut them.
+// waitUntilIdle waits until the service has no running responses, because a restart would cut them.
 func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error {
 	at := datadir.LocalAPI(s.RunDir)
 	c, err := api.NewClient(at, datadir.LocalSecret(at, s.RunDir), clientTimeout)

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// answerTimeout is how long install waits for an answer, because a script may run it at a terminal that nobody watches.
-const answerTimeout = 30 * time.Second
+// responseTimeout is how long install waits for a response, because a script may run it at a terminal that nobody watches.
+const responseTimeout = 30 * time.Second
 
-// questions asks the user at a terminal. The zero value asks nothing, and its answer is always no.
+// questions asks the user at a terminal. The zero value asks nothing, and its response is always no.
 type questions struct {
 	in       io.Reader
 	out      io.Writer
@@ -26,7 +26,7 @@ func questionsAt(cmd *cobra.Command) questions {
 	return questions{in: in, out: out, attended: isTerminal(in) && isTerminal(out) && inForeground()}
 }
 
-// agrees prints an explanation and a question, and reports whether the answer is yes.
+// agrees prints an explanation and a question, and reports whether the response is yes.
 // It does not ask if input is waiting already, because that is meant for the next command of a script.
 func (q *questions) agrees(ctx context.Context, explanation, question string) bool {
 	if !q.attended {
@@ -35,11 +35,11 @@ func (q *questions) agrees(ctx context.Context, explanation, question string) bo
 	if terminal, is := q.in.(*os.File); is && hasInput(terminal) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	answer := askUser(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, answerTimeout))
+	answer := askUser(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, responseTimeout))
 	if ctx.Err() != nil {
-		q.attended = false // this question's read goes on, and would take the next answer
+		q.attended = false // this question's read goes on, and would take the next response
 		fmt.Fprintln(q.out)
 	}
 	return answer == "y" || answer == "yes"

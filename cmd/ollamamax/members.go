@@ -119,12 +119,12 @@ func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string
 	return false, false
 }
 
-// askUser prints a question, and returns the answer in lower case. After Ctrl-C it returns "".
+// askUser prints a question, and returns the response in lower case. After Ctrl-C it returns "".
 func askUser(ctx context.Context, in io.Reader, out io.Writer, question string) string {
 	fmt.Fprint(out, question)
 	answer := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(in).ReadString('\n') // an error is no answer
+		line, _ := bufio.NewReader(in).ReadString('\n') // an error is no response
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {

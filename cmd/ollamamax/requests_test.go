@@ -22,7 +22,7 @@ func cells(text, first string) []string {
 	return nil
 }
 
-func TestRequestsShowWhyAnAnswerWasSlow(t *testing.T) {
+func TestRequestsShowWhyAResponseWasSlow(t *testing.T) {
 	t.Setenv("TZ", "UTC")
 	n := startFakeNode(t, 200, `{"requests":[{"id":"x","caller":"10.0.0.7 curl/8","asked":"laptop","model":"qwen3","state":"done","node":"studio","priority":"normal",
 		"since":"2025-06-01T12:00:00Z","context":16384,"pieces":80,"resumes":1,"waited":"3.1s","first":"3.4s","took":"9.25s","status":200,"why":"waited 3.1s for studio: all were busy"}],"missing":["attic"]}`)

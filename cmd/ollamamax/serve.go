@@ -178,7 +178,7 @@ func setFlags(cmd *cobra.Command, cfg *config.Config, flags config.Config) {
 	cfg.Tidy()
 }
 
-// hurryOnSecondSignal handles repeated Ctrl-C and SIGTERM. The first one starts a normal stop, the second cuts running answers, and the third ends
+// hurryOnSecondSignal handles repeated Ctrl-C and SIGTERM. The first one starts a normal stop, the second cuts running responses, and the third ends
 // the program.
 func hurryOnSecondSignal(n *node.Node) (stop func()) {
 	signals := make(chan os.Signal, 2)

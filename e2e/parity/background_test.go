@@ -52,10 +52,10 @@ func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
 	job := requestOf(b.job, "COUNT "+p.text(b.style, b.tokens))
 	question := requestOf(b.asker, p.text(prose, 1))
 
-	var alone, ours, answerAlone, answer outcome
+	var alone, ours, responseAlone, reply outcome
 	alone.response = job.sendTo(d.alone.url)
-	answerAlone.response = question.sendTo(d.alone.url)
-	ours.response, answer.response, gaveWay = d.interrupt(id, job, question)
+	responseAlone.response = question.sendTo(d.alone.url)
+	ours.response, reply.response, gaveWay = d.interrupt(id, job, question)
 	if d.isSpoiled() {
 		d.t.SkipNow()
 	}
@@ -72,11 +72,11 @@ func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
 		d.t.Logf("alone: %s\nnode:  %s, paused: %t", &alone, &ours, ours.wasPaused)
 	}
 	d.checkStatus(alone, ours)
-	d.checkStatus(answerAlone, answer)
+	d.checkStatus(responseAlone, reply)
 	if d.findings != nil || alone.status != http.StatusOK {
 		return false
 	}
-	d.checkResponse(answerAlone, answer, true)
+	d.checkResponse(responseAlone, reply, true)
 	d.checkResponse(alone, ours, true)
 	d.checkContinuation(lastOfJob(alone), lastOfJob(ours))
 	d.checkAfter(job, alone, ours)
@@ -94,8 +94,8 @@ func (r request) sendTo(url string, header ...string) response {
 }
 
 // interrupt has the runner hold a job in the middle of its text, and asks the question. inTime says that its response came meanwhile.
-func (d *day) interrupt(id string, job, question request) (result, answer response, inTime bool) {
-	results, answers := make(chan response, 1), make(chan response, 1)
+func (d *day) interrupt(id string, job, question request) (result, reply response, inTime bool) {
+	results, responses := make(chan response, 1), make(chan response, 1)
 	writeFile(d.t, d.behind.holdFile(), "")
 	go func() { results <- job.sendTo(d.entry.url, "X-Priority", "low", "X-Request-Id", id) }()
 	isHeld := func() bool { return d.listed(id).Get("pieces").Int() >= piecesBeforeHold(job) }
@@ -103,12 +103,12 @@ func (d *day) interrupt(id string, job, question request) (result, answer respon
 		d.t.Fatalf("the job does not reach the middle of its text: %s", d.listed(id))
 	}
 
-	go func() { answers <- question.sendTo(d.entry.url) }()
-	inTime = within(questionWait, func() bool { return len(answers) > 0 })
+	go func() { responses <- question.sendTo(d.entry.url) }()
+	inTime = within(questionWait, func() bool { return len(responses) > 0 })
 	if err := os.Remove(d.behind.holdFile()); err != nil {
 		d.t.Fatal(err)
 	}
-	return <-results, <-answers, inTime
+	return <-results, <-responses, inTime
 }
 
 func piecesBeforeHold(job request) int64 {

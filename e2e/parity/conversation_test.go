@@ -73,13 +73,13 @@ type message struct {
 type turnKind string
 
 const (
-	question   turnKind = "a question"
-	longAnswer turnKind = "a follow-up to an answer"
-	smallTalk  turnKind = "many tiny messages"
-	toolCall   turnKind = "a tool call"
-	toolResult turnKind = "a tool's result"
-	thumbnails turnKind = "five small pictures"
-	photo      turnKind = "a photo"
+	question     turnKind = "a question"
+	longResponse turnKind = "a follow-up to an answer"
+	smallTalk    turnKind = "many tiny messages"
+	toolCall     turnKind = "a tool call"
+	toolResult   turnKind = "a tool's result"
+	thumbnails   turnKind = "five small pictures"
+	photo        turnKind = "a photo"
 )
 
 // turn continues a client's conversation, and sends it.
@@ -115,7 +115,7 @@ func (t turn) after(history []message) []message {
 		history = append(history, message{role: assistant, text: short(), thought: thought})
 	}
 	switch t.kind {
-	case longAnswer:
+	case longResponse:
 		return append(history, message{role: assistant, text: long(), thought: thought}, message{role: user, text: short()})
 	case smallTalk:
 		for range min(t.tokens/10, 12) {

@@ -189,7 +189,7 @@ func (w writer) turn(number int, c *client) turn {
 	case sees(c.model) && w.chance(0.3):
 		t.kind, t.tokens = oneOf(w.dice, thumbnails, photo), 20
 	case w.chance(0.2):
-		t.kind = oneOf(w.dice, longAnswer, longAnswer, smallTalk)
+		t.kind = oneOf(w.dice, longResponse, longResponse, smallTalk)
 	}
 	if c.thinks {
 		t.thought = oneOf(w.dice, 50, 500, 3000)

@@ -149,7 +149,7 @@ const (
 	RequestRunning = "running"
 	RequestDone    = "done"
 	RequestFailed  = "failed"
-	RequestLeft    = "left" // the client closed the connection before the end of the answer
+	RequestLeft    = "left" // the client closed the connection before the end of the response
 )
 
 // Request is a client's request that the asked node's gateway is serving, or has served.
@@ -161,22 +161,22 @@ type Request struct {
 	Asked     string          `json:"asked"`            // the node that got the request from the client
 	State     string          `json:"state"`            // one of the constants above
 	Place     int             `json:"place,omitempty"`  // in the queue, from 1
-	Node      string          `json:"node"`             // the node that writes the answer, or wrote it; "" while the request waits
+	Node      string          `json:"node"`             // the node that writes the response, or wrote it; "" while the request waits
 	Engine    string          `json:"engine,omitempty"` // of that node; "" for its main engine
 	Why       string          `json:"why"`              // why that node was chosen, in words for users
 	Priority  string          `json:"priority"`         // high, normal or low
 	Since     time.Time       `json:"since"`
 	Deadline  *time.Time      `json:"deadline,omitempty"`
 	Pieces    int64           `json:"pieces"`                  // records of a stream that the client has so far
-	Resumes   int             `json:"resumes"`                 // how often another node continued the answer
-	Resumed   int64           `json:"resumed_after,omitempty"` // Pieces when the answer was last resumed
-	Broke     string          `json:"broke,omitempty"`         // why the answer was last resumed: reset, error, truncated, frozen, garbage or drained
+	Resumes   int             `json:"resumes"`                 // how often another node continued the response
+	Resumed   int64           `json:"resumed_after,omitempty"` // Pieces when the response was last resumed
+	Broke     string          `json:"broke,omitempty"`         // why the response was last resumed: reset, error, truncated, frozen, garbage or drained
 	Context   int             `json:"context,omitempty"`       // the request's context window in tokens, if its node has chosen one
 	Truncated int             `json:"cut,omitempty"`           // the context in tokens for which the engine has truncated the prompt
-	Fallback  string          `json:"reserve,omitempty"`       // the fallback provider to which the prompt was sent, even if no answer came
+	Fallback  string          `json:"reserve,omitempty"`       // the fallback provider to which the prompt was sent, even if no response came
 	Restored  *RestoredPrompt `json:"restored,omitempty"`      // what the engine did not have to read
 	Waited    Duration        `json:"waited,omitempty"`        // time in the queue
-	First     Duration        `json:"first,omitempty"`         // from the request's arrival to the answer's first token
+	First     Duration        `json:"first,omitempty"`         // from the request's arrival to the response's first token
 	Took      Duration        `json:"took,omitempty"`          // from the request's arrival to its end; only for finished requests
 	Status    int             `json:"status,omitempty"`        // HTTP status; only for finished requests
 
@@ -201,7 +201,7 @@ type RestoredPrompt struct {
 	Tokens int      `json:"tokens"`
 	From   string   `json:"from"`  // the node that had the file
 	Took   Duration `json:"took"`  // to fetch, check and restore the file, after the model was loaded
-	Saved  Duration `json:"saved"` // how much later the answer would have begun, by the engine's speed of reading
+	Saved  Duration `json:"saved"` // how much later the response would have begun, by the engine's speed of reading
 }
 
 // Duration is a time.Duration that can be written in days, such as 7d: see cluster.ParseDuration.

@@ -103,11 +103,11 @@ func (c *Client) Do(ctx context.Context, method, path string, body any) ([]byte,
 		return nil, err
 	}
 	defer resp.Body.Close()
-	answer, err := bounded.ReadAll(resp.Body, maxResponse)
+	response, err := bounded.ReadAll(resp.Body, maxResponse)
 	if err != nil {
 		return nil, fmt.Errorf("read response of %s: %w", c.base, err)
 	}
-	return c.printable(answer), nil
+	return c.printable(response), nil
 }
 
 // Stream sends a request and calls f with each line of the response. f must not keep the line. Stream returns when the response ends, when
@@ -175,20 +175,20 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxRecord))
+	response, err := io.ReadAll(io.LimitReader(resp.Body, maxRecord))
 	if err != nil {
 		return nil, fmt.Errorf("read response of %s: %w", c.base, err)
 	}
-	if err := errorIn(answer); err != nil {
+	if err := errorIn(response); err != nil {
 		if apiError := (*Error)(nil); errors.As(err, &apiError) && apiError.Code == CodeNoKey && c.token == "" {
 			apiError.Message, apiError.Hint = c.base+" needs an API key", noKeyHint
 		}
 		return nil, err
 	}
-	if strings.Contains(string(answer), "HTTP request to an HTTPS server") {
+	if strings.Contains(string(response), "HTTP request to an HTTPS server") {
 		return nil, fmt.Errorf("%s uses HTTPS: write --api %s", c.base, strings.Replace(c.base, "http://", "https://", 1))
 	}
-	return nil, fmt.Errorf("ask %s for %s: status %d: %.200s", c.base, path, resp.StatusCode, plaintext.Line(string(answer)))
+	return nil, fmt.Errorf("ask %s for %s: status %d: %.200s", c.base, path, resp.StatusCode, plaintext.Line(string(response)))
 }
 
 const noKeyHint = "pass yours with --token or $OLLAMAMAX_TOKEN. On the node's own machine you need none if you run this with sudo " +
@@ -222,11 +222,11 @@ func (c *Client) Get(ctx context.Context, path string, v any) error {
 
 // Call sends a request and decodes the response into v.
 func (c *Client) Call(ctx context.Context, method, path string, body, v any) error {
-	answer, err := c.Do(ctx, method, path, body)
+	response, err := c.Do(ctx, method, path, body)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(answer, v); err != nil {
+	if err := json.Unmarshal(response, v); err != nil {
 		return fmt.Errorf("read response of %s: %w: is it an OllamaMax node?", c.base, err)
 	}
 	return nil

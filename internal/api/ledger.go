@@ -12,7 +12,7 @@ type Usage struct {
 	PromptTokens int64    `json:"prompt_tokens"`
 	OutputTokens int64    `json:"output_tokens"`
 	Took         Duration `json:"took"` // the sum over all requests, each from arrival to end
-	// ToFallback is the number of requests whose prompt was sent to a fallback provider, even if no answer came.
+	// ToFallback is the number of requests whose prompt was sent to a fallback provider, even if no response came.
 	ToFallback int64 `json:"to_reserve,omitempty"`
 }
 

@@ -22,19 +22,19 @@ type Abilities struct {
 	StreamsTools bool `json:"streams_tools,omitempty"`
 	// IgnoresSuffix says that the engine neither reads nor refuses the suffix of a text to complete.
 	IgnoresSuffix bool `json:"ignores_suffix,omitempty"`
-	// Charset says that the engine names the charset in the Content-Type of a whole answer on /v1.
+	// Charset says that the engine names the charset in the Content-Type of a whole response on /v1.
 	Charset bool `json:"charset,omitempty"`
 	// CheapSeed says that a request with a seed is as fast as one without. A vLLM samples it more slowly, and mlx_lm serves it alone.
 	CheapSeed bool `json:"cheap_seed,omitempty"`
 	// Queues says that the engine serves one request at a time unless its owner says otherwise, and queues the rest.
 	Queues bool `json:"queues,omitempty"`
-	// Continues is how the engine goes on behind a given beginning of its answer.
+	// Continues is how the engine goes on behind a given beginning of its response.
 	Continues Continuation `json:"continues,omitempty"`
 	// Profile says which requests the engine accepts on OpenAI's routes. It is nil for an Ollama, and for a node before 0.4.0.
 	Profile *compat.Profile `json:"profile,omitempty"`
 }
 
-// Continuation is a way to make an engine go on behind a given beginning of its answer.
+// Continuation is a way to make an engine go on behind a given beginning of its response.
 type Continuation string
 
 // The continuations.
@@ -42,7 +42,7 @@ const (
 	ByRendering Continuation = "rendering" // it renders a prompt on request, and takes a raw one
 	ByPrefill   Continuation = "prefill"   // it goes on in a last message of the assistant
 	ByFlag      Continuation = "flag"      // as ByPrefill, in chat completions with continue_final_message
-	ByRepeating Continuation = "repeating" // no way is known: it must write the whole answer again
+	ByRepeating Continuation = "repeating" // no way is known: it must write the whole response again
 )
 
 // Can returns the engine's abilities. A nil Engine has none.

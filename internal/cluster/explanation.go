@@ -116,7 +116,7 @@ func (e Explanation) For(who Caller) Explanation {
 	return shown
 }
 
-// Candidate is an engine that holds the model. Its score is the expected time to the end of the answer.
+// Candidate is an engine that holds the model. Its score is the expected time to the end of the response.
 type Candidate struct {
 	Node    string `json:"node"`
 	Engine  string `json:"engine,omitempty"` // "" for the node's main engine
@@ -138,7 +138,7 @@ type Candidate struct {
 	Load    string `json:"load"`    // loading the model
 	Evicts  string `json:"evicts"`  // the cost of the models that this load evicts
 	Prefill string `json:"prefill"` // reading the prompt
-	Write   string `json:"write"`   // writing the answer
+	Write   string `json:"write"`   // writing the response
 	Network string `json:"network"` // the way there and back; 0 on the local network
 
 	// Restores says from where the engine would get the prompt's beginning instead of reading it. Prefill includes the time for that.
@@ -154,11 +154,11 @@ type Candidate struct {
 	Learned      Learned `json:"learned"`
 }
 
-// Learned holds figures of a model on a node, measured from earlier answers. Zero means unknown.
+// Learned holds figures of a model on a node, measured from earlier responses. Zero means unknown.
 type Learned struct {
 	Load    string  `json:"load"`
 	Prefill float64 `json:"prefill"`         // tokens a second
 	Gap     string  `json:"gap"`             // time between two tokens on an otherwise idle node
-	Output  float64 `json:"output"`          // tokens in an answer
+	Output  float64 `json:"output"`          // tokens in a response
 	Keeps   int     `json:"keeps,omitempty"` // tokens of prompts that the engine's cache holds
 }

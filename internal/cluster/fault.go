@@ -49,7 +49,7 @@ type Symptom struct {
 	Text string `json:"text"`
 }
 
-// Pace says how fast an engine writes the answers of a model, for one answer at a time.
+// Pace says how fast an engine writes the responses of a model, for one response at a time.
 type Pace struct {
 	Model string `json:"model"` // as CanonicalModel returns it
 	// Now and Usual are in tokens a second: over the last minute at most, and over the engine's past. They are rounded to steps of

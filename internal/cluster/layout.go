@@ -25,7 +25,7 @@ type Layer struct {
 	PerToken int64
 }
 
-// MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the answer pauses if any of them fails.
+// MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the response pauses if any of them fails.
 const MaxLenders = 3
 
 // GPUHeadroom is the bytes of a GPU that a split model leaves for what is no layer.

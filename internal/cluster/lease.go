@@ -80,7 +80,7 @@ type Lease struct {
 	Returns bool
 	// Stays says that the node should not refuse the request, because its conversation lives there. It waits inside the engine.
 	Stays bool
-	// Began reports the answer's first piece. It may be nil. Call it at most once.
+	// Began reports the response's first piece. It may be nil. Call it at most once.
 	Began func()
 	// Slow reports that the client reads so slowly that the engine has stopped writing. The slot counts as free then.
 	// Slow may be nil.
@@ -115,8 +115,8 @@ type Result int8
 
 // The results of an attempt.
 const (
-	Abandoned  Result = iota // the client left, or the answer is no longer needed; the node is not to blame
-	Answered                 // a whole answer, or an error that the request itself caused
+	Abandoned  Result = iota // the client left, or the response is no longer needed; the node is not to blame
+	Answered                 // a whole response, or an error that the request itself caused
 	Failed                   // the node or its engine broke, or sent an invalid response
 	Overloaded               // the engine reported overload, or was silent until another node had begun
 	Full                     // the node had no free slot and refused the request
@@ -129,7 +129,7 @@ type Outcome struct {
 	RetryAfter time.Duration // from an overloaded engine
 	Slots      Slots         // the slots for the model on a node that is Full
 
-	First   time.Duration // from the sent request to the answer's first piece
+	First   time.Duration // from the sent request to the response's first piece
 	MeanGap time.Duration // between two pieces of a stream
 
 	// The engine's own figures.

@@ -18,7 +18,7 @@ type Request struct {
 	Infers bool
 	// Loads marks a request without a prompt that only loads the model. It needs no slot and never waits.
 	Loads bool
-	// Unloads says that the engine unloads the model after the answer, unless another request for the model has
+	// Unloads says that the engine unloads the model after the response, unless another request for the model has
 	// arrived.
 	Unloads bool
 	// HasKeepAlive says that the request names a keep_alive, instead of leaving that to the engine.
@@ -41,7 +41,7 @@ type Request struct {
 	// DefaultContext says that an Ollama which answers the request has loaded the model with its default context.
 	DefaultContext bool
 
-	MaxTokens int // greatest length of the answer in tokens; 0 means no limit
+	MaxTokens int // greatest length of the response in tokens; 0 means no limit
 	NumCtx    int // context length that the client wants; 0 means the engine's default
 	// Runner is a digest of the options for which an engine reloads the model when they change; 0 means the engine's
 	// defaults.

@@ -54,7 +54,7 @@ type Restored struct {
 	Tokens int
 	From   string // the name of the node that had the file
 	Took   time.Duration
-	// Saved is how much later the answer would have begun otherwise. It is an estimate from the engine's speed of reading.
+	// Saved is how much later the response would have begun otherwise. It is an estimate from the engine's speed of reading.
 	Saved time.Duration
 }
 

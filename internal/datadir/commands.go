@@ -63,7 +63,7 @@ func LocalSecret(api string, services ...string) string {
 	if err != nil {
 		return ""
 	}
-	return newest(secretFile(u.Host), append(services, SecretDir())) // "": the node's answer says what is missing
+	return newest(secretFile(u.Host), append(services, SecretDir())) // "": the node's response says what is missing
 }
 
 // newest looks for a file in several folders and returns the text of the latest one; "" if there is none. Crashes leave old ones behind.

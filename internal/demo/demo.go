@@ -33,7 +33,7 @@ const (
 	demoEngine       = ".cache/engine/bin/ollama" // in a checkout, after `make engine`
 	demoTrained      = ".cache/trained/chat.gguf" // in a checkout, after `make trained`
 	demoStartLimit   = 2 * time.Minute            // for an engine to start, or a model to be created
-	demoStopGrace    = 45 * time.Second           // a stopping node itself waits 30 s for running answers
+	demoStopGrace    = 45 * time.Second           // a stopping node itself waits 30 s for running responses
 	demoRestartPause = 2 * time.Second
 	clientTimeout    = 30 * time.Second // for a call to a node's management API
 )
@@ -61,7 +61,7 @@ func Run(ctx context.Context, o Options) error {
 type demo struct {
 	nodes   int
 	engine  string
-	models  []string // the first one writes the answer that users see
+	models  []string // the first one writes the response that users see
 	trained bool     // the first model is demoTrained
 	small   bool     // the models are the demo's own choice, not the user's
 	keep    bool
@@ -75,7 +75,7 @@ type demo struct {
 	terminal bool
 }
 
-// run starts the nodes, creates the models on each, kills one node during an answer, prints instructions, and waits for Ctrl-C.
+// run starts the nodes, creates the models on each, kills one node during a response, prints instructions, and waits for Ctrl-C.
 func (d *demo) run(ctx context.Context) (err error) {
 	if d.program, err = os.Executable(); err != nil {
 		return fmt.Errorf("find own program: %w", err)
@@ -129,7 +129,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	}
 	d.ready.Store(true)
 	if d.nodes > 1 {
-		if err := d.killDuringAnswer(ctx); err != nil && ctx.Err() == nil {
+		if err := d.killDuringResponse(ctx); err != nil && ctx.Err() == nil {
 			d.say("\nThe demo could not kill a node in the middle of a response: %s\n", plaintext.Line(err.Error()))
 		}
 	}

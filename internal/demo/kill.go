@@ -23,7 +23,7 @@ import (
 const (
 	showSpeed = 120 // characters a second, about 20 words
 	showWidth = 76  // characters in a line
-	showLimit = 400 // tokens in the answer
+	showLimit = 400 // tokens in the response
 	killAfter = 40  // tokens
 	showTries = 20
 
@@ -31,16 +31,16 @@ const (
 	storyPrompt     = "Tell me a long story." // the full stop makes the model sentence begin its story
 )
 
-// killDuringAnswer kills the node that writes an answer, and prints the answer at reading speed. Small models write faster than users
+// killDuringResponse kills the node that writes a response, and prints the response at reading speed. Small models write faster than users
 // read, so the node is killed after the first words, before the reader gets there.
-func (d *demo) killDuringAnswer(ctx context.Context) error {
+func (d *demo) killDuringResponse(ctx context.Context) error {
 	d.say("\n%d nodes are ready.\n", d.nodes)
 	if d.trained {
 		d.say("Each has the trained model SmolLM2 (135 million parameters). The prompt is:\n\n  %s\n", trainedQuestion)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// If anything hangs, the user still gets the nodes. A slow answer does not hang: each piece starts the time again.
+	// If anything hangs, the user still gets the nodes. A slow response does not hang: each piece starts the time again.
 	hangs := time.AfterFunc(demoStartLimit, func() { cancel(fmt.Errorf("nothing happened for %v", demoStartLimit)) })
 	defer hangs.Stop()
 	for after := killAfter; after > 0; after /= 2 {
@@ -48,7 +48,7 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if a == nil { // the answer was complete before the kill: kill sooner
+		if a == nil { // the response was complete before the kill: kill sooner
 			continue
 		}
 		defer a.close()
@@ -65,11 +65,11 @@ func (d *demo) killDuringAnswer(ctx context.Context) error {
 	return errors.New("every response finished before its node could be killed")
 }
 
-// demoAnswer is a streamed answer.
-type demoAnswer struct {
+// demoResponse is a streamed response.
+type demoResponse struct {
 	id      string
 	asked   *demoNode // received the request
-	writer  *demoNode // began the answer
+	writer  *demoNode // began the response
 	next    string    // the node that continued after the writer was killed
 	seam    int       // how many pieces came from the writer
 	pieces  []string  // read so far
@@ -77,8 +77,8 @@ type demoAnswer struct {
 	close   func()
 }
 
-// read appends the next piece to pieces. It returns io.EOF at the end of the answer.
-func (a *demoAnswer) read() error {
+// read appends the next piece to pieces. It returns io.EOF at the end of the response.
+func (a *demoResponse) read() error {
 	for a.records.Scan() {
 		var r struct {
 			Response string `json:"Response"`
@@ -102,8 +102,8 @@ func (a *demoAnswer) read() error {
 	return fmt.Errorf("read response: %w", errors.Join(a.records.Err(), io.ErrUnexpectedEOF))
 }
 
-// ask sends a prompt to a node. That node or another one writes the answer.
-func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int, id string) (*demoAnswer, error) {
+// ask sends a prompt to a node. That node or another one writes the response.
+func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int, id string) (*demoResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	prompt := storyPrompt
 	if d.trained {
@@ -121,7 +121,7 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 		cancel()
 		return nil, err
 	}
-	a := &demoAnswer{id: id, asked: asked, records: bufio.NewScanner(resp.Body), close: func() { cancel(); resp.Body.Close() }}
+	a := &demoResponse{id: id, asked: asked, records: bufio.NewScanner(resp.Body), close: func() { cancel(); resp.Body.Close() }}
 	a.records.Buffer(nil, 1<<20)
 	name := resp.Header.Get("X-Ollamamax-Node")
 	i := slices.IndexFunc(d.members, func(n *demoNode) bool { return n.name == name })
@@ -136,7 +136,7 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 
 // askIndirectly asks the nodes in turn until the asked node forwards the prompt to another node. It pauses between tries, because nodes
 // learn only after a second which of them have loaded the model.
-func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*demoAnswer, error) {
+func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*demoResponse, error) {
 	for try := range showTries {
 		asked := d.members[(try+1)%d.nodes]
 		a, err := d.ask(ctx, asked, model, limit, fmt.Sprintf("demo-%s-%d-%d", model, limit, time.Now().UnixNano()))
@@ -153,9 +153,9 @@ func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*dem
 	return nil, errors.New("no node forwarded the request to another one")
 }
 
-// killWriter asks for an answer, and kills the node that writes it after the given number of pieces. It returns nil if the answer
+// killWriter asks for a response, and kills the node that writes it after the given number of pieces. It returns nil if the response
 // was complete before the kill.
-func (d *demo) killWriter(ctx context.Context, after int) (_ *demoAnswer, err error) {
+func (d *demo) killWriter(ctx context.Context, after int) (_ *demoResponse, err error) {
 	a, err := d.askIndirectly(ctx, modelName(d.models[0]), showLimit)
 	if err != nil {
 		return nil, err
@@ -181,7 +181,7 @@ func (d *demo) killWriter(ctx context.Context, after int) (_ *demoAnswer, err er
 	if err != nil {
 		return nil, err
 	}
-	if r.Resumes == 0 { // the answer was complete
+	if r.Resumes == 0 { // the response was complete
 		return nil, a.writer.waitForEngine(ctx)
 	}
 	resumed, a.next, a.seam = true, r.Node, int(r.Resumed)
@@ -214,9 +214,9 @@ func waitForResume(ctx context.Context, asked *demoNode, id string) (api.Request
 	}
 }
 
-// print prints an answer at reading speed, with a mark where the next node continued. It calls progress for each piece.
+// print prints a response at reading speed, with a mark where the next node continued. It calls progress for each piece.
 // The nodes' log lines wait until it has finished, so that none looks like a part of the response.
-func (d *demo) print(ctx context.Context, a *demoAnswer, progress func()) error {
+func (d *demo) print(ctx context.Context, a *demoResponse, progress func()) error {
 	d.printing.Lock()
 	defer d.printing.Unlock()
 	fmt.Fprint(d.out, "\nThe node that generates the response is killed mid-stream. The text is slowed down to reading speed:\n\n")
@@ -260,8 +260,8 @@ func (d *demo) print(ctx context.Context, a *demoAnswer, progress func()) error 
 	}
 }
 
-// killCommands returns instructions for killing a machine by hand in the middle of an answer, or "" if each node answers its prompts
-// itself. It prefers the model noise, whose answers are long enough to type the second command.
+// killCommands returns instructions for killing a machine by hand in the middle of a response, or "" if each node answers its prompts
+// itself. It prefers the model noise, whose responses are long enough to type the second command.
 func (d *demo) killCommands(ctx context.Context) string {
 	model := modelName(d.models[0])
 	if slices.ContainsFunc(d.models, func(file string) bool { return modelName(file) == "noise" }) {

@@ -30,7 +30,7 @@ type demoNode struct {
 	port         int // of the API; peers connect to port+1
 	id           cluster.NodeID
 	process      atomic.Pointer[os.Process]
-	killedByDemo atomic.Bool // killDuringAnswer kills the node and reports it
+	killedByDemo atomic.Bool // killDuringResponse kills the node and reports it
 }
 
 func (n *demoNode) addr() string { return fmt.Sprintf("127.0.0.1:%d", n.port) }

@@ -29,7 +29,7 @@ func isAgent(client http.Header, products ...string) bool {
 	return slices.Contains(products, product)
 }
 
-// KeepAlive returns bytes that keep a silent stream open. They add nothing to the answer, and may stand before any
+// KeepAlive returns bytes that keep a silent stream open. They add nothing to the response, and may stand before any
 // record, also before the first. client is the header of the request.
 func (f Form) KeepAlive(client http.Header) []byte {
 	switch {

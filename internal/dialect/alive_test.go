@@ -60,7 +60,7 @@ func TestAKeepAliveNeverEndsAnEventWithoutData(t *testing.T) {
 func TestAnEnginesKeepAlivesAreNotTranslated(t *testing.T) {
 	const sent = ": keepalive 1/2\n\n" + `data: {"choices":[{"delta":{"content":"a"},"finish_reason":"stop"}]}` + "\n\n:\n\ndata: [DONE]\n\n"
 	resp := &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(sent))}
-	if err := (Asked{Form: Responses, Stream: true}).Answer(resp, ChatCompletions, time.Now()); err != nil {
+	if err := (Asked{Form: Responses, Stream: true}).TranslateResponse(resp, ChatCompletions, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := io.ReadAll(resp.Body); !strings.HasPrefix(string(got), "event: ") || strings.Contains(string(got), "\n:") {

@@ -26,9 +26,9 @@ type Batch struct {
 	input rawjson.Value // the texts, in the request's memory
 	ends  []int32       // where each text ends in input
 
-	answer []byte         // the first response, without its vectors
-	counts map[string]int // of tokens, by their names
-	load   time.Duration  // the longest load_duration
+	response []byte         // the first response, without its vectors
+	counts   map[string]int // of tokens, by their names
+	load     time.Duration  // the longest load_duration
 }
 
 // ReadBatch returns nil for a request that must stay whole.
@@ -166,8 +166,8 @@ func InOrder(list rawjson.Value, texts int) ([]rawjson.Value, error) {
 
 // Add counts the tokens of a piece. Each text must be counted once.
 func (b *Batch) Add(e Embedded) {
-	if b.answer == nil {
-		b.answer = e.frame
+	if b.response == nil {
+		b.response = e.frame
 	}
 	body, _, _ := rawjson.First(e.frame) // it was read before
 	load, _ := body.Get("load_duration").Number()
@@ -185,7 +185,7 @@ func (b *Batch) Tokens() int { return max(b.counts["prompt_eval_count"], b.count
 
 // Around returns the joined response before and behind the vectors of all pieces. took is the time of the whole batch.
 func (b *Batch) Around(took time.Duration) (before, behind []byte) {
-	body, _, _ := rawjson.First(b.answer) // it was read before
+	body, _, _ := rawjson.First(b.response) // it was read before
 	var fields, usage []rawjson.Field
 	set := func(fields *[]rawjson.Field, in rawjson.Value, name string, n int64) {
 		if in.Get(name) != nil {
@@ -201,7 +201,7 @@ func (b *Batch) Around(took time.Duration) (before, behind []byte) {
 	if usage != nil {
 		fields = append(fields, rawjson.Field{Name: "usage", Value: rawjson.With(body.Get("usage"), usage...)})
 	}
-	text := rawjson.With(b.answer, fields...).Bytes()
+	text := rawjson.With(b.response, fields...).Bytes()
 	body, _, _ = rawjson.First(text)
 	at := rawjson.Offset(text, body.Get(b.list)) + len("[")
 	return text[:at], text[at:]

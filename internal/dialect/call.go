@@ -41,7 +41,7 @@ func readCall(raw []byte, position int) Call {
 	return c
 }
 
-// maxCalls bounds the calls that one Event lists. It is one more than an answer may have, so that a reader sees the excess.
+// maxCalls bounds the calls that one Event lists. It is one more than a response may have, so that a reader sees the excess.
 const maxCalls = maxMembers + 1
 
 // addCall adds a call to the Event of the current record.

@@ -166,7 +166,7 @@ func (t *chunks) followDelta(delta []byte, ev *Event) {
 			if v[0] == '{' {
 				var c Call
 				c.readFunction(v)
-				t.callOpen = true // until the answer ends
+				t.callOpen = true // until the response ends
 				t.addCall(ev, c)
 			}
 		default:

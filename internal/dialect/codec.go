@@ -2,7 +2,7 @@ package dialect
 
 import "time"
 
-// codec reads and writes the answers of one family of forms. A codec embeds the Tracker that it serves, so both take one allocation.
+// codec reads and writes the responses of one family of forms. A codec embeds the Tracker that it serves, so both take one allocation.
 type codec interface {
 	recordReader
 	recordWriter
@@ -13,11 +13,11 @@ type codec interface {
 type recordReader interface {
 	// follow reads the JSON of a record.
 	follow(data []byte) Event
-	// followBody reads an answer that is one body, as if it were a stream. The last Event of a whole answer is Done.
+	// followBody reads a response that is one body, as if it were a stream. The last Event of a whole response is Done.
 	followBody(body []byte, yield func(Event))
 	// forget takes back the last record with text. Its text and thinking had these lengths.
 	forget(text, thinking int)
-	// complete tells whether an answer that has told its end lacks only its closing records.
+	// complete tells whether a response that has told its end lacks only its closing records.
 	complete() bool
 	// halfCall tells whether a tool call has begun and is not whole.
 	halfCall() bool
@@ -32,14 +32,14 @@ type recordWriter interface {
 	appendError(b []byte, status int, message string) []byte
 }
 
-// start is the beginning of an answer that the Tracker writes itself.
+// start is the beginning of a response that the Tracker writes itself.
 type start struct {
 	Asked
 	at     time.Time
 	counts Usage // as far as the engine has told them
 }
 
-// recordJoiner joins the records of another answer to the same request to this answer. See Replay.
+// recordJoiner joins the records of another response to the same request to this answer. See Replay.
 type recordJoiner interface {
 	// part returns the place in this answer of a record that r.other has just followed.
 	part(r *Replay, data []byte, ev Event) part
@@ -53,7 +53,7 @@ type folder interface {
 	appendBody(b []byte) []byte
 }
 
-// NewTracker returns a Tracker of an answer that begins. usage tells whether the client wants counts in the stream
+// NewTracker returns a Tracker of a response that begins. usage tells whether the client wants counts in the stream
 // (stream_options.include_usage).
 func NewTracker(f Form, usage bool) *Tracker {
 	var t *Tracker

@@ -162,7 +162,7 @@ func (c *chunkFold) appendBody(b []byte) []byte {
 	c.body.put("choices", append(c.choice.append(append(buffer(), '[')), ']'))
 	if ollama {
 		c.body.drop("timings") // Ollama has them in streams only
-		if c.usage == nil {    // an answer that never ended
+		if c.usage == nil {    // a response that never ended
 			c.usage = []byte(`{"prompt_tokens":0,"completion_tokens":0,"total_tokens":0}`)
 		}
 	}

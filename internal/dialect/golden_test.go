@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// broken is an answer of which the client has the first n records.
+// broken is a response of which the client has the first n records.
 type broken struct {
 	*Tracker
 	sent           []byte
@@ -65,9 +65,9 @@ func factsOf(c capture, recs [][]byte) (f facts) {
 	return f
 }
 
-// TestBrokenAnswersEndAsIfTheyHadNotBroken cuts each capture at every record, and writes the rest
+// TestBrokenResponsesEndAsIfTheyHadNotBroken cuts each capture at every record, and writes the rest
 // from raw pieces, and from a replay with other ids and other cuts.
-func TestBrokenAnswersEndAsIfTheyHadNotBroken(t *testing.T) {
+func TestBrokenResponsesEndAsIfTheyHadNotBroken(t *testing.T) {
 	all := captures(t)
 	llama := realReplies(t)["chatcompletions-llama-tool.stream"]
 	for _, to := range []Form{Chat, Responses, Messages} { // the gateway repairs translated streams too
@@ -206,7 +206,7 @@ func otherIDs(f Form, recs [][]byte) (out [][]byte) {
 	return out
 }
 
-// recut cuts the text of an answer otherwise, and escapes it otherwise.
+// recut cuts the text of a response otherwise, and escapes it otherwise.
 func recut(t *testing.T, f Form, recs [][]byte, random *rand.Rand) (out [][]byte) {
 	follow, write := NewTracker(f, false), NewTracker(f, false)
 	var held []byte // a record
@@ -220,7 +220,7 @@ func recut(t *testing.T, f Form, recs [][]byte, random *rand.Rand) (out [][]byte
 		}
 		held = nil
 	}
-	write.Follow(recs[0]) // has the ids of the other answer
+	write.Follow(recs[0]) // has the ids of the other response
 	for _, rec := range recs {
 		ev := follow.Follow(rec)
 		mixed := len(ev.Text) > 0 && len(ev.Thinking) > 0

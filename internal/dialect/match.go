@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 )
 
-// match compares the text that the client has with the text of another answer, which comes in pieces. Both are escaped,
+// match compares the text that the client has with the text of another response, which comes in pieces. Both are escaped,
 // perhaps differently.
 type match struct {
 	want     []byte // the client's text that is still to come
@@ -15,7 +15,7 @@ type match struct {
 	heldBack []byte // new text that ends with half a character, which waits for its other half
 }
 
-// all tells whether the other answer has all of the client's text.
+// all tells whether the other response has all of the client's text.
 func (m *match) all() bool { return len(m.want) == 0 && m.used == m.unit.n && m.high == 0 }
 
 // found returns how much of the client's text has come, up to the beginning of a character.
@@ -89,7 +89,7 @@ func (m *match) halfNext() bool {
 	return m.used == m.unit.n && len(m.want) > 0 && nextUnit(m.want).high != 0
 }
 
-// Repeat compares another node's answer to the same request with the text that the client has. Unlike a Replay, it writes
+// Repeat compares another node's response to the same request with the text that the client has. Unlike a Replay, it writes
 // nothing.
 type Repeat struct{ text, thinking match }
 
@@ -98,7 +98,7 @@ func NewRepeat(text, thinking []byte) *Repeat {
 	return &Repeat{text: match{want: text}, thinking: match{want: thinking}}
 }
 
-// Follow compares a record of the other answer. more tells that the other answer has more than the client, same that both
+// Follow compares a record of the other response. more tells that the other response has more than the client, same that both
 // agree so far.
 func (r *Repeat) Follow(ev Event) (more, same bool) {
 	thinking, sameThinking := r.thinking.rest(ev.Thinking)

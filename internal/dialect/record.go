@@ -1,21 +1,21 @@
 // Package dialect knows the forms in which the six generating routes answer. It cuts a stream into records, tells what each record
-// means, and writes the rest of a broken answer in the same form and with the same ids.
+// means, and writes the rest of a broken response in the same form and with the same ids.
 //
 // The package only turns bytes into bytes and values. It does not declare the engines' types, so unknown members pass on as they
-// came. Only the translation of an answer, Asked.Answer, has a clock and bounds its input; elsewhere callers bound a record's length.
+// came. Only the translation of a response, Asked.TranslateResponse, has a clock and bounds its input; elsewhere callers bound a record's length.
 //
-// A Tracker follows the records of an answer, and remembers the ids, the open blocks and whatever else the rest needs. When the
+// A Tracker follows the records of a response, and remembers the ids, the open blocks and whatever else the rest needs. When the
 // stream breaks, another node goes on in one of two ways:
 //
 //   - It continues the text. A Rest writes the new text and tool calls in the client's form.
-//   - It writes the same answer from the beginning. A Replay drops the part that the client has, and rewrites the rest.
+//   - It writes the same response from the beginning. A Replay drops the part that the client has, and rewrites the rest.
 //
-// Tracker.AppendEnd ends an answer, and Tracker.AppendError breaks it off. A Tracker also follows what it writes, so an answer may
+// Tracker.AppendEnd ends a response, and Tracker.AppendError breaks it off. A Tracker also follows what it writes, so a response may
 // break more than once. A Fold collects a stream into one body, for requests without a stream.
 //
 // Package translate converts requests between the forms.
 //
-// Invariants: an answer has one last record. No character is lost or doubled. An id that the client has seen keeps its
+// Invariants: a response has one last record. No character is lost or doubled. An id that the client has seen keeps its
 // meaning. Start reading at Event, then Tracker.Follow, then codec.
 package dialect
 
@@ -23,7 +23,7 @@ import (
 	"bytes"
 )
 
-// Form is the form of a route's answer.
+// Form is the form of a route's response.
 type Form uint8
 
 // The forms, each named after its route.
@@ -75,9 +75,9 @@ type Event struct {
 	Tool     bool   // has a tool call, or a part of one
 	ToolDone bool   // completes a tool call
 	Calls    []Call // the calls of functions and their pieces; valid until the Tracker follows the next record
-	Other    bool   // has another part of the answer: of another choice, a refusal, an image
+	Other    bool   // has another part of the response: of another choice, a refusal, an image
 	Refusal  []byte // the text of a refusal, escaped
-	Foreign  []byte // names a part of the answer that the other forms lack, such as audio
+	Foreign  []byte // names a part of the response that the other forms lack, such as audio
 	// Done marks the last record. A stream that ends without one is broken.
 	Done   bool
 	Reason string // why the generation ended, in the route's own word
@@ -103,14 +103,14 @@ func isAbort(reason string) bool {
 	return false
 }
 
-// Says tells whether a record has a part of the answer, or its end. Other records, such as comments or progress reports,
+// Says tells whether a record has a part of the response, or its end. Other records, such as comments or progress reports,
 // only show that the engine is there.
 func (e *Event) Says() bool {
 	return len(e.Text)+len(e.Thinking) > 0 || e.Tool || e.Done || e.Reason != "" || e.Logprobs != nil || e.Other || e.Failed
 }
 
 // Tokens returns about how many tokens a record has: the number of its log probabilities, else 1 if it has text or thinking.
-// Some chunks also count the tokens of the whole answer so far, in Output.
+// Some chunks also count the tokens of the whole response so far, in Output.
 func (e *Event) Tokens() (n int) {
 	list := e.Logprobs
 	if len(list) > 0 && list[0] == '{' {

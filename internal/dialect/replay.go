@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Replay joins another node's answer to the same request, from its beginning, to what the client has. It drops the part that
-// the client has, and passes the rest on with the first answer's ids. Only the text counts: the other node may cut records
+// Replay joins another node's response to the same request, from its beginning, to what the client has. It drops the part that
+// the client has, and passes the rest on with the first response's ids. Only the text counts: the other node may cut records
 // and escape characters differently.
 type Replay struct {
 	to, other   *Tracker
@@ -16,7 +16,7 @@ type Replay struct {
 	hadThinking []byte // likewise
 	foundBefore int    // how much of that thinking had come before the last record
 	spoke       bool   // text or a tool call was delivered
-	anew        *Rest  // writes the other answer after a Restart
+	anew        *Rest  // writes the other response after a Restart
 	calledTool  bool   // the client has a tool call
 	diverged    bool
 	usage       Usage // from the other node
@@ -29,10 +29,10 @@ type Verdict uint8
 const (
 	Suppressed Verdict = iota // the client has the same, or does not need it
 	Delivered                 // the record, or its new part, was appended
-	Diverged                  // the answers differ: from here on nothing is appended
+	Diverged                  // the responses differ: from here on nothing is appended
 )
 
-// NewReplay returns a Replay into the answer that t follows. text and thinking are what the client has, escaped. They must
+// NewReplay returns a Replay into the response that t follows. text and thinking are what the client has, escaped. They must
 // not change.
 func NewReplay(t *Tracker, text, thinking []byte) *Replay {
 	return &Replay{
@@ -109,7 +109,7 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 	case p == sent:
 		return Suppressed
 	case !r.CaughtUp() && (ends || ev.Tool):
-		return Diverged // the other answer ends or calls a tool too early
+		return Diverged // the other response ends or calls a tool too early
 	case !r.CaughtUp():
 		return Suppressed
 	case wasOld && !ends && !ev.Tool:
@@ -118,7 +118,7 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 	return Delivered
 }
 
-// Restart goes on after a divergence, if the client has only thinking. After an empty line, it appends the other node's answer from
+// Restart goes on after a divergence, if the client has only thinking. After an empty line, it appends the other node's response from
 // the beginning, up to rec, the record that diverged. The Event's Thinking is all that was appended. Restart returns false if that is
 // not possible.
 func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
@@ -136,7 +136,7 @@ func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
 	return b, ev, verdict != Diverged
 }
 
-// deliverAnew appends a record after a Restart. The two answers may now differ in their blocks and items, so only the Event counts.
+// deliverAnew appends a record after a Restart. The two responses may now differ in their blocks and items, so only the Event counts.
 func (r *Replay) deliverAnew(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	if r.to.form.lines() { // lines have no such structure
 		if len(ev.Thinking) > 0 {
@@ -165,7 +165,7 @@ func (r *Replay) appendWithoutThinking(b, rec []byte, ev Event) []byte {
 	return r.to.AppendRecord(b, rec, ev, r.other)
 }
 
-// part is a record's place in the structure of an answer.
+// part is a record's place in the structure of a response.
 type part uint8
 
 const (
@@ -173,7 +173,7 @@ const (
 	sent                   // the client has the same
 	opening                // a beginning that the client does not have
 	closing                // an end that the client does not have
-	impossible             // the client's answer cannot go on like this
+	impossible             // the client's response cannot go on like this
 )
 
 func (r *Replay) part(rec []byte, ev *Event) part {

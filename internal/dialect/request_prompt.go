@@ -124,7 +124,7 @@ func longestInput(input rawjson.Value) (longest rawjson.Value) {
 	return longest
 }
 
-// commonFields are the fields of /v1 that all kinds of engine obey, or that do not change the answer. An Ollama silently ignores most
+// commonFields are the fields of /v1 that all kinds of engine obey, or that do not change the response. An Ollama silently ignores most
 // others, even max_completion_tokens.
 var commonFields = rawjson.NewNames(`
 	model messages input system instructions stream stream_options max_tokens max_output_tokens temperature top_p seed stop

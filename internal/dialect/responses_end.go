@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// texts cuts the answer's text and thinking into those of its items.
+// texts cuts the response's text and thinking into those of its items.
 func texts(items []item, end End) [][]byte {
 	out := make([][]byte, len(items))
 	for i, it := range items {

@@ -34,7 +34,7 @@ func (t *responses) part(r *Replay, data []byte, _ Event) part {
 	return sentOr(mine.sent&(which|itemDone) != 0 || early, closing)
 }
 
-// counterpart returns this answer's item for an item of another answer: the one of the same kind and place, nil if there is
+// counterpart returns this answer's item for an item of another response: the one of the same kind and place, nil if there is
 // none yet.
 func (t *responses) counterpart(other *responses, of *item) *item {
 	nth := 0
@@ -127,7 +127,7 @@ func (t *responses) numbers(b []byte, e *responseEvent, mine *item) []byte {
 	return b
 }
 
-// idFor returns this answer's id for an item of another answer.
+// idFor returns this answer's id for an item of another response.
 func (t *responses) idFor(other *responses, id []byte) []byte {
 	if theirs := other.item(&responseEvent{itemID: id}); theirs != nil {
 		if mine := t.counterpart(other, theirs); mine != nil {
@@ -137,7 +137,7 @@ func (t *responses) idFor(other *responses, id []byte) []byte {
 	return id
 }
 
-// rewriteItem appends an item of another answer as one of this answer.
+// rewriteItem appends an item of another response as one of this answer.
 func (t *responses) rewriteItem(b, item []byte, other *responses) []byte {
 	if item[0] != '{' {
 		return append(b, item...)
@@ -150,7 +150,7 @@ func (t *responses) rewriteItem(b, item []byte, other *responses) []byte {
 	})
 }
 
-// rewriteResponse appends another answer's response as this answer's.
+// rewriteResponse appends another response's response as this answer's.
 func (t *responses) rewriteResponse(b, response []byte, rewriteItem func(b, item []byte) []byte) []byte {
 	b = rewrite(b, response, func(b, key, v []byte) []byte {
 		switch string(key) {

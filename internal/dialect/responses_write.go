@@ -64,7 +64,7 @@ func (t *responses) appendText(b []byte, ev Event) []byte {
 }
 
 // closeItems appends the end of the text and thinking before a new item. Agents keep items in the order of their ends. That takes the
-// items' text; without it, all items end with the answer.
+// items' text; without it, all items end with the response.
 func (t *responses) closeItems(b []byte, sequence *int) []byte {
 	if !t.author && !t.keeps {
 		return b
@@ -77,7 +77,7 @@ func (t *responses) closeItems(b []byte, sequence *int) []byte {
 	return b
 }
 
-// keepTexts gives the items their parts of the answer so far. From now on they keep their text.
+// keepTexts gives the items their parts of the response so far. From now on they keep their text.
 func (t *responses) keepTexts(sofar End) {
 	for i, text := range texts(t.items, sofar) {
 		t.items[i].said = bytes.Clone(text)
@@ -85,7 +85,7 @@ func (t *responses) keepTexts(sofar End) {
 	t.keeps = true
 }
 
-// appendWholeItem appends the events of another answer's finished item that is neither text nor thinking.
+// appendWholeItem appends the events of another response's finished item that is neither text nor thinking.
 func (t *responses) appendWholeItem(b, raw []byte) []byte {
 	sequence := t.sequence
 	it := item{index: t.nextIndex()}

@@ -6,16 +6,16 @@ import (
 	"errors"
 )
 
-// Rest writes the Events of another engine's answer behind what the client has. That answer may have another form. The client must have
+// Rest writes the Events of another engine's response behind what the client has. That answer may have another form. The client must have
 // no tool call yet, and gets each call only when it is whole.
 type Rest struct {
 	to       *Tracker
 	calls    callQueue
 	rawItems bool   // both answers are Responses, so calls pass as they are, also kinds that only this form has
-	reason   string // why the other answer ends, in its own word
+	reason   string // why the other response ends, in its own word
 }
 
-// NewRest returns a Rest into the answer that t follows. text and thinking are what the client has, escaped. tools is as in Asked.
+// NewRest returns a Rest into the response that t follows. text and thinking are what the client has, escaped. tools is as in Asked.
 func NewRest(t *Tracker, text, thinking []byte, from Form, tools map[string]ToolName) *Rest {
 	if r, ok := t.codec.(*responses); ok {
 		r.keepTexts(End{Text: text, Thinking: thinking})
@@ -24,7 +24,7 @@ func NewRest(t *Tracker, text, thinking []byte, from Form, tools map[string]Tool
 	return &Rest{to: t, calls: callQueue{names: tools}, rawItems: from == Responses && t.form == Responses}
 }
 
-// Append appends the records for an Event. After the last Event the caller ends the answer, with Reason. After an error the answer
+// Append appends the records for an Event. After the last Event the caller ends the response, with Reason. After an error the response
 // cannot go on.
 func (r *Rest) Append(b []byte, ev Event) ([]byte, error) {
 	write := func(c callPiece) { b = r.to.appendCall(b, c) }
@@ -56,7 +56,7 @@ func (r *Rest) Append(b []byte, ev Event) ([]byte, error) {
 	return b, nil
 }
 
-// Reason returns why the answer has ended, in Ollama's word.
+// Reason returns why the response has ended, in Ollama's word.
 func (r *Rest) Reason() string { return OllamaReason(r.reason) }
 
 // appendItem appends a finished item of Responses that is neither text nor thinking. It may be nil.

@@ -17,13 +17,13 @@ func toolCaptures(t *testing.T) (all []capture) {
 	return all
 }
 
-// hasTheCall tells whether an answer has the call of those captures, once and whole. The forms spell its arguments differently.
+// hasTheCall tells whether a response has the call of those captures, once and whole. The forms spell its arguments differently.
 func hasTheCall(calls string) bool {
 	once := func(part string) bool { return strings.Count(calls, part) == 1 }
 	return once("get_weather") && once("Köln") && once("unit")
 }
 
-func TestARestWithACallJoinsAnAnswerOfAnyForm(t *testing.T) {
+func TestARestWithACallJoinsAResponseOfAnyForm(t *testing.T) {
 	t.Parallel()
 	seconds := toolCaptures(t)
 	for _, first := range captures(t) {
@@ -56,7 +56,7 @@ func TestARestWithACallJoinsAnAnswerOfAnyForm(t *testing.T) {
 	}
 }
 
-func TestAnAnswerEndsProperlyAfterAWholeCallAndKnowsHalfOfOne(t *testing.T) {
+func TestAResponseEndsProperlyAfterAWholeCallAndKnowsHalfOfOne(t *testing.T) {
 	t.Parallel()
 	for _, c := range toolCaptures(t) {
 		recs := split(t, c.form, c.stream)

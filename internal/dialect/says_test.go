@@ -2,7 +2,7 @@ package dialect
 
 import "testing"
 
-func TestOnlyAPartOfAnAnswerSaysSomething(t *testing.T) {
+func TestOnlyAPartOfAResponseSaysSomething(t *testing.T) {
 	t.Parallel()
 	event := func(data string) string { return "data: " + data + "\n\n" }
 	choice := func(index, delta string) string {
@@ -46,7 +46,7 @@ func TestOnlyAPartOfAnAnswerSaysSomething(t *testing.T) {
 	}
 }
 
-func TestSeveralAnswersEndTogether(t *testing.T) {
+func TestSeveralResponsesEndTogether(t *testing.T) {
 	t.Parallel()
 	tracker := NewTracker(ChatCompletions, false)
 	for _, choice := range []string{`{"index":0,"delta":{"role":"assistant","content":"a"}}`, `{"index":1,"delta":{"role":"assistant","content":"a"}}`, `{"index":0,"delta":{},"finish_reason":"stop"}`} {

@@ -2,20 +2,20 @@ package dialect
 
 import "strconv"
 
-// Tracker follows the records of one answer, and remembers what it needs to write the rest. It does not keep the text, which
+// Tracker follows the records of one response, and remembers what it needs to write the rest. It does not keep the text, which
 // callers keep for Replay and AppendEnd. Only one goroutine may use it at a time.
 type Tracker struct {
 	codec      codec
 	form       Form
 	usage      bool
-	author     bool // the Tracker writes the whole answer. Otherwise it goes on with an engine's answer, in Ollama's manner.
-	begun      bool // the answer's ids are known
+	author     bool // the Tracker writes the whole response. Otherwise it goes on with an engine's response, in Ollama's manner.
+	begun      bool // the response's ids are known
 	finished   bool
 	done       bool
-	calledTool bool   // the answer has a tool call
+	calledTool bool   // the response has a tool call
 	wholeCall  bool   // one is complete
 	calls      []Call // the memory of Event.Calls
-	parts      int    // how many blocks or items the answer has
+	parts      int    // how many blocks or items the response has
 }
 
 // Follow reads a record: what Split cuts off, or the rest of a stream that has ended.
@@ -35,17 +35,17 @@ func (t *Tracker) Follow(rec []byte) (ev Event) {
 // Forget takes back the last Half record, which was not sent. Its text and thinking had these lengths.
 func (t *Tracker) Forget(text, thinking int) { t.codec.forget(text, thinking) }
 
-// Finished tells whether the client has the whole answer, but perhaps not its closing records. AppendEnd can write these.
+// Finished tells whether the client has the whole response, but perhaps not its closing records. AppendEnd can write these.
 func (t *Tracker) Finished() bool { return t.done || t.finished && t.codec.complete() }
 
-// HasCall tells whether the answer has a whole call of a tool that the client runs.
+// HasCall tells whether the response has a whole call of a tool that the client runs.
 func (t *Tracker) HasCall() bool { return t.wholeCall }
 
-// HalfCall tells whether a tool call has begun and is not whole. Such an answer must not get a proper end.
+// HalfCall tells whether a tool call has begun and is not whole. Such a response must not get a proper end.
 func (t *Tracker) HalfCall() bool { return t.codec.halfCall() }
 
 // AppendText appends a record with the Event's text, thinking and log probabilities, and follows it. The Event may come from
-// another form, since /api/generate can write the rest of any answer. Without text, nothing is appended.
+// another form, since /api/generate can write the rest of any response. Without text, nothing is appended.
 func (t *Tracker) AppendText(b []byte, ev Event) []byte {
 	return t.following(len(b), t.codec.appendText(b, ev))
 }
@@ -67,15 +67,15 @@ func (t *Tracker) appendCall(b []byte, c callPiece) []byte {
 	return t.following(len(b), t.codec.appendCall(b, c))
 }
 
-// End is the end of an answer.
+// End is the end of a response.
 type End struct {
 	Reason string // in Ollama's words: stop, length
 	Usage
 	CreatedAt []byte // of the last record; nil for the time of the record before
-	// Text and Thinking are the whole answer's, escaped. Only Responses repeats them in its closing records.
+	// Text and Thinking are the whole response's, escaped. Only Responses repeats them in its closing records.
 	Text, Thinking []byte
 
-	stop      []byte // the stop sequence that ended the answer, escaped
+	stop      []byte // the stop sequence that ended the response, escaped
 	estimated bool   // the durations are not the engine's own
 }
 
@@ -87,7 +87,7 @@ func (t *Tracker) AppendEnd(b []byte, end End) []byte {
 	return t.following(len(b), t.codec.appendEnd(b, end))
 }
 
-// AppendError appends the record that ends an answer with an error. It appends nothing to an answer that has ended.
+// AppendError appends the record that ends a response with an error. It appends nothing to a response that has ended.
 func (t *Tracker) AppendError(b []byte, status int, message string) []byte {
 	if t.done {
 		return b
@@ -96,7 +96,7 @@ func (t *Tracker) AppendError(b []byte, status int, message string) []byte {
 	return t.codec.appendError(b, status, message)
 }
 
-// AppendRecord appends a record of another node's answer to the same request, with the ids of this answer. other has
+// AppendRecord appends a record of another node's response to the same request, with the ids of this answer. other has
 // followed the record and returned ev. The record gets ev's Text and Thinking, so a caller can pass a part of it on.
 func (t *Tracker) AppendRecord(b, rec []byte, ev Event, other *Tracker) []byte {
 	start := len(b)

@@ -10,14 +10,14 @@ import (
 
 // This file reads the token counts of whole responses and records. usage_find.go finds them in parts of a response.
 
-// Usage is the cost of an answer. A zero was not reported.
+// Usage is the cost of a response. A zero was not reported.
 type Usage struct {
 	Prompt, Output             int           // tokens
 	Cached                     int           // tokens of Prompt that were in the engine's cache
 	Load, Prefill, Eval, Total time.Duration // from the /api forms; a llama-server has only Prefill and Eval
 }
 
-// Usage returns the cost of an answer that is one body, as far as the body reports it.
+// Usage returns the cost of a response that is one body, as far as the body reports it.
 func (f Form) Usage(body []byte) Usage {
 	var ev Event
 	var usage, timings []byte

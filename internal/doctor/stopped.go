@@ -10,7 +10,7 @@ type Stopped struct {
 	Log       string // the command that shows the service's log
 	Forbidden bool   // this user may not read Config
 
-	Asking   error // why the API gave no answer
+	Asking   error // why the API gave no response
 	Settings error // why the service's settings cannot be used
 	Ports    error // why a node could not take its ports
 }

@@ -175,7 +175,7 @@ func (s *Set) freeName(product, address string) string {
 	return name
 }
 
-// Remove removes an added engine. Its running answers go on to their ends.
+// Remove removes an added engine. Its running responses go on to their ends.
 func (s *Set) Remove(name string) error {
 	s.mu.Lock()
 	defer s.deps.Changed()

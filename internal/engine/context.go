@@ -12,7 +12,7 @@ import (
 const (
 	// maxContext bounds the context that an engine reports, in tokens. A greater one counts as unknown.
 	maxContext = 1 << 30
-	// shownFor is how long after an answer the loaded model counts as the one that gave the answer. Other programs may use the engine too.
+	// shownFor is how long after a response the loaded model counts as the one that gave the response. Other programs may use the engine too.
 	shownFor = 2 * time.Second
 )
 
@@ -29,8 +29,8 @@ type contexts struct {
 type modelContext struct {
 	digest  string
 	tokens  int
-	settled bool      // the model is loaded with that many tokens, so an answer shows nothing new
-	shownAt time.Time // when the engine last began an answer with its default; zero after the next look
+	settled bool      // the model is loaded with that many tokens, so a response shows nothing new
+	shownAt time.Time // when the engine last began a response with its default; zero after the next look
 
 	// Of the requests that may load the model with another context.
 	othersBegun, othersOpen int

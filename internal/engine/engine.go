@@ -65,8 +65,8 @@ type Deps struct {
 	Held []cluster.Model
 	// Hidden reports whether Status must not include a model. It may be nil.
 	Hidden func(name string) bool
-	// Answered is called after each answer to a client's prompt. It must not block. It may be nil.
-	Answered func(Answer)
+	// Answered is called after each response to a client's prompt. It must not block. It may be nil.
+	Answered func(Response)
 	// Elsewhere is for an engine whose model runs on several machines; else nil. It returns a number that grows while the others work, and whether any of the
 	// machines has a GPU.
 	Elsewhere func() (work float64, gpus bool)
@@ -95,11 +95,11 @@ type Engine struct {
 	withoutV1 atomic.Bool // its address stands for /v1
 	far       atomic.Bool // see locate
 	lookUp    func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	lastModel atomic.Pointer[string] // of its last answer, if the kind has loadsLast
+	lastModel atomic.Pointer[string] // of its last response, if the kind has loadsLast
 
-	probing     chan struct{} // a lock whose wait a context can end
-	lastAnswers answers       // guarded by probing
-	recognized  bool          // the kind was found out since the last failure; guarded by probing
+	probing       chan struct{}  // a lock whose wait a context can end
+	lastResponses probeResponses // guarded by probing
+	recognized    bool           // the kind was found out since the last failure; guarded by probing
 
 	contexts *contexts
 	digests  runner.Digests // of a llama-server's files
@@ -366,8 +366,8 @@ func (e *Engine) silentFor() time.Duration {
 	return time.Since(e.created) - time.Duration(e.answeredAt.Load())
 }
 
-// noteAnswer records that the engine has sent something. A silent engine becomes ready again.
-func (e *Engine) noteAnswer() {
+// noteResponse records that the engine has sent something. A silent engine becomes ready again.
+func (e *Engine) noteResponse() {
 	e.answeredAt.Store(int64(time.Since(e.created)))
 	if previous := e.Status(); previous.Engine.Condition == cluster.EngineSilent && !e.Hangs() {
 		next := *previous

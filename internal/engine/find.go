@@ -33,7 +33,7 @@ func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
 		status = &Status{Engine: e.kind().ready()}
 		status.Engine.Condition, status.Engine.Cause, status.Engine.Why = cluster.EngineStarting, cluster.CauseOther, errLoading.Error()
 	case socket.Refused(err):
-		return nil, wrongAnswer(ErrNotListening, "nothing is listening at %s: start the engine, or check the URL", e.Where())
+		return nil, wrongResponse(ErrNotListening, "nothing is listening at %s: start the engine, or check the URL", e.Where())
 	case timedOut(err):
 		return nil, fmt.Errorf("%s did not respond in time: check the URL and the firewall", e.Where())
 	case err != nil:

@@ -26,7 +26,7 @@ var errHangs = errors.New("the model's runner process hangs: it is idle although
 type runners struct {
 	looked time.Time
 	used   float64       // seconds of processor time; NaN: not known
-	inVain time.Duration // how long somebody has waited for them since they last worked. After some seconds, another machine may take over an answer
+	inVain time.Duration // how long somebody has waited for them since they last worked. After some seconds, another machine may take over a response
 }
 
 // hang reports whether somebody has waited for so long while they did nothing. A slow program always uses the processor a little, also while it reads from
@@ -54,7 +54,7 @@ func (e *Engine) lookAtRunners(ctx context.Context) {
 	if e.deps.Elsewhere != nil {
 		elsewhere, gpus = e.deps.Elsewhere()
 	}
-	if e.pieces.Swap(0) > 0 { // they write an answer
+	if e.pieces.Swap(0) > 0 { // they write a response
 		used = math.NaN()
 	} else if awaited || e.Hangs() { // else nobody needs to know
 		used = elsewhere + processorTime(ctx, int32(pid)) // which looks at all processes

@@ -86,14 +86,14 @@ func hangs(t *testing.T, within time.Duration, change func(e *Engine)) bool {
 	return e.Hangs()
 }
 
-func TestASlowAnswerIsNoHang(t *testing.T) {
+func TestASlowResponseIsNoHang(t *testing.T) {
 	program(t, "--model", "m", "--port", "1")
 	if !hangs(t, 2*time.Minute, func(*Engine) {}) {
 		t.Error("the control: a program that does nothing does not hang")
 	}
 	looks := 0
 	if !hangs(t, 2*time.Minute, func(e *Engine) {
-		if looks++; looks == 10 { // another machine has taken over the answer
+		if looks++; looks == 10 { // another machine has taken over the response
 			e.awaited.Store(0)
 			e.busy.Store(0)
 		}
@@ -140,7 +140,7 @@ func TestAnEngineThatWorksAgainHasTheModelsOfToday(t *testing.T) {
 	withOllama(t, func(t *testing.T, e *Engine, _ *ollama) {
 		e.hangs.Store(true)
 		e.probing <- struct{}{}
-		e.lastAnswers = answers{} // somebody pulls its first model
+		e.lastResponses = probeResponses{} // somebody pulls its first model
 		<-e.probing
 		e.status.Store(&Status{Engine: cluster.Engine{Condition: cluster.EngineReady}})
 		time.Sleep(fullProbeEvery * probeInterval)

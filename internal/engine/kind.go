@@ -41,7 +41,7 @@ type kind struct {
 	amend func(e *Engine, ctx context.Context, models []listedModel) error
 	// describe adds what else the server tells, after the list has changed.
 	describe func(e *Engine, ctx context.Context, s *Status) error
-	// loadsLast says that the server keeps the model of its last answer loaded, and does not tell which one that is.
+	// loadsLast says that the server keeps the model of its last response loaded, and does not tell which one that is.
 	loadsLast bool
 
 	// start returns the arguments and the environment variables for an address and a model folder. If it is nil, a node cannot start the server.

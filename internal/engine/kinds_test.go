@@ -376,7 +376,7 @@ func TestAnEngineThatLoadsAModelIsNotAskedForItsRoutesAgain(t *testing.T) {
 	}
 }
 
-func TestMLXHasLoadedTheModelOfItsLastAnswer(t *testing.T) {
+func TestMLXHasLoadedTheModelOfItsLastResponse(t *testing.T) {
 	at := newBox(t, anMLX)
 	e := added(t, Config{URL: at.URL}, Deps{})
 	probedStatus(t, e)

@@ -65,7 +65,7 @@ func (e *Engine) checkLoading(ctx context.Context) error {
 	case status == http.StatusServiceUnavailable:
 		return errLoading
 	case status != http.StatusOK:
-		return wrongAnswer(ErrNoEngine, "query the engine's /health: status %d, no %s at %s", status, e.kind().name, e.Where())
+		return wrongResponse(ErrNoEngine, "query the engine's /health: status %d, no %s at %s", status, e.kind().name, e.Where())
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// Answer says how the engine served one prompt.
-type Answer struct {
+// Response says how the engine served one prompt.
+type Response struct {
 	Model string // by its CanonicalModel
 	// Error is what the engine said about a failure of its own; "" if it answered. Errors in the request do not count.
 	Error  string
@@ -22,28 +22,28 @@ type Answer struct {
 	// Tokens were written in Took, as far as that is known; else both are 0.
 	Tokens int
 	Took   time.Duration
-	// Together is the mean number of answers that the engine was writing during this one, at least 1.
+	// Together is the mean number of responses that the engine was writing during this one, at least 1.
 	Together float64
 	// Tuned says that the request had options that move the model, such as num_gpu. It has begun, and nothing else is known.
 	Tuned bool
 }
 
-// measuredBody is the body of an answer. It keeps the end of the answer, where an engine reports its times and errors.
+// measuredBody is the body of a response. It keeps the end of the response, where an engine reports its times and errors.
 type measuredBody struct {
 	io.ReadCloser
-	engine *Engine
-	prompt *cluster.Request
-	answer Answer
-	failed bool // by its status
-	began  time.Time
-	shared float64 // of writers, when the answer began
-	end    [endSize]byte
-	n      int // bytes in end, at its right side
-	events events
-	report sync.Once
+	engine   *Engine
+	prompt   *cluster.Request
+	response Response
+	failed   bool // by its status
+	began    time.Time
+	shared   float64 // of writers, when the response began
+	end      [endSize]byte
+	n        int // bytes in end, at its right side
+	events   events
+	report   sync.Once
 }
 
-// events are the server-sent events of an answer. An engine sends about one for each token, and may not tell the times itself.
+// events are the server-sent events of a response. An engine sends about one for each token, and may not tell the times itself.
 type events struct {
 	n       int
 	last    time.Time     // when the last Read returned
@@ -76,7 +76,7 @@ func (e *events) speed() (tokens int, took time.Duration) {
 
 const endSize = 768
 
-// measure reports the answer to Deps.Answered when it has ended. length is that of the request's body.
+// measure reports the response to Deps.Answered when it has ended. length is that of the request's body.
 func (e *Engine) measure(prompt *cluster.Request, length int64, resp *http.Response) {
 	model := prompt.Key()
 	status := resp.StatusCode
@@ -85,11 +85,11 @@ func (e *Engine) measure(prompt *cluster.Request, length int64, resp *http.Respo
 		return
 	}
 	if prompt.Runner != 0 {
-		e.deps.Answered(Answer{Model: model, Tuned: true})
+		e.deps.Answered(Response{Model: model, Tuned: true})
 	}
 	now := time.Now()
 	resp.Body = &measuredBody{
-		ReadCloser: resp.Body, engine: e, answer: Answer{Model: model, Prompt: int(length / dialect.BytesPerToken)}, failed: resp.StatusCode != http.StatusOK, began: now, shared: e.writers.change(1, now), prompt: prompt,
+		ReadCloser: resp.Body, engine: e, response: Response{Model: model, Prompt: int(length / dialect.BytesPerToken)}, failed: resp.StatusCode != http.StatusOK, began: now, shared: e.writers.change(1, now), prompt: prompt,
 	}
 }
 
@@ -122,7 +122,7 @@ func (b *measuredBody) keep(data []byte) {
 
 func (b *measuredBody) ended() {
 	now := time.Now()
-	a, shared, took := &b.answer, b.engine.writers.change(-1, now)-b.shared, now.Sub(b.began).Seconds()
+	a, shared, took := &b.response, b.engine.writers.change(-1, now)-b.shared, now.Sub(b.began).Seconds()
 	a.Together = 1
 	if took > 0 {
 		a.Together = max(1, shared/took)
@@ -137,7 +137,7 @@ func (b *measuredBody) ended() {
 	case a.Error == "" && b.failed:
 		a.Error = "the engine gave no error message"
 	case a.Error == "" && b.n == 0, bytes.Contains(end, []byte(`"model":""`)):
-		return // the client left before the answer began; or the engine broke it off without a reason, which may be the model's repetitions
+		return // the client left before the response began; or the engine broke it off without a reason, which may be the model's repetitions
 	}
 	if own := dialect.FindTimings(end); own.Output > 0 {
 		a.Prompt, a.Tokens, a.Took = own.Prompt, own.Output, own.Eval
@@ -147,7 +147,7 @@ func (b *measuredBody) ended() {
 	b.engine.deps.Answered(*a)
 }
 
-// errorIn returns the text of the error with which an answer ends, or "".
+// errorIn returns the text of the error with which a response ends, or "".
 func errorIn(end []byte) string {
 	end = bytes.TrimSpace(end)
 	last := bytes.TrimPrefix(end[bytes.LastIndexByte(end, '\n')+1:], []byte("data: "))
@@ -161,15 +161,15 @@ func errorIn(end []byte) string {
 	return e.String()
 }
 
-// writers counts the answers that the engine writes at the same time.
+// writers counts the responses that the engine writes at the same time.
 type writers struct {
 	mu      sync.Mutex
 	now     int
-	seconds float64 // the sum of the seconds of all answers
+	seconds float64 // the sum of the seconds of all responses
 	at      time.Time
 }
 
-// change adds to the number of answers, and returns the seconds so far.
+// change adds to the number of responses, and returns the seconds so far.
 func (w *writers) change(by int, now time.Time) float64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -20,30 +20,30 @@ var lastRecord = `{"model":"m","response":"","done":true,"done_reason":"stop","c
 const word = `{"model":"m","response":" \"eval_count\":9 {\"error\":\"x\"}","done":false}` + "\n"
 
 // measured returns what an Engine tells about answers.
-func measured(t testing.TB) (e *Engine, told *[]Answer) {
+func measured(t testing.TB) (e *Engine, told *[]Response) {
 	t.Helper()
-	told = &[]Answer{}
-	e, err := New(Config{}, Deps{Answered: func(a Answer) { *told = append(*told, a) }})
+	told = &[]Response{}
+	e, err := New(Config{}, Deps{Answered: func(a Response) { *told = append(*told, a) }})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return e, told
 }
 
-func TestAnAnswerTellsHowFastTheEngineIsAndWhatFailed(t *testing.T) {
+func TestAResponseTellsHowFastTheEngineIsAndWhatFailed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		status int
 		body   string
-		want   []Answer
+		want   []Response
 	}{
-		"an Ollama's stream": {200, strings.Repeat(word, 9) + lastRecord, []Answer{{Model: "m:latest", Prompt: 300, Tokens: 64, Took: 2 * time.Second, Together: 1}}},
+		"an Ollama's stream": {200, strings.Repeat(word, 9) + lastRecord, []Response{{Model: "m:latest", Prompt: 300, Tokens: 64, Took: 2 * time.Second, Together: 1}}},
 		"a chat of a llama-server": {200, "data: {\"choices\":[],\"timings\":{\"cache_n\":100,\"prompt_n\":20,\"prompt_ms\":9.5,\"predicted_n\":50,\"predicted_ms\":1000.5}}\n\ndata: [DONE]\n\n",
-			[]Answer{{Model: "m:latest", Prompt: 120, Tokens: 50, Took: 1000500 * time.Microsecond, Together: 1}}},
-		"an answer without times":     {200, `{"embeddings":[[0.1]]}`, []Answer{{Model: "m:latest", Together: 1}}},
-		"an error instead":            {500, `{"error":"unable to load model"}`, []Answer{{Model: "m:latest", Error: "unable to load model", Together: 1}}},
-		"an error without a reason":   {500, "", []Answer{{Model: "m:latest", Error: "the engine gave no error message", Together: 1}}},
-		"an error in the middle":      {200, word + `{"error":"llama runner process has terminated"}` + "\n", []Answer{{Model: "m:latest", Error: "llama runner process has terminated", Together: 1}}},
-		"an error on a /v1 route":     {200, "data: {}\n\ndata: {\"error\":{\"message\":\"out of memory\"}}\n\n", []Answer{{Model: "m:latest", Error: "out of memory", Together: 1}}},
+			[]Response{{Model: "m:latest", Prompt: 120, Tokens: 50, Took: 1000500 * time.Microsecond, Together: 1}}},
+		"an answer without times":     {200, `{"embeddings":[[0.1]]}`, []Response{{Model: "m:latest", Together: 1}}},
+		"an error instead":            {500, `{"error":"unable to load model"}`, []Response{{Model: "m:latest", Error: "unable to load model", Together: 1}}},
+		"an error without a reason":   {500, "", []Response{{Model: "m:latest", Error: "the engine gave no error message", Together: 1}}},
+		"an error in the middle":      {200, word + `{"error":"llama runner process has terminated"}` + "\n", []Response{{Model: "m:latest", Error: "llama runner process has terminated", Together: 1}}},
+		"an error on a /v1 route":     {200, "data: {}\n\ndata: {\"error\":{\"message\":\"out of memory\"}}\n\n", []Response{{Model: "m:latest", Error: "out of memory", Together: 1}}},
 		"a stream that just ends":     {200, "data: {}\n\ndata: {\"choices\":[],\"model\":\"\"}\n\n", nil},
 		"a request with a mistake":    {400, `{"error":"invalid format"}`, nil},
 		"an engine with a full queue": {503, `{"error":"server busy"}`, nil},
@@ -65,7 +65,7 @@ func TestAnAnswerTellsHowFastTheEngineIsAndWhatFailed(t *testing.T) {
 	}
 }
 
-func TestAnswersThatTheEngineWritesTogetherAreCounted(t *testing.T) {
+func TestResponsesThatTheEngineWritesTogetherAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, told := measured(t)
 		begin := func() io.Closer {
@@ -103,11 +103,11 @@ func TestEventsTellTheSpeedIfTheEngineDoesNot(t *testing.T) {
 	for name, tc := range map[string]struct {
 		pauses []time.Duration
 		client time.Duration // how long it takes for each event
-		want   Answer
+		want   Response
 	}{
-		"a steady stream":        {pauses: steady, want: Answer{Model: "m:latest", Prompt: 100, Tokens: 50, Took: 5 * time.Second, Together: 1}},
-		"a tool call in silence": {pauses: append(slices.Clone(steady), 10*time.Second), want: Answer{Model: "m:latest", Prompt: 100, Together: 1}},
-		"a slow client":          {pauses: steady, client: time.Second, want: Answer{Model: "m:latest", Prompt: 100, Together: 1}},
+		"a steady stream":        {pauses: steady, want: Response{Model: "m:latest", Prompt: 100, Tokens: 50, Took: 5 * time.Second, Together: 1}},
+		"a tool call in silence": {pauses: append(slices.Clone(steady), 10*time.Second), want: Response{Model: "m:latest", Prompt: 100, Together: 1}},
+		"a slow client":          {pauses: steady, client: time.Second, want: Response{Model: "m:latest", Prompt: 100, Together: 1}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			e, told := measured(t)
@@ -123,7 +123,7 @@ func TestEventsTellTheSpeedIfTheEngineDoesNot(t *testing.T) {
 	}
 }
 
-// BenchmarkMeasure measures what an answer of 64 tokens costs more because it is measured.
+// BenchmarkMeasure measures what a response of 64 tokens costs more because it is measured.
 func BenchmarkMeasure(b *testing.B) {
 	e, told := measured(b)
 	piece := []byte(word)
@@ -146,10 +146,10 @@ func TestOptionsOfARequestAreNoFaultOfTheEngine(t *testing.T) {
 	const failure = `{"error":"model requires more system memory (90 GiB) than is available"}`
 	for name, tc := range map[string]struct {
 		prompt cluster.Request
-		want   []Answer
+		want   []Response
 	}{
 		"a giant context": {cluster.Request{Model: "m", NumCtx: 1 << 20}, nil},
-		"no card":         {cluster.Request{Model: "m", Runner: 1}, []Answer{{Model: "m:latest", Tuned: true}}},
+		"no card":         {cluster.Request{Model: "m", Runner: 1}, []Response{{Model: "m:latest", Tuned: true}}},
 	} {
 		e, told := measured(t)
 		resp := &http.Response{StatusCode: 500, Body: io.NopCloser(strings.NewReader(failure))}

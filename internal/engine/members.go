@@ -14,7 +14,7 @@ import (
 // OthersFolder is the folder of the data directory in which each engine beside the main one has its Deps.DataDir.
 const OthersFolder = "engines"
 
-// removedEvery is how often a removed engine is asked whether its answers have ended.
+// removedEvery is how often a removed engine is asked whether its responses have ended.
 const removedEvery = 250 * time.Millisecond
 
 // members are the engines of a Set beside the main one. The value is immutable.
@@ -124,7 +124,7 @@ func (s *Set) runMembers(ctx context.Context) {
 	}
 }
 
-// runMember runs an engine until ctx ends, or until it is removed and its answers have ended.
+// runMember runs an engine until ctx ends, or until it is removed and its responses have ended.
 func (s *Set) runMember(ctx context.Context, m *member) {
 	defer close(m.ended)
 	if m.after != nil {

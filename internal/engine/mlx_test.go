@@ -41,7 +41,7 @@ func TestATemplateErrorOfMLXIsNoMissingModel(t *testing.T) {
 		out := translatedFor(t, k, dialect.ChatRoute, chatRoute, `"messages":[{"role":"user","content":"hi"}]`)
 		resp := &http.Response{StatusCode: http.StatusNotFound, Header: http.Header{}}
 		resp.Body = io.NopCloser(strings.NewReader(`{"error": "` + message + `"}`))
-		if err := out.Answer(resp, time.Now()); err != nil {
+		if err := out.TranslateResponse(resp, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if body, _ := io.ReadAll(resp.Body); resp.StatusCode != want || !strings.Contains(string(body), message) {

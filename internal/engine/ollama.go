@@ -49,23 +49,23 @@ func hasTag(model gjson.Result) bool { return strings.Contains(model.Get("id").S
 
 // probeOllama asks an Ollama for its version, its models and the loaded ones.
 func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
-	var now answers
+	var now probeResponses
 	var err error
 	if now.ps, err = e.get(ctx, "/api/ps"); err != nil {
-		if timedOut(err) && e.answersAtOnce(ctx) {
+		if timedOut(err) && e.responsesAtOnce(ctx) {
 			return nil, nil // an Ollama does not answer /api/ps while it loads a model with MLX
 		}
 		return nil, err
 	}
 	restarts := e.restarts.Load()
 	if restarts != e.Status().Engine.Restarts {
-		e.lastAnswers = answers{}
+		e.lastResponses = probeResponses{}
 	}
-	if !full && bytes.Equal(now.ps, e.lastAnswers.ps) {
+	if !full && bytes.Equal(now.ps, e.lastResponses.ps) {
 		return nil, nil
 	}
 	if next := e.withNewExpiries(now.ps); next != nil && !full {
-		e.lastAnswers.ps = now.ps
+		e.lastResponses.ps = now.ps
 		return next, nil
 	}
 	if now.version, err = e.get(ctx, "/api/version"); err != nil {
@@ -73,20 +73,20 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	}
 	version := plaintext.Cut(gjson.GetBytes(now.version, "version").String(), maxVersion)
 	if version == "" {
-		return nil, wrongAnswer(ErrNoEngine, "read engine version: no Ollama at %s", e.Where())
+		return nil, wrongResponse(ErrNoEngine, "read engine version: no Ollama at %s", e.Where())
 	}
 	if now.tags, err = e.get(ctx, "/api/tags"); err != nil {
 		return nil, err
 	}
-	if bytes.Equal(now.version, e.lastAnswers.version) && bytes.Equal(now.tags, e.lastAnswers.tags) && bytes.Equal(now.ps, e.lastAnswers.ps) {
+	if bytes.Equal(now.version, e.lastResponses.version) && bytes.Equal(now.tags, e.lastResponses.tags) && bytes.Equal(now.ps, e.lastResponses.ps) {
 		return nil, nil
 	}
 	list, err := e.get(ctx, "/v1/models")
 	if err != nil {
 		return nil, err
 	}
-	now.routes, now.allRoutes = e.lastAnswers.routes, e.lastAnswers.allRoutes
-	if !now.allRoutes || !bytes.Equal(now.version, e.lastAnswers.version) {
+	now.routes, now.allRoutes = e.lastResponses.routes, e.lastResponses.allRoutes
+	if !now.allRoutes || !bytes.Equal(now.version, e.lastResponses.version) {
 		now.routes, now.allRoutes = e.extraRoutes(ctx, version)
 	}
 	next := &Status{Engine: e.kind().ready(), Models: e.ollamaModels(now.tags, list), Loaded: e.ollamaLoaded(now.ps)}
@@ -95,7 +95,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	if !e.addShown(ctx, next.Models, next.Loaded) {
 		now.tags = nil // so that the next full probe asks for the rest
 	}
-	e.lastAnswers = now
+	e.lastResponses = now
 	return next, nil
 }
 
@@ -119,12 +119,12 @@ func (e *Engine) extraRoutes(ctx context.Context, version string) (have []string
 	return have, ctx.Err() == nil
 }
 
-// withNewExpiries returns the Status with a new /api/ps, if the same models are loaded as before; else nil. Each answer moves an expiry,
+// withNewExpiries returns the Status with a new /api/ps, if the same models are loaded as before; else nil. Each response moves an expiry,
 // and that is no reason to read all lists again.
 func (e *Engine) withNewExpiries(ps []byte) *Status {
 	next, loaded := *e.Status(), e.ollamaLoaded(ps)
 	same := slices.EqualFunc(next.Loaded, loaded, func(a, b cluster.Loaded) bool { return a.Name == b.Name && a.Digest == b.Digest })
-	if !same || e.lastAnswers.ps == nil || next.Engine.Condition != cluster.EngineReady {
+	if !same || e.lastResponses.ps == nil || next.Engine.Condition != cluster.EngineReady {
 		return nil
 	}
 	e.addBlobs(loaded)
@@ -172,8 +172,8 @@ func (e *Engine) ollamaLoaded(ps []byte) []cluster.Loaded {
 	return loaded
 }
 
-// answersAtOnce reports whether an Ollama answers a request that does not need its scheduler.
-func (e *Engine) answersAtOnce(ctx context.Context) bool {
+// responsesAtOnce reports whether an Ollama answers a request that does not need its scheduler.
+func (e *Engine) responsesAtOnce(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_, err := e.get(ctx, "/api/version")

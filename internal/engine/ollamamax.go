@@ -39,8 +39,8 @@ func (e *Engine) probeCluster(ctx context.Context, _ bool) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	now := answers{tags: slices.Concat(tags, list)}
-	if bytes.Equal(now.tags, e.lastAnswers.tags) {
+	now := probeResponses{tags: slices.Concat(tags, list)}
+	if bytes.Equal(now.tags, e.lastResponses.tags) {
 		return nil, nil
 	}
 	next := &Status{Engine: e.kind().ready(), Models: e.ollamaModels(tags, list), Loaded: []cluster.Loaded{}}
@@ -57,7 +57,7 @@ func (e *Engine) probeCluster(ctx context.Context, _ bool) (*Status, error) {
 			next.Models[i].V1 = json.RawMessage(m.Raw)
 		}
 	}
-	e.lastAnswers = now
+	e.lastResponses = now
 	return next, nil
 }
 
@@ -81,7 +81,7 @@ func (e *Engine) checkNode(header http.Header) error {
 	case e.deps.OtherCluster == nil:
 		advice := e.either("set --engine-url to the engine itself", "use the URL of the engine itself, or add another cluster as a fallback provider with --fallback")
 		name = plaintext.Line(plaintext.Cut(name, 100))
-		return wrongAnswer(ErrOllamaMax, "%s is an OllamaMax node (%s), not an engine: %s", e.Where(), name, advice)
+		return wrongResponse(ErrOllamaMax, "%s is an OllamaMax node (%s), not an engine: %s", e.Where(), name, advice)
 	case e.recognized && !e.kind().isCluster:
 		return errChanged
 	}

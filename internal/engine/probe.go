@@ -45,12 +45,12 @@ type probeError struct {
 func (p *probeError) Error() string { return p.text }
 func (p *probeError) Unwrap() error { return p.is }
 
-func wrongAnswer(is error, format string, args ...any) *probeError {
+func wrongResponse(is error, format string, args ...any) *probeError {
 	return &probeError{is: is, text: fmt.Sprintf(format, args...)}
 }
 
-// answers are the engine's responses to the last probe. While they stay the same, Status does too.
-type answers struct {
+// probeResponses are the engine's responses to the last probe. While they stay the same, Status does too.
+type probeResponses struct {
 	version, tags, ps []byte
 	listed            []listedModel // instead of them, by an engine that is no Ollama; sorted; nil: not known
 	routes            []string
@@ -90,7 +90,7 @@ func (e *Engine) probeKind(ctx context.Context, full bool) (*Status, error) {
 }
 
 // forget makes the next probe ask for everything, because another server may answer it.
-func (e *Engine) forget() { e.lastAnswers, e.recognized = answers{}, false }
+func (e *Engine) forget() { e.lastResponses, e.recognized = probeResponses{}, false }
 
 // get returns the body of a route that must answer 200 with JSON.
 func (e *Engine) get(ctx context.Context, path string) ([]byte, error) {
@@ -132,34 +132,34 @@ func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, e
 	if err := e.checkNode(resp.Header); err != nil {
 		return nil, nil, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
-	if err := e.checkAnswer(resp.StatusCode, body); errors.Is(err, errLoading) {
+	if err := e.checkResponse(resp.StatusCode, body); errors.Is(err, errLoading) {
 		return nil, nil, err
 	} else if err != nil {
 		return nil, nil, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
-	e.noteAnswer()
+	e.noteResponse()
 	return body, resp.Header, nil
 }
 
-// checkAnswer returns an error unless the response to a probe has the status 200, and JSON that is no error.
-func (e *Engine) checkAnswer(status int, body []byte) error {
+// checkResponse returns an error unless the response to a probe has the status 200, and JSON that is no error.
+func (e *Engine) checkResponse(status int, body []byte) error {
 	valid, said := json.Valid(body), gjson.GetBytes(body, "error")
 	isError := valid && said.Type != gjson.Null && said.Type != gjson.False && said.String() != ""
 	var wrong *probeError
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		setting := e.either("engine.api_key", "--api-key or api_key")
-		wrong = wrongAnswer(ErrKeyRefused, "status %d: set %s to the API key that %s requires", status, setting, e.Where())
+		wrong = wrongResponse(ErrKeyRefused, "status %d: set %s to the API key that %s requires", status, setting, e.Where())
 		if e.cfg.APIKey != "" {
-			wrong = wrongAnswer(ErrKeyRefused, "status %d: %s rejected the API key that it was given: check %s", status, e.Where(), setting)
+			wrong = wrongResponse(ErrKeyRefused, "status %d: %s rejected the API key that it was given: check %s", status, e.Where(), setting)
 		}
 	case saysLoading(status, body):
 		return errLoading
 	case status != http.StatusOK, !valid:
-		wrong = wrongAnswer(ErrNoEngine, "status %d, no %s at %s", status, e.named.name, e.Where())
+		wrong = wrongResponse(ErrNoEngine, "status %d, no %s at %s", status, e.named.name, e.Where())
 	case isError:
 		text := e.withoutSecrets(cmp.Or(said.Get("message").Str, said.String()))
-		wrong = wrongAnswer(ErrNoEngine, "%s returned an error with status 200: %s", e.Where(), plaintext.Line(plaintext.Cut(text, 300)))
+		wrong = wrongResponse(ErrNoEngine, "%s returned an error with status 200: %s", e.Where(), plaintext.Line(plaintext.Cut(text, 300)))
 	default:
 		return nil
 	}

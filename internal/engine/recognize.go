@@ -93,5 +93,5 @@ func (e *Engine) list(ctx context.Context) (listing, error) {
 	if data.Type == gjson.Null && gjson.GetBytes(body, "object").Str == "list" { // an Ollama without models
 		return listing{header: header}, nil
 	}
-	return listing{}, wrongAnswer(ErrNoEngine, "read the engine's /v1/models: no %s at %s", e.named.name, e.Where())
+	return listing{}, wrongResponse(ErrNoEngine, "read the engine's /v1/models: no %s at %s", e.named.name, e.Where())
 }

@@ -87,7 +87,7 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 }
 
 // Restart restarts a supervised engine and returns when it answers. It waits until the engine is idle, unless the engine is frozen. The caller
-// may not have heard yet that a frozen engine answers again: then Restart returns an error, and ends no answer.
+// may not have heard yet that a frozen engine answers again: then Restart returns an error, and ends no response.
 func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 	if e.cfg.Command == "" {
 		return errors.New("the engine was not started by this node")

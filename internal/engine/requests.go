@@ -86,7 +86,7 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 			delete(resp.Header, key)
 		}
 	}
-	e.noteAnswer()
+	e.noteResponse()
 	body.ReadCloser, resp.Body = resp.Body, body
 	return resp, nil
 }
@@ -106,7 +106,7 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	e.awaited.Add(-b.awaits)
 	if n > 0 {
 		e.pieces.Add(1)
-		e.noteAnswer()
+		e.noteResponse()
 	}
 	return n, err
 }

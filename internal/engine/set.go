@@ -50,7 +50,7 @@ func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 }
 
 // Configure puts the settings' engines into effect. ValidateOthers must have accepted them. An engine whose entry has
-// changed or gone ends its running answers.
+// changed or gone ends its running responses.
 func (s *Set) Configure(listed []Other) {
 	s.mu.Lock()
 	s.listed = listed
@@ -132,7 +132,7 @@ func (s *Set) UsedDirectly(ctx context.Context) (bool, error) {
 	return used, err
 }
 
-// Idle reports whether no engine serves a client's request. An engine on another box counts too: its answers pass through this node.
+// Idle reports whether no engine serves a client's request. An engine on another box counts too: its responses pass through this node.
 func (s *Set) Idle() bool {
 	serves := func(m *member) bool { return !m.Idle() }
 	return s.main.Idle() && s.split.Idle() && !slices.ContainsFunc(s.members.Load().all, serves)

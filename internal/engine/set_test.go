@@ -21,7 +21,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// openAIServer serves one model. It asks for a key unless that is "". An answer stays open until its client closes it.
+// openAIServer serves one model. It asks for a key unless that is "". A response stays open until its client closes it.
 func openAIServer(t *testing.T, key string) string {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -125,7 +125,7 @@ func TestANodeTakesOnlySoManyEngines(t *testing.T) {
 	}
 }
 
-func TestARemovedEngineEndsItsAnswers(t *testing.T) {
+func TestARemovedEngineEndsItsResponses(t *testing.T) {
 	s, _ := openSet(t, t.TempDir())
 	if _, err := s.Add(t.Context(), Other{Name: "x", URL: openAIServer(t, "")}); err != nil {
 		t.Fatal(err)

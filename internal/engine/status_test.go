@@ -140,7 +140,7 @@ func TestAnEngineThatAnswersNothingIsSilentUntilItsFirstAnswer(t *testing.T) {
 		time.Sleep(time.Hour / 2)
 		expect(t, e, "after half an hour", cluster.EngineSilent)
 		o.set(0, false)
-		time.Sleep(8 * time.Second) // the current probe still gets no answer
+		time.Sleep(8 * time.Second) // the current probe still gets no response
 		expect(t, e, "when it answers again", cluster.EngineReady)
 	})
 }

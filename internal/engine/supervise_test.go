@@ -33,7 +33,7 @@ func TestReportsKeepAnEnginesStartErrorsWithoutItsEnvironment(t *testing.T) {
 	defer debug.SetCrashOutput(nil, debug.CrashOptions{}) // closes the crash file
 	e.deps.Log, e.cfg.Env = log, map[string]string{"HF_TOKEN": "private-token"}
 	post := func() { _, _ = e.statusOf(t.Context(), http.MethodPost, chatRoute) }
-	for _, use := range []func(){post, e.noteAnswer, post} {
+	for _, use := range []func(){post, e.noteResponse, post} {
 		output := e.beginOutput(t.Context())
 		output("Error: private-token: not a directory", false)
 		use()

@@ -40,9 +40,9 @@ func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
 			return nil, err
 		}
 	}
-	now := answers{listed: slices.Clone(models), routes: e.lastAnswers.routes}
+	now := probeResponses{listed: slices.Clone(models), routes: e.lastResponses.routes}
 	slices.SortFunc(now.listed, func(a, b listedModel) int { return strings.Compare(a.id, b.id) })
-	switch last := e.lastAnswers.listed; {
+	switch last := e.lastResponses.listed; {
 	case last == nil:
 		if now.routes, err = e.routes(ctx); err != nil {
 			return nil, err
@@ -68,7 +68,7 @@ func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
 			return nil, err
 		}
 	}
-	e.lastAnswers = now
+	e.lastResponses = now
 	return next, nil
 }
 

@@ -27,27 +27,27 @@ type llama struct {
 func (l *llama) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	l.asked++
 	w.Header().Set("Access-Control-Allow-Origin", "")
-	answer := func(status int, body string) {
+	response := func(status int, body string) {
 		w.WriteHeader(status)
 		fmt.Fprint(w, body)
 	}
 	switch path := r.URL.Path; {
 	case l.key != "" && r.Header.Get("Authorization") != "Bearer "+l.key:
-		answer(401, `{"error":{"message":"Invalid API Key"}}`)
+		response(401, `{"error":{"message":"Invalid API Key"}}`)
 	case l.loading:
-		answer(503, `{"error":{"message":"Loading model","type":"unavailable_error","code":503}}`)
+		response(503, `{"error":{"message":"Loading model","type":"unavailable_error","code":503}}`)
 	case path == "/health":
-		answer(200, `{"status":"ok"}`)
+		response(200, `{"status":"ok"}`)
 	case path == "/props":
-		answer(200, `{"default_generation_settings":{"n_ctx":1024},"total_slots":2,"build_info":"b11669-Debian"}`)
+		response(200, `{"default_generation_settings":{"n_ctx":1024},"total_slots":2,"build_info":"b11669-Debian"}`)
 	case path == "/v1/models":
-		answer(200, fmt.Sprintf(`{"object":"list","data":[{"id":"noise","created":%d,"meta":{"n_ctx":1024,"n_ctx_train":4096,"size":11021312}},{"id":"big","created":%[1]d,"status":{"value":"unloaded"}}]}`, l.asked))
+		response(200, fmt.Sprintf(`{"object":"list","data":[{"id":"noise","created":%d,"meta":{"n_ctx":1024,"n_ctx_train":4096,"size":11021312}},{"id":"big","created":%[1]d,"status":{"value":"unloaded"}}]}`, l.asked))
 	case path == "/v1/chat/completions", path == "/v1/messages":
-		answer(400, `{"error":{"code":400,"message":"parse error"}}`)
+		response(400, `{"error":{"code":400,"message":"parse error"}}`)
 	case path == "/v1/embeddings":
-		answer(501, `{"error":{"code":501,"message":"This server does not support embeddings."}}`)
+		response(501, `{"error":{"code":501,"message":"This server does not support embeddings."}}`)
 	default:
-		answer(404, `{"error":{"message":"File Not Found","type":"not_found_error","code":404}}`)
+		response(404, `{"error":{"message":"File Not Found","type":"not_found_error","code":404}}`)
 	}
 }
 

@@ -23,11 +23,11 @@ import (
 // house is a Guard with the fallback provider "office", for which answer speaks.
 type house struct {
 	*Guard
-	t       *testing.T
-	engine  cluster.Engine
-	answer  func(*http.Request) (*http.Response, error)
-	sent    atomic.Int64
-	crashed atomic.Bool
+	t        *testing.T
+	engine   cluster.Engine
+	response func(*http.Request) (*http.Response, error)
+	sent     atomic.Int64
+	crashed  atomic.Bool
 }
 
 func (h *house) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -35,7 +35,7 @@ func (h *house) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("the node has crashed")
 	}
 	h.sent.Add(1)
-	return h.answer(r)
+	return h.response(r)
 }
 
 var routes = []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/api/chat", "/api/generate"}
@@ -132,7 +132,7 @@ func drips(record string, pause time.Duration) func(*http.Request) (*http.Respon
 func TestNothingOfTheClientLeavesButItsBody(t *testing.T) {
 	h := newHouse(t, tempFile(t), 1e6)
 	var got *http.Request
-	h.answer = func(r *http.Request) (*http.Response, error) {
+	h.response = func(r *http.Request) (*http.Response, error) {
 		got = r
 		return responds(200, token+done, "Set-Cookie", "a=b", "X-Ratelimit-Remaining", "0", "X-Ollamamax-Refused", "no")(r)
 	}
@@ -165,14 +165,14 @@ func TestOnlyMarkedPromptsLeave(t *testing.T) {
 	}
 }
 
-func TestWhatAnAnswerCounts(t *testing.T) {
+func TestWhatAResponseCounts(t *testing.T) {
 	forty := strings.Repeat(token, 40)
 	whole := `{"choices":[{"message":{"content":"` + strings.Repeat("abc ", 40) + `"}}]`
 	for _, tc := range []struct {
-		name   string
-		answer func(*http.Request) (*http.Response, error)
-		tokens int64
-		cause  cluster.Cause
+		name     string
+		response func(*http.Request) (*http.Response, error)
+		tokens   int64
+		cause    cluster.Cause
 	}{
 		{"its usage", responds(200, forty+usage(120, 300)+done), 420, ""},
 		{"a stream without usage", responds(200, forty+done), 140, ""},
@@ -189,7 +189,7 @@ func TestWhatAnAnswerCounts(t *testing.T) {
 		file := tempFile(t)
 		synctest.Test(t, func(t *testing.T) {
 			h := newHouse(t, file, 1e6)
-			h.answer = tc.answer
+			h.response = tc.response
 			_, _, _ = h.ask(h.prompt(0))
 			if got := h.state(); got.UsedTokens != tc.tokens || got.Cause != tc.cause || got.Closed {
 				t.Errorf("%s: %+v, want %d tokens", tc.name, got, tc.tokens)
@@ -203,7 +203,7 @@ func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHouse(t, file, 1500)
 		go h.Run(t.Context())
-		h.answer = drips(token, time.Millisecond)
+		h.response = drips(token, time.Millisecond)
 		resp, err := h.Guard.RoundTrip(h.prompt(0))
 		if err != nil {
 			t.Fatal(err)
@@ -211,8 +211,8 @@ func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 		for range 60 {
 			_, _ = resp.Body.Read(make([]byte, 200))
 		}
-		after := newHouse(t, file, 1500) // the answer has not ended
-		after.answer = responds(200, token+done)
+		after := newHouse(t, file, 1500) // the response has not ended
+		after.response = responds(200, token+done)
 		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrFallbackRefused) || !strings.Contains(err.Error(), "daily quota of 1500 tokens") {
 			t.Errorf("after a crash: %v", err)
 		}
@@ -228,12 +228,12 @@ func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 	})
 }
 
-func TestManyEndlessAnswersOverrunTheLimitByLittle(t *testing.T) {
+func TestManyEndlessResponsesOverrunTheLimitByLittle(t *testing.T) {
 	file := tempFile(t)
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 2000
 		h := newHouse(t, file, limit)
-		h.answer = drips(token, time.Millisecond)
+		h.response = drips(token, time.Millisecond)
 		ended, running := make(chan error), 0
 		for range 500 {
 			resp, err := h.Guard.RoundTrip(h.prompt(100))
@@ -280,12 +280,12 @@ func TestAFallbackProviderThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) 
 		file := tempFile(t)
 		synctest.Test(t, func(t *testing.T) {
 			h := newHouse(t, file, 1e6)
-			h.answer = responds(tc.code, `{"error":"wrong key sk-123"}`, "Retry-After", "20", "WWW-Authenticate", "Bearer")
+			h.response = responds(tc.code, `{"error":"wrong key sk-123"}`, "Retry-After", "20", "WWW-Authenticate", "Bearer")
 			resp, text, _ := h.ask(h.prompt(0))
 			if resp.StatusCode != tc.status || !strings.Contains(text, "the fallback provider office") || strings.Contains(text, "sk-123") {
 				t.Errorf("%d becomes %d %s", tc.code, resp.StatusCode, text)
 			}
-			h.answer = responds(200, token+done)
+			h.response = responds(200, token+done)
 			if _, _, err := h.ask(h.prompt(0)); !errors.Is(err, cluster.ErrFallbackRefused) || h.state().Cause != tc.cause {
 				t.Errorf("after %d: %v, %+v", tc.code, err, h.state())
 			}
@@ -308,7 +308,7 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 	mute := func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() }
 	for _, tc := range []struct {
 		name      string
-		answer    func(*http.Request) (*http.Response, error)
+		response  func(*http.Request) (*http.Response, error)
 		condition cluster.EngineCondition
 		after     time.Duration
 	}{
@@ -320,7 +320,7 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 		file := tempFile(t)
 		synctest.Test(t, func(t *testing.T) {
 			h, began := newHouse(t, file, 1e6), time.Now()
-			h.answer, h.engine.Condition = tc.answer, tc.condition
+			h.response, h.engine.Condition = tc.response, tc.condition
 			_, _, err := h.ask(h.prompt(0))
 			took := time.Since(began)
 			if err == nil || !strings.Contains(err.Error(), "office hangs") || took < tc.after || took > tc.after+time.Second {
@@ -335,7 +335,7 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHouse(t, file, 1e6)
 		go h.Run(t.Context())
-		h.answer = drips(token, 119*time.Second)
+		h.response = drips(token, 119*time.Second)
 		resp, _ := h.Guard.RoundTrip(h.prompt(0))
 		defer resp.Body.Close()
 		for range 5 {

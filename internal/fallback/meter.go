@@ -23,11 +23,11 @@ const (
 	// unseenTokens is how many tokens a fallback provider may count that nobody sees here: a file behind a URL, search results, an earlier
 	// response, hidden reasoning. It is about the largest context window.
 	unseenTokens = 1 << 20
-	// maxKept bounds one record of a stream, and the part of another answer that is searched for counts.
+	// maxKept bounds one record of a stream, and the part of another response that is searched for counts.
 	maxKept = 4 << 20
 )
 
-// meter counts the tokens of one request and its answer.
+// meter counts the tokens of one request and its response.
 type meter struct {
 	prompt    int64 // estimated
 	sent      int64 // bytes of the request
@@ -35,13 +35,13 @@ type meter struct {
 	free      bool  // no model has worked
 	form      dialect.Form
 	writes    bool             // the route generates text
-	tracker   *dialect.Tracker // nil if the answer is no stream
-	kept      []byte           // the beginning of the next record, or of the whole answer
+	tracker   *dialect.Tracker // nil if the response is no stream
+	kept      []byte           // the beginning of the next record, or of the whole response
 	received  int64            // bytes
 	text      int64            // bytes of text, thinking and tool calls
 	pieces    int64            // records with these
 	told      dialect.Usage
-	done      bool // the answer is complete
+	done      bool // the response is complete
 	truncated bool // it has ended at its limit of tokens
 }
 
@@ -117,7 +117,7 @@ func (m *meter) readRecord(rec []byte) (said bool) {
 	return e.Says()
 }
 
-// readWhole reads an answer of one body.
+// readWhole reads a response of one body.
 func (m *meter) readWhole() {
 	m.done = true
 	switch {
@@ -152,7 +152,7 @@ func textBytes(data []byte, keys ...string) (sum int64) {
 	return sum
 }
 
-// output estimates the tokens of the answer so far.
+// output estimates the tokens of the response so far.
 func (m *meter) output() int64 {
 	switch {
 	case !m.writes:

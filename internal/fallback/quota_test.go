@@ -27,7 +27,7 @@ import (
 // reads it. The request's "needs" is the number of tokens that a choice would take without a limit, and "takes" its seconds.
 type biller struct{ billed atomic.Int64 }
 
-func (b *biller) answer(r *http.Request) (*http.Response, error) {
+func (b *biller) billResponse(r *http.Request) (*http.Response, error) {
 	text, _ := io.ReadAll(r.Body)
 	asked, path := gjson.ParseBytes(text), r.URL.Path
 	output, truncated := asked.Get("needs").Int(), false
@@ -141,7 +141,7 @@ func (h *house) crash(file string) *house {
 		}
 	}
 	next := newHouse(h.t, file, h.engine.Fallback.DailyTokens)
-	next.answer = h.answer
+	next.response = h.response
 	h.crashed.Store(true)
 	return next
 }
@@ -154,7 +154,7 @@ func TestAProviderNeverBillsATenthMoreThanItsQuota(t *testing.T) {
 			r, provider := rand.New(rand.NewPCG(seed, 0)), &biller{}
 			quota := []int64{2000, 20_000, 200_000, 1e6}[seed%4]
 			h := newHouse(t, files[0], quota)
-			h.answer = provider.answer
+			h.response = provider.billResponse
 			var clients sync.WaitGroup
 			for wave := range 4 {
 				for range 1 + r.IntN(16) {
@@ -185,7 +185,7 @@ func TestAgentsRunSideBySideUnderAnOrdinaryQuota(t *testing.T) {
 			file := tempFile(t)
 			synctest.Test(t, func(t *testing.T) {
 				h, provider := newHouse(t, file, quota), &biller{}
-				h.answer = provider.answer
+				h.response = provider.billResponse
 				var agents sync.WaitGroup
 				for i := range 4 {
 					body := `{` + limit + `"stream":true,"needs":9000,"takes":30,"text":"` + strings.Repeat("word ", 6000) + `"}`
@@ -211,7 +211,7 @@ func TestAResponseThatTheQuotaTruncatesEndsWithAnError(t *testing.T) {
 	for _, path := range routes {
 		for _, stream := range []bool{false, true} {
 			h := newHouse(t, tempFile(t), 20_000)
-			h.answer = new(biller).answer
+			h.response = new(biller).billResponse
 			ask := func(needs int) (status int, all string) {
 				resp, text, err := h.ask(h.request(path, fmt.Sprintf(`{"stream":%t,"needs":%d}`, stream, needs)))
 				if err != nil && !strings.Contains(text, err.Error()) {
@@ -239,7 +239,7 @@ func TestAClientGetsTokenCountsOnlyIfItAsksForThem(t *testing.T) {
 		`{"include_usage":true}`:  withNull + usage(90, 5000) + done,
 	} {
 		h := newHouse(t, tempFile(t), 1e6)
-		h.answer = responds(200, withNull+usage(90, 5000)+done)
+		h.response = responds(200, withNull+usage(90, 5000)+done)
 		_, text, err := h.ask(h.request("/v1/chat/completions", `{"stream":true,"stream_options":`+options+"}"))
 		if err != nil || text != want || h.state().UsedTokens != 5090 {
 			t.Errorf("%s: %v, %d tokens: %q", options, err, h.state().UsedTokens, text)
@@ -250,7 +250,7 @@ func TestAClientGetsTokenCountsOnlyIfItAsksForThem(t *testing.T) {
 func TestHiddenReasoningCountsWhereverItIsReported(t *testing.T) {
 	for _, counts := range []string{`"completion_tokens":100000`, `"completion_tokens":2,"total_tokens":100090`} {
 		h := newHouse(t, tempFile(t), 1e6)
-		h.answer = responds(200, token+`data: {"choices":[],"usage":{"prompt_tokens":90,`+counts+"}}\n\n"+done)
+		h.response = responds(200, token+`data: {"choices":[],"usage":{"prompt_tokens":90,`+counts+"}}\n\n"+done)
 		if _, _, err := h.ask(h.prompt(0)); err != nil || h.state().UsedTokens != 100090 {
 			t.Errorf("%s: %v, %+v", counts, err, h.state())
 		}
@@ -266,7 +266,7 @@ func TestOnlyTheProvidersOwnCountsAreBilled(t *testing.T) {
 		{"the end of a stream", "/completion", `data: {"tokens_predicted":1}` + "\n\n" + `data: {"tokens_evaluated":90,"tokens_predicted":910}`},
 	} {
 		h := newHouse(t, tempFile(t), 1e6)
-		h.engine.Routes, h.answer = []string{tc.path}, responds(200, tc.response)
+		h.engine.Routes, h.response = []string{tc.path}, responds(200, tc.response)
 		_, _, err := h.ask(h.request(tc.path, `{"model":"m","prompt":"`+strings.Repeat("word ", 80)+`"}`))
 		if used := h.state().UsedTokens; err != nil || used != 1000 {
 			t.Errorf("%s: %v, %d tokens, want 1000", tc.name, err, used)
@@ -290,7 +290,7 @@ func TestWhatAProviderIsSent(t *testing.T) {
 		{1e5, "/api/generate", `{"images":["` + strings.Repeat("A", 1<<18) + `"]}`, `"],"options":{"num_predict":32768}}`},
 	} {
 		h, got := newHouse(t, tempFile(t), tc.quota), ""
-		h.answer = func(r *http.Request) (*http.Response, error) {
+		h.response = func(r *http.Request) (*http.Response, error) {
 			text, _ := io.ReadAll(r.Body)
 			got = string(text)
 			return responds(200, "{}")(r)
@@ -303,7 +303,7 @@ func TestWhatAProviderIsSent(t *testing.T) {
 
 func TestAProviderThatRefusesWhatWasAddedIsAskedAgain(t *testing.T) {
 	h := newHouse(t, tempFile(t), 200_000)
-	h.answer = func(r *http.Request) (*http.Response, error) {
+	h.response = func(r *http.Request) (*http.Response, error) {
 		text, _ := io.ReadAll(r.Body)
 		refusal := ""
 		switch asked := gjson.ParseBytes(text); {
@@ -329,7 +329,7 @@ func TestAProviderThatRefusesWhatWasAddedIsAskedAgain(t *testing.T) {
 func TestTokensBeyondTheReservationCount(t *testing.T) {
 	for _, counts := range [][2]int{{300_000, 50}, {90, 120_000}} {
 		h := newHouse(t, tempFile(t), 1e6)
-		h.answer = responds(200, token+usage(counts[0], counts[1])+done)
+		h.response = responds(200, token+usage(counts[0], counts[1])+done)
 		if _, _, err := h.ask(h.prompt(100)); err != nil || h.state().UsedTokens != int64(counts[0]+counts[1]) {
 			t.Errorf("%v: %v, %+v", counts, err, h.state())
 		}
@@ -337,7 +337,7 @@ func TestTokensBeyondTheReservationCount(t *testing.T) {
 }
 
 func TestAResponseThatIsLostCountsWhatTheModelMayHaveGenerated(t *testing.T) {
-	for name, answer := range map[string]func(*http.Request) (*http.Response, error){
+	for name, response := range map[string]func(*http.Request) (*http.Response, error){
 		"a stream that breaks": responds(200, token),
 		"no response":          func(*http.Request) (*http.Response, error) { return nil, io.ErrUnexpectedEOF },
 		"a proxy's timeout":    responds(504, "timeout"),
@@ -347,7 +347,7 @@ func TestAResponseThatIsLostCountsWhatTheModelMayHaveGenerated(t *testing.T) {
 			file := tempFile(t)
 			synctest.Test(t, func(t *testing.T) {
 				h := newHouse(t, file, 1e6)
-				h.answer = func(r *http.Request) (*http.Response, error) { time.Sleep(after); return answer(r) }
+				h.response = func(r *http.Request) (*http.Response, error) { time.Sleep(after); return response(r) }
 				_, _, _ = h.ask(h.prompt(32_000))
 				if used := h.state().UsedTokens; used < want || used > want+500 {
 					t.Errorf("%s after %v: %d tokens, want about %d", name, after, used, want)
@@ -364,7 +364,7 @@ func TestAResponseThatItsModelTruncatesIsNotBlamedOnTheQuota(t *testing.T) {
 		false: "{" + end + `,"usage":{"prompt_tokens":90,"completion_tokens":4096}}`,
 	} {
 		h := newHouse(t, tempFile(t), 20_000)
-		h.answer = responds(200, body)
+		h.response = responds(200, body)
 		_, text, err := h.ask(h.request("/v1/chat/completions", fmt.Sprintf(`{"stream":%t,"stream_options":{"include_usage":true}}`, stream)))
 		if err != nil || text != body {
 			t.Errorf("stream %t: %v %s", stream, err, text)
@@ -379,7 +379,7 @@ func TestAWrongClockDoesNotEraseTheDaysTokens(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Duration(day) * cluster.PerDay)
 			h := newHouse(t, file, 1e6)
-			h.answer = responds(200, token+usage(100, 900)+done)
+			h.response = responds(200, token+usage(100, 900)+done)
 			do(h)
 		})
 	}
@@ -399,7 +399,7 @@ func TestAWrongClockDoesNotEraseTheDaysTokens(t *testing.T) {
 func TestTheDaysTokensSurviveADiskThatHasNoRoomForANewFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), strings.Repeat("n", 250)) // the name of its temporary file is too long
 	h := newHouse(t, file, 1e6)
-	h.answer = responds(200, token+usage(100, 900)+done)
+	h.response = responds(200, token+usage(100, 900)+done)
 	_, _, _ = h.ask(h.prompt(0))
 	if err := os.WriteFile(file, []byte("{}"), 0o600); err != nil {
 		testenv.Missing(t, "file names of 250 bytes", "set TMPDIR to a folder on another file system")

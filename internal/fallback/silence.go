@@ -68,7 +68,7 @@ func (s *silence) waitEnds() {
 	s.waited, s.since = s.waited+time.Since(s.since), time.Time{}
 }
 
-// heard notes a part of the answer.
+// heard notes a part of the response.
 func (s *silence) heard() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

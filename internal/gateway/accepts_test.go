@@ -35,7 +35,7 @@ func TestARequestThatKindsOfEngineReadDifferentlyStaysWithItsKind(t *testing.T) 
 		t.Run(tc.path+" "+tc.members, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHolders(t, ollamaWith("a", "m", "1"), serverWith("b", "vllm", 0, "m"))
-				h.answer = func(string, *http.Request) (*http.Response, error) {
+				h.response = func(string, *http.Request) (*http.Response, error) {
 					<-time.After(15 * time.Second)
 					return nil, nil
 				}
@@ -61,7 +61,7 @@ func TestAFollowUpFindsTheEngineThatHasStoredItsResponse(t *testing.T) {
 	for _, status := range []int{http.StatusBadRequest, http.StatusNotFound} {
 		for _, stores := range []string{"a", "b", "nobody"} {
 			h := newHolders(t, serverWith("a", "x", 0, "m"), serverWith("b", "x", 0, "m"), ollamaWith("c", "m", "1"))
-			h.answer = func(node string, _ *http.Request) (*http.Response, error) {
+			h.response = func(node string, _ *http.Request) (*http.Response, error) {
 				if node == stores || node == "c" { // an Ollama ignores the field, and answers without the conversation
 					return nil, nil
 				}
@@ -81,7 +81,7 @@ func TestAFollowUpFindsTheEngineThatHasStoredItsResponse(t *testing.T) {
 func TestTwoRefusedRequestsDoNotWaitForEachOthersSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHolders(t, serverWith("a", "x", 0, "m"), serverWith("b", "x", 0, "m"))
-		h.answer = func(string, *http.Request) (*http.Response, error) {
+		h.response = func(string, *http.Request) (*http.Response, error) {
 			<-time.After(time.Second)
 			return respond(http.StatusNotFound, `{"error":{"message":"no such response"}}`), nil
 		}

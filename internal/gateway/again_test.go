@@ -175,7 +175,7 @@ func full(to http.RoundTripper, refused *int) transport {
 	}
 }
 
-func TestTheRestOfAnAnswerIsNotRefusedForLackOfASlot(t *testing.T) {
+func TestTheRestOfAResponseIsNotRefusedForLackOfASlot(t *testing.T) {
 	refused, h := 0, newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
 	h.gateway.deps.Peers = full(h.gateway.deps.Peers, &refused)
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})

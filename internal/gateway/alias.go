@@ -70,10 +70,10 @@ func (g *Gateway) pullNothing(x *exchange, req *request, alias catalog.Alias) {
 	case !available:
 		g.fail(x, refuse(http.StatusNotFound, fmt.Sprintf("'%s' is an alias, and none of its models is available", shown(req.Model, 200))))
 	case req.delivery == inOneBody:
-		x.answer(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
+		x.respond(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
 	default:
 		const records = `{"status":"this is an alias: to update its model, pull that by its own name"}` + "\n" + `{"status":"success"}` + "\n"
-		x.answer(http.StatusOK, "application/x-ndjson", []byte(records))
+		x.respond(http.StatusOK, "application/x-ndjson", []byte(records))
 	}
 }
 
@@ -94,7 +94,7 @@ func (g *Gateway) describeAlias(x *exchange, alias catalog.Alias) {
 		g.fail(x, modelNotFound(alias.Name))
 		return
 	}
-	x.answer(http.StatusOK, "application/json", append(record, '\n'))
+	x.respond(http.StatusOK, "application/json", append(record, '\n'))
 }
 
 // servingModel returns the first model of an alias that the cluster's own engines can serve, or "".

@@ -55,7 +55,7 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 		return nil
 	case !form.TakesKeepAlives(x.r.Header):
 		return nil
-	case req.Loads: // the answer is one body
+	case req.Loads: // the response is one body
 		return nil
 	case x.r.UserAgent() == cluster.FallbackAgent: // another cluster keeps its own client, and acts on the status
 		return nil

@@ -100,7 +100,7 @@ func (a *attempt) abortError(generates bool) error {
 }
 
 // correctStatus gives an error that came with status 200 the status of an error. So another engine is asked, and the client's library
-// does not take it for an answer.
+// does not take it for a response.
 func (a *attempt) correctStatus() {
 	body := a.bytes()
 	if a.resp.StatusCode != http.StatusOK || a.err != io.EOF || a.n > maxErrorBody || !dialect.SaysError(body) {
@@ -169,7 +169,7 @@ func (a *attempt) readUntil(enough func(dialect.Event) (bool, error)) error {
 	}
 }
 
-// hear records the time of each token. The first one starts the answer. It returns the silence before the token, 0 for the
+// hear records the time of each token. The first one starts the response. It returns the silence before the token, 0 for the
 // first one.
 func (a *attempt) hear(e dialect.Event) time.Duration {
 	if !e.Says() {
@@ -223,7 +223,7 @@ func (a *attempt) terminate() {
 	a.n += copy((*a.buf)[a.n:], a.form.Terminator(a.unfollowed()))
 }
 
-// maxRecord bounds one record of a stream. The last record may hold the whole answer.
+// maxRecord bounds one record of a stream. The last record may hold the whole response.
 const maxRecord = 4 << 20
 
 // readWhole reads a non-streaming response, up to max bytes. Generating routes respond in JSON, whatever Content-Type

@@ -152,7 +152,7 @@ func (b *batch) take(p *piece) error {
 		twin.cancel()
 		b.g.paces.learnAtLeast(b.paceKey(twin.lease.ID()), measurement{twin.weight, time.Since(twin.sent), twin.cold()})
 	}
-	b.noteAnswer(p)
+	b.noteResponse(p)
 	b.texts.Add(p.embedded)
 	if err := b.vectors.add(p.span, p.embedded.Vectors); err != nil {
 		b.g.deps.Log.Warn("retrying an embedding batch without splitting it", "id", b.x.id, "why", err)
@@ -161,8 +161,8 @@ func (b *batch) take(p *piece) error {
 	return nil
 }
 
-// noteAnswer keeps what the client's headers say of a good response.
-func (b *batch) noteAnswer(p *piece) {
+// noteResponse keeps what the client's headers say of a good response.
+func (b *batch) noteResponse(p *piece) {
 	id := p.lease.ID()
 	if b.header == nil {
 		b.header, b.most = p.attempt.resp.Header, p.lease.Target

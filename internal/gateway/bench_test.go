@@ -35,7 +35,7 @@ func (s *discard) SetWriteDeadline(time.Time) error {
 func (s *discard) SetReadDeadline(time.Time) error { return nil }
 
 // benchGateway is a gateway with the real scheduler and one node, whose engine answers at once.
-func benchGateway(b *testing.B, answer string, contentType string, record func(api.HistoryEntry)) http.Handler {
+func benchGateway(b *testing.B, response string, contentType string, record func(api.HistoryEntry)) http.Handler {
 	b.Helper()
 	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
 		Slots:  cluster.Slots{Total: 1 << 20},
@@ -59,7 +59,7 @@ func benchGateway(b *testing.B, answer string, contentType string, record func(a
 			return &http.Response{StatusCode: 200, ContentLength: -1, Body: io.NopCloser(strings.NewReader(loaded))}, nil
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
-		return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {contentType}}, ContentLength: -1, Body: io.NopCloser(strings.NewReader(answer))}, nil
+		return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {contentType}}, ContentLength: -1, Body: io.NopCloser(strings.NewReader(response))}, nil
 	})
 	g, err := New(Default(), Deps{
 		Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: view, Scheduler: s, Waiting: s.Waiting,
@@ -77,10 +77,10 @@ func benchGateway(b *testing.B, answer string, contentType string, record func(a
 // prompt of about a kilobyte.
 var benchPrompt = strings.Repeat("why is the sky blue? ", 50)
 
-func benchmark(b *testing.B, path, body, answer, contentType string) {
-	h := benchGateway(b, answer, contentType, nil)
+func benchmark(b *testing.B, path, body, response, contentType string) {
+	h := benchGateway(b, response, contentType, nil)
 	b.ReportAllocs()
-	b.SetBytes(int64(len(answer)))
+	b.SetBytes(int64(len(response)))
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
 			r, err := http.NewRequestWithContext(b.Context(), "POST", path, strings.NewReader(body))
@@ -104,8 +104,8 @@ const (
 )
 
 func BenchmarkUnary(b *testing.B) {
-	answer := strings.Replace(benchLast, `"response":""`, `"response":"`+strings.Repeat("word ", 16)+`"`, 1)
-	benchmark(b, "/api/generate", fmt.Sprintf(`{"model":"m","prompt":%q,"stream":false,"options":{"num_predict":16}}`, benchPrompt), answer, "application/json; charset=utf-8")
+	response := strings.Replace(benchLast, `"response":""`, `"response":"`+strings.Repeat("word ", 16)+`"`, 1)
+	benchmark(b, "/api/generate", fmt.Sprintf(`{"model":"m","prompt":%q,"stream":false,"options":{"num_predict":16}}`, benchPrompt), response, "application/json; charset=utf-8")
 }
 
 func BenchmarkUnaryFolded(b *testing.B) {

@@ -19,9 +19,9 @@ import (
 func TestAllBodiesTogetherAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := testNodes("a")
-		answers := make(chan struct{})
+		responses := make(chan struct{})
 		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) {
-			<-answers
+			<-responses
 			return respond(200, "{}"), nil
 		})
 		g.bodies.max = 1 << 20
@@ -40,7 +40,7 @@ func TestAllBodiesTogetherAreBounded(t *testing.T) {
 		if w := ask(800 << 10); w.Code != 503 || w.Header().Get("Retry-After") == "" {
 			t.Errorf("one too many: %d %s", w.Code, w.Body)
 		}
-		close(answers)
+		close(responses)
 		if w := ask(1 << 10); w.Code != 200 {
 			t.Errorf("a small one: %d %s", w.Code, w.Body)
 		}

@@ -137,7 +137,7 @@ func (i *impatientReader) Read(p []byte) (int, error) {
 		}
 	}
 	if err == io.EOF {
-		_ = i.control.SetReadDeadline(time.Time{}) // the answer may take longer
+		_ = i.control.SetReadDeadline(time.Time{}) // the response may take longer
 	}
 	return n, err
 }

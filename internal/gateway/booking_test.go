@@ -130,7 +130,7 @@ func TestLimitsAreCheckedAgainWhenARequestLeavesTheQueue(t *testing.T) {
 	}
 }
 
-func TestAContinuedAnswerIsBookedAsAWholeOne(t *testing.T) {
+func TestAContinuedResponseIsBookedAsAWholeOne(t *testing.T) {
 	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
 	b := &book{}
 	mux := booked(h.gateway, b)
@@ -160,7 +160,7 @@ func silentAfter(r *http.Request, text string) io.ReadCloser {
 	return out
 }
 
-func TestAnAnswerThatWasLeftIsBooked(t *testing.T) {
+func TestAResponseThatWasLeftIsBooked(t *testing.T) {
 	const word = `{"model":"m","response":"word %d","done":false}` + "\n"
 	var words string
 	for i := range 40 {

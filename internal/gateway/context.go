@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// An Ollama truncates a prompt that is longer than its context, and says nothing. The count in its answer comes late, and may be far below the
+// An Ollama truncates a prompt that is longer than its context, and says nothing. The count in its response comes late, and may be far below the
 // context. So the gateway finds out before: first the context, if the scheduler is not sure of it, and then whether the prompt exceeds it.
 // A node that chooses context windows does both itself: see fit.go.
 

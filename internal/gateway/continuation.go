@@ -125,7 +125,7 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 
 // resumePlan is how one engine is to go on with a response.
 type resumePlan struct {
-	before resume.Answer
+	before resume.Response
 	facts  resume.Facts
 	next   *continuation // without its attempt
 	req    *request      // nil for the method Finish
@@ -138,7 +138,7 @@ func (r *resumer) plan(ctx context.Context, lease *cluster.Lease, memory *loan) 
 		return p, err
 	}
 	p.next = new(continuation)
-	p.before, p.next.tools, err = r.answerFor(lease.Target, memory)
+	p.before, p.next.tools, err = r.responseFor(lease.Target, memory)
 	if err != nil {
 		return p, err
 	}

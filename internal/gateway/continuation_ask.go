@@ -22,7 +22,7 @@ func (r *resumer) render(ctx context.Context, lease *cluster.Lease, path string,
 }
 
 // renderingMargin is the room for the model's template and system prompt. A prompt that grows by more than this and a quarter, as
-// by many escapes, takes too much memory. Its answer is asked for again from the beginning.
+// by many escapes, takes too much memory. Its response is asked for again from the beginning.
 const renderingMargin = 1 << 20
 
 // fetch is Gateway.fetch with the time that the leased engine gets, and with the length of the client's prompt.

@@ -11,7 +11,7 @@ import (
 )
 
 // descend goes down the ladder of methods until it can make the request for one. It notes the method in next. Finish has no request.
-func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Answer, facts resume.Facts) (*request, error) {
+func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
 	for {
 		method, why := resume.Decide(before, facts)
 		if method == resume.None && !r.mayStartOver() {
@@ -22,7 +22,7 @@ func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *conti
 		var err error
 		switch method {
 		case resume.Finish:
-		case resume.None, resume.Replay: // with None the client has nothing yet, so the answer may start over
+		case resume.None, resume.Replay: // with None the client has nothing yet, so the response may start over
 			next.method, req = resume.Replay, r.sameRequest()
 		case resume.Prefill:
 			req, err = r.prefilled(ctx, lease, next, before, facts)
@@ -40,10 +40,10 @@ func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *conti
 	}
 }
 
-// answerFor returns the client's part of the answer, with the request in the form that an engine reads, and the tools that have
+// responseFor returns the client's part of the response, with the request in the form that an engine reads, and the tools that have
 // another name in that form.
-func (r *resumer) answerFor(to cluster.Target, memory *loan) (resume.Answer, map[string]dialect.ToolName, error) {
-	a := resume.Answer{
+func (r *resumer) responseFor(to cluster.Target, memory *loan) (resume.Response, map[string]dialect.ToolName, error) {
+	a := resume.Response{
 		Path: r.req.Path, Body: r.req.text, Text: dialect.Unescape(r.text), Thinking: dialect.Unescape(r.thinking), Pieces: r.pieces,
 		Called: r.calls.whole || r.calls.half, Foreign: r.foreign, Suspect: r.hidden.count > 0, Refused: resume.Methods(r.refused.Load()),
 	}
@@ -66,7 +66,7 @@ func (r *resumer) answerFor(to cluster.Target, memory *loan) (resume.Answer, map
 }
 
 // prefilled makes the request for the method Prefill.
-func (r *resumer) prefilled(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Answer, facts resume.Facts) (*request, error) {
+func (r *resumer) prefilled(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
 	if facts.Continues == cluster.ByRendering {
 		body, err := resume.Trial(before, facts)
 		if err != nil {
@@ -91,7 +91,7 @@ func (r *resumer) prefilled(ctx context.Context, lease *cluster.Lease, next *con
 
 // raw makes the request for the methods Raw and Probe. If the client's text has as many tokens as its limit allows, the method
 // becomes Finish.
-func (r *resumer) raw(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Answer, facts resume.Facts) (*request, error) {
+func (r *resumer) raw(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
 	prompt, err := r.rawPrompt(ctx, lease, next.method, before, facts)
 	if err == nil {
 		_, err = prompt.continued(before) // before the engine reads the prompt to count it
@@ -101,7 +101,7 @@ func (r *resumer) raw(ctx context.Context, lease *cluster.Lease, next *continuat
 	}
 	limit := resume.Limit(before, facts)
 	next.count = r.recount(ctx, lease, prompt, before, limit >= 0)
-	before.Pieces = max(before.Pieces, next.count.answer)
+	before.Pieces = max(before.Pieces, next.count.response)
 	if limit >= 0 && before.Pieces >= limit {
 		next.method = resume.Finish
 		return nil, nil
@@ -121,7 +121,7 @@ type rawPrompt struct {
 }
 
 func (r *resumer) rawPrompt(
-	ctx context.Context, lease *cluster.Lease, method resume.Method, before resume.Answer, facts resume.Facts,
+	ctx context.Context, lease *cluster.Lease, method resume.Method, before resume.Response, facts resume.Facts,
 ) (rawPrompt, error) {
 	path, body, err := resume.Render(before, facts)
 	if err != nil {
@@ -139,7 +139,7 @@ func (r *resumer) rawPrompt(
 }
 
 // continued returns the body for /api/generate that has the prompt and the client's text.
-func (p rawPrompt) continued(a resume.Answer) (rawjson.Pieces, error) {
+func (p rawPrompt) continued(a resume.Response) (rawjson.Pieces, error) {
 	if p.whole == nil {
 		return resume.RawBody(a, p.plain, p.facts)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// copied has a long answer copied to a client, and returns what was told of its node, and how it ended.
+// copied has a long response copied to a client, and returns what was told of its node, and how it ended.
 func copied(t *testing.T, body io.Reader, to http.ResponseWriter) (result cluster.Result, aborted any) {
 	t.Helper()
 	nodes := testNodes("a")

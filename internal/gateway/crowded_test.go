@@ -43,7 +43,7 @@ var refusals = map[string]func() *http.Response{
 	},
 }
 
-// strict is an engine without a queue. An answer takes a second.
+// strict is an engine without a queue. A response takes a second.
 type strict struct {
 	slots   chan struct{}
 	refusal func() *http.Response
@@ -156,7 +156,7 @@ func TestAnotherGatewaysRequestReturnsFromAFullEngineOrWaitsAtItsNode(t *testing
 	}
 }
 
-// An engine may refuse while it writes an answer, just after one, or long after one. The gateway that asked may be on another node.
+// An engine may refuse while it writes a response, just after one, or long after one. The gateway that asked may be on another node.
 func TestAnEngineThatAsksToBeLeftAloneIsAskedLast(t *testing.T) {
 	for _, after := range []time.Duration{500 * time.Millisecond, 1050 * time.Millisecond, 2 * time.Second} {
 		for _, remote := range []bool{false, true} {

@@ -129,11 +129,11 @@ func (g *Gateway) refresh(ctx context.Context, req *request, target cluster.Targ
 	}
 }
 
-// refreshTimeout bounds how long the end of an answer waits until the lists show its model as loaded.
+// refreshTimeout bounds how long the end of a response waits until the lists show its model as loaded.
 const refreshTimeout = 250 * time.Millisecond
 
-// answer sends a whole response of the gateway's own.
-func (x *exchange) answer(status int, contentType string, body []byte) {
+// respond sends a whole response of the gateway's own.
+func (x *exchange) respond(status int, contentType string, body []byte) {
 	if contentType != "" {
 		x.w.Header().Set("Content-Type", contentType)
 	}

@@ -16,7 +16,7 @@ type drains struct {
 	moving chan struct{}
 }
 
-// maxMoves is how many answers a gateway moves at the same time. For each one, another node reads the prompt again.
+// maxMoves is how many responses a gateway moves at the same time. For each one, another node reads the prompt again.
 const maxMoves = 8
 
 func newDrains() drains { return drains{moving: make(chan struct{}, maxMoves)} }

@@ -65,7 +65,7 @@ func TestANodeThatTakesOverTooLateSaysNothing(t *testing.T) {
 		config := Default()
 		config.Resume.DrainGrace = 0
 		asked := 0
-		answer := func(body io.Reader) transport {
+		response := func(body io.Reader) transport {
 			return func(r *http.Request) (*http.Response, error) {
 				asked++
 				return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {"text/event-stream"}}, ContentLength: -1, Body: io.NopCloser(body)}, nil
@@ -75,7 +75,7 @@ func TestANodeThatTakesOverTooLateSaysNothing(t *testing.T) {
 		g, err := New(config, Deps{
 			Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), View: func() *cluster.View { return v },
 			Scheduler: tardy{inOrder(nodes), config.Resume.Wait + time.Second}, Waiting: func() map[string]int { return nil },
-			Engines: answer(&paced{records, 100 * time.Millisecond}), Peers: answer(strings.NewReader(otherwise)),
+			Engines: response(&paced{records, 100 * time.Millisecond}), Peers: response(strings.NewReader(otherwise)),
 			Refresh: func(context.Context, cluster.Target) {}, Stopping: func() bool { return false },
 		})
 		if err != nil {

@@ -193,7 +193,7 @@ func inMemory(h http.Handler, r *http.Request) (*http.Response, error) {
 	go func() {
 		defer stop()
 		defer func() {
-			if recover() != nil { // a handler that breaks its answer off
+			if recover() != nil { // a handler that breaks its response off
 				_ = writer.CloseWithError(io.ErrUnexpectedEOF)
 			}
 		}()
@@ -287,7 +287,7 @@ func TestStreamsLeaveANodeThatIsDrainedPastItsGrace(t *testing.T) {
 	}
 }
 
-func TestADrainNeverLosesAnAnswer(t *testing.T) {
+func TestADrainNeverLosesAResponse(t *testing.T) {
 	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}],"options":{"seed":1}`
 	fault := func(kind enginetest.FaultKind) func(*draining) {
 		return func(d *draining) { d.engines["b"].SetFault(enginetest.Fault{Kind: kind}) }
@@ -398,7 +398,7 @@ func TestStreamsLeaveADrainedNodeAFewAtATime(t *testing.T) {
 	})
 }
 
-func TestAnAnswerLeavesPastANodeThatBreaksWhileItRepeatsIt(t *testing.T) {
+func TestAResponseLeavesPastANodeThatBreaksWhileItRepeatsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDraining(t, "abc", nil, nil)
 		body := bodyFor("/api/chat", "m", "tell me", `"format":"json","options":{"seed":1}`)

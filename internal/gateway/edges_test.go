@@ -53,7 +53,7 @@ func (k keeping) Acquire(ctx context.Context, r *cluster.Claim, tried []cluster.
 	return l, err
 }
 
-// slow takes every piece of an answer after a while.
+// slow takes every piece of a response after a while.
 type slow struct {
 	*httptest.ResponseRecorder
 	after time.Duration
@@ -81,7 +81,7 @@ func TestASlowReaderIsNoSlowEngine(t *testing.T) {
 	}
 }
 
-func TestAClientThatLeavesIsNoShortAnswer(t *testing.T) {
+func TestAClientThatLeavesIsNoShortResponse(t *testing.T) {
 	nodes := testNodes("a")
 	k := keeping{inOrder(nodes), make(chan cluster.Outcome, 1)}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -181,7 +181,7 @@ func TestAnAliasTakesThePlaceOfTheNameInABodyThatWasChanged(t *testing.T) {
 	}
 }
 
-func TestAPageIsNoAnswerOfAModel(t *testing.T) {
+func TestAPageIsNoResponseOfAModel(t *testing.T) {
 	const page = "<html>Log in to use this network</html>"
 	for path, asked := range map[string]string{"/api/chat": "ab", "/v1/chat/completions": "ab", "/v1/audio/transcriptions": "a"} {
 		got := ""

@@ -20,7 +20,7 @@ func TestAnErrorWithStatus200IsAnError(t *testing.T) {
 		{"/v1/responses", `{"object":"response","status":"failed","error":{"message":"x"}}`, 2, http.StatusBadGateway},
 	} {
 		h := newHolders(t, serverWith("a", "x", 0, "m"), serverWith("b", "x", 0, "m"))
-		h.answer = func(string, *http.Request) (*http.Response, error) {
+		h.response = func(string, *http.Request) (*http.Response, error) {
 			return respond(http.StatusOK, tc.body, "Content-Type", "application/json"), nil
 		}
 		w := do(h, "POST", tc.path, askFor("m", `,"input":"x"`))

@@ -17,15 +17,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// engineAnswer is the answer of one of several engines.
-type engineAnswer struct {
+// engineResponse is the response of one of several engines.
+type engineResponse struct {
 	target cluster.Target
 	a      *attempt // nil after an error
 	err    error
 }
 
 // failed returns why the node did not do the work, "" if it did.
-func (o engineAnswer) failed() string {
+func (o engineResponse) failed() string {
 	switch {
 	case o.err != nil:
 		return o.err.Error()
@@ -37,7 +37,7 @@ func (o engineAnswer) failed() string {
 }
 
 // onEveryEngine sends the request to every engine that it concerns, at the same time. If all succeed, the client gets the own
-// node's answer, or the first one's. Otherwise it gets an error that names the nodes. If the request concerns no node, one
+// node's response, or the first one's. Otherwise it gets an error that names the nodes. If the request concerns no node, one
 // engine answers.
 func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster.Target) bool) {
 	if req.route.path == "/api/copy" && req.fields.Destination == "" && (req.Model != "" || !req.has(dialect.WrongType)) { // as Ollama does
@@ -66,13 +66,13 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	asked, d := req, req.edit()
 	d.delivery = inOneBody // the responses are short; each is read whole
 	req = d.done()
-	outcomes := make([]engineAnswer, len(targets))
+	outcomes := make([]engineResponse, len(targets))
 	var running sync.WaitGroup
 	for i, t := range targets {
 		running.Go(func() { outcomes[i] = g.onEngine(x, req, t) })
 	}
 	running.Wait()
-	outcomes = slices.DeleteFunc(outcomes, func(o engineAnswer) bool { // such a node is stopping, or runs 0.4.0 or older
+	outcomes = slices.DeleteFunc(outcomes, func(o engineResponse) bool { // such a node is stopping, or runs 0.4.0 or older
 		return req.isUnload() && !o.target.Serves() && is[refusedError](o.err)
 	})
 	if len(outcomes) == 0 {
@@ -107,7 +107,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	copyHeader(x.w.Header(), first.resp.Header)
 	x.w.Header().Set("X-Ollamamax-Node", strings.Join(done, ","))
 	x.noteFailure(first)
-	x.answer(first.resp.StatusCode, "", g.withStillLoaded(req, first.bytes()))
+	x.respond(first.resp.StatusCode, "", g.withStillLoaded(req, first.bytes()))
 }
 
 // targets returns the engines of the cluster that meet a condition.
@@ -123,26 +123,26 @@ func (g *Gateway) targets(meets func(cluster.Target) bool) (found []cluster.Targ
 }
 
 // onEngine sends the request to one of several engines.
-func (g *Gateway) onEngine(x *exchange, req *request, t cluster.Target) engineAnswer {
+func (g *Gateway) onEngine(x *exchange, req *request, t cluster.Target) engineResponse {
 	if t.Node.Condition == cluster.Dead {
-		return engineAnswer{target: t, err: fmt.Errorf("the node is offline: %s", t.Node.Why)}
+		return engineResponse{target: t, err: fmt.Errorf("the node is offline: %s", t.Node.Why)}
 	}
 	ctx, cancel := context.WithTimeoutCause(x.ctx, everyNodeTimeout, errSilent) // the other nodes must not wait for one that hangs
 	defer cancel()
 	a, failed := g.start(ctx, x, req, unscheduled(req, t), noHedge)
 	if a == nil {
-		return engineAnswer{target: t, err: failed.err}
+		return engineResponse{target: t, err: failed.err}
 	}
 	var err error
-	for a.err == nil && err == nil { // the answer is short even if it is a stream
+	for a.err == nil && err == nil { // the response is short even if it is a stream
 		err = a.readMore()
 	}
 	if a.err != io.EOF {
 		a.close()
-		return engineAnswer{target: t, err: fmt.Errorf("read response: %w", cmp.Or(a.err, err))}
+		return engineResponse{target: t, err: fmt.Errorf("read response: %w", cmp.Or(a.err, err))}
 	}
 	g.refresh(x.ctx, req, t)
-	return engineAnswer{target: t, a: a}
+	return engineResponse{target: t, a: a}
 }
 
 // everyNodeTimeout is how long an engine may take for work that needs no model.

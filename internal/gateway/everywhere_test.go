@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestALongAnswerOfOneOfSeveralNodesEndsNothing(t *testing.T) {
+func TestALongResponseOfOneOfSeveralNodesEndsNothing(t *testing.T) {
 	for name, tc := range map[string]struct {
 		size, status int
 	}{

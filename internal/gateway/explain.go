@@ -41,7 +41,7 @@ func (g *Gateway) explain(x *exchange) {
 			g.fail(x, err)
 			return
 		}
-		x.answer(http.StatusOK, jsonType, append(body, '\n'))
+		x.respond(http.StatusOK, jsonType, append(body, '\n'))
 		return
 	}
 	body, err := json.Marshal(api.ErrorBody{Error: &api.Error{Code: api.CodeBadRequest, Message: path + " is not an inference endpoint",
@@ -50,5 +50,5 @@ func (g *Gateway) explain(x *exchange) {
 		g.fail(x, err)
 		return
 	}
-	x.answer(http.StatusBadRequest, jsonType, append(body, '\n'))
+	x.respond(http.StatusBadRequest, jsonType, append(body, '\n'))
 }

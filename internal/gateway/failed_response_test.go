@@ -79,7 +79,7 @@ func (s script) response(t *testing.T, form dialect.Form, stream bool) string {
 	}
 	resp := streamOf(dialect.ChatCompletions, all+strings.Replace(chatStop, "stop", s.finish, 1))
 	asked := dialect.Asked{Form: form, Model: "m", Stream: stream}
-	if err := asked.Answer(resp, dialect.ChatCompletions, time.Now()); err != nil {
+	if err := asked.TranslateResponse(resp, dialect.ChatCompletions, time.Now()); err != nil {
 		t.Error(err)
 	}
 	body, _ := io.ReadAll(resp.Body)

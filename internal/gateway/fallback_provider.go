@@ -21,7 +21,7 @@ import (
 // The scheduler decides when a request goes to a fallback provider. This file decides which requests may, and reports which ones went.
 // Three checks stand before a fallback provider: the scheduler reads Request.FallbackPolicy, sendOut asks for a pass, and the fallback provider's node asks for a mark.
 
-// fallbackHeader names the fallback provider to which the prompt was sent, even if no answer came. It is a trailer if the header was already sent.
+// fallbackHeader names the fallback provider to which the prompt was sent, even if no response came. It is a trailer if the header was already sent.
 const fallbackHeader = "X-Ollamamax-Reserve"
 
 // passKey is the key of the exchange in a context whose requests may go to a fallback provider.
@@ -130,7 +130,7 @@ func (x *exchange) refuseUntilTomorrow(message string) *refusal {
 	return &refusal{status: http.StatusTooManyRequests, message: message}
 }
 
-// requireDigest keeps a request of another cluster to the model that was listed there. Its answer may continue one of that cluster.
+// requireDigest keeps a request of another cluster to the model that was listed there. Its response may continue one of that cluster.
 func (g *Gateway) requireDigest(x *exchange, d *draft) error {
 	digest := x.r.Header.Get(cluster.DigestHeader)
 	if digest == "" || !d.Infers {
@@ -162,7 +162,7 @@ func (g *Gateway) sendOut(to cluster.Target, r *http.Request) (*http.Response, e
 		keepLoaded(r)
 	}
 	hasPrompt := !x.local && r.URL.Path != "/api/show" && (asked == nil || !asked.Loads)
-	if hasPrompt { // before it is sent: another answer may reach the client meanwhile
+	if hasPrompt { // before it is sent: another response may reach the client meanwhile
 		x.progress.fallback.Store(&to.Engine.Name)
 		x.progress.left.Add(1)
 	}

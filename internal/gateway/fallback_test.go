@@ -37,7 +37,7 @@ type household struct {
 	slot  chan struct{} // of a's engine
 
 	homeTakes, officeTakes time.Duration
-	// home and office may answer in place of the engines. If they return nil twice, these answer as usual.
+	// home and office may answer in place of the engines. If they return nil twice, these response as usual.
 	home, office func(*http.Request) (*http.Response, error)
 
 	mu      sync.Mutex
@@ -229,7 +229,7 @@ func (h *household) ask(e errand) *httptest.ResponseRecorder {
 	return w
 }
 
-// answered is who has written an answer, and when.
+// answered is who has written a response, and when.
 type answered struct {
 	by    string // home, office, or the status and the body of an error
 	after time.Duration
@@ -241,14 +241,14 @@ func (h *household) begin(e errand) <-chan answered {
 	done, began := make(chan answered, 1), time.Now()
 	go func() {
 		w := h.ask(e)
-		var answer struct{ Response string }
+		var response struct{ Response string }
 		for line := range strings.Lines(w.Body.String()) { // signs of life may come first
-			_ = json.Unmarshal([]byte(line), &answer)
+			_ = json.Unmarshal([]byte(line), &response)
 		}
-		if answer.Response == "" {
-			answer.Response = fmt.Sprint(w.Code, " ", w.Body)
+		if response.Response == "" {
+			response.Response = fmt.Sprint(w.Code, " ", w.Body)
 		}
-		done <- answered{answer.Response, time.Since(began).Round(time.Second), w.Header().Get(fallbackHeader)}
+		done <- answered{response.Response, time.Since(began).Round(time.Second), w.Header().Get(fallbackHeader)}
 	}()
 	synctest.Wait()
 	return done
@@ -553,7 +553,7 @@ func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
 	})
 }
 
-func TestAnAnswerThatMovesToTheFallbackProviderSaysSoInATrailer(t *testing.T) {
+func TestAResponseThatMovesToTheFallbackProviderSaysSoInATrailer(t *testing.T) {
 	for digest, want := range map[string]string{"1": "office", "another": ""} {
 		inHousehold(t, func(t *testing.T, h *household) {
 			other := func(_, b *cluster.Node) { b.OtherEngines[0].Models[0].Digest = digest }
@@ -574,7 +574,7 @@ func TestAnAnswerThatMovesToTheFallbackProviderSaysSoInATrailer(t *testing.T) {
 	}
 }
 
-func TestAnAnswerOnADrainedMachineEndsAtHome(t *testing.T) {
+func TestAResponseOnADrainedMachineEndsAtHome(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
 		go h.a.Run(t.Context())
 		h.home = func(*http.Request) (*http.Response, error) {
@@ -600,7 +600,7 @@ func TestAnAnswerOnADrainedMachineEndsAtHome(t *testing.T) {
 	})
 }
 
-func TestAWholeAnswerThatBreaksAtHomeStartsOverAtTheFallbackProvider(t *testing.T) {
+func TestAWholeResponseThatBreaksAtHomeStartsOverAtTheFallbackProvider(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
 		h.home = func(r *http.Request) (*http.Response, error) {
 			h.set(func(a, b *cluster.Node) { homeIsDown(a, b); b.OtherEngines[0].Models[0].Digest = "" })

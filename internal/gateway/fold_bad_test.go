@@ -40,7 +40,7 @@ const wholeRequest = `{"model":"m","prompt":"p","messages":[{"role":"user","cont
 
 func text(s string) func() io.Reader { return func() io.Reader { return strings.NewReader(s) } }
 
-func TestAWholeAnswerThatBreaksWhileItRepeatsItselfIsAnError(t *testing.T) {
+func TestAWholeResponseThatBreaksWhileItRepeatsItselfIsAnError(t *testing.T) {
 	const chunk = `data: {"id":"1","object":"chat.completion.chunk","created":1,"model":"m","system_fingerprint":"fp_ollama","choices":[{"index":0,"delta":{"role":"assistant","content":"ha"},"finish_reason":null}]}` + "\n\n"
 	const died = `data: {"id":"1","object":"chat.completion.chunk","created":1,"model":"","system_fingerprint":"fp_ollama","choices":[{"index":0,"delta":{"role":"assistant","content":""},"finish_reason":null}]}` + "\n\n"
 	for _, tc := range []struct {
@@ -62,7 +62,7 @@ func TestAWholeAnswerThatBreaksWhileItRepeatsItselfIsAnError(t *testing.T) {
 	}
 }
 
-func TestWhatAnOllamaSaysOfAModelThatRepeatsItselfIsTheAnswersEnd(t *testing.T) {
+func TestWhatAnOllamaSaysOfAModelThatRepeatsItselfIsTheResponsesEnd(t *testing.T) {
 	const aborted = "prediction aborted, token repeat limit reached"
 	said := strings.Repeat(`{"model":"m","response":"\n","done":false}`+"\n"+`{"model":"m","response":" ","done":false}`+"\n", maxRepeatsWithError/2) + `{"error":"` + aborted + `"}` + "\n"
 	for body, status := range map[string]int{wholeRequest: http.StatusInternalServerError, strings.Replace(wholeRequest, "false", "true", 1): http.StatusOK} {
@@ -90,7 +90,7 @@ func (e *endless) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func TestAWholeAnswerIsBoundedWhicheverNodeSaysIt(t *testing.T) {
+func TestAWholeResponseIsBoundedWhicheverNodeSaysIt(t *testing.T) {
 	most := maxAggregated
 	maxAggregated = 2 << 20
 	defer func() { maxAggregated = most }()

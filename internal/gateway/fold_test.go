@@ -16,8 +16,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// wholeBody reads a body without what differs between two answers to the same request: ids and times,
-// and what only the engine that began an answer could tell of its cache.
+// wholeBody reads a body without what differs between two responses to the same request: ids and times,
+// and what only the engine that began a response could tell of its cache.
 func wholeBody(t *testing.T, text string) any {
 	t.Helper()
 	v, err := enginetest.Replaced([]byte(text), func(key string, _ any) (any, bool) {
@@ -34,7 +34,7 @@ func wholeBody(t *testing.T, text string) any {
 	return v
 }
 
-// resumed is how many answers went on by a method.
+// resumed is how many responses went on by a method.
 func (h *house) resumed(t *testing.T, method string) (n float64) {
 	t.Helper()
 	registry := prometheus.NewRegistry()
@@ -55,7 +55,7 @@ func (h *house) resumed(t *testing.T, method string) (n float64) {
 	return n
 }
 
-func TestABrokenAnswerThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
+func TestABrokenResponseThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
 	h := newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)
@@ -83,7 +83,7 @@ func TestABrokenAnswerThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
 	}
 }
 
-func TestABrokenWholeAnswerOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
+func TestABrokenWholeResponseOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, kind := range []enginetest.Kind{enginetest.KindLlamaServer, enginetest.KindOpenAI} {
 			h := newSimulatedHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
@@ -110,9 +110,9 @@ func TestABrokenWholeAnswerOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
 	})
 }
 
-// TestAWholeAnswerThatCannotGoOnIsMadeAnew breaks answers behind a call, and sampled ones without a
+// TestAWholeResponseThatCannotGoOnIsMadeAnew breaks answers behind a call, and sampled ones without a
 // seed: of a stream neither can go on.
-func TestAWholeAnswerThatCannotGoOnIsMadeAnew(t *testing.T) {
+func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
 	h := newHouse(t, 2, func(c *Config) { c.Resume.Seed = false; c.Resume.Thinking = thinkingError }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
 	for _, tc := range []struct{ path, model, more, want string }{
 		{"/api/chat", "tools", `"options":{"temperature":1},"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`, `"tool_calls":[{`},
@@ -157,8 +157,8 @@ func TestWhatCannotBeFoldedIsAskedForAsItCame(t *testing.T) {
 	}
 }
 
-// TestARepeatingModelsWholeAnswerIsWhatItsEngineSays: the engine ends it without saying why.
-func TestARepeatingModelsWholeAnswerIsWhatItsEngineSays(t *testing.T) {
+// TestARepeatingModelsWholeResponseIsWhatItsEngineSays: the engine ends it without saying why.
+func TestARepeatingModelsWholeResponseIsWhatItsEngineSays(t *testing.T) {
 	h := newHouse(t, 3, nil, nil)
 	for _, path := range generating {
 		body := bodyFor(path, "m", "REPEAT it", `"stream":false`)
@@ -173,7 +173,7 @@ func TestARepeatingModelsWholeAnswerIsWhatItsEngineSays(t *testing.T) {
 	}
 }
 
-func TestWhatAFoldedAnswerTookIsLearned(t *testing.T) {
+func TestWhatAFoldedResponseTookIsLearned(t *testing.T) {
 	h := newHouse(t, 1, nil, func(c *enginetest.Config) { c.Length, c.TokenGap = 40, time.Millisecond }) // all at once would have no gaps
 	for _, path := range generating {
 		h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":false`))

@@ -83,7 +83,7 @@ func (g *Gateway) local(x *exchange) {
 		refusePeer(x, err.Error())
 	default:
 		x.w.Header().Set(brokeHeader, strings.Map(printable, err.Error()))
-		x.answer(http.StatusBadGateway, textType, []byte(err.Error()+"\n"))
+		x.respond(http.StatusBadGateway, textType, []byte(err.Error()+"\n"))
 	}
 }
 
@@ -120,7 +120,7 @@ func refuseAsFull(x *exchange, full fullError) {
 	if full.retryAfter > 0 {
 		x.w.Header().Set("Retry-After", strconv.FormatInt(inSeconds(full.retryAfter), 10))
 	}
-	x.answer(http.StatusServiceUnavailable, textType, []byte("all slots are busy\n"))
+	x.respond(http.StatusServiceUnavailable, textType, []byte("all slots are busy\n"))
 }
 
 // printable replaces characters that a header cannot hold.
@@ -134,5 +134,5 @@ func printable(r rune) rune {
 // refusePeer tells the asking gateway that nothing was sent to the engine.
 func refusePeer(x *exchange, why string) {
 	x.w.Header().Set(RefusedHeader, why)
-	x.answer(http.StatusServiceUnavailable, textType, []byte(why+"\n"))
+	x.respond(http.StatusServiceUnavailable, textType, []byte(why+"\n"))
 }

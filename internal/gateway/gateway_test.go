@@ -329,7 +329,7 @@ func TestAudioFindsItsModelBehindTheFile(t *testing.T) {
 	}
 }
 
-func TestAnAnswerThatBreaksOffDoesNotLookWhole(t *testing.T) {
+func TestAResponseThatBreaksOffDoesNotLookWhole(t *testing.T) {
 	h := testGateway(t, func(string, *http.Request) (*http.Response, error) {
 		body := io.MultiReader(strings.NewReader("{\"response\":\"a\"}\n"), &broken{})
 		return &http.Response{StatusCode: 200, Header: http.Header{}, Body: io.NopCloser(body), ContentLength: -1}, nil

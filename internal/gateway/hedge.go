@@ -108,7 +108,7 @@ func (g *Gateway) leaseForHedge(x *exchange, c cluster.Claim, silent cluster.Tar
 	return g.lease(x, &c, append(slices.Clip(excluded), silent.ID()), ifFree)
 }
 
-// streamsStuck tells whether all answers of a node's engine to this gateway are silent.
+// streamsStuck tells whether all responses of a node's engine to this gateway are silent.
 func (g *Gateway) streamsStuck(target cluster.Target) bool {
 	last := g.lastToken(target)
 	return last > 0 && time.Since(time.Unix(0, last)) >= g.cfg().Stall.Ceiling

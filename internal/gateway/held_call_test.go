@@ -37,8 +37,8 @@ var (
 	callsEnd = []timed{{0, strings.Replace(chatStop, `"stop"`, `"tool_calls"`, 1)}}
 )
 
-// agentsAnswer is what a client gets from two llama-servers, and what they were asked.
-type agentsAnswer struct {
+// agentsResponse is what a client gets from two llama-servers, and what they were asked.
+type agentsResponse struct {
 	said
 	stream   string
 	calls    string // the arguments of all calls
@@ -46,8 +46,8 @@ type agentsAnswer struct {
 	asked    []string
 }
 
-// askLlamas sends a request to two llama-servers that have one route. Each request to them gets the next of the answers, in chunks.
-func askLlamas(t *testing.T, path, engineRoute, more string, answers ...[]timed) (got agentsAnswer) {
+// askLlamas sends a request to two llama-servers that have one route. Each request to them gets the next of the responses, in chunks.
+func askLlamas(t *testing.T, path, engineRoute, more string, responses ...[]timed) (got agentsResponse) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := testNodes("a", "b")
@@ -59,14 +59,14 @@ func askLlamas(t *testing.T, path, engineRoute, more string, answers ...[]timed)
 			body, _ := io.ReadAll(r.Body)
 			mu.Lock()
 			got.asked = append(got.asked, string(body))
-			resp := telling(r, events, answers[min(len(got.asked), len(answers))-1])
+			resp := telling(r, events, responses[min(len(got.asked), len(responses))-1])
 			mu.Unlock()
 			form, _ := dialect.FormOf(engineRoute)
 			if form == dialect.ChatCompletions {
 				return resp, nil
 			}
 			asked := dialect.Asked{Form: form, Stream: true, Request: body}
-			return resp, asked.Answer(resp, dialect.ChatCompletions, time.Now())
+			return resp, asked.TranslateResponse(resp, dialect.ChatCompletions, time.Now())
 		})
 		got.stream = do(mux, "POST", path, bodyFor(path, "m", "hi", `"stream":true,`+more)).Body.String()
 		synctest.Wait()
@@ -84,7 +84,7 @@ func askLlamas(t *testing.T, path, engineRoute, more string, answers ...[]timed)
 }
 
 // onEveryWay runs a test for each chat route, with engines that have that route, and with engines that have only chat completions.
-func onEveryWay(t *testing.T, feature string, test func(t *testing.T, ask func(answers ...[]timed) agentsAnswer, path, engineRoute string)) {
+func onEveryWay(t *testing.T, feature string, test func(t *testing.T, ask func(responses ...[]timed) agentsResponse, path, engineRoute string)) {
 	var in map[string]string
 	for _, f := range features {
 		if f.name == feature {
@@ -97,20 +97,22 @@ func onEveryWay(t *testing.T, feature string, test func(t *testing.T, ask func(a
 				continue
 			}
 			t.Run(path+" to "+engineRoute, func(t *testing.T) {
-				test(t, func(answers ...[]timed) agentsAnswer { return askLlamas(t, path, engineRoute, in[path], answers...) }, path, engineRoute)
+				test(t, func(responses ...[]timed) agentsResponse {
+					return askLlamas(t, path, engineRoute, in[path], responses...)
+				}, path, engineRoute)
 			})
 		}
 	}
 }
 
-func (a agentsAnswer) endsWith(t *testing.T, text, calls string, requests int) {
+func (a agentsResponse) endsWith(t *testing.T, text, calls string, requests int) {
 	t.Helper()
 	if a.text != text || a.calls != calls || a.halfCall || a.ends != 1 || a.failures != 0 || len(a.asked) != requests {
 		t.Errorf("%d requests, calls %s: %+v\n%s", len(a.asked), a.calls, a.said, a.stream)
 	}
 }
 
-func (a agentsAnswer) isRetried(t *testing.T, requests int) {
+func (a agentsResponse) isRetried(t *testing.T, requests int) {
 	t.Helper()
 	if a.ends != 0 || a.failures != 1 || !strings.Contains(a.stream, `"502 server error: `) || len(a.asked) != requests {
 		t.Errorf("%d requests: %+v\n%s", len(a.asked), a.said, a.stream)
@@ -119,7 +121,7 @@ func (a agentsAnswer) isRetried(t *testing.T, requests int) {
 
 func TestHalfAStreamedCallIsWrittenAnewByTheNextEngine(t *testing.T) {
 	failure := []timed{{0, `data: {"error":{"message":"out of memory"}}` + "\n\n"}}
-	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsAnswer, _, _ string) {
+	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
 		half := slices.Concat(hello, callChunks(0, `{"city":`, `"Ro`))
 		rest := slices.Concat([]timed{textChunk(" look")}, callChunks(0, `{"city":`, `"Oslo"}`), callChunks(1, `{}`), callsEnd)
 		for _, first := range [][]timed{half, slices.Concat(half, failure)} {
@@ -132,7 +134,7 @@ func TestHalfAStreamedCallIsWrittenAnewByTheNextEngine(t *testing.T) {
 }
 
 func TestHalfASecondCallEndsTheTurnWithTheFirst(t *testing.T) {
-	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsAnswer, _, _ string) {
+	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
 		got := ask(slices.Concat(hello, callChunks(0, `{"city":`, `"Rome"}`), callChunks(1, `{"city":`)))
 		if got.endsWith(t, "Let me", `{"city":"Rome"}`, 1); !slices.Contains([]string{"stop", "tool_calls", "tool_use", "completed"}, got.reason) {
 			t.Errorf("it ends by %q", got.reason)
@@ -141,7 +143,7 @@ func TestHalfASecondCallEndsTheTurnWithTheFirst(t *testing.T) {
 }
 
 func TestThinkingBeforeHalfACallBeginsAgain(t *testing.T) {
-	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsAnswer, _, _ string) {
+	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
 		thinks := func(text string) []timed { return []timed{chunkWith("reasoning_content", `"`+text+`"`)} }
 		got := ask(slices.Concat(thinks("Hm"), callChunks(0, `{"city":`)), slices.Concat(thinks("Ah"), callChunks(0, `{}`), callsEnd))
 		if got.endsWith(t, "", `{}`, 2); got.thinking != "Hm\n\nAh" {
@@ -153,7 +155,7 @@ func TestThinkingBeforeHalfACallBeginsAgain(t *testing.T) {
 func TestALongCallIsStreamedAndNeverLooksWholeIfItBreaks(t *testing.T) {
 	long := slices.Concat(hello, callChunks(0, `{"city":"`), times(100, callChunks(0, "o")[1]))
 	whole := slices.Concat(long, callChunks(0, `"}`)[1:], callsEnd)
-	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsAnswer, path, engineRoute string) {
+	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, path, engineRoute string) {
 		want := `{"city":"` + strings.Repeat("o", 100) + `"}`
 		got := ask(whole)
 		got.endsWith(t, "Let me", want, 1) // slow is not broken
@@ -173,7 +175,7 @@ func TestALongCallIsStreamedAndNeverLooksWholeIfItBreaks(t *testing.T) {
 }
 
 func TestACallThatTheModelLeavesHalfIsGeneratedOnceOnATranslatedRoute(t *testing.T) {
-	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsAnswer, path, engineRoute string) {
+	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, path, engineRoute string) {
 		if path != engineRoute {
 			ask(slices.Concat(hello, callChunks(0, `{"city":`), callsEnd)).isRetried(t, 1)
 		}
@@ -181,7 +183,7 @@ func TestACallThatTheModelLeavesHalfIsGeneratedOnceOnATranslatedRoute(t *testing
 }
 
 func TestARestThatThinksAgainIsNotJoinedToTheText(t *testing.T) {
-	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsAnswer, _, _ string) {
+	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
 		anew := []timed{chunkWith("reasoning_content", `"Hm"`), textChunk("Well"), {0, chatStop}}
 		ask(hello, anew, slices.Concat(hello, []timed{textChunk(" see"), {0, chatStop}})).endsWith(t, "Let me see", "", 3)
 		got := ask(hello, anew)
@@ -192,7 +194,7 @@ func TestARestThatThinksAgainIsNotJoinedToTheText(t *testing.T) {
 }
 
 func TestTheRestOfJSONCountsOnlyIfTheWholeIsValid(t *testing.T) {
-	onEveryWay(t, "schema", func(t *testing.T, ask func(...[]timed) agentsAnswer, _, _ string) {
+	onEveryWay(t, "schema", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
 		begun := []timed{textChunk(`{"city":`), textChunk(`"R`)}
 		ask(begun, []timed{textChunk(`ome`), textChunk(`"}`), {0, chatStop}}).endsWith(t, `{"city":"Rome"}`, "", 2)
 		slow := timed{time.Minute, textChunk(`"}`).text}

@@ -21,8 +21,8 @@ import (
 type holders struct {
 	http.Handler
 	g *Gateway
-	// answer may answer for a node. If it returns nil twice, the node answers as usual.
-	answer func(node string, r *http.Request) (*http.Response, error)
+	// response may answer for a node. If it returns nil twice, the node answers as usual.
+	response func(node string, r *http.Request) (*http.Response, error)
 
 	mu     sync.Mutex
 	asked  []string // the nodes, in order
@@ -55,8 +55,8 @@ func (h *holders) serve(node string, r *http.Request) (*http.Response, error) {
 	h.mu.Lock()
 	h.asked, h.bodies = append(h.asked, node), append(h.bodies, string(body))
 	h.mu.Unlock()
-	if h.answer != nil {
-		if resp, err := h.answer(node, r); resp != nil || err != nil {
+	if h.response != nil {
+		if resp, err := h.response(node, r); resp != nil || err != nil {
 			return resp, err
 		}
 	}
@@ -145,7 +145,7 @@ func TestWhichHoldersShareTheLoad(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHolders(t, tc.nodes...)
-				h.answer = func(string, *http.Request) (*http.Response, error) {
+				h.response = func(string, *http.Request) (*http.Response, error) {
 					<-time.After(15 * time.Second) // so slow that a second engine is looked for
 					return nil, nil
 				}
@@ -201,7 +201,7 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHolders(t, tc.nodes...)
-				h.answer = func(node string, r *http.Request) (*http.Response, error) {
+				h.response = func(node string, r *http.Request) (*http.Response, error) {
 					if node == tc.fails {
 						return refusedDial(r)
 					}
@@ -232,7 +232,7 @@ func TestWhatOnlyAnotherKindOfEngineRefusesGoesToTheChosenModel(t *testing.T) {
 				own := ollamaWith("a", "m", "1")
 				own.Loaded = nil // so that b is asked first
 				h := newHolders(t, own, serverWith("b", "vllm", 0, "m"))
-				h.answer = func(node string, _ *http.Request) (*http.Response, error) {
+				h.response = func(node string, _ *http.Request) (*http.Response, error) {
 					if node == "b" {
 						return respond(tc.other, fmt.Sprintf(`{"error":{"message":%q}}`, tc.says)), nil
 					}
@@ -254,7 +254,7 @@ func TestNoOtherVersionAnswersForOneThatIsSlowOrOnItsWay(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHolders(t, own, ollamaWith("b", "m", "2"))
-			h.answer = func(_ string, r *http.Request) (*http.Response, error) {
+			h.response = func(_ string, r *http.Request) (*http.Response, error) {
 				<-r.Context().Done()
 				return nil, r.Context().Err()
 			}
@@ -284,7 +284,7 @@ func TestOnlyAnEqualModelContinuesAndAnyStartsOver(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tc.other.Loaded = nil // so that a is asked first
 				h := newHolders(t, serverWith("a", "llamacpp", 7, "m"), tc.other)
-				h.answer = func(node string, r *http.Request) (*http.Response, error) {
+				h.response = func(node string, r *http.Request) (*http.Response, error) {
 					text := fmt.Sprintf(chunk, "old", "null")
 					if node == "b" {
 						text = fmt.Sprintf(chunk, "new", "null") + fmt.Sprintf(chunk, "", `"stop"`) + "data: [DONE]\n\n"
@@ -353,7 +353,7 @@ func TestACloudModelUsesTheOwnAccountAndElseTheEngineThatListsIt(t *testing.T) {
 				engineDown(own)
 			}
 			h := newHolders(t, own, ollamaWith("b", "m", "1"), ollamaWith("c", "big:120b-cloud", "2"))
-			h.answer = func(node string, _ *http.Request) (*http.Response, error) {
+			h.response = func(node string, _ *http.Request) (*http.Response, error) {
 				if node == "a" {
 					return respond(tc.own, "{}"), nil
 				}

@@ -46,7 +46,7 @@ func (i interruption) interrupt(h *house, r *http.Request, after time.Duration, 
 	return func() { close(ended) }
 }
 
-func TestAnAnswerThatIsWantedWholeAndInterruptedHasTheStatusOfOneThatHasNotBegun(t *testing.T) {
+func TestAResponseThatIsWantedWholeAndInterruptedHasTheStatusOfOneThatHasNotBegun(t *testing.T) {
 	for _, tc := range interruptions {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

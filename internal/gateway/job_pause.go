@@ -124,7 +124,7 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 	if err != nil {
 		return false
 	}
-	before, _, err := r.answerFor(lease.Target, &memory)
+	before, _, err := r.responseFor(lease.Target, &memory)
 	if err != nil {
 		return false
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// spent is the cost of a request: of the one answer that the client got or left, however many nodes wrote it.
+// spent is the cost of a request: of the one response that the client got or left, however many nodes wrote it.
 type spent struct {
 	prompt, output atomic.Int64 // tokens
 	bytes          atomic.Int64 // of the prompt, for an estimate
@@ -21,7 +21,7 @@ type spent struct {
 	ledger         Ledger
 }
 
-// set records the tokens of the answer. 0 means that no engine told them.
+// set records the tokens of the response. 0 means that no engine told them.
 func (s *spent) set(prompt, output int) {
 	s.prompt.Store(int64(max(0, prompt))) // an engine may report nonsense
 	s.output.Store(int64(max(0, output)))
@@ -74,7 +74,7 @@ func (g *Gateway) checkLimits(x *exchange) (time.Duration, error) {
 	return wait, err
 }
 
-// book gives the cost of a request to the Ledger, once. Call it before the answer's slot is free, so that the next request in the
+// book gives the cost of a request to the Ledger, once. Call it before the response's slot is free, so that the next request in the
 // queue is checked against it.
 func (g *Gateway) book(x *exchange) {
 	if !x.spent.open {

@@ -21,7 +21,7 @@ import (
 // shape is a kind of body: a part that is repeated between a beginning and an end.
 type shape struct{ name, begin, part, end string }
 
-// of returns a body of about a size. It names an alias, and wants its answer in one body, so that the gateway changes it most.
+// of returns a body of about a size. It names an alias, and wants its response in one body, so that the gateway changes it most.
 func (s shape) of(size int) []byte {
 	return []byte(`{"model":"gpt","stream":false,"unknown":1,` + s.begin + strings.Repeat(s.part, size/len(s.part)) + s.end + `}`)
 }
@@ -239,7 +239,7 @@ func rendering(prompt, tail string) *http.Response {
 	return &http.Response{StatusCode: 200, Header: http.Header{}, Body: io.NopCloser(body), ContentLength: -1}
 }
 
-// resumesBy returns how many answers have gone on by a method.
+// resumesBy returns how many responses have gone on by a method.
 func resumesBy(t *testing.T, g *Gateway, method string) (n float64) {
 	t.Helper()
 	families, err := g.deps.Registry.(prometheus.Gatherer).Gather()

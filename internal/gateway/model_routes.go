@@ -62,7 +62,7 @@ func impliedModel(v *cluster.View, req *request) (string, error) {
 	return "", whyUnheld(v, req)
 }
 
-// flows tells whether the answer of a route that does not generate must pass while it arrives: sound, or events.
+// flows tells whether the response of a route that does not generate must pass while it arrives: sound, or events.
 func flows(resp *http.Response) bool {
 	kind := resp.Header.Get("Content-Type")
 	sound := strings.HasPrefix(kind, "audio/") || strings.HasPrefix(kind, "application/octet-stream")
@@ -101,7 +101,7 @@ func (g *Gateway) forwardModel(x *exchange) {
 				m = twin.Model
 			}
 		}
-		x.answer(http.StatusOK, "application/json", append(slices.Clip(m.V1), '\n'))
+		x.respond(http.StatusOK, "application/json", append(slices.Clip(m.V1), '\n'))
 	case slash:
 		g.fail(x, modelNotFound(name))
 	default:

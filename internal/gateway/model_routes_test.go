@@ -64,7 +64,7 @@ func TestAnExtraRouteGoesToAnEngineWithTheModelAndTheRoute(t *testing.T) {
 				h := newHolders(t, ollamaWith("a", "m", "1"), older, serverWith("c", "llamacpp", 7, "n"), serverWith("d", "llamacpp", 7, "m"))
 				ledger := &spending{}
 				h.g.deps.Ledger = ledger
-				h.answer = func(string, *http.Request) (*http.Response, error) {
+				h.response = func(string, *http.Request) (*http.Response, error) {
 					<-time.After(time.Second)
 					return nil, nil
 				}
@@ -130,7 +130,7 @@ func TestSoundAndEventsPassWhileTheEngineWritesThem(t *testing.T) {
 					h.Handler = mux
 				}
 				from, engine := io.Pipe()
-				h.answer = func(string, *http.Request) (*http.Response, error) {
+				h.response = func(string, *http.Request) (*http.Response, error) {
 					return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {contentType}}, Body: from, ContentLength: -1}, nil
 				}
 				w := httptest.NewRecorder()
@@ -148,8 +148,8 @@ func TestSoundAndEventsPassWhileTheEngineWritesThem(t *testing.T) {
 
 func TestTheTokensOfExtraRoutesAreCounted(t *testing.T) {
 	for _, tc := range []struct {
-		path, body, answer string
-		prompt, output     int64
+		path, body, response string
+		prompt, output       int64
 	}{
 		{"/infill", `"input_prefix":"a"`, `{"content":"x","tokens_predicted":5,"tokens_evaluated":9}`, 9, 5},
 		{"/completion", `"prompt":"123456","response_fields":["content"]`, `{"content":"123456789012"}`, 2, 3}, // both estimated
@@ -160,11 +160,11 @@ func TestTheTokensOfExtraRoutesAreCounted(t *testing.T) {
 	} {
 		h, ledger := newHolders(t, serverWith("a", "llamacpp", 7, "m")), &spending{}
 		h.g.deps.Ledger = ledger
-		h.answer = func(string, *http.Request) (*http.Response, error) {
-			if strings.HasPrefix(tc.answer, "data:") {
-				return respond(200, tc.answer, "Content-Type", "text/event-stream"), nil
+		h.response = func(string, *http.Request) (*http.Response, error) {
+			if strings.HasPrefix(tc.response, "data:") {
+				return respond(200, tc.response, "Content-Type", "text/event-stream"), nil
 			}
-			return respond(200, tc.answer), nil
+			return respond(200, tc.response), nil
 		}
 		do(h, "POST", tc.path, `{"model":"m",`+tc.body+`}`)
 		if ledger.prompt.Load() != tc.prompt || ledger.output.Load() != tc.output {

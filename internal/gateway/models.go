@@ -95,9 +95,9 @@ func (g *Gateway) pull(x *exchange) {
 	case err != nil:
 		g.fail(x, refuse(http.StatusInternalServerError, err.Error()))
 	case req.delivery == inOneBody && gjson.GetBytes(last, "warning").Exists():
-		x.answer(http.StatusOK, jsonType, last)
+		x.respond(http.StatusOK, jsonType, last)
 	case req.delivery == inOneBody:
-		x.answer(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
+		x.respond(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
 	}
 }
 
@@ -224,9 +224,9 @@ func (g *Gateway) delete(x *exchange) {
 		text := "model '" + req.Model + "' was deleted, except on " + strings.Join(kept, ", ") +
 			": delete it there, or with ollamamax rm --everywhere"
 		data, _ := json.Marshal(map[string]any{"error": text, "kept": kept}) // strings always marshal
-		x.answer(http.StatusConflict, jsonType, data)
+		x.respond(http.StatusConflict, jsonType, data)
 	case err == nil:
-		x.answer(http.StatusOK, "", nil)
+		x.respond(http.StatusOK, "", nil)
 	case errors.Is(err, cluster.ErrTheirs):
 		g.fail(x, refuse(http.StatusConflict, err.Error()))
 	case errors.Is(err, cluster.ErrNotMember), errors.Is(err, cluster.ErrUnknownModel): // only the own engine answers

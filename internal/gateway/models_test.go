@@ -81,12 +81,12 @@ func TestAPullIsTheClustersAffair(t *testing.T) {
 	pulling, success := `{"status":"pulling manifest"}`, `{"status":"success"}`
 	const warned = `{"status":"success","warning":"it may not be the newest"}`
 	for what, tc := range map[string]struct {
-		says         []string
-		err          error
-		body         string
-		code         int
-		answer, said string
-		own          bool // the own engine is asked
+		says           []string
+		err            error
+		body           string
+		code           int
+		response, said string
+		own            bool // the own engine is asked
 	}{
 		"in a stream":                   {[]string{pulling, success}, nil, `{"model":"X"}`, 200, pulling + "\n" + success + "\n", "pull X false", false},
 		"whole":                         {[]string{pulling, success}, nil, `{"name":"x","insecure":true,"stream":false}`, 200, success, "pull x true", false},
@@ -110,7 +110,7 @@ func TestAPullIsTheClustersAffair(t *testing.T) {
 			mux := http.NewServeMux()
 			g.Register(mux)
 			w := do(mux, "POST", "/api/pull", tc.body)
-			if w.Code != tc.code || w.Body.String() != tc.answer || strings.Join(k.said, ", ") != tc.said || (asked == "a") != tc.own {
+			if w.Code != tc.code || w.Body.String() != tc.response || strings.Join(k.said, ", ") != tc.said || (asked == "a") != tc.own {
 				t.Errorf("%d %q, %q, engines asked %q", w.Code, w.Body, k.said, asked)
 			}
 		})
@@ -122,7 +122,7 @@ func TestAPullThatIsEndedTellsWhy(t *testing.T) {
 		body, deadline string
 		cancel         bool
 		code           int
-		answer         string
+		response       string
 	}{
 		"by an operator, in a stream":     {`{"model":"x"}`, "", true, 200, `{"error":"the request was cancelled by an operator"}`},
 		"by an operator, whole":           {`{"model":"x","stream":false}`, "", true, 503, `{"error":"the request was cancelled by an operator"}`},
@@ -151,7 +151,7 @@ func TestAPullThatIsEndedTellsWhy(t *testing.T) {
 				w := httptest.NewRecorder()
 				mux.ServeHTTP(w, r)
 				lines := strings.Split(strings.TrimSpace(w.Body.String()), "\n")
-				if w.Code != tc.code || lines[len(lines)-1] != tc.answer {
+				if w.Code != tc.code || lines[len(lines)-1] != tc.response {
 					t.Errorf("%d %q", w.Code, w.Body)
 				}
 				leave()

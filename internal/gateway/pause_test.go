@@ -36,8 +36,8 @@ func silentCall(takes time.Duration, node string) []timed {
 	return []timed{{takes, fmt.Sprintf(form, node)}}
 }
 
-// scriptedOllamas is the gateway of two Ollamas with the real scheduler. The first prompt gets one answer, and all later ones another.
-// An answer that is to go on behind a text lacks that text's words.
+// scriptedOllamas is the gateway of two Ollamas with the real scheduler. The first prompt gets one response, and all later ones another.
+// A response that is to go on behind a text lacks that text's words.
 func scriptedOllamas(t *testing.T, first, later []timed) (h *holders, prompts *atomic.Int32) {
 	h, prompts = newHolders(t, ollamaWith("a", "m", "1"), ollamaWith("b", "m", "1")), new(atomic.Int32)
 	serve := transport(func(r *http.Request) (*http.Response, error) {
@@ -57,7 +57,7 @@ func scriptedOllamas(t *testing.T, first, later []timed) (h *holders, prompts *a
 	return h, prompts
 }
 
-func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
+func TestASilenceWithToolsCutsNoResponseAndAFrozenRunnerIsNoticed(t *testing.T) {
 	frozen, end, ten := []timed{{0, ""}}, []timed{{0, chatEnd + "}\n"}}, wordsFrom(0, 10)
 	const long = 5 * time.Minute
 	fullStop := []timed{{0, strings.Replace(ten[0].text, " w0", ".", 1)}}
@@ -68,7 +68,7 @@ func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 		first, later []timed
 		words        int
 		calls        string        // who has written them
-		after        time.Duration // the answer ends within two seconds from then
+		after        time.Duration // the response ends within two seconds from then
 		prompts      int32         // at most
 	}{
 		"frozen in the text": {slices.Concat(ten, frozen), slices.Concat(wordsFrom(0, 20), end), 20, "", 30 * time.Second, 2},
@@ -119,7 +119,7 @@ func TestASilenceWithToolsCutsNoAnswerAndAFrozenRunnerIsNoticed(t *testing.T) {
 }
 
 func TestTheReadingOfALongPromptIsNoSilence(t *testing.T) {
-	answer := func(after time.Duration) []timed {
+	response := func(after time.Duration) []timed {
 		return slices.Concat([]timed{{after, wordsFrom(0, 1)[0].text}, {0, chatEnd + "}\n"}})
 	}
 	for name, tc := range map[string]struct {
@@ -133,7 +133,7 @@ func TestTheReadingOfALongPromptIsNoSilence(t *testing.T) {
 		"frozen in a long one":         {5000, time.Hour, time.Second, 2, 61 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			h, prompts := scriptedOllamas(t, answer(tc.first), answer(tc.later))
+			h, prompts := scriptedOllamas(t, response(tc.first), response(tc.later))
 			began := time.Now()
 			body := `{"model":"m","options":{"num_ctx":4096},"truncate":false,"messages":[{"role":"user","content":"` + strings.Repeat("abc ", tc.tokens) + `"}]}`
 			got, took := listen(t, "/api/chat", do(h, "POST", "/api/chat", body).Body.String()), time.Since(began)
@@ -144,7 +144,7 @@ func TestTheReadingOfALongPromptIsNoSilence(t *testing.T) {
 	}
 }
 
-func TestAnAnswerInOneBodyStartsOverOnlyBesideAFrozenRunner(t *testing.T) {
+func TestAResponseInOneBodyStartsOverOnlyBesideAFrozenRunner(t *testing.T) {
 	end, begun := []timed{{0, chatEnd + "}\n"}}, slices.Concat(wordsFrom(0, 10), silentCall(0, "1"))
 	for want, first := range map[string][]timed{
 		`["1","1"]`: slices.Concat(begun, silentCall(5*time.Minute, "1"), end),

@@ -11,13 +11,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// tokenCount is what an Ollama has counted before it continues an answer. The number of records is no substitute: one record with an
+// tokenCount is what an Ollama has counted before it continues a response. The number of records is no substitute: one record with an
 // emoji or a Chinese character often has three tokens. A zero was not counted.
 type tokenCount struct {
-	prompt int           // tokens of the client's prompt
-	answer int           // tokens of the client's part of the answer
-	cached int           // tokens of the prompt that the engine had in its cache before
-	took   time.Duration // to read these texts
+	prompt   int           // tokens of the client's prompt
+	response int           // tokens of the client's part of the response
+	cached   int           // tokens of the prompt that the engine had in its cache before
+	took     time.Duration // to read these texts
 
 	restored *cluster.Restored // for the count; nil if nothing was
 }
@@ -26,8 +26,8 @@ type tokenCount struct {
 const maxCountReply = 64 << 10
 
 // recount lets a node count the tokens of the prompt. With limited, it also counts those of the client's text, because the rest of
-// the answer may only have the remainder. If counting fails or takes long, the answer goes on without the counts.
-func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt, before resume.Answer, limited bool) tokenCount {
+// the response may only have the remainder. If counting fails or takes long, the response goes on without the counts.
+func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt, before resume.Response, limited bool) tokenCount {
 	ctx, cancel := context.WithTimeout(ctx, r.g.cfg().Stall.Floor)
 	defer cancel()
 	read := func(body rawjson.Pieces, err error) (c resume.Counted) {
@@ -54,7 +54,7 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	}
 	if limited && count.prompt > 0 {
 		second := read(p.continued(begun))
-		count.answer = max(second.Tokens-count.prompt, 0)
+		count.response = max(second.Tokens-count.prompt, 0)
 		count.took += second.Took
 	}
 	return count
@@ -69,7 +69,7 @@ func (c tokenCount) addTo(o *cluster.Outcome) {
 	}
 }
 
-// usage returns the counts of the whole answer. pieces is how many records the client had before the continuation.
+// usage returns the counts of the whole response. pieces is how many records the client had before the continuation.
 func (c tokenCount) usage(pieces int, rest cluster.Outcome) dialect.Usage {
 	u := dialect.Usage{Load: rest.Load, Prefill: rest.Prefill, Eval: rest.Eval, Total: rest.Total}
 	if c.prompt == 0 {

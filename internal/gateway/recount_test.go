@@ -52,7 +52,7 @@ func patient(c *Config) {
 	c.Resume.Wait = Default().Resume.Wait
 }
 
-func TestUsageOfAContinuedAnswer(t *testing.T) {
+func TestUsageOfAContinuedResponse(t *testing.T) {
 	for _, tc := range []struct {
 		name                  string
 		counted, read         int // tokens of the prompt; of the prompt and the client's ten records

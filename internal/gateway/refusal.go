@@ -71,7 +71,7 @@ func (g *Gateway) fail(x *exchange, err error) {
 	if fromAPI && dialect.DialectOf(x.r.URL.Path) != dialect.OllamaDialect {
 		body, contentType = append(body, '\n'), "application/json"
 	}
-	x.answer(status, contentType, body)
+	x.respond(status, contentType, body)
 }
 
 // Refuse answers a request that its sender may not make, in the form of its route.

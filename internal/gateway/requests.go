@@ -113,7 +113,7 @@ type progress struct {
 	pauser     atomic.Pointer[pauser]                  // of the present job; nil if it has none
 	context    atomic.Int64                            // the window that the engine's node has chosen; 0 if it has not
 	truncated  atomic.Int64                            // the context for which the engine has truncated the prompt; 0 if it has not
-	truncating atomic.Int64                            // the same for the present attempt, known before its answer
+	truncating atomic.Int64                            // the same for the present attempt, known before its response
 	resumed    atomic.Int64                            // pieces that the client had at the last resume
 	waited     atomic.Int64                            // for a slot, in nanoseconds
 	first      atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it

@@ -341,11 +341,11 @@ func aBrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T, l 
 	}
 }
 
-func TestAnAnswerThatIsWantedWholeIsMadeWhole(t *testing.T) {
-	inEveryLayout(t, anAnswerThatIsWantedWholeIsMadeWhole)
+func TestAResponseThatIsWantedWholeIsMadeWhole(t *testing.T) {
+	inEveryLayout(t, aresponseThatIsWantedWholeIsMadeWhole)
 }
 
-func anAnswerThatIsWantedWholeIsMadeWhole(t *testing.T, l layout) {
+func aresponseThatIsWantedWholeIsMadeWhole(t *testing.T, l layout) {
 	h := l.newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 60 })
 	normal := regexp.MustCompile(`("created_at":)"[^"]*"|("(?:total|load|prompt_eval|eval)_duration":)\d+|"id":"[^"]*"|"created(?:_at)?":\d+|"completed_at":\d+`)
 	for _, path := range generating {
@@ -533,7 +533,7 @@ func aStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T, l layout) {
 	}
 }
 
-func TestALongAnswersMemoryIsBounded(t *testing.T) {
+func TestALongResponsesMemoryIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSimulatedHouse(t, 2, func(c *Config) { c.Resume.MaxBytes = 100 }, func(c *enginetest.Config) { c.Length = 60 })
 		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 50})

@@ -30,8 +30,8 @@ import (
 //   - A large batch of embeddings is divided among the nodes.
 //   - Text after the body's JSON is dropped.
 
-// prepareBody changes a body so that the answer can survive its node. A request that may have to be repeated gets a seed.
-// A request for a long answer in one body becomes a request for a stream, which the gateway folds into that body.
+// prepareBody changes a body so that the response can survive its node. A request that may have to be repeated gets a seed.
+// A request for a long response in one body becomes a request for a stream, which the gateway folds into that body.
 func (g *Gateway) prepareBody(x *exchange, d *draft) {
 	form, generates := dialect.FormOf(d.Path)
 	if !generates || g.cfg().Resume.Attempts == 0 || d.has(dialect.WrongType) {
@@ -69,7 +69,7 @@ func (req *request) withoutAddedStream() *request {
 	return d.done()
 }
 
-// minFolded is the limit of tokens up to which an answer in one body does not stream from its engine.
+// minFolded is the limit of tokens up to which a response in one body does not stream from its engine.
 const minFolded = 32
 
 // canFold tells whether dialect.Fold can make the engine's own body of a stream, for all nodes that may answer.

@@ -132,7 +132,7 @@ func (g *Gateway) forwardUnknown(x *exchange) {
 	bound := len(who.Models)+len(who.Limits) > 0 // the route may use any model
 	escaped := x.r.URL.RawPath != ""             // the engine might take the path for a known route
 	if isWithheld(x.r.URL.Path) || bound || escaped || self == nil || !self.Engine.Has(x.r.URL.Path) {
-		x.answer(http.StatusNotFound, textType, []byte("404 page not found\n"))
+		x.respond(http.StatusNotFound, textType, []byte("404 page not found\n"))
 		return
 	}
 	if who.NoFallback && x.r.ContentLength != 0 {
@@ -238,7 +238,7 @@ func (g *Gateway) blob(x *exchange) {
 	req := newDraft(x).done()
 	if x.r.Method == http.MethodPost {
 		if g.hasBlob(x, req) {
-			x.answer(http.StatusOK, "", nil)
+			x.respond(http.StatusOK, "", nil)
 			return
 		}
 		req = g.streamed(x).done()

@@ -11,7 +11,7 @@ import (
 )
 
 // The node of an engine may have the cache of a long prompt in a file. The asked gateway tells it whose prompt it is, and its digests. So
-// a translation and the rest of a broken answer find the same file as the client's own request.
+// a translation and the rest of a broken response find the same file as the client's own request.
 
 // Prompts finds the saved KV caches of long prompts. See promptcache.Keeper.
 type Prompts interface {

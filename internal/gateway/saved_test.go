@@ -33,7 +33,7 @@ type noFiles struct{ Prompts }
 func (noFiles) Saved(*cluster.Turn) []cluster.Saved { return nil }
 
 // Otherwise the scheduler learns that the standby machine reads a whole prompt in no time.
-func TestTheSchedulerHearsOfARestoreForTheCountOfABrokenAnswer(t *testing.T) {
+func TestTheSchedulerHearsOfARestoreForTheCountOfABrokenResponse(t *testing.T) {
 	h := newHouse(t, 2, patient, nil)
 	deps := &h.gateway.deps
 	deps.View().Nodes[1].PromptCache = &cluster.PromptCache{}

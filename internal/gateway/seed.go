@@ -7,10 +7,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// With a seed, another engine can repeat a broken answer. But a seed slows some engines: mlx_lm.server then serves the request alone, and
+// With a seed, another engine can repeat a broken response. But a seed slows some engines: mlx_lm.server then serves the request alone, and
 // vLLM takes a slower sampler. So only engines with cluster.Abilities.CheapSeed get a seed that the client has not sent.
 
-// addSeed adds a seed to the body if the answer of such an engine may have to be repeated and could come out different.
+// addSeed adds a seed to the body if the response of such an engine may have to be repeated and could come out different.
 func (g *Gateway) addSeed(x *exchange, d *draft) {
 	if g.cfg().Resume.Seed && g.needsSeed(&d.request) && !g.hasOwnSeed(d.Model) {
 		d.replace(resume.WithSeed(d.Path, d.text, x.seed()))

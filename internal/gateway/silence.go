@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// Stall says when a second node is asked because the first one is silent. The first answer is dropped only when the second
+// Stall says when a second node is asked because the first one is silent. The first response is dropped only when the second
 // node has begun to answer, so a slow engine loses nothing.
 type Stall struct {
 	// Floor is the shortest pause between two tokens that counts as a stall, however regular the stream has been.
@@ -74,7 +74,7 @@ const (
 	pauseMargin = 3
 )
 
-// beforeFirstToken returns how long a healthy engine may need for the first token. The answer may begin with a tool call.
+// beforeFirstToken returns how long a healthy engine may need for the first token. The response may begin with a tool call.
 func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	if a.lease.Overflow != nil { // the request may be waiting inside the engine, and the fallback provider has its own time
 		return 0
@@ -99,7 +99,7 @@ func (s *stream) working() time.Duration {
 	return pauseMargin * s.g.cfg().Stall.Ceiling
 }
 
-// longestPause returns the silence after which an answer may end without the tool call that its engine might still be writing.
+// longestPause returns the silence after which a response may end without the tool call that its engine might still be writing.
 func (s *stream) longestPause() time.Duration {
 	const least, longestCall = 10 * time.Minute, 16 << 10 // tokens
 	gap := 100 * time.Millisecond                         // of a slow engine
@@ -151,7 +151,7 @@ func (s *stream) hear(e dialect.Event) {
 }
 
 // pauses tells whether the engine may be silent while it generates. It may be writing a tool call. And after its thinking, an Ollama
-// starts the answer again if that follows a grammar.
+// starts the response again if that follows a grammar.
 func (s *stream) pauses() bool {
 	a := s.from
 	if s.req.has(dialect.Tools) && s.req.holdsCallsOn(a.target.Engine) {

@@ -130,7 +130,7 @@ const (
 )
 
 func TestWhoAnswersWhenTheFirstIsSilent(t *testing.T) {
-	answer := func(after time.Duration) []timed {
+	response := func(after time.Duration) []timed {
 		return slices.Concat([]timed{{after, chatChunk}}, times(9, timed{20 * time.Millisecond, chatChunk}), []timed{{0, chatStop}})
 	}
 	const hour = time.Hour
@@ -142,15 +142,15 @@ func TestWhoAnswersWhenTheFirstIsSilent(t *testing.T) {
 		after  time.Duration
 		stream bool
 	}{
-		{"within ten seconds only the first is asked", slowly{}, answer(9 * time.Second), answer(0), "a", 9 * time.Second, true},
-		{"an idle node is asked besides after ten", slowly{}, answer(hour), answer(time.Second), "ab", 11 * time.Second, true},
-		{"the first goes on while the other is slower", slowly{}, answer(15 * time.Second), answer(20 * time.Second), "ab", 15 * time.Second, true},
-		{"without another node it is waited for", slowly{names: "a"}, answer(hour), nil, "a", hour, true},
-		{"a busy node is left alone", slowly{busy: "b"}, answer(hour), answer(0), "a", hour, true},
-		{"a busy node is asked, and soon, if the engine answers nothing", slowly{busy: "b", mute: "a"}, answer(hour), answer(0), "ab", 1500 * time.Millisecond, true},
-		{"a comment is no answer", slowly{}, append(times(50, timed{time.Second, chatPing}), answer(0)...), answer(time.Second), "ab", 11 * time.Second, true},
-		{"an answer that is wanted whole", slowly{}, answer(hour), answer(time.Second), "ab", 11 * time.Second, false},
-		{"a prompt that is read", slowly{names: "a"}, append(times(50, timed{time.Second, chatRole}), answer(time.Second)...), nil, "a", 51 * time.Second, true},
+		{"within ten seconds only the first is asked", slowly{}, response(9 * time.Second), response(0), "a", 9 * time.Second, true},
+		{"an idle node is asked besides after ten", slowly{}, response(hour), response(time.Second), "ab", 11 * time.Second, true},
+		{"the first goes on while the other is slower", slowly{}, response(15 * time.Second), response(20 * time.Second), "ab", 15 * time.Second, true},
+		{"without another node it is waited for", slowly{names: "a"}, response(hour), nil, "a", hour, true},
+		{"a busy node is left alone", slowly{busy: "b"}, response(hour), response(0), "a", hour, true},
+		{"a busy node is asked, and soon, if the engine answers nothing", slowly{busy: "b", mute: "a"}, response(hour), response(0), "ab", 1500 * time.Millisecond, true},
+		{"a comment is no answer", slowly{}, append(times(50, timed{time.Second, chatPing}), response(0)...), response(time.Second), "ab", 11 * time.Second, true},
+		{"an answer that is wanted whole", slowly{}, response(hour), response(time.Second), "ab", 11 * time.Second, false},
+		{"a prompt that is read", slowly{names: "a"}, append(times(50, timed{time.Second, chatRole}), response(time.Second)...), nil, "a", 51 * time.Second, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.slow.names == "" {
@@ -194,7 +194,7 @@ func TestWhoAnswersWhenTheFirstIsSilent(t *testing.T) {
 				}
 				return nil, errors.New("connection reset")
 			}
-			return telling(r, events, answer(5*time.Second)), nil
+			return telling(r, events, response(5*time.Second)), nil
 		})
 		if got := listen(t, "/v1/chat/completions", text); nodes != "ab" || got.text != "aaaaaaaaaa" || got.ends != 1 {
 			t.Errorf("asked %s: %+v\n%.500s", nodes, got, text)
@@ -202,7 +202,7 @@ func TestWhoAnswersWhenTheFirstIsSilent(t *testing.T) {
 	})
 }
 
-func TestASilenceInTheMiddleEndsNoAnswer(t *testing.T) {
+func TestASilenceInTheMiddleEndsNoResponse(t *testing.T) {
 	tokens := times(10, timed{20 * time.Millisecond, chatChunk})
 	rest := []timed{{0, chatChunk}, {0, chatStop}}
 	const hour = time.Hour
@@ -242,7 +242,7 @@ func TestASilenceInTheMiddleEndsNoAnswer(t *testing.T) {
 	}
 }
 
-func TestAnotherAnswerNeverReplacesASlowOne(t *testing.T) {
+func TestAnotherResponseNeverReplacesASlowOne(t *testing.T) {
 	const body = `{"model":"m","messages":[{"role":"user","content":"x"}],"stream":true,"response_format":{"type":"json_object"}}` // can only be repeated
 	other := strings.ReplaceAll(chatChunk, `"a"`, `"b"`)
 	text, nodes, _ := slowly{names: "ab", kind: cluster.LlamaServer}.ask(t, "/v1/chat/completions", body, func(node string, r *http.Request) (*http.Response, error) {

@@ -161,7 +161,7 @@ func (g *Gateway) describeAsleep(x *exchange, req *request, isLastChoice bool, p
 			catalog.LowerShown(body, usable)
 		}
 		nameEngine(x.w.Header(), r.Target)
-		x.answer(http.StatusOK, jsonType, body)
+		x.respond(http.StatusOK, jsonType, body)
 		return true
 	}
 	return false

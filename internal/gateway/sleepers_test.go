@@ -14,11 +14,11 @@ import (
 const pirate = `{"system":"Be a pirate.","model_info":{"general.architecture":"x","x.context_length":32768}}`
 
 // besideSleeper returns a gateway that caches descriptions, and the only node with the model m. That node is still awake.
-func besideSleeper(t *testing.T, answer func() (*http.Response, error)) (*holders, *cluster.Node) {
+func besideSleeper(t *testing.T, response func() (*http.Response, error)) (*holders, *cluster.Node) {
 	b := ollamaWith("b", "m:latest", "1")
 	b.Sleep = &cluster.Sleep{WakeSeconds: 60}
 	h := newHolders(t, withoutEngine("a"), b, ollamaWith("c", "other:latest", "2"))
-	h.answer = func(string, *http.Request) (*http.Response, error) { return answer() }
+	h.response = func(string, *http.Request) (*http.Response, error) { return response() }
 	return h, b
 }
 

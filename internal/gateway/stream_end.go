@@ -45,7 +45,7 @@ const endTimeout = time.Second
 
 // missingEnd returns the end of a response that needs no more tokens.
 func (s *stream) missingEnd(count tokenCount) dialect.End {
-	end := dialect.End{Usage: dialect.Usage{Prompt: count.prompt, Output: max(s.pieces+s.toolTokens, count.answer)}}
+	end := dialect.End{Usage: dialect.Usage{Prompt: count.prompt, Output: max(s.pieces+s.toolTokens, count.response)}}
 	if count.prompt > 0 {
 		s.used = end.Usage
 	}

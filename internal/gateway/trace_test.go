@@ -21,7 +21,7 @@ func recordSpans(g *Gateway) (http.Handler, *tracetest.SpanRecorder) {
 	return mux, spans
 }
 
-func TestEverySpanOfABrokenAnswerEndsInOneTrace(t *testing.T) {
+func TestEverySpanOfABrokenResponseEndsInOneTrace(t *testing.T) {
 	for _, kind := range []enginetest.FaultKind{enginetest.FaultReset, enginetest.FaultFreeze} {
 		h := newHouse(t, 2, nil, nil)
 		mux, spans := recordSpans(h.gateway)

@@ -156,7 +156,7 @@ func (g *Gateway) sendTranslated(
 		_ = resp.Body.Close() // only read from
 		return g.sendTranslated(ctx, x, req, a, route, append(refused, field)...)
 	}
-	if err := t.Answer(resp, a.sent); err != nil {
+	if err := t.TranslateResponse(resp, a.sent); err != nil {
 		_ = resp.Body.Close() // only read from
 		if errors.Is(err, errNoMemory) {
 			return nil, refusedError(err.Error()) // the engine is not to blame

@@ -143,23 +143,23 @@ var wholePaths = map[string][4]string{
 		`content.#(type=="tool_use").name`, "usage.output_tokens"},
 }
 
-// meaning returns the text, the thinking, the called tool and the count of tokens of an answer.
-func meaning(t *testing.T, route, answer string, stream bool) (found [4]string) {
+// meaning returns the text, the thinking, the called tool and the count of tokens of a response.
+func meaning(t *testing.T, route, response string, stream bool) (found [4]string) {
 	t.Helper()
 	if !stream {
 		for i, path := range wholePaths[route] {
-			found[i] = gjson.Get(answer, path).String()
+			found[i] = gjson.Get(response, path).String()
 		}
 		if found[2] != "" { // on /v1/responses, an Ollama leaves out the text before a call
 			found[0] = ""
 		}
 		return found
 	}
-	s := listen(t, route, answer)
+	s := listen(t, route, response)
 	if s.ends != 1 || s.failures != 0 {
-		t.Errorf("%d ends and %d failures:\n%s", s.ends, s.failures, answer)
+		t.Errorf("%d ends and %d failures:\n%s", s.ends, s.failures, response)
 	}
-	if s.tools != "" && strings.Contains(answer, `"name":"weather"`) {
+	if s.tools != "" && strings.Contains(response, `"name":"weather"`) {
 		found[2] = "weather"
 	}
 	return [4]string{s.text, s.thinking, found[2], fmt.Sprint(s.output)}
@@ -231,7 +231,7 @@ func sameError(t *testing.T, client string, engines, got *httptest.ResponseRecor
 
 var chatOnly = []string{dialect.ChatCompletionsRoute}
 
-func TestATranslatedAnswerSurvivesItsEngine(t *testing.T) {
+func TestATranslatedResponseSurvivesItsEngine(t *testing.T) {
 	has := []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute}
 	h := newMixedHouse(t, enginetest.KindOpenAI, has, has)
 	for _, tc := range []struct{ route, model, more, secondGets string }{
@@ -308,7 +308,7 @@ func TestAdviceIsLeftOutAndNamed(t *testing.T) {
 	}
 }
 
-func TestARequestWithoutAPromptGetsOllamasAnswer(t *testing.T) {
+func TestARequestWithoutAPromptGetsOllamasResponse(t *testing.T) {
 	h := newMixedHouse(t, enginetest.KindOpenAI, []string{dialect.ChatCompletionsRoute, dialect.EmbeddingsRoute})
 	for _, tc := range []struct{ route, members, want string }{
 		{dialect.GenerateRoute, `"prompt":"","system":"","options":null`, `"done_reason":"load","model":"m","response":""`},

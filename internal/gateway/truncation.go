@@ -33,7 +33,7 @@ func leastTokens(texts []rawjson.Escaped) (tokens int) {
 	return tokens
 }
 
-// doubt describes a prompt that may have been cut. The token count in the answer will tell. The zero value means no doubt.
+// doubt describes a prompt that may have been cut. The token count in the response will tell. The zero value means no doubt.
 type doubt struct {
 	context     int
 	leastTokens int
@@ -41,7 +41,7 @@ type doubt struct {
 	unwanted    bool // if the prompt is truncated, the client has not asked for that
 }
 
-// noteTruncation records what is known about the prompt of the answer that the client gets.
+// noteTruncation records what is known about the prompt of the response that the client gets.
 func (x *exchange) noteTruncation(req *request, a *attempt) {
 	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeTruncated || a.context == 0 {
 		return

@@ -19,7 +19,7 @@ const (
 
 // root answers as an Ollama does, even without an engine. Clients use it to check that the server is up.
 func (g *Gateway) root(x *exchange) {
-	x.answer(http.StatusOK, textType, []byte("Ollama is running"))
+	x.respond(http.StatusOK, textType, []byte("Ollama is running"))
 }
 
 // version returns the own engine's version. Without one, it returns the lowest in the cluster, so that clients use no
@@ -52,7 +52,7 @@ func (g *Gateway) version(x *exchange) {
 		return
 	}
 	x.w.Header().Set("X-Ollamamax-Node", g.selfName(v)) // tells a node whose engine address is a gateway's
-	x.answer(http.StatusOK, jsonType, body)
+	x.respond(http.StatusOK, jsonType, body)
 }
 
 // translatedVersion is the version of a cluster that has only other engines than Ollama: that of the API which the gateway translates.
@@ -94,8 +94,8 @@ func (g *Gateway) lists(x *exchange) catalog.Lists {
 	return l
 }
 
-func (g *Gateway) tags(x *exchange) { x.answer(http.StatusOK, jsonType, g.lists(x).Tags()) }
-func (g *Gateway) ps(x *exchange)   { x.answer(http.StatusOK, jsonType, g.lists(x).PS()) }
+func (g *Gateway) tags(x *exchange) { x.respond(http.StatusOK, jsonType, g.lists(x).Tags()) }
+func (g *Gateway) ps(x *exchange)   { x.respond(http.StatusOK, jsonType, g.lists(x).PS()) }
 
 func (g *Gateway) v1Models(x *exchange) {
 	v := g.deps.View()
@@ -103,7 +103,7 @@ func (g *Gateway) v1Models(x *exchange) {
 	if x.r.Header[cluster.NoFallbackHeader] != nil {    // another cluster may ask, or this one
 		x.w.Header().Set(cluster.IDHeader, v.ClusterID)
 	}
-	x.answer(http.StatusOK, "application/json", g.lists(x).V1Models())
+	x.respond(http.StatusOK, "application/json", g.lists(x).V1Models())
 }
 
 // noteOutages looks at all engines. Only Run calls it.
@@ -138,7 +138,7 @@ func (g *Gateway) show(x *exchange) {
 		return
 	}
 	x.w.Header().Set("X-Ollamamax-Node", other.Node.Name)
-	x.answer(http.StatusOK, jsonType, catalog.ShowBody(other))
+	x.respond(http.StatusOK, jsonType, catalog.ShowBody(other))
 }
 
 // showUsableContext lowers the context length in an Ollama's response to /api/show to what a prompt can have.

@@ -27,7 +27,7 @@ func (g *Gateway) unload(x *exchange, req *request) {
 	if keeping := g.stillLoaded(req); req.onlyUnloads() && len(keeping) > 0 && len(g.targets(req.unloadsOn)) == 0 {
 		x.node, _, _ = strings.Cut(keeping[0], "/") // without an added engine's name
 		x.w.Header().Set("X-Ollamamax-Node", x.node)
-		x.answer(http.StatusOK, jsonType, g.withStillLoaded(req, translate.Loaded(req.Path, req.Model, true, time.Now())))
+		x.respond(http.StatusOK, jsonType, g.withStillLoaded(req, translate.Loaded(req.Path, req.Model, true, time.Now())))
 		return
 	}
 	g.onEveryEngine(x, req, req.unloadsOn)

@@ -12,7 +12,7 @@ import (
 
 // vet reads a continuation until it is known to continue the client's text. The records stay in the buffer. The rest of a response in JSON
 // is read to its end, because no grammar may have guided it.
-func (r *resumer) vet(next *continuation, before resume.Answer, facts resume.Facts) error {
+func (r *resumer) vet(next *continuation, before resume.Response, facts resume.Facts) error {
 	format := resume.FormatOf(before, facts)
 	if format == nil && next.method != resume.Prefill {
 		return nil

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// watch measures how long an engine has sent no token, and starts a hedge when that is too long. It never ends an answer only because
+// watch measures how long an engine has sent no token, and starts a hedge when that is too long. It never ends a response only because
 // the engine is silent.
 //
-// An answer belongs to its reader. The watch acts only between waitBegins and waitEnds, while the reader waits for the engine. So a
+// A response belongs to its reader. The watch acts only between waitBegins and waitEnds, while the reader waits for the engine. So a
 // hedge begins from what the client has, and wins only if the first engine has added nothing to that.
 type watch struct {
 	mu      sync.Mutex
@@ -32,10 +32,10 @@ type watch struct {
 
 	cancelHedge context.CancelFunc // nil if no hedge is running
 	hedgeDone   chan struct{}      // closed when the hedge has ended
-	next        *continuation      // the hedge's answer; the first one is cancelled then
+	next        *continuation      // the hedge's response; the first one is cancelled then
 }
 
-// watched is what a watch needs to know of its answer.
+// watched is what a watch needs to know of its response.
 type watched struct {
 	secondEngine
 	x        *exchange
@@ -56,7 +56,7 @@ type secondEngine struct {
 // errOvertaken ends an attempt whose hedge has answered first.
 var errOvertaken = errors.New("another node responded first")
 
-// hedgePause is the shortest time between two hedges of one answer.
+// hedgePause is the shortest time between two hedges of one response.
 const hedgePause = time.Second
 
 // start begins to check the silence. If the watch runs already, it only takes the new way to find a hedge.
@@ -125,7 +125,7 @@ func (w *watch) overtaken() bool {
 	return w.next != nil
 }
 
-// successor returns the hedge's answer, nil if there is none, and how long the first engine was silent. It waits for a hedge that is still
+// successor returns the hedge's response, nil if there is none, and how long the first engine was silent. It waits for a hedge that is still
 // running, because the first engine has failed.
 func (w *watch) successor() (next *continuation, silent time.Duration) {
 	w.mu.Lock()
@@ -231,7 +231,7 @@ func (w *watch) patience() time.Duration {
 	return w.limit
 }
 
-// endHedge lets the hedge's answer win, unless the first engine has sent a token meanwhile. next is nil if the hedge has failed.
+// endHedge lets the hedge's response win, unless the first engine has sent a token meanwhile. next is nil if the hedge has failed.
 func (w *watch) endHedge(ctx context.Context, next *continuation, settled *atomic.Bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -162,7 +162,7 @@ func (l *Ledger) End(c cluster.Caller, address, model string, spent cluster.Spen
 	if model != "" {
 		l.addUsage(c, model, spent, now)
 	}
-	if l.stopped.Load() { // the node's stop has cut the answer
+	if l.stopped.Load() { // the node's stop has cut the response
 		l.saveAll()
 	}
 }

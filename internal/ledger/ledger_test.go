@@ -221,7 +221,7 @@ func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
 		streams := limited("2 streams")
 		begin(0, streams)
 		begin(1, streams)
-		time.Sleep(time.Minute) // long answers
+		time.Sleep(time.Minute) // long responses
 		if e := refused("a third stream", 2, streams); e.Error() != "this API key of alice has reached the concurrency limit of 2 streams" {
 			t.Error(e)
 		}

@@ -21,7 +21,7 @@ import (
 
 // A llama-server of the node's own is given models as files in its folder. It can use only the weights of a model. It answers by the template in the file
 // and by its own defaults, where an Ollama uses the template and the parameters of the model's manifest: the same name gives other answers. So such a
-// replica has no digest, and no Ollama continues its answers. It tells whose weights it has (cluster.Model.Weights), so that a new request may go to either.
+// replica has no digest, and no Ollama continues its responses. It tells whose weights it has (cluster.Model.Weights), so that a new request may go to either.
 // The cluster makes such a replica only where an operator names the node. It never counts as a whole replica: the model cannot be had back from it.
 
 // Files is a llama-server into whose folder models are put.

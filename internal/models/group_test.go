@@ -78,7 +78,7 @@ type member struct {
 	engine   *httptest.Server
 	http     *http.Transport
 	stop     func()
-	loses    atomic.Int32  // so many answers of other nodes are lost
+	loses    atomic.Int32  // so many responses of other nodes are lost
 	changes  atomic.Int32  // of what the node has published
 	swept    time.Duration // how far ahead of the time sweepLater has been
 	net      *mesh.MemoryNode
@@ -283,7 +283,7 @@ func (n *member) runs() bool {
 	return n.life.ctx != nil
 }
 
-// losing are the other nodes, some of whose answers are lost.
+// losing are the other nodes, some of whose responses are lost.
 type losing struct {
 	http.RoundTripper
 	loses *atomic.Int32

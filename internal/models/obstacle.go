@@ -99,8 +99,8 @@ func obstacleOf(around registry.Surroundings, configured netip.AddrPort, tried [
 	}
 }
 
-// wentToProxy reports whether the engine could not connect to its proxy, or got an answer from somebody else. An Ollama quotes the URL only if it
-// got no answer.
+// wentToProxy reports whether the engine could not connect to its proxy, or got a response from somebody else. An Ollama quotes the URL only if it
+// got no response.
 func (a attempt) wentToProxy() bool {
 	return a.host != "" && (strings.Contains(a.failure, "proxyconnect") || !strings.Contains(a.failure, "http://"+a.host+"/"))
 }

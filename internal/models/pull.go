@@ -258,7 +258,7 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	case errors.Is(a.err, cluster.ErrTooLarge): // why the engine cannot try would only distract from the sizes
 		_, unable := p.ownPull()
 		return p.req.Here && unable == nil
-	case a.refused: // an operator who chooses the machines gets the leader's answer
+	case a.refused: // an operator who chooses the machines gets the leader's response
 		return p.req.Here
 	case !errors.As(a.err, &failed), failed.stopped:
 		return false

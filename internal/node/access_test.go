@@ -94,7 +94,7 @@ func TestAUserIsInvitedAndHerKeyCountsEverywhereAtOnce(t *testing.T) {
 		if status, text := call(t, b, "GET", "/api/v1/keys", invitation, nil); status != 401 || !strings.Contains(text, "this is an invitation, not an API key") {
 			t.Errorf("an invitation as a key: %d %s", status, text)
 		}
-		for _, want := range []int{201, 200} { // the answer may be lost
+		for _, want := range []int{201, 200} { // the response may be lost
 			if status, text := call(t, b, "POST", "/api/v1/invitations/accept", "", api.AcceptRequest{Invitation: invitation, Key: key}); status != want || !strings.Contains(text, `"user":"alice"`) {
 				t.Fatalf("accept: %d %s", status, text)
 			}

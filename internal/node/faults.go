@@ -30,7 +30,7 @@ func (n *Node) newIncidents() *incident.Watcher {
 		f.Uncopied = uncopied
 		f.HasJustResumed = hasJustResumed
 		f.LeastFormat = n.member.State().LeastFormat
-		f.Waiting, f.Answer = n.waitingRequests()
+		f.Waiting, f.Response = n.waitingRequests()
 		return f
 	}
 	return incident.New(incident.Deps{
@@ -52,24 +52,24 @@ func (n *Node) needsApproval(class cluster.FaultClass) bool {
 	return n.settings.Now().Fault.Healing == config.HealingPropose && heal.Treats(class)
 }
 
-// waitingRequests returns the requests that wait at this node's gateway, and the median time that an answer takes.
-func (n *Node) waitingRequests() (waiting []incident.Waiting, answer time.Duration) {
+// waitingRequests returns the requests that wait at this node's gateway, and the median time that a response takes.
+func (n *Node) waitingRequests() (waiting []incident.Waiting, response time.Duration) {
 	if n.scheduler.Length() == 0 {
 		return nil, 0
 	}
-	var answers []time.Duration
+	var responses []time.Duration
 	for _, r := range n.front.Requests(true) {
 		switch r.State {
 		case api.RequestWaiting:
 			waiting = append(waiting, incident.Waiting{Model: r.Model, Caller: r.Caller, For: time.Duration(r.Waited)})
 		case api.RequestDone:
-			answers = append(answers, time.Duration(r.Took-r.Waited))
+			responses = append(responses, time.Duration(r.Took-r.Waited))
 		}
 	}
-	if slices.Sort(answers); len(answers) > 0 {
-		answer = answers[len(answers)/2]
+	if slices.Sort(responses); len(responses) > 0 {
+		response = responses[len(responses)/2]
 	}
-	return waiting, answer
+	return waiting, response
 }
 
 // faults returns the incidents for users.

@@ -38,7 +38,7 @@ func (n *Node) newWorker() *heal.Worker {
 				if err := n.models.TryLoad(ctx, model); err != nil {
 					return err
 				}
-				n.signals.Answered(signals.Answer{Model: model})
+				n.signals.Answered(signals.Response{Model: model})
 			}
 			return nil
 		},

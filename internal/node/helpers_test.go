@@ -158,11 +158,11 @@ func send(t *testing.T, n *clustertest.Node, method, path, key string, body any)
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return resp, string(answer)
+	return resp, string(response)
 }
 
 // call is send, for tests that need no header.

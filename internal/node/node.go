@@ -201,7 +201,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	n.engines, err = engine.OpenSet(cfg.Engine, cfg.Engines, engine.Deps{
 		Log: n.log, Network: on.Network, DataDir: cfg.Node.DataDir, Environ: os.Environ(),
 		Changed: n.engineChanged, Hidden: passing, SavesIn: n.savesIn(),
-		Answered:     func(a engine.Answer) { n.signals.Answered(signals.Answer(a)) },
+		Answered:     func(a engine.Response) { n.signals.Answered(signals.Response(a)) },
 		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },
 	})
 	if err != nil {
@@ -281,17 +281,17 @@ func (n *Node) openMesh() error {
 // Follow has the node read its configuration again when it changes, and when somebody asks for that. It comes before Run.
 func (n *Node) Follow(f settings.File) { n.settings.Follow(f) }
 
-// Hurry makes a node that is being stopped skip its delay and cut the answers that still run, instead of waiting for them.
+// Hurry makes a node that is being stopped skip its delay and cut the responses that still run, instead of waiting for them.
 func (n *Node) Hurry() { n.hurry() }
 
 // Run serves until ctx ends. Then it stops in an order that harms nobody:
 //  1. For node.stop_delay, the node serves as usual but is not ready, so that a load balancer takes it out.
 //  2. The other nodes hear that this one is about to go, and send nothing new here.
-//  3. The running answers end, within node.stop_grace. The caches of their prompts are saved.
+//  3. The running responses end, within node.stop_grace. The caches of their prompts are saved.
 //  4. The leadership and the vote are handed over, which needs the other nodes.
-//  5. The node falls silent, and the engine stops, which the answers needed.
+//  5. The node falls silent, and the engine stops, which the responses needed.
 func (n *Node) Run(ctx context.Context) error {
-	base, stopBase := context.WithCancel(context.WithoutCancel(ctx)) // outlives the answers
+	base, stopBase := context.WithCancel(context.WithoutCancel(ctx)) // outlives the responses
 	defer stopBase()
 	group, groupCtx := errgroup.WithContext(ctx)
 	n.pace.Activate()
@@ -320,7 +320,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.member.AnnounceStop()
 	announced := time.Now()
 	n.retract()
-	n.endAnswers(base, limits.StopGrace)
+	n.endResponses(base, limits.StopGrace)
 	n.savePrompts(base)
 	n.saveLastClaims(base)
 	if n.cfg.Cluster.Secret != "" { // see consensus.Deps.IsScalable

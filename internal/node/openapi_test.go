@@ -93,7 +93,7 @@ func usedSchemas(schema, named string) string {
 	return "{" + strings.Join(used, ",") + "}"
 }
 
-func TestRealRequestsAndAnswersFitTheOpenAPISchemas(t *testing.T) {
+func TestRealRequestsAndResponsesFitTheOpenAPISchemas(t *testing.T) {
 	t.Parallel()
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Add(ownModel)

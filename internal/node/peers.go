@@ -51,7 +51,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	}))
 }
 
-// entryNow is the answer of entryPath.
+// entryNow is the response of entryPath.
 type entryNow struct {
 	Boot    uint64          `json:"boot"`
 	Version uint64          `json:"version"`
@@ -81,7 +81,7 @@ func (n *Node) refresh(ctx context.Context, t cluster.Target) {
 		n.rebuild()
 		return
 	}
-	// The peer updated its list before it ended its answer. But its new entry may not be here yet.
+	// The peer updated its list before it ended its response. But its new entry may not be here yet.
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	_ = n.fetchEntry(ctx, node.ID) // after an error the next heartbeat brings it

@@ -61,7 +61,7 @@ func TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest(t *testing.T) {
 		// Tokens and changes come at the same instants.
 		const gap = time.Millisecond
 		n, write := startFollowing(t, c, func(s *clustertest.Setup) { s.Engine.Length, s.Engine.TokenGap = 5, gap })
-		answers := func() bool {
+		responses := func() bool {
 			resp, err := n.HTTP().Post(n.URL()+"/api/generate", "application/json", strings.NewReader(`{"model":"m","prompt":"Hello","stream":false}`))
 			if err != nil {
 				return false
@@ -81,7 +81,7 @@ func TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest(t *testing.T) {
 					default:
 					}
 					asked.Add(1)
-					if !answers() {
+					if !responses() {
 						lost.Add(1)
 					}
 				}

@@ -40,8 +40,8 @@ func (n *Node) closeWhenUnready(next http.Handler) http.Handler {
 	})
 }
 
-// endAnswers takes no new requests and waits for the running answers. After grace, or Hurry, it cuts them.
-func (n *Node) endAnswers(ctx context.Context, grace time.Duration) {
+// endResponses takes no new requests and waits for the running responses. After grace, or Hurry, it cuts them.
+func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
 		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", grace)
 	} else {
@@ -74,7 +74,7 @@ func (n *Node) hearOtherStops(announced time.Time) {
 	}
 }
 
-// disconnectSilent ends the connections to silent nodes. An answer fills the buffers of such a connection, and closing any of its
+// disconnectSilent ends the connections to silent nodes. A response fills the buffers of such a connection, and closing any of its
 // streams would then wait for minutes.
 func (n *Node) disconnectSilent() {
 	for _, other := range n.View().Nodes {

@@ -58,7 +58,7 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 func (n *Node) newSleeper() *wake.Sleeper {
 	deps := wake.SleeperDeps{
 		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.settings.Now().Sleep },
-		Worked: n.watchWork(), Answers: n.answering,
+		Worked: n.watchWork(), IsResponding: n.answering,
 		Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
 			if used, err := n.engines.UsedDirectly(ctx); err != nil {
@@ -88,7 +88,7 @@ func (n *Node) watchWork() func() bool {
 	}
 }
 
-// answering reports whether this machine writes an answer, passes one on, or lends memory for one. A model that is only loaded does not count.
+// answering reports whether this machine writes a response, passes one on, or lends memory for one. A model that is only loaded does not count.
 func (n *Node) answering() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
 	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())

@@ -66,7 +66,7 @@ func (p *Planner) await(ctx context.Context, s Step, to func(record []byte) erro
 	return steps.await(ctx, s, to)
 }
 
-// Place has the leader agree on a wish, choose the nodes and bring the model there. It returns when that has begun. If the answer of the leader is lost,
+// Place has the leader agree on a wish, choose the nodes and bring the model there. It returns when that has begun. If the response of the leader is lost,
 // Place asks again: the same wish changes nothing the second time.
 func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	ctx, cancel := context.WithTimeout(ctx, placeTimeout)

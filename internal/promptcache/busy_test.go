@@ -85,7 +85,7 @@ func TestTheSpeedOfReadingIsTheEnginesOwnFigure(t *testing.T) {
 		`"prompt_eval_count":1500,"prompt_eval_duration":27000000000,"eval_count":3}`:                                 0,
 	} {
 		text := strings.Repeat(`{"response":"a"}`+"\n", 200) + `{"done":true,` + end
-		body := &answerBody{ReadCloser: io.NopCloser(iotest.OneByteReader(strings.NewReader(text))), ended: func() {}}
+		body := &responseBody{ReadCloser: io.NopCloser(iotest.OneByteReader(strings.NewReader(text))), ended: func() {}}
 		if _, err := io.ReadAll(body); err != nil || body.secondsPerToken() != want {
 			t.Errorf("%s: %v s for a token, %v; want %v", end, body.secondsPerToken(), err, want)
 		}

@@ -23,7 +23,7 @@ type File struct {
 	Origin  string `json:"origin"`
 	Binding string `json:"binding"`
 	Prompt  prompt `json:"prompt"`
-	Tokens  int    `json:"tokens"` // of the prompt and its answer
+	Tokens  int    `json:"tokens"` // of the prompt and its response
 	Size    int64  `json:"size"`   // bytes
 	Sum     string `json:"sum"`    // see newSum
 

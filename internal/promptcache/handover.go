@@ -178,7 +178,7 @@ func (k *Keeper) serveTake(w http.ResponseWriter, r *http.Request) {
 		peercall.Answer(w, nil, errors.New("this node cannot store the file"))
 		return
 	}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the answer takes as long as the copy
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the response takes as long as the copy
 	p, begun := k.fetch(cluster.NodeID(r.RemoteAddr), asked.File, askedAgain(asked.File))
 	err := p.await(r.Context(), min(asked.Within, fetchTimeout), takeTrial)
 	if err != nil && begun {

@@ -426,21 +426,21 @@ func (m *machine) read(messages []uint64) (read int) {
 	return read
 }
 
-// answer is what a turn has cost.
-type answer struct {
+// response is what a turn has cost.
+type response struct {
 	read     int // messages
 	took     time.Duration
 	restored *cluster.Restored
 }
 
-// send sends a turn through the node, and returns with the end of its answer.
-func (m *machine) send(owner string, messages []uint64) answer {
+// send sends a turn through the node, and returns with the end of its response.
+func (m *machine) send(owner string, messages []uint64) response {
 	m.t.Helper()
 	return m.sendTurn(turnOf(owner, messages), messages)
 }
 
 // sendTurn is send for a turn whose messages have other lengths than usual.
-func (m *machine) sendTurn(turn *cluster.Turn, messages []uint64) (a answer) {
+func (m *machine) sendTurn(turn *cluster.Turn, messages []uint64) (a response) {
 	m.t.Helper()
 	began := time.Now()
 	defer m.Enter(m.t.Context(), "", "m:latest", turn)()
@@ -462,7 +462,7 @@ func (m *machine) sendTurn(turn *cluster.Turn, messages []uint64) (a answer) {
 }
 
 // reads sends a turn of ann, checks how many messages the engine has read, and lets the world settle.
-func (m *machine) reads(want int, messages []uint64) answer {
+func (m *machine) reads(want int, messages []uint64) response {
 	m.t.Helper()
 	a := m.send("ann", messages)
 	if a.read != want {

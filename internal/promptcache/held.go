@@ -18,7 +18,7 @@ type talk struct {
 	number  int    // of the turn
 	tokens  int
 	endedAt time.Time
-	// unjudged is set if this is a file that has been restored, and has had no answer yet.
+	// unjudged is set if this is a file that has been restored, and has had no response yet.
 	unjudged *restored
 
 	restored bool // its prefix was restored from a file

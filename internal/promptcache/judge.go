@@ -91,7 +91,7 @@ func (res *restored) usedTokens(first time.Duration) (tokens int, helped bool) {
 			return tokens, helped
 		}
 	}
-	// The answer was over too soon to be seen, or the slot has shown another request. So only the time tells.
+	// The response was over too soon to be seen, or the slot has shown another request. So only the time tells.
 	return res.expected, first < res.gain/2
 }
 
@@ -105,7 +105,7 @@ func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
 		k.mu.Lock()
 		s.goesBackAt = time.Now().Add(firstPause)
 		k.mu.Unlock()
-	case !res.seen: // an answer of one token ends in the step in which its prompt is read
+	case !res.seen: // a response of one token ends in the step in which its prompt is read
 		first = first.Round(time.Millisecond)
 		k.missed(s, a, res.file, fmt.Errorf("the response took %v, about as long as without the restored KV cache", first))
 	case res.cached == 0: // a model that can go back finds at least the template's first token

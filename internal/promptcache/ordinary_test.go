@@ -70,7 +70,7 @@ func TestOnlySeveralChangedBeginningsPauseAModel(t *testing.T) {
 	})
 }
 
-// The gateway sends a prompt again that an Ollama has refused as too long, or whose count for a broken answer has taken too long.
+// The gateway sends a prompt again that an Ollama has refused as too long, or whose count for a broken response has taken too long.
 func TestARefusedPromptIsRestoredOnce(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.reads(2, chat(1, 2))

@@ -166,7 +166,7 @@ func (k *Keeper) saveIfWorth(ctx context.Context, s *seat, t *talk, times float6
 	}
 }
 
-// unsavedOf returns the turns that could be saved. It gives an answer that has just ended a moment to be noted.
+// unsavedOf returns the turns that could be saved. It gives a response that has just ended a moment to be noted.
 func (k *Keeper) unsavedOf(ctx context.Context, s *seat) []*talk {
 	const moment, step = time.Second, 5 * time.Millisecond
 	for began := time.Now(); ; {

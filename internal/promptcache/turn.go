@@ -13,7 +13,7 @@ import (
 )
 
 // Around sends a long prompt to an engine of this node. It first restores the prompt's beginning, if that is sooner than reading it.
-// After the answer it saves the cache, if that pays. The caller holds a lease of the engine.
+// After the response it saves the cache, if that pays. The caller holds a lease of the engine.
 func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sending) (*http.Response, *cluster.Restored, error) {
 	s := k.seatOf(to, send.Turn.Model)
 	if s == nil {
@@ -45,7 +45,7 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	} else {
 		result = k.judge(ctx, s, a, restored, time.Since(sent))
 	}
-	body := &answerBody{ReadCloser: resp.Body}
+	body := &responseBody{ReadCloser: resp.Body}
 	body.ended = sync.OnceFunc(func() { k.ended(s, t, took, body.secondsPerToken()) })
 	resp.Body = body
 	return resp, result, nil
@@ -54,8 +54,8 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 // guessBytes is the usual number of bytes in a token.
 const guessBytes = 4
 
-// answerBody tells of the end of an answer.
-type answerBody struct {
+// responseBody tells of the end of a response.
+type responseBody struct {
 	io.ReadCloser
 	ended func()
 
@@ -64,7 +64,7 @@ type answerBody struct {
 }
 
 // keep adds the newest data to the tail.
-func (b *answerBody) keep(data []byte) {
+func (b *responseBody) keep(data []byte) {
 	const most = 1 << 10
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -80,8 +80,8 @@ var prefillFigures = regexp.MustCompile(`"prompt_eval_count":(\d+),(?:"prompt_ev
 // leastRead is the number of tokens from which their reading says something about the engine's speed.
 const leastRead = 256
 
-// secondsPerToken returns the speed of reading that an Ollama has reported at the end of the answer, or 0.
-func (b *answerBody) secondsPerToken() float64 {
+// secondsPerToken returns the speed of reading that an Ollama has reported at the end of the response, or 0.
+func (b *responseBody) secondsPerToken() float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	found := prefillFigures.FindSubmatch(b.tail)
@@ -98,7 +98,7 @@ func (b *answerBody) secondsPerToken() float64 {
 	return 0
 }
 
-func (b *answerBody) Read(p []byte) (int, error) {
+func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.keep(p[:n])
 	if err == io.EOF {
@@ -107,12 +107,12 @@ func (b *answerBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *answerBody) Close() error {
+func (b *responseBody) Close() error {
 	defer b.ended()
 	return b.ReadCloser.Close()
 }
 
-// ended has a turn followed in the background. took is the time until its answer began; 0 if that says nothing about reading.
+// ended has a turn followed in the background. took is the time until its response began; 0 if that says nothing about reading.
 // reported is the engine's own figure for the seconds in which it reads a token, or 0.
 func (k *Keeper) ended(s *seat, t *talk, took time.Duration, reported float64) {
 	k.mu.Lock()
@@ -161,7 +161,7 @@ func (k *Keeper) note(ctx context.Context, s *seat, t *talk, took time.Duration)
 		s.findSlot(t, slots)
 	}
 	if read := float64(t.tokens) * (1 - float64(cached)/float64(t.Bytes)); took > 0 && read >= leastRead {
-		s.reading = min(took.Seconds()/read, guessReading) // the time may include a load, a wait and the answer
+		s.reading = min(took.Seconds()/read, guessReading) // the time may include a load, a wait and the response
 	}
 }
 

@@ -34,11 +34,11 @@ type attempt struct {
 	pausing                      bool    // the job was told to pause
 	assumedPairs                 []*pair // the models that this load brings or evicts; nil after the load
 
-	beganAt        time.Time // first token; the zero time if there was none yet, or the answer is not a stream
+	beganAt        time.Time // first token; the zero time if there was none yet, or the response is not a stream
 	secondsAtBegin float64   // the node's requestSeconds at that time
 	firstEndAt     time.Time // the first end of another request at the node, after this one was sent
-	servedFrom     time.Time // since when the request surely has a slot; the zero time before the first sign of its answer
-	punctual       bool      // its first sign came as soon as that of the fastest similar answer
+	servedFrom     time.Time // since when the request surely has a slot; the zero time before the first sign of its response
+	punctual       bool      // its first sign came as soon as that of the fastest similar response
 	refused        bool      // the engine or its node had no slot for the request
 	slotReturned   bool
 	done           bool

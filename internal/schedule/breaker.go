@@ -37,7 +37,7 @@ func (b *breaker) sent(now time.Time) {
 	}
 }
 
-// began records that an answer has begun. The other requests need not wait for its end. The next failure opens the breaker again.
+// began records that a response has begun. The other requests need not wait for its end. The next failure opens the breaker again.
 func (b *breaker) began(now time.Time) {
 	if !b.openUntil.After(now) {
 		b.openUntil, b.probeUntil = time.Time{}, time.Time{}
@@ -56,7 +56,7 @@ func (b *breaker) ended(now time.Time, o cluster.Outcome) {
 	}
 	b.failures++
 	if b.openUntil.After(now) && o.RetryAfter == 0 || b.failures < opensAfter && o.RetryAfter == 0 {
-		return // too few failures, or already open: when an engine dies, many answers fail at once
+		return // too few failures, or already open: when an engine dies, many responses fail at once
 	}
 	wait := min(firstOpen<<min(b.opened, 10), longestOpen)
 	wait += time.Duration(rand.Float64() * float64(wait) / 4) // so that not all gateways send their probes at once

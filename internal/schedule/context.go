@@ -118,8 +118,8 @@ func (m *model) likelyTokens(r *cluster.Claim) int {
 	return max(r.Tokens(cmp.Or(m.longBytesPerToken, guessBytes)), m.ownTokens)
 }
 
-// fits reports whether the prompt and the answer fit into a context. If the engine would truncate the prompt, that must be sure. If it would
-// refuse the prompt, it must be likely. Clients often set the answer's limit far too high, so at most half
+// fits reports whether the prompt and the response fit into a context. If the engine would truncate the prompt, that must be sure. If it would
+// refuse the prompt, it must be likely. Clients often set the response's limit far too high, so at most half
 // of the context counts for it.
 func (m *model) fits(o *offer, r *cluster.Claim, context int) bool {
 	if r.Grows && r.Waits() && o.isSized() { // a node with more memory would leave the response no more room
@@ -184,7 +184,7 @@ func (m *model) followVersion(digest string) {
 	m.digest = cmp.Or(digest, m.digest)
 }
 
-// learnLength learns from an answer how many tokens the model makes of a prompt.
+// learnLength learns from a response how many tokens the model makes of a prompt.
 func (m *model) learnLength(r *cluster.Claim, o cluster.Outcome) {
 	if o.PromptTokens <= 0 || r.PromptBytes <= 0 || o.MayBeTruncated {
 		return

@@ -61,8 +61,8 @@ func TestARequestGoesToTheGPUThatHoldsItsWindow(t *testing.T) {
 		large := growing(running(withGPU("large", 24e9), 10e9), 65536)
 		small.Loaded[0].ContextLength, large.Loaded[0].ContextLength = 4096, 4096
 		s := scheduler(t, Default(), small, large)
-		answerOn(t, s, "small", 20*time.Millisecond)
-		answerOn(t, s, "large", 30*time.Millisecond)
+		responseOn(t, s, "small", 20*time.Millisecond)
+		responseOn(t, s, "large", 30*time.Millisecond)
 		time.Sleep(10 * time.Second)
 		r := prompt(4000)
 		r.NumCtx = 16384

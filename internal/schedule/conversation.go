@@ -11,7 +11,7 @@ import (
 )
 
 // A conversation is a series of long prompts. Each prompt continues the last one. Clients do not name their conversations, so
-// this file recognizes them by the digests of their prompts. A mistake costs time at worst: it never changes an answer.
+// this file recognizes them by the digests of their prompts. A mistake costs time at worst: it never changes a response.
 
 const (
 	// longPrompt is the size in bytes from which a prompt may begin a conversation. Any engine soon reads a shorter one again.
@@ -21,7 +21,7 @@ const (
 	// forgetAfter is how long an idle conversation is known.
 	forgetAfter = time.Hour
 
-	guessPause  = 3.0  // seconds between an answer and the next prompt
+	guessPause  = 3.0  // seconds between a response and the next prompt
 	guessGrowth = 6000 // bytes that a turn adds to the prompt
 	// longPause is the pause in seconds from which a conversation counts less, because it asks so seldom.
 	longPause = 20.0
@@ -42,7 +42,7 @@ type conversation struct {
 	common int     // bytes that it has in common with the one before
 	growth float64 // mean bytes that a turn adds
 	shared int     // bytes at the beginning that other conversations have too
-	pause  float64 // mean seconds between an answer and the next prompt
+	pause  float64 // mean seconds between a response and the next prompt
 
 	home   *home // nil until an engine gets the first prompt
 	cached int   // bytes of the newest prompt that the home has read
@@ -57,7 +57,7 @@ type conversation struct {
 	// These are only known if this gateway has got the newest prompt.
 	own       bool
 	caller    string
-	answer    int               // bytes of the last answer
+	response  int               // bytes of the last response
 	why       string            // the last decision, for users
 	restored  *cluster.Restored // the last time that an engine got the prompt from a file
 	changedAt time.Time

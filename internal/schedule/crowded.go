@@ -9,7 +9,7 @@ import (
 // many requests as it had, and the refused one goes elsewhere or waits here. The bound relaxes with time, because the slots may have been
 // taken by other programs.
 
-// releaseLag is how long after the end of an answer an engine may still count its slot as taken.
+// releaseLag is how long after the end of a response an engine may still count its slot as taken.
 const releaseLag = 100 * time.Millisecond
 
 // crowding is what an engine's refusals have shown.
@@ -17,7 +17,7 @@ type crowding struct {
 	crowdedAt  time.Time // the last refusal
 	inside     int       // number of requests that the engine had then
 	relaxEvery time.Duration
-	servedAt   time.Time // end of the last answer
+	servedAt   time.Time // end of the last response
 	avoidUntil time.Time // other engines go first until then
 	yieldUntil time.Time // until then, other engines go first if they have a free slot; see withoutYielding
 }
@@ -43,7 +43,7 @@ func prolong(until *time.Time, asked time.Duration, now time.Time) {
 }
 
 // withoutYielding leaves out the engines that have asked for a pause while they were full, if another one can answer at once. A request
-// does not wait for others, and a conversation does not leave its home: the end of each answer there makes room.
+// does not wait for others, and a conversation does not leave its home: the end of each response there makes room.
 func withoutYielding(offers []offer, now time.Time) []offer {
 	yields := func(o *offer) bool { return o.pair.yieldUntil.After(now) && !o.isHome }
 	if quickest(offers, yields) != nil && quickest(offers, func(o *offer) bool { return o.free && o.warm && !yields(o) }) != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// riskCosts is how much longer an answer may take elsewhere to avoid a machine that will surely fail soon.
+// riskCosts is how much longer a response may take elsewhere to avoid a machine that will surely fail soon.
 const riskCosts = 0.1
 
 // guessBandwidth is assumed for a far link that nobody has measured, in bytes a second: the upload of an ordinary home.
@@ -70,22 +70,22 @@ type offer struct {
 	eviction float64 // the time that other requests lose because their models are evicted
 	blocked  float64 // waiting until they may be evicted; 0 if they may be now
 	prefill  float64 // reading the prompt
-	write    float64 // writing the answer
+	write    float64 // writing the response
 	network  float64 // the way to a far node and back
 	penalty  float64 // for a node that may be dead, or whose owner uses its engine directly
 
-	victims      []*pair        // the models that the load evicts
-	cachedBytes  int            // of the prompt
-	restores     *cluster.Saved // nil if the engine would read all that it has not cached
-	promptTokens int
-	answerTokens float64
-	idlePrefill  float64 // prefill on an otherwise idle node
-	onCPU        float64 // see cpuShare
-	speed        speed
+	victims        []*pair        // the models that the load evicts
+	cachedBytes    int            // of the prompt
+	restores       *cluster.Saved // nil if the engine would read all that it has not cached
+	promptTokens   int
+	responseTokens float64
+	idlePrefill    float64 // prefill on an otherwise idle node
+	onCPU          float64 // see cpuShare
+	speed          speed
 	stay
 }
 
-// total is the expected time until the answer is complete.
+// total is the expected time until the response is complete.
 func (o *offer) total() float64 {
 	return o.wait + o.load + o.eviction + o.blocked + o.prefill + o.write + o.network + o.penalty
 }
@@ -130,7 +130,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 		o.expectSpill(m.neededWindow(o, r))
 	}
 	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
-	o.answerTokens = m.expectedTokens(r)
+	o.responseTokens = m.expectedTokens(r)
 	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
@@ -141,19 +141,19 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	}
 	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
 	// The requests ahead are probably like this one.
-	earlier := work{read: fresh, written: cmp.Or(m.answerTokens, o.answerTokens)}
+	earlier := work{read: fresh, written: cmp.Or(m.responseTokens, o.responseTokens)}
 	delay := p.delay.expected(round.now)
 	o.yields = s.queue.yields(r, o.state, round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 	o.idlePrefill = fresh * prefill
 	o.takeSaved(r, prefill/bytesPerToken)
 	o.prefill = o.idlePrefill * slowdown
-	o.write = o.answerTokens * gap * slowdown
+	o.write = o.responseTokens * gap * slowdown
 	o.penalty += delay + riskCosts*o.Node.Risk*(o.prefill+o.write)
 	load := s.expectedLoad(p, &round.peers, o.model.Size)
 	o.network = s.networkTime(o.Node.ID, r)
 	if c != nil {
-		s.estimateStay(round, o, c, pace{read: prefill / bytesPerToken, answer: o.answerTokens * gap, slots: o.limit})
+		s.estimateStay(round, o, c, pace{read: prefill / bytesPerToken, response: o.responseTokens * gap, slots: o.limit})
 	}
 	if o.warm {
 		if !p.loadingSince.IsZero() {
@@ -170,16 +170,16 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	}
 }
 
-// expectedTokens returns the probable length of the answer to a request.
+// expectedTokens returns the probable length of the response to a request.
 func (m *model) expectedTokens(r *cluster.Claim) float64 {
-	tokens := cmp.Or(m.answerTokens, guessOutput)
+	tokens := cmp.Or(m.responseTokens, guessOutput)
 	if r.MaxTokens > 0 {
 		return min(tokens, float64(r.MaxTokens))
 	}
 	return tokens
 }
 
-// networkTime returns the seconds that the link to a node adds to an answer. On the local network it is 0, so that noise decides nothing.
+// networkTime returns the seconds that the link to a node adds to a response. On the local network it is 0, so that noise decides nothing.
 func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
 	link := s.deps.Link(id)
 	if !link.Far {
@@ -195,7 +195,7 @@ func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
 
 // findSlot decides whether the node has a free slot, or how long the request would wait for one. answer is the time of a mean
 // answer on an otherwise idle node. findSlot returns how many times as long as there the request would take; see speeds.go.
-func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdown float64) {
+func (o *offer) findSlot(round *round, r *cluster.Claim, response float64) (slowdown float64) {
 	p, n := o.pair, o.state
 	o.limit, o.busy = p.slots(round.now), p.busy+n.foreign // foreign requests may be for other models, but nobody reports that
 	if p.reported {
@@ -224,7 +224,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, answer float64) (slowdo
 		o.free, o.wait = true, pauseCost
 		return slowdown
 	}
-	o.wait = answer * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
+	o.wait = response * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
 	if p.busy+n.foreign > 0 { // a response that has taken long will probably go on for as long again
 		o.wait = max(o.wait, min(round.now.Sub(p.usedAt), round.now.Sub(n.foreignSince)).Seconds())
 	}

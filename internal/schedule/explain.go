@@ -64,7 +64,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
 			Link: s.deps.Link(o.Node.ID).RoundTrip.Round(time.Microsecond).String(), Risk: o.risk(),
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
-			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).answerTokens},
+			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).responseTokens},
 		})
 		s.explainHome(&e, &o, r, now)
 	}

@@ -23,7 +23,7 @@ type outside struct {
 // fallbackState is this gateway's use of one fallback provider. The fallback provider's node refuses requests when it has enough: see cluster.ErrFallbackFull.
 type fallbackState struct {
 	running  int
-	admitted int // how many ran at the last such refusal, and one more for each answer since; 0 if there was none
+	admitted int // how many ran at the last such refusal, and one more for each response since; 0 if there was none
 	fullTill time.Time
 }
 
@@ -160,7 +160,7 @@ func (s *Scheduler) isDown(round *round, replica cluster.Replica, r *cluster.Cla
 	case failed && r.FallbackPolicy == cluster.FallBackIfTried, replica.Model.CannotRun:
 		return true
 	case n.Wakeable() && n.State == cluster.Active, servesSoon(replica.Target):
-		return failed && r.Purpose == cluster.ForTakeover // an answer that a client reads cannot wait for the start
+		return failed && r.Purpose == cluster.ForTakeover // a response that a client reads cannot wait for the start
 	case !replica.Serves():
 		return true
 	}

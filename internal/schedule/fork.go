@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// yieldsFor is the number of answers after which a fork lets no other one pass.
+// yieldsFor is the number of responses after which a fork lets no other one pass.
 const yieldsFor = 32
 
 // noteShared records which beginning a new conversation has in common with others: their head, or all before a fork.

@@ -26,8 +26,8 @@ func running(n *cluster.Node, onGPU int64) *cluster.Node {
 	return n
 }
 
-// answerOn has one node answer, with that time for a token.
-func answerOn(t *testing.T, s *Scheduler, id cluster.NodeID, gap time.Duration) {
+// responseOn has one node answer, with that time for a token.
+func responseOn(t *testing.T, s *Scheduler, id cluster.NodeID, gap time.Duration) {
 	t.Helper()
 	var others []cluster.EngineID
 	for _, n := range s.deps.View().Nodes {
@@ -62,9 +62,9 @@ func TestTheFirstPromptGoesToTheGPU(t *testing.T) {
 func TestASlowMachineIsNotTriedOnlyToLearn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), running(withGPU("a", 0), 0), running(withGPU("b", 24e9), 10e9))
-		answerOn(t, s, "b", 20*time.Millisecond)
+		responseOn(t, s, "b", 20*time.Millisecond)
 		expectChoice(t, s, prompt(8000), "b", "only the card is measured")
-		answerOn(t, s, "a", 10*time.Millisecond)
+		responseOn(t, s, "a", 10*time.Millisecond)
 		expectChoice(t, s, prompt(8000), "a", "the server has shown that it is faster")
 	})
 }
@@ -74,11 +74,11 @@ func TestAMachineThatMayHideItsGPUIsTried(t *testing.T) {
 		hidden := running(withGPU("a", 0), 10e9)
 		hidden.Accelerators = []cluster.Accelerator{{Use: cluster.Used}}
 		s := scheduler(t, Default(), hidden, running(withGPU("b", 0), 0))
-		answerOn(t, s, "a", 20*time.Millisecond)
+		responseOn(t, s, "a", 20*time.Millisecond)
 		expectChoice(t, s, prompt(400), "b", "no system shows a card")
 
 		s = scheduler(t, Default(), running(withGPU("a", 24e9), 10e9), loaded(ready("older", "m"), "m", 0))
-		answerOn(t, s, "a", 20*time.Millisecond)
+		responseOn(t, s, "a", 20*time.Millisecond)
 		expectChoice(t, s, prompt(400), "older", "a node of 466aa22 may be a Mac")
 	})
 }
@@ -88,8 +88,8 @@ func TestAModelThatSlipsOffItsGPULosesItsSpeed(t *testing.T) {
 		pc := running(withGPU("pc", 24e9), 10e9)
 		laptop := running(withGPU("laptop", 12e9), 10e9)
 		s := scheduling(t, Default(), DefaultQueue(), func() *cluster.View { return cluster.NewView("self", time.Now(), []*cluster.Node{pc, laptop}) })
-		answerOn(t, s, "pc", 10*time.Millisecond)
-		answerOn(t, s, "laptop", 30*time.Millisecond)
+		responseOn(t, s, "pc", 10*time.Millisecond)
+		responseOn(t, s, "laptop", 30*time.Millisecond)
 		pc = running(withGPU("pc", 24e9), 9.9e9)
 		expectChoice(t, s, prompt(400), "pc", "on the card")
 		if !slices.ContainsFunc(s.Explain(prompt(400)).Candidates, func(c cluster.Candidate) bool { return c.Learned.Gap == "10ms" }) {
@@ -98,7 +98,7 @@ func TestAModelThatSlipsOffItsGPULosesItsSpeed(t *testing.T) {
 
 		pc = running(withGPU("pc", 24e9), 2e9)
 		expectChoice(t, s, prompt(400), "laptop", "slipped")
-		answerOn(t, s, "pc", 200*time.Millisecond)
+		responseOn(t, s, "pc", 200*time.Millisecond)
 
 		pc, laptop = withGPU("pc", 24e9), withGPU("laptop", 12e9)
 		time.Sleep(time.Minute)

@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A turn of a conversation does not go where its own answer would come first. That engine may have to read the whole prompt, keep
+// A turn of a conversation does not go where its own response would come first. That engine may have to read the whole prompt, keep
 // others waiting meanwhile, and push their prompts out of its cache. So an offer also counts what the conversation costs all of
 // the engine's conversations in their next turns.
 
@@ -16,7 +16,7 @@ const (
 	horizon = 8
 	// ahead is the number of turns by which prompts will have grown, on average, within the horizon.
 	ahead = horizon / 2
-	// patience is the number of answers that a reading may take until its time counts double. A long wait is worse than several short ones.
+	// patience is the number of responses that a reading may take until its time counts double. A long wait is worse than several short ones.
 	patience = 12
 	// blur is the share by which the size of a cache may differ from the learned one.
 	blur = 0.15
@@ -60,10 +60,10 @@ type tenant struct {
 
 // pace is how fast an otherwise idle engine serves turns.
 type pace struct {
-	read   float64 // seconds for a byte of a prompt
-	answer float64 // seconds to write a mean answer
-	slots  int
-	keeps  float64 // bytes; 0 means unknown
+	read     float64 // seconds for a byte of a prompt
+	response float64 // seconds to write a mean answer
+	slots    int
+	keeps    float64 // bytes; 0 means unknown
 }
 
 // stay is the part of an offer that only turns of conversations have.
@@ -102,7 +102,7 @@ func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pac
 	o.overfull = misses > 0.5
 	delay := o.idlePrefill * company // the others wait while the engine reads
 	if c.turns > 1 {
-		delay += o.idlePrefill * o.idlePrefill / (patience * max(at.answer, 1e-3))
+		delay += o.idlePrefill * o.idlePrefill / (patience * max(at.response, 1e-3))
 	}
 	o.later = turns*(with-without) + delay
 }
@@ -119,7 +119,7 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 	}
 	for i := range tenants {
 		t := &tenants[i]
-		t.work = at.answer + at.read*(t.growth+misses*float64(max(t.bytes-t.shared, 0)))
+		t.work = at.response + at.read*(t.growth+misses*float64(max(t.bytes-t.shared, 0)))
 		t.inside = t.work / (t.work + t.pause)
 	}
 	for range 3 {

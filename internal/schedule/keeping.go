@@ -21,7 +21,7 @@ const (
 
 // keeping is what is known of the size of an engine's cache for one model, in bytes of prompts.
 type keeping struct {
-	uses    []use   // by the ends of their answers, the last one first
+	uses    []use   // by the ends of their responses, the last one first
 	keeps   float64 // 0 until the engine has lost a prompt
 	keepsAt time.Time
 	doubts  int // grows with each count of cached tokens that cannot be right; -1 after right ones

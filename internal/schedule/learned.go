@@ -84,8 +84,8 @@ type pair struct {
 type model struct {
 	usedAt            time.Time
 	pause             float64 // the longest recent time between two requests
-	answerTokens      float64 // mean length of an answer
-	answers           float64 // number of answers in that mean
+	responseTokens    float64 // mean length of a response
+	responses         float64 // number of responses in that mean
 	cost              speed   // see speeds.go
 	bytesPerToken     float64 // of a prompt
 	longBytesPerToken float64 // of a long one

@@ -32,8 +32,8 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	output := a.writing(o, now)
 	if !a.synthetic {
 		m.learnLength(a.r, o)
-		m.answers = min(m.answers+1, 100)
-		m.answerTokens += (output.written - m.answerTokens) / m.answers
+		m.responses = min(m.responses+1, 100)
+		m.responseTokens += (output.written - m.responseTokens) / m.responses
 		s.passOver(a, elapsed)
 	}
 	if output.took > 0 {

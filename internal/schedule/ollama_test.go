@@ -28,9 +28,9 @@ type ollama struct {
 	first, gap time.Duration // time to the first token, and between two tokens
 	read       time.Duration // additional time for each uncached token of the prompt
 	slows      float64       // n concurrent answers take n^slows times as long
-	terse      bool          // half of the answers are not streams, and there are no times in them
+	terse      bool          // half of the responses are not streams, and there are no times in them
 	keeps      int           // tokens of prompts that its cache holds; 0: eight prompts of any size
-	// tells changes the figures of an answer, as a route or a faulty engine does. It may be nil.
+	// tells changes the figures of a response, as a route or a faulty engine does. It may be nil.
 	tells  func(*cluster.Outcome)
 	silent bool // answers are tool calls, which come whole
 
@@ -42,7 +42,7 @@ type ollama struct {
 	most    int // greatest number of requests inside at a time
 	inside  int
 	writing int
-	changed chan struct{} // closed when an answer begins or ends
+	changed chan struct{} // closed when a response begins or ends
 }
 
 type runner struct {
@@ -93,7 +93,7 @@ func (e *ollama) acquireRunner(model string) *runner {
 	}
 }
 
-// addWriting changes the number of answers that are being written. The caller holds mu.
+// addWriting changes the number of responses that are being written. The caller holds mu.
 func (e *ollama) addWriting(more int) {
 	e.writing += more
 	close(e.changed)
@@ -238,7 +238,7 @@ func (c *machines) refreshView() {
 	c.view.Store(cluster.NewView("self", time.Now(), nodes))
 }
 
-// ask sends a request. It returns the time to the end of the answer, and the node.
+// ask sends a request. It returns the time to the end of the response, and the node.
 func (c *machines) ask(ctx context.Context, r *cluster.Claim, tokens int) (time.Duration, cluster.NodeID) {
 	began := time.Now()
 	lease, err := c.Acquire(ctx, r, nil)
@@ -253,8 +253,8 @@ func (c *machines) ask(ctx context.Context, r *cluster.Claim, tokens int) (time.
 	return time.Since(began), lease.Node.ID
 }
 
-// runClients runs n clients for the given time. Each sends its next request as soon as it has its answer. took has the
-// time of each answer.
+// runClients runs n clients for the given time. Each sends its next request as soon as it has its response. took has the
+// time of each response.
 func (c *machines) runClients(ctx context.Context, n int, lasting time.Duration, tokens int, model func(i int) string) (took []time.Duration) {
 	ctx, stop := context.WithCancel(ctx)
 	var mu sync.Mutex

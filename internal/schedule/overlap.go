@@ -9,23 +9,23 @@ import (
 )
 
 // This file finds out how many requests an engine has surely served at a time. A gateway does not see when a request gets a slot. It
-// sees the first sign of an answer: the first token of a stream, or the end of a whole answer. It also learns of each end a little late,
-// so an overlap of two answers proves something only if it lasts.
+// sees the first sign of a response: the first token of a stream, or the end of a whole response. It also learns of each end a little late,
+// so an overlap of two responses proves something only if it lasts.
 
 const (
 	// reorderTime is the greatest difference between the sending times of two requests that may arrive in the other order.
 	reorderTime = 20 * time.Millisecond
 	// maxJitter is the most by which the times of two equal answers may differ, if neither has waited.
 	maxJitter = 50 * time.Millisecond
-	// trustedSamples is the number of similar answers after which the fastest one counts as the least possible time.
+	// trustedSamples is the number of similar responses after which the fastest one counts as the least possible time.
 	trustedSamples = 4
-	// suspectTime is the time of a first answer from which it may include a load that the View has not shown.
+	// suspectTime is the time of a first response from which it may include a load that the View has not shown.
 	suspectTime = 10 * time.Second
 	// maxSpans bounds the number of ended answers that are kept.
 	maxSpans = 2048
 )
 
-// overlaps is what is kept to count the answers that an engine serves at a time.
+// overlaps is what is kept to count the responses that an engine serves at a time.
 type overlaps struct {
 	ended        []span // the oldest end first
 	countPlanned bool
@@ -46,11 +46,11 @@ type sizeClass struct {
 	bytes, tokens int
 }
 
-// sample is the shortest time to the first sign of an answer in a sizeClass.
+// sample is the shortest time to the first sign of a response in a sizeClass.
 type sample struct {
 	took          time.Duration
 	bytes, tokens int
-	among         int // number of answers
+	among         int // number of responses
 }
 
 // confirmTime returns how long streams must run side by side to count. A mistake matters most for an engine with one slot.
@@ -84,7 +84,7 @@ func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
 	})
 }
 
-// learnSilence takes the first sign of an answer. tokens is the length of a whole answer. It returns how long the fastest similar answer took,
+// learnSilence takes the first sign of a response. tokens is the length of a whole response. It returns how long the fastest similar response took,
 // 0 if there was none. It also notes since when the request has had its slot, as far as that shows.
 func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) {
 	p, took := a.pair, now.Sub(a.sentAt)
@@ -104,7 +104,7 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 		}
 		share := min(1, ratio(20), ratio(1000))
 		least := time.Duration(share * float64(best.took))
-		// One sample may be too long: a stream may have waited for a probe whose end was not known yet, and any answer for a load.
+		// One sample may be too long: a stream may have waited for a probe whose end was not known yet, and any response for a load.
 		sure := best.among > 1 || (!class.stream || p.limit > 1) && least < suspectTime
 		asFast := sure && (took-least).Abs() <= min(maxJitter, least/2)
 		if asFast || p.limit > 1 && best.among >= trustedSamples && took > least {
@@ -128,14 +128,14 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 	return usual
 }
 
-// mayHaveWaited reports whether the request may have waited for a slot before the first sign of its answer.
+// mayHaveWaited reports whether the request may have waited for a slot before the first sign of its response.
 func (a *attempt) mayHaveWaited() bool {
-	// The first token of a stream may come before the end of the answer for which it has waited.
+	// The first token of a stream may come before the end of the response for which it has waited.
 	mayFollow := a.pair.limit == 1 && a.modelRequests == 2 && !a.beganAt.IsZero()
 	return !a.hadSlot() && (mayFollow || !a.firstEndAt.IsZero())
 }
 
-// learnOverlap counts the requests that had a slot when a complete answer got its own.
+// learnOverlap counts the requests that had a slot when a complete response got its own.
 func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (served int) {
 	n, p := a.engine, a.pair
 	own := a.span()
@@ -145,7 +145,7 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (
 	}
 	// With many slots, answers end often. So the margin shrinks, and costs at most one slot.
 	at := own.from.Add(max(reorderTime, now.Sub(own.from)/4) / time.Duration(max(p.limit/4, 1)))
-	if at.After(now) && p.limit == 1 { // the end of another answer may be on its way
+	if at.After(now) && p.limit == 1 { // the end of another response may be on its way
 		s.after(p, at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
 	} else {
 		served = 1 + n.servedBeside(a, own, at)

@@ -39,7 +39,7 @@ func (q Queue) Validate() error {
 // than the queue's virtual time. So a caller gains nothing by being idle, and a caller with few requests waits for at
 // most one request of each other caller.
 //
-// The cost is the expected number of tokens divided by the weight of the priority. After the answer, the real number of
+// The cost is the expected number of tokens divided by the weight of the priority. After the response, the real number of
 // tokens corrects it. A low priority also raises the tag, and a high priority lowers it.
 type queue struct {
 	waiters     []*waiter
@@ -247,7 +247,7 @@ func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *wai
 	round, offers, later := s.evaluate(r, tried, time.Now())
 	m := s.model(r.Key())
 	measured := keepOffers(offers, func(o *offer) bool {
-		return o.warm && o.pair.gap > 0 && !o.pair.servedAt.IsZero() && m.answerTokens > 0
+		return o.warm && o.pair.gap > 0 && !o.pair.servedAt.IsZero() && m.responseTokens > 0
 	})
 	if len(measured) == 0 {
 		return 0, false

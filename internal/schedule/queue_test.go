@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// serve sends a request whose answer takes the given time, and returns the time including the wait.
+// serve sends a request whose response takes the given time, and returns the time including the wait.
 func serve(t *testing.T, s *Scheduler, r *cluster.Claim, generation time.Duration) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -68,7 +68,7 @@ func TestOneClientBesideFiftyOfAnotherCallerHardlyWaits(t *testing.T) {
 }
 
 // tokenRatio lets two callers with eight clients each use one slot for ten minutes. It returns the first caller's
-// tokens divided by the second's. asks and uses are the expected and the real numbers of tokens of their answers.
+// tokens divided by the second's. asks and uses are the expected and the real numbers of tokens of their responses.
 func tokenRatio(t *testing.T, asks, uses [2]int) (ratio float64) {
 	t.Helper()
 	s := scheduler(t, Default(), oneSlot())

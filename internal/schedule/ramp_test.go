@@ -12,14 +12,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// answers describes equal answers of an engine that does not tell its slots.
-type answers struct {
+// responses describes equal answers of an engine that does not tell its slots.
+type responses struct {
 	name         string
 	read, write  time.Duration
 	whole, timed bool
 }
 
-var kindsOfAnswers = []answers{
+var kindsOfResponses = []responses{
 	{name: "short streams", read: 50 * ms, write: 350 * ms, timed: true},
 	{name: "long streams", read: 100 * ms, write: 3800 * ms},
 	{name: "long prompts", read: 2 * time.Second, write: 100 * ms},
@@ -30,7 +30,7 @@ var kindsOfAnswers = []answers{
 
 // pool is an engine with slots, its node, and another node's gateway.
 type pool struct {
-	answers
+	responses
 	slots   chan struct{}
 	refuses bool          // instead of queueing
 	load    time.Duration // of the first request
@@ -41,8 +41,8 @@ type pool struct {
 	inside, most, refused, served atomic.Int64
 }
 
-func newPool(t *testing.T, ctx context.Context, kind cluster.EngineKind, slots int, a answers) *pool {
-	e := &pool{answers: a, slots: make(chan struct{}, slots)}
+func newPool(t *testing.T, ctx context.Context, kind cluster.EngineKind, slots int, a responses) *pool {
+	e := &pool{responses: a, slots: make(chan struct{}, slots)}
 	node := loaded(ready("a", "m"), "m", 0)
 	node.Engine.Kind, node.Engine.Routes = kind, []string{"/api/chat"}
 	nodes := []*cluster.Node{node, ready("b")}
@@ -136,8 +136,8 @@ func (e *pool) run(gateway *Scheduler, clients int, lasting time.Duration) (shar
 	return float64(used.Load()) / float64(lasting) / float64(cap(e.slots))
 }
 
-// inPool runs a test for each kind of engine, of answer, and for both gateways.
-func inPool(t *testing.T, kinds []cluster.EngineKind, slots int, all []answers, test func(*testing.T, *pool, *Scheduler)) {
+// inPool runs a test for each kind of engine, of response, and for both gateways.
+func inPool(t *testing.T, kinds []cluster.EngineKind, slots int, all []responses, test func(*testing.T, *pool, *Scheduler)) {
 	for _, kind := range kinds {
 		for _, a := range all {
 			for _, remote := range []bool{false, true} {
@@ -173,13 +173,13 @@ func TestAnEngineIsUsedFullyInItsFirstMinute(t *testing.T) {
 			t.Errorf("%.2f of the engine's time is used at first, and then %.2f", share, after)
 		}
 	}
-	inPool(t, bothKinds, 4, kindsOfAnswers, test)
-	inPool(t, bothKinds, 64, kindsOfAnswers, test)
-	inPool(t, bothKinds, 256, kindsOfAnswers[1:3], test)
+	inPool(t, bothKinds, 4, kindsOfResponses, test)
+	inPool(t, bothKinds, 64, kindsOfResponses, test)
+	inPool(t, bothKinds, 256, kindsOfResponses[1:3], test)
 }
 
 func TestMoreClientsThanSlotsKeepAllSlotsBusy(t *testing.T) {
-	inPool(t, bothKinds, 6, kindsOfAnswers, func(t *testing.T, e *pool, gateway *Scheduler) {
+	inPool(t, bothKinds, 6, kindsOfResponses, func(t *testing.T, e *pool, gateway *Scheduler) {
 		share := e.run(gateway, 16, 40*time.Second)
 		e.most.Store(0)
 		e.run(gateway, 16, 3*time.Second)
@@ -193,13 +193,13 @@ func TestMoreClientsThanSlotsKeepAllSlotsBusy(t *testing.T) {
 }
 
 func TestAnOllamaWithOneSlotGetsOneRequestAndAProbe(t *testing.T) {
-	slow := []answers{
+	slow := []responses{
 		{name: "reads for minutes", read: 2 * time.Minute, write: time.Second},
 		{name: "reads for minutes, whole", read: 2 * time.Minute, write: time.Second, whole: true},
 		{name: "quick", read: 25 * ms, whole: true},
 	}
 	for _, load := range []time.Duration{0, 40 * time.Second} {
-		inPool(t, onlyOllama, 1, append(slow, kindsOfAnswers...), func(t *testing.T, e *pool, gateway *Scheduler) {
+		inPool(t, onlyOllama, 1, append(slow, kindsOfResponses...), func(t *testing.T, e *pool, gateway *Scheduler) {
 			e.load = load
 			e.run(gateway, 4, load+12*(e.read+e.write))
 			if e.most.Load() > 2 {
@@ -210,7 +210,7 @@ func TestAnOllamaWithOneSlotGetsOneRequestAndAProbe(t *testing.T) {
 }
 
 func TestAnEngineThatAnswersAtOnceGetsAllRequestsOnlyWhileItDoes(t *testing.T) {
-	inPool(t, onlyOllama, 32, []answers{{name: "instant", read: 2 * ms, whole: true}}, func(t *testing.T, e *pool, gateway *Scheduler) {
+	inPool(t, onlyOllama, 32, []responses{{name: "instant", read: 2 * ms, whole: true}}, func(t *testing.T, e *pool, gateway *Scheduler) {
 		if share := e.run(gateway, 32, 150*ms); share < 0.9 {
 			t.Errorf("%.2f of the engine's time is used", share)
 		}
@@ -224,7 +224,7 @@ func TestAnEngineThatAnswersAtOnceGetsAllRequestsOnlyWhileItDoes(t *testing.T) {
 }
 
 func TestAnEngineThatRefusesRequestsIsKeptBusyAndSeldomAskedInVain(t *testing.T) {
-	inPool(t, bothKinds[1:], 10, kindsOfAnswers, func(t *testing.T, e *pool, gateway *Scheduler) {
+	inPool(t, bothKinds[1:], 10, kindsOfResponses, func(t *testing.T, e *pool, gateway *Scheduler) {
 		e.refuses = true
 		share := e.run(gateway, 20, 20*time.Second)
 		if share < 0.9 || e.refused.Load() > 150 {

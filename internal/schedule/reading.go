@@ -90,7 +90,7 @@ func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Ti
 	onHit, onMiss := whole-tokens(had), whole-tokens(min(t.shared, had))
 
 	read = whole - float64(o.CachedTokens)
-	likeHit := read >= (onHit-tokens(t.answer))/2 && read <= onHit*1.2+leastReadBeside // the engine has kept its own answer too
+	likeHit := read >= (onHit-tokens(t.response))/2 && read <= onHit*1.2+leastReadBeside // the engine has kept its own response too
 	likeMiss := math.Abs(read-onMiss) < 0.1*whole || read > 0.95*whole
 	timeAgrees := took > 0 && read >= 0 && a.likeliest(took, now, onHit, onMiss, read) == read && read < onHit // an older prompt went on so too
 	if o.CachedTokens <= 0 || !h.believes(likeHit || likeMiss || timeAgrees) {
@@ -122,7 +122,7 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 		c.home.use(c)
 		c.restored = cmp.Or(o.Restored, c.restored)
 		c.processedBy, c.processed = c.home, c.bytes
-		c.cached, c.answer = c.bytes, int(float64(o.OutputTokens)*guessBytes)
+		c.cached, c.response = c.bytes, int(float64(o.OutputTokens)*guessBytes)
 	}
 	s.conversations.release(c, now)
 }

@@ -35,7 +35,7 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 			s := twoHomes(t)
 			takeTurn(t, s, talk(11, 12, 13), 0, "a") // both speeds become known
 			takeTurn(t, s, talk(21, 22, 23), 0, "b")
-			answer := func(r *cluster.Claim, o cluster.Outcome, not cluster.NodeID) {
+			response := func(r *cluster.Claim, o cluster.Outcome, not cluster.NodeID) {
 				lease, err := s.Acquire(t.Context(), r, mains(not))
 				if err != nil {
 					t.Fatal(err)
@@ -44,8 +44,8 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 				lease.Done(o)
 				time.Sleep(time.Second)
 			}
-			answer(talk(1, 2, 3), tc.first, "b")
-			answer(talk(1, 2, 3, 4, 5), tc.second, map[bool]cluster.NodeID{false: "b", true: "a"}[tc.moves])
+			response(talk(1, 2, 3), tc.first, "b")
+			response(talk(1, 2, 3, 4, 5), tc.second, map[bool]cluster.NodeID{false: "b", true: "a"}[tc.moves])
 			if got := s.Reprocessed(); got["a"] != tc.want || got["b"] != 0 {
 				t.Errorf("%s: %v, want %d s on a", name, got, tc.want)
 			}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
-	for _, a := range kindsOfAnswers {
+	for _, a := range kindsOfResponses {
 		t.Run(a.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				studio := loaded(ready("a", "m"), "m", 0)
@@ -20,7 +20,7 @@ func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
 				s := scheduler(t, Default(), studio, loaded(ready("b", "m"), "m", 0))
 				engines := map[cluster.NodeID]*pool{}
 				for _, id := range []cluster.NodeID{"a", "b"} {
-					engines[id] = &pool{answers: a, slots: make(chan struct{}, 1)}
+					engines[id] = &pool{responses: a, slots: make(chan struct{}, 1)}
 				}
 				var all sync.WaitGroup
 				for range 20 {
@@ -44,7 +44,7 @@ func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
 
 // Inside an engine, a request with a high priority or of another caller cannot overtake.
 func TestASlowOllamaWithTwoSlotsGetsNoLongQueue(t *testing.T) {
-	slow := []answers{
+	slow := []responses{
 		{name: "long prompts", read: time.Minute, write: 5 * time.Second, timed: true},
 		{name: "whole answers", read: time.Minute, write: 5 * time.Second, timed: true, whole: true},
 	}
@@ -56,7 +56,7 @@ func TestASlowOllamaWithTwoSlotsGetsNoLongQueue(t *testing.T) {
 }
 
 func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
-	for _, a := range kindsOfAnswers {
+	for _, a := range kindsOfResponses {
 		t.Run(a.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var nodes []*cluster.Node
@@ -66,7 +66,7 @@ func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
 					nodes = append(nodes, n)
 				}
 				s := scheduler(t, Default(), nodes...)
-				both := &pool{answers: a, slots: make(chan struct{}, 128), own: s}
+				both := &pool{responses: a, slots: make(chan struct{}, 128), own: s}
 				first, after := both.run(s, 128, 15*time.Second), both.run(s, 128, 3*(a.read+a.write))
 				if minute := (first + 3*after) / 4; minute < 0.9 {
 					t.Errorf("%.2f of the engines' time is used at first, and then %.2f", first, after)
@@ -77,7 +77,7 @@ func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
 }
 
 func TestASlowFirstTokenIsNotTakenForAWait(t *testing.T) {
-	slowReader := []answers{{name: "long prompts", read: 3 * time.Second, write: 200 * ms}}
+	slowReader := []responses{{name: "long prompts", read: 3 * time.Second, write: 200 * ms}}
 	inPool(t, onlyOllama, 64, slowReader, func(t *testing.T, e *pool, gateway *Scheduler) {
 		var first sync.WaitGroup
 		first.Go(func() {
@@ -85,7 +85,7 @@ func TestASlowFirstTokenIsNotTakenForAWait(t *testing.T) {
 			time.Sleep(300 * ms)
 			lease.Done(cluster.Outcome{Result: cluster.Answered})
 		})
-		time.Sleep(100 * ms) // so the first probe has an end before it, and no earlier answer to compare with
+		time.Sleep(100 * ms) // so the first probe has an end before it, and no earlier response to compare with
 		e.run(gateway, 64, 12*time.Second)
 		first.Wait()
 		if e.most.Load() < 64 {
@@ -94,7 +94,7 @@ func TestASlowFirstTokenIsNotTakenForAWait(t *testing.T) {
 	})
 }
 
-func TestTheAnswersAfterALoadRunSideBySide(t *testing.T) {
+func TestTheResponsesAfterALoadRunSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), ready("a", "m"))
 		answered := cluster.Outcome{Result: cluster.Answered, First: time.Second}

@@ -54,7 +54,7 @@ func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
 	for slower, wantMoves := range map[time.Duration]int{1: 0, 2: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			s, home, moves := twoHomes(t), cluster.NodeID("a"), 0
-			answer := func(r *cluster.Claim, cached int, not ...cluster.NodeID) cluster.NodeID {
+			response := func(r *cluster.Claim, cached int, not ...cluster.NodeID) cluster.NodeID {
 				lease, err := s.Acquire(t.Context(), r, mains(not...))
 				if err != nil {
 					t.Fatal(err)
@@ -71,10 +71,10 @@ func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
 					PromptTokens: tokens, CachedTokens: cached, OutputTokens: 400})
 				return lease.Node.ID
 			}
-			answer(talk(91, 92, 93), 0, "a")
+			response(talk(91, 92, 93), 0, "a")
 			time.Sleep(keepAlive)
 			messages := []uint64{1, 2, 3}
-			answer(talk(messages...), 0, "b")
+			response(talk(messages...), 0, "b")
 			for next := uint64(4); next < 30; next++ {
 				saved := 4000 * len(messages)
 				messages = append(messages, next)
@@ -82,7 +82,7 @@ func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
 				for _, id := range mains("a", "b") {
 					r.Saved = append(r.Saved, cluster.Saved{For: id, From: home, Bytes: saved, Takes: time.Second})
 				}
-				if id := answer(r, saved/4); id != home {
+				if id := response(r, saved/4); id != home {
 					home, moves = id, moves+1
 				}
 			}

@@ -2,8 +2,8 @@
 //
 // Requests wait here and not inside engines, because a request inside an engine cannot move to another node.
 //
-//   - estimate.go: a request goes to the node that should complete the answer first. The estimate adds the times for
-//     waiting, loading the model, reading the uncached part of the prompt, and writing the answer.
+//   - estimate.go: a request goes to the node that should complete the response first. The estimate adds the times for
+//     waiting, loading the model, reading the uncached part of the prompt, and writing the response.
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
 //   - conversation.go, home.go: a conversation stays with one engine, unless a move saves time for all conversations.
 //     notes.go tells the other gateways of it.
@@ -45,7 +45,7 @@ type Policy string
 
 // The policies. Older configurations may contain other names, which mean Soonest.
 const (
-	Soonest  Policy = "soonest"  // the node that should complete the answer first
+	Soonest  Policy = "soonest"  // the node that should complete the response first
 	Weighted Policy = "weighted" // a random node, by schedule.weights
 )
 

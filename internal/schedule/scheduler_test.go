@@ -192,7 +192,7 @@ func TestADamagedReplicaIsUsedOnlyIfNoGoodOneServes(t *testing.T) {
 	}
 }
 
-func TestACopyOfTheWeightsContinuesOnlyAnswersOfSuchCopies(t *testing.T) {
+func TestACopyOfTheWeightsContinuesOnlyResponsesOfSuchCopies(t *testing.T) {
 	a, b := ready("a", "m"), ready("b", "m")
 	a.Models[0].Digest = "1"
 	b.Engine = &cluster.Engine{Kind: cluster.LlamaServer, Condition: cluster.EngineReady, Routes: []string{"/v1/completions"}, Folder: true}
@@ -311,7 +311,7 @@ func TestANodeOfWeightZeroGetsNothingEvenIfTheOthersAreFull(t *testing.T) {
 	}
 }
 
-func TestAnAnswerWithoutADigestContinuesOnANodeWithoutADigest(t *testing.T) {
+func TestAResponseWithoutADigestContinuesOnANodeWithoutADigest(t *testing.T) {
 	s := scheduler(t, Default(), v1(ready("a", "m")), digest(ready("self", "m"), "1")) // "1" stands for the name
 	r := &cluster.Claim{Request: cluster.Request{Model: "m", Path: "/v1/chat/completions", Infers: true, Pinned: true}, Purpose: cluster.ForTakeover}
 	if lease := s.Try(r, nil); lease == nil || lease.Node.ID != "a" {

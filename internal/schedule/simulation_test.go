@@ -34,7 +34,7 @@ type workload struct {
 	turns                  int       // length of a conversation, whose prompts grow; 0 means that each prompt is new
 	models                 []float64 // each model's weight
 
-	mean, p99 float64 // limits of the time to the complete answer
+	mean, p99 float64 // limits of the time to the complete response
 
 	refused atomic.Int64
 }
@@ -136,7 +136,7 @@ func (c *client) next() (r *cluster.Claim, tokens int) {
 	return r, tokens
 }
 
-// figures are the times of the answers in seconds.
+// figures are the times of the responses in seconds.
 type figures struct {
 	mu          sync.Mutex
 	took, first []float64
@@ -307,7 +307,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 	}
 }
 
-// summary returns the mean and the 99th percentile of the time to the complete answer, and the mean time to the first token.
+// summary returns the mean and the 99th percentile of the time to the complete response, and the mean time to the first token.
 func (f *figures) summary() (mean, p99, first float64) {
 	slices.Sort(f.took)
 	for i := range f.took {
@@ -317,7 +317,7 @@ func (f *figures) summary() (mean, p99, first float64) {
 	return mean, f.took[len(f.took)*99/100], first
 }
 
-func TestAnswersComeSoonerThanThroughAPlainProxy(t *testing.T) {
+func TestResponsesComeSoonerThanThroughAPlainProxy(t *testing.T) {
 	lines := make([]string, len(workloads))
 	t.Run("simulated", func(t *testing.T) {
 		for i, w := range workloads {

@@ -14,7 +14,7 @@ import (
 //
 //  1. An engine gets up to twice that number, as long as it goes on proving more.
 //  2. If probes wait inside the engine or prove nothing, they stop. They begin again after growing pauses.
-//  3. With long prompts or whole answers, a proof takes long. If there is little to lose, the number doubles without it: see rush.
+//  3. With long prompts or whole responses, a proof takes long. If there is little to lose, the number doubles without it: see rush.
 //  4. An engine that answers within milliseconds gets more as long as it stays so quick: see learnQuick.
 //  5. If a full engine has long served no more than half of the number, the number is halved.
 
@@ -35,11 +35,11 @@ const (
 	// maxRushWait bounds the work that such an engine gets without proof, for all holders of a model together.
 	maxRushWait = 2 * time.Minute
 
-	quickAnswer = 20 * time.Millisecond // nobody minds to wait so long inside an engine
-	// If an engine has just needed no more than instantAnswer, longer times come from busy processors. Then up to busyAnswer is quick.
-	instantAnswer = 5 * time.Millisecond
-	busyAnswer    = 100 * time.Millisecond
-	quickLasts    = 250 * time.Millisecond // after the last quick answer; the next requests may be long ones
+	quickResponse = 20 * time.Millisecond // nobody minds to wait so long inside an engine
+	// If an engine has just needed no more than instantResponse, longer times come from busy processors. Then up to busyResponse is quick.
+	instantResponse = 5 * time.Millisecond
+	busyResponse    = 100 * time.Millisecond
+	quickLasts      = 250 * time.Millisecond // after the last quick response; the next requests may be long ones
 )
 
 // capacity is what is known about the number of requests for one model that an engine takes.
@@ -56,12 +56,12 @@ type capacity struct {
 
 	timers      []*time.Timer // see after
 	rushPlanned bool
-	silence     time.Duration // until the first sign of the last answer that has not waited
-	loadSilence time.Duration // the same for an answer that may have waited for a load
+	silence     time.Duration // until the first sign of the last response that has not waited
+	loadSilence time.Duration // the same for a response that may have waited for a load
 
 	quick   int // number of requests at a time that the engine has just answered quickly
 	quickAt time.Time
-	instant bool // one of these answers took no more than instantAnswer
+	instant bool // one of these responses took no more than instantResponse
 }
 
 // slots returns the number of requests that the engine takes without a noticeable wait.
@@ -181,12 +181,12 @@ func (p *pair) stopTimers() {
 	p.timers, p.rushPlanned, p.countPlanned = nil, false, false
 }
 
-// learnQuick takes the time of a whole answer. An engine that needs almost no time cannot show its slots. One request at a time
+// learnQuick takes the time of a whole response. An engine that needs almost no time cannot show its slots. One request at a time
 // would leave it idle while requests and answers are on their way.
 func (a *attempt) learnQuick(now time.Time) {
 	p, took := a.pair, now.Sub(a.sentAt)
-	p.instant = took <= instantAnswer || p.instant && now.Sub(p.quickAt) < quickLasts
-	if took >= busyAnswer || took >= quickAnswer && !p.instant {
+	p.instant = took <= instantResponse || p.instant && now.Sub(p.quickAt) < quickLasts
+	if took >= busyResponse || took >= quickResponse && !p.instant {
 		p.quick = max(p.quick-1, 0)
 		return
 	}
@@ -196,7 +196,7 @@ func (a *attempt) learnQuick(now time.Time) {
 	}
 }
 
-// firstToken notes the time of the first token. If it came late, and soon after another answer ended, the request
+// firstToken notes the time of the first token. If it came late, and soon after another response ended, the request
 // waited for that answer's slot.
 func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	a.engine.addRequestSeconds(now)
@@ -210,19 +210,19 @@ func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	s.planCount(a.engine, a.pair, a.pair.confirmTime())
 }
 
-// beganLate reports whether the first token took clearly longer than usual, which is 0 if no similar answer has been timed.
+// beganLate reports whether the first token took clearly longer than usual, which is 0 if no similar response has been timed.
 func (a *attempt) beganLate(usual time.Duration) bool {
 	p, took := a.pair, a.beganAt.Sub(a.sentAt).Seconds()
 	if usual > 0 {
 		alone := max(a.expectedPrefill, usual.Seconds())
 		return took > 2*alone*math.Sqrt(float64(a.modelRequests))+lateAfter
 	}
-	// None can be timed while probes keep the engine full. After many fruitless ones, any answer that has not waited must do.
+	// None can be timed while probes keep the engine full. After many fruitless ones, any response that has not waited must do.
 	seemsFull := p.limit <= fewSlots && p.fruitless > 2*fewSlots
 	return seemsFull && p.silence > 0 && took > 2*max(a.expectedPrefill, p.silence.Seconds())+lateAfter
 }
 
-// learnSlots learns from a complete answer how many requests the engine takes.
+// learnSlots learns from a complete response how many requests the engine takes.
 func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	p, limit := a.pair, a.pair.limit
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called

@@ -46,7 +46,7 @@ func TestTheNumberOfSlotsIsLearnedUpAndDown(t *testing.T) {
 	}
 }
 
-func TestWaitingStreamsStopTheProbesIfOnlyAWholeAnswerWasTimed(t *testing.T) {
+func TestWaitingStreamsStopTheProbesIfOnlyAWholeResponseWasTimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
 		p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
@@ -83,7 +83,7 @@ func TestASlotIsReturnedOnce(t *testing.T) {
 	}
 }
 
-func TestSlotsAreLearnedFromShortAnswersOfWhichHalfAreNoStreams(t *testing.T) {
+func TestSlotsAreLearnedFromShortResponsesOfWhichHalfAreNoStreams(t *testing.T) {
 	for _, terse := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
@@ -103,16 +103,16 @@ func TestSlotsAreLearnedFromShortAnswersOfWhichHalfAreNoStreams(t *testing.T) {
 }
 
 // Three answers begin and end at the same time. One of them is not a stream, so its beginning is unknown.
-func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
-	const answer = 200 * time.Millisecond
+func TestSlotsAreLearnedFromResponsesThatBeginTogether(t *testing.T) {
+	const response = 200 * time.Millisecond
 	for _, timed := range []bool{true, false} { // whether the engine reports times
 		for _, slots := range []int{2, 3} {
 			synctest.Test(t, func(t *testing.T) {
 				s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
 				p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
 				alone := s.Try(prompt(1), nil)
-				time.Sleep(answer)
-				alone.Done(cluster.Outcome{Result: cluster.Answered, First: answer, OutputTokens: 20})
+				time.Sleep(response)
+				alone.Done(cluster.Outcome{Result: cluster.Answered, First: response, OutputTokens: 20})
 				p.limit = 2
 				stream, whole, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 				if probe == nil || s.Try(prompt(1), nil) != nil {
@@ -121,7 +121,7 @@ func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
 				done := func(l *cluster.Lease, total time.Duration) {
 					o := cluster.Outcome{Result: cluster.Answered, First: total, OutputTokens: 20}
 					if timed {
-						o.Total, o.Eval = total, answer
+						o.Total, o.Eval = total, response
 					}
 					l.Done(o)
 				}
@@ -129,17 +129,17 @@ func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
 				if slots == 3 {
 					probe.Began()
 				}
-				time.Sleep(answer - time.Millisecond)
+				time.Sleep(response - time.Millisecond)
 				if slots == 3 {
-					done(stream, answer)
-					done(probe, answer)
+					done(stream, response)
+					done(probe, response)
 					time.Sleep(time.Millisecond)
-					done(whole, answer)
+					done(whole, response)
 				} else { // the probe waits inside the engine
-					done(stream, answer)
-					done(whole, answer)
-					time.Sleep(answer)
-					done(probe, 2*answer)
+					done(stream, response)
+					done(whole, response)
+					time.Sleep(response)
+					done(probe, 2*response)
 				}
 				if p.limit != slots {
 					t.Errorf("learned %d slots of an engine with %d; it reports times: %v", p.limit, slots, timed)
@@ -151,31 +151,31 @@ func TestSlotsAreLearnedFromAnswersThatBeginTogether(t *testing.T) {
 
 // With a persistent KV cache, a request waits for the slot in the engine's node, and the engine's times leave that out.
 func TestAProbeThatHasWaitedInTheNodeIsNotRepeatedAtOnce(t *testing.T) {
-	const answer = 5 * time.Second
+	const response = 5 * time.Second
 	pauseAfter := func(total time.Duration) (pause time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
 			s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
 			done := func(l *cluster.Lease, total time.Duration) {
-				time.Sleep(answer)
-				l.Done(cluster.Outcome{Result: cluster.Answered, First: total, OutputTokens: 20, Total: total, Eval: answer})
+				time.Sleep(response)
+				l.Done(cluster.Outcome{Result: cluster.Answered, First: total, OutputTokens: 20, Total: total, Eval: response})
 			}
-			done(s.Try(prompt(1), nil), answer)
+			done(s.Try(prompt(1), nil), response)
 			first, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 			if probe == nil {
 				t.Fatal("no probe")
 			}
-			done(first, answer)
+			done(first, response)
 			done(probe, total)
 			pause = time.Until(s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest").probeAt)
 		})
 		return pause
 	}
-	if inEngine, inNode := pauseAfter(2*answer), pauseAfter(answer); inNode != inEngine {
+	if inEngine, inNode := pauseAfter(2*response), pauseAfter(response); inNode != inEngine {
 		t.Errorf("the next probe comes after %v, but after %v if this one has waited in the engine", inNode, inEngine)
 	}
 }
 
-// The engine serves one request at a time and reports no times. Answers of different lengths wait inside.
+// The engine serves one request at a time and reports no times. Responses of different lengths wait inside.
 func TestAnEngineWithOneSlotIsNotCreditedWithMore(t *testing.T) {
 	for name, tokens := range map[string]func(seconds float64) int{
 		"embeddings":              func(float64) int { return 0 },

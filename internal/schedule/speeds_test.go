@@ -16,7 +16,7 @@ func prefixes(digests ...uint64) []cluster.Prefix {
 	return list
 }
 
-// The slow machine never completes an answer, because its clients leave before the end.
+// The slow machine never completes a response, because its clients leave before the end.
 func TestAClientThatLeavesASlowMachineIsSentElsewhereNextTime(t *testing.T) {
 	for name, slow := range map[string]func(*cluster.Lease){
 		"that says nothing": func(*cluster.Lease) { time.Sleep(20 * time.Second) },
@@ -29,7 +29,7 @@ func TestAClientThatLeavesASlowMachineIsSentElsewhereNextTime(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := scheduler(t, Default(), slots(loaded(ready("fast", "m"), "m", 0), 1), slots(loaded(ready("slow", "m"), "m", 0), 1))
 				for range 20 {
-					answer(s, prompt(100), 100, "slow")
+					response(s, prompt(100), 100, "slow")
 				}
 				asked := 0
 				for range 10 {
@@ -57,8 +57,8 @@ func TestAClientThatLeavesASlowMachineIsSentElsewhereNextTime(t *testing.T) {
 	}
 }
 
-// answer serves a request with the given speed in tokens a second, and returns the node.
-func answer(s *Scheduler, r *cluster.Claim, speed float64, not ...cluster.NodeID) cluster.NodeID {
+// response serves a request with the given speed in tokens a second, and returns the node.
+func response(s *Scheduler, r *cluster.Claim, speed float64, not ...cluster.NodeID) cluster.NodeID {
 	lease := s.Try(r, mains(not...))
 	lease.Began()
 	writing := time.Duration(100 / speed * float64(time.Second))
@@ -78,10 +78,10 @@ func TestAFollowUpTurnReturnsToTheNodeThatHasItCached(t *testing.T) {
 			for talk := range uint64(8) {
 				r := prompt(4000)
 				r.Prefix = prefixes(talk * 100)
-				first := answer(s, r, 100, []cluster.NodeID{"a", "b", "c"}[talk%3])
+				first := response(s, r, 100, []cluster.NodeID{"a", "b", "c"}[talk%3])
 				r = prompt(8000)
 				r.Prefix = prefixes(talk*100, talk*100+1)
-				if answer(s, r, 100) == first {
+				if response(s, r, 100) == first {
 					stayed++
 				}
 			}
@@ -96,25 +96,25 @@ func TestAMachineThatWasSlowGetsRequestsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), slots(loaded(ready("big", "m"), "m", 0), 1), slots(loaded(ready("small", "m"), "m", 0), 1))
 		for range 10 {
-			answer(s, prompt(100), 100, "small")
-			answer(s, prompt(100), 20, "big")
+			response(s, prompt(100), 100, "small")
+			response(s, prompt(100), 20, "big")
 		}
-		if id := answer(s, prompt(100), 100); id != "big" {
+		if id := response(s, prompt(100), 100); id != "big" {
 			t.Fatalf("%s, though the other is five times faster", id)
 		}
 		for range 10 { // somebody plays a game on big
-			answer(s, prompt(100), 5, "small")
+			response(s, prompt(100), 5, "small")
 		}
-		if id := answer(s, prompt(100), 20); id != "small" {
+		if id := response(s, prompt(100), 20); id != "small" {
 			t.Fatalf("%s got the request, although it is slower now", id)
 		}
 		time.Sleep(10 * time.Minute)
-		if id := answer(s, prompt(100), 100); id != "big" {
+		if id := response(s, prompt(100), 100); id != "big" {
 			t.Errorf("%s, though the other was slow only for a while", id)
 		}
 		for range 20 { // the slow machine gets no useless probes
 			time.Sleep(10 * time.Minute)
-			if id := answer(s, prompt(100), 100); id != "big" {
+			if id := response(s, prompt(100), 100); id != "big" {
 				t.Errorf("%s got the request", id)
 			}
 		}
@@ -157,11 +157,11 @@ func TestASlowdownIsNeitherSharedNorRememberedForADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*cluster.Node{loaded(ready("pc", "m"), "m", 0), loaded(ready("laptop", "m"), "m", 0)}
 		s, other := scheduler(t, Default(), nodes...), scheduler(t, Default(), nodes...)
-		answerOn(t, s, "laptop", 30*time.Millisecond)
-		answerOn(t, s, "pc", 10*time.Millisecond)
+		responseOn(t, s, "laptop", 30*time.Millisecond)
+		responseOn(t, s, "pc", 10*time.Millisecond)
 		for range 2 {
 			time.Sleep(24 * time.Hour)
-			answerOn(t, s, "pc", 80*time.Millisecond)
+			responseOn(t, s, "pc", 80*time.Millisecond)
 		}
 		expectChoice(t, s, prompt(400), "laptop", "during the second evening's game")
 		other.Heard("laptop", 0, s.Slots())

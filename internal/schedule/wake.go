@@ -10,11 +10,11 @@ import (
 
 const (
 	guessWake = 15.0 // seconds until a machine that slept answers
-	// wakeGain is how many times as long an answer must take without a sleeping machine. Waking costs power, and the estimates are rough.
+	// wakeGain is how many times as long a response must take without a sleeping machine. Waking costs power, and the estimates are rough.
 	wakeGain = 1.5
 )
 
-// wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the answer much sooner. It returns that node, or nil.
+// wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the response much sooner. It returns that node, or nil.
 // The request is not bound to that machine: it takes the first good slot.
 func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, offers []offer) *cluster.Node {
 	nobody := len(offers) == 0
@@ -75,7 +75,7 @@ func needsModel(r *cluster.Claim) bool {
 	return r.Loads || cluster.ModelRouteAt(r.Path).Extra
 }
 
-// afterWaking estimates the seconds until a sleeping node would have completed the answer.
+// afterWaking estimates the seconds until a sleeping node would have completed the response.
 func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluster.Claim) float64 {
 	n, m := s.engineState(replica.ID()), s.model(r.Key())
 	o := offer{Target: replica.Target, state: n, pair: n.pair(r.Key())}

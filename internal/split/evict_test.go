@@ -63,7 +63,7 @@ func TestAnIdleSplitModelMakesRoomForAnother(t *testing.T) {
 	})
 }
 
-func TestASplitModelIsNotEvictedInVainOrInMidAnswer(t *testing.T) {
+func TestASplitModelIsNotEvictedInVainOrInMidResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newCrowdedHead(t)
 		l.expect("a")

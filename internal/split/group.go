@@ -51,11 +51,11 @@ type group struct {
 // state is an engine that runs, or why there is none. Neither means that a request starts one.
 type state struct {
 	engine Engine
-	window int    // tokens of context for each answer
+	window int    // tokens of context for each response
 	loaded bool   // requests may go to the engine
 	whole  bool   // requests go to the usual engine
 	text   string // how it runs, for users
-	note   string // what to add to text, about the last answer
+	note   string // what to add to text, about the last response
 	err    error
 	at     time.Time // of err
 }
@@ -237,7 +237,7 @@ func (g *group) unload() {
 // load loads the model, and then lets the requests go to the engine. If the first request loaded it, the load would end with its client's patience, and the
 // next request would begin it again.
 func (g *group) load(ctx context.Context, e Engine, text string) {
-	for !answers(e) && e.Crashes() < maxCrashes {
+	for !responses(e) && e.Crashes() < maxCrashes {
 		select {
 		case <-ctx.Done():
 			return
@@ -253,7 +253,7 @@ func (g *group) load(ctx context.Context, e Engine, text string) {
 	}
 }
 
-func answers(e Engine) bool {
+func responses(e Engine) bool {
 	return slices.Contains([]cluster.EngineCondition{cluster.EngineReady, cluster.EngineSilent}, e.Status().Engine.Condition)
 }
 
@@ -314,7 +314,7 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 				return refuse(now.err.Error())
 			}
 			woken = time.Now()
-		case now.engine != nil && now.loaded && answers(now.engine):
+		case now.engine != nil && now.loaded && responses(now.engine):
 			if err := keepPlan(r, now.window); err != nil {
 				return nil, err
 			}

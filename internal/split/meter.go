@@ -128,7 +128,7 @@ func (m *Meter) measure(ctx context.Context, id cluster.NodeID) measurement {
 	return found
 }
 
-// gpuSpeed returns how many bytes of weights a second a node's GPU reads, as its Ollama's answers show; 0 if it has none, or nothing is known.
+// gpuSpeed returns how many bytes of weights a second a node's GPU reads, as its Ollama's responses show; 0 if it has none, or nothing is known.
 // A lender's program uses the GPU, too.
 func gpuSpeed(n *cluster.Node) (speed float64) {
 	if !n.Accelerated() {

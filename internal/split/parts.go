@@ -125,7 +125,7 @@ func environment(plan Plan, addrs string, loans []Loan, gpus []cluster.GPU) map[
 }
 
 // watch returns the first part that is lost, or nil when the context ends, the model is evicted, or nobody has used it for a while. A lender that is being drained or stopped, or that its owner
-// wants back, may first finish the running answers.
+// wants back, may first finish the running responses.
 func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *lostError {
 	losses := make(chan *lostError, len(loans))
 	lost := func(p Part, why string) *lostError {
@@ -175,7 +175,7 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.rest() {
 			return nil
 		}
-		if !now.loaded || !e.Idle() || answers(e) && len(e.Status().Loaded) > 0 {
+		if !now.loaded || !e.Idle() || responses(e) && len(e.Status().Loaded) > 0 {
 			used = time.Now()
 		} else if time.Since(used) >= restAfter && g.rest() {
 			return nil

@@ -35,7 +35,7 @@ const (
 	usualBandwidth = 100e6
 )
 
-// ErrSlow says that a plan is slower than users read. The plan is complete: use it if the alternative is no answer.
+// ErrSlow says that a plan is slower than users read. The plan is complete: use it if the alternative is no response.
 var ErrSlow = fmt.Errorf("slower than reading speed (%d tokens/s)", readable)
 
 // Input is what Choose decides on.
@@ -55,7 +55,7 @@ type Machine struct {
 	Name string
 	Free int64 // bytes that it can use as the head node
 	Lent int64 // bytes that it can lend now
-	// Speed is how many bytes of weights its engine reads in a second while it writes an answer; 0 when unknown. This limits the speed of every answer.
+	// Speed is how many bytes of weights its engine reads in a second while it writes a response; 0 when unknown. This limits the speed of every response.
 	Speed float64
 	// GPUs is the bytes of the GPUs that its usual engine has, and OnGPUs the bytes of layers that fit on its GPUs now.
 	GPUs, OnGPUs int64

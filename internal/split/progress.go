@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// slowShare is the share of the planned speed below which an answer is worth a word.
+	// slowShare is the share of the planned speed below which a response is worth a word.
 	slowShare = 1. / 3
-	// enoughTokens is the length of an answer whose speed counts.
+	// enoughTokens is the length of a response whose speed counts.
 	enoughTokens = 16
 )
 
@@ -23,7 +23,7 @@ type progress struct {
 	loans []Loan
 
 	counting sync.Mutex
-	waited   []time.Duration // for each part, until the end of the last answer
+	waited   []time.Duration // for each part, until the end of the last response
 }
 
 // elsewhere tells the engine how much the lenders have worked. See engine.Deps.
@@ -37,8 +37,8 @@ func (p *progress) elsewhere() (work float64, gpus bool) {
 	return work, gpus
 }
 
-// answered says in the model's description if an answer was far slower than planned, and which machine took the time. It changes nothing else.
-func (p *progress) answered(a engine.Answer) {
+// answered says in the model's description if a response was far slower than planned, and which machine took the time. It changes nothing else.
+func (p *progress) answered(a engine.Response) {
 	waited := p.waitedSince()
 	if a.Tokens < enoughTokens || a.Took <= 0 {
 		return

@@ -4,7 +4,7 @@
 // The Runner works on the head node. For each split model it plans who computes which layers. When somebody asks for the model, it borrows the memory, and starts an
 // Ollama for this model alone. When that Ollama has unloaded the model, it ends, and the lenders get their memory back. If a part
 // is lost, the whole engine is useless: llama-server aborts, or waits for ever. So the Runner ends it, plans without that part, and starts another one. Requests
-// wait meanwhile, and the gateway continues the broken answers.
+// wait meanwhile, and the gateway continues the broken responses.
 //
 // The package copies no files. A slow part is not lost. A part is lost if its server or its node dies, or if nothing computes or moves while somebody waits for a token.
 //

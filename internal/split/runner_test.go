@@ -302,7 +302,7 @@ func TestASlowOrSuspectPartIsNotLost(t *testing.T) {
 	})
 }
 
-func TestALenderThatIsNeededElsewhereFinishesTheRunningAnswers(t *testing.T) {
+func TestALenderThatIsNeededElsewhereFinishesTheRunningResponses(t *testing.T) {
 	for name, need := range map[string]func(*cluster.Node){
 		"it is drained":        func(n *cluster.Node) { n.State = cluster.Draining },
 		"its owner wants it":   func(n *cluster.Node) { n.Unavailable = "on battery" },
@@ -646,18 +646,18 @@ func TestALenderWithAnotherLlamaCppIsLeftOutAndNamed(t *testing.T) {
 	})
 }
 
-func TestASlowAnswerNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T) {
+func TestASlowResponseNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHead(t)
 		l.expect("a,b")
 		time.Sleep(time.Minute)
 		answered := l.started()[0].observers.Answered
-		answered(engine.Answer{Tokens: 120, Took: time.Minute})
+		answered(engine.Response{Tokens: 120, Took: time.Minute})
 		if got, _ := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0 tokens/s, probably because a is busy, swapping or on a slow network") {
 			t.Error(got)
 		}
 		l.expect("a,b")
-		answered(engine.Answer{Tokens: 1000, Took: time.Minute})
+		answered(engine.Response{Tokens: 1000, Took: time.Minute})
 		if got, _ := l.Spread("big:latest"); got != "" {
 			t.Error(got)
 		}

@@ -1,4 +1,4 @@
-// Package wake wakes other machines with wake-on-LAN, and lets this machine sleep by its owner's rule. It keeps any machine awake during an answer.
+// Package wake wakes other machines with wake-on-LAN, and lets this machine sleep by its owner's rule. It keeps any machine awake during a response.
 //
 // Only a machine's own settings allow waking and sleep. A system that suspends its machine tells nobody. So a machine that may be woken counts as asleep
 // when it falls silent, and as lost only after it has failed to wake.

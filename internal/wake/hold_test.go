@@ -11,13 +11,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestWithoutSleepSettingsAMachineStaysAwakeForAnswersOnly(t *testing.T) {
+func TestWithoutSleepSettingsAMachineStaysAwakeForResponsesOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var answers, held atomic.Bool
+		var responses, held atomic.Bool
 		var holds atomic.Int64
 		s := NewSleeper(SleeperDeps{
 			Log: slog.New(slog.DiscardHandler), Config: Default, Changed: func() {}, Cards: func() []cluster.NetworkCard { return nil },
-			Worked: func() bool { return true }, Answers: answers.Load,
+			Worked: func() bool { return true }, IsResponding: responses.Load,
 			HoldAwake: func(ctx context.Context, _ string) error {
 				holds.Add(1)
 				held.Store(true)
@@ -30,12 +30,12 @@ func TestWithoutSleepSettingsAMachineStaysAwakeForAnswersOnly(t *testing.T) {
 		if time.Sleep(time.Hour); holds.Load() > 0 {
 			t.Error("it keeps a machine without answers awake")
 		}
-		for _, answer := range []time.Duration{2 * time.Second, time.Hour, 2 * time.Second} {
-			answers.Store(true)
-			if time.Sleep(answer); !held.Load() {
-				t.Errorf("it may sleep during an answer of %v", answer)
+		for _, response := range []time.Duration{2 * time.Second, time.Hour, 2 * time.Second} {
+			responses.Store(true)
+			if time.Sleep(response); !held.Load() {
+				t.Errorf("it may sleep during an answer of %v", response)
 			}
-			answers.Store(false)
+			responses.Store(false)
 			time.Sleep(5 * time.Second)
 		}
 		if time.Sleep(20 * time.Second); held.Load() || holds.Load() != 1 {

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	lookEvery   = time.Second      // at the node's work
-	askEvery    = 30 * time.Second // the system, at most
-	notice      = 2 * time.Second  // between the announcement and the sleep, for requests that are on their way
-	holdFor     = time.Minute      // the system stays awake after the last work: the next prompt often follows
-	holdAnswer  = 15 * time.Second // the same on a machine that nobody may wake, after the last answer
-	sleepWithin = 20 * time.Second // after the command has begun
-	standstill  = time.Second      // a longer delay of this process counts as sleep
-	retryAfter  = 10 * time.Minute // a command that failed
+	lookEvery    = time.Second      // at the node's work
+	askEvery     = 30 * time.Second // the system, at most
+	notice       = 2 * time.Second  // between the announcement and the sleep, for requests that are on their way
+	holdFor      = time.Minute      // the system stays awake after the last work: the next prompt often follows
+	holdResponse = 15 * time.Second // the same on a machine that nobody may wake, after the last response
+	sleepWithin  = 20 * time.Second // after the command has begun
+	standstill   = time.Second      // a longer delay of this process counts as sleep
+	retryAfter   = 10 * time.Minute // a command that failed
 )
 
 // SleeperDeps is what a Sleeper needs.
@@ -33,8 +33,8 @@ type SleeperDeps struct {
 	Changed func() // asks for a new View
 	// Worked reports whether the node or its engine works, or has done so since the last call.
 	Worked func() bool
-	// Answers reports whether the machine takes part in an answer now.
-	Answers func() bool
+	// IsResponding reports whether the machine takes part in a response now.
+	IsResponding func() bool
 	// InUse returns who else uses the machine now, or "". It may be slow.
 	InUse func(context.Context) string
 	// These are the functions of the same names, except in tests.
@@ -172,12 +172,12 @@ func (s *Sleeper) Run(ctx context.Context) {
 	}
 }
 
-// works reports whether the system must stay awake now, and for how long after that. Every machine stays awake for answers. If its owner
+// works reports whether the system must stay awake now, and for how long after that. Every machine stays awake for responses. If its owner
 // lets the cluster wake it, it does so for all work.
 func (s *Sleeper) works(cfg Config) (now bool, linger time.Duration) {
 	switch {
 	case !cfg.Wake:
-		return s.deps.Answers(), holdAnswer
+		return s.deps.IsResponding(), holdResponse
 	case cfg.After > 0:
 		return s.deps.Worked(), min(holdFor, cfg.After/4)
 	}

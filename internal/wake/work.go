@@ -25,8 +25,8 @@ func Copies(v *cluster.View) bool {
 	})
 }
 
-// Renewed reports whether an engine has answered between two looks at its loaded models. Each answer changes the time at which its model
-// expires, also an answer that went past this node.
+// Renewed reports whether an engine has answered between two looks at its loaded models. Each response changes the time at which its model
+// expires, also a response that went past this node.
 func Renewed(before, now []cluster.Loaded) bool {
 	return slices.ContainsFunc(now, func(l cluster.Loaded) bool {
 		return !slices.ContainsFunc(before, func(b cluster.Loaded) bool { return b.Name == l.Name && b.ExpiresAt.Equal(l.ExpiresAt) })

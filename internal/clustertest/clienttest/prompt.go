@@ -56,7 +56,7 @@ func Mixed(n int, model string, limit int) (prompts []Prompt) {
 	return prompts
 }
 
-// Ask sends the prompt and reads the answer to its end, as fast as it comes.
+// Ask sends the prompt and reads the response to its end, as fast as it comes.
 func (p Prompt) Ask(ctx context.Context, client *http.Client, url string) (r Reply) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url+p.Path, strings.NewReader(p.Body))
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// Reply is the answer to a prompt.
+// Reply is the response to a prompt.
 type Reply struct {
 	Node   string // that began it
 	Status int
@@ -34,7 +34,7 @@ type Line struct {
 	At   time.Time
 }
 
-// read parses the answer. It shares no code with the gateway.
+// read parses the response. It shares no code with the gateway.
 func (p Prompt) read(r *Reply) {
 	r.ids = map[string]bool{}
 	var said strings.Builder
@@ -100,7 +100,7 @@ func (p Prompt) read(r *Reply) {
 	r.Tokens = prompt + output
 }
 
-// PieceOf returns the text in a record, or in a whole answer.
+// PieceOf returns the text in a record, or in a whole response.
 func PieceOf(rec gjson.Result) string {
 	if kind := rec.Get("type").Str; strings.HasPrefix(kind, "response.") {
 		if kind == "response.output_text.delta" {
@@ -122,7 +122,7 @@ func firstOf(rec gjson.Result, otherwise string, places ...string) string {
 	return otherwise
 }
 
-// Incomplete returns what is missing in an answer, or "" if the answer is complete.
+// Incomplete returns what is missing in a response, or "" if the response is complete.
 func (r *Reply) Incomplete() string {
 	switch {
 	case r.Err != nil:

@@ -100,7 +100,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 		log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", m.id)
 	}
 	var err error
-	m.engine, err = engine.New(cfg.Engine, engine.Deps{Log: log, DataDir: t.TempDir(), Changed: m.notifyChange, Answered: func(a engine.Answer) { m.signals.Answered(signals.Answer(a)) }})
+	m.engine, err = engine.New(cfg.Engine, engine.Deps{Log: log, DataDir: t.TempDir(), Changed: m.notifyChange, Answered: func(a engine.Response) { m.signals.Answered(signals.Response(a)) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,7 +290,7 @@ func (l *link) Close() error {
 	return l.Conn.Close()
 }
 
-// refresh updates the engine's status. A peer has updated its own before the end of its answer.
+// refresh updates the engine's status. A peer has updated its own before the end of its response.
 func (m *machine) refresh(ctx context.Context, t cluster.Target) {
 	n := t.Node
 	if n.ID == m.id {

@@ -41,7 +41,7 @@ func withContexts(t *testing.T, cfg enginetest.Config, contexts []int, play func
 	})
 }
 
-// ask sends a prompt to a machine, and returns the headers of its whole answer.
+// ask sends a prompt to a machine, and returns the headers of its whole response.
 func (c *contextCluster) ask(machine int, path, body string) http.Header {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return c.machines[machine].api.dial(ctx) }
 	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: time.Hour}

@@ -26,7 +26,7 @@ var hour = day{
 	),
 }
 
-func TestAnHourOfOrdinaryDaysTakesNobodyForDeadAndCutsNoAnswer(t *testing.T) {
+func TestAnHourOfOrdinaryDaysTakesNobodyForDeadAndCutsNoResponse(t *testing.T) {
 	t.Parallel()
 	const machines = 3
 	alone := hour.run(t, 0)

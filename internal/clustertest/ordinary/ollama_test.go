@@ -20,7 +20,7 @@ import (
 
 // ollama is a fake engine that is as slow as a real Ollama. It answers one request at a time for each model, in the order
 // of arrival. It loads one model at a time, evicts idle models when its memory is full, waits for busy ones, and cancels a
-// load when its client leaves. Each request says how long everything takes. The text of the answers comes from enginetest.
+// load when its client leaves. Each request says how long everything takes. The text of the responses comes from enginetest.
 type ollama struct {
 	fake     http.Handler
 	day      *day
@@ -281,7 +281,7 @@ func (o *ollama) pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// slowWriter writes an answer as slowly as its request says.
+// slowWriter writes a response as slowly as its request says.
 type slowWriter struct {
 	http.ResponseWriter
 	o       *ollama

@@ -1,5 +1,5 @@
 // Package ordinary tests ordinary days: everything is slow, and nothing is broken. It sends the requests of each day to
-// an engine alone, then to a cluster. Every client that gets an answer from the engine must get the same complete
+// an engine alone, then to a cluster. Every client that gets a response from the engine must get the same complete
 // answer from the cluster, and not much later.
 //
 // The gateways, schedulers and engine probes are the real ones. The engines are fakes that are as slow as a real Ollama
@@ -69,11 +69,11 @@ type request struct {
 	first        time.Duration // time to the first word
 	every        time.Duration // time between two words
 	pause        time.Duration // an additional pause before a tool call
-	pauseAt      int           // makes the pause before this piece of the answer instead
+	pauseAt      int           // makes the pause before this piece of the response instead
 	load         time.Duration // time to load the model for this request; 0 means that of the day
 	sendDelay    time.Duration // the client's pause after each 8 KiB of the request
-	readDelay    time.Duration // the client's pause after each piece of the answer
-	within       time.Duration // limit for the whole answer; 0 means none
+	readDelay    time.Duration // the client's pause after each piece of the response
+	within       time.Duration // limit for the whole response; 0 means none
 	givesUpAfter time.Duration // the client leaves after this time; 0 means never
 
 	id string
@@ -113,7 +113,7 @@ func (a request) givesUp(after time.Duration) request         { a.givesUpAfter =
 func (a request) answeredWithin(within time.Duration) request { a.within = within; return a }
 func (a request) directly() request                           { a.direct = true; return a }
 
-// Members of a request's body: a tool, an answer that is not a stream, and a stream on routes where that is not the default.
+// Members of a request's body: a tool, a response that is not a stream, and a stream on routes where that is not the default.
 const (
 	tool   = `"tools":[{"type":"function","function":{"name":"weather","description":"","parameters":{"type":"object","properties":{"city":{"type":"string"}}}}}]`
 	whole  = `"stream":false`
@@ -166,7 +166,7 @@ var days = []day{
 		requests: slices.Concat([]request{short.of("other").later(10 * second).answeredWithin(minute)}, every(5*second, 24, request{words: 10, every: 400 * ms}))},
 	{promise: "two programs want different contexts", load: 10 * second, requests: []request{short, short.in(8192), short, short.in(8192), short, short.in(8192), short, short.in(8192)}},
 
-	// Reading the prompt or writing the answer takes long.
+	// Reading the prompt or writing the response takes long.
 	{promise: "an embedding batch takes four minutes", known: []string{"embed"},
 		requests: []request{{path: "/api/embed", model: "embed", first: 4 * minute}, {path: "/api/embed", model: "embed", first: 200 * ms, at: 2 * second}}},
 	{promise: "a picture is encoded for 25 s", maxMachines: 2, requests: []request{{words: 40, every: 100 * ms, first: 25 * second}}},
@@ -223,7 +223,7 @@ func TestNothingBreaksOnAnOrdinaryDay(t *testing.T) {
 		t.Run(d.promise, func(t *testing.T) {
 			t.Parallel()
 			alone := d.run(t, 0)
-			for _, a := range alone.answers {
+			for _, a := range alone.responses {
 				if a.request.givesUpAfter == 0 && (a.err != nil || a.status != http.StatusOK) {
 					t.Fatalf("the engine alone does not answer %s: %+v", a.request.id, a)
 				}
@@ -238,14 +238,14 @@ func TestNothingBreaksOnAnOrdinaryDay(t *testing.T) {
 
 // outcome is the result of a day.
 type outcome struct {
-	answers []answer // in the order of day.asks
-	sent    map[string]int
-	loads   int
-	ended   time.Duration
-	dead    []string // machines that were called dead, though they were not off
+	responses []response // in the order of day.asks
+	sent      map[string]int
+	loads     int
+	ended     time.Duration
+	dead      []string // machines that were called dead, though they were not off
 }
 
-type answer struct {
+type response struct {
 	request *request
 	status  int
 	body    string
@@ -262,8 +262,8 @@ func compare(t *testing.T, alone, through outcome, machines int) {
 			t.Errorf("an engine got %q, which no client has sent", id)
 		}
 	}
-	for i, a := range through.answers {
-		want := alone.answers[i]
+	for i, a := range through.responses {
+		want := alone.responses[i]
 		switch {
 		case a.request.givesUpAfter > 0:
 		case a.err != nil || a.status != want.status:
@@ -297,7 +297,7 @@ func compare(t *testing.T, alone, through outcome, machines int) {
 // signsOfLife matches the records that keep a silent stream open.
 var signsOfLife = regexp.MustCompile(`(?m)^(: keep-alive\n|event: ping\ndata: \{"type":"ping"\}\n\n)`)
 
-// comparable removes signs of life, and the parts of an answer that differ each time. It also removes the length of the prompt, which the
+// comparable removes signs of life, and the parts of a response that differ each time. It also removes the length of the prompt, which the
 // gateway does not know when it writes the last record itself. It sorts the members of a JSON object.
 func comparable(body string) string {
 	body = signsOfLife.ReplaceAllString(body, "")
@@ -380,7 +380,7 @@ func (d day) run(t *testing.T, machines int) (o outcome) {
 			}
 		}
 		time.Sleep(time.Until(d.begins))
-		o.answers = make([]answer, len(d.requests))
+		o.responses = make([]response, len(d.requests))
 		var asking sync.WaitGroup
 		for i := range d.requests {
 			asking.Go(func() {
@@ -395,7 +395,7 @@ func (d day) run(t *testing.T, machines int) (o outcome) {
 					ctx, leave = context.WithTimeout(ctx, a.givesUpAfter)
 					defer leave()
 				}
-				o.answers[i] = a.send(ctx, to)
+				o.responses[i] = a.send(ctx, to)
 			})
 		}
 		asking.Wait()

@@ -13,8 +13,8 @@ import (
 // earlier is the request that clients send before the day.
 var earlier = request{path: "/api/chat", words: 4, every: 100 * ms, first: 50 * ms, load: 5 * second, prompt: 400}
 
-// send sends the request and reads its answer to the end.
-func (a *request) send(ctx context.Context, to *memoryListener) (got answer) {
+// send sends the request and reads its response to the end.
+func (a *request) send(ctx context.Context, to *memoryListener) (got response) {
 	began := time.Now()
 	got.request = a
 	defer func() { got.took = time.Since(began) }()

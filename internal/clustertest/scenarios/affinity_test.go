@@ -29,18 +29,18 @@ func converse(t *testing.T, n *clustertest.Node, seed uint64) (tokens int64) {
 		history = append(history, map[string]string{"role": "user", "content": question})
 		messages, _ := json.Marshal(history) // strings always have a form in JSON
 		r := n.Ask("POST", "/api/chat", fmt.Sprintf(`{"model":"m","messages":%s,"options":{"num_predict":8,"temperature":0}}`, messages))
-		var answer string
+		var response string
 		var last gjson.Result
 		for line := range strings.Lines(r.Body) {
 			last = gjson.Parse(line)
-			answer += last.Get("message.content").Str
+			response += last.Get("message.content").Str
 		}
 		if r.Status != 200 || !last.Get("done").Bool() {
 			t.Errorf("conversation %d: %v", seed, r)
 		}
 		tokens = last.Get("prompt_eval_count").Int() - written // all prompts are the beginning of the last
 		written += last.Get("eval_count").Int()
-		history = append(history, map[string]string{"role": "assistant", "content": answer})
+		history = append(history, map[string]string{"role": "assistant", "content": response})
 	}
 	return tokens
 }

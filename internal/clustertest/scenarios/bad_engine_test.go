@@ -186,7 +186,7 @@ func TestGarbageBeforeTheFirstRecordIsABadGateway(t *testing.T) {
 	})
 }
 
-func TestGarbageInMidStreamBreaksTheAnswerClearly(t *testing.T) {
+func TestGarbageInMidStreamBreaksTheResponseClearly(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		// Without this setting, the same engine would be asked to go on, and do it again.
 		b := startBadCluster(t, c, func(s *clustertest.Setup) { s.Config.Gateway.Resume.Attempts = 0 })

@@ -51,7 +51,7 @@ func withoutTies(s *clustertest.Setup) {
 // engine may have so many probes.
 func findsSlots(t *testing.T, c *clustertest.Cluster, engine enginetest.Kind, path string, gap time.Duration, probes, firstStream int) {
 	const slots, clients, tokens = 3, 20, 10
-	answer := tokens * gap
+	response := tokens * gap
 	n := c.Start(1, kind(engine), tokenGap(gap), withoutTies, func(s *clustertest.Setup) { s.Engine.Slots, s.Engine.FirstToken = slots, gap })[0]
 	if engine == enginetest.KindOllama {
 		c.Load("m", n)
@@ -74,11 +74,11 @@ func findsSlots(t *testing.T, c *clustertest.Cluster, engine enginetest.Kind, pa
 			}
 		}()
 	}
-	time.Sleep(30 * answer) // it begins with few, tries more, and passes the right number on its way
+	time.Sleep(30 * response) // it begins with few, tries more, and passes the right number on its way
 	const looks = 20
 	watch := func(probes int) (excess string) {
 		for range looks {
-			time.Sleep(answer / 2)
+			time.Sleep(response / 2)
 			s, believed := n.Engine.Stats(), candidate(t, explain(t, n, path, anyRoute), "a")
 			if believed.Slots != slots {
 				t.Fatalf("it is thought to take %d", believed.Slots)
@@ -94,7 +94,7 @@ func findsSlots(t *testing.T, c *clustertest.Cluster, engine enginetest.Kind, pa
 	if excess != "" && engine == enginetest.KindOpenAI && probes > 1 {
 		// Until a probe has clearly waited, the scheduler may at any time try twice as many on such an engine (see
 		// schedule.planRush). These wait clearly, and from then on there is only one.
-		time.Sleep(10 * answer)
+		time.Sleep(10 * response)
 		before = done.Load()
 		excess = watch(1)
 	}

@@ -57,7 +57,7 @@ func TestAJobWithAThinkingModelIsPausedInItsText(t *testing.T) {
 		c.Load("m", n)
 		job := sendJob(t, n, "/api/chat", `{"model":"m","messages":[{"role":"user","content":"x"}],"options":{"num_predict":200}}`)
 		time.Sleep(10 * time.Second)
-		if took := askQuestion(t, n); took > quickAnswer {
+		if took := askQuestion(t, n); took > quickResponse {
 			t.Errorf("the question took %v", took)
 		}
 		expect(t, 200, job.wait())
@@ -110,7 +110,7 @@ func TestABatchGivesWayEvenIfItsModelWasNotLoaded(t *testing.T) {
 				const text = `"a b c d e f g h i j"`
 				job := sendJob(t, n, "/api/embed", `{"model":"e","input":[`+strings.Repeat(text+",", 600)+text+`]}`)
 				time.Sleep(8 * time.Second)
-				if took := askQuestion(t, n); took > 2*time.Second+quickAnswer { // with a load
+				if took := askQuestion(t, n); took > 2*time.Second+quickResponse { // with a load
 					t.Errorf("the question took %v", took)
 				}
 				expect(t, 200, job.wait())

@@ -89,7 +89,7 @@ func TestAJobEarnsItsAllowanceBackWhileItRuns(t *testing.T) {
 			time.Sleep(20 * time.Second)
 		}
 		time.Sleep(time.Minute) // of work
-		if took := askQuestion(t, n); took > quickAnswer {
+		if took := askQuestion(t, n); took > quickResponse {
 			t.Errorf("the question took %v", took)
 		}
 		expect(t, 200, job.wait())

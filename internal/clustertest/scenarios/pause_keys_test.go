@@ -160,7 +160,7 @@ func TestAClientCannotMarkItsRequestAsPausable(t *testing.T) {
 		c.Load("m", nodes[0])
 		job := order(t, nodes[0], "job", 200, "X-Priority", "low")
 		time.Sleep(5 * time.Second)
-		if took := expect(t, 200, order(t, nodes[1], "question", 10, "X-Ollamamax-Background", "pausable").wait()).Took; took > quickAnswer {
+		if took := expect(t, 200, order(t, nodes[1], "question", 10, "X-Ollamamax-Background", "pausable").wait()).Took; took > quickResponse {
 			t.Errorf("the question took %v", took)
 		}
 		job.wait()

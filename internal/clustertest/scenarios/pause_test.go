@@ -20,8 +20,8 @@ import (
 const (
 	jobGap    = 100 * time.Millisecond
 	jobTokens = 600 // a minute
-	// quickAnswer is the longest that a question of ten tokens may take beside a job.
-	quickAnswer = 10*jobGap + 500*time.Millisecond
+	// quickResponse is the longest that a question of ten tokens may take beside a job.
+	quickResponse = 10*jobGap + 500*time.Millisecond
 )
 
 // plainOllama is an Ollama as most users run it. Its node is not told the number of slots.
@@ -96,7 +96,7 @@ func TestAQuestionDoesNotWaitBehindABackgroundJob(t *testing.T) {
 					c.Load("m", n)
 					wait := beginJob(t.Context(), t, n, path, streams)
 					for range 5 { // more than gateway.resume.attempts
-						if took := askQuestion(t, n); took > quickAnswer {
+						if took := askQuestion(t, n); took > quickResponse {
 							t.Errorf("the question took %v", took)
 						}
 						time.Sleep(8 * time.Second)
@@ -106,7 +106,7 @@ func TestAQuestionDoesNotWaitBehindABackgroundJob(t *testing.T) {
 					if job.Pauses != 5 || job.Resumes != 0 || job.FailedNode != "" || !strings.Contains(job.Why, "paused") {
 						t.Errorf("the job is listed as %+v", job)
 					}
-					if took := time.Duration(job.Took); took > jobTokens*jobGap+5*quickAnswer {
+					if took := time.Duration(job.Took); took > jobTokens*jobGap+5*quickResponse {
 						t.Errorf("the job took %v", took)
 					}
 				})
@@ -125,13 +125,13 @@ func TestAJobGivesWayWhicheverNodesTheRequestsEnter(t *testing.T) {
 				jobs, questions := c.Node(entries[:1]), c.Node(entries[1:])
 				wait := beginJob(t.Context(), t, jobs, "/api/chat", true)
 				for range 3 {
-					if took := askQuestion(t, questions); took > quickAnswer {
+					if took := askQuestion(t, questions); took > quickResponse {
 						t.Errorf("the question took %v", took)
 					}
 					time.Sleep(10 * time.Second)
 				}
 				wait()
-				if job := finishedJob(t, jobs); job.Pauses != 3 || time.Duration(job.Took) > jobTokens*jobGap+3*2*quickAnswer {
+				if job := finishedJob(t, jobs); job.Pauses != 3 || time.Duration(job.Took) > jobTokens*jobGap+3*2*quickResponse {
 					t.Errorf("the job is listed as %+v", job)
 				}
 			})
@@ -183,7 +183,7 @@ func TestAnIdleNodeIsPreferredToAPause(t *testing.T) {
 		wait := beginJob(t.Context(), t, nodes[0], "/api/chat", true)
 		took := askQuestion(t, nodes[0])
 		wait()
-		if pauses := finishedJob(t, nodes[0]).Pauses; pauses > 0 || took > quickAnswer {
+		if pauses := finishedJob(t, nodes[0]).Pauses; pauses > 0 || took > quickResponse {
 			t.Errorf("%d pauses, and the question took %v", pauses, took)
 		}
 	})
@@ -196,7 +196,7 @@ func TestTenQuestionsAtOnceNeedOnePause(t *testing.T) {
 		wait := beginJob(t.Context(), t, n, "/api/chat", true)
 		next := order(t, n, "next job", 100, "X-Priority", "low")
 		for _, question := range orderMany(t, n, "question", 10, 10) {
-			if took := expect(t, 200, question.wait()).Took; took > 10*quickAnswer {
+			if took := expect(t, 200, question.wait()).Took; took > 10*quickResponse {
 				t.Errorf("a question took %v", took)
 			}
 		}
@@ -254,7 +254,7 @@ func TestAConversationWithAnotherModelIsLoadedOnce(t *testing.T) {
 				before := total(nodes[0]).Loads
 				for turn := range 4 {
 					body := `{"model":"chat","prompt":"hello","stream":false,"options":{"num_predict":10}}`
-					if took := expect(t, 200, c.Node(entries[1:]).Ask("POST", "/api/generate", body)).Took; took > loadTime+quickAnswer {
+					if took := expect(t, 200, c.Node(entries[1:]).Ask("POST", "/api/generate", body)).Took; took > loadTime+quickResponse {
 						t.Errorf("turn %d took %v", turn, took)
 					}
 					time.Sleep(8 * time.Second)
@@ -317,7 +317,7 @@ func TestDrawnJobsAndQuestionsLoseNoWordAndNoSlot(t *testing.T) {
 				clients.Wait()
 				time.Sleep(news)
 				for _, n := range nodes {
-					if took := askQuestion(t, n); took > quickAnswer || len(requests(t, n)) > 0 || n.Engine.Stats().InFlight > 0 {
+					if took := askQuestion(t, n); took > quickResponse || len(requests(t, n)) > 0 || n.Engine.Stats().InFlight > 0 {
 						t.Errorf("%s is not idle: a question took %v", n.Name, took)
 					}
 				}

@@ -73,7 +73,7 @@ func TestAnOverloadIsNotMadeWorseByRetries(t *testing.T) {
 		c.Load("m", nodes...)
 		before, sent := total(nodes...).Requests, 0
 		var clients sync.WaitGroup
-		// offer sends requests at a multiple of the capacity. Their clients give up after 3 s. It returns the count of those without an answer.
+		// offer sends requests at a multiple of the capacity. Their clients give up after 3 s. It returns the count of those without a response.
 		offer := func(load float64, lasts time.Duration) *atomic.Int64 {
 			failed := new(atomic.Int64)
 			for end := time.Now().Add(lasts); time.Now().Before(end); sent++ {

@@ -65,7 +65,7 @@ func TestOneTraceFollowsAPromptPastAKilledNode(t *testing.T) {
 		nodes := c.Start(3, traced, tokenGap(time.Millisecond), weighted(map[string]float64{"c": 1e-9}), clustertest.Only("a", clustertest.Models()))
 		door, first := nodes[0], nodes[1]
 		c.Load("m", nodes[1:]...)
-		first.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultFreeze, After: 5}) // so that the answer cannot end before its node does
+		first.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultFreeze, After: 5}) // so that the response cannot end before its node does
 
 		const trace, parent = "0123456789abcdef0123456789abcdef", "0123456789abcdef"
 		p := clienttest.NewPrompt("traced", "/api/chat", "m", "hush", 20, true)

@@ -17,7 +17,7 @@ import (
 // tryTimeout is how long a node waits for another one to take a connection. It is less than peercall.GatherTimeout.
 const tryTimeout = 2 * time.Second
 
-// linksReply is the answer of linksPath.
+// linksReply is the response of linksPath.
 type linksReply struct {
 	Links []api.Link `json:"links"`
 	Now   time.Time  `json:"now"`

@@ -46,7 +46,7 @@ func TestAStreamThatBreaksOffDoesNotLookComplete(t *testing.T) {
 	const sent = `{"message":{"role":"assistant","content":"one"}}` + "\n" + `{"message":{"content":"two"},"done":true}`
 	body := io.MultiReader(strings.NewReader(sent), iotest.ErrReader(io.ErrUnexpectedEOF))
 	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(body)}
-	if err := call.Answer(resp); err != nil {
+	if err := call.TranslateResponse(resp); err != nil {
 		t.Fatal(err)
 	}
 	got, err := io.ReadAll(resp.Body)

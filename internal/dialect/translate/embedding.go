@@ -47,7 +47,7 @@ func translateEmbedding(s Source, body rawjson.Value, route string) (*Translatio
 	if route == dialect.EmbeddingsRoute {
 		request["encoding_format"] = "float"
 	}
-	return &Translation{Body: request.encode(), Dropped: r.dropped, Answer: e.answer}, nil
+	return &Translation{Body: request.encode(), Dropped: r.dropped, TranslateResponse: e.response}, nil
 }
 
 func (e *embedding) read(r *reading, body rawjson.Value) {
@@ -85,16 +85,16 @@ func (e *embedding) readInput(r *reading, v rawjson.Value) {
 	}
 }
 
-// answer is Translation.Answer for embeddings.
-func (e *embedding) answer(resp *http.Response, sent time.Time) error {
-	body, err := e.readAnswer(resp.Body)
+// response is Translation.TranslateResponse for embeddings.
+func (e *embedding) response(resp *http.Response, sent time.Time) error {
+	body, err := e.readResponse(resp.Body)
 	if err != nil {
 		return err
 	}
 	status := resp.StatusCode
 	if status != http.StatusOK || dialect.SaysError(body) {
 		status, body = dialect.DialectOf(e.Route).Reword(status, body[:min(len(body), dialect.MaxErrorBody)])
-	} else if body, err = e.translateAnswer(body, time.Since(sent)); err != nil {
+	} else if body, err = e.translateResponse(body, time.Since(sent)); err != nil {
 		status = http.StatusBadGateway
 		body = dialect.DialectOf(e.Route).AppendError(nil, status, "read the engine's embeddings: "+err.Error(), "")
 	}
@@ -102,8 +102,8 @@ func (e *embedding) answer(resp *http.Response, sent time.Time) error {
 	return nil
 }
 
-// readAnswer reads an engine's response. It reserves memory for that, and for the translation.
-func (e *embedding) readAnswer(from io.Reader) ([]byte, error) {
+// readResponse reads an engine's response. It reserves memory for that, and for the translation.
+func (e *embedding) readResponse(from io.Reader) ([]byte, error) {
 	var body bytes.Buffer
 	for step := int64(freeMemory); ; step = int64(body.Len()) / 4 {
 		_, err := io.CopyN(&body, from, step)
@@ -122,8 +122,8 @@ func (e *embedding) readAnswer(from io.Reader) ([]byte, error) {
 	}
 }
 
-// translateAnswer returns the client's answer, from the body of /api/embed or /v1/embeddings.
-func (e *embedding) translateAnswer(text []byte, took time.Duration) ([]byte, error) {
+// translateResponse returns the client's response, from the body of /api/embed or /v1/embeddings.
+func (e *embedding) translateResponse(text []byte, took time.Duration) ([]byte, error) {
 	body, _, err := rawjson.First(text)
 	if err != nil {
 		return nil, err
@@ -145,8 +145,8 @@ func (e *embedding) translateAnswer(text []byte, took time.Duration) ([]byte, er
 	case dialect.EmbedRoute:
 		tokens := body.Get("usage").Get("prompt_tokens").Whole()
 		took := rawjson.Value(strconv.AppendInt(nil, int64(took), 10))
-		answer := tree{"model": e.Model, "embeddings": vectors, "prompt_eval_count": tokens, "total_duration": took, "load_duration": 0}
-		return answer.encode().Bytes(), nil
+		response := tree{"model": e.Model, "embeddings": vectors, "prompt_eval_count": tokens, "total_duration": took, "load_duration": 0}
+		return response.encode().Bytes(), nil
 	}
 	data := make([]tree, len(vectors))
 	for i, vector := range vectors {

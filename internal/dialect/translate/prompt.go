@@ -16,7 +16,7 @@ type prompt struct {
 
 	// A prompt is either a conversation, or a text to complete.
 	turns     []turn
-	continues bool // the answer goes on in the last turn, which is the assistant's
+	continues bool // the response goes on in the last turn, which is the assistant's
 	completes bool
 	text      rawjson.Escaped
 	suffix    rawjson.Value
@@ -24,9 +24,9 @@ type prompt struct {
 	tools       []toolSpec
 	clientTools map[string]dialect.ToolName // by the names in tools, if the client has other names
 	choice      toolChoice
-	serial      string // the field that allows only one call in an answer; "" if there may be several
+	serial      string // the field that allows only one call in a response; "" if there may be several
 
-	format   answerFormat
+	format   responseFormat
 	thinking thinkingWish
 	settings []setting
 	seeded   bool // see Source
@@ -124,7 +124,7 @@ func (t *turn) told() []piece {
 	return t.content
 }
 
-// endsWithAssistant tells whether the conversation ends with the beginning of an answer.
+// endsWithAssistant tells whether the conversation ends with the beginning of a response.
 func (p *prompt) endsWithAssistant() bool {
 	if len(p.turns) == 0 {
 		return false
@@ -177,8 +177,8 @@ func (p *prompt) joinUserTurns() {
 	p.turns = kept
 }
 
-// answerFormat asks for an answer in JSON. The zero value means free text.
-type answerFormat struct {
+// responseFormat asks for a response in JSON. The zero value means free text.
+type responseFormat struct {
 	field        string
 	schema       rawjson.Value // nil for any object
 	name, strict rawjson.Value
@@ -186,7 +186,7 @@ type answerFormat struct {
 }
 
 // openAI returns the members with which both of OpenAI's forms describe a schema.
-func (f answerFormat) openAI() tree {
+func (f responseFormat) openAI() tree {
 	described := tree{"name": "answer", "schema": f.schema, "strict": f.strict, "description": f.description}
 	if f.name != nil {
 		described["name"] = f.name

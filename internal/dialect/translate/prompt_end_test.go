@@ -9,7 +9,7 @@ import (
 )
 
 // If a llama-server is to continue an empty message, it writes no beginning of the assistant's turn at all.
-func TestAnEmptyLastMessageOfTheAssistantBeginsAnOrdinaryAnswer(t *testing.T) {
+func TestAnEmptyLastMessageOfTheAssistantBeginsAnOrdinaryResponse(t *testing.T) {
 	for _, route := range []string{dialect.ChatRoute, dialect.MessagesRoute} {
 		body := `{"messages":[{"role":"user","content":"hi"},{"role":"assistant","content":""}]}`
 		translated, err := Translate(Source{Route: route, Body: []byte(body)}, dialect.ChatCompletionsRoute)

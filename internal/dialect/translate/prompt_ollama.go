@@ -112,9 +112,9 @@ func (r *reading) ollamaFormat(v rawjson.Value) {
 	switch {
 	case string(v) == `""`:
 	case v.Inside().Is("json"):
-		r.format = answerFormat{field: r.field()}
+		r.format = responseFormat{field: r.field()}
 	default:
-		r.format = answerFormat{field: r.field(), schema: r.schema(v)}
+		r.format = responseFormat{field: r.field(), schema: r.schema(v)}
 	}
 }
 

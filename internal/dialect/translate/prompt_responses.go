@@ -61,7 +61,7 @@ func (r *reading) responsesText(v rawjson.Value) {
 	}
 }
 
-// responsesInclude reads which extras the answer is to have. It always has the thinking, and never the others.
+// responsesInclude reads which extras the response is to have. It always has the thinking, and never the others.
 func (r *reading) responsesInclude(list rawjson.Value) {
 	for range r.list(list) {
 		r.drop("include")
@@ -103,7 +103,7 @@ func (r *reading) itemMember(name string, v rawjson.Value) {
 	}
 }
 
-// assistantTurn returns the turn to which the assistant's next item belongs. The items of one answer make one turn.
+// assistantTurn returns the turn to which the assistant's next item belongs. The items of one response make one turn.
 func (r *reading) assistantTurn() *turn {
 	if len(r.turns) == 0 || r.turns[len(r.turns)-1].role != assistantRole {
 		r.addTurn(turn{role: assistantRole})
@@ -129,8 +129,8 @@ func (r *reading) messageItem(item rawjson.Value) {
 		r.addTurn(t)
 		return
 	}
-	answer := r.assistantTurn()
-	answer.content = append(answer.content, t.content...)
+	response := r.assistantTurn()
+	response.content = append(response.content, t.content...)
 }
 
 // agentMessage reads what one of Codex's agents tells another. Like Ollama, it makes that a message of the user.
@@ -198,8 +198,8 @@ func (r *reading) reasoningItem(item rawjson.Value) {
 	case hasMedia(content):
 		r.drop("reasoning")
 	case len(content) > 0:
-		answer := r.assistantTurn()
-		answer.thinking = append(answer.thinking, content...)
+		response := r.assistantTurn()
+		response.thinking = append(response.thinking, content...)
 	case encrypted:
 		r.drop("encrypted_content") // only its maker can read it
 	}

@@ -65,7 +65,7 @@ func (r *reading) integer(v rawjson.Value) rawjson.Value {
 	return strconv.AppendInt(nil, int64(max(-1<<62, min(n, 1<<62))), 10)
 }
 
-// stop reads a text or a list of texts at which the answer ends. Like Ollama, it skips other elements.
+// stop reads a text or a list of texts at which the response ends. Like Ollama, it skips other elements.
 func (r *reading) stop(v rawjson.Value) {
 	switch {
 	case v.IsEmpty():
@@ -149,7 +149,7 @@ func (r *reading) streamOptions(v rawjson.Value) {
 	}
 }
 
-// schemaFormat reads the format of an answer, as OpenAI and Anthropic describe it.
+// schemaFormat reads the format of a response, as OpenAI and Anthropic describe it.
 func (r *reading) schemaFormat(v rawjson.Value) {
 	if !v.IsObject() {
 		r.refuse("must be an object")

@@ -45,7 +45,7 @@ func (p *prompt) applyChoice() {
 	}
 }
 
-// toolCall is a call in an earlier answer. Its arguments are either a JSON object, or a JSON string with the text of one.
+// toolCall is a call in an earlier response. Its arguments are either a JSON object, or a JSON string with the text of one.
 type toolCall struct {
 	id, name  string
 	arguments rawjson.Value

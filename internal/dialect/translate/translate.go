@@ -19,7 +19,7 @@ import (
 type Source struct {
 	Route string
 	Body  []byte // JSON; it must not change while a Translation of it is in use
-	Model string // as the client is to see it in the answer
+	Model string // as the client is to see it in the response
 	// Called is the model's name for the engine.
 	Called string
 	// Seeded says that the seed in Body is not the client's. It is left out where a form has none.
@@ -39,9 +39,9 @@ type Translation struct {
 	Dropped []string
 	// Tools is as in dialect.Asked.
 	Tools map[string]dialect.ToolName
-	// Answer changes the engine's response into the one that the client expects. sent is when the request left. After an error
+	// TranslateResponse changes the engine's response into the one that the client expects. sent is when the request left. After an error
 	// the response is of no use, but must be closed.
-	Answer func(resp *http.Response, sent time.Time) error
+	TranslateResponse func(resp *http.Response, sent time.Time) error
 
 	negotiable []string // see RefusedField
 }
@@ -105,7 +105,7 @@ func Translate(s Source, route string) (*Translation, error) {
 		p.cannotSay("suffix")
 	}
 	p.seeded, p.to = s.Seeded, s.To
-	if p.continues && !p.stream && s.To.takes("stream") { // in a whole answer, a llama-server repeats the beginning that it was given
+	if p.continues && !p.stream && s.To.takes("stream") { // in a whole response, a llama-server repeats the beginning that it was given
 		p.stream = true
 		p.negotiable = append(p.negotiable, "stream")
 	}
@@ -114,30 +114,30 @@ func Translate(s Source, route string) (*Translation, error) {
 		return nil, p.err
 	}
 	request["model"], request["stream"] = s.Called, p.stream
-	answer := func(resp *http.Response, sent time.Time) error {
+	response := func(resp *http.Response, sent time.Time) error {
 		if resp.StatusCode == http.StatusNotFound && s.To.Profile.Lacks(compat.ErrorStatus) {
 			resp.StatusCode = http.StatusInternalServerError // as Ollama's, if a template or a load fails
 		}
-		return asked.Answer(resp, to, sent)
+		return asked.TranslateResponse(resp, to, sent)
 	}
-	return &Translation{Body: request.encode(), Dropped: p.dropped, Tools: p.clientTools, Answer: answer, negotiable: p.negotiable}, nil
+	return &Translation{Body: request.encode(), Dropped: p.dropped, Tools: p.clientTools, TranslateResponse: response, negotiable: p.negotiable}, nil
 }
 
-// Loaded returns Ollama's answer to a request without a prompt on one of its routes.
+// Loaded returns Ollama's response to a request without a prompt on one of its routes.
 func Loaded(route, model string, unloads bool, now time.Time) []byte {
-	answer := tree{"model": model, "created_at": now.UTC().Format(time.RFC3339Nano), "done": true, "done_reason": "load"}
+	response := tree{"model": model, "created_at": now.UTC().Format(time.RFC3339Nano), "done": true, "done_reason": "load"}
 	if unloads {
-		answer["done_reason"] = "unload"
+		response["done_reason"] = "unload"
 	}
 	switch route {
 	case dialect.GenerateRoute:
-		answer["response"] = ""
+		response["response"] = ""
 	case dialect.ChatRoute:
-		answer["message"] = tree{"role": "assistant", "content": ""}
+		response["message"] = tree{"role": "assistant", "content": ""}
 	case dialect.EmbedRoute:
-		answer = tree{"model": model, "embeddings": []tree{}}
+		response = tree{"model": model, "embeddings": []tree{}}
 	case dialect.OldEmbeddingsRoute:
-		answer = tree{"embedding": []tree{}}
+		response = tree{"embedding": []tree{}}
 	}
-	return answer.encode().Bytes()
+	return response.encode().Bytes()
 }

@@ -38,15 +38,15 @@ func randomChat(r *rand.Rand) string {
 	for round := range 1 + r.IntN(3) {
 		user := members{"role": "user", "content": text()}
 		sometimes(user, "images", []string{base64.StdEncoding.EncodeToString([]byte("\x89PNG\r\n\x1a\n" + text()))})
-		answer := members{"role": "assistant", "content": text()}
-		sometimes(answer, "thinking", text())
-		messages = append(messages, user, answer)
+		response := members{"role": "assistant", "content": text()}
+		sometimes(response, "thinking", text())
+		messages = append(messages, user, response)
 		var calls []members
 		for i := range r.IntN(3) {
 			id, name := fmt.Sprint("c", round, i), fmt.Sprint("f", r.IntN(2))
 			arguments := members{text(): text(), "n": []any{r.IntN(9), nil}}
 			calls = append(calls, members{"id": id, "function": members{"index": i, "name": name, "arguments": arguments}})
-			answer["tool_calls"] = calls
+			response["tool_calls"] = calls
 			messages = append(messages, members{"role": "tool", "content": text(), "tool_call_id": id, "tool_name": name})
 		}
 	}

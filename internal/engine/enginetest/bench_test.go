@@ -15,7 +15,7 @@ func (d discard) Write(b []byte) (int, error) { return len(b), nil }
 func (d discard) WriteHeader(int)             {}
 func (d discard) Flush()                      {}
 
-func BenchmarkAnswers(b *testing.B) {
+func BenchmarkResponses(b *testing.B) {
 	s := New(Config{Slots: 8, Models: []Model{{Name: "llama"}}})
 	for _, row := range []struct{ name, path, body string }{
 		{"unary", "/api/generate", `{"model":"llama","prompt":"Why is the sky blue?","stream":false,"options":{"num_predict":16}}`},

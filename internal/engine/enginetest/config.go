@@ -53,10 +53,10 @@ type Config struct {
 	GPU *GPU
 	// Unloads is like OLLAMA_KEEP_ALIVE=0: a model stays loaded only if a request asks for that.
 	Unloads bool
-	// Length is how many tokens an answer has if the request sets no limit; 0 means 64.
+	// Length is how many tokens a response has if the request sets no limit; 0 means 64.
 	Length int
 	// ClosesAssistant makes the template close a last message of the assistant, as the templates of some models do.
-	// Otherwise the answer continues that message.
+	// Otherwise the response continues that message.
 	ClosesAssistant bool
 	// ContinuesJSON makes the model finish a JSON answer that the prompt has begun, even without a format.
 	ContinuesJSON bool
@@ -80,10 +80,10 @@ type Config struct {
 	// TokenGap is the time between two tokens.
 	TokenGap time.Duration
 
-	// Sampling makes answers depend on the request's seed if its temperature is above 0. Without a seed each answer is
+	// Sampling makes answers depend on the request's seed if its temperature is above 0. Without a seed each response is
 	// another one.
 	Sampling bool
-	// Seed changes all answers. Servers with the same seed stand for the same build.
+	// Seed changes all responses. Servers with the same seed stand for the same build.
 	Seed uint64
 }
 

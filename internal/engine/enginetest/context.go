@@ -20,7 +20,7 @@ func (s *Server) context(m Model, req *request) int {
 
 // fit returns the part of a prompt that the model reads, or refuses the prompt. An Ollama first drops the oldest messages. If the last one
 // is still too long, it keeps half a context of its end.
-func (s *Server) fit(a *answer, m Model, req *request, text string) (string, bool) {
+func (s *Server) fit(a *response, m Model, req *request, text string) (string, bool) {
 	context := s.context(m, req)
 	if !s.cfg.Truncates || tokens(text) < context {
 		return text, true
@@ -52,7 +52,7 @@ func (s *Server) dropMessages(m Model, req *request, text string) string {
 }
 
 // refusesToEmbed answers with an error if a text is too long and must not be cut, or else if the model does not embed.
-func (s *Server) refusesToEmbed(a *answer, m Model, req *api.EmbedRequest, texts []any) bool {
+func (s *Server) refusesToEmbed(a *response, m Model, req *api.EmbedRequest, texts []any) bool {
 	if !s.cfg.Truncates || req.Input == nil {
 		return false
 	}

@@ -13,7 +13,7 @@ import (
 const embeddingLength = 64
 
 // embed serves /api/embed and /v1/embeddings, whose requests have the same members.
-func (s *Server) embed(a *answer) {
+func (s *Server) embed(a *response) {
 	var req api.EmbedRequest
 	if !a.decode(&req) {
 		return

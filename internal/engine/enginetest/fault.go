@@ -21,13 +21,13 @@ const (
 	FaultRefuse FaultKind = "refuse"
 	// FaultReset resets the connection.
 	FaultReset FaultKind = "reset"
-	// FaultTruncate ends the answer cleanly without its last record.
+	// FaultTruncate ends the response cleanly without its last record.
 	FaultTruncate FaultKind = "truncate"
 	// FaultFreeze sends nothing more, and keeps the slot, until the fault is cleared or the client leaves.
 	FaultFreeze FaultKind = "freeze"
 	// FaultSlow adds Delay to each token.
 	FaultSlow FaultKind = "slow"
-	// FaultGarbage sends bytes that are no record, then ends the answer cleanly.
+	// FaultGarbage sends bytes that are no record, then ends the response cleanly.
 	FaultGarbage FaultKind = "garbage"
 	// FaultTwice sends the last record of a stream twice.
 	FaultTwice FaultKind = "twice"
@@ -38,7 +38,7 @@ const (
 // Fault is what a server does wrong from now on, in streams under way too.
 type Fault struct {
 	Kind FaultKind `json:"kind"`
-	// After is how many records of an answer go out before the fault. 0 means that not even the status does. An answer
+	// After is how many records of a response go out before the fault. 0 means that not even the status does. A response
 	// that is not streamed breaks in the middle for every After above 0.
 	After int `json:"after"`
 	// Delay of FaultSlow and FaultBusy. In JSON it is written as in Go: "50ms".
@@ -82,7 +82,7 @@ func (s *Server) serveFault(w http.ResponseWriter, r *http.Request) {
 }
 
 // fault returns the fault that applies to this request now, or nil.
-func (a *answer) fault() *activeFault {
+func (a *response) fault() *activeFault {
 	f := a.s.fault.Load()
 	if f == nil || f.Path == "" && !a.infers || !strings.HasPrefix(a.r.URL.Path, f.Path) {
 		return nil
@@ -91,7 +91,7 @@ func (a *answer) fault() *activeFault {
 }
 
 // gate is passed before each record. It carries out a fault that is due, and returns an error if nothing more may be sent.
-func (a *answer) gate() error {
+func (a *response) gate() error {
 	for {
 		f := a.fault()
 		if f == nil || a.sent < f.After {
@@ -118,13 +118,13 @@ func (a *answer) gate() error {
 	}
 }
 
-func (a *answer) spoil(f *activeFault) {
+func (a *response) spoil(f *activeFault) {
 	switch f.Kind {
 	case FaultError500:
 		if a.sent == 0 {
 			a.fail(http.StatusInternalServerError, runnerDied)
 		} else {
-			_ = a.write(a.form.died()) // the answer ends here, whether the client is there or not
+			_ = a.write(a.form.died()) // the response ends here, whether the client is there or not
 		}
 	case FaultReset:
 		reset(a.w)
@@ -142,7 +142,7 @@ func (a *answer) spoil(f *activeFault) {
 func reset(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		panic(http.ErrAbortHandler) // net/http ends the answer as hard as it can
+		panic(http.ErrAbortHandler) // net/http ends the response as hard as it can
 	}
 	if tcp, ok := conn.(interface{ SetLinger(int) error }); ok {
 		_ = tcp.SetLinger(0) // fails only if the connection is closed already

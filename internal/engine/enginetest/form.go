@@ -14,12 +14,12 @@ import (
 // runnerDied is Ollama's text when its runner ends under a request.
 const runnerDied = "model runner has unexpectedly stopped, this may be due to resource limitations or an internal error, check ollama server logs for details"
 
-// form is how a route writes an answer. As in an Ollama, each answer begins as records of /api/chat, and Ollama's own converters make
+// form is how a route writes a response. As in an Ollama, each response begins as records of /api/chat, and Ollama's own converters make
 // the other forms of them.
 type form struct {
 	v1      bool                              // one of OpenAI's or Anthropic's
 	record  func(api.ChatResponse) []byte     // one record of a stream
-	body    func(api.ChatResponse) any        // an answer that is not streamed
+	body    func(api.ChatResponse) any        // a response that is not streamed
 	problem func(status int, text string) any // an error
 	pieces  func(api.ChatResponse) [][]byte   // the records of a tool call that is streamed; nil if one record has it
 }

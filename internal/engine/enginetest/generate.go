@@ -12,7 +12,7 @@ import (
 )
 
 // infer waits for a slot, loads the model and reads the text. Then it calls answer, which may add to the text that the slot remembers.
-func (s *Server) infer(a *answer, m Model, req *request, text string, answer func(*slot, api.Metrics) error) error {
+func (s *Server) infer(a *response, m Model, req *request, text string, response func(*slot, api.Metrics) error) error {
 	began := time.Now()
 	sl, err := s.slots.take(a.r.Context(), m.Digest, text)
 	if err != nil {
@@ -46,11 +46,11 @@ func (s *Server) infer(a *answer, m Model, req *request, text string, answer fun
 			return err
 		}
 	}
-	return answer(sl, api.Metrics{PromptEvalCount: prompt, LoadDuration: reading.Sub(loading), PromptEvalDuration: time.Since(reading), TotalDuration: time.Since(began)})
+	return response(sl, api.Metrics{PromptEvalCount: prompt, LoadDuration: reading.Sub(loading), PromptEvalDuration: time.Since(reading), TotalDuration: time.Since(began)})
 }
 
 // load brings the model into memory, with the context that the request wants, unless it is there.
-func (s *Server) load(a *answer, m Model, req *request) (*loaded, error) {
+func (s *Server) load(a *response, m Model, req *request) (*loaded, error) {
 	return s.memory.use(a.r.Context(), m, s.context(m, req), func(replaces int) error {
 		s.count.loads.Add(1)
 		s.memory.note(Load{time.Now(), m.Name, s.context(m, req), replaces, a.r.Header.Get("X-Request-Id"), req.DebugRenderOnly})
@@ -63,8 +63,8 @@ func (s *Server) load(a *answer, m Model, req *request) (*loaded, error) {
 
 var errNoMemory = errors.New("llama-server process has terminated: out of memory")
 
-// finish handles the error that an answer ended with.
-func (s *Server) finish(a *answer, err error) {
+// finish handles the error that a response ended with.
+func (s *Server) finish(a *response, err error) {
 	switch {
 	case err == nil, errors.Is(err, errSpoilt):
 	case errors.Is(err, errNoMemory):
@@ -86,7 +86,7 @@ func (s *Server) withCached(record []byte, sl *slot) []byte {
 }
 
 // generate answers with what the model says after the text.
-func (s *Server) generate(a *answer, m Model, req *request, text string) error {
+func (s *Server) generate(a *response, m Model, req *request, text string) error {
 	return s.infer(a, m, req, text, func(sl *slot, took api.Metrics) error {
 		began := time.Now()
 		streams := req.Stream == nil || *req.Stream
@@ -119,8 +119,8 @@ func (s *Server) generate(a *answer, m Model, req *request, text string) error {
 	})
 }
 
-// speak makes the tokens of an answer. If the answer is streamed, speak sends them, else it returns the whole message.
-func (a *answer) speak(sp *speech, sl *slot, req *request, streams bool) (api.Message, error) {
+// speak makes the tokens of a response. If the response is streamed, speak sends them, else it returns the whole message.
+func (a *response) speak(sp *speech, sl *slot, req *request, streams bool) (api.Message, error) {
 	var content, thinking strings.Builder
 	whole := api.Message{Role: "assistant"}
 	held := "" // text that waits for the next record
@@ -155,7 +155,7 @@ func (a *answer) speak(sp *speech, sl *slot, req *request, streams bool) (api.Me
 }
 
 // say sends one token of a stream. The pieces of a streamed tool call take the time of a token each.
-func (a *answer) say(r api.ChatResponse) error {
+func (a *response) say(r api.ChatResponse) error {
 	if r.Message.ToolCalls == nil || a.form.pieces == nil {
 		return a.record(a.form.record(r))
 	}

@@ -44,7 +44,7 @@ func (r *rig) RoundTrip(req *http.Request) (*http.Response, error) {
 	return r.client.Transport.RoundTrip(req)
 }
 
-// read returns what came of an answer, and the error that ended it.
+// read returns what came of a response, and the error that ended it.
 func (r *rig) read(ctx context.Context, method, path, body string) (status int, text string, err error) {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(ctx, method, path, strings.NewReader(body))
@@ -60,7 +60,7 @@ func (r *rig) read(ctx context.Context, method, path, body string) (status int, 
 	return resp.StatusCode, string(b), err
 }
 
-// post returns the answer to a request that must succeed.
+// post returns the response to a request that must succeed.
 func (r *rig) post(path, body string) string {
 	r.t.Helper()
 	status, text, err := r.read(r.t.Context(), http.MethodPost, path, body)

@@ -39,7 +39,7 @@ func (s *Server) hostedRoutes() {
 	s.inference("POST /v1/chat/completions", s.strictly("chat", s.v1Chat))
 	s.inference("POST /v1/completions", s.strictly("completions", s.v1Completions))
 	s.inference("POST /v1/embeddings", s.embed)
-	s.management("GET /v1/models", func(a *answer) {
+	s.management("GET /v1/models", func(a *response) {
 		list := []any{map[string]string{"id": "whisper-1", "object": "model", "owned_by": "openai-internal"}}
 		for _, m := range s.models.list() {
 			list = append(list, map[string]string{"id": m.Name, "object": "model", "owned_by": "system"})
@@ -49,8 +49,8 @@ func (s *Server) hostedRoutes() {
 }
 
 // strictly serves only the requests that OpenAI accepts.
-func (s *Server) strictly(shape string, serve func(*answer)) func(*answer) {
-	return func(a *answer) {
+func (s *Server) strictly(shape string, serve func(*response)) func(*response) {
+	return func(a *response) {
 		var req map[string]any
 		if !a.decode(&req) {
 			return

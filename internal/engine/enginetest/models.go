@@ -86,7 +86,7 @@ func named(name string) func(held) bool {
 }
 
 // model returns the model with this name. If there is none, it sends the error. A llama-server accepts any name.
-func (a *answer) model(name string) (held, bool) {
+func (a *response) model(name string) (held, bool) {
 	all, kind, full := a.s.models.list(), a.s.cfg.Kind, name
 	if kind == KindOllama {
 		full = shortName(name)
@@ -144,7 +144,7 @@ func (s *Server) tags() api.ListResponse {
 	return resp
 }
 
-func (s *Server) ps(a *answer) {
+func (s *Server) ps(a *response) {
 	resp := api.ProcessResponse{Models: []api.ProcessModelResponse{}}
 	for _, l := range s.memory.list() {
 		vram := l.vram
@@ -157,7 +157,7 @@ func (s *Server) ps(a *answer) {
 	a.json(resp)
 }
 
-func (s *Server) show(a *answer) {
+func (s *Server) show(a *response) {
 	var req api.ShowRequest
 	if !a.decode(&req) {
 		return
@@ -184,7 +184,7 @@ func (s *Server) show(a *answer) {
 	a.json(resp)
 }
 
-func (s *Server) copyModel(a *answer) {
+func (s *Server) copyModel(a *response) {
 	var req api.CopyRequest
 	if !a.decode(&req) {
 		return
@@ -197,7 +197,7 @@ func (s *Server) copyModel(a *answer) {
 }
 
 // createModel knows only the fields model, from and system.
-func (s *Server) createModel(a *answer) {
+func (s *Server) createModel(a *response) {
 	var req api.CreateRequest
 	if !a.decode(&req) {
 		return
@@ -209,7 +209,7 @@ func (s *Server) createModel(a *answer) {
 	a.json(api.ProgressResponse{Status: "success"})
 }
 
-func (s *Server) deleteModel(a *answer) {
+func (s *Server) deleteModel(a *response) {
 	var req api.DeleteRequest
 	if !a.decode(&req) {
 		return
@@ -219,8 +219,8 @@ func (s *Server) deleteModel(a *answer) {
 	a.changed(req.Model, s.models.remove(name))
 }
 
-// changed answers how a copy or a deletion went. If all is well, the answer has no body.
-func (a *answer) changed(name string, err error) {
+// changed answers how a copy or a deletion went. If all is well, the response has no body.
+func (a *response) changed(name string, err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		a.fail(http.StatusNotFound, notFound(name))

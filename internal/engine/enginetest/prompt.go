@@ -26,20 +26,20 @@ type options struct {
 	Seed        *float64 `json:"seed"`
 }
 
-func (s *Server) apiChat(a *answer) {
+func (s *Server) apiChat(a *response) {
 	var req request
 	if a.decode(&req) {
 		s.prompt(a, &req)
 	}
 }
 
-func (s *Server) apiGenerate(a *answer) {
+func (s *Server) apiGenerate(a *response) {
 	a.form = generateForm
 	s.apiChat(a)
 }
 
 // prompt answers a request that generates, or one without a prompt, which loads or unloads the model.
-func (s *Server) prompt(a *answer, req *request) {
+func (s *Server) prompt(a *response, req *request) {
 	m, ok := a.model(req.Model)
 	if !ok {
 		return
@@ -63,7 +63,7 @@ func (s *Server) prompt(a *answer, req *request) {
 	}
 }
 
-func (s *Server) renderOnly(a *answer, m Model, req *request, text string) (err error) {
+func (s *Server) renderOnly(a *response, m Model, req *request, text string) (err error) {
 	l := s.memory.ready(m, s.context(m, req))
 	if l == nil && s.cfg.GPU != nil {
 		l, err = s.load(a, m, req)
@@ -81,7 +81,7 @@ func (s *Server) renderOnly(a *answer, m Model, req *request, text string) (err 
 	return nil
 }
 
-func (s *Server) loadOnly(a *answer, m Model, req *request) error {
+func (s *Server) loadOnly(a *response, m Model, req *request) error {
 	reason := "load"
 	if req.KeepAlive != nil && req.KeepAlive.Duration == 0 {
 		reason = "unload"
@@ -105,7 +105,7 @@ const (
 	thinkClose    = "</think>"
 )
 
-// render makes a prompt with the model's template. An earlier answer stands as it was spoken, so a longer conversation begins with the
+// render makes a prompt with the model's template. An earlier response stands as it was spoken, so a longer conversation begins with the
 // text of the shorter one.
 func (s *Server) render(m Model, req *request) string {
 	messages := req.Messages

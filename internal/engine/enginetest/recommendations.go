@@ -7,7 +7,7 @@ import (
 )
 
 // recommendations answers as an Ollama that has never reached ollama.com. Even with OLLAMA_NO_CLOUD, it lists cloud models first.
-func recommendations(a *answer) {
+func recommendations(a *response) {
 	if a.r.Method != http.MethodGet { // the pattern lets HEAD through
 		a.w.WriteHeader(http.StatusMethodNotAllowed)
 		return

@@ -5,16 +5,16 @@
 // no models. What a real Ollama does besides, the tests in e2e try with a real one.
 //
 // Two words in a prompt make the models do what some real ones do. CALL calls a tool (see Model.Tools). With REPEAT all
-// tokens are the same, until Ollama ends the answer without a last record.
+// tokens are the same, until Ollama ends the response without a last record.
 //
 // Invariants:
 //
 //   - Each token follows from all text before it, the model's digest and Config.Seed. So a raw prompt that ends in a part of an
 //     answer is continued with the rest, by any server with the same model. Thinking and calls of tools are not continued so.
-//   - A request gets the same answer on every route.
+//   - A request gets the same response on every route.
 //   - All time comes from package time, and nothing is global: many servers fit into one process, and into a synctest bubble.
 //
-// Start reading at New, then Server.prompt (answers a request), speech (the model) and form (how a route writes an answer).
+// Start reading at New, then Server.prompt (answers a request), speech (the model) and form (how a route writes a response).
 // For models on a disk read folder, then folder.pull and folder.push. Command fakeengine is the same as a process.
 package enginetest
 
@@ -84,17 +84,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // inference adds a route that takes a slot.
-func (s *Server) inference(pattern string, serve func(*answer)) {
+func (s *Server) inference(pattern string, serve func(*response)) {
 	s.routes.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 		s.count.requests.Add(1)
-		serve(s.newAnswer(w, r, true))
+		serve(s.newResponse(w, r, true))
 	})
 }
 
 // management adds a route that takes no slot.
-func (s *Server) management(pattern string, serve func(*answer)) {
+func (s *Server) management(pattern string, serve func(*response)) {
 	s.routes.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		if a := s.newAnswer(w, r, false); a.gate() == nil {
+		if a := s.newResponse(w, r, false); a.gate() == nil {
 			serve(a)
 		}
 	})
@@ -104,14 +104,14 @@ func (s *Server) v1Routes() {
 	s.inference("POST /v1/responses", s.v1Responses)
 	s.inference("POST /v1/messages", s.v1Messages)
 	s.inference("POST /v1/embeddings", s.embed)
-	s.management("GET /v1/models", func(a *answer) { a.json(openai.ToListCompletion(s.tags())) })
+	s.management("GET /v1/models", func(a *response) { a.json(openai.ToListCompletion(s.tags())) })
 	s.management("GET /v1/models/{model...}", s.v1Model)
 }
 
 func (s *Server) ollamaRoutes() {
-	s.management("GET /{$}", func(a *answer) { _, _ = a.w.Write([]byte("Ollama is running")) })
-	s.management("GET /api/version", func(a *answer) { a.json(map[string]string{"version": ollamaVersion}) })
-	s.management("GET /api/tags", func(a *answer) { a.json(s.tags()) })
+	s.management("GET /{$}", func(a *response) { _, _ = a.w.Write([]byte("Ollama is running")) })
+	s.management("GET /api/version", func(a *response) { a.json(map[string]string{"version": ollamaVersion}) })
+	s.management("GET /api/tags", func(a *response) { a.json(s.tags()) })
 	s.management("GET /api/ps", s.ps)
 	s.management("GET /api/experimental/model-recommendations", recommendations)
 	s.management("POST /api/show", s.show)
@@ -130,4 +130,4 @@ func (s *Server) ollamaRoutes() {
 	}
 }
 
-func health(a *answer) { a.json(map[string]string{"status": "ok"}) }
+func health(a *response) { a.json(map[string]string{"status": "ok"}) }

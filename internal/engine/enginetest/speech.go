@@ -12,7 +12,7 @@ import (
 const (
 	thinkLength = 8  // tokens that a thinking model thinks
 	callAfter   = 4  // tokens of text before a tool is called
-	mostEqual   = 31 // tokens of an answer that repeats itself
+	mostEqual   = 31 // tokens of a response that repeats itself
 )
 
 // words are the tokens: each is a space and a word. Some have characters that JSON escapes, or several bytes each.
@@ -56,16 +56,16 @@ func tokens(text string) int {
 	return n
 }
 
-// speech makes an answer, a token at a time. Each token follows from a hash of all text before it.
+// speech makes a response, a token at a time. Each token follows from a hash of all text before it.
 type speech struct {
 	hash     textHash
 	spoken   int    // tokens so far
-	limit    int    // tokens of the whole answer
-	reason   string // why the answer ends there
+	limit    int    // tokens of the whole response
+	reason   string // why the response ends there
 	thoughts int    // tokens at the beginning that are thinking
 	tool     string // to be called; "" for none
 	callAt   int    // tokens of text before the call
-	object   bool   // the answer is a JSON object
+	object   bool   // the response is a JSON object
 	members  int    // of the object, that the prompt has already
 	same     string // the only token of a model that repeats itself
 }

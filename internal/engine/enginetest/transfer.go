@@ -19,13 +19,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-func (s *Server) pull(a *answer) { s.transfer(a, "pulling manifest", s.folder.pull) }
+func (s *Server) pull(a *response) { s.transfer(a, "pulling manifest", s.folder.pull) }
 
-func (s *Server) push(a *answer) { s.transfer(a, "retrieving manifest", s.folder.push) }
+func (s *Server) push(a *response) { s.transfer(a, "retrieving manifest", s.folder.push) }
 
-// transfer answers a request to pull or push a model, which move carries out. The registry is the one in the model's name. The answer is
+// transfer answers a request to pull or push a model, which move carries out. The registry is the one in the model's name. The response is
 // a stream of records that tell the progress, then success or an error.
-func (s *Server) transfer(a *answer, begins string, move func(context.Context, model.Name, func(api.ProgressResponse) error) error) {
+func (s *Server) transfer(a *response, begins string, move func(context.Context, model.Name, func(api.ProgressResponse) error) error) {
 	var req api.PullRequest // that of a push has the same members
 	if !a.decode(&req) {
 		return
@@ -183,7 +183,7 @@ func (f *folder) push(ctx context.Context, n model.Name, say func(api.ProgressRe
 	return resp.Body.Close()
 }
 
-// upload sends a blob, one part after the other. Each answer says where the next part goes.
+// upload sends a blob, one part after the other. Each response says where the next part goes.
 func (f *folder) upload(ctx context.Context, url string, l layer) error {
 	file, err := os.Open(f.blobPath(l.Digest))
 	if err != nil {

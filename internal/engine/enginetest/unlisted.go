@@ -8,7 +8,7 @@ import (
 )
 
 // uploadBlob keeps a blob in memory.
-func (s *Server) uploadBlob(a *answer) {
+func (s *Server) uploadBlob(a *response) {
 	data, err := io.ReadAll(a.r.Body)
 	digest := "sha256:" + hexDigest(data)
 	if err != nil || digest != a.r.PathValue("digest") {

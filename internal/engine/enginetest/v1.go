@@ -11,7 +11,7 @@ import (
 )
 
 // convert returns a request that Ollama's own converters have made one of /api/chat or /api/generate, or answers why they could not.
-func (a *answer) convert(from any, err error) (*request, bool) {
+func (a *response) convert(from any, err error) (*request, bool) {
 	var req request
 	if err == nil {
 		err = json.Unmarshal(marshal(from), &req)
@@ -22,7 +22,7 @@ func (a *answer) convert(from any, err error) (*request, bool) {
 	return &req, err == nil
 }
 
-func (s *Server) v1Chat(a *answer) {
+func (s *Server) v1Chat(a *response) {
 	var req struct {
 		openai.ChatCompletionRequest
 		Continue bool `json:"continue_final_message"`
@@ -41,7 +41,7 @@ func (s *Server) v1Chat(a *answer) {
 	}
 }
 
-func (s *Server) v1Completions(a *answer) {
+func (s *Server) v1Completions(a *response) {
 	var req openai.CompletionRequest
 	if !a.decode(&req) {
 		return
@@ -53,7 +53,7 @@ func (s *Server) v1Completions(a *answer) {
 	}
 }
 
-func (s *Server) v1Messages(a *answer) {
+func (s *Server) v1Messages(a *response) {
 	var req anthropic.MessagesRequest
 	a.form.problem = anthropicProblem
 	if !a.decode(&req) {
@@ -65,7 +65,7 @@ func (s *Server) v1Messages(a *answer) {
 	}
 }
 
-func (s *Server) v1Responses(a *answer) {
+func (s *Server) v1Responses(a *response) {
 	var req openai.ResponsesRequest
 	if !a.decode(&req) {
 		return
@@ -77,7 +77,7 @@ func (s *Server) v1Responses(a *answer) {
 	}
 }
 
-func (s *Server) v1Model(a *answer) {
+func (s *Server) v1Model(a *response) {
 	name := a.r.PathValue("model")
 	if m, ok := a.model(name); ok {
 		a.json(openai.ToModel(api.ShowResponse{ModifiedAt: m.modified}, name))

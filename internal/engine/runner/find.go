@@ -19,7 +19,7 @@ import (
 var (
 	// ErrNotFound says that no process runs the model, as far as this user can see.
 	ErrNotFound = errors.New("the model's runner process was not found on this machine")
-	// ErrUnsafe says that a restored cache could give another answer than reading the prompt.
+	// ErrUnsafe says that a restored cache could give another response than reading the prompt.
 	ErrUnsafe = errors.New("a saved KV cache may be incompatible")
 )
 

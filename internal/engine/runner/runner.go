@@ -55,9 +55,9 @@ type Slot struct {
 	Busy bool `json:"is_processing"`
 	// Task is the number of its last request; nil if it has had none.
 	Task *int `json:"id_task"`
-	// Tokens is the length of its prompt and its answer.
+	// Tokens is the length of its prompt and its response.
 	Tokens int `json:"n_prompt_tokens"`
-	// Cached and Read are parts of the prompt. They are 0 before the reading has begun, and after the answer.
+	// Cached and Read are parts of the prompt. They are 0 before the reading has begun, and after the response.
 	Cached int `json:"n_prompt_tokens_cache"`
 	Read   int `json:"n_prompt_tokens_processed"`
 }

@@ -197,7 +197,7 @@ func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 // stillFails reports whether the node has tried the model after the remedy, and it did not load.
 func stillFails(r cluster.Remedy) bool { return r.Class == cluster.ModelFails && r.Error != "" }
 
-// harmless reports whether the remedy costs nobody an answer now.
+// harmless reports whether the remedy costs nobody a response now.
 func harmless(v *cluster.View, i *cluster.Incident, n *cluster.Node, kind cluster.RemedyKind, ill map[cluster.NodeID]bool) bool {
 	switch kind {
 	case cluster.CheckModel:

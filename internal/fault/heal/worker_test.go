@@ -59,7 +59,7 @@ func TestAMachineNeverDoesMoreThanItsShareWhoeverLeads(t *testing.T) {
 	})
 }
 
-func TestARemedyWaitsForNobodysAnswerAndHangsNotForEver(t *testing.T) {
+func TestARemedyWaitsForNobodysResponseAndHangsNotForEver(t *testing.T) {
 	idle, hot := flags(false, true)
 	synctest.Test(t, func(t *testing.T) {
 		w := worker(filepath.Join(t.TempDir(), "remedies.json"), idle, hot)

@@ -21,9 +21,9 @@ type Facts struct {
 	Uncopied []string
 	// RepairAfter is how long the cluster waits before it replaces lost copies.
 	RepairAfter time.Duration
-	// Waiting are the requests that wait at this node's gateway. Answer is how long an answer takes here, in the median; 0 if unknown.
-	Waiting []Waiting
-	Answer  time.Duration
+	// Waiting are the requests that wait at this node's gateway. Answer is how long a response takes here, in the median; 0 if unknown.
+	Waiting  []Waiting
+	Response time.Duration
 	// Relays has the relay of each machine that this one last reached through a relay.
 	Relays map[cluster.NodeID]cluster.NodeID
 	// HasJustResumed says that this machine's network may not be back yet after a suspend.

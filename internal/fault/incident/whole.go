@@ -81,10 +81,10 @@ func (f Facts) copies(away []*finding) []*finding {
 	return []*finding{missing}
 }
 
-// Requests wait too long if they wait for longPatience, and for manyAnswers times the time that an answer takes.
+// Requests wait too long if they wait for longPatience, and for manyResponses times the time that a response takes.
 const (
-	longPatience = 10 * time.Minute
-	manyAnswers  = 5
+	longPatience  = 10 * time.Minute
+	manyResponses = 5
 )
 
 // overload returns a finding if requests of several callers wait too long. One caller with many requests is no fault: that is how users
@@ -95,7 +95,7 @@ func (f Facts) overload(away []*finding) []*finding {
 	callers := map[string]bool{}
 	for _, w := range f.Waiting {
 		model := cleanModel(w.Model)
-		if w.For < max(longPatience, manyAnswers*f.Answer) || model == "" {
+		if w.For < max(longPatience, manyResponses*f.Response) || model == "" {
 			continue
 		}
 		callers[w.Caller] = true

@@ -74,7 +74,7 @@ func (w *world) facts() Facts {
 	v.Quorum, v.Voters = w.quorum, voters
 	w.engines.note(v, w.now)
 	return Facts{now: w.now, closed: w.book.closed, versions: w.engines,
-		View: v, Relays: w.relays, Desired: w.desired, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Answer: time.Minute, Open: w.book.incidents()}
+		View: v, Relays: w.relays, Desired: w.desired, RepairAfter: 10 * time.Minute, Waiting: w.waiting, Uncopied: w.missing, Response: time.Minute, Open: w.book.incidents()}
 }
 
 // pass lets the time pass in which nothing else changes.

@@ -13,31 +13,31 @@ import (
 const (
 	maxModels = 256 // that are remembered
 
-	recentAnswers = 9
-	recently      = time.Minute
-	outdated      = 40 * time.Second // then only the last answer counts: a slow engine gets few new prompts
-	minTokens     = 16               // of an answer whose speed counts
-	maxPrompt     = 4096
-	knownAfter    = 20            // answers
-	fewAnswers    = 3             // that give a first idea of a speed
-	forgetsIn     = 6 * time.Hour // the usual speed follows a lasting change in about this time
-	sameSpeed     = 0.15          // a smaller change is not told
+	recentResponses = 9
+	recently        = time.Minute
+	outdated        = 40 * time.Second // then only the last response counts: a slow engine gets few new prompts
+	minTokens       = 16               // of a response whose speed counts
+	maxPrompt       = 4096
+	knownAfter      = 20            // answers
+	fewResponses    = 3             // that give a first idea of a speed
+	forgetsIn       = 6 * time.Hour // the usual speed follows a lasting change in about this time
+	sameSpeed       = 0.15          // a smaller change is not told
 
 	// manyFailures in a row are a symptom of the model. A single one may come from the request.
 	manyFailures = 3
-	oneFailure   = time.Second // all requests that fail within this time count as one failure, because one crash ends many answers
+	oneFailure   = time.Second // all requests that fail within this time count as one failure, because one crash ends many responses
 	failedLately = 30 * time.Minute
 )
 
-// Answer says how the engine served one prompt.
-type Answer struct {
+// Response says how the engine served one prompt.
+type Response struct {
 	Model  string // by its CanonicalModel
 	Error  string // the engine's own; "" if it answered
 	Prompt int    // tokens; 0: not known
 	// Tokens were written in Took; 0 if the engine does not tell.
 	Tokens   int
 	Took     time.Duration
-	Together float64 // mean number of answers that the engine wrote at the same time
+	Together float64 // mean number of responses that the engine wrote at the same time
 	Tuned    bool    // the request had options that move the model, such as num_gpu; the other fields are 0
 }
 
@@ -52,11 +52,11 @@ type model struct {
 	digest string // "": not known
 	usedAt time.Time
 
-	recent  []speed // the newest last
-	answers int     // whose speed was learned
-	usual   float64 // logarithm of the tokens a second
-	learned time.Time
-	told    cluster.Pace
+	recent    []speed // the newest last
+	responses int     // whose speed was learned
+	usual     float64 // logarithm of the tokens a second
+	learned   time.Time
+	told      cluster.Pace
 	// beside is the usual speed while the engine writes about 1, 1.4, 2, 2.8, 4 and so on answers at once.
 	beside [12]usualSpeed
 
@@ -70,8 +70,8 @@ type model struct {
 }
 
 type usualSpeed struct {
-	answers int
-	log     float64 // of the tokens a second
+	responses int
+	log       float64 // of the tokens a second
 }
 
 type speed struct {
@@ -79,10 +79,10 @@ type speed struct {
 	value float64 // tokens a second
 }
 
-// Answered learns from an answer. It is cheap, and never blocks for long.
-func (w *Watch) Answered(a Answer) { w.models.answered(a, time.Now()) }
+// Answered learns from a response. It is cheap, and never blocks for long.
+func (w *Watch) Answered(a Response) { w.models.answered(a, time.Now()) }
 
-func (m *models) answered(a Answer, now time.Time) {
+func (m *models) answered(a Response, now time.Time) {
 	if cluster.CloudModel(a.Model) {
 		return // another machine answered
 	}
@@ -128,29 +128,29 @@ func (m *models) get(name string, now time.Time) *model {
 	return of
 }
 
-// learn adds an answer. Its speed counts as low for what is usual, and as high for the present: an engine is slow only if that is beyond doubt.
+// learn adds a response. Its speed counts as low for what is usual, and as high for the present: an engine is slow only if that is beyond doubt.
 func (m *model) learn(least, most float64, now time.Time) {
-	if len(m.recent) == recentAnswers {
+	if len(m.recent) == recentResponses {
 		m.recent = slices.Delete(m.recent, 0, 1)
 	}
 	weight := min(float64(now.Sub(m.learned))/float64(forgetsIn), 0.1)
 	if i := int(math.Round(2 * math.Log2(most/least))); i < len(m.beside) {
-		alike := &m.beside[i] // the earlier answers beside as many others show what these cost
+		alike := &m.beside[i] // the earlier responses beside as many others show what these cost
 		differs := math.Log(least) - alike.log
-		if alike.answers >= fewAnswers {
+		if alike.responses >= fewResponses {
 			most = min(most, max(least, math.Exp(m.usual+differs)))
 		}
-		if alike.answers < fewAnswers || alike.answers < knownAfter && differs > -2*sameSpeed {
-			alike.answers++
-			alike.log += differs / float64(alike.answers)
+		if alike.responses < fewResponses || alike.responses < knownAfter && differs > -2*sameSpeed {
+			alike.responses++
+			alike.log += differs / float64(alike.responses)
 		} else {
 			alike.log += differs * weight
 		}
 	}
 	m.recent = append(m.recent, speed{now, most})
-	m.answers++
-	if m.answers <= knownAfter {
-		weight = 1 / float64(m.answers)
+	m.responses++
+	if m.responses <= knownAfter {
+		weight = 1 / float64(m.responses)
 	}
 	m.usual += (math.Log(least) - m.usual) * weight
 	m.learned = now
@@ -169,7 +169,7 @@ func (m *models) paces(now time.Time) (all []cluster.Pace) {
 			of.told.Now = 0 // here a small change decides whether the engine counts as slow
 		}
 		of.told.Model, of.told.Now = name, steady(of.told.Now, present)
-		if of.answers >= knownAfter {
+		if of.responses >= knownAfter {
 			of.told.Usual = steady(of.told.Usual, math.Exp(of.usual))
 		}
 		all = append(all, of.told)
@@ -187,12 +187,12 @@ func (m *model) present(now time.Time) float64 {
 	if len(m.recent) == 0 {
 		return 0
 	}
-	values := make([]float64, 0, recentAnswers)
+	values := make([]float64, 0, recentResponses)
 	for _, s := range m.recent {
 		values = append(values, s.value)
 	}
 	slices.Sort(values)
-	if m.answers < knownAfter {
+	if m.responses < knownAfter {
 		return values[len(values)/2]
 	}
 	return min(values[len(values)/2], math.Exp(m.usual))
@@ -204,7 +204,7 @@ func (m *models) speed(now time.Time) float64 {
 	defer m.mu.Unlock()
 	var parts []float64
 	for _, of := range m.known {
-		if present := of.present(now); present > 0 && of.answers >= knownAfter {
+		if present := of.present(now); present > 0 && of.responses >= knownAfter {
 			parts = append(parts, present/math.Exp(of.usual))
 		}
 	}

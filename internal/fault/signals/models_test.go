@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// answers lets a model write one answer a second.
-func answers(m *models, now time.Time, n int, a Answer) time.Time {
+// responses lets a model write one response a second.
+func responses(m *models, now time.Time, n int, a Response) time.Time {
 	for range n {
 		now = now.Add(time.Second)
 		m.answered(a, now)
@@ -18,8 +18,8 @@ func answers(m *models, now time.Time, n int, a Answer) time.Time {
 	return now
 }
 
-func answer(tokens int, took time.Duration) Answer {
-	return Answer{Model: "m:latest", Prompt: 100, Tokens: tokens, Took: took, Together: 1}
+func response(tokens int, took time.Duration) Response {
+	return Response{Model: "m:latest", Prompt: 100, Tokens: tokens, Took: took, Together: 1}
 }
 
 func TestThePaceComparesAnEngineWithItsPast(t *testing.T) {
@@ -31,26 +31,26 @@ func TestThePaceComparesAnEngineWithItsPast(t *testing.T) {
 			t.Errorf("%s: %v, not %v", what, got, want)
 		}
 	}
-	now = answers(m, now, 3, answer(100, 2*time.Second))
+	now = responses(m, now, 3, response(100, 2*time.Second))
 	expect("after some answers", cluster.Pace{Model: "m:latest", Now: 50})
-	now = answers(m, now, 100, answer(100, 2*time.Second))
+	now = responses(m, now, 100, response(100, 2*time.Second))
 	expect("after many answers", cluster.Pace{Model: "m:latest", Now: 50, Usual: 50})
 	if part := m.speed(now); math.Abs(part-1) > 0.01 {
 		t.Errorf("an engine as fast as usual has %v of its usual speed", part)
 	}
-	together := answer(100, 4*time.Second)
+	together := response(100, 4*time.Second)
 	together.Together = 4
-	now = answers(m, now, 10, together)
+	now = responses(m, now, 10, together)
 	expect("four answers at once", cluster.Pace{Model: "m:latest", Now: 50, Usual: 50})
-	now = answers(m, now, 10, answer(100, 2100*time.Millisecond))
+	now = responses(m, now, 10, response(100, 2100*time.Millisecond))
 	expect("a little slower", cluster.Pace{Model: "m:latest", Now: 50, Usual: 50})
-	long := answer(100, time.Minute)
+	long := response(100, time.Minute)
 	long.Prompt = 100_000
-	now = answers(m, now, 10, long)
+	now = responses(m, now, 10, long)
 	expect("long prompts", cluster.Pace{Model: "m:latest", Now: 50, Usual: 50})
-	now = answers(m, now, 2, answer(100, 10*time.Second))
+	now = responses(m, now, 2, response(100, 10*time.Second))
 	expect("two slow answers", cluster.Pace{Model: "m:latest", Now: 50, Usual: 50})
-	now = answers(m, now, 1000, answer(100, 5*time.Second))
+	now = responses(m, now, 1000, response(100, 5*time.Second))
 	expect("slow for a quarter of an hour", cluster.Pace{Model: "m:latest", Now: 20, Usual: 50})
 	if speed := m.speed(now); speed < 0.4 || speed > 0.45 {
 		t.Errorf("the engine has %v of its usual speed", speed)
@@ -60,21 +60,21 @@ func TestThePaceComparesAnEngineWithItsPast(t *testing.T) {
 	for _, digest := range []string{"one", "another"} {
 		m.judge(sample{now: now, engine: Engine{Loaded: []cluster.Loaded{{Name: "M", Digest: digest}}}}, newRules(m).note)
 	}
-	now = answers(m, now, 1, answer(100, 10*time.Second))
+	now = responses(m, now, 1, response(100, 10*time.Second))
 	expect("the name has another model", cluster.Pace{Model: "m:latest", Now: 10})
 }
 
 func TestAnEngineIsNotSlowBecauseItWritesFewerAnswersAtOnce(t *testing.T) {
 	for name, eight := range map[string]time.Duration{"writes eight answers as fast as one": 2 * time.Second, "shares its speed among them": 16 * time.Second} {
 		m, now := &models{known: map[string]*model{}}, time.Now()
-		together := answer(100, eight)
+		together := response(100, eight)
 		together.Together = 8
 		for range 20 {
-			now = answers(m, now, 30, together)
+			now = responses(m, now, 30, together)
 			if speed := m.speed(now); speed < 0.9 {
 				t.Errorf("an engine that %s: %.2f of its usual speed with eight", name, speed)
 			}
-			now = answers(m, now, 30, answer(100, 2*time.Second))
+			now = responses(m, now, 30, response(100, 2*time.Second))
 			if speed := m.speed(now); speed < 0.9 {
 				t.Errorf("an engine that %s: %.2f of its usual speed alone", name, speed)
 			}
@@ -86,7 +86,7 @@ func TestSpeedsThatVaryATenthAreSeldomToldAnew(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	m, now, changes, last := &models{known: map[string]*model{}}, time.Now(), 0, cluster.Pace{}
 	for range 3600 {
-		now = answers(m, now, 1, answer(100, time.Duration(float64(time.Second)*(1+random.NormFloat64()/10))))
+		now = responses(m, now, 1, response(100, time.Duration(float64(time.Second)*(1+random.NormFloat64()/10))))
 		if p := m.paces(now)[0]; p != last {
 			changes, last = changes+1, p
 		}
@@ -98,8 +98,8 @@ func TestSpeedsThatVaryATenthAreSeldomToldAnew(t *testing.T) {
 
 func TestNonsenseTeachesNoPace(t *testing.T) {
 	m, now := &models{known: map[string]*model{}}, time.Now()
-	for _, a := range []Answer{
-		answer(100, 0), answer(100, -time.Second), answer(-100, -time.Second), answer(3, time.Second), answer(math.MaxInt, 1),
+	for _, a := range []Response{
+		response(100, 0), response(100, -time.Second), response(-100, -time.Second), response(3, time.Second), response(math.MaxInt, 1),
 		{Model: "m:latest", Error: "broken", Tokens: 100, Took: time.Second}, {Model: "big:671b-cloud", Tokens: 100, Took: time.Second},
 		{Model: "m:latest", Tokens: 100, Took: time.Second, Together: math.Inf(1)},
 	} {
@@ -108,7 +108,7 @@ func TestNonsenseTeachesNoPace(t *testing.T) {
 	if got := m.paces(now); len(got) != 0 {
 		t.Errorf("%v", got)
 	}
-	a := answer(100, time.Second)
+	a := response(100, time.Second)
 	a.Together = math.NaN()
 	m.answered(a, now)
 	if got := m.paces(now); len(got) != 0 {
@@ -141,7 +141,7 @@ func TestAModelThatCannotRunIsNoticed(t *testing.T) {
 		s, seen := newStory(), map[cluster.FaultClass]bool{}
 		for _, e := range tc.errors {
 			for range 5 { // one crash ends five answers
-				s.models.answered(Answer{Model: "m:latest", Error: e}, s.now)
+				s.models.answered(Response{Model: "m:latest", Error: e}, s.now)
 			}
 			s.last(10*time.Second, seen, nil)
 		}
@@ -179,8 +179,8 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 		}
 	}
 	s.last(time.Minute, seen, loaded(8e9))
-	s.models.answered(Answer{Model: "m:latest", Tuned: true}, s.now) // with num_gpu: 0
-	s.last(2*time.Second, seen, loaded(8e9))                         // the node has not asked the engine again yet
+	s.models.answered(Response{Model: "m:latest", Tuned: true}, s.now) // with num_gpu: 0
+	s.last(2*time.Second, seen, loaded(8e9))                           // the node has not asked the engine again yet
 	s.last(time.Hour, seen, loaded(0))
 	if len(seen) > 0 {
 		t.Errorf("a client's wish is taken for a fault: %v", seen)
@@ -191,22 +191,22 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 	}
 }
 
-// A slow engine writes more answers at once, because each one takes longer. That must not hide its slowness.
-func TestAnEngineThatUsuallyWritesTwoAnswersAsFastAsOneIsSlowIfItDoesNot(t *testing.T) {
+// A slow engine writes more responses at once, because each one takes longer. That must not hide its slowness.
+func TestAnEngineThatUsuallyWritesTwoResponsesAsFastAsOneIsSlowIfItDoesNot(t *testing.T) {
 	for name, tc := range map[string]struct {
 		usualForTwo time.Duration
 		slow        bool
 	}{"as fast as one": {time.Second, true}, "at half the speed": {2 * time.Second, false}} {
 		m, now := &models{known: map[string]*model{}}, time.Now()
-		answer := func(times int, together float64, took time.Duration) {
+		response := func(times int, together float64, took time.Duration) {
 			for range times {
 				now = now.Add(time.Second)
-				m.answered(Answer{Model: "m", Tokens: 20, Took: took, Together: together}, now)
+				m.answered(Response{Model: "m", Tokens: 20, Took: took, Together: together}, now)
 			}
 		}
-		answer(30, 1, time.Second)
-		answer(5, 2, tc.usualForTwo)
-		answer(30, 2, 2*time.Second)
+		response(30, 1, time.Second)
+		response(5, 2, tc.usualForTwo)
+		response(30, 2, 2*time.Second)
 		if got := m.speed(now); got < .6 != tc.slow {
 			t.Errorf("%s: %.2f of the usual speed", name, got)
 		}
@@ -215,12 +215,12 @@ func TestAnEngineThatUsuallyWritesTwoAnswersAsFastAsOneIsSlowIfItDoesNot(t *test
 
 func TestAHalvedSpeedIsToldSoonAndExactly(t *testing.T) {
 	m := &models{known: map[string]*model{}}
-	now := answers(m, time.Now(), 30, answer(100, time.Second))
-	now = answers(m, now, 2, answer(57, time.Second)).Add(40 * time.Second) // then prompts avoid the engine
+	now := responses(m, time.Now(), 30, response(100, time.Second))
+	now = responses(m, now, 2, response(57, time.Second)).Add(40 * time.Second) // then prompts avoid the engine
 	if p := m.paces(now); p[0].Now != 57 {
 		t.Errorf("after two slow answers: %+v", p)
 	}
-	if p := m.paces(answers(m, now, 9, answer(50, time.Second))); p[0].Now != 50 {
+	if p := m.paces(responses(m, now, 9, response(50, time.Second))); p[0].Now != 50 {
 		t.Errorf("at half the speed: %+v", p)
 	}
 }

@@ -105,7 +105,7 @@ func psRecord(t cluster.Target, l cluster.Loaded) json.RawMessage {
 	}{d, never, l.VRAM, l.ContextLength})
 }
 
-// ShowBody returns the answer of /api/show.
+// ShowBody returns the response of /api/show.
 func ShowBody(r cluster.Replica) []byte {
 	const architecture = "unknown" // clients find the other keys by it
 	info := map[string]any{"general.architecture": architecture}
@@ -123,7 +123,7 @@ func ShowBody(r cluster.Replica) []byte {
 		"capabilities": capabilities(r), "modified_at": r.Model.ModifiedAt})
 }
 
-// ShowFromTags returns as much of an absent Ollama's answer to /api/show as its list of models tells.
+// ShowFromTags returns as much of an absent Ollama's response to /api/show as its list of models tells.
 func ShowFromTags(r cluster.Replica) []byte {
 	tags := gjson.ParseBytes(r.Model.Tags)
 	architecture := cmp.Or(tags.Get("details.family").String(), "unknown")

@@ -38,8 +38,8 @@ type outgoing struct {
 	needsCount  bool   // the route cannot refuse it, so visit.count has to
 	needsLoaded bool   // the model must have been loaded under its own name
 	manifest    string // by which it names the model, or ""
-	// answer makes the engine's response that of the client's request. It may be nil.
-	answer func(*http.Response) error
+	// response makes the engine's response that of the client's request. It may be nil.
+	response func(*http.Response) error
 }
 
 // outgoing returns the call for a window. /v1 has neither num_ctx nor truncate, so there the request names a manifest with that
@@ -69,7 +69,7 @@ func (v *visit) outgoing(plan window.Plan) (outgoing, error) {
 		out.mustFit = v.mustFit(plan) // it costs nothing here
 		refuses := out.mustFit || v.engineRefuses()
 		out.Request = v.request(call.Route, call.WithImages(inWindow(call.Body, plan, refuses)), plan)
-		out.answer = call.Answer
+		out.response = call.TranslateResponse
 	}
 	return out, nil
 }
@@ -89,7 +89,7 @@ func (v *visit) sendOnV1(plan window.Plan, out *outgoing) {
 	body := v.Body
 	if fields != nil {
 		body = rawjson.With(v.text(), fields...)
-		out.answer = editingLines(edits)
+		out.response = editingLines(edits)
 	}
 	out.Request = v.request(v.Request.Path, body, plan)
 }

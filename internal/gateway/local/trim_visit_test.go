@@ -11,7 +11,7 @@ import (
 // tooLong is a text that grownPlan's window does not hold.
 var tooLong = strings.Repeat("the ", 5000)
 
-// followUp is a conversation whose last question refers to the answer before it.
+// followUp is a conversation whose last question refers to the response before it.
 var followUp = `[{"role":"user","content":"` + tooLong + `"},` +
 	`{"role":"assistant","content":"ANSWER"},{"role":"user","content":"Why?"}]`
 
@@ -37,7 +37,7 @@ func (o overflow) trim(t *testing.T) string {
 	return string(v.text())
 }
 
-func TestTrimmingKeepsTheAnswerThatAFollowUpRefersTo(t *testing.T) {
+func TestTrimmingKeepsTheResponseThatAFollowUpRefersTo(t *testing.T) {
 	got := overflow{route: dialect.ChatRoute, fields: `"messages":` + followUp, usual: 2048}.trim(t)
 	if strings.Contains(got, tooLong) || !strings.Contains(got, "ANSWER") {
 		t.Errorf("the engine gets %.200s", got)

@@ -175,8 +175,8 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 		err = v.learnFromError(plan, out, resp.StatusCode, text)
 	}
 	resp.Body = v.tally.watch(resp.Body)
-	if err == nil && out.answer != nil {
-		err = out.answer(resp)
+	if err == nil && out.response != nil {
+		err = out.response(resp)
 	}
 	if err != nil {
 		_ = resp.Body.Close() // only read from

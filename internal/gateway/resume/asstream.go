@@ -5,7 +5,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// AsStream changes a request for an answer in one body into a request for a stream, with every other byte as it was. It uses the
+// AsStream changes a request for a response in one body into a request for a stream, with every other byte as it was. It uses the
 // body's memory, as rawjson.Set does. It changes nothing and returns false if dialect.Fold could not make the same body of the
 // stream, or if the engine must refuse the request.
 func AsStream(path string, body []byte) ([]byte, bool) {
@@ -44,7 +44,7 @@ func AsStream(path string, body []byte) ([]byte, bool) {
 	return rawjson.Set(object, fields...), true
 }
 
-// streams tells whether an answer can be folded although the request has this member. The name is in lower case.
+// streams tells whether a response can be folded although the request has this member. The name is in lower case.
 func streams(path, name string, value rawjson.Value) bool {
 	switch name {
 	case "n", "best_of", "n_cmpl": // several answers at once

@@ -49,7 +49,7 @@ func TestRenderAsksForThePromptOfTheSameRequest(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			path, body, err := Render(Answer{Path: tc.path, Body: []byte(tc.body)}, plain)
+			path, body, err := Render(Response{Path: tc.path, Body: []byte(tc.body)}, plain)
 			if err != nil || path != tc.wantPath {
 				t.Fatalf("%s %v, want %s", path, err, tc.wantPath)
 			}
@@ -58,9 +58,9 @@ func TestRenderAsksForThePromptOfTheSameRequest(t *testing.T) {
 	}
 }
 
-func TestRenderWholeShowsAnAnswerThatHasBegun(t *testing.T) {
+func TestRenderWholeShowsAResponseThatHasBegun(t *testing.T) {
 	t.Parallel()
-	path, body, err := RenderWhole(Answer{
+	path, body, err := RenderWhole(Response{
 		Path: "/api/generate", Thinking: "Hm", Text: "Once",
 		Body: []byte(`{"model":"m","prompt":"x","system":"s","images":["aGk="],"options":{"num_ctx":9},"shift":false,"think":"low"}`),
 	}, thinking)
@@ -69,7 +69,7 @@ func TestRenderWholeShowsAnAnswerThatHasBegun(t *testing.T) {
 	}
 	sameJSON(t, body.Bytes(), `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x","images":["aGk="]},{"role":"assistant","thinking":"Hm","content":"ollamamax-goes-on-here"}],
 		"options":{"num_ctx":9},"shift":false,"think":"low","_debug_render_only":true,"keep_alive":null,"stream":false}`)
-	if _, _, err := RenderWhole(Answer{Path: "/api/generate", Body: []byte(`{"prompt":"x","raw":true}`)}, thinking); err == nil {
+	if _, _, err := RenderWhole(Response{Path: "/api/generate", Body: []byte(`{"prompt":"x","raw":true}`)}, thinking); err == nil {
 		t.Error("a raw prompt has been rendered from messages")
 	}
 }
@@ -79,10 +79,10 @@ func TestReadRenderingTellsAnErrorFromAPrompt(t *testing.T) {
 	if r, err := ReadRendering([]byte(`{"model":"m","_debug_info":{"rendered_template":"a\u003cb","image_count":2}}`)); err != nil || r.Text.String() != "a<b" || r.Images != 2 {
 		t.Error(r, err)
 	}
-	for name, answer := range map[string]string{
+	for name, response := range map[string]string{
 		"an error": `{"error":"no such model"}`, "an answer": `{"model":"m","response":"x","done":true}`, "no JSON": `x`, "nothing": ``,
 	} {
-		if r, err := ReadRendering([]byte(answer)); err == nil {
+		if r, err := ReadRendering([]byte(response)); err == nil {
 			t.Errorf("%s is the prompt %q", name, r.Text)
 		}
 	}
@@ -115,7 +115,7 @@ func TestRawBodyGoesOnAsTheRequestWas(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			body, err := RawBody(Answer{Path: tc.path, Body: []byte(`{"model":"m",` + tc.body + `}`), Text: "Once", Pieces: 2}, tc.rendered, tc.facts)
+			body, err := RawBody(Response{Path: tc.path, Body: []byte(`{"model":"m",` + tc.body + `}`), Text: "Once", Pieces: 2}, tc.rendered, tc.facts)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -137,7 +137,7 @@ func TestRawBodyRefusesWhatItCannotJoin(t *testing.T) {
 		"an image's place is written twice":     {picture, rendered("[img-0]x[img-0]", 1)},
 		"nothing is left":                       {hello + `,"options":{"num_predict":2}`, rendered("x", 0)},
 	} {
-		if body, err := RawBody(Answer{Path: "/api/chat", Body: []byte("{" + tc.body + "}"), Text: "Once", Pieces: 2}, tc.rendered, plain); err == nil {
+		if body, err := RawBody(Response{Path: "/api/chat", Body: []byte("{" + tc.body + "}"), Text: "Once", Pieces: 2}, tc.rendered, plain); err == nil {
 			t.Errorf("%s: %s", name, body)
 		}
 	}
@@ -145,7 +145,7 @@ func TestRawBodyRefusesWhatItCannotJoin(t *testing.T) {
 
 func TestProbedBodyTakesOnlyWhatTheTemplateAdds(t *testing.T) {
 	t.Parallel()
-	a := Answer{Path: "/api/chat", Body: []byte(`{"model":"m",` + hello + `}`), Thinking: " Hm\n", Text: "Once ", Pieces: 3}
+	a := Response{Path: "/api/chat", Body: []byte(`{"model":"m",` + hello + `}`), Thinking: " Hm\n", Text: "Once ", Pieces: 3}
 	for _, tc := range []struct{ name, plain, whole, prompt string }{
 		{"closed behind the text", "<u>x<a><think>", "<u>x<a><think>Hm</think>" + sentinel + "<end><a>", "<u>x<a><think>Hm</think>Once "},
 		{"open behind the text", "<u>x<a>", "<u>x<a><c>Hm</c>" + sentinel, "<u>x<a><c>Hm</c>Once "},
@@ -194,7 +194,7 @@ func TestPrefillBodyIsTheRequestWithTheTextAtItsEnd(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			body, err := PrefillBody(Answer{Path: tc.path, Body: []byte("{" + tc.body + "}"), Text: "Once", Pieces: 2}, tc.facts)
+			body, err := PrefillBody(Response{Path: tc.path, Body: []byte("{" + tc.body + "}"), Text: "Once", Pieces: 2}, tc.facts)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -202,7 +202,7 @@ func TestPrefillBodyIsTheRequestWithTheTextAtItsEnd(t *testing.T) {
 		})
 	}
 	for name, body := range map[string]string{"tokens": `{"prompt":[1,2]}`, "no prompt": `{}`, "nothing left": `{"prompt":"a","max_tokens":2}`, "no object": `[]`} {
-		if got, err := PrefillBody(Answer{Path: "/v1/completions", Body: []byte(body), Text: "Once", Pieces: 2}, openAI); err == nil {
+		if got, err := PrefillBody(Response{Path: "/v1/completions", Body: []byte(body), Text: "Once", Pieces: 2}, openAI); err == nil {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

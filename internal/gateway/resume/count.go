@@ -15,14 +15,14 @@ type Counted struct {
 
 // ToCount returns an Answer for which RawBody and ProbedBody give a request that reads the prompt and writes one token. An Ollama has
 // no other way to count tokens. It keeps the prompt in its cache, so the continuation does not read the prompt again.
-func ToCount(a Answer) Answer {
+func ToCount(a Response) Response {
 	a.onlyRead = true
 	return a
 }
 
 // ReadCount reads the response to such a request.
-func ReadCount(answer []byte) (Counted, error) {
-	used := dialect.Generate.Usage(answer)
+func ReadCount(response []byte) (Counted, error) {
+	used := dialect.Generate.Usage(response)
 	c := Counted{Tokens: used.Prompt, Cached: used.Cached, Took: used.Prefill}
 	if c.Tokens <= 0 {
 		return Counted{}, errors.New("count tokens: the engine reports none")
@@ -30,8 +30,8 @@ func ReadCount(answer []byte) (Counted, error) {
 	return c, nil
 }
 
-// Limit returns how many tokens the whole answer may have, -1 for no limit.
-func Limit(a Answer, f Facts) int {
+// Limit returns how many tokens the whole response may have, -1 for no limit.
+func Limit(a Response, f Facts) int {
 	r, err := read(a.Path, a.Body, f)
 	if err != nil {
 		return -1

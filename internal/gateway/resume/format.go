@@ -12,14 +12,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// Format checks that an answer whose parts come from two engines is the JSON that the request asks for.
+// Format checks that a response whose parts come from two engines is the JSON that the request asks for.
 type Format struct {
 	schema  *jsonschema.Resolved
 	checked int // the length of the last beginning that was checked
 }
 
 // FormatOf returns the Format of a request. It is nil if the request has none, or one that cannot be checked.
-func FormatOf(a Answer, f Facts) *Format {
+func FormatOf(a Response, f Facts) *Format {
 	r, err := read(a.Path, a.Body, f)
 	if err != nil || !r.format {
 		return nil

@@ -1,4 +1,4 @@
-// Package resume decides how another engine gives the rest of a broken answer. It makes the requests' bodies and reads small
+// Package resume decides how another engine gives the rest of a broken response. It makes the requests' bodies and reads small
 // responses. It sends nothing, and has no clock.
 //
 // Decide returns the best Method that is not refused. So the methods form a ladder, which the gateway descends until one works:
@@ -16,8 +16,8 @@
 // answer in JSON counts only if the whole is valid (FormatOf).
 //
 // Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between APIs, so
-// Ollama's own code converts /v1 requests. A limit of tokens holds for the whole answer. If the parts cannot be joined exactly,
-// the result is an error, never another answer. Replay is always left. The long texts of a request are
+// Ollama's own code converts /v1 requests. A limit of tokens holds for the whole response. If the parts cannot be joined exactly,
+// the result is an error, never another response. Replay is always left. The long texts of a request are
 // never decoded: see outline.
 package resume
 
@@ -28,8 +28,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// Answer is a client's request, and the part of the answer that the client has.
-type Answer struct {
+// Response is a client's request, and the part of the response that the client has.
+type Response struct {
 	Path string // the client's route
 	Body []byte // JSON, as the first engine got it
 	// Model is the model to ask for, if Body names an alias.
@@ -44,7 +44,7 @@ type Answer struct {
 	Called bool
 	// Foreign tells that the client has a part that is neither thinking nor text, such as the result of a search.
 	Foreign bool
-	// Suspect tells that the answer may have ended because Ollama's parser rejected what came next.
+	// Suspect tells that the response may have ended because Ollama's parser rejected what came next.
 	Suspect bool
 	// Refused has the methods that have not worked for this answer.
 	Refused Methods
@@ -59,7 +59,7 @@ type Facts struct {
 	Thinks     bool   // the model can think, and does unless told otherwise
 	Thinking   string // its own levels of thinking as JSON, if its renderer has any
 	Renderer   string // Ollama's built-in renderer for the model's prompts; "" if it uses a template
-	Parser     string // Ollama's built-in parser for the model's answers; "" for none
+	Parser     string // Ollama's built-in parser for the model's responses; "" for none
 	Jinja      bool   // the template in the model's file makes the prompts of chats
 	BOS        string // the first token of a prompt, if both renderer and tokenizer add it
 	NumPredict int    // the model's own limit of tokens; 0 for none
@@ -68,13 +68,13 @@ type Facts struct {
 // renders tells whether Ollama's own code reads the request.
 func (f Facts) renders() bool { return f.Continues == cluster.ByRendering || f.Continues == "" }
 
-// Method is how another engine gives the rest of an answer.
+// Method is how another engine gives the rest of a response.
 type Method int
 
 // The methods; see the package comment for what each takes.
 const (
 	None    Method = iota // no engine can go on: the client gets an error
-	Finish                // the output limit is reached: the gateway itself ends the answer, with "length"
+	Finish                // the output limit is reached: the gateway itself ends the response, with "length"
 	Raw                   // go on after the rendered prompt and the text
 	Probe                 // as Raw, with what the template writes before the text
 	Prefill               // the client's request with the text at its end
@@ -91,9 +91,9 @@ func (m Method) String() string {
 	return [...]string{"none", "finish", "raw", "probe", "prefill", "replay"}[m]
 }
 
-// Decide returns the method for an answer and an engine. The second value tells why a better method is not possible. It is
-// "" for Raw and Prefill. If the client has nothing yet, the answer starts from the beginning.
-func Decide(a Answer, f Facts) (Method, string) {
+// Decide returns the method for a response and an engine. The second value tells why a better method is not possible. It is
+// "" for Raw and Prefill. If the client has nothing yet, the response starts from the beginning.
+func Decide(a Response, f Facts) (Method, string) {
 	r, err := read(a.Path, a.Body, f)
 	switch {
 	case err != nil:
@@ -138,7 +138,7 @@ func (r *request) continuesFormat(f Facts) bool {
 
 // decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its
 // answers, the model may have written more before the text than the client has seen.
-func (r *request) decideRaw(a Answer, f Facts) (Method, string) {
+func (r *request) decideRaw(a Response, f Facts) (Method, string) {
 	switch n := r.native; {
 	case r.tools:
 		return Replay, "a raw response is not parsed for tool calls"
@@ -165,7 +165,7 @@ func (r *request) decideRaw(a Answer, f Facts) (Method, string) {
 }
 
 // whyNoPrefill returns why the engine cannot go on after a text at the end of the client's request, "" if it may.
-func (r *request) whyNoPrefill(a Answer, f Facts) string {
+func (r *request) whyNoPrefill(a Response, f Facts) string {
 	ollama := f.Continues == cluster.ByRendering
 	switch {
 	case a.Refused&Prefill.Set() != 0:

@@ -20,14 +20,14 @@ var (
 
 func TestDecideKnowsEveryCase(t *testing.T) {
 	t.Parallel()
-	text := Answer{Text: "Once", Pieces: 1}
-	thought := Answer{Thinking: "Hm", Text: "Once", Pieces: 2}
-	suspect := Answer{Text: "Once", Pieces: 1, Suspect: true}
-	closed := Answer{Text: "Once", Pieces: 1, Suspect: true, Refused: Prefill.Set()}
+	text := Response{Text: "Once", Pieces: 1}
+	thought := Response{Thinking: "Hm", Text: "Once", Pieces: 2}
+	suspect := Response{Text: "Once", Pieces: 1, Suspect: true}
+	closed := Response{Text: "Once", Pieces: 1, Suspect: true, Refused: Prefill.Set()}
 	parsed := Facts{Continues: cluster.ByRendering, Parser: "qwen3.5"}
 	for _, tc := range []struct {
 		name, path, body string
-		got              Answer
+		got              Response
 		facts            Facts
 		want             Method
 	}{
@@ -59,15 +59,15 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"perhaps a malformed call", "/v1/chat/completions", hello, suspect, parsed, Prefill},
 		{"perhaps a malformed call, closed template", "/v1/chat/completions", hello, closed, parsed, Probe},
 		{"a hidden error without a parser", "/v1/chat/completions", hello, suspect, plain, Raw},
-		{"cut while thinking", "/api/chat", hello, Answer{Thinking: "Hm", Pieces: 1}, thinking, Replay},
+		{"cut while thinking", "/api/chat", hello, Response{Thinking: "Hm", Pieces: 1}, thinking, Replay},
 
 		{"tools, only text so far", "/api/chat", hello + "," + tool, text, plain, Prefill},
-		{"tools, only thinking so far", "/v1/chat/completions", hello + "," + tool, Answer{Thinking: "Hm", Pieces: 1}, thinking, Replay},
+		{"tools, only thinking so far", "/v1/chat/completions", hello + "," + tool, Response{Thinking: "Hm", Pieces: 1}, thinking, Replay},
 		{"tools of messages", "/v1/messages", hello + `,"max_tokens":9,"tools":[{"name":"f","input_schema":{"type":"object"}}]`, text, plain, Prefill},
 		{"tools of responses", "/v1/responses", `"input":"Hello","tools":[{"type":"function","name":"f","parameters":{"type":"object"}}]`, text, plain, Prefill},
 		{"no tools in the list", "/api/chat", hello + `,"tools":[]`, text, plain, Raw},
-		{"a tool call was already sent", "/api/chat", hello + "," + tool, Answer{Text: "Once", Pieces: 1, Called: true}, plain, None},
-		{"a tool call went out and nothing is left", "/api/chat", hello + "," + tool + `,"options":{"num_predict":1}`, Answer{Text: "Once", Pieces: 1, Called: true}, plain, None},
+		{"a tool call was already sent", "/api/chat", hello + "," + tool, Response{Text: "Once", Pieces: 1, Called: true}, plain, None},
+		{"a tool call went out and nothing is left", "/api/chat", hello + "," + tool + `,"options":{"num_predict":1}`, Response{Text: "Once", Pieces: 1, Called: true}, plain, None},
 
 		{"format", "/api/chat", hello + `,"format":"json"`, text, plain, Raw},
 		{"format of generate", "/api/generate", `"prompt":"Hello","format":{"type":"object"}`, text, plain, Raw},
@@ -77,18 +77,18 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"format of responses", "/v1/responses", `"input":"Hello","text":{"format":{"type":"json_schema","schema":{"type":"object"}}}`, text, plain, Raw},
 
 		{"a format and tools", "/api/chat", hello + `,"format":"json",` + tool, text, plain, Replay},
-		{"a format that cannot go on raw", "/api/chat", hello + `,"format":"json"`, Answer{Text: "{", Refused: Raw.Set()}, plain, Replay},
-		{"the next method", "/api/chat", hello, Answer{Text: "Once", Refused: Raw.Set()}, plain, Prefill},
-		{"the last method", "/api/chat", hello, Answer{Text: "Once", Refused: Raw.Set() | Prefill.Set()}, plain, Replay},
-		{"tools, only white space after the thinking", "/api/chat", hello + "," + tool, Answer{Thinking: "Hm", Text: "\n"}, thinking, Replay},
-		{"the result of a search", "/v1/responses", `"input":"Hello"`, Answer{Text: "Once", Foreign: true}, plain, Replay},
+		{"a format that cannot go on raw", "/api/chat", hello + `,"format":"json"`, Response{Text: "{", Refused: Raw.Set()}, plain, Replay},
+		{"the next method", "/api/chat", hello, Response{Text: "Once", Refused: Raw.Set()}, plain, Prefill},
+		{"the last method", "/api/chat", hello, Response{Text: "Once", Refused: Raw.Set() | Prefill.Set()}, plain, Replay},
+		{"tools, only white space after the thinking", "/api/chat", hello + "," + tool, Response{Thinking: "Hm", Text: "\n"}, thinking, Replay},
+		{"the result of a search", "/v1/responses", `"input":"Hello"`, Response{Text: "Once", Foreign: true}, plain, Replay},
 		{"a call that a grammar forces", "/v1/chat/completions", hello + `,"tool_choice":"required",` + tool, text, llama, Replay},
 
 		{"nothing left of the limit", "/api/chat", hello + `,"options":{"num_predict":2}`, thought, thinking, Finish},
 		{"nothing left of the model's own limit", "/api/chat", hello, text, Facts{Continues: cluster.ByRendering, NumPredict: 1}, Finish},
 		{"something left of the limit", "/v1/messages", hello + `,"max_tokens":2`, text, plain, Raw},
 		{"a limit of none", "/api/chat", hello + `,"options":{"num_predict":-1}`, text, plain, Raw},
-		{"nothing was sent yet", "/api/chat", hello, Answer{}, plain, Replay},
+		{"nothing was sent yet", "/api/chat", hello, Response{}, plain, Replay},
 
 		{"llama-server's chat", "/v1/chat/completions", hello, text, llama, Prefill},
 		{"llama-server's messages", "/v1/messages", hello, text, llama, Prefill},
@@ -136,13 +136,13 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 func TestWhatIsNoRequestIsDecidedToBeNone(t *testing.T) {
 	t.Parallel()
 	for name, body := range map[string]string{"nothing": "", "a list": `[]`, "half": `{"model":`, "null": `null`, "no JSON": `x`} {
-		if got, why := Decide(Answer{Path: "/api/chat", Body: []byte(body), Text: "x", Pieces: 1}, plain); got != None || why == "" {
+		if got, why := Decide(Response{Path: "/api/chat", Body: []byte(body), Text: "x", Pieces: 1}, plain); got != None || why == "" {
 			t.Errorf("%s: %s (%s)", name, got, why)
 		}
 	}
 }
 
-// limitOf is how many tokens the answer to a request may have; -1 for no limit.
+// limitOf is how many tokens the response to a request may have; -1 for no limit.
 func limitOf(path string, body []byte, f Facts) int {
 	r, err := read(path, body, f)
 	if err != nil {
@@ -188,7 +188,7 @@ func TestLimitIsTheEnginesReading(t *testing.T) {
 	}
 }
 
-func TestTheCountsOfAResumedAnswerAreThoseOfAWholeOne(t *testing.T) {
+func TestTheCountsOfAResumedResponseAreThoseOfAWholeOne(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct{ pieces, promptEval, eval, prompt, output int }{
 		"cut once":             {3, 13, 7, 10, 10},

@@ -82,9 +82,9 @@ func TestASeedIsNeededWhereAReplayIsDrawn(t *testing.T) {
 func TestReadShowKnowsTheModel(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		name, answer string
-		want         Facts
-		verbose      bool
+		name, response string
+		want           Facts
+		verbose        bool
 	}{
 		{"a plain model", `{"template":"{{ .Prompt }}","capabilities":["completion"],"model_info":{"tokenizer.ggml.add_bos_token":true,"tokenizer.ggml.bos_token_id":1}}`, plain, false},
 		{"one that thinks, with a limit", `{"capabilities":["completion","thinking"],"parameters":"stop                           \"x y\"\nnum_predict                    42\ntop_k 1","model_info":{}}`, Facts{Continues: cluster.ByRendering, Thinks: true, NumPredict: 42}, false},
@@ -98,7 +98,7 @@ func TestReadShowKnowsTheModel(t *testing.T) {
 		{"a tokenizer that adds it whatever it says", `{"modelfile":"RENDERER r","model_info":{"tokenizer.ggml.add_bos_token":false,"tokenizer.ggml.pre":"lfm2","tokenizer.ggml.bos_token_id":0,"tokenizer.ggml.tokens":["<s>","b"]}}`, Facts{Continues: cluster.ByRendering, Renderer: "r", BOS: "<s>"}, false},
 		{"an old gpt-oss", `{"details":{"family":"gptoss"},"capabilities":["thinking"],"model_info":{}}`, Facts{Continues: cluster.ByRendering, Thinks: true, Parser: "harmony"}, false},
 	} {
-		got, verbose, err := ReadShow([]byte(tc.answer))
+		got, verbose, err := ReadShow([]byte(tc.response))
 		if err != nil || verbose != tc.verbose {
 			t.Errorf("%s: verbose %t, %v", tc.name, verbose, err)
 		}
@@ -106,8 +106,8 @@ func TestReadShowKnowsTheModel(t *testing.T) {
 			t.Errorf("%s differs (-want +got):\n%s", tc.name, diff)
 		}
 	}
-	for name, answer := range map[string]string{"an error": `{"error":"x"}`, "no JSON": `{"model_info":{}`, "nothing": ``} {
-		if f, _, err := ReadShow([]byte(answer)); err == nil {
+	for name, response := range map[string]string{"an error": `{"error":"x"}`, "no JSON": `{"model_info":{}`, "nothing": ``} {
+		if f, _, err := ReadShow([]byte(response)); err == nil {
 			t.Errorf("%s shows %+v", name, f)
 		}
 	}
@@ -124,7 +124,7 @@ func FuzzNothingPanics(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body, text, thought string, pieces int) {
 		for _, path := range []string{"/api/chat", "/api/generate", "/v1/chat/completions", "/v1/completions", "/v1/messages", "/v1/responses", "/x"} {
 			for _, facts := range []Facts{plain, thinking, llama, vllm, openAI, {}} {
-				a := Answer{Path: path, Body: []byte(body), Text: text, Thinking: thought, Pieces: pieces}
+				a := Response{Path: path, Body: []byte(body), Text: text, Thinking: thought, Pieces: pieces}
 				Decide(a, facts)
 				limitOf(path, a.Body, facts)
 				NeedsSeed(path, a.Body, facts)

@@ -29,8 +29,8 @@ func field(name, value string) rawjson.Field {
 
 func numberField(name string, value int) rawjson.Field { return field(name, strconv.Itoa(value)) }
 
-// naming returns the fields with one more that names the answer's model, if the body names another.
-func (a Answer) naming(fields ...rawjson.Field) []rawjson.Field {
+// naming returns the fields with one more that names the response's model, if the body names another.
+func (a Response) naming(fields ...rawjson.Field) []rawjson.Field {
 	if a.Model == "" {
 		return fields
 	}

@@ -40,7 +40,7 @@ func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
 			}
 			short, err := convert(path, object, plain)
 			if err != nil {
-				continue // the answer is asked for again from the beginning
+				continue // the response is asked for again from the beginning
 			}
 			got, err := short.write(map[string]any{"chat": short.chat, "generate": short.generate})
 			if err != nil {
@@ -84,11 +84,11 @@ func again(t *testing.T, request []byte, generate bool) []byte {
 	return text
 }
 
-func TestLongTextsDoNotKeepAnAnswerFromGoingOn(t *testing.T) {
+func TestLongTextsDoNotKeepAResponseFromGoingOn(t *testing.T) {
 	message := `{"role":"user","content":"` + strings.Repeat("word ", 30) + `"}`
 	for messages, want := range map[int]Method{16_000: Raw, 17_000: Replay} {
 		body := []byte(`{"model":"m","messages":[` + strings.Repeat(message+",", messages-1) + message + `]}`)
-		got, why := Decide(Answer{Path: dialect.ChatCompletionsRoute, Body: body, Text: "Once", Pieces: 1}, plain)
+		got, why := Decide(Response{Path: dialect.ChatCompletionsRoute, Body: body, Text: "Once", Pieces: 1}, plain)
 		if seeded := NeedsSeed(dialect.ChatCompletionsRoute, body, plain); got != want || seeded != (want == Replay) {
 			t.Errorf("%d messages: %s (%s), seed %v; want %s", messages, got, why, seeded, want)
 		}
@@ -96,7 +96,7 @@ func TestLongTextsDoNotKeepAnAnswerFromGoingOn(t *testing.T) {
 }
 
 func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
-	a := Answer{Path: dialect.ChatCompletionsRoute, Body: []byte(`{"model":"alias",` + hello + `}`), Model: "m", Text: "Once", Pieces: 1}
+	a := Response{Path: dialect.ChatCompletionsRoute, Body: []byte(`{"model":"alias",` + hello + `}`), Model: "m", Text: "Once", Pieces: 1}
 	_, render, err1 := Render(a, plain)
 	_, whole, err2 := RenderWhole(a, plain)
 	raw, err3 := RawBody(a, rendered("x", 0), plain)

@@ -11,7 +11,7 @@ import (
 // PrefillBody returns the client's request as a stream, with the client's thinking and text at the end of the prompt. An Ollama and a
 // llama-server go on with a last message of the assistant by themselves. Newer llama-servers also read continue_final_message, even if they were started
 // with another setting. vLLM and SGLang need that field.
-func PrefillBody(a Answer, f Facts) ([]byte, error) {
+func PrefillBody(a Response, f Facts) ([]byte, error) {
 	r, err := read(a.Path, a.Body, f)
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func PrefillBody(a Answer, f Facts) ([]byte, error) {
 	return rawjson.With(r.Object, a.naming(append(fields, field("stream", "true"))...)...).Bytes(), nil
 }
 
-// limitedTo returns the fields that limit the answer to so many tokens.
+// limitedTo returns the fields that limit the response to so many tokens.
 func (r *request) limitedTo(tokens int, f Facts) (fields []rawjson.Field) {
 	if !f.renders() {
 		for _, name := range r.limits() {
@@ -78,7 +78,7 @@ func begunMessage(path, text, thinking string) string {
 
 // lengthenedMessages returns the messages with the text in a new last message. If the client's own last message begins the
 // answer, the text comes at its end.
-func (r *request) lengthenedMessages(a Answer, f Facts) rawjson.Pieces {
+func (r *request) lengthenedMessages(a Response, f Facts) rawjson.Pieces {
 	list := r.Get("messages")
 	if !fromAssistant(list) || !r.continued(f) {
 		return withElement(list, begunMessage(r.path, a.Text, a.Thinking))
@@ -89,7 +89,7 @@ func (r *request) lengthenedMessages(a Answer, f Facts) rawjson.Pieces {
 }
 
 // lengthenedInput is lengthenedMessages for /v1/responses, where a single text may stand for the user's message.
-func lengthenedInput(input rawjson.Value, a Answer) rawjson.Pieces {
+func lengthenedInput(input rawjson.Value, a Response) rawjson.Pieces {
 	begun := `{"type":"message","role":"assistant","content":[{"type":"output_text","text":` + string(rawjson.Quote(a.Text)) + `}]}`
 	if a.Thinking != "" { // an Ollama reads encrypted_content, a llama-server content
 		thought := string(rawjson.Quote(a.Thinking))

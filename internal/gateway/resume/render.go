@@ -27,7 +27,7 @@ type Rendering struct {
 
 // Render returns the request that asks an Ollama for the prompt of a client's request. It loads the model, with the client's
 // options, and generates nothing.
-func Render(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
+func Render(a Response, f Facts) (path string, body rawjson.Pieces, err error) {
 	if path = canonical(a.Path); path == dialect.ChatRoute || path == dialect.GenerateRoute { // keeps fields that only a newer Ollama knows
 		object, err := firstObject(a.Body)
 		if err != nil {
@@ -48,13 +48,13 @@ func Render(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
 }
 
 // onlyRendered returns the fields with which a request asks for the prompt alone.
-func (a Answer) onlyRendered() []rawjson.Field {
+func (a Response) onlyRendered() []rawjson.Field {
 	return a.naming(field("_debug_render_only", "true"), field("keep_alive", renderKeepAlive), field("stream", "false"))
 }
 
 // RenderWhole returns a request like Render's, for a conversation whose last message is the begun answer: the thinking that
 // the client has, and the sentinel instead of its text.
-func RenderWhole(a Answer, f Facts) (path string, body rawjson.Pieces, err error) {
+func RenderWhole(a Response, f Facts) (path string, body rawjson.Pieces, err error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return "", nil, err
@@ -78,8 +78,8 @@ func RenderWhole(a Answer, f Facts) (path string, body rawjson.Pieces, err error
 }
 
 // ReadRendering reads the response to a request of Render or RenderWhole. The result is a part of the response.
-func ReadRendering(answer []byte) (Rendering, error) {
-	object, err := firstObject(answer)
+func ReadRendering(response []byte) (Rendering, error) {
+	object, err := firstObject(response)
 	if err != nil {
 		return Rendering{}, fmt.Errorf("read rendered prompt: %w", err)
 	}
@@ -94,7 +94,7 @@ func ReadRendering(answer []byte) (Rendering, error) {
 }
 
 // RawBody returns the body for /api/generate with which an Ollama goes on after a prompt and the client's text, as a stream.
-func RawBody(a Answer, plain Rendering, f Facts) (rawjson.Pieces, error) {
+func RawBody(a Response, plain Rendering, f Facts) (rawjson.Pieces, error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return nil, err
@@ -102,9 +102,9 @@ func RawBody(a Answer, plain Rendering, f Facts) (rawjson.Pieces, error) {
 	return n.raw(a, plain, nil, f)
 }
 
-// ProbedBody is RawBody with the template's own text before the answer, which whole shows. It returns an error if the
-// template changes the prompt for an answer that has begun.
-func ProbedBody(a Answer, plain, whole Rendering, f Facts) (rawjson.Pieces, error) {
+// ProbedBody is RawBody with the template's own text before the response, which whole shows. It returns an error if the
+// template changes the prompt for a response that has begun.
+func ProbedBody(a Response, plain, whole Rendering, f Facts) (rawjson.Pieces, error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func ProbedBody(a Answer, plain, whole Rendering, f Facts) (rawjson.Pieces, erro
 	return n.raw(a, plain, before, f)
 }
 
-func nativeOf(a Answer, f Facts) (*native, error) {
+func nativeOf(a Response, f Facts) (*native, error) {
 	object, err := firstObject(a.Body)
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func nativeOf(a Answer, f Facts) (*native, error) {
 
 // raw writes the request, with an escaped text between the prompt and the client's text. Raw mode still applies the model's own
 // options, such as stop sequences. It also parses thinking, unless that is turned off.
-func (n *native) raw(a Answer, plain Rendering, between []byte, f Facts) (rawjson.Pieces, error) {
+func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawjson.Pieces, error) {
 	images := n.images()
 	if plain.Images != len(images) {
 		return nil, fmt.Errorf("resume from the rendered prompt: it has %d of %d images", plain.Images, len(images))

@@ -22,9 +22,9 @@ type request struct {
 	path       string
 	native     *native
 	tools      bool   // the model may call tools
-	format     bool   // the answer follows a grammar
+	format     bool   // the response follows a grammar
 	schema     []byte // of that grammar; nil if it is no JSON schema
-	choices    int    // how many answers the client wants at once
+	choices    int    // how many responses the client wants at once
 	appendable bool   // PrefillBody can add text at the end of the prompt
 }
 
@@ -128,7 +128,7 @@ func (r *request) firstPrompt() rawjson.Value {
 	return r.Get("prompt")
 }
 
-// continued tells whether the engine takes a last message of the assistant for the beginning of its answer.
+// continued tells whether the engine takes a last message of the assistant for the beginning of its response.
 func (r *request) continued(f Facts) bool {
 	return f.Continues == cluster.ByPrefill || f.renders() || r.Get("continue_final_message").IsTrue()
 }
@@ -142,7 +142,7 @@ func lastOf(list rawjson.Value) (last rawjson.Value) {
 
 func fromAssistant(list rawjson.Value) bool { return lastOf(list).Get("role").Inside().Is("assistant") }
 
-// limit returns how many tokens the answer may have, -1 for no limit. Ollama ignores a limit of 0.
+// limit returns how many tokens the response may have, -1 for no limit. Ollama ignores a limit of 0.
 func (r *request) limit(f Facts) int {
 	if f.renders() {
 		limit, given := r.numPredict()
@@ -171,7 +171,7 @@ func (r *request) numPredict() (limit int, given bool) {
 	return count(value), isNumber(value)
 }
 
-// ollamaLimit returns the name of the setting by which an Ollama limits an answer.
+// ollamaLimit returns the name of the setting by which an Ollama limits a response.
 func (r *request) ollamaLimit() string {
 	switch r.path {
 	case dialect.ChatRoute, dialect.GenerateRoute:
@@ -182,7 +182,7 @@ func (r *request) ollamaLimit() string {
 	return "max_tokens"
 }
 
-// limits returns the names of the fields that limit an answer. The first one that is set counts.
+// limits returns the names of the fields that limit a response. The first one that is set counts.
 func (r *request) limits() []string {
 	if r.path == dialect.ResponsesRoute {
 		return []string{"n_predict", "max_output_tokens"}

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// NeedsSeed tells whether an answer may have to be repeated and would come out different, because the engine samples and the
+// NeedsSeed tells whether a response may have to be repeated and would come out different, because the engine samples and the
 // request has no seed. It is false for routes without a seed. Every prompt passes here, so it decodes nothing.
 func NeedsSeed(path string, body []byte, f Facts) bool {
 	if path = canonical(path); path == dialect.MessagesRoute || path == dialect.ResponsesRoute {
@@ -29,7 +29,7 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 	}
 	if !f.renders() {
 		r.readOther(f)
-		// The model of a chat may think. After thinking, the whole answer must be repeated.
+		// The model of a chat may think. After thinking, the whole response must be repeated.
 		return r.path == dialect.ChatCompletionsRoute || r.tools || r.format || f.Thinks || !r.appendable
 	}
 	if messages := r.Get("messages"); !messages.IsNull() && !messages.IsArray() {
@@ -77,7 +77,7 @@ func (r *request) forbidsThinking() bool {
 	return r.path != dialect.CompletionsRoute && effort.Inside().Is("none")
 }
 
-// hasFormat tells whether an Ollama's answer follows a grammar.
+// hasFormat tells whether an Ollama's response follows a grammar.
 func (r *request) hasFormat() bool {
 	kind := r.Get("response_format").Get("type")
 	return bound(r.Get("format")) || kind.IsString() && !kind.Inside().Is("text")

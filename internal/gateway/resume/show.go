@@ -12,11 +12,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// ReadShow reads an Ollama's answer of /api/show. If verbose is true, the answer lacks the model's vocabulary, and must be
+// ReadShow reads an Ollama's response of /api/show. If verbose is true, the response lacks the model's vocabulary, and must be
 // requested again with "verbose": true. That can take megabytes.
-func ReadShow(answer []byte) (f Facts, verbose bool, err error) {
-	show := gjson.ParseBytes(answer)
-	if !gjson.ValidBytes(answer) || !show.Get("model_info").IsObject() {
+func ReadShow(response []byte) (f Facts, verbose bool, err error) {
+	show := gjson.ParseBytes(response)
+	if !gjson.ValidBytes(response) || !show.Get("model_info").IsObject() {
 		return Facts{}, false, errors.New("read model details: not a valid /api/show response")
 	}
 	commands := commandsOf(show.Get("modelfile").Str)

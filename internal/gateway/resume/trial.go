@@ -21,7 +21,7 @@ const (
 // Trial returns a request for /api/chat that shows whether an Ollama's template leaves a last message of the assistant open. It renders
 // a short conversation that ends as the client's does, with the sentinel for the text. The client's own conversation would not do:
 // two of the routes cannot render, and a newer Ollama converts requests that this program's converters refuse.
-func Trial(a Answer, f Facts) (rawjson.Pieces, error) {
+func Trial(a Response, f Facts) (rawjson.Pieces, error) {
 	r, err := read(a.Path, a.Body, f)
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ type Seam struct {
 }
 
 // ReadTrial returns the Seam that the rendering of a Trial shows, or an error if the template ends the message.
-func ReadTrial(a Answer, trial Rendering) (Seam, error) {
+func ReadTrial(a Response, trial Rendering) (Seam, error) {
 	_, after, found := strings.Cut(trial.Text.String(), sentinel)
 	if !found || strings.TrimSpace(after) != "" {
 		return Seam{}, errors.New("continue the assistant message: the template closes it")

@@ -20,7 +20,7 @@ func TestTheSeamHasWhiteSpaceOnce(t *testing.T) {
 		{"the template adds a line break", "a", "\n", "b", "a\nb"},
 		{"the client has that line break", "a\n", "\n", "b", "a\nb"},
 	} {
-		seam, err := ReadTrial(Answer{Text: tc.text}, rendered("[assistant]"+sentinel+tc.rendered, 0))
+		seam, err := ReadTrial(Response{Text: tc.text}, rendered("[assistant]"+sentinel+tc.rendered, 0))
 		got := tc.text
 		for piece := range strings.SplitSeq(tc.rest, "|") {
 			got += dialect.Unescape(seam.Join(rawjson.Quote(piece).Inside()))
@@ -30,7 +30,7 @@ func TestTheSeamHasWhiteSpaceOnce(t *testing.T) {
 		}
 	}
 	for _, closed := range []string{sentinel + "[end]", sentinel + "\n[assistant]", "[assistant]", sentinel + sentinel} {
-		if _, err := ReadTrial(Answer{Text: "a"}, rendered(closed, 0)); err == nil {
+		if _, err := ReadTrial(Response{Text: "a"}, rendered(closed, 0)); err == nil {
 			t.Errorf("%q counts as open", closed)
 		}
 	}
@@ -38,7 +38,7 @@ func TestTheSeamHasWhiteSpaceOnce(t *testing.T) {
 
 func TestATrialLoadsTheModelAsTheRequestDoes(t *testing.T) {
 	t.Parallel()
-	a := Answer{Path: "/api/chat", Body: []byte(`{"model":"alias","options":{"num_ctx":9},` + hello + `}`), Model: "m", Text: "a"}
+	a := Response{Path: "/api/chat", Body: []byte(`{"model":"alias","options":{"num_ctx":9},` + hello + `}`), Model: "m", Text: "a"}
 	body, err := Trial(a, plain)
 	if got := gjson.GetBytes(body.Bytes(), "[model,options.num_ctx,_debug_render_only]").Raw; err != nil || got != `["m",9,true]` {
 		t.Errorf("%s, %v", body.Bytes(), err)
@@ -54,7 +54,7 @@ func TestAPrefillForAnOllamaHasWhatIsLeftOfTheLimit(t *testing.T) {
 		{"/v1/messages", hello + `,"max_tokens":9`, "max_tokens"},
 		{"/v1/responses", `"input":[{"type":"only a newer Ollama knows it"}],"max_output_tokens":9`, "max_output_tokens"},
 	} {
-		a, facts := Answer{Path: tc.path, Body: []byte("{" + tc.body + "," + tool + "}"), Text: "a", Pieces: 2}, plain
+		a, facts := Response{Path: tc.path, Body: []byte("{" + tc.body + "," + tool + "}"), Text: "a", Pieces: 2}, plain
 		if facts.NumPredict = 9; strings.Contains(tc.body, "9") {
 			facts.NumPredict = 50
 		}
@@ -78,7 +78,7 @@ func TestOnlyASchemaThatCanBeCheckedIsContinued(t *testing.T) {
 		`{"type":"string","pattern":"(?=a)"}`:                       Replay,
 		`{"enum":[0` + strings.Repeat(",0", maxSchemaValues) + `]}`: Replay,
 	} {
-		a := Answer{Path: "/api/chat", Body: []byte("{" + hello + `,"format":` + schema + "}"), Text: "{", Pieces: 1}
+		a := Response{Path: "/api/chat", Body: []byte("{" + hello + `,"format":` + schema + "}"), Text: "{", Pieces: 1}
 		if got, _ := Decide(a, plain); got != want {
 			t.Errorf("%.80s: %s", schema, got)
 		}

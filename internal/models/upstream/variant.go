@@ -28,7 +28,7 @@ func (r *Remote) ManifestOf(ctx context.Context, digest string) ([]byte, error) 
 	data, err := r.Manifest(ctx)
 	if list, is := manifest.ParseList(data); is && list.Has(digest) {
 		return r.Variant(ctx, digest)
-	} else if is { // an Ollama that knows no lists may have got another answer
+	} else if is { // an Ollama that knows no lists may have got another response
 		data, err = r.manifest(ctx, manifest.MediaType)
 	}
 	if err != nil {

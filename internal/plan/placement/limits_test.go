@@ -123,7 +123,7 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 	if plan := placement.Plan(placement.Config{RepairAfter: 10 * time.Minute}, in); len(plan) > 0 {
 		t.Errorf("%v", summary(plan))
 	}
-	// Choose does not wait for the unreachable node, because a user waits for the answer.
+	// Choose does not wait for the unreachable node, because a user waits for the response.
 	if got, _, err := placement.Choose(placement.Config{}, placement.Input{View: in.View}, want(1), gb, nil); err != nil || !slices.Equal(got, []cluster.NodeID{"b"}) {
 		t.Errorf("chosen %v: %v", got, err)
 	}

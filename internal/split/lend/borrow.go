@@ -59,13 +59,13 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	if err != nil {
 		return nil, err
 	}
-	answers := bufio.NewScanner(control)
+	responses := bufio.NewScanner(control)
 	stop := context.AfterFunc(ctx, func() { control.Close() })
-	layers, err := next(answers)
+	layers, err := next(responses)
 	if err == nil && !fitsRequest(layers, asked) {
 		err = errors.New("it assigned different layers to its devices than were requested")
 	}
-	if cause := answers.Err(); cause != nil { // such as a refusal, because this node is no member
+	if cause := responses.Err(); cause != nil { // such as a refusal, because this node is no member
 		err = cause
 	}
 	if !stop() {
@@ -85,8 +85,8 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	l.Lost = l.ctx.Done()
 	context.AfterFunc(l.ctx, func() { control.Close(); local.Close() })
 	l.work.Go(func() {
-		_, err := next(answers)
-		for ; err == nil; _, err = next(answers) { // the server computes
+		_, err := next(responses)
+		for ; err == nil; _, err = next(responses) { // the server computes
 			l.count(0, 0)
 		}
 		l.end(err)
@@ -134,13 +134,13 @@ func open(ctx context.Context, mesh Mesh, lender cluster.NodeID, r request) (net
 	return conn, nil
 }
 
-// next reads an answer of the lender. The error is nil if the loan begins, or goes on.
-func next(answers *bufio.Scanner) (layers []int, err error) {
-	if !answers.Scan() {
-		return nil, disconnected(answers.Err())
+// next reads a response of the lender. The error is nil if the loan begins, or goes on.
+func next(responses *bufio.Scanner) (layers []int, err error) {
+	if !responses.Scan() {
+		return nil, disconnected(responses.Err())
 	}
 	var f reply
-	if err := json.Unmarshal(answers.Bytes(), &f); err != nil {
+	if err := json.Unmarshal(responses.Bytes(), &f); err != nil {
 		return nil, fmt.Errorf("read the worker node's response: %w", err)
 	}
 	return f.Layers, f.Err()

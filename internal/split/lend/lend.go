@@ -209,7 +209,7 @@ func (l *Lender) serve(ctx context.Context, conn net.Conn) {
 	}
 	if err := l.lend(ctx, head, r, conn); err != nil {
 		l.deps.Log.Info("refused to lend memory", "group", r.Group, "to", head, "why", err)
-		_ = answer(conn, err) // a borrower that has left does not need it
+		_ = response(conn, err) // a borrower that has left does not need it
 	}
 }
 
@@ -238,7 +238,7 @@ func (l *Lender) lend(ctx context.Context, head cluster.NodeID, r request, conn 
 			layers = append(layers, s.layers)
 		}
 	}
-	if err := answer(conn, nil, layers...); err != nil {
+	if err := response(conn, nil, layers...); err != nil {
 		return err
 	}
 	l.deps.Log.Info("lending memory to a split model", "group", r.Group, "to", head, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
@@ -250,11 +250,11 @@ func (l *Lender) lend(ctx context.Context, head cluster.NodeID, r request, conn 
 		case <-ctx.Done():
 			why = context.Cause(ctx)
 		case <-loan.computes:
-			_ = answer(conn, nil) // the loan ends if the borrower is gone
+			_ = response(conn, nil) // the loan ends if the borrower is gone
 		}
 	}
 	l.deps.Log.Info("stopped lending memory", "group", r.Group, "to", head, "why", why)
-	_ = answer(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
+	_ = response(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
 	return nil
 }
 
@@ -274,8 +274,8 @@ func renewed(conn net.Conn) error {
 	}
 }
 
-// answer writes nil for a loan that begins or whose server computes, or the reason why there is none any more.
-func answer(conn net.Conn, err error, layers ...int) error {
+// response writes nil for a loan that begins or whose server computes, or the reason why there is none any more.
+func response(conn net.Conn, err error, layers ...int) error {
 	if errors.Is(err, context.Canceled) {
 		err = peercall.ErrStopping
 	}

@@ -71,13 +71,13 @@ func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.Nod
 	machines := p.machines(ctx, had, without)
 	p.deps.Meter.Fill(ctx, p.deps.View(), machines)
 	window := cmp.Or(layout.Context, p.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext)
-	answers := max(1, p.engineNumber("OLLAMA_NUM_PARALLEL"))
-	in := split.Input{Model: m.Name, Layout: layout, Context: window * answers, Head: p.deps.Self, Machines: machines}
+	responses := max(1, p.engineNumber("OLLAMA_NUM_PARALLEL"))
+	in := split.Input{Model: m.Name, Layout: layout, Context: window * responses, Head: p.deps.Self, Machines: machines}
 	if err := m.Footprint.CannotSpread(m.Name); err != nil && !p.deps.Patched() {
 		in.Unreadable = err
 	}
 	plan, err := split.Choose(in)
-	plan.Context = window // of each answer
+	plan.Context = window // of each response
 	if err != nil && !errors.Is(err, split.ErrSlow) {
 		return plan, err
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// translation writes the Events of an engine's answer in the client's form.
+// translation writes the Events of an engine's response in the client's form.
 type translation struct {
 	asked    Asked
 	from, to *Tracker
@@ -14,12 +14,12 @@ type translation struct {
 	folded   *Tracker // reads them for fold
 
 	wholeBody bool   // the engine has sent one body
-	opened    bool   // the client's answer has begun
+	opened    bool   // the client's response has begun
 	ended     bool   // it has its end, or its error
 	fault     *fault // the error
 
 	calls  callQueue
-	reason string // why the answer ends, in the engine's word
+	reason string // why the response ends, in the engine's word
 	stop   []byte // the stop sequence, escaped
 	usage  Usage
 	pieces int // about how many tokens have come
@@ -69,13 +69,13 @@ func (t *translation) take(ev Event, data []byte) {
 func (t *translation) check(ev Event, data []byte) *fault {
 	switch {
 	case ev.Garbage:
-		return invalidAnswer(data)
+		return invalidResponse(data)
 	case ev.Failed && ev.Message == "" && !SaysError(data), isAbort(ev.Reason):
-		return badAnswer("the engine aborted the response: see its log")
+		return badResponse("the engine aborted the response: see its log")
 	case ev.Failed:
 		return readFault(0, data)
 	case ev.Done && !t.opened && !t.from.begun:
-		return badAnswer("the engine ended its stream without a response")
+		return badResponse("the engine ended its stream without a response")
 	case ev.Foreign != nil:
 		return untranslatable("the engine's response contains %.80q, which this API format cannot represent: use the engine's own API", ev.Foreign)
 	case len(ev.Calls) > 0 && t.asked.Form == Completions:
@@ -83,12 +83,12 @@ func (t *translation) check(ev Event, data []byte) *fault {
 	case t.kept+len(t.out) > maxKept:
 		return tooLarge()
 	case t.to.parts > maxParts:
-		return badAnswer("the engine switched between thinking, text and tool calls more than %d times", maxParts)
+		return badResponse("the engine switched between thinking, text and tool calls more than %d times", maxParts)
 	}
 	return nil
 }
 
-// write writes what an Event adds to the answer.
+// write writes what an Event adds to the response.
 func (t *translation) write(ev Event) *fault {
 	if len(ev.Refusal) > 0 {
 		ev.Text = append(bytes.Clone(ev.Text), ev.Refusal...)
@@ -107,7 +107,7 @@ func (t *translation) write(ev Event) *fault {
 	if t.asked.Form.lines() {
 		said.CreatedAt = timestamp()
 	}
-	if t.fold != nil || t.asked.Form == Responses { // its last record repeats the whole answer
+	if t.fold != nil || t.asked.Form == Responses { // its last record repeats the whole response
 		t.kept += len(said.Text) + len(said.Thinking) + len(said.Logprobs)
 	}
 	if len(said.Text)+len(said.Thinking) > 0 {
@@ -126,7 +126,7 @@ func (t *translation) write(ev Event) *fault {
 
 func (t *translation) writeCall(c callPiece) { t.out = t.to.appendCall(t.out, c) }
 
-// count notes what an Event tells about the answer's end and cost. Engines spread that over several records.
+// count notes what an Event tells about the response's end and cost. Engines spread that over several records.
 func (t *translation) count(ev Event) {
 	if n := max(ev.Tokens(), min(len(ev.Calls), 1)); n > 0 {
 		if t.pieces == 0 {
@@ -174,10 +174,10 @@ func (t *translation) end() *fault {
 	return nil
 }
 
-// filtered is the reason of an answer that a filter has ended.
+// filtered is the reason of a response that a filter has ended.
 const filtered = "content_filter"
 
-// OllamaReason returns why an answer ended, in Ollama's word.
+// OllamaReason returns why a response ended, in Ollama's word.
 func OllamaReason(reason string) string {
 	switch reason {
 	case "length", "max_tokens", "incomplete", "max_output_tokens", "model_length", "model_context_window_exceeded":
@@ -205,7 +205,7 @@ func (t *translation) addDurations(end *End) {
 
 func timestamp() []byte { return time.Now().UTC().AppendFormat(nil, time.RFC3339Nano) }
 
-// fail ends the answer with an error.
+// fail ends the response with an error.
 func (t *translation) fail(f *fault) {
 	t.fault, t.ended = f, true
 	t.out = t.to.AppendError(t.out, f.status, f.message)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// answer is what a client reads from a stream, with a parser that has nothing in common with ours.
-type answer struct {
+// wholeResponse is what a client reads from a stream, with a parser that has nothing in common with ours.
+type wholeResponse struct {
 	Text, Thinking string
 	Calls          string // names and arguments
 	Reason         string
@@ -18,8 +18,8 @@ type answer struct {
 }
 
 // read reads a stream as a client does and fails the test if it is not whole and in order. The
-// ids are those of the answer, to which all records must belong.
-func read(t *testing.T, f Form, stream []byte) (a answer, ids map[string]bool) {
+// ids are those of the response, to which all records must belong.
+func read(t *testing.T, f Form, stream []byte) (a wholeResponse, ids map[string]bool) {
 	t.Helper()
 	r := &reader{t: t, form: f, ids: map[string]bool{}, sequence: -1, items: map[string]*strings.Builder{}, done: map[string]bool{}}
 	for len(stream) > 0 {
@@ -62,11 +62,11 @@ func read(t *testing.T, f Form, stream []byte) (a answer, ids map[string]bool) {
 	if !r.terminal {
 		t.Fatal("no terminal record")
 	}
-	return r.answer, r.ids
+	return r.wholeResponse, r.ids
 }
 
 type reader struct {
-	answer
+	wholeResponse
 	t        *testing.T
 	form     Form
 	event    string

@@ -16,11 +16,11 @@ import (
 	"github.com/ollama/ollama/openai"
 )
 
-// meaning is what a client understands of an answer. Ollama's types decode it, so no code of this package takes part.
+// meaning is what a client understands of a response. Ollama's types decode it, so no code of this package takes part.
 type meaning struct {
 	Text, Thinking string
 	Calls          []meantCall // only those that the client may run
-	Reason         string      // stop or length; "" if the answer has no end
+	Reason         string      // stop or length; "" if the response has no end
 	Prompt, Output int
 	Cached         int
 	Logprobs       []string // the tokens
@@ -63,7 +63,7 @@ func (r reply) as(to Form, stream bool) reply {
 
 func (r reply) through(asked Asked, body io.Reader) reply {
 	resp := r.response(body)
-	if err := asked.Answer(resp, r.form, time.Now()); err != nil {
+	if err := asked.TranslateResponse(resp, r.form, time.Now()); err != nil {
 		return reply{form: asked.Form, err: err}
 	}
 	got, err := io.ReadAll(resp.Body)
@@ -78,7 +78,7 @@ func decodeAs[T any](t testing.TB, data []byte) (v T) {
 	return v
 }
 
-// understanding reads the records of one answer.
+// understanding reads the records of one response.
 type understanding struct {
 	meaning
 	t     testing.TB

@@ -18,9 +18,9 @@ import (
 // maxRecord bounds a line of a stream, and a whole body, in bytes.
 const maxRecord = 64 << 20
 
-// Answer changes the engine's response to the call into that of the client's route. Call it once. After an error, the caller
+// TranslateResponse changes the engine's response to the call into that of the client's route. Call it once. After an error, the caller
 // closes the body.
-func (c *Call) Answer(resp *http.Response) error {
+func (c *Call) TranslateResponse(resp *http.Response) error {
 	resp.Header.Del("Content-Length")
 	if c.streams && resp.StatusCode == http.StatusOK {
 		lines := bufio.NewScanner(resp.Body)

@@ -28,7 +28,7 @@ func marshalled(v any) []byte {
 	return data
 }
 
-// turns returns the records in which an Ollama's runner would give an answer.
+// turns returns the records in which an Ollama's runner would give a response.
 func (m meaning) turns(stream bool) (all []api.ChatResponse) {
 	whole := api.Message{Content: m.Text, Thinking: m.Thinking}
 	for i, c := range m.Calls {
@@ -60,7 +60,7 @@ func (m meaning) turns(stream bool) (all []api.ChatResponse) {
 	return all
 }
 
-// fromOllama writes an answer with Ollama's own converters.
+// fromOllama writes a response with Ollama's own converters.
 func (m meaning) fromOllama(f Form, stream bool) reply {
 	r := reply{form: f, stream: stream}
 	write := func(event string, v any) {
@@ -130,7 +130,7 @@ var twoCalls = []meantCall{
 	{"call_b", "get_time", map[string]any{}},
 }
 
-var kindsOfAnswers = map[string]meaning{
+var kindsOfResponses = map[string]meaning{
 	"plain":    {Text: "Grüße, \"world\" 🦙\n<b>", Reason: "stop", Prompt: 7, Output: 5},
 	"length":   {Text: "One two", Reason: "length", Prompt: 7, Output: 2},
 	"tools":    {Calls: twoCalls, Reason: "stop", Prompt: 70, Output: 20},
@@ -185,7 +185,7 @@ func eachClient(t *testing.T, name string, test func(t *testing.T, to Form, stre
 
 func TestEveryClientUnderstandsEveryEngine(t *testing.T) {
 	t.Parallel()
-	for kind, want := range kindsOfAnswers {
+	for kind, want := range kindsOfResponses {
 		for _, from := range everyForm {
 			if from == Completions && (kind == "tools" || kind == "thinking") || from == Responses && kind == "length" {
 				continue // Ollama cannot say that in this form
@@ -212,7 +212,7 @@ func realReplies(t testing.TB) map[string]reply {
 	return all
 }
 
-func TestAnswersOfRealEnginesKeepTheirMeaning(t *testing.T) {
+func TestResponsesOfRealEnginesKeepTheirMeaning(t *testing.T) {
 	t.Parallel()
 	for name, engine := range realReplies(t) {
 		want := engine.understood(t)
@@ -254,7 +254,7 @@ func randomMeaning(random *rand.Rand) meaning {
 	return m
 }
 
-// inRandomChunks writes an answer as chunks of any size. The pieces of its calls are mixed.
+// inRandomChunks writes a response as chunks of any size. The pieces of its calls are mixed.
 func (m meaning) inRandomChunks(random *rand.Rand) reply {
 	var deltas []string
 	pieces := func(s string) [][]rune { return slices.Collect(slices.Chunk([]rune(s), 1+random.IntN(5))) }
@@ -308,12 +308,12 @@ func TestTranslationThereAndBackKeepsTheMeaning(t *testing.T) {
 	}
 }
 
-// FuzzAnswersOfEngines feeds anything as an engine's answer. The client must get whole records of JSON, and at most one end or error.
-func FuzzAnswersOfEngines(f *testing.F) {
+// FuzzResponsesOfEngines feeds anything as an engine's response. The client must get whole records of JSON, and at most one end or error.
+func FuzzResponsesOfEngines(f *testing.F) {
 	for _, from := range everyForm {
 		for i, kind := range []string{"tools", "thinking", "error"} {
 			for _, stream := range []bool{true, false} {
-				f.Add(uint8(from), uint8(i+int(from)), stream, true, kindsOfAnswers[kind].fromOllama(from, stream).body)
+				f.Add(uint8(from), uint8(i+int(from)), stream, true, kindsOfResponses[kind].fromOllama(from, stream).body)
 			}
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// errSpoilt says that a fault has ended the answer.
+// errSpoilt says that a fault has ended the response.
 var errSpoilt = errors.New("spoilt by a fault")
 
-// answer is the way out of one request. All faults but FaultRefuse happen here.
-type answer struct {
+// response is the way out of one request. All faults but FaultRefuse happen here.
+type response struct {
 	s      *Server
 	w      http.ResponseWriter
 	r      *http.Request
@@ -22,8 +22,8 @@ type answer struct {
 	sent   int // records so far
 }
 
-func (s *Server) newAnswer(w http.ResponseWriter, r *http.Request, infers bool) *answer {
-	a := &answer{s: s, w: w, r: r, infers: infers, form: chatForm}
+func (s *Server) newResponse(w http.ResponseWriter, r *http.Request, infers bool) *response {
+	a := &response{s: s, w: w, r: r, infers: infers, form: chatForm}
 	if strings.HasPrefix(r.URL.Path, "/v1/") {
 		a.form = form{v1: true, problem: openaiProblem}
 	}
@@ -31,7 +31,7 @@ func (s *Server) newAnswer(w http.ResponseWriter, r *http.Request, infers bool) 
 }
 
 // decode reads the request's body, or answers that it cannot.
-func (a *answer) decode(v any) bool {
+func (a *response) decode(v any) bool {
 	err := json.NewDecoder(a.r.Body).Decode(v)
 	if err != nil {
 		a.fail(http.StatusBadRequest, err.Error())
@@ -40,14 +40,14 @@ func (a *answer) decode(v any) bool {
 }
 
 // fail answers with an error in the words of the request's API.
-func (a *answer) fail(status int, text string) {
+func (a *response) fail(status int, text string) {
 	a.send(status, a.form.problem(status, text))
 }
 
 // json answers with v.
-func (a *answer) json(v any) { a.send(http.StatusOK, v) }
+func (a *response) json(v any) { a.send(http.StatusOK, v) }
 
-func (a *answer) send(status int, v any) {
+func (a *response) send(status int, v any) {
 	if a.form.v1 {
 		writeBody(a.w, status, "application/json", append(marshal(v), '\n'))
 		return
@@ -56,7 +56,7 @@ func (a *answer) send(status int, v any) {
 }
 
 // record sends one record of a stream at once.
-func (a *answer) record(b []byte) error {
+func (a *response) record(b []byte) error {
 	if err := a.gate(); err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (a *answer) record(b []byte) error {
 	return a.write(b)
 }
 
-func (a *answer) write(b []byte) error {
+func (a *response) write(b []byte) error {
 	if _, err := a.w.Write(b); err != nil {
 		return err
 	}
@@ -77,8 +77,8 @@ func (a *answer) write(b []byte) error {
 	return nil
 }
 
-// whole sends an answer that is not streamed. A fault that is due after some records breaks it in its middle.
-func (a *answer) whole(v any) error {
+// whole sends a response that is not streamed. A fault that is due after some records breaks it in its middle.
+func (a *response) whole(v any) error {
 	if err := a.gate(); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (a *answer) whole(v any) error {
 }
 
 // sleep waits for the time that something takes, and returns an error if the client leaves.
-func (a *answer) sleep(d time.Duration) error {
+func (a *response) sleep(d time.Duration) error {
 	if d <= 0 {
 		return a.r.Context().Err()
 	}

@@ -255,7 +255,7 @@ func TestEachRecordLeavesWhenItHasCome(t *testing.T) {
 				`{"tool_calls":[{"function":{"arguments":"\"at_7\":1}"}}]}`), finishChunk("tool_calls"), usageChunk)
 			began := time.Now()
 			resp := reply{form: ChatCompletions, stream: true}.response(&slowEngine{records})
-			if err := (Asked{Form: to, Stream: true}).Answer(resp, ChatCompletions, began); err != nil {
+			if err := (Asked{Form: to, Stream: true}).TranslateResponse(resp, ChatCompletions, began); err != nil {
 				t.Fatal(err)
 			}
 			want := map[string]int{"at_1": 1, "at_2": 2, "at_3": 3, "at_4": 4, "at_5": 5, "at_7": 7}

@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// answerStream is the body of a translated stream. It reads from the engine only when it has nothing left to return.
-type answerStream struct {
+// responseStream is the body of a translated stream. It reads from the engine only when it has nothing left to return.
+type responseStream struct {
 	io.Closer
 	t       *translation
 	records *bufio.Scanner
@@ -16,8 +16,8 @@ type answerStream struct {
 	err     error // to return behind t.out
 }
 
-func newAnswerStream(t *translation, in io.Reader, body io.Closer) *answerStream {
-	s := &answerStream{Closer: body, t: t, records: bufio.NewScanner(in)}
+func newResponseStream(t *translation, in io.Reader, body io.Closer) *responseStream {
+	s := &responseStream{Closer: body, t: t, records: bufio.NewScanner(in)}
 	s.records.Buffer(nil, maxEngineRecord)
 	s.records.Split(func(data []byte, ended bool) (int, []byte, error) {
 		n := t.from.form.Split(data)
@@ -35,11 +35,11 @@ func newAnswerStream(t *translation, in io.Reader, body io.Closer) *answerStream
 // Untranslatable tells whether a translated stream has ended with an error because of what the model wrote, such as a tool call with
 // invalid arguments. The engine has not failed, and another one would likely write the same.
 func Untranslatable(body io.Reader) bool {
-	s, translated := body.(*answerStream)
+	s, translated := body.(*responseStream)
 	return translated && s.t.fault != nil && s.t.fault.final
 }
 
-func (s *answerStream) Read(p []byte) (int, error) {
+func (s *responseStream) Read(p []byte) (int, error) {
 	if s.read == len(s.t.out) {
 		s.read, s.t.out = 0, s.t.out[:0]
 		if s.t.ended && s.t.fault == nil && s.err == nil {
@@ -58,7 +58,7 @@ func (s *answerStream) Read(p []byte) (int, error) {
 }
 
 // fill translates records until the client has something to read, or the stream is over.
-func (s *answerStream) fill() {
+func (s *responseStream) fill() {
 	for len(s.t.out) == 0 && s.err == nil && !s.t.ended {
 		if !s.records.Scan() {
 			s.over(s.records.Err())
@@ -68,7 +68,7 @@ func (s *answerStream) fill() {
 	}
 }
 
-func (s *answerStream) translate(rec []byte) {
+func (s *responseStream) translate(rec []byte) {
 	t := s.t
 	e := t.from.form.unframe(rec)
 	if rec[0] == ':' && !e.some || string(e.event) == "ping" { // the gateway sends keep-alives that suit the client
@@ -87,11 +87,11 @@ func (s *answerStream) translate(rec []byte) {
 	t.take(ev, rec)
 }
 
-// over handles the end of the engine's body. An engine that has told why the answer ends need not send a last record.
-func (s *answerStream) over(err error) {
+// over handles the end of the engine's body. An engine that has told why the response ends need not send a last record.
+func (s *responseStream) over(err error) {
 	switch {
 	case errors.Is(err, bufio.ErrTooLong):
-		s.t.fail(badAnswer("the engine sent a stream chunk of more than %d bytes", maxEngineRecord))
+		s.t.fail(badResponse("the engine sent a stream chunk of more than %d bytes", maxEngineRecord))
 	case s.t.reason != "":
 		s.t.take(Event{Done: true}, nil)
 	}

@@ -33,7 +33,7 @@ type pendingCall struct {
 
 // callPiece is a part of a call for the client. Only one call is open at a time.
 type callPiece struct {
-	number              int    // counts the answer's calls from 0
+	number              int    // counts the response's calls from 0
 	id, name, namespace []byte // escaped
 	begins              bool
 	arguments           []byte // the next piece, escaped
@@ -146,7 +146,7 @@ func (q *callQueue) release(movedOn bool, write func(callPiece)) {
 	}
 }
 
-// finish writes the remaining calls. If the answer was cut short, it leaves out a call that is not whole, and all behind it.
+// finish writes the remaining calls. If the response was cut short, it leaves out a call that is not whole, and all behind it.
 func (q *callQueue) finish(cut bool, write func(callPiece)) *fault {
 	for _, c := range q.calls[:q.next] {
 		if c.invalid {
@@ -190,7 +190,7 @@ func (q *callQueue) piece(object []byte) callPiece {
 	return p
 }
 
-// clientID returns the id of the current call. Clients need one that no other call of the answer has.
+// clientID returns the id of the current call. Clients need one that no other call of the response has.
 func (q *callQueue) clientID(c *pendingCall) []byte {
 	taken := func(other *pendingCall) bool { return bytes.Equal(other.told, c.id) }
 	if c.told == nil {

@@ -18,22 +18,22 @@ type fault struct {
 	final   bool // the engine works, but its model has written something that the client cannot get
 }
 
-func badAnswer(format string, args ...any) *fault {
+func badResponse(format string, args ...any) *fault {
 	return &fault{status: http.StatusBadGateway, message: fmt.Sprintf(format, args...)}
 }
 
 func untranslatable(format string, args ...any) *fault {
-	f := badAnswer(format, args...)
+	f := badResponse(format, args...)
 	f.final = true
 	return f
 }
 
 func tooLarge() *fault {
-	return badAnswer("the engine sent a response of more than %d bytes: limit its length", maxKept)
+	return badResponse("the engine sent a response of more than %d bytes: limit its length", maxKept)
 }
 
-func invalidAnswer(data []byte) *fault {
-	return badAnswer("the engine sent a response that is not valid in its API format: %.200q", bytes.TrimSpace(data))
+func invalidResponse(data []byte) *fault {
+	return badResponse("the engine sent a response that is not valid in its API format: %.200q", bytes.TrimSpace(data))
 }
 
 // Reword returns an engine's error in this dialect. If the status is none of an error, the error's own code replaces it, or 502.

@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// The limits of an answer that is translated, in bytes.
+// The limits of a response that is translated, in bytes.
 const (
 	maxEngineRecord = 4 << 20  // one record of a stream
 	maxKept         = 64 << 20 // a whole body, or all that the translation of a stream must keep
@@ -24,14 +24,14 @@ const (
 // MaxErrorBody is how many bytes of an engine's error are read.
 const MaxErrorBody = 64 << 10
 
-// Answer turns an engine's response into the one that an engine of the client's form would have sent. It changes the status, the
+// TranslateResponse turns an engine's response into the one that an engine of the client's form would have sent. It changes the status, the
 // body and the headers that describe the body. The engine may stream although the client does not, and the other way round. sent
 // is when the request left.
 //
 // Answer waits for the first record, so that an error in its place gets a status. It returns an error only if the body broke off
 // before that. A stream that breaks later stays broken: it gets no end, and Read returns the engine's read error. The caller
 // closes resp.Body in every case.
-func (a Asked) Answer(resp *http.Response, engine Form, sent time.Time) error {
+func (a Asked) TranslateResponse(resp *http.Response, engine Form, sent time.Time) error {
 	if resp.StatusCode != http.StatusOK {
 		body, err := io.ReadAll(io.LimitReader(resp.Body, MaxErrorBody))
 		if err != nil {
@@ -43,9 +43,9 @@ func (a Asked) Answer(resp *http.Response, engine Form, sent time.Time) error {
 	}
 	t := newTranslation(a, engine, sent)
 	in := bufio.NewReaderSize(resp.Body, 16)
-	var stream *answerStream
+	var stream *responseStream
 	if isStream(engine, resp.Header, in) {
-		stream = newAnswerStream(t, in, resp.Body)
+		stream = newResponseStream(t, in, resp.Body)
 		if stream.fill(); stream.err != nil && len(t.out) == 0 && !t.ended {
 			return brokeOff(stream.err)
 		}
@@ -93,7 +93,7 @@ func brokeOff(err error) error {
 	return err
 }
 
-// readBody translates an answer that is one body.
+// readBody translates a response that is one body.
 func (t *translation) readBody(in io.Reader) error {
 	body, err := bounded.ReadAll(in, maxKept)
 	switch {
@@ -107,7 +107,7 @@ func (t *translation) readBody(in io.Reader) error {
 		t.wholeBody = true
 		t.from.codec.followBody(body, func(ev Event) { t.take(ev, body) })
 		if !t.ended {
-			t.fail(invalidAnswer(body))
+			t.fail(invalidResponse(body))
 		}
 	}
 	return nil

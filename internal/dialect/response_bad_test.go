@@ -66,7 +66,7 @@ func TestHalfACallNeverLooksWhole(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		engine reply
-		error  string // "" if the answer ends at its limit
+		error  string // "" if the response ends at its limit
 	}{
 		{"half", callsOf("tool_calls", halfF), `tool "f"`},
 		{"half, and another call", callsOf("tool_calls", halfF, strings.Replace(wholeF, "0", "1", 1)), `tool "f"`},

@@ -24,7 +24,7 @@ func TestTheOfficialSDKsAccumulateTranslatedStreams(t *testing.T) {
 			wants = append(wants, meaning{Text: m.Text, Calls: m.Calls, Output: m.Output, Error: m.Error})
 		}
 	}
-	for _, m := range kindsOfAnswers {
+	for _, m := range kindsOfResponses {
 		add(m.fromOllama(Chat, true), m)
 	}
 	for _, row := range oddEngines {

@@ -23,7 +23,7 @@ func (r *rig) say(path, body string) (tokens []string, last api.GenerateResponse
 	return tokens, last
 }
 
-func TestARawPromptThatEndsInPartOfAnAnswerIsContinuedWithTheRest(t *testing.T) {
+func TestARawPromptThatEndsInPartOfAResponseIsContinuedWithTheRest(t *testing.T) {
 	r, stop := start(t, Config{Length: 30})
 	defer stop()
 	another, stopAnother := start(t, Config{Length: 30, Slots: 3})
@@ -54,7 +54,7 @@ func TestARawPromptThatEndsInPartOfAnAnswerIsContinuedWithTheRest(t *testing.T) 
 	}
 }
 
-func TestEveryRouteGivesTheSameAnswer(t *testing.T) {
+func TestEveryRouteGivesTheSameResponse(t *testing.T) {
 	const weather = `"type":"function","function":{"name":"weather","parameters":{"type":"object"}}`
 	r, stop := start(t, Config{})
 	defer stop()
@@ -84,7 +84,7 @@ func TestEveryRouteGivesTheSameAnswer(t *testing.T) {
 	}
 }
 
-// lastWords finds the text of an answer: the longest string in it that begins with a space.
+// lastWords finds the text of a response: the longest string in it that begins with a space.
 func lastWords(body string) (text string) {
 	for _, s := range strings.Split(strings.ReplaceAll(body, `\"`, "'"), `"`) {
 		if strings.HasPrefix(s, " ") && len(s) > len(text) {
@@ -94,7 +94,7 @@ func lastWords(body string) (text string) {
 	return text
 }
 
-func TestWhatARequestAsksForShapesTheAnswer(t *testing.T) {
+func TestWhatARequestAsksForShapesTheResponse(t *testing.T) {
 	r, stop := start(t, Config{Sampling: true})
 	defer stop()
 	ask := func(more string) ([]string, api.GenerateResponse) {
