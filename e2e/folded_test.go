@@ -84,7 +84,7 @@ func wholeResponse(t *testing.T, text string) any {
 
 // compareWhole sends requests directly to an engine and through a node. Both answers must have the same status and the same JSON.
 func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []struct{ name, path, model, body string }, stop string) {
-	folded := 0
+	aggregated := 0
 	for i, tc := range requests {
 		t.Run(tc.name, func(t *testing.T) {
 			body := wholeBody(tc.path, tc.model, tc.body, stop)
@@ -109,16 +109,16 @@ func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []s
 				t.Errorf("status %d; it was asked for as a stream: %v: %.200s", status, streamed, sent)
 			}
 			if streamed {
-				folded++
+				aggregated++
 			}
 		})
 	}
-	if folded < len(requests)/2 {
-		t.Errorf("%d of %d answers were folded", folded, len(requests))
+	if aggregated < len(requests)/2 {
+		t.Errorf("%d of %d answers were folded", aggregated, len(requests))
 	}
 }
 
-func TestAFoldedResponseIsTheOneThatAnOllamaGives(t *testing.T) {
+func TestAnAggregatedResponseIsTheOneThatAnOllamaGives(t *testing.T) {
 	t.Parallel()
 	engine := startOllama(t, "noise")
 	createFrom(t, engine, "go", "noise", map[string]any{"template": goTemplate})
@@ -129,7 +129,7 @@ func TestAFoldedResponseIsTheOneThatAnOllamaGives(t *testing.T) {
 	compareWhole(t, rec, engine, node, ollamaRequests, "a")
 }
 
-func TestAFoldedResponseIsTheOneThatALlamaServerGives(t *testing.T) {
+func TestAnAggregatedResponseIsTheOneThatALlamaServerGives(t *testing.T) {
 	t.Parallel()
 	engine := startLlamaServer(t)
 	rec := newRecorder(t, engine)

@@ -58,18 +58,18 @@ func BenchmarkFollow(b *testing.B) {
 	}
 }
 
-func BenchmarkFold(b *testing.B) {
+func BenchmarkAggregator(b *testing.B) {
 	for _, c := range typical(b) {
 		recs := split(b, c.form, c.stream)
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			var body []byte
 			for b.Loop() {
-				tr, fold := NewTracker(c.form, false), NewFold(c.form)
+				tr, aggregate := NewTracker(c.form, false), NewAggregator(c.form)
 				for _, rec := range recs {
-					fold.Add(rec, tr.Follow(rec))
+					aggregate.Add(rec, tr.Follow(rec))
 				}
-				body = fold.AppendBody(body[:0])
+				body = aggregate.AppendBody(body[:0])
 			}
 		})
 	}

@@ -75,25 +75,25 @@ func NewTracker(f Form, usage bool) *Tracker {
 	return t
 }
 
-// NewFold returns an empty Fold.
-func NewFold(f Form) *Fold {
-	var fold *Fold
+// NewAggregator returns an empty Fold.
+func NewAggregator(f Form) *Aggregator {
+	var aggregator *Aggregator
 	switch f {
 	case Generate, Chat:
-		c := &lineFold{}
-		fold, c.folder = &c.Fold, c
+		c := &lineAggregator{}
+		aggregator, c.folder = &c.Aggregator, c
 	case ChatCompletions, Completions:
-		c := &chunkFold{}
-		fold, c.folder = &c.Fold, c
+		c := &chunkAggregator{}
+		aggregator, c.folder = &c.Aggregator, c
 	case Messages:
-		c := &messageFold{}
-		fold, c.folder = &c.Fold, c
+		c := &messageAggregator{}
+		aggregator, c.folder = &c.Aggregator, c
 	default:
-		c := &responseFold{}
-		fold, c.folder = &c.Fold, c
+		c := &responsesAggregator{}
+		aggregator, c.folder = &c.Aggregator, c
 	}
-	fold.form = f
-	return fold
+	aggregator.form = f
+	return aggregator
 }
 
 // frame is what a record has around its JSON.

@@ -19,7 +19,7 @@ func FuzzStreamsLoseNothing(f *testing.F) {
 	f.Fuzz(func(t *testing.T, form uint8, usage bool, stream []byte, cut int) {
 		fm := Form(form % 6)
 		fm.Usage(stream)
-		tr, fold := NewTracker(fm, usage), NewFold(fm)
+		tr, aggregate := NewTracker(fm, usage), NewAggregator(fm)
 		var recs [][]byte
 		var text, thinking []byte
 		for rest := stream; len(rest) > 0; {
@@ -45,17 +45,17 @@ func FuzzStreamsLoseNothing(f *testing.F) {
 			if !ev.Failed {
 				text, thinking = append(text, ev.Text...), append(thinking, ev.Thinking...)
 			}
-			fold.Add(rec, ev)
+			aggregate.Add(rec, ev)
 			if at = i + 1; at >= cut {
 				break
 			}
 		}
-		if body := fold.AppendBody(nil); body != nil {
+		if body := aggregate.AppendBody(nil); body != nil {
 			if !json.Valid(body) {
 				t.Fatalf("folded: %s", body)
 			}
-			if !bytes.Equal(fold.text, text) || !bytes.Equal(fold.thinking, thinking) {
-				t.Fatalf("fold lost something: %q, want %q", fold.text, text)
+			if !bytes.Equal(aggregate.text, text) || !bytes.Equal(aggregate.thinking, thinking) {
+				t.Fatalf("fold lost something: %q, want %q", aggregate.text, text)
 			}
 		}
 		out := tr.AppendText(nil, Event{Text: []byte("a"), Thinking: []byte("b")})

@@ -228,8 +228,8 @@ func TestWholeBodiesHaveTheCountsOfTheirStreams(t *testing.T) {
 
 var varying = regexp.MustCompile(`"(created_at":"[^"]*|id":"call_[^"]*|\w+_duration":\d+)`)
 
-// TestFoldMakesTheBodyThatOllamaGives compares it byte for byte, but for times and ids.
-func TestFoldMakesTheBodyThatOllamaGives(t *testing.T) {
+// TestAggregatorMakesTheBodyThatOllamaGives compares it byte for byte, but for times and ids.
+func TestAggregatorMakesTheBodyThatOllamaGives(t *testing.T) {
 	n := 0
 	for _, c := range captures(t) {
 		if !c.form.lines() {
@@ -240,11 +240,11 @@ func TestFoldMakesTheBodyThatOllamaGives(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		fold, tr := NewFold(c.form), NewTracker(c.form, false)
+		aggregate, tr := NewAggregator(c.form), NewTracker(c.form, false)
 		for _, rec := range split(t, c.form, c.stream) {
-			fold.Add(rec, tr.Follow(rec))
+			aggregate.Add(rec, tr.Follow(rec))
 		}
-		got := varying.ReplaceAll(fold.AppendBody(nil), []byte("_"))
+		got := varying.ReplaceAll(aggregate.AppendBody(nil), []byte("_"))
 		want = varying.ReplaceAll(want, []byte("_"))
 		if c.name == "chat-tool" { // the order of its arguments is drawn
 			got = []byte(strings.Replace(string(got), `"unit":"\u003cC\u003e","city":"Köln"`, `"city":"Köln","unit":"\u003cC\u003e"`, 1))

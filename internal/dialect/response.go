@@ -56,7 +56,7 @@ func (a Asked) TranslateResponse(resp *http.Response, engine Form, sent time.Tim
 	case t.fault != nil && (stream == nil || !a.Stream || !t.opened):
 		SetBody(resp, t.fault.status, a.Form.errors().AppendError(nil, t.fault.status, t.fault.message, ""))
 	case !a.Stream:
-		SetBody(resp, http.StatusOK, t.fold.AppendBody(nil))
+		SetBody(resp, http.StatusOK, t.aggregator.AppendBody(nil))
 	case stream == nil:
 		setStream(resp, a.Form, heldBody{bytes.NewReader(t.out), resp.Body})
 	default:

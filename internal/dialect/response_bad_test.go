@@ -95,14 +95,14 @@ func TestHalfACallNeverLooksWhole(t *testing.T) {
 			if !got.stream {
 				return
 			}
-			gateway, folded := NewTracker(to, false), NewFold(to)
+			gateway, aggregated := NewTracker(to, false), NewAggregator(to)
 			for _, rec := range split(t, to, got.body) {
 				ev := gateway.Follow(rec)
-				if folded.Add(rec, ev); ev.ToolDone {
+				if aggregated.Add(rec, ev); ev.ToolDone {
 					t.Errorf("the gateway takes %s for a whole call", rec)
 				}
 			}
-			if body := folded.AppendBody(nil); to != ChatCompletions && bytes.Contains(body, []byte(`"f"`)) {
+			if body := aggregated.AppendBody(nil); to != ChatCompletions && bytes.Contains(body, []byte(`"f"`)) {
 				t.Errorf("the gateway folds the call into %s", body)
 			}
 		})

@@ -240,9 +240,9 @@ func TestOllamasClientsGetDurationsThatTheSchedulerIgnores(t *testing.T) {
 		if m := decodeAs[api.GenerateResponse](t, whole.body).Metrics; m.PromptEvalDuration <= 0 || m.EvalDuration <= 0 || m.TotalDuration <= 0 {
 			t.Errorf("clients divide by %+v", m)
 		}
-		folded := callsOf("stop").as(Chat, false)
-		if u := Chat.Usage(folded.body); u != (Usage{Prompt: 9, Output: 4}) {
-			t.Errorf("the gateway reads %+v in %s", u, folded.body)
+		aggregated := callsOf("stop").as(Chat, false)
+		if u := Chat.Usage(aggregated.body); u != (Usage{Prompt: 9, Output: 4}) {
+			t.Errorf("the gateway reads %+v in %s", u, aggregated.body)
 		}
 	})
 }

@@ -7,11 +7,11 @@ import (
 
 // translation writes the Events of an engine's response in the client's form.
 type translation struct {
-	asked    Asked
-	from, to *Tracker
-	out      []byte   // records for the client
-	fold     *Fold    // takes the records instead, if the client wants one body
-	folded   *Tracker // reads them for fold
+	asked      Asked
+	from, to   *Tracker
+	out        []byte      // records for the client
+	aggregator *Aggregator // takes the records instead, if the client wants one body
+	aggregated *Tracker    // reads them for fold
 
 	wholeBody bool   // the engine has sent one body
 	opened    bool   // the client's response has begun
@@ -33,8 +33,8 @@ func newTranslation(a Asked, engine Form, sent time.Time) *translation {
 	t.to.author = true
 	t.calls = callQueue{names: a.Tools, inPieces: a.Stream && !a.Form.lines()}
 	if !a.Stream {
-		t.fold, t.folded = NewFold(a.Form), NewTracker(a.Form, false)
-		t.fold.authored = true
+		t.aggregator, t.aggregated = NewAggregator(a.Form), NewTracker(a.Form, false)
+		t.aggregator.authored = true
 	}
 	return t
 }
@@ -54,12 +54,12 @@ func (t *translation) take(ev Event, data []byte) {
 	if f != nil {
 		t.fail(f)
 	}
-	if t.fold == nil {
+	if t.aggregator == nil {
 		return
 	}
 	for rest := t.out; len(rest) > 0; {
 		n := t.asked.Form.Split(rest)
-		t.fold.Add(rest[:n], t.folded.Follow(rest[:n]))
+		t.aggregator.Add(rest[:n], t.aggregated.Follow(rest[:n]))
 		rest = rest[n:]
 	}
 	t.out = t.out[:0]
@@ -107,7 +107,7 @@ func (t *translation) write(ev Event) *fault {
 	if t.asked.Form.lines() {
 		said.CreatedAt = timestamp()
 	}
-	if t.fold != nil || t.asked.Form == Responses { // its last record repeats the whole response
+	if t.aggregator != nil || t.asked.Form == Responses { // its last record repeats the whole response
 		t.kept += len(said.Text) + len(said.Thinking) + len(said.Logprobs)
 	}
 	if len(said.Text)+len(said.Thinking) > 0 {

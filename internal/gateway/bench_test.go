@@ -108,7 +108,7 @@ func BenchmarkUnary(b *testing.B) {
 	benchmark(b, "/api/generate", fmt.Sprintf(`{"model":"m","prompt":%q,"stream":false,"options":{"num_predict":16}}`, benchPrompt), response, "application/json; charset=utf-8")
 }
 
-func BenchmarkUnaryFolded(b *testing.B) {
+func BenchmarkUnaryAggregated(b *testing.B) {
 	benchmark(b, "/api/generate", fmt.Sprintf(`{"model":"m","prompt":%q,"stream":false}`, benchPrompt), strings.Repeat(benchWord, 64)+benchLast+"\n", "application/x-ndjson")
 }
 

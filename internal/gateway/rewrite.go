@@ -37,9 +37,9 @@ func (g *Gateway) prepareBody(x *exchange, d *draft) {
 	if !generates || g.cfg().Resume.Attempts == 0 || d.has(dialect.WrongType) {
 		return
 	}
-	short := d.MaxTokens > 0 && d.MaxTokens <= minFolded
+	short := d.MaxTokens > 0 && d.MaxTokens <= minAggregated
 	empty := !d.fields.HasPrompt() && !d.has(dialect.InputField)
-	if d.delivery == inOneBody && (short || empty || !g.canFold(d.Model, form)) {
+	if d.delivery == inOneBody && (short || empty || !g.canAggregate(d.Model, form)) {
 		return // if its node breaks, the next one simply starts from the beginning
 	}
 	g.addSeed(x, d)
@@ -69,11 +69,11 @@ func (req *request) withoutAddedStream() *request {
 	return d.done()
 }
 
-// minFolded is the limit of tokens up to which a response in one body does not stream from its engine.
-const minFolded = 32
+// minAggregated is the limit of tokens up to which a response in one body does not stream from its engine.
+const minAggregated = 32
 
-// canFold tells whether dialect.Fold can make the engine's own body of a stream, for all nodes that may answer.
-func (g *Gateway) canFold(model string, form dialect.Form) bool {
+// canAggregate tells whether dialect.Aggregator can make the engine's own body of a stream, for all nodes that may answer.
+func (g *Gateway) canAggregate(model string, form dialect.Form) bool {
 	if form == dialect.Generate || form == dialect.Chat {
 		return true
 	}

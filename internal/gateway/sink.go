@@ -81,7 +81,7 @@ type aggregator struct {
 	g       *Gateway
 	x       *exchange
 	form    dialect.Form
-	body    *dialect.Fold
+	body    *dialect.Aggregator
 	tracker *dialect.Tracker // reads the records that the gateway has written
 	scratch []byte
 }
@@ -124,7 +124,7 @@ func (s *aggregator) fail(why *refusal, _ *dialect.Tracker) { s.g.fail(s.x, why)
 func (s *aggregator) aggregates() bool { return true }
 
 func (s *aggregator) reset() bool {
-	s.body, s.tracker = dialect.NewFold(s.form), dialect.NewTracker(s.form, false)
+	s.body, s.tracker = dialect.NewAggregator(s.form), dialect.NewTracker(s.form, false)
 	return true
 }
 

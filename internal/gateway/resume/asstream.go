@@ -6,7 +6,7 @@ import (
 )
 
 // AsStream changes a request for a response in one body into a request for a stream, with every other byte as it was. It uses the
-// body's memory, as rawjson.Set does. It changes nothing and returns false if dialect.Fold could not make the same body of the
+// body's memory, as rawjson.Set does. It changes nothing and returns false if dialect.Aggregator could not make the same body of the
 // stream, or if the engine must refuse the request.
 func AsStream(path string, body []byte) ([]byte, bool) {
 	path = canonical(path)

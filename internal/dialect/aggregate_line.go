@@ -2,15 +2,15 @@ package dialect
 
 import "bytes"
 
-// lineFold collects lines of the /api forms. The body is the last line, with all text, thinking, tool calls and log
+// lineAggregator collects lines of the /api forms. The body is the last line, with all text, thinking, tool calls and log
 // probabilities.
-type lineFold struct {
-	Fold
+type lineAggregator struct {
+	Aggregator
 	last            []byte
 	calls, logprobs []byte
 }
 
-func (f *lineFold) add(rec []byte, ev Event) {
+func (f *lineAggregator) add(rec []byte, ev Event) {
 	if ev.Tool {
 		from := rec
 		if f.form == Chat {
@@ -23,7 +23,7 @@ func (f *lineFold) add(rec []byte, ev Event) {
 }
 
 // appendBody appends the body, with its members in Ollama's order.
-func (f *lineFold) appendBody(b []byte) []byte {
+func (f *lineAggregator) appendBody(b []byte) []byte {
 	if f.last == nil {
 		return b
 	}
@@ -40,7 +40,7 @@ func (f *lineFold) appendBody(b []byte) []byte {
 }
 
 // appendMembers appends the members that want accepts.
-func (f *lineFold) appendMembers(b, object []byte, want func(key []byte) bool) []byte {
+func (f *lineAggregator) appendMembers(b, object []byte, want func(key []byte) bool) []byte {
 	for key, v := range members(object) {
 		if !want(key) {
 			continue
@@ -63,7 +63,7 @@ func (f *lineFold) appendMembers(b, object []byte, want func(key []byte) bool) [
 	return b
 }
 
-func (f *lineFold) appendMessage(b, message []byte) []byte {
+func (f *lineAggregator) appendMessage(b, message []byte) []byte {
 	early := func(key []byte) bool {
 		return string(key) == "role" || string(key) == "content" || string(key) == "images"
 	}

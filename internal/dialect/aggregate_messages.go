@@ -2,24 +2,24 @@ package dialect
 
 import "encoding/json"
 
-// messageFold collects events of Anthropic's form.
-type messageFold struct {
-	Fold
+// messageAggregator collects events of Anthropic's form.
+type messageAggregator struct {
+	Aggregator
 	message memberList // the body
 	delta   memberList // from message_delta, such as stop_reason
 	usage   memberList
-	blocks  []blockFold // by their index
+	blocks  []blockAggregator // by their index
 }
 
-// blockFold is a content block.
-type blockFold struct {
+// blockAggregator is a content block.
+type blockAggregator struct {
 	kind    blockKind
 	block   memberList
 	input   []byte // escaped
 	stopped bool
 }
 
-func (f *messageFold) add(data []byte, _ Event) {
+func (f *messageAggregator) add(data []byte, _ Event) {
 	e, ok := parseMessages(data)
 	if !ok {
 		return
@@ -33,9 +33,9 @@ func (f *messageFold) add(data []byte, _ Event) {
 			return
 		}
 		for len(f.blocks) <= e.index {
-			f.blocks = append(f.blocks, blockFold{})
+			f.blocks = append(f.blocks, blockAggregator{})
 		}
-		b := blockFold{}
+		b := blockAggregator{}
 		b.block.merge(e.block)
 		b.kind = kindOf(inside(b.block.get("type")))
 		f.blocks[e.index] = b
@@ -66,7 +66,7 @@ func (f *messageFold) add(data []byte, _ Event) {
 }
 
 // appendBody appends the body. Thinking and text come before the tool calls, as in engines' own bodies.
-func (f *messageFold) appendBody(b []byte) []byte {
+func (f *messageAggregator) appendBody(b []byte) []byte {
 	if len(f.message) == 0 {
 		return b
 	}
@@ -94,9 +94,9 @@ func (f *messageFold) appendBody(b []byte) []byte {
 }
 
 // fromOllama tells whether an Ollama answers. Its message_start has no stop_reason.
-func (f *messageFold) fromOllama() bool { return f.message.get("stop_reason") == nil }
+func (f *messageAggregator) fromOllama() bool { return f.message.get("stop_reason") == nil }
 
-func (f *messageFold) appendContent(b []byte) []byte {
+func (f *messageAggregator) appendContent(b []byte) []byte {
 	start := len(b)
 	b = append(b, '[')
 	b = f.appendSaid(b, thinkingBlock, "thinking", f.thinking)
@@ -114,7 +114,7 @@ func (f *messageFold) appendContent(b []byte) []byte {
 }
 
 // appendSaid appends the first block of a kind, with the text of all blocks of that kind. Without text it appends nothing.
-func (f *messageFold) appendSaid(b []byte, kind blockKind, key string, text []byte) []byte {
+func (f *messageAggregator) appendSaid(b []byte, kind blockKind, key string, text []byte) []byte {
 	for i := range f.blocks {
 		if of := &f.blocks[i]; of.kind == kind && len(text) > 0 {
 			of.block.put(key, appendRaw(nil, text))
@@ -125,7 +125,7 @@ func (f *messageFold) appendSaid(b []byte, kind blockKind, key string, text []by
 }
 
 // append appends a block of another kind, with its input if that is valid.
-func (of *blockFold) append(b []byte) []byte {
+func (of *blockAggregator) append(b []byte) []byte {
 	input := unescape(nil, of.input)
 	if !json.Valid(input) {
 		input = nil

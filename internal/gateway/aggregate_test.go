@@ -137,11 +137,11 @@ func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeFoldedIsAskedForAsItCame(t *testing.T) {
+func TestWhatCannotBeAggregatedIsAskedForAsItCame(t *testing.T) {
 	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = enginetest.KindLlamaServer; c.Length = 40 })
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
 	for form, want := range map[dialect.Form]bool{dialect.Chat: true, dialect.ChatCompletions: true, dialect.Completions: true, dialect.Messages: false, dialect.Responses: false} {
-		if h.gateway.canFold("m", form) != want {
+		if h.gateway.canAggregate("m", form) != want {
 			t.Errorf("form %d of a llama-server is folded: %v", form, !want)
 		}
 	}
@@ -173,7 +173,7 @@ func TestARepeatingModelsWholeResponseIsWhatItsEngineSays(t *testing.T) {
 	}
 }
 
-func TestWhatAFoldedResponseTookIsLearned(t *testing.T) {
+func TestWhatAnAggregatedResponseTookIsLearned(t *testing.T) {
 	h := newHouse(t, 1, nil, func(c *enginetest.Config) { c.Length, c.TokenGap = 40, time.Millisecond }) // all at once would have no gaps
 	for _, path := range generating {
 		h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":false`))

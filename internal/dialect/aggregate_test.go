@@ -13,14 +13,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// fold makes a body of a stream.
-func fold(t testing.TB, f Form, stream []byte) []byte {
+// aggregate makes a body of a stream.
+func aggregate(t testing.TB, f Form, stream []byte) []byte {
 	t.Helper()
-	fold, tr := NewFold(f), NewTracker(f, false)
+	aggregate, tr := NewAggregator(f), NewTracker(f, false)
 	for _, rec := range split(t, f, stream) {
-		fold.Add(rec, tr.Follow(rec))
+		aggregate.Add(rec, tr.Follow(rec))
 	}
-	return fold.AppendBody(nil)
+	return aggregate.AppendBody(nil)
 }
 
 // parsed reads a body without what differs when an engine is asked twice: ids, times, and what its
@@ -46,9 +46,9 @@ func parsed(t testing.TB, body []byte) any {
 	return v
 }
 
-// TestFoldMakesTheBodyThatItsEngineGives compares what a recorded stream is folded into with the
+// TestAggregatorMakesTheBodyThatItsEngineGives compares what a recorded stream is folded into with the
 // recorded body of the same request that wanted no stream: all members, but for ids and times.
-func TestFoldMakesTheBodyThatItsEngineGives(t *testing.T) {
+func TestAggregatorMakesTheBodyThatItsEngineGives(t *testing.T) {
 	n := 0
 	for _, c := range captures(t) {
 		chunks := c.form == ChatCompletions || c.form == Completions
@@ -60,7 +60,7 @@ func TestFoldMakesTheBodyThatItsEngineGives(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := fold(t, c.form, c.stream)
+		got := aggregate(t, c.form, c.stream)
 		if diff := cmp.Diff(parsed(t, want), parsed(t, got)); diff != "" {
 			t.Errorf("%s (-engine +folded): %s", c.name, diff)
 		}
@@ -70,7 +70,7 @@ func TestFoldMakesTheBodyThatItsEngineGives(t *testing.T) {
 	}
 }
 
-func TestWhatAFoldHoldsOfASenselessStreamIsBounded(t *testing.T) {
+func TestWhatAnAggregatorHoldsOfASenselessStreamIsBounded(t *testing.T) {
 	members := func(n int) string {
 		var b strings.Builder
 		for i := range n {
@@ -92,15 +92,15 @@ func TestWhatAFoldHoldsOfASenselessStreamIsBounded(t *testing.T) {
 		"of a line":         {Generate, `{"response":"","done":false,"logprobs":[` + strings.Repeat(`{"logprob":-1},`, 500) + "{}]}\n", 20, true},
 		"large blocks":      {Messages, `data: {"type":"content_block_start","index":0,"content_block":{"type":"x","y":"` + strings.Repeat("y", 100_000) + `"}}` + "\n\n", 20, true},
 	} {
-		fold, tr := NewFold(tc.form), NewTracker(tc.form, false)
+		aggregate, tr := NewAggregator(tc.form), NewTracker(tc.form, false)
 		for range tc.n {
-			fold.Add([]byte(tc.rec), tr.Follow([]byte(tc.rec)))
+			aggregate.Add([]byte(tc.rec), tr.Follow([]byte(tc.rec)))
 		}
 		sent := tc.n * len(tc.rec)
-		if tc.held && fold.Size() < sent*9/10 {
-			t.Errorf("%s: %d bytes are held of %d", name, fold.Size(), sent)
+		if tc.held && aggregate.Size() < sent*9/10 {
+			t.Errorf("%s: %d bytes are held of %d", name, aggregate.Size(), sent)
 		}
-		if body := fold.AppendBody(nil); !tc.held && len(body) > sent/4 {
+		if body := aggregate.AppendBody(nil); !tc.held && len(body) > sent/4 {
 			t.Errorf("%s: a body of %d bytes of %d", name, len(body), sent)
 		}
 	}

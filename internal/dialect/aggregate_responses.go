@@ -2,16 +2,16 @@ package dialect
 
 import "bytes"
 
-// responseFold collects events of OpenAI's newer form.
-type responseFold struct {
-	Fold
+// responsesAggregator collects events of OpenAI's newer form.
+type responsesAggregator struct {
+	Aggregator
 	object []byte            // the response in the last event that has one, raw
 	ended  bool              // that event was the stream's last
 	ids    [itemKinds][]byte // of the first item of each kind, escaped
 	calls  [][]byte          // the items other than text and thinking, raw
 }
 
-func (f *responseFold) add(data []byte, _ Event) {
+func (f *responsesAggregator) add(data []byte, _ Event) {
 	e, ok := parseResponses(data)
 	if !ok {
 		return
@@ -36,7 +36,7 @@ func (f *responseFold) add(data []byte, _ Event) {
 
 // appendBody appends the body. It has one item for thinking, and then either the tool calls or one item for text, which
 // may be empty.
-func (f *responseFold) appendBody(b []byte) []byte {
+func (f *responsesAggregator) appendBody(b []byte) []byte {
 	if f.object == nil {
 		return b
 	}
@@ -74,7 +74,7 @@ func (f *responseFold) appendBody(b []byte) []byte {
 	return endLine(b, true)
 }
 
-func (f *responseFold) appendOutput(b []byte) []byte {
+func (f *responsesAggregator) appendOutput(b []byte) []byte {
 	b = append(b, '[')
 	if len(f.thinking) > 0 {
 		b = appendItem(b, &item{kind: reasoningItem, id: f.ids[reasoningItem]}, f.thinking)

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Fold collects the records of a stream into one body: the one that the engine sends to a request without a stream. For
+// Aggregator collects the records of a stream into one body: the one that the engine sends to a request without a stream. For
 // Responses, it makes Ollama's body.
-type Fold struct {
+type Aggregator struct {
 	folder         folder
 	form           Form
 	authored       bool // a Tracker has written all records, not an engine
@@ -16,7 +16,7 @@ type Fold struct {
 }
 
 // Add collects a record, which a Tracker read as ev. It leaves out errors and garbage.
-func (f *Fold) Add(rec []byte, ev Event) {
+func (f *Aggregator) Add(rec []byte, ev Event) {
 	if ev.Failed || ev.Garbage || space(rec, 0) == len(rec) {
 		return
 	}
@@ -40,10 +40,10 @@ const (
 )
 
 // Size returns about how many bytes the body has so far.
-func (f *Fold) Size() int { return len(f.text) + len(f.thinking) + f.more }
+func (f *Aggregator) Size() int { return len(f.text) + len(f.thinking) + f.more }
 
 // AppendBody appends the body. It may be called once, and appends nothing if nothing was added.
-func (f *Fold) AppendBody(b []byte) []byte { return f.folder.appendBody(b) }
+func (f *Aggregator) AppendBody(b []byte) []byte { return f.folder.appendBody(b) }
 
 // endLine appends the newline at the end of Ollama's bodies on /v1 routes.
 func endLine(b []byte, ollama bool) []byte {

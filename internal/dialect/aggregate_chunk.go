@@ -2,27 +2,27 @@ package dialect
 
 import "slices"
 
-// chunkFold collects chunks, OpenAI's older forms. Members that it does not know go into the body with their last value.
-type chunkFold struct {
-	Fold
+// chunkAggregator collects chunks, OpenAI's older forms. Members that it does not know go into the body with their last value.
+type chunkAggregator struct {
+	Aggregator
 	body         memberList
 	choice       memberList // the body's only choice
 	message      memberList // the message in the choice
 	usage        []byte
 	thinkingKeys []string // the keys under which thinking came
-	calls        []callFold
+	calls        []callAggregator
 
 	logprobs    []byte // raw elements
 	hasLogprobs bool   // the list may be empty
 }
 
-// callFold is a tool call, whose arguments may come in pieces.
-type callFold struct {
+// callAggregator is a tool call, whose arguments may come in pieces.
+type callAggregator struct {
 	call, function memberList
 	arguments      []byte // escaped
 }
 
-func (c *chunkFold) add(data []byte, _ Event) {
+func (c *chunkAggregator) add(data []byte, _ Event) {
 	for key, v := range members(data) {
 		switch string(key) {
 		case "choices":
@@ -61,7 +61,7 @@ func indexOf(choice []byte) int {
 	return 0
 }
 
-func (c *chunkFold) addChoice(choice []byte) {
+func (c *chunkAggregator) addChoice(choice []byte) {
 	for key, v := range members(choice) {
 		switch string(key) {
 		case "delta":
@@ -82,7 +82,7 @@ func (c *chunkFold) addChoice(choice []byte) {
 	}
 }
 
-func (c *chunkFold) addDelta(delta []byte) {
+func (c *chunkAggregator) addDelta(delta []byte) {
 	for key, v := range members(delta) {
 		switch string(key) {
 		case "content":
@@ -101,17 +101,17 @@ func (c *chunkFold) addDelta(delta []byte) {
 }
 
 // addCall collects a tool call, or a further piece of the call with the same index.
-func (c *chunkFold) addCall(piece []byte) {
+func (c *chunkAggregator) addCall(piece []byte) {
 	at := -1
 	if index := member(piece, "index"); index != nil && len(inside(member(piece, "id"))) == 0 {
-		at = slices.IndexFunc(c.calls, func(f callFold) bool { return string(f.call.get("index")) == string(index) })
+		at = slices.IndexFunc(c.calls, func(f callAggregator) bool { return string(f.call.get("index")) == string(index) })
 	}
 	if at < 0 {
 		if len(c.calls) == maxMembers {
 			return
 		}
 		at = len(c.calls)
-		c.calls = append(c.calls, callFold{})
+		c.calls = append(c.calls, callAggregator{})
 	}
 	f := &c.calls[at]
 	for key, v := range members(piece) {
@@ -132,7 +132,7 @@ func (c *chunkFold) addCall(piece []byte) {
 }
 
 // appendBody appends the body. Its lists have the places of the members that only now get their values.
-func (c *chunkFold) appendBody(b []byte) []byte {
+func (c *chunkAggregator) appendBody(b []byte) []byte {
 	if len(c.body) == 0 {
 		return b
 	}
@@ -172,7 +172,7 @@ func (c *chunkFold) appendBody(b []byte) []byte {
 	return endLine(c.body.append(b), ollama)
 }
 
-func (c *chunkFold) appendCalls(b []byte, ollama bool) []byte {
+func (c *chunkAggregator) appendCalls(b []byte, ollama bool) []byte {
 	b = append(b, '[')
 	for i := range c.calls {
 		f := &c.calls[i]
