@@ -38,7 +38,7 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 	})
 	o := s.newOffer(round, replicas[own], r)
 	s.estimate(round, &o, r)
-	if o.blocked > 0 && o.busy < o.limit || o.free || try && o.probe || o.waitsOnlyForPieces(r) {
+	if o.blocked > 0 && o.busy < o.limit || o.free || try && o.trial || o.waitsOnlyForPieces(r) {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
 	o.state.reclaimSlots()
@@ -61,7 +61,7 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if s.deps.Freed == nil || a.engine.id.Node != s.view.Self {
 		return
 	}
-	busy, limit := a.pair.busy, cmp.Or(a.pair.told, a.pair.limit+a.pair.extra)
+	busy, limit := a.stats.busy, cmp.Or(a.stats.told, a.stats.limit+a.stats.extra)
 	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 { // all models share the slots
 		busy, limit = len(a.engine.running), own.Slots.Total
 	}
@@ -105,7 +105,7 @@ func (s *Scheduler) askers(n *engineState, ended ...*attempt) []cluster.NodeID {
 
 // nodeWasFull learns from a request that the node refused because it had no free slot.
 func (a *attempt) nodeWasFull(has cluster.Slots) {
-	p := a.pair
+	p := a.stats
 	p.setReportedSlots(has.Busy+1, has.Total) // the refused request still counts as this gateway's
 	a.refused, p.full, p.quick = true, true, 0
 	a.engine.foreignPausable = 0

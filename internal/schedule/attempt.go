@@ -11,7 +11,7 @@ import (
 type attempt struct {
 	r      *cluster.Claim
 	engine *engineState
-	pair   *pair
+	stats  *modelStats
 
 	// What was known when the request was sent.
 	sentAt                       time.Time
@@ -23,16 +23,16 @@ type attempt struct {
 	onCPU, network, promptTokens float64 // as in the offer
 	synthetic                    bool    // see speed_probe.go
 	turn                         turn
-	freshBytes                   int     // of the prompt and its images, without the cached part
-	hasSlot                      bool    // one of the known slots was free
-	racesProbes                  int     // modelRequests with the probes that may have overtaken this request
-	probe                        bool    // see slots.go
-	cold                         bool    // the request makes the engine load the model
-	loading                      bool    // the request waits for a load of the model, its own or another request's
-	foreign                      bool    // another gateway sent the request to this node, and learns speeds from it
-	yielded                      bool    // the hedge was told to give its slot back
-	pausing                      bool    // the job was told to pause
-	assumedPairs                 []*pair // the models that this load brings or evicts; nil after the load
+	freshBytes                   int           // of the prompt and its images, without the cached part
+	hasSlot                      bool          // one of the known slots was free
+	racesTrials                  int           // modelRequests with the trials that may have overtaken this request
+	trial                        bool          // see slots.go
+	cold                         bool          // the request makes the engine load the model
+	loading                      bool          // the request waits for a load of the model, its own or another request's
+	foreign                      bool          // another gateway sent the request to this node, and learns speeds from it
+	yielded                      bool          // the hedge was told to give its slot back
+	pausing                      bool          // the job was told to pause
+	assumedModels                []*modelStats // the models that this load brings or evicts; nil after the load
 
 	beganAt        time.Time // first token; the zero time if there was none yet, or the response is not a stream
 	secondsAtBegin float64   // the node's requestSeconds at that time
@@ -46,7 +46,7 @@ type attempt struct {
 
 // start records that the request is sent.
 func (a *attempt) start(now time.Time) {
-	n, p, r := a.engine, a.pair, a.r
+	n, p, r := a.engine, a.stats, a.r
 	a.sentAt = now
 	p.breaker.sent(now)
 	p.runnerKnown, p.runner, p.numCtx, p.usedAt = true, r.Runner, r.NumCtx, now
@@ -60,11 +60,11 @@ func (a *attempt) start(now time.Time) {
 	p.noteLoaded() // the engine loads it if it must
 	a.secondsAtBegin = n.requestSeconds
 	a.nodeRequests, a.modelRequests, a.onlyOwn = n.requests(), p.busy+n.foreign, n.foreign == 0
-	if a.probe {
-		p.probeDue = false
+	if a.trial {
+		p.trialDue = false
 		for _, other := range n.running {
-			if other.pair == p && now.Sub(other.sentAt) <= reorderTime {
-				other.hasSlot, other.racesProbes = false, a.modelRequests
+			if other.stats == p && now.Sub(other.sentAt) <= reorderTime {
+				other.hasSlot, other.racesTrials = false, a.modelRequests
 			}
 		}
 	}
@@ -75,7 +75,7 @@ func (a *attempt) start(now time.Time) {
 
 // returnSlot records that the engine no longer works on the request.
 func (a *attempt) returnSlot(now time.Time) {
-	n, p := a.engine, a.pair
+	n, p := a.engine, a.stats
 	p.usedAt = now
 	if a.r.Loads {
 		return
@@ -97,15 +97,15 @@ func (a *attempt) returnSlot(now time.Time) {
 // startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
 	lease := &cluster.Lease{Target: o.Target}
-	a := &attempt{r: r, engine: o.state, pair: o.pair, foreign: foreign, probe: o.probe && !o.free,
+	a := &attempt{r: r, engine: o.state, stats: o.stats, foreign: foreign, trial: o.trial && !o.free,
 		expectedPrefill: o.idlePrefill, cold: !o.warm, expected: o.speed, hasSlot: o.busy < o.limit}
 	a.onCPU, a.network, a.promptTokens = o.onCPU, o.network, float64(o.promptTokens)
 	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
-	a.loading = a.cold || !o.pair.loadingSince.IsZero()
+	a.loading = a.cold || !o.stats.loadingSince.IsZero()
 	a.synthetic = o.synthetic
-	lease.Try = a.probe
+	lease.Try = a.trial
 	if o.busy+1 < o.limit || a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag {
-		o.pair.sparedAt = round.now
+		o.stats.sparedAt = round.now
 	}
 	if !a.synthetic {
 		o.pauseJobs(r)
@@ -121,8 +121,8 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	if a.cold {
 		a.assumeLoad(round.now, o)
 	}
-	if a.probe {
-		s.planRush(round, o)
+	if a.trial {
+		s.planGrowth(round, o)
 	}
 	lease.Crowded = func(retryAfter time.Duration) int {
 		s.mu.Lock()
@@ -164,11 +164,11 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	o = plausible(o, a.r, now.Sub(a.sentAt))
 	if o.Result == cluster.Full {
 		a.nodeWasFull(o.Slots)
-		prolong(&a.pair.yieldUntil, o.RetryAfter, now)
+		prolong(&a.stats.yieldUntil, o.RetryAfter, now)
 	}
 	if a.refused { // that is nobody's failure, and the request keeps its place in the queue
 		o, a.r.Returns = cluster.Outcome{}, true
-		a.pair.forgetPrompt(a.r.Prefix)
+		a.stats.forgetPrompt(a.r.Prefix)
 	} else {
 		s.learnOutcome(a, o, now)
 		s.queue.correctCost(a.r, o)
@@ -179,7 +179,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	if !a.slotReturned {
 		a.returnSlot(now)
 	}
-	a.pair.breaker.ended(now, o)
+	a.stats.breaker.ended(now, o)
 	s.model(a.r.Key()).usedAt = now
 	s.dispatch(now)
 }
@@ -192,7 +192,7 @@ func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 	switch o.Result {
 	case cluster.TooLong: // the engine has only loaded the model
 		a.endLoad(now, viewLag)
-		a.pair.forgetPrompt(a.r.Prefix)
+		a.stats.forgetPrompt(a.r.Prefix)
 	case cluster.Answered:
 		// Without a first token, the engine has refused the request. The pace of a slow client, or of a replay, is no speed.
 		worked := o.First > 0 && !a.r.Piece && !a.slotReturned
@@ -200,14 +200,14 @@ func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 			s.learn(a, o, now)
 		}
 		if worked && !a.r.Loads {
-			a.pair.servedAt = now
+			a.stats.servedAt = now
 			s.learnSlots(a, o, now)
 		}
 		a.endLoad(now, viewLag)
 	case cluster.Abandoned, cluster.Overloaded:
 		a.learnFromAbandoned(o, now)
 		if a.beganAt.IsZero() && !a.loading {
-			a.stopProbes(0, now)
+			a.stopTrials(0, now)
 		}
 	}
 }

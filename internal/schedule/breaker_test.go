@@ -26,7 +26,7 @@ func countRequests(s *Scheduler, id cluster.NodeID, n int) (count int) {
 	return count
 }
 
-func TestABreakerOpensAndSendsOneProbe(t *testing.T) {
+func TestABreakerOpensAndSendsOneTestRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := twoNodes(t, "bad", "good")
 		for range opensAfter {
@@ -41,17 +41,17 @@ func TestABreakerOpensAndSendsOneProbe(t *testing.T) {
 			lease.Done(cluster.Outcome{})
 		}
 		time.Sleep(2 * time.Second) // the breaker's time is over: one probe may go
-		probe := s.Try(prompt(1), mains("good"))
+		testRequest := s.Try(prompt(1), mains("good"))
 		if countRequests(s, "bad", 50) > 0 {
 			t.Fatal("there were two probes at once")
 		}
-		probe.Began()
+		testRequest.Began()
 		if busy := s.Try(prompt(1), mains("bad")); countRequests(s, "bad", 50) == 0 {
 			t.Error("others wait for the end of an answer that has begun")
 		} else {
 			busy.Done(cluster.Outcome{})
 		}
-		probe.Done(cluster.Outcome{Result: cluster.Failed})
+		testRequest.Done(cluster.Outcome{Result: cluster.Failed})
 	})
 }
 

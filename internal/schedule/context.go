@@ -26,7 +26,7 @@ func windowOf(o *offer, r *cluster.Claim, now time.Time) window {
 	if !o.isSized() || !r.Grows {
 		return w
 	}
-	p := o.pair
+	p := o.stats
 	_, most := o.replica().Window()
 	loaded := 0
 	if p.loaded != nil && w.stays > 0 {
@@ -50,7 +50,7 @@ func (o *offer) isSized() bool { return o.model.MaxContext > 0 }
 
 // reloadsFor reports whether the engine would load the model again for the request's options, although it has it.
 func (o *offer) reloadsFor(r *cluster.Claim) bool {
-	p, context := o.pair, o.pair.loadedContext()
+	p, context := o.stats, o.stats.loadedContext()
 	defaultContext, _ := p.defaultContext(o.model)
 	if o.isSized() && r.LongestInput == 0 { // a larger context is shared
 		return p.runnerKnown && p.runner != r.Runner || context > 0 && context < cmp.Or(r.NumCtx, defaultContext)
@@ -60,7 +60,7 @@ func (o *offer) reloadsFor(r *cluster.Claim) bool {
 
 // growsFor reports whether the node would load the model again to give the prompt a larger context.
 func (m *model) growsFor(o *offer, r *cluster.Claim) bool {
-	context := o.pair.loadedContext()
+	context := o.stats.loadedContext()
 	if !o.isSized() || !r.Grows || context == 0 || !cluster.WorthGrowing(context, o.window.tokens) {
 		return false
 	}
@@ -76,7 +76,7 @@ func (m *model) neededWindow(o *offer, r *cluster.Claim) int {
 }
 
 // loadedContext returns the context with which the model is loaded, or is being loaded; 0 if that is unknown.
-func (p *pair) loadedContext() int {
+func (p *modelStats) loadedContext() int {
 	if p.loaded != nil {
 		return p.loaded.ContextLength
 	}
@@ -85,7 +85,7 @@ func (p *pair) loadedContext() int {
 
 // givenWindow returns the context that the engine gives a request by itself.
 func givenWindow(o *offer, r *cluster.Claim) window {
-	p, loaded := o.pair, 0
+	p, loaded := o.stats, 0
 	if p.loaded != nil {
 		loaded = cluster.BoundedTokens(p.loaded.ContextLength)
 	}
@@ -135,8 +135,8 @@ func (m *model) fits(o *offer, r *cluster.Claim, context int) bool {
 // mayFit is fits for an offer. A context that the gateway is yet to find out gets the chance, unless the model was seen with too small a
 // one. Otherwise the first node whose context is known would get all long prompts.
 func (m *model) mayFit(o *offer, r *cluster.Claim) bool {
-	context := cmp.Or(o.window.tokens, o.pair.defaultCtx)
-	willTell := o.window.unsure || o.Engine.Can().TellsContext && o.pair.loaded == nil
+	context := cmp.Or(o.window.tokens, o.stats.defaultCtx)
+	willTell := o.window.unsure || o.Engine.Can().TellsContext && o.stats.loaded == nil
 	return context == 0 && willTell || m.fits(o, r, cmp.Or(context, cluster.UsualContext))
 }
 
@@ -155,7 +155,7 @@ func (s *Scheduler) roomiest(round *round, offers []offer, r *cluster.Claim) []o
 	}
 	tooLong := m.likelyTokens(r) > largest
 	mayHaveMore := func(o *offer) bool {
-		return o.window.tokens == 0 || tooLong && o.window.unsure && !o.pair.found.confirmed
+		return o.window.tokens == 0 || tooLong && o.window.unsure && !o.stats.found.confirmed
 	}
 	if doubted := keepOffers(offers, mayHaveMore); doubted != nil {
 		return doubted

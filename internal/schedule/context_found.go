@@ -36,7 +36,7 @@ type stunted struct {
 }
 
 // defaultContext returns the context of a request without NumCtx, 0 if unknown. looked says that this gateway has asked the engine.
-func (p *pair) defaultContext(m cluster.Model) (tokens int, looked bool) {
+func (p *modelStats) defaultContext(m cluster.Model) (tokens int, looked bool) {
 	if f := p.found; f.looked && f.digest == m.Digest && f.told == m.Context {
 		return cmp.Or(f.tokens, cluster.BoundedTokens(m.Context)), true
 	}
@@ -50,7 +50,7 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContex
 	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: m.mostTokens(r), LikelyTokens: m.likelyTokens(r)}
 	c.MostTokens = max(c.MostTokens, r.Tokens(1)+cluster.BoundedTokens(o.model.OwnText))
 	c.Unsure = o.window.unsure && c.MostTokens > leastContext && !r.Loads
-	id, p := o.ID(), o.pair
+	id, p := o.ID(), o.stats
 	surelyFits := !c.Unsure && (c.Tokens == 0 || c.MostTokens < c.Tokens)
 	if o.isSized() && r.LongestInput == 0 { // the node may be unable to let the context grow just now
 		surelyFits = c.MostTokens <= leastContext
@@ -97,7 +97,7 @@ func (s *Scheduler) doubtContexts() {
 		}
 		n, down := t.Node, t.Engine.Condition == cluster.EngineDown || t.Engine.Condition == cluster.EngineStarting
 		if down || state.boot != n.Boot && state.boot != 0 {
-			for _, p := range state.pairs {
+			for _, p := range state.models {
 				p.found.confirmed = false
 			}
 		}

@@ -73,7 +73,7 @@ func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
 		if len(report) > maxEntries*entrySize || len(report)%entrySize != 0 {
 			t.Errorf("an older node cannot read a report of %d bytes", len(report))
 		}
-		if speed := pairOn(second, "b", "m:latest").speed; math.Abs(speed.prefill/0.001-1) > 0.05 {
+		if speed := statsOn(second, "b", "m:latest").speed; math.Abs(speed.prefill/0.001-1) > 0.05 {
 			t.Errorf("it has heard %v s a token, want 0.001", speed.prefill)
 		}
 		if lease := takeTurn(t, second, talk(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.Stays {

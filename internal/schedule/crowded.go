@@ -45,7 +45,7 @@ func prolong(until *time.Time, asked time.Duration, now time.Time) {
 // withoutYielding leaves out the engines that have asked for a pause while they were full, if another one can answer at once. A request
 // does not wait for others, and a conversation does not leave its home: the end of each response there makes room.
 func withoutYielding(offers []offer, now time.Time) []offer {
-	yields := func(o *offer) bool { return o.pair.yieldUntil.After(now) && !o.isHome }
+	yields := func(o *offer) bool { return o.stats.yieldUntil.After(now) && !o.isHome }
 	if quickest(offers, yields) != nil && quickest(offers, func(o *offer) bool { return o.free && o.warm && !yields(o) }) != nil {
 		return keepOffers(offers, func(o *offer) bool { return !yields(o) })
 	}
@@ -54,7 +54,7 @@ func withoutYielding(offers []offer, now time.Time) []offer {
 
 // engineWasFull implements cluster.Lease.Crowded.
 func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others int) {
-	p, pause := a.pair, min(max(retryAfter, time.Second), longestRetryAfter)
+	p, pause := a.stats, min(max(retryAfter, time.Second), longestRetryAfter)
 	a.refused = true
 	switch {
 	case a.r.Loads || a.slotReturned: // it cannot wait for a slot

@@ -131,21 +131,21 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 	}
 	best := s.invest(round, r, offers, quickest(offers, nil))
 	beatsWaiting := func(o *offer) bool { return o.total() < best.total()+best.backlog(round.now) }
-	if best.probe && best.limit > fewSlots { // it probably waits, so the rule for a backlog applies
+	if best.trial && best.limit > fewSlots { // it probably waits, so the rule for a backlog applies
 		best = cmp.Or(quickest(offers, func(o *offer) bool { return o.free && beatsWaiting(o) }), best)
 	}
-	if best.free || best.probe || r.Loads || r.Purpose == cluster.ForTakeover {
+	if best.free || best.trial || r.Loads || r.Purpose == cluster.ForTakeover {
 		return best
 	}
-	// A probe may find no slot, so a long backlog does not justify it.
-	free := quickest(offers, func(o *offer) bool { return o.free || o.probe && o.total() < best.total()+best.wait+best.blocked })
+	// A trial may find no slot, so a long backlog does not justify it.
+	free := quickest(offers, func(o *offer) bool { return o.free || o.trial && o.total() < best.total()+best.wait+best.blocked })
 	if free != nil && beatsWaiting(free) {
 		if round.now.Sub(since) < slotGrace || round.now.Sub(free.state.freedAt) >= slotGrace {
 			return free
 		}
 		round.recheckIn = min(round.recheckIn, slotGrace-round.now.Sub(free.state.freedAt))
 	}
-	round.holdSlot(best.pair)
+	round.holdSlot(best.stats)
 	return nil
 }
 
@@ -163,7 +163,7 @@ func quickest(offers []offer, passes func(*offer) bool) (best *offer) {
 func (s *Scheduler) drawByWeight(offers []offer) (drawn *offer) {
 	sum := 0.0
 	for i := range offers {
-		if o := &offers[i]; o.free || o.probe {
+		if o := &offers[i]; o.free || o.trial {
 			weight := s.nodeWeight(o.Node)
 			if sum += weight; rand.Float64()*sum < weight {
 				drawn = o

@@ -17,7 +17,7 @@ const guessBandwidth = 2.5e6
 type round struct {
 	view      *cluster.View
 	now       time.Time
-	heldSlots map[*pair]int       // slots for requests that wait for this node although another one is free
+	heldSlots map[*modelStats]int // slots for requests that wait for this node although another one is free
 	waited    map[variant]float64 // see waitedByVariant
 	variants  map[string]int      // number of variants of each model that waiting requests need
 	able      []offer             // for the last request: the nodes that can serve it
@@ -31,9 +31,9 @@ type round struct {
 func (s *Scheduler) newRound(now time.Time) *round { return &round{view: s.refreshView(now), now: now} }
 
 // holdSlot keeps a slot for a request that waits for it.
-func (round *round) holdSlot(p *pair) {
+func (round *round) holdSlot(p *modelStats) {
 	if round.heldSlots == nil {
-		round.heldSlots = map[*pair]int{}
+		round.heldSlots = map[*modelStats]int{}
 	}
 	round.heldSlots[p] += max(round.standsFor, 1)
 }
@@ -43,7 +43,7 @@ type offer struct {
 	cluster.Target
 	model      cluster.Model
 	state      *engineState // nil if no node holds the model; then the other fields do not matter
-	pair       *pair
+	stats      *modelStats
 	rank       int           // a lower rank is used only if no node has a higher one
 	ejectedFor time.Duration // how long the circuit breaker stays open
 	window     window        // the context that the request would have
@@ -51,7 +51,7 @@ type offer struct {
 	warm    bool // the model is loaded with the options that the request needs
 	grows   bool // it would be warm, but its node will reload it with a larger window
 	free    bool // the node has a free slot
-	probe   bool // the request may be sent as a probe; see slots.go
+	trial   bool // the request may be sent as a trial; see slots.go
 	crowded bool // the engine would refuse the request; see crowded.go
 	yields  bool // the request stands back for higher priorities; see pause.go
 	busy    int
@@ -74,7 +74,7 @@ type offer struct {
 	network  float64 // the way to a far node and back
 	penalty  float64 // for a node that may be dead, or whose owner uses its engine directly
 
-	victims        []*pair        // the models that the load evicts
+	victims        []*modelStats  // the models that the load evicts
 	cachedBytes    int            // of the prompt
 	restores       *cluster.Saved // nil if the engine would read all that it has not cached
 	promptTokens   int
@@ -120,7 +120,7 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 
 // estimate computes the times of an offer.
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
-	p, m := o.pair, s.model(r.Key())
+	p, m := o.stats, s.model(r.Key())
 	if s.showsGPU {
 		o.onCPU = o.cpuShare()
 		p.followOffload(o.onCPU, round.now)
@@ -166,7 +166,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	}
 	o.load = load
 	if !s.mayLoad(round, o, r) { // the longer its victims have been in use, the longer they will be
-		o.blocked, o.free, o.probe = o.load+o.eviction+2*round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds(), false, false
+		o.blocked, o.free, o.trial = o.load+o.eviction+2*round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds(), false, false
 	}
 }
 
@@ -196,7 +196,7 @@ func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
 // findSlot decides whether the node has a free slot, or how long the request would wait for one. answer is the time of a mean
 // answer on an otherwise idle node. findSlot returns how many times as long as there the request would take; see speeds.go.
 func (o *offer) findSlot(round *round, r *cluster.Claim, response float64) (slowdown float64) {
-	p, n := o.pair, o.state
+	p, n := o.stats, o.state
 	o.limit, o.busy = p.slots(round.now), p.busy+n.foreign // foreign requests may be for other models, but nobody reports that
 	if p.reported {
 		o.busy = p.busy + p.others
@@ -236,12 +236,12 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, response float64) (slow
 	o.free = len(n.running) == 0 && round.heldSlots[p] == 0 && (!p.full || round.now.Sub(r.Since) >= refusableFor)
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
 	o.free = o.free || r.Unloads && busy == o.limit
-	o.probe = !o.free && !told && o.busy >= o.limit && o.busy < p.window() && n.mayProbe(p, round.now)
+	o.trial = !o.free && !told && o.busy >= o.limit && o.busy < p.maxInFlight() && n.mayTrial(p, round.now)
 	return slowdown
 }
 
 // backlog returns the seconds by which a request that waits for this engine delays those behind it. That goes on until the engine has a
 // slot to spare again, which takes the longer, the longer it has had none.
 func (o *offer) backlog(now time.Time) float64 {
-	return o.blocked + min(max(now.Sub(o.pair.sparedAt).Seconds()/2, o.wait), 8*o.wait)
+	return o.blocked + min(max(now.Sub(o.stats.sparedAt).Seconds()/2, o.wait), 8*o.wait)
 }

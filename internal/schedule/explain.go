@@ -35,9 +35,9 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 	meant := round.view.Meaning(&r.Request)
 	for _, replica := range round.view.Holders(r.Key()) {
 		o := s.newOffer(round, replica, r)
-		o.ejectedFor = max(o.ejectedFor, o.pair.yieldUntil.Sub(now))
+		o.ejectedFor = max(o.ejectedFor, o.stats.yieldUntil.Sub(now))
 		why := s.whyUnfit(replica, r, nil, meant)
-		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.pair.defaultCtx, cluster.UsualContext))
+		fits := s.model(r.Key()).fits(&o, r, cmp.Or(o.window.tokens, o.stats.defaultCtx, cluster.UsualContext))
 		switch {
 		case why == notServing:
 			why = whyNotServing(o.Target)
@@ -64,7 +64,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
 			Link: s.deps.Link(o.Node.ID).RoundTrip.Round(time.Microsecond).String(), Risk: o.risk(),
 			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
-			Learned: cluster.Learned{Load: durationText(o.pair.loadTime), Prefill: perSecond(o.pair.prefill), Gap: durationText(o.pair.gap), Output: s.model(r.Key()).responseTokens},
+			Learned: cluster.Learned{Load: durationText(o.stats.loadTime), Prefill: perSecond(o.stats.prefill), Gap: durationText(o.stats.gap), Output: s.model(r.Key()).responseTokens},
 		})
 		s.explainHome(&e, &o, r, now)
 	}
@@ -88,7 +88,7 @@ func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Claim) clu
 	free := quickest(round.able, func(o *offer) bool { return o.Target != taken.Target && o.free })
 	if free != nil && taken.prefill+taken.write > 0 {
 		c.Faster = (free.load + free.prefill + free.write) / (taken.load + taken.prefill + taken.write)
-		if taken.pair.gap == 0 && free.pair.gap > 0 && free.warm && free.busy == 0 {
+		if taken.stats.gap == 0 && free.stats.gap > 0 && free.warm && free.busy == 0 {
 			c.Home = cmp.Or(c.Home, "its speed is not measured yet, and it may be the fastest node")
 		}
 	}

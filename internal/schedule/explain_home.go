@@ -37,7 +37,7 @@ func (s *Scheduler) suppose(asked *cluster.Claim, now time.Time) (*cluster.Claim
 
 // explainHome adds to an explanation which conversations live in the engine of its last candidate.
 func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Claim, now time.Time) {
-	h, perToken := o.pair.home, cmp.Or(s.model(r.Key()).bytesPerToken, guessBytes)
+	h, perToken := o.stats.home, cmp.Or(s.model(r.Key()).bytesPerToken, guessBytes)
 	candidate, listed := &e.Candidates[len(e.Candidates)-1], 0
 	candidate.Learned.Keeps = int(h.size(now) / perToken)
 	if o.later != 0 {

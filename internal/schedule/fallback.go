@@ -252,7 +252,7 @@ func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, 
 	if len(fallbacks) == 0 || r.FallbackPolicy == cluster.NeverFallBack || o.busy < o.limit || r.Loads || !r.Waits() {
 		return
 	}
-	state, p, slots, sentAt, asked := o.state, o.pair, o.limit, round.now, *r
+	state, p, slots, sentAt, asked := o.state, o.stats, o.limit, round.now, *r
 	asked.Queued = cmp.Or(r.Queued, sentAt)
 	limit := cluster.PerDay
 	for _, replica := range fallbacks {

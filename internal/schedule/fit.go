@@ -87,8 +87,8 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Claim, tried []
 
 // hasLessContext reports whether the request would have less than its MinContext on the node.
 func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bool {
-	o := offer{Target: replica.Target, model: replica.Model, pair: s.engineState(replica.ID()).pair(r.Key())}
-	context := cmp.Or(windowOf(&o, r, time.Now()).tokens, o.pair.defaultCtx)
+	o := offer{Target: replica.Target, model: replica.Model, stats: s.engineState(replica.ID()).statsOf(r.Key())}
+	context := cmp.Or(windowOf(&o, r, time.Now()).tokens, o.stats.defaultCtx)
 	return context > 0 && context < r.MinContext
 }
 
@@ -108,7 +108,7 @@ func servesSoon(t cluster.Target) bool {
 
 // sameRunner reports whether the loaded model can serve the request as it is. context is its context length, and defaultContext the
 // engine's; 0 means unknown. An Ollama reloads the model for another context length, and for other options of its runner.
-func (p *pair) sameRunner(context, defaultContext int, r *cluster.Claim) bool {
+func (p *modelStats) sameRunner(context, defaultContext int, r *cluster.Claim) bool {
 	switch {
 	case p.runnerKnown && p.runner != r.Runner:
 		return false

@@ -36,7 +36,7 @@ func (s *Scheduler) letsForkPass(c *conversation, o *offer, now time.Time) bool 
 	if c.family == 0 || o.lostBytes == 0 || now.Sub(c.changedAt).Seconds() > yieldsFor*o.write {
 		return false
 	}
-	h := o.pair.home
+	h := o.stats.home
 	return slices.ContainsFunc(s.queue.waiters, func(w *waiter) bool {
 		other := s.conversations.byID[w.r.Conversation]
 		isSibling := other != nil && other != c && other.family == c.family && other.turns > 1

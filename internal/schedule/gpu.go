@@ -28,7 +28,7 @@ func showsGPU(n *cluster.Machine) bool {
 
 // cpuShare returns how much of the model runs on the CPU, or would. An unknown machine counts as a GPU.
 func (o *offer) cpuShare() float64 {
-	if l := o.pair.loaded; l != nil && l.Size > 0 {
+	if l := o.stats.loaded; l != nil && l.Size > 0 {
 		return 1 - min(1, max(0, float64(l.VRAM)/float64(l.Size)))
 	}
 	return o.cpuShareOf(memoryOf(o.model, o.model.Context))
@@ -45,7 +45,7 @@ func (o *offer) cpuShareOf(bytes int64) float64 {
 
 // expectSpill lowers the offer's speed if a window of so many tokens would move more of the model to the CPU.
 func (o *offer) expectSpill(tokens int) {
-	p, f := o.pair, o.model.Footprint
+	p, f := o.stats, o.model.Footprint
 	usual, largest := o.replica().Window()
 	if usual == 0 { // the node has measured nothing yet
 		usual, largest = cluster.UsualContext, cluster.UsualContext
@@ -66,7 +66,7 @@ func (o *offer) expectSpill(tokens int) {
 
 // followOffload forgets the speed if the model has moved between GPU and CPU, or will at its next load. A model that did not fit into
 // VRAM is expected not to fit for some minutes.
-func (p *pair) followOffload(onCPU float64, now time.Time) {
+func (p *modelStats) followOffload(onCPU float64, now time.Time) {
 	sure := p.loaded != nil || onCPU == 1 || onCPU == 0 && now.Sub(p.usedAt) > keepAlive
 	if sure && p.speed.isKnown() && math.Abs(onCPU-p.onCPU) >= 0.05 {
 		p.speed, p.onCPU = speed{}, onCPU

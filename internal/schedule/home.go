@@ -32,8 +32,8 @@ type home struct {
 	residents []*conversation
 	keeping
 
-	pair *pair  // nil if the home is only known from notes
-	name string // of the engine; "" until this gateway sends a turn there
+	stats *modelStats // nil if the home is only known from notes
+	name  string      // of the engine; "" until this gateway sends a turn there
 }
 
 // placeOf returns the number by which gateways name a home to each other.
@@ -80,7 +80,7 @@ func (o *offer) cost() float64 { return o.total() + o.later }
 
 // estimateStay adds to an offer what it costs if the conversation lives there.
 func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pace) {
-	all, h := &s.conversations, o.pair.home
+	all, h := &s.conversations, o.stats.home
 	o.isHome = c.home == h
 	if !s.needsHome(c, round.now) {
 		return
@@ -151,11 +151,11 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (
 	if best.free && s.letsForkPass(c, best, round.now) {
 		return nil, true
 	}
-	if best.free || best.probe || best.mayQueue(round) {
+	if best.free || best.trial || best.mayQueue(round) {
 		best.settles = true
 		return best, true
 	}
-	round.holdSlot(best.pair)
+	round.holdSlot(best.stats)
 	return nil, true
 }
 
@@ -174,7 +174,7 @@ func (o *offer) mayQueue(round *round) bool {
 		}
 		shared = shared || a.foreign
 	}
-	return shared && o.warm && !o.crowded && !o.yields && round.heldSlots[o.pair] == 0
+	return shared && o.warm && !o.crowded && !o.yields && round.heldSlots[o.stats] == 0
 }
 
 // cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.
@@ -201,7 +201,7 @@ func (o *offer) isNeedlessMove(home *offer) bool {
 
 // isOnTrial reports whether an engine is busy, and no gateway knows yet how fast it reads. It may need minutes for a prompt.
 func (o *offer) isOnTrial(now time.Time) bool {
-	return o.busy > 0 && o.pair.measured(now).prefill == 0
+	return o.busy > 0 && o.stats.measured(now).prefill == 0
 }
 
 // conversationOf returns the request's conversation, or nil.
@@ -218,7 +218,7 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 	if c == nil {
 		return
 	}
-	h := o.pair.home
+	h := o.stats.home
 	a.turn = turn{conversation: c, number: c.turns, slots: o.limit, cachedBytes: o.cachedBytes, lostBytes: o.lostBytes}
 	c.requests++
 	if a.r.Purpose == cluster.ForHedge { // the first attempt may still win

@@ -38,19 +38,19 @@ func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
 	took, nextBest := taken.recurring()+now.Sub(cmp.Or(r.Queued, now)).Seconds(), math.Inf(1)
 	for i := range round.able {
 		o := &round.able[i]
-		if o.pair == taken.pair {
+		if o.stats == taken.stats {
 			continue
 		}
 		nextBest = min(nextBest, o.recurring())
 		switch {
 		case o.warm:
 		case !taken.warm && (taken.invests != "" || taken.eviction == 0): // this load takes the demand that the others have counted too
-			o.pair.worth = 0
+			o.stats.worth = 0
 		default:
-			o.pair.earn(took-o.onceLoaded(), now)
+			o.stats.earn(took-o.onceLoaded(), now)
 		}
 	}
-	taken.pair.earn(min(nextBest-taken.onceLoaded(), taken.onceLoaded()+cmp.Or(taken.pair.loadTime, guessLoad)), now)
+	taken.stats.earn(min(nextBest-taken.onceLoaded(), taken.onceLoaded()+cmp.Or(taken.stats.loadTime, guessLoad)), now)
 }
 
 // invest returns the offer whose credit exceeds by most what it costs beyond the best one, or else the best one.

@@ -19,7 +19,7 @@ func TestHitsUndoAStrayCacheMiss(t *testing.T) {
 				takeTurn(t, s, talk(digests...), 1000*message, "a")
 			}
 		}
-		if size, held := pairOn(s, "b", "m:latest").home.size(time.Now()), talk(digests[:39]...).PromptBytes; size < float64(held) {
+		if size, held := statsOn(s, "b", "m:latest").home.size(time.Now()), talk(digests[:39]...).PromptBytes; size < float64(held) {
 			t.Errorf("the cache has held %d bytes, but its size is taken for %.0f", held, size)
 		}
 	})

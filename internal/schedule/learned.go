@@ -19,11 +19,11 @@ type engineState struct {
 	memoryLimit     int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
 	mostLoaded      int64          // the largest total that it has had loaded
 	boot            uint64         // see doubtContexts
-	pairs           map[string]*pair
+	models          map[string]*modelStats
 
 	// See noteLoaded.
-	everLoaded   []*pair
-	everLoadedOf map[string][]*pair // of the Scheduler
+	everLoaded   []*modelStats
+	everLoadedOf map[string][]*modelStats // of the Scheduler
 
 	// See speeds.go.
 	factor     speed
@@ -40,8 +40,8 @@ type engineState struct {
 	reprocessed float64 // seconds; see reprocessed.go
 }
 
-// pair is what this gateway knows of one model in one engine. Times are in seconds. Zero means unknown.
-type pair struct {
+// modelStats is what this gateway knows of one model in one engine. Times are in seconds. Zero means unknown.
+type modelStats struct {
 	name   string // of the model
 	digest string // stands for name in the node's heartbeats
 	engine *engineState
@@ -64,7 +64,7 @@ type pair struct {
 	reported bool
 	full     bool // the node refused a request and has not reported a free slot since
 	others   int  // other gateways' requests for the model, if reported
-	probeDue bool // the node wants a probe
+	trialDue bool // the node wants a trial
 
 	prompts [][]cluster.Prefix // the last prompts, the newest first
 	home    *home
@@ -96,7 +96,7 @@ type model struct {
 func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 	n := s.engines[id]
 	if n == nil {
-		n = &engineState{id: id, conversations: &s.conversations, contention: guessContention, pairs: map[string]*pair{}}
+		n = &engineState{id: id, conversations: &s.conversations, contention: guessContention, models: map[string]*modelStats{}}
 		n.everLoadedOf = s.everLoadedOf
 		n.refusedAt = map[cluster.NodeID]time.Time{}
 		s.engines[id] = n
@@ -104,12 +104,12 @@ func (s *Scheduler) engineState(id cluster.EngineID) *engineState {
 	return n
 }
 
-func (n *engineState) pair(model string) *pair {
-	p := n.pairs[model]
+func (n *engineState) statsOf(model string) *modelStats {
+	p := n.models[model]
 	if p == nil {
-		p = &pair{name: model, digest: nameDigest(n.id.Name, model), engine: n, capacity: capacity{limit: 1, probeBackoff: firstBackoff}}
+		p = &modelStats{name: model, digest: nameDigest(n.id.Name, model), engine: n, capacity: capacity{limit: 1, trialBackoff: firstBackoff}}
 		p.fastest, p.home = map[sizeClass]sample{}, n.conversations.homeAt(placeOf(n.id, model))
-		n.pairs[model], p.home.pair = p, p
+		n.models[model], p.home.stats = p, p
 	}
 	return p
 }

@@ -24,7 +24,7 @@ func (w work) at(s speed) float64 { return w.read*s.prefill + w.written*s.gap }
 
 // learn updates speeds and lengths from a complete response.
 func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
-	p, m, elapsed := a.pair, s.model(a.r.Key()), now.Sub(a.sentAt)
+	p, m, elapsed := a.stats, s.model(a.r.Key()), now.Sub(a.sentAt)
 	if a.r.Loads {
 		s.learnLoad(a, o, work{took: o.First.Seconds()})
 		return
@@ -89,7 +89,7 @@ func (a *attempt) writing(o cluster.Outcome, now time.Time) work {
 // means that the machine has changed, as when a game begins or ends: it counts at once, and for all models. A small one changes the pair's
 // two speeds, each by its share of the time.
 func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
-	n, p := a.engine, a.pair
+	n, p := a.engine, a.stats
 	if w.took <= 0 {
 		return
 	}
@@ -125,7 +125,7 @@ func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
 }
 
 // learnContention takes one step of a regression (normalized least mean squares), and returns the part of the surprise that it explains.
-func (p *pair) learnContention(surprise, busier float64) float64 {
+func (p *modelStats) learnContention(surprise, busier float64) float64 {
 	step := min(max(surprise*busier/(1+busier*busier)/3, -p.engine.contention), 1-p.engine.contention)
 	p.engine.contention += step
 	p.speed = p.speed.scaled(math.Exp(-step * p.logRequests)) // so that the estimate for the usual concurrency stays
@@ -136,7 +136,7 @@ func (p *pair) learnContention(surprise, busier float64) float64 {
 // learnPrefill takes the seconds in which so many tokens of the prompt were read.
 func (a *attempt) learnPrefill(tokens, took float64) {
 	if took > 0 && tokens >= max(leastRead, min(a.promptTokens/2, leastReadBeside)) {
-		updateMean(&a.pair.prefill, took/tokens/a.slowdown()/(1+a.engine.slowed.size), smoothing)
+		updateMean(&a.stats.prefill, took/tokens/a.slowdown()/(1+a.engine.slowed.size), smoothing)
 	}
 }
 
@@ -148,12 +148,12 @@ func (a *attempt) learnDelay(seconds float64, now time.Time) {
 	if seconds -= a.network; seconds < lateAfter {
 		seconds = 0
 	}
-	a.pair.delay.note((seconds+a.pair.delay.expected(a.sentAt))/2, a.sentAt, now)
+	a.stats.delay.note((seconds+a.stats.delay.expected(a.sentAt))/2, a.sentAt, now)
 }
 
 // learnLoad learns the time of a load. If the engine does not report it, it is the rest of the first work, once the speed is known.
 func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
-	p := a.pair
+	p := a.stats
 	if o.Total > 0 {
 		first = work{took: o.Load.Seconds()}
 	}
@@ -175,7 +175,7 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 // learnFromAbandoned learns from a client that left early, or a hedge that has won. If the engine was too slow, others should avoid it.
 func (a *attempt) learnFromAbandoned(o cluster.Outcome, now time.Time) {
 	elapsed, stalled := now.Sub(a.sentAt).Seconds(), o.Result == cluster.Overloaded
-	switch p := a.pair; {
+	switch p := a.stats; {
 	case a.synthetic, a.r.Loads || a.foreign || a.r.Piece || a.slotReturned || elapsed < lateAfter:
 	case stalled && !a.beganAt.IsZero():
 		p.delay.note(min(elapsed, suspectTime.Seconds()), now, now)
@@ -203,15 +203,15 @@ func (a *attempt) slowdown() float64 { return a.engine.slowdown(a.atWork(float64
 
 // atWork leaves out the requests that probably waited inside the engine, and slowed nobody meanwhile.
 func (a *attempt) atWork(requests float64) float64 {
-	if a.turn.number > 1 || !a.pair.waitedAt.IsZero() {
-		requests = min(requests, float64(max(a.turn.slots, a.pair.limit)+a.nodeRequests-a.modelRequests))
+	if a.turn.number > 1 || !a.stats.waitedAt.IsZero() {
+		requests = min(requests, float64(max(a.turn.slots, a.stats.limit)+a.nodeRequests-a.modelRequests))
 	}
 	return max(requests, 1)
 }
 
 // hadSlot reports whether no request of the cluster can have kept this one waiting inside the engine.
 func (a *attempt) hadSlot() bool {
-	return a.hasSlot || max(a.modelRequests, a.racesProbes) <= a.pair.limit
+	return a.hasSlot || max(a.modelRequests, a.racesTrials) <= a.stats.limit
 }
 
 // updateMean adds a value to an exponential moving average, in which it has the given share.

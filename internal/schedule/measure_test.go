@@ -38,7 +38,7 @@ func TestResponsesOfOneTokenDoNotDistortASpeed(t *testing.T) {
 			if shortFirst {
 				respondAsOllama(s, "fast", 100, gap)
 			}
-			got := pairOn(s, "slow", "m:latest").measured(time.Now())
+			got := statsOn(s, "slow", "m:latest").measured(time.Now())
 			want := speed{gap: gap.Seconds(), prefill: gap.Seconds() / 10}
 			if math.Abs(got.gap/want.gap-1) > 0.05 || math.Abs(got.prefill/want.prefill-1) > 0.05 {
 				t.Errorf("before a long response: %t: learned %+v, want %+v", shortFirst, got, want)
@@ -66,7 +66,7 @@ func TestResponsesOfOneTokenEarnAnotherNodeCredit(t *testing.T) {
 		if lease := s.Try(r, nil); lease.Node.ID != "warm" {
 			t.Fatalf("the request went to %s", lease.Node.ID)
 		}
-		if pairOn(s, "cold", "m:latest").worth == 0 {
+		if statsOn(s, "cold", "m:latest").worth == 0 {
 			t.Error("the other node has earned nothing, so it will never load the model")
 		}
 	})
@@ -80,7 +80,7 @@ func TestAHeardEmbeddingSpeedDoesNotPriceOtherModels(t *testing.T) {
 			node.Models[0].Embeds = embeds
 			s := scheduler(t, Default(), node)
 			s.refreshView(time.Now())
-			s.hearSpeed(pairOn(s, "a", "m:latest"), speed{gap: 0.01, prefill: 0.001})
+			s.hearSpeed(statsOn(s, "a", "m:latest"), speed{gap: 0.01, prefill: 0.001})
 			if priced := s.gapPerByte > 0; priced == embeds {
 				t.Errorf("embedding model: %t; a byte of a model costs %v s", embeds, s.gapPerByte)
 			}

@@ -42,16 +42,16 @@ func (m *memory) isLoaded(now time.Time) bool {
 
 // assumeLoad records that the request loads its model and evicts the offer's victims.
 func (a *attempt) assumeLoad(now time.Time, o *offer) {
-	a.assumedPairs = append(o.victims, a.pair)
-	for _, p := range a.assumedPairs {
-		p.assumedLoaded, p.assumedUntil = p == a.pair, now.Add(longestLoad)
+	a.assumedModels = append(o.victims, a.stats)
+	for _, p := range a.assumedModels {
+		p.assumedLoaded, p.assumedUntil = p == a.stats, now.Add(longestLoad)
 	}
-	a.pair.loadingSince = now
-	a.pair.noteLoaded()
+	a.stats.loadingSince = now
+	a.stats.noteLoaded()
 }
 
 // noteLoaded adds a pair to the lists of those that may be in memory. A large cluster has many pairs, and most are never loaded.
-func (p *pair) noteLoaded() {
+func (p *modelStats) noteLoaded() {
 	if p.everLoaded {
 		return
 	}
@@ -63,16 +63,16 @@ func (p *pair) noteLoaded() {
 
 // endLoad records that the load is over. lag is the time until the View shows it.
 func (a *attempt) endLoad(now time.Time, lag time.Duration) {
-	overtook := func(other *attempt) bool { return other != a && other.pair == a.pair && other.assumedPairs == nil }
+	overtook := func(other *attempt) bool { return other != a && other.stats == a.stats && other.assumedModels == nil }
 	if a.refused && slices.ContainsFunc(a.engine.running, overtook) { // the load goes on for the request that took the slot
 		heir := a.engine.running[slices.IndexFunc(a.engine.running, overtook)]
-		heir.assumedPairs, a.assumedPairs = a.assumedPairs, nil
+		heir.assumedModels, a.assumedModels = a.assumedModels, nil
 	}
-	for _, p := range a.assumedPairs {
+	for _, p := range a.assumedModels {
 		p.assumedUntil = now.Add(lag)
 	}
-	if a.assumedPairs != nil {
-		a.pair.loadingSince, a.assumedPairs = time.Time{}, nil
+	if a.assumedModels != nil {
+		a.stats.loadingSince, a.assumedModels = time.Time{}, nil
 	}
 }
 
@@ -98,7 +98,7 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 }
 
 func (n *engineState) applyView(shown cluster.Target, now time.Time) {
-	was := map[*pair]*cluster.Loaded{} // the loaded models of the last View
+	was := map[*modelStats]*cluster.Loaded{} // the loaded models of the last View
 	for _, p := range n.everLoaded {
 		if p.loaded != nil {
 			was[p], p.loaded = p.loaded, nil
@@ -108,7 +108,7 @@ func (n *engineState) applyView(shown cluster.Target, now time.Time) {
 	for i := range shown.Loaded {
 		l := &shown.Loaded[i]
 		key := cluster.CanonicalModel(l.Name)
-		p := n.pair(key)
+		p := n.statsOf(key)
 		p.noteLoaded()
 		p.loaded, p.pinned = l, l.ExpiresAt.Sub(now) > keptForever
 		p.defaultKeepAlive = p.defaultKeepAlive && p.pinned
@@ -158,20 +158,20 @@ func memoryOf(m cluster.Model, context int) int64 {
 
 // victims guesses which models the engine will evict to load another: the least recently used ones, until the rest fits. Only
 // the engine decides, and it may also limit the number of models. sure is false until the node has once evicted a model.
-func (n *engineState) victims(p *pair, machine *cluster.Machine, now time.Time) (victims []*pair, sure bool) {
+func (n *engineState) victims(p *modelStats, machine *cluster.Machine, now time.Time) (victims []*modelStats, sure bool) {
 	if p.isLoaded(now) { // the engine reloads the model with other options
-		return []*pair{p}, true
+		return []*modelStats{p}, true
 	}
 	// An Ollama loads a second model if it takes at most four fifths of the GPU's free memory.
 	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, machine.ForModels().Fast.Total/5*4)) - p.size
-	var loaded []*pair
+	var loaded []*modelStats
 	for _, other := range n.everLoaded {
 		if (other.isLoaded(now) || other.busy > 0 && other != p) && other.size > 0 { // a request inside the engine will load it
 			loaded = append(loaded, other)
 			free -= other.size
 		}
 	}
-	slices.SortFunc(loaded, func(a, b *pair) int {
+	slices.SortFunc(loaded, func(a, b *modelStats) int {
 		return cmp.Or(cmp.Compare(min(a.busy, 1), min(b.busy, 1)), a.usedAt.Compare(b.usedAt), cmp.Compare(a.name, b.name))
 	})
 	for _, other := range loaded {
@@ -207,13 +207,13 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 }
 
 // mustKeep reports whether a victim of the offer's load should stay loaded even while it is idle.
-func (o *offer) mustKeep(v *pair, isSpare bool, all *peers) bool {
+func (o *offer) mustKeep(v *modelStats, isSpare bool, all *peers) bool {
 	if o.grows { // the victim is the model itself, and its node carries the keep-alive over the reload
 		return false
 	}
 	// As with OLLAMA_KEEP_ALIVE=-1. A second model must confirm that, unless a spare copy is in the way of a first one.
-	isConfirmed := o.pair.pinned || (isSpare && all.loaded == 0)
-	pinsAll := v.defaultKeepAlive && isConfirmed && v != o.pair
+	isConfirmed := o.stats.pinned || (isSpare && all.loaded == 0)
+	pinsAll := v.defaultKeepAlive && isConfirmed && v != o.stats
 	mayBePinned := v.loaded == nil && all.loaded > 0 // no View shows it yet
 	return v.pinned && !pinsAll || mayBePinned || slices.Contains(o.Node.Preload, v.name)
 }
@@ -223,8 +223,8 @@ func (o *offer) mustKeep(v *pair, isSpare bool, all *peers) bool {
 const spareShare = 0.6
 
 // isLoadedElsewhere reports whether another engine has the pair's model in memory too.
-func (s *Scheduler) isLoadedElsewhere(p *pair, now time.Time) bool {
-	return slices.ContainsFunc(s.everLoadedOf[p.name], func(other *pair) bool {
+func (s *Scheduler) isLoadedElsewhere(p *modelStats, now time.Time) bool {
+	return slices.ContainsFunc(s.everLoadedOf[p.name], func(other *modelStats) bool {
 		if other == p || !other.isLoaded(now) {
 			return false
 		}
@@ -235,12 +235,12 @@ func (s *Scheduler) isLoadedElsewhere(p *pair, now time.Time) bool {
 
 // isBetweenTurns reports whether an idle victim expects the next turn of a session with short pauses, such as an agent's.
 // After an eviction that session would need a load and its whole prompt again, and would evict another session's model for it.
-func (s *Scheduler) isBetweenTurns(round *round, o *offer, v *pair) bool {
+func (s *Scheduler) isBetweenTurns(round *round, o *offer, v *modelStats) bool {
 	// While requests run, keepsRunning decides, because a background job gives way.
 	isIdle := v.busy == 0 && o.state.foreign == 0
 	// In an idle cluster, a request for a model that is loaded nowhere probably comes from the session's own user.
 	userChangesModel := !round.peers.working && round.peers.loaded == 0
-	if userChangesModel || !isIdle || v == o.pair {
+	if userChangesModel || !isIdle || v == o.stats {
 		return false
 	}
 	isPresent := func(c *conversation) bool { return s.conversations.presence(c, round.now) == 1 }
@@ -250,11 +250,11 @@ func (s *Scheduler) isBetweenTurns(round *round, o *offer, v *pair) bool {
 // mayLoad decides whether the request may load its model on a node now, and adds to the offer what the load costs and repays. It must
 // not evict a model in use if another node has its own one loaded.
 func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
-	victims, sure := o.state.victims(o.pair, o.Machine(), round.now)
+	victims, sure := o.state.victims(o.stats, o.Machine(), round.now)
 	if r.Purpose == cluster.ForHedge {
 		return r.Idle && o.state.requests() == 0 && len(victims) == 0
 	}
-	o.victims, o.repaid = victims, o.pair.worthNow(round.now)
+	o.victims, o.repaid = victims, o.stats.worthNow(round.now)
 	if o.interruptsConversation(victims, round.now) {
 		return false
 	}
@@ -275,7 +275,7 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 		o.eviction += max(demand*min(worth+load/2, most), fade(0.3*load, v.usedAt, round.now, keepAlive))
 		o.repaid -= demand * (worth + load)
 		wanted := round.variants[v.name]
-		if _, waits := waitedBy[own]; waits && v == o.pair { // the victim is this model with other options
+		if _, waits := waitedBy[own]; waits && v == o.stats { // the victim is this model with other options
 			wanted--
 		}
 		running = running || o.keepsRunning(v, r)

@@ -153,7 +153,7 @@ func TestALoadGoesOnIfItsFirstRequestWasOvertakenAndRefused(t *testing.T) {
 		s := scheduler(t, Default(), ready("a", "m"))
 		first, second := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 		first.Done(cluster.Outcome{Result: cluster.Full, Slots: cluster.Slots{Busy: 1, Total: 1}})
-		p := pairOn(s, "a", "m:latest")
+		p := statsOn(s, "a", "m:latest")
 		if !p.isLoaded(time.Now()) {
 			t.Error("the load is forgotten")
 		}

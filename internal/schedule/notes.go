@@ -105,7 +105,7 @@ func (all *conversations) appendSpeeds(b []byte, now time.Time) []byte {
 			return append(b, make([]byte, speedsSize)...)
 		}
 		h := all.measured[(now.Unix()*count+int64(i))%int64(len(all.measured))]
-		b = append(wireOrder.AppendUint32(b, h.place), secondsScale.pack(h.pair.prefill), secondsScale.pack(h.pair.gap))
+		b = append(wireOrder.AppendUint32(b, h.place), secondsScale.pack(h.stats.prefill), secondsScale.pack(h.stats.gap))
 	}
 	return b
 }
@@ -145,8 +145,8 @@ func (s *Scheduler) hearNotes(notes string, now time.Time) {
 	}
 	all, b := &s.conversations, []byte(notes)
 	for entry := range slices.Chunk(b[:speedsSize], entrySize) {
-		if h := all.homes[wireOrder.Uint32(entry)]; h != nil && h.pair != nil {
-			s.hearSpeed(h.pair, speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])})
+		if h := all.homes[wireOrder.Uint32(entry)]; h != nil && h.stats != nil {
+			s.hearSpeed(h.stats, speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])})
 		}
 	}
 	b = b[speedsSize:]

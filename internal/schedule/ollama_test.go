@@ -49,7 +49,7 @@ type runner struct {
 	slots chan struct{}
 	users int
 	last  time.Time
-	cache pair // of prompts
+	cache modelStats // of prompts
 }
 
 func newOllama(id cluster.NodeID, slots int, first, gap time.Duration) *ollama {
@@ -165,7 +165,7 @@ func (e *ollama) serve(lease *cluster.Lease, r *cluster.Claim, tokens int) clust
 }
 
 // readPrompt puts a prompt into a cache, and returns how many of its bytes were there.
-func (e *ollama) readPrompt(cache *pair, r *cluster.Claim) (cached int) {
+func (e *ollama) readPrompt(cache *modelStats, r *cluster.Claim) (cached int) {
 	if e.keeps == 0 {
 		defer cache.rememberPrompt(r.Prefix)
 		return cache.cachedBytes(r, max(e.slots, minKeptPrompts))

@@ -61,7 +61,7 @@ func (c *capacity) confirmTime() time.Duration {
 const recountAfter = 50 * time.Millisecond
 
 // planCount counts the running streams after a while, so that long ones prove something before their end.
-func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
+func (s *Scheduler) planCount(n *engineState, p *modelStats, wait time.Duration) {
 	if p.countPlanned || p.reported || p.busy <= p.limit {
 		return
 	}
@@ -70,7 +70,7 @@ func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
 		p.countPlanned = false
 		begun, confirmed := 0, 0
 		for _, a := range n.running {
-			if a.pair != p || a.beganAt.IsZero() {
+			if a.stats != p || a.beganAt.IsZero() {
 				continue
 			}
 			if begun++; now.Sub(a.beganAt) >= p.confirmTime() {
@@ -87,7 +87,7 @@ func (s *Scheduler) planCount(n *engineState, p *pair, wait time.Duration) {
 // learnSilence takes the first sign of a response. tokens is the length of a whole response. It returns how long the fastest similar response took,
 // 0 if there was none. It also notes since when the request has had its slot, as far as that shows.
 func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) {
-	p, took := a.pair, now.Sub(a.sentAt)
+	p, took := a.stats, now.Sub(a.sentAt)
 	if a.servedFrom = now; a.loading {
 		p.loadSilence = took
 		return 0
@@ -104,7 +104,7 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 		}
 		share := min(1, ratio(20), ratio(1000))
 		least := time.Duration(share * float64(best.took))
-		// One sample may be too long: a stream may have waited for a probe whose end was not known yet, and any response for a load.
+		// One sample may be too long: a stream may have waited for a trial whose end was not known yet, and any response for a load.
 		sure := best.among > 1 || (!class.stream || p.limit > 1) && least < suspectTime
 		asFast := sure && (took-least).Abs() <= min(maxJitter, least/2)
 		if asFast || p.limit > 1 && best.among >= trustedSamples && took > least {
@@ -131,13 +131,13 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 // mayHaveWaited reports whether the request may have waited for a slot before the first sign of its response.
 func (a *attempt) mayHaveWaited() bool {
 	// The first token of a stream may come before the end of the response for which it has waited.
-	mayFollow := a.pair.limit == 1 && a.modelRequests == 2 && !a.beganAt.IsZero()
+	mayFollow := a.stats.limit == 1 && a.modelRequests == 2 && !a.beganAt.IsZero()
 	return !a.hadSlot() && (mayFollow || !a.firstEndAt.IsZero())
 }
 
 // learnOverlap counts the requests that had a slot when a complete response got its own.
 func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (served int) {
-	n, p := a.engine, a.pair
+	n, p := a.engine, a.stats
 	own := a.span()
 	own.until = now
 	if from := a.reportedStart(o, now); from.Before(now) {
@@ -165,11 +165,11 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (
 // servedBeside counts the other requests that had a slot from the beginning of an attempt's span until the given time.
 func (n *engineState) servedBeside(a *attempt, own span, until time.Time) (count int) {
 	for _, other := range n.running {
-		if other != a && other.pair == a.pair && other.span().startsBefore(own) {
+		if other != a && other.stats == a.stats && other.span().startsBefore(own) {
 			count++
 		}
 	}
-	for _, other := range slices.Backward(a.pair.ended) {
+	for _, other := range slices.Backward(a.stats.ended) {
 		if !other.until.After(until) {
 			break
 		}

@@ -32,9 +32,9 @@ func pausesJobs(r *cluster.Claim) bool {
 func (a *attempt) mayPause() bool { return a.r.Pauser != nil && !a.pausing && a.r.Pauser.MayPause() }
 
 // pausable counts this gateway's jobs that would pause at once. With a nil pair, it counts those of all models.
-func (n *engineState) pausable(p *pair) (jobs int) {
+func (n *engineState) pausable(p *modelStats) (jobs int) {
 	for _, a := range n.running {
-		if (p == nil || a.pair == p) && a.mayPause() {
+		if (p == nil || a.stats == p) && a.mayPause() {
 			jobs++
 		}
 	}
@@ -42,11 +42,11 @@ func (n *engineState) pausable(p *pair) (jobs int) {
 }
 
 // slotGroup returns the pair whose requests compete for the offer's slots, or nil if all models share them.
-func (o *offer) slotGroup() *pair {
+func (o *offer) slotGroup() *modelStats {
 	if o.Slots.Total > 0 {
 		return nil
 	}
-	return o.pair
+	return o.stats
 }
 
 // slotsByPausing returns how many slots a request could get by pausing jobs, including those of other gateways.
@@ -58,7 +58,7 @@ func (o *offer) slotsByPausing(r *cluster.Claim) int {
 }
 
 // keepsRunning reports whether a victim of the offer's load has requests that would not pause for this one.
-func (o *offer) keepsRunning(victim *pair, r *cluster.Claim) bool {
+func (o *offer) keepsRunning(victim *modelStats, r *cluster.Claim) bool {
 	if !pausesJobs(r) {
 		return victim.busy > 0 || o.state.foreign > 0
 	}
@@ -74,10 +74,10 @@ func (o *offer) pauseJobs(r *cluster.Claim) {
 	missing := o.busy + 1 - o.limit // slots
 	var atOnce, later []*attempt
 	for _, a := range slices.Backward(o.state.running) { // the newest job has the least to lose
-		if a.r.Pauser != nil && !a.pausing && slices.Contains(o.victims, a.pair) {
+		if a.r.Pauser != nil && !a.pausing && slices.Contains(o.victims, a.stats) {
 			a.pause()
 		}
-		switch competes := o.slotGroup() == nil || a.pair == o.pair; {
+		switch competes := o.slotGroup() == nil || a.stats == o.stats; {
 		case a.r.Pauser == nil || !competes:
 		case a.pausing:
 			missing--
@@ -117,7 +117,7 @@ func (q *queue) hasYielding(engine *engineState, now time.Time) bool {
 		if w.r.Purpose != cluster.ForRetry {
 			return false
 		}
-		couldRun := engine == nil || engine.pairs[w.r.Key()] != nil
+		couldRun := engine == nil || engine.models[w.r.Key()] != nil
 		if couldRun && now.Before(w.r.YieldsUntil) {
 			return true
 		}
@@ -165,11 +165,11 @@ func (o *offer) awaitsHeartbeat(round *round) bool {
 
 // interruptsConversation reports whether a job that yields would evict a model whose next turn may follow.
 // The View may not show the model yet for which the job was paused.
-func (o *offer) interruptsConversation(victims []*pair, now time.Time) bool {
+func (o *offer) interruptsConversation(victims []*modelStats, now time.Time) bool {
 	if !o.yields {
 		return false
 	}
 	isRecent := func(at time.Time) bool { return now.Sub(at) < turnGap }
-	inUse := func(p *pair) bool { return p.busy > 0 || isRecent(p.usedAt) || isRecent(p.renewedAt) }
+	inUse := func(p *modelStats) bool { return p.busy > 0 || isRecent(p.usedAt) || isRecent(p.renewedAt) }
 	return isRecent(o.state.pausedAt) || slices.ContainsFunc(victims, inUse)
 }

@@ -26,7 +26,7 @@ func choosePiece(offers []offer, r *cluster.Claim) (best *offer) {
 func (o *offer) waitsOnlyForPieces(r *cluster.Claim) bool {
 	pieces := 0
 	for _, a := range o.state.running {
-		if a.r.Piece && (a.pair == o.pair || o.Slots.Total > 0) {
+		if a.r.Piece && (a.stats == o.stats || o.Slots.Total > 0) {
 			pieces++
 		}
 	}

@@ -100,7 +100,7 @@ func TestAbsurdSpeedsOfAPeerDoNotDecideTheRouting(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, serve := fastAndSlow(t, func(*cluster.Outcome) {})
 			peer := scheduler(t, Default())
-			p := peer.engineState(cluster.EngineID{Node: tc.node}).pair("m:latest")
+			p := peer.engineState(cluster.EngineID{Node: tc.node}).statsOf("m:latest")
 			p.speed = tc.told
 			peer.conversations.noteSpeed(p.home, time.Now())
 			s.Heard("slow", 0, peer.Slots())

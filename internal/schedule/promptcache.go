@@ -15,7 +15,7 @@ const (
 )
 
 // rememberPrompt puts a prompt first. It replaces the prompt that it continues, or the oldest one.
-func (p *pair) rememberPrompt(prompt []cluster.Prefix) {
+func (p *modelStats) rememberPrompt(prompt []cluster.Prefix) {
 	i := slices.IndexFunc(p.prompts, func(old []cluster.Prefix) bool { return commonPrefix(prompt, old) == len(old) })
 	if i >= 0 {
 		p.prompts = slices.Delete(p.prompts, i, i+1)
@@ -24,7 +24,7 @@ func (p *pair) rememberPrompt(prompt []cluster.Prefix) {
 }
 
 // cachedBytes returns how much of the prompt the engine should have cached, if it keeps the given number of prompts.
-func (p *pair) cachedBytes(r *cluster.Claim, keeps int) (bytes int) {
+func (p *modelStats) cachedBytes(r *cluster.Claim, keeps int) (bytes int) {
 	for _, old := range p.prompts[:min(keeps, len(p.prompts))] {
 		if n := commonPrefix(r.Prefix, old); n > 0 {
 			bytes = max(bytes, r.Prefix[n-1].Bytes)
@@ -35,7 +35,7 @@ func (p *pair) cachedBytes(r *cluster.Claim, keeps int) (bytes int) {
 
 // findCached corrects the cached bytes of an offer by what is known of the conversation and of the size of the cache.
 func (o *offer) findCached(c *conversation, now time.Time) {
-	h := o.pair.home
+	h := o.stats.home
 	if c.home == h {
 		o.cachedBytes = max(o.cachedBytes, c.cached)
 	}
@@ -56,7 +56,7 @@ func (o *offer) takeSaved(r *cluster.Claim, secondsPerByte float64) {
 }
 
 // forgetPrompts records that the engine has unloaded the model.
-func (p *pair) forgetPrompts() {
+func (p *modelStats) forgetPrompts() {
 	p.prompts, p.home.uses = nil, nil
 	for _, c := range p.home.residents {
 		c.cached = 0
@@ -73,6 +73,6 @@ func commonPrefix(a, b []cluster.Prefix) int {
 }
 
 // forgetPrompt undoes rememberPrompt for a prompt that the engine has not read.
-func (p *pair) forgetPrompt(prefix []cluster.Prefix) {
+func (p *modelStats) forgetPrompt(prefix []cluster.Prefix) {
 	p.prompts = slices.DeleteFunc(p.prompts, func(kept []cluster.Prefix) bool { return slices.Equal(kept, prefix) })
 }

@@ -247,20 +247,20 @@ func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *wai
 	round, offers, later := s.evaluate(r, tried, time.Now())
 	m := s.model(r.Key())
 	measured := keepOffers(offers, func(o *offer) bool {
-		return o.warm && o.pair.gap > 0 && !o.pair.servedAt.IsZero() && m.responseTokens > 0
+		return o.warm && o.stats.gap > 0 && !o.stats.servedAt.IsZero() && m.responseTokens > 0
 	})
 	if len(measured) == 0 {
 		return 0, false
 	}
 	rate, firstFree, tokens := 0.0, math.Inf(1), 0.0 // the rate is in tokens a second
 	for _, o := range measured {
-		rate += float64(max(o.limit, 1)) / o.pair.gap
+		rate += float64(max(o.limit, 1)) / o.stats.gap
 		for _, a := range o.state.running {
-			if a.pair == o.pair {
-				firstFree = min(firstFree, m.expectedTokens(a.r)*o.pair.gap-round.now.Sub(a.sentAt).Seconds())
+			if a.stats == o.stats {
+				firstFree = min(firstFree, m.expectedTokens(a.r)*o.stats.gap-round.now.Sub(a.sentAt).Seconds())
 			}
 		}
-		if o.pair.busy < o.limit { // other gateways' requests may end at any moment
+		if o.stats.busy < o.limit { // other gateways' requests may end at any moment
 			firstFree = 0
 		}
 	}

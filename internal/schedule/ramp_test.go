@@ -184,7 +184,7 @@ func TestMoreClientsThanSlotsKeepAllSlotsBusy(t *testing.T) {
 		e.most.Store(0)
 		e.run(gateway, 16, 3*time.Second)
 		if share < 0.9 {
-			t.Errorf("%.2f of the engine's time is used, with a limit of %d", share, pairOn(e.own, "a", "m:latest").limit)
+			t.Errorf("%.2f of the engine's time is used, with a limit of %d", share, statsOn(e.own, "a", "m:latest").limit)
 		}
 		if shows := e.timed || !e.whole && e.write > e.read; shows && e.most.Load() > 7 {
 			t.Errorf("%d requests are inside an engine that has shown that it has 6 slots", e.most.Load())
@@ -192,7 +192,7 @@ func TestMoreClientsThanSlotsKeepAllSlotsBusy(t *testing.T) {
 	})
 }
 
-func TestAnOllamaWithOneSlotGetsOneRequestAndAProbe(t *testing.T) {
+func TestAnOllamaWithOneSlotGetsOneRequestAndATrial(t *testing.T) {
 	slow := []responses{
 		{name: "reads for minutes", read: 2 * time.Minute, write: time.Second},
 		{name: "reads for minutes, whole", read: 2 * time.Minute, write: time.Second, whole: true},

@@ -11,15 +11,15 @@ import (
 func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.Claim) offer {
 	n := replica.Node
 	o := offer{Target: replica.Target, model: replica.Model, state: s.engineState(replica.ID())}
-	o.pair = o.state.pair(r.Key())
+	o.stats = o.state.statsOf(r.Key())
 	if n.ID == round.view.Self && s.deps.Busy != nil {
 		o.state.reportBusy(s.deps.Busy(o.state.id.Name), round.now)
 	}
-	o.warm = o.pair.isLoaded(round.now) && !o.reloadsFor(r)
+	o.warm = o.stats.isLoaded(round.now) && !o.reloadsFor(r)
 	o.window = windowOf(&o, r, round.now)
 	o.grows = o.warm && s.model(r.Key()).growsFor(&o, r)
 	o.warm = o.warm && !o.grows
-	o.ejectedFor = max(o.pair.breaker.ejectedFor(round.now), o.pair.avoidUntil.Sub(round.now))
+	o.ejectedFor = max(o.stats.breaker.ejectedFor(round.now), o.stats.avoidUntil.Sub(round.now))
 	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
 	// heard the other one.
 	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {

@@ -41,7 +41,7 @@ func (a *attempt) tokensRead(o cluster.Outcome, now time.Time) float64 {
 		a.countReprocessed(o, whole, read, took, now)
 		return max(read, 0)
 	}
-	h, expected := a.pair.home, whole*float64(a.freshBytes-a.r.ImageBytes+1)/float64(a.r.PromptBytes+1)
+	h, expected := a.stats.home, whole*float64(a.freshBytes-a.r.ImageBytes+1)/float64(a.r.PromptBytes+1)
 	told := whole - float64(o.CachedTokens)
 	switch {
 	case o.CachedTokens <= 0 || h.doubts > maxDoubts:
@@ -54,7 +54,7 @@ func (a *attempt) tokensRead(o cluster.Outcome, now time.Time) float64 {
 
 // likeliest returns the number of tokens that fits best with the time of reading. Without a time or a speed, it returns the first one.
 func (a *attempt) likeliest(took float64, now time.Time, tokens ...float64) float64 {
-	speed := a.pair.measured(now).prefill
+	speed := a.stats.measured(now).prefill
 	if took == 0 || speed == 0 {
 		return tokens[0]
 	}
@@ -71,7 +71,7 @@ func (a *attempt) readingTime(o cluster.Outcome, now time.Time) float64 {
 	case o.MeanGap > 0:
 		return o.First.Seconds() / a.slowdown()
 	}
-	writing := float64(o.OutputTokens) * a.pair.measured(now).gap
+	writing := float64(o.OutputTokens) * a.stats.measured(now).gap
 	return max(0, now.Sub(a.sentAt).Seconds()/a.slowdown()-writing)
 }
 
@@ -84,7 +84,7 @@ func (a *attempt) startedAtOnce(now time.Time) bool {
 // learnCache finds out whether the engine still had the last prompt of a conversation, and learns the size of its cache from that. It returns
 // how many tokens the engine has read.
 func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Time) (read float64) {
-	t, h := a.turn, a.pair.home
+	t, h := a.turn, a.stats.home
 	tokens := func(bytes int) float64 { return whole * float64(bytes) / float64(a.r.PromptBytes) }
 	had := min(t.cachedBytes+t.lostBytes, t.common) // nothing is known of the age of other prompts that begin so
 	onHit, onMiss := whole-tokens(had), whole-tokens(min(t.shared, had))
@@ -118,7 +118,7 @@ func (s *Scheduler) endTurn(a *attempt, o cluster.Outcome, now time.Time) {
 	known := s.conversations.byID[c.id] == c
 	wasRead := o.Result == cluster.Answered && o.First > 0 || !a.beganAt.IsZero()
 	if known && wasRead && c.turns == a.turn.number {
-		c.moveTo(a.pair.home)
+		c.moveTo(a.stats.home)
 		c.home.use(c)
 		c.restored = cmp.Or(o.Restored, c.restored)
 		c.processedBy, c.processed = c.home, c.bytes

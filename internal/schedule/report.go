@@ -14,14 +14,14 @@ import (
 // Each heartbeat has a node's report on the slots of its engines. The report is a list of entries: 4 bytes for the digest of a name, and 2
 // for a value. A reader looks for the names that it knows, so older versions skip the newer entries.
 //
-// The value of a model has 1 byte for the number of requests, and 1 for the limit with probeDueBit. Older versions know only this entry.
-// Larger numbers, the number of probes, and the requests at an engine other than the main one have entries of their own.
+// The value of a model has 1 byte for the number of requests, and 1 for the limit with trialDueBit. Older versions know only this entry.
+// Larger numbers, the number of trials, and the requests at an engine other than the main one have entries of their own.
 
 const (
 	entrySize   = 6
 	maxEntries  = 27     // fit into a heartbeat
-	probeDueBit = 1 << 7 // the node wants a probe
-	smallLimit  = probeDueBit - 1
+	trialDueBit = 1 << 7 // the node wants a trial
+	smallLimit  = trialDueBit - 1
 	smallBusy   = math.MaxUint8
 
 	// These follow a model's name. No name has a line break.
@@ -44,7 +44,7 @@ func (s *Scheduler) Slots() string {
 			}
 		}
 	}
-	var loaded []*pair
+	var loaded []*modelStats
 	for _, n := range engines {
 		// Other gateways' hedges and takeovers bypass Admit, so the scheduler is not told when they end.
 		if n.foreign > 0 && s.deps.Busy != nil {
@@ -53,13 +53,13 @@ func (s *Scheduler) Slots() string {
 		if jobs := n.pausable(nil); jobs > 0 {
 			report = appendEntry(report, n.id.Name, pausableSuffix, jobs)
 		}
-		for _, p := range n.pairs {
+		for _, p := range n.models {
 			if p.isLoaded(now) {
 				loaded = append(loaded, p)
 			}
 		}
 	}
-	slices.SortFunc(loaded, func(a, b *pair) int {
+	slices.SortFunc(loaded, func(a, b *modelStats) int {
 		return cmp.Or(cmp.Compare(b.busy, a.busy), cmp.Compare(a.engine.id.Name, b.engine.id.Name), cmp.Compare(a.name, b.name))
 	})
 	for _, p := range loaded {
@@ -68,13 +68,13 @@ func (s *Scheduler) Slots() string {
 	return string(s.conversations.appendNotes(report[:min(len(report), entrySize*maxEntries)], now))
 }
 
-func (n *engineState) appendModel(report []byte, p *pair, now time.Time) []byte {
+func (n *engineState) appendModel(report []byte, p *modelStats, now time.Time) []byte {
 	accepts := max(p.accepts(now), 1)
 	busy, limit := p.busy+n.foreign, min(p.limit, accepts)
-	probes := n.mayProbe(p, now) && limit < accepts
+	trials := n.mayTrial(p, now) && limit < accepts
 	value := min(busy, smallBusy)<<8 | min(limit, smallLimit)
-	if probes {
-		value |= probeDueBit
+	if trials {
+		value |= trialDueBit
 	}
 	report = appendEntry(report, n.id.Name, p.name, value)
 	if busy > smallBusy {
@@ -83,7 +83,7 @@ func (n *engineState) appendModel(report []byte, p *pair, now time.Time) []byte 
 	if limit > smallLimit {
 		report = appendEntry(report, n.id.Name, p.name+limitSuffix, limit)
 	}
-	if probes && p.extra > 0 {
+	if trials && p.extra > 0 {
 		report = appendEntry(report, n.id.Name, p.name+extraSuffix, min(p.extra, accepts-limit))
 	}
 	return report
@@ -128,13 +128,13 @@ func findDigest(report, digest string) (value int, found bool) {
 func (n *engineState) reportSlots(report string, now time.Time) {
 	jobs, _ := findEntry(report, n.id.Name, pausableSuffix)
 	n.foreignPausable = max(jobs-n.pausable(nil), 0)
-	for _, p := range n.pairs {
+	for _, p := range n.models {
 		n.reportModel(report, p, now)
 		p.full = p.full && p.reported && p.busy+p.others >= p.limit
 	}
 }
 
-func (n *engineState) reportModel(report string, p *pair, now time.Time) {
+func (n *engineState) reportModel(report string, p *modelStats, now time.Time) {
 	value, found := findDigest(report, p.digest)
 	if found != p.reported && p.loadingSince.IsZero() {
 		p.assumedLoaded, p.assumedUntil = found, now.Add(viewLag)
@@ -155,16 +155,16 @@ func (n *engineState) reportModel(report string, p *pair, now time.Time) {
 		limit = max(limit, more(limitSuffix))
 	}
 	p.setReportedSlots(busy, limit)
-	if p.probeDue = value&probeDueBit != 0; p.probeDue {
+	if p.trialDue = value&trialDueBit != 0; p.trialDue {
 		p.extra = more(extraSuffix)
 	}
 }
 
 // setReportedSlots takes a node's own report about a model: the requests at its engine, and the number that the engine
 // serves at a time.
-func (p *pair) setReportedSlots(busy, limit int) {
+func (p *modelStats) setReportedSlots(busy, limit int) {
 	p.reported, p.limit, p.others = true, max(limit, 1), max(0, busy-p.busy)
-	p.extra, p.probeDue = 0, false
+	p.extra, p.trialDue = 0, false
 }
 
 // nameDigest stands for a name in an engine. For a main engine, it is the digest of the name alone, as in older versions.

@@ -30,15 +30,15 @@ func TestAReportCarriesLargeNumbersAndOlderNodesReadIt(t *testing.T) {
 	own, other := reporting(t, "m")
 	own.deps.Busy = func(engine string) int { return 7 * len(engine) }
 	main := cluster.EngineID{Node: "a"}
-	p := own.engineState(main).pair("m:latest")
+	p := own.engineState(main).statsOf("m:latest")
 	p.busy, p.limit, p.extra = 300, 256, 200
 	report := own.Slots()
 
 	other.Heard("a", 300, report)
-	if got := other.engineState(main).pair("m:latest"); got.others != 300 || got.limit != 256 || got.extra != 200 {
+	if got := other.engineState(main).statsOf("m:latest"); got.others != 300 || got.limit != 256 || got.extra != 200 {
 		t.Errorf("%d requests, limit %d, %d probes", got.others, got.limit, got.extra)
 	}
-	if got := other.engineState(cluster.EngineID{Node: "a", Name: "box"}).pair("m:latest"); !got.reported || got.limit != 1 {
+	if got := other.engineState(cluster.EngineID{Node: "a", Name: "box"}).statsOf("m:latest"); !got.reported || got.limit != 1 {
 		t.Errorf("the other engine: reported %v, limit %d", got.reported, got.limit)
 	}
 	if busy := other.OthersBusy("a", report); len(busy) != 1 || busy["box"] != 21 {
@@ -62,7 +62,7 @@ func TestAReportHasTheBusyModelsIfNotAllFit(t *testing.T) {
 		models = append(models, fmt.Sprint("m", i))
 	}
 	own, _ := reporting(t, append(models, "z")...)
-	own.engineState(cluster.EngineID{Node: "a"}).pair("z:latest").busy = 1
+	own.engineState(cluster.EngineID{Node: "a"}).statsOf("z:latest").busy = 1
 	report := own.Slots()
 	if _, found := findEntry(report, "", "z:latest"); !found || len(report) != entrySize*maxEntries {
 		t.Errorf("%d bytes; the busy model is in them: %v", len(report), found)

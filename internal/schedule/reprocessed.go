@@ -22,7 +22,7 @@ func (s *Scheduler) Reprocessed() (seconds map[cluster.NodeID]uint32) {
 // countReprocessed counts the time that an engine has spent on the part of a turn that it had processed before. It has processed read of the
 // prompt's whole tokens, in took seconds. In doubt, nothing is counted.
 func (a *attempt) countReprocessed(o cluster.Outcome, whole, read, took float64, now time.Time) {
-	t, p := a.turn, a.pair
+	t, p := a.turn, a.stats
 	if t.processedBy != p.home || t.turns != t.number || a.r.ImageBytes > 0 || o.MayBeTruncated {
 		return
 	}

@@ -56,9 +56,9 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 // A stream on /v1 has no token counts unless the client asks for them, and a guess from the bytes may be far off.
 func TestWithoutTokenCountsTheClockShowsWhatAnUnloadHasCost(t *testing.T) {
 	h := &home{}
-	p := &pair{home: h, engine: &engineState{}, speed: speed{prefill: 0.001}}
+	p := &modelStats{home: h, engine: &engineState{}, speed: speed{prefill: 0.001}}
 	c := &conversation{turns: 2, processedBy: h, processed: 16000}
-	a := &attempt{r: talk(1, 2, 3, 4, 5), engine: &engineState{}, pair: p, cold: true, turn: turn{conversation: c, number: 2}}
+	a := &attempt{r: talk(1, 2, 3, 4, 5), engine: &engineState{}, stats: p, cold: true, turn: turn{conversation: c, number: 2}}
 	a.countReprocessed(cluster.Outcome{}, 5000, 5000, 20+guessLoad, time.Now())
 	if got := a.engine.reprocessed; got < 15.9 || got > 16.1 {
 		t.Errorf("%v s, want four fifths of 20 s", got)

@@ -18,7 +18,7 @@ func (s *Scheduler) Speeds() (speeds []Speed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, n := range s.engines {
-		for _, p := range n.pairs {
+		for _, p := range n.models {
 			if p.gap > 0 && s.deps.View().Node(id.Node) != nil {
 				speeds = append(speeds, Speed{id.Node, id.Name, p.name, p.gap, p.prefill, p.loadTime, p.onCPU})
 			}
@@ -35,7 +35,7 @@ func (s *Scheduler) Restore(speeds []Speed) {
 		if outOfRange || saved.gap < fastestToken || !saved.plausible() {
 			continue
 		}
-		p := s.engineState(cluster.EngineID{Node: old.Node, Name: old.Engine}).pair(old.Model)
+		p := s.engineState(cluster.EngineID{Node: old.Node, Name: old.Engine}).statsOf(old.Model)
 		p.speed, p.loadTime, p.onCPU = saved, old.Load, old.OnCPU
 		p.relate(s.model(old.Model))
 	}

@@ -130,7 +130,7 @@ type Scheduler struct {
 	speedProbes int         // that are running
 	offerBuffer []offer     // reused by offers
 
-	everLoadedOf map[string][]*pair // by model; see noteLoaded
+	everLoadedOf map[string][]*modelStats // by model; see noteLoaded
 
 	conversations conversations
 }
@@ -146,7 +146,7 @@ func New(cfg Config, limits Queue, deps Deps) (*Scheduler, error) {
 	deps.QueueMemory = max(deps.QueueMemory, minQueueMemory)
 	s := &Scheduler{deps: deps, engines: map[cluster.EngineID]*engineState{}, models: map[string]*model{},
 		queue: queue{accounts: map[account]*served{}, perKind: map[kind]int{}}, conversations: newConversations()}
-	s.everLoadedOf = map[string][]*pair{}
+	s.everLoadedOf = map[string][]*modelStats{}
 	s.Configure(cfg, limits)
 	return s, nil
 }

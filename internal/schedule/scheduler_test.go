@@ -335,7 +335,7 @@ func TestAmongEqualNodesTheOneThatMayFailGetsFewerRequests(t *testing.T) {
 	}
 	s.mu.Lock() // the risky node writes 1.5 times as fast
 	for id, gap := range map[cluster.NodeID]float64{"a": 0.02, "b": 0.03} {
-		p := s.engineState(cluster.EngineID{Node: id}).pair("m:latest")
+		p := s.engineState(cluster.EngineID{Node: id}).statsOf("m:latest")
 		p.gap = gap
 	}
 	s.mu.Unlock()

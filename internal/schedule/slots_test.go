@@ -20,9 +20,9 @@ func TestTheNumberOfSlotsIsLearnedUpAndDown(t *testing.T) {
 			m := func(int) string { return "m" }
 			c.runClients(ctx, 12, 30*time.Second, 50, m)
 			took := c.runClients(ctx, 12, 2*time.Minute, 50, m)
-			pair := c.Scheduler.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
-			if pair.limit != slots {
-				t.Errorf("learned %[2]d slots of an engine with %[1]d", slots, pair.limit)
+			stats := c.Scheduler.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
+			if stats.limit != slots {
+				t.Errorf("learned %[2]d slots of an engine with %[1]d", slots, stats.limit)
 			}
 			if rate, best := float64(len(took))/120, float64(slots)/1.2; rate < 0.9*best {
 				t.Errorf("%d slots: %.2f answers a second of %.2f", slots, rate, best)
@@ -39,17 +39,17 @@ func TestTheNumberOfSlotsIsLearnedUpAndDown(t *testing.T) {
 			clear(e.runners)
 			e.mu.Unlock()
 			c.runClients(ctx, 12, 5*time.Minute, 50, m)
-			if pair.limit != 1 {
-				t.Errorf("learned %[2]d slots of an engine that had %[1]d and has one", slots, pair.limit)
+			if stats.limit != 1 {
+				t.Errorf("learned %[2]d slots of an engine that had %[1]d and has one", slots, stats.limit)
 			}
 		})
 	}
 }
 
-func TestWaitingStreamsStopTheProbesIfOnlyAWholeResponseWasTimed(t *testing.T) {
+func TestWaitingStreamsStopTheTrialsIfOnlyAWholeResponseWasTimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
-		p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
+		p := s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
 		p.extra = 19 // as after a rush
 		var inside []*cluster.Lease
 		for range 20 {
@@ -94,7 +94,7 @@ func TestSlotsAreLearnedFromShortResponsesOfWhichHalfAreNoStreams(t *testing.T) 
 			m := func(int) string { return "m" }
 			c.runClients(ctx, 20, 20*time.Second, 20, m)
 			took := c.runClients(ctx, 20, time.Minute, 20, m)
-			t.Logf("%.1f answers a second of 14.3, limit %d", float64(len(took))/60, c.Scheduler.engineState(cluster.EngineID{Node: "a"}).pair("m:latest").limit)
+			t.Logf("%.1f answers a second of 14.3, limit %d", float64(len(took))/60, c.Scheduler.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest").limit)
 			if len(took) < 12*60 {
 				t.Errorf("%d answers a second", len(took)/60)
 			}
@@ -109,13 +109,13 @@ func TestSlotsAreLearnedFromResponsesThatBeginTogether(t *testing.T) {
 		for _, slots := range []int{2, 3} {
 			synctest.Test(t, func(t *testing.T) {
 				s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
-				p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
+				p := s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
 				alone := s.Try(prompt(1), nil)
 				time.Sleep(response)
 				alone.Done(cluster.Outcome{Result: cluster.Answered, First: response, OutputTokens: 20})
 				p.limit = 2
-				stream, whole, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil), s.Try(prompt(1), nil)
-				if probe == nil || s.Try(prompt(1), nil) != nil {
+				stream, whole, trial := s.Try(prompt(1), nil), s.Try(prompt(1), nil), s.Try(prompt(1), nil)
+				if trial == nil || s.Try(prompt(1), nil) != nil {
 					t.Fatal("there must be exactly one probe")
 				}
 				done := func(l *cluster.Lease, total time.Duration) {
@@ -127,19 +127,19 @@ func TestSlotsAreLearnedFromResponsesThatBeginTogether(t *testing.T) {
 				}
 				stream.Began()
 				if slots == 3 {
-					probe.Began()
+					trial.Began()
 				}
 				time.Sleep(response - time.Millisecond)
 				if slots == 3 {
 					done(stream, response)
-					done(probe, response)
+					done(trial, response)
 					time.Sleep(time.Millisecond)
 					done(whole, response)
-				} else { // the probe waits inside the engine
+				} else { // the trial waits inside the engine
 					done(stream, response)
 					done(whole, response)
 					time.Sleep(response)
-					done(probe, 2*response)
+					done(trial, 2*response)
 				}
 				if p.limit != slots {
 					t.Errorf("learned %d slots of an engine with %d; it reports times: %v", p.limit, slots, timed)
@@ -150,7 +150,7 @@ func TestSlotsAreLearnedFromResponsesThatBeginTogether(t *testing.T) {
 }
 
 // With a persistent KV cache, a request waits for the slot in the engine's node, and the engine's times leave that out.
-func TestAProbeThatHasWaitedInTheNodeIsNotRepeatedAtOnce(t *testing.T) {
+func TestATrialThatHasWaitedInTheNodeIsNotRepeatedAtOnce(t *testing.T) {
 	const response = 5 * time.Second
 	pauseAfter := func(total time.Duration) (pause time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
@@ -160,13 +160,13 @@ func TestAProbeThatHasWaitedInTheNodeIsNotRepeatedAtOnce(t *testing.T) {
 				l.Done(cluster.Outcome{Result: cluster.Answered, First: total, OutputTokens: 20, Total: total, Eval: response})
 			}
 			done(s.Try(prompt(1), nil), response)
-			first, probe := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
-			if probe == nil {
+			first, trial := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
+			if trial == nil {
 				t.Fatal("no probe")
 			}
 			done(first, response)
-			done(probe, total)
-			pause = time.Until(s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest").probeAt)
+			done(trial, total)
+			pause = time.Until(s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest").trialAt)
 		})
 		return pause
 	}
@@ -184,7 +184,7 @@ func TestAnEngineWithOneSlotIsNotCreditedWithMore(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
-			p := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest")
+			p := s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
 			for i := range 200 {
 				first, second := 8.0, 0.5+float64(i%7)
 				if i%2 == 1 {
@@ -196,7 +196,7 @@ func TestAnEngineWithOneSlotIsNotCreditedWithMore(t *testing.T) {
 				}
 				sent := time.Now()
 				one := s.Try(prompt(1), nil)
-				two := s.Try(prompt(1), nil) // a probe, which waits inside the engine
+				two := s.Try(prompt(1), nil) // a trial, which waits inside the engine
 				done(one, sent, first)
 				if two != nil {
 					done(two, sent, second)
@@ -235,7 +235,7 @@ func TestAFreedSlotIsKeptForAMomentForItsLastClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), slots(loaded(ready("fast", "m"), "m", 0), 1), slots(loaded(ready("slow", "m"), "m", 0), 1))
 		for id, gap := range map[cluster.NodeID]float64{"fast": 0.01, "slow": 0.03} {
-			p := s.engineState(cluster.EngineID{Node: id}).pair("m:latest")
+			p := s.engineState(cluster.EngineID{Node: id}).statsOf("m:latest")
 			p.gap = gap
 		}
 		fast, slow := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
@@ -331,7 +331,7 @@ func TestARequestGoesToANodeThatWasFullAtItsLastHeartbeat(t *testing.T) {
 		s.Try(prompt(1), nil).Done(cluster.Outcome{Result: cluster.Answered})
 		time.Sleep(time.Second)
 		own := there.Try(prompt(1), nil)
-		there.engineState(cluster.EngineID{Node: "self"}).pair("m:latest").probeAt = time.Now().Add(time.Minute) // the engine has shown that it has one slot
+		there.engineState(cluster.EngineID{Node: "self"}).statsOf("m:latest").trialAt = time.Now().Add(time.Minute) // the engine has shown that it has one slot
 		s.Heard("a", 1, there.Slots())
 		own.Done(cluster.Outcome{Result: cluster.Answered}) // no request waits for the slot, so there is no announcement
 		time.Sleep(100 * time.Millisecond)
@@ -415,10 +415,10 @@ func TestOnlyRequestsThatCanWaitMayBeRefused(t *testing.T) {
 	}
 }
 
-func TestAnEngineWithManySlotsThatHasLongBeenFullIsNotProbedBesideAFreeOne(t *testing.T) {
+func TestAnEngineWithManySlotsThatHasLongBeenFullIsNotTriedBesideAFreeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), loaded(ready("fast", "m"), "m", 0), loaded(ready("slow", "m"), "m", 0))
-		fast, slow := pairOn(s, "fast", "m:latest"), pairOn(s, "slow", "m:latest")
+		fast, slow := statsOn(s, "fast", "m:latest"), statsOn(s, "slow", "m:latest")
 		fast.gap, slow.gap = 0.01, 0.08
 		fast.limit, fast.extra = 16, 16
 		for range 20 {

@@ -82,8 +82,8 @@ func TestASpareCopyGoesBeforeTheLastOneWhateverTheOrderOfRequests(t *testing.T) 
 	}
 }
 
-func pairOn(s *Scheduler, id cluster.NodeID, model string) *pair {
-	return s.engineState(cluster.EngineID{Node: id}).pair(model)
+func statsOn(s *Scheduler, id cluster.NodeID, model string) *modelStats {
+	return s.engineState(cluster.EngineID{Node: id}).statsOf(model)
 }
 
 func TestAPinProtectsAModelFromOneThatWasPinnedThereToo(t *testing.T) {

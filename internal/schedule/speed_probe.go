@@ -52,14 +52,14 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 	for i := range round.able {
 		o := &round.able[i]
 		switch {
-		case o.pair == taken.pair, !o.takesBackgroundWork(round.now), !o.isIdle():
+		case o.stats == taken.stats, !o.takesBackgroundWork(round.now), !o.isIdle():
 		case o.isDueForProbe() && o.mayBeProbed(taken, round.now):
 			s.startSpeedProbe(o, r, true)
 		case o.shouldTakeOver(taken) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
 			successor = o
 		}
 	}
-	loading := func(o offer) bool { return o.pair != taken.pair && !o.pair.loadingSince.IsZero() }
+	loading := func(o offer) bool { return o.stats != taken.stats && !o.stats.loadingSince.IsZero() }
 	if successor != nil && !slices.ContainsFunc(round.able, loading) {
 		s.startSpeedProbe(successor, r, false)
 	}
@@ -105,7 +105,7 @@ func (n *probing) refusedLoad() bool { return n.speedProbe == nil && n.loadFaile
 
 // mayBeProbed reports whether a probe would evict no conversation, and put no more of the model on the CPU than the request does.
 func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
-	p := o.pair
+	p := o.stats
 	if o.onCPU > taken.onCPU {
 		return false
 	}
@@ -121,7 +121,7 @@ func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
 func (o *offer) fitsInFreeMemory() bool {
 	room := o.Machine().ForModels()
 	memory := cmp.Or(room.Fast, room.All)
-	return memory.Free >= min(o.pair.size, memory.Total*3/4)
+	return memory.Free >= min(o.stats.size, memory.Total*3/4)
 }
 
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
@@ -145,7 +145,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
 	p := &speedProbe{engine: n, cancel: cancel, request: cluster.Request{
 		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,
 	}}
-	n.speedProbe, o.pair.worth = p, 0
+	n.speedProbe, o.stats.worth = p, 0
 	if measures || n.loadFailed {
 		n.passedOver, n.interval = 0, min(max(3*n.interval, firstInterval), longestInterval)
 	}
@@ -193,7 +193,7 @@ func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster
 	if o == nil || p.needed || p.engine.requests() > 0 {
 		return nil
 	}
-	o.synthetic, o.probe = true, false
+	o.synthetic, o.trial = true, false
 	return s.startAttempt(round, o, r, false)
 }
 
@@ -207,7 +207,7 @@ func (s *Scheduler) endSpeedProbe(p *speedProbe, last cluster.Result, loadFailed
 
 // giveWay ends the probe for a client's request. A load goes on if the request needs it too, with the same options.
 func (p *speedProbe) giveWay(a *attempt) {
-	p.needed = p.needed || a.pair.name == p.request.Key()
+	p.needed = p.needed || a.stats.name == p.request.Key()
 	if !p.needed || !a.loading || a.cold {
 		p.cancel()
 	}

@@ -34,8 +34,8 @@ func failingLoads(t *testing.T, pinned ...string) (loads int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.engineState(cluster.EngineID{Node: "self"}).pair("m:latest").speed = speed{gap: 0.1, prefill: 0.001}
-		known := s.engineState(cluster.EngineID{Node: "tower"}).pair("m:latest")
+		s.engineState(cluster.EngineID{Node: "self"}).statsOf("m:latest").speed = speed{gap: 0.1, prefill: 0.001}
+		known := s.engineState(cluster.EngineID{Node: "tower"}).statsOf("m:latest")
 		known.speed, known.loadTime = speed{gap: 0.05, prefill: 0.0005}, 40
 		for range 300 {
 			lease, err := s.Acquire(t.Context(), prompt(400), nil)
@@ -69,7 +69,7 @@ func TestABackgroundLoadGoesOnOnlyForARequestThatCanUseIt(t *testing.T) {
 	for _, reloads := range []bool{false, true} {
 		cancelled := false
 		p := speedProbe{request: cluster.Request{Model: "m"}, cancel: func() { cancelled = true }}
-		p.giveWay(&attempt{pair: &pair{name: "m:latest"}, loading: true, cold: reloads})
+		p.giveWay(&attempt{stats: &modelStats{name: "m:latest"}, loading: true, cold: reloads})
 		if cancelled != reloads {
 			t.Errorf("the request needs other options: %t, but the load was cancelled: %t", reloads, cancelled)
 		}
@@ -78,10 +78,10 @@ func TestABackgroundLoadGoesOnOnlyForARequestThatCanUseIt(t *testing.T) {
 
 func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
 	now := time.Now()
-	o := offer{warm: true, pair: &pair{home: &home{}}}
+	o := offer{warm: true, stats: &modelStats{home: &home{}}}
 	for idle, want := range map[time.Duration]bool{time.Minute: false, 4 * time.Minute: false, 24 * time.Hour: true} {
-		o.pair.home.residents = []*conversation{{}}
-		c := o.pair.home.residents[0]
+		o.stats.home.residents = []*conversation{{}}
+		c := o.stats.home.residents[0]
 		c.turns, c.pause, c.idleSince = 1, 2, now.Add(-idle)
 		if got := o.mayBeProbed(&offer{}, now); got != want {
 			t.Errorf("after %v, mayBeProbed is %t", idle, got)

@@ -48,10 +48,10 @@ func peersOf(offers []offer) (all peers) {
 	for i := range offers {
 		o := &offers[i]
 		all.factor = speed{least(all.factor.gap, o.state.factor.gap), least(all.factor.prefill, o.state.factor.prefill)}
-		if o.pair.speed.isKnown() {
+		if o.stats.speed.isKnown() {
 			all.measured++
 		}
-		all.load = least(all.load, o.pair.loadTime)
+		all.load = least(all.load, o.stats.loadTime)
 		all.busy += len(o.state.running)
 		all.working = all.working || o.state.requests() > 0
 		if o.warm {
@@ -64,7 +64,7 @@ func peersOf(offers []offer) (all peers) {
 // expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little worse than the best one.
 // If no speed probe will measure it, it counts as a little better, so that a request does, unless that would be in its owner's way.
 func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) speed {
-	known, n := o.pair.measured(now), o.state
+	known, n := o.stats.measured(now), o.state
 	if known.gap > 0 && known.prefill > 0 {
 		return known
 	}
@@ -83,19 +83,19 @@ func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) 
 	factor.prefill = cmp.Or(factor.prefill, factor.gap)
 	factor.gap = cmp.Or(factor.gap, factor.prefill) // responses of one token show only the prefill
 	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(1 + n.slowed.expected(now))
-	if cold := o.pair.coldStart; cold.read > 0 { // its time includes a load, so it is an upper bound
+	if cold := o.stats.coldStart; cold.read > 0 { // its time includes a load, so it is an upper bound
 		guess.prefill = min(guess.prefill, cold.took/cold.read)
 	}
 	return known.or(guess)
 }
 
 // measured returns the speed that this gateway or another one has measured, with the present setback.
-func (p *pair) measured(now time.Time) speed {
+func (p *modelStats) measured(now time.Time) speed {
 	return p.speed.scaled(1 + p.engine.slowed.expected(now))
 }
 
 // expectedLoad returns the seconds in which an engine probably loads a model of so many bytes.
-func (s *Scheduler) expectedLoad(p *pair, all *peers, size int64) float64 {
+func (s *Scheduler) expectedLoad(p *modelStats, all *peers, size int64) float64 {
 	return cmp.Or(p.loadTime, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
 }
 
@@ -106,7 +106,7 @@ func (n *engineState) slowdown(requests float64) float64 {
 
 // relate adjusts the engine's factor and the model's cost, so that their product approaches the pair's speed. On a logarithmic scale, the
 // engine absorbs half of the error, and the model a quarter.
-func (p *pair) relate(m *model) {
+func (p *modelStats) relate(m *model) {
 	fit := func(factor, cost *float64, product, firstFactor float64) {
 		if product == 0 {
 			return
@@ -123,7 +123,7 @@ func (p *pair) relate(m *model) {
 
 // guessCost derives the cost of a new model on a new engine from its size in memory. The pair's speed cannot tell a slow engine from a
 // costly model, so two engines that were each measured with another model would seem equally fast.
-func (s *Scheduler) guessCost(p *pair, size int64) {
+func (s *Scheduler) guessCost(p *modelStats, size int64) {
 	m := s.model(p.name)
 	bothNew := m.cost.gap == 0 && p.engine.factor.gap == 0
 	if !bothNew || size <= 0 {
@@ -134,7 +134,7 @@ func (s *Scheduler) guessCost(p *pair, size int64) {
 }
 
 // hearSpeed takes the speeds that another gateway has measured. This gateway's own measurements take precedence.
-func (s *Scheduler) hearSpeed(p *pair, told speed) {
+func (s *Scheduler) hearSpeed(p *modelStats, told speed) {
 	if slices.Contains(s.conversations.measured, p.home) {
 		told = p.speed.or(told)
 	}
@@ -144,7 +144,7 @@ func (s *Scheduler) hearSpeed(p *pair, told speed) {
 	}
 	held, _ := target.Model(p.name)
 	if s.showsGPU && p.gap == 0 {
-		o := offer{Target: target, pair: p, model: held}
+		o := offer{Target: target, stats: p, model: held}
 		p.onCPU = o.cpuShare()
 	}
 	p.speed, p.engine.interval = told.or(p.speed), max(p.engine.interval, firstInterval)
@@ -184,16 +184,16 @@ func fade(value float64, from, until time.Time, lifetime time.Duration) float64 
 func (s *Scheduler) Reading(id cluster.EngineID, model string) float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.engineState(id).pair(model).measured(time.Now()).prefill
+	return s.engineState(id).statsOf(model).measured(time.Now()).prefill
 }
 
 // reading returns cluster.Lease.Reading. The engine may have lost the prompt's beginning from its cache.
 func (o *offer) reading(r *cluster.Claim, now time.Time) time.Duration {
 	const tokensPerImage = 1024
 	tokens := float64(o.promptTokens + tokensPerImage*r.Images)
-	seconds := tokens * cmp.Or(o.pair.measured(now).prefill, guessReading) * o.state.slowdown(float64(o.state.requests()))
+	seconds := tokens * cmp.Or(o.stats.measured(now).prefill, guessReading) * o.state.slowdown(float64(o.state.requests()))
 	load := o.load // a hedge that wins would abort it
-	if o.invests != "" && !o.warm && o.pair.loadTime == 0 {
+	if o.invests != "" && !o.warm && o.stats.loadTime == 0 {
 		load = max(load, 30)
 	}
 	return min(duration(seconds+load*2/3), time.Hour) // the gateway waits three times as long

@@ -18,7 +18,7 @@ func TestASplitModelEvictsNoOtherModelOfItsHeadNode(t *testing.T) {
 		},
 	}
 	n.applyView(head.Main(), time.Now())
-	other := n.pair("other:latest")
+	other := n.statsOf("other:latest")
 	other.size = 4e9
 	if victims, _ := n.victims(other, &cluster.Machine{}, time.Now()); len(victims) > 0 {
 		t.Errorf("a small model that fits is to evict %d others", len(victims))

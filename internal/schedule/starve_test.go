@@ -134,7 +134,7 @@ func TestManyFailuresAtOnceOpenABreakerOnce(t *testing.T) {
 		for _, l := range leases {
 			l.Done(cluster.Outcome{Result: cluster.Failed})
 		}
-		out := s.engineState(cluster.EngineID{Node: "a"}).pair("m:latest").breaker.ejectedFor(time.Now())
+		out := s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest").breaker.ejectedFor(time.Now())
 		if out > 2*time.Second {
 			t.Errorf("out for %v after its streams broke together", out)
 		}
@@ -148,7 +148,7 @@ func TestALongQueueUsesANodeWithoutTheLoadedModel(t *testing.T) {
 			n.Models[0].Size = 5 << 30
 		}
 		s := scheduler(t, Default(), warm, cold)
-		s.engineState(cluster.EngineID{Node: "warm"}).pair("m:latest").gap = 0.02
+		s.engineState(cluster.EngineID{Node: "warm"}).statsOf("m:latest").gap = 0.02
 		ctx, stop := context.WithCancel(t.Context())
 		var mu sync.Mutex
 		used := map[cluster.NodeID]int{}

@@ -35,7 +35,7 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 	worth := func(seconds float64) bool { return seconds > wakeGain*soonest }
 	sooner := len(offers) > 0
 	for i := range offers {
-		sooner = sooner && (offers[i].pair.gap > 0 || offers[i].blocked > 0) && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
+		sooner = sooner && (offers[i].stats.gap > 0 || offers[i].blocked > 0) && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
 	}
 	if best == nil || !nobody && !sooner && !worth(round.now.Sub(since).Seconds()) {
 		return nil
@@ -78,12 +78,12 @@ func needsModel(r *cluster.Claim) bool {
 // afterWaking estimates the seconds until a sleeping node would have completed the response.
 func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluster.Claim) float64 {
 	n, m := s.engineState(replica.ID()), s.model(r.Key())
-	o := offer{Target: replica.Target, state: n, pair: n.pair(r.Key())}
+	o := offer{Target: replica.Target, state: n, stats: n.statsOf(r.Key())}
 	if len(round.able) > 0 { // a guess about its hardware wakes nobody
 		o.onCPU = round.able[0].onCPU
 	}
 	needs := work{read: float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes), written: m.expectedTokens(r)}
-	return guessWake + s.expectedLoad(o.pair, &round.peers, replica.Model.Size) + needs.at(o.expectedSpeed(m, &round.peers, false, round.now))
+	return guessWake + s.expectedLoad(o.stats, &round.peers, replica.Model.Size) + needs.at(o.expectedSpeed(m, &round.peers, false, round.now))
 }
 
 // wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.

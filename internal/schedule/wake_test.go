@@ -44,7 +44,7 @@ func TestAMachineIsWokenOnlyIfThatHelps(t *testing.T) {
 				s := scheduler(t, Default(), self, tower)
 				s.deps.Wake = func(*cluster.Node) { woken.Store(true) }
 				for id, gap := range map[cluster.NodeID]float64{"self": tc.gap, "tower": tc.its} {
-					p := s.engineState(cluster.EngineID{Node: id}).pair(prompt(0).Key())
+					p := s.engineState(cluster.EngineID{Node: id}).statsOf(prompt(0).Key())
 					p.gap = gap
 					p.relate(s.model(p.name))
 				}

@@ -93,7 +93,7 @@ func findsSlots(t *testing.T, c *clustertest.Cluster, engine enginetest.Kind, pa
 	excess := watch(probes)
 	if excess != "" && engine == enginetest.KindOpenAI && probes > 1 {
 		// Until a probe has clearly waited, the scheduler may at any time try twice as many on such an engine (see
-		// schedule.planRush). These wait clearly, and from then on there is only one.
+		// schedule.planGrowth). These wait clearly, and from then on there is only one.
 		time.Sleep(10 * response)
 		before = done.Load()
 		excess = watch(1)

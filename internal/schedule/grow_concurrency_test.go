@@ -85,7 +85,7 @@ func TestASlowFirstTokenIsNotTakenForAWait(t *testing.T) {
 			time.Sleep(300 * ms)
 			lease.Done(cluster.Outcome{Result: cluster.Answered})
 		})
-		time.Sleep(100 * ms) // so the first probe has an end before it, and no earlier response to compare with
+		time.Sleep(100 * ms) // so the first trial has an end before it, and no earlier response to compare with
 		e.run(gateway, 64, 12*time.Second)
 		first.Wait()
 		if e.most.Load() < 64 {
@@ -98,9 +98,9 @@ func TestTheResponsesAfterALoadRunSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), ready("a", "m"))
 		answered := cluster.Outcome{Result: cluster.Answered, First: time.Second}
-		cold, probe := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
+		cold, trial := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
 		time.Sleep(time.Second)
-		probe.Done(answered)
+		trial.Done(answered)
 		early := s.Try(prompt(100), nil)
 		time.Sleep(30 * ms)
 		cold.Done(answered)
@@ -121,14 +121,14 @@ func TestNoTimerOutlivesTheLastRequest(t *testing.T) {
 		s := scheduler(t, Default(), with(loaded(ready("a", "m"), "m", 0), func(n *cluster.Node) {
 			n.Engine.Kind, n.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
 		}))
-		first, probe := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
+		first, trial := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
 		first.Began()
-		timers := slices.Clone(s.engineState(first.ID()).pair("m:latest").timers)
+		timers := slices.Clone(s.engineState(first.ID()).statsOf("m:latest").timers)
 		if len(timers) != 2 {
 			t.Fatalf("%d timers run, want one to rush and one to count", len(timers))
 		}
 		first.Done(cluster.Outcome{})
-		probe.Done(cluster.Outcome{})
+		trial.Done(cluster.Outcome{})
 		if slices.ContainsFunc(timers, (*time.Timer).Stop) {
 			t.Error("a timer still ran")
 		}
