@@ -98,7 +98,7 @@ func TestANewConversationThatDiffersOnlyInAShortMessageDoesNotPauseAModel(t *tes
 		a.reads(6, chat(1, 6))
 		a.with(func() { a.forwardOnly = true })
 		a.unload()
-		s := a.seatOf(a.view().SelfNode().Main(), "m:latest")
+		s := a.modelCacheOf(a.view().SelfNode().Main(), "m:latest")
 		turn := turnOf("ann", chat(1, 2))
 		older := prompt{Bytes: turn.Bytes + 2000, Marks: []mark{{turn.Prefix[1].Digest, turn.Bytes}}}
 		a.blame(s, askedOf(turn), &restored{plan: &plan{way: way{file: &File{Prompt: older}}}, alone: true, seen: true}, time.Second)

@@ -30,8 +30,8 @@ const (
 	leastMeasured = 4 << 20
 )
 
-// wish is the request for a file.
-type wish struct {
+// fileRequest is the request for a file.
+type fileRequest struct {
 	ID  string `json:"id"`
 	Has []byte `json:"has"` // delta.Index.Sums of an older version
 }
@@ -71,7 +71,7 @@ func (k *Keeper) serveFiles(ctx context.Context, l net.Listener) {
 }
 
 func (k *Keeper) serveFile(w http.ResponseWriter, r *http.Request) {
-	var asked wish
+	var asked fileRequest
 	if !peercall.Read(w, r, 2*delta.MaxBlocks*delta.SumSize, &asked) {
 		return
 	}
@@ -182,7 +182,7 @@ func (k *Keeper) receive(ctx context.Context, from cluster.NodeID, f *File, olde
 	defer cancel(nil)
 	link := &watched{silence: time.AfterFunc(stall, func() { cancel(peercall.ErrNoAnswer) })}
 	defer link.silence.Stop()
-	resp, err := k.paced.Open(ctx, from, http.MethodPost, filePath, wish{f.ID, older.Sums})
+	resp, err := k.paced.Open(ctx, from, http.MethodPost, filePath, fileRequest{f.ID, older.Sums})
 	if err != nil {
 		return 0, err
 	}

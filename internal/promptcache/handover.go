@@ -79,8 +79,8 @@ func (k *Keeper) HandsOver() bool {
 	if k.handover.done {
 		return false
 	}
-	for _, s := range k.seats {
-		if s.ending > 0 || slices.ContainsFunc(s.held, func(t *talk) bool { return t.unsaved }) {
+	for _, s := range k.modelCaches {
+		if s.ending > 0 || slices.ContainsFunc(s.held, func(t *cachedTurn) bool { return t.unsaved }) {
 			return true
 		}
 	}

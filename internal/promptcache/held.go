@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 )
 
-// talk is the last turn of a conversation that a runner has read. The runner keeps it in a slot, and later in its memory.
-type talk struct {
+// cachedTurn is the last turn of a conversation that a runner has read. The runner keeps it in a slot, and later in its memory.
+type cachedTurn struct {
 	asked
 	prompt  prompt
 	options uint64 // see Sending
@@ -29,7 +29,7 @@ type talk struct {
 }
 
 // lastRunner returns the runner that was seen last, if it still has its caches. Otherwise it forgets them, and returns nil.
-func (k *Keeper) lastRunner(ctx context.Context, s *seat) Runner {
+func (k *Keeper) lastRunner(ctx context.Context, s *modelCache) Runner {
 	k.mu.Lock()
 	r := s.runner
 	k.mu.Unlock()
@@ -50,7 +50,7 @@ func (k *Keeper) lastRunner(ctx context.Context, s *seat) Runner {
 }
 
 // findRunner returns the seat's runner. The caller holds the seat's lock.
-func (k *Keeper) findRunner(ctx context.Context, s *seat, load bool) (Runner, error) {
+func (k *Keeper) findRunner(ctx context.Context, s *modelCache, load bool) (Runner, error) {
 	if r := k.lastRunner(ctx, s); r != nil {
 		k.mu.Lock()
 		defer k.mu.Unlock()
@@ -77,14 +77,14 @@ func (k *Keeper) findRunner(ctx context.Context, s *seat, load bool) (Runner, er
 		}
 		s.perToken = float64(f.Size) / float64(f.Tokens)
 		if f.Runner == facts.ID && awake { // this node has been restarted, and the engine has not
-			s.held = append(s.held, &talk{prompt: f.Prompt, tokens: f.Tokens, number: 1})
+			s.held = append(s.held, &cachedTurn{prompt: f.Prompt, tokens: f.Tokens, number: 1})
 		}
 	}
 	return r, nil
 }
 
 // isLoaded reports whether the View shows the seat's model in memory, and not about to leave it.
-func (k *Keeper) isLoaded(s *seat) bool {
+func (k *Keeper) isLoaded(s *modelCache) bool {
 	t, there := k.deps.View().SelfNode().Target(s.engine)
 	if !there {
 		return false
@@ -95,7 +95,7 @@ func (k *Keeper) isLoaded(s *seat) bool {
 
 // holds returns the conversation in the runner that has most in common with a turn, and their common bytes. The runner drops the oldest
 // prompts when its memory is full. The caller holds Keeper.mu.
-func (s *seat) holds(a asked) (best *talk, common int) {
+func (s *modelCache) holds(a asked) (best *cachedTurn, common int) {
 	if s.runner == nil {
 		return nil, 0
 	}
@@ -121,25 +121,25 @@ func (s *seat) holds(a asked) (best *talk, common int) {
 }
 
 // isForwardOnly reports whether the model is known to be unable to roll its KV cache back far. The caller holds Keeper.mu.
-func (s *seat) isForwardOnly() bool {
+func (s *modelCache) isForwardOnly() bool {
 	return s.runner != nil && s.runner.Facts().ForwardOnly || time.Now().Before(s.goesBackAt)
 }
 
 // overwrite forgets the conversation whose cache the runner reuses for a prompt that begins like it, such as another session of the
 // same agent. The runner keeps no copy. The caller holds Keeper.mu.
-func (s *seat) overwrite(a asked) {
+func (s *modelCache) overwrite(a asked) {
 	if old, _ := s.holds(a); old != nil && a.overwrites(old.prompt) {
 		old.unsaved = false
-		s.held = slices.DeleteFunc(s.held, func(t *talk) bool { return t == old })
+		s.held = slices.DeleteFunc(s.held, func(t *cachedTurn) bool { return t == old })
 	}
 }
 
 // remember puts a turn first, instead of the one that it continues. The caller holds Keeper.mu.
-func (s *seat) remember(t *talk) {
+func (s *modelCache) remember(t *cachedTurn) {
 	if old, _ := s.holds(t.asked); old != nil && !t.restored && !t.continues(old.prompt) {
 		s.overwrite(t.asked)
 	}
-	s.held = slices.DeleteFunc(s.held, func(old *talk) bool {
+	s.held = slices.DeleteFunc(s.held, func(old *cachedTurn) bool {
 		if !t.continues(old.prompt) {
 			return false
 		}
@@ -157,7 +157,7 @@ func (s *seat) remember(t *talk) {
 }
 
 // chance returns how likely a conversation is to go on. Many long prompts, such as questions about documents, never do.
-func (s *seat) chance(t *talk) float64 {
+func (s *modelCache) chance(t *cachedTurn) float64 {
 	const benefit = 4 // so many first turns count as continued from the start
 	if t.number > 1 {
 		return 1
@@ -167,7 +167,7 @@ func (s *seat) chance(t *talk) float64 {
 
 // findSlot finds the slot of a turn that has just ended. A runner does not tell it. So it must be the only idle slot that has had a
 // request of such a length since the last look. Otherwise the turn is not saved: it might be another user's. The caller holds Keeper.mu.
-func (s *seat) findSlot(t *talk, slots []runner.Slot) {
+func (s *modelCache) findSlot(t *cachedTurn, slots []runner.Slot) {
 	const mostBytesPerToken = 16
 	var found []runner.Slot
 	if s.tasks == nil {

@@ -32,7 +32,7 @@ type restored struct {
 }
 
 // watch looks at a slot until the engine has begun to read a prompt there.
-func (k *Keeper) watch(ctx context.Context, s *seat, r Runner, slot int, res *restored) *restored {
+func (k *Keeper) watch(ctx context.Context, s *modelCache, r Runner, slot int, res *restored) *restored {
 	ctx, res.stopWatching = context.WithCancel(ctx)
 	res.slot = slot
 	res.answered, res.watched, res.alone = make(chan struct{}), make(chan struct{}), true
@@ -61,7 +61,7 @@ func (k *Keeper) watch(ctx context.Context, s *seat, r Runner, slot int, res *re
 }
 
 // judge returns what a restore has spared, or nil if it has not helped. first is the time until the engine responded.
-func (k *Keeper) judge(ctx context.Context, s *seat, a asked, res *restored, first time.Duration) *cluster.Restored {
+func (k *Keeper) judge(ctx context.Context, s *modelCache, a asked, res *restored, first time.Duration) *cluster.Restored {
 	close(res.answered)
 	<-res.watched // it ends with ctx
 	if ctx.Err() != nil {
@@ -96,7 +96,7 @@ func (res *restored) usedTokens(first time.Duration) (tokens int, helped bool) {
 }
 
 // blame counts a restore that has not helped against its file or its model.
-func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
+func (k *Keeper) blame(s *modelCache, a asked, res *restored, first time.Duration) {
 	switch {
 	case !res.alone: // another request may be the cause
 	case res.file.Shared: // the prompt may leave it earlier than its marks tell
@@ -116,7 +116,7 @@ func (k *Keeper) blame(s *seat, a asked, res *restored, first time.Duration) {
 }
 
 // missed notes a restore in vain. The conversation's own file goes, so that its present prompt is worth a save.
-func (k *Keeper) missed(s *seat, a asked, f *File, why error) {
+func (k *Keeper) missed(s *modelCache, a asked, f *File, why error) {
 	if own := k.store.find(f.ID); own != nil && a.continues(f.Prompt) {
 		k.store.remove(own)
 	}
@@ -130,15 +130,15 @@ func (k *Keeper) missed(s *seat, a asked, f *File, why error) {
 }
 
 // unanswered notes that the runner has a file whose request has failed. The gateway or the client may send that again.
-func (k *Keeper) unanswered(s *seat, res *restored, options uint64) {
+func (k *Keeper) unanswered(s *modelCache, res *restored, options uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	t := &talk{prompt: res.file.Prompt, options: options, tokens: res.file.Tokens, number: 1, unjudged: res}
+	t := &cachedTurn{prompt: res.file.Prompt, options: options, tokens: res.file.Tokens, number: 1, unjudged: res}
 	s.held = slices.Insert(s.held[:min(len(s.held), maxHeld-1)], 0, t)
 }
 
 // watchAgain has a turn judge such a restore. It returns nil if held is none.
-func (k *Keeper) watchAgain(ctx context.Context, s *seat, a asked, held *talk) *restored {
+func (k *Keeper) watchAgain(ctx context.Context, s *modelCache, a asked, held *cachedTurn) *restored {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	res := held.unjudged

@@ -89,7 +89,7 @@ func (k *Keeper) maySave(engine, model string) bool {
 	if !there {
 		return false
 	}
-	s := k.seatOf(t, model)
+	s := k.modelCacheOf(t, model)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return s != nil && s.unable == nil

@@ -183,12 +183,12 @@ func TestModelsThatDoNotEvictEachOtherDoNotWaitForEachOther(t *testing.T) {
 }
 
 func TestNoRequestWaitsForAModelWhoseCacheIsNotSaved(t *testing.T) {
-	for name, stop := range map[string]func(*machine, *seat){
-		"paused": func(a *machine, s *seat) { a.giveUp(s, errors.New("no gain")) },
-		"unable": func(a *machine, s *seat) { a.cannot(s, errors.New("no folder")) },
+	for name, stop := range map[string]func(*machine, *modelCache){
+		"paused": func(a *machine, s *modelCache) { a.giveUp(s, errors.New("no gain")) },
+		"unable": func(a *machine, s *modelCache) { a.cannot(s, errors.New("no folder")) },
 	} {
 		withRival(t, func(a *machine, long *cluster.Turn) {
-			stop(a, a.allSeats()[0])
+			stop(a, a.allModelCaches()[0])
 			a.arrive("m:latest", long)
 			if !a.arrive("m:latest", long).inside.Load() {
 				t.Errorf("%s: the request waits", name)

@@ -52,7 +52,7 @@ func (k *Keeper) ownList() *list {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, s := range k.seats {
+	for _, s := range k.modelCaches {
 		if l.Bindings[s.origin] = s.binding; s.isPaused() || s.unable != nil {
 			l.Closed = append(l.Closed, s.origin)
 		}

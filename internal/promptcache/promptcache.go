@@ -6,7 +6,7 @@
 //
 //   - line.go: where requests wait, so that a cache can be saved and restored between two of them.
 //   - turn.go: what happens around a long prompt.
-//   - seat.go: what is known of a model in an engine. held.go: which conversations its runner holds.
+//   - model_cache.go: what is known of a model in an engine. held.go: which conversations its runner holds.
 //   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. judge.go finds out whether it has helped.
 //   - shared.go: the file of a system prompt, for models that cannot borrow it from a conversation.
 //   - file.go, store.go, check.go: the files, their limits and their checksums.
@@ -105,21 +105,21 @@ type Keeper struct {
 	toCopy  chan struct{}   // has a value when a file may need a copy
 	version atomic.Uint64
 
-	mu       sync.Mutex
-	life     context.Context // nil unless Run runs
-	work     sync.WaitGroup
-	seats    map[seatKey]*seat
-	lines    map[string]*line // by engine
-	lists    map[cluster.NodeID]*peerList
-	fetches  map[string]*progress    // by the id of the file
-	rates    map[cluster.NodeID]rate // at which files come from a node; this node's own is that of its disk
-	handover handover
+	mu          sync.Mutex
+	life        context.Context // nil unless Run runs
+	work        sync.WaitGroup
+	modelCaches map[modelCacheKey]*modelCache
+	lines       map[string]*line // by engine
+	lists       map[cluster.NodeID]*peerList
+	fetches     map[string]*progress    // by the id of the file
+	rates       map[cluster.NodeID]rate // at which files come from a node; this node's own is that of its disk
+	handover    handover
 }
 
 // New returns a Keeper. It does nothing until Run is called. cfg must be valid.
 func New(cfg Config, deps Deps) *Keeper {
 	k := &Keeper{
-		deps: deps, news: make(chan struct{}, 1), toCopy: make(chan struct{}, 1), seats: map[seatKey]*seat{}, lines: map[string]*line{},
+		deps: deps, news: make(chan struct{}, 1), toCopy: make(chan struct{}, 1), modelCaches: map[modelCacheKey]*modelCache{}, lines: map[string]*line{},
 		lists: map[cluster.NodeID]*peerList{}, fetches: map[string]*progress{}, rates: map[cluster.NodeID]rate{},
 	}
 	k.config.Store(&cfg)
@@ -243,13 +243,13 @@ func (k *Keeper) tidy(ctx context.Context) {
 	}
 	k.dropUnwanted()
 	k.store.tidy(ctx)
-	k.tidySeats()
+	k.tidyModelCaches()
 	k.forgetRefusals(ctx)
 }
 
 // forgetRefusals clears the trouble of runners that had no folder, and have ended. The next ones may have it.
 func (k *Keeper) forgetRefusals(ctx context.Context) {
-	for _, s := range k.allSeats() {
+	for _, s := range k.allModelCaches() {
 		k.mu.Lock()
 		refuses := errors.Is(s.unable, runner.ErrNoFolder)
 		k.mu.Unlock()

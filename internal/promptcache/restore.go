@@ -36,7 +36,7 @@ type plan struct {
 }
 
 // planFor returns the way that spares most time, or nil if reading is soonest. cached are the bytes that the runner holds.
-func (k *Keeper) planFor(s *seat, a asked, binding string, cached int) (best *plan) {
+func (k *Keeper) planFor(s *modelCache, a asked, binding string, cached int) (best *plan) {
 	k.mu.Lock()
 	mayBorrow := time.Now().After(s.goesBackAt)
 	k.mu.Unlock()
@@ -69,7 +69,7 @@ func (k *Keeper) trialFor(p *plan) time.Duration {
 }
 
 // restore puts the beginning of a turn into a slot, if that is sooner than reading it. It returns nil if it has not.
-func (k *Keeper) restore(ctx context.Context, s *seat, a asked, send cluster.Sending) *restored {
+func (k *Keeper) restore(ctx context.Context, s *modelCache, a asked, send cluster.Sending) *restored {
 	k.mu.Lock()
 	binding := s.binding
 	k.mu.Unlock()
@@ -103,7 +103,7 @@ func (k *Keeper) restore(ctx context.Context, s *seat, a asked, send cluster.Sen
 
 // keepLoaded has MakeWay wait until a moment after done is called, by when the prompt is in the engine. Before that, no request uses the
 // model, and an Ollama would unload it for another one.
-func (k *Keeper) keepLoaded(s *seat) (done func()) {
+func (k *Keeper) keepLoaded(s *modelCache) (done func()) {
 	const moment = 250 * time.Millisecond
 	add := func(n int) {
 		k.mu.Lock()
@@ -115,7 +115,7 @@ func (k *Keeper) keepLoaded(s *seat) (done func()) {
 }
 
 // carryOut gets the file while the engine loads the model, and then restores it. It returns nil without an error if there is no need.
-func (k *Keeper) carryOut(ctx context.Context, s *seat, a asked, p *plan, send cluster.Sending) (*restored, error) {
+func (k *Keeper) carryOut(ctx context.Context, s *modelCache, a asked, p *plan, send cluster.Sending) (*restored, error) {
 	trial := k.trialFor(p)
 	getting, stop := k.get(p, a)
 	if err := send.Load(); err != nil {
@@ -163,7 +163,7 @@ func (k *Keeper) get(p *plan, a asked) (getting *progress, stop func(why error))
 }
 
 // lockSoon takes a seat's lock, unless that keeps an idle engine waiting for so long. Behind a busy one the prompt would wait anyway.
-func (k *Keeper) lockSoon(ctx context.Context, s *seat, patience time.Duration) error {
+func (k *Keeper) lockSoon(ctx context.Context, s *modelCache, patience time.Duration) error {
 	for {
 		waiting, cancel := context.WithTimeout(ctx, patience)
 		err := s.lock(waiting)
@@ -175,7 +175,7 @@ func (k *Keeper) lockSoon(ctx context.Context, s *seat, patience time.Duration) 
 }
 
 // runnerFor returns the runner of the loaded model, if the plan's file fits it and is still needed.
-func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runner, error) {
+func (k *Keeper) runnerFor(ctx context.Context, s *modelCache, a asked, p *plan) (Runner, error) {
 	if err := k.lockSoon(ctx, s, p.gain/10); err != nil {
 		return nil, errInUse
 	}
@@ -199,7 +199,7 @@ func (k *Keeper) runnerFor(ctx context.Context, s *seat, a asked, p *plan) (Runn
 }
 
 // fill restores a checked file into a free slot.
-func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int, err error) {
+func (k *Keeper) fill(ctx context.Context, s *modelCache, r Runner, f *File) (slot int, err error) {
 	if err := s.lock(ctx); err != nil {
 		return 0, err
 	}
@@ -219,7 +219,7 @@ func (k *Keeper) fill(ctx context.Context, s *seat, r Runner, f *File) (slot int
 
 // awaitSlot returns when a slot is free. An Ollama may have further requests in its queue, which take a slot at once. The prompt
 // would wait for those that were there first, so the restore does too. It gives up when a later one has overtaken it.
-func (k *Keeper) awaitSlot(ctx context.Context, s *seat, r Runner) error {
+func (k *Keeper) awaitSlot(ctx context.Context, s *modelCache, r Runner) error {
 	ahead, seen := k.deps.Busy(s.engine), map[int]bool{}
 	for wasFree := false; ; {
 		slots, err := r.Slots(ctx)
@@ -244,7 +244,7 @@ func (k *Keeper) awaitSlot(ctx context.Context, s *seat, r Runner) error {
 }
 
 // noteRefusal sees to it that the next turn does not fail in the same way.
-func (k *Keeper) noteRefusal(ctx context.Context, s *seat, p *plan, err error) {
+func (k *Keeper) noteRefusal(ctx context.Context, s *modelCache, p *plan, err error) {
 	switch {
 	case ctx.Err() != nil, errors.Is(err, errRestarted):
 	case errors.Is(err, runner.ErrNoFolder):
@@ -263,6 +263,6 @@ func (k *Keeper) noteRefusal(ctx context.Context, s *seat, p *plan, err error) {
 }
 
 // mayBePushedOut reports whether the runner is gone while the engine has a request, which may be for another model.
-func (k *Keeper) mayBePushedOut(ctx context.Context, s *seat) bool {
+func (k *Keeper) mayBePushedOut(ctx context.Context, s *modelCache) bool {
 	return k.deps.Busy(s.engine) > 0 && k.lastRunner(ctx, s) == nil
 }

@@ -40,7 +40,7 @@ type worth struct {
 }
 
 // worthOf estimates how long a save takes, and how much reading it spares. Tokens that are already in a file spare nothing.
-func (k *Keeper) worthOf(s *seat, t *talk) worth {
+func (k *Keeper) worthOf(s *modelCache, t *cachedTurn) worth {
 	perToken, files, writing := k.secondsPerToken(s, 0), k.store.all(), k.rateOf(writingRate, guessWriting)
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -66,7 +66,7 @@ func (w worth) idleNeeded(standby bool) (idle time.Duration, pays bool) {
 }
 
 // saveWhenIdle waits until a turn should be saved, or until it is clear that it will not be.
-func (k *Keeper) saveWhenIdle(ctx context.Context, s *seat, t *talk) {
+func (k *Keeper) saveWhenIdle(ctx context.Context, s *modelCache, t *cachedTurn) {
 	idleSince, step := time.Now(), settle
 	for k.isUnsaved(t) && periodic.Sleep(ctx, step) && time.Since(t.endedAt) < followFor {
 		w, used := k.worthOf(s, t), k.store.usedToday()
@@ -84,7 +84,7 @@ func (k *Keeper) saveWhenIdle(ctx context.Context, s *seat, t *talk) {
 	}
 }
 
-func (k *Keeper) isUnsaved(t *talk) bool {
+func (k *Keeper) isUnsaved(t *cachedTurn) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return t.unsaved
@@ -94,15 +94,15 @@ func (k *Keeper) isUnsaved(t *talk) bool {
 // the conversations that could be lost, if the request waits at most half as long as that should spare. It also waits for a restore
 // for which a model has been loaded.
 func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool) {
-	mayGo := func(s *seat) bool {
+	mayGo := func(s *modelCache) bool {
 		return s.engine == engine && (cluster.CanonicalModel(s.model.Name) == model) == unloads
 	}
-	awaitsPrompt := func(s *seat) bool {
+	awaitsPrompt := func(s *modelCache) bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		return mayGo(s) && s.arrives > 0
 	}
-	for slices.ContainsFunc(k.allSeats(), awaitsPrompt) && periodic.Sleep(ctx, lookEvery) {
+	for slices.ContainsFunc(k.allModelCaches(), awaitsPrompt) && periodic.Sleep(ctx, lookEvery) {
 	}
 	k.saveNow(ctx, beforeALoss, mayGo)
 }
@@ -110,10 +110,10 @@ func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool
 // displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if that
 // is worth the prompt's wait. The turn is nil for a short prompt.
 func (k *Keeper) displace(ctx context.Context, engine, model string, turn *cluster.Turn) {
-	var at *seat
+	var at *modelCache
 	k.mu.Lock()
-	for _, s := range k.seats {
-		hasUnsaved := s.ending > 0 || slices.ContainsFunc(s.held, func(t *talk) bool { return t.unsaved })
+	for _, s := range k.modelCaches {
+		hasUnsaved := s.ending > 0 || slices.ContainsFunc(s.held, func(t *cachedTurn) bool { return t.unsaved })
 		if hasUnsaved && s.engine == engine && cluster.CanonicalModel(s.model.Name) == model {
 			at = s
 		}
@@ -139,11 +139,13 @@ func (k *Keeper) displace(ctx context.Context, engine, model string, turn *clust
 }
 
 // SaveAll saves the conversations of all idle engines, before these stop.
-func (k *Keeper) SaveAll(ctx context.Context) { k.saveNow(ctx, 1, func(*seat) bool { return true }) }
+func (k *Keeper) SaveAll(ctx context.Context) {
+	k.saveNow(ctx, 1, func(*modelCache) bool { return true })
+}
 
 // saveNow saves the turns of some seats, if they spare so many times their cost. It returns early if ctx ends; a save then goes on.
-func (k *Keeper) saveNow(ctx context.Context, times float64, which func(*seat) bool) {
-	for _, s := range k.allSeats() {
+func (k *Keeper) saveNow(ctx context.Context, times float64, which func(*modelCache) bool) {
+	for _, s := range k.allModelCaches() {
 		if !which(s) {
 			continue
 		}
@@ -154,7 +156,7 @@ func (k *Keeper) saveNow(ctx context.Context, times float64, which func(*seat) b
 }
 
 // saveIfWorth is saveNow for one turn.
-func (k *Keeper) saveIfWorth(ctx context.Context, s *seat, t *talk, times float64) {
+func (k *Keeper) saveIfWorth(ctx context.Context, s *modelCache, t *cachedTurn, times float64) {
 	w := k.worthOf(s, t)
 	if w.gain < leastGain || times*w.cost > w.gain || k.deps.Busy(s.engine) > 0 {
 		return
@@ -167,11 +169,11 @@ func (k *Keeper) saveIfWorth(ctx context.Context, s *seat, t *talk, times float6
 }
 
 // unsavedOf returns the turns that could be saved. It gives a response that has just ended a moment to be noted.
-func (k *Keeper) unsavedOf(ctx context.Context, s *seat) []*talk {
+func (k *Keeper) unsavedOf(ctx context.Context, s *modelCache) []*cachedTurn {
 	const moment, step = time.Second, 5 * time.Millisecond
 	for began := time.Now(); ; {
 		k.mu.Lock()
-		ending, unsaved := s.ending, slices.DeleteFunc(slices.Clone(s.held), func(t *talk) bool { return !t.unsaved })
+		ending, unsaved := s.ending, slices.DeleteFunc(slices.Clone(s.held), func(t *cachedTurn) bool { return !t.unsaved })
 		k.mu.Unlock()
 		if ending == 0 || time.Since(began) >= moment || !periodic.Sleep(ctx, step) {
 			return unsaved

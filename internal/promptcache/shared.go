@@ -26,7 +26,7 @@ const (
 
 // planShared plans to save the prefix that a new file shares with another conversation, if a third one would need it.
 // It must be called before the new file replaces older ones.
-func (k *Keeper) planShared(s *seat, t *talk, f *File) {
+func (k *Keeper) planShared(s *modelCache, t *cachedTurn, f *File) {
 	if !f.ForwardOnly || f.Shared {
 		return
 	}
@@ -49,7 +49,7 @@ func (k *Keeper) planShared(s *seat, t *talk, f *File) {
 	}
 	beyond := func(piece cluster.Prefix) bool { return piece.Bytes > common }
 	turn := &cluster.Turn{Owner: t.Owner, Model: t.Model, Bytes: common, Prefix: slices.DeleteFunc(slices.Clone(t.Prefix), beyond)}
-	shared := &talk{asked: askedOf(turn), prompt: promptOf(turn), options: t.options, tokens: len(tokens), shared: true}
+	shared := &cachedTurn{asked: askedOf(turn), prompt: promptOf(turn), options: t.options, tokens: len(tokens), shared: true}
 	k.spawn(func(ctx context.Context) { k.shareWhenIdle(ctx, s, shared, tokens) })
 }
 
@@ -92,7 +92,7 @@ func (k *Keeper) commonTokens(a, b *File) []int32 {
 }
 
 // shareWhenIdle makes the shared file in the first long pause. A request interrupts that, and it begins again in the next pause.
-func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []int32) {
+func (k *Keeper) shareWhenIdle(ctx context.Context, s *modelCache, t *cachedTurn, tokens []int32) {
 	began, idleSince := time.Now(), time.Now()
 	for periodic.Sleep(ctx, time.Second) && time.Since(began) < shareEvery {
 		if k.ownerIsGone(&File{Owner: t.Owner}) {
@@ -104,7 +104,7 @@ func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []i
 		if time.Since(idleSince) < shareAfter {
 			continue
 		}
-		k.saveNow(ctx, 1, func(other *seat) bool { return other == s }) // the tokens will take the slot of a conversation
+		k.saveNow(ctx, 1, func(other *modelCache) bool { return other == s }) // the tokens will take the slot of a conversation
 		r := k.lastRunner(ctx, s)
 		if r == nil || k.overwritesUnsaved(s, t) { // no model is loaded for this, and no conversation lost
 			idleSince = time.Now()
@@ -123,7 +123,7 @@ func (k *Keeper) shareWhenIdle(ctx context.Context, s *seat, t *talk, tokens []i
 }
 
 // overwritesUnsaved reports whether the shared tokens would replace a conversation in the runner that no file could bring back.
-func (k *Keeper) overwritesUnsaved(s *seat, t *talk) bool {
+func (k *Keeper) overwritesUnsaved(s *modelCache, t *cachedTurn) bool {
 	k.mu.Lock()
 	old, _ := s.holds(t.asked)
 	k.mu.Unlock()
@@ -148,7 +148,7 @@ func (k *Keeper) isIdle(engine string, since time.Time) bool {
 }
 
 // readShared has a runner process the tokens, and notes their slot in t. It returns errInUse as soon as somebody needs the engine.
-func (k *Keeper) readShared(ctx context.Context, s *seat, r Runner, t *talk, tokens []int32) error {
+func (k *Keeper) readShared(ctx context.Context, s *modelCache, r Runner, t *cachedTurn, tokens []int32) error {
 	ctx, interrupt := context.WithCancel(ctx)
 	defer interrupt()
 	step := max(int(shareStep.Seconds()/k.secondsPerToken(s, 0)), leastStep)

@@ -58,9 +58,9 @@ func (k *Keeper) serveTrial(w http.ResponseWriter, r *http.Request) {
 }
 
 func (k *Keeper) ownTrial(ctx context.Context, order trialOrder) trialResult {
-	var s *seat
+	var s *modelCache
 	if t, found := k.deps.View().SelfNode().Target(order.Engine); found {
-		s = k.seatOf(t, order.Model)
+		s = k.modelCacheOf(t, order.Model)
 	}
 	switch {
 	case s == nil:
@@ -83,7 +83,7 @@ func (k *Keeper) ownTrial(ctx context.Context, order trialOrder) trialResult {
 	return trialResult{Tokens: tokens}
 }
 
-func (k *Keeper) saveAndRestore(ctx context.Context, s *seat) (tokens int, err error) {
+func (k *Keeper) saveAndRestore(ctx context.Context, s *modelCache) (tokens int, err error) {
 	f := &File{ID: strings.ToLower(rand.Text())}
 	if err := k.store.begin(ctx, f.ID, 0); err != nil { // with a size, it might delete conversations to make room
 		return 0, err
@@ -108,7 +108,7 @@ func (k *Keeper) saveAndRestore(ctx context.Context, s *seat) (tokens int, err e
 }
 
 // saveTrial has the runner process some tokens and save them.
-func (k *Keeper) saveTrial(ctx context.Context, s *seat, f *File) (Runner, error) {
+func (k *Keeper) saveTrial(ctx context.Context, s *modelCache, f *File) (Runner, error) {
 	if err := s.lock(ctx); err != nil {
 		return nil, err
 	}

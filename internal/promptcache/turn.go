@@ -15,13 +15,13 @@ import (
 // Around sends a long prompt to an engine of this node. It first restores the prompt's beginning, if that is sooner than reading it.
 // After the response it saves the cache, if that pays. The caller holds a lease of the engine.
 func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sending) (*http.Response, *cluster.Restored, error) {
-	s := k.seatOf(to, send.Turn.Model)
+	s := k.modelCacheOf(to, send.Turn.Model)
 	if s == nil {
 		resp, err := send.Prompt()
 		return resp, nil, err
 	}
 	a := askedOf(send.Turn)
-	t := &talk{asked: a, prompt: promptOf(send.Turn), options: send.Options, number: 1, tokens: a.Bytes / guessBytes}
+	t := &cachedTurn{asked: a, prompt: promptOf(send.Turn), options: send.Options, number: 1, tokens: a.Bytes / guessBytes}
 	if f := a.best(k.store.all(), s.origin, ""); f != nil && !f.Shared && a.continues(f.Prompt) {
 		t.number++
 	}
@@ -114,7 +114,7 @@ func (b *responseBody) Close() error {
 
 // ended has a turn followed in the background. took is the time until its response began; 0 if that says nothing about reading.
 // reported is the engine's own figure for the seconds in which it reads a token, or 0.
-func (k *Keeper) ended(s *seat, t *talk, took time.Duration, reported float64) {
+func (k *Keeper) ended(s *modelCache, t *cachedTurn, took time.Duration, reported float64) {
 	k.mu.Lock()
 	if reported > 0 {
 		s.reading, took = reported, 0
@@ -134,7 +134,7 @@ func (k *Keeper) ended(s *seat, t *talk, took time.Duration, reported float64) {
 }
 
 // note adds a turn to what the runner holds, and finds its slot.
-func (k *Keeper) note(ctx context.Context, s *seat, t *talk, took time.Duration) {
+func (k *Keeper) note(ctx context.Context, s *modelCache, t *cachedTurn, took time.Duration) {
 	defer func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
@@ -167,7 +167,7 @@ func (k *Keeper) note(ctx context.Context, s *seat, t *talk, took time.Duration)
 
 // noteSlots tells the line how many slots the runner has after a turn. Without any, the model may have been unloaded at once, as with
 // OLLAMA_KEEP_ALIVE=0. Only a request that waits inside the engine prevents that.
-func (k *Keeper) noteSlots(s *seat, t *talk, slots int) {
+func (k *Keeper) noteSlots(s *modelCache, t *cachedTurn, slots int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.lineOf(s.engine).oneSlot[t.Model] = slots == 1

@@ -18,7 +18,7 @@ import (
 var errInUse = errors.New("the engine is in use")
 
 // save writes a turn's cache into a new file. It tries once, unless the runner is in use.
-func (k *Keeper) save(ctx context.Context, s *seat, t *talk, w worth) {
+func (k *Keeper) save(ctx context.Context, s *modelCache, t *cachedTurn, w worth) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	if s.lock(ctx) != nil {
@@ -52,7 +52,7 @@ func (k *Keeper) save(ctx context.Context, s *seat, t *talk, w worth) {
 }
 
 // write has the runner save a turn's slot, if that still holds the turn.
-func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File, error) {
+func (k *Keeper) write(ctx context.Context, s *modelCache, t *cachedTurn, size int64) (*File, error) {
 	r := k.lastRunner(ctx, s)
 	if r == nil {
 		return nil, errors.New("the model is no longer loaded")
@@ -90,12 +90,12 @@ func (k *Keeper) write(ctx context.Context, s *seat, t *talk, size int64) (*File
 	return f, k.store.end(f.ID, f.Size, f, func(old *File) bool { return t.continues(old.Prompt) })
 }
 
-func (t *talk) isIn(slot runner.Slot) bool {
+func (t *cachedTurn) isIn(slot runner.Slot) bool {
 	return slot.ID == t.slot && slot.Task != nil && *slot.Task == t.task && slot.Tokens == t.tokens
 }
 
 // seal gives a file that the runner has written its checksum.
-func (k *Keeper) seal(f *File, t *talk) error {
+func (k *Keeper) seal(f *File, t *cachedTurn) error {
 	if f.Tokens != t.tokens || !f.valid() { // a request may have taken the slot before the save
 		return fmt.Errorf("the engine saved %d tokens in %d bytes, but %d tokens were expected", f.Tokens, f.Size, t.tokens)
 	}

@@ -27,12 +27,12 @@ const (
 	firstPause, longestPause = time.Hour, 7 * cluster.PerDay
 )
 
-// seatKey names a model in an engine of this node. With another digest or another version of the engine, it is another seat.
-type seatKey struct{ engine, origin string }
+// modelCacheKey names a model in an engine of this node. With another digest or another version of the engine, it is another seat.
+type modelCacheKey struct{ engine, origin string }
 
-// seat is what is known of a model in an engine. Keeper.mu guards the fields that change.
-type seat struct {
-	seatKey
+// modelCache is what is known of a model in an engine. Keeper.mu guards the fields that change.
+type modelCache struct {
+	modelCacheKey
 	model cluster.Model
 	// using is a lock whose wait a context can end. It is held to find the runner, and to save or restore a slot.
 	using chan struct{}
@@ -40,7 +40,7 @@ type seat struct {
 	runner  Runner // the last one seen; nil if none is known
 	binding string // see File; it outlasts the runner
 	unable  error  // why this runner cannot save
-	held    []*talk
+	held    []*cachedTurn
 	tasks   map[int]int // the last request of each slot, at the last look
 	filled  int         // slots that had a prompt then. Slots that share one cache are emptied when they are idle.
 	arrives int         // prompts for which the model is being loaded and restored
@@ -56,8 +56,8 @@ type seat struct {
 	pausedAt          time.Time
 }
 
-// seatOf returns the seat of a model, or nil if its engine saves nothing of it.
-func (k *Keeper) seatOf(t cluster.Target, model string) *seat {
+// modelCacheOf returns the seat of a model, or nil if its engine saves nothing of it.
+func (k *Keeper) modelCacheOf(t cluster.Target, model string) *modelCache {
 	place := k.place.Load()
 	if place.Folder == "" || !slices.Contains(place.Engines, t.ID().Name) {
 		return nil
@@ -66,16 +66,16 @@ func (k *Keeper) seatOf(t cluster.Target, model string) *seat {
 	if !held || m.Spread != "" || m.Damaged || m.MLX() {
 		return nil
 	}
-	key := seatKey{t.ID().Name, originOf(t, m)}
+	key := modelCacheKey{t.ID().Name, originOf(t, m)}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	s := k.seats[key]
+	s := k.modelCaches[key]
 	if s == nil {
-		s = &seat{seatKey: key, model: m, using: make(chan struct{}, 1), perToken: guessPerToken}
+		s = &modelCache{modelCacheKey: key, model: m, using: make(chan struct{}, 1), perToken: guessPerToken}
 		if m.Footprint != nil && m.Footprint.PerToken > 0 {
 			s.perToken = float64(m.Footprint.PerToken)
 		}
-		k.seats[key] = s
+		k.modelCaches[key] = s
 	}
 	if s.isPaused() {
 		return nil
@@ -83,21 +83,21 @@ func (k *Keeper) seatOf(t cluster.Target, model string) *seat {
 	return s
 }
 
-// allSeats returns the seats, in a fixed order.
-func (k *Keeper) allSeats() []*seat {
+// allModelCaches returns the seats, in a fixed order.
+func (k *Keeper) allModelCaches() []*modelCache {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return slices.SortedFunc(maps.Values(k.seats), func(a, b *seat) int {
+	return slices.SortedFunc(maps.Values(k.modelCaches), func(a, b *modelCache) int {
 		return cmp.Or(cmp.Compare(a.engine, b.engine), cmp.Compare(a.origin, b.origin))
 	})
 }
 
-// tidySeats forgets the seats of models that are gone, and ends pauses.
-func (k *Keeper) tidySeats() {
+// tidyModelCaches forgets the seats of models that are gone, and ends pauses.
+func (k *Keeper) tidyModelCaches() {
 	self := k.deps.View().SelfNode()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for key, s := range k.seats {
+	for key, s := range k.modelCaches {
 		t, there := self.Target(key.engine)
 		var m cluster.Model
 		if there {
@@ -105,7 +105,7 @@ func (k *Keeper) tidySeats() {
 		}
 		switch {
 		case !there || originOf(t, m) != key.origin:
-			delete(k.seats, key)
+			delete(k.modelCaches, key)
 			delete(k.lineOf(key.engine).oneSlot, cluster.CanonicalModel(s.model.Name))
 			k.changed()
 		case !s.pausedAt.IsZero() && !s.isPaused():
@@ -115,7 +115,7 @@ func (k *Keeper) tidySeats() {
 	}
 }
 
-func (s *seat) lock(ctx context.Context) error {
+func (s *modelCache) lock(ctx context.Context) error {
 	select {
 	case s.using <- struct{}{}:
 		return nil
@@ -124,12 +124,12 @@ func (s *seat) lock(ctx context.Context) error {
 	}
 }
 
-func (s *seat) unlock() { <-s.using }
+func (s *modelCache) unlock() { <-s.using }
 
-func (s *seat) isPaused() bool { return !s.pausedAt.IsZero() && time.Since(s.pausedAt) < s.pause }
+func (s *modelCache) isPaused() bool { return !s.pausedAt.IsZero() && time.Since(s.pausedAt) < s.pause }
 
 // giveUp stops saving and restoring for a model, for a while.
-func (k *Keeper) giveUp(s *seat, why error) {
+func (k *Keeper) giveUp(s *modelCache, why error) {
 	k.mu.Lock()
 	s.pause, s.pausedAt = min(max(4*s.pause, firstPause), longestPause), time.Now()
 	pause := s.pause
@@ -143,10 +143,10 @@ func (k *Keeper) trouble() string {
 	if err := k.store.trouble(); err != nil {
 		return err.Error()
 	}
-	seats := k.allSeats()
+	modelCaches := k.allModelCaches()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, s := range seats {
+	for _, s := range modelCaches {
 		switch {
 		case s.isPaused():
 			return plaintext.Line(fmt.Sprintf("%s: restoring the KV cache has not helped, so it is paused for %v", s.model.Name, s.pause))
@@ -158,7 +158,7 @@ func (k *Keeper) trouble() string {
 }
 
 // cannot notes why the present runner saves nothing, or that it does.
-func (k *Keeper) cannot(s *seat, why error) {
+func (k *Keeper) cannot(s *modelCache, why error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if fmt.Sprint(why) != fmt.Sprint(s.unable) {
@@ -168,7 +168,7 @@ func (k *Keeper) cannot(s *seat, why error) {
 }
 
 // secondsPerToken returns how long the engine needs to read a token. otherwise is used if it has not shown that; it may be 0.
-func (k *Keeper) secondsPerToken(s *seat, otherwise float64) float64 {
+func (k *Keeper) secondsPerToken(s *modelCache, otherwise float64) float64 {
 	measured := k.deps.Reading(cluster.EngineID{Node: k.deps.Self, Name: s.engine}, cluster.CanonicalModel(s.model.Name))
 	k.mu.Lock()
 	defer k.mu.Unlock()
