@@ -49,7 +49,7 @@ func (n *Node) openAPI() error {
 		Lifetime: func() context.Context { return n.hurried },
 		Freed:    func(to []cluster.NodeID) { n.heartbeats.NotifyPeers(to) },
 		Measure: func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
-			return n.front.Measure(ctx, to, r)
+			return n.gateway.Measure(ctx, to, r)
 		},
 
 		QueueMemory: n.cfg.Gateway.BodyBudgetBytes,
@@ -58,7 +58,7 @@ func (n *Node) openAPI() error {
 		return err
 	}
 	n.restoreSpeeds()
-	n.front, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
+	n.gateway, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
 		Log: n.log, Registry: registry, View: n.View, Engines: n.local, Peers: n.toPeers, WasPunched: n.host.WasPunched,
 		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, NoteTruncation: n.signals.NoteTruncation,
 		Aliases:        n.scheduler.Aliases,
@@ -77,7 +77,7 @@ func (n *Node) openAPI() error {
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
 		ApplyBoth: n.applyBoth, SettingsOf: n.settingsOf, DiagnosticsOf: n.diagnosticsOf,
 		Apply: n.applyForUser, Transfer: n.transferForUser, Join: n.joinForUser, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
-		Requests: n.survey.Requests, Cancel: n.front.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
+		Requests: n.survey.Requests, Cancel: n.gateway.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		LogOf: n.logOf, PeerFaults: n.peerFaults,
 
@@ -95,13 +95,13 @@ func (n *Node) openAPI() error {
 		Session: n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
 	guard := n.newGuard()
-	n.front.Register(guard.Routes(n.front.Refuse))
+	n.gateway.Register(guard.Routes(n.gateway.Refuse))
 	operators.Register(freshRoutes{n, guard.Routes(operators.Refuse)})
 	for _, path := range []string{page.Root, page.Root + "invite"} {
 		guard.Routes(operators.Refuse).HandleFunc("GET "+path, n.servePage)
 	}
 	if n.cfg.LoopbackOnly() {
-		n.front.RegisterUnknown(guard.Routes(n.front.Refuse))
+		n.gateway.RegisterUnknown(guard.Routes(n.gateway.Refuse))
 	}
 	n.guard = guard
 	n.openDoor(n.cfg)
@@ -110,12 +110,12 @@ func (n *Node) openAPI() error {
 	n.server.Handler = n.gate
 	n.server.ConnState = connections.New(n.cfg.API.MaxConnections).Changed
 	inner := http.NewServeMux()
-	n.front.RegisterLocal(inner)
+	n.gateway.RegisterLocal(inner)
 	n.models.RegisterPeers(inner)
 	inner.HandleFunc("GET "+measuredSpeedsPath, n.serveMeasuredSpeeds)
 	n.plan.RegisterPeers(inner)
 	n.prompts.RegisterPeers(inner)
-	n.inner = n.peerServer(inner)
+	n.peerHTTP = n.peerServer(inner)
 	return nil
 }
 

@@ -130,7 +130,7 @@ func probeRunner(ctx context.Context, last runnerProbe, find func() (promptcache
 func (n *Node) describeCache(self *cluster.Node) {
 	check := cmp.Or(n.cacheCheck.Load(), &cacheCheck{})
 	self.PromptCache, self.CacheOff = n.prompts.Describe(), nil
-	if n.front == nil { // the first View is older than the gateway and its scheduler
+	if n.gateway == nil { // the first View is older than the gateway and its scheduler
 		return
 	}
 	self.Reprocessed = n.scheduler.Reprocessed()

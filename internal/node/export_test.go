@@ -32,7 +32,7 @@ func (n *Node) Incidents() *incident.Watcher  { return n.incidents }
 func (n *Node) Member() *member.Member        { return n.member }
 func (n *Node) Mesh() *mesh.Host              { return n.host }
 func (n *Node) Metrics() *prometheus.Registry { return n.metrics.registry }
-func (n *Node) PeerHandler() http.Handler     { return n.inner.Handler }
+func (n *Node) PeerHandler() http.Handler     { return n.peerHTTP.Handler }
 func (n *Node) Peers() peercall.Caller        { return n.peers }
 func (n *Node) Planner() *plan.Planner        { return n.plan }
 func (n *Node) Settings() *settings.Settings  { return n.settings }

@@ -58,7 +58,7 @@ func (n *Node) waitingRequests() (waiting []incident.Waiting, response time.Dura
 		return nil, 0
 	}
 	var responses []time.Duration
-	for _, r := range n.front.Requests(true) {
+	for _, r := range n.gateway.Requests(true) {
 		switch r.State {
 		case api.RequestWaiting:
 			waiting = append(waiting, incident.Waiting{Model: r.Model, Caller: r.Caller, For: time.Duration(r.Waited)})

@@ -21,7 +21,7 @@ func (n *Node) newSurvey() *survey.Survey {
 		Log: n.log, Self: n.id, Name: n.cfg.Node.Name, View: n.View, State: n.member.State, Addrs: n.member.Addrs,
 		Network: n.on.Network, Host: n.host, Finder: n.finder, Meter: n.linkMeter, Peers: n.peers, Exposed: n.exposedEngines,
 		// The gateway is made later.
-		Requests: func(recent bool) []api.Request { return n.front.Requests(recent) },
-		Tokens:   func() int64 { return n.front.Tokens() },
+		Requests: func(recent bool) []api.Request { return n.gateway.Requests(recent) },
+		Tokens:   func() int64 { return n.gateway.Tokens() },
 	})
 }

@@ -124,7 +124,7 @@ type Node struct {
 	metrics   metrics
 	sessions  access.Sessions
 	secret    string // makes the commands on this machine an administrator's
-	front     *gateway.Gateway
+	gateway   *gateway.Gateway
 	ledger    *ledger.Ledger
 	ledgers   ledger.Cluster
 	history   history.Cluster
@@ -140,7 +140,7 @@ type Node struct {
 	linkMeter  *links.Meter
 	survey     *survey.Survey
 	peering    net.Listener // of members' HTTP
-	inner      *http.Server
+	peerHTTP   *http.Server
 	toPeers    *peercall.Transport
 	peers      peercall.Caller // over toPeers
 
@@ -314,7 +314,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.delayStop(limits.StopDelay)
 	}
 	n.stopping.Store(true)
-	n.front.EndSpeedProbes()
+	n.gateway.EndSpeedProbes()
 	n.pace.Activate()
 	n.heartbeats.Notify()
 	n.member.AnnounceStop()
@@ -344,13 +344,13 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){
 		n.presence.Run, n.waker.Run, n.sleeper.Run, n.fallbacks.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
 		n.keepPace, n.keepLastUsed, n.runRounds, n.settings.FollowCluster,
-		func(ctx context.Context) { n.front.CacheShows(ctx, n.viewChanged) },
-		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.front.Run, n.runSplit,
+		func(ctx context.Context) { n.gateway.CacheShows(ctx, n.viewChanged) },
+		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.gateway.Run, n.runSplit,
 		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}
-	group.Go(func() error { return serve(n.inner, n.peering) })
+	group.Go(func() error { return serve(n.peerHTTP, n.peering) })
 }
 
 func serve(s *http.Server, l net.Listener) error {

@@ -25,7 +25,7 @@ func (n *Node) Reload() (api.Reloaded, error) { return n.settings.Reload() }
 
 // configure puts settings into effect that Validate has accepted: nothing here can fail.
 func (n *Node) configure(next config.Config) {
-	n.front.Configure(next.Gateway.Config)
+	n.gateway.Configure(next.Gateway.Config)
 	n.scheduler.Configure(next.Schedule.Config, next.Gateway.Queue)
 	n.engines.Configure(next.Engines)
 	n.models.Configure(next.Models)

@@ -60,8 +60,8 @@ func (n *Node) self() *cluster.Node {
 	}
 	n.fallbacks.Describe(self.OtherEngines)
 	self.Loaded = append(n.machine.Believed(self.Loaded), n.split.Loaded()...)
-	if n.front != nil { // the first View is older than the gateway
-		self.Demand = n.front.Demand()
+	if n.gateway != nil { // the first View is older than the gateway
+		self.Demand = n.gateway.Demand()
 	}
 	self.Remedies, self.HandsOff = n.worker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
 	kept := cluster.Because(n.worker.Resting())
@@ -149,7 +149,7 @@ const demandEvery = 10 * time.Second
 
 func (n *Node) tellDemand(ctx context.Context) {
 	periodic.Every(ctx, demandEvery, func() {
-		if self := n.View().SelfNode(); self != nil && !slices.Equal(self.Demand, n.front.Demand()) {
+		if self := n.View().SelfNode(); self != nil && !slices.Equal(self.Demand, n.gateway.Demand()) {
 			n.touch()
 		}
 	})

@@ -42,7 +42,7 @@ func (n *Node) closeWhenUnready(next http.Handler) http.Handler {
 
 // endResponses takes no new requests and waits for the running responses. After grace, or Hurry, it cuts them.
 func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
-	if running := max(len(n.front.Requests(false)), n.engines.AllBusy()); running > 0 {
+	if running := max(len(n.gateway.Requests(false)), n.engines.AllBusy()); running > 0 {
 		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", grace)
 	} else {
 		n.log.Info("stopping")
@@ -56,7 +56,7 @@ func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	defer context.AfterFunc(ctx, n.disconnectSilent)()
 	var ending sync.WaitGroup
 	defer ending.Wait()
-	for _, s := range []*http.Server{n.server, n.inner} {
+	for _, s := range []*http.Server{n.server, n.peerHTTP} {
 		ending.Go(func() {
 			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
 				n.log.Warn("aborted the requests that were still running")

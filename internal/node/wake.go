@@ -83,7 +83,7 @@ func (n *Node) watchWork() func() bool {
 		countBefore, loadedBefore := count, loaded
 		count, loaded = n.engines.Served()+n.guard.Posts(), n.engine.Status().Loaded
 		renewed := wake.Renewed(loadedBefore, loaded)
-		return count != countBefore || renewed || !n.engines.Idle() || n.engine.Working() || len(n.front.Requests(false)) > 0 ||
+		return count != countBefore || renewed || !n.engines.Idle() || n.engine.Working() || len(n.gateway.Requests(false)) > 0 ||
 			len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.Copies(n.View()) || n.stopping.Load()
 	}
 }
@@ -91,7 +91,7 @@ func (n *Node) watchWork() func() bool {
 // answering reports whether this machine writes a response, passes one on, or lends memory for one. A model that is only loaded does not count.
 func (n *Node) answering() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
-	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.front.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())
+	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.gateway.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())
 }
 
 // describeSleep adds to the description of this machine whether, when and how it may be woken.
