@@ -212,7 +212,7 @@ func (b *batch) blame(p *piece, action failover.Action) error {
 	if failed.kind == failover.TooLong {
 		b.tried.Ban(id, time.Now())
 	} else {
-		b.tried.Pause(id, time.Now(), awayAfterFailure)
+		b.tried.BackOff(id, time.Now(), awayAfterFailure)
 		b.x.progress.failedAt(p.lease.Target)
 	}
 	b.g.metrics.failed.Inc()

@@ -55,7 +55,7 @@ func (b *batch) isStuck(p *piece) bool {
 }
 
 // failed returns the engines that get no piece now because they have failed.
-func (b *batch) failed() []cluster.EngineID { return b.tried.Paused(time.Now()) }
+func (b *batch) failed() []cluster.EngineID { return b.tried.InBackoff(time.Now()) }
 
 // awaitEngine waits in the queue. If no engine is left, the client gets the last refusal. Without one, the whole request finds a
 // fallback provider, or the reason why nobody can serve it.

@@ -240,7 +240,7 @@ func kindOfRejection(status int, regenerates bool) failover.Kind {
 
 // kindOfSilence tells whether the engine may still be writing a tool call.
 func (s *stream) kindOfSilence(silent time.Duration) failover.Kind {
-	longest := s.longestPause()
+	longest := s.longestSilence()
 	if s.g.unresponsive(s.from.target) {
 		longest = s.g.cfg().Stall.Ceiling
 	}

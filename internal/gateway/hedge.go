@@ -82,8 +82,8 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 		return nil
 	}
 	r := s.resumer()
-	mayWork := (s.pauses() || a.calling) && !s.g.unresponsive(a.target)
-	mayEnd := silent >= s.longestPause()
+	mayWork := (s.mayBeSilent() || a.calling) && !s.g.unresponsive(a.target)
+	mayEnd := silent >= s.longestSilence()
 	return func(ctx context.Context) (*continuation, *failure) {
 		defer r.g.abortIfDead(granted.Target, yield)()
 		if mayWork {

@@ -15,7 +15,7 @@ func (g *Gateway) abortIfDead(target cluster.Target, abort func()) (stop func())
 			select {
 			case <-stopped:
 				return
-			case <-time.After(hedgePause):
+			case <-time.After(hedgeInterval):
 			}
 			if n := g.deps.View().Node(target.Node.ID); n == nil || n.Condition == cluster.Dead {
 				abort()

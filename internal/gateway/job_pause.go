@@ -171,7 +171,7 @@ func (j *job) unpause() *failure {
 	claim := s.takeoverClaim()
 	claim.Purpose, claim.FallbackPolicy = cluster.ForRetry, j.claim.FallbackPolicy
 	claim.Pauser, claim.YieldsUntil = j.pauser, j.claim.YieldsUntil
-	granted, err := j.g.lease(j.x, claim, j.tried.Paused(time.Now()), inQueue)
+	granted, err := j.g.lease(j.x, claim, j.tried.InBackoff(time.Now()), inQueue)
 	j.search = search{began: time.Now(), deadline: time.Now().Add(j.patience())}
 	if err != nil {
 		return noLease(err)

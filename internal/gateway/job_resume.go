@@ -46,8 +46,8 @@ func (j *job) noteBreak(broken *failure) {
 		return
 	}
 	s.breaks++
-	j.tried.Pause(broken.target.ID(), now, 0)
-	j.tried.PauseAgain(now)
+	j.tried.BackOff(broken.target.ID(), now, 0)
+	j.tried.BackOffAgain(now)
 }
 
 // splitWait is how long a broken response of a split model waits for its head node. No other node can take its place.
@@ -81,7 +81,7 @@ func (j *job) noteSuccessor(failed *failure) {
 	case failed.kind == failover.Rejected:
 		j.tried.Ban(id, time.Now())
 	default:
-		j.tried.Pause(id, time.Now(), failed.retryAfter)
+		j.tried.BackOff(id, time.Now(), failed.retryAfter)
 	}
 }
 
@@ -93,7 +93,7 @@ func (j *job) leftForStream() (left failover.Left) {
 	v, digest := j.g.deps.View(), j.stream.digest()
 	for _, r := range sortHolders(v, j.req).fit {
 		switch {
-		case !r.Serves() || !j.tried.PausedUntil(r.ID()).IsZero():
+		case !r.Serves() || !j.tried.BackoffEnd(r.ID()).IsZero():
 		case r.Model.IsKin(digest):
 			left.Same = failover.Now
 		case !j.tried.Has(r.ID()):
@@ -111,7 +111,7 @@ func (j *job) leftForStream() (left failover.Left) {
 func (j *job) allPausedForLong(v *cluster.View) bool {
 	late := time.Now().Add(j.g.cfg().Resume.Wait)
 	return !slices.ContainsFunc(v.Holders(j.req.Key()), func(r cluster.Replica) bool {
-		return r.Model.IsKin(j.stream.digest()) && j.tried.PausedUntil(r.ID()).Before(late)
+		return r.Model.IsKin(j.stream.digest()) && j.tried.BackoffEnd(r.ID()).Before(late)
 	})
 }
 
@@ -135,12 +135,12 @@ func (j *job) awaitSuccessor() (grant, error) {
 		if !due && !time.Now().Before(j.searchEnd()) {
 			return grant{}, errNoSlot
 		}
-		granted, err := j.g.lease(j.x, j.stream.takeoverClaim(), j.tried.Paused(time.Now()), ifFree)
+		granted, err := j.g.lease(j.x, j.stream.takeoverClaim(), j.tried.InBackoff(time.Now()), ifFree)
 		if err == nil {
 			return granted, nil
 		}
 		due = false
-		periodic.Sleep(j.x.ctx, min(failover.FirstPause, time.Until(j.searchEnd())))
+		periodic.Sleep(j.x.ctx, min(failover.FirstBackoff, time.Until(j.searchEnd())))
 	}
 	return grant{}, context.Cause(j.x.ctx)
 }

@@ -54,7 +54,7 @@ func (j *job) lease(action failover.Action) (grant, error) {
 		if !j.g.budget.allows(j.wasted) {
 			return grant{}, errNoSlot
 		}
-	case failover.RetryAfterPause:
+	case failover.RetryAfterBackoff:
 		if !j.g.budget.allows(j.wasted) {
 			return grant{}, errNoSlot
 		}
@@ -123,7 +123,7 @@ func (j *job) noteAttempt(failed *failure) {
 	case failover.Full:
 		j.x.attempts--
 	default:
-		if j.last == failover.RetryInBudget || j.last == failover.RetryAfterPause {
+		if j.last == failover.RetryInBudget || j.last == failover.RetryAfterBackoff {
 			j.wasted++
 		}
 		j.cause = failed

@@ -70,8 +70,8 @@ func (g *Gateway) watchRequest(req *request, a *attempt) {
 const (
 	// readingMargin allows for an engine that reads a long prompt more slowly than the short ones from which its speed is known.
 	readingMargin = 3
-	// pauseMargin is how many times Stall.Ceiling an engine may pause before another one is asked.
-	pauseMargin = 3
+	// silenceMargin is how many times Stall.Ceiling an engine may pause before another one is asked.
+	silenceMargin = 3
 )
 
 // beforeFirstToken returns how long a healthy engine may need for the first token. The response may begin with a tool call.
@@ -81,7 +81,7 @@ func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	}
 	reading := readingMargin * a.lease.Reading
 	if req.has(dialect.Tools) && req.holdsCallsOn(a.target.Engine) {
-		return reading + pauseMargin*g.cfg().Stall.Ceiling
+		return reading + silenceMargin*g.cfg().Stall.Ceiling
 	}
 	return reading
 }
@@ -91,16 +91,16 @@ func (s *stream) working() time.Duration {
 	switch a := s.from; {
 	case a.outcome.First == 0:
 		return s.g.beforeFirstToken(s.req, a)
-	case !s.pauses() || s.tracker.Finished():
+	case !s.mayBeSilent() || s.tracker.Finished():
 		return 0
 	case s.calls.whole && !s.sink.aggregates(): // another engine could only end the turn, without the call that this one may be writing
-		return s.longestPause()
+		return s.longestSilence()
 	}
-	return pauseMargin * s.g.cfg().Stall.Ceiling
+	return silenceMargin * s.g.cfg().Stall.Ceiling
 }
 
-// longestPause returns the silence after which a response may end without the tool call that its engine might still be writing.
-func (s *stream) longestPause() time.Duration {
+// longestSilence returns the silence after which a response may end without the tool call that its engine might still be writing.
+func (s *stream) longestSilence() time.Duration {
 	const least, longestCall = 10 * time.Minute, 16 << 10 // tokens
 	gap := 100 * time.Millisecond                         // of a slow engine
 	if s.gaps.n >= minGaps {
@@ -142,17 +142,17 @@ func (p *gaps) limit(s Stall) time.Duration {
 
 // hear records the silence before a token, unless the engine may pause there.
 func (s *stream) hear(e dialect.Event) {
-	pauses := s.pauses()
+	mayBeSilent := s.mayBeSilent()
 	gap := s.from.hear(e)
-	if gap == 0 || pauses && s.req.endsPause(e) {
+	if gap == 0 || mayBeSilent && s.req.endsSilence(e) {
 		return
 	}
 	s.gaps.add(gap)
 }
 
-// pauses tells whether the engine may be silent while it generates. It may be writing a tool call. And after its thinking, an Ollama
+// mayBeSilent tells whether the engine may be silent while it generates. It may be writing a tool call. And after its thinking, an Ollama
 // starts the response again if that follows a grammar.
-func (s *stream) pauses() bool {
+func (s *stream) mayBeSilent() bool {
 	a := s.from
 	if s.req.has(dialect.Tools) && s.req.holdsCallsOn(a.target.Engine) {
 		return true
@@ -161,8 +161,8 @@ func (s *stream) pauses() bool {
 	return s.req.has(dialect.Format) && onlyThought && a.target.Engine.Can().Continues == cluster.ByRendering
 }
 
-// endsPause tells whether a record has what an engine writes during a pause.
-func (req *request) endsPause(e dialect.Event) bool {
+// endsSilence tells whether a record has what an engine writes during a pause.
+func (req *request) endsSilence(e dialect.Event) bool {
 	return e.Tool || e.Done || req.has(dialect.Format) && len(e.Text) > 0
 }
 

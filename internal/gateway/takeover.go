@@ -81,7 +81,7 @@ func (r *resumer) readThroughPause(next *continuation) (adds bool, err error) {
 		if r.mayStartOver() && r.calls.whole { // the continuation starts over, and its first call is nothing new
 			return e.Done || next.n > maxRecord/2, nil
 		}
-		through := r.req.endsPause(e) && !next.calling // some engines send a call's name at once, and pause behind it
+		through := r.req.endsSilence(e) && !next.calling // some engines send a call's name at once, and pause behind it
 		return through || e.Done || next.n > maxRecord/2, nil
 	})
 	return adds, err

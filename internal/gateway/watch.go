@@ -24,8 +24,8 @@ type watch struct {
 	askedAt time.Duration // the silence at which the last hedge began; 0 after a token
 
 	watched
-	timer *time.Timer   // nil if no other engine may be asked
-	pause time.Duration // before the next hedge, doubled after each that failed
+	timer   *time.Timer   // nil if no other engine may be asked
+	backoff time.Duration // before the next hedge, doubled after each that failed
 
 	wasBusy          bool          // the last check found the reader busy with the client
 	waitedSinceCheck time.Duration // for the engine
@@ -56,8 +56,8 @@ type secondEngine struct {
 // errOvertaken ends an attempt whose hedge has answered first.
 var errOvertaken = errors.New("another node responded first")
 
-// hedgePause is the shortest time between two hedges of one response.
-const hedgePause = time.Second
+// hedgeInterval is the shortest time between two hedges of one response.
+const hedgeInterval = time.Second
 
 // start begins to check the silence. If the watch runs already, it only takes the new way to find a hedge.
 func (w *watch) start(of watched, limit time.Duration) {
@@ -180,7 +180,7 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 	}
 	if !w.waiting || w.findHedge == nil { // the reader waits for the client, not for the engine
 		w.checkClient()
-		w.timer.Reset(hedgePause)
+		w.timer.Reset(hedgeInterval)
 		return nil, nil
 	}
 	w.wasBusy = false
@@ -190,7 +190,7 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 		w.timer.Reset(w.floor - silent)
 		return nil, nil
 	case silent < patience && w.responds():
-		w.timer.Reset(min(patience-silent, hedgePause))
+		w.timer.Reset(min(patience-silent, hedgeInterval))
 		return nil, nil
 	}
 	ctx, cancel := context.WithCancel(w.x.ctx) // if the hedge wins, it lives as long as the request
@@ -201,7 +201,7 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 	})
 	if ask == nil {
 		cancel()
-		w.timer.Reset(hedgePause / 2) // many may wait for this slot
+		w.timer.Reset(hedgeInterval / 2) // many may wait for this slot
 		return nil, nil
 	}
 	w.cancelHedge, w.hedgeDone, w.askedAt = cancel, make(chan struct{}), silent
@@ -212,7 +212,7 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 // checkClient reports a client that has kept the reader busy since the last check. Two checks may also find it in two short writes,
 // as on a loaded machine. Then the reader has waited for the engine in between, so the engine is still working.
 func (w *watch) checkClient() {
-	hardlyWaited := w.waitedSinceCheck < hedgePause/10
+	hardlyWaited := w.waitedSinceCheck < hedgeInterval/10
 	if w.wasBusy && hardlyWaited && w.slow != nil {
 		w.slow()
 	}
@@ -251,7 +251,7 @@ func (w *watch) endHedge(ctx context.Context, next *continuation, settled *atomi
 	}
 	cancel()
 	if !w.ended {
-		w.pause = max(hedgePause, 2*w.pause)
-		w.timer.Reset(w.pause)
+		w.backoff = max(hedgeInterval, 2*w.backoff)
+		w.timer.Reset(w.backoff)
 	}
 }

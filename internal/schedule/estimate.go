@@ -221,7 +221,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, response float64) (slow
 	}
 	slowdown = n.slowdown(float64(n.requests()))
 	if gained := o.slotsByPausing(r); gained > 0 && busy-gained < o.limit && !o.crowded {
-		o.free, o.wait = true, pauseCost
+		o.free, o.wait = true, pausePenalty
 		return slowdown
 	}
 	o.wait = response * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)

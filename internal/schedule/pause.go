@@ -14,8 +14,8 @@ import (
 //  3. The paused job waits at the head of the queue, but yields to higher priorities until Claim.YieldsUntil.
 
 const (
-	// pauseCost is added to an offer that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
-	pauseCost = 1.0
+	// pausePenalty is added to an offer that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
+	pausePenalty = 1.0
 	// turnGap is how long a paused job leaves another model loaded after its last use, for the conversation's next turn.
 	turnGap = 30 * time.Second
 	// pauseIsHeardIn is how long it may take until a heartbeat shows the request for which another node has paused a job.

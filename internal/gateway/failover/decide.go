@@ -53,7 +53,7 @@ func retry(s State, failure Kind) Action {
 	case failure == Refused, failure == Unreachable:
 		return Retry
 	case failure == NoEngine && mayHaveRestarted(s):
-		return RetryAfterPause
+		return RetryAfterBackoff
 	case s.Repeat == IfNotSent:
 		return GiveUp
 	}

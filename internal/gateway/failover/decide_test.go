@@ -142,7 +142,7 @@ func TestTheHistoryOfARequestLimitsItsRetries(t *testing.T) {
 		"a second 5xx":                         {State{Errors: Errors{all: 2}}, ServerError, RetryInBudget},
 		"a third 5xx":                          {State{Errors: Errors{all: 3}}, ServerError, GiveUp},
 		"the client's own context window":      {State{OwnContext: true}, TooLong, GiveUp},
-		"the only engine may have restarted":   {State{Cause: Broke, Tried: 1}, NoEngine, RetryAfterPause},
+		"the only engine may have restarted":   {State{Cause: Broke, Tried: 1}, NoEngine, RetryAfterBackoff},
 		"it has been asked twice":              {State{Cause: Broke, Tried: 1, Retried: true}, NoEngine, GiveUp},
 		"it has responded":                     {State{Cause: ServerError, Tried: 1}, NoEngine, GiveUp},
 		"two engines have failed":              {State{Cause: Broke, Tried: 2}, NoEngine, GiveUp},

@@ -12,7 +12,7 @@ type State struct {
 	Last    Action // during which the failure happened
 	Cause   Kind   // the failure that Last was to overcome; 0 if there was none
 	Tried   int    // engines that have had the request
-	Retried bool   // the request has had its RetryAfterPause
+	Retried bool   // the request has had its RetryAfterBackoff
 	Breaks  int    // how often the stream has broken
 	Errors  Errors
 	Left    Left
@@ -83,7 +83,7 @@ const (
 	Requeue                           // go back to the old place in the queue; the engine has not failed
 	Retry                             // wait for another engine
 	RetryInBudget                     // the same, if the retry budget allows
-	RetryAfterPause                   // no engine is left: forget the failures after a short pause, if the budget allows
+	RetryAfterBackoff                 // no engine is left: forget the failures after a short pause, if the budget allows
 	Fallback                          // go to a fallback provider, because no node could be reached
 	StartOver                         // drop the aggregated response, and wait for another engine
 	StartOverUnstreamed               // the same without a stream from the engine, so that Ollama names its error

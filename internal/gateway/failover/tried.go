@@ -7,35 +7,35 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// FirstPause is how long an engine is left alone after its first failure. The pause doubles with each further one.
-const FirstPause = 250 * time.Millisecond
+// FirstBackoff is how long an engine is left alone after its first failure. The pause doubles with each further one.
+const FirstBackoff = 250 * time.Millisecond
 
 // Tried is the engines that have had a request. A retry avoids all of them. A broken response or a batch, which has more to lose,
 // avoids only those that are paused. The zero value is empty.
 type Tried struct{ engines []triedEngine }
 
 type triedEngine struct {
-	id    cluster.EngineID
-	until time.Time // zero if the engine was never paused
-	pause time.Duration
+	id      cluster.EngineID
+	until   time.Time // zero if the engine was never paused
+	backoff time.Duration
 }
 
 // Add notes that an engine has had the request.
 func (t *Tried) Add(id cluster.EngineID) { t.entry(id) }
 
-// Pause keeps an engine away after a failure, at least for the given time.
-func (t *Tried) Pause(id cluster.EngineID, now time.Time, least time.Duration) {
+// BackOff keeps an engine away after a failure, at least for the given time.
+func (t *Tried) BackOff(id cluster.EngineID, now time.Time, least time.Duration) {
 	e := t.entry(id)
-	e.pause = min(max(FirstPause, 2*e.pause), time.Hour)
-	e.until = now.Add(max(e.pause, least))
+	e.backoff = min(max(FirstBackoff, 2*e.backoff), time.Hour)
+	e.until = now.Add(max(e.backoff, least))
 }
 
 // Ban pauses an engine for as long as any request lasts.
 func (t *Tried) Ban(id cluster.EngineID, now time.Time) { t.entry(id).until = now.AddDate(1, 0, 0) }
 
-// PauseAgain briefly keeps away every engine that was ever paused, so that the others are asked first.
-func (t *Tried) PauseAgain(now time.Time) {
-	soon := now.Add(FirstPause)
+// BackOffAgain briefly keeps away every engine that was ever paused, so that the others are asked first.
+func (t *Tried) BackOffAgain(now time.Time) {
+	soon := now.Add(FirstBackoff)
 	for i := range t.engines {
 		if e := &t.engines[i]; !e.until.IsZero() && e.until.Before(soon) {
 			e.until = soon
@@ -49,8 +49,8 @@ func (t *Tried) Len() int { return len(t.engines) }
 // Has reports whether an engine has had the request.
 func (t *Tried) Has(id cluster.EngineID) bool { return t.index(id) >= 0 }
 
-// PausedUntil returns the end of an engine's last pause, or the zero time if it had none.
-func (t *Tried) PausedUntil(id cluster.EngineID) time.Time {
+// BackoffEnd returns the end of an engine's last pause, or the zero time if it had none.
+func (t *Tried) BackoffEnd(id cluster.EngineID) time.Time {
 	if i := t.index(id); i >= 0 {
 		return t.engines[i].until
 	}
@@ -65,8 +65,8 @@ func (t *Tried) All() (ids []cluster.EngineID) {
 	return ids
 }
 
-// Paused returns the engines that may not be asked now, in a new list.
-func (t *Tried) Paused(now time.Time) (ids []cluster.EngineID) {
+// InBackoff returns the engines that may not be asked now, in a new list.
+func (t *Tried) InBackoff(now time.Time) (ids []cluster.EngineID) {
 	for _, e := range t.engines {
 		if now.Before(e.until) {
 			ids = append(ids, e.id)

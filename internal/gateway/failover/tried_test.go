@@ -15,9 +15,9 @@ var (
 
 func TestAnEnginesPauseDoublesAndHonorsRetryAfter(t *testing.T) {
 	var tried Tried
-	for _, step := range []struct{ least, want time.Duration }{{0, FirstPause}, {0, 2 * FirstPause}, {time.Minute, time.Minute}, {0, 8 * FirstPause}} {
-		tried.Pause(a, noon, step.least)
-		if got := tried.PausedUntil(a).Sub(noon); got != step.want {
+	for _, step := range []struct{ least, want time.Duration }{{0, FirstBackoff}, {0, 2 * FirstBackoff}, {time.Minute, time.Minute}, {0, 8 * FirstBackoff}} {
+		tried.BackOff(a, noon, step.least)
+		if got := tried.BackoffEnd(a).Sub(noon); got != step.want {
 			t.Errorf("paused for %v, want %v", got, step.want)
 		}
 	}
@@ -26,7 +26,7 @@ func TestAnEnginesPauseDoublesAndHonorsRetryAfter(t *testing.T) {
 func TestARetryAvoidsAllEnginesAndAResumeOnlyThePausedOnes(t *testing.T) {
 	var tried Tried
 	tried.Add(a)
-	tried.Pause(b, noon, 0)
+	tried.BackOff(b, noon, 0)
 	tried.Ban(c, noon)
 	later := noon.Add(time.Hour)
 	check := func(what string, got []cluster.EngineID, want ...cluster.EngineID) {
@@ -36,9 +36,9 @@ func TestARetryAvoidsAllEnginesAndAResumeOnlyThePausedOnes(t *testing.T) {
 		}
 	}
 	check("all", tried.All(), a, b, c)
-	check("paused", tried.Paused(noon), b, c)
-	check("paused later", tried.Paused(later), c)
-	tried.PauseAgain(later)
-	check("paused again", tried.Paused(later), b, c)
-	check("after that pause", tried.Paused(later.Add(FirstPause)), c)
+	check("paused", tried.InBackoff(noon), b, c)
+	check("paused later", tried.InBackoff(later), c)
+	tried.BackOffAgain(later)
+	check("paused again", tried.InBackoff(later), b, c)
+	check("after that pause", tried.InBackoff(later.Add(FirstBackoff)), c)
 }

@@ -20,9 +20,9 @@ const (
 
 	// A program that uses the engine directly reloads a model with its own window. After maxSetbacks of those, each within
 	// setbacksWithin of the last, the model does not grow for firstPause. Each further pause is four times as long.
-	maxSetbacks              = 3
-	setbacksWithin           = 10 * time.Minute
-	firstPause, longestPause = 30 * time.Minute, cluster.PerDay
+	maxSetbacks                = 3
+	setbacksWithin             = 10 * time.Minute
+	firstPause, longestSilence = 30 * time.Minute, cluster.PerDay
 )
 
 // use says when a loaded model last responded. Each response moves its expiry, also one to a program that uses the engine directly.
@@ -289,7 +289,7 @@ func (e *Engines) setBack(m *model, name string, now time.Time) {
 	if c.setbacks < maxSetbacks {
 		return
 	}
-	c.pause = min(max(4*c.pause, firstPause), longestPause)
+	c.pause = min(max(4*c.pause, firstPause), longestSilence)
 	c.until = now.Add(c.pause)
 	e.deps.Log.Warn("a program that uses Ollama directly keeps reloading a model, so its context window will not grow for a while: "+
 		"point that program at OllamaMax", "model", name, "for", c.pause)
