@@ -1,4 +1,4 @@
-// Package internal_test checks the laws of the house that a program can check.
+// Package internal_test checks those rules of DESIGN.md that a program can check.
 package internal_test
 
 import (
@@ -14,8 +14,8 @@ import (
 
 const ours = "github.com/ollamamax/ollamamax/"
 
-// mayImport is who may import which of our packages. Components know the nouns only; what they
-// need of each other, node introduces.
+// mayImport lists which of our packages each package may import. Components share only data types. Package node
+// gives each one what it needs of the others.
 var mayImport = map[string][]string{
 	"internal/cluster":           {},
 	"internal/netx":              {},
@@ -149,18 +149,18 @@ var mayImport = map[string][]string{
 // anybodyMayImport are the tools for input from outside and for repeated work, and the names of the APIs' routes and features.
 var anybodyMayImport = []string{"internal/netx", "internal/lib/bounded", "internal/lib/plaintext", "internal/lib/periodic", "internal/dialect", "internal/dialect/compat"}
 
-func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
+func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 	seen := map[string]bool{}
 	for _, root := range []string{"../internal", "../cmd"} {
 		err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
 			if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}
-			room := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../")
-			seen[room] = true
-			allowed, known := mayImport[room]
+			folder := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../")
+			seen[folder] = true
+			allowed, known := mayImport[folder]
 			if !known {
-				t.Errorf("%s: this room is not in the table", room)
+				t.Errorf("%s: this package is not in the table", folder)
 				return nil
 			}
 			f, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly)
@@ -183,9 +183,9 @@ func TestRoomsImportOnlyWhatTheyMay(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for room := range mayImport {
-		if !seen[room] {
-			t.Errorf("%s is in the table and empty", room)
+	for folder := range mayImport {
+		if !seen[folder] {
+			t.Errorf("%s is in the table and empty", folder)
 		}
 	}
 }
