@@ -51,11 +51,18 @@ func newSplitCluster(t *testing.T, machines int) *splitCluster {
 // splitClusterOf is newSplitCluster with another model and other settings.
 func splitClusterOf(t *testing.T, model []string, parameters map[string]any, machines int, settings string) *splitCluster {
 	t.Helper()
+	return splitClusterWith(t, "", model, parameters, machines, settings)
+}
+
+// splitClusterWith is splitClusterOf with another program. "" stands for today's.
+func splitClusterWith(t *testing.T, program string, model []string, parameters map[string]any, machines int, settings string) *splitCluster {
+	t.Helper()
 	needsLending(t)
 	file := testModel(t, model...)
 	c := &splitCluster{file: file}
 	for i := range machines {
 		m := realMember(t, string(rune('a'+i)))
+		m.executable = program
 		m.args = append(m.args, "--config", configured(t, settings))
 		c.testCluster = append(c.testCluster, m)
 	}
