@@ -18,11 +18,11 @@ import (
 // addressFile says how commands on this machine reach the API. It is in config.Node.RunDir, or else in the data directory.
 const addressFile = "api.url"
 
-// Commands says how the commands of this machine's user get into a node's API.
+// Commands writes the files that local CLI commands need to reach a node's API: its address and its secret.
 type Commands struct {
 	Log     *slog.Logger
 	DataDir string
-	RunDir  string // of a service; "": there is none
+	RunDir  string // set for a service, and otherwise ""
 	Scheme  string // such as "http://"
 	Addr    string // HOST:PORT
 }
@@ -39,7 +39,7 @@ func (c Commands) WriteAddress() (remove func()) {
 	return func() { _ = os.Remove(file) } // if the file stays, commands say that the node does not answer
 }
 
-// SecretDir is where nodes write the secrets that the commands of this machine's user need; "" if he has no home directory.
+// SecretDir is where nodes write the secrets for this user's CLI commands; "" if the user has no home directory.
 func SecretDir() string {
 	home, err := os.UserHomeDir()
 	if err != nil {
@@ -56,8 +56,9 @@ func secretFile(address string) string {
 	return filepath.Base(address)
 }
 
-// LocalSecret returns the secret of the node on this machine whose API has that URL; "" if this user may not read it. Nodes leave it in SecretDir, or in the
-// folders of services. The URL must have an address and no name: somebody else may listen where a name leads.
+// LocalSecret returns the secret of the local node whose API has that URL; "" if this user may not read it. Nodes write
+// it to SecretDir or to a service's folder. The URL must have an IP address and not a host name, because a name may
+// resolve to an address where somebody else listens.
 func LocalSecret(api string, services ...string) string {
 	u, err := url.Parse(api)
 	if err != nil {
@@ -85,8 +86,8 @@ func newest(name string, folders []string) (text string) {
 	return text
 }
 
-// WriteSecret writes the secret where the commands of this machine's user find it. It is new at every start, so that nobody who listens on the port
-// of a stopped node learns a good one. The returned function deletes the file.
+// WriteSecret writes the secret where local CLI commands find it. The secret changes at every start, so a program that listens on the port
+// of a stopped node never learns a valid one. The returned function deletes the file.
 func (c Commands) WriteSecret(secret string) (remove func()) {
 	folder, text := cmp.Or(c.RunDir, SecretDir()), []byte(secret+"\n")
 	file := filepath.Join(folder, secretFile(c.Addr))
@@ -110,7 +111,8 @@ func (c Commands) WriteSecret(secret string) (remove func()) {
 	}
 }
 
-// writeForCommands writes a file that the commands of this machine's user read. The folder of a service lets only that user in, who does not own the file.
+// writeForCommands writes a file for local CLI commands. A service's file must be readable by others, because the user does not own it; the
+// folder's permissions admit only that user.
 func (c Commands) writeForCommands(file string, text []byte) error {
 	if c.RunDir != "" {
 		return atomicfile.WriteShared(file, text)

@@ -1,5 +1,5 @@
-// Package datadir knows a node's data directory: which files belong there, who may read them, and how they move to another folder. It
-// also has the files by which commands on this machine find their node.
+// Package datadir describes a node's data directory: which files belong there, who may read them, and how they move to another folder. It
+// also writes the files by which local CLI commands find their node.
 //
 // The components read and write their own files. A new file needs a name here, in lasting or in Files: otherwise it counts as a user's.
 package datadir
@@ -26,23 +26,23 @@ import (
 
 // Files and folders of a data directory. Packages member and engine name their own.
 const (
-	Peers     = "peers"                // what each of them told last
+	Peers     = "peers"                // the last report of each peer
 	Ledger    = "ledger"               // who used and changed what
 	Split     = "split"                // for the engines of split models
-	Lent      = "lent.json"            // how much memory the owner has lent on the page
-	Reserved  = "reserved.json"        // until when the owner has taken the machine
+	Lent      = "lent.json"            // how much memory the owner has lent in the web UI
+	Reserved  = "reserved.json"        // until when the owner has reserved the machine
 	Faults    = "faults.json"          // the incidents
 	Versions  = "engine-versions.json" // the versions that the engines had
 	Forecasts = "forecasts.json"       // which forecasts came true
 	Remedies  = "remedies.json"        // what this machine has done against faults
 	Absences  = "absences.json"        // how often this machine was off
-	Alerts    = "alerts.json"          // the faults of which the webhook is yet to hear the end
+	Alerts    = "alerts.json"          // the faults whose end has yet to be sent to the webhook
 	Loaded    = "loaded.json"          // which loaded models are the cluster's, and which have a grown context window
 	LastUsed  = "last-used.json"       // when each model was last used
 	Speeds    = "speeds.json"          // how fast each engine was
 )
 
-// Prepare makes the data directory if it is missing. A node that was here before starts also while the disk is full.
+// Prepare creates the data directory if it is missing. A node that has run before can start even if the disk is full.
 func Prepare(dir string, log *slog.Logger) error {
 	err := writable(dir)
 	if err == nil || atomicfile.DiskFull(err) {
@@ -55,7 +55,7 @@ func Prepare(dir string, log *slog.Logger) error {
 	return nil
 }
 
-// writable tries to write, so that a node fails at its start and not at the first thing that it has to keep.
+// writable tests that dir can be written, so that a node fails at startup and not when it first has to save something.
 func writable(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create data directory: %w: choose another with --data-dir", err)
@@ -72,7 +72,7 @@ func writable(dir string) error {
 	return nil
 }
 
-// NextBoot numbers this start of the node: greater than all before, also after a restored backup.
+// NextBoot returns a number for this start of the node. It is greater than all earlier ones, even after a backup was restored.
 func NextBoot(dir string, now time.Time) (uint64, error) {
 	path := filepath.Join(dir, "boot")
 	var last uint64
@@ -83,7 +83,7 @@ func NextBoot(dir string, now time.Time) (uint64, error) {
 	return boot, atomicfile.Write(path, []byte(strconv.FormatUint(boot, 10)+"\n"))
 }
 
-// lasting are the files and folders of a data directory that a node cannot make again.
+// lasting lists the files and folders of a data directory that a node cannot recreate.
 var lasting = []string{
 	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Reserved, member.KeysFile, Faults, Versions, Forecasts,
 	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder, "tls.crt", "tls.key", LastUsed,
@@ -97,14 +97,14 @@ func Files() []string {
 	}, lasting...)
 }
 
-// Deletable returns those of Files that have nothing of a user in this data directory.
+// Deletable returns the entries of Files that contain none of a user's files in this data directory.
 func Deletable(dir string) []string {
 	return slices.DeleteFunc(Files(), func(name string) bool {
 		return name == slotfolder.Name && slotfolder.HasOthers(slotfolder.Own(dir))
 	})
 }
 
-// Foreign returns the name of something in a folder that no node makes; "" if there is nothing such.
+// Foreign returns the name of an entry in a folder that no node would have created; "" if there is none.
 func Foreign(folder string) string {
 	entries, _ := os.ReadDir(folder)                 // none: there is no folder yet
 	known := append(Files(), "models", "lost+found") // the engine's, and a disk's

@@ -17,15 +17,15 @@ import (
 // secretFolders have what other users must not read or change: the hashes of keys, the members, and who asked what.
 var secretFolders = []string{member.RaftFolder, member.RaftFolder + "-old", Ledger, Peers}
 
-// protectSecrets keeps other users of this machine from the secrets in a data directory, or warns that it cannot.
+// protectSecrets stops other users of this machine from reading the secrets in a data directory, or warns that it cannot.
 func protectSecrets(dir string, log *slog.Logger) {
 	if err := errors.Join(protect(dir), closeIdentity(dir, log)); err != nil {
 		log.Warn("other users of this machine may be able to read or replace this node's private key and secrets", "data_dir", dir, "why", err)
 	}
 }
 
-// closeIdentity undoes what Kubernetes may do at each start of a pod: it lets the pod's group read and write all files of a volume.
-// Otherwise the node would refuse its key, in an image that has no chmod.
+// closeIdentity restricts the node's key to its owner again. Kubernetes may give a pod's group read and write access to all files of a
+// volume at each start. The node would then refuse its key, and the image has no chmod to repair that.
 func closeIdentity(dir string, log *slog.Logger) error {
 	file := filepath.Join(dir, member.IdentityFile)
 	if info, err := os.Lstat(file); err != nil || info.Mode() != 0o660 {
@@ -35,7 +35,7 @@ func closeIdentity(dir string, log *slog.Logger) error {
 	return atomicfile.Restrict(file)
 }
 
-// protect closes a data directory that has only a node's files. In a directory with a user's files, it closes only the node's secrets.
+// protect restricts a data directory to its owner. If the directory also has a user's files, only the node's secrets are restricted.
 func protect(dir string) error {
 	if !atomicfile.KeepsRights(dir) {
 		return errors.New("its file system does not support permissions: choose a folder on the system disk with --data-dir")
@@ -64,8 +64,8 @@ func protect(dir string) error {
 	return nil
 }
 
-// secretFiles returns the files that protect closes. Outside Windows, mesh.LoadIdentity refuses a key that others could read, so that its owner
-// hears of it.
+// secretFiles returns the files that protect restricts. Outside Windows the node's key is not among them: mesh.LoadIdentity refuses a key
+// that others could read, so that its owner learns of the exposure.
 func secretFiles() []string {
 	if runtime.GOOS == "windows" {
 		return []string{member.File, engine.AddedFile, member.IdentityFile}

@@ -12,8 +12,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/member"
 )
 
-// TakeOver moves a node, which must not run, from one data directory to another. It stays the same member of the same cluster. Models stay where they are.
-// The old directory gets another name, which TakeOver returns: two nodes with one identity would harm their cluster. After a crash it may be repeated.
+// TakeOver moves a node, which must not run, from one data directory to another. It stays the same member of the same cluster. Models stay
+// where they are. The old directory gets another name, which TakeOver returns: two nodes with one identity would harm their cluster. It is
+// safe to repeat after a crash.
 func TakeOver(from, to string) (kept string, err error) {
 	if !sameNode(from, to) {
 		if member.IsMember(to) { // of a service that was here before
@@ -31,7 +32,7 @@ func TakeOver(from, to string) (kept string, err error) {
 	}
 }
 
-// sameNode tells whether two data directories are of one member.
+// sameNode reports whether two data directories belong to the same member.
 func sameNode(a, b string) bool {
 	one, err := os.ReadFile(filepath.Join(a, member.IdentityFile))
 	if err != nil || !member.IsMember(b) {
@@ -42,7 +43,7 @@ func sameNode(a, b string) bool {
 }
 
 func copyNode(from, to string) error {
-	if _, err := consensus.HasState(filepath.Join(from, member.RaftFolder)); err != nil { // it runs
+	if _, err := consensus.HasState(filepath.Join(from, member.RaftFolder)); err != nil { // the node is running
 		return err
 	}
 	file, err := os.ReadFile(filepath.Join(from, member.File))
@@ -53,7 +54,7 @@ func copyNode(from, to string) error {
 		return err
 	}
 	_ = protect(to)                                                  // before the secrets come; the node warns at its start
-	for _, name := range append([]string{member.File}, lasting...) { // of a node that is no member, or of half a copy
+	for _, name := range append([]string{member.File}, lasting...) { // left by a non-member, or by an interrupted copy
 		if err := os.RemoveAll(filepath.Join(to, name)); err != nil {
 			return err
 		}
@@ -76,5 +77,5 @@ func copyNode(from, to string) error {
 			return err
 		}
 	}
-	return atomicfile.Write(filepath.Join(to, member.File), file) // last: before it, all else counts as half a copy
+	return atomicfile.Write(filepath.Join(to, member.File), file) // written last: it marks the copy as complete
 }

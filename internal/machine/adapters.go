@@ -14,7 +14,7 @@ var (
 	intelGPUName   = regexp.MustCompile(`Arc.* (A\d{2,3}|B\d{2}|B[5-9]\d{2})M?\b`)
 )
 
-// windowsGPUs reads Windows' display adapters. Windows does not tell simply how much of their memory is free.
+// windowsGPUs reads Windows' display adapters. Windows has no simple way to report how much of their memory is free.
 func windowsGPUs(adapters []Adapter) (gpus []gpu) {
 	makers := map[string]string{`PCI\VEN_10DE`: cluster.NVIDIA, `PCI\VEN_1002`: cluster.AMD, `PCI\VEN_8086`: cluster.Intel}
 	for _, a := range adapters {
@@ -39,7 +39,7 @@ func windowsGPUs(adapters []Adapter) (gpus []gpu) {
 	return gpus
 }
 
-// builtIn tells by its name whether an accelerator is a part of the processor.
+// builtIn tells by its name whether an accelerator is integrated in the CPU.
 func builtIn(maker, name string) bool {
 	switch maker {
 	case cluster.AMD:

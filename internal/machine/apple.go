@@ -35,7 +35,7 @@ func (s System) appleFreeMemory(ctx context.Context) (free int64, known bool) {
 	return free, true
 }
 
-// appleGPUs returns the graphics of Apple silicon. Ollama uses no graphics in a Mac with an Intel processor.
+// appleGPUs returns the graphics of Apple silicon. Ollama uses no graphics in a Mac with an Intel CPU.
 func (s System) appleGPUs(ctx context.Context, main cluster.Memory) []gpu {
 	text := s.ask(ctx, "sysctl", "machdep.cpu.brand_string", "kern.osproductversion", "iogpu.wired_limit_mb")
 	name := after(text, "machdep.cpu.brand_string:")

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// battery tells whether the machine has a battery, and whether it runs on it now.
+// battery reports whether the machine has a battery, and whether it runs on it now.
 func (s System) battery(ctx context.Context) (present, inUse bool) {
 	switch s.OS {
 	case "windows":

@@ -8,7 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// minSharedLimit is the smallest limit of this program's container that an engine may share. A smaller one is for OllamaMax alone.
+// minSharedLimit is the smallest memory limit of this program's container that is assumed to cover an engine too. A
+// smaller limit is meant for OllamaMax alone.
 const minSharedLimit = 2 << 30
 
 // engineLimit returns the memory that Linux's control groups leave to the engine; zero if they set no limit.
@@ -41,7 +42,7 @@ func (s System) engineLimit(e Engine) (limit cluster.Memory) {
 	return limit
 }
 
-// OwnFreeMemory returns how much main memory the programs that this one starts can take at this moment; 0 if that is unknown.
+// OwnFreeMemory returns how much RAM the programs that this one starts can take at this moment; 0 if that is unknown.
 func (s System) OwnFreeMemory(ctx context.Context) int64 {
 	free := s.Memory(ctx).Free
 	if s.OS != "linux" {
@@ -67,7 +68,7 @@ func (s System) limitOf(groups string) (limit cluster.Memory) {
 		if total > 0 && (limit.Total == 0 || total < limit.Total) {
 			stat := s.text(root, group, "memory.stat")
 			used := max(0, s.number(root, group, usedFile))
-			for _, cache := range []string{"active_file ", "inactive_file "} { // the system gives it back
+			for _, cache := range []string{"active_file ", "inactive_file "} { // the kernel can reclaim the file cache
 				used -= max(0, numberUpTo(after(stat, prefix+cache), cluster.MaxMemory))
 			}
 			limit = cluster.Memory{Total: total, Free: total - min(max(used, 0), total)}

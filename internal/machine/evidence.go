@@ -16,21 +16,21 @@ type evidence struct {
 	onGPUs   int64  // bytes now
 	inAll    int64  // bytes now
 	peak     int64  // the most bytes on accelerators at once
-	peakMain int64  // the most bytes in main memory at once
+	peakMain int64  // the most bytes in RAM at once
 	spilled  bool   // a model was only partly on the accelerators, so peak is near their size
-	// offGPU is a model that ran on the processor although a GPU had room. One model may do that on purpose.
+	// offGPU is a model that ran on the CPU although a GPU had room. One model may do that on purpose.
 	offGPU string
 	noGPU  bool // a second model did so, or the engine has found no accelerator
 
-	failing bool // NVIDIA's program fails for all GPUs that the engine would use
-	despite bool // the engine has loaded a model on them since, so only the program has trouble
+	failing bool // nvidia-smi fails for all GPUs that the engine would use
+	despite bool // the engine has loaded a model on them since, so only nvidia-smi is broken
 
-	overstated string // for a user, while the engine reports more memory than exists
+	overstated string // a message for the user while the engine reports more memory than exists
 }
 
-// learn takes the engine's report. exists is the most memory that its accelerators can have.
+// learn updates the evidence from the engine's report. exists is the most memory that its accelerators can have.
 func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
-	if e.Version != "" && e.Version != ev.version { // it may know more GPUs
+	if e.Version != "" && e.Version != ev.version { // a new version may support more GPUs
 		ev.version, ev.offGPU, ev.noGPU = e.Version, "", false
 	}
 	before := ev.onGPUs
@@ -58,7 +58,7 @@ func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
 		ev.onGPUs += l.VRAM
 		ev.inAll += max(l.Size, l.VRAM)
 		ev.spilled = ev.spilled || l.VRAM > 0 && l.VRAM < l.Size
-		if l.VRAM == 0 && e.Can().TellsSizes && !taken { // other engines tell no sizes
+		if l.VRAM == 0 && e.Can().TellsSizes && !taken { // other engines report no sizes
 			ev.noGPU = ev.noGPU || l.Size == 0 || ev.offGPU != "" && ev.offGPU != l.Name
 			ev.offGPU = l.Name
 		}
@@ -71,7 +71,7 @@ func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
 	ev.failing, ev.despite = failing, failing && !onlyOffGPU && (ev.despite || loadedSince)
 }
 
-// isFileSize tells whether a model's sizes are only the size of its weights. Ollama reports that if it cannot read its runner's log,
+// isFileSize reports whether a model's sizes are only the size of its weights. Ollama reports that if it cannot read its runner's log,
 // also without a GPU.
 func isFileSize(l cluster.Loaded, models []cluster.Model) bool {
 	const smallFiles = 1 << 20 // such as the template and the licence
@@ -82,7 +82,7 @@ func isFileSize(l cluster.Loaded, models []cluster.Model) bool {
 
 func isExpected(c gpu) bool { return c.Use == cluster.Expected }
 
-// mostOnGPUs returns the most memory that the engine can have on accelerators. Drivers can add main memory to a GPU's.
+// mostOnGPUs returns the most memory that the engine can have on accelerators. Drivers can add RAM to a GPU's.
 func mostOnGPUs(gpus []gpu, main cluster.Memory) int64 {
 	most, known := main.Total, false
 	for _, c := range gpus {
@@ -100,7 +100,7 @@ func mostOnGPUs(gpus []gpu, main cluster.Memory) int64 {
 	return most
 }
 
-// judge corrects the system's list by the evidence: which accelerators the engine uses, and how large they are at least.
+// judge corrects the system's list of GPUs with the evidence: which of them the engine uses, and the least memory that they have.
 func (ev *evidence) judge(gpus []gpu, main cluster.Memory) []gpu {
 	if ev.peak == 0 {
 		for i := range gpus {

@@ -9,13 +9,13 @@ import (
 
 const maxHeat = 150 // degrees; a higher figure is a sensor's error
 
-// gpu is an accelerator as the system tells it. Its Use says what engines usually do with its kind.
+// gpu is an accelerator as the system reports it. Its Use says whether engines usually use a GPU of this kind.
 type gpu struct {
 	cluster.Accelerator
-	id string // the same at each look
+	id string // stable between measurements
 }
 
-// gpus lists the accelerators without asking NVIDIA's program. It wakes none of them.
+// gpus lists the accelerators without asking nvidia-smi. It wakes none of them.
 func (s System) gpus(ctx context.Context, main cluster.Memory) []gpu {
 	switch s.OS {
 	case "windows":
@@ -28,7 +28,8 @@ func (s System) gpus(ctx context.Context, main cluster.Memory) []gpu {
 
 var gone = cluster.Reason{Cause: cluster.CauseGPUGone, Text: "the GPU is no longer detected"}
 
-// withMissing returns the GPUs of now, and the earlier GPUs that are missing, with the reason. A new GPU replaces a missing one of its maker.
+// withMissing returns the current GPUs, plus the earlier ones that are now missing, which it marks as failed with why. A new GPU takes the
+// place of a missing one from the same maker.
 func withMissing(now, earlier []gpu, why cluster.Reason) []gpu {
 	lacking := map[string]int{}
 	for _, c := range earlier {
@@ -48,7 +49,7 @@ func withMissing(now, earlier []gpu, why cluster.Reason) []gpu {
 	return now
 }
 
-// fail gives a GPU its trouble, and drops the figures that only a GPU in good order tells.
+// fail marks a GPU as faulty, and clears the figures that only a healthy GPU reports.
 func (c *gpu) fail(why cluster.Reason) {
 	c.Cause, c.Why = why.Cause, why.Text
 	c.Busy, c.Heat, c.Asleep = nil, nil, false

@@ -1,10 +1,10 @@
-// Package machine measures this machine: its memory, disks, load and battery, its accelerators, and the room that its engine has for models.
-// It only measures. Others decide what is a fault.
+// Package machine measures this machine: its memory, disks, load and battery, its accelerators, and the room that its engine has for
+// models. It only measures. Others decide what is a fault.
 //
-// What the engine reports counts more than what the system suggests. A figure that nobody tells stays unknown. A sleeping GPU is
-// not woken, and a driver that hangs delays nothing.
+// The engine's reports take precedence over what the system suggests. A figure that nothing reports stays unknown. A sleeping GPU is not
+// woken, and a driver that hangs delays nothing.
 //
-// Start reading at Meter.read. System has all calls to the operating system; package machinetest pretends them.
+// Start reading at Meter.read. System has all calls to the operating system; package machinetest simulates them.
 package machine
 
 import (
@@ -23,7 +23,7 @@ const (
 	measureEvery = 30 * time.Second
 	// soonest is the least time between two measurements that the engine's changes cause.
 	soonest = 2 * time.Second
-	// idleEvery is the time between two runs of NVIDIA's program while no model is loaded, because the driver may have to start for each.
+	// idleEvery is the time between two runs of nvidia-smi while no model is loaded, because the driver may have to start for each.
 	idleEvery      = 5 * time.Minute
 	programTimeout = 3 * time.Second // the longest that a caller waits for a program
 )
@@ -33,7 +33,7 @@ type Engine struct {
 	cluster.Engine
 	Models []cluster.Model  `json:"Models"`
 	Loaded []cluster.Loaded `json:"Loaded"`
-	// Elsewhere says that the engine runs on another host. This machine's parts say nothing about it then.
+	// Elsewhere says that the engine runs on another host. This machine's hardware says nothing about it then.
 	Elsewhere bool `json:"Elsewhere"`
 }
 
@@ -63,7 +63,7 @@ type Meter struct {
 	evidence evidence
 }
 
-// New measures the machine for the first time. It does not ask NVIDIA's program; Run does that at once.
+// New measures the machine for the first time. It does not ask nvidia-smi; Run does that at once.
 func New(ctx context.Context, deps Deps) *Meter {
 	m := &Meter{deps: deps, nvidia: nvidia{system: deps.System, answered: make(chan struct{}, 1)}}
 	m.portable, _ = deps.System.battery(ctx)
@@ -105,7 +105,7 @@ func (m *Meter) Run(ctx context.Context) {
 	}
 }
 
-// due tells whether it is time to ask NVIDIA's program again.
+// due reports whether it is time to ask nvidia-smi again.
 func (m *Meter) due(engineActive bool) bool {
 	troubled := slices.ContainsFunc(m.Latest().Accelerators, func(a cluster.Accelerator) bool {
 		return a.Cause != "" && a.Cause != cluster.CauseNoDriver
@@ -114,8 +114,8 @@ func (m *Meter) due(engineActive bool) bool {
 	return engineActive || troubled || !mayBeAsleep && time.Since(m.nvidia.lastAsked()) >= idleEvery
 }
 
-// mayAsk tells whether NVIDIA's program can be asked without waking a GPU, which costs a laptop much power.
-// If one card is awake, the machine is at work, and the figures of that card are needed.
+// mayAsk reports whether nvidia-smi can be asked without waking a GPU, which costs a laptop much power.
+// If any GPU is awake, the machine is in use, and the figures of that GPU are needed.
 func (m *Meter) mayAsk(ctx context.Context) bool {
 	s := m.deps.System
 	if s.OS != "linux" {
@@ -126,7 +126,7 @@ func (m *Meter) mayAsk(ctx context.Context) bool {
 	return asleep == 0 || asleep < count(gpus, isNVIDIA)
 }
 
-// Measure measures the machine now. If NVIDIA's program needs more than three seconds, its last answer counts.
+// Measure measures the machine now. If nvidia-smi needs more than three seconds, its last output is used.
 func (m *Meter) Measure(ctx context.Context) cluster.Machine {
 	m.askAndWait(ctx)
 	m.read(ctx)
@@ -145,7 +145,7 @@ func (m *Meter) askAndWait(ctx context.Context) {
 	}
 }
 
-// OnBattery tells whether the machine runs on its battery now.
+// OnBattery reports whether the machine runs on its battery now.
 func (m *Meter) OnBattery(ctx context.Context) bool {
 	_, inUse := m.deps.System.battery(ctx)
 	return inUse
@@ -163,7 +163,7 @@ func (m *Meter) Busiest(ctx context.Context) (percent int, known bool) {
 	return percent, known
 }
 
-// Believed returns the engine's models without the sizes that cannot be true. Those become unknown.
+// Believed returns the loaded models with every impossible size set to zero, which means unknown.
 func (m *Meter) Believed(loaded []cluster.Loaded) []cluster.Loaded {
 	loaded = slices.Clone(loaded)
 	for i, l := range loaded {
@@ -174,7 +174,8 @@ func (m *Meter) Believed(loaded []cluster.Loaded) []cluster.Loaded {
 	return loaded
 }
 
-// Space returns how much memory and disk space the machine has now. The other figures are missing. Zero means that the system does not tell a figure.
+// Space returns the machine's current memory and disk space, and leaves the other figures unset. Zero means that the
+// system does not report a figure.
 func (m *Meter) Space(ctx context.Context) (now cluster.Machine) {
 	now.Memory = m.deps.System.Memory(ctx)
 	if m.deps.System.OS == "darwin" {
@@ -187,7 +188,7 @@ func (m *Meter) Space(ctx context.Context) (now cluster.Machine) {
 	return now
 }
 
-// read measures the machine, with the last answer of NVIDIA's program.
+// read measures the machine, with the last output of nvidia-smi.
 func (m *Meter) read(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -208,7 +209,7 @@ func (m *Meter) read(ctx context.Context) {
 	m.latest.Store(&now)
 }
 
-// readAccelerators fills in the accelerators, and the room that follows from them.
+// readAccelerators fills in the accelerators, and the memory for models that follows from them.
 func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
 	engine, main, ev := m.deps.Engine(), now.Memory, &m.evidence
 	m.listed = withMissing(m.deps.System.gpus(ctx, main), m.listed, gone)

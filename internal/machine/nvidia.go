@@ -19,7 +19,7 @@ import (
 const (
 	smiProgram = "nvidia-smi"
 	smiQuery   = "--query-gpu=uuid,name,memory.total,memory.free,utilization.gpu,temperature.gpu"
-	// smiTimeout is the time after which the program hangs. Waking the driver takes it some seconds.
+	// smiTimeout is how long the program may run before it counts as hung. It needs some seconds to wake the driver.
 	smiTimeout = 30 * time.Second
 	// smiMismatch is the program's exit status if its library and the running driver have different versions.
 	smiMismatch = 18
@@ -31,11 +31,11 @@ var (
 	hangs = cluster.Reason{Cause: cluster.CauseDriverHangs, Text: "the GPU driver hangs: nvidia-smi is not responding"}
 )
 
-// nvidia runs NVIDIA's program, and keeps what it said. A program that hangs in the driver cannot be killed. So there is never a
-// second one, and nobody waits for its end.
+// nvidia runs nvidia-smi and keeps its last output. A process that hangs in the driver cannot be killed, so at most one runs at a time, and
+// nobody waits for it to exit.
 type nvidia struct {
 	system   System
-	answered chan struct{} // has a value after each answer
+	answered chan struct{} // signalled after each run
 
 	mu      sync.Mutex
 	asked   time.Time
@@ -51,7 +51,7 @@ func (n *nvidia) ask(ctx context.Context) (began time.Time, ended <-chan struct{
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.running == nil {
-		ctx, kill := context.WithTimeout(context.WithoutCancel(ctx), smiTimeout) // a slow program outlives the caller's patience
+		ctx, kill := context.WithTimeout(context.WithoutCancel(ctx), smiTimeout) // a slow run continues after the caller has given up
 		n.asked, n.running, n.kill = time.Now(), make(chan struct{}), kill
 		go n.run(ctx)
 	}
@@ -113,7 +113,7 @@ func (n *nvidia) describe(all []gpu) []gpu {
 	return append(gpus, slices.DeleteFunc(slices.Clone(all), isNVIDIA)...)
 }
 
-// neverTold returns NVIDIA's GPUs as the system lists them, because the program has never listed one.
+// neverTold returns the NVIDIA GPUs from the system's list, marked with any trouble. It is used while nvidia-smi has never listed one.
 func neverTold(listed []gpu, trouble cluster.Reason) []gpu {
 	if len(listed) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a GPU's driver can hang
 		listed = []gpu{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
@@ -132,7 +132,7 @@ func neverTold(listed []gpu, trouble cluster.Reason) []gpu {
 	return listed
 }
 
-// sinceTold adds to the program's GPUs what has happened since its answer.
+// sinceTold updates the GPUs that nvidia-smi listed with what has happened since its last run.
 func sinceTold(gpus, listed []gpu, stuck bool) {
 	lost := count(listed, isGone)
 	allAsleep := len(listed) > 0 && count(listed, func(c gpu) bool { return c.Asleep }) == len(listed)

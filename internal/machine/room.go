@@ -2,10 +2,10 @@ package machine
 
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
-// untold stands for a GPU's free memory while the system does not tell it. fillMemory replaces it.
+// untold marks a GPU's free memory that the system does not report. fillMemory replaces it with an estimate.
 const untold = -1
 
-// fillMemory completes the figures that the system does not tell. onGPUs is what the engine has on the GPUs.
+// fillMemory estimates the figures that the system does not report. onGPUs is the number of bytes that the engine has in VRAM.
 func fillMemory(gpus []gpu, main cluster.Memory, onGPUs int64) {
 	for i := range gpus {
 		c := &gpus[i]
@@ -18,7 +18,7 @@ func fillMemory(gpus []gpu, main cluster.Memory, onGPUs int64) {
 				taken = min(onGPUs, c.Memory.Total)
 			}
 			c.Memory.Free, onGPUs = c.Memory.Total-taken, onGPUs-taken
-			c.FreeGuessed = !c.Unified // the free main memory bounds the figure of a unified one
+			c.FreeGuessed = !c.Unified // the free RAM bounds the figure of a unified one
 		}
 		if c.Unified {
 			c.Memory.Free = min(c.Memory.Free, main.Free)
@@ -26,11 +26,11 @@ func fillMemory(gpus []gpu, main cluster.Memory, onGPUs int64) {
 	}
 }
 
-// room adds up the memory for models. main is the main memory that the engine may use.
+// room adds up the memory for models. main is the RAM that the engine may use.
 func room(gpus []gpu, main cluster.Memory, ev *evidence) cluster.Room {
 	r := cluster.Room{All: main}
 	for _, c := range gpus {
-		// One model on the processor proves too little to refuse a model that needs the GPU.
+		// One model that ran on the CPU is too little evidence to refuse a model that needs the GPU.
 		perhaps := ev.offGPU != "" && !ev.noGPU && ev.peak == 0 && !c.BuiltIn && c.Cause == ""
 		stillRuns := c.Use == cluster.Used && c.Cause == cluster.CauseDriverUpdated && ev.onGPUs > 0
 		fast := c.Works() || stillRuns
@@ -53,7 +53,8 @@ func room(gpus []gpu, main cluster.Memory, ev *evidence) cluster.Room {
 	return r
 }
 
-// Counted applies the setting engine.memory, which replaces the room for models; 0 changes nothing. loaded is in the engine's memory.
+// Counted applies the setting engine.memory, which overrides the measured memory for models; 0 changes nothing. loaded lists the models
+// that the engine has in memory.
 func Counted(m cluster.Machine, setting int64, loaded []cluster.Loaded) cluster.Machine {
 	if setting <= 0 {
 		return m

@@ -2,13 +2,13 @@ package machine
 
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
-// Figures are rounded, since every change is told to all nodes.
+// Figures are rounded, because every change is sent to all nodes.
 const memoryUnit = 256 << 20
 
 // round rounds down to a whole number of units.
 func round(bytes, unit uint64) int64 { return int64(bytes / unit * unit) }
 
-// roundDisk rounds the free bytes of a disk down, to smaller units the fewer there are. A full disk has one byte free, since 0 means unknown.
+// roundDisk rounds a disk's free bytes down, with a finer unit as space runs low. A full disk has one byte free, since 0 means unknown.
 func roundDisk(bytes uint64) int64 {
 	unit := uint64(1 << 30)
 	for unit > 1<<20 && bytes < 32*unit {

@@ -10,7 +10,7 @@ import (
 
 const (
 	strixHaloDevice = "0x1586"       // the only built-in graphics of AMD that Ollama uses by itself
-	intelBuiltIn    = "0000:00:02.0" // the address of the graphics in every Intel processor
+	intelBuiltIn    = "0000:00:02.0" // the address of the graphics in every Intel CPU
 )
 
 // linuxGPUs lists the accelerators in /sys, also those without a driver.
@@ -45,7 +45,7 @@ func (s System) linuxGPUs(main cluster.Memory) (gpus []gpu) {
 			}
 			c.Maker, c.Use = cluster.AMD, cluster.Unused // its driver is too old for an engine
 		case "0x8086":
-			c.Maker, c.Name = cluster.Intel, "Intel Arc" // the driver tells its memory only to programs that open the GPU
+			c.Maker, c.Name = cluster.Intel, "Intel Arc" // the driver reports VRAM only to programs that open the GPU
 			if c.id == intelBuiltIn {
 				c.Name, c.BuiltIn, c.Unified, c.Use = "", true, true, cluster.Unused
 			}
@@ -60,20 +60,20 @@ func (s System) linuxGPUs(main cluster.Memory) (gpus []gpu) {
 	return gpus
 }
 
-// amdGPU reads the files of the driver amdgpu. Built-in graphics have VRAM, which the firmware takes from the main memory before
-// Linux counts it, and GTT, which is a part of the main memory. Models go to the larger one.
+// amdGPU reads the files of the driver amdgpu. Built-in graphics have VRAM, which the firmware takes from the RAM before
+// Linux counts it, and GTT, which is a part of the RAM. Models go to the larger one.
 func (s System) amdGPU(dir string, main cluster.Memory) gpu {
 	c := gpu{id: cmp.Or(after(s.text(dir, "uevent"), "PCI_SLOT_NAME="), dir)}
 	c.Maker, c.Use, c.Asleep = cluster.AMD, cluster.Expected, s.asleep(dir)
 	vram, gtt := s.amdMemory(dir, "vram"), s.amdMemory(dir, "gtt")
 	halo := s.text(dir, "device") == strixHaloDevice
-	northbridge := len(s.glob(dir, "hwmon/*/in1_label")) > 0 // only a processor tells this voltage
+	northbridge := len(s.glob(dir, "hwmon/*/in1_label")) > 0 // only integrated graphics report this voltage
 	small := vram.Total <= 4<<30 && s.text(dir, "mem_info_vram_vendor") == ""
 	c.Memory, c.BuiltIn = vram, halo || northbridge || small
 	if c.BuiltIn && gtt.Total > vram.Total {
 		c.Memory, c.Unified = gtt, true
 	}
-	raised := c.Unified && gtt.Total > main.Total/4*3 // an owner does that for models
+	raised := c.Unified && gtt.Total > main.Total/4*3 // the owner has raised the limit to run models
 	if c.BuiltIn && !halo && !raised {
 		c.Use = cluster.Unused
 	}
@@ -93,7 +93,7 @@ func (s System) amdMemory(dir, kind string) cluster.Memory {
 	return cluster.Memory{Total: total, Free: max(0, total-used)}
 }
 
-// readHeat reads the first sensor of a card, unless that would wake the card.
+// readHeat reads a GPU's first temperature sensor, unless that would wake the GPU.
 func (s System) readHeat(c *gpu, dir string) {
 	sensors := s.glob(dir, "hwmon/*/temp[12]_input")
 	if c.Asleep || len(sensors) == 0 {

@@ -21,7 +21,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// System has the calls to the operating system. They return what the system says, and decide nothing. So a test can pretend any system.
+// System has the calls to the operating system. They return raw values and decide nothing, so a test can simulate any system.
 type System struct {
 	// OS and Arch are as Go names them.
 	OS, Arch string
@@ -29,7 +29,7 @@ type System struct {
 	Root fs.FS
 	// Output runs a program and returns its standard output, also if it fails.
 	Output func(ctx context.Context, name string, args ...string) ([]byte, error)
-	// Memory returns the main memory; zero if the system does not tell it.
+	// Memory returns the RAM; zero if the system does not tell it.
 	Memory func(context.Context) cluster.Memory
 	// DiskFree returns the free bytes on the disk of a folder; 0 if the system does not tell them.
 	DiskFree func(ctx context.Context, folder string) int64
@@ -105,7 +105,7 @@ func loadAverages(ctx context.Context) cluster.Load {
 	return cluster.Load{One: l.Load1, Five: l.Load5}
 }
 
-// ask returns what a quick program writes; "" if it writes nothing in time.
+// ask runs a quick program and returns its output; "" if it prints nothing in time.
 func (s System) ask(ctx context.Context, name string, args ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, programTimeout)
 	defer cancel()
@@ -141,7 +141,7 @@ func (s System) glob(elem ...string) []string {
 	return paths
 }
 
-// numberUpTo returns the number in a text; -1 if it is none from 0 to limit.
+// numberUpTo parses a number; it returns -1 unless the text is an integer from 0 to limit.
 func numberUpTo(text string, limit int64) int64 {
 	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 	if err != nil || n < 0 || n > limit {

@@ -4,5 +4,5 @@ package machine
 
 func withWindows(s System) System { return s }
 
-// programFolders returns the beginnings of a program's path: none for the PATH, and the folder of Linux inside Windows (WSL).
+// programFolders returns the path prefixes to try for a program: "" for the PATH, and the driver folder of WSL.
 func programFolders() []string { return []string{"", "/usr/lib/wsl/lib/"} }

@@ -15,7 +15,7 @@ func withWindows(s System) System {
 	return s
 }
 
-// programFolders returns the beginnings of a program's path: none for the PATH, and the folders of new and old NVIDIA drivers.
+// programFolders returns the path prefixes to try for a program: "" for the PATH, and the folders of new and old NVIDIA drivers.
 func programFolders() []string {
 	return []string{"", os.Getenv("SystemRoot") + `\System32\`, os.Getenv("ProgramFiles") + `\NVIDIA Corporation\NVSMI\`}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// AllTransfers lists the models that are on their way, and the nodes that did not answer.
+// AllTransfers lists the models that are being transferred, and the nodes that did not answer.
 func (m *Models) AllTransfers(ctx context.Context) (all []api.Transfer, missing []string) {
 	up := slices.DeleteFunc(slices.Clone(m.deps.View().Nodes), func(node *cluster.Node) bool { return node.Condition == cluster.Dead })
 	all, missing = peercall.Gather(ctx, up, func(ctx context.Context, node *cluster.Node) (list []api.Transfer, err error) {
@@ -26,7 +26,7 @@ func (m *Models) AllTransfers(ctx context.Context) (all []api.Transfer, missing 
 	return all, missing
 }
 
-// wireTransfer is a transfer as operators see it: its id names the node too.
+// wireTransfer converts a transfer to its API form, whose id also names the node.
 func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 	wire := api.Transfer{
 		ID: node.Name + "-" + t.ID, Node: node.Name, Model: t.Model, Digest: t.Digest, State: api.TransferRunning,
@@ -45,7 +45,8 @@ func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 	return wire
 }
 
-// CancelTransfer ends a transfer of AllTransfers, or returns ErrNoTransfer. The cluster then wants only the copies that exist.
+// CancelTransfer cancels a transfer that AllTransfers listed, or returns ErrNoTransfer. The desired replicas are
+// reduced to those that exist.
 func (m *Models) CancelTransfer(ctx context.Context, id string) error {
 	for _, node := range m.deps.View().Nodes {
 		if local, ok := strings.CutPrefix(id, node.Name+"-"); ok {

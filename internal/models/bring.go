@@ -16,7 +16,7 @@ import (
 
 // bring gets the blobs that the engine lacks, and has the engine pull the model.
 func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
-	if err := m.way.blocked(); err != nil { // before its blobs come for nothing
+	if err := m.way.blocked(); err != nil { // fail before any blob is downloaded in vain
 		return fmt.Errorf("fetch %s: %w", name, err)
 	}
 	release, err := m.gather(ctx, j, name)
@@ -58,7 +58,8 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 		drop(ctx)
 		return nil
 	}
-	m.life.Go(func(ctx context.Context) { // only the next fetch, which may need the space, waits until gigabytes or thousands of files are deleted
+	// Deleting gigabytes or thousands of files is slow. Only the next fetch, which may need the space, waits for it.
+	m.life.Go(func(ctx context.Context) {
 		m.admitting.Lock()
 		defer m.admitting.Unlock()
 		drop(ctx)
@@ -67,12 +68,15 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 }
 
 const (
-	sayEvery    = 250 * time.Millisecond
-	maxSupplies = 4 // blobs that a job gets at a time: some models have a blob for each tensor, and nodes serve few connections to a peer
+	sayEvery = 250 * time.Millisecond
+	// maxSupplies is how many blobs a job fetches at a time. Some models have a blob for each tensor, and a node serves only a few
+	// connections to each peer.
+	maxSupplies = 4
 )
 
-// gather begins to get the blobs that the engine lacks, a few at a time. It returns when all are here, or on their way from members: the engine may pull
-// then. If the engine's folder is locked, nobody knows what it lacks, and the blobs are got when the engine asks for them.
+// gather starts fetching the blobs that the engine lacks, a few at a time. It returns when each blob is here or is
+// arriving from a member, so that the engine can begin its pull. If the engine's folder is unreadable, the missing
+// blobs are unknown, and each is fetched when the engine asks for it.
 func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (release func(), err error) {
 	var releases []func()
 	release = func() {
@@ -90,7 +94,7 @@ func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (rele
 	ctx, endUploads := context.WithCancel(ctx)
 	defer endUploads()
 	var uploads []<-chan struct{}
-	ended := make(chan *supply.Supply, len(j.missing)) // nobody waits to send
+	ended := make(chan *supply.Supply, len(j.missing)) // buffered, so that no sender blocks
 	for i, digest := range j.missing {
 		if i >= maxSupplies {
 			if err := m.awaitSupply(ctx, j, nil, ended); err != nil {
@@ -134,7 +138,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// awaitSupply returns when event is closed, or any supply has ended. Meanwhile it tells the job's progress.
+// awaitSupply returns when event is closed, or any supply has ended. Meanwhile it reports the job's progress.
 func (m *Models) awaitSupply(ctx context.Context, j *job, event <-chan struct{}, ended <-chan *supply.Supply) error {
 	for {
 		if time.Since(j.reported) >= sayEvery {
@@ -152,7 +156,7 @@ func (m *Models) awaitSupply(ctx context.Context, j *job, event <-chan struct{},
 	}
 }
 
-// awaitWhole returns when all the supplies have ended, or one has failed. Meanwhile it tells the job's progress.
+// awaitWhole returns when all the supplies have ended, or one has failed. Meanwhile it reports the job's progress.
 func (m *Models) awaitWhole(ctx context.Context, j *job, supplies ...*supply.Supply) error {
 	defer m.sayProgress(j)
 	for _, s := range supplies {
@@ -166,7 +170,7 @@ func (m *Models) awaitWhole(ctx context.Context, j *job, supplies ...*supply.Sup
 	return nil
 }
 
-// sayProgress tells how far the blobs are. The engine tells only of those that it asks for.
+// sayProgress reports the progress of the job's blobs. The engine itself reports only on the blobs that it has requested.
 func (m *Models) sayProgress(j *job) {
 	j.reported = time.Now()
 	m.mu.Lock()
@@ -195,8 +199,8 @@ func (m *Models) sayOrphaned(digest string, by *cluster.Node) {
 	}
 }
 
-// dropHeld deletes a blob from the spool if a model of the engine's has it now, and nobody waits for it. What lies in the engine's folder without belonging
-// to a model is deleted at the next start of the engine: it does not count.
+// dropHeld deletes a blob from the spool once a model in the engine has it and nobody waits for it. A file in the engine's folder that
+// belongs to no model does not count, because the engine deletes it at its next start.
 func (m *Models) dropHeld(digest string) {
 	if !m.stock.Uses(digest) || m.supplier.Has(digest) || m.isSpoolNeeded(digest) {
 		return
@@ -209,7 +213,7 @@ func (m *Models) dropHeld(digest string) {
 	}
 }
 
-// manifestFromAnywhere returns a model's manifest: the own one, a member's, or the registry's.
+// manifestFromAnywhere returns a model's manifest from this node, from a member or from the registry, in that order.
 func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, req FetchRequest) (stock.Model, error) {
 	if model, ok := m.stock.Model(req.Digest); ok {
 		return model, nil
@@ -244,7 +248,7 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 	return m.stock.Learn(req.Digest, data)
 }
 
-// manifestFromAnyNode also asks the nodes without the model. One that has looked a manifest up keeps it while the cluster wants it.
+// manifestFromAnyNode also asks the nodes that lack the model. A node that has looked up a manifest keeps it while the model is desired.
 func (m *Models) manifestFromAnyNode(ctx context.Context, digest string) []byte {
 	found, _ := peercall.Gather(ctx, m.deps.View().Nodes, func(ctx context.Context, n *cluster.Node) ([][]byte, error) {
 		if n.ID == m.deps.Self {

@@ -297,7 +297,7 @@ func (s *shelf) flip(digest string) {
 	}
 }
 
-// right tells whether a blob's file is there and has its digest.
+// right reports whether a blob's file is there and has its digest.
 func (s *shelf) right(digest string) bool {
 	data, err := os.ReadFile(s.blob(digest))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -474,7 +474,7 @@ func (n *stored) tells(digest string) cluster.BlobState {
 	return ""
 }
 
-// isSynced tells whether a blob in the spool outlives a loss of power: its state file says of each piece that it does.
+// isSynced reports whether a blob in the spool outlives a power failure: its state file says of each piece that it does.
 func (n *stored) isSynced(hex string) bool {
 	n.shelf.t.Helper()
 	p, err := n.spool.Get(hex)

@@ -24,8 +24,8 @@ import (
 
 // deferredChange is the last thing that a user did to a model on this node, if the cluster has yet to agree on it.
 type deferredChange struct {
-	// Wish.Place.Seen is the version of the model's Wanted that the node knew. For a deletion, Wish.Place.Digest is that of the
-	// deleted replica if a user had added it, and otherwise "".
+	// Place.Seen is the version of the model's cluster.Desired that the node knew. For a deletion, Place.Digest is that of the deleted
+	// replica if a user had added it, and otherwise "".
 	cluster.PlaceRequest
 	Deletes bool      `json:"deletes,omitempty"`
 	Removed string    `json:"removed,omitempty"` // the digest of the deleted replica, whoever had added it
@@ -39,7 +39,8 @@ const agreeWithin = 3 * time.Second
 
 var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
 
-// placeSoon has the leader place a model, with a short timeout: a user waits at this machine. It returns errUnagreed if the cluster cannot agree in time.
+// placeSoon has the leader place a model, with a short timeout: a user waits at this machine. It returns errUnagreed if
+// the cluster cannot agree in time.
 func (m *Models) placeSoon(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	asking, cancel := context.WithTimeout(ctx, agreeWithin)
 	defer cancel()
@@ -61,7 +62,7 @@ func (m *Models) catchUp(ctx context.Context) bool {
 	return m.deps.View().Leader != "" && m.deps.CatchUp(ctx) == nil
 }
 
-// deferPlaceRequest keeps a wish until the cluster can agree on it.
+// deferPlaceRequest saves a request until the cluster can agree on it.
 func (m *Models) deferPlaceRequest(request cluster.PlaceRequest) {
 	m.deps.Log.Info("the model is on this node and will be replicated when the cluster has a quorum again", "model", request.Place.Model)
 	m.deferChange(deferredChange{PlaceRequest: request, At: time.Now()})
@@ -96,14 +97,15 @@ func (m *Models) changeDeferred(f func(map[string]deferredChange)) {
 	}
 }
 
-// loadDeferred reads the changes that were deferred before this start. If the file is lost or damaged, the models stay on this machine alone.
+// loadDeferred reads the changes that were deferred before this start. If the file is lost or damaged, the models stay
+// on this machine alone.
 func (m *Models) loadDeferred() {
 	if atomicfile.ReadJSON(filepath.Join(m.deps.DataDir, spoolDir, deferredFile), &m.deferred) != nil || m.deferred == nil {
 		m.deferred = map[string]deferredChange{}
 	}
 }
 
-// Disown makes all models users' in the data directory of a node that does not run: the cluster may remove none of them.
+// Disown marks all models in the data directory of a stopped node as added by a user, so that the cluster may remove none of them.
 func Disown(dataDir string) error {
 	dir := filepath.Join(dataDir, spoolDir)
 	err := os.Remove(filepath.Join(dir, deferredFile))
@@ -133,7 +135,7 @@ func (m *Models) keepDeferred(ctx context.Context) {
 	}
 }
 
-// agreeAllDeferred returns false if the leader has refused a change. One that has just returned may see no room for a model, because
+// agreeAllDeferred returns false if the leader has refused a change. A leader that has just restarted may see no room for a model, because
 // the engines are still starting.
 func (m *Models) agreeAllDeferred(ctx context.Context) (ok bool) {
 	ok = true

@@ -14,8 +14,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
-// Delete deletes a model because a user of this node wants that: this node's replica, whoever added it, and the replicas that the
-// cluster made. Nodes that are away delete theirs when they come back. Without a quorum, the deletion of a model that is here is
+// Delete deletes a model at the request of a user of this node: this node's replica, whoever added it, and the replicas that the
+// cluster made. Nodes that are offline delete theirs when they come back. Without a quorum, the deletion of a model that is here is
 // deferred, and any other is refused. Replicas that users added on other nodes stay: kept has the names of these nodes.
 //
 // The error is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if only other users have it.
@@ -71,8 +71,8 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	return kept, m.deleteOn(ctx, name, slices.DeleteFunc(slices.Clone(view.Nodes), isSkipped))
 }
 
-// sparesCreated reports whether a user who deletes their own replica, of this digest, must leave the cluster's. That is so if these
-// are all that is left of another model, which somebody created and no registry has.
+// sparesCreated reports whether the cluster's replicas must stay when a user deletes their own replica, whose digest is own. They must stay
+// if they are the last replicas of a different model, which somebody created and no registry has.
 func (m *Models) sparesCreated(w cluster.Desired, own string) bool {
 	if own == "" || own == w.Digest || !w.Made {
 		return false
@@ -135,12 +135,14 @@ func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Nod
 
 const forgetTries = 5
 
-// agreeDeleted has the cluster agree that a model is deleted. A command that arrives twice does not delete what somebody has placed in between.
+// agreeDeleted has the cluster agree that a model is deleted. A command that arrives twice does not delete what
+// somebody has placed in between.
 func (m *Models) agreeDeleted(ctx context.Context, name, digest string) error {
 	for try := 1; ; try++ {
 		w := m.deps.State().Models[cluster.CanonicalModel(name)]
 		err := m.deps.Apply(ctx, cluster.Command{At: time.Now(), Forget: &cluster.Forget{Model: name, Digest: digest, Seen: w.Version}})
-		if !errors.Is(err, cluster.ErrChanged) || try == forgetTries || !sleep(ctx, supply.LookEvery) { // else this node had not heard of the last change
+		// ErrChanged means that this node had not yet heard of the last change, so it tries again.
+		if !errors.Is(err, cluster.ErrChanged) || try == forgetTries || !sleep(ctx, supply.LookEvery) {
 			return err
 		}
 	}

@@ -14,11 +14,11 @@ import (
 )
 
 // Ollama does not announce `ollama rm`. So the node compares each list of models with the last one, and decides whether a missing
-// model was deleted or lost. It tells the deletions to the leader, which repairs only the losses.
+// model was deleted or lost. It reports the deletions to the leader, which repairs only the losses.
 
 const inventoryFile = "inventory.json"
 
-// inventory is what the own Ollama listed last. It is saved, because the owner may delete a model while the node does not run.
+// inventory is what the local Ollama listed last. It is saved, because the owner may delete a model while the node does not run.
 type inventory struct {
 	Folder    string                `json:"folder,omitempty"`
 	Held      map[string]listedCopy `json:"held"` // by canonical name
@@ -133,7 +133,7 @@ func replicasElsewhere(view *cluster.View, key string, w cluster.Desired) (count
 	return count
 }
 
-// whyGone judges a model that the engine no longer lists. It returns "" for a loss.
+// whyGone classifies a model that the engine no longer lists. It returns "" if the model was lost rather than deleted.
 func (inv *inventory) whyGone(was listedCopy, held map[string]listedCopy) cluster.DeletionKind {
 	name, err := manifest.ParseName(was.Name)
 	if err != nil || inv.Folder != "" && folder.HasName(inv.Folder, name) {

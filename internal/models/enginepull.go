@@ -18,13 +18,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
-// The engine's own pull has what this node lacks: the key for private models, the proxy of its environment, and the knowledge of what it can run.
-// It needs no spool. It runs as a job without a digest, so operators see it among the transfers and can cancel it.
+// The fallback for a pull is to let the engine pull by itself. The engine has what this node lacks: the key for private models, the proxy
+// settings of its environment, and the knowledge of what it can run. Such a pull needs no spool. It runs as a job without a digest, so
+// operators see it among the transfers and can cancel it.
 
 // ownPull is what a job needs to let the engine pull.
 type ownPull struct {
 	install.Own
-	here bool // the copy is a user's
+	here bool // the replica will count as added by a user
 }
 
 // ownPull returns how the engine would pull the model, or why it cannot.
@@ -46,7 +47,7 @@ func (p *pull) ownPull() (*ownPull, error) {
 	return own, nil
 }
 
-// whereToPull says what a user can do whose machine has no Ollama.
+// whereToPull returns advice for a user whose node has no Ollama.
 func (m *Models) whereToPull() string {
 	const most = 3
 	var names []string
@@ -62,8 +63,8 @@ func (m *Models) whereToPull() string {
 	return "pull it on " + strings.Join(names, " or ")
 }
 
-// byEngine lets this machine's Ollama pull the model, and tells the user why. An error is final if no other way should be tried:
-// the engine has got the manifest, or somebody has ended the pull.
+// byEngine lets this node's Ollama pull the model, and tells the user why. final means that nothing else should be tried after an error,
+// because the engine got the manifest or somebody ended the pull.
 func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) {
 	own, err := p.ownPull()
 	if err != nil {
@@ -80,7 +81,7 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 		who += ", through models.mirror"
 	}
 	notice := status(plaintext.Line(fmt.Sprintf("trying with %s: %v", who, why)))
-	told := !errors.Is(why, upstream.ErrNoModel) // that is mostly a wrong name: tell it only if the engine finds the model
+	told := !errors.Is(why, upstream.ErrNoModel) // usually a mistyped name: report it only if the engine finds the model
 	if told {
 		if err := p.say(notice); err != nil {
 			return true, err
@@ -107,7 +108,7 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 	return true, nil
 }
 
-// anybodyHasFiles tells whether a node holds a model under the name that is no cloud model. Only cloud models have no layers.
+// anybodyHasFiles reports whether a node holds a model under the name that is no cloud model. Only cloud models have no layers.
 func (p *pull) anybodyHasFiles() bool {
 	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool {
 		return r.Model.RemoteHost() == ""
@@ -128,11 +129,11 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 		return err
 	}
 	m.deps.Refresh(ctx)
-	m.stock.Look(ctx) // the other nodes are to find the files
+	m.stock.Look(ctx) // so that other nodes find the files
 	held, there := m.heldHere(j.name)
 	model, _ := m.stock.Model(held.Digest)
 	for _, b := range model.Blobs {
-		m.dropHeld(b.Digest) // what the cluster's way has left in the spool
+		m.dropHeld(b.Digest) // left over from the cluster's own attempt
 	}
 	var err error
 	if j.own.here || !there {
@@ -148,8 +149,8 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 	return nil
 }
 
-// awaitOwnPull makes a fetch wait while the engine pulls the same name, and tells whether that has brought the model. Ollama would
-// join the two downloads, and both would fail with the cluster's.
+// awaitOwnPull makes a fetch wait while the engine pulls the same name by itself, and reports whether that pull brought the model.
+// Otherwise Ollama would merge the two downloads, and both would fail if the cluster's did.
 func (m *Models) awaitOwnPull(ctx context.Context, j *job) (arrived bool, err error) {
 	m.mu.Lock()
 	own := m.jobs[target{name: j.name}]
@@ -166,7 +167,8 @@ func (m *Models) awaitOwnPull(ctx context.Context, j *job) (arrived bool, err er
 	return own.err == nil && held.Digest == j.digest, nil
 }
 
-// shareOwn has the cluster copy what the engine has pulled. A user who has asked at this machine has the model, so a failure is only a warning.
+// shareOwn has the cluster replicate what the engine has pulled. A user who asked for the model on this node already has it, so for them a
+// failure is only a warning.
 func (p *pull) shareOwn(ctx context.Context) error {
 	m := p.m
 	held, there := m.heldHere(p.key)
@@ -175,7 +177,7 @@ func (p *pull) shareOwn(ctx context.Context) error {
 	if there && known {
 		w, _ := m.deps.State().DesiredModel(p.key)
 		if leader := m.deps.View().Leader; leader != "" && leader != m.deps.Self && w.Digest != held.Digest {
-			sleep(ctx, supply.UntilTold) // the leader must count this copy
+			sleep(ctx, supply.UntilTold) // the leader must count this replica
 		}
 		err = p.share(ctx, model).err
 	}

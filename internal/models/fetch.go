@@ -18,11 +18,11 @@ import (
 
 const (
 	maxFetches = 4           // models that are fetched at a time; more wait
-	linger     = time.Second // how long a fetch goes on that nobody waits for, and that the cluster does not want
+	linger     = time.Second // how long a fetch continues when nobody waits for it and the model is not desired
 )
 
 var (
-	// ErrNoEngine is returned for a model that is to come to a node whose engine takes none.
+	// ErrNoEngine is returned for a fetch on a node whose engine cannot receive models.
 	ErrNoEngine = errors.New("the node cannot receive models: its engine is neither Ollama nor a llama-server that the node runs")
 	// ErrCancelled is returned for a fetch that an operator cancelled. Other nodes see it as cluster.ErrChanged.
 	ErrCancelled = cluster.Explained(cluster.ErrChanged, "cancelled by an operator")
@@ -32,19 +32,20 @@ var (
 
 // FetchRequest asks a node to bring a model into its engine.
 type FetchRequest struct {
-	// Name is what the model is to be called; http:// before it asks its registry without TLS.
+	// Name is the name to install the model under. The prefix http:// means that its registry is reached without TLS.
 	Name   string `json:"name"`
 	Digest string `json:"digest"`
 	// From is a node that has the manifest; empty: any node that holds the model.
 	From cluster.NodeID `json:"from,omitempty"`
-	// Version is that of the State at which the model was wanted: a model that was deleted since then is not fetched. 0: the State's now.
+	// Version is the State's version at which the model was desired; 0 means the current one. A model that was deleted
+	// since then is not fetched.
 	Version uint64 `json:"version,omitempty"`
 }
 
 // target is a model under a name in this node's engine.
 type target struct{ name, digest string } // the name is canonical; no digest: the engine pulls by itself
 
-// job is a fetch, for all who wait for it.
+// job is one fetch, shared by all callers that wait for it.
 type job struct {
 	target
 	id       string
@@ -66,13 +67,13 @@ type job struct {
 	manifest  *manifest.Manifest // nil: not here yet
 	missing   []string           // blobs that the engine did not have
 	supplies  []*supply.Supply
-	// staysManaged says that a confirmed update replaces a model which was created here through another node. Nobody has asked for it on
-	// this node, so the cluster manages the new version. Otherwise the new version is that of the user who had added the old one.
+	// staysManaged is set when a confirmed update replaces a model that was created here through another node. Nobody asked for the model
+	// on this node, so the cluster manages the new version. Otherwise the new version belongs to the user who added the old one.
 	staysManaged bool
 }
 
-// Fetch brings a model into the own engine under a name, and returns when it is there. All who fetch the same model at the same time share one job. To
-// gets records of the form that Ollama's pull has; it may be nil. The job goes on for the others if a caller leaves.
+// Fetch installs a model in the local engine under a name, and returns when it is there. Concurrent fetches of the same model share one
+// job, which continues for the others if one caller leaves. to receives progress records in the format of Ollama's pull; it may be nil.
 func (m *Models) Fetch(ctx context.Context, req FetchRequest, to func(record []byte) error) error {
 	name, err := manifest.ParseName(req.Name)
 	if err != nil {
@@ -116,7 +117,8 @@ func (m *Models) doJob(ctx context.Context, req FetchRequest, own *ownPull, to f
 	}
 }
 
-// join joins the running job, or begins it. Then the caller must leave it. A job that is cancelled, or pulls in another way, is not joined.
+// join joins the running job, or starts one. If joined is true, the caller must call leave. A job that is cancelled, or that pulls in a
+// different way, is returned but not joined.
 func (m *Models) join(of target, req FetchRequest, own *ownPull) (j *job, joined bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,8 +182,8 @@ func (j *job) stop(why error) {
 	j.cancel(why)
 }
 
-// removeIfDeleted takes the cluster's copy out of the engine again if its model was deleted during the fetch. The node that deleted it may not have
-// reached this one.
+// removeIfDeleted removes the new managed replica again if its model was deleted during the fetch. The node that deleted the model may not
+// have been able to reach this one.
 func (m *Models) removeIfDeleted(ctx context.Context, j *job) error {
 	m.mu.Lock()
 	version := j.version
@@ -198,13 +200,13 @@ func (m *Models) removeIfDeleted(ctx context.Context, j *job) error {
 	return errors.Join(errDeleted, m.removeCopy(ctx, j.request.Name, j.digest))
 }
 
-// deletedSince tells whether the cluster agreed after that version of the State that the model is deleted.
+// deletedSince reports whether the cluster agreed after that version of the State that the model is deleted.
 func (m *Models) deletedSince(key string, version uint64) bool {
 	w := m.deps.State().Models[key]
 	return w.Deleted != nil && w.Version > version
 }
 
-// leave is called by a caller that waits for a job no more.
+// leave is called when a caller stops waiting for a job.
 func (m *Models) leave(j *job) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -218,8 +220,8 @@ func (m *Models) leave(j *job) {
 	}
 }
 
-// cancelUndesired cancels a job that nobody waits for. If the cluster wants the model here, the job goes on: its leader is lost, and the next leader counts on
-// the job.
+// cancelUndesired cancels a job that nobody waits for. If the model is still desired on this node, the job continues: the leader that asked
+// for it is lost, and the next leader relies on the job.
 func (m *Models) cancelUndesired(j *job) {
 	w, desired := m.deps.State().DesiredModel(j.name)
 	desired = desired && w.Digest == j.digest && (len(w.Nodes) == 0 || slices.Contains(w.Nodes, m.deps.Self))
@@ -234,7 +236,7 @@ func (m *Models) cancelUndesired(j *job) {
 	}
 }
 
-// isFetching tells whether a model is on its way here.
+// isFetching reports whether a model is on its way here.
 func (m *Models) isFetching(digest string) bool {
 	_, is := m.originOf(digest)
 	return is
@@ -310,7 +312,7 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 	if m.deps.Files != nil {
 		return m.fetchFile(ctx, j, name, model.Manifest)
 	}
-	if held, there := m.heldHere(j.name); there && held.Digest != j.digest { // before its blobs come for nothing
+	if held, there := m.heldHere(j.name); there && held.Digest != j.digest { // fail before any blob is downloaded in vain
 		if m.hasConsent(ctx, j, held) {
 			m.claim(j.request.Name, j.digest)
 			defer m.owners.Unclaim(j.request.Name, j.digest)
@@ -328,7 +330,7 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 	j.manifest, j.missing = &model.Manifest, m.stock.Missing(model.Manifest)
 	j.admitted = deleted // there was space before a repair deleted the model, and the spool has its blobs
 	m.mu.Unlock()
-	m.tell() // its size
+	m.tell() // publish its size
 	if !deleted {
 		if err := m.admit(ctx, j); err != nil {
 			return fmt.Errorf("fetch %s: %w", name, err)

@@ -19,29 +19,30 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
-// A llama-server of the node's own is given models as files in its folder. It can use only the weights of a model. It answers by the template in the file
-// and by its own defaults, where an Ollama uses the template and the parameters of the model's manifest: the same name gives other answers. So such a
-// replica has no digest, and no Ollama continues its responses. It tells whose weights it has (cluster.Model.Weights), so that a new request may go to either.
-// The cluster makes such a replica only where an operator names the node. It never counts as a whole replica: the model cannot be had back from it.
+// A llama-server that the node runs receives models as files in its folder, and can use only their weights. It uses the template in the
+// file and its own defaults, whereas Ollama uses the template and parameters in the manifest, so the same name gives different responses.
+// Such a replica therefore has no digest, and no Ollama resumes its responses. It reports whose weights it has (cluster.Model.Weights), so
+// that a new request may go to either engine. The cluster creates such a replica only where an operator names the node. It never counts as
+// a full replica, because the model cannot be restored from it.
 
 // Files is a llama-server into whose folder models are put.
 type Files struct {
 	Dir string
-	// Reload has the engine read its folder again; anew: also the files whose content has changed.
+	// Reload has the engine rescan its folder. With anew, it also rereads the files whose content has changed.
 	Reload func(ctx context.Context, anew bool) error
-	// Lists returns the models that the engine can answer for now, called by the names of their files without .gguf.
+	// Lists returns the models that the engine can serve now, named after their files without .gguf.
 	Lists func() []cluster.Model
-	// Ended tells why the engine has ended since it was last reloaded; "" if it has not.
+	// Ended returns why the engine has exited since it was last reloaded; "" if it has not.
 	Ended func() string
 }
 
 const (
 	modelFile   = ".gguf"
-	passingFile = ".ollamamax-" // and the blob's digest: a name that the engine ignores
+	passingFile = ".ollamamax-" // followed by the blob's digest: a temporary name that the engine ignores
 	maxFileName = 200           // bytes
 )
 
-// weights is the one blob of a model that a llama-server can use, if it can use the model without the others.
+// weights returns the blob with a model's weights, or an error if the model also needs other blobs, which llama-server cannot receive.
 func weights(of manifest.Manifest) (b manifest.Blob, err error) {
 	for _, layer := range of.Blobs {
 		kind, is := strings.CutPrefix(layer.MediaType, "application/vnd.ollama.image.")
@@ -59,8 +60,8 @@ func weights(of manifest.Manifest) (b manifest.Blob, err error) {
 	return b, nil
 }
 
-// fileName returns a name for a model's file that tells the model and is valid in every file system. Long names, and names that would be the same, get a
-// hash.
+// fileName returns a file name that identifies the model and is valid on every file system. A name that is too long or
+// already taken gets a hash.
 func fileName(key string, taken func(file string) bool) string {
 	plain := strings.NewReplacer("/", "_", ":", "_").Replace(key)
 	if name := plain + modelFile; len(name) <= maxFileName && !taken(name) {
@@ -120,7 +121,7 @@ func (m *Models) fetchFile(ctx context.Context, j *job, name manifest.Name, of m
 	return nil
 }
 
-// dropPlaced deletes a blob from the spool that lies in the folder now.
+// dropPlaced deletes a blob from the spool once it is in the engine's folder.
 func (m *Models) dropPlaced(key, digest string) {
 	c, there := m.owners.Get(key)
 	if !there || c.Blob != digest || c.Modified.IsZero() || m.supplier.Has(digest) {
@@ -131,8 +132,8 @@ func (m *Models) dropPlaced(key, digest string) {
 	}
 }
 
-// putFile gives the engine a file and returns when it can answer for it. Without a blob the file is there already. The
-// caller holds filing.
+// putFile gives the engine a file, and returns when the engine can serve it. If whole is nil, the file is already
+// there. The caller holds filing.
 func (m *Models) putFile(ctx context.Context, j *job, c owner.Copy, whole *blob.Partial) error {
 	was, replaces := m.owners.Get(j.name)
 	if whole == nil {
@@ -191,7 +192,7 @@ func (m *Models) isPlaced(file string) bool {
 	return false
 }
 
-// show has the engine see a file, once it serves nothing if need be, and takes it out again if the engine does not run with it.
+// show has the engine pick up a file, which may mean waiting until it is idle. It removes the file again if the engine fails with it.
 func (m *Models) show(ctx context.Context, j *job, c owner.Copy, anew bool) error {
 	m.tell()
 	j.progress.Say(status("registering the model with the engine"))
@@ -224,7 +225,7 @@ func (m *Models) show(ctx context.Context, j *job, c owner.Copy, anew bool) erro
 	}
 }
 
-// isListed tells whether the engine can answer for a file.
+// isListed reports whether the engine can serve a file.
 func (m *Models) isListed(c owner.Copy) bool {
 	return slices.ContainsFunc(m.deps.Files.Lists(), func(of cluster.Model) bool { return of.Name+modelFile == c.File })
 }
@@ -240,7 +241,7 @@ func (m *Models) removeOurs(c owner.Copy) error {
 	return nil
 }
 
-// removeFile takes a model out of the folder, if this node put it there. A model of "" is any.
+// removeFile takes a model out of the folder, if this node put it there. If model is "", any digest matches.
 func (m *Models) removeFile(ctx context.Context, key, model string) error {
 	select {
 	case m.filing <- struct{}{}:
@@ -252,7 +253,7 @@ func (m *Models) removeFile(ctx context.Context, key, model string) error {
 	if !ours || model != "" && c.Digest != model {
 		return nil
 	}
-	c.Passing = true // nothing new is asked of it
+	c.Passing = true // it gets no new requests
 	if err := m.owners.Set(key, &c); err != nil {
 		return err
 	}
@@ -274,7 +275,7 @@ func (m *Models) removeFile(ctx context.Context, key, model string) error {
 	return nil
 }
 
-// isOurs tells whether a file is there and still the one that this node put there.
+// isOurs reports whether a file is there and still the one that this node put there.
 func (m *Models) isOurs(c owner.Copy) bool {
 	if c.File == "" || m.deps.Files == nil {
 		return false
@@ -283,12 +284,12 @@ func (m *Models) isOurs(c owner.Copy) bool {
 	return err == nil && info.Mode().IsRegular() && info.Size() == c.Size && (c.Modified.IsZero() || info.ModTime().Equal(c.Modified))
 }
 
-// files returns what is told of the files, by the names that the engine gives them.
+// files returns the models to publish for the files that this node placed, keyed by the names that the engine gives them.
 func (m *Models) files() map[string]cluster.Model {
 	files := map[string]cluster.Model{}
 	for _, c := range m.owners.All() {
 		if c.File == "" {
-			continue // an Ollama tells of its copies itself
+			continue // an Ollama lists its replicas itself
 		}
 		of := cluster.Model{}
 		if !c.Passing {
@@ -311,7 +312,8 @@ func (m *Models) removePassing() (err error) {
 	return err
 }
 
-// checks returns the files that are to be checked from time to time: the blobs of an Ollama, or the files that this node put into the folder.
+// checks returns the files that are to be checked from time to time: the blobs of an Ollama, or the files that this
+// node put into the folder.
 func (m *Models) checks() []check.Item {
 	items := m.stock.Checks(m.isRepairing)
 	for key, c := range m.owners.All() {

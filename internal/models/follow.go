@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// lostFor is how long a pull whose nodes cannot be reached looks for them, or for the nodes that the leader chooses instead.
+// lostFor is how long a pull keeps trying when its nodes are unreachable, including any that the leader chooses instead.
 const lostFor = time.Minute
 
 // failure is why a pull has not brought a model to its nodes.
@@ -23,7 +23,7 @@ type failure struct {
 	lost  int      // how many of the nodes cannot be reached: they may get the model still
 	// stopped: a user has cancelled a fetch, or has deleted the model.
 	stopped bool
-	// elsewhere: the asked machine has no copy, but others have one. That is enough if its engine cannot pull either.
+	// elsewhere: the entry node got no replica, but other nodes did. That counts as success if its engine cannot pull either.
 	elsewhere bool
 }
 
@@ -36,7 +36,7 @@ type follower struct {
 	onlyWatches bool
 }
 
-// follow passes on the progress of the nodes that fetch a model, as that of one pull, and returns which nodes they were at last.
+// follow merges the progress of the nodes that fetch a model into that of one pull, and returns the final choice of nodes.
 func (m follower) follow(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress, to func([]byte) error) (last cluster.Placed, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -53,7 +53,8 @@ func (m follower) follow(ctx context.Context, request cluster.PlaceRequest, plac
 	return last, err
 }
 
-// await returns when the model is where it is wanted. If a node or the way to it is lost, await turns to the nodes that the leader has chosen by then.
+// await returns when the model is on the chosen nodes. If a node becomes unreachable, await switches to the nodes that
+// the leader has chosen by then.
 func (m follower) await(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress) (cluster.Placed, error) {
 	again := request // asks for nothing new, and fails if the cluster wants something else by now
 	again.Place = cluster.Place{Model: request.Place.Model, Digest: request.Place.Digest, Seen: placed.Version}
@@ -130,7 +131,7 @@ func (m follower) awaitNodes(ctx context.Context, request cluster.PlaceRequest, 
 	return failed
 }
 
-// needsNoFetch tells whether a node has the model of a wish. A variant will do, except on the machine where a user has asked.
+// needsNoFetch reports whether a node already has the requested model. A variant is enough, except on the entry node.
 func (m follower) needsNoFetch(id cluster.NodeID, request cluster.PlaceRequest) bool {
 	if own, here := m.heldHere(cluster.CanonicalModel(request.Place.Model)); here && id == request.Asked && m.deps.Files == nil {
 		return own.Digest == *request.Place.Digest

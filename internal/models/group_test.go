@@ -51,7 +51,7 @@ type group struct {
 	leader  cluster.NodeID
 	idle    bool  // the leader does nothing by itself
 	refusal error // of the leader, for a model that nobody holds
-	refuses int   // so many wishes, as a leader that sees all engines still starting
+	refuses int   // how many placement requests to refuse, like a leader that sees all engines still starting
 	cut     bool  // nothing can be agreed
 	members map[cluster.NodeID]*member
 	logs    sync.Mutex // of logged: nodes write while they hold locks of their own
@@ -71,7 +71,7 @@ type member struct {
 	hidden   bool              // the engine's folder cannot be read
 	sleeps   bool              // when it is dead, it seems asleep
 	proxy    http.RoundTripper // of the engine alone; nil: none
-	os       string            // as runtime.GOOS; its processor is arm64
+	os       string            // as runtime.GOOS; its CPU is arm64
 	noOllama bool              // its engine is of another kind
 	ollama   string            // its engine's version; "": unknown
 	memory   int64             // bytes; 0: unknown
@@ -270,13 +270,13 @@ func (n *member) do(ctx context.Context, s plan.Step, to func([]byte) error) err
 	}
 }
 
-// Placed tells whether a model that the engine has is a copy of the cluster's.
+// Placed reports whether the cluster manages a replica that the engine has.
 func (n *member) Placed(of cluster.Model) bool {
 	_, is := n.owners.CopyOf(of)
 	return is
 }
 
-// runs tells whether the node does what it is asked.
+// runs reports whether the node does what it is asked.
 func (n *member) runs() bool {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// The View lags behind the other nodes, so it cannot tell whether a replica is the last one. A node therefore first marks its own replica
+// The View lags behind the other nodes, so it cannot show whether a replica is the last one. A node therefore first marks its own replica
 // as leaving, and then asks another node to confirm that it keeps one. Of two nodes that do so at once, at least one sees the other's mark.
 
 // confirmTimeout is how long one node may take to confirm its replica.
@@ -43,7 +43,8 @@ func (m *Models) confirms(ctx context.Context, r cluster.Replica) bool {
 	return keeps
 }
 
-// olderNodeHas reports whether a node before 0.4.0 still has a replica. Its Ollama is asked too, because the node notices an `ollama rm` late.
+// olderNodeHas reports whether a node before 0.4.0 still has a replica. Its Ollama is asked too, because the node
+// notices an `ollama rm` late.
 func (m *Models) olderNodeHas(ctx context.Context, r cluster.Replica) bool {
 	m.deps.RefreshNode(ctx, r.Node.ID)
 	if !m.deps.View().Holds(r.Node.ID, cluster.CanonicalModel(r.Model.Name), r.Model.Of()) {

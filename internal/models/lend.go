@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// lend gives the engine the blobs of a job as hard links, if the engine's folder is ours. The engine finds them there, and neither asks the registry nor needs
-// their space again. It does not verify what it has, so lend waits until all blobs are whole and verified. What cannot be linked (another disk, say), the
-// engine pulls.
+// lend hard-links a job's blobs into the engine's folder, if this node owns that folder. The engine then neither downloads them from the
+// registry nor stores them twice. It does not verify files that it already has, so lend waits until all blobs are complete and verified.
+// The engine pulls any blob that cannot be linked, for example because it is on another disk.
 func (m *Models) lend(ctx context.Context, j *job) error {
 	if !m.lends() {
 		return nil
@@ -39,8 +39,8 @@ func (m *Models) lent(digest string) string {
 	return filepath.Join(m.deps.ModelsDir, "blobs", "sha256-"+digest)
 }
 
-// takeBack removes the links of a job that failed, but for blobs that another job or a model of the engine's needs. If nobody can tell, they stay: the engine
-// deletes them at its next start.
+// takeBack removes the links of a failed job, except for blobs that another job or one of the engine's models needs. If that cannot be
+// determined, the links stay, and the engine deletes them at its next start.
 func (m *Models) takeBack(ctx context.Context, j *job) {
 	if !m.lends() {
 		return

@@ -22,8 +22,8 @@ func (m *Models) Made(ctx context.Context, on cluster.NodeID, name, digest strin
 	return err
 }
 
-// MadeForPeer is called when a client of another node has made a model here. Nobody at this machine put it there, and who made it may
-// delete it. This node shares it, because a deferred change must wait where the model is.
+// MadeForPeer is called when a client of another node has created a model here. No user of this machine added it, and its creator may
+// delete it. This node shares it with the cluster, because a deferred change must be kept on the node that has the model.
 func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
 	held, there := m.heldHere(cluster.CanonicalModel(name))
 	if !there || held.Digest != digest || held.ModifiedAt.IsZero() {
@@ -38,7 +38,7 @@ func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
 // shareMade has the cluster agree on a model that was made on this node, or defers that.
 func (m *Models) shareMade(ctx context.Context, request cluster.PlaceRequest) {
 	key := cluster.CanonicalModel(request.Place.Model)
-	m.stock.Look(ctx) // the other nodes are to find the model
+	m.stock.Look(ctx) // so that other nodes find the model
 	m.tell()
 	m.deps.Refresh(ctx)
 	if m.catchUp(ctx) && m.placeMade(ctx, request) == nil {
@@ -73,7 +73,7 @@ func (m *Models) placeMade(ctx context.Context, request cluster.PlaceRequest) er
 	return m.owners.Set(key, &c)
 }
 
-// othersHave tells whether users have another model of that name on other nodes than the named one.
+// othersHave reports whether users have another model of that name on other nodes than the named one.
 func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
 	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.ID != than && !r.Model.Placed && r.Model.Of() != digest

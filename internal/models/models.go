@@ -1,14 +1,15 @@
-// Package models brings models to the nodes that are to have them.
+// Package models pulls, replicates, repairs and deletes the cluster's models.
 //
-// A user pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go, place.go). The node has the leader agree on what is wanted. The
-// leader has the chosen nodes fetch the model (package plan); this package does that on each of them (fetch.go): it gets the manifest from a member, has
-// package supply bring the blobs into the spool, and has the engine pull the model from the node's registry (package install, way.go). A llama-server of the
-// node's own is given the weights as a file (files.go).
+// A user pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go,
+// place.go). That node has the leader commit the desired state, and the leader tells the chosen nodes to fetch the
+// model (package plan). On each of them, this package gets the manifest from a member, has package supply bring the
+// blobs into the spool, and has the engine pull the model from the node's internal registry (fetch.go, package install,
+// way.go). A llama-server that the node runs gets the weights as a file instead (files.go).
 //
-// What the engine holds is told to the other nodes, and served to them (tell.go, peers.go). Its blobs are read from time to time. A model with a damaged
-// blob is out of service where another node has a good one, and is installed anew (repair.go).
+// A node publishes what its engine holds, and serves it to the other nodes (tell.go, peers.go). The blobs are verified from time to time. A
+// model with a corrupted blob is taken out of service if another node has an intact replica, and is reinstalled (repair.go).
 //
-// Where a model goes is decided by package plan/placement. Whose a copy is knows package owner.
+// Package plan/placement decides where a model goes. Package owner records whether a replica belongs to the cluster or to a user.
 //
 // Start reading at Models.Pull, then Models.Fetch.
 package models
@@ -154,37 +155,38 @@ type Deps struct {
 	Self    cluster.NodeID
 	View    func() *cluster.View
 	State   func() *cluster.State
-	// Apply has a command agreed, by whichever node leads.
+	// Apply commits a command through the current leader.
 	Apply func(context.Context, cluster.Command) error
 	// Place has the leader agree on where a model goes, and bring it there.
 	Place func(context.Context, cluster.PlaceRequest) (cluster.Placed, error)
 	// Without returns the change to a placement that keeps a node's removed replica from coming back; nil if none is needed. Possible is
 	// false if the placement allows none of the other replicas.
 	Without func(w cluster.Desired, id cluster.NodeID) (change *cluster.Place, possible bool)
-	// FetchOn and RemoveOn have the leader do that on another node, and return when it is done. To gets records of the progress.
+	// FetchOn and RemoveOn have the leader fetch or remove a model on another node, and return when that is done. to
+	// receives progress records.
 	FetchOn  func(ctx context.Context, id cluster.NodeID, req FetchRequest, to func(record []byte) error) error
 	RemoveOn func(ctx context.Context, id cluster.NodeID, name string) error
-	// IsAlias tells whether a canonical name is an alias. Only updates need it.
+	// IsAlias reports whether a canonical name is an alias. Only updates need it.
 	IsAlias func(name string) bool
-	// Engine sends a request to the own engine, which does not count as a client's. Its URL has a path only.
+	// Engine sends a request to the local engine, which does not count as a client's. Its URL has a path only.
 	Engine http.RoundTripper
 	// EngineHost is the host of the engine's URL. "": the engine is known to share this process's loopback.
 	EngineHost string
-	// EngineModels is what the own engine holds, as it said last; false: it is no Ollama, or not ready.
+	// EngineModels returns the models that the local engine listed last; false if it is no Ollama, or is not ready.
 	EngineModels func() ([]cluster.Model, bool)
 	// ModelsDir is the engine's folder of models, if it is known without asking.
 	ModelsDir string
-	// OwnFolder tells that this node runs the engine and owns its folder: blobs may be put there.
+	// OwnFolder is set if this node runs the engine and owns its folder, so that it may put blobs there.
 	OwnFolder bool
-	// Files is the own engine, if it is a llama-server into whose folder models are put; else nil.
+	// Files is the local engine, if it is a llama-server into whose folder models are put; else nil.
 	Files *Files
-	// Refresh reads anew what the own engine holds, and publishes it.
+	// Refresh rereads what the local engine holds, and publishes it.
 	Refresh func(context.Context)
-	// RefreshNode reads anew what another node tells, so that the View shows what that node has just done.
+	// RefreshNode rereads another node's report, so that the View shows what that node has just done.
 	RefreshNode func(context.Context, cluster.NodeID)
 	// CatchUp returns when State has all that the cluster agreed on before the call.
 	CatchUp func(context.Context) error
-	// Changed is called when Told may say something else. It must not block.
+	// Changed is called when the result of Told may have changed. It must not block.
 	Changed func()
 	Peers   peercall.Caller
 	// Network is where the engine reaches this node's registry; nil means netx.System.
@@ -193,20 +195,20 @@ type Deps struct {
 	Mesh exchange.Transport
 	// Links knows the links of the Mesh. It may be nil.
 	Links exchange.Links
-	// Busy tells whether the engine answers prompts now.
+	// Busy reports whether the engine is serving requests now.
 	Busy   func() bool
 	Loader Loader
 	// Upstream carries requests to registries.
 	Upstream http.RoundTripper
 }
 
-// Models is one node's part in it.
+// Models manages the models of one node.
 type Models struct {
 	config   atomic.Pointer[Config]
 	deps     Deps
 	life     lifetime
 	stock    *stock.Stock     // what the engine holds
-	owners   *owner.Owners    // whose that is
+	owners   *owner.Owners    // whether the cluster or a user owns each replica
 	supplier *supply.Supplier // blobs on their way into the spool
 	spool    *blob.Spool
 	checker  *check.Checker
@@ -225,13 +227,13 @@ type Models struct {
 	lastDesired *lastDesiredTimes
 	inventory   inventory // its lock comes before mu
 
-	nudge     chan struct{}           // asks for a look at the engine
+	nudge     chan struct{}           // triggers a scan of the engine's models
 	untold    chan struct{}           // see tellSoon
 	listed    atomic.Pointer[listing] // see EngineChanged
 	clean     chan struct{}           // closed when nothing is left over of an earlier run
 	slots     chan struct{}           // fetches that are under way
 	filing    chan struct{}           // a change of the folder of Files that is under way
-	admitting sync.Mutex              // a fetch that looks for disk space: no two may count on the same
+	admitting sync.Mutex              // held while a fetch checks for disk space, so that no two count on the same space
 	pushing   chan struct{}           // held during a push, which may bring the blob that the next one is for
 	removing  sync.Mutex              // a call of RemoveReplica, so that two of them do not both get refused
 	leaving   sync.Map                // the canonical name of each replica that is being removed, by a key of its own; see lastreplica.go
@@ -244,17 +246,17 @@ type Models struct {
 	repairs   repairs
 	deferred  map[string]deferredChange // to be agreed when that is possible, by canonical name; never changed in place
 	told      Told
-	telling   bool // somebody makes told anew
-	tellAgain bool // and it may be outdated by then
+	telling   bool // a goroutine is rebuilding told
+	tellAgain bool // it must rebuild told once more
 }
 
-// spoolDir is the folder in the data directory for what may be lost without loss. blobsDir is in it.
+// spoolDir is the folder in the data directory for data that the node can afford to lose. blobsDir is inside it.
 const (
 	spoolDir = "spool"
 	blobsDir = "blobs"
 )
 
-// Open takes the spool in the data directory and the registry's port.
+// Open opens the spool in the data directory, and binds the internal registry's port.
 func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -346,7 +348,8 @@ func (m *Models) openRegistry(cfg Config, dir string) error {
 	return nil
 }
 
-// Configure has all that begins from now on follow a configuration, which must be valid. Only Open reads the registries and the bandwidth.
+// Configure applies a valid configuration to all work that starts from now on. Only Open reads the settings for the
+// registries and the bandwidth.
 func (m *Models) Configure(cfg Config) {
 	cfg.Preload = canonicals(cfg.Preload)
 	m.config.Store(&cfg)
@@ -364,7 +367,7 @@ func (m *Models) Close() error {
 	return errors.Join(errs...)
 }
 
-// Run serves blobs to the other nodes and the registry to the own engine, and does what it is asked to, until ctx ends.
+// Run serves blobs to the other nodes and the registry to the local engine, and does what it is asked to, until ctx ends.
 func (m *Models) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	m.life.begin(ctx)
@@ -384,7 +387,7 @@ func (m *Models) keepWay(ctx context.Context) {
 	m.way.keep(ctx, func() bool { _, ready := m.deps.EngineModels(); return ready })
 }
 
-// Lead is called when this node begins to lead.
+// Lead is called when this node becomes the leader.
 func (m *Models) Lead() { m.supplier.Lead() }
 
 // lifetime is the time between the beginning and the end of Run.

@@ -15,8 +15,9 @@ import (
 // windowsAgent matches the User-Agent of an Ollama 0.x for Windows, such as "ollama/0.33.0 (amd64 windows) Go/go1.26.0".
 var windowsAgent = regexp.MustCompile(`^ollama/0\.([1-9]\d?)\.\S* \(\w+ windows\)`)
 
-// needsPort80 returns an obstacle if the engine reached the registry, but cannot store a name with its host. An Ollama makes a folder of the host, and
-// Windows allows no colon there. Ollama 0.40 writes %3A for it. Earlier versions can only use a host without a port.
+// needsPort80 returns an obstacle if the engine reached the registry, but cannot store a model name that contains its
+// host. Ollama names a folder after the host, and Windows allows no colon in it. Ollama 0.40 escapes the colon as %3A;
+// earlier versions can only use a host without a port.
 func needsPort80(a attempt) *cluster.Obstacle {
 	match := windowsAgent.FindStringSubmatch(a.Agent)
 	if match == nil || !strings.Contains(a.host, ":") {
@@ -99,11 +100,11 @@ func obstacleOf(around registry.Surroundings, configured netip.AddrPort, tried [
 	}
 }
 
-// wentToProxy reports whether the engine could not connect to its proxy, or got a response from somebody else. An Ollama quotes the URL only if it
-// got no response.
+// wentToProxy reports whether the engine could not connect to its proxy, or got a response from somebody else. An Ollama quotes the URL
+// only if it got no response.
 func (a attempt) wentToProxy() bool {
 	return a.host != "" && (strings.Contains(a.failure, "proxyconnect") || !strings.Contains(a.failure, "http://"+a.host+"/"))
 }
 
-// few returns as many as a sentence can name.
+// few shortens a list so that it fits in a sentence.
 func few(all []string) []string { return all[:min(len(all), 8)] }

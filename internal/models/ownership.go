@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// heldHere is what the own Ollama has under a canonical name.
+// heldHere returns the model that the local Ollama has under a canonical name.
 func (m *Models) heldHere(key string) (cluster.Model, bool) {
 	models, _ := m.deps.EngineModels()
 	for _, of := range models {
@@ -22,7 +22,7 @@ func (m *Models) heldHere(key string) (cluster.Model, bool) {
 	return cluster.Model{}, false
 }
 
-// hasUsersReplica reports whether the own Ollama has a model under a canonical name that the cluster does not manage.
+// hasUsersReplica reports whether the local Ollama has a model under a canonical name that the cluster does not manage.
 func (m *Models) hasUsersReplica(key string) bool {
 	held, there := m.heldHere(key)
 	c, placed := m.owners.CopyOf(held)
@@ -73,7 +73,7 @@ func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 	}
 }
 
-// openOwners reads whose the models are. Of the entries of another kind of engine none holds.
+// openOwners loads the ownership records, and drops those that were made for another kind of engine.
 func (m *Models) openOwners(dir string) (*owner.Owners, error) {
 	return owner.Open(owner.Deps{
 		Log: m.deps.Log, Dir: dir, ClusterID: func() string { return m.deps.State().ClusterID }, Folder: m.EngineFolder, Held: m.heldHere,
@@ -88,14 +88,14 @@ func (m *Models) EngineFolder() string {
 	return m.deps.ModelsDir
 }
 
-// Mark notes in a model of the own Ollama whether the copy is the cluster's.
+// Mark records in a model of the local Ollama whether the cluster manages the replica.
 func (m *Models) Mark(of *cluster.Model) {
 	if c, is := m.owners.CopyOf(*of); is {
 		of.Placed, of.Made = true, c.Made
 	}
 }
 
-// Disown makes all models users', as before this node belonged to the cluster.
+// Disown marks all models as added by a user, as they were before this node joined the cluster.
 func (m *Models) Disown() error {
 	m.mu.Lock()
 	m.deferred = map[string]deferredChange{}

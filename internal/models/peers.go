@@ -17,7 +17,7 @@ import (
 // The routes by which nodes ask each other.
 const (
 	fetchPath     = "/internal/models/fetch"     // POST a FetchRequest: records of progress, the last one {"ended": a Failure}
-	removePath    = "/internal/models/remove"    // POST a removal: the cluster's copy is deleted, if it may be
+	removePath    = "/internal/models/remove"    // POST a removal: deletes the managed replica, if that is allowed
 	keepsPath     = "/internal/models/keeps"     // POST a removal: true if the node has that replica and is not removing it
 	manifestPath  = "/internal/models/manifest/" // GET, and the digest
 	transfersPath = "/internal/models/transfers" // GET; DELETE /id
@@ -29,11 +29,11 @@ const (
 	loadTimeout = 10 * time.Minute
 )
 
-// removal asks a node to remove a copy that the cluster put there.
+// removal asks a node to remove a replica that the cluster put there.
 type removal struct {
 	Name   string `json:"name"`
 	Digest string `json:"digest"` // "": any
-	// Version is that of the State from which on the copy is to go.
+	// Version is the State's version that calls for the removal. The node catches up to it first.
 	Version uint64 `json:"version,omitempty"`
 	// Explicit says that an operator has named this replica, so it goes even if a user added it. Nodes before 0.4.0 ignore the field.
 	Explicit bool `json:"explicit,omitempty"`
@@ -113,7 +113,7 @@ func (m *Models) FetchOn(ctx context.Context, id cluster.NodeID, req FetchReques
 	return err
 }
 
-// RemoveOn has a node remove a copy that the cluster put there. A digest of "" is any.
+// RemoveOn has a node remove a replica that the cluster put there. If digest is "", any digest matches.
 func (m *Models) RemoveOn(ctx context.Context, id cluster.NodeID, name, digest string) error {
 	if id == m.deps.Self {
 		return m.Remove(ctx, name, digest)
@@ -132,7 +132,7 @@ func (m *Models) askToRemove(ctx context.Context, id cluster.NodeID, of removal)
 	return nil
 }
 
-// tellEngine sends a request to a node's engine, whose response says nothing.
+// tellEngine sends a request to a node's engine, and discards the response body.
 func (m *Models) tellEngine(ctx context.Context, id cluster.NodeID, route string, body any) error {
 	if id == m.deps.Self {
 		return m.install.Do(ctx, route, body)
@@ -145,7 +145,7 @@ func (m *Models) tellEngine(ctx context.Context, id cluster.NodeID, route string
 	return errors.Join(err, resp.Body.Close())
 }
 
-// ManifestOf returns the manifest of a model that the own engine has, or nil.
+// ManifestOf returns the manifest of a model that the local engine has, or nil.
 func (m *Models) ManifestOf(digest string) []byte {
 	known, _ := m.stock.Model(digest)
 	return known.Data

@@ -11,12 +11,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 )
 
-// Place changes which nodes hold a model, and how many. If the cluster does not manage the model yet, Place begins with the copy that somebody has. Without a
-// number of replicas, each of Nodes gets one, and each of Also adds one. If every node is to hold the model, the result has the nodes that cannot, and why.
+// Place changes which nodes hold a model, and how many. If the cluster does not manage the model yet, Place starts from an existing
+// replica. Without a number of replicas, each node in Nodes gets one, and each node in Also adds one. If every node is to hold the model,
+// the result lists the nodes that cannot, and why.
 func (m *Models) Place(ctx context.Context, p cluster.Place) (cluster.Placed, error) {
 	var size int64
 	if one := cluster.Replicas(1); p.Split != nil && *p.Split {
-		p.Replicas = &one // the lead's; the leader chooses it if nobody is named
+		p.Replicas = &one // on the head node, which the leader chooses if no node is named
 	}
 	numbered := p.Replicas != nil
 	if !numbered {
@@ -61,7 +62,7 @@ func portable(view *cluster.View, held cluster.Model) (_ cluster.Model, variants
 	return held, false
 }
 
-// oneOnEach returns how many replicas are wanted if somebody names nodes and no number; nil: no nodes are named.
+// oneOnEach returns how many replicas are desired if somebody names nodes and no number; nil: no nodes are named.
 func oneOnEach(nodes *[]cluster.NodeID) *cluster.Replicas {
 	if nodes == nil || len(*nodes) == 0 {
 		return nil
@@ -70,7 +71,7 @@ func oneOnEach(nodes *[]cluster.NodeID) *cluster.Replicas {
 	return &n
 }
 
-// addReplicas adds one wanted replica for each node of Also that has none.
+// addReplicas adds one desired replica for each node of Also that has none.
 func (m *Models) addReplicas(p *cluster.Place, w cluster.Desired) {
 	n, may := w.Replicas, slices.Clone(w.Nodes)
 	if p.Replicas != nil {
@@ -97,8 +98,8 @@ func (m *Models) addReplicas(p *cluster.Place, w cluster.Desired) {
 	p.Replicas, p.Seen = &n, cmp.Or(p.Seen, w.Version)
 }
 
-// Evacuate copies each of the held models from a node to one other node, and returns when the copies are complete. It reports progress as Pull does. The
-// cluster keeps the copies, whatever happens to the node.
+// Evacuate copies each of the held models from a node to one other node, and returns when the new replicas are complete. It reports
+// progress as Pull does. The cluster keeps these replicas, whatever happens to the node.
 func (m *Models) Evacuate(ctx context.Context, from cluster.NodeID, held []cluster.Model, to func(record []byte) error) error {
 	for _, of := range held {
 		if err := m.evacuate(ctx, from, of, to); err != nil {
@@ -118,7 +119,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	}
 	n := cluster.Replicas(1)
 	if node := m.deps.View().Node(from); node != nil && node.State == cluster.Active {
-		n = 2 // its own counts
+		n = 2 // the node's own replica counts too
 	}
 	if desired && (w.Replicas == cluster.EveryNode || w.Replicas > n) {
 		n = w.Replicas
@@ -132,7 +133,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	}
 	placed, err := m.deps.Place(ctx, request)
 	fitsNowhere := errors.Is(err, cluster.ErrContradiction) || errors.Is(err, cluster.ErrTooLarge)
-	if w.Split && fitsNowhere { // it fits on no other machine, so another one must lead it
+	if w.Split && fitsNowhere { // it fits on no other node, so it needs another head node
 		for _, lead := range otherLeads(m.deps.View(), from) {
 			request.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
 			if placed, err = m.deps.Place(ctx, request); !errors.Is(err, cluster.ErrContradiction) {
@@ -153,7 +154,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	return nil
 }
 
-// otherLeads returns the other nodes that have an Ollama, the one with the most memory first.
+// otherHeads returns the other nodes that have an Ollama, the one with the most memory first.
 func otherLeads(view *cluster.View, than cluster.NodeID) []*cluster.Node {
 	return slices.DeleteFunc(view.ByMemory(), func(n *cluster.Node) bool {
 		return n.ID == than || !n.Engine.Can().Stores

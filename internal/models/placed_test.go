@@ -27,7 +27,7 @@ func (n *member) holdsStill(name string, m manifest.Manifest) {
 	}
 }
 
-// place has the cluster put a copy of a model on a node that nobody asked there.
+// place has the cluster put a replica of a model on a node that nobody asked there.
 func (n *member) place(name string, m manifest.Manifest) {
 	n.g.t.Helper()
 	n.learnAll(name)
@@ -100,7 +100,7 @@ func (g *group) follows() []*member {
 
 func TestANodeLetsTheClusterTouchOnlyWhatTheClusterPutThere(t *testing.T) {
 	for what, tc := range map[string]struct {
-		before func(b *member, m, other manifest.Manifest) // what happens to the copy on b before the cluster wants it gone
+		before func(b *member, m, other manifest.Manifest) // what happens to the replica on b before the cluster wants it gone
 		stays  bool
 	}{
 		"the cluster's copy": {func(*member, manifest.Manifest, manifest.Manifest) {}, false},
@@ -513,7 +513,7 @@ func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
 			return with.has("coder", made) == nil
 		})
 		g.mu.Lock()
-		a.dead = true // its own copy cannot be had
+		a.dead = true // its own replica is unavailable
 		g.leader = with.id
 		g.mu.Unlock()
 		pulled := g.publish("coder", some(3000, 5), some(300, 6))

@@ -14,13 +14,13 @@ const (
 	preloadEvery = time.Second
 	steadyFor    = time.Minute          // a model that stays loaded for so long has not failed
 	forEver      = 365 * 24 * time.Hour // a model that the engine keeps for longer is kept for ever
-	// renewBefore is how long before its end a model is kept that a client has loaded with another context than the default.
+	// renewBefore is how long before it expires a model is renewed, if a client has loaded it with a non-default context window.
 	renewBefore = 15 * time.Second
 	// reloadTakes is how long to wait for a busy engine to list a model again. It lists none while it reloads the model for a client.
 	reloadTakes = 10 * time.Second
 )
 
-// Loader loads and unloads the models of the own engine. See local.Engines.
+// Loader loads and unloads the models of the local engine. See local.Engines.
 type Loader interface {
 	Load(ctx context.Context, model string, keepAlive time.Duration) error
 	Unload(ctx context.Context, model string) error
@@ -34,7 +34,7 @@ type preloading struct {
 	since time.Time // since when it has been loaded; zero: it is not
 }
 
-// Preload returns the models that are configured to be kept loaded, by cluster.CanonicalModel. It is never changed.
+// Preload returns the models that are configured to be kept loaded, by cluster.CanonicalModel. The caller must not modify the list.
 func (m *Models) Preload() []string { return m.config.Load().Preload }
 
 // canonicals returns the canonical names of models, sorted and each once.
@@ -47,8 +47,8 @@ func canonicals(names []string) []string {
 	return slices.Compact(list)
 }
 
-// keepLoaded keeps the configured models loaded while the engine holds them and may be used, until ctx ends. It loads one at a time. A model that cannot be
-// loaded, or that does not stay because others need its memory, is tried less and less often.
+// keepLoaded keeps the configured models loaded while the engine holds them and may be used, until ctx ends. It loads one at a time. A
+// model that cannot be loaded, or that does not stay because others need its memory, is tried less and less often.
 func (m *Models) keepLoaded(ctx context.Context) {
 	done := map[string]*preloading{}
 	ticker := periodic.NewTicker(ctx, preloadEvery)
@@ -68,7 +68,7 @@ func (m *Models) keepLoaded(ctx context.Context) {
 	}
 }
 
-// keepOneLoaded loads a model if it is not loaded, or only for a time.
+// keepOneLoaded loads a model if it is not loaded, or would expire.
 func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) {
 	self, now := m.deps.View().SelfNode(), time.Now()
 	if self == nil || !self.Serves() || !self.Engine.Can().Stores || self.Engine.Condition != cluster.EngineReady {
@@ -90,7 +90,8 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, p *preloading) 
 		return
 	}
 	p.since = time.Time{}
-	// A client with its own window may have set options that the engine does not list, and without which it would load the model again.
+	// A client that set its own context window may also have set options that the engine does not list. A request without them would make
+	// the engine reload the model.
 	otherWindow := is && held.Context > 0 && loaded.ContextLength != held.Context
 	inUse := otherWindow && loaded.ExpiresAt.Sub(now) > renewBefore
 	if inUse || now.Before(p.until) {

@@ -18,7 +18,7 @@ const maxFiles = 10_000 // whose progress is merged
 // one progress bar, and not hundreds.
 const allTensors = "model"
 
-// merged joins the progress of several nodes: of each blob the least that any of them has got.
+// merged combines the progress of several nodes. For each blob it reports the progress of the slowest node.
 type merged struct {
 	mu    sync.Mutex
 	said  *progress.Progress
@@ -29,13 +29,13 @@ func newMerged(said *progress.Progress) *merged {
 	return &merged{said: said, blobs: map[string]map[cluster.NodeID]int64{}}
 }
 
-// say takes in what a node says.
+// say records a progress record from one node.
 func (m *merged) say(id cluster.NodeID, record []byte) {
 	r := gjson.ParseBytes(record)
 	digest, completed := r.Get("digest").String(), r.Get("completed").Int()
 	switch {
 	case r.Get("status").String() == "success":
-		return // when all say so
+		return // the pull succeeds only when all nodes have
 	case digest == "":
 		m.said.Say(record)
 		return
@@ -72,11 +72,11 @@ func (m *merged) forget(id cluster.NodeID) {
 }
 
 func status(text string) []byte {
-	data, _ := json.Marshal(map[string]string{"status": text}) // a string always has a form
+	data, _ := json.Marshal(map[string]string{"status": text}) // encoding a string cannot fail
 	return data
 }
 
-// pulling is the record with which Ollama tells how far a blob is.
+// pulling returns the record with which Ollama reports a blob's progress.
 func pulling(digest string, total, completed int64) []byte {
 	return []byte(fmt.Sprintf(`{"status":"pulling %s","digest":"sha256:%s","total":%d,"completed":%d}`, short(digest), digest, total, completed))
 }

@@ -17,26 +17,27 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
 
-// Request is what somebody wants of a model. A nil field leaves what was wanted before or, for a new model, what is configured.
+// Request describes a pull. A nil field keeps the model's current desired state or, for a new model, uses the configuration.
 type Request struct {
 	Name     string
 	Insecure bool
-	Runner   string // whose variant is wanted; "": the one that suits
+	Runner   string // the runner whose variant to pull; "": the one that suits
 	Replicas *cluster.Replicas
 	Nodes    *[]cluster.NodeID
 	Labels   *map[string]string
-	// Here: a user wants the model on this machine, as with `ollama pull`, and does not order how the cluster holds it.
+	// Here: a user wants the model on this node, as with `ollama pull`, and leaves its placement in the cluster open.
 	Here bool
 	// ByAlias: that user has named an alias of the model. So the replica here becomes a user's only if it is one already.
 	ByAlias bool
 	// Detach: Pull returns when the download has begun, and the rest goes on without the caller.
 	Detach bool
-	// Stopping reports whether this node is shutting down. A caller that it disconnects has not left. It may be nil.
+	// Stopping reports whether this node is shutting down, so that a caller whom it disconnects does not count as
+	// having cancelled. It may be nil.
 	Stopping func() bool
 }
 
-// Pull finds the model that a name means, has the cluster agree on it, and returns when the model is where it is wanted. To gets records of the
-// form that Ollama's pull has; nil implies Request.Detach. Records with a warning, and the success after them, have the field "warning".
+// Pull resolves a name to a model, has the cluster agree on it, and returns when the model is on the chosen nodes. to receives records in
+// the format of Ollama's pull; nil implies Request.Detach. Records with a warning, and the success after them, have the field "warning".
 // The download stops when the last caller leaves; see withdraw.go.
 //
 // There are three ways, and each is tried if the one before has failed:
@@ -135,7 +136,7 @@ func (p *pull) detach(ctx context.Context, work func(context.Context) error) err
 	}
 }
 
-// run does the work, and restores the model's placement if its caller has left or the model cannot be had.
+// run does the work, and restores the model's placement if its caller has left or the model cannot be obtained.
 func (p *pull) run(ctx context.Context, work func(context.Context) error) error {
 	cancellable, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -196,7 +197,7 @@ func (p *pull) fromAnywhere(ctx context.Context) error {
 	return p.say(warning("success", strings.Join(p.warnings, "; ")))
 }
 
-// byCluster takes the cluster's way to a model, and lets the engine pull if that fails.
+// byCluster has the cluster download a model, and lets the engine pull by itself if that fails.
 func (p *pull) byCluster(ctx context.Context, model stock.Model) error {
 	a := p.share(ctx, model)
 	if a.err == nil {
@@ -249,7 +250,7 @@ func (p *pull) settle(ctx context.Context, a outcome, err error) error {
 	return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))
 }
 
-// engineMayHelp tells whether the engine's own pull can make up for a failed attempt.
+// engineMayHelp reports whether the engine's own pull can make up for a failed attempt.
 func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	var failed *failure
 	switch {
@@ -258,7 +259,7 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	case errors.Is(a.err, cluster.ErrTooLarge): // why the engine cannot try would only distract from the sizes
 		_, unable := p.ownPull()
 		return p.req.Here && unable == nil
-	case a.refused: // an operator who chooses the machines gets the leader's response
+	case a.refused: // an operator who chooses the nodes gets the leader's refusal
 		return p.req.Here
 	case !errors.As(a.err, &failed), failed.stopped:
 		return false
@@ -270,7 +271,8 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 	return !a.agreed || p.m.isStillDesired(ctx, a)
 }
 
-// variantByEngine lets the engine choose from a list: only it knows what it can run. If it does not reach the registry, the cluster gets the model.
+// variantByEngine lets the engine choose among the variants, because only it knows what it can run. If the engine cannot reach the
+// registry, the cluster downloads the model.
 func (p *pull) variantByEngine(ctx context.Context, likely stock.Model) error {
 	if !p.m.engineHasRoom(ctx, likely) || p.tooOldHere() != nil {
 		return p.byCluster(ctx, likely)
@@ -305,14 +307,15 @@ func (p *pull) withoutManifest(ctx context.Context, why error) error {
 	return p.settle(ctx, a, a.err)
 }
 
-// anybodyHolds tells whether a living node has the model with this digest under the name.
+// anybodyHolds reports whether a living node has the model with this digest under the name.
 func (p *pull) anybodyHolds(digest string) bool {
 	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool {
 		return r.Model.Digest == digest && r.Node.Condition != cluster.Dead
 	})
 }
 
-// warnOfOldVariants names the machines whose variant for another runner is not in the registry's list any more. This pull does not update them.
+// warnOfOldVariants names the nodes whose variant for another runner is not in the registry's list any more. This pull
+// does not update them.
 func (p *pull) warnOfOldVariants() error {
 	if p.variants == nil {
 		return nil
@@ -371,7 +374,7 @@ func (p *pull) warn(text string) error {
 
 // warning is a record with a status and, unless it is empty, a warning.
 func warning(status, text string) []byte {
-	data, _ := json.Marshal(struct { // strings always have a form
+	data, _ := json.Marshal(struct { // encoding strings cannot fail
 		Status  string `json:"status"`
 		Warning string `json:"warning,omitempty"`
 	}{status, text})

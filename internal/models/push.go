@@ -12,10 +12,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// push has an engine whose folder this node cannot read push a blob into the spool, where other nodes get it. It returns when the blob is there. All who
-// ask for the same blob share one push.
+// push copies a blob into the spool, where other nodes can get it, by having the engine push it. This is for an engine whose folder the
+// node cannot read. It returns when the blob is there. Concurrent calls for the same blob share one push.
 func (m *Models) push(ctx context.Context, digest string) error {
-	if _, _, has := m.stock.With(digest); !has || !m.stock.Locked() { // before anything begins: other nodes ask for anything
+	if _, _, has := m.stock.With(digest); !has || !m.stock.Locked() { // check first: other nodes may ask for any digest
 		return fmt.Errorf("push blob %s: %w", short(digest), fs.ErrNotExist)
 	}
 	pushed := m.pushes.DoChan(digest, func() (any, error) {

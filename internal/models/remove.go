@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// Remove deletes a copy that the cluster put beside this node's engine: a user has deleted the model, or there are copies enough. It refuses
-// everything else: only RemoveReplica deletes what a user added on another node. A digest of "" is any.
+// Remove deletes a replica that the cluster put on this node, because a user has deleted the model or there are enough replicas. It refuses
+// everything else: only RemoveReplica deletes what a user added on another node. If digest is "", any digest matches.
 func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
 	deleted := m.deps.State().Models[key]
@@ -83,8 +83,9 @@ func (m *Models) removeFromOllama(ctx context.Context, name manifest.Name, held 
 	return m.install.Remove(ctx, name, held)
 }
 
-// mayRemove returns an error unless the cluster agreed that the model is deleted, or another node answers for the model. What was agreed before the copy
-// came decides nothing: it is from a backup. Others are the replicas that the removal relies on; none if the model is deleted.
+// mayRemove returns an error unless the cluster agreed that the model is deleted, or another node can serve the model.
+// A desired state that is older than the replica is ignored, because it comes from a backup. others are the replicas
+// that the removal relies on; none if the model is deleted.
 func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, err error) {
 	w := m.deps.State().Models[key]
 	if (w.Deleted != nil || w.Digest != c.Digest) && w.Version <= c.Version {
@@ -101,7 +102,7 @@ func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, 
 		own, _ = m.heldHere(key)
 	}
 	for _, r := range m.deps.View().Replicas(key) {
-		whole := r.Model.Digest != "" || c.File != "" // a model cannot be had back from its weights
+		whole := r.Model.Digest != "" || c.File != "" // a model cannot be restored from its weights
 		sameFile := !own.ModifiedAt.IsZero() && r.Model.ModifiedAt.Equal(own.ModifiedAt)
 		available := r.Node.Condition == cluster.Alive && r.Node.Serves() && !r.Model.Damaged
 		if r.Node.ID != m.deps.Self && available && r.Model.Of() == w.Digest && whole && !sameFile {
@@ -114,7 +115,7 @@ func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, 
 	return others, nil
 }
 
-// discard deletes what this node's engine has under a name, whoever put it there: a user at this machine wants it.
+// discard deletes what this node's engine has under a name, whoever put it there, at the request of a user of this node.
 func (m *Models) discard(ctx context.Context, name string) error {
 	return m.discardAs(ctx, name, cluster.ByOperator)
 }
@@ -141,13 +142,13 @@ func (m *Models) discardAs(ctx context.Context, name string, kind cluster.Deleti
 	}
 	m.deps.Refresh(ctx)
 	m.Look()
-	if err != nil { // the copy is still there, and whose it is does not change
+	if err != nil { // the replica is still there, and keeps its owner
 		return err
 	}
 	return m.owners.Set(key, nil)
 }
 
-// endFetches cancels some of the fetches of a name, and waits until they have ended. Ends is called under the lock.
+// endFetches cancels the fetches of a name that ends selects, and waits until they have ended. ends is called under the lock.
 func (m *Models) endFetches(ctx context.Context, key string, ends func(*job) bool) error {
 	var ending []*job
 	m.mu.Lock()

@@ -18,9 +18,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// An engine does not fetch a blob of which it has a file, and deletes the file with the last name that uses it. So a damaged blob is replaced in three
-// steps: a good copy comes into the spool, with the other blobs that would go; all names that use the blob are deleted; they are installed again
-// (restore.go). Nothing is deleted before everything that comes back lies in the spool, verified.
+// An engine never downloads a blob whose file exists, and deletes the file only with the last name that uses it. So a corrupted blob is
+// replaced in three steps. First, an intact copy is brought into the spool, along with the other blobs that the engine would delete. Then
+// all names that use the blob are deleted. Finally they are installed again (restore.go). Nothing is deleted until everything that has to
+// come back is in the spool and verified.
 
 const (
 	repairEvery  = 10 * time.Second // look for what can be repaired now
@@ -41,7 +42,7 @@ var (
 	errChanged = errors.New("the engine's models changed during the repair")
 )
 
-// repairs is what is known of damaged blobs. It lies under the lock of Models, except for kick.
+// repairs is the state of the repairs of damaged blobs. The lock of Models guards all fields except kick.
 type repairs struct {
 	kick    chan struct{}
 	asked   map[string]bool         // blobs whose repair somebody waits for
@@ -54,7 +55,7 @@ type repairs struct {
 	restoring bool          // that has begun
 }
 
-// failedRepair is a repair that is left alone for a while.
+// failedRepair is a repair that has failed, and is not retried for a while.
 type failedRepair struct {
 	err   error
 	times int
@@ -65,7 +66,7 @@ func newRepairs() repairs {
 	return repairs{kick: make(chan struct{}, 1), asked: map[string]bool{}, failed: map[string]failedRepair{}, changed: make(chan struct{})}
 }
 
-// nudge asks for a look at the damaged blobs. It never blocks.
+// nudge triggers a check of the damaged blobs. It never blocks.
 func (r *repairs) nudge() {
 	select {
 	case r.kick <- struct{}{}:
@@ -79,7 +80,7 @@ func (r *repairs) notify() {
 	r.changed = make(chan struct{})
 }
 
-// tell adds the models that are being repaired to those that are being fetched: nobody else needs to do anything about them.
+// tell adds the models under repair to the published fetches, so that no other node acts on them.
 func (r *repairs) tell(fetches []cluster.Fetch) []cluster.Fetch {
 	for _, f := range r.fetches {
 		if !slices.ContainsFunc(fetches, func(o cluster.Fetch) bool { return o.Name == f.Name && o.Digest == f.Digest }) {
@@ -100,14 +101,15 @@ func (r *repairs) begin(names []FetchRequest, blobs []manifest.Blob) {
 	}
 }
 
-// isRepairing tells whether a blob belongs to a model that is being repaired.
+// isRepairing reports whether a blob belongs to a model that is being repaired.
 func (m *Models) isRepairing(digest string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.repairs.blobs[digest]
 }
 
-// isSpoolNeeded tells whether a repair needs a blob in the spool, though the engine has one: that one is damaged, or is about to be deleted.
+// isSpoolNeeded reports whether a repair needs a blob in the spool, though the engine has one: that one is damaged, or
+// is about to be deleted.
 func (m *Models) isSpoolNeeded(digest string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,7 +125,7 @@ func (m *Models) damageChanged() {
 	m.tell()
 }
 
-// repair is what a damaged blob takes with it.
+// repair lists the names and blobs that the repair of a damaged blob affects.
 type repair struct {
 	names []FetchRequest  // that use a bad blob, sorted
 	bad   []manifest.Blob // damaged or missing
@@ -148,7 +150,7 @@ func (m *Models) keepRepairing(ctx context.Context) {
 			if ctx.Err() == nil {
 				m.deps.Log.Warn("cannot restore the models that were deleted for a repair; will retry", "err", err)
 			}
-			continue // nothing else is deleted before
+			continue // delete nothing else until they are back
 		}
 		for _, digest := range m.toRepair() {
 			m.noteRepair(ctx, digest, m.repair(ctx, digest))
@@ -270,7 +272,7 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 	if now := m.planRepair(r.bad[0].Digest); !reflect.DeepEqual(now, r) {
 		return errChanged
 	}
-	// Once the names are deleted, the spool has all that is left of the models: it must outlive a loss of power.
+	// Once the names are deleted, the spool has all that is left of the models: it must outlive a power failure.
 	for _, b := range all {
 		if err := m.spool.Sync(b.Digest); err != nil {
 			return err
@@ -306,7 +308,7 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 	return errors.Join(errs...)
 }
 
-// planRepair finds everything that goes with a damaged blob.
+// planRepair finds the names and blobs that the repair of a damaged blob affects.
 func (m *Models) planRepair(digest string) repair {
 	listed, _ := m.deps.EngineModels()
 	damaged := m.stock.Damaged()
@@ -363,7 +365,8 @@ func (m *Models) planRepair(digest string) repair {
 	return r
 }
 
-// isReplaceable tells whether good copies of the bad blobs can be had: from members or, for a model that the cluster wants, perhaps from the registry.
+// isReplaceable reports whether intact copies of the bad blobs are available: from members or, for a desired model,
+// perhaps from the registry.
 func (m *Models) isReplaceable(r repair) bool {
 	desired := !slices.ContainsFunc(r.names, func(name FetchRequest) bool {
 		w, ok := m.deps.State().DesiredModel(name.Name)
@@ -372,7 +375,7 @@ func (m *Models) isReplaceable(r repair) bool {
 	return desired || !slices.ContainsFunc(r.bad, func(b manifest.Blob) bool { return m.supplier.Holders(b.Digest) == 0 && !m.inSpool(b) })
 }
 
-// hasVariants tells whether one of the names stands for several variants of a model.
+// hasVariants reports whether one of the names stands for several variants of a model.
 func (m *Models) hasVariants(r repair) bool {
 	dir := m.stock.Folder()
 	return dir != nil && slices.ContainsFunc(r.names, func(of FetchRequest) bool {
@@ -381,14 +384,14 @@ func (m *Models) hasVariants(r repair) bool {
 	})
 }
 
-// inSpool tells whether all of a blob lies in the spool.
+// inSpool reports whether all of a blob lies in the spool.
 func (m *Models) inSpool(b manifest.Blob) bool {
 	p, err := m.spool.Get(b.Digest)
 	return err == nil && p.Missing() == 0
 }
 
-// spoolGood gets a good copy of a bad blob into the spool. Its registry is asked by all names of the models that have the blob, since a user may have
-// copied a model to a name that no registry knows.
+// spoolGood brings an intact copy of a bad blob into the spool. It tries the registry under every name that uses the blob, since a user may
+// have copied a model to a name that no registry knows.
 func (m *Models) spoolGood(ctx context.Context, r repair, b manifest.Blob) error {
 	var errs []error
 	for _, of := range r.names {
@@ -448,7 +451,8 @@ func (m *Models) spoolOwn(ctx context.Context, b manifest.Blob) error {
 	return err
 }
 
-// awaitRepair returns when a model has no damaged blob any more, or when a repair has begun to restore it. The error is that of a repair that failed.
+// awaitRepair returns when a model has no damaged blob any more, or when a repair has begun to restore it. The error is
+// that of a repair that failed.
 func (m *Models) awaitRepair(ctx context.Context, model manifest.Manifest) error {
 	failures := map[string]int{}
 	for {

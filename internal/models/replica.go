@@ -13,8 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
-// RemoveReplica deletes the replica in one node's main engine at an operator's request, even if a user added it. It then changes the placement
-// so that the cluster does not replace the replica. It refuses to remove the last one. Seen is as in cluster.Place.
+// RemoveReplica deletes the replica in one node's main engine at an operator's request, even if a user added it. It then changes the
+// placement so that the cluster does not replace the replica. It refuses to remove the last one. Seen is as in cluster.Place.
 //
 // The placement changes last: with a lower count and a failed deletion, the leader would remove another node's replica instead.
 func (m *Models) RemoveReplica(ctx context.Context, name string, id cluster.NodeID, seen uint64) error {

@@ -38,7 +38,7 @@ func (m *Models) requiredOllama(ctx context.Context, name manifest.Name, of mani
 	defer cancel()
 	r, err := m.upstream.Remote(name).Open(ctx, config.Digest, 0, config.Size)
 	if err != nil {
-		return "" // checkOwnOllama catches up on it
+		return "" // checkOwnOllama checks it later
 	}
 	defer r.Close()
 	return readRequires(r, config)

@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
-// How long a pull waits for a manifest. It waits less if the cluster has a model of that name: the internet may be away.
+// How long a pull waits for a manifest. It waits less if the cluster has a model of that name: the internet may be down.
 const (
 	nodeWaits       = 10 * time.Second // then the engine tries
 	nodeWaitsIfHeld = 5 * time.Second
@@ -31,7 +31,7 @@ const askPeersWithin = 3 * time.Second
 // errNowhere is returned for a name that neither its registry nor a member knows. An Ollama says the same.
 var errNowhere = errors.New("pull model manifest: file does not exist")
 
-// resolve asks the registry what the name means. Of a list it takes the variant that this machine's Ollama prefers.
+// resolve looks the name up in the registry. If there are several variants, it takes the one that this node's Ollama prefers.
 func (p *pull) resolve(ctx context.Context) (stock.Model, error) {
 	if wait := p.patience(); wait > 0 {
 		var cancel context.CancelFunc
@@ -74,7 +74,8 @@ func (p *pull) patience() time.Duration {
 	return 0
 }
 
-// runners returns the runners whose variants will do, the best first. If an operator chooses the machines, GGUF comes first: it runs on all of them.
+// runners returns the runners whose variants will do, the best first. If an operator chooses the machines, GGUF comes
+// first: it runs on all of them.
 func (p *pull) runners() []string {
 	if p.req.Runner != "" {
 		return []string{p.req.Runner}
@@ -103,7 +104,7 @@ func (p *pull) held() string {
 	return chosen.Digest
 }
 
-// heldInstead returns the model that the cluster holds under the name, after the registry has not helped. The user is told.
+// heldInstead returns the model that the cluster holds under the name, after the registry lookup has failed. It warns the user.
 func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) {
 	m, unknown := p.m, errors.Is(why, upstream.ErrNoModel)
 	held := p.held()

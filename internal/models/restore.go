@@ -20,11 +20,11 @@ const deletedFile = "away.json"
 // deletedName is a name that a repair deletes and installs again.
 type deletedName struct {
 	FetchRequest
-	// Placed: it was a copy of the cluster's, and is to be one again. Every other one comes back as the user's that it was.
+	// Placed: the cluster managed the replica, and will again. Any other replica is restored as a user's.
 	Placed bool `json:"placed,omitempty"`
 }
 
-// deletes tells whether a repair has deleted a model, and is to install it again. The caller holds the lock.
+// deletes reports whether a repair has deleted a model, and is to install it again. The caller holds the lock.
 func (r *repairs) deletes(model string) bool {
 	return slices.ContainsFunc(r.deleted, func(d deletedName) bool { return d.Digest == model })
 }
@@ -55,7 +55,7 @@ func (m *Models) setDeleted(names []FetchRequest) error {
 	return nil
 }
 
-// writeDeleted writes the file, so that it outlives a loss of power.
+// writeDeleted writes the file, so that it outlives a power failure.
 func (m *Models) writeDeleted(list []deletedName) error {
 	file := filepath.Join(m.deps.DataDir, spoolDir, deletedFile)
 	if len(list) == 0 {
@@ -70,7 +70,7 @@ func (m *Models) writeDeleted(list []deletedName) error {
 	return nil
 }
 
-// loadDeleted reads what a repair has deleted that was broken off.
+// loadDeleted reads the names that an interrupted repair had deleted.
 func (m *Models) loadDeleted() error {
 	var list []deletedName
 	if err := atomicfile.ReadJSON(filepath.Join(m.deps.DataDir, spoolDir, deletedFile), &list); err != nil {
@@ -98,7 +98,7 @@ func (m *Models) restore(ctx context.Context) error {
 		list := m.repairs.deleted
 		if len(list) > 0 && !m.repairs.restoring {
 			m.repairs.restoring = true
-			m.repairs.notify() // who waits to fetch one of them may go on
+			m.repairs.notify() // callers that wait to fetch one of them may go on
 		}
 		m.mu.Unlock()
 		if len(list) == 0 {
@@ -117,7 +117,7 @@ func (m *Models) restore(ctx context.Context) error {
 				m.claim(d.Name, d.Digest)
 			}
 			err := m.Fetch(ctx, d.FetchRequest, nil)
-			if err != nil && !errors.Is(err, errDeleted) { // who cancels the fetch does not want the model deleted
+			if err != nil && !errors.Is(err, errDeleted) { // cancelling the fetch does not give up the model
 				return err
 			}
 		}

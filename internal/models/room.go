@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
 
-// admit returns a *blob.NoRoomError unless the disks have space for a job, beside the jobs that were admitted before. The engine gets a copy of what the
-// spool has.
+// admit returns a *blob.NoRoomError unless the disks have space for a job, in addition to the jobs that were already admitted. Each blob
+// needs space twice, because the engine copies it from the spool.
 func (m *Models) admit(ctx context.Context, j *job) error {
 	m.admitting.Lock()
 	defer m.admitting.Unlock()
@@ -88,7 +88,7 @@ func (m *Models) left() map[target]*cluster.Left {
 	return left
 }
 
-// plus adds a size that another node told: the sum stays at the largest number instead of passing it, and a negative size counts as nothing.
+// plus adds a size that another node reported. The sum saturates instead of overflowing, and a negative size counts as zero.
 func plus(a, b int64) int64 {
 	if b > math.MaxInt64-a {
 		return math.MaxInt64
@@ -109,8 +109,8 @@ func (m *Models) checkRoom(ctx context.Context, spool, engine int64) error {
 	return blob.CheckRoom(ctx, m.deps.DataDir, spool, diskReserve)
 }
 
-// otherDisk returns the folder of the engine's models if it is known to lie on another disk than the data directory. A folder that this process cannot look
-// at counts as on the same disk.
+// otherDisk returns the engine's model folder if it is known to be on another disk than the data directory, and otherwise "". A folder that
+// this process cannot access counts as being on the same disk.
 func (m *Models) otherDisk(ctx context.Context) string {
 	dir := m.EngineFolder()
 	if m.deps.Files != nil {
@@ -126,8 +126,8 @@ func (m *Models) otherDisk(ctx context.Context) string {
 	return dir
 }
 
-// EngineDiskFree returns how many bytes are free where the engine keeps its models, at least 1, if that is known to be another disk than the data
-// directory's. Else it returns 0.
+// EngineDiskFree returns the free bytes, at least 1, on the disk of the engine's models. It returns 0 unless that is known to be another
+// disk than the data directory's.
 func (m *Models) EngineDiskFree(ctx context.Context) int64 {
 	dir := m.otherDisk(ctx)
 	if dir == "" {

@@ -13,17 +13,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
 
-// outcome is what has come of the cluster's way to a model.
+// outcome is the result of the cluster's attempt to download a model.
 type outcome struct {
 	placeRequest cluster.PlaceRequest
 	placed       cluster.Placed
-	agreed       bool // placed.Version is that of the name's Wanted
+	agreed       bool // placed.Version is that of the name's cluster.Desired
 	claimed      bool // the replica that comes to this node is a user's
 	refused      bool // the leader has found no place for the model
 	err          error
 }
 
-// share has the cluster agree on a model, and waits until it is where it is wanted.
+// share has the cluster agree on a model, and waits until it is on the chosen nodes.
 func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	m := p.m
 	asked := time.Now()
@@ -125,8 +125,8 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	return a
 }
 
-// keepsAgreedVariant tells whether a user on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays then,
-// because only the GGUF can be copied to every machine.
+// keepsAgreedVariant reports whether a user on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays
+// then, because only the GGUF can be copied to every machine.
 func (p *pull) keepsAgreedVariant(request cluster.PlaceRequest) bool {
 	w, desired := p.m.deps.State().DesiredModel(p.key)
 	if !desired || !p.req.Here || request.Runner != manifest.MLX || w.Digest == *request.Place.Digest {
@@ -135,7 +135,7 @@ func (p *pull) keepsAgreedVariant(request cluster.PlaceRequest) bool {
 	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool { return r.Model.Of() == w.Digest && !r.Model.MLX() })
 }
 
-// placeRequestFor is the wish of a pull.
+// placeRequestFor returns the request that a pull sends to the leader.
 func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.PlaceRequest {
 	m, req, name := p.m, p.req, p.name
 	text := name.String()
@@ -156,7 +156,7 @@ func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.P
 	return request
 }
 
-// othersMade tells whether a pull must wait before it replaces the replicas of a model that somebody created through another node.
+// othersMade reports whether a pull must wait before it replaces the replicas of a model that somebody created through another node.
 // No registry has that model, so they are replaced only while its original is online. Until then the pull comes to this node alone.
 func (m *Models) othersMade(req Request, digest string) (bool, error) {
 	key := cluster.CanonicalModel(req.Name)
@@ -183,8 +183,8 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 	return true, nil
 }
 
-// isStillDesired tells whether the cluster wants a model as it did when a pull began. It asks the leader, because this node may not have heard
-// yet of a deletion or a cancellation.
+// isStillDesired reports whether a model's desired state is the same as when a pull began. It asks the leader, because this node may not
+// have heard yet of a deletion or a cancellation.
 func (m *Models) isStillDesired(ctx context.Context, a outcome) bool {
 	same := cluster.Place{Model: a.placeRequest.Place.Model, Digest: a.placeRequest.Place.Digest, Seen: a.placed.Version}
 	ctx, cancel := context.WithTimeout(ctx, agreeWithin)

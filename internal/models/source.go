@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
-// source is what the registry on loopback serves to the engine.
+// source provides the manifests and blobs that the internal registry serves to the engine.
 type source struct{ m *Models }
 
 // Manifest returns the bytes of a model that is being fetched, or was.
@@ -72,7 +72,7 @@ func (s source) Open(ctx context.Context, model, digest string, offset, length i
 	return &waitingReader{ctx: ctx, supply: sup, release: release, offset: offset, end: offset + length}, nil
 }
 
-// final marks the errors of a supply that the engine need not ask for again.
+// final marks the supply errors after which the engine should not retry.
 func final(err error) error {
 	for _, is := range []error{blob.ErrFull, blob.ErrWrong, upstream.ErrNoModel, upstream.ErrDenied, upstream.ErrStalled} {
 		if errors.Is(err, is) {
@@ -82,7 +82,7 @@ func final(err error) error {
 	return err
 }
 
-// waitingReader reads a part of a blob while it comes.
+// waitingReader reads a part of a blob while it is being downloaded.
 type waitingReader struct {
 	ctx         context.Context
 	supply      *supply.Supply

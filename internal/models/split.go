@@ -14,7 +14,7 @@ import (
 // headerTimeout is how long a pull waits for the header of a model's file. The largest headers have about 15 MB.
 const headerTimeout = 20 * time.Second
 
-// footprintForPull returns what the leader should know about a model before its download; nil if nothing is known. If the leader may spread
+// footprintForPull returns what the leader should know about a model before its download; nil if nothing is known. If the leader may split
 // the model, this includes whether llama.cpp can read it.
 func (m *Models) footprintForPull(ctx context.Context, name manifest.Name, of manifest.Manifest) *cluster.Footprint {
 	if known := m.stock.Footprint(of.Model); known != nil || !mayBeSpread(m.deps.View(), of) {

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	lookEvery  = 30 * time.Second       // without being told of a change
+	lookEvery  = 30 * time.Second       // if no change is signalled
 	lookAgain  = 2 * time.Second        // after the first failure; it doubles up to lookEvery
 	keepUnused = 10 * time.Minute       // a blob in the spool that nobody needs
 	keepPaused = 24 * time.Hour         // the parts of a download that was stopped, so that the next pull continues it
 	tellEvery  = 250 * time.Millisecond // at most, while blobs arrive
 )
 
-// Told is what this node tells the others of its models.
+// Told is what this node publishes to the other nodes about its models.
 type Told struct {
 	Blobs      []cluster.Blob
 	Fetches    []cluster.Fetch
@@ -33,22 +33,22 @@ type Told struct {
 	Footprints map[string]*cluster.Footprint // by a model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
 	Shared     map[string]int64              // see cluster.Model; by a model's digest
-	// Files are the models that a llama-server lists by the names of files which this node put into its folder. A Model without a name is not to be
-	// told: its file is on its way in or out.
+	// Files are the models whose files this node put into a llama-server's folder, keyed by the name that the engine lists. A Model without
+	// a name must not be published, because its file is being added or removed.
 	Files map[string]cluster.Model
 	// Contained and NoCopies are those of cluster.Engine.
 	Contained bool
 	NoCopies  *cluster.Obstacle
 }
 
-// Told returns what is told now. It is never changed.
+// Told returns what is published now. The caller must not modify it.
 func (m *Models) Told() Told {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.told
 }
 
-// Look says that the engine may hold something else than it did. It never blocks.
+// Look triggers a scan of the engine's models, because they may have changed. It never blocks.
 func (m *Models) Look() {
 	select {
 	case m.nudge <- struct{}{}:
@@ -99,7 +99,8 @@ func (m *Models) watch(ctx context.Context) {
 		again := lookEvery
 		m.noteDeletions() // before the leader replaces them
 		if _, isOllama := m.deps.EngineModels(); isOllama {
-			// Names that a crash left over are deleted before anything is installed under them; later those that an engine left when it died.
+			// Temporary names left by a crash of this node are deleted before anything is installed under them. Later calls delete those
+			// that the engine left when it died.
 			if err := m.install.Clean(ctx, !cleaned); err != nil {
 				m.deps.Log.Debug("cannot delete leftover temporary names; will retry", "err", err)
 				again = lookAgain
@@ -125,7 +126,7 @@ func (m *Models) watch(ctx context.Context) {
 	}
 }
 
-// sweep deletes what lies in the spool and is of no use there any more.
+// sweep deletes what is no longer needed from the spool.
 func (m *Models) sweep(now time.Time) {
 	m.undos.keep(m.isDownloading)
 	paused := m.pausedAt(now)
@@ -212,7 +213,8 @@ func (m *Models) keepTelling(ctx context.Context) {
 	}
 }
 
-// tell publishes what this node holds, if that has changed. If another goroutine is at it already, that one begins anew: the newest state is told last.
+// tell publishes what this node holds, if that has changed. If another goroutine is already publishing, that one runs once more instead, so
+// the newest state is always published last.
 func (m *Models) tell() {
 	m.mu.Lock()
 	m.tellAgain = true

@@ -33,7 +33,7 @@ func (n *member) spooled(data []byte, pieces int) (digest string) {
 	return digest
 }
 
-// sweepLater sweeps an hour later, and tells whether it is in the spool still.
+// sweepLater sweeps an hour later, and reports whether it is in the spool still.
 func (n *member) sweepLater(d string) bool {
 	n.g.t.Helper()
 	n.sweep(time.Now().Add(n.swept))

@@ -31,7 +31,7 @@ type Transfer struct {
 	Repair   bool          `json:"Repair"`  // it brings back what a repair deleted
 	Size     int64         `json:"Size"`    // bytes of the model; 0 until its manifest is here
 	Have     int64         `json:"Have"`
-	Rate     float64       `json:"Rate"` // bytes a second
+	Rate     float64       `json:"Rate"` // bytes per second
 	ETA      time.Duration `json:"ETA"`
 	Upstream bool          `json:"Upstream"` // some of it comes from the registry
 	Sources  []Source      `json:"Sources"`
@@ -117,7 +117,7 @@ func (m *Models) TransfersOf(ctx context.Context, id cluster.NodeID) (all []Tran
 	return all, err
 }
 
-// CancelOn cancels a transfer to a node. From then on the cluster wants the replicas that there are: else the leader would begin the transfer again.
+// CancelOn cancels a transfer to a node. It reduces the desired replicas to those that exist, or the leader would start the transfer again.
 func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer string) error {
 	all, err := m.TransfersOf(ctx, id)
 	if err != nil {
@@ -145,8 +145,8 @@ func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer strin
 	return m.deps.Peers.Call(ctx, id, http.MethodDelete, transfersPath+"/"+transfer, nil, &FetchRequest{})
 }
 
-// asHeld returns the command after which the cluster wants the replicas of a model that there are. If none has the wanted digest yet, it wants the one that
-// most of the cluster's replicas have. That may be a user's work, so it counts as such.
+// asHeld returns the command that makes a model's desired state match its existing replicas. If no replica has the desired digest yet, it
+// chooses the digest that most managed replicas have. A user may have created that model, so it is marked as Made.
 func asHeld(view *cluster.View, w cluster.Desired) cluster.Command {
 	held := map[string]int{}
 	for _, r := range view.Replicas(w.Name) {
@@ -165,7 +165,7 @@ func asHeld(view *cluster.View, w cluster.Desired) cluster.Command {
 	if held[digest] == 0 {
 		digest = slices.MaxFunc(slices.Sorted(maps.Keys(held)), func(a, b string) int { return cmp.Compare(held[a], held[b]) })
 	}
-	if w.Split || digest != w.Digest { // a number of replicas would ask for whole copies, or change the old version's placement
+	if w.Split || digest != w.Digest { // a number of replicas would ask for full replicas, or change the old version's placement
 		return cluster.Command{Place: &cluster.Place{Model: w.Name, Digest: &digest, Made: digest != w.Digest, Seen: w.Version}}
 	}
 	n := cluster.Replicas(held[digest])

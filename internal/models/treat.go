@@ -9,10 +9,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// usedLately is how long a model stays loaded from now on, at least, if somebody used it in the last two minutes: an Ollama keeps it for five.
+// usedLately identifies a model that was used in the last two minutes: Ollama keeps a model loaded for five, so it expires later than this.
 const usedLately = 3 * time.Minute
 
-// FreeMemory has the own engine unload the models that nobody uses. Whoever talks with one would wait until it is loaded again, into the same memory.
+// FreeMemory has the local engine unload the models that nobody has used lately. Unloading a model in use would only make its user wait
+// until it is loaded into the same memory again.
 func (m *Models) FreeMemory(ctx context.Context) error {
 	loaded, err := m.loaded()
 	for _, l := range loaded {
@@ -23,7 +24,7 @@ func (m *Models) FreeMemory(ctx context.Context) error {
 	return err
 }
 
-// Reload has the own engine unload models and load them again, for as long as they would have stayed. The models are given by
+// Reload has the local engine unload models and load them again, for as long as they would have stayed. The models are given by
 // cluster.CanonicalModel; none: all that are loaded.
 func (m *Models) Reload(ctx context.Context, models []string) error {
 	loaded, err := m.loaded()
@@ -36,7 +37,7 @@ func (m *Models) Reload(ctx context.Context, models []string) error {
 	return err
 }
 
-// loaded returns the models that the own engine has loaded.
+// loaded returns the models that the local engine has loaded.
 func (m *Models) loaded() ([]cluster.Loaded, error) {
 	self := m.deps.View().SelfNode()
 	if !self.Engine.Can().Stores {
@@ -45,12 +46,12 @@ func (m *Models) loaded() ([]cluster.Loaded, error) {
 	return self.Loaded, nil
 }
 
-// TryLoad has the own engine, an Ollama, load a model for a minute, to see whether it can.
+// TryLoad has the local engine, an Ollama, load a model for a minute, to see whether it can.
 func (m *Models) TryLoad(ctx context.Context, model string) error {
 	return m.deps.Loader.Load(ctx, model, time.Minute)
 }
 
-// CheckNow has the files of models checked next.
+// CheckNow moves the files of these models to the front of the verification queue.
 func (m *Models) CheckNow(models []string) error {
 	var files []string
 	for _, held := range m.deps.View().SelfNode().Models {

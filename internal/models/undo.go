@@ -16,7 +16,7 @@ const undosFile = "undos.json"
 type undo struct {
 	Name    string          `json:"name"`            // canonical
 	Digest  string          `json:"digest"`          // that is being downloaded
-	Version uint64          `json:"version"`         // of the Wanted after the change
+	Version uint64          `json:"version"`         // of the cluster.Desired after the change
 	Before  cluster.Desired `json:"before,omitzero"` // the zero value if the cluster did not know the name
 }
 
@@ -68,7 +68,7 @@ func (s *undos) save() {
 	}
 }
 
-// noteAgreed comes when a pull has changed a model's placement from before to this digest and version.
+// noteAgreed records how to undo a pull that has changed a model's placement from before to this digest and version.
 func (m *Models) noteAgreed(key, digest string, version uint64, before cluster.Desired) {
 	wasDesired := before.Deleted == nil && before.Digest == digest
 	if wasDesired || m.isDownloaded(key, digest) {
@@ -90,7 +90,7 @@ func (m *Models) isDownloading(u undo) bool {
 	return desired && w.Digest == u.Digest && !m.isDownloaded(u.Name, u.Digest)
 }
 
-// revert has the cluster want what it did before a pull. If somebody has changed the placement since, only the version goes back.
+// revert restores the desired state from before a pull. If somebody has changed the placement since, only the digest is restored.
 func (m *Models) revert(ctx context.Context, u undo) error {
 	m.catchUp(ctx)
 	now, desired := m.deps.State().DesiredModel(u.Name)
@@ -118,7 +118,8 @@ func (m *Models) revert(ctx context.Context, u undo) error {
 	return m.apply(ctx, cluster.Command{Place: place})
 }
 
-// forgetAgain ends a placement. It records an earlier deletion again with its own digest, because a node that is off must still learn of it.
+// forgetAgain ends a placement. It records an earlier deletion again with its own digest, because a node that is off
+// must still learn of it.
 func (m *Models) forgetAgain(ctx context.Context, was, now cluster.Desired) error {
 	err := m.apply(ctx, cluster.Command{Forget: &cluster.Forget{Model: now.Name, Kept: true, Seen: now.Version}})
 	if err != nil || was.Deleted == nil {

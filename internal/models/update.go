@@ -41,7 +41,7 @@ func (m *Models) Update(ctx context.Context, req api.UpdateRequest, stopping fun
 	return results, nil
 }
 
-// checkLasts is how long a check counts. While other models are updated, a user may pull an even newer version.
+// checkLasts is how long the result of a check stays valid. While other models are updated, a user may pull an even newer version.
 const checkLasts = 2 * time.Second
 
 func (m *Models) checkAgain(ctx context.Context, u *update) *update {
@@ -62,7 +62,7 @@ func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAn
 		switch {
 		case u.current[r.Model.Of()]:
 			u.replicas++
-		case isWithheld && isAgreedWork: // another agreed digest would replace the cluster's copies of it
+		case isWithheld && isAgreedWork: // a new desired digest would replace the managed replicas of a created model
 			return false
 		case isWithheld, r.Model.MLX() != u.isMLX:
 		default:
@@ -135,7 +135,7 @@ func (m *Models) awaitsNodes(u *update) bool {
 	return !slices.ContainsFunc(m.outdatedReplicas(u), func(o api.OutdatedReplica) bool { return o.Why == "" && !o.NeedsConfirmation })
 }
 
-// agreeOnUpdate has the cluster want the new version. A model that it did not manage keeps its number of replicas.
+// agreeOnUpdate makes the new version the desired one. A model that the cluster did not manage keeps its number of replicas.
 func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
 	a.placeRequest.Update = true
 	a.placeRequest.Place.Replaces = p.update.consents
@@ -145,7 +145,7 @@ func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
 		a.placeRequest.Place.Replicas = &replicas
 	}
 	if w.Made && w.Digest != p.update.Digest {
-		a.placeRequest.Place.Seen = w.Version // only that work was confirmed
+		a.placeRequest.Place.Seen = w.Version // the confirmation covers only that created version
 	}
 	a.placed, a.err = p.m.deps.Place(ctx, a.placeRequest)
 	a.agreed = a.err == nil

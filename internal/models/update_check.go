@@ -151,7 +151,8 @@ func (u *update) end(state, why string) *update {
 	return u
 }
 
-// hasSameFiles reports whether a digest has the same blobs as the model. Some Ollamas reformat a manifest after a pull, which changes its digest.
+// hasSameFiles reports whether a digest has the same blobs as the model. Some Ollamas reformat a manifest after a pull,
+// which changes its digest.
 func (m *Models) hasSameFiles(ctx context.Context, digest string, model stock.Model) bool {
 	ctx, cancel := context.WithTimeout(ctx, peercall.GatherTimeout)
 	defer cancel()
@@ -203,7 +204,7 @@ func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
 	return outdated
 }
 
-// needsConfirmation reports whether a replica may be a user's own work, or the cluster's copy of that.
+// needsConfirmation reports whether a replica may be a user's own work, or a managed replica of it.
 func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
 	w, desired := m.deps.State().DesiredModel(u.Model)
 	switch {

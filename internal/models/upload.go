@@ -16,7 +16,8 @@ func (m *Models) isLarge(size int64) bool { return size > largePieces*m.spool.Pi
 // upload is a blob that is sent to the engine while it arrives from the registry.
 //
 // An Ollama that pulls a blob hashes it only after the last byte, but it hashes an uploaded blob as it arrives. So the model is ready soon
-// after the download, and the engine's pull finds the blob in its folder. If the upload fails, the engine keeps nothing, and pulls the blob.
+// after the download, and the engine's pull finds the blob in its folder. If the upload fails, the engine keeps
+// nothing, and pulls the blob.
 type upload struct {
 	sent atomic.Int64 // bytes
 	done chan struct{}

@@ -26,16 +26,17 @@ import (
 )
 
 const (
-	// probeTimeout ends a probe of an engine that says nothing. That proves nothing. If packets vanish, an Ollama says so after 30 s.
+	// probeTimeout ends a probe to which the engine has not responded; such a probe proves nothing. If packets are
+	// dropped, Ollama reports that after 30 s.
 	probeTimeout = 2 * time.Minute
-	wayEvery     = time.Second // how often the node looks whether its engine is back
-	// The pause before a blocked way is tried again. It doubles each time, because a try keeps the machine from sleeping.
+	wayEvery     = time.Second // how often the node checks whether its engine is back
+	// The pause before a blocked route is tried again. It doubles each time, because each attempt keeps the machine from sleeping.
 	firstWayPause = 10 * time.Second
 	lastWayPause  = 4 * time.Hour
 )
 
-// way finds the address at which the engine reaches the node's registry. It is loopback until the engine has failed there. Then the registry opens
-// the entrances that may suit, the engine tries them all, and the first that works stays open.
+// way finds the address at which the engine reaches the node's registry. Loopback is used until the engine fails there. Then the registry
+// listens on every address that may work (its entrances), the engine tries them all, and the first that works stays open.
 type way struct {
 	log        *slog.Logger
 	network    netx.Network
@@ -53,7 +54,7 @@ type way struct {
 
 // finding is the result of a search. It is never changed.
 type finding struct {
-	host     string // as it stands in a model's name; "": none was found
+	host     string // as written in a model's name; "": none was found
 	shut     func() // closes the entrance of host; may be nil
 	apart    bool   // the engine has another loopback than this process
 	local    bool   // the engine runs on this machine
@@ -66,11 +67,11 @@ type attempt struct {
 	entrance registry.Entrance
 	shut     func()
 	registry.Probe
-	failure string // what the engine said if it tried in vain; "": it arrived, or nobody knows
+	failure string // the engine's error if it could not connect; "": it arrived, or the result is unknown
 }
 
-// listenRegistry opens the registry on loopback: at the configured address, or at the one in the file, or at a free one, which it keeps there.
-// On Windows it prefers port 80: see needsPort80.
+// listenRegistry opens the registry on loopback: at the configured address, else at the one saved in file, else at a free one, which it
+// saves. On Windows it prefers port 80: see needsPort80.
 func listenRegistry(n netx.Network, configured netip.AddrPort, file string) (*registry.Listener, error) {
 	if configured.Addr().IsLoopback() {
 		l, err := registry.Listen(n, configured)
@@ -105,7 +106,7 @@ func loopbackAddrs(system string, kept netip.AddrPort) (addrs []netip.AddrPort) 
 	return append(addrs, netip.MustParseAddrPort("127.0.0.1:0"))
 }
 
-// hostAt returns a host as it stands in a model's name: without the port that it has anyway.
+// hostAt returns a host as it is written in a model's name, which omits the default port 80.
 func hostAt(host string, port uint16) string {
 	if port == 80 {
 		return host
@@ -160,7 +161,7 @@ func (w *way) host() string {
 	return w.loopbackHost()
 }
 
-// check makes the engine try the way, and looks for another one if it fails. It returns the result of blocked.
+// check tests the current route, and searches for another one if it fails. It returns the result of blocked.
 func (w *way) check(ctx context.Context) error {
 	w.exclusively(ctx, func() {
 		if w.blocked() == nil { // else another search has just failed
@@ -182,8 +183,8 @@ func (w *way) exclusively(ctx context.Context, search func()) {
 	}
 }
 
-// keep searches before a model has to travel, so that the cluster and the operator learn of an obstacle early. It does so when the engine has
-// started, if there is a reason for doubt, and again while the way is blocked.
+// keep tests the route before any model is transferred, so that the cluster and the operator learn of an obstacle early. It tests when the
+// engine has started and loopback may not work, and repeatedly while the route is blocked.
 func (w *way) keep(ctx context.Context, isReady func() bool) {
 	var wasReady bool
 	var pause time.Duration
@@ -211,7 +212,7 @@ func (w *way) inDoubt() bool {
 	return w.now().apart || elsewhere || lacksPort80 || registry.HasContainers(w.network)
 }
 
-// search tries loopback, then the last way, and then all entrances. An engine that gives no clear answer changes nothing.
+// search tries loopback, then the last route that worked, and then all entrances. If the engine gives no clear result, nothing changes.
 func (w *way) search(ctx context.Context) {
 	near := w.try(ctx, attempt{host: w.loopbackHost()})
 	if near.Arrived {

@@ -20,7 +20,7 @@ const (
 	stopPullsPath = "/internal/models/pulls/stop"      // POST a canonical name: stoppedPulls
 )
 
-// runningPull is what other pulls and nodes need to know of one. Models.mu guards it.
+// runningPull is what other pulls and nodes need to know about a pull in progress. Models.mu guards it.
 type runningPull struct {
 	key    string
 	stop   context.CancelCauseFunc
@@ -35,7 +35,7 @@ func (m *Models) beginPull(key string, stop context.CancelCauseFunc) *runningPul
 	return r
 }
 
-// noteDigest comes before the cluster is asked, so that another client that leaves meanwhile finds this pull.
+// noteDigest must be called before the cluster is asked, so that another client that leaves meanwhile finds this pull.
 func (m *Models) noteDigest(r *runningPull, digest string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Changes of an entry are a JSON object with the fields that have changed. A field that is gone is null. Of the long lists, only the changed
-// elements are sent, beside a field such as "models_order" that has the names of all elements.
+// Changes of an entry are a JSON object with the fields that have changed. A field that is gone is null. Of the long lists, only the
+// changed elements are sent, beside a field such as "models_order" that has the names of all elements.
 
 const orderSuffix = "_order"
 

@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// boundEngines cuts what a node tells of its engines to the limits. It drops other engines without a description or a valid name,
-// and all but the first of one name. All other engines together have as many models as the main one may have.
+// boundEngines trims the engines that a node reports to the limits. It drops other engines without a description or a valid name, and all
+// but the first of each name. The other engines together may have as many models as the main one.
 func boundEngines(told *cluster.Node) {
 	boundEngine(&told.EngineState, maxModels)
 	if told.Engine != nil {

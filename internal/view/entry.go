@@ -13,21 +13,21 @@ import (
 // Every node reads each change of each entry. So a node sends only what has changed, and the changes that ordinary requests
 // cause wait for the next heartbeat. In a large cluster they wait longer: see restFactor.
 
-// restFactor is how many times as seldom figures move on in a cluster of so many nodes. Their cost grows with the square of that number,
-// because each busy node's figures go to all others. The scheduler does not wait for them: it gets the slots with each heartbeat.
+// restFactor is the factor by which a cluster of this size slows the updates of figures. Their cost grows with the square of the number of
+// nodes, because each busy node's figures go to all others. The scheduler does not wait for them: it gets the slots with each heartbeat.
 func restFactor(nodes int) time.Duration { return time.Duration(min(max(nodes/5, 1), 10)) }
 
-// figuresRest returns how long figures alone do not change an entry: not at all below 10 nodes, and 10 s at 30.
+// figuresRest returns how long a change of figures alone is held back: not at all below 10 nodes, and 10 s at 30.
 func figuresRest(nodes int) time.Duration { return (restFactor(nodes) - 1) * 2 * time.Second }
 
-// ownEntry is what this node tells of itself.
+// ownEntry is what this node publishes about itself.
 type ownEntry struct {
 	node      cluster.Node
 	data      []byte // node as JSON
 	version   uint64
 	fields    fields // of data
 	changedAt time.Time
-	heldBack  bool // newer figures wait for the end of their rest
+	heldBack  bool // newer figures are waiting for figuresRest to pass
 }
 
 // update rebuilds the entry from self. It leaves out Slots and Queue, which change all the time, and LastSeen and Condition, which

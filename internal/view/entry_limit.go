@@ -49,7 +49,8 @@ func (l *LimitedEntry) Entry() (uint64, []byte) {
 	return version, l.shortened
 }
 
-// Changes returns the changes after a version. They are changes of the whole entry, so it returns none if an entry since then was shortened.
+// Changes returns the changes after a version. They are changes of the whole entry, so it returns none if an entry
+// since then was shortened.
 func (l *LimitedEntry) Changes(since uint64) (uint64, []byte) {
 	version, data := l.changes(since)
 	l.Entry() // notes whether the newest entry fits

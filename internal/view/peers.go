@@ -13,7 +13,7 @@ const (
 	MaxAddrs = 16
 )
 
-// peer is what another node has told.
+// peer is what another node has reported.
 type peer struct {
 	told     cluster.Node // its Boot is 0 if the node has told nothing since this one started
 	version  uint64       // of told
@@ -45,7 +45,7 @@ func (b *Builder) Stamps() map[cluster.NodeID]Stamp {
 	return stamps
 }
 
-// Heard takes the load that a node tells with a heartbeat.
+// Heard records the load that a node sent with a heartbeat.
 func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,7 +62,7 @@ func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	p.load, b.figures = load, true
 }
 
-// Told takes the entry of another node. It returns false if the entry is not newer than the one that is known.
+// Told records the entry of another node. It returns false if the entry is not newer than the known one.
 func (b *Builder) Told(id cluster.NodeID, boot, version uint64, data []byte) (told cluster.Node, newer bool) {
 	stamp := Stamp{boot, version}
 	if !b.isNewer(id, stamp) {
@@ -102,7 +102,7 @@ func (b *Builder) isNewer(id cluster.NodeID, stamp Stamp) bool {
 	return stamp.After(b.peer(id).stamp())
 }
 
-// parse reads an entry, or some of its fields, and cuts each field to its limits.
+// parse reads an entry, or some of its fields, and trims each field to its limits.
 func (b *Builder) parse(id cluster.NodeID, data []byte) (told cluster.Node, ok bool) {
 	err := bounded.CheckJSON(data, bounded.Nesting)
 	if err == nil {
@@ -157,13 +157,13 @@ func (b *Builder) Forget(id cluster.NodeID) bool {
 	return true
 }
 
-// describePeer joins what is agreed about another node, what it tells and how it is judged.
+// describePeer combines the agreed facts about another node, its own report, and this node's assessment of its health.
 func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	condition, why, lastSeen := b.deps.Judge(m.ID)
 	p := b.peer(m.ID)
 	node, leaving := p.told, p.load.Leaving
 	if node.Boot == 0 && node.ID != "" { // told before this node started
-		leaving = condition == cluster.Dead && node.Sleep == nil // the node may have said goodbye while this one was away itself
+		leaving = condition == cluster.Dead && node.Sleep == nil // the node may have announced its shutdown while this one was offline
 		if lastSeen.IsZero() {
 			lastSeen = p.lastSeen
 		}

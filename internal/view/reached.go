@@ -6,14 +6,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A node that still misses members tells of the arrived ones when nobody has come for gatherQuiet, or after gatherMax.
+// While members are still missing, a node reports the ones that have arrived after gatherQuiet without a new arrival, or after gatherMax.
 const (
 	gatherQuiet = time.Second
 	gatherMax   = 3 * time.Second
 )
 
-// reached decides when this node tells whom it reaches. Every node pulls each new entry. So if n nodes start together, an entry for each
-// arrival would cause n³ pulls. A loss is always told at once.
+// reached decides when this node publishes which peers it reaches. Every node pulls each new entry, so if n nodes start together, an entry
+// for each arrival would cause n³ pulls. A lost peer is always published at once.
 type reached struct {
 	told        map[cluster.NodeID][]string
 	waiting     int       // nodes that have arrived and are not in told

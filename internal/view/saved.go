@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
 
-// saved is the file with what another node told last. After a restart, this node still knows which models the others hold. Clients hear
-// where their model is, and the cluster makes no needless copies.
+// saved is the file with another node's last report. It lets this node know after a restart which models the others hold, so it can tell
+// clients where their model is, and the cluster creates no needless replicas.
 type saved struct {
 	// At is when the node was last heard; the zero time: it was there when this was written.
 	At   time.Time    `json:"at"`
@@ -40,8 +40,8 @@ func (b *Builder) save(id cluster.NodeID) {
 	signal(b.saving)
 }
 
-// saveRestarted saves one of the nodes that have started again with the same version and models. Their files have little news. After a power cut
-// they would all be written at the moment when the agreement needs the disk. The caller holds the lock.
+// saveRestarted saves one of the nodes that have restarted with the same version and models. Their files hardly change, so they are written
+// one at a time: after a power failure they would otherwise all be written just when Raft needs the disk. The caller holds the lock.
 func (b *Builder) saveRestarted() {
 	for id := range b.restarted {
 		b.save(id)
@@ -49,7 +49,8 @@ func (b *Builder) saveRestarted() {
 	}
 }
 
-// keepSaving writes the files that are out of date. When ctx ends, it writes those of all nodes, with the time at which they were last heard.
+// keepSaving writes the files that are out of date. When ctx ends, it writes those of all nodes, with the time at which
+// they were last heard.
 func (b *Builder) keepSaving(ctx context.Context) {
 	for stopping := false; !stopping; {
 		select {

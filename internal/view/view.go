@@ -1,5 +1,5 @@
-// Package view builds the cluster.View of this node. It joins what is agreed, what this machine and the other nodes tell, and how
-// the other nodes are judged. The same picture of this machine, as JSON, is the entry that the other nodes read.
+// Package view builds this node's cluster.View. It combines the agreed State, the reports of this node and the others, and the assessment
+// of their health. This node's own description, as JSON, is the entry that the other nodes read.
 //
 // Readers load one View from an atomic pointer and take no lock. What a node told last is kept in a file, so that it survives a restart.
 //
@@ -23,7 +23,7 @@ import (
 // A large cluster does both less often.
 const loadEvery = 200 * time.Millisecond
 
-// Agreement is what this node knows of the agreement.
+// Agreement is what this node knows about the consensus: its leader, term and voters.
 type Agreement struct {
 	Leader cluster.NodeID // "": none is known
 	Term   uint64
@@ -51,7 +51,7 @@ type Deps struct {
 	// Folder has a file for each node, with what that node told last.
 	Folder string
 	Agreed func() (*cluster.State, Agreement)
-	// Self returns a new description of this machine. Its State is cluster.Removed if this node is no member any more.
+	// Self returns a new description of this node. Its State is cluster.Removed if this node is no member any more.
 	Self func() *cluster.Node
 	// Load returns the load of this machine.
 	Load func() Load
@@ -61,7 +61,7 @@ type Deps struct {
 	Risk func(*cluster.Node) float64
 	// Mark decides which of the nodes sleep. The first node is this one. It may be nil.
 	Mark func([]*cluster.Node)
-	// Published is called after each new View. With urgent the other nodes have to hear of a change before the next heartbeat.
+	// Published is called after each new View. urgent means that the other nodes must hear of a change before the next heartbeat.
 	Published func(urgent bool)
 }
 
@@ -96,7 +96,7 @@ func New(deps Deps) *Builder {
 // View returns the newest View.
 func (b *Builder) View() *cluster.View { return b.view.Load() }
 
-// Entry returns what this node tells of itself, and the number of its version.
+// Entry returns what this node publishes about itself, and its version.
 func (b *Builder) Entry() (version uint64, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -1,7 +1,8 @@
-// Package wake wakes other machines with wake-on-LAN, and lets this machine sleep by its owner's rule. It keeps any machine awake during a response.
+// Package wake wakes other machines with wake-on-LAN, and lets this machine sleep by its owner's rule. It keeps any
+// machine awake during a response.
 //
-// Only a machine's own settings allow waking and sleep. A system that suspends its machine tells nobody. So a machine that may be woken counts as asleep
-// when it falls silent, and as lost only after it has failed to wake.
+// Only a machine's own settings allow waking and sleep. An operating system does not announce that it suspends. So a machine that may be
+// woken counts as asleep when it falls silent, and as lost only after it has failed to wake.
 //
 // Package schedule decides which request is worth waking a machine. Start reading at Waker.Mark and Sleeper.Run.
 package wake
@@ -32,7 +33,7 @@ type Config struct {
 	Command []string `yaml:"command"`
 }
 
-// shortest gives the request that woke a machine the time to arrive.
+// shortest is the minimum for the durations in Config. It gives the request that woke a machine time to arrive.
 const shortest = 5 * time.Second
 
 // Default returns the defaults.

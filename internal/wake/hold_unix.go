@@ -8,7 +8,7 @@ import (
 	"runtime"
 )
 
-// HoldAwake keeps the system awake until ctx ends. On Linux, what names the locks of systemd-inhibit.
+// HoldAwake keeps the system awake until ctx ends. On Linux, the parameter what lists the locks for systemd-inhibit.
 func HoldAwake(ctx context.Context, what string) error {
 	command := []string{"systemd-inhibit", "--what=" + what, "--who=OllamaMax", "--why=Serving requests for the cluster", "cat"}
 	if runtime.GOOS == "darwin" {

@@ -8,8 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// WakeVoters wakes the sleeping voters if the others are no majority, and waits for a leader.
-// Once they are awake, it waits at most as long as an election may take.
+// WakeVoters wakes the sleeping voters if the others have no quorum, and waits for a leader. Once they are awake, it waits at most as long
+// as an election may take.
 func (w *Waker) WakeVoters(ctx context.Context, election time.Duration) {
 	var woken time.Time
 	w.wakeUntil(ctx, func(v *cluster.View) bool {

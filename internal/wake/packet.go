@@ -17,11 +17,12 @@ import (
 )
 
 const (
-	port     = 9  // by custom; a network card looks at all ports
+	port     = 9  // by convention; a network card accepts the packet on any port
 	maxCards = 16 // of one machine
 )
 
-// virtual are the beginnings of the names of interfaces that lead to no other machine's network card. Many machines have the same addresses on them.
+// virtual lists the name prefixes of virtual interfaces, which reach no other machine's network card. Many machines
+// have the same addresses on them.
 var virtual = []string{"docker", "br-", "veth", "virbr", "vmnet", "vboxnet", "lxcbr", "lxdbr", "incusbr", "podman", "cni", "flannel", "zt"}
 
 // Cards returns this machine's network cards in local IPv4 networks.
@@ -74,8 +75,8 @@ func broadcast(c cluster.NetworkCard) error {
 	return err
 }
 
-// Near reports whether one of the cards really is in a network of this machine, and not in another house with the same addresses. It has Linux ask
-// for their hardware addresses (ARP). That question goes as far as a magic packet, and ordinary firewalls let it pass.
+// Near reports whether one of the network cards really is on a LAN of this machine, and not at another site with the same addresses. It has
+// Linux resolve their hardware addresses with ARP, which reaches as far as a magic packet and passes ordinary firewalls.
 func Near(ctx context.Context, cards []cluster.NetworkCard) bool {
 	for _, own := range Cards() {
 		for _, c := range cards {

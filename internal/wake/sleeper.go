@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	lookEvery    = time.Second      // at the node's work
-	askEvery     = 30 * time.Second // the system, at most
+	lookEvery    = time.Second      // how often the node's work is checked
+	askEvery     = 30 * time.Second // how often the system is queried, at most
 	notice       = 2 * time.Second  // between the announcement and the sleep, for requests that are on their way
 	holdFor      = time.Minute      // the system stays awake after the last work: the next prompt often follows
 	holdResponse = 15 * time.Second // the same on a machine that nobody may wake, after the last response
@@ -52,7 +52,7 @@ func (d SleeperDeps) Simulated(cards []cluster.NetworkCard) SleeperDeps {
 		<-ctx.Done()
 		return nil
 	}
-	d.Near, d.Suspend = nil, nil // a machine in use gets to neither
+	d.Near, d.Suspend = nil, nil // never called for a machine that is in use
 	return d
 }
 
@@ -108,7 +108,7 @@ func (s *Sleeper) setRefusal(field *string, why string) {
 	s.deps.Changed()
 }
 
-// readCards keeps the old cards if there are none: a system takes its network down around a sleep.
+// readCards refreshes the network cards. It keeps the old ones if it finds none, because a system takes its network down around a sleep.
 func (s *Sleeper) readCards() {
 	cards := s.deps.Cards()
 	s.mu.Lock()
@@ -142,7 +142,7 @@ func (s *Sleeper) Run(ctx context.Context) {
 		}
 		cfg, now := s.deps.Config(), time.Now()
 		works, linger := s.works(cfg)
-		if works || cfg.Wake && !tried { // a first hold shows a refusal while the owner still looks
+		if works || cfg.Wake && !tried { // try one hold at once, so that the owner sees a refusal while setting this up
 			worked, used = now, now
 		}
 		tried = cfg.Wake
@@ -237,7 +237,7 @@ func (s *Sleeper) sleep(ctx context.Context, command []string) error {
 	}
 }
 
-// wait waits, and reports whether the machine slept meanwhile. Only the clock on the wall goes on during sleep.
+// wait waits, and reports whether the machine slept meanwhile. It uses the wall clock, because the monotonic clock stops during sleep.
 func wait(ctx context.Context, d time.Duration) (slept bool) {
 	began := time.Now().Round(0)
 	select {
@@ -247,7 +247,7 @@ func wait(ctx context.Context, d time.Duration) (slept bool) {
 	return time.Since(began) > d+standstill
 }
 
-// holdAwake forbids sleep until ctx ends. Without that right, it only says that the machine is not idle, which a desktop may ignore.
+// holdAwake inhibits sleep until ctx ends. If that is not permitted, it only marks the machine as not idle, which a desktop may ignore.
 func (s *Sleeper) holdAwake(ctx context.Context) {
 	if err := s.deps.HoldAwake(ctx, "idle:sleep"); err != nil && ctx.Err() == nil {
 		s.setRefusal(&s.noHold, "it may suspend while it is serving requests: "+err.Error())

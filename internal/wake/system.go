@@ -35,14 +35,15 @@ func outputOf(cmd *exec.Cmd) (string, error) {
 	return string(text), nil
 }
 
-// busyLoad is the load average from which on some program works: half of one core.
+// busyLoad is the load average at which some program counts as busy: half of one core.
 const busyLoad = 0.5
 
 // InUse asks Linux whether a user or a program uses this machine, and returns "" if not. A machine that cannot tell counts as used.
 func InUse(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	logind, err := output(ctx, "loginctl", "show-session", "--property=IdleHint", "--property=BlockInhibited") // without a session: of the whole machine
+	// Without a session, loginctl reports on the whole machine.
+	logind, err := output(ctx, "loginctl", "show-session", "--property=IdleHint", "--property=BlockInhibited")
 	if err != nil {
 		return "it cannot tell whether a user is active: " + err.Error()
 	}

@@ -28,7 +28,7 @@ type WakerDeps struct {
 	Send func(ctx context.Context, by, sleeper cluster.NodeID) error
 	// Disconnect ends all requests that wait for a node, if its machine is off.
 	Disconnect func(context.Context, *cluster.Node)
-	// Kept returns why the owner of a sleeping node keeps it from the cluster now, if there is a reason.
+	// Kept returns why a sleeping node is reserved by its owner now, if it is.
 	Kept func(*cluster.Node) cluster.Reason
 }
 
@@ -42,11 +42,11 @@ type Waker struct {
 	failed map[cluster.NodeID]bool // did not wake, and nobody has heard them since
 }
 
-// attempt is one attempt to wake a machine. It counts rounds of packets instead of time, since this machine may stand still too.
+// attempt is one attempt to wake a machine. It counts rounds of packets instead of time, since this machine may be suspended too.
 type attempt struct {
 	began  time.Time
 	rounds int
-	err    error // the last one of a neighbour
+	err    error // the last error of a neighbour that was to send the packet
 }
 
 // NewWaker returns a Waker.
@@ -106,8 +106,8 @@ func (w *Waker) seemsAsleep(n *cluster.Node, others []*cluster.Node) bool {
 	})
 }
 
-// Wake begins to wake a node, if its owner allows that now. It never blocks. A node that has failed to wake gets another chance, but stays lost
-// until it is heard.
+// Wake begins to wake a node, if its owner allows that now. It never blocks. A node that has failed to wake gets another chance, but stays
+// lost until it is heard.
 func (w *Waker) Wake(n *cluster.Node) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -148,7 +148,8 @@ func (w *Waker) Run(ctx context.Context) {
 	}
 }
 
-// round sends the next packets of each attempt, or ends it. It asks all neighbours, because networks in different houses often have the same addresses.
+// round sends the next packets of each attempt, or ends it. It asks all neighbours, because networks at different sites
+// often have the same addresses.
 func (w *Waker) round(ctx context.Context, sending *sync.WaitGroup, onlyNew bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

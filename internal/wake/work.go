@@ -6,7 +6,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// HeadIsResponding reports whether a living node that leads a split model is busy. Each heartbeat says so, also while a slow part computes in silence.
+// HeadIsResponding reports whether the head node of a split model is alive and busy. Each heartbeat shows that, even while a slow part of
+// the model computes without sending anything.
 func HeadIsResponding(v *cluster.View) bool {
 	split := func(m cluster.Model) bool { return m.Spread != "" }
 	return slices.ContainsFunc(v.Nodes, func(head *cluster.Node) bool {
@@ -25,8 +26,8 @@ func Copies(v *cluster.View) bool {
 	})
 }
 
-// Renewed reports whether an engine has answered between two looks at its loaded models. Each response changes the time at which its model
-// expires, also a response that went past this node.
+// Renewed reports whether an engine has served a request between two lists of its loaded models. Each response changes its model's expiry
+// time, even if the request bypassed this node.
 func Renewed(before, now []cluster.Loaded) bool {
 	return slices.ContainsFunc(now, func(l cluster.Loaded) bool {
 		return !slices.ContainsFunc(before, func(b cluster.Loaded) bool { return b.Name == l.Name && b.ExpiresAt.Equal(l.ExpiresAt) })

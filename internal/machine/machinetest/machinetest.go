@@ -1,5 +1,5 @@
-// Package machinetest pretends the machines that users have. It gives the real reader of package machine the files and the
-// programs' outputs of each, in their real formats.
+// Package machinetest simulates the machines that users have. It feeds the real machine.Meter each machine's files and
+// program outputs, in their real formats.
 //
 // Start reading at Nine.
 package machinetest
@@ -20,7 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/machine"
 )
 
-// Computer is a pretended machine with an Ollama. Its methods are safe for concurrent use.
+// Computer is a simulated machine with an Ollama. Its methods are safe for concurrent use.
 type Computer struct {
 	Name string
 
@@ -36,7 +36,7 @@ type Computer struct {
 	meter    *machine.Meter
 }
 
-// Program is a pretended program.
+// Program is a simulated program.
 type Program func(context.Context) (string, error)
 
 // Exit is the error of a program that ends with this status.
@@ -47,7 +47,7 @@ func Prints(text string, err error) Program {
 	return func(context.Context) (string, error) { return text, err }
 }
 
-// New returns a machine without accelerators. Seven eighths of its main memory are free.
+// New returns a machine without accelerators. Seven eighths of its RAM are free.
 func New(name, os, arch string, gib int64) *Computer {
 	return &Computer{
 		Name: name, os: os, arch: arch, memory: cluster.Memory{Total: gib << 30, Free: gib << 30 / 8 * 7},
@@ -79,7 +79,7 @@ func (c *Computer) Disk(freeGiB int64) *Computer {
 	return c.change(func() { c.diskFree = freeGiB << 30 })
 }
 
-// Meter returns the machine's reader. The first call makes it, and must not run beside another call.
+// Meter returns the machine's Meter. The first call creates it, and must not run concurrently with another call.
 func (c *Computer) Meter(ctx context.Context) *machine.Meter {
 	if c.meter != nil {
 		return c.meter

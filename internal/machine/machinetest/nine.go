@@ -5,7 +5,7 @@ func Nine() []*Computer {
 	return []*Computer{WindowsPC(), TwoGPUs(), GPUBesideRyzen(), Mac(), StrixHalo(), Spark(), WindowsLaptop(), NAS(), OldServer()}
 }
 
-// RTX4090 and RTX3090 are lines of nvidia-smi, without their ends.
+// RTX4090 and RTX3090 are lines of nvidia-smi, without line endings.
 const (
 	RTX4090 = "GPU-5b1c0e52-7a0d-4c1e-9d52-0c6f3e8a1b01, NVIDIA GeForce RTX 4090, 24564, 23700, 3, 41"
 	RTX3090 = "GPU-9e4f2a17-31bc-48d0-a6e3-7d20c5b9f402, NVIDIA GeForce RTX 3090, 24576, 24250, 0, 33"
@@ -39,12 +39,12 @@ func Mac() *Computer {
 		Install("pmset", Prints("Now drawing from 'AC Power'\n -InternalBattery-0 (id=6094947)\t100%; charged; 0:00 remaining present: true\n", nil))
 }
 
-// StrixHalo has 96 GiB of VRAM and 32 GiB of main memory.
+// StrixHalo has 96 GiB of VRAM and 32 GiB of RAM.
 func StrixHalo() *Computer {
 	return New("strix-halo", "linux", "amd64", 32).AMD("0x1586", 96<<30, 16<<30)
 }
 
-// StrixHaloGTT has 512 MiB of VRAM, and lets its graphics use 120 of its 128 GiB of main memory.
+// StrixHaloGTT has 512 MiB of VRAM, and lets its graphics use 120 of its 128 GiB of RAM.
 func StrixHaloGTT() *Computer {
 	return New("strix-halo-gtt", "linux", "amd64", 128).AMD("0x1586", 512<<20, 120<<30)
 }

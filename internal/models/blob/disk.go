@@ -21,7 +21,7 @@ func (e *NoRoomError) Error() string {
 		cluster.FormatSize(e.Need), e.Dir, cluster.FormatSize(e.Free))
 }
 
-// CheckRoom returns a *NoRoomError unless the folder's disk has space for more bytes and the reserve.
+// CheckRoom returns a *NoRoomError unless the folder's disk has space for more bytes and diskReserve.
 func CheckRoom(ctx context.Context, dir string, bytes, diskReserve int64) error {
 	free, err := Free(ctx, dir)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
 
-// Spool is a folder of blobs that are being downloaded. Each has two files: DIGEST.data is a sparse file with the bytes, and DIGEST.state says which pieces
-// are stored. Only one process at a time may use the folder.
+// Spool is a folder of blobs that are being downloaded. Each has two files: DIGEST.data is a sparse file with the bytes, and DIGEST.state
+// says which pieces are stored. Only one process at a time may use the folder.
 type Spool struct {
 	// Piece is the size of a piece in bytes. Only tests change it.
 	Piece int64
@@ -88,7 +88,8 @@ func (s *Spool) Digests() (all []string, err error) {
 	return all, nil
 }
 
-// Open returns the Partial of a blob of the given size. It has the pieces that were stored earlier. All callers share one Partial for each blob.
+// Open returns the Partial of a blob of the given size. It has the pieces that were stored earlier. All callers share
+// one Partial for each blob.
 func (s *Spool) Open(digest string, size int64) (*Partial, error) {
 	if !isDigest(digest) || size < 0 {
 		return nil, fmt.Errorf("open blob %.80q of %d bytes: %w", digest, size, fs.ErrInvalid)

@@ -268,8 +268,8 @@ func TestCheckRoomSaysTheNumbers(t *testing.T) {
 	}
 }
 
-// The power fails a few seconds after a download began. The data file has its size already, because that is in the file system's journal. The state file is
-// empty on the disk: nothing syncs it before 64 pieces are stored.
+// The power fails a few seconds after a download began. The data file has its size already, because that is in the file system's journal.
+// The state file is empty on the disk: nothing syncs it before 64 pieces are stored.
 func TestNoPieceCountsAfterAnEarlyPowerFailure(t *testing.T) {
 	dir := t.TempDir()
 	killed := open(t, dir)

@@ -113,8 +113,9 @@ func (r contextReader) Read(b []byte) (int, error) {
 	return r.Reader.Read(b)
 }
 
-// PlaceAs verifies the blob and puts it at the path file, replacing an existing file. It makes a hard link to the spool's file at the path temporary and renames
-// the link. Where the disk has no hard links, it makes a copy instead. Afterwards the caller must remove the blob from the spool.
+// PlaceAs verifies the blob and puts it at the path file, replacing an existing file. It makes a hard link to the
+// spool's file at the path temporary and renames the link. Where the disk has no hard links, it makes a copy instead.
+// Afterwards the caller must remove the blob from the spool.
 func (p *Partial) PlaceAs(ctx context.Context, temporary, file string) error {
 	err := p.Verify(ctx)
 	if err == nil {

@@ -23,21 +23,21 @@ const (
 	After = 5 * time.Minute
 
 	lookEvery = time.Minute // for files that are due
-	yield     = 4           // while the engine answers prompts, reading is so many times slower
-	rereads   = 3           // times that a file cannot be read before it counts as damaged: a network disk may be away
+	yield     = 4           // reading is this many times slower while the engine serves requests
+	rereads   = 3           // failed reads before a file counts as damaged: a network disk may be offline
 	rereadIn  = 10 * time.Minute
 )
 
 // Item is a file to check.
 type Item struct {
-	Name   string // tells the file from others
+	Name   string // identifies the file
 	Digest string // that the file should have
-	// Checked is when the file was last seen to be right.
+	// Checked is when the file was last verified as intact.
 	Checked time.Time
 	// Replaced: the file was damaged, and somebody has written another one since. It is checked first.
 	Replaced bool
 	Open     func() (blob.Source, error)
-	// Found gets the outcome: nil if the file is right, else why it is damaged.
+	// Found receives the result: nil if the file is intact, and otherwise why it is damaged.
 	Found func(ctx context.Context, damage error)
 }
 
@@ -52,10 +52,10 @@ type Checker struct {
 	Log    *slog.Logger
 	Config func() Config // may change at any time
 	Items  func() []Item
-	Busy   func() bool // whether the engine answers prompts
+	Busy   func() bool // whether the engine is serving requests
 
 	urgent sync.Map             // Item.Names; see Hurry
-	tried  map[string]time.Time // by Item.Name: whatever came of it
+	tried  map[string]time.Time // the last attempt, whatever its result, by Item.Name
 	unread map[string]int       // how often a file could not be read, in a row
 }
 
@@ -96,7 +96,7 @@ func (c *Checker) Next() (next Item, due bool) {
 	for _, i := range c.Items() {
 		at := c.tried[i.Name]
 		retries := c.unread[i.Name] > 0
-		if !retries && i.Checked.After(at) && !i.Checked.After(now) { // a time in the future tells nothing: a clock was wrong
+		if !retries && i.Checked.After(at) && !i.Checked.After(now) { // ignore a time in the future: a clock was wrong
 			at = i.Checked
 		}
 		if i.Replaced && now.Sub(c.tried[i.Name]) >= lookEvery {
@@ -140,13 +140,13 @@ func (c *Checker) Check(ctx context.Context, i Item) {
 	i.Found(ctx, err)
 }
 
-// readError is a disk's.
+// readError is an error from the disk, as opposed to a wrong digest.
 type readError struct{ error }
 
 func (e *readError) Unwrap() error { return e.error }
 
-// compare returns blob.ErrWrong if the file has another digest. It opens the file anew for each piece: who deletes a model in the middle of a check gets
-// the disk space at once.
+// compare returns blob.ErrWrong if the file has another digest. It reopens the file for each piece, so that deleting a model during a check
+// frees its disk space at once.
 func (c *Checker) compare(ctx context.Context, i Item) error {
 	hash, buf, rate := sha256.New(), make([]byte, blob.PieceSize), c.Config().Rate // it may become 0 meanwhile
 	for offset, end := int64(0), false; !end; {

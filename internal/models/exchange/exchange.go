@@ -1,5 +1,5 @@
-// Package exchange copies blobs between nodes. Each node serves the pieces that it has by HTTP over the mesh. A Transfer fetches the missing
-// pieces of a blob from several nodes at once, the rarest piece first. So nodes that fetch the same blob copy from each other.
+// Package exchange copies blobs between nodes. Each node serves the pieces that it has by HTTP over the mesh. A Transfer fetches the
+// missing pieces of a blob from several nodes at once, the rarest piece first. So nodes that fetch the same blob copy from each other.
 //
 // The caller chooses the blob and the source nodes. After the transfer, the caller must verify the blob's digest, and must find out which
 // node sent wrong bytes.
@@ -124,7 +124,8 @@ func (x *Exchange) Run(ctx context.Context) error {
 	return nil
 }
 
-// ServeHTTP answers GET /DIGEST with a range of the blob, and GET /DIGEST?have with the Map of the stored pieces. The Map is empty if all are stored.
+// ServeHTTP answers GET /DIGEST with a range of the blob, and GET /DIGEST?have with the Map of the stored pieces. The
+// Map is empty if all are stored.
 func (x *Exchange) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x.serving.Add(1)
 	defer x.serving.Done()
@@ -153,7 +154,7 @@ func (x *Exchange) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, body)
 }
 
-// Throttle waits until so many more bytes may be sent. Other files than blobs share the rate limit with it.
+// Throttle waits until this many more bytes may be sent. It lets files other than blobs share the rate limit.
 func (x *Exchange) Throttle(ctx context.Context, bytes int) (err error) {
 	for ; bytes > 0 && err == nil; bytes -= chunkSize {
 		err = x.out.wait(ctx, min(bytes, chunkSize))

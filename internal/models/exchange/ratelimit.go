@@ -12,7 +12,8 @@ const (
 	// chunkSize is the most bytes that are read before the rate limit is checked again.
 	chunkSize = 64 << 10
 
-	// assumedRate is the assumed speed of an unlimited rateLimiter that has not been measured, in bytes a second: a slow disk or a Gigabit line.
+	// assumedRate is the assumed speed of an unlimited rateLimiter that has not been measured, in bytes per second: a
+	// slow disk or a Gigabit line.
 	assumedRate = 100e6
 )
 

@@ -12,14 +12,14 @@ import (
 
 // Only the ratios matter, so the blob is small: hashing it takes little time.
 const (
-	spreadRate  = 5e6 // bytes a second for each node and direction
+	spreadRate  = 5e6 // bytes per second for each node and direction
 	spreadPiece = 64 << 10
 	spreadSize  = 200*spreadPiece + 1234
 )
 
 // TestEightNodesCopyABlobInLessThanTwiceTheTimeOfOne measures how nodes that fetch together copy from each other.
 // The bubble's clock stands still while a goroutine computes. So only the rate limits count, and not the speed of
-// this machine. Two controls show that the limits work: one node that fetches alone, and eight nodes that know only the first copy.
+// this machine. Two controls show that the limits work: one node that fetches alone, and eight nodes that know only the first source.
 func TestEightNodesCopyABlobInLessThanTwiceTheTimeOfOne(t *testing.T) {
 	one := spread(t, 1, true)
 	together := spread(t, 8, true)

@@ -81,7 +81,7 @@ type source struct {
 
 func (s *source) has(i int) bool { return s.whole || s.have.Has(i) }
 
-// rateMeter measures bytes a second. Older seconds count less.
+// rateMeter measures bytes per second. Older seconds count less.
 type rateMeter struct {
 	perSecond float64
 	total     int64 // at the last update
@@ -388,7 +388,7 @@ func (t *Transfer) silentError() error {
 // Progress describes a running or finished Transfer.
 type Progress struct {
 	Received int64   // bytes, including those of pieces that arrived twice
-	Rate     float64 // recent bytes a second
+	Rate     float64 // recent bytes per second
 	Sources  []SourceProgress
 }
 
@@ -397,7 +397,7 @@ type SourceProgress struct {
 	Node      cluster.NodeID
 	Connected bool
 	Bytes     int64
-	Rate      float64 // recent bytes a second
+	Rate      float64 // recent bytes per second
 	Failure   string  // why it is not connected
 }
 

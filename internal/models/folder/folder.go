@@ -101,8 +101,8 @@ func Open(dir string) (*Folder, error) {
 	return &Folder{dir: dir}, nil
 }
 
-// Linked returns when Ollama last gave the name to a model. Ollama 0.40 stores a name as a link to the manifest, and makes a new link each time.
-// Older versions have no links; then Linked returns the zero time.
+// Linked returns when Ollama last gave the name to a model. Ollama 0.40 stores a name as a link to the manifest, and makes a new link each
+// time. Older versions have no links; then Linked returns the zero time.
 func Linked(dir string, name manifest.Name) time.Time {
 	info, err := os.Lstat(linkPath(dir, name))
 	if err != nil || info.Mode()&fs.ModeSymlink == 0 {
@@ -120,8 +120,8 @@ func linkPath(dir string, name manifest.Name) string {
 	return filepath.Join(dir, "manifests-v2", host, name.Namespace, name.Model, name.Tag)
 }
 
-// Variants returns how many variants of a model the folder has under one name; 0 if the name has no variants. Ollama 0.40 lists only one of them, but
-// deletes all with the name.
+// Variants returns how many variants of a model the folder has under one name; 0 if the name has no variants. Ollama 0.40 lists only one of
+// them, but deletes all with the name.
 func (f *Folder) Variants(name manifest.Name) (n int) {
 	data, err := readManifest(linkPath(f.dir, name))
 	if err != nil {
@@ -147,8 +147,8 @@ func (f *Folder) Variants(name manifest.Name) (n int) {
 // Dir returns the folder's path.
 func (f *Folder) Dir() string { return f.dir }
 
-// Manifest returns the bytes of a model's manifest. Ollama 0.40 stores the manifest as a blob. Older versions store it only under the name, and do
-// not always include its final newline in the digest.
+// Manifest returns the bytes of a model's manifest. Ollama 0.40 stores the manifest as a blob. Older versions store it only under the name,
+// and do not always include its final newline in the digest.
 func (f *Folder) Manifest(name manifest.Name, model string) ([]byte, error) {
 	if !manifest.IsDigest(model) {
 		return nil, fmt.Errorf("read manifest of %s: %q is not a digest", name, model)

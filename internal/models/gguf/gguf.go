@@ -1,5 +1,5 @@
-// Package gguf reads from a model's GGUF files how much memory the model needs: for its weights, and for the key-value cache of each token of
-// context. OfModel returns it for the whole model, LayoutOf for each layer. OllamaOnly tells whether llama.cpp can read the files.
+// Package gguf reads from a model's GGUF files how much memory the model needs: for its weights, and for the key-value cache of each token
+// of context. OfModel returns it for the whole model, LayoutOf for each layer. OllamaOnly reports whether llama.cpp can read the files.
 package gguf
 
 import (
@@ -26,8 +26,8 @@ const (
 	elementSize = 2
 )
 
-// OfModel returns the memory that a model needs with all its files. Path returns the path of a blob. Footprint.Context is the context length of the model
-// itself, not of its draft model.
+// OfModel returns the memory that a model needs with all its files. Path returns the path of a blob. Footprint.Context is the context
+// length of the model itself, not of its draft model.
 func OfModel(m manifest.Manifest, path func(digest string) string) (cluster.Footprint, error) {
 	sum, err := footprintOf(m, onDisk(path))
 	if err != nil {
@@ -107,7 +107,7 @@ func (m *metadata) addCache(sum *cluster.Footprint) error {
 	return err
 }
 
-// fullAttentionEvery says which layers attend to the whole context, for the architectures whose files do not.
+// fullAttentionEvery says which layers attend to the whole context, for the architectures whose files do not specify it.
 var fullAttentionEvery = map[string]int64{"gemma2": 2, "gemma3": 6, "gemma3n": 5, "gemma4": 6, "gptoss": 2, "gpt-oss": 2, "cohere2": 4, "olmo3": 4}
 
 // slides reports whether a layer is known to attend only to a sliding window.
@@ -125,8 +125,8 @@ func (m *metadata) slides(layer int) bool {
 
 // cache returns the number of elements in the key-value cache for each token, by layer.
 //
-// Layers without a cache of their own do not count: recurrent layers, and layers that share another layer's cache. The result is too high for models
-// with sliding-window attention (Gemma, gpt-oss) and for models that store the values within the keys (DeepSeek).
+// Layers without a cache of their own do not count: recurrent layers, and layers that share another layer's cache. The result is too high
+// for models with sliding-window attention (Gemma, gpt-oss) and for models that store the values within the keys (DeepSeek).
 func (m *metadata) cache() (elements []int64, err error) {
 	layers := m.number("block_count")
 	if layers > maxLayers {

@@ -41,7 +41,7 @@ func (m *metadata) number(key string) int64 {
 	return 0
 }
 
-// tensor is an array of a model's weights. It has what its name says, but not the name, which would take most of the memory.
+// tensor is an array of a model's weights. Only the facts derived from its name are kept, because the names would take most of the memory.
 type tensor struct {
 	offset int64 // behind the header
 	size   int64 // bytes

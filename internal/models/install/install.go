@@ -4,12 +4,13 @@
 // An Ollama names a pulled model after the registry that it came from. So Install pulls the model under a temporary name, and then gives it
 // the real name, one model at a time:
 //
-//  1. Copy the old model from the real name to a temporary name. When that name is deleted, the engine also deletes the blobs that no other model uses.
+//  1. Copy the old model from the real name to a temporary name. When that name is deleted, the engine also deletes the
+//     blobs that no other model uses.
 //  2. Copy the new model to the real name.
 //  3. Delete both temporary names.
 //
-// The real name always has the old or the new model. But an Ollama that is killed during a copy may lose the name: then the model must be installed again.
-// A temporary name remains only after a crash of the node or the engine, and Clean deletes it.
+// The real name always has the old or the new model. But an Ollama that is killed during a copy may lose the name: then the model must be
+// installed again. A temporary name remains only after a crash of the node or the engine, and Clean deletes it.
 //
 // Start reading at Installer.Install, then Export.
 package install
@@ -35,7 +36,8 @@ type Deps struct {
 	Log *slog.Logger
 	// Engine sends a request to the engine. The request's URL has only a path.
 	Engine http.RoundTripper
-	// Reach calls transfer with the HOST:PORT at which the engine reaches the registry. If that fails, it may call it again with another one.
+	// Reach calls transfer with the HOST:PORT at which the engine reaches the registry. If that fails, it may call it
+	// again with another one.
 	Reach func(ctx context.Context, transfer func(host string) error) error
 	// Secret is the registry's. It is a part of each temporary name, and of no error or progress record.
 	Secret string
@@ -136,7 +138,8 @@ func (i *Installer) Upload(ctx context.Context, b manifest.Blob, content io.Read
 	return resp.Body.Close()
 }
 
-// cancellingReader cancels a request whose body cannot be read. Otherwise the engine would wait for the rest, and the node for its response.
+// cancellingReader cancels a request whose body cannot be read. Otherwise the engine would wait for the rest, and the
+// node for its response.
 type cancellingReader struct {
 	from   io.Reader
 	cancel context.CancelCauseFunc
@@ -169,8 +172,8 @@ func (i *Installer) pull(ctx context.Context, temporary manifest.Name, progress 
 
 const pullTries = 3
 
-// joinedCancelledDownload reports whether a pull has failed because another one was cancelled. An Ollama shares the download of a blob among
-// pulls, even while this download is ending.
+// joinedCancelledDownload reports whether a pull has failed because another one was cancelled. An Ollama shares the download of a blob
+// among pulls, even while this download is ending.
 func joinedCancelledDownload(err error) bool {
 	var told *EngineError
 	return errors.As(err, &told) && told.Text == context.Canceled.Error()
@@ -194,8 +197,8 @@ func (i *Installer) giveName(ctx context.Context, name, temporary manifest.Name)
 		return err
 	}
 	defer i.unlock()
-	// Pull again. When the engine deletes another model's name, it deletes the blobs that no name uses. This may include blobs that the first
-	// pull found and did not download. While we hold the lock, nothing is deleted.
+	// Pull again. When the engine deletes another model's name, it deletes the blobs that no name uses. This may include blobs that the
+	// first pull found and did not download. While we hold the lock, nothing is deleted.
 	if err := i.pull(ctx, temporary, func([]byte) error { return nil }); err != nil {
 		return err
 	}
@@ -241,8 +244,8 @@ func (i *Installer) deleteTemporaryName(ctx context.Context, temporary manifest.
 	return i.deleteName(ctx, temporary)
 }
 
-// moveName gives the name to the model that is now called from. The old model, if there is one, first gets a temporary name. If the new model
-// were copied over it at once, the engine would keep the old model's blobs.
+// moveName gives the name to the model that is now called from. The old model, if there is one, first gets a temporary name. If the new
+// model were copied over it at once, the engine would keep the old model's blobs.
 func (i *Installer) moveName(ctx context.Context, name manifest.Name, old string, from manifest.Name) error {
 	if old == "" {
 		return i.copy(ctx, from, name)
@@ -273,8 +276,8 @@ func (i *Installer) use(temporary manifest.Name) (done func()) {
 	return func() { add(-1) }
 }
 
-// Clean deletes temporary names that are not in use. With all, this includes the names of earlier runs, whose registry had another secret. Call it
-// once with all before the first Install or Export.
+// Clean deletes temporary names that are not in use. With all, this includes the names of earlier runs, whose registry had another secret.
+// Call it once with all before the first Install or Export.
 func (i *Installer) Clean(ctx context.Context, all bool) error {
 	unused, err := i.unusedNames(ctx, all)
 	if err != nil || len(unused) == 0 {
@@ -368,8 +371,8 @@ func (i *Installer) push(ctx context.Context, name manifest.Name, model string, 
 // errNoSuccess is returned if the progress of a pull or push ends without a success record.
 var errNoSuccess = fmt.Errorf("engine ended its response early: %w", io.ErrUnexpectedEOF)
 
-// Remove deletes a name from the engine if the name still belongs to the model and was not given anew. In of, an empty Digest means any model, and
-// a zero Modified any time. It is no error if the name is missing or belongs to another model now.
+// Remove deletes a name from the engine if the name still belongs to the model and was not given anew. In of, an empty Digest means any
+// model, and a zero Modified any time. It is no error if the name is missing or belongs to another model now.
 func (i *Installer) Remove(ctx context.Context, name manifest.Name, of Held) error {
 	if err := i.lock(ctx); err != nil {
 		return err

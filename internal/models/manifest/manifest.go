@@ -13,8 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// MaxSize is the most bytes that a manifest may have. A model with a blob for each tensor has the largest manifests: some thousand lines of 200
-// bytes.
+// MaxSize is the most bytes that a manifest may have. A model with a blob for each tensor has the largest manifests:
+// some thousand lines of 200 bytes.
 const MaxSize = 4 << 20
 
 // ErrNoLayers is returned for a model without files, such as a cloud model, which another machine runs.
@@ -152,8 +152,8 @@ func CutDigest(text string) (string, bool) {
 }
 
 // Matching returns the manifest whose digest is the model's: data itself, or data with a final newline added or removed. An Ollama writes
-// the manifest of a model that it created with a newline, and pushes the manifest without it. For some lengths, the digest that it reports does not
-// include the newline.
+// the manifest of a model that it created with a newline, and pushes the manifest without it. For some lengths, the digest that it reports
+// does not include the newline.
 func Matching(data []byte, model string) ([]byte, bool) {
 	for _, form := range [][]byte{data, append(bytes.Clone(data), '\n'), bytes.TrimSuffix(data, []byte("\n"))} {
 		if DigestOf(form) == model {

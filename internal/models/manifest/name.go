@@ -122,7 +122,8 @@ const (
 	secretSize = 16
 )
 
-// Incoming returns the temporary name under which an engine pulls a model from the registry at host. The model is the digest of its manifest.
+// Incoming returns the temporary name under which an engine pulls a model from the registry at host. The model is the
+// digest of its manifest.
 func Incoming(host, model string) Name {
 	return Name{Host: host, Namespace: PassingNamespace, Model: model, Tag: passingTag}
 }
@@ -139,8 +140,8 @@ func NewSecret() string {
 	return hex.EncodeToString(secret[:])
 }
 
-// SecretNamespace returns the namespace of temporary names with a secret, which may be empty. An Ollama sends no password to a registry, but each
-// of its requests has the namespace.
+// SecretNamespace returns the namespace of temporary names with a secret, which may be empty. An Ollama sends no password to a registry,
+// but each of its requests has the namespace.
 func SecretNamespace(secret string) string {
 	if secret == "" {
 		return PassingNamespace
@@ -154,7 +155,8 @@ func (n Name) WithSecret(secret string) Name {
 	return n
 }
 
-// IsPassing reports whether Incoming or Outgoing made the name, with any secret and port: an earlier run had others. Earlier releases had no secret.
+// IsPassing reports whether Incoming or Outgoing made the name, with any secret and port: an earlier run had others.
+// Earlier releases had no secret.
 func (n Name) IsPassing() bool {
 	secret, marked := strings.CutPrefix(n.Namespace, PassingNamespace+"-")
 	withSecret := marked && len(secret) == 2*secretSize && strings.Trim(secret, "0123456789abcdef") == ""

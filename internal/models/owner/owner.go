@@ -1,8 +1,8 @@
-// Package owner knows whose the models on this machine are. The cluster may remove or replace only the copies that it put here itself, without a user
-// at this machine asking for them. Every other copy is a user's.
+// Package owner records whether a replica on this node belongs to the cluster or to a user. The cluster may remove or replace only the
+// replicas that it put here itself, without a user of this node asking for them. Every other replica is a user's.
 //
-// Each copy of the cluster's has an entry in a file. As soon as a user pulls, creates or copies a model of the same name, the digest or the time
-// differs from the entry, and the copy is that user's. If the file is lost, every copy stays.
+// Each managed replica has an entry in a file. As soon as a user pulls, creates or copies a model of the same name, the digest or the time
+// differs from the entry, and the replica is that user's. If the file is lost, every replica is kept.
 //
 // Package models asks it before it removes or replaces anything (remove.go, Models.mayReplace). Start reading at Owners.CopyOf.
 package owner
@@ -27,7 +27,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// ErrNotOurs is returned for a copy that the cluster must not touch.
+// ErrNotOurs is returned for a replica that the cluster must not touch.
 var ErrNotOurs = errors.New("this node has a model with that name which was added by a user, so it is kept")
 
 const (
@@ -35,27 +35,29 @@ const (
 	madeFile   = "made.json"
 )
 
-// Copy is the entry of a copy that the cluster put here.
+// Copy is the entry for a replica that the cluster put here.
 type Copy struct {
-	Cluster string `json:"cluster,omitempty"` // the id of the cluster; another one has no right to the copy
+	Cluster string `json:"cluster,omitempty"` // the id of the cluster; another one has no right to the replica
 	Model   string `json:"model"`             // the name that the cluster calls the model by
 	Digest  string `json:"digest"`            // the model's
-	// Version is that of the State at which the copy was wanted. An older State (from a backup, say) decides nothing about the copy.
+	// Version is the State's version at which the replica was desired. An older State, such as a restored backup,
+	// cannot remove or replace the replica.
 	Version uint64 `json:"version,omitempty"`
-	// Made: a client of another node made the model here, and this is perhaps its only copy. It goes only when a user deletes the model,
-	// or creates it again after the cluster had Agreed on this version.
+	// Made: a client of another node created the model here, and this may be its only replica. It is removed only when a user deletes the
+	// model, or creates it again after the cluster had Agreed on this version.
 	Made   bool `json:"made,omitempty"`
 	Agreed bool `json:"agreed,omitempty"`
-	// Modified is when the engine's name or the file last changed. The zero time matches no copy of an Ollama; a file may not be there yet.
+	// Modified is when the engine's name or the file last changed. The zero time matches no replica in an Ollama; a
+	// file may not be there yet.
 	Modified time.Time `json:"modified"`
 
 	// The rest is only for a file in the folder of a llama-server.
 	Blob string `json:"blob,omitempty"`
 	Size int64  `json:"size,omitempty"`
 	File string `json:"file,omitempty"` // in the folder
-	// Passing is set while the file is on its way in or out: nobody is told of it.
+	// Passing is set while the file is being added or removed. It is not published during that time.
 	Passing bool `json:"passing,omitempty"`
-	// Checked is when the file was last right; Damaged: it was not.
+	// Checked is when the file was last verified, and Damaged is set if that check failed.
 	Checked time.Time `json:"checked"`
 	Damaged bool      `json:"damaged,omitempty"`
 }
@@ -72,7 +74,7 @@ type Deps struct {
 	Held func(key string) (cluster.Model, bool)
 }
 
-// Owners knows whose the models are. It is safe for concurrent use. Its keys are canonical names.
+// Owners records who owns each replica. It is safe for concurrent use. Its keys are canonical names.
 type Owners struct {
 	deps Deps
 
@@ -82,15 +84,15 @@ type Owners struct {
 	made   map[string]string
 }
 
-// claim says that a user asks this machine for a model. The copy that comes is that user's. It may take the place of the model that had the name
-// when the user asked, and of no other one.
+// claim records that a user has asked for a model on this node. The replica that arrives is that user's. It may replace only the model that
+// had the name when the user asked.
 type claim struct {
 	digest   string
 	replaces cluster.Model
 	users    int // who ask for it
 }
 
-// Open reads the entries. Keep says which of them still hold.
+// Open loads the entries, and drops those for which keep returns false.
 func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 	o := &Owners{deps: deps, copies: map[string]Copy{}, claims: map[string]claim{}}
 	if atomicfile.ReadJSON(o.file(madeFile), &o.made) != nil || o.made == nil {
@@ -150,7 +152,7 @@ func (o *Owners) Set(key string, c *Copy) error {
 	return o.save()
 }
 
-// Release makes a copy that another node's client made an ordinary one of the cluster's, unless it has another digest by now.
+// Release turns a replica that another node's client created into an ordinary managed one, unless its digest has changed.
 func (o *Owners) Release(key, digest string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -167,13 +169,13 @@ func (o *Owners) Release(key, digest string) error {
 func (o *Owners) save() error {
 	all := slices.SortedFunc(maps.Values(o.copies), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
 	if err := atomicfile.WriteJSON(o.file(copiesFile), all); err != nil {
-		// An old entry could give the cluster a copy that is a user's by now. A file can be deleted on a full disk too.
+		// A stale entry could give the cluster a replica that is now a user's, so delete the file. That works on a full disk too.
 		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(copiesFile)))
 	}
 	return nil
 }
 
-// Get returns the entry of a model. The copy may be a user's by now: see CopyOf.
+// Get returns the entry of a model. The replica may be a user's by now: see CopyOf.
 func (o *Owners) Get(key string) (Copy, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -188,7 +190,7 @@ func (o *Owners) All() map[string]Copy {
 	return maps.Clone(o.copies)
 }
 
-// CopyOf returns the entry of a model that the engine has, if the copy is the cluster's and nobody has touched it since.
+// CopyOf returns the entry of a model that the engine has, if the cluster manages the replica and nobody has touched it since.
 func (o *Owners) CopyOf(m cluster.Model) (Copy, bool) {
 	c, there := o.Get(cluster.CanonicalModel(m.Name))
 	ours := there && c.File == "" && c.Digest == m.Digest && !c.Modified.IsZero() && c.Cluster == o.deps.ClusterID() && c.Modified.Equal(o.modified(m))
@@ -208,7 +210,8 @@ func (o *Owners) modified(m cluster.Model) time.Time {
 	return at
 }
 
-// Placed notes that the cluster has put a model into the engine. If this node dies before, there is no entry, and the copy stays.
+// Placed records that the cluster has put a model into the engine. If this node dies before the call, there is no
+// entry, and the replica is kept as a user's.
 func (o *Owners) Placed(m cluster.Model, version uint64, made bool) error {
 	c := Copy{Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Made: made, Modified: o.modified(m)}
 	return o.Set(cluster.CanonicalModel(m.Name), &c)
@@ -231,7 +234,7 @@ func (o *Owners) Claim(name, digest string) error {
 	return nil
 }
 
-// Unclaim notes that a user does not wait for a model any more. It may still come, and takes the place of nothing.
+// Unclaim records that a user no longer waits for a model. The model may still arrive, but the claim no longer lets it replace another.
 func (o *Owners) Unclaim(name, digest string) {
 	key := cluster.CanonicalModel(name)
 	o.mu.Lock()
@@ -247,14 +250,15 @@ func (o *Owners) Unclaim(name, digest string) {
 	}
 }
 
-// Claimed tells whether a user asks this machine for a model of this digest.
+// Claimed reports whether a user asks this machine for a model of this digest.
 func (o *Owners) Claimed(key, digest string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return digest != "" && o.claims[key].digest == digest
 }
 
-// EndClaim forgets who asks for a model, and tells whether somebody did: it is here, or deleted. A digest of "" is any.
+// EndClaim drops the claim on a model that has arrived or was deleted, and reports whether there was one. If digest is
+// "", any digest matches.
 func (o *Owners) EndClaim(key, digest string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -266,8 +270,8 @@ func (o *Owners) EndClaim(key, digest string) bool {
 	return true
 }
 
-// MayReplace returns an error if another model must not take the place of one that the engine has. Version is that of the State at which the other one
-// was wanted.
+// MayReplace returns an error unless the model with the digest by may replace the one that the engine holds. version is the State's version
+// at which the new model was desired.
 func (o *Owners) MayReplace(held cluster.Model, by string, version uint64) error {
 	o.mu.Lock()
 	c := o.claims[cluster.CanonicalModel(held.Name)]

@@ -65,8 +65,8 @@ const (
 	outerBridge          // a bridge with another port, which may lead to the LAN
 )
 
-// Survey looks at the machine's network, and sends nothing but a query for the engine's host name. Configured is the address that the operator
-// chose for the registry; it may be invalid.
+// Survey inspects the machine's network. It sends nothing except a DNS query for the engine's host name. configured is the address that the
+// operator chose for the registry; it may be invalid.
 func Survey(ctx context.Context, on netx.Network, engineHost string, configured netip.AddrPort) (Surroundings, error) {
 	engine, err := on.LookupNetIP(ctx, "ip", engineHost)
 	if err != nil {
@@ -174,7 +174,8 @@ func (n network) around(engine []netip.Addr, configured netip.AddrPort) (s Surro
 	return s
 }
 
-// linkTo returns the link whose network has one of the addresses. If there is none, it returns false and the first link that leaves the machine.
+// linkTo returns the link whose network has one of the addresses. If there is none, it returns false and the first link
+// that leaves the machine.
 func (n network) linkTo(addrs []netip.Addr) (l link, direct bool) {
 	if i := slices.IndexFunc(n.links, func(l link) bool { return slices.ContainsFunc(addrs, l.addr.Contains) }); i >= 0 {
 		return n.links[i], true

@@ -77,8 +77,8 @@ func retry[T any](ctx context.Context, patience time.Duration, get func(context.
 //   - GET without a range redirects to the same path at another name of this address. There it returns the whole blob. A host name has no
 //     other spelling that is sure to resolve. Then the blob comes at once, with its own URL as Location, which Ollama accepts too.
 //
-// Ollama needs the redirect. It first sends a GET without a range to learn where to download the blob, and ignores the body. If the host stays the
-// same, it expects another redirect. For models of many small blobs, it then downloads each blob without a range.
+// Ollama needs the redirect. It first sends a GET without a range to learn where to download the blob, and ignores the body. If the host
+// stays the same, it expects another redirect. For models of many small blobs, it then downloads each blob without a range.
 func (r *Registry) serveBlob(w http.ResponseWriter, req *http.Request) {
 	repo, ok := repositoryOf(req)
 	blob, isDigest := manifest.CutDigest(req.PathValue("digest"))

@@ -40,8 +40,8 @@ type upload struct {
 	verified bool
 }
 
-// Receive accepts the push of a model under the name of manifest.Outgoing until the Receipt is closed. The engine sends only the manifest and
-// the wanted blobs.
+// Receive accepts the push of a model under the name of manifest.Outgoing until the Receipt is closed. The engine sends
+// only the manifest and the wanted blobs.
 func (r *Registry) Receive(model string, wanted ...manifest.Wanted) (*Receipt, error) {
 	p := &Receipt{registry: r, repository: manifest.Outgoing("", model).Model, model: model, uploads: map[string]*upload{}}
 	for _, w := range wanted {
@@ -111,8 +111,8 @@ func (r *Registry) serveBlobCheck(w http.ResponseWriter, req *http.Request, repo
 	}
 }
 
-// beginUpload tells the engine where to send a blob. Ollama does not always name the blob. Then it is the blob that Ollama checked last, because it sends
-// one blob after the other.
+// beginUpload tells the engine where to send a blob. Ollama does not always name the blob. Then it is the blob that Ollama checked last,
+// because it sends one blob after the other.
 func (r *Registry) beginUpload(w http.ResponseWriter, req *http.Request) {
 	p := r.receiptOf(w, req)
 	if p == nil {

@@ -1,20 +1,21 @@
 // Package registry is a model registry for this node's Ollama (the /v2/ protocol), which pulls models from it and pushes models to it.
 //
-// A pull uses the repository omx/MODEL, where MODEL is the digest of the manifest. The bytes come from a Source. A read may block, because other
-// nodes may still be sending. Ollama's downloader has two limits, which the registry avoids:
+// A pull uses the repository omx/MODEL, where MODEL is the digest of the manifest. The bytes come from a Source. A read may block, because
+// other nodes may still be sending. Ollama's downloader has two limits, which the registry avoids:
 //
-//   - It restarts a part that is silent for 30 s, and drops the bytes that it had. So the registry holds the last bytes back, and sends them one by one
-//     while no others arrive.
-//   - It gives up a blob after six failures of a part, even if bytes arrived in between. So the registry retries failed reads itself, and Ollama
-//     sees only final failures.
+//   - It restarts a part that is silent for 30 s, and drops the bytes that it had. So the registry holds the last bytes back, and sends
+//     them one by one while no others arrive.
+//   - It gives up a blob after six failures of a part, even if bytes arrived in between. So the registry retries failed reads itself, and
+//     Ollama sees only final failures.
 //
 // Ollama then reports only "max retries exceeded". Follow returns the real cause.
 //
 // A push uses the repository omx/out-MODEL, and is accepted only after a call of Receive. Ollama does not send a blob that the registry
 // claims to have, so the registry claims to have all blobs that are not wanted.
 //
-// The registry listens on loopback. For an engine in a container it opens one more Entrance, which only the container's side reaches. Each request needs
-// a secret, which follows "omx" in its path. The registry stores nothing. It verifies manifests and pushed blobs; Ollama verifies pulled blobs.
+// The registry listens on loopback. For an engine in a container it opens one more Entrance, which only the container's side reaches. Each
+// request needs a secret, which follows "omx" in its path. The registry stores nothing. It verifies manifests and pushed blobs; Ollama
+// verifies pulled blobs.
 //
 // Start reading at New, then serveBlob, send and Receipt.
 package registry

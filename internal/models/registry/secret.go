@@ -25,14 +25,14 @@ func (r *Registry) admit(req *http.Request) bool {
 	return false
 }
 
-// Probe tells whether an engine has reached the registry.
+// Probe reports whether an engine has reached the registry.
 type Probe struct {
 	Arrived bool
 	Agent   string // the request's User-Agent
 }
 
-// Probe calls pull, which must make the engine pull the name. No model has that name, so the pull changes nothing. The name does not have the
-// registry's secret, because host may lead to a stranger.
+// Probe calls pull, which must make the engine pull the name. No model has that name, so the pull changes nothing. The name does not have
+// the registry's secret, because host may lead to a stranger.
 func (r *Registry) Probe(host string, pull func(manifest.Name)) Probe {
 	name := manifest.Incoming(host, manifest.DigestOf(nil)).WithSecret(manifest.NewSecret())
 	probe := &Probe{}

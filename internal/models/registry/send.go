@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// While a source is silent, the client gets one of the last reserveSize bytes every reserveEvery. Ollama restarts a part after 30 s of silence, or after
-// 10 s if the model has many small blobs. The reserve lasts for 2.8 hours.
+// While a source is silent, the client gets one of the last heldBackSize bytes every keepAliveEvery. Ollama restarts a part after 30 s of
+// silence, or after 10 s if the model has many small blobs. The bytes that are held back last for 2.8 hours.
 const (
 	reserveEvery = 5 * time.Second
 	reserveSize  = 2 << 10
@@ -33,8 +33,8 @@ type chunk struct {
 	err  error
 }
 
-// send streams a range of a blob to the client while the bytes arrive. An error closes the connection: Ollama would write an error text into
-// the blob. Status is 0 if it was written already.
+// send streams a range of a blob to the client while the bytes arrive. An error closes the connection: Ollama would write an error text
+// into the blob. Status is 0 if it was written already.
 func (r *Registry) send(w http.ResponseWriter, req *http.Request, status int, part blobRange) {
 	ctx, cancel := context.WithCancel(req.Context())
 	chunks := make(chan chunk)
@@ -75,7 +75,7 @@ func (r *Registry) send(w http.ResponseWriter, req *http.Request, status int, pa
 	}
 }
 
-// reservingWriter writes the body of a response, but holds the last bytes back.
+// holdBackWriter writes the body of a response, but holds the last bytes back.
 type reservingWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
@@ -84,7 +84,7 @@ type reservingWriter struct {
 	reserve []byte // received and not yet written
 }
 
-// add writes the received bytes except for the reserve. The last bytes need no reserve.
+// add writes the received bytes, except for those that it holds back. With last, nothing is held back.
 func (o *reservingWriter) add(data []byte, last bool) error {
 	keep := reserveSize
 	if last {
@@ -101,7 +101,7 @@ func (o *reservingWriter) add(data []byte, last bool) error {
 	return o.release(len(o.reserve) - keep)
 }
 
-// release writes the first n bytes of the reserve.
+// release writes the first n of the bytes that are held back.
 func (o *reservingWriter) release(n int) error {
 	if n <= 0 {
 		return nil
@@ -126,8 +126,9 @@ func (o *reservingWriter) write(data []byte) error {
 	return o.control.Flush() // the next byte may take long
 }
 
-// read reads a range and sends it in chunks. After a failed read it continues where it stopped. It gives up if the source returns ErrNotHeld, or fails for
-// longer than Config.Patience without a byte. The bytes of a chunk are valid until the receiver has taken the next chunk.
+// read reads a range and sends it in chunks. After a failed read it continues where it stopped. It gives up if the
+// source returns ErrNotHeld, or fails for longer than Config.Patience without a byte. The bytes of a chunk are valid
+// until the receiver has taken the next chunk.
 func (r *Registry) read(ctx context.Context, rest blobRange, to chan<- chunk) {
 	lastByte, pause := time.Now(), minPause
 	var buffers [2][]byte

@@ -1,5 +1,5 @@
-// Package registrytest is a fake of a public model registry. It serves a folder in the format of Ollama's models folder, counts the bytes that it
-// sends, and can simulate faults.
+// Package registrytest is a fake of a public model registry. It serves a folder in the format of Ollama's models folder, counts the bytes
+// that it sends, and can simulate faults.
 //
 // The Registry is an http.Handler. With package memnet it needs no sockets, so it runs in a synctest bubble.
 //

@@ -13,10 +13,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// foundDamaged stands in the place of a blob's last check if the blob was damaged, so that the next start knows.
+// foundDamaged is saved as the time of a damaged blob's last check, so that the damage is still known after a restart.
 var foundDamaged = time.Unix(0, 0)
 
-// Checks returns the blobs of the engine's models that are to be checked from time to time, but for those that skip names.
+// Checks returns the blobs of the engine's models to verify from time to time, except those for which skip returns true.
 func (s *Stock) Checks(skip func(digest string) bool) (items []check.Item) {
 	s.mu.Lock()
 	dir, checked, damaged := s.folder, maps.Clone(s.checked), maps.Clone(s.damaged)
@@ -63,7 +63,7 @@ func (s *Stock) SetDamaged(digest string, why error) {
 	s.deps.Changed()
 }
 
-// setWhole notes that a blob is right, and puts it back into service.
+// setWhole records that a blob is intact, and puts it back into service.
 func (s *Stock) setWhole(digest string) {
 	s.SetChecked(digest, time.Now())
 	s.mu.Lock()
@@ -85,7 +85,7 @@ func (s *Stock) recall() {
 	}
 }
 
-// Checked is when a blob was last seen to be right; zero: never.
+// Checked returns when a blob was last verified as intact; zero: never.
 func (s *Stock) Checked(digest string) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +95,7 @@ func (s *Stock) Checked(digest string) time.Time {
 // savesPerRound is about how often the times are saved while all blobs are checked once. MLX models have thousands of blobs.
 const savesPerRound = 50
 
-// SetChecked notes when a blob was last right, and forgets the blobs that are gone.
+// SetChecked records when a blob was last verified, and forgets the blobs that are gone.
 func (s *Stock) SetChecked(digest string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,7 +149,7 @@ func (s *Stock) Stat(digest string) (fs.FileInfo, error) {
 	return file.Stat()
 }
 
-// isReplaced tells whether a blob has another file than before, or whether somebody has written to it.
+// isReplaced reports whether a blob has another file than before, or whether somebody has written to it.
 func (s *Stock) isReplaced(digest string, before fs.FileInfo) bool {
 	now, err := s.Stat(digest)
 	return err == nil && (before == nil || !os.SameFile(before, now) || before.Size() != now.Size() || !before.ModTime().Equal(now.ModTime()))

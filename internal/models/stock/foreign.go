@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// isForeign reports whether a folder only has the path that the engine names. An engine in a container names a path in the container, and this
-// machine may have a folder of another Ollama there.
+// isForeign reports whether a folder has the path that the engine reports, but is not the engine's. An engine in a container reports a path
+// inside the container, and this machine may have another Ollama's folder at that path.
 func (s *Stock) isForeign(ctx context.Context, dir *folder.Folder, listed []cluster.Model) bool {
 	if s.deps.Apart == nil || !s.looksForeign(dir, listed) {
 		return false

@@ -1,7 +1,8 @@
-// Package stock knows what the Ollama beside this node holds: the manifests of its models, their blobs, how much memory the models take, and which blobs
-// are damaged.
+// Package stock tracks what this node's Ollama holds: the manifests of its models, their blobs, how much memory the
+// models need, and which blobs are damaged.
 //
-// It reads the engine's folder and changes nothing there. If the folder cannot be read, the stock is locked: the engine itself pushes what others need.
+// It reads the engine's folder and changes nothing there. If the folder cannot be read, the stock is called locked, and the engine itself
+// has to push what other nodes need.
 //
 // Start reading at Stock.Look.
 package stock
@@ -41,11 +42,12 @@ type Deps struct {
 	Models func() ([]cluster.Model, bool)
 	// Refresh makes Models current.
 	Refresh func(context.Context)
-	// Apart tells whether the engine is known to run in a container or on another machine. Nil: the folder that the engine names is its own.
+	// Apart reports whether the engine is known to run in a container or on another machine. Nil: the folder that the
+	// engine names is its own.
 	Apart func() bool
-	// Export has the engine push a model, of which only the wanted blobs cross, and returns its manifest.
+	// Export has the engine push a model, and returns its manifest. Only the wanted blobs are transferred.
 	Export func(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error)
-	// Checks tells whether blobs are checked for damage.
+	// Checks reports whether blobs are checked for damage.
 	Checks func() bool
 	// Changed is called when a blob was found to be damaged, or is not damaged any more.
 	Changed func()
@@ -73,8 +75,8 @@ type Stock struct {
 	used       map[string]bool               // the blobs of models
 	shared     map[string]int64              // see sharedBytes; never changed
 	footprints map[string]*cluster.Footprint // nil: the model's file does not say
-	damaged    map[string]fs.FileInfo        // blobs whose content is wrong, with the files that were found so
-	checked    map[string]time.Time          // when blobs were last right
+	damaged    map[string]fs.FileInfo        // corrupted blobs, each with its file's state when the damage was found
+	checked    map[string]time.Time          // when each blob was last verified
 	untilSave  int                           // changes of checked; the first one after a start is saved
 }
 
@@ -169,14 +171,14 @@ func (s *Stock) find(ctx context.Context, models []cluster.Model) (dir *folder.F
 		if last == nil || errors.Is(err, folder.ErrUnreadable) {
 			return nil, wasLocked && len(models) > 0
 		}
-		if dir, err = folder.Open(last.Dir()); err != nil { // where it was when the engine last told
+		if dir, err = folder.Open(last.Dir()); err != nil { // where the engine last reported it
 			return nil, false
 		}
 	}
 	return dir, false
 }
 
-const maxAsked = 16 // models by which the folder is looked for
+const maxAsked = 16 // the most models that the engine is asked about to find its folder
 
 // findAnew opens the folder that is configured, or that the engine names. Not every model consists of files in it.
 func (s *Stock) findAnew(ctx context.Context, models []cluster.Model) (*folder.Folder, error) {
@@ -257,7 +259,7 @@ func parse(data []byte) (Model, error) {
 	return Model{m, data}, err
 }
 
-// Push has the engine push a model, of which only the wanted blobs cross, and returns its manifest.
+// Push has the engine push a model, and returns its manifest. Only the wanted blobs are transferred.
 func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error) {
 	select {
 	case s.pushing <- struct{}{}:
@@ -317,10 +319,10 @@ func (s *Stock) Model(digest string) (Model, bool) {
 	return m, err == nil
 }
 
-// Sync returns when the manifests that were learnt outlive a loss of power.
+// Sync writes the manifests that Learn saved to the disk, so that they survive a power failure.
 func (s *Stock) Sync() error { return atomicfile.SyncFolder(filepath.Join(s.deps.Dir, manifestsDir)) }
 
-// Forget deletes the manifests that were learnt some time ago, but for those that keep names.
+// Forget deletes the manifests that Learn saved before the given time, except those for which keep returns true.
 func (s *Stock) Forget(before time.Time, keep func(model string) bool) {
 	files, err := os.ReadDir(filepath.Join(s.deps.Dir, manifestsDir))
 	if err != nil {
@@ -418,7 +420,7 @@ func (s *Stock) Folder() *folder.Folder {
 	return s.folder
 }
 
-// Locked tells whether the engine's folder cannot be read, or cannot be found because the engine does not name it.
+// Locked reports whether the engine's folder cannot be read, or cannot be found because the engine does not name it.
 func (s *Stock) Locked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -92,7 +92,7 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 			var granted bool
 			granted, err = x.askForLease(ctx, s.Blob.Digest, leaseRequest{Without: slices.Collect(maps.Keys(without))})
 			if errors.Is(err, cluster.ErrNoQuorum) && !failing.IsZero() && time.Since(failing) >= electedWithin {
-				granted = true // nobody leads who could say that another node is at it
+				granted = true // there is no leader to say whether another node is downloading it
 			}
 			if granted {
 				err = x.fromRegistry(ctx, s, last)
@@ -102,13 +102,13 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 					return err
 				case errors.Is(err, errLeaseLost):
 					err = nil
-				case len(have.all)+len(have.locked) > 0: // a member has told meanwhile that it has all of it
-				case x.awaitHolder(ctx, s.Blob.Digest, without, deserted.Add(returnsWithin)): // it has only restarted, say
+				case len(have.all)+len(have.locked) > 0: // a member has meanwhile reported the whole blob
+				case x.awaitHolder(ctx, s.Blob.Digest, without, deserted.Add(returnsWithin)): // for example, the source has only restarted
 				case !errors.Is(err, upstream.ErrNoModel) || time.Since(s.since) >= UntilTold:
 					return err
 				}
 			}
-			if err == nil { // another node is at it
+			if err == nil { // another node is downloading it
 				failing = time.Time{}
 			}
 		}
@@ -132,7 +132,7 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 
 func short(digest string) string { return digest[:min(12, len(digest))] }
 
-// comes tells those who wait that the blob can be read while it comes.
+// comes signals to the waiting callers that the blob can be read while it arrives.
 func (x *Supplier) comes(s *Supply) { x.signal(s.coming) }
 
 // signal closes a channel of a Supply, unless it is closed already.
@@ -263,7 +263,7 @@ func (x *Supplier) fromMembers(ctx context.Context, s *Supply) (came int64, err 
 	return t.Progress().Received, err
 }
 
-// fromRegistry downloads the missing pieces. Why members did not give them may be said.
+// fromRegistry downloads the missing pieces. members, if not nil, is why the members did not send them, and becomes part of any error.
 func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (err error) {
 	leased, cancel := context.WithCancelCause(ctx)
 	var renewing sync.WaitGroup
@@ -274,7 +274,7 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 		x.mu.Lock()
 		s.registry = false
 		x.mu.Unlock()
-		if err != nil { // else the lease lapses: nobody is to download the blob before all have heard who has it
+		if err != nil { // after a success the lease is left to expire, so that nobody downloads the blob before all have heard who has it
 			x.giveLeaseBack(ctx, s.Blob.Digest)
 		}
 	}()
@@ -309,13 +309,13 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 	return fmt.Errorf("no node has blob %s: %w", short(s.Blob.Digest), err)
 }
 
-// wrongBlob is a blob of which a registry has other bytes.
+// wrongBlob is a blob that a registry has served with the wrong content.
 type wrongBlob struct {
 	digest string
 	from   manifest.Name
 }
 
-// wrongFor is how long a registry is not asked again for a blob that it has wrong.
+// wrongFor is how long a registry is not asked again for a blob that it served corrupted.
 const wrongFor = time.Hour
 
 // cameWrong returns an error if the registry has recently sent all of the blob with wrong content.
@@ -331,7 +331,7 @@ func (x *Supplier) cameWrong(s *Supply) error {
 		short(s.Blob.Digest), at.Format(time.TimeOnly), at.Add(wrongFor).Format(time.TimeOnly), blob.ErrWrong)
 }
 
-// PushPath is the route, with a blob's digest behind it, by which a node has another one's engine push a blob into that node's spool.
+// PushPath, followed by a blob's digest, is the route that asks a node to have its engine push the blob into its spool.
 const PushPath = "/internal/models/push/"
 
 const (

@@ -24,7 +24,7 @@ import (
 const (
 	piece = 1000
 	large = 320 * piece
-	slow  = piece // bytes a second
+	slow  = piece // bytes per second
 )
 
 // downloader is a Supplier with a spool and a registry.

@@ -21,7 +21,7 @@ const (
 	renewEvery   = time.Second
 	leaseTimeout = 10 * time.Second // of a node that does not renew its lease
 	maxLeases    = 10_000
-	// hearFor is how long a new leader waits for the nodes that hold leases of the last one.
+	// hearFor is how long a new leader waits to hear from the nodes that hold leases from the previous leader.
 	hearFor = 3 * renewEvery
 )
 
@@ -41,7 +41,7 @@ type lease struct {
 type leaseRequest struct {
 	// Renew: the node is downloading already, and says so to a leader that may be new.
 	Renew bool `json:"renew,omitempty"`
-	// Without are nodes that have the blob and do not give it: they send wrong bytes, say.
+	// Without lists the nodes that have the blob but cannot deliver it, for example because they send wrong bytes.
 	Without []cluster.NodeID `json:"without,omitempty"`
 }
 
@@ -64,7 +64,7 @@ func (x *Supplier) RegisterPeers(mux *http.ServeMux) {
 	})
 }
 
-// Lead is called when this node begins to lead.
+// Lead is called when this node becomes the leader.
 func (x *Supplier) Lead() {
 	fetching := slices.ContainsFunc(x.deps.View().Nodes, func(n *cluster.Node) bool { return n.Condition != cluster.Dead && len(n.Fetches) > 0 })
 	x.leases.mu.Lock()
@@ -75,7 +75,8 @@ func (x *Supplier) Lead() {
 	}
 }
 
-// grant gives the lease to one node at a time, as long as it renews it, and to none while another node has the blob.
+// grant gives a blob's lease to one node at a time, for as long as that node renews it. It grants no new lease while
+// another node has the blob.
 func (x *Supplier) grant(digest string, to cluster.NodeID, req leaseRequest) (bool, error) {
 	view := x.deps.View()
 	if view.Leader != x.deps.Self {
@@ -140,7 +141,8 @@ func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequ
 // errLeaseLost ends a download: the leader did not hear of this node for so long that it gave the lease to another one.
 var errLeaseLost = errors.New("another node is downloading it from the registry")
 
-// renewLease tells whoever leads that this node is downloading a blob, until ctx ends. If another node has the lease, renewLease calls lost.
+// renewLease tells the current leader that this node is downloading a blob, until ctx ends. If another node has the
+// lease, renewLease calls lost.
 func (x *Supplier) renewLease(ctx context.Context, digest string, lost func(error)) {
 	ticker := time.NewTicker(renewEvery)
 	defer ticker.Stop()

@@ -1,7 +1,8 @@
 // Package supply brings blobs, the files of models, into this node's spool.
 //
-// A blob comes from the members that have it, from several at once. If no member has it, one node of the cluster downloads it from the registry that
-// the model's name stands for: the leader gives that node a lease (lease.go). All who need a blob on this node share one Supply.
+// A blob comes from the members that have it, from several at once. If no member has it, one node of the cluster
+// downloads it from the registry that the model's name stands for: the leader gives that node a lease (lease.go). All
+// who need a blob on this node share one Supply.
 //
 // Start reading at Supplier.Get, then Supplier.bring.
 package supply
@@ -30,7 +31,7 @@ type Deps struct {
 	Self  cluster.NodeID
 	View  func() *cluster.View
 	Peers peercall.Caller
-	// Refresh reads anew what another node tells.
+	// Refresh rereads another node's report.
 	Refresh  func(context.Context, cluster.NodeID)
 	Spool    *blob.Spool
 	Exchange *exchange.Exchange
@@ -52,7 +53,7 @@ type Supplier struct {
 
 	mu       sync.Mutex
 	supplies map[string]*Supply      // by digest
-	wrong    map[wrongBlob]time.Time // blobs that a registry has wrong, and when they came
+	wrong    map[wrongBlob]time.Time // blobs that a registry served corrupted, and when
 }
 
 // New returns a Supplier.
@@ -69,11 +70,11 @@ type Supply struct {
 	coming      chan struct{}
 	downloading chan struct{}
 	done        chan struct{}
-	before      *Supply // of the same blob: it was given up, and has not ended yet
+	before      *Supply // an earlier Supply of the same blob that was cancelled and has not ended yet
 
 	// Only the goroutine of the Supply uses these.
 	suspects []cluster.NodeID // one of them sent wrong bytes: each is asked alone
-	fromZero bool             // the transfer began with nothing, so that it brought all that is there
+	fromZero bool             // the transfer began with no pieces, so all stored pieces are from it
 
 	// Under the lock of the Supplier.
 	users    int
@@ -85,7 +86,8 @@ type Supply struct {
 	err      error
 }
 
-// Get joins the Supply of a blob, or begins it. The caller calls done when it does not need the blob any more. Origin is a model that has the blob.
+// Get joins the Supply of a blob, or begins it. The caller calls done when it does not need the blob any more. Origin
+// is a model that has the blob.
 func (x *Supplier) Get(b manifest.Blob, origin manifest.Name) (s *Supply, done func()) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -151,14 +153,14 @@ func (x *Supplier) forget(s *Supply) bool {
 	return true
 }
 
-// Has tells whether a blob is on its way, or somebody needs it.
+// Has reports whether a blob is on its way, or somebody needs it.
 func (x *Supplier) Has(digest string) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.supplies[digest] != nil
 }
 
-// Coming is closed when members have begun to send the blob, or all of it is there. It can be read while it comes then.
+// Coming is closed when members have begun to send the blob, or all of it is there. From then on it can be read while it arrives.
 func (s *Supply) Coming() <-chan struct{} { return s.coming }
 
 // Downloading is closed when this node has begun to download the blob from the registry. Then its pieces arrive roughly in order.
@@ -216,8 +218,8 @@ func (x *Supplier) Progress(s *Supply) Progress {
 	return p
 }
 
-// CameAgain tells whether one of the supplies had brought wrong bytes, and has brought the right ones by now. An engine that pulled meanwhile got the
-// wrong ones. The error is that of a Supply that failed.
+// CameAgain reports whether one of the supplies first delivered wrong bytes and has since delivered the right ones. An engine that pulled
+// in between got the wrong ones. The error is that of a Supply that failed.
 func (x *Supplier) CameAgain(ctx context.Context, of []*Supply) (again bool, err error) {
 	for _, s := range of {
 		x.mu.Lock()

@@ -37,8 +37,8 @@ func (b *Blob) Open(ctx context.Context, offset, length int64) (io.ReadCloser, e
 	return b.open(&blobReader{ctx: ctx, blob: b, offset: offset, left: length})
 }
 
-// OpenWhole is like Open for the whole blob, and works with a registry that ignores ranges. After a failed read, such a registry sends the blob
-// from its start again, and the reader drops what it has returned already.
+// OpenWhole is like Open for the whole blob, and works with a registry that ignores ranges. After a failed read, such a registry sends the
+// blob from its start again, and the reader drops what it has returned already.
 func (b *Blob) OpenWhole(ctx context.Context) (io.ReadCloser, error) {
 	return b.open(&blobReader{ctx: ctx, blob: b, left: b.size, skips: true})
 }

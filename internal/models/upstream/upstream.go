@@ -1,8 +1,8 @@
 // Package upstream downloads manifests and ranges of blobs from public registries, such as Ollama's own.
 //
 // It stores nothing, and the caller must verify the blobs. If a read fails or stalls, it continues where it stopped, a few
-// times. So an error of this package is final, and says which registry did what. All downloads share a limit on the connections to a registry,
-// and obey its Retry-After together (throttle.go).
+// times. So an error of this package is final, and says which registry did what. All downloads share a limit on the connections to a
+// registry, and obey its Retry-After together (throttle.go).
 //
 // It uses TLS unless the model's name or the configuration says http. It never sends a password, and sends a registry's token to no other
 // host.
