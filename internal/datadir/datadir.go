@@ -109,7 +109,7 @@ func Foreign(folder string) string {
 	entries, _ := os.ReadDir(folder)                 // none: there is no folder yet
 	known := append(Files(), "models", "lost+found") // the engine's, and a disk's
 	for _, e := range entries {
-		if !slices.Contains(known, e.Name()) || e.Name() == slotfolder.Name && slotfolder.Taken(slotfolder.Own(folder)) {
+		if !slices.Contains(known, e.Name()) || (e.Name() == slotfolder.Name && slotfolder.Taken(slotfolder.Own(folder))) {
 			return e.Name()
 		}
 	}

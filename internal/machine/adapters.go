@@ -22,19 +22,19 @@ func windowsGPUs(adapters []Adapter) (gpus []gpu) {
 		if makers[vendor] == "" { // such as the adapter of a remote desktop
 			continue
 		}
-		c := gpu{id: a.ID}
-		c.Maker, c.Name, c.Use = makers[vendor], a.Name, cluster.Expected
-		c.BuiltIn = builtIn(c.Maker, a.Name)
+		g := gpu{id: a.ID}
+		g.Maker, g.Name, g.Use = makers[vendor], a.Name, cluster.Expected
+		g.BuiltIn = builtIn(g.Maker, a.Name)
 		if a.Memory <= maxVRAM {
-			c.Memory = cluster.Memory{Total: int64(a.Memory), Free: untold}
+			g.Memory = cluster.Memory{Total: int64(a.Memory), Free: unreported}
 		}
-		if c.BuiltIn && c.Memory.Total <= 4<<30 {
-			c.Memory, c.Unified = cluster.Memory{}, true
+		if g.BuiltIn && g.Memory.Total <= 4<<30 {
+			g.Memory, g.Unified = cluster.Memory{}, true
 		}
-		if c.BuiltIn && !strixHaloName.MatchString(a.Name) {
-			c.Use = cluster.Unused
+		if g.BuiltIn && !strixHaloName.MatchString(a.Name) {
+			g.Use = cluster.Unused
 		}
-		gpus = append(gpus, c)
+		gpus = append(gpus, g)
 	}
 	return gpus
 }

@@ -46,13 +46,13 @@ func (s System) appleGPUs(ctx context.Context, main cluster.Memory) []gpu {
 	if set := numberUpTo(after(text, "iogpu.wired_limit_mb:"), maxVRAM>>20); set > 0 {
 		limit = set << 20
 	}
-	c := gpu{id: "apple"}
-	c.Maker, c.Name, c.Use, c.Unified, c.BuiltIn = cluster.Apple, name, cluster.Expected, true, true
-	c.Memory = cluster.Memory{Total: limit, Free: untold}
+	g := gpu{id: "apple"}
+	g.Maker, g.Name, g.Use, g.Unified, g.BuiltIn = cluster.Apple, name, cluster.Expected, true, true
+	g.Memory = cluster.Memory{Total: limit, Free: unreported}
 	if match := appleBusy.FindStringSubmatch(s.ask(ctx, "ioreg", "-r", "-d", "1", "-w", "0", "-c", "IOAccelerator")); match != nil {
-		c.Busy = figure(numberUpTo(match[1], 100), 100)
+		g.Busy = figure(numberUpTo(match[1], 100), 100)
 	}
-	return []gpu{c}
+	return []gpu{g}
 }
 
 // metalLimit returns how much of the RAM a version of macOS lets the GPU use by default: Metal's recommendedMaxWorkingSetSize, which

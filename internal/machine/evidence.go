@@ -36,13 +36,13 @@ func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
 	before := ev.onGPUs
 	ev.onGPUs, ev.inAll, ev.overstated = 0, 0, ""
 	expected := slices.ContainsFunc(gpus, isExpected)
-	taken := slices.ContainsFunc(gpus, func(c gpu) bool { // as by a game
-		return c.Use == cluster.Expected && c.Memory.Free != untold && c.Memory.Free < c.Memory.Total/2
+	taken := slices.ContainsFunc(gpus, func(g gpu) bool { // as by a game
+		return g.Use == cluster.Expected && g.Memory.Free != unreported && g.Memory.Free < g.Memory.Total/2
 	})
 	var size int64 // of the expected GPUs; 0: unknown
-	for _, c := range gpus {
-		if isExpected(c) {
-			size += c.Memory.Total
+	for _, g := range gpus {
+		if isExpected(g) {
+			size += g.Memory.Total
 		}
 	}
 	for _, l := range e.Loaded {
@@ -51,21 +51,21 @@ func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
 				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
 			continue
 		}
-		unlikely := !expected || size > 0 && ev.onGPUs+l.VRAM > size
+		unlikely := !expected || (size > 0 && ev.onGPUs+l.VRAM > size)
 		if unlikely && isFileSize(l, e.Models) {
 			continue
 		}
 		ev.onGPUs += l.VRAM
 		ev.inAll += max(l.Size, l.VRAM)
-		ev.spilled = ev.spilled || l.VRAM > 0 && l.VRAM < l.Size
+		ev.spilled = ev.spilled || (l.VRAM > 0 && l.VRAM < l.Size)
 		if l.VRAM == 0 && e.Can().TellsSizes && !taken { // other engines report no sizes
-			ev.noGPU = ev.noGPU || l.Size == 0 || ev.offGPU != "" && ev.offGPU != l.Name
+			ev.noGPU = ev.noGPU || l.Size == 0 || (ev.offGPU != "" && ev.offGPU != l.Name)
 			ev.offGPU = l.Name
 		}
 	}
 	ev.peak, ev.peakMain = max(ev.peak, ev.onGPUs), max(ev.peakMain, ev.inAll-ev.onGPUs)
 
-	failing := expected && !slices.ContainsFunc(gpus, func(c gpu) bool { return isExpected(c) && c.Cause != cluster.CauseDriverFails })
+	failing := expected && !slices.ContainsFunc(gpus, func(g gpu) bool { return isExpected(g) && g.Cause != cluster.CauseDriverFails })
 	onlyOffGPU := len(e.Loaded) > 0 && ev.onGPUs == 0
 	loadedSince := ev.failing && ev.onGPUs > before
 	ev.failing, ev.despite = failing, failing && !onlyOffGPU && (ev.despite || loadedSince)
@@ -80,19 +80,19 @@ func isFileSize(l cluster.Loaded, models []cluster.Model) bool {
 	})
 }
 
-func isExpected(c gpu) bool { return c.Use == cluster.Expected }
+func isExpected(g gpu) bool { return g.Use == cluster.Expected }
 
 // mostOnGPUs returns the most memory that the engine can have on accelerators. Drivers can add RAM to a GPU's.
 func mostOnGPUs(gpus []gpu, main cluster.Memory) int64 {
 	most, known := main.Total, false
-	for _, c := range gpus {
-		if !c.Unified && c.Memory.Total == 0 {
+	for _, g := range gpus {
+		if !g.Unified && g.Memory.Total == 0 {
 			return maxVRAM
 		}
-		if !c.Unified {
-			most += c.Memory.Total
+		if !g.Unified {
+			most += g.Memory.Total
 		}
-		known = known || c.Use != cluster.Unused
+		known = known || g.Use != cluster.Unused
 	}
 	if !known || main.Total == 0 { // the system may hide a GPU
 		return maxVRAM
@@ -111,7 +111,7 @@ func (ev *evidence) judge(gpus []gpu, main cluster.Memory) []gpu {
 		return gpus
 	}
 	if !slices.ContainsFunc(gpus, isExpected) {
-		i := slices.IndexFunc(gpus, func(c gpu) bool { return !c.BuiltIn || ev.peak <= main.Total+c.Memory.Total })
+		i := slices.IndexFunc(gpus, func(g gpu) bool { return !g.BuiltIn || ev.peak <= main.Total+g.Memory.Total })
 		if i < 0 {
 			i, gpus = len(gpus), append(gpus, gpu{}) // the system hides it
 		}
@@ -120,19 +120,19 @@ func (ev *evidence) judge(gpus []gpu, main cluster.Memory) []gpu {
 	var total int64
 	var last *gpu
 	for i := range gpus {
-		if c := &gpus[i]; isExpected(*c) {
-			c.Use, total, last = cluster.Used, total+c.Memory.Total, c
-			if c.Cause == cluster.CauseNoDriver {
-				c.Cause, c.Why = "", ""
+		if g := &gpus[i]; isExpected(*g) {
+			g.Use, total, last = cluster.Used, total+g.Memory.Total, g
+			if g.Cause == cluster.CauseNoDriver {
+				g.Cause, g.Why = "", ""
 			}
 			if ev.despite {
-				c.Cause = cluster.CauseUnreadable
+				g.Cause = cluster.CauseUnreadable
 			}
 		}
 	}
 	if ev.peak > total && (last.Memory.Total > 0 || ev.spilled) {
-		last.Unified = last.Unified || last.BuiltIn && ev.peak <= main.Total
-		last.Memory = cluster.Memory{Total: last.Memory.Total + ev.peak - total, Free: untold}
+		last.Unified = last.Unified || (last.BuiltIn && ev.peak <= main.Total)
+		last.Memory = cluster.Memory{Total: last.Memory.Total + ev.peak - total, Free: unreported}
 	}
 	return gpus
 }

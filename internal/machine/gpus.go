@@ -32,35 +32,35 @@ var gone = cluster.Reason{Cause: cluster.CauseGPUGone, Text: "the GPU is no long
 // place of a missing one from the same maker.
 func withMissing(now, earlier []gpu, why cluster.Reason) []gpu {
 	lacking := map[string]int{}
-	for _, c := range earlier {
-		lacking[c.Maker]++
+	for _, g := range earlier {
+		lacking[g.Maker]++
 	}
-	for _, c := range now {
-		lacking[c.Maker]--
+	for _, g := range now {
+		lacking[g.Maker]--
 	}
-	for _, c := range earlier {
-		present := slices.ContainsFunc(now, func(other gpu) bool { return other.id == c.id })
-		if !present && lacking[c.Maker] > 0 {
-			lacking[c.Maker]--
-			c.fail(why)
-			now = append(now, c)
+	for _, g := range earlier {
+		present := slices.ContainsFunc(now, func(other gpu) bool { return other.id == g.id })
+		if !present && lacking[g.Maker] > 0 {
+			lacking[g.Maker]--
+			g.fail(why)
+			now = append(now, g)
 		}
 	}
 	return now
 }
 
 // fail marks a GPU as faulty, and clears the figures that only a healthy GPU reports.
-func (c *gpu) fail(why cluster.Reason) {
-	c.Cause, c.Why = why.Cause, why.Text
-	c.Busy, c.Heat, c.Asleep = nil, nil, false
+func (g *gpu) fail(why cluster.Reason) {
+	g.Cause, g.Why = why.Cause, why.Text
+	g.Busy, g.Heat, g.Asleep = nil, nil, false
 }
 
-func isNVIDIA(c gpu) bool { return c.Maker == cluster.NVIDIA }
-func isGone(c gpu) bool   { return c.Cause == cluster.CauseGPUGone }
+func isNVIDIA(g gpu) bool { return g.Maker == cluster.NVIDIA }
+func isGone(g gpu) bool   { return g.Cause == cluster.CauseGPUGone }
 
 func count(gpus []gpu, is func(gpu) bool) (n int) {
-	for _, c := range gpus {
-		if is(c) {
+	for _, g := range gpus {
+		if is(g) {
 			n++
 		}
 	}

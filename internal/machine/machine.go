@@ -111,7 +111,7 @@ func (m *Meter) due(engineActive bool) bool {
 		return a.Cause != "" && a.Cause != cluster.CauseNoDriver
 	})
 	mayBeAsleep := m.portable && m.deps.System.OS == "windows" // Windows does not tell
-	return engineActive || troubled || !mayBeAsleep && time.Since(m.nvidia.lastAsked()) >= idleEvery
+	return engineActive || troubled || (!mayBeAsleep && time.Since(m.nvidia.lastAsked()) >= idleEvery)
 }
 
 // mayAsk reports whether nvidia-smi can be asked without waking a GPU, which costs a laptop much power.
@@ -122,7 +122,7 @@ func (m *Meter) mayAsk(ctx context.Context) bool {
 		return s.OS == "windows"
 	}
 	gpus := s.linuxGPUs(s.Memory(ctx))
-	asleep := count(gpus, func(c gpu) bool { return isNVIDIA(c) && c.Asleep })
+	asleep := count(gpus, func(g gpu) bool { return isNVIDIA(g) && g.Asleep })
 	return asleep == 0 || asleep < count(gpus, isNVIDIA)
 }
 
@@ -155,9 +155,9 @@ func (m *Meter) OnBattery(ctx context.Context) bool {
 func (m *Meter) Busiest(ctx context.Context) (percent int, known bool) {
 	m.askAndWait(ctx)
 	s := m.deps.System
-	for _, c := range m.nvidia.describe(s.gpus(ctx, s.Memory(ctx))) {
-		if c.Busy != nil {
-			percent, known = max(percent, *c.Busy), true
+	for _, g := range m.nvidia.describe(s.gpus(ctx, s.Memory(ctx))) {
+		if g.Busy != nil {
+			percent, known = max(percent, *g.Busy), true
 		}
 	}
 	return percent, known
@@ -214,9 +214,9 @@ func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
 	engine, main, ev := m.deps.Engine(), now.Memory, &m.evidence
 	m.listed = withMissing(m.deps.System.gpus(ctx, main), m.listed, gone)
 	gpus := m.nvidia.describe(m.listed)
-	for _, c := range gpus {
-		if c.Maker == cluster.NVIDIA || c.Maker == cluster.AMD {
-			now.GPUs = append(now.GPUs, c.Maker)
+	for _, g := range gpus {
+		if g.Maker == cluster.NVIDIA || g.Maker == cluster.AMD {
+			now.GPUs = append(now.GPUs, g.Maker)
 		}
 	}
 	if engine.Elsewhere {
@@ -239,7 +239,7 @@ func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
 	if ev.overstated != "" {
 		now.Room.Cause, now.Room.Why = cluster.CauseOverstated, ev.overstated
 	}
-	for _, c := range gpus {
-		now.Accelerators = append(now.Accelerators, roundAccelerator(c.Accelerator))
+	for _, g := range gpus {
+		now.Accelerators = append(now.Accelerators, roundAccelerator(g.Accelerator))
 	}
 }

@@ -104,49 +104,49 @@ func (n *nvidia) describe(all []gpu) []gpu {
 	if stuck {
 		trouble = hangs
 	}
-	listed := slices.DeleteFunc(slices.Clone(all), func(c gpu) bool { return !isNVIDIA(c) })
+	listed := slices.DeleteFunc(slices.Clone(all), func(g gpu) bool { return !isNVIDIA(g) })
 	if len(gpus) == 0 {
-		gpus = neverTold(listed, trouble)
+		gpus = gpusWithoutSMI(listed, trouble)
 	} else {
-		sinceTold(gpus, listed, stuck)
+		updateSinceSMI(gpus, listed, stuck)
 	}
 	return append(gpus, slices.DeleteFunc(slices.Clone(all), isNVIDIA)...)
 }
 
-// neverTold returns the NVIDIA GPUs from the system's list, marked with any trouble. It is used while nvidia-smi has never listed one.
-func neverTold(listed []gpu, trouble cluster.Reason) []gpu {
+// gpusWithoutSMI returns the NVIDIA GPUs from the system's list, marked with any trouble. It is used while nvidia-smi has never listed one.
+func gpusWithoutSMI(listed []gpu, trouble cluster.Reason) []gpu {
 	if len(listed) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a GPU's driver can hang
 		listed = []gpu{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
 	}
 	for i := range listed {
-		c := &listed[i]
+		g := &listed[i]
 		switch {
-		case c.Cause != "", trouble.Cause == "", trouble.Cause == cluster.CauseOther, c.BuiltIn:
+		case g.Cause != "", trouble.Cause == "", trouble.Cause == cluster.CauseOther, g.BuiltIn:
 		case trouble.Cause == cluster.CauseDriverFails:
-			c.Use = cluster.Unused
-			c.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: trouble.Text})
+			g.Use = cluster.Unused
+			g.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: trouble.Text})
 		default:
-			c.fail(trouble)
+			g.fail(trouble)
 		}
 	}
 	return listed
 }
 
-// sinceTold updates the GPUs that nvidia-smi listed with what has happened since its last run.
-func sinceTold(gpus, listed []gpu, stuck bool) {
+// updateSinceSMI updates the GPUs that nvidia-smi listed with what has happened since its last run.
+func updateSinceSMI(gpus, listed []gpu, stuck bool) {
 	lost := count(listed, isGone)
-	allAsleep := len(listed) > 0 && count(listed, func(c gpu) bool { return c.Asleep }) == len(listed)
+	allAsleep := len(listed) > 0 && count(listed, func(g gpu) bool { return g.Asleep }) == len(listed)
 	for i := range gpus {
-		c := &gpus[i]
+		g := &gpus[i]
 		switch {
 		case i >= len(gpus)-lost: // those that the program misses come last
-			c.fail(gone)
+			g.fail(gone)
 		case stuck:
-			c.fail(hangs)
-		case c.Cause == cluster.CauseOther:
-			c.Cause = cluster.CauseUnreadable
-		case allAsleep && c.Cause == "": // so no program uses it
-			c.Asleep, c.Memory.Free, c.Busy, c.Heat = true, c.Memory.Total, new(0), nil
+			g.fail(hangs)
+		case g.Cause == cluster.CauseOther:
+			g.Cause = cluster.CauseUnreadable
+		case allAsleep && g.Cause == "": // so no program uses it
+			g.Asleep, g.Memory.Free, g.Busy, g.Heat = true, g.Memory.Total, new(0), nil
 		}
 	}
 }
@@ -182,29 +182,29 @@ func parseSMI(text string) (gpus []gpu) {
 			continue
 		}
 		figures := fields[len(fields)-4:] // a name may have commas
-		c := gpu{id: fields[0]}
-		c.Maker, c.Use = cluster.NVIDIA, cluster.Expected
-		c.Name = strings.TrimSpace(strings.Join(fields[1:len(fields)-4], ","))
-		c.BuiltIn = builtIn(c.Maker, c.Name)
-		c.Unified = c.BuiltIn
-		if !strings.HasPrefix(c.id, "GPU-") && !c.BuiltIn { // a Jetson's id has another form
+		g := gpu{id: fields[0]}
+		g.Maker, g.Use = cluster.NVIDIA, cluster.Expected
+		g.Name = strings.TrimSpace(strings.Join(fields[1:len(fields)-4], ","))
+		g.BuiltIn = builtIn(g.Maker, g.Name)
+		g.Unified = g.BuiltIn
+		if !strings.HasPrefix(g.id, "GPU-") && !g.BuiltIn { // a Jetson's id has another form
 			continue
 		}
-		c.Busy, c.Heat = figure(numberUpTo(figures[2], 100), 100), figure(numberUpTo(figures[3], maxHeat), maxHeat)
-		total, free := numberUpTo(figures[0], maxVRAM>>20), int64(untold)
+		g.Busy, g.Heat = figure(numberUpTo(figures[2], 100), 100), figure(numberUpTo(figures[3], maxHeat), maxHeat)
+		total, free := numberUpTo(figures[0], maxVRAM>>20), int64(unreported)
 		if n := numberUpTo(figures[1], total); n >= 0 {
 			free = n << 20
 		}
 		if total > 0 {
-			c.Memory = cluster.Memory{Total: total << 20, Free: free}
+			g.Memory = cluster.Memory{Total: total << 20, Free: free}
 		}
 		switch {
 		case strings.Contains(line, "[GPU requires reset]"), strings.Contains(line, "[GPU is lost]"):
-			c.fail(cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the GPU driver reports that the GPU needs a reset"})
+			g.fail(cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the GPU driver reports that the GPU needs a reset"})
 		case total < 0 && !strings.ContainsAny(figures[0], "[/"): // neither a size nor [N/A]
-			c.Cause, c.Why = cluster.CauseUnreadable, "nvidia-smi reports an impossible VRAM size"
+			g.Cause, g.Why = cluster.CauseUnreadable, "nvidia-smi reports an impossible VRAM size"
 		}
-		gpus = append(gpus, c)
+		gpus = append(gpus, g)
 	}
 	return gpus
 }

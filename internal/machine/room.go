@@ -2,26 +2,26 @@ package machine
 
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
-// untold marks a GPU's free memory that the system does not report. fillMemory replaces it with an estimate.
-const untold = -1
+// unreported marks a GPU's free memory that the system does not report. fillMemory replaces it with an estimate.
+const unreported = -1
 
 // fillMemory estimates the figures that the system does not report. onGPUs is the number of bytes that the engine has in VRAM.
 func fillMemory(gpus []gpu, main cluster.Memory, onGPUs int64) {
 	for i := range gpus {
-		c := &gpus[i]
-		if c.Unified && (c.Memory.Total == 0 || c.Memory.Total > main.Total) {
-			c.Memory = main
+		g := &gpus[i]
+		if g.Unified && (g.Memory.Total == 0 || g.Memory.Total > main.Total) {
+			g.Memory = main
 		}
-		if c.Memory.Free == untold {
+		if g.Memory.Free == unreported {
 			taken := int64(0)
-			if c.Use != cluster.Unused {
-				taken = min(onGPUs, c.Memory.Total)
+			if g.Use != cluster.Unused {
+				taken = min(onGPUs, g.Memory.Total)
 			}
-			c.Memory.Free, onGPUs = c.Memory.Total-taken, onGPUs-taken
-			c.FreeGuessed = !c.Unified // the free RAM bounds the figure of a unified one
+			g.Memory.Free, onGPUs = g.Memory.Total-taken, onGPUs-taken
+			g.FreeGuessed = !g.Unified // the free RAM bounds the figure of a unified one
 		}
-		if c.Unified {
-			c.Memory.Free = min(c.Memory.Free, main.Free)
+		if g.Unified {
+			g.Memory.Free = min(g.Memory.Free, main.Free)
 		}
 	}
 }
@@ -29,21 +29,21 @@ func fillMemory(gpus []gpu, main cluster.Memory, onGPUs int64) {
 // room adds up the memory for models. main is the RAM that the engine may use.
 func room(gpus []gpu, main cluster.Memory, ev *evidence) cluster.Room {
 	r := cluster.Room{All: main}
-	for _, c := range gpus {
+	for _, g := range gpus {
 		// One model that ran on the CPU is too little evidence to refuse a model that needs the GPU.
-		perhaps := ev.offGPU != "" && !ev.noGPU && ev.peak == 0 && !c.BuiltIn && c.Cause == ""
-		stillRuns := c.Use == cluster.Used && c.Cause == cluster.CauseDriverUpdated && ev.onGPUs > 0
-		fast := c.Works() || stillRuns
+		perhaps := ev.offGPU != "" && !ev.noGPU && ev.peak == 0 && !g.BuiltIn && g.Cause == ""
+		stillRuns := g.Use == cluster.Used && g.Cause == cluster.CauseDriverUpdated && ev.onGPUs > 0
+		fast := g.Works() || stillRuns
 		switch {
 		case !fast && !perhaps:
 			continue
-		case c.Memory.Total == 0 && fast:
+		case g.Memory.Total == 0 && fast:
 			return cluster.Room{}
-		case !c.Unified:
-			r.All = add(r.All, c.Memory)
+		case !g.Unified:
+			r.All = add(r.All, g.Memory)
 		}
 		if fast {
-			r.Fast = add(r.Fast, c.Memory)
+			r.Fast = add(r.Fast, g.Memory)
 		}
 	}
 	if main.Total == 0 {

@@ -28,33 +28,33 @@ func (s System) linuxGPUs(main cluster.Memory) (gpus []gpu) {
 		if !strings.HasPrefix(s.text(dir, "class"), "0x03") { // no display controller
 			continue
 		}
-		c := gpu{id: path.Base(dir)}
-		c.Use, c.Asleep = cluster.Expected, s.asleep(dir)
+		g := gpu{id: path.Base(dir)}
+		g.Use, g.Asleep = cluster.Expected, s.asleep(dir)
 		event := s.text(dir, "uevent")
 		driver := after(event, "DRIVER=")
 		switch s.text(dir, "vendor") {
 		case "0x10de":
-			c.Maker = cluster.NVIDIA
+			g.Maker = cluster.NVIDIA
 			if event != "" && driver != "nvidia" {
-				c.Use = cluster.Unused
-				c.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: "the NVIDIA driver is not loaded for this GPU"})
+				g.Use = cluster.Unused
+				g.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: "the NVIDIA driver is not loaded for this GPU"})
 			}
 		case "0x1002":
 			if amdDriven--; amdDriven >= 0 {
 				continue
 			}
-			c.Maker, c.Use = cluster.AMD, cluster.Unused // its driver is too old for an engine
+			g.Maker, g.Use = cluster.AMD, cluster.Unused // its driver is too old for an engine
 		case "0x8086":
-			c.Maker, c.Name = cluster.Intel, "Intel Arc" // the driver reports VRAM only to programs that open the GPU
-			if c.id == intelBuiltIn {
-				c.Name, c.BuiltIn, c.Unified, c.Use = "", true, true, cluster.Unused
+			g.Maker, g.Name = cluster.Intel, "Intel Arc" // the driver reports VRAM only to programs that open the GPU
+			if g.id == intelBuiltIn {
+				g.Name, g.BuiltIn, g.Unified, g.Use = "", true, true, cluster.Unused
 			}
-			s.readHeat(&c, dir)
+			s.readHeat(&g, dir)
 		default:
 			continue
 		}
 		if driver != "vfio-pci" { // else it belongs to a virtual machine
-			gpus = append(gpus, c)
+			gpus = append(gpus, g)
 		}
 	}
 	return gpus
@@ -63,28 +63,28 @@ func (s System) linuxGPUs(main cluster.Memory) (gpus []gpu) {
 // amdGPU reads the files of the driver amdgpu. Built-in graphics have VRAM, which the firmware takes from the RAM before
 // Linux counts it, and GTT, which is a part of the RAM. Models go to the larger one.
 func (s System) amdGPU(dir string, main cluster.Memory) gpu {
-	c := gpu{id: cmp.Or(after(s.text(dir, "uevent"), "PCI_SLOT_NAME="), dir)}
-	c.Maker, c.Use, c.Asleep = cluster.AMD, cluster.Expected, s.asleep(dir)
+	g := gpu{id: cmp.Or(after(s.text(dir, "uevent"), "PCI_SLOT_NAME="), dir)}
+	g.Maker, g.Use, g.Asleep = cluster.AMD, cluster.Expected, s.asleep(dir)
 	vram, gtt := s.amdMemory(dir, "vram"), s.amdMemory(dir, "gtt")
 	halo := s.text(dir, "device") == strixHaloDevice
 	northbridge := len(s.glob(dir, "hwmon/*/in1_label")) > 0 // only integrated graphics report this voltage
 	small := vram.Total <= 4<<30 && s.text(dir, "mem_info_vram_vendor") == ""
-	c.Memory, c.BuiltIn = vram, halo || northbridge || small
-	if c.BuiltIn && gtt.Total > vram.Total {
-		c.Memory, c.Unified = gtt, true
+	g.Memory, g.BuiltIn = vram, halo || northbridge || small
+	if g.BuiltIn && gtt.Total > vram.Total {
+		g.Memory, g.Unified = gtt, true
 	}
-	raised := c.Unified && gtt.Total > main.Total/4*3 // the owner has raised the limit to run models
-	if c.BuiltIn && !halo && !raised {
-		c.Use = cluster.Unused
+	raised := g.Unified && gtt.Total > main.Total/4*3 // the owner has raised the limit to run models
+	if g.BuiltIn && !halo && !raised {
+		g.Use = cluster.Unused
 	}
-	if !c.Asleep {
-		c.Name, c.Busy = s.text(dir, "product_name"), figure(s.number(dir, "gpu_busy_percent"), 100)
+	if !g.Asleep {
+		g.Name, g.Busy = s.text(dir, "product_name"), figure(s.number(dir, "gpu_busy_percent"), 100)
 	}
 	if halo {
-		c.Name = "AMD Strix Halo"
+		g.Name = "AMD Strix Halo"
 	}
-	s.readHeat(&c, dir)
-	return c
+	s.readHeat(&g, dir)
+	return g
 }
 
 func (s System) amdMemory(dir, kind string) cluster.Memory {
@@ -94,13 +94,13 @@ func (s System) amdMemory(dir, kind string) cluster.Memory {
 }
 
 // readHeat reads a GPU's first temperature sensor, unless that would wake the GPU.
-func (s System) readHeat(c *gpu, dir string) {
+func (s System) readHeat(g *gpu, dir string) {
 	sensors := s.glob(dir, "hwmon/*/temp[12]_input")
-	if c.Asleep || len(sensors) == 0 {
+	if g.Asleep || len(sensors) == 0 {
 		return
 	}
 	if milli := s.number(sensors[0]); milli > 0 {
-		c.Heat = figure(milli/1000, maxHeat)
+		g.Heat = figure(milli/1000, maxHeat)
 	}
 }
 

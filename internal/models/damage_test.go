@@ -88,7 +88,7 @@ func TestChecksCanBeSwitchedOffAndOnWhileTheNodeRuns(t *testing.T) {
 	})
 }
 
-func TestALastDamagedCopyIsToldAndNotServedAndNeverDeleted(t *testing.T) {
+func TestALastDamagedReplicaIsReportedAndNotServedAndNeverDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, s := newStores(t), newShelf(t)
 		weights, config := random(1, 9<<20), []byte("{}")
@@ -113,7 +113,7 @@ func TestALastDamagedCopyIsToldAndNotServedAndNeverDeleted(t *testing.T) {
 		if _, _, err := n.hold(hex); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("a damaged blob is held: %v", err)
 		}
-		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: model}, nil); !errors.Is(err, errLastCopy) {
+		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: model}, nil); !errors.Is(err, errLastReplica) {
 			t.Errorf("a fetch that cannot repair it ends with %v", err)
 		}
 		time.Sleep(3 * time.Hour)

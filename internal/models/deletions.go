@@ -20,25 +20,25 @@ const inventoryFile = "inventory.json"
 
 // inventory is what the local Ollama listed last. It is saved, because the owner may delete a model while the node does not run.
 type inventory struct {
-	Folder    string                `json:"folder,omitempty"`
-	Held      map[string]listedCopy `json:"held"` // by canonical name
-	Deletions []cluster.Deletion    `json:"deletions,omitempty"`
+	Folder    string                   `json:"folder,omitempty"`
+	Held      map[string]listedReplica `json:"held"` // by canonical name
+	Deletions []cluster.Deletion       `json:"deletions,omitempty"`
 
 	mu       sync.Mutex
 	watched  bool        // the engine has been ready ever since it listed Held
 	blobs    os.FileInfo // the folder of blobs at that time; nil if it cannot be read
-	removals sync.Map    // the cluster.DeletionKind of each listedCopy that this node removes itself; "" if no user has asked
+	removals sync.Map    // the cluster.DeletionKind of each listedReplica that this node removes itself; "" if no user has asked
 }
 
-type listedCopy struct {
+type listedReplica struct {
 	Name     string `json:"name"`
 	Digest   string `json:"digest"`
 	Modified int64  `json:"modified"`
 	MLX      bool   `json:"mlx,omitempty"`
 }
 
-func listedCopyOf(m cluster.Model) listedCopy {
-	return listedCopy{m.Name, m.Digest, m.ModifiedAt.UnixNano(), m.MLX()}
+func listedReplicaOf(m cluster.Model) listedReplica {
+	return listedReplica{m.Name, m.Digest, m.ModifiedAt.UnixNano(), m.MLX()}
 }
 
 func (m *Models) inventoryPath() string {
@@ -64,9 +64,9 @@ func (m *Models) noteDeletions() {
 	listed, ready := m.deps.EngineModels()
 	view := m.deps.View()
 	state, dir, inv := m.deps.State(), m.EngineFolder(), &m.inventory
-	held := map[string]listedCopy{}
+	held := map[string]listedReplica{}
 	for _, l := range listed {
-		held[cluster.CanonicalModel(l.Name)] = listedCopyOf(l)
+		held[cluster.CanonicalModel(l.Name)] = listedReplicaOf(l)
 	}
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
@@ -77,7 +77,7 @@ func (m *Models) noteDeletions() {
 	deletions := slices.DeleteFunc(slices.Clone(inv.Deletions), func(d cluster.Deletion) bool {
 		_, back := held[d.Name]
 		_, desired := state.DesiredModel(d.Name)
-		return back || !desired && state.Version > d.Version
+		return back || (!desired && state.Version > d.Version)
 	})
 	deletions = append(deletions, m.newDeletions(held, state, view)...)
 	if dir == "" {
@@ -94,7 +94,7 @@ func (m *Models) noteDeletions() {
 }
 
 // newDeletions returns the replicas that users have deleted since the inventory was taken.
-func (m *Models) newDeletions(held map[string]listedCopy, state *cluster.State, view *cluster.View) (found []cluster.Deletion) {
+func (m *Models) newDeletions(held map[string]listedReplica, state *cluster.State, view *cluster.View) (found []cluster.Deletion) {
 	for key, was := range m.inventory.Held {
 		if _, there := held[key]; there {
 			continue
@@ -134,9 +134,9 @@ func replicasElsewhere(view *cluster.View, key string, w cluster.Desired) (count
 }
 
 // whyGone classifies a model that the engine no longer lists. It returns "" if the model was lost rather than deleted.
-func (inv *inventory) whyGone(was listedCopy, held map[string]listedCopy) cluster.DeletionKind {
+func (inv *inventory) whyGone(was listedReplica, held map[string]listedReplica) cluster.DeletionKind {
 	name, err := manifest.ParseName(was.Name)
-	if err != nil || inv.Folder != "" && folder.HasName(inv.Folder, name) {
+	if err != nil || (inv.Folder != "" && folder.HasName(inv.Folder, name)) {
 		return "" // Ollama lists no model whose manifest is corrupted
 	}
 	for key, other := range held {
@@ -189,5 +189,5 @@ func (inv *inventory) deletions() []cluster.Deletion {
 
 // expectRemoval keeps the node's own removal of a model from counting as the owner's.
 func (inv *inventory) expectRemoval(of cluster.Model, kind cluster.DeletionKind) {
-	inv.removals.Store(listedCopyOf(of), kind)
+	inv.removals.Store(listedReplicaOf(of), kind)
 }

@@ -120,7 +120,7 @@ func (g *group) setCut(cut bool) {
 }
 
 func TestADeletionIsToldFromALoss(t *testing.T) {
-	m, other := listedCopy{Name: "m:latest"}, listedCopy{Name: "other:latest"}
+	m, other := listedReplica{Name: "m:latest"}, listedReplica{Name: "other:latest"}
 	store := func(sub string) string {
 		dir := t.TempDir()
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {
@@ -129,11 +129,11 @@ func TestADeletionIsToldFromALoss(t *testing.T) {
 		return dir
 	}
 	dir, named := store("blobs"), store("manifests/registry.ollama.ai/library/m/latest")
-	one, two := map[string]listedCopy{"m": m}, map[string]listedCopy{"m": m, "other": other}
-	rest, blobs := map[string]listedCopy{"other": other}, statBlobs(dir)
+	one, two := map[string]listedReplica{"m": m}, map[string]listedReplica{"m": m, "other": other}
+	rest, blobs := map[string]listedReplica{"other": other}, statBlobs(dir)
 	for name, c := range map[string]struct {
 		before *inventory
-		now    map[string]listedCopy
+		now    map[string]listedReplica
 		want   cluster.DeletionKind
 	}{
 		"one of two":            {&inventory{Held: two}, rest, cluster.ByOwner},

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-func TestAMachineThatLeavesIsNotToldOfCopiesThatNobodyHas(t *testing.T) {
+func TestANodeThatLeavesIsNotToldOfReplicasThatNobodyHas(t *testing.T) {
 	for _, replicas := range []cluster.Replicas{2, 3, cluster.EveryNode} {
 		t.Run(replicas.String(), func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
@@ -36,7 +36,7 @@ func TestAMachineThatLeavesIsNotToldOfCopiesThatNobodyHas(t *testing.T) {
 	}
 }
 
-func TestACopyInAFolderThatMachinesShareIsTheLastOne(t *testing.T) {
+func TestAReplicaInAFolderThatNodesShareIsTheLastOne(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		shared := t.TempDir()
 		g := newGroup(t, "a", "b")
@@ -58,7 +58,7 @@ func TestACopyInAFolderThatMachinesShareIsTheLastOne(t *testing.T) {
 	})
 }
 
-func TestACopyOnADeadMachineIsNoCopyWhenAnotherMachineLeaves(t *testing.T) {
+func TestAReplicaOnADeadNodeDoesNotCountWhenAnotherNodeLeaves(t *testing.T) {
 	t.Run("lost", func(t *testing.T) { leaveBesideADeadMachine(t, false) })
 	t.Run("seems asleep", func(t *testing.T) { leaveBesideADeadMachine(t, true) })
 }

@@ -197,7 +197,7 @@ func (m *Models) removeIfDeleted(ctx context.Context, j *job) error {
 			return nil // a user wants it here
 		}
 	}
-	return errors.Join(errDeleted, m.removeCopy(ctx, j.request.Name, j.digest))
+	return errors.Join(errDeleted, m.removeManaged(ctx, j.request.Name, j.digest))
 }
 
 // deletedSince reports whether the cluster agreed after that version of the State that the model is deleted.

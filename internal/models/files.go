@@ -250,7 +250,7 @@ func (m *Models) removeFile(ctx context.Context, key, model string) error {
 		return context.Cause(ctx)
 	}
 	c, ours := m.owners.Get(key)
-	if !ours || model != "" && c.Digest != model {
+	if !ours || (model != "" && c.Digest != model) {
 		return nil
 	}
 	c.Passing = true // it gets no new requests

@@ -65,7 +65,7 @@ func (m follower) await(ctx context.Context, request cluster.PlaceRequest, place
 		if failed == nil {
 			return placed, nil
 		}
-		if failed.lost == 0 || failed.elsewhere || request.Strict && failed.lost < len(failed.texts) || ctx.Err() != nil {
+		if failed.lost == 0 || failed.elsewhere || (request.Strict && failed.lost < len(failed.texts)) || ctx.Err() != nil {
 			return placed, failed
 		}
 		heard := said.Count()

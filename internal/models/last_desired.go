@@ -59,7 +59,7 @@ func (l lastDesired) overrules(d deferredChange) bool {
 	if d.At.IsZero() {
 		return false
 	}
-	return l.Pulled.After(d.At) || d.Deletes && l.Placed.After(d.At)
+	return l.Pulled.After(d.At) || (d.Deletes && l.Placed.After(d.At))
 }
 
 // lastDesiredTimes has the lastDesired of each model that the cluster manages.
@@ -115,7 +115,7 @@ func (m *Models) noteDesired(news lastDesired) {
 
 // exchangeLastDesired tells the nodes that are online what this one knows, and returns the latest times of all.
 func (m *Models) exchangeLastDesired(ctx context.Context, news lastDesired) lastDesired {
-	answers, _ := peercall.Gather(ctx, m.deps.View().Nodes, func(ctx context.Context, n *cluster.Node) ([]lastDesired, error) {
+	responses, _ := peercall.Gather(ctx, m.deps.View().Nodes, func(ctx context.Context, n *cluster.Node) ([]lastDesired, error) {
 		if n.ID == m.deps.Self {
 			return []lastDesired{m.lastDesired.merge(news)}, nil
 		}
@@ -124,7 +124,7 @@ func (m *Models) exchangeLastDesired(ctx context.Context, news lastDesired) last
 		return []lastDesired{known}, err
 	})
 	latest := news
-	for _, known := range answers {
+	for _, known := range responses {
 		latest = latest.merge(known)
 	}
 	return latest

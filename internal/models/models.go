@@ -95,13 +95,13 @@ func (c Config) Validate() error {
 	if c.RepairAfter <= 0 {
 		return fmt.Errorf("models.repair_after is %v: use a duration such as 10m", c.RepairAfter)
 	}
-	if c.Bandwidth < 0 || c.Bandwidth > 0 && c.Bandwidth < 64<<10 {
+	if c.Bandwidth < 0 || (c.Bandwidth > 0 && c.Bandwidth < 64<<10) {
 		return fmt.Errorf("models.bandwidth is %d: use at least 65536 bytes per second, or 0 for no limit", c.Bandwidth)
 	}
 	if c.DiskReserveBytes < 0 {
 		return fmt.Errorf("models.disk_reserve_bytes is %d: use a number of bytes, or 0", c.DiskReserveBytes)
 	}
-	if c.CheckRate < 0 || c.CheckRate > 0 && c.CheckRate < 64<<10 {
+	if c.CheckRate < 0 || (c.CheckRate > 0 && c.CheckRate < 64<<10) {
 		return fmt.Errorf("models.check_rate is %d: use at least 65536 bytes per second, or 0 to disable verification", c.CheckRate)
 	}
 	if c.CheckEvery < time.Second {
@@ -112,7 +112,7 @@ func (c Config) Validate() error {
 	}
 	if c.RegistryListen != "" {
 		host, _, err := net.SplitHostPort(c.RegistryListen)
-		if ip := net.ParseIP(host).To4(); err != nil || !ip.IsLoopback() && !ip.IsGlobalUnicast() {
+		if ip := net.ParseIP(host).To4(); err != nil || (!ip.IsLoopback() && !ip.IsGlobalUnicast()) {
 			return fmt.Errorf("models.registry_listen is %q: use HOST:PORT with one IPv4 address of this machine, such as 127.0.0.1:11437", c.RegistryListen)
 		}
 	}
@@ -278,8 +278,8 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	m.stock, err = stock.New(stock.Deps{
 		Log: deps.Log, Dir: dir, ModelsDir: deps.ModelsDir, Engine: deps.Engine, Models: deps.EngineModels, Changed: m.damageChanged,
 		Refresh: deps.Refresh, Apart: func() bool { return m.way.now().apart },
-		Export: func(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error) {
-			return m.install.Export(ctx, name, model, desired...)
+		Export: func(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error) {
+			return m.install.Export(ctx, name, model, wanted...)
 		},
 		Checks: func() bool { return m.config.Load().CheckRate > 0 },
 	})
@@ -339,8 +339,8 @@ func (m *Models) openRegistry(cfg Config, dir string) error {
 	}
 	m.install = install.New(install.Deps{
 		Log: log, Engine: m.deps.Engine, Reach: m.way.use, Secret: secret, Follow: m.registry.Follow,
-		Receive: func(model string, desired ...manifest.Wanted) (install.Receipt, error) {
-			return m.registry.Receive(model, desired...)
+		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
+			return m.registry.Receive(model, wanted...)
 		},
 		MayReplace: m.mayReplace, Named: m.noteNamed,
 	})

@@ -191,7 +191,7 @@ func TestModelsOfANodeThatLeavesAreCopiedFirst(t *testing.T) {
 	})
 }
 
-func TestAPlaceRequestWhoseAnswerIsLostIsAskedForAgain(t *testing.T) {
+func TestAPlaceRequestWhoseResponseIsLostIsSentAgain(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c")
 		var m manifest.Manifest

@@ -77,7 +77,7 @@ func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 func (m *Models) openOwners(dir string) (*owner.Owners, error) {
 	return owner.Open(owner.Deps{
 		Log: m.deps.Log, Dir: dir, ClusterID: func() string { return m.deps.State().ClusterID }, Folder: m.EngineFolder, Held: m.heldHere,
-	}, func(c owner.Copy) bool { return m.deps.Files == nil && c.File == "" || m.isOurs(c) })
+	}, func(c owner.Copy) bool { return (m.deps.Files == nil && c.File == "") || m.isOurs(c) })
 }
 
 // EngineFolder is the folder of the engine's models; "": not known.

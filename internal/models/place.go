@@ -134,8 +134,8 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	placed, err := m.deps.Place(ctx, request)
 	fitsNowhere := errors.Is(err, cluster.ErrContradiction) || errors.Is(err, cluster.ErrTooLarge)
 	if w.Split && fitsNowhere { // it fits on no other node, so it needs another head node
-		for _, lead := range otherLeads(m.deps.View(), from) {
-			request.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{lead.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
+		for _, head := range otherHeads(m.deps.View(), from) {
+			request.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{head.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
 			if placed, err = m.deps.Place(ctx, request); !errors.Is(err, cluster.ErrContradiction) {
 				break
 			}
@@ -155,7 +155,7 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 }
 
 // otherHeads returns the other nodes that have an Ollama, the one with the most memory first.
-func otherLeads(view *cluster.View, than cluster.NodeID) []*cluster.Node {
+func otherHeads(view *cluster.View, than cluster.NodeID) []*cluster.Node {
 	return slices.DeleteFunc(view.ByMemory(), func(n *cluster.Node) bool {
 		return n.ID == than || !n.Engine.Can().Stores
 	})

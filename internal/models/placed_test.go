@@ -192,7 +192,7 @@ func TestANodeLetsTheClusterTouchOnlyWhatTheClusterPutThere(t *testing.T) {
 	}
 }
 
-func TestTheClusterNeverRemovesTheLastCopyThatAnswers(t *testing.T) {
+func TestTheClusterNeverRemovesTheLastAvailableReplica(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		m := g.publish("m", some(3000, 1), some(300, 2))
@@ -217,7 +217,7 @@ func TestTheClusterNeverRemovesTheLastCopyThatAnswers(t *testing.T) {
 	})
 }
 
-func TestTheRecordOfAnOllamasCopiesIsNotTakenForFiles(t *testing.T) {
+func TestTheRecordOfAnOllamasReplicasIsNotTakenForFiles(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a")
 		m := g.publish("m", some(3000, 1), some(300, 2))
@@ -239,7 +239,7 @@ func TestTheRecordOfAnOllamasCopiesIsNotTakenForFiles(t *testing.T) {
 	})
 }
 
-func TestWhatWasAgreedBeforeACopyWasPlacedDecidesNothingAboutIt(t *testing.T) {
+func TestWhatWasAgreedBeforeAReplicaWasPlacedDecidesNothingAboutIt(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		old, m := g.publish("old", some(3000, 3), some(300, 4)), g.publish("m", some(3000, 1), some(300, 2))
@@ -269,7 +269,7 @@ func TestWhatWasAgreedBeforeACopyWasPlacedDecidesNothingAboutIt(t *testing.T) {
 	})
 }
 
-func TestADeletionTakesTheClustersCopiesAndTheAskedMachinesOwn(t *testing.T) {
+func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c", "d")
 		m := g.publish("m", some(3000, 1), some(300, 2))
@@ -495,7 +495,7 @@ func TestAPullChangesTheAskedMachinesModelAndNobodyElses(t *testing.T) {
 	})
 }
 
-func TestAPullElsewhereLeavesTheCopiesOfWhatSomebodyMade(t *testing.T) {
+func TestAPullElsewhereKeepsTheReplicasOfACreatedModel(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c")
 		nodes := g.start()

@@ -321,7 +321,7 @@ func (p *pull) warnOfOldVariants() error {
 		return nil
 	}
 	own, _ := p.m.heldHere(p.key)
-	pulledMLX := p.req.Here && own.MLX() || p.req.Runner == manifest.MLX
+	pulledMLX := (p.req.Here && own.MLX()) || p.req.Runner == manifest.MLX
 	var names []string
 	for _, r := range p.m.deps.View().Replicas(p.key) {
 		if r.Model.Digest != "" && r.Model.MLX() != pulledMLX && !p.variants.Has(r.Model.Digest) {

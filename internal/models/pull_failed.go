@@ -42,7 +42,7 @@ func (m *Models) FailedPulls() (symptoms []cluster.Symptom) {
 func (p *pull) noteFailedPull(ctx context.Context, err error) {
 	m := p.m
 	failed, byCluster := errors.AsType[*failure](err)
-	if errors.Is(err, cluster.ErrChanged) || byCluster && (failed.stopped || failed.lost > 0) {
+	if errors.Is(err, cluster.ErrChanged) || (byCluster && (failed.stopped || failed.lost > 0)) {
 		return
 	}
 	m.catchUp(ctx) // this node may not have heard yet of a cancellation or a deletion

@@ -95,7 +95,7 @@ func (m *Models) nextTensors(model string, after manifest.Blob) (next []manifest
 
 // pushBatch has the engine push blobs of a model into the spool, and verifies those that have arrived.
 func (m *Models) pushBatch(ctx context.Context, name manifest.Name, model string, batch []manifest.Blob) error {
-	var desired []manifest.Wanted
+	var wanted []manifest.Wanted
 	var partials []*blob.Partial
 	for _, b := range batch {
 		defer m.spool.Use(b.Digest)()
@@ -103,10 +103,10 @@ func (m *Models) pushBatch(ctx context.Context, name manifest.Name, model string
 		if err != nil {
 			return err
 		}
-		desired = append(desired, manifest.Wanted{Blob: b, To: p.Writer()})
+		wanted = append(wanted, manifest.Wanted{Blob: b, To: p.Writer()})
 		partials = append(partials, p)
 	}
-	_, err := m.stock.Push(ctx, name, model, desired...)
+	_, err := m.stock.Push(ctx, name, model, wanted...)
 	for _, p := range partials {
 		err = cmp.Or(err, p.Verify(ctx))
 	}

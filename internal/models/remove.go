@@ -23,10 +23,10 @@ func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	if err != nil {
 		return err
 	}
-	return m.removeCopy(ctx, name, digest)
+	return m.removeManaged(ctx, name, digest)
 }
 
-func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
+func (m *Models) removeManaged(ctx context.Context, name, digest string) error {
 	parsed, err := manifest.ParseName(name)
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (m *Models) removeCopy(ctx context.Context, name, digest string) error {
 			return fmt.Errorf("remove %s: %w", parsed, owner.ErrNotOurs)
 		}
 	}
-	if !ours || digest != "" && c.Digest != digest {
+	if !ours || (digest != "" && c.Digest != digest) {
 		return nil // it is gone already
 	}
 	others, err := m.mayRemove(key, c)

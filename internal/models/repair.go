@@ -34,8 +34,8 @@ const (
 func backoff(failed int) time.Duration { return min(firstBackoff<<min(failed, 10), lastBackoff) }
 
 var (
-	// errLastCopy is returned for a damaged blob of which no good copy is known.
-	errLastCopy = errors.New("no node has an intact replica: the corrupted one is kept, and serves requests until there is a better one")
+	// errLastReplica is returned for a damaged blob of which no good copy is known.
+	errLastReplica = errors.New("no node has an intact replica: the corrupted one is kept, and serves requests until there is a better one")
 	// errVariants is returned if a repair would delete other variants of the model: an Ollama deletes all variants of a name together.
 	errVariants = errors.New("the model has several variants, and a repair would delete all of them: delete the model and pull it again")
 	// errChanged is returned for a repair that is no longer the right one.
@@ -180,7 +180,7 @@ func (m *Models) noteRepair(ctx context.Context, digest string, err error) {
 		delete(m.repairs.failed, digest)
 	} else {
 		until := time.Now().Add(backoff(was.times))
-		if errors.Is(err, errLastCopy) {
+		if errors.Is(err, errLastReplica) {
 			until = time.Now() // looking again costs nothing
 		}
 		m.repairs.failed[digest] = failedRepair{err: err, times: was.times + 1, until: until}
@@ -202,7 +202,7 @@ func (m *Models) repair(ctx context.Context, digest string) error {
 		return errVariants
 	}
 	if !m.isReplaceable(r) {
-		return errLastCopy
+		return errLastReplica
 	}
 	if err := m.way.check(ctx); err != nil { // the model is deleted before it comes again
 		return err
@@ -461,7 +461,7 @@ func (m *Models) awaitRepair(ctx context.Context, model manifest.Manifest) error
 		m.mu.Unlock()
 		digest := m.stock.DamageOf(model)
 		m.mu.Lock()
-		if digest == "" || m.repairs.restoring && m.repairs.deletes(model.Model) {
+		if digest == "" || (m.repairs.restoring && m.repairs.deletes(model.Model)) {
 			m.mu.Unlock()
 			return nil
 		}

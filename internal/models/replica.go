@@ -108,7 +108,7 @@ func (m *Models) deleteReplica(ctx context.Context, r cluster.Replica) error {
 	} else {
 		err = m.askToRemove(ctx, r.Node.ID, removal{Name: r.Model.Name, Digest: r.Model.Of(), Explicit: true})
 	}
-	if err == nil || r.Node.ID == m.deps.Self && !errors.Is(err, cluster.ErrChanged) {
+	if err == nil || (r.Node.ID == m.deps.Self && !errors.Is(err, cluster.ErrChanged)) {
 		return err
 	}
 	message := fmt.Sprintf("remove the replica on %s: %v", r.Node.Name, err)

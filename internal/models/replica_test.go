@@ -149,7 +149,7 @@ func TestARemovalDoesNotRelyOnAReplicaThatIsAlreadyGone(t *testing.T) {
 		if err := errors.Join(b.discard(t.Context(), "m"), c.discard(t.Context(), "m")); err != nil {
 			t.Fatal(err)
 		}
-		if err := stale.removeCopy(t.Context(), "m", held.Digest); err == nil {
+		if err := stale.removeManaged(t.Context(), "m", held.Digest); err == nil {
 			t.Error("the cluster removed the last replica")
 		}
 		if err := stale.discardReplica(t.Context(), "m", held.Digest); err == nil {

@@ -109,7 +109,7 @@ func (m *Models) restore(ctx context.Context) error {
 			return ErrNoEngine
 		}
 		d, key := list[0], cluster.CanonicalModel(list[0].Name)
-		undesired := d.Placed && m.deletedSince(key, d.Version) || slices.ContainsFunc(models, func(model cluster.Model) bool {
+		undesired := (d.Placed && m.deletedSince(key, d.Version)) || slices.ContainsFunc(models, func(model cluster.Model) bool {
 			return cluster.CanonicalModel(model.Name) == key && model.Digest != d.Digest // somebody has given the name to another one
 		})
 		if !undesired {

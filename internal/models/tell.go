@@ -167,7 +167,7 @@ func (m *Models) coming(paused map[string]bool) map[string]bool {
 	m.mu.Unlock()
 	view := m.deps.View()
 	for _, w := range m.deps.State().Models {
-		if w.Deleted != nil || len(w.Nodes) > 0 && !slices.Contains(w.Nodes, m.deps.Self) {
+		if w.Deleted != nil || (len(w.Nodes) > 0 && !slices.Contains(w.Nodes, m.deps.Self)) {
 			continue
 		}
 		held, here := 0, false
@@ -245,7 +245,7 @@ func (m *Models) tellNow() {
 			continue
 		}
 		p, err := m.spool.Get(d)
-		if err != nil || state == cluster.BlobLocked && !p.Verified() {
+		if err != nil || (state == cluster.BlobLocked && !p.Verified()) {
 			continue // it is gone, or only the engine has the rest
 		}
 		b := cluster.Blob{Digest: d, Size: p.Size(), State: cluster.BlobWhole}

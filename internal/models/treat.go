@@ -29,7 +29,7 @@ func (m *Models) FreeMemory(ctx context.Context) error {
 func (m *Models) Reload(ctx context.Context, models []string) error {
 	loaded, err := m.loaded()
 	for _, l := range loaded {
-		if err != nil || len(models) > 0 && !slices.Contains(models, cluster.CanonicalModel(l.Name)) {
+		if err != nil || (len(models) > 0 && !slices.Contains(models, cluster.CanonicalModel(l.Name))) {
 			continue
 		}
 		err = m.deps.Loader.Reload(ctx, l)

@@ -89,7 +89,7 @@ func (m *Models) modelsToUpdate(names []string) []string {
 func (m *Models) versioned(key string) []cluster.Replica {
 	w := m.deps.State().Models[key]
 	return slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
-		return r.Model.Of() == "" || w.Deleted != nil && w.Takes(r.Model)
+		return r.Model.Of() == "" || (w.Deleted != nil && w.Takes(r.Model))
 	})
 }
 

@@ -197,7 +197,7 @@ func (w *way) keep(ctx context.Context, isReady func() bool) {
 		if wasReady = ready; started || w.blocked() == nil {
 			pause, again = firstWayPause, time.Now().Add(firstWayPause)
 		}
-		if started && w.inDoubt() || ready && time.Now().After(again) {
+		if (started && w.inDoubt()) || (ready && time.Now().After(again)) {
 			w.exclusively(ctx, func() { w.search(ctx) })
 			again, pause = time.Now().Add(pause), min(2*pause, lastWayPause)
 		}

@@ -115,7 +115,7 @@ func (m *Models) CancelPull(ctx context.Context, name string) error {
 	if downloading && !view.Quorum {
 		return fmt.Errorf("cancel the pull of %s: %w", name, cluster.ErrNoQuorum)
 	}
-	answers, _ := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, n *cluster.Node) ([]stoppedPulls, error) {
+	responses, _ := peercall.Gather(ctx, view.Nodes, func(ctx context.Context, n *cluster.Node) ([]stoppedPulls, error) {
 		if n.ID == m.deps.Self {
 			return []stoppedPulls{m.stopPulls(key)}, nil
 		}
@@ -124,12 +124,12 @@ func (m *Models) CancelPull(ctx context.Context, name string) error {
 		return []stoppedPulls{stopped}, err
 	})
 	if !downloading { // an Ollama may have been pulling by itself, or the pull began without a quorum
-		if !slices.ContainsFunc(answers, func(s stoppedPulls) bool { return s.Count > 0 }) {
+		if !slices.ContainsFunc(responses, func(s stoppedPulls) bool { return s.Count > 0 }) {
 			return ErrNoDownload
 		}
 		return nil
 	}
-	for _, s := range answers {
+	for _, s := range responses {
 		if s.Undo != nil && s.Undo.Digest == w.Digest {
 			return m.revert(ctx, *s.Undo)
 		}

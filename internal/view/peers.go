@@ -29,7 +29,7 @@ type Stamp struct {
 
 // After reports whether s belongs to a newer entry than other.
 func (s Stamp) After(other Stamp) bool {
-	return s.Boot > other.Boot || s.Boot == other.Boot && s.Version > other.Version
+	return s.Boot > other.Boot || (s.Boot == other.Boot && s.Version > other.Version)
 }
 
 func (p *peer) stamp() Stamp { return Stamp{p.told.Boot, p.version} }
@@ -56,7 +56,7 @@ func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	if p.load.Leaving != load.Leaving && p.told.StaysOn { // see write
 		b.save(id)
 	}
-	if p.load.Leaving != load.Leaving || p.load.Slots.Total != load.Slots.Total || p.load.Queue == 0 && load.Queue > 0 {
+	if p.load.Leaving != load.Leaving || p.load.Slots.Total != load.Slots.Total || (p.load.Queue == 0 && load.Queue > 0) {
 		b.Touch()
 	}
 	p.load, b.figures = load, true

@@ -163,7 +163,7 @@ func (b *Builder) Publish() {
 	b.deps.Published(urgent)
 	for _, node := range now.Nodes {
 		was := before.Node(node.ID)
-		if node.ID == now.Self || was == nil && node.Condition != cluster.Dead || was != nil && was.Condition == node.Condition {
+		if node.ID == now.Self || (was == nil && node.Condition != cluster.Dead) || (was != nil && was.Condition == node.Condition) {
 			continue
 		}
 		switch {

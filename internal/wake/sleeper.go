@@ -142,7 +142,7 @@ func (s *Sleeper) Run(ctx context.Context) {
 		}
 		cfg, now := s.deps.Config(), time.Now()
 		works, linger := s.works(cfg)
-		if works || cfg.Wake && !tried { // try one hold at once, so that the owner sees a refusal while setting this up
+		if works || (cfg.Wake && !tried) { // try one hold at once, so that the owner sees a refusal while setting this up
 			worked, used = now, now
 		}
 		tried = cfg.Wake

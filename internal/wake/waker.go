@@ -122,7 +122,7 @@ func (w *Waker) Wake(n *cluster.Node) {
 }
 
 func allowed(n *cluster.Node) bool {
-	return n != nil && (n.Wakeable() || n.Lost() && n.NoWake != "" && n.Unavailable == "")
+	return n != nil && (n.Wakeable() || (n.Lost() && n.NoWake != "" && n.Unavailable == ""))
 }
 
 // Run sends the packets until ctx ends.

@@ -105,7 +105,7 @@ func (c *Checker) Next() (next Item, due bool) {
 		if _, urgent := c.urgent.Load(i.Name); urgent {
 			at = time.Time{}
 		}
-		if now.Sub(at) >= every && (!due || at.Before(oldest) || at.Equal(oldest) && i.Name < next.Name) {
+		if now.Sub(at) >= every && (!due || at.Before(oldest) || (at.Equal(oldest) && i.Name < next.Name)) {
 			next, due, oldest = i, true, at
 		}
 	}

@@ -77,7 +77,7 @@ func validPart(s string, maxLength int, symbols string) bool {
 	}
 	for i := range len(s) {
 		c := s[i]
-		alphanumeric := c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_'
+		alphanumeric := (c|0x20 >= 'a' && c|0x20 <= 'z') || (c >= '0' && c <= '9') || c == '_'
 		if !alphanumeric && (i == 0 || strings.IndexByte(symbols, c) < 0) {
 			return false
 		}

@@ -31,8 +31,8 @@ import (
 var ErrNotOurs = errors.New("this node has a model with that name which was added by a user, so it is kept")
 
 const (
-	copiesFile = "placed.json"
-	madeFile   = "made.json"
+	replicasFile = "placed.json"
+	madeFile     = "made.json"
 )
 
 // Copy is the entry for a replica that the cluster put here.
@@ -78,10 +78,10 @@ type Deps struct {
 type Owners struct {
 	deps Deps
 
-	mu     sync.Mutex
-	copies map[string]Copy
-	claims map[string]claim
-	made   map[string]string
+	mu       sync.Mutex
+	replicas map[string]Copy
+	claims   map[string]claim
+	made     map[string]string
 }
 
 // claim records that a user has asked for a model on this node. The replica that arrives is that user's. It may replace only the model that
@@ -94,11 +94,11 @@ type claim struct {
 
 // Open loads the entries, and drops those for which keep returns false.
 func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
-	o := &Owners{deps: deps, copies: map[string]Copy{}, claims: map[string]claim{}}
+	o := &Owners{deps: deps, replicas: map[string]Copy{}, claims: map[string]claim{}}
 	if atomicfile.ReadJSON(o.file(madeFile), &o.made) != nil || o.made == nil {
 		o.made = map[string]string{} // what is made again stays where it is made
 	}
-	data, err := atomicfile.Read(o.file(copiesFile))
+	data, err := atomicfile.Read(o.file(replicasFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return o, nil
 	}
@@ -107,11 +107,11 @@ func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 	}
 	var all []Copy
 	if json.Unmarshal(data, &all) != nil {
-		deps.Log.Warn("the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them", "file", o.file(copiesFile))
+		deps.Log.Warn("the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them", "file", o.file(replicasFile))
 	}
 	for _, c := range all {
 		if keep(c) {
-			o.copies[cluster.CanonicalModel(c.Model)] = c
+			o.replicas[cluster.CanonicalModel(c.Model)] = c
 		}
 	}
 	return o, nil
@@ -121,7 +121,7 @@ func (o *Owners) file(name string) string { return filepath.Join(o.deps.Dir, nam
 
 // Disown deletes the entries in a folder: all models are users' from now on.
 func Disown(dir string) error {
-	for _, file := range []string{copiesFile, madeFile} {
+	for _, file := range []string{replicasFile, madeFile} {
 		if err := os.Remove(filepath.Join(dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
 		}
@@ -133,7 +133,7 @@ func Disown(dir string) error {
 func (o *Owners) Disown() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.copies, o.made = map[string]Copy{}, map[string]string{}
+	o.replicas, o.made = map[string]Copy{}, map[string]string{}
 	return Disown(o.deps.Dir)
 }
 
@@ -141,13 +141,13 @@ func (o *Owners) Disown() error {
 func (o *Owners) Set(key string, c *Copy) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if _, there := o.copies[key]; c == nil && !there {
+	if _, there := o.replicas[key]; c == nil && !there {
 		return nil
 	}
 	if c == nil {
-		delete(o.copies, key)
+		delete(o.replicas, key)
 	} else {
-		o.copies[key] = *c
+		o.replicas[key] = *c
 	}
 	return o.save()
 }
@@ -156,21 +156,21 @@ func (o *Owners) Set(key string, c *Copy) error {
 func (o *Owners) Release(key, digest string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c := o.copies[key]
+	c := o.replicas[key]
 	if c.Digest != digest || !c.Agreed {
 		return nil
 	}
 	c.Made = false
-	o.copies[key] = c
+	o.replicas[key] = c
 	return o.save()
 }
 
 // save needs the lock.
 func (o *Owners) save() error {
-	all := slices.SortedFunc(maps.Values(o.copies), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
-	if err := atomicfile.WriteJSON(o.file(copiesFile), all); err != nil {
+	all := slices.SortedFunc(maps.Values(o.replicas), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
+	if err := atomicfile.WriteJSON(o.file(replicasFile), all); err != nil {
 		// A stale entry could give the cluster a replica that is now a user's, so delete the file. That works on a full disk too.
-		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(copiesFile)))
+		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(replicasFile)))
 	}
 	return nil
 }
@@ -179,7 +179,7 @@ func (o *Owners) save() error {
 func (o *Owners) Get(key string) (Copy, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c, ok := o.copies[key]
+	c, ok := o.replicas[key]
 	return c, ok
 }
 
@@ -187,7 +187,7 @@ func (o *Owners) Get(key string) (Copy, bool) {
 func (o *Owners) All() map[string]Copy {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return maps.Clone(o.copies)
+	return maps.Clone(o.replicas)
 }
 
 // CopyOf returns the entry of a model that the engine has, if the cluster manages the replica and nobody has touched it since.
@@ -263,7 +263,7 @@ func (o *Owners) EndClaim(key, digest string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	c, is := o.claims[key]
-	if !is || digest != "" && c.digest != digest {
+	if !is || (digest != "" && c.digest != digest) {
 		return false
 	}
 	delete(o.claims, key)

@@ -14,8 +14,8 @@ import (
 // While a source is silent, the client gets one of the last heldBackSize bytes every keepAliveEvery. Ollama restarts a part after 30 s of
 // silence, or after 10 s if the model has many small blobs. The bytes that are held back last for 2.8 hours.
 const (
-	reserveEvery = 5 * time.Second
-	reserveSize  = 2 << 10
+	keepAliveEvery = 5 * time.Second
+	heldBackSize   = 2 << 10
 )
 
 // chunkSize is the most bytes in one read.
@@ -47,10 +47,10 @@ func (r *Registry) send(w http.ResponseWriter, req *http.Request, status int, pa
 		for range chunks {
 		}
 	}()
-	out := &reservingWriter{w: w, control: http.NewResponseController(w), status: status, timeout: r.cfg.IdleTimeout}
-	silence := time.NewTimer(reserveEvery)
+	out := &holdBackWriter{w: w, control: http.NewResponseController(w), status: status, timeout: r.cfg.IdleTimeout}
+	silence := time.NewTimer(keepAliveEvery)
 	defer silence.Stop()
-	for left := part.length; left > 0; silence.Reset(reserveEvery) {
+	for left := part.length; left > 0; silence.Reset(keepAliveEvery) {
 		var err error
 		select {
 		case c, open := <-chunks:
@@ -58,13 +58,13 @@ func (r *Registry) send(w http.ResponseWriter, req *http.Request, status int, pa
 				panic(http.ErrAbortHandler) // the client has gone
 			}
 			if err = c.err; err != nil {
-				_ = out.write(out.reserve) // the bytes before the error are good
+				_ = out.write(out.heldBack) // the bytes before the error are good
 				break
 			}
 			left -= int64(len(c.data))
 			err = out.add(c.data, left == 0)
 		case <-silence.C:
-			err = out.release(min(1, len(out.reserve)))
+			err = out.release(min(1, len(out.heldBack)))
 		}
 		if err != nil {
 			panic(http.ErrAbortHandler)
@@ -76,42 +76,42 @@ func (r *Registry) send(w http.ResponseWriter, req *http.Request, status int, pa
 }
 
 // holdBackWriter writes the body of a response, but holds the last bytes back.
-type reservingWriter struct {
-	w       http.ResponseWriter
-	control *http.ResponseController
-	status  int // 0: written already
-	timeout time.Duration
-	reserve []byte // received and not yet written
+type holdBackWriter struct {
+	w        http.ResponseWriter
+	control  *http.ResponseController
+	status   int // 0: written already
+	timeout  time.Duration
+	heldBack []byte // received and not yet written
 }
 
 // add writes the received bytes, except for those that it holds back. With last, nothing is held back.
-func (o *reservingWriter) add(data []byte, last bool) error {
-	keep := reserveSize
+func (o *holdBackWriter) add(data []byte, last bool) error {
+	keep := heldBackSize
 	if last {
 		keep = 0
 	}
 	if len(data) >= keep {
-		if err := o.write(o.reserve); err != nil {
+		if err := o.write(o.heldBack); err != nil {
 			return err
 		}
-		o.reserve = append(o.reserve[:0], data[len(data)-keep:]...)
+		o.heldBack = append(o.heldBack[:0], data[len(data)-keep:]...)
 		return o.write(data[:len(data)-keep])
 	}
-	o.reserve = append(o.reserve, data...)
-	return o.release(len(o.reserve) - keep)
+	o.heldBack = append(o.heldBack, data...)
+	return o.release(len(o.heldBack) - keep)
 }
 
 // release writes the first n of the bytes that are held back.
-func (o *reservingWriter) release(n int) error {
+func (o *holdBackWriter) release(n int) error {
 	if n <= 0 {
 		return nil
 	}
-	err := o.write(o.reserve[:n])
-	o.reserve = o.reserve[:copy(o.reserve, o.reserve[n:])]
+	err := o.write(o.heldBack[:n])
+	o.heldBack = o.heldBack[:copy(o.heldBack, o.heldBack[n:])]
 	return err
 }
 
-func (o *reservingWriter) write(data []byte) error {
+func (o *holdBackWriter) write(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}

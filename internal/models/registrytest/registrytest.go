@@ -191,7 +191,7 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	parts := strings.Split(strings.TrimPrefix(strings.TrimPrefix(path, "/stored"), "/v2/"), "/")
-	if len(parts) != 4 || req.Method != http.MethodGet && req.Method != http.MethodHead {
+	if len(parts) != 4 || (req.Method != http.MethodGet && req.Method != http.MethodHead) {
 		http.NotFound(w, req)
 		return
 	}

@@ -33,7 +33,7 @@ func (s *Stock) Checks(skip func(digest string) bool) (items []check.Item) {
 	s.mu.Unlock()
 	for _, digest := range blobs {
 		was, is := damaged[digest]
-		if skip(digest) || is && !s.isReplaced(digest, was) {
+		if skip(digest) || (is && !s.isReplaced(digest, was)) {
 			continue
 		}
 		items = append(items, check.Item{Name: digest, Digest: digest, Checked: checked[digest], Replaced: is,

@@ -46,7 +46,7 @@ type Deps struct {
 	// engine names is its own.
 	Apart func() bool
 	// Export has the engine push a model, and returns its manifest. Only the wanted blobs are transferred.
-	Export func(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error)
+	Export func(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error)
 	// Checks reports whether blobs are checked for damage.
 	Checks func() bool
 	// Changed is called when a blob was found to be damaged, or is not damaged any more.
@@ -260,14 +260,14 @@ func parse(data []byte) (Model, error) {
 }
 
 // Push has the engine push a model, and returns its manifest. Only the wanted blobs are transferred.
-func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, desired ...manifest.Wanted) ([]byte, error) {
+func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error) {
 	select {
 	case s.pushing <- struct{}{}:
 		defer func() { <-s.pushing }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	data, err := s.deps.Export(ctx, name, model, desired...)
+	data, err := s.deps.Export(ctx, name, model, wanted...)
 	if err != nil {
 		return nil, err
 	}

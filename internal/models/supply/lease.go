@@ -45,7 +45,7 @@ type leaseRequest struct {
 	Without []cluster.NodeID `json:"without,omitempty"`
 }
 
-type leaseAnswer struct {
+type leaseResponse struct {
 	Granted bool `json:"granted,omitempty"`
 }
 
@@ -55,12 +55,12 @@ func (x *Supplier) RegisterPeers(mux *http.ServeMux) {
 		var req leaseRequest
 		if peercall.Read(w, r, peercall.Small, &req) {
 			granted, err := x.grant(r.PathValue("digest"), cluster.NodeID(r.RemoteAddr), req)
-			peercall.Answer(w, leaseAnswer{granted}, err)
+			peercall.Answer(w, leaseResponse{granted}, err)
 		}
 	})
 	mux.HandleFunc("DELETE "+leasePath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
 		x.release(r.PathValue("digest"), cluster.NodeID(r.RemoteAddr))
-		peercall.Answer(w, leaseAnswer{}, nil)
+		peercall.Answer(w, leaseResponse{}, nil)
 	})
 }
 
@@ -102,7 +102,7 @@ func (x *Supplier) grant(digest string, to cluster.NodeID, req leaseRequest) (bo
 		}
 	}
 	held, is := l.of[digest]
-	if is && held.node != to || !is && (len(l.of) >= maxLeases || !req.Renew && now.Before(l.hearing)) {
+	if (is && held.node != to) || (!is && (len(l.of) >= maxLeases || (!req.Renew && now.Before(l.hearing)))) {
 		return false, nil
 	}
 	if l.of == nil {
@@ -133,9 +133,9 @@ func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequ
 	defer cancel()
 	ctx, stop := peercall.WhileAlive(ctx, x.deps.View, leader)
 	defer stop()
-	var answer leaseAnswer
-	err := x.deps.Peers.Call(ctx, leader, http.MethodPost, leasePath+digest, req, &answer)
-	return answer.Granted, err
+	var response leaseResponse
+	err := x.deps.Peers.Call(ctx, leader, http.MethodPost, leasePath+digest, req, &response)
+	return response.Granted, err
 }
 
 // errLeaseLost ends a download: the leader did not hear of this node for so long that it gave the lease to another one.
@@ -177,7 +177,7 @@ func (x *Supplier) giveLeaseBack(ctx context.Context, digest string) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	if err := x.deps.Peers.Call(ctx, leader, http.MethodDelete, leasePath+digest, nil, &leaseAnswer{}); err != nil {
+	if err := x.deps.Peers.Call(ctx, leader, http.MethodDelete, leasePath+digest, nil, &leaseResponse{}); err != nil {
 		x.deps.Log.Debug("cannot release a download lease; it will expire", "blob", short(digest), "err", err)
 	}
 }

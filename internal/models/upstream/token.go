@@ -96,8 +96,8 @@ func (r *Remote) requestToken(ctx context.Context, c challenge) (string, error) 
 	if resp.StatusCode != http.StatusOK {
 		return "", r.statusError(resp)
 	}
-	const maxAnswer = 64 << 10 // bytes
-	data, err := bounded.ReadAll(resp, maxAnswer)
+	const maxResponse = 64 << 10 // bytes
+	data, err := bounded.ReadAll(resp, maxResponse)
 	if errors.Is(err, bounded.ErrLimit) {
 		return "", finalError{fmt.Errorf("read token: %w", err)}
 	}
