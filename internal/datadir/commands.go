@@ -99,7 +99,8 @@ func (c Commands) WriteSecret(secret string) (remove func()) {
 	}
 	if err != nil {
 		file = filepath.Join(c.DataDir, "secret")
-		c.Log.Warn("cannot store the local admin secret in its usual place; pass the contents of this file to CLI commands with --token", "file", file, "why", err)
+		c.Log.Warn("cannot store the local admin secret in its usual place; pass the contents of this file to CLI commands with --token",
+			"file", file, "why", err)
 		if err := atomicfile.Write(file, text); err != nil {
 			c.Log.Warn("cannot write the local admin secret to the data directory either", "err", err)
 		}

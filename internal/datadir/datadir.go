@@ -51,7 +51,8 @@ func Prepare(dir string, log *slog.Logger) error {
 	if _, missing := os.Stat(filepath.Join(dir, member.IdentityFile)); missing != nil || !atomicfile.DiskFull(err) {
 		return err
 	}
-	log.Error("the data directory's disk is full: requests are still served, but nothing can be saved until space is freed", "data_dir", dir)
+	log.Error("the data directory's disk is full: requests are still served, but nothing can be saved until space is freed",
+		"data_dir", dir)
 	return nil
 }
 
@@ -85,7 +86,8 @@ func NextBoot(dir string, now time.Time) (uint64, error) {
 
 // lasting lists the files and folders of a data directory that a node cannot recreate.
 var lasting = []string{
-	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Reserved, member.KeysFile, Faults, Versions, Forecasts,
+	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot", Ledger, Peers, Lent, Reserved, member.KeysFile, Faults,
+	Versions, Forecasts,
 	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder, "tls.crt", "tls.key", LastUsed,
 }
 

@@ -20,7 +20,8 @@ var secretFolders = []string{member.RaftFolder, member.RaftFolder + "-old", Ledg
 // protectSecrets stops other users of this machine from reading the secrets in a data directory, or warns that it cannot.
 func protectSecrets(dir string, log *slog.Logger) {
 	if err := errors.Join(protect(dir), closeIdentity(dir, log)); err != nil {
-		log.Warn("other users of this machine may be able to read or replace this node's private key and secrets", "data_dir", dir, "why", err)
+		log.Warn("other users of this machine may be able to read or replace this node's private key and secrets",
+			"data_dir", dir, "why", err)
 	}
 }
 

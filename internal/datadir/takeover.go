@@ -18,7 +18,8 @@ import (
 func TakeOver(from, to string) (kept string, err error) {
 	if !sameNode(from, to) {
 		if member.IsMember(to) { // of a service that was here before
-			return "", fmt.Errorf("%s and %s both belong to a cluster: rename the one that you do not want to keep, and run this command again", from, to)
+			return "", fmt.Errorf(
+				"%s and %s both belong to a cluster: rename the one that you do not want to keep, and run this command again", from, to)
 		}
 		if err := copyNode(from, to); err != nil {
 			return "", fmt.Errorf("take over %s: %w", from, err)

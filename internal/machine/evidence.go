@@ -47,7 +47,8 @@ func (ev *evidence) learn(e Engine, gpus []gpu, exists int64) {
 	}
 	for _, l := range e.Loaded {
 		if l.VRAM < 0 || l.Size < 0 || l.VRAM > exists-ev.onGPUs || l.Size > maxVRAM {
-			ev.overstated = fmt.Sprintf("the engine reports %s of memory for a model, which is more than this machine has; the figure is ignored",
+			ev.overstated = fmt.Sprintf(
+				"the engine reports %s of memory for a model, which is more than this machine has; the figure is ignored",
 				cluster.FormatSize(max(l.VRAM, l.Size, 0)))
 			continue
 		}

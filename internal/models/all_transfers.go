@@ -40,7 +40,9 @@ func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 	}
 	for _, s := range t.Sources {
 		name := m.deps.View().NameOrID(s.Node)
-		wire.Sources = append(wire.Sources, api.TransferSource{Node: name, Bytes: s.Bytes, Rate: int64(s.Rate), Connected: s.Connected, Failure: s.Failure, Banned: s.Banned})
+		wire.Sources = append(wire.Sources, api.TransferSource{
+			Node: name, Bytes: s.Bytes, Rate: int64(s.Rate), Connected: s.Connected, Failure: s.Failure, Banned: s.Banned,
+		})
 	}
 	return wire
 }
@@ -55,7 +57,10 @@ func (m *Models) CancelTransfer(ctx context.Context, id string) error {
 				continue // another node's name may begin the same
 			}
 			if errors.Is(err, ErrRepair) {
-				return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "if you no longer need the model, delete it with `ollamamax rm MODEL`"}
+				return &api.Error{
+					Code: api.CodeConflict, Message: err.Error(),
+					Hint: "if you no longer need the model, delete it with `ollamamax rm MODEL`",
+				}
 			}
 			return err
 		}

@@ -93,7 +93,8 @@ func (m *Models) changeDeferred(f func(map[string]deferredChange)) {
 	m.deferred = maps.Clone(m.deferred)
 	f(m.deferred)
 	if err := atomicfile.WriteJSON(filepath.Join(m.deps.DataDir, spoolDir, deferredFile), m.deferred); err != nil {
-		m.deps.Log.Warn("cannot save the changes of models that wait for a quorum; repeat them if this node restarts before it is back", "err", err)
+		m.deps.Log.Warn("cannot save the changes of models that wait for a quorum; repeat them if this node restarts before it is back",
+			"err", err)
 	}
 }
 

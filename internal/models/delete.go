@@ -112,7 +112,8 @@ func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Nod
 			defer mu.Unlock()
 			switch {
 			case peercall.LeaderLost(err):
-				m.deps.Log.Info("the model will be deleted from a node when that node is reachable again", "model", name, "node", n.Name, "err", err)
+				m.deps.Log.Info("the model will be deleted from a node when that node is reachable again",
+					"model", name, "node", n.Name, "err", err)
 			case err != nil:
 				failed = append(failed, n.Name+": "+err.Error())
 			case held:

@@ -51,7 +51,9 @@ func weights(of manifest.Manifest) (b manifest.Blob, err error) {
 		case kind == "model" && b.Digest == "":
 			b = layer
 		case kind == "model", kind == "projector", kind == "adapter", kind == "tensor", kind == "draft":
-			return b, fmt.Errorf("the model has a blob of type %s in addition to its weights, but llama-server can only receive single-file models; choose a node that runs Ollama", kind)
+			return b, fmt.Errorf(
+				"the model has a blob of type %s in addition to its weights, but llama-server can only receive single-file models; choose a node that runs Ollama",
+				kind)
 		}
 	}
 	if b.Digest == "" {
@@ -113,7 +115,10 @@ func (m *Models) fetchFile(ctx context.Context, j *job, name manifest.Name, of m
 		return context.Cause(ctx)
 	}
 	name.Plain = false
-	c := owner.Copy{Cluster: m.deps.State().ClusterID, Version: version, Model: name.String(), Digest: j.digest, Blob: b.Digest, Size: b.Size, Passing: true, Checked: time.Now()}
+	c := owner.Copy{
+		Cluster: m.deps.State().ClusterID, Version: version, Model: name.String(), Digest: j.digest, Blob: b.Digest, Size: b.Size,
+		Passing: true, Checked: time.Now(),
+	}
 	if err := m.putFile(ctx, j, c, whole); err != nil {
 		return fmt.Errorf("fetch %s: %w", name, err)
 	}
@@ -146,7 +151,9 @@ func (m *Models) putFile(ctx context.Context, j *job, c owner.Copy, whole *blob.
 		}
 		for _, listed := range m.deps.Files.Lists() {
 			if cluster.CanonicalModel(listed.Name) == j.name && !m.isPlaced(listed.Name+modelFile) {
-				return fmt.Errorf("the engine's folder %s already has a different model with that name, %s%s, which OllamaMax did not put there: rename or remove it", m.deps.Files.Dir, listed.Name, modelFile)
+				return fmt.Errorf(
+					"the engine's folder %s already has a different model with that name, %s%s, which OllamaMax did not put there: rename or remove it",
+					m.deps.Files.Dir, listed.Name, modelFile)
 			}
 		}
 		if c.File = was.File; !replaces {
@@ -154,7 +161,8 @@ func (m *Models) putFile(ctx context.Context, j *job, c owner.Copy, whole *blob.
 		}
 		file := filepath.Join(m.deps.Files.Dir, c.File)
 		if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s already exists, and OllamaMax did not put it there: rename or remove it (%w)", file, errors.Join(fs.ErrExist, err))
+			return fmt.Errorf("%s already exists, and OllamaMax did not put it there: rename or remove it (%w)",
+				file, errors.Join(fs.ErrExist, err))
 		}
 		if err := m.owners.Set(j.name, &c); err != nil {
 			return err
@@ -293,7 +301,9 @@ func (m *Models) files() map[string]cluster.Model {
 		}
 		of := cluster.Model{}
 		if !c.Passing {
-			of = cluster.Model{Name: c.Model, Placed: true, Weights: c.Digest, Size: c.Size, ModifiedAt: c.Modified.UTC(), Damaged: c.Damaged}
+			of = cluster.Model{
+				Name: c.Model, Placed: true, Weights: c.Digest, Size: c.Size, ModifiedAt: c.Modified.UTC(), Damaged: c.Damaged,
+			}
 		}
 		files[strings.TrimSuffix(c.File, modelFile)] = of
 	}
@@ -341,7 +351,8 @@ func (m *Models) noteChecked(ctx context.Context, key string, c owner.Copy, dama
 	}
 	c.Checked, c.Damaged = time.Now(), damage != nil
 	if damage != nil {
-		m.deps.Log.Error("a model file is corrupted; it will be replaced if an intact replica is found", "model", c.Model, "file", c.File, "err", damage)
+		m.deps.Log.Error("a model file is corrupted; it will be replaced if an intact replica is found",
+			"model", c.Model, "file", c.File, "err", damage)
 	}
 	if err := m.owners.Set(key, &c); err != nil {
 		m.deps.Log.Warn("cannot record the result of verifying a file", "file", c.File, "err", err)

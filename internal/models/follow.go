@@ -37,7 +37,9 @@ type follower struct {
 }
 
 // follow merges the progress of the nodes that fetch a model into that of one pull, and returns the final choice of nodes.
-func (m follower) follow(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress, to func([]byte) error) (last cluster.Placed, err error) {
+func (m follower) follow(
+	ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress, to func([]byte) error,
+) (last cluster.Placed, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan struct{})
@@ -55,7 +57,9 @@ func (m follower) follow(ctx context.Context, request cluster.PlaceRequest, plac
 
 // await returns when the model is on the chosen nodes. If a node becomes unreachable, await switches to the nodes that
 // the leader has chosen by then.
-func (m follower) await(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress) (cluster.Placed, error) {
+func (m follower) await(
+	ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress,
+) (cluster.Placed, error) {
 	again := request // asks for nothing new, and fails if the cluster wants something else by now
 	again.Place = cluster.Place{Model: request.Place.Model, Digest: request.Place.Digest, Seen: placed.Version}
 	var lost time.Time // since when nodes have been lost without any progress

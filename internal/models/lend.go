@@ -22,7 +22,8 @@ func (m *Models) lend(ctx context.Context, j *job) error {
 	for _, s := range j.supplies {
 		linking.Go(func() error {
 			if err := m.spool.Link(ctx, s.Blob.Digest, m.lent(s.Blob.Digest)); err != nil {
-				m.deps.Log.Debug("cannot link a blob into the engine's folder; copying it instead", "blob", short(s.Blob.Digest), "err", err)
+				m.deps.Log.Debug("cannot link a blob into the engine's folder; copying it instead",
+					"blob", short(s.Blob.Digest), "err", err)
 			}
 			return nil
 		})

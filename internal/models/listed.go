@@ -57,7 +57,8 @@ func (m *Models) pullListed(ctx context.Context) {
 func (m *Models) noteUsersModel(name string, model *listedModel) {
 	isUsers := slices.ContainsFunc(m.deps.View().Replicas(name), func(r cluster.Replica) bool { return r.Model.AddedByUser() })
 	if isUsers && !model.isUsers {
-		m.deps.Log.Info("not pulling a model of models.pull, because a user added one with that name; `ollamamax place MODEL` replicates it",
+		m.deps.Log.Info(
+			"not pulling a model of models.pull, because a user added one with that name; `ollamamax place MODEL` replicates it",
 			"model", name)
 	}
 	model.isUsers = isUsers
@@ -89,5 +90,7 @@ func (m *Models) pullOneListed(ctx context.Context, name string, model *listedMo
 // isOnItsWay reports whether a node downloads the model. While an Ollama pulls by itself, the model has no desired state.
 func (m *Models) isOnItsWay(ctx context.Context, name string) bool {
 	transfers, _ := m.AllTransfers(ctx)
-	return slices.ContainsFunc(transfers, func(t api.Transfer) bool { return cluster.CanonicalModel(t.Model) == cluster.CanonicalModel(name) })
+	return slices.ContainsFunc(transfers, func(t api.Transfer) bool {
+		return cluster.CanonicalModel(t.Model) == cluster.CanonicalModel(name)
+	})
 }

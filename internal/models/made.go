@@ -30,9 +30,12 @@ func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
 		return
 	}
 	if err := m.owners.Placed(held, m.deps.State().Version, true); err != nil {
-		m.deps.Log.Warn("cannot record that a model was created here through another node; it stays until a user deletes it", "model", name, "err", err)
+		m.deps.Log.Warn("cannot record that a model was created here through another node; it stays until a user deletes it",
+			"model", name, "err", err)
 	}
-	m.shareMade(ctx, cluster.PlaceRequest{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: held.Size, Manifest: m.deps.Self})
+	m.shareMade(ctx, cluster.PlaceRequest{
+		Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: held.Size, Manifest: m.deps.Self,
+	})
 }
 
 // shareMade has the cluster agree on a model that was made on this node, or defers that.
@@ -90,7 +93,8 @@ func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 			continue
 		}
 		if err := m.owners.Release(key, c.Digest); err != nil {
-			m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it", "model", key, "err", err)
+			m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it",
+				"model", key, "err", err)
 		}
 		m.deps.Refresh(ctx)
 	}

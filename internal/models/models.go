@@ -113,7 +113,8 @@ func (c Config) Validate() error {
 	if c.RegistryListen != "" {
 		host, _, err := net.SplitHostPort(c.RegistryListen)
 		if ip := net.ParseIP(host).To4(); err != nil || (!ip.IsLoopback() && !ip.IsGlobalUnicast()) {
-			return fmt.Errorf("models.registry_listen is %q: use HOST:PORT with one IPv4 address of this machine, such as 127.0.0.1:11437", c.RegistryListen)
+			return fmt.Errorf("models.registry_listen is %q: use HOST:PORT with one IPv4 address of this machine, such as 127.0.0.1:11437",
+				c.RegistryListen)
 		}
 	}
 	return c.upstream().Validate()
@@ -308,9 +309,12 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	if err := m.openRegistry(cfg, dir); err != nil {
 		return nil, err
 	}
-	m.exchange = exchange.New(exchange.Config{In: cfg.Bandwidth, Out: cfg.Bandwidth}, exchange.Deps{Transport: deps.Mesh, Links: deps.Links, Hold: m.hold, Busy: deps.Busy})
+	m.exchange = exchange.New(exchange.Config{In: cfg.Bandwidth, Out: cfg.Bandwidth}, exchange.Deps{
+		Transport: deps.Mesh, Links: deps.Links, Hold: m.hold, Busy: deps.Busy,
+	})
 	m.supplier = supply.New(supply.Deps{
-		Log: deps.Log, Self: deps.Self, View: deps.View, Peers: deps.Peers, Refresh: deps.RefreshNode, Spool: m.spool, Exchange: m.exchange, Upstream: m.upstream,
+		Log: deps.Log, Self: deps.Self, View: deps.View, Peers: deps.Peers, Refresh: deps.RefreshNode, Spool: m.spool,
+		Exchange: m.exchange, Upstream: m.upstream,
 		Go: m.life.Go, Changed: m.tellSoon, Orphaned: m.sayOrphaned, Unused: m.dropHeld,
 	})
 	m.checker = &check.Checker{Log: deps.Log, Busy: deps.Busy, Items: m.checks, Config: func() check.Config {

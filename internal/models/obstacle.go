@@ -59,14 +59,17 @@ func obstacleOf(around registry.Surroundings, configured netip.AddrPort, tried [
 	switch {
 	case len(proxied) > 0:
 		return &cluster.Obstacle{
-			Cause:  cluster.CauseEngineProxy,
-			Why:    "Ollama sends its requests for OllamaMax to the proxy in its HTTP_PROXY",
-			Remedy: "start Ollama without HTTP_PROXY (it needs only HTTPS_PROXY), or with `-e NO_PROXY=" + strings.Join(few(proxied), ",") + "`",
+			Cause: cluster.CauseEngineProxy,
+			Why:   "Ollama sends its requests for OllamaMax to the proxy in its HTTP_PROXY",
+			Remedy: "start Ollama without HTTP_PROXY (it needs only HTTPS_PROXY), or with `-e NO_PROXY=" +
+				strings.Join(few(proxied), ",") + "`",
 		}
 	case chosen && tried[0].host == "":
 		return &cluster.Obstacle{
-			Cause:  cluster.CauseNoEntrance,
-			Why:    fmt.Sprintf("OllamaMax cannot listen on models.registry_listen %s: this machine does not have that address, or the port is in use", configured),
+			Cause: cluster.CauseNoEntrance,
+			Why: fmt.Sprintf(
+				"OllamaMax cannot listen on models.registry_listen %s: this machine does not have that address, or the port is in use",
+				configured),
 			Remedy: setting,
 		}
 	case chosen:

@@ -66,10 +66,13 @@ func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 		err = m.owners.Set(key, nil)
 	default:
 		was, _ := m.owners.Get(key) // a repair brings it back
-		err = m.owners.Placed(cluster.Model{Name: name.String(), Digest: now.Digest, ModifiedAt: now.Modified}, version, was.Made && was.Digest == now.Digest)
+		err = m.owners.Placed(cluster.Model{
+			Name: name.String(), Digest: now.Digest, ModifiedAt: now.Modified,
+		}, version, was.Made && was.Digest == now.Digest)
 	}
 	if err != nil {
-		m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it", "model", name, "err", err)
+		m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it",
+			"model", name, "err", err)
 	}
 }
 

@@ -71,7 +71,9 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+manifestPath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
 		digest := r.PathValue("digest")
 		model, ok := m.stock.Model(digest)
-		if models, isOllama := m.deps.EngineModels(); !ok && isOllama && slices.ContainsFunc(models, func(of cluster.Model) bool { return of.Digest == digest }) {
+		if models, isOllama := m.deps.EngineModels(); !ok && isOllama && slices.ContainsFunc(models, func(of cluster.Model) bool {
+			return of.Digest == digest
+		}) {
 			m.stock.Look(r.Context()) // it was made just now
 			model, ok = m.stock.Model(digest)
 		}

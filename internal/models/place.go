@@ -115,7 +115,9 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	case of.Digest == "":
 		return fmt.Errorf("replicate %s: the engine on %s cannot export models", of.Name, m.nameOf(from))
 	case desired && !m.deps.View().SameModel(of.Name, of.Digest, w.Digest):
-		return fmt.Errorf("replicate %s: other nodes have a different model with that name: give this one a new name with `ollama cp` on %s", of.Name, m.nameOf(from))
+		return fmt.Errorf(
+			"replicate %s: other nodes have a different model with that name: give this one a new name with `ollama cp` on %s",
+			of.Name, m.nameOf(from))
 	}
 	n := cluster.Replicas(1)
 	if node := m.deps.View().Node(from); node != nil && node.State == cluster.Active {
@@ -127,7 +129,10 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	if err := to(status("replicating " + of.Name)); err != nil {
 		return err
 	}
-	request := cluster.PlaceRequest{Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !desired}, Size: of.Size, Strict: n == 1 || n == 2, Awake: true, Manifest: from}
+	request := cluster.PlaceRequest{
+		Place: cluster.Place{Model: of.Name, Digest: &of.Digest, Replicas: &n, Made: !desired},
+		Size:  of.Size, Strict: n == 1 || n == 2, Awake: true, Manifest: from,
+	}
 	if desired && len(w.Nodes) > 0 && !slices.ContainsFunc(w.Nodes, func(id cluster.NodeID) bool { return id != from }) {
 		request.Place.Nodes = &[]cluster.NodeID{} // only the machine that leaves was allowed to have the model: now any machine is
 	}
@@ -135,7 +140,9 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	fitsNowhere := errors.Is(err, cluster.ErrContradiction) || errors.Is(err, cluster.ErrTooLarge)
 	if w.Split && fitsNowhere { // it fits on no other node, so it needs another head node
 		for _, head := range otherHeads(m.deps.View(), from) {
-			request.Place = cluster.Place{Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{head.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version}
+			request.Place = cluster.Place{
+				Model: of.Name, Digest: &of.Digest, Nodes: &[]cluster.NodeID{head.ID}, Split: &w.Split, OrWhole: w.OrWhole, Seen: w.Version,
+			}
 			if placed, err = m.deps.Place(ctx, request); !errors.Is(err, cluster.ErrContradiction) {
 				break
 			}
@@ -148,7 +155,9 @@ func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, of cluster.M
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(placed.Nodes, func(id cluster.NodeID) bool { return id != from && m.deps.View().Holds(id, of.Name, of.Digest) }) {
+	if !slices.ContainsFunc(placed.Nodes, func(id cluster.NodeID) bool {
+		return id != from && m.deps.View().Holds(id, of.Name, of.Digest)
+	}) {
 		return fmt.Errorf("replicate %s: no other node received it", of.Name)
 	}
 	return nil

@@ -78,5 +78,6 @@ func status(text string) []byte {
 
 // pulling returns the record with which Ollama reports a blob's progress.
 func pulling(digest string, total, completed int64) []byte {
-	return []byte(fmt.Sprintf(`{"status":"pulling %s","digest":"sha256:%s","total":%d,"completed":%d}`, short(digest), digest, total, completed))
+	return []byte(fmt.Sprintf(`{"status":"pulling %s","digest":"sha256:%s","total":%d,"completed":%d}`,
+		short(digest), digest, total, completed))
 }

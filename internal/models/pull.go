@@ -43,7 +43,7 @@ type Request struct {
 // There are three ways, and each is tried if the one before has failed:
 //
 //  1. This node asks the registry, and the cluster downloads the model once (share.go).
-//  2. This machine's Ollama pulls by itself, and the cluster copies the result (enginepull.go).
+//  2. This machine's Ollama pulls by itself, and the cluster replicates the result (enginepull.go).
 //  3. The name means what the cluster holds under it, with a warning (resolve.go).
 func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) error) error {
 	p, err := m.newPull(req, to)

@@ -291,7 +291,8 @@ func (m *Models) replace(ctx context.Context, r repair, all []manifest.Blob) err
 		if err != nil {
 			return err
 		}
-		if err := m.deps.Loader.Unload(ctx, name.String()); err != nil { // the engine may go on with the damaged file, which it has in memory
+		// Unload first, or the engine may keep using the damaged file that it has in memory.
+		if err := m.deps.Loader.Unload(ctx, name.String()); err != nil {
 			m.deps.Log.Debug("cannot unload a model", "model", name, "err", err)
 		}
 		errs = append(errs, m.install.Remove(ctx, name, install.Held{Digest: of.Digest}))

@@ -38,7 +38,8 @@ func (m *Models) RemoveReplica(ctx context.Context, name string, id cluster.Node
 		return err
 	}
 	if err := m.agreeWithout(context.WithoutCancel(ctx), name, id); err != nil {
-		return fmt.Errorf("the replica on %s was removed, but may come back because the placement could not be changed: %w", r.Node.Name, err)
+		return fmt.Errorf("the replica on %s was removed, but may come back because the placement could not be changed: %w",
+			r.Node.Name, err)
 	}
 	return nil
 }
@@ -48,15 +49,19 @@ func removableReplica(view *cluster.View, name string, id cluster.NodeID) (clust
 	replicas := view.Replicas(cluster.CanonicalModel(name))
 	i := slices.IndexFunc(replicas, func(r cluster.Replica) bool { return r.Node.ID == id })
 	if i < 0 {
-		return cluster.Replica{}, &api.Error{Code: api.CodeNotFound, Message: fmt.Sprintf("the main engine of %s has no replica of %s", view.NameOrID(id), name),
-			Hint: "`ollamamax models` shows where each model is"}
+		return cluster.Replica{}, &api.Error{
+			Code:    api.CodeNotFound,
+			Message: fmt.Sprintf("the main engine of %s has no replica of %s", view.NameOrID(id), name),
+			Hint:    "`ollamamax models` shows where each model is",
+		}
 	}
 	r := replicas[i]
 	switch {
 	case r.Node.Condition == cluster.Dead:
 		return r, conflict(r.Node.Name+" is "+r.Node.Unreachable(time.Now()), "try again when the node is back")
 	case !r.Node.Engine.Has("/api/delete") && r.Model.Weights == "":
-		return r, conflict(fmt.Sprintf("the engine on %s cannot delete models", r.Node.Name), "remove the model from that engine's own configuration or folder")
+		return r, conflict(fmt.Sprintf("the engine on %s cannot delete models", r.Node.Name),
+			"remove the model from that engine's own configuration or folder")
 	case slices.ContainsFunc(replicas, func(other cluster.Replica) bool { return replaces(other, r) }):
 		return r, nil
 	case slices.ContainsFunc(replicas, func(other cluster.Replica) bool { return !other.Is(r.Model.Of()) }):

@@ -121,12 +121,14 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 	}
 	if own, here := m.heldHere(p.key); here && own.Digest != held {
 		if _, placed := m.owners.CopyOf(own); !placed {
-			return stock.Model{}, fmt.Errorf("pull %s: this node has a different model with that name, which the cluster's version would replace, "+
-				"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
+			return stock.Model{}, fmt.Errorf(
+				"pull %s: this node has a different model with that name, which the cluster's version would replace, "+
+					"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
 		}
 	}
 	if w, _ := m.deps.State().DesiredModel(p.key); !unknown || !w.Made { // no registry has what a user made
-		if err := p.warn(fmt.Sprintf("using the cluster's replica of %s, which may not be the latest version: %v", p.name, why)); err != nil {
+		if err := p.warn(fmt.Sprintf("using the cluster's replica of %s, which may not be the latest version: %v",
+			p.name, why)); err != nil {
 			return stock.Model{}, err
 		}
 	}

@@ -132,7 +132,9 @@ func (p *pull) keepsAgreedVariant(request cluster.PlaceRequest) bool {
 	if !desired || !p.req.Here || request.Runner != manifest.MLX || w.Digest == *request.Place.Digest {
 		return false
 	}
-	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool { return r.Model.Of() == w.Digest && !r.Model.MLX() })
+	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool {
+		return r.Model.Of() == w.Digest && !r.Model.MLX()
+	})
 }
 
 // placeRequestFor returns the request that a pull sends to the leader.
@@ -142,9 +144,11 @@ func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.P
 	if name.Plain {
 		text = "http://" + text
 	}
-	request := cluster.PlaceRequest{Place: cluster.Place{Model: text, Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
-		Size: model.Size(), Footprint: m.footprintForPull(ctx, name, model.Manifest),
-		Strict: req.Replicas != nil || req.Nodes != nil, Manifest: m.deps.Self}
+	request := cluster.PlaceRequest{
+		Place: cluster.Place{Model: text, Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
+		Size:  model.Size(), Footprint: m.footprintForPull(ctx, name, model.Manifest),
+		Strict: req.Replicas != nil || req.Nodes != nil, Manifest: m.deps.Self,
+	}
 	request.Runner = p.runnerOf(model)
 	request.Requires = p.requires
 	if req.Replicas == nil {
@@ -168,7 +172,9 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 		return r.Model.Digest != w.Digest || !r.Model.AddedByUser()
 	})
 	if !req.Here || len(originals) == 0 {
-		return true, fmt.Errorf("pull %s: it would replace a different model with that name that a user created in the cluster: remove that one with `ollama rm` first", req.Name)
+		return true, fmt.Errorf(
+			"pull %s: it would replace a different model with that name that a user created in the cluster: remove that one with `ollama rm` first",
+			req.Name)
 	}
 	if slices.ContainsFunc(originals, func(r cluster.Replica) bool { return r.Node.Condition != cluster.Dead }) {
 		return false, nil
@@ -178,7 +184,9 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 	if placed && !slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.ID != m.deps.Self && r.Node.Condition != cluster.Dead && r.Model.Digest == held.Digest
 	}) {
-		return true, fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: copy it to a new name, or remove it with `ollama rm` first", req.Name)
+		return true, fmt.Errorf(
+			"pull %s: this node has the last replica of a model with that name that a user created on another node: copy it to a new name, or remove it with `ollama rm` first",
+			req.Name)
 	}
 	return true, nil
 }

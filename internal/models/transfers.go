@@ -62,7 +62,9 @@ func (m *Models) Transfers() []Transfer {
 
 // transfer describes a job. The caller holds the lock.
 func (m *Models) transfer(j *job) Transfer {
-	t := Transfer{ID: j.id, Model: j.request.Name, Digest: j.digest, Since: j.since, Waiting: !j.started, Repair: m.repairs.deletes(j.digest)}
+	t := Transfer{
+		ID: j.id, Model: j.request.Name, Digest: j.digest, Since: j.since, Waiting: !j.started, Repair: m.repairs.deletes(j.digest),
+	}
 	if j.manifest != nil {
 		t.Size = j.manifest.Size()
 		t.Have = t.Size

@@ -14,7 +14,9 @@ import (
 
 // Update gives the registry's version to every replica of the models, except to those that need a confirmation and have none. A model
 // that fails does not stop the others. With a stream, to gets its progress. Stopping is as in Request.
-func (m *Models) Update(ctx context.Context, req api.UpdateRequest, stopping func() bool, to func(api.UpdateProgress) error) ([]api.Update, error) {
+func (m *Models) Update(
+	ctx context.Context, req api.UpdateRequest, stopping func() bool, to func(api.UpdateProgress) error,
+) ([]api.Update, error) {
 	updates, err := m.checkAll(ctx, req.Models, req.Insecure)
 	if err != nil {
 		return nil, err

@@ -218,7 +218,8 @@ func (b *Builder) publish() (before, now *cluster.View, urgent bool) {
 		}
 	}
 	now = b.View().Next(self.ID, time.Now(), nodes)
-	now.ClusterID, now.Leader, now.Term, now.Quorum, now.Voters = state.ClusterID, agreement.Leader, agreement.Term, agreement.Quorum, len(agreement.Voters)
+	now.ClusterID, now.Leader, now.Term, now.Quorum, now.Voters =
+		state.ClusterID, agreement.Leader, agreement.Term, agreement.Quorum, len(agreement.Voters)
 	now.Apart = agreement.Apart
 	now.SetDesired(state.Models)
 	return b.view.Swap(now), now, urgent

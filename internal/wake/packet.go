@@ -30,7 +30,9 @@ func Cards() (cards []cluster.NetworkCard) {
 	const needed = net.FlagUp | net.FlagBroadcast
 	interfaces, _ := net.Interfaces() // after an error there are no cards, and `ollamamax doctor` says so
 	for _, i := range interfaces {
-		if i.Flags&needed != needed || len(i.HardwareAddr) != 6 || slices.ContainsFunc(virtual, func(v string) bool { return strings.HasPrefix(i.Name, v) }) {
+		if i.Flags&needed != needed || len(i.HardwareAddr) != 6 || slices.ContainsFunc(virtual, func(v string) bool {
+			return strings.HasPrefix(i.Name, v)
+		}) {
 			continue
 		}
 		addrs, _ := i.Addrs() // the interface has just gone

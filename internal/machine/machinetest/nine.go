@@ -36,7 +36,8 @@ func Mac() *Computer {
 	return New("mac", "darwin", "arm64", 64).
 		Install("sysctl", Prints("machdep.cpu.brand_string: Apple M4 Max\niogpu.wired_limit_mb: 0\n", nil)).
 		Install("ioreg", Prints(`      "PerformanceStatistics" = {"Tiler Utilization %"=7,"Device Utilization %"=8}`+"\n", nil)).
-		Install("pmset", Prints("Now drawing from 'AC Power'\n -InternalBattery-0 (id=6094947)\t100%; charged; 0:00 remaining present: true\n", nil))
+		Install("pmset", Prints(
+			"Now drawing from 'AC Power'\n -InternalBattery-0 (id=6094947)\t100%; charged; 0:00 remaining present: true\n", nil))
 }
 
 // StrixHalo has 96 GiB of VRAM and 32 GiB of RAM.
@@ -67,7 +68,8 @@ func WindowsLaptop() *Computer {
 	return New("windows-laptop", "windows", "amd64", 16).Power(1, 1).
 		Adapt(`PCI\VEN_8086&DEV_A7A0&SUBSYS_0C111028&REV_04\3&11583659&0&10`, "Intel(R) Iris(R) Xe Graphics", 0).
 		Adapt(`PCI\VEN_10DE&DEV_28A1&SUBSYS_0C111028&REV_A1\4&1F2A5B7C&0&0008`, "NVIDIA GeForce RTX 4050 Laptop GPU", 6141<<20).
-		Install("nvidia-smi", Prints("GPU-71a3d8c6-0f24-4e97-8b35-e9c1a6f0d204, NVIDIA GeForce RTX 4050 Laptop GPU, 6141, 5924, 0, 45\r\n", nil))
+		Install("nvidia-smi", Prints(
+			"GPU-71a3d8c6-0f24-4e97-8b35-e9c1a6f0d204, NVIDIA GeForce RTX 4050 Laptop GPU, 6141, 5924, 0, 45\r\n", nil))
 }
 
 // NAS has 32 GiB and Intel's graphics. Its Ollama runs in a container with a limit of 8 GiB.

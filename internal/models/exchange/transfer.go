@@ -101,7 +101,10 @@ type flight struct {
 
 // Transfer returns a Transfer that has not started. Sources returns the nodes to fetch from; it is called often.
 func (x *Exchange) Transfer(digest string, to *blob.Partial, sources func() []cluster.NodeID) *Transfer {
-	return &Transfer{x: x, digest: digest, to: to, sources: sources, ended: make(chan struct{}, 1), nodes: map[cluster.NodeID]*source{}, inFlight: map[int]flight{}}
+	return &Transfer{
+		x: x, digest: digest, to: to, sources: sources, ended: make(chan struct{}, 1), nodes: map[cluster.NodeID]*source{},
+		inFlight: map[int]flight{},
+	}
 }
 
 // Run fetches the pieces and returns when all are stored. It fails with ErrNobody, ErrNoSources, blob.ErrWrite, or the context's cause.
@@ -226,7 +229,8 @@ func (x *Exchange) distance(id cluster.NodeID) int {
 func (t *Transfer) nearer(s *source, ids []cluster.NodeID, now time.Time) (all []*source) {
 	slow := min(max(2*s.took, tryFarAfter), duplicateAfter)
 	for _, id := range ids {
-		if n := t.nodes[id]; n.distance < s.distance && n.failure == nil && n.took <= slow && (n.requests == 0 || now.Sub(n.askedAt) <= duplicateAfter) {
+		if n := t.nodes[id]; n.distance < s.distance && n.failure == nil && n.took <= slow &&
+			(n.requests == 0 || now.Sub(n.askedAt) <= duplicateAfter) {
 			all = append(all, n)
 		}
 	}
@@ -278,23 +282,26 @@ func (t *Transfer) fetchMap(ctx context.Context, id cluster.NodeID, s *source) e
 
 func (t *Transfer) fetchPiece(ctx context.Context, id cluster.NodeID, s *source, piece int) error {
 	offset, length := t.to.Span(piece)
-	return t.get(ctx, id, "", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1), func(ctx context.Context, body io.Reader, stalled *time.Timer) error {
-		return t.to.Fill(piece, readerFunc(func(b []byte) (int, error) {
-			b = b[:min(len(b), chunkSize)]
-			stalled.Reset(t.x.config.Stall)
-			n, err := body.Read(b)
-			stalled.Stop() // waiting for our own rate limit or disk is not the source's fault
-			t.countBytes(s, n)
-			if waitErr := t.x.in.wait(ctx, n); err == nil {
-				err = waitErr
-			}
-			return n, err
-		}))
-	})
+	return t.get(ctx, id, "", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1),
+		func(ctx context.Context, body io.Reader, stalled *time.Timer) error {
+			return t.to.Fill(piece, readerFunc(func(b []byte) (int, error) {
+				b = b[:min(len(b), chunkSize)]
+				stalled.Reset(t.x.config.Stall)
+				n, err := body.Read(b)
+				stalled.Stop() // waiting for our own rate limit or disk is not the source's fault
+				t.countBytes(s, n)
+				if waitErr := t.x.in.wait(ctx, n); err == nil {
+					err = waitErr
+				}
+				return n, err
+			}))
+		})
 }
 
 // get requests the blob from a node and reads the body of the response. The timer aborts the request when it expires.
-func (t *Transfer) get(ctx context.Context, id cluster.NodeID, query, byteRange string, read func(context.Context, io.Reader, *time.Timer) error) error {
+func (t *Transfer) get(
+	ctx context.Context, id cluster.NodeID, query, byteRange string, read func(context.Context, io.Reader, *time.Timer) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, maxRequestTime)
 	defer cancel()
 	stalled := time.AfterFunc(t.x.config.Stall, cancel)

@@ -108,7 +108,9 @@ func (m *metadata) addCache(sum *cluster.Footprint) error {
 }
 
 // fullAttentionEvery says which layers attend to the whole context, for the architectures whose files do not specify it.
-var fullAttentionEvery = map[string]int64{"gemma2": 2, "gemma3": 6, "gemma3n": 5, "gemma4": 6, "gptoss": 2, "gpt-oss": 2, "cohere2": 4, "olmo3": 4}
+var fullAttentionEvery = map[string]int64{
+	"gemma2": 2, "gemma3": 6, "gemma3n": 5, "gemma4": 6, "gptoss": 2, "gpt-oss": 2, "cohere2": 4, "olmo3": 4,
+}
 
 // slides reports whether a layer is known to attend only to a sliding window.
 func (m *metadata) slides(layer int) bool {

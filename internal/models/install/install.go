@@ -380,7 +380,8 @@ func (i *Installer) Remove(ctx context.Context, name manifest.Name, of Held) err
 	defer i.unlock()
 	if of.Digest != "" {
 		now, err := i.modelNamed(ctx, name)
-		if errors.Is(err, ErrNoModel) || (err == nil && (now.Digest != of.Digest || (!of.Modified.IsZero() && !now.Modified.Equal(of.Modified)))) {
+		if errors.Is(err, ErrNoModel) ||
+			(err == nil && (now.Digest != of.Digest || (!of.Modified.IsZero() && !now.Modified.Equal(of.Modified)))) {
 			return nil
 		}
 		if err != nil {

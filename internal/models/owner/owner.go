@@ -107,7 +107,9 @@ func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 	}
 	var all []Copy
 	if json.Unmarshal(data, &all) != nil {
-		deps.Log.Warn("the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them", "file", o.file(replicasFile))
+		deps.Log.Warn(
+			"the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them",
+			"file", o.file(replicasFile))
 	}
 	for _, c := range all {
 		if keep(c) {
@@ -193,7 +195,8 @@ func (o *Owners) All() map[string]Copy {
 // CopyOf returns the entry of a model that the engine has, if the cluster manages the replica and nobody has touched it since.
 func (o *Owners) CopyOf(m cluster.Model) (Copy, bool) {
 	c, there := o.Get(cluster.CanonicalModel(m.Name))
-	ours := there && c.File == "" && c.Digest == m.Digest && !c.Modified.IsZero() && c.Cluster == o.deps.ClusterID() && c.Modified.Equal(o.modified(m))
+	ours := there && c.File == "" && c.Digest == m.Digest && !c.Modified.IsZero() && c.Cluster == o.deps.ClusterID() &&
+		c.Modified.Equal(o.modified(m))
 	return c, ours
 }
 

@@ -173,7 +173,8 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	path := req.URL.Path
 	if faults.Token != "" && req.Header.Get("Authorization") != "Bearer "+faults.Token {
-		w.Header().Set("Www-Authenticate", fmt.Sprintf(`Bearer realm="http://%s/token",service="%s",scope="repository:%s:pull"`, req.Host, req.Host, strings.TrimPrefix(path, "/v2/")))
+		w.Header().Set("Www-Authenticate", fmt.Sprintf(`Bearer realm="http://%s/token",service="%s",scope="repository:%s:pull"`,
+			req.Host, req.Host, strings.TrimPrefix(path, "/v2/")))
 		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}

@@ -152,5 +152,6 @@ func (s *Stock) Stat(digest string) (fs.FileInfo, error) {
 // isReplaced reports whether a blob has another file than before, or whether somebody has written to it.
 func (s *Stock) isReplaced(digest string, before fs.FileInfo) bool {
 	now, err := s.Stat(digest)
-	return err == nil && (before == nil || !os.SameFile(before, now) || before.Size() != now.Size() || !before.ModTime().Equal(now.ModTime()))
+	return err == nil &&
+		(before == nil || !os.SameFile(before, now) || before.Size() != now.Size() || !before.ModTime().Equal(now.ModTime()))
 }

@@ -87,7 +87,10 @@ const (
 
 // New returns a Stock, which is empty until Look.
 func New(deps Deps) (*Stock, error) {
-	s := &Stock{deps: deps, looking: make(chan struct{}, 1), pushing: make(chan struct{}, 1), models: map[string]Model{}, footprints: map[string]*cluster.Footprint{}, damaged: map[string]fs.FileInfo{}}
+	s := &Stock{
+		deps: deps, looking: make(chan struct{}, 1), pushing: make(chan struct{}, 1), models: map[string]Model{},
+		footprints: map[string]*cluster.Footprint{}, damaged: map[string]fs.FileInfo{},
+	}
 	if atomicfile.ReadJSON(s.checksFile(), &s.checked) != nil || s.checked == nil {
 		s.checked = map[string]time.Time{} // all blobs are checked again
 	}
@@ -162,7 +165,9 @@ func (s *Stock) find(ctx context.Context, models []cluster.Model) (dir *folder.F
 	dir, err := s.findAnew(ctx, models)
 	if errors.Is(err, folder.ErrUnreadable) && len(models) > 0 {
 		if !wasLocked {
-			s.deps.Log.Info("cannot read the engine's model folder; models are replicated through the engine's API instead, and their files are not verified", "err", err)
+			s.deps.Log.Info(
+				"cannot read the engine's model folder; models are replicated through the engine's API instead, and their files are not verified",
+				"err", err)
 		}
 		return nil, true
 	}

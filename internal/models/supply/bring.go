@@ -160,7 +160,8 @@ func (x *Supplier) blame(s *Supply) error {
 		}
 	}
 	if len(from) == 1 && s.fromZero {
-		x.deps.Log.Warn("a node sent corrupted data for a blob; the blob will not be requested from it again", "peer", x.deps.Peers.Name(from[0]), "blob", short(s.Blob.Digest))
+		x.deps.Log.Warn("a node sent corrupted data for a blob; the blob will not be requested from it again",
+			"peer", x.deps.Peers.Name(from[0]), "blob", short(s.Blob.Digest))
 		x.mu.Lock()
 		s.liars[from[0]] = true
 		x.mu.Unlock()

@@ -66,7 +66,9 @@ func (x *Supplier) RegisterPeers(mux *http.ServeMux) {
 
 // Lead is called when this node becomes the leader.
 func (x *Supplier) Lead() {
-	fetching := slices.ContainsFunc(x.deps.View().Nodes, func(n *cluster.Node) bool { return n.Condition != cluster.Dead && len(n.Fetches) > 0 })
+	fetching := slices.ContainsFunc(x.deps.View().Nodes, func(n *cluster.Node) bool {
+		return n.Condition != cluster.Dead && len(n.Fetches) > 0
+	})
 	x.leases.mu.Lock()
 	defer x.leases.mu.Unlock()
 	x.leases.of, x.leases.hearing = nil, time.Time{}
@@ -125,7 +127,8 @@ func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequ
 	leader := x.deps.View().Leader
 	switch leader {
 	case "":
-		return false, fmt.Errorf("no node has blob %s, and there is no leader to choose the node that downloads it: %w", short(digest), cluster.ErrNoQuorum)
+		return false, fmt.Errorf("no node has blob %s, and there is no leader to choose the node that downloads it: %w",
+			short(digest), cluster.ErrNoQuorum)
 	case x.deps.Self:
 		return x.grant(digest, leader, req)
 	}

@@ -128,7 +128,8 @@ func (r *blobReader) connect() (err error) {
 func (r *blobReader) seek() error {
 	if r.resp.StatusCode == http.StatusPartialContent {
 		if got := r.resp.Header.Get("Content-Range"); !strings.HasPrefix(got, fmt.Sprintf("bytes %d-", r.offset)) {
-			return finalError{fmt.Errorf("registry sent the wrong range (%q instead of the bytes from %d onwards)", printable(got), r.offset)}
+			return finalError{fmt.Errorf("registry sent the wrong range (%q instead of the bytes from %d onwards)",
+				printable(got), r.offset)}
 		}
 		return nil
 	}
