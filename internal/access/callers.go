@@ -16,7 +16,7 @@ type GuardConfig struct {
 	FreeClients bool
 	// FreeLocal lets browsers on this machine read the operators' API, and makes the other programs on this machine operators.
 	FreeLocal bool
-	// TrustPrograms makes every caller that is no browser an operator, or an administrator if it connects from this machine.
+	// TrustPrograms makes every caller that is not a browser an operator, or an administrator if it connects from this machine.
 	TrustPrograms bool
 	// KeysRequired says that the owner wants a key for everything. Refusals then suggest no other setting.
 	KeysRequired bool
@@ -30,7 +30,7 @@ func (c GuardConfig) roleWithoutKey(r *http.Request, own bool) cluster.UserRole 
 	case c.trusts(r) && overLoopback(r):
 		return cluster.RoleAdministrator
 	case c.trusts(r):
-		return cluster.RoleOperator // so a removed machine cannot create a join token for itself
+		return cluster.RoleOperator // so a removed node cannot create a join token for itself
 	case !own || !c.FreeLocal || !fromThisMachine(r):
 		return everybody
 	case fromBrowser(r):

@@ -27,8 +27,8 @@ type code struct {
 	who  cluster.Caller
 }
 
-// codePrefix begins every code. The page accepts only codes from its address, never keys: otherwise a link could sign a visitor in as somebody
-// else.
+// codePrefix begins every code. The web UI accepts only codes in its URL, never keys: otherwise a link could sign a visitor in as
+// somebody else.
 const codePrefix = cluster.KeyPrefix + "once_"
 
 func (c *codes) issue(who cluster.Caller) string {

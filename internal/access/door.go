@@ -1,5 +1,5 @@
-// Package access decides who may do what. Door decides, as Ollama does, which web pages and host names may reach a node. Guard identifies the
-// caller of each request, and compares the caller's role with the role that the route needs.
+// Package access decides who may do what. Door decides, as Ollama does, which web pages and host names may reach a node. Guard identifies
+// the caller of each request, and compares the caller's role with the role that the route needs.
 //
 // Every request passes both before anything else handles it. The cluster agrees on keys; this package only reads them.
 //
@@ -25,7 +25,8 @@ type Config struct {
 	AllowedOrigins []string `yaml:"allowed_origins"`
 }
 
-// KeylessDoor is Door for a server that has no keys of its own, and lends one to every request. It refuses what Door would only mark.
+// KeylessDoor is Door for a server that has no keys of its own, and adds one to every request that it forwards. It refuses the requests
+// that Door would only mark.
 func KeylessDoor(n netx.Network, cfg Config, loopback bool, next http.Handler) http.Handler {
 	refuse := func(w http.ResponseWriter, _ string, status int) {
 		http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", status)
@@ -59,13 +60,13 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 	"X-Ollamamax-Other-Version," +
 	"X-Ollamamax-Reserve"
 
-// Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, a foreign
-// Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from requests, cleans the path,
-// and takes a key out of it.
+// Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, a
+// foreign Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from requests,
+// cleans the path, and takes a key out of it.
 //
-// Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must name its
-// origin without "*". On a loopback listener, a browser needs a loopback Host or a key. A browser's body must be application/json, which
-// pages can send to other origins only after a preflight.
+// Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must
+// name its origin without "*". On a loopback listener, a browser needs a loopback Host or a key. A browser's body must be
+// application/json, which pages can send to other origins only after a preflight.
 //
 // members returns the APIs of the members as HOST:PORT. If the network can reach this node, pages of other members may call it too: a page
 // continues here when its own machine fails.

@@ -53,10 +53,10 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(w, r)
 }
 
-// Refuse sends the response to a refused request, in the form that the route's clients understand.
+// Refuse sends the response to a refused request, in the format that the route's clients understand.
 type Refuse func(w http.ResponseWriter, r *http.Request, status int, message, hint string)
 
-// Routes registers routes that share a form of refusals.
+// Routes registers routes that share one format for refusals.
 type Routes struct {
 	guard  *Guard
 	refuse Refuse
@@ -164,7 +164,8 @@ var credentialHeaders = [...]string{"Authorization", "X-Api-Key"}
 // maxCredential is the most bytes of a key, session or signature. A signature with the largest RSA key has 5.6 KB.
 const maxCredential = 8 << 10
 
-// errRefused means that a request has no key of this cluster. Programs that insist on a key often send some other text; this counts as no key.
+// errRefused means that a request has no key of this cluster. Programs that insist on a key often send some other text; this counts as no
+// key.
 var errRefused = errors.New("this request needs an API key of this cluster")
 
 // identityError says why a key is refused, and what to do.

@@ -124,7 +124,7 @@ func TestEveryRouteWithEveryRoleAndKey(t *testing.T) {
 					for _, header := range []string{"Authorization", "X-Api-Key"} {
 						r := example(pattern)
 						machines++
-						r.RemoteAddr, r.Host = fmt.Sprintf("127.%d.%d.%d:5", machines>>16&255, machines>>8&255, machines&255), "127.0.0.1" // a new address each time, or it would be slowed for wrong keys
+						r.RemoteAddr, r.Host = fmt.Sprintf("127.%d.%d.%d:5", machines>>16&255, machines>>8&255, machines&255), "127.0.0.1" // a new address each time, to avoid the rate limit on wrong keys
 						if key != "" && header == "Authorization" {
 							r.Header.Set(header, "Bearer "+key)
 						} else if key != "" {

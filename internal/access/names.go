@@ -29,10 +29,10 @@ func foreignRefusal(r *http.Request) string {
 	return text
 }
 
-// UnderForeignName reports whether a request may come from a hostile page. The response to it must tell nothing without a key.
+// UnderForeignName reports whether a request may come from a hostile page. The response to it must reveal nothing without a key.
 func UnderForeignName(r *http.Request) bool { return foreignRefusal(r) != "" }
 
-// beforeSignIn reports whether the page sends this request while it has no valid key.
+// beforeSignIn reports whether the web UI sends this request while it has no valid key.
 func beforeSignIn(r *http.Request) bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
@@ -48,8 +48,8 @@ func mayHaveKey(r *http.Request) bool {
 	return hasHalf(r) || r.Header.Get("Authorization") != "" || r.Header.Get("X-Api-Key") != "" || socketSession(r) != ""
 }
 
-// mayBeOwnPage reports whether a request with a foreign Origin may come from our page, through a proxy that changes the Host header.
-// Only our page sends sessions and api.HalfHeader. Other pages cannot read the response, because it gets no CORS headers.
+// mayBeOwnPage reports whether a request with a foreign Origin may come from the web UI, through a proxy that changes the Host header.
+// Only the web UI sends sessions and api.HalfHeader. Other pages cannot read the response, because it gets no CORS headers.
 func mayBeOwnPage(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" || r.Method == http.MethodOptions {
 		return false
@@ -66,7 +66,7 @@ func socketSession(r *http.Request) string {
 	return session
 }
 
-// keyedIfForeign guards a route for everybody: under a foreign name it needs a valid key too, unless the page needs it to ask for one.
+// keyedIfForeign guards a route for everybody: under a foreign name it needs a valid key too, unless the web UI needs it to ask for one.
 func (g *Guard) keyedIfForeign(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if refusal := foreignRefusal(r); refusal != "" && !beforeSignIn(r) {

@@ -17,7 +17,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"GET /readyz":                     everybody,
 	"GET /api/v1/health":              everybody,
 	"GET /ui/invite":                  everybody,
-	"GET /ui/":                        everybody, // the page itself contains only the addresses of the machines
+	"GET /ui/":                        everybody, // the web UI itself contains only the addresses of the nodes
 	"POST /api/v1/auth/logout":        everybody,
 	"POST /api/v1/invitations/accept": everybody,
 	"/api/v1/":                        everybody, // responds with 404
@@ -139,8 +139,8 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"GET /api/v1/nodes/{node}/diagnostics": cluster.RoleAdministrator,
 })
 
-// forRestrictedKeys has the routes that a key for some models may use, if its role allows them. Add a route only if it shows and changes
-// nothing of other models, and gives the caller no wider rights.
+// forRestrictedKeys has the routes that a key that is restricted to some models may use, if its role allows them. Add a route only if it
+// shows and changes nothing of other models, and gives the caller no wider rights.
 var forRestrictedKeys = withModelRoutes(true, map[string]bool{
 	"/api/version":                  true,
 	"/api/tags":                     true,

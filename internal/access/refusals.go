@@ -39,8 +39,8 @@ func (g *Guard) refuseStranger(w http.ResponseWriter, r *http.Request, refuse Re
 	refuse(w, r, status, err.Error(), hint)
 }
 
-// createKeyHint tells how to get an API key. A caller on the node's own machine is probably its owner, who expects to pull and
-// delete models as before the node was exposed.
+// createKeyHint says how to get an API key. A caller on the node's own machine is probably its owner, who expects to pull and delete
+// models as before the node was exposed.
 func createKeyHint(r *http.Request) string {
 	if fromThisMachine(r) {
 		return "create one with `ollamamax key create --name me --role operator`"
@@ -48,7 +48,7 @@ func createKeyHint(r *http.Request) string {
 	return "have an admin create one with `ollamamax key create --name NAME`"
 }
 
-// keyInURLHint tells how the ollama command, which has no setting for an API key, can send one.
+// keyInURLHint says how the ollama command, which has no setting for an API key, can send one.
 func keyInURLHint(r *http.Request) string {
 	if throughProxy(r) { // the proxy may change the scheme, the host and the path
 		return "append " + keyPath + "KEY to OLLAMA_HOST"
@@ -60,8 +60,8 @@ func keyInURLHint(r *http.Request) string {
 	return "set OLLAMA_HOST=" + scheme + r.Host + keyPath + "KEY"
 }
 
-// higherRoleHint tells a caller whose role is too low what to do. `ollama run` pulls a missing model by itself, so for pulls the
-// hint also names the way to the models that exist.
+// higherRoleHint tells a caller whose role is too low what to do. `ollama run` pulls a missing model by itself, so for pulls the hint
+// also names the command that lists the existing models.
 func higherRoleHint(pattern string, who cluster.Caller, need cluster.UserRole) string {
 	hint := "an admin can create a key with `ollamamax key create --name NAME --role " + string(need) + "`"
 	if who.User != "" {

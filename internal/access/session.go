@@ -15,7 +15,8 @@ import (
 // sessionTTL is how long a session is valid. The clocks of two nodes may differ by as much.
 const sessionTTL = 15 * time.Minute
 
-// keptSessionTTL is how long a page stays signed in after its last use. machineSessionTTL is the same for the user who runs the machine.
+// keptSessionTTL is how long the web UI stays signed in after its last use. machineSessionTTL is the same for the user who runs the
+// machine.
 const (
 	keptSessionTTL    = 30 * 24 * time.Hour
 	machineSessionTTL = 12 * time.Hour
@@ -37,9 +38,9 @@ type Sessions struct {
 	PublicKey func(cluster.NodeID) (ed25519.PublicKey, error)
 }
 
-// Issue returns a session for an identified caller, and when it expires. If half is given, the session is for a cookie: it lasts longer, is valid
-// only for getting new sessions, and only together with half. The page keeps half in its storage, because browsers send a cookie to all ports of
-// a machine, but show the storage only to pages of the same port.
+// Issue returns a session for an identified caller, and when it expires. If half is given, the session is for a cookie: it lasts longer,
+// is valid only for getting new sessions, and only together with half. The web UI keeps half in its storage, because browsers send a
+// cookie to all ports of a machine, but show the storage only to pages of the same port.
 func (s *Sessions) Issue(c cluster.Caller, clusterID, half string, now time.Time) (text string, expires time.Time, err error) {
 	length := sessionTTL
 	if half != "" {
@@ -82,7 +83,7 @@ func (s *Sessions) caller(text, half string, state *cluster.State, now time.Time
 	case err != nil:
 		return cluster.Caller{}, fmt.Errorf("%w: the session belongs to another cluster", errRefused)
 	}
-	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the same user on another machine has no rights here
+	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the owner of another machine has no rights here
 		return machine, nil
 	}
 	if claims.Subject == machineKey {

@@ -153,7 +153,7 @@ func TestACodeSignsInOnceWithinAMinute(t *testing.T) {
 			t.Errorf("the session of the person at the machine: %d", got)
 		}
 		session := issued(t, p, machine)
-		p.guard.sessions.Self = "mini" // now the asked machine is mini, and node is another member
+		p.guard.sessions.Self = "mini" // now the entry node is mini, and node is another member
 		if got := ask(session); got != 401 {
 			t.Errorf("the session of the person at another machine: %d", got)
 		}

@@ -17,8 +17,8 @@ import (
 // sshPrefix begins every SSH public key in base64, because the wire format begins with three zero bytes.
 const sshPrefix = "AAAA"
 
-// signatureWindow is how much the clocks of a client and a node may differ. A signature can be used again within this time, because the ollama
-// command repeats requests.
+// signatureWindow is how much the clocks of a client and a node may differ. A signature can be used again within this time, because the
+// ollama command repeats requests.
 const signatureWindow = 15 * time.Minute
 
 // signer returns the caller who signed a request as the ollama command does. text has the public key and the signature of

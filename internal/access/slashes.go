@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// escapeSlashes writes %2F for each slash in a model's name or an id, so that the path matches its route. Clients send %2F, but
-// nginx decodes it when it takes a sub-path off.
+// escapeSlashes writes %2F for each slash in a model's name or an id, so that the path matches its route. Clients send %2F, but nginx
+// decodes it when it strips a sub-path.
 func escapeSlashes(r *http.Request) {
 	for _, head := range [...]string{"/api/v1/models/", "/api/v1/requests/", "/api/v1/transfers/"} {
 		name, is := strings.CutPrefix(r.URL.Path, head)

@@ -91,7 +91,8 @@ func (c TLS) Open(dir string, names []string, log *slog.Logger) (*tls.Config, er
 // Fingerprint returns the SHA-256 of a certificate in DER.
 func Fingerprint(der []byte) string { return fmt.Sprintf("%X", sha256.Sum256(der)) }
 
-// current returns the certificate. If the files have changed but do not fit together, as while somebody writes them, it returns the old one.
+// current returns the certificate. If the files have changed but do not match, for example while they are being written, it returns the
+// old one.
 func (c *certificate) current(now time.Time) *tls.Certificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,7 +118,7 @@ func (c *certificate) load(now time.Time) error {
 	if stamp == c.stamp {
 		return nil
 	}
-	c.stamp = stamp // also if they do not fit together: until they change again, reading them is useless
+	c.stamp = stamp // even if they do not match: reading them is useless until they change again
 	pair, err := c.cfg.ReadPair()
 	if err != nil {
 		return fmt.Errorf("read certificate %s: %w: check both files of api.tls; with self_signed, delete both", c.cfg.CertFile, err)

@@ -1,5 +1,6 @@
 // Package api has the JSON types of the operators' API, /api/v1, and the client that the command line uses. Nodes are sent as
-// cluster.Node.
+// cluster.Node. Some Go names differ from their JSON names (Fallback is "reserve", Desired is "wanted"), because the JSON keeps the names
+// that releases have used.
 package api
 
 import (
@@ -34,8 +35,8 @@ const (
 	CodeInternal   = "internal"
 	CodeConflict   = "conflict"
 	CodeStarting   = "starting"    // the node has not started yet
-	CodeLastCopy   = "last_copy"   // the node has the only copy of some models
-	CodeLastLender = "last_lender" // a split model needs the memory of the node; ?force=true goes on
+	CodeLastCopy   = "last_copy"   // the node has the only replica of some models
+	CodeLastLender = "last_lender" // a split model needs the memory of the node; ?force=true overrides this
 )
 
 // ErrorBody is the body of a response with an Error.
@@ -45,13 +46,13 @@ type ErrorBody struct {
 
 // Status is the response of GET /api/v1/cluster/status.
 type Status struct {
-	Self      cluster.NodeID  `json:"self"` // the asked node
+	Self      cluster.NodeID  `json:"self"` // the entry node
 	ClusterID string          `json:"cluster_id"`
 	Leader    string          `json:"leader"` // a name; "" if there is no leader
 	Term      uint64          `json:"term"`
 	Quorum    bool            `json:"quorum"`
 	Voters    int             `json:"voters"`
-	Apart     string          `json:"apart,omitempty"` // why the asked node takes no part in changes to the cluster; "": it does
+	Apart     string          `json:"apart,omitempty"` // why the entry node takes no part in changes to the cluster; "": it does
 	Nodes     []*cluster.Node `json:"nodes"`
 	// Problems is how many faults need attention now. GET /api/v1/faults has them.
 	Problems int `json:"problems"`
@@ -62,7 +63,7 @@ type Status struct {
 // Stranger is a node on the local network that is not a member. Nobody has verified what it says about itself.
 type Stranger struct {
 	ID       cluster.NodeID `json:"id"`
-	Name     string         `json:"name"` // "" if it does not tell its name
+	Name     string         `json:"name"` // "" if it does not report its name
 	Addrs    []string       `json:"addrs"`
 	LastSeen time.Time      `json:"last_seen"`
 }
@@ -85,14 +86,15 @@ type Faults struct {
 	Down []DownNode `json:"down,omitempty"`
 }
 
-// Predictions is the response of GET /api/v1/predictions, the soonest first. Of the last Scored forecasts of all machines, CameTrue came true.
+// Predictions is the response of GET /api/v1/predictions, the soonest first. Of the last Scored forecasts of all nodes, CameTrue came
+// true.
 type Predictions struct {
 	Predictions []cluster.Prediction `json:"predictions"`
 	Scored      int                  `json:"scored"`
 	CameTrue    int                  `json:"came_true"`
 }
 
-// Reservation gives a machine to its owner for a while.
+// Reservation reserves a node for its owner for a while.
 type Reservation struct {
 	For string `json:"for"` // a duration such as 3h
 }
@@ -117,8 +119,8 @@ type Leader struct {
 // TokenRequest is the body of POST /api/v1/tokens.
 type TokenRequest struct {
 	TTL  string `json:"ttl,omitempty"`  // such as 90m or 7d; "": an hour
-	Uses int    `json:"uses,omitempty"` // how many machines may join with the token; 0: one
-	// At is the HOST or HOST:PORT of a new machine that cannot reach the cluster. The asked node connects to it while the token is valid.
+	Uses int    `json:"uses,omitempty"` // how many nodes may join with the token; 0: one
+	// At is the HOST or HOST:PORT of a new machine that cannot reach the cluster. The entry node connects to it while the token is valid.
 	At string `json:"at,omitempty"`
 }
 
@@ -134,7 +136,7 @@ type Token struct {
 	Command        string    `json:"command,omitempty"`         // what to type on a new machine with Linux or macOS
 	WindowsCommand string    `json:"windows_command,omitempty"` // the same for an administrator's PowerShell
 	ExpiresAt      time.Time `json:"expires_at"`
-	Uses           int       `json:"uses"` // how many machines may join with the token; 0: any number
+	Uses           int       `json:"uses"` // how many nodes may join with the token; 0: any number
 	Used           int       `json:"used"` // how many have joined
 }
 
@@ -152,7 +154,7 @@ const (
 	RequestLeft    = "left" // the client closed the connection before the end of the response
 )
 
-// Request is a client's request that the asked node's gateway is serving, or has served.
+// Request is a client's request that the entry node's gateway is serving, or has served.
 type Request struct {
 	ID        string          `json:"id"`
 	Path      string          `json:"path"`
@@ -161,9 +163,9 @@ type Request struct {
 	Asked     string          `json:"asked"`            // the node that got the request from the client
 	State     string          `json:"state"`            // one of the constants above
 	Place     int             `json:"place,omitempty"`  // in the queue, from 1
-	Node      string          `json:"node"`             // the node that writes the response, or wrote it; "" while the request waits
+	Node      string          `json:"node"`             // the node that generates or generated the response; "" while the request waits
 	Engine    string          `json:"engine,omitempty"` // of that node; "" for its main engine
-	Why       string          `json:"why"`              // why that node was chosen, in words for users
+	Why       string          `json:"why"`              // human-readable reason why that node was chosen
 	Priority  string          `json:"priority"`         // high, normal or low
 	Since     time.Time       `json:"since"`
 	Deadline  *time.Time      `json:"deadline,omitempty"`
@@ -172,15 +174,15 @@ type Request struct {
 	Resumed   int64           `json:"resumed_after,omitempty"` // Pieces when the response was last resumed
 	Broke     string          `json:"broke,omitempty"`         // why the response was last resumed: reset, error, truncated, frozen, garbage or drained
 	Context   int             `json:"context,omitempty"`       // the request's context window in tokens, if its node has chosen one
-	Truncated int             `json:"cut,omitempty"`           // the context in tokens for which the engine has truncated the prompt
+	Truncated int             `json:"cut,omitempty"`           // the context window, in tokens, to which the engine truncated the prompt
 	Fallback  string          `json:"reserve,omitempty"`       // the fallback provider to which the prompt was sent, even if no response came
-	Restored  *RestoredPrompt `json:"restored,omitempty"`      // what the engine did not have to read
+	Restored  *RestoredPrompt `json:"restored,omitempty"`      // what the engine did not have to process
 	Waited    Duration        `json:"waited,omitempty"`        // time in the queue
 	First     Duration        `json:"first,omitempty"`         // from the request's arrival to the response's first token
 	Took      Duration        `json:"took,omitempty"`          // from the request's arrival to its end; only for finished requests
 	Status    int             `json:"status,omitempty"`        // HTTP status; only for finished requests
 
-	// Error is the engine's or the gateway's error; only for failed requests. It ends where it may begin to quote the prompt, the
+	// Error is the engine's or the gateway's error; only for failed requests. It is cut off where it may begin to quote the prompt, the
 	// response or an API key.
 	Error string `json:"error,omitempty"`
 	// FailedNode is the last node that failed before the response was resumed or the request was retried.
@@ -196,12 +198,12 @@ type Request struct {
 	Timings *Timings `json:"timings,omitempty"`
 }
 
-// RestoredPrompt says which part of a prompt an engine has got from a file instead of reading it.
+// RestoredPrompt says which part of a prompt an engine restored from the persistent KV cache instead of processing it.
 type RestoredPrompt struct {
 	Tokens int      `json:"tokens"`
 	From   string   `json:"from"`  // the node that had the file
 	Took   Duration `json:"took"`  // to fetch, check and restore the file, after the model was loaded
-	Saved  Duration `json:"saved"` // how much later the response would have begun, by the engine's speed of reading
+	Saved  Duration `json:"saved"` // how much later the response would have begun, at the engine's prefill speed
 }
 
 // Duration is a time.Duration that can be written in days, such as 7d: see cluster.ParseDuration.
@@ -229,7 +231,7 @@ func (d Duration) String() string {
 // Requests is the response of GET /api/v1/requests.
 type Requests struct {
 	Requests []Request `json:"requests"`
-	Missing  []string  `json:"missing"` // names of the nodes that did not answer; Requests lacks their requests
+	Missing  []string  `json:"missing"` // names of the nodes that did not respond; Requests lacks their requests
 }
 
 // Network is the response of GET /api/v1/network. For this request, all nodes try to connect to each other.
@@ -237,9 +239,9 @@ type Network struct {
 	Links []Link `json:"links"`
 	// Reachability says of each node whether other networks can connect to it, and how it gets through routers.
 	Reachability []cluster.Reachability `json:"reachability"`
-	// Clocks says how far the clocks of the other nodes, by name, are ahead of the asked node's clock.
+	// Clocks says how far the clocks of the other nodes, by name, are ahead of the entry node's clock.
 	Clocks  map[string]Duration `json:"clocks"`
-	Missing []string            `json:"missing"` // names of the nodes that did not answer
+	Missing []string            `json:"missing"` // names of the nodes that did not respond
 
 	Discovery []Discovery `json:"discovery"` // how each node finds the others
 
@@ -253,14 +255,15 @@ type ExposedEngine struct {
 	Address string `json:"address"`          // IP:PORT
 }
 
-// Link says whether one node can open a connection to another, and what it has measured of the connection in use. Unknown figures are left out.
+// Link says whether one node can open a connection to another, and what it has measured of the connection in use. Unknown figures are
+// left out.
 type Link struct {
 	From  string `json:"from"`
 	To    string `json:"to"`
 	Error string `json:"error,omitempty"` // why the connection failed; "" if it did not
 	VPN   string `json:"vpn,omitempty"`   // the network interface, if the connection uses a VPN
 
-	// Cause stands beside Error, if code needs to know more about it. Older versions send none.
+	// Cause accompanies Error, if code needs to know more about it. Older versions send none.
 	Cause cluster.Cause `json:"cause,omitempty"`
 
 	// Address is the IP address at which From reaches To. It is "" without a direct connection, and from older versions.
@@ -271,7 +274,7 @@ type Link struct {
 	RoundTrip Duration     `json:"round_trip,omitempty"`
 	Loss      *float64     `json:"loss,omitempty"`      // the share of the packets that were lost lately, 0 to 1
 	Bandwidth int64        `json:"bandwidth,omitempty"` // bytes a second
-	Far       bool         `json:"far,omitempty"`       // not on one local network: the link counts in the choice of machines and sources
+	Far       bool         `json:"far,omitempty"`       // not on one local network: the link counts in the choice of nodes and sources
 }
 
 // Settings is the response of GET /api/v1/config.
@@ -310,7 +313,7 @@ type Health struct {
 	Timestamp time.Time         `json:"timestamp"`
 }
 
-// Plan is something that the leader does, or proposes to do, on another machine.
+// Plan is something that the leader does, or proposes to do, on another node.
 type Plan struct {
 	ID string `json:"id"`
 	// State is proposed, running, done, failed or cancelled. A failed one is tried again later.
@@ -332,7 +335,7 @@ type Plans struct {
 	Plans []Plan `json:"plans"`
 }
 
-// Lesson says how often a remedy helped against a class of faults, as far as the machines remember.
+// Lesson says how often a remedy helped against a class of faults, as far as the nodes remember.
 type Lesson struct {
 	Class  cluster.FaultClass `json:"class"`
 	Remedy cluster.RemedyKind `json:"remedy"`
@@ -344,5 +347,5 @@ type Lesson struct {
 
 // Lend is the body of PUT /api/v1/lend.
 type Lend struct {
-	Bytes int64 `json:"bytes"` // of the asked machine's memory; 0: none
+	Bytes int64 `json:"bytes"` // of the entry node's memory; 0: none
 }

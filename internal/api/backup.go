@@ -27,8 +27,8 @@ type Backup struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Restored is the response of POST /api/v1/restore. With ?dry_run=true nothing changes. ?force=true allows the backup of another cluster in a
-// cluster that is in use.
+// Restored is the response of POST /api/v1/restore. With ?dry_run=true nothing changes. ?force=true allows the backup of another cluster
+// in a cluster that is in use.
 type Restored struct {
 	// Plan identifies the changes. With ?plan=, a restore is refused if it would make other changes.
 	Plan     string         `json:"plan"`

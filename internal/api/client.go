@@ -24,7 +24,7 @@ const (
 	maxRecord   = 1 << 20  // bytes in one record of a stream, or in an error
 )
 
-// longMembers have a join token, which users must get whole.
+// longMembers are the JSON members that contain a join token, and so must not be shortened.
 var longMembers = []string{"token", "command"}
 
 // Client sends requests to the operators' API of one node. Responses quote engines and users, and the node may be too old to have
@@ -194,7 +194,7 @@ func (c *Client) send(ctx context.Context, client *http.Client, method, path str
 const noKeyHint = "pass yours with --token or $OLLAMAMAX_TOKEN. On the node's own machine you need none if you run this with sudo " +
 	"(on Windows: as administrator), or as the user who installed OllamaMax"
 
-// errorIn returns the error that a body contains, or nil. It understands this API's form, and Ollama's, which the clients' routes use.
+// errorIn returns the error that a body contains, or nil. It understands this API's format, and Ollama's, which the clients' routes use.
 func errorIn(body []byte) error {
 	var e ErrorBody
 	if json.Unmarshal(body, &e) == nil {

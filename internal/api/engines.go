@@ -5,7 +5,7 @@ import "github.com/ollamamax/ollamamax/internal/cluster"
 // Engines is the response of GET /api/v1/engines.
 type Engines struct {
 	Engines []Engine `json:"engines"` // of all nodes; each node's main engine comes first
-	// Problems say why the asked node does not use engines that were added to it.
+	// Problems say why the entry node does not use engines that were added to it.
 	Problems []string `json:"problems,omitempty"`
 }
 
@@ -27,10 +27,10 @@ type Engine struct {
 
 // NewEngine is the body of POST /api/v1/engines.
 type NewEngine struct {
-	URL    string `json:"url"`               // as the asked node reaches the engine
+	URL    string `json:"url"`               // as the entry node reaches the engine
 	Name   string `json:"name,omitempty"`    // default: the engine's program and port
 	APIKey string `json:"api_key,omitempty"` // the engine gets it as a bearer token
-	Slots  int    `json:"slots,omitempty"`   // requests that the engine serves at once; 0: it is found out
+	Slots  int    `json:"slots,omitempty"`   // requests that the engine serves at once; 0: detected automatically
 
 	// Fallback says that the engine is another cluster or a service. The other three are as in cluster.Fallback; 0 means the default.
 	Fallback    bool     `json:"reserve,omitempty"`

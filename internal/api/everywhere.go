@@ -1,6 +1,7 @@
 package api
 
-// DeleteEverywhere is the body of POST /api/v1/models/{model}/delete. Nothing is deleted if the model has a replica that it lacks.
+// DeleteEverywhere is the body of POST /api/v1/models/{model}/delete. Nothing is deleted if the model has a replica that the body does
+// not list.
 type DeleteEverywhere struct {
 	Replicas []ConfirmedReplica `json:"replicas"`
 }

@@ -16,7 +16,7 @@ type NodeFit struct {
 	Node  string `json:"node"` // name
 	Holds bool   `json:"holds"`
 	Why   string `json:"why"` // why it cannot hold the model; "" if it can
-	// OnGPU is the percentage of the model that fits into the memory of the node's accelerators; null if that is unknown.
+	// OnGPU is the percentage of the model that fits into the node's VRAM; null if that is unknown.
 	OnGPU *int `json:"on_card"`
 	// Context is the largest context window that the model and the node's memory allow, in tokens; 0 if that is unknown.
 	Context int `json:"context,omitempty"`

@@ -19,7 +19,7 @@ type Usage struct {
 // UsageList is the response of GET /api/v1/usage.
 type UsageList struct {
 	Usage []Usage `json:"usage"`
-	// Missing has the names of the nodes that did not answer.
+	// Missing has the names of the nodes that did not respond.
 	Missing []string `json:"missing"`
 }
 
@@ -40,6 +40,6 @@ type AuditEntry struct {
 // Audit is the response of GET /api/v1/audit, oldest first.
 type Audit struct {
 	Entries []AuditEntry `json:"entries"`
-	// Missing has the names of the nodes that did not answer.
+	// Missing has the names of the nodes that did not respond.
 	Missing []string `json:"missing"`
 }

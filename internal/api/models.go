@@ -26,11 +26,11 @@ type Replica struct {
 	LastUsed time.Time `json:"last_used,omitzero"`
 	// AddedByUser says that a user pulled or created this replica.
 	AddedByUser bool `json:"added_by_user,omitempty"`
-	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
+	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not report it.
 	Runner string `json:"runner,omitempty"`
 	// Spread says how the node runs the model together with others, or why it cannot; "" if it runs the model alone.
 	Spread    string `json:"spread,omitempty"`
-	CannotRun bool   `json:"cannot_run,omitempty"` // the model is spread, and no machines can run it now
+	CannotRun bool   `json:"cannot_run,omitempty"` // the model is split, and no set of nodes can run it now
 }
 
 // Of returns the digest of the replica's model, also if the replica has only the weights.
@@ -45,19 +45,20 @@ type Desired struct {
 	Labels   map[string]string `json:"labels"`         // that a node needs to hold the model
 	Pin      bool              `json:"pin"`            // the cluster removes no replica
 	Preload  bool              `json:"preload"`        // nodes keep the model loaded
-	Split    bool              `json:"split"`          // several machines run the model together, led by the one in Nodes
+	Split    bool              `json:"split"`          // several nodes run the model together; Nodes names the head node
 	Version  uint64            `json:"version"`        // for Placement.Seen
 }
 
 // Model is a model of the cluster, in GET /api/v1/models.
 type Model struct {
 	Name     string    `json:"name"`     // canonical, with the tag
-	Conflict bool      `json:"conflict"` // the replicas have different digests, and are no variants of one model
+	Conflict bool      `json:"conflict"` // the replicas have different digests, and are not variants of one model
 	Desired  *Desired  `json:"wanted"`   // null if nobody placed the model
-	Replicas []Replica `json:"replicas"` // empty if the model is wanted, but no node has it yet
-	// InOtherEngines has the name in engines beside the main ones. They answer prompts, and are no copies of the cluster.
+	Replicas []Replica `json:"replicas"` // empty if the model is placed, but no node has it yet
+	// InOtherEngines lists the added engines that have a model of this name. They serve prompts, but do not count as the cluster's
+	// replicas.
 	InOtherEngines []Replica `json:"in_other_engines,omitempty"`
-	// OnlyCopy says that one node alone has the model, that nobody has chosen so, and that another node could take a copy.
+	// OnlyCopy says that the model has a single replica, that nobody has asked for that, and that another node could hold a second one.
 	OnlyCopy bool `json:"only_copy,omitempty"`
 	// LastUsed is the latest use on any node, also on one that no longer has the model. It is missing if no node knows of one.
 	LastUsed time.Time `json:"last_used,omitzero"`
@@ -68,9 +69,9 @@ type Models struct {
 	Models []Model `json:"models"`
 }
 
-// Deleted is the response of DELETE /api/v1/models/{model} if copies remain that users put on other machines.
+// Deleted is the response of DELETE /api/v1/models/{model} if replicas remain that users put on other nodes.
 type Deleted struct {
-	Kept []string `json:"kept"` // names of the nodes with these copies
+	Kept []string `json:"kept"` // names of the nodes with these replicas
 }
 
 // Download is the body of POST /api/v1/models/{model}/download. Fields that are not set keep their value from an earlier placement, or
@@ -125,18 +126,18 @@ type Placement struct {
 	Labels  *map[string]string `json:"labels,omitempty"` // replace all old labels
 	Pin     *bool              `json:"pin,omitempty"`
 	Preload *bool              `json:"preload,omitempty"`
-	// Split has several machines run the model together. Nodes may name the one that leads them.
+	// Split runs the model across several nodes. Nodes may name the head node.
 	Split *bool `json:"split,omitempty"`
-	// Force allows a split that is slower than users read.
+	// Force allows a split that generates more slowly than people read.
 	Force bool `json:"force,omitempty"`
-	// Remove is the name or id of a node whose replica is deleted now, even if a user added it. The desired replicas drop to the number that
-	// remain. Only Seen may be set with it.
+	// Remove is the name or id of a node whose replica is deleted now, even if a user added it. The desired replicas drop to the number
+	// that remain. Only Seen may be set with it.
 	Remove string `json:"remove,omitempty"`
-	// Seen is the Version of the Wanted that the caller knows. If the placement has changed since, the request fails. 0: no check.
+	// Seen is the Version of the Desired that the caller knows. If the placement has changed since, the request fails. 0: no check.
 	Seen uint64 `json:"version,omitempty"`
 }
 
-// Progress is one record of a streamed Download, in Ollama's form. A successful download ends with the Status Success.
+// Progress is one record of a streamed Download, in Ollama's format. A successful download ends with the Status Success.
 type Progress struct {
 	Status    string `json:"status"`
 	Digest    string `json:"digest,omitempty"`    // of the blob
@@ -182,5 +183,5 @@ type TransferSource struct {
 // Transfers is the response of GET /api/v1/transfers.
 type Transfers struct {
 	Transfers []Transfer `json:"transfers"`
-	Missing   []string   `json:"missing"` // names of the nodes that did not answer; Transfers lacks theirs
+	Missing   []string   `json:"missing"` // names of the nodes that did not respond; Transfers lacks theirs
 }

@@ -17,6 +17,6 @@ type Me struct {
 	Key *Key `json:"key,omitempty"`
 	// Usage is that of all keys of this user, in the last 14 days.
 	Usage []Usage `json:"usage"`
-	// Missing has the names of the nodes that did not answer.
+	// Missing has the names of the nodes that did not respond.
 	Missing []string `json:"missing"`
 }

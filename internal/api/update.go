@@ -17,7 +17,7 @@ const MaxUpdates = 1000
 type Update struct {
 	Model  string `json:"model"` // canonical name
 	State  string `json:"state"`
-	Why    string `json:"why,omitempty"`    // it was skipped or has failed
+	Why    string `json:"why,omitempty"`    // why it was skipped or has failed
 	Digest string `json:"digest,omitempty"` // of the registry's version
 	// DownloadSize is the number of bytes of that version which no node had at the check.
 	DownloadSize int64 `json:"download_size"`

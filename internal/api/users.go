@@ -15,7 +15,8 @@ type KeyRequest struct {
 	Models []string `json:"models,omitempty"`
 	// Limits has texts such as "600/m": see cluster.Limit.
 	Limits []cluster.Limit `json:"limits,omitempty"`
-	// NoFallback bars the key from reserves. A key is also barred if a barred key creates it, or if its user was barred in the backup.
+	// NoFallback bars the key from using fallback providers. A key is also barred if a barred key creates it, or if its user was barred
+	// in the backup.
 	NoFallback bool `json:"no_reserve,omitempty"`
 	// Priority is high, normal or low: that of the key's requests without X-Priority. A key with a low priority cannot raise it.
 	Priority string `json:"priority,omitempty"`
@@ -65,15 +66,16 @@ type User struct {
 	Invited bool `json:"invited"`
 }
 
-// SessionCookie keeps a page signed in when it is loaded again. It counts at RefreshPath only.
+// SessionCookie keeps the web UI signed in across a reload. It is accepted only at RefreshPath.
 const (
 	SessionCookie = "ollamamax"
 	RefreshPath   = "/api/v1/auth/refresh"
-	// HalfHeader has a secret that only the page knows. The cookie is worth nothing without it.
+	// HalfHeader carries a secret that only the web UI knows. The cookie is useless without it.
 	HalfHeader = "X-Page-Half"
 )
 
-// Code is the response of POST /api/v1/auth/code. A page of the asked machine can sign in with the code once, within a minute.
+// Code is the response of POST /api/v1/auth/code. The web UI can use the code once, within a minute, to sign in to the node that issued
+// it.
 type Code struct {
 	Code string `json:"code"`
 }

@@ -2,8 +2,8 @@ package cluster
 
 import "github.com/ollamamax/ollamamax/internal/dialect/compat"
 
-// Abilities say what an engine does beside answering on its routes. Code asks for an ability, and never for the kind of an engine. So a new
-// kind needs only package engine.
+// Abilities say what an engine can do besides serving its routes. Code checks for an ability and never for the kind of an engine, so a
+// new kind needs changes only in package engine.
 type Abilities struct {
 	// AnyRoute says that the engine has Ollama's whole API, also routes that are newer than this program.
 	AnyRoute bool `json:"any_route,omitempty"`
@@ -12,11 +12,11 @@ type Abilities struct {
 	Stores bool `json:"stores,omitempty"`
 	// Cloud says that the engine passes requests on to Ollama's cloud.
 	Cloud bool `json:"cloud,omitempty"`
-	// TellsSizes says that the engine tells how much of a loaded model is on a GPU.
+	// TellsSizes says that the engine reports how much of a loaded model is on a GPU.
 	TellsSizes bool `json:"tells_sizes,omitempty"`
-	// Truncates says that each request chooses its context, and that the engine cuts a longer prompt. Other engines refuse it.
+	// Truncates says that each request chooses its context, and that the engine truncates a longer prompt. Other engines refuse it.
 	Truncates bool `json:"cuts,omitempty"`
-	// TellsContext says that the engine tells the context of each model that it has loaded.
+	// TellsContext says that the engine reports the context window of each model that it has loaded.
 	TellsContext bool `json:"tells_context,omitempty"`
 	// StreamsTools says that the engine sends a tool call piece by piece. Others are silent until the call is whole.
 	StreamsTools bool `json:"streams_tools,omitempty"`
@@ -28,21 +28,21 @@ type Abilities struct {
 	CheapSeed bool `json:"cheap_seed,omitempty"`
 	// Queues says that the engine serves one request at a time unless its owner says otherwise, and queues the rest.
 	Queues bool `json:"queues,omitempty"`
-	// Continues is how the engine goes on behind a given beginning of its response.
+	// Continues is the way to make the engine resume a response from a given prefix.
 	Continues Continuation `json:"continues,omitempty"`
 	// Profile says which requests the engine accepts on OpenAI's routes. It is nil for an Ollama, and for a node before 0.4.0.
 	Profile *compat.Profile `json:"profile,omitempty"`
 }
 
-// Continuation is a way to make an engine go on behind a given beginning of its response.
+// Continuation is a way to make an engine resume a response from a given prefix.
 type Continuation string
 
 // The continuations.
 const (
 	ByRendering Continuation = "rendering" // it renders a prompt on request, and takes a raw one
-	ByPrefill   Continuation = "prefill"   // it goes on in a last message of the assistant
+	ByPrefill   Continuation = "prefill"   // it continues a final assistant message
 	ByFlag      Continuation = "flag"      // as ByPrefill, in chat completions with continue_final_message
-	ByRepeating Continuation = "repeating" // no way is known: it must write the whole response again
+	ByRepeating Continuation = "repeating" // no way is known: it must regenerate the whole response
 )
 
 // Can returns the engine's abilities. A nil Engine has none.

@@ -2,8 +2,8 @@ package cluster
 
 import "slices"
 
-// The methods of this file say what a user can do on a machine, in the words of its system. Each returns an order that names the
-// machine. It begins with a small letter and has no full stop. Commands are in backquotes.
+// The methods in this file say what a user can do on a machine, in the terms of its operating system. Each returns an instruction that
+// names the machine, begins in lower case and has no full stop. Commands are in backquotes.
 
 // HowToRestartOllamaMax says how to start or restart OllamaMax on the machine.
 func (n *Node) HowToRestartOllamaMax() string {
@@ -37,8 +37,8 @@ func (n *Node) HowToRestartEngine() string {
 	return "restart Ollama on " + n.Name + " (on Linux: `sudo systemctl restart ollama`)"
 }
 
-// HowToFindTheGPU says what helps if the engine computes on the processor although the machine has an accelerator. The steps for
-// NVIDIA's GPUs on Linux are those of Ollama's documentation.
+// HowToFindTheGPU says what helps if the engine computes on the CPU although the machine has an accelerator. The steps for NVIDIA's GPUs
+// on Linux are those of Ollama's documentation.
 func (n *Node) HowToFindTheGPU() string {
 	if a, ill := n.IllAccelerator(); ill {
 		return n.HowToRepairTheGPU(a)
@@ -64,7 +64,7 @@ func (n *Node) HowToRepairTheGPU(a Accelerator) string {
 		return restart + " to load the new GPU driver. Restarting only the engine does not help"
 	case a.Cause == CauseNoDriver:
 		return "install the GPU driver on " + n.Name + ", and reboot the machine"
-	case a.BuiltIn || a.Unified || a.Maker == Apple: // it has no slot
+	case a.BuiltIn || a.Unified || a.Maker == Apple: // it is not in a PCIe slot
 		return restart + "; if that does not help, update its operating system and drivers"
 	}
 	lister := "the system"
@@ -79,8 +79,8 @@ func (n *Node) HowToRepairTheGPU(a Accelerator) string {
 	return restart + "; if " + lister + " still does not list the GPU, check its driver, power cables and PCIe slot"
 }
 
-// IllAccelerator returns an accelerator that the engine would use, and that is gone or has trouble with a driver which worked before.
-// A lost one comes before one whose driver was updated.
+// IllAccelerator returns an accelerator that the engine would use, but that is gone or whose driver has stopped working. A lost one takes
+// precedence over one whose driver was updated.
 func (m *Machine) IllAccelerator() (Accelerator, bool) {
 	for _, cause := range []Cause{CauseGPUGone, CauseDriverHangs, CauseDriverFails, CauseDriverUpdated} {
 		if i := slices.IndexFunc(m.Accelerators, func(a Accelerator) bool { return a.Cause == cause && a.Use != Unused }); i >= 0 {

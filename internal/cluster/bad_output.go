@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// Engines have no error code for output that they cannot parse, and use status 500 as for their own failures. Only the message tells.
+// Engines have no error code for output that they cannot parse, and use status 500 as for their own failures. Only the message tells the
+// two apart.
 var (
 	badOutput = anyOf(
 		// Ollama's parsers, and its check for repetitions
@@ -19,7 +20,7 @@ var (
 		// the translation of a response
 		`^the engine called the tool`, `which this API format cannot represent`,
 	)
-	// runnerFailure matches the messages that go on with the last lines of a dead runner's log.
+	// runnerFailure matches the messages that end with the last lines of a dead runner's log.
 	runnerFailure = anyOf(
 		`while running the model`, `runner has unexpectedly stopped`, `process (has terminated|no longer running)`, `mlx runner`,
 	)

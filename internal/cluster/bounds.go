@@ -15,8 +15,8 @@ const (
 	maxKeys   = 10_000
 )
 
-// bar bars a node in s.Barred, which the caller must own. Only an earlier one makes room: the clock of the new one's remover may be slow.
-// Without a token a forgotten node cannot come back anyway.
+// bar adds a node to s.Barred, which the caller must own. If the list is full, the oldest of the existing entries is dropped and never
+// the new one, whose remover may have a slow clock. A forgotten node still cannot come back without a token.
 func (s *State) bar(id NodeID, bar Bar, anonymous bool) {
 	if len(s.Barred) >= maxBarred && !anonymous { // older versions forget none
 		delete(s.Barred, slices.MinFunc(slices.Collect(maps.Keys(s.Barred)), func(a, b NodeID) int {
@@ -26,7 +26,7 @@ func (s *State) bar(id NodeID, bar Bar, anonymous bool) {
 	s.Barred[id] = bar
 }
 
-// checkRoom refuses a command that would add one thing too many.
+// checkRoom refuses a command that would exceed the limit on join tokens or API keys.
 func (s *State) checkRoom(c Command) error {
 	switch {
 	case c.CreateToken != nil && len(s.Tokens) >= maxTokens:

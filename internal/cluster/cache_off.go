@@ -28,7 +28,7 @@ func NewCacheOff(id NodeID, why string, nodes []*Node) *CacheOff {
 	return c
 }
 
-// Cost says for users what the missing cache has cost.
+// Cost returns a human-readable description of the time that the missing cache has cost.
 func (c *CacheOff) Cost() string {
 	return fmt.Sprintf("processing prompts again has cost %v", time.Duration(c.Seconds)*time.Second)
 }

@@ -35,7 +35,7 @@ func (c *catalog) add(model string, at place) {
 	}
 }
 
-// index makes the catalog and the maps of the loaded models. It takes what still fits from the earlier View.
+// index builds the catalog and the maps of loaded models. It reuses the parts of the earlier View that have not changed.
 func (v *View) index(earlier *View) {
 	v.catalog = earlier.catalog
 	if v.catalog == nil || !slices.EqualFunc(earlier.engines, v.engines, listSameNames) {
@@ -62,8 +62,8 @@ func listSameNames(a, b Target) bool {
 // sameList reports whether two lists are the same memory. Nobody modifies the lists of a View, so such a list has not changed.
 func sameList[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// holdersOf returns the replicas of a model, by its CanonicalModel. A View is mostly asked for few of its models, so it lists the
-// replicas of each at the first question.
+// holdersOf returns the replicas of a model, by its CanonicalModel. Most Views are asked for only a few of their models, so each list is
+// built on first use.
 func (v *View) holdersOf(model string) (replicas []Replica, ok bool) {
 	if v.catalog == nil {
 		return nil, false

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// candidate is one of the different models of a name. Each number is greater for the better one.
+// candidate is one of the different models that share a name. In each numeric field, greater is better.
 type candidate struct {
 	model       Model
 	native      int // 1 if an engine with it needs no translation
@@ -138,7 +138,7 @@ func (v *View) Away(model string) string {
 	return strings.TrimSuffix(model, ":latest") + " is only on " + strings.Join(nodes, ", and on ")
 }
 
-// Chosen returns the model that the name means on a client's route. Meaning says which other holders may answer.
+// Chosen returns the model that the name means on a client's route. Meaning says which other holders may serve the request.
 func (v *View) Chosen(model, path string) (Model, bool) {
 	return v.choose(v.Holders(model), path)
 }

@@ -25,7 +25,7 @@ type Command struct {
 	ID string `json:"id,omitempty"`
 	// Since is the version of the proposer's State before its first attempt.
 	Since uint64 `json:"since,omitempty"`
-	// Again: an earlier attempt may still be on its way to the leader. The State remembers the command even if it changes
+	// Again says that an earlier attempt may still be on its way to the leader. The State remembers the command even if it changes
 	// nothing now, because it could change something when the earlier attempt arrives.
 	Again bool `json:"again,omitempty"`
 	// At is the time on the proposer's clock.

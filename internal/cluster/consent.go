@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Consent allows an update to replace one replica that a user added. It ends as soon as that user pulls or creates the model again,
+// Consent allows an update to replace one replica that a user added. It expires as soon as that user pulls or creates the model again,
 // because that changes the replica's time.
 type Consent struct {
 	Node       NodeID    `json:"node"`
@@ -22,17 +22,18 @@ func (c Consent) equal(other Consent) bool {
 	return c.Node == other.Node && c.Digest == other.Digest && c.ModifiedAt.Equal(other.ModifiedAt)
 }
 
-// HasConsent reports whether an operator has confirmed that the wanted version replaces this replica.
+// HasConsent reports whether an operator has confirmed that the desired version replaces this replica.
 func (w Desired) HasConsent(node NodeID, m Model) bool {
 	return slices.ContainsFunc(w.Replaces, ConsentTo(node, m).equal)
 }
 
-// MayReplace reports whether the wanted version may take the place of a replica: the cluster manages it, or an operator has confirmed it.
+// MayReplace reports whether the desired version may take the place of a replica: the cluster manages it, or an operator has confirmed
+// it.
 func (w Desired) MayReplace(node NodeID, m Model) bool {
 	return !m.AddedByUser() || w.HasConsent(node, m)
 }
 
-// AddedByUser reports whether a user pulled or created a replica, so that it is not one of the cluster's copies.
+// AddedByUser reports whether a user pulled or created a replica, as opposed to the cluster placing it.
 func (m Model) AddedByUser() bool { return !m.Placed || m.Made }
 
 func validConsents(all []Consent) bool {

@@ -8,11 +8,12 @@ import (
 )
 
 const (
-	// templateTokens is the room for what a model's template puts around a prompt. The JSON around each message covers the rest.
+	// templateTokens is the allowance for what a model's template puts around a prompt. The JSON around each message covers the rest.
 	templateTokens = 128
-	// imageTokens is the room for a picture. An Ollama drops messages as if a picture had 768 tokens. If it has more, the engine refuses.
+	// imageTokens is the allowance for an image. An Ollama assumes 768 tokens per image when it drops messages, and the engine refuses
+	// the prompt if the image turns out larger.
 	imageTokens = 1024
-	// UsualContext is assumed for an engine that does not tell its context, in tokens. It is the smallest default of an Ollama.
+	// UsualContext is assumed for an engine that does not report its context window, in tokens. It is the smallest default of an Ollama.
 	UsualContext = 4096
 )
 
@@ -24,12 +25,12 @@ func (r *Request) TextBytes() int {
 	return r.PromptBytes
 }
 
-// Tokens returns the length of the prompt in tokens, if each token has so many bytes. No tokenizer makes more than one token of a byte.
+// Tokens returns the length of the prompt in tokens, given the bytes per token. No tokenizer produces more than one token per byte.
 func (r *Request) Tokens(bytesPerToken float64) int {
 	return max(int(float64(r.TextBytes())/bytesPerToken)+r.Images*imageTokens+templateTokens, r.Exceeds+1)
 }
 
-// BoundedTokens bounds a number of tokens that another program has told.
+// BoundedTokens clamps a number of tokens that another program has reported.
 func BoundedTokens(tokens int) int { return min(max(tokens, 0), 1<<30) }
 
 // Outgrows reports whether a prompt leaves too little of a context window for its response. Clients set the limit of the output far
@@ -46,7 +47,8 @@ func Outgrows(prompt, output, context int) bool {
 // WorthGrowing reports whether a larger context window is worth reloading a model.
 func WorthGrowing(context, larger int) bool { return larger >= context+context/4 }
 
-// tooLong are parts of the errors with which engines refuse a prompt for its length, in lower case. Engines have no common status or code for it.
+// tooLong are parts of the errors with which engines refuse a prompt for its length, in lower case. Engines have no common status or code
+// for it.
 var tooLong = []string{
 	"exceed_context_size", "exceeds the available context size", "larger than the max context size", "too large to process", // llama-server
 	"maximum context length", "maximum model length", "context_length_exceeded", // vLLM, OpenAI, and Ollama with MLX

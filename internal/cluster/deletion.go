@@ -2,7 +2,7 @@ package cluster
 
 import "slices"
 
-// DeletionKind says how a replica has left its node.
+// DeletionKind says who deleted a replica from its node.
 type DeletionKind string
 
 // The kinds of deletion.
@@ -12,11 +12,11 @@ const (
 	InDoubt    DeletionKind = "doubt"    // by the owner, or the model store was lost
 )
 
-// Deletion is a replica that a user has deleted from a node. The node tells it until it gets the model again, so it needs no quorum.
+// Deletion is a replica that a user has deleted from a node. The node reports it until it gets the model again, so it needs no quorum.
 type Deletion struct {
 	Name    string       `json:"name"` // as CanonicalModel returns it
 	Kind    DeletionKind `json:"kind"`
-	Version uint64       `json:"version"` // of the model's Wanted at that time
+	Version uint64       `json:"version"` // of the model's Desired at that time
 	Left    int          `json:"left"`    // replicas on other nodes at that time
 }
 
@@ -38,7 +38,8 @@ func (v *View) DeletedByOwners(key string, w Desired) (count int) {
 	return count
 }
 
-// IsKeptBy reports whether a replica has the wanted version, or will get it from the registry. A user's other model of that name does neither.
+// IsKeptBy reports whether a replica has the desired version, or will get it from the registry. Neither is true of a different model that
+// a user has given the same name.
 func (w Desired) IsKeptBy(r Replica) bool {
 	return r.Is(w.Digest) || (!w.Made && w.MayReplace(r.Node.ID, r.Model))
 }

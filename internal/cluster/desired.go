@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Replicas is a wanted number of replicas: at least 1, or EveryNode. Its text is a number or "all".
+// Replicas is a desired number of replicas: at least 1, or EveryNode. Its text is a number or "all".
 type Replicas int
 
 // EveryNode means a replica on each node that can hold one.
@@ -61,7 +61,7 @@ func (r *Replicas) UnmarshalYAML(data []byte) (err error) {
 	return err
 }
 
-// Of returns the number of replicas in a cluster with so many nodes.
+// Of returns the number of replicas in a cluster with the given number of nodes.
 func (r Replicas) Of(nodes int) int {
 	if r == EveryNode {
 		return nodes
@@ -69,11 +69,11 @@ func (r Replicas) Of(nodes int) int {
 	return int(r)
 }
 
-// NeedsAllOf reports whether a placement that names so many nodes loses a replica if one of them is removed. If the only one is removed,
-// any node may hold the model.
+// NeedsAllOf reports whether a placement that names the given number of nodes loses a replica if one of them is removed. That is not so
+// for a single node: once it is removed, any node may hold the model.
 func (r Replicas) NeedsAllOf(named int) bool { return named > 1 && r.Of(named) >= named }
 
-// Desired says which digest of a model the cluster wants, how many replicas, and on which nodes. A deleted model has one
+// Desired is the desired state of a model: its digest, its number of replicas, and the nodes that may hold it. A deleted model has one
 // too.
 type Desired struct {
 	// Name is the model's name, as somebody first wrote it.
@@ -92,25 +92,24 @@ type Desired struct {
 	Pin bool `json:"pin,omitempty"`
 	// Preload keeps the model loaded on every node that holds it.
 	Preload bool `json:"preload,omitempty"`
-	// Split says that the model is larger than any machine. Nodes then names only the lead, which holds the files and
-	// spreads the layers over the memory that other nodes lend. See package split.
+	// Split says that the model is larger than any machine. Nodes then names only the head node, which holds the files and spreads the
+	// layers over the memory that other nodes lend. See package split.
 	Split bool `json:"split,omitempty"`
-	// OrWhole says that no user has asked for the split. While it is not possible, the lead runs the model alone, as it did before.
+	// OrWhole says that no user has asked for the split. While it is not possible, the head node runs the model alone, as it did before.
 	OrWhole bool `json:"or_whole,omitempty"`
 	// Made says that a user made this digest, so no registry has it. Only that user may replace it by another
 	// digest.
 	Made bool `json:"made,omitempty"`
 	// Replaces are the replicas that users added, and that an update to this digest may replace.
 	Replaces []Consent `json:"replaces,omitempty"`
-	// Deleted is the time when somebody deleted the model; nil for a wanted model. A node that was away then deletes
-	// its older copies when it comes back.
+	// Deleted is the time when somebody deleted the model; nil for a model that is not deleted. A node that was away then deletes its
+	// older replicas when it comes back.
 	Deleted *time.Time `json:"deleted,omitempty"`
 	// Version is the State's version at the last change of this value.
 	Version uint64 `json:"version"`
 }
 
-// Place changes the Wanted of a model. A nil field stays as it is. The first Place of a new or deleted model must name
-// a digest.
+// Place changes the Desired of a model. A nil field stays as it is. The first Place of a new or deleted model must name a digest.
 type Place struct {
 	Model    string             `json:"model"` // in any spelling
 	Digest   *string            `json:"digest,omitempty"`
@@ -120,16 +119,16 @@ type Place struct {
 	Labels   *map[string]string `json:"labels,omitempty"`
 	Pin      *bool              `json:"pin,omitempty"`
 	Preload  *bool              `json:"preload,omitempty"`
-	Split    *bool              `json:"split,omitempty"`    // true needs one node in Nodes; without it, Replicas, Nodes and Also want whole copies
-	OrWhole  bool               `json:"or_whole,omitempty"` // as in Wanted; counts only with Split
-	Made     bool               `json:"made,omitempty"`     // as in Wanted
-	Replaces []Consent          `json:"replaces,omitempty"` // as in Wanted; a new digest ends the earlier ones
-	// Seen is the Version of the Wanted that the caller has read; 0 skips the check. If the Wanted has changed since,
-	// Place is refused, unless it would change nothing.
+	Split    *bool              `json:"split,omitempty"`    // true needs one node in Nodes; if nil, Replicas, Nodes or Also end a split
+	OrWhole  bool               `json:"or_whole,omitempty"` // as in Desired; counts only with Split
+	Made     bool               `json:"made,omitempty"`     // as in Desired
+	Replaces []Consent          `json:"replaces,omitempty"` // as in Desired; a new digest clears the earlier ones
+	// Seen is the Version of the Desired that the caller has read; 0 skips the check. If the Wanted has changed since, Place is refused,
+	// unless it would change nothing.
 	Seen uint64 `json:"seen,omitempty"`
 }
 
-// Forget deletes a model. With Kept, the cluster only stops managing the model, and all copies stay.
+// Forget deletes a model. With Kept, the cluster only stops managing the model, and all replicas stay.
 type Forget struct {
 	Model string `json:"model"`
 	Kept  bool   `json:"kept,omitempty"`
@@ -309,8 +308,8 @@ func (s *State) dropOldestDeleted() bool {
 	return oldest != ""
 }
 
-// forget deletes a model, also one that is deleted already: nodes may have got copies since then. A command without an id
-// may be a repetition. It then changes nothing if its time is not after that of the deletion.
+// forget deletes a model, also one that is deleted already: nodes may have received replicas since then. A command without an id may be a
+// repetition. It then changes nothing if its time is not after that of the deletion.
 func (s *State) forget(f *Forget, at time.Time, anonymous bool) (*State, error) {
 	key := CanonicalModel(f.Model)
 	w, known := s.Models[key]
@@ -333,16 +332,15 @@ func (s *State) forget(f *Forget, at time.Time, anonymous bool) (*State, error) 
 	return n, nil
 }
 
-// DesiredModel returns the Wanted of a model, whose name may have any spelling. It returns false if nobody placed the
-// model or somebody deleted it.
+// DesiredModel returns the Desired of a model, whose name may have any spelling. It returns false if nobody placed the model or somebody
+// deleted it.
 func (s *State) DesiredModel(name string) (Desired, bool) {
 	w, ok := s.Models[CanonicalModel(name)]
 	return w, ok && w.Deleted == nil
 }
 
-// Takes reports whether the deletion of the model also deletes this copy. A copy that a user pulled or made on this
-// machine stays. So does a copy that another node's client made, if the cluster had agreed on another digest for the
-// name.
+// Takes reports whether deleting the model also deletes this replica. A replica that a user pulled or created on this node stays. So does
+// one that another node's client created, if the cluster had agreed on another digest for the name.
 func (w Desired) Takes(m Model) bool {
 	return m.Placed && (!m.Made || w.Digest == m.Of())
 }

@@ -9,6 +9,6 @@ func (m *Machine) LeastDiskFree() int64 {
 	return m.DiskFree
 }
 
-// DataDiskIsFuller reports whether the disk with the node's data has less room than the disk with its models. Then deleting models does
-// not help.
+// DataDiskIsFuller reports whether the disk with the node's data has less free space than the disk with its models. Then deleting models
+// does not help.
 func (m *Machine) DataDiskIsFuller() bool { return m.DiskFree > 0 && m.DiskFree < m.ModelsDiskFree }

@@ -1,5 +1,5 @@
-// Package cluster defines the values that the other packages share: the State that the nodes agree on, the Commands
-// that change it, and the View, a picture of all nodes that every decision reads.
+// Package cluster defines the values that the other packages share: the State that the nodes agree on, the Commands that change it, and
+// the View, a snapshot of all nodes that every decision reads.
 //
 // The package does no I/O, starts no goroutine, reads no clock and imports no other package of this module. Only the
 // New… functions draw random values. The proposer of a change calls them, and the values travel in the command.
@@ -13,6 +13,9 @@
 //   - A refused command leaves the State as it was.
 //   - The id of a removed node stays barred: it can never be a member of this cluster again.
 //   - The State holds the SHA-256 of a join token's secret, never the secret.
+//
+// Some Go names differ from their JSON names (Fallback is "reserve", Desired is "wanted"), because the JSON keeps the names that releases
+// have used.
 //
 // Start reading at State, then Command; and at Node, then View.
 package cluster

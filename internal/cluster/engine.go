@@ -33,19 +33,19 @@ const (
 // Engine describes an inference server.
 type Engine struct {
 	Name      string          `json:"name,omitempty"` // "" for a node's main engine
-	Kind      EngineKind      `json:"kind"`           // for users; code reads Can
+	Kind      EngineKind      `json:"kind"`           // for display; code uses Can
 	Version   string          `json:"version"`        // as the engine reports it; "" while unknown
 	Condition EngineCondition `json:"condition"`
-	Why       string          `json:"why,omitempty"` // why the engine is not ready, for a user
+	Why       string          `json:"why,omitempty"` // human-readable reason why the engine is not ready
 	Cause     Cause           `json:"cause,omitempty"`
-	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is for users.
+	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is only for display.
 	// Newer engines get no Kind of their own, because 0.2.0 knows only three.
 	Product string `json:"product,omitempty"`
-	// Routes are the routes for a model that the engine has. An Ollama has only those of ModelRoutes here that are Extra.
+	// Routes are the routes for a model that the engine has. For an Ollama, only the ModelRoutes that are Extra are listed.
 	Routes []string `json:"routes,omitempty"`
 	// Abilities is nil for an older node. Read it with Can.
 	Abilities *Abilities `json:"abilities,omitempty"`
-	// LeftOut says which of the engine's models the node does not use, and why. It is for a user.
+	// LeftOut says which of the engine's models the node does not use, and why. It is human-readable.
 	LeftOut string `json:"left_out,omitempty"`
 	// Fallback is set for an engine outside this cluster.
 	Fallback *Fallback `json:"reserve,omitempty"`
@@ -58,7 +58,8 @@ type Engine struct {
 	Folder bool `json:"folder,omitempty"`
 	// Contained says that the engine has a network of its own on this machine, as in a container. The node cannot see its limits.
 	Contained bool `json:"contained,omitempty"`
-	// NoCopies is set while the engine can neither get models from its node nor give them to it. It still answers prompts, and pulls by itself.
+	// NoCopies is set while the engine can neither get models from its node nor give them to it. It still serves prompts, and pulls by
+	// itself.
 	NoCopies *Obstacle `json:"no_copies,omitempty"`
 	// Restarts grows whenever the engine may have restarted, however quickly. Only its own node knows it.
 	Restarts int64 `json:"-"`

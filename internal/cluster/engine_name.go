@@ -17,7 +17,7 @@ const MainEngine = "main"
 
 var engineName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
 
-// CheckEngineName returns an error for a user if an engine cannot have the name. A valid name fits into a header, a URL and a path.
+// CheckEngineName returns a human-readable error if an engine cannot have the name. A valid name fits into a header, a URL and a path.
 func CheckEngineName(name string) error {
 	if len(name) > MaxEngineName || !engineName.MatchString(name) {
 		return fmt.Errorf("the name is not valid: give 1 to %d letters, digits, dots, dashes and underscores, "+

@@ -22,7 +22,7 @@ var (
 	ErrTokenExpired = errors.New("join token has expired")
 	// ErrTokenSecret: the token's id is known but its secret is not the one that was issued.
 	ErrTokenSecret = errors.New("join token has the wrong secret")
-	// ErrTokenUsed: the join token has admitted as many machines as it was made for.
+	// ErrTokenUsed: the join token has admitted as many nodes as it was made for.
 	ErrTokenUsed = errors.New("join token is used up")
 	// ErrTokenDamaged: the text is not a whole join token (cut short, altered, or something else).
 	ErrTokenDamaged = errors.New("invalid join token")
@@ -52,7 +52,7 @@ var (
 	ErrUnknownModel = errors.New("unknown model")
 	// ErrUnknownPlan: no plan with this id is proposed or running.
 	ErrUnknownPlan = errors.New("no such plan is proposed or running")
-	// ErrTheirs: only other machines have the model, and users put it there. Only those users may change it.
+	// ErrTheirs: only other nodes have the model, and users put it there. Only those users may change it.
 	ErrTheirs = errors.New("model was added by a user on another node")
 	// ErrContradiction: the request contradicts itself.
 	ErrContradiction = errors.New("contradiction")
@@ -152,8 +152,8 @@ func ErrorFromCode(code, text string) error {
 // Explained returns an error that wraps err and shows only text.
 func Explained(err error, text string) error { return &explainedError{text: text, err: err} }
 
-// NoMajority returns an ErrNoQuorum that says how many machines must be up for a change. It takes the names of all
-// voters and the number of voters that are up.
+// NoMajority returns an ErrNoQuorum that says how many nodes must be up for a change. It takes the names of all voters and the number of
+// voters that are up.
 func NoMajority(voters []string, up int) error {
 	slices.Sort(voters)
 	need := len(voters)/2 + 1

@@ -10,7 +10,7 @@ type Choice struct {
 	Holders int     // number of nodes with the model
 	Able    int     // number of holders that could serve the request
 	Loaded  bool    // the node had the model loaded
-	Busy    bool    // the node was writing other answers
+	Busy    bool    // the node was generating other responses
 	Faster  float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
 	Silent  string  // the node that got the request first and sent nothing
 	Home    string  // why the request's conversation stays or moves, or why the scheduler passes over a quicker node; may be ""
@@ -72,14 +72,14 @@ type Explanation struct {
 	Conversations []Conversation `json:"conversations,omitempty"`
 }
 
-// Conversation says where a series of growing prompts lives.
+// Conversation says which node has the session affinity for a series of growing prompts.
 type Conversation struct {
 	Node   string `json:"node"`
 	Engine string `json:"engine,omitempty"` // "" for the node's main engine
 	Turns  int    `json:"turns"`
 	Tokens int    `json:"tokens"` // of its last prompt
-	Why    string `json:"why"`    // its last prompt went there
-	// Restored says what the engine last got from a file instead of reading it, and how much time that saved.
+	Why    string `json:"why"`    // why its last prompt went there
+	// Restored says what the engine last restored from the persistent KV cache instead of processing it, and how much time that saved.
 	Restored string `json:"restored,omitempty"`
 }
 
@@ -90,7 +90,8 @@ type FallbackVerdict struct {
 	Why  string `json:"why"`
 }
 
-// For returns what a caller may see. A key for some models gets no sentences from engines and machines, which may name other models.
+// For returns what a caller may see. Engine errors and diagnostics are hidden from a key that is restricted to some models, because they
+// may name other models.
 func (e Explanation) For(who Caller) Explanation {
 	if !who.Restricted() {
 		return e
@@ -122,7 +123,7 @@ type Candidate struct {
 	Engine  string `json:"engine,omitempty"` // "" for the node's main engine
 	Why     string `json:"why"`              // why it cannot serve the request, or only as a last resort; "" if it can
 	Loaded  bool   `json:"loaded"`
-	Fits    bool   `json:"fits"` // prompt and answer fit into its context
+	Fits    bool   `json:"fits"` // prompt and response fit into its context window
 	Busy    int    `json:"busy"`
 	Slots   int    `json:"slots"`
 	Ejected string `json:"ejected"` // how long its circuit breaker stays open
@@ -137,17 +138,17 @@ type Candidate struct {
 	Wait    string `json:"wait"`    // for a slot
 	Load    string `json:"load"`    // loading the model
 	Evicts  string `json:"evicts"`  // the cost of the models that this load evicts
-	Prefill string `json:"prefill"` // reading the prompt
-	Write   string `json:"write"`   // writing the response
-	Network string `json:"network"` // the way there and back; 0 on the local network
+	Prefill string `json:"prefill"` // processing the prompt
+	Write   string `json:"write"`   // generating the response
+	Network string `json:"network"` // the round trip; 0 on the local network
 
-	// Restores says from where the engine would get the prompt's beginning instead of reading it. Prefill includes the time for that.
+	// Restores says from where the engine would restore the prompt's prefix instead of processing it. Prefill includes the time for that.
 	Restores string `json:"restores,omitempty"`
 	// Later is what a conversation costs there beyond the score: its next turns, and the delay for the other conversations.
 	Later string `json:"later,omitempty"`
 
-	Link string  `json:"link"` // the measured round trip to the node; 0 for the asked node, and if it is unknown
-	Risk float64 `json:"risk"` // the share by which doubts about the node raise the sum of the parts
+	Link string  `json:"link"` // the measured round trip to the node; 0 for the entry node, and if it is unknown
+	Risk float64 `json:"risk"` // the fraction added to the sum of the parts for the risk that the node fails
 
 	PromptTokens int     `json:"prompt_tokens"`
 	CachedTokens int     `json:"cached_tokens"`

@@ -7,27 +7,30 @@ import (
 	"time"
 )
 
-// Fallback describes an engine outside this cluster: another cluster, or a service. It gets a request only if no own engine can take it
-// in time. Its models are no Holders, so they are never counted, placed or chosen for a name. See View.InFallbacks.
+// Fallback describes a fallback provider, which is an engine outside this cluster: another cluster, or a service. It gets a request only
+// if none of the cluster's own engines can take it in time. Its models are not among the Holders, so they are never counted, placed or
+// chosen for a name. See View.InFallbacks.
 type Fallback struct {
-	// DailyTokens is the limit for prompts and answers together, and UsedTokens is today's count. A day begins at midnight UTC.
+	// DailyTokens is the limit for prompts and responses together, and UsedTokens is today's count. A day begins at midnight UTC.
 	DailyTokens int64 `json:"daily_tokens"`
 	UsedTokens  int64 `json:"used_tokens"`
-	// MaxWaitSeconds is how long a request waits for an own slot before it may go to the fallback provider.
+	// MaxWaitSeconds is how long a request waits for a slot in the cluster before it may go to the fallback provider.
 	MaxWaitSeconds float64 `json:"max_wait_seconds"`
-	// TimeoutSeconds is the silence after which a request to the fallback provider is given up.
+	// TimeoutSeconds is how long the fallback provider may stay silent before a request to it is given up.
 	TimeoutSeconds float64 `json:"timeout_seconds"`
-	// Cause and Why say what went wrong with the last request; "" if nothing did. Closed says that the fallback provider gets no request now.
+	// Cause and Why say what went wrong with the last request; "" if nothing did. Closed says that the fallback provider gets no request
+	// now.
 	Cause  Cause  `json:"cause,omitempty"`
 	Why    string `json:"why,omitempty"`
 	Closed bool   `json:"closed,omitempty"`
-	// PausedModels has the models that get no request now although the fallback provider is open, by the CanonicalModel of its name for them.
+	// PausedModels has the models that get no requests now although the provider is not Closed. The key is the CanonicalModel of the
+	// provider's name for the model.
 	PausedModels map[string]Cause `json:"paused_models,omitempty"`
 }
 
-// The causes of a Reserve. CauseHangs and CauseOther occur too.
+// The causes of a Fallback. CauseHangs and CauseOther occur too.
 const (
-	CauseUsedUp     Cause = "used_up"     // today's tokens
+	CauseUsedUp     Cause = "used_up"     // today's token quota is used up
 	CauseKeyRefused Cause = "key_refused" // it answers 401, or 403 for its list of models
 	CauseForbidden  Cause = "forbidden"   // it answers 403 for one model
 	CauseThrottled  Cause = "throttled"   // it answers 429
@@ -40,7 +43,7 @@ func (r *Fallback) MaxWait() time.Duration { return boundedDuration(r.MaxWaitSec
 // Timeout returns TimeoutSeconds.
 func (r *Fallback) Timeout() time.Duration { return boundedDuration(r.TimeoutSeconds) }
 
-// boundedDuration converts seconds that another node has told.
+// boundedDuration converts seconds that another node has reported.
 func boundedDuration(seconds float64) time.Duration {
 	return time.Duration(min(max(seconds, 0), PerDay.Seconds()) * float64(time.Second))
 }
@@ -51,19 +54,20 @@ func UntilTomorrow(now time.Time) time.Duration { return now.Truncate(PerDay).Ad
 // FallbackPolicy says when a request may go to a fallback provider.
 type FallbackPolicy int8
 
-// The values of Leaving. Each allows all that the one before it allows.
+// The values of FallbackPolicy. Each allows all that the one before it allows.
 const (
 	NeverFallBack   FallbackPolicy = iota // never
-	FallBackIfBusy                        // if the wait for an own slot would pass the limit
-	FallBackIfAlone                       // also if no own engine has the model, or all that have it are down
-	FallBackIfTried                       // the own engines that were tried count as down: they could not be reached
+	FallBackIfBusy                        // if the wait for a slot in the cluster would exceed the limit
+	FallBackIfAlone                       // also if no engine of the cluster has the model, or all that have it are down
+	FallBackIfTried                       // also counts as down the engines that were tried and could not be reached
 )
 
-// NoFallbackHeader with the value "no" keeps a request from all fallback providers, and their models from a list. Each request to a fallback provider has it.
-// So a request crosses at most once, and two clusters do not list each other's fallback providers.
+// NoFallbackHeader with the value "no" keeps a request away from all fallback providers, and leaves their models out of a list. Every
+// request to a fallback provider carries it, so a request falls back at most once, and two clusters do not list each other's fallback
+// providers.
 const NoFallbackHeader = "X-Reserve"
 
-// DigestHeader tells another cluster which model a request that has crossed needs.
+// DigestHeader tells a cluster that acts as a fallback provider which model the request needs.
 const DigestHeader = "X-Reserve-Digest"
 
 // FallbackAgent is the User-Agent of each request to a fallback provider.
@@ -82,8 +86,8 @@ func ForbidsFallback(h http.Header) (barred bool, err error) {
 	return barred, nil
 }
 
-// FallbackAllowedHeader marks a request that the asked gateway has allowed to go to a fallback provider. It stays in the cluster. Its value is the digest
-// of the model in the fallback provider, or AnyDigest.
+// FallbackAllowedHeader marks a request that the entry node has allowed to go to a fallback provider. It is never sent outside the
+// cluster. Its value is the digest of the model in the fallback provider, or AnyDigest.
 const (
 	FallbackAllowedHeader = "X-Ollamamax-Leave"
 	AnyDigest             = "any"
@@ -91,14 +95,14 @@ const (
 
 // The errors for a request that was not sent to a fallback provider.
 var (
-	// ErrFallbackRefused: the request may not leave, or the fallback provider is closed.
+	// ErrFallbackRefused: the request may not fall back, or the fallback provider is closed.
 	ErrFallbackRefused = errors.New("the request cannot be sent to a fallback provider")
-	// ErrFallbackFull: the request may leave when another one has ended.
+	// ErrFallbackFull: the request may fall back when another one has ended.
 	ErrFallbackFull = errors.New("the fallback provider is at its concurrency limit")
 )
 
-// QuotaWords are in every error that a fallback provider's daily quota causes. A gateway knows such an error by them, because only its text
-// comes from another node, in a header or in a stream.
+// QuotaWords appear in every error that a fallback provider's daily quota causes. A gateway recognizes such an error by them, because it
+// gets only the text from another node, in a header or in a stream.
 const QuotaWords = "which resets at midnight UTC"
 
 // FallbackSlots is how many requests a fallback provider gets at a time, unless its settings name a number.
@@ -109,7 +113,8 @@ const (
 	DefaultDailyTokens Tokens = 1_000_000
 	DefaultMaxWait            = 30 * time.Second
 	DefaultTimeout            = 2 * time.Minute
-	// DefaultSlowTimeout is for another cluster or an Ollama. Such a machine queues, loads a model and reads a long prompt in silence.
+	// DefaultSlowTimeout is for another cluster or an Ollama. These send nothing while they queue a request, load a model or process a
+	// long prompt.
 	DefaultSlowTimeout = 10 * time.Minute
 )
 
@@ -125,5 +130,6 @@ func ParseTokens(text string) (Tokens, error) {
 	return Tokens(limit.Count), nil
 }
 
-// IDHeader has the cluster's id in the list of models for a request with NoFallbackHeader. So a cluster notices that a fallback provider is itself.
+// IDHeader carries the cluster's id in the response that lists the models for a request with NoFallbackHeader. This lets a cluster notice
+// that it has been added as its own fallback provider.
 const IDHeader = "X-Ollamamax-Cluster"

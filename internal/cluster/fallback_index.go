@@ -9,7 +9,8 @@ type fallbackIndex struct {
 	replicas map[string][]Replica // by CanonicalModel
 }
 
-// add adds a fallback provider and its models. Models of Ollama's cloud are left out: they belong to an account at home.
+// add adds a fallback provider and its models. Models of Ollama's cloud are left out: they belong to the account of whoever runs the
+// provider.
 func (x *fallbackIndex) add(t Target) {
 	if x.replicas == nil {
 		x.replicas = map[string][]Replica{}

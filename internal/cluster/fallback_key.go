@@ -2,13 +2,14 @@ package cluster
 
 import "slices"
 
-// A key's bar from reserves is stored as one more pattern in Key.Models and Person.Models. So the State needs no new format, and an older
-// node keeps the bar through invitations, backups and restores. Such a node uses no fallback provider, and takes the key as one for some models.
+// A key that must not use fallback providers is "barred". That is stored as one more pattern in Key.Models and UserRights.Models, so the
+// State needs no new format, and an older node preserves the restriction through invitations, backups and restores. Such a node uses no
+// fallback providers, and treats the key as restricted to some models.
 
-// BarPattern stands for the bar. It matches no model.
+// BarPattern is the pattern that marks a key as barred from fallback providers. It matches no model.
 const BarPattern = "!reserve"
 
-// barredFromAll is stored for a barred key for all models. Its order tells it from a barred key for the pattern "*".
+// barredFromAll is stored for a barred key that may use all models. Its order distinguishes it from a barred key with the pattern "*".
 var barredFromAll = []string{BarPattern, "*"}
 
 // JoinBar returns the patterns to store for a key.

@@ -1,6 +1,7 @@
 package cluster
 
-// FallbackTrouble returns what is wrong with a fallback provider, and what a user can do. Both are "" if nothing is. What goes on behind "the fallback provider NAME".
+// FallbackTrouble returns what is wrong with a fallback provider, and what a user can do. Both are "" if nothing is. The first result
+// completes a sentence that begins with "the fallback provider NAME".
 func (t Target) FallbackTrouble() (what, remedy string) {
 	e := t.Engine
 	addAgain := "run `ollamamax engine remove " + e.Name + "` on " + t.Node.Name + ", and add it again with "

@@ -12,7 +12,7 @@ func (v *View) Fallbacks() []Target { return v.fallbacks.all }
 // InFallbacks returns the replicas of a CanonicalModel in the fallback providers, in their order. The slice belongs to the View.
 func (v *View) InFallbacks(canonical string) []Replica { return v.fallbacks.replicas[canonical] }
 
-// FallbackModels returns one replica of each model that a fallback provider which answers has, sorted by name.
+// FallbackModels returns one replica of each model that a responding fallback provider has, sorted by name.
 func (v *View) FallbackModels() (all []Replica) {
 	for _, key := range slices.Sorted(maps.Keys(v.fallbacks.replicas)) {
 		if i := slices.IndexFunc(v.fallbacks.replicas[key], func(r Replica) bool { return r.Serves() }); i >= 0 {
@@ -22,7 +22,8 @@ func (v *View) FallbackModels() (all []Replica) {
 	return all
 }
 
-// WhyClosed returns why a fallback provider gets no requests now, or "". The text goes on behind "the fallback provider NAME".
+// WhyClosed returns why a fallback provider gets no requests now, or "". The text completes a sentence that begins with "the fallback
+// provider NAME".
 func (t Target) WhyClosed() string {
 	switch n, e := t.Node, t.Engine; {
 	case n.Condition == Dead:
@@ -41,7 +42,8 @@ func (t Target) WhyClosed() string {
 	return ""
 }
 
-// WhyNotFallback returns why a fallback provider's replica cannot serve a request now, or "". The text is as that of WhyClosed.
+// WhyNotFallback returns why a fallback provider's replica cannot serve a request now, or "". The text has the same form as that of
+// WhyClosed.
 func (v *View) WhyNotFallback(fallback Replica, r *Request) string {
 	switch {
 	case fallback.Engine.RouteFor(r) == "":
@@ -72,7 +74,8 @@ func (r Replica) Limited() bool {
 	return r.paused() == CauseThrottled || state.Closed && (state.Cause == CauseUsedUp || state.Cause == CauseThrottled)
 }
 
-// hasSameModel reports whether a fallback provider has the same model as all own engines with that name. If none has it, the first fallback provider decides.
+// hasSameModel reports whether a fallback provider has the same model as all of the cluster's engines that hold that name. If none has
+// it, the first fallback provider decides.
 func (v *View) hasSameModel(fallback Replica, canonical string) bool {
 	others := v.Holders(canonical)
 	if len(others) == 0 {

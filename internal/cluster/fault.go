@@ -5,21 +5,21 @@ import "time"
 // FaultClass says what kind of thing is wrong.
 type FaultClass string
 
-// The classes of faults. A node notices those of the first group about its own machine and engine, and tells them as Symptoms. The
-// others show only from outside, or only in the picture of the whole cluster.
+// The classes of faults. A node notices those of the first group about its own machine and engine, and reports them as Symptoms. The
+// others show only from outside, or only in the View of the whole cluster.
 const (
 	EngineCrashed   FaultClass = "engine_crashed" // the engine's process ended
 	EngineFrozen    FaultClass = "engine_frozen"  // the engine accepts connections and answers nothing, not even /api/version
 	GPULost         FaultClass = "gpu_lost"       // a GPU is gone, or its driver hangs
-	OffGPU          FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the processor
-	Slow            FaultClass = "slow"           // the engine writes much slower than it used to, and its peers do not
+	OffGPU          FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the CPU
+	Slow            FaultClass = "slow"           // the engine generates much slower than it used to, and its peers do not
 	ModelFails      FaultClass = "model_fails"    // the engine cannot load a model, or crashes with it
 	OutOfMemory     FaultClass = "out_of_memory"  // the machine swaps hard, or its system has killed a process
 	DiskFull        FaultClass = "disk_full"
 	DiskFailing     FaultClass = "disk_failing"  // reading or writing gives errors
 	Overheating     FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
 	Failing         FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
-	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than the context of every machine
+	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than the context window of every node
 	PullFailed      FaultClass = "pull_failed"   // a pull for which no client waited has failed
 	UpdateFailed    FaultClass = "update_failed" // an update for which no client waited has failed
 
@@ -32,13 +32,13 @@ const (
 	NowIntermittent FaultClass = "now_intermittent" // a node's absence no longer raises an alert
 
 	NodeDead       FaultClass = "node_dead"
-	Partition      FaultClass = "partition"       // several machines cannot be reached from here at once
-	ReplicaMissing FaultClass = "replica_missing" // a model has fewer copies than wanted
+	Partition      FaultClass = "partition"       // several nodes cannot be reached from here at once
+	ReplicaMissing FaultClass = "replica_missing" // a model has fewer replicas than desired
 	QuorumAtRisk   FaultClass = "quorum_at_risk"  // one more failure, and the cluster cannot agree on changes; or it cannot now
-	Overload       FaultClass = "overload"        // requests wait much longer than answers take
+	Overload       FaultClass = "overload"        // requests wait much longer than responses take
 )
 
-// Symptom is a sign that something is wrong with a machine or its engine. The node itself notices it and tells the others.
+// Symptom is a sign that something is wrong with a machine or its engine. The node itself notices it and reports it to the others.
 type Symptom struct {
 	Class FaultClass `json:"class"`
 	Model string     `json:"model,omitempty"` // if the symptom is about one model
@@ -49,7 +49,7 @@ type Symptom struct {
 	Text string `json:"text"`
 }
 
-// Pace says how fast an engine writes the responses of a model, for one response at a time.
+// Pace says how fast an engine generates the responses of a model, for one response at a time.
 type Pace struct {
 	Model string `json:"model"` // as CanonicalModel returns it
 	// Now and Usual are in tokens a second: over the last minute at most, and over the engine's past. They are rounded to steps of
@@ -58,18 +58,19 @@ type Pace struct {
 	Usual float64 `json:"usual,omitempty"`
 }
 
-// Forecast says that a machine will soon have a fault if it goes on as it does. The machine itself foresees it and tells the others.
+// Forecast says that a machine will soon have a fault if it goes on as it does. The machine itself predicts it and reports it to the
+// others.
 type Forecast struct {
 	Class FaultClass `json:"class"`
-	Since time.Time  `json:"since"` // when the fault was foreseen
+	Since time.Time  `json:"since"` // when the fault was predicted
 	// The fault will probably begin at Likely, and not before Earliest or after Latest.
 	Earliest time.Time `json:"earliest,omitzero"`
 	Likely   time.Time `json:"likely,omitzero"`
 	Latest   time.Time `json:"latest,omitzero"`
 	// Text is the evidence in plain words, such as "12 GB are free, and 1.5 GB less each hour". It seldom changes.
 	Text string `json:"text,omitempty"`
-	// Ended is when the fault began, or when it was clear that it would not; zero while that is open. CameTrue says which. Such a forecast has
-	// no Text, and only its Since.
+	// Ended is when the fault began, or when it became clear that it would not; zero until then. CameTrue says which of the two happened.
+	// A forecast that has ended has no Text, and none of the times above except Since.
 	Ended    time.Time `json:"ended,omitzero"`
 	CameTrue bool      `json:"came_true,omitempty"`
 }
@@ -82,7 +83,7 @@ type Prediction struct {
 	Evidence string     `json:"evidence"`
 	Cluster  string     `json:"cluster"`
 	Advice   string     `json:"person"`
-	Since    time.Time  `json:"since"` // when it was foreseen
+	Since    time.Time  `json:"since"` // when it was predicted
 	// The times are as in Forecast. A machine that may fail again because it has failed lately only has Latest.
 	Earliest time.Time `json:"earliest,omitzero"`
 	Likely   time.Time `json:"likely,omitzero"`

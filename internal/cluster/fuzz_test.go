@@ -44,7 +44,7 @@ func FuzzJoinToken(f *testing.F) {
 	})
 }
 
-// FuzzKeyTexts tries what users type for a key: its text, its user, a pattern of models, and a limit.
+// FuzzKeyTexts tries what people type for a key: its text, its user, a pattern of models, and a limit.
 func FuzzKeyTexts(f *testing.F) {
 	for _, seed := range []string{KeyPrefix + strings.Repeat("a", 26), "Alice B.", "library/llama*:[a-c]?", "600/m", "100k tokens/d", "4 streams"} {
 		f.Add(seed)

@@ -29,7 +29,7 @@ func (s *State) remember(id string) {
 	s.Chain = h.Sum64()
 }
 
-// Position tells a State from all others with another history.
+// Position identifies a State, and distinguishes it from every State with a different history.
 type Position struct {
 	Incarnation uint64 `json:"incarnation"`
 	Version     uint64 `json:"version"`
@@ -51,8 +51,8 @@ func (p Position) After(other Position) bool {
 	return cmp.Or(cmp.Compare(p.Incarnation, other.Incarnation), cmp.Compare(p.Version, other.Version)) > 0
 }
 
-// Follows reports whether the State came out of the one at the position, as far as it remembers. It is false if the State lacks
-// changes that the other one has.
+// Follows reports whether the State descends from the one at the position, as far as it remembers. It is false if the State lacks changes
+// that the other one has.
 func (s *State) Follows(p Position) bool {
 	switch {
 	case p.Incarnation != s.Incarnation:

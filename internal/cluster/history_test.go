@@ -52,7 +52,7 @@ type history struct {
 	nodes   [3]*State // the first one never restarts
 	clocks  map[NodeID]time.Duration
 	sent    []*attempts
-	models  map[string]string // the digests of the wanted models, by the order of the log alone
+	models  map[string]string // the digests of the desired models, by the order of the log alone
 	past    []Position        // of all States
 	repeats uint64
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Severity says how much an incident matters to the users who use the cluster.
+// Severity says how much an incident matters to the cluster's users.
 type Severity string
 
 // The severities, the lowest first.
@@ -27,8 +27,8 @@ type Incident struct {
 	Machines []Affected `json:"machines"`
 	Models   []string   `json:"models"` // as CanonicalModel returns them
 
-	// What happened, Cause, which is the most likely one, what the cluster does about it, and what a user could do. They are sentences
-	// without the full stop. Commands are in backquotes.
+	// What says what happened, Cause gives the most likely cause, Cluster says what the cluster does about it, and Advice says what a
+	// user could do. They are sentences without the full stop. Commands are in backquotes.
 	What    string `json:"what"`
 	Cause   string `json:"cause"`
 	Cluster string `json:"cluster"`

@@ -23,8 +23,8 @@ type UserRole string
 const (
 	RoleViewer        UserRole = "viewer"        // reads lists and status
 	RoleUser          UserRole = "user"          // sends prompts
-	RoleOperator      UserRole = "operator"      // pulls, creates, deletes and places models, drains machines
-	RoleAdministrator UserRole = "administrator" // manages users, keys and machines
+	RoleOperator      UserRole = "operator"      // pulls, creates, deletes and places models, drains nodes
+	RoleAdministrator UserRole = "administrator" // manages users, keys and nodes
 )
 
 // UserRoles returns all roles, the least first.
@@ -257,7 +257,7 @@ type Caller struct {
 	User     string // "" if the node does not ask for keys
 	Key      string // the id of the key
 	Role     UserRole
-	Models   []string // as in Key, without the bar
+	Models   []string // as in Key, without BarPattern
 	Limits   []Limit  // as in Key
 	Priority Priority // as in Key
 	// NoFallback says that no request of the caller may go to a fallback provider.
@@ -269,7 +269,7 @@ type Caller struct {
 // MachineKey takes the place of a key's id for the user who runs a machine. The State has no such key.
 const MachineKey = "machine"
 
-// Restricted reports whether the caller's key is for some models only.
+// Restricted reports whether the caller's key is restricted to some models.
 func (c Caller) Restricted() bool { return len(c.Models) > 0 }
 
 // MayUse reports whether the caller's key is valid for a model, whose name may have any spelling.
@@ -289,8 +289,9 @@ func (c Caller) MayUse(model string) bool {
 // publicRegistries serve only manifests whose files they have.
 var publicRegistries = []string{DefaultRegistry, "ollama.com", "hf.co", "huggingface.co"}
 
-// ClosedRegistry returns the model's registry if the caller may not pull from it, else "". A key for some models must name a registry that is not
-// public. Anybody can run one whose manifest lists the files of another model, and an engine that has these files would take them.
+// ClosedRegistry returns the model's registry if the caller may not pull from it, or else "". A restricted key may pull from a registry
+// that is not public only if one of its patterns names that registry. Anybody can run a registry whose manifest lists the files of
+// another model, and an engine that already has those files would use them.
 func (c Caller) ClosedRegistry(model string) string {
 	parts := strings.Split(CanonicalModel(model), "/")
 	if !c.Restricted() || len(parts) < 3 || slices.Contains(publicRegistries, parts[0]) {

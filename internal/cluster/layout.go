@@ -25,10 +25,11 @@ type Layer struct {
 	PerToken int64
 }
 
-// MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the response pauses if any of them fails.
+// MaxLenders is the most machines that lend memory for one model. Each one costs a round trip for each token, and the response pauses if
+// any of them fails.
 const MaxLenders = 3
 
-// GPUHeadroom is the bytes of a GPU that a split model leaves for what is no layer.
+// GPUHeadroom is the VRAM, in bytes, that a split model leaves free on each GPU for everything other than its layers.
 const GPUHeadroom = 1 << 30
 
 // GPU is a GPU that may compute layers of a split model.
@@ -56,10 +57,10 @@ func FillGPUs(gpus []GPU, layers []int64) []int {
 	return counts
 }
 
-// ErrOllamaOnly says that a model cannot be spread, because llama.cpp cannot read it.
+// ErrOllamaOnly says that a model cannot be split, because llama.cpp cannot read it.
 var ErrOllamaOnly = errors.New("only Ollama's own runner can read this file")
 
-// CannotSpread returns an ErrOllamaOnly for users if llama.cpp cannot read the model; nil if it can, or if nobody knows.
+// CannotSpread returns a human-readable ErrOllamaOnly if llama.cpp cannot read the model; nil if it can, or if nobody knows.
 func (f *Footprint) CannotSpread(model string) error {
 	if f == nil || f.OllamaOnly == "" {
 		return nil

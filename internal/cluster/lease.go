@@ -16,7 +16,7 @@ const (
 	ForRetry
 	// ForTakeover never waits for a slot: a client is reading the response that it continues, or its engine seems stuck.
 	ForTakeover
-	// ForHedge is for work beside an engine that is still at work. It takes only a free slot where the model is loaded.
+	// ForHedge duplicates a request that another engine is still working on. It takes only a free slot where the model is loaded.
 	ForHedge
 )
 
@@ -37,7 +37,8 @@ type Claim struct {
 	Pauser Pauser
 	// YieldsUntil is set after a pause. Until then, requests of higher priority go first.
 	YieldsUntil time.Time
-	// Besides has the engines that a Piece does not want. Unlike tried ones, they count when the best context is looked for.
+	// Besides lists the engines that a Piece should avoid. Unlike engines that were tried, they still count when the scheduler looks for
+	// the best context window.
 	Besides []EngineID
 
 	Ticket
@@ -70,26 +71,26 @@ type Lease struct {
 	Target
 	Why     Choice
 	Context LeaseContext
-	// Reading is how long the engine should take to read the whole prompt. It includes most of an expected load of the model.
+	// Reading is how long the engine should take to process the whole prompt. It includes most of an expected load of the model.
 	Reading time.Duration
-	// Try marks a request beyond the known number of slots. It tests whether the engine serves more at a time, and
-	// may have to wait in the engine.
+	// Try marks a trial, which is a request beyond the known number of slots. It tests whether the engine serves more at a time, and may
+	// have to wait in the engine.
 	Try bool
 	// Returns says that the node may refuse the request if it has no slot. The request then goes back to its place in
 	// the queue.
 	Returns bool
-	// Stays says that the node should not refuse the request, because its conversation lives there. It waits inside the engine.
+	// Stays says that the node should not refuse the request, because its conversation has session affinity to that node. It waits inside
+	// the engine.
 	Stays bool
 	// Began reports the response's first piece. It may be nil. Call it at most once.
 	Began func()
-	// Slow reports that the client reads so slowly that the engine has stopped writing. The slot counts as free then.
-	// Slow may be nil.
+	// Slow reports that the client reads so slowly that the engine has stopped generating. The slot counts as free then. Slow may be nil.
 	Slow func()
 	// Crowded reports that the engine has refused the request for lack of a slot; Done must follow. It returns how many other
 	// requests fill the engine. If there are any, the request should wait for their end. Crowded may be nil.
 	Crowded func(retryAfter time.Duration) (others int)
-	// Overflow is set if the request may have to wait inside the engine, and may go to a fallback provider. It leases one that is not in tried, if
-	// that wait still lasts after OverflowAfter. Otherwise it returns nil.
+	// Overflow is set if the request may have to wait inside the engine, and may go to a fallback provider. If the request is still
+	// waiting after OverflowAfter, it leases a provider that is not in tried. Otherwise it returns nil.
 	Overflow      func(tried []EngineID) *Lease
 	OverflowAfter time.Duration
 	// Done returns the slot and reports the outcome. Call it exactly once.
@@ -98,14 +99,14 @@ type Lease struct {
 
 // LeaseContext says how much context a request has on the node of its lease.
 type LeaseContext struct {
-	Tokens       int // to which it may grow; 0 means unknown
+	Tokens       int // the size to which the context window may grow; 0 means unknown
 	MostTokens   int // the prompt has no more tokens than this
 	LikelyTokens int
-	// Unsure says that the holder must find out the engine's default context, and call Found.
+	// Unsure says that the lease's holder must find out the engine's default context, and call Found.
 	Unsure bool
-	// Found reports the engine's context; 0 if the engine does not tell. Exceeded reports that the prompt is longer than a context. Both
-	// return false if the request should go to another node than this one and those in tried. They are nil if the prompt surely fits.
-	// kept says that the engine has kept the model loaded after it was asked.
+	// Found reports the engine's context window, or 0 if the engine does not report one; kept says that the engine kept the model loaded
+	// after it was asked. Exceeded reports that the prompt is longer than a context window. Both return false if the request should move
+	// to a node other than this one and those in tried. Both are nil if the prompt is sure to fit.
 	Found    func(tokens int, kept bool, tried []EngineID) (stay bool)
 	Exceeded func(tokens int, tried []EngineID) (stay bool)
 }
@@ -120,7 +121,7 @@ const (
 	Failed                   // the node or its engine broke, or sent an invalid response
 	Overloaded               // the engine reported overload, or was silent until another node had begun
 	Full                     // the node had no free slot and refused the request
-	TooLong                  // the node has too little context for the prompt, and has not worked on it
+	TooLong                  // the node has too small a context window for the prompt, and has not worked on it
 )
 
 // Outcome holds the result of an attempt and the measured figures. Zero means unknown.
@@ -136,7 +137,8 @@ type Outcome struct {
 	PromptTokens, OutputTokens int
 	CachedTokens               int // part of PromptTokens that came from the engine's cache
 	Load, Prefill, Eval, Total time.Duration
-	// Restored is set if the engine has got a part of the prompt from a file. Its times then say nothing about loading and reading.
+	// Restored is set if the engine restored a part of the prompt from the persistent KV cache. Its times then say nothing about its load
+	// and prefill speed.
 	Restored *Restored
 	// MayBeTruncated says that PromptTokens may count only a part of the prompt.
 	MayBeTruncated bool

@@ -17,8 +17,8 @@ type Limited string
 // The things that limits count.
 const (
 	LimitedRequests Limited = "requests" // prompts
-	LimitedTokens   Limited = "tokens"   // of prompts and answers
-	LimitedStreams  Limited = "streams"  // answers that are being written
+	LimitedTokens   Limited = "tokens"   // of prompts and responses
+	LimitedStreams  Limited = "streams"  // responses that are being generated
 )
 
 // Limit bounds how much a caller may use the cluster. Its text is "600/m", "5000/d", "100000 tokens/m", "2000000

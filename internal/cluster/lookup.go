@@ -39,7 +39,8 @@ func (v *View) Lookup(name string) (key, digest string) {
 	return key, ""
 }
 
-// withDigest returns a name and the digest of the one model whose digest has a beginning. The digest is "" if there is none, or several.
+// withDigest returns a name and the digest of the one model whose digest has the given prefix. The digest is "" if there is none, or
+// several.
 func (v *View) withDigest(beginning string) (key, digest string) {
 	for t := range v.ownEngines {
 		for _, m := range t.Models {

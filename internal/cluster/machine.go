@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// Memory is a machine's main memory, in bytes.
+// Memory is a machine's RAM, in bytes.
 type Memory struct {
 	Total int64 `json:"total"`
 	Free  int64 `json:"free"` // available to programs without swapping
@@ -28,29 +28,29 @@ type Machine struct {
 	Load           Load  `json:"load"`
 	// GPUs are the makers of the GPUs that an engine may use, as far as the system reports them.
 	GPUs []string `json:"gpus,omitempty"`
-	// Portable says that the machine has a battery. Users often close such a machine or carry it away.
+	// Portable says that the machine has a battery. People often close such a machine or carry it away.
 	Portable bool `json:"portable,omitempty"`
-	// OnBattery says that it runs on that battery now. Versions up to 0.5.0 do not tell.
+	// OnBattery says that it runs on that battery now. Versions up to 0.5.0 do not report it.
 	OnBattery bool `json:"on_battery,omitempty"`
-	// OS and Arch are as Go names them, such as "darwin" and "arm64". A node of 466aa22 does not tell them.
+	// OS and Arch are as Go names them, such as "darwin" and "arm64". A node of 0.2.0 does not report them.
 	OS   string `json:"os,omitempty"`
 	Arch string `json:"arch,omitempty"`
-	// Accelerators are the GPUs and the graphics that are built into the processor.
+	// Accelerators are the GPUs and the graphics that are built into the CPU.
 	Accelerators []Accelerator `json:"accelerators,omitempty"`
-	// Room is nil for a node of 466aa22. Read it with ForModels.
+	// Room is nil for a node of 0.2.0. Read it with ForModels.
 	Room *Room `json:"room,omitempty"`
 }
 
-// Room is the memory that an engine has for models. It follows from the accelerators that the engine uses, the main memory, a
-// container's limit, what the engine has reported, and the setting engine.memory. A Total of zero means unknown.
+// Room is the memory that an engine has for models. It follows from the accelerators that the engine uses, the RAM, a container's limit,
+// what the engine has reported, and the setting engine.memory. A Total of zero means unknown.
 type Room struct {
-	// All is the memory of the GPUs and the main memory together. Unified memory counts once.
+	// All is VRAM and RAM together. Unified memory counts once.
 	All Memory `json:"all"`
 	// Fast is the part of All in which an accelerator computes; zero if there is none, or its size is unknown.
 	Fast Memory `json:"fast"`
-	// Container is the limit of the engine's container on main memory, in bytes; 0 if there is none.
+	// Container is the limit of the engine's container on RAM, in bytes; 0 if there is none.
 	Container int64 `json:"container,omitempty"`
-	// Cause and Why say which report of the engine does not count; "" if all do.
+	// Cause and Why say which of the engine's reports is ignored; "" if none is.
 	Cause Cause  `json:"cause,omitempty"`
 	Why   string `json:"why,omitempty"`
 }
@@ -63,7 +63,7 @@ func (m *Machine) ForModels() Room {
 	switch {
 	case m.Room != nil:
 		return *m.Room
-	case len(m.GPUs) > 0: // an older node does not tell how large its GPUs are
+	case len(m.GPUs) > 0: // an older node does not report how large its GPUs are
 		return Room{}
 	}
 	return Room{All: m.Memory}
@@ -77,7 +77,7 @@ func (m *Machine) Accelerated() bool {
 	return slices.ContainsFunc(m.Accelerators, Accelerator.Works)
 }
 
-// The makers of accelerators.
+// The vendors of accelerators.
 const (
 	NVIDIA = "NVIDIA"
 	AMD    = "AMD"
@@ -91,19 +91,19 @@ type AcceleratorUse string
 // The uses of an accelerator.
 const (
 	Used     AcceleratorUse = "used"     // the engine has reported a model on it
-	Expected AcceleratorUse = "expected" // engines use its kind, and this one has not shown it yet
-	Unused   AcceleratorUse = "unused"   // engines leave its kind alone, or this one has shown that it does
+	Expected AcceleratorUse = "expected" // engines use this kind, but this engine has not reported a model on it yet
+	Unused   AcceleratorUse = "unused"   // engines do not use this kind, or this engine has shown that it does not
 )
 
-// Accelerator is a GPU, or the graphics of a processor.
+// Accelerator is a GPU, or the integrated graphics of a CPU.
 type Accelerator struct {
 	Maker string `json:"maker"` // "" if the engine uses an accelerator that the system does not list
 	Name  string `json:"name"`  // "" when unknown
-	// Memory is what models can use of it; zero when unknown. A full memory has one byte free.
+	// Memory is what models can use of it; zero when unknown. If it is full, Free is 1, because 0 would mean unknown.
 	Memory Memory `json:"memory"`
-	// FreeGuessed says that the system does not tell Memory.Free, so other programs do not count in it. Only the own node knows this.
+	// FreeGuessed says that the system does not report Memory.Free, so the figure ignores other programs. It is not sent to other nodes.
 	FreeGuessed bool `json:"-"`
-	// Unified says that this memory is a part of the main memory.
+	// Unified says that this memory is a part of the RAM.
 	Unified bool           `json:"unified,omitempty"`
 	BuiltIn bool           `json:"built_in,omitempty"`
 	Use     AcceleratorUse `json:"use"`
@@ -117,12 +117,13 @@ type Accelerator struct {
 	Why   string `json:"why,omitempty"`
 }
 
-// Works reports whether the engine would load its next model on the accelerator. If only the maker's program has trouble, it may.
+// Works reports whether the engine would load its next model on the accelerator. Trouble with the vendor's tool alone does not rule that
+// out.
 func (a Accelerator) Works() bool {
 	return a.Use != Unused && !slices.Contains([]Cause{CauseGPUGone, CauseDriverFails, CauseDriverUpdated, CauseNoDriver}, a.Cause)
 }
 
-// Limits of what a node tells about its machine.
+// Limits of what a node reports about its machine.
 const (
 	MaxAccelerators = 32
 	MaxMemory       = 1 << 46 // bytes; the sum of 100,000 such figures does not overflow
@@ -153,7 +154,7 @@ func (m Memory) bounded() Memory {
 	return Memory{Total: total, Free: min(max(m.Free, 0), total)}
 }
 
-// VRAM returns the memory that a machine's working GPUs have besides the main memory.
+// VRAM returns the memory that a machine's working GPUs have apart from the RAM.
 func (m Machine) VRAM() (sum Memory) {
 	for _, a := range m.Accelerators {
 		if a.Works() && !a.Unified {

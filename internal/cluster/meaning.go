@@ -6,30 +6,30 @@ import (
 )
 
 // Engines may hold different models under one name: other versions from a registry, a model that a user made, or the same weights in
-// another program. A name means one of them, the chosen model. This file says which of the others may answer too.
+// another program. A name means one of them, the chosen model. This file says which of the others may serve requests too.
 
-// Accepts says which holders of a name may answer a request.
+// Accepts says which holders of a name may serve a request.
 type Accepts int8
 
 // What a request accepts.
 const (
 	// ChosenModel accepts the chosen model and its variants for other runners.
 	ChosenModel Accepts = iota
-	// ExactModel accepts not even a variant. Users store the result or compare it with earlier ones, as with embeddings.
+	// ExactModel does not even accept a variant. Users store the result or compare it with earlier ones, as with embeddings.
 	ExactModel
-	// ChosenFirst is ChosenModel, but any other holder answers if the chosen model cannot.
+	// ChosenFirst is ChosenModel, but any other holder serves the request if the chosen model cannot.
 	ChosenFirst
 	// AnyEngine is ChosenFirst, and an Ollama shares the load with engines whose models have no digest.
 	AnyEngine
 )
 
-// Fit says whether a replica may answer a request.
+// Fit says whether a replica may serve a request.
 type Fit int8
 
 // The fits.
 const (
 	Unfit    Fit = iota
-	StandsIn     // only if no replica that Shares can answer
+	StandsIn     // only if no replica that Shares can serve it
 	Shares       // shares the load with the chosen model
 )
 
@@ -126,7 +126,7 @@ func partner(ranked []candidate) string {
 	return ranked[i].model.Of()
 }
 
-// Fit says whether a holder of the name may answer the request for which m was found.
+// Fit says whether a holder of the name may serve the request for which m was found.
 func (m Meaning) Fit(replica Replica, r *Request) Fit {
 	of := replica.Model.Of()
 	switch {

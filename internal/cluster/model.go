@@ -33,8 +33,8 @@ func CanonicalModel(name string) string {
 	return name
 }
 
-// CloudModel reports whether the name is of a model in Ollama's cloud: its tag is "cloud" or ends with "-cloud". Every
-// Ollama can use these models without a copy.
+// CloudModel reports whether the name is of a model in Ollama's cloud: its tag is "cloud" or ends with "-cloud". Every Ollama can use
+// these models without a replica.
 func CloudModel(name string) bool {
 	if name = strings.TrimSpace(name); !strings.HasSuffix(name, "d") && !strings.HasSuffix(name, "D") { // each request asks several times
 		return false

@@ -12,7 +12,7 @@ type ModelRoute struct {
 	Slot      bool // the model works on the request, which takes a slot
 	Multipart bool // the body is a form, not JSON
 	Exact     bool // users store the results or compare them: see ExactModel
-	Completes bool // the model writes text, and the response has the form of llama-server's own API
+	Completes bool // the model generates text, and the response has the form of llama-server's own API
 	// Extra says that not every Ollama has the route. An Ollama that has it names it in Engine.Routes.
 	Extra bool
 }

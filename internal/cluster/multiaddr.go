@@ -43,7 +43,7 @@ func PortOf(multiaddrs []string) string {
 	return "11436"
 }
 
-// OnlyLocal tells whether no other machine can use the addresses. Such addresses never replace better ones.
+// OnlyLocal reports whether no other machine can use the addresses. Such addresses never replace better ones.
 func OnlyLocal(multiaddrs []string) bool {
 	return !slices.ContainsFunc(multiaddrs, func(a string) bool { return !strings.HasPrefix(a, "/ip4/127.") && !strings.HasPrefix(a, "/ip6/::1/") })
 }

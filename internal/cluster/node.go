@@ -9,7 +9,7 @@ import (
 // as the node's address, so a new IP address changes nothing.
 type NodeID string
 
-// Condition says whether the other nodes hear a node.
+// Condition says whether the other nodes receive a node's heartbeats.
 type Condition string
 
 // The conditions of a node.
@@ -90,10 +90,11 @@ type Slots struct {
 type Lends struct {
 	Total int64 `json:"total"`
 	Free  int64 `json:"free"` // for new loans
-	// Version is that of the protocol of the node's ggml-rpc-server; "" if the program is missing. Nodes can compute together if the first number is the same.
+	// Version is that of the protocol of the node's ggml-rpc-server; "" if the program is missing. Nodes can compute together if the
+	// first number is the same.
 	Version string `json:"version"`
-	// GPUs is the number of GPUs on which the ggml-rpc-server computes, and VRAM their bytes in all. A node of 466aa22
-	// does not tell them.
+	// GPUs is the number of GPUs on which the ggml-rpc-server computes, and VRAM their total memory in bytes. A node of 0.2.0 does not
+	// report them.
 	GPUs int   `json:"cards,omitempty"`
 	VRAM int64 `json:"card_memory,omitempty"`
 }
@@ -105,7 +106,8 @@ type Node struct {
 	Name    string `json:"name"`
 	Version string `json:"version"`
 	APIAddr string `json:"api_addr"`
-	// WantedName is the name that the node asks for, if it has got another one. It takes that name at a later start, if it is free then.
+	// WantedName is the name that the node asks for, if it was given another one. It takes that name at a later start, if it is free
+	// then.
 	WantedName string `json:"wanted_name,omitempty"`
 	// StateFormat is the newest format of the State that the node reads; 0 when unknown.
 	StateFormat int `json:"state_format,omitempty"`
@@ -142,9 +144,9 @@ type Node struct {
 	NewlyIntermittent bool `json:"newly_intermittent,omitempty"`
 	// StaysOn says that node.always_on or days of uptime show that the node stays on. Versions up to 0.5.0 do not report it.
 	StaysOn bool `json:"stays_on,omitempty"`
-	// CoversNightsSince limits the models of which the node gets an extra replica while only intermittent nodes have them: one of their
-	// replicas must be newer. It is the time of the upgrade from 0.5.0 or older, which so copies nothing by itself, or else the Unix epoch.
-	// Those versions report the zero time, and get no such replica.
+	// CoversNightsSince limits which models get an extra replica on this node when only intermittent nodes hold them: one of the model's
+	// replicas must be newer than this time. It is the time of the upgrade from 0.5.0 or older, so that the upgrade alone copies nothing,
+	// or else the Unix epoch. Those versions report the zero time, and get no such replica.
 	CoversNightsSince time.Time `json:"covers_nights_since,omitzero"`
 	// Sleep is nil unless the owner lets the cluster wake the machine.
 	Sleep *Sleep `json:"sleep,omitempty"`
@@ -152,14 +154,14 @@ type Node struct {
 	Asleep bool `json:"asleep,omitempty"`
 	// NoWake says why the viewer cannot wake the node. A node that has failed to wake is not Asleep any more.
 	NoWake string `json:"no_wake,omitempty"`
-	// Cards lead to the local networks in which the node can wake others. Unwoken are the nodes that it has failed to wake.
+	// Cards are the network cards through which the node can wake others on its LANs. Unwoken are the nodes that it has failed to wake.
 	Cards   []NetworkCard `json:"network_cards,omitempty"`
 	Unwoken []NodeID      `json:"unwoken,omitempty"`
 
-	// EngineState is that of the main engine. Only this one takes copies of models, and has the machine's memory and disk. Its Engine
-	// is nil if there is none.
+	// EngineState is that of the main engine. Only this one receives replicas, and is credited with the machine's memory and disk. Its
+	// Engine is nil if there is none.
 	EngineState
-	// OtherEngines are sorted by name. A node of 466aa22 has none, and ignores those of other nodes.
+	// OtherEngines are sorted by name. A node of 0.2.0 has none, and ignores those of other nodes.
 	OtherEngines []EngineState `json:"other_engines,omitempty"`
 
 	Queue int `json:"queue"` // requests that wait at this node's gateway
@@ -168,7 +170,7 @@ type Node struct {
 	Fetches []Fetch `json:"fetches,omitempty"`
 	// Deletions are the replicas that users have deleted from this node.
 	Deletions []Deletion `json:"deletions,omitempty"`
-	// Demand has the models that this node's clients use, whichever node answers. It is sorted by name.
+	// Demand has the models that this node's clients use, whichever node serves them. It is sorted by name.
 	Demand []Demand `json:"demand,omitempty"`
 	// LastUsed has the models that the node's engines have served, the latest first. Versions up to 0.5.0 do not report it.
 	LastUsed []Use `json:"last_used,omitempty"`
@@ -185,11 +187,11 @@ type Node struct {
 	BadSettings string `json:"bad_settings,omitempty"`
 	// Symptoms are what the node finds wrong with its machine and its engine, sorted by class, then model.
 	Symptoms []Symptom `json:"symptoms,omitempty"`
-	// Paces are the speeds of the engine's models, sorted by model. Models without a recent answer are missing.
+	// Paces are the speeds of the engine's models, sorted by model. Models without a recent response are missing.
 	Paces []Pace `json:"paces,omitempty"`
 	// Unusual says which of the machine's signals got unusually bad lately. That is no fault, but may explain one.
 	Unusual []string `json:"unusual,omitempty"`
-	// Forecasts are the last ones that the node has made about itself and that have ended, the oldest first, and then the present ones.
+	// Forecasts are the node's predictions about itself: first the recent ones that have ended, the oldest first, and then the open ones.
 	Forecasts []Forecast `json:"forecasts,omitempty"`
 	// Risk is how likely the machine is to fail soon, from 0 to 1. Each viewer estimates it.
 	Risk float64 `json:"risk"`

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// UnmarshalJSON reads a node. A node of 466aa22 tells sentences without causes, and this is the one place that finds the causes in them.
+// UnmarshalJSON reads a node. A node of 0.2.0 sends sentences without causes, and this is the one place that finds the causes in them.
 // Its sentences never change.
 func (n *Node) UnmarshalJSON(data []byte) error {
 	type fields Node // without this method
@@ -72,7 +72,7 @@ func findCause(cause *Cause, sentence string, phrases ...phrase) {
 	}
 }
 
-// olderAbilities returns the abilities of an engine whose node does not tell them. Such a node knows three kinds.
+// olderAbilities returns the abilities of an engine whose node does not report them. Such a node knows three kinds.
 func olderAbilities(kind EngineKind) Abilities {
 	switch kind {
 	case Ollama:

@@ -1,6 +1,6 @@
 package cluster
 
-// PlaceRequest asks the leader to have a Place agreed on, to choose the nodes and to bring the model there.
+// PlaceRequest asks the leader to commit a Place, choose the nodes, and get the model onto them.
 type PlaceRequest struct {
 	Place     Place      `json:"place"`
 	Size      int64      `json:"size"` // bytes of the model
@@ -9,7 +9,7 @@ type PlaceRequest struct {
 	Runner string `json:"runner,omitempty"`
 	// Requires is as in Model.
 	Requires string `json:"requires,omitempty"`
-	// Strict makes it an error if fewer nodes can hold the model than are wanted.
+	// Strict makes it an error if fewer nodes can hold the model than are desired.
 	Strict bool `json:"strict,omitempty"`
 	// Awake says that replicas on sleeping nodes do not count: a broken machine looks the same.
 	Awake bool `json:"awake,omitempty"`
@@ -17,17 +17,17 @@ type PlaceRequest struct {
 	Update bool `json:"update,omitempty"`
 	// Manifest is a node that has the model's manifest.
 	Manifest NodeID `json:"manifest,omitempty"`
-	// Asked is the machine on which a user asked for the model; empty: none.
+	// Asked is the node on which a user asked for the model; empty: none.
 	Asked NodeID `json:"asked,omitempty"`
-	// Deferred: the change was made without a quorum. The leader refuses it unless the name's Wanted still has the version Place.Seen,
-	// which is 0 if there was none.
+	// Deferred says that the change was made without a quorum. The leader refuses it unless the name's Desired still has the version
+	// Place.Seen, which is 0 if there was none.
 	Deferred bool `json:"deferred,omitempty"`
 }
 
-// Placed is what the leader made of a Wish.
+// Placed is the leader's response to a PlaceRequest.
 type Placed struct {
 	Nodes   []NodeID `json:"nodes,omitempty"`   // the nodes that are to hold the model
-	Version uint64   `json:"version,omitempty"` // the version of the name's Wanted
+	Version uint64   `json:"version,omitempty"` // the version of the name's Desired
 	// Refusals tell which nodes get no replica of a model that every node is to hold.
 	Refusals []Refusal `json:"refusals,omitempty"`
 	// Warnings are whole sentences for the user who asked, such as that the model may not fit into memory.

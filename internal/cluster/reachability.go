@@ -10,7 +10,7 @@ const (
 	ReachPrivate Reach = "private" // a NAT or a firewall is in the way
 )
 
-// Reachability is what a node knows about its way through routers. Nodes are given by name.
+// Reachability is what a node knows about its NAT traversal. Nodes are given by name.
 type Reachability struct {
 	Node     string `json:"node"`
 	State    Reach  `json:"state"`

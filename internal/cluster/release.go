@@ -2,7 +2,7 @@ package cluster
 
 import "errors"
 
-// OldRelease says for users what CauseOldRelease means.
+// OldRelease is the human-readable text for CauseOldRelease.
 const OldRelease = "it runs OllamaMax 0.1.0, which is not compatible with this version"
 
 // ErrOldRelease means that a peer runs the one release whose nodes cannot talk to those of later releases.

@@ -5,7 +5,7 @@ import "time"
 // RemedyKind is something that a node can do against a fault of its own machine or engine.
 type RemedyKind string
 
-// The kinds of remedies, from gentle to harsh. None of them ends a response that is being written.
+// The kinds of remedies, from gentle to harsh. None of them ends a response that is being generated.
 const (
 	// FreeMemory unloads all models that nobody uses. The next prompt loads its model again.
 	FreeMemory RemedyKind = "free_memory"

@@ -25,20 +25,21 @@ type Model struct {
 	Thinks bool   `json:"thinks,omitempty"` // thinks before it answers, unless the request turns that off
 	// Shared is the part of Size in blobs that other models of the engine use too; 0 also when unknown.
 	Shared int64 `json:"shared,omitempty"`
-	// Tools, Vision and Embeds are what an engine without Tags tells of the model: it calls tools, reads pictures, makes embeddings.
-	// False may mean that the engine does not tell, so it is no reason to refuse a request.
+	// Tools, Vision and Embeds are what an engine without Tags reports about the model: it calls tools, accepts images, or produces
+	// embeddings. False may mean that the engine does not report it, so it is no reason to refuse a request.
 	Tools  bool `json:"tools,omitempty"`
 	Vision bool `json:"vision,omitempty"`
 	Embeds bool `json:"embeds,omitempty"`
-	// OwnSeed says that the model's Modelfile or the engine's flags set a seed, or that this is not known. A request's seed would replace it.
+	// OwnSeed says that the model's Modelfile or the engine's flags set a seed, or that this is not known. A request's seed would replace
+	// it.
 	OwnSeed bool `json:"own_seed,omitempty"`
-	// Slots is the number of requests that the engine serves at once with this model, if it tells that for each model; else 0.
+	// Slots is the number of requests that the engine serves at once with this model, if it reports that for each model; else 0.
 	Slots int `json:"slots,omitempty"`
-	// Runner is what runs this variant of the model in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not tell.
+	// Runner is what runs this variant of the model in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not report it.
 	Runner string `json:"runner,omitempty"`
 	// Requires is the oldest Ollama that runs the model, such as "0.40.0"; "" if the model names none. Nodes up to 0.5.0 do not report it.
 	Requires string `json:"requires,omitempty"`
-	// Context is the number of tokens that the engine gives a request which names no number; 0 when unknown.
+	// Context is the context window, in tokens, that the engine gives a request which asks for none; 0 when unknown.
 	Context int `json:"context,omitempty"`
 	// MaxContext is the node's estimate of the largest context window that it can give a prompt, in tokens. It is 0 unless the node
 	// chooses the model's context windows. Read both with Replica.Window.
@@ -58,16 +59,15 @@ type Model struct {
 	Footprint *Footprint `json:"footprint,omitempty"`
 	// Damaged says that a file of the model no longer matches its digest.
 	Damaged bool `json:"damaged,omitempty"`
-	// Placed says that the cluster put this copy there on its own, and may remove or replace it. Every other copy
-	// belongs to a user.
+	// Placed says that the cluster put this replica there on its own, and may remove or replace it. Every other replica belongs to a
+	// user.
 	Placed bool `json:"placed,omitempty"`
-	// Made says that a client of another node created this placed copy. The cluster removes it only when a user
-	// deletes the model.
+	// Made says that a client of another node created this placed replica. The cluster removes it only when a user deletes the model.
 	Made bool `json:"made,omitempty"`
 	// Spread says how the node runs the model together with others, such as "about 6 tokens a second over studio and closet",
 	// or CannotRunNow and the reason. It is "" for a model that runs on its node alone. See package split.
 	Spread string `json:"spread,omitempty"`
-	// CannotRun says that the model is spread, and no machines can run it now.
+	// CannotRun says that the model is split, and no set of nodes can run it now.
 	CannotRun bool `json:"cannot_run,omitempty"`
 	// Tags and V1 are the engine's own descriptions, byte for byte, for the lists that clients read. Tags is an element
 	// of "models" in /api/tags, which only an Ollama has. V1 is an element of "data" in /v1/models.
@@ -120,17 +120,17 @@ const CannotRunNow = "cannot run now: "
 // Footprint is the memory that a loaded model needs. Zero means unknown.
 type Footprint struct {
 	Weights  int64 `json:"weights"`        // bytes
-	Read     int64 `json:"read,omitempty"` // bytes of the weights that each token needs: few in a model with experts
+	Read     int64 `json:"read,omitempty"` // bytes of the weights that each token needs: a small part in a mixture of experts
 	PerToken int64 `json:"per_token"`      // bytes of the KV cache for each token of context
 	Context  int   `json:"context"`        // the model's greatest context length in tokens
 	// PerLaterToken is PerToken for the tokens beyond the model's sliding window; 0 if it has none.
 	PerLaterToken int64 `json:"per_later_token,omitempty"`
 	// OllamaOnly says why only Ollama reads the model: its architecture, or "safetensors". It is "" if llama.cpp reads it too, or if
-	// nobody knows. A split runs llama.cpp. A node of 466aa22 does not tell it.
+	// nobody knows. A split runs llama.cpp. A node of 0.2.0 does not report it.
 	OllamaOnly string `json:"ollama_only,omitempty"`
 }
 
-// Memory returns the bytes that the model needs with so many tokens of context; 0 when unknown.
+// Memory returns the bytes that the model needs with the given tokens of context; 0 when unknown.
 func (f *Footprint) Memory(context int) int64 {
 	if f == nil || f.Weights == 0 {
 		return 0
@@ -139,7 +139,7 @@ func (f *Footprint) Memory(context int) int64 {
 		context = min(context, f.Context)
 	}
 	if bytes := float64(f.Weights) + float64(context)*float64(f.PerToken); bytes >= math.MaxInt64/2 {
-		return math.MaxInt64 / 2 // another node may tell anything
+		return math.MaxInt64 / 2 // another node may report anything
 	}
 	return f.Weights + int64(context)*f.PerToken
 }

@@ -31,14 +31,14 @@ type Request struct {
 	PromptBytes int // length of the prompt's JSON, without images
 	ImageBytes  int // length of the images in the prompt
 	Images      int // number of the images
-	// LongestInput is the length of the longest text to embed; 0 for other requests. An engine reads each text alone.
+	// LongestInput is the length of the longest text to embed; 0 for other requests. An engine processes each text separately.
 	LongestInput int
 	Exceeds      int // a context that was too small for the prompt, in tokens; 0 if none is known
-	// Refusable says that even an Ollama can be made to refuse the prompt if it is too long, instead of cutting it.
+	// Refusable says that even an Ollama can be made to refuse the prompt if it is too long, instead of truncating it.
 	Refusable bool
 	// Grows says that a node may give the prompt a larger context window: the client has asked neither for a window nor for truncation.
 	Grows bool
-	// DefaultContext says that an Ollama which answers the request has loaded the model with its default context.
+	// DefaultContext says that an Ollama which serves the request has loaded the model with its default context.
 	DefaultContext bool
 
 	MaxTokens int // greatest length of the response in tokens; 0 means no limit
@@ -46,10 +46,10 @@ type Request struct {
 	// Runner is a digest of the options for which an engine reloads the model when they change; 0 means the engine's
 	// defaults.
 	Runner uint64
-	// Prefix holds digests of ever longer beginnings of the prompt, the longest last. Two prompts with an equal digest
-	// begin with the same bytes.
+	// Prefix holds digests of ever longer prefixes of the prompt, the longest last. Two prompts with an equal digest begin with the same
+	// bytes.
 	Prefix []Prefix
-	// Saved has the ways in which engines can get the prompt's beginning from a file.
+	// Saved has the ways in which engines can restore the prompt's prefix from the persistent KV cache.
 	Saved []Saved
 
 	Accepts    Accepts           // which holders of the name
@@ -63,7 +63,8 @@ type Request struct {
 	Deadline   time.Time // the zero time means none
 	// FallbackPolicy says when the request may go to a fallback provider.
 	FallbackPolicy FallbackPolicy
-	// Piece marks a part of a large batch of embeddings. It is short, and evicts no model if another engine has its own loaded.
+	// Piece marks a part of a large batch of embeddings. It is short, and evicts no model if another engine already has the requested one
+	// loaded.
 	Piece bool
 }
 

@@ -10,7 +10,8 @@ import (
 // maxRequires limits Model.Requires, which comes from a registry.
 const maxRequires = 32
 
-// ParseRequires returns the value of Model.Requires for the field "requires" of a model's configuration. Like Ollama, it ignores a malformed one.
+// ParseRequires returns the value of Model.Requires for the field "requires" of a model's configuration. Like Ollama, it ignores a
+// malformed one.
 func ParseRequires(text string) string {
 	text = strings.TrimPrefix(text, "v")
 	if len(text) > maxRequires || !semver.IsValid("v"+text) {

@@ -51,10 +51,10 @@ func (s *State) Users() map[string]bool {
 	return names
 }
 
-// Restore adds models and users from a backup: all of them, or none. It changes no model that the cluster wants, and no user whom the
-// cluster knows. So the State only goes forward, and keeps its Incarnation.
+// Restore adds models and users from a backup: all of them, or none. It changes no model that is placed in the cluster, and no user whom
+// the cluster knows. So the State only goes forward, and keeps its Incarnation.
 //
-// A large Restore comes in parts, because Raft must get each command through a thin link in time. The last part puts all into effect.
+// A large Restore comes in parts, because Raft must get each command through a slow link in time. The last part puts all into effect.
 type Restore struct {
 	// ID is the same in all parts. Part counts them from 0, and More is set in all but the last one.
 	ID   string `json:"id"`

@@ -14,7 +14,7 @@ type ChangeRights struct {
 	User string `json:"user,omitempty"`
 
 	Role       *UserRole `json:"role,omitempty"`
-	Models     *[]string `json:"models,omitempty"` // without the bar; empty: all models
+	Models     *[]string `json:"models,omitempty"` // without BarPattern; empty: all models
 	NoFallback *bool     `json:"no_reserve,omitempty"`
 	Limits     *[]Limit  `json:"limits,omitempty"`
 	Priority   *Priority `json:"priority,omitempty"`
@@ -78,7 +78,7 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 		return s, Explained(ErrKeyUnknown, "there is no user named "+c.User)
 	case len(changed) == 0:
 		return s, Explained(ErrKeyUnknown, "there is no API key with the id "+c.ID)
-	case slices.ContainsFunc(changed, func(p UserRights) bool { return p.malformed() != "" }): // the bar counts as a pattern
+	case slices.ContainsFunc(changed, func(p UserRights) bool { return p.malformed() != "" }): // BarPattern counts as a pattern
 		return s, Explained(ErrNotAllowed, "an API key would have too many model patterns: use fewer")
 	case c.KeepAdministrator && !n.hasAdministrator(at):
 		return s, Explained(ErrNotAllowed, "no admin would be left: first give another user the admin role, with access to all models")
@@ -86,7 +86,7 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 	return n, nil
 }
 
-// hasAdministrator reports whether a valid key can manage users on the page and through the API.
+// hasAdministrator reports whether a valid key can manage users in the web UI and through the API.
 func (s *State) hasAdministrator(at time.Time) bool {
 	for _, k := range s.Keys {
 		models, _ := SplitBar(k.Models)

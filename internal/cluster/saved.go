@@ -13,9 +13,9 @@ const LeastSaved = 2 << 10
 type PromptCache struct {
 	Files int   `json:"files"`
 	Bytes int64 `json:"bytes"`
-	// Standby says that the node copies each file to a second machine.
+	// Standby says that the node copies each file to a second node.
 	Standby bool `json:"standby,omitempty"`
-	// Trouble says why the node saves nothing now, or nothing of a model. It is for a user.
+	// Trouble says why the node saves nothing now, or nothing of a model. It is human-readable.
 	Trouble string `json:"trouble,omitempty"`
 	// Unverified says that no loaded model has shown yet that the engine can save.
 	Unverified bool `json:"unverified,omitempty"`
@@ -31,17 +31,17 @@ type Turn struct {
 	Prefix []Prefix
 }
 
-// Sending is a Turn on its way into an engine.
+// Sending is a Turn that is about to be sent to an engine.
 type Sending struct {
 	Turn *Turn
-	// Options differs for requests for which an Ollama loads the model again.
+	// Options is a digest of the request's options. If it changes, an Ollama reloads the model.
 	Options uint64
 	// Load has the engine load the model as the prompt would. Prompt sends the prompt.
 	Load   func() error
 	Prompt func() (*http.Response, error)
 }
 
-// Saved is a way for an engine to get the beginning of a prompt without reading it.
+// Saved is a way for an engine to restore the prefix of a prompt from a file instead of processing it.
 type Saved struct {
 	For   EngineID
 	From  NodeID        // has the file
@@ -49,16 +49,16 @@ type Saved struct {
 	Takes time.Duration // to fetch, check and restore the file
 }
 
-// Restored says what an engine has got from a file.
+// Restored says what an engine has restored from a file.
 type Restored struct {
 	Tokens int
 	From   string // the name of the node that had the file
 	Took   time.Duration
-	// Saved is how much later the response would have begun otherwise. It is an estimate from the engine's speed of reading.
+	// Saved is how much later the response would have begun otherwise. It is an estimate from the engine's prefill speed.
 	Saved time.Duration
 }
 
-// Text returns a short sentence for users.
+// Text returns a short human-readable sentence.
 func (r *Restored) Text() string {
 	saved := r.Saved.Round(100 * time.Millisecond)
 	return fmt.Sprintf("restored %d tokens from the persistent KV cache on %s, which saved about %v", r.Tokens, r.From, saved)

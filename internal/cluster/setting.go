@@ -95,7 +95,7 @@ func (all Settings) After(c Configure) Settings {
 type Configure struct {
 	Setting
 	Unset bool `json:"unset,omitempty"`
-	// Seen is the State.SettingsVersion with which the proposer validated the change. Two values may be valid only apart.
+	// Seen is the State.SettingsVersion with which the proposer validated the change. Two values may each be valid and still conflict.
 	Seen uint64 `json:"seen,omitempty"`
 }
 

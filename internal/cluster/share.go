@@ -1,7 +1,7 @@
 package cluster
 
-// FastShare returns how much of a model that needs so many bytes fits into the memory of the machine's accelerators, from 0 to 1. A
-// tenth of that memory stays free, for buffers and the screen. known is false if the engine uses an accelerator of unknown size.
+// FastShare returns how much of a model that needs the given number of bytes fits into the memory of the machine's accelerators, from 0
+// to 1. A tenth of that memory stays free, for buffers and the screen. known is false if the engine uses an accelerator of unknown size.
 func (m *Machine) FastShare(need int64) (share float64, known bool) {
 	fast := m.ForModels().Fast.Total
 	if fast <= 0 {

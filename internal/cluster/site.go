@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// KeyChallenge is the header WWW-Authenticate of a node that wants a key. So another node does not take it for an engine that wants one.
+// KeyChallenge is the WWW-Authenticate header of a node that requires an API key. It keeps other nodes from mistaking the node for an
+// engine that requires one.
 const KeyChallenge = `Bearer realm="OllamaMax"`
 
 // Site says where an engine listens, so that nodes can notice that they have the same one. It has no secret.
@@ -16,11 +17,11 @@ type Site struct {
 	Port string `json:"port"`
 	Path string `json:"path,omitempty"` // a short hash of the URL's path
 	IP   string `json:"ip,omitempty"`   // of Host; "" while unknown
-	// Machine is set if the engine is on its node's machine. Nodes that mean the same by localhost have the same text here.
+	// Machine is set if the engine is on its node's machine. Nodes that share a localhost have the same value.
 	Machine string `json:"machine,omitempty"`
 }
 
-// Address returns the host and the port, for a user. It is "" for a nil Site.
+// Address returns the host and the port, for display. It is "" for a nil Site.
 func (s *Site) Address() string {
 	if s == nil {
 		return ""
@@ -31,15 +32,15 @@ func (s *Site) Address() string {
 // IsRemote reports whether the engine is known to run on another machine than its node. It is false for a nil Site.
 func (s *Site) IsRemote() bool { return s != nil && s.IP != "" && s.Machine == "" }
 
-// Plausible reports whether the texts that another node tells are as short and plain as those of an address.
+// Plausible reports whether the texts that another node reports are as short and plain as those of an address.
 func (s *Site) Plausible() bool {
 	const most = 400 // bytes
 	all := s.Host + s.Port + s.Path + s.IP + s.Machine
 	return len(all) <= most && !strings.ContainsFunc(all, func(r rune) bool { return r <= ' ' || r == '`' || r > '~' })
 }
 
-// MarkTwins sets SameAs and Standby of each engine that a main engine or an earlier one in the cluster stands for already. It never marks a main
-// engine. Call it when the nodes' conditions are known. It replaces the OtherEngines that it changes.
+// MarkTwins sets SameAs and Standby of each added engine that is the same server as a main engine, or as an earlier engine in the
+// cluster. It never marks a main engine. Call it when the nodes' conditions are known. It replaces the OtherEngines that it changes.
 func MarkTwins(nodes []*Node) {
 	if !slices.ContainsFunc(nodes, func(n *Node) bool { return len(n.OtherEngines) > 0 }) {
 		return
@@ -101,7 +102,7 @@ func sameSite(a, b Target) bool {
 	return x.IP == y.IP
 }
 
-// sameModels is the second proof: two houses may have the same addresses, and a proxy may stand for several engines.
+// sameModels is the second check, because two sites may use the same private addresses, and one proxy may front several engines.
 func sameModels(a, b []Model) bool {
 	return slices.EqualFunc(a, b, func(a, b Model) bool {
 		return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt)
@@ -126,7 +127,7 @@ func (t Target) HowToRemove() string {
 	return "run `ollamamax engine remove " + t.Engine.Name + "` on " + t.Node.Name
 }
 
-// ListensAt reports whether the node tells an IP address as its own.
+// ListensAt reports whether the node reports an IP address as its own.
 func (n *Node) ListensAt(ip string) bool {
 	return slices.ContainsFunc(n.P2PAddrs, func(addr string) bool {
 		parts := strings.Split(addr, "/")

@@ -58,7 +58,7 @@ func (s Size) String() string {
 	return fmt.Sprintf("%d%cB", int64(s), sizeUnits[power-1])
 }
 
-// FormatSize returns a number of bytes for users, such as "4.9 GB". A GB has 1,000,000,000 bytes, as in Ollama's own texts.
+// FormatSize returns a human-readable number of bytes, such as "4.9 GB". A GB has 1,000,000,000 bytes, as in Ollama's own texts.
 func FormatSize(bytes int64) string {
 	if bytes < 1000 {
 		return fmt.Sprintf("%d B", max(bytes, 0))
@@ -70,8 +70,8 @@ func FormatSize(bytes int64) string {
 	return fmt.Sprintf("%.1f %cB", number, sizeUnits[unit])
 }
 
-// FormatMemory returns an amount of RAM or VRAM for users, such as "16 GB". A GB has 1024³ bytes here, as on the box of a GPU.
-// The web UI does the same in memory-units.js.
+// FormatMemory returns a human-readable amount of RAM or VRAM, such as "16 GB". A GB has 1024³ bytes here, as on the box of a GPU. The
+// web UI does the same in memory-units.js.
 func FormatMemory(bytes int64) string {
 	gigabytes := float64(max(bytes, 0)) / (1 << 30)
 	switch {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Sleep is an owner's permission to wake a machine, and says how. Only the machine itself tells it.
+// Sleep is an owner's permission to wake a machine, and says how. Only the machine itself reports it.
 type Sleep struct {
 	Cards []NetworkCard `json:"cards,omitempty"`
 	// WakeSeconds is how long the machine may take to wake.
@@ -47,7 +47,7 @@ func (n *Node) Away() bool {
 	return n.Condition == Dead && (n.MayVanish() || n.Asleep || n.Leaving || n.State == Draining || n.State == Drained)
 }
 
-// Neighbours returns the nodes that can wake n: they are awake, and in one of its local networks. A network in another house may have the
+// Neighbours returns the nodes that can wake n: they are awake, and in one of its local networks. A network at another site may have the
 // same addresses; only n itself can tell.
 func (n *Node) Neighbours(nodes []*Node) (found []*Node) {
 	for _, other := range nodes {
@@ -66,8 +66,8 @@ func HasAlwaysOnVoter(nodes []*Node) bool {
 	return slices.ContainsFunc(nodes, func(n *Node) bool { return n.Role == Voter && n.PresenceFrom != "" && !n.Intermittent })
 }
 
-// VotersToWake returns as many sleeping voters as a majority lacks. It returns nil if none are needed, or too few can be woken.
-// It also does if a voter stays on, since then the quorum does not normally depend on sleepers.
+// VotersToWake returns as many sleeping voters as a majority lacks. It returns nil if none are needed, or too few can be woken. It also
+// returns nil if a voter is always on, because the quorum then does not normally depend on sleeping nodes.
 func VotersToWake(nodes []*Node) []*Node {
 	if HasAlwaysOnVoter(nodes) {
 		return nil

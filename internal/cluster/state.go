@@ -56,7 +56,7 @@ type State struct {
 	// Models are the models that somebody placed or deleted, by CanonicalModel. The cluster leaves all other models
 	// alone.
 	Models map[string]Desired `json:"models"`
-	// Roots are a remainder of earlier versions; see Root. The keys are digests of blobs.
+	// Roots are a leftover of earlier versions; see Root. The keys are digests of blobs.
 	Roots map[string]Root `json:"roots"`
 	// Keys are the keys of the users and programs that may use the cluster, by id.
 	Keys map[string]Key `json:"keys,omitempty"`
@@ -67,7 +67,8 @@ type State struct {
 	// Settings replace the defaults of the nodes' configurations. SettingsVersion is the Version at which an admin last changed them.
 	Settings        Settings `json:"settings,omitempty"`
 	SettingsVersion uint64   `json:"settings_version,omitempty"`
-	// LeastFormat is the newest Command.Format of all changes, or 0 if that is at most 8. It never falls, because the log keeps old commands.
+	// LeastFormat is the newest Command.Format of all changes, or 0 if that is at most 8. It never falls, because the log keeps old
+	// commands.
 	LeastFormat int `json:"least_format,omitempty"`
 }
 
@@ -92,15 +93,15 @@ type Bar struct {
 	Why  string    `json:"why,omitempty"`
 }
 
-// Token is the agreed half of a join token.
+// Token is the part of a join token that the State stores.
 type Token struct {
 	ID string `json:"id"`
 	// Hash is the SHA-256 of the secret.
 	Hash      []byte    `json:"hash"`
 	CreatedAt time.Time `json:"created_at"`
 	ExpiresAt time.Time `json:"expires_at"`
-	// Uses is the number of machines that the token admits. 0 means any number, as in tokens of older versions.
-	// Used is the number that it has admitted.
+	// Uses is the number of nodes that the token admits. 0 means any number, as in tokens of older versions. Used is the number that it
+	// has admitted.
 	Uses int `json:"uses,omitempty"`
 	Used int `json:"used,omitempty"`
 	// By is the member that made the token. When that member is removed, the token is too.
@@ -223,7 +224,7 @@ func (s *State) Encode() ([]byte, error) {
 	return b, nil
 }
 
-// splits reports whether a model is spread over several machines.
+// splits reports whether a model is split across several nodes.
 func (s *State) splits() bool {
 	for _, w := range s.Models {
 		if w.Split {

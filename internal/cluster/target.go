@@ -8,16 +8,16 @@ type EngineState struct {
 	Models []Model  `json:"models"`
 	Loaded []Loaded `json:"loaded"`
 	Slots  Slots    `json:"slots"`
-	// SameAs is the Target.Name of an engine that is the same server as this one. Standby says that only that one gets requests now.
-	// Each viewer finds both out: see MarkTwins.
+	// SameAs is the Target.Name of an engine that is the same server as this one. Standby says that only that one gets requests now. Each
+	// viewer works out both for itself: see MarkTwins.
 	SameAs  string `json:"same_as,omitempty"`
 	Standby bool   `json:"standby,omitempty"`
 	// Spare says whether the engine takes speed probes and background loads.
 	Spare Spare `json:"spare,omitempty"`
 }
 
-// Spare is what a node says about work on its engine that nobody has asked for. With "", the engine gets none: its owner has turned
-// that off, or the node cannot tell whether the engine is free, or runs 0.5.0 or older.
+// Spare says whether a node accepts background work on its engine, which no client has asked for. With "", the engine gets none: its
+// owner has turned that off, the node cannot tell whether the engine is free, or the node runs 0.5.0 or older.
 type Spare string
 
 // The values of Spare.
@@ -36,8 +36,8 @@ func (e *EngineState) Model(canonical string) (Model, bool) {
 	return Model{}, false
 }
 
-// LoadedModel returns a model in the engine's memory, by its CanonicalModel. An Ollama lists a runner under the name that has loaded
-// it. That does not count if the name has come to stand for other weights since.
+// LoadedModel returns a model in the engine's memory, by its CanonicalModel. An Ollama lists a runner under the name that loaded it. Such
+// a runner is ignored if the name now refers to other weights.
 func (e *EngineState) LoadedModel(canonical string) (Loaded, bool) {
 	for _, l := range e.Loaded {
 		if CanonicalModel(l.Name) != canonical {
@@ -123,7 +123,7 @@ func (t Target) ID() EngineID {
 	return EngineID{t.Node.ID, t.Engine.Name}
 }
 
-// Name returns the engine's name for users: "pc" for the main engine of that node, and "pc/vllm" for another one.
+// Name returns the engine's display name: "pc" for the main engine of that node, and "pc/vllm" for another one.
 func (t Target) Name() string {
 	if t.IsMain() {
 		return t.Node.Name
@@ -140,7 +140,8 @@ func (t Target) Serves() bool {
 		(t.Engine.Condition == EngineReady || t.Engine.Condition == EngineSilent)
 }
 
-// Machine returns the computer of the engine. It is only known for a main engine: another one may run on another box, or have one GPU of several.
+// Machine returns the computer of the engine. It is only known for a main engine: another one may run on another box, or have one GPU of
+// several.
 func (t Target) Machine() *Machine {
 	if t.IsMain() {
 		return &t.Node.Machine

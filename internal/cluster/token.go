@@ -17,7 +17,7 @@ const TokenPrefix = "omx1-"
 // MaxToken is the greatest length of a token's text in bytes.
 const MaxToken = 4 << 10
 
-// MaxTokenUses is the greatest number of machines that one token admits.
+// MaxTokenUses is the greatest number of nodes that one token admits.
 const MaxTokenUses = 1000
 
 const (
@@ -44,8 +44,8 @@ type tokenJSON struct {
 	Addrs   []string `json:"a"`
 }
 
-// NewToken returns a new join token for the given number of machines, and the command that adds it to the State. If the
-// text would exceed MaxToken, the last addresses are left out.
+// NewToken returns a new join token for the given number of nodes, and the command that adds it to the State. If the text would exceed
+// MaxToken, the last addresses are left out.
 func NewToken(at time.Time, ttl time.Duration, uses int, clusterID string, addrs []string) (JoinToken, Command, error) {
 	if len(addrs) == 0 || !validAddrs(addrs) {
 		return JoinToken{}, Command{}, fmt.Errorf("create join token: this node has no address that other nodes can reach; set p2p.announce")

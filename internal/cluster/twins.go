@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Other engines than Ollama may list two models whose names differ only by case or by the default tag. These twins are one Replica, and
+// Engines other than Ollama may list two models whose names differ only by case or by the default tag. These twins are one Replica, and
 // the client's spelling decides between them.
 
 // Spelled returns the engine's model that is spelled as the client's name, or else the replica's own.
@@ -24,8 +24,8 @@ func (r Replica) Spelled(name string) Model {
 	return r.Model
 }
 
-// twinSpelling returns the name of the twin that a client means. An engine that has only the other twin must not answer. It returns ""
-// if there is no such danger, as nearly always.
+// twinSpelling returns the name of the twin that a client means, because an engine that has only the other twin must not serve the
+// request. It returns "" if that cannot happen, which is nearly always.
 func twinSpelling(replicas []Replica, name string) string {
 	first, differ := "", false
 	for i := range replicas {

@@ -10,8 +10,8 @@ import (
 )
 
 // One name in a registry may have variants: a Mac pulls the one for MLX, and a PC the GGUF. They have different digests, and are the same
-// model for users. Ollama does not tell which variants a name has besides the pulled one. So an MLX and a GGUF of one name count as
-// variants unless something speaks against it.
+// model to a user. Ollama does not report which variants a name has besides the pulled one. So an MLX and a GGUF of one name count as
+// variants unless there is evidence to the contrary.
 
 // MLX is the Runner of the variants for Apple silicon. All other runners read GGUF.
 const MLX = "mlx"
@@ -34,7 +34,7 @@ func describe(tags json.RawMessage) (d description) {
 	return d
 }
 
-// RunnerOf returns the Model.Runner for an element of "models" in /api/tags. Before 0.40, an Ollama tells only the format.
+// RunnerOf returns the Model.Runner for an element of "models" in /api/tags. Before 0.40, an Ollama reports only the format.
 func RunnerOf(tags json.RawMessage) string {
 	d := describe(tags)
 	runner := cmp.Or(d.Details.Runner, d.Runner)

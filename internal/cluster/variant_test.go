@@ -15,7 +15,7 @@ const (
 	mlxDetails  = `{"parent_model":"","format":"safetensors","family":"gpt_oss","parameter_size":"","runner":"mlx"}`
 )
 
-// holder returns a node as 466aa22 tells it, without a runner. It has pulled q on that day.
+// holder returns a node as 0.2.0 reports it, without a runner. It has pulled q on that day.
 func holder(t *testing.T, name, digest, details string, day int) *cluster.Node {
 	t.Helper()
 	var n cluster.Node

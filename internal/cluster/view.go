@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// View is an immutable picture of the cluster, as one node sees it. A decision reads the same View from beginning to
-// end and takes no lock. The next View replaces it.
+// View is an immutable snapshot of the cluster, as one node sees it. A decision reads the same View from beginning to end and takes no
+// lock. The next View replaces it.
 type View struct {
 	Self  NodeID
 	Nodes []*Node // sorted by name, then id
@@ -30,7 +30,7 @@ type View struct {
 	catalog   *catalog                    // of engines
 	loaded    []map[string]*Loaded        // for each of engines, by CanonicalModel
 	holders   []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
-	made      map[string]string           // the wanted digests that users have made, by CanonicalModel
+	made      map[string]string           // the desired digests that users have made, by CanonicalModel
 	fallbacks fallbackIndex
 }
 
@@ -79,7 +79,7 @@ func newView(self NodeID, at time.Time, nodes []*Node, earlier *View) *View {
 // SetDesired gives the View the agreed models, by CanonicalModel. Call it before the View is published.
 func (v *View) SetDesired(models map[string]Desired) {
 	v.Desired, v.made = make(map[string]string, len(models)), map[string]string{}
-	clear(v.holders) // their variants may be others now
+	clear(v.holders) // their variants may have changed
 	for key, w := range models {
 		v.Desired[key] = w.Digest
 		if w.Made {
@@ -131,7 +131,8 @@ func (v *View) ByMemory() []*Node {
 	return slices.SortedStableFunc(slices.Values(v.Nodes), func(a, b *Node) int { return cmp.Compare(total(b), total(a)) })
 }
 
-// Replicas returns the Holders that are main engines: at most one for each node. These are the copies that the cluster counts, places and repairs.
+// Replicas returns the Holders that are main engines: at most one for each node. These are the replicas that the cluster counts, places
+// and repairs.
 func (v *View) Replicas(model string) []Replica {
 	all, inOther := v.Holders(model), func(r Replica) bool { return !r.IsMain() }
 	if !slices.ContainsFunc(all, inOther) {
@@ -155,8 +156,8 @@ func (v *View) Holds(id NodeID, name, digest string) bool {
 	return slices.ContainsFunc(v.Replicas(name), func(r Replica) bool { return r.Node.ID == id && r.Is(digest) })
 }
 
-// OnlyOn returns the models that the cluster would lose if the node left, because no other active node has a good copy.
-// In a cluster of one node it returns none.
+// OnlyOn returns the models that the cluster would lose if the node left, because no other active node has a good replica. In a cluster
+// of one node it returns none.
 func (v *View) OnlyOn(id NodeID) (only []Model) {
 	n := v.Node(id)
 	if n == nil || len(v.Nodes) < 2 {
@@ -167,7 +168,7 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 			continue
 		}
 		elsewhere := slices.ContainsFunc(v.Replicas(m.Name), func(r Replica) bool {
-			same := r.Model.Digest == m.Of() || r.Model.Kin() == m.Kin() // a whole copy can replace a copy of the weights, but not the reverse
+			same := r.Model.Digest == m.Of() || r.Model.Kin() == m.Kin() // a whole replica can replace one with only the weights, but not the reverse
 			same = same || r.Model.Digest != "" && slices.Contains(r.VariantOf, m.Of())
 			return same && r.Node != n && r.Node.Condition != Dead && r.Node.State == Active && !r.Model.Damaged
 		})

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Scheme returns the beginning of an API's URLs.
+// Scheme returns the scheme of an API's URLs.
 func Scheme(tls bool) string {
 	if tls {
 		return "https://"
@@ -66,7 +66,8 @@ func (v *View) HasAddr(addr netip.Addr) bool {
 	})
 }
 
-// HasAddr reports whether a member has joined from an address, or has moved there. The State knows that before the member's entry comes.
+// HasAddr reports whether a member has joined from an address, or has moved there. The State knows that before the member's own report
+// arrives.
 func (s *State) HasAddr(addr netip.Addr) bool {
 	inMultiaddr := "/" + addr.String() + "/"
 	for _, m := range s.Members {

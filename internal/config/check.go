@@ -23,8 +23,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// Check returns the mistakes that Validate finds, and the settings that cannot work on this machine now, such as a missing file.
-// A node tries to start with the latter, because earlier releases did, and because a disk or an address may come later.
+// Check returns the mistakes that Validate finds, and the settings that cannot work on this machine now, such as a missing file. A node
+// tries to start with the latter, because earlier releases did, and because a disk or an address may appear later.
 //
 // Check changes nothing. It does not ask other machines, and does not see whether a port is in use.
 func (c Config) Check() error { return c.CheckOn(netx.System{}) }
@@ -68,7 +68,8 @@ func (c Config) checkPaths(f *findings) {
 	}
 }
 
-// checkFolder returns an error if a file stands where a folder, or a folder above it, should be. A missing folder is made when it is needed.
+// checkFolder returns an error if a file stands where a folder, or a folder above it, should be. A missing folder is made when it is
+// needed.
 func checkFolder(setting, dir string) error {
 	for ; dir != "" && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {
@@ -167,7 +168,8 @@ func (c Config) checkSecrets(f *findings) {
 	}
 }
 
-// least has the least value with which a setting allows ordinary work on a busy machine. 0 has a meaning of its own.
+// least has the lowest value of each setting that still allows ordinary work on a busy machine. 0 is exempt, because it has a meaning of
+// its own.
 var least = []struct{ path, value string }{
 	{"api.max_connections", "8"},
 	{"p2p.limits.connections", "8"}, {"p2p.limits.per_ip", "2"}, {"p2p.limits.member_streams", "16"}, {"p2p.limits.memory", "16MiB"},
@@ -188,7 +190,8 @@ func (c Config) checkAmounts(f *findings) {
 	}
 }
 
-// warnOfEnginePath warns of the base addresses that clients of an Ollama use. They are no error, because a proxy may have such a path.
+// warnOfEnginePath warns if engine.url ends in a path that clients append to an Ollama's address. That is not an error, because a proxy
+// may have such a path.
 func (c *Config) warnOfEnginePath() {
 	if c.Engine.Can().AnyRoute && clientPath.MatchString(c.Engine.URL) {
 		const warning = "engine.url ends in /api or /v1, or in a route below them: remove that, unless a proxy adds it to Ollama's address"

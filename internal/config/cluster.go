@@ -8,11 +8,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The limits of cluster.secret. Whoever answers at an address of p2p.dns gets a proof of it, and can then guess without limit.
+// The limits of cluster.secret. It must be strong, because whoever responds at an address of p2p.dns gets a proof derived from it, and
+// can then guess it offline.
 const (
 	minSecret      = 32   // bytes
 	maxSecret      = 1024 // bytes
-	minSecretSigns = 8    // different ones
+	minSecretSigns = 8    // distinct characters
 )
 
 var placeholder = regexp.MustCompile(`(?i)replace|change|example|secret|password`)
@@ -32,7 +33,7 @@ func (c Config) validateCluster(f *findings) {
 	}
 }
 
-// weakness says why a secret will not do, or returns "". It finds slips, and cannot tell whether a text is random.
+// weakness says why a secret is too weak, or returns "". It catches obvious mistakes, but cannot tell whether a text is random.
 func weakness(secret string) string {
 	signs := []byte(secret)
 	slices.Sort(signs)

@@ -1,7 +1,7 @@
 // Package config has the configuration of a node: its defaults, and how to load and check it.
 //
-// Each package owns and documents its own Config; this package only joins them into one YAML tree. An unknown setting is an error with line and
-// column. ${VAR} is replaced by the environment variable. Flags win over the file. No error has a secret in it.
+// Each package owns and documents its own Config; this package only joins them into one YAML tree. An unknown setting is an error with
+// line and column. ${VAR} is replaced by the environment variable. Flags win over the file. No error has a secret in it.
 //
 // Start reading at Parse, then Validate and Check.
 package config
@@ -58,7 +58,8 @@ type Config struct {
 	Sources Sources `yaml:"-"`
 	// Ignored says why a value of the cluster is not in effect, by the setting's name.
 	Ignored map[string]string `yaml:"-"`
-	// Warnings are about parts of the file that have no effect, or another one than they seem to have. They stop nothing.
+	// Warnings are about parts of the file that have no effect, or not the one that they seem to have. They never keep a node from
+	// starting.
 	Warnings []string `yaml:"-"`
 }
 

@@ -45,7 +45,7 @@ func (r *reader) withUnit(path string, node ast.Node, text string) string {
 
 // keepEarlierValues keeps the files of earlier releases working. A value that Validate now refuses becomes the nearest valid one.
 func (c *Config) keepEarlierValues() {
-	if rest, is := strings.CutPrefix(c.Node.DataDir, "~/"); is { // in a file this was always the home folder, even beside a folder called ~
+	if rest, is := strings.CutPrefix(c.Node.DataDir, "~/"); is { // in a file, ~ has always meant the home folder, even if a folder is named ~
 		if home, err := os.UserHomeDir(); err == nil {
 			c.Node.DataDir = filepath.Join(home, rest)
 		}
@@ -60,7 +60,7 @@ func (c *Config) keepEarlierValues() {
 	}
 }
 
-// maxBacklog limits p2p.limits.backlog, whose memory is taken at the start.
+// maxBacklog limits p2p.limits.backlog, whose memory is allocated at startup.
 const maxBacklog = 1 << 20
 
 // limit lowers a number to its maximum, with a warning.

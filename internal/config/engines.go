@@ -89,7 +89,7 @@ func (r *reader) readAPIPath(node ast.Node, other *engine.Other) {
 	r.warn(node, "engines: url ends in /api: remove that if the engine is an Ollama, or else add /v1")
 }
 
-// bearer matches the beginning of an Authorization header, which users copy together with the key.
+// bearer matches the beginning of an Authorization header, which people copy together with the key.
 var bearer = regexp.MustCompile(`^(?i)bearer +`)
 
 func tidyKey(key engine.APIKey) engine.APIKey {
@@ -109,7 +109,7 @@ func (c *Config) tidyEngines() {
 	}
 }
 
-// maskedEngines returns a copy of the entries without their secrets. A key masks itself.
+// maskedEngines returns a copy of the entries without their secrets. An APIKey masks itself when it is printed.
 func maskedEngines(entries []engine.Other) []engine.Other {
 	entries = slices.Clone(entries)
 	for i := range entries {

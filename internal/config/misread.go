@@ -10,10 +10,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 )
 
-// Some values cannot mean what they seem to, but earlier releases accepted them. A new value of the cluster is refused for that.
-// One that is in a file or in the cluster's state already stays in effect, with a warning.
+// Some values almost certainly do not mean what their author intended, but earlier releases accepted them. Such a value is refused as a
+// new cluster setting. One that is already in a file or in the cluster's state stays in effect, with a warning.
 
-// leastWithoutUnit is the least number of tokens or bytes that somebody can mean. A smaller one lacks its unit.
+// leastWithoutUnit is the smallest plausible number of tokens or bytes. A smaller one is assumed to lack its unit.
 const leastWithoutUnit = 1024
 
 // CheckMeaning returns an error if a value for the cluster would be misread. CheckShared finds all other mistakes.

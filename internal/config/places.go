@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Sources says where each setting that is not a default comes from: a place such as "config.yaml:3:5", or a flag such as "--listen". Its keys are paths
-// such as "api.listen".
+// Sources says where each setting that is not a default comes from: a place such as "config.yaml:3:5", or a flag such as "--listen". Its
+// keys are paths such as "api.listen".
 type Sources map[string]string
 
 // of returns the source of a setting, or else the source of its section. It returns "" for a default.

@@ -24,7 +24,7 @@ type reader struct {
 	mistakes []error
 
 	values, bytes int   // read so far; each use of an alias counts again
-	spent         error // they have exceeded the limits
+	spent         error // set once they have exceeded the limits
 }
 
 func newReader(file string, into *Config, document ast.Node) *reader {

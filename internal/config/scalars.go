@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The greatest values that a node uses. Users write greater ones for "no limit", and those would overflow in sums and products.
+// The greatest values that a node uses. People write greater ones for "no limit", and those would overflow in sums and products.
 const (
 	longest   = 50 * 365 * 24 * time.Hour
 	mostBytes = 1 << 50
@@ -64,7 +64,7 @@ func ParseCount(text string) (int64, error) {
 	return parseWhole(text)
 }
 
-// parseWindow reads the size of a context window in tokens. As on a model's page, 32k means 32,768.
+// parseWindow reads the size of a context window in tokens. As on a model card, 32k means 32,768.
 func parseWindow(text string) (int64, error) {
 	if n, err := parseWhole(text); err == nil {
 		return n, nil

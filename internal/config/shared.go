@@ -43,7 +43,8 @@ func CheckShared(all cluster.Settings) error {
 	return nil
 }
 
-// WithShared returns a valid configuration with the cluster's values in the place of its defaults. Its Ignored has the others.
+// WithShared returns a valid configuration with the cluster's values in the place of its defaults. Its Ignored field lists the values
+// that could not be applied.
 func (c Config) WithShared(all cluster.Settings) Config {
 	next := c.adoptAll(all, func(Config) error { return nil })
 	if next.Validate() != nil { // a value contradicts another setting in the file

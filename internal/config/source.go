@@ -15,7 +15,7 @@ import (
 // Source is where a running node reads its settings again.
 type Source struct {
 	File string // is watched; "": there is none
-	// Load reads the file, and what wins over it.
+	// Load reads the file, and the flags that override it.
 	Load func() (Config, error)
 }
 
@@ -51,10 +51,10 @@ func (s Source) text() ([]byte, error) {
 	return Read(s.File)
 }
 
-// lookEvery is how often the configuration file is looked at.
+// lookEvery is how often the configuration file is polled.
 const lookEvery = time.Second
 
-// checkEvery is how often an unchanged file is checked, in looks. A certificate or an address that it names may go away.
+// checkEvery is how often an unchanged file is checked, in polls. A certificate or an address that it names may go away.
 const checkEvery = 60
 
 // Watch calls reload when the file has changed, until ctx ends. It calls check whenever the file may have become good or bad for the
@@ -65,7 +65,7 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 	}
 	ticker := periodic.NewTicker(ctx, lookEvery)
 	defer ticker.Stop()
-	var used, last []byte // the first look reads the file once more, since it may have changed after the start
+	var used, last []byte // the first poll reloads the file, since it may have changed after the start
 	readable := true
 	for look := 1; ; look++ {
 		select {
@@ -99,8 +99,8 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 	}
 }
 
-// settled tells whether a file has new text, out of the text in use and the last two looks. Editors write a file in pieces, so two looks must agree. A file that
-// was emptied does not count: that is an accident, such as a full disk.
+// settled reports whether a file has new text, given the text in use and the results of the last two polls. Editors write a file in
+// pieces, so both polls must agree. A file that was emptied does not count: that is an accident, such as a full disk.
 func settled(used, last, now []byte) bool {
 	return bytes.Equal(now, last) && !bytes.Equal(now, used) && len(bytes.TrimSpace(now)) > 0
 }

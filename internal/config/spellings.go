@@ -24,7 +24,8 @@ import (
 // newerSettings are the settings and sections that 0.2.0 lacked. A mistake in them stays an error.
 var newerSettings = []string{"engines", "context.", "prompt_cache.", "history.", "cluster.secret", "cluster.founders"}
 
-// tolerate turns a mistake that 0.2.0 accepted into a warning, which also says what results. It returns the mistake in a newer setting.
+// tolerate turns a mistake that 0.2.0 accepted into a warning, which also says how the value is read. It returns the mistake in a newer
+// setting.
 func (r *reader) tolerate(node ast.Node, mistake error, result string) error {
 	if r.strict || slices.ContainsFunc(newerSettings, func(prefix string) bool { return strings.HasPrefix(r.reading, prefix) }) {
 		return mistake

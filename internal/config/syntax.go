@@ -23,7 +23,7 @@ func parseYAML(file string, data []byte) (documents []ast.Node, err error) {
 	if countMarks(text) > maxMarks {
 		return nil, fmt.Errorf("%s has more than %d lines and punctuation marks: is it the right file?", file, maxMarks)
 	}
-	text = strings.ReplaceAll(text, "\u00a0", " ") // web pages have spaces that do not break
+	text = strings.ReplaceAll(text, "\u00a0", " ") // text copied from web pages has non-breaking spaces
 	text = codeFence.ReplaceAllString(text, "")
 	text = windowsPath.ReplaceAllStringFunc(text, keepBackslashes)
 	tabLine := 0

@@ -16,8 +16,8 @@ import (
 
 const maxVoters = 15
 
-// Validate returns the mistakes with which no node starts, in words for an operator. An error begins with the setting's place in the file,
-// if the file has the setting. Validate does not look at the machine; Check does.
+// Validate returns the mistakes that keep a node from starting, in words for an operator. An error begins with the setting's place in the
+// file, if the file has the setting. Validate does not look at the machine; Check does.
 func (c Config) Validate() error { return errors.Join(c.mistakes()...) }
 
 // findings collects errors. Each one begins with the path of a setting.
@@ -127,7 +127,7 @@ func overlap(a, b string) bool {
 	return x == nil || y == nil || x.IsUnspecified() || y.IsUnspecified() || x.Equal(y)
 }
 
-// validateRanges refuses the values with which a node would crash, or answer nothing. The components refuse negative values themselves.
+// validateRanges refuses the values with which a node would crash, or never respond. The components refuse negative values themselves.
 func (c Config) validateRanges(f *findings) {
 	const shortest = time.Millisecond
 	for _, path := range []string{

@@ -36,7 +36,7 @@ func (c *Control) registerBackup(routes *catalog) {
 	})
 }
 
-// backup also works without a majority: then users need a backup most.
+// backup also works without a quorum, because that is when a backup is needed most.
 func (c *Control) backup(r *http.Request) (int, any, error) {
 	confirmed := c.deps.CatchUp(r.Context()) == nil
 	state := c.deps.State()
@@ -93,7 +93,8 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 	return told, nil
 }
 
-// inRegistry returns the canonical names of the models that their registries still have. A registry that is too slow has none.
+// inRegistry returns the canonical names of the models that their registries still have. A registry that responds too slowly counts as
+// not having them.
 func (c *Control) inRegistry(ctx context.Context, models []cluster.Desired) map[string]bool {
 	const within, atOnce = 10 * time.Second, 8
 	ctx, cancel := context.WithTimeout(ctx, within)

@@ -52,18 +52,19 @@ type Deps struct {
 	Join func(ctx context.Context, token string) error
 	// Leave ends this node's membership.
 	Leave func(context.Context) error
-	// Evacuate copies models of a node to other nodes and returns when the copies are there. It reports progress as Pull does.
+	// Evacuate copies models of a node to other nodes and returns when the replicas are complete. It reports progress as Pull does.
 	Evacuate func(ctx context.Context, from cluster.NodeID, held []cluster.Model, progress func(record []byte) error) error
 	// Addrs returns the addresses for a join token.
 	Addrs func() []string
-	// Call prepares to connect to a new machine at HOST or HOST:PORT. It returns one more address for the token, and a function that begins to connect.
+	// Call prepares to connect to a new machine at HOST or HOST:PORT. It returns one more address for the token, and a function that
+	// begins to connect.
 	Call func(ctx context.Context, at string) (addr string, begin func(cluster.JoinToken), err error)
 	// Strangers returns the nodes on the local network that are not members.
 	Strangers func() []api.Stranger
-	// Requests lists the requests that this node's gateway is serving. With recent it also lists the last finished prompts. With
-	// all it asks every node, and missing has the names of the nodes that did not answer.
+	// Requests lists the requests that this node's gateway is serving. With recent it also lists the last finished prompts. With all it
+	// asks every node, and missing has the names of the nodes that did not respond.
 	Requests func(ctx context.Context, recent, all bool) (requests []api.Request, missing []string)
-	// Speed returns how many tokens a second the cluster's clients got: a value for each 10 s of the last 15 minutes, newest last.
+	// Speed returns how many tokens a second the cluster's clients received: a value for each 10 s of the last 15 minutes, newest last.
 	Speed func(context.Context) []float64
 	// History searches the finished requests of all nodes.
 	History func(context.Context, history.Query) api.History
@@ -71,7 +72,7 @@ type Deps struct {
 	Roles map[string]cluster.UserRole
 	// Version is the version of this program.
 	Version string
-	// Code returns a code with which a page can sign in once, as the caller.
+	// Code returns a code with which the web UI can sign in once, as the caller.
 	Code func(cluster.Caller) string
 	// Network lets all nodes try to connect to each other.
 	Network func(context.Context) api.Network
@@ -95,17 +96,18 @@ type Deps struct {
 	Engines Engines
 	// Lend sets how much memory this machine lends.
 	Lend func(context.Context, api.Lend) error
-	// Hold gives a machine to its owner for a while. A duration of 0 ends that.
+	// Hold reserves a node for its owner for a while. A duration of 0 ends the reservation.
 	Hold func(context.Context, *cluster.Node, time.Duration) error
-	// Rename has a node store a new name and have it agreed. After an error the name is as before, unless that is cluster.ErrUncertain.
+	// Rename makes a node store a new name and commit it to the State. After an error the name is unchanged, unless the error is
+	// cluster.ErrUncertain.
 	Rename func(ctx context.Context, node *cluster.Node, name string) error
 	// Cancel ends the requests with this id in this node's gateway. It returns false if there are none.
 	Cancel func(id string) bool
 	// CancelAt does the same in the gateway of another node.
 	CancelAt func(ctx context.Context, node *cluster.Node, id string) (bool, error)
 
-	// Pull makes the cluster download a model. The name is as the operator wrote it; nodes in the wish are ids. Without wish.Stream,
-	// Pull returns once the download has begun. Otherwise Pull returns when the replicas are there. Until then it calls
+	// Pull makes the cluster download a model. The name is as the operator wrote it; nodes in the request are ids. Without
+	// request.Stream, Pull returns once the download has begun. Otherwise Pull returns when the replicas are there. Until then it calls
 	// progress with records, one at a time: api.Progress as JSON, the last with the status api.Success. If progress returns an error,
 	// Pull returns. The download then stops, unless another client waits for it.
 	Pull func(ctx context.Context, model string, request api.Download, progress func(record []byte) error) error
@@ -119,20 +121,20 @@ type Deps struct {
 	Update func(ctx context.Context, req api.UpdateRequest, progress func(api.UpdateProgress) error) ([]api.Update, error)
 	// Selftest tests the nodes with real prompts. See selftest.Tester.Run.
 	Selftest func(ctx context.Context, model, remoteAddr string, progress func(api.SelftestRecord)) (api.Selftest, error)
-	// Room knows where models fit. If it is nil, no model counts as an only copy.
+	// Room knows where models fit. If it is nil, no model is marked as OnlyCopy.
 	Room Room
 	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
 	InRegistry func(context.Context, cluster.Desired) error
 	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, the result has
 	// the nodes that get none.
 	Place func(ctx context.Context, model string, p api.Placement) (api.PlacementNotes, error)
-	// Delete deletes a model from this node, and the copies that the cluster made. Copies that users put on other nodes stay; kept has the
-	// names of these nodes. The error is cluster.ErrUnknownModel if there is no such model, and cluster.ErrTheirs if only users' copies
-	// on other nodes exist.
+	// Delete deletes a model from this node, and the replicas that the cluster made. Replicas that users put on other nodes stay; kept
+	// has the names of these nodes. The error is cluster.ErrUnknownModel if there is no such model, and cluster.ErrTheirs if only users'
+	// replicas on other nodes exist.
 	Delete func(ctx context.Context, model string) (kept []string, err error)
 	// DeleteEverywhere also deletes the replicas that users added, if all replicas are confirmed.
 	DeleteEverywhere func(ctx context.Context, model string, confirmed []api.ConfirmedReplica) (api.DeletedEverywhere, error)
-	// Transfers lists the transfers of all nodes, and the names of the nodes that did not answer.
+	// Transfers lists the transfers of all nodes, and the names of the nodes that did not respond.
 	Transfers func(ctx context.Context) (transfers []api.Transfer, missing []string)
 	// CancelTransfer ends a transfer. It returns ErrUnknownTransfer if there is no transfer with this id.
 	CancelTransfer func(ctx context.Context, id string) error
@@ -141,7 +143,7 @@ type Deps struct {
 	// with half and only to get new sessions.
 	Session func(c cluster.Caller, half string) (api.Session, error)
 	// Usage returns who used which model in the last days. Audit returns the last changes, or the last refused requests. Both ask all
-	// nodes; missing has the names of the nodes that did not answer.
+	// nodes; missing has the names of the nodes that did not respond.
 	Usage func(ctx context.Context, days int) (usage []api.Usage, missing []string)
 	Audit func(ctx context.Context, refused bool) (entries []api.AuditEntry, missing []string)
 	// Predictions returns what will probably go wrong.
@@ -149,8 +151,8 @@ type Deps struct {
 	// Faults returns the incidents that this node knows, the open ones first. Lessons says which remedies have helped.
 	Faults  func() []cluster.Incident
 	Lessons func() []api.Lesson
-	// Plans lists what the leader does on other machines. Approve begins a proposed plan, and CancelPlan ends one. Both return cluster.ErrUnknownPlan if
-	// there is none with this id.
+	// Plans lists what the leader does on other nodes. Approve begins a proposed plan, and CancelPlan ends one. Both return
+	// cluster.ErrUnknownPlan if there is none with this id.
 	Plans      func(context.Context) ([]api.Plan, error)
 	Approve    func(ctx context.Context, id string) error
 	CancelPlan func(ctx context.Context, id string) error
@@ -346,7 +348,7 @@ func (c *Control) show(w http.ResponseWriter, r *http.Request, status int, v any
 	reply(w, status, shown)
 }
 
-// reply responds with all of v. Only show knows what a key for some models may see.
+// reply responds with all of v. Only show knows what a key that is restricted to some models may see.
 func reply(w http.ResponseWriter, status int, v any) {
 	body := marshal(v)
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
@@ -379,8 +381,8 @@ func write(w http.ResponseWriter, body []byte) {
 	}
 }
 
-// decode reads a JSON body into v. An empty body changes nothing. An unknown field is an error, so that a misspelled field is not ignored. decode
-// reads the body to its end; only then does the server notice when the client closes the connection.
+// decode reads a JSON body into v. An empty body changes nothing. An unknown field is an error, so that a misspelled field is not
+// ignored. decode reads the body to its end; only then does the server notice when the client closes the connection.
 func decode(r *http.Request, v any) error {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()

@@ -47,8 +47,8 @@ func (c *Control) diagnose(r *http.Request) (int, any, error) {
 	return http.StatusOK, doctor.NewResult(findings), nil
 }
 
-// recentNetwork tests the network, unless the last test still holds. A test ends with any change of the living nodes: a node that was
-// off then would seem to be behind a firewall now.
+// recentNetwork tests the network, unless the last test is still valid. Any change in the set of living nodes invalidates a test, because
+// a node that was off then would seem to be behind a firewall now.
 func (c *Control) recentNetwork(ctx context.Context, nodes []*cluster.Node, fresh bool) api.Network {
 	var alive []string
 	for _, n := range nodes {

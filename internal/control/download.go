@@ -41,7 +41,7 @@ func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 	c.end(s, c.pull(r.Context(), name, request, func(record []byte) error { return s.write(progressFor(who, record)) }))
 }
 
-// pull replaces the hints about changing a placement, unless the caller has given one.
+// pull calls Deps.Pull. If the caller gave no placement, it replaces the error hints that are about changing one.
 func (c *Control) pull(ctx context.Context, name string, request api.Download, progress func([]byte) error) error {
 	err := c.deps.Pull(ctx, name, request, progress)
 	switch hasPlacement := request.Replicas != nil || len(request.Nodes) > 0; {
@@ -54,7 +54,7 @@ func (c *Control) pull(ctx context.Context, name string, request api.Download, p
 	return err
 }
 
-// beginDownload answers when a download has begun.
+// beginDownload responds as soon as a download has begun.
 func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name string, request api.Download) {
 	var warnings []string
 	err := c.pull(r.Context(), name, request, func(record []byte) error {
@@ -72,7 +72,7 @@ func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name str
 		return
 	}
 	m, _ := c.find(name)
-	if cluster.CallerOf(r.Context()).Restricted() { // a warning may name machines
+	if cluster.CallerOf(r.Context()).Restricted() { // a warning may name nodes
 		c.show(w, r, http.StatusAccepted, m)
 		return
 	}

@@ -68,7 +68,7 @@ func (c *Control) addEngine(r *http.Request) (int, any, error) {
 	return http.StatusCreated, describeEngine(t), nil
 }
 
-// removeEngine takes the name with or without that of this node, as lists show it.
+// removeEngine accepts the engine's name with or without the node's name before it, as in "pc/vllm".
 func (c *Control) removeEngine(r *http.Request) (int, any, error) {
 	v, name := c.deps.View(), r.PathValue("engine")
 	owner := v.SelfNode()

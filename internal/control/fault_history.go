@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
 )
 
-// peerFaultsEvery is how often a node asks the others for their closed incidents while a web page is open.
+// peerFaultsEvery is how often a node asks the others for their closed incidents while the web UI is open.
 const peerFaultsEvery = 15 * time.Second
 
 // faultHistory returns this node's open incidents, and the closed ones of the whole cluster.
@@ -17,7 +17,7 @@ func (c *Control) faultHistory(ctx context.Context) []cluster.Incident {
 	return incident.History(c.deps.Faults(), others)
 }
 
-// faultFeed is faultHistory for the feed, where a node that hangs must not delay the news of its own fault.
+// faultFeed is faultHistory for the feed, where a node that hangs must not delay the report of its own fault.
 func faultFeed(deps Deps) func(context.Context) any {
 	peers := &topic{every: peerFaultsEvery, get: func(ctx context.Context) any { return peerFaults(ctx, deps) }}
 	return func(ctx context.Context) any {

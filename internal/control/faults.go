@@ -52,7 +52,7 @@ func downWithoutFault(v *cluster.View, faults []cluster.Incident, now time.Time)
 	return down
 }
 
-// shownFaults is how many closed incidents a page gets.
+// shownFaults is how many closed incidents the web UI gets.
 const shownFaults = 30
 
 // recentFaults returns the open incidents and the last closed ones.

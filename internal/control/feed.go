@@ -70,10 +70,10 @@ const (
 	maxFeeds    = 20 // for one user, or for one address
 	feedWait    = 100 * time.Millisecond
 	feedTimeout = 20 * time.Second // for a page that accepts no data
-	feedSilence = 2 * time.Second  // a page that gets no message for longer looks for another machine
+	feedSilence = 2 * time.Second  // a page that gets no message for longer looks for another node
 )
 
-// value returns the topic's value as JSON. It renews a value that is too old, but waits no longer than feedWait for the new one: a machine
+// value returns the topic's value as JSON. It renews a value that is too old, but waits no longer than feedWait for the new one: a node
 // that hangs must not delay the other topics.
 func (t *topic) value(ctx context.Context) []byte {
 	t.mu.Lock()
@@ -173,7 +173,7 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 	sent, last := map[string][]byte{}, time.Now()
 	for {
 		if f.deps.Stopping() {
-			return // the page then connects to another machine
+			return // the page then connects to another node
 		}
 		if who.User != "" {
 			k, err := f.deps.State().Key(who.Key, time.Now())
@@ -215,7 +215,7 @@ func send(ctx context.Context, conn *websocket.Conn, m message) error {
 	return conn.Write(ctx, websocket.MessageText, text)
 }
 
-// pageStatus returns the cluster's status for the page. It leaves out fields that the page does not show or that change all the time.
+// pageStatus returns the cluster's status for the web UI. It leaves out fields that the UI does not show or that change all the time.
 func pageStatus(deps Deps) api.Status {
 	v := deps.View()
 	s := statusOfView(v, deps.Strangers())

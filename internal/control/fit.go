@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 )
 
-// Room knows where there is room for models.
+// Room knows which nodes have space for which models.
 type Room interface {
 	// Fit says which nodes could hold a model. If no node has the model, it asks the registry for its size.
 	Fit(ctx context.Context, model string) (api.Fit, error)
@@ -26,7 +26,7 @@ func (c *Control) fit(r *http.Request) (int, any, error) {
 	return http.StatusOK, fit, err
 }
 
-// listModels returns the cluster's models, and marks those that should get a second copy.
+// listModels returns the cluster's models, and marks those that should get a second replica.
 func listModels(deps Deps) []api.Model {
 	list := models(deps.View(), deps.State())
 	if deps.Room == nil {

@@ -81,7 +81,7 @@ func isDown(e cluster.EngineState) bool {
 	return e.Engine.Condition == cluster.EngineDown && e.Engine.Fallback == nil
 }
 
-// engines counts the engines that take work, if need be after their machine is woken.
+// engines counts the engines that accept requests, including those whose node must be woken first.
 func engines(v *cluster.View) (n int) {
 	for _, node := range v.Nodes {
 		heard := node.ID == v.Self || node.Boot != 0 || node.Condition == cluster.Alive // else its engine is only remembered from before this node's start

@@ -11,7 +11,8 @@ import (
 
 const maxHold = 30 * 24 * time.Hour
 
-// hold gives a machine to its owner for a while. It is no option of the drain route, which an older node would take for a lasting drain.
+// hold reserves a node for its owner for a while. It has a route of its own, because an older node would ignore such an option of the
+// drain route, and drain permanently.
 func (c *Control) hold(r *http.Request) (int, any, error) {
 	var request api.Reservation
 	if err := decode(r, &request); err != nil {

@@ -41,8 +41,8 @@ func (c *Control) withInheritedRights(request api.KeyRequest) (api.KeyRequest, s
 	return request, backup.Rights(k.UserRights())
 }
 
-// asksForAdmin reports whether a request names the admin role.
-// Such a key inherits no model restriction, with which it could not administer.
+// asksForAdmin reports whether a request names the admin role. Such a key inherits no model restriction, because a restricted key cannot
+// use the admin routes.
 func asksForAdmin(request api.KeyRequest) bool {
 	role, _ := cluster.ParseRole(request.Role) // newKey reports the error
 	return role == cluster.RoleAdministrator

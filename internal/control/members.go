@@ -42,10 +42,10 @@ func (c *Control) registerMembers(routes *catalog) {
 	routes.add("POST /api/v1/nodes/{node}/rename", does("Rename a node").takes(api.NewName{}).gives(200, cluster.Node{}), c.handle(c.rename))
 }
 
-// guardLastCopies protects models that only one node has. It wraps requests after which the cluster can no longer use the models of a node:
-// the node in the path, or this node. If that node has the only copy of a model, guardLastCopies refuses the request with 409. With
-// copy=true it first copies these models to other nodes, and responds with a stream of progress. With force=true, and
-// for a trusted program that asks for no copies, it checks nothing.
+// guardLastCopies protects models that only one node has. It wraps requests after which the cluster can no longer use the models of a
+// node: the node in the path, or this node. If that node has the only replica of a model, guardLastCopies refuses the request with 409.
+// With copy=true it first copies these models to other nodes, and responds with a stream of progress. With force=true, and for a trusted
+// program that asks for no copies, it checks nothing.
 func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, state := c.deps.View(), c.deps.State()
@@ -105,7 +105,7 @@ func (o *operation) guardsLastCopies() *operation {
 		query("force", "boolean", "Continue even if a model needs this node.")
 }
 
-// needLender returns the split models that run now, and for which the other machines surely have too little memory.
+// needLender returns the split models that run now, and for which the other nodes are sure to have too little memory.
 func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (models []string) {
 	lends := func(n *cluster.Node) bool {
 		return n != nil && n.Lends != nil && n.Lends.Version != "" && n.Condition != cluster.Dead && n.State == cluster.Active

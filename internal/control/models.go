@@ -71,7 +71,8 @@ func removeAliasHint(alias string) string {
 	return "to remove it, run `ollamamax config unset schedule.aliases." + alias + "`, or delete it from the configuration file that has it"
 }
 
-// modelOf returns the model's name from the path, if the caller's key allows this model. It keeps upper case, which may matter to the registry.
+// modelOf returns the model's name from the path, if the caller's key allows this model. It keeps upper case, which may matter to the
+// registry.
 func modelOf(r *http.Request) (string, error) {
 	name := r.PathValue("model")
 	if cluster.CanonicalModel(name) == "" {
@@ -169,7 +170,7 @@ func (c *Control) find(name string) (api.Model, bool) {
 	return api.Model{Name: name, Replicas: []api.Replica{}}, false
 }
 
-// models lists the models that some node has or that the cluster wants, sorted by name.
+// models lists the models that some node has or that are placed, sorted by name.
 func models(v *cluster.View, s *cluster.State) []api.Model {
 	byName := map[string]*api.Model{}
 	model := func(name string) *api.Model {
@@ -226,7 +227,7 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 	return list
 }
 
-// conflict reports whether machines hold different models under one name. Variants for different runners are one model.
+// conflict reports whether nodes hold different models under one name. Variants for different runners are one model.
 func conflict(v *cluster.View, m *api.Model) bool {
 	return slices.ContainsFunc(m.Replicas, func(r api.Replica) bool {
 		first := m.Replicas[0].Of()

@@ -16,7 +16,7 @@ func remedies(ctx context.Context, deps Deps) []api.Plan {
 	return slices.DeleteFunc(list, func(p api.Plan) bool { return p.Fault == "" })
 }
 
-// registerPlans adds the routes about what the leader does on other machines.
+// registerPlans adds the routes about what the leader does on other nodes.
 func (c *Control) registerPlans(routes *catalog) {
 	routes.add("GET /api/v1/plans", does("List the leader's repair plans").gives(200, api.Plans{}), c.handle(func(r *http.Request) (int, any, error) {
 		list, err := c.deps.Plans(r.Context())

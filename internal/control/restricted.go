@@ -12,8 +12,9 @@ import (
 
 // shownTo returns the part of a response that a caller may see. It returns false if the caller may see none of it. It does not change v.
 //
-// A key for some models gets only the types below, and of these only the fields that this file copies. So a new type or field stays
-// hidden until somebody adds it here. Sentences of engines and machines are never copied, because they may name any model.
+// A key that is restricted to some models gets only the types below, and of these only the fields that this file copies. So a new type or
+// field stays hidden until somebody adds it here. Errors and diagnostics from engines and nodes are never copied, because they may name
+// any model.
 func shownTo(who cluster.Caller, v any) (any, bool) {
 	if !who.Restricted() {
 		return v, true
@@ -201,7 +202,7 @@ func safeModel(m api.Model) api.Model {
 		return api.Replica{
 			Node: r.Node, Engine: r.Engine, Down: r.Down, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
 			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread, r.CannotRun), CannotRun: r.CannotRun,
-			AddedByUser: r.AddedByUser, LastUsed: r.LastUsed, // no SharedSize, which tells of other models
+			AddedByUser: r.AddedByUser, LastUsed: r.LastUsed, // no SharedSize, which would reveal other models
 		}
 	}
 	shown.Replicas, shown.InOtherEngines = each(m.Replicas, safe), each(m.InOtherEngines, safe)
@@ -254,7 +255,7 @@ func faultsFor(who cluster.Caller, list []cluster.Incident) []cluster.Incident {
 	return each(list, func(f cluster.Incident) cluster.Incident { return safeFault(who, f) })
 }
 
-// concerns reports whether a fault is about a machine as a whole, or about a model that the caller may use.
+// concerns reports whether a fault is about a node as a whole, or about a model that the caller may use.
 func concerns(who cluster.Caller, f cluster.Incident) bool {
 	aboutModels := slices.Contains([]cluster.FaultClass{
 		cluster.OffGPU, cluster.ModelFails, cluster.ReplicaMissing, cluster.ReplicaVanished, cluster.PromptTruncated,
@@ -263,7 +264,7 @@ func concerns(who cluster.Caller, f cluster.Incident) bool {
 	return !aboutModels || len(f.Models) == 0 || slices.ContainsFunc(f.Models, who.MayUse)
 }
 
-// safeFault makes a new id and new sentences from the class and the machines. The real id may be made of a model's name.
+// safeFault makes a new id and new sentences from the class and the nodes. The real id may be made of a model's name.
 func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
 	id, names := string(f.Class), []string{}
 	machines := each(f.Machines, func(m cluster.Affected) cluster.Affected { return cluster.Affected{ID: m.ID, Name: m.Name} })
@@ -312,7 +313,8 @@ func progressFor(who cluster.Caller, record []byte) []byte {
 	return marshal(api.Progress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
 }
 
-// explainTo is explain, without what the caller may not see. A key for some models gets the text of an error only if the error is about the request itself.
+// explainTo is explain, without what the caller may not see. A key that is restricted to some models gets the text of an error only if
+// the error is about the request itself.
 func explainTo(who cluster.Caller, err error) (int, *api.Error) {
 	status, e := explain(err)
 	if !who.Restricted() || slices.Contains([]string{api.CodeBadRequest, api.CodeNotFound, api.CodeForbidden}, e.Code) {

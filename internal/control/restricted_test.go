@@ -42,7 +42,8 @@ var harmless = strings.Fields(`
 var namesModel = strings.Fields(`Model.Name Loaded.Name Demand.Name Request.Model Transfer.Model Incident.Models Usage.Model Explanation.Model Fit.Model
 	HistoryEntry.Model`)
 
-// filled returns a record about a model. Every text that is not known to be harmless names the hidden model, also in fields that are added later.
+// filled returns a record about a model. Every text that is not known to be harmless names the hidden model, also in fields that are
+// added later.
 func filled[T any](model string) (record T) {
 	fill(reflect.ValueOf(&record).Elem(), model, hidden)
 	return record

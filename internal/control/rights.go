@@ -16,7 +16,7 @@ import (
 
 const (
 	ownDays     = 14 // of usage in /api/v1/me
-	maxPatterns = 99 // in a change; a key has room for one more, which the bar from reserves takes
+	maxPatterns = 99 // in a change; a key can hold one more, which is left for cluster.BarPattern
 )
 
 // registerRights adds the routes that show and change what a key allows.

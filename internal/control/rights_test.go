@@ -82,7 +82,7 @@ func idOf(secret string) string { return cluster.KeyID(cluster.HashSecret(secret
 
 func TestRightsChangeAlikeBesideAnOlderNode(t *testing.T) {
 	results := map[int]*cluster.State{}
-	for _, format := range []int{0, 8, cluster.StateFormat} { // 0: the node has told nothing yet
+	for _, format := range []int{0, 8, cluster.StateFormat} { // 0: the node has not reported a format yet
 		k := newKeyring(t, format)
 		const change = `{"role":"operator","limits":["5/m"],"no_reserve":true}`
 		if status, text := k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/Ann", change); status != http.StatusOK {

@@ -50,8 +50,8 @@ func (c *Control) registerUsers(routes *catalog) {
 	}))
 }
 
-// login returns a session to a caller with a key, a session or the session cookie. A web page also gets this cookie, so that it is still signed
-// in after a reload.
+// login returns a session to a caller with a key, a session or the session cookie. A web page also gets this cookie, so that it is still
+// signed in after a reload.
 func (c *Control) login(w http.ResponseWriter, r *http.Request) {
 	caller := cluster.CallerOf(r.Context())
 	if caller.Key == "" {
@@ -78,7 +78,7 @@ func (c *Control) login(w http.ResponseWriter, r *http.Request) {
 // browsers take the folder of the route, /api/v1/auth, with whatever a proxy puts before it.
 func setCookie(w http.ResponseWriter, text string, seconds int) {
 	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, Value: text, MaxAge: seconds, HttpOnly: true, SameSite: http.SameSiteStrictMode})
-	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, MaxAge: -1, Path: api.RefreshPath}) // that of an earlier release would hide ours
+	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, MaxAge: -1, Path: api.RefreshPath}) // expires the cookie of an earlier release, which would hide ours
 }
 
 func (c *Control) invite(r *http.Request) (int, any, error) {

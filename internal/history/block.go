@@ -16,7 +16,7 @@ type block struct {
 	data   []byte
 }
 
-// fields points to the values of one record, which follow its time. A nil is a free place, and is stored as a zero.
+// fields points to the values of one record, which follow its time. A nil is an unused position, and is stored as a zero.
 type fields struct {
 	numbers [11]*int64
 	texts   [5]*string
@@ -39,7 +39,8 @@ func details(e *api.HistoryEntry) fields {
 	}
 }
 
-// detailsMark is a time thousands of years ago. After a downgrade, 0.5.0 takes details for a request that is too old to show.
+// detailsMark is a timestamp thousands of years in the past. After a downgrade, 0.5.0 therefore reads a details record as a request that
+// is too old to show.
 const detailsMark = -1 << 47
 
 func (b *block) add(e *api.HistoryEntry) {
@@ -113,12 +114,12 @@ func decode(data []byte, visit func(*api.HistoryEntry)) {
 	}
 }
 
-// timeKey is the beginning of a key, which sorts the blocks by their newest entry.
+// timeKey is the prefix of a key, which sorts the blocks by their newest entry.
 func timeKey(milliseconds int64) []byte {
 	return binary.BigEndian.AppendUint64(nil, uint64(max(0, milliseconds)))
 }
 
-// checksum is the end of a key. bbolt has none for values.
+// checksum is the suffix of a key, because bbolt has no checksums for values.
 func checksum(data []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(data))
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 )
 
-// bucket has the blocks. Its sequence number is the sum of their costs.
+// bucket holds the blocks. Its sequence number is used to store the sum of their costs.
 var bucket = []byte("requests")
 
 var errDamaged = errors.New("the history file is damaged")

@@ -19,7 +19,7 @@ import (
 const (
 	saveAfter  = 30 * time.Second // a crash loses the requests of this time
 	blockSize  = 31 << 10
-	maxPending = 64 // blocks in memory; if the disk takes none, the oldest are dropped
+	maxPending = 64 // blocks in memory; if they cannot be written, the oldest are dropped
 )
 
 // Deps is what a Store needs.
@@ -40,7 +40,7 @@ type Store struct {
 	added, full chan struct{}
 
 	disk    sync.Mutex // requests never wait for it
-	checked bool       // for damage
+	checked bool       // the file has been checked for damage
 	failing bool       // the last write has failed
 
 	mu      sync.Mutex

@@ -54,19 +54,19 @@ type bucket struct {
 const (
 	// maxWait is how long a prompt may wait for a bucket. A prompt that would wait longer is refused at once.
 	maxWait = 15 * time.Second
-	// tellAgain is how often nodes repeat the number of running prompts. After three times as long without a message, these prompts count as
-	// ended.
+	// tellAgain is how often nodes repeat the number of running prompts. After three times as long without a message, these prompts count
+	// as ended.
 	tellAgain    = 5 * time.Second
 	tellAllAgain = time.Minute // how often nodes repeat today's use, in case a message was lost
 	maxAccounts  = 100_000
-	// approach is the part of the difference by which a bucket moves to another node's level with each message.
+	// approach is the fraction of the difference by which each message moves a bucket's level towards the sender's.
 	approach = 0.2
 )
 
 func dayOf(at time.Time) int64 { return at.Unix() / int64(cluster.PerDay/time.Second) }
 
-// newBucket returns a full bucket. Each node has one for the same limit, so a bucket for requests is small: together the nodes admit at most a few
-// seconds' worth at once. A bucket for tokens is larger, because one prompt can use many.
+// newBucket returns a full bucket. Each node has one for the same limit, so a bucket for requests is small: together the nodes admit at
+// most a few seconds' worth at once. A bucket for tokens is larger, because one prompt can use many.
 func newBucket(l cluster.Limit, now time.Time) *bucket {
 	count := float64(l.Count)
 	b := &bucket{rate: count / time.Minute.Seconds(), size: min(count, max(5, count/60)), at: now}
@@ -115,7 +115,7 @@ func (a *account) sum(now time.Time) Counts {
 	return s
 }
 
-// quota returns what is left of a limit, and how long a new prompt must wait if this many prompts wait before it.
+// quota returns what is left of a limit, and how long a new prompt must wait behind the given number of waiting prompts.
 func (a *account) quota(limit cluster.Limit, before int, now time.Time) (q cluster.Quota, wait time.Duration) {
 	q.Limit = limit
 	sum := a.sum(now)
@@ -147,8 +147,8 @@ func (a *account) quota(limit cluster.Limit, before int, now time.Time) (q clust
 	return q, wait
 }
 
-// take admits a prompt. It returns an error if a limit is used up. If wait is above 0, the prompt is not admitted yet: call take again after this time,
-// with again set.
+// take admits a prompt. It returns an error if a limit is used up. If wait is above 0, the prompt is not admitted yet: call take again
+// after this time, with again set.
 func (l *Ledger) take(held []holder, again bool, now time.Time) (nearest cluster.Quota, wait time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,8 +263,8 @@ func (l *Ledger) Hear(from cluster.NodeID, counts map[string]Counts) {
 			if b := a.buckets[of]; b != nil {
 				b.fill(now)
 				b.level -= float64(n[0])
-				// Move the level towards the other node's. Otherwise the levels drift apart, and the node with the lowest level admits nothing.
-				// The other node does not know yet what was used here since the last message.
+				// Move the level towards the other node's. Otherwise the levels drift apart, and the node with the lowest level admits
+				// nothing. The other node does not know yet what was used here since the last message.
 				if level, has := c.Levels[of]; has {
 					b.level += (level - float64(n[1]) - b.level) * approach
 				}

@@ -21,8 +21,8 @@ const (
 	maxEntries = 1000    // in the result of Audit
 )
 
-// auditFiles returns two files: one with the changes by users with keys, and one with everything else. Anybody can cause refused requests in any
-// number, so they must not push changes out of a file.
+// auditFiles returns two files: one with the changes by users with keys, and one with everything else. Anybody can cause refused requests
+// in any number, so they must not push changes out of a file.
 func (l *Ledger) auditFiles() (changes, others string) {
 	return filepath.Join(l.dir, "changes.jsonl"), filepath.Join(l.dir, "others.jsonl")
 }

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	usedPath  = "/internal/used"  // POST what those with limits have used of the sender
+	usedPath  = "/internal/used"  // POST what callers with limits have used through the sender
 	usagePath = "/internal/usage" // GET who used what through the node; ?days=N
-	auditPath = "/internal/audit" // GET who changed what through the node; ?refused who was refused
+	auditPath = "/internal/audit" // GET who changed what through the node; with ?refused, who was refused
 )
 
 // Cluster connects this node's ledger with those of the other nodes.
@@ -31,7 +31,8 @@ type Cluster struct {
 	Peers peercall.Caller
 }
 
-// tellTimeout is how long another node may take to hear what was used here. A node that does not hear it lets users use a little more.
+// tellTimeout is how long another node may take to accept this node's counts. A node that misses them lets users exceed their limits a
+// little.
 const tellTimeout = 2 * time.Second
 
 // Run runs the node's ledger until ctx ends, and tells all other nodes what users with limits have used here.
@@ -46,7 +47,7 @@ type start struct {
 	boot uint64
 }
 
-// tell sends the changes to the nodes that have got every message so far. The others also get all of today's counts: they have just
+// tell sends the changes to the nodes that have received every message so far. The others also get all of today's counts: they have just
 // started, or could not be reached. It returns the nodes that are informed now.
 func (c Cluster) tell(ctx context.Context, changes map[string]Counts, informed []start) []start {
 	ctx, cancel := context.WithTimeout(ctx, tellTimeout)

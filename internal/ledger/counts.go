@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// daily is what a holder of limits has used through this node on one day. The usage cannot tell that after a restart: it has no
-// addresses, and no requests that an engine refused.
+// daily is what a holder of limits has used through this node on one day. It is saved separately, because the usage files lack client
+// addresses and the requests that an engine refused.
 type daily struct {
 	Day      int64 `json:"day"` // as in Counts
 	Requests int64 `json:"requests"`
@@ -51,7 +51,7 @@ func (a *account) today(day int64) daily {
 	return d
 }
 
-// saveCountsEvery is how often changed counts are saved. A crash frees at most this much of a quota.
+// saveCountsEvery is how often changed counts are saved. A crash forgets at most this much time's use of a quota.
 const saveCountsEvery = time.Second
 
 // keepSavingCounts saves the counts until ctx ends.
@@ -87,7 +87,7 @@ func (l *Ledger) saveCounts(now time.Time) error {
 	return nil
 }
 
-// loadCounts adds what load could not find in the usage. The usage has more if an older version has run meanwhile.
+// loadCounts adds what load could not find in the usage. The usage has the higher counts if an older version has run in between.
 func (l *Ledger) loadCounts(now time.Time) {
 	if err := atomicfile.ReadJSON(l.countsFile(), &l.saved); err != nil {
 		l.log.Warn("cannot read today's quota counters; only the saved usage of API keys counts", "file", l.countsFile(), "err", err)

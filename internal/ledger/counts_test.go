@@ -60,7 +60,7 @@ func TestAllThatCountsAgainstADailyLimitSurvivesARestart(t *testing.T) {
 			stopped, stop := context.WithCancel(t.Context())
 			stop()
 			l.Run(stopped, nil)
-			l.End(tc.caller, "192.0.2.1", tc.model, cluster.Spent{OutputTokens: 100}) // the stop has cut the response
+			l.End(tc.caller, "192.0.2.1", tc.model, cluster.Spent{OutputTokens: 100}) // the shutdown has interrupted the response
 			if tc.file != "" {
 				if err := os.WriteFile(l.countsFile(), []byte(tc.file), 0o600); err != nil {
 					t.Fatal(err)

@@ -8,9 +8,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A client whose entry node has died asks another node for the rest of its response, which must not count as a second request.
-// The client's word is not enough for that. So nodes tell each other their open responses, and a node takes one over only from a
-// node that it has lost itself. A client that merely disconnects gets nothing.
+// A client whose entry node has died asks another node for the rest of its response, which must not count as a second request. The
+// client's word is not enough for that. So nodes tell each other their open responses, and a node takes one over only from a node that it
+// has lost itself. A client that merely disconnects gets no handover.
 
 // Stage is how far an open response has come.
 type Stage string
@@ -74,7 +74,7 @@ func (l *Ledger) enterHandover(ctx context.Context, held []holder, id string) *h
 	return h
 }
 
-// enter waits for the previous prompt, whose response reaches the client a moment before it is booked.
+// enter waits for the previous prompt, whose response reaches the client a moment before it is counted.
 func (h *handover) enter(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()

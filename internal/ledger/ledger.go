@@ -1,8 +1,8 @@
 // Package ledger counts what users use, enforces their limits, and records who changed what.
 //
-// Each node records the requests that it gets from clients. Twice a second, the nodes tell each other how much callers with limits have used, so a
-// limit holds for the whole cluster. The nodes do not use Raft for this, so requests at several nodes in the same half second can exceed a limit a
-// little.
+// Each node records the requests that it gets from clients. Twice a second, the nodes tell each other how much callers with limits have
+// used, so a limit holds for the whole cluster. The nodes do not use Raft for this, so requests at several nodes in the same half second
+// can exceed a limit a little.
 //
 // Start reading at Begin, Check and End: a prompt goes through all three.
 package ledger
@@ -99,8 +99,9 @@ func (l *Ledger) saveAll() {
 	}
 }
 
-// Begin counts a prompt against the caller's limits. It returns what is left of the limit that is closest to its end. If the caller sends prompts too
-// fast, Begin waits, up to maxWait. The error is a *cluster.LimitError, or the cause of ctx's end. Without an error, the caller must call End.
+// Begin counts a prompt against the caller's limits. It returns what is left of the limit that is closest to being used up. If the caller
+// sends prompts too fast, Begin waits, up to maxWait. The error is a *cluster.LimitError, or the cause of ctx's end. Without an error,
+// the caller must call End.
 func (l *Ledger) Begin(ctx context.Context, c cluster.Caller, address string) (cluster.Quota, error) {
 	held := l.holders(c, address)
 	if len(held) == 0 {
@@ -128,8 +129,8 @@ func (l *Ledger) Begin(ctx context.Context, c cluster.Caller, address string) (c
 	}
 }
 
-// Check tells whether a prompt that Begin has admitted may go to an engine now. The caller's other prompts may have used up a limit
-// of tokens while it waited. Check returns how long the prompt must wait, at most maxWait, or a *cluster.LimitError.
+// Check reports whether a prompt that Begin has admitted may go to an engine now. The caller's other prompts may have used up a limit of
+// tokens while it waited. Check returns how long the prompt must wait, at most maxWait, or a *cluster.LimitError.
 func (l *Ledger) Check(c cluster.Caller, address string) (wait time.Duration, err error) {
 	held := l.holders(c, address)
 	if len(held) == 0 {
@@ -162,7 +163,7 @@ func (l *Ledger) End(c cluster.Caller, address, model string, spent cluster.Spen
 	if model != "" {
 		l.addUsage(c, model, spent, now)
 	}
-	if l.stopped.Load() { // the node's stop has cut the response
+	if l.stopped.Load() { // the node's shutdown has interrupted the response
 		l.saveAll()
 	}
 }

@@ -21,7 +21,7 @@ type Response struct {
 	handover *handover // nil if the prompt counts
 }
 
-// Begin is Ledger.Begin. It tells no quota for a prompt that does not count.
+// Begin is Ledger.Begin. It returns no quota for a prompt that does not count.
 func (r *Response) Begin(ctx context.Context, c cluster.Caller, address string) (quota cluster.Quota, err error) {
 	l := r.ledger
 	r.held = l.holders(c, address)

@@ -86,8 +86,8 @@ func (d *day) list(date string) []api.Usage {
 	return all
 }
 
-// save writes changed days to their files, and deletes files that are too old. If a file cannot be written, the next save tries again. save does not hold
-// l.mu while it writes, so no request waits for the disk.
+// save writes changed days to their files, and deletes files that are too old. If a file cannot be written, the next save tries again.
+// save does not hold l.mu while it writes, so no request waits for the disk.
 func (l *Ledger) save(now time.Time) (err error) {
 	changed := map[string][]api.Usage{}
 	l.mu.Lock()

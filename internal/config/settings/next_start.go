@@ -8,8 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// Mistake says why the next start would fail with the configuration file as it is now, or returns "". The node tells the others, so that
-// the doctor reports a mistake on every machine.
+// Mistake says why the next start would fail with the configuration file as it is now, or returns "". The node reports it to the others,
+// so that the doctor shows it on any node.
 func (s *Settings) Mistake() string { return *s.mistake.Load() }
 
 // check updates Mistake.

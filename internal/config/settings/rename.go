@@ -8,7 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 )
 
-// CheckRename returns an error if a node would lose a weight by a new name. The cluster's weights move with a name, but those in files cannot.
+// CheckRename returns an error if a node would lose a weight by being renamed. The cluster's weights move with a name, but those in files
+// cannot.
 func CheckRename(reports []Report, from, to string) error {
 	for _, r := range reports {
 		var settings naming

@@ -1,8 +1,8 @@
-// Package backup makes and checks backups of the agreed state, and plans what a restore changes. It only computes: it has no files, clock or
-// network.
+// Package backup makes and checks backups of the agreed state, and plans what a restore changes. It only computes: it has no files, clock
+// or network.
 //
-// A backup has the wanted models with their settings, and the users with their rights. It has nothing that lets anybody in, and no deletions. A restore
-// only adds. Start reading at Of, then Plan.
+// A backup has the desired models with their settings, and the users with their rights. It has nothing that lets anybody in, and no
+// deletions. A restore only adds. Start reading at Of, then Plan.
 package backup
 
 import (
@@ -58,8 +58,8 @@ func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	return b
 }
 
-// users returns each user with the rights of one valid key: the newest of those with the highest role. An invitation counts only for a user without a key.
-// If any of a user's keys is barred from reserves, the user is.
+// users returns each user with the rights of one valid key: the newest of those with the highest role. An invitation counts only for a
+// user without a key. If any of a user's keys is barred from fallback providers, so is the user.
 func users(s *cluster.State, now time.Time) map[string]cluster.UserRights {
 	rank := func(k cluster.Key) int {
 		if k.Kind == cluster.Invitation {
@@ -149,7 +149,8 @@ func malformed(b api.Backup) string {
 	return cluster.Restore{Models: b.Models, Users: b.Users, Settings: b.Settings}.Malformed()
 }
 
-// names returns the names of the models, users and settings in some backups. A model's has a colon, and a setting's a space.
+// names returns the names of the models, users and settings in some backups. They cannot collide, because a model's name has a colon and
+// a setting's has a space.
 func names(backups ...api.Backup) map[string]bool {
 	all := map[string]bool{}
 	for _, b := range backups {

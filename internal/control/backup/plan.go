@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Lost returns the models of a backup that the cluster neither wants nor has. Only a registry can bring them back.
+// Lost returns the models of a backup that the cluster has neither placed nor stored. Only a registry can bring them back.
 func Lost(b api.Backup, s *cluster.State, v *cluster.View) []cluster.Desired {
 	held := heldDigests(v)
 	return slices.DeleteFunc(slices.Clone(b.Models), func(w cluster.Desired) bool {
@@ -139,7 +139,7 @@ func (p planner) model(w *cluster.Desired) (action, note string) {
 	downloadable := p.inRegistry[cluster.CanonicalModel(w.Name)]
 	placed := false
 	for _, r := range p.view.Replicas(w.Name) {
-		if r.Model.Of() != "" && !r.Is(w.Digest) { // the name would change its meaning for the clients of other machines
+		if r.Model.Of() != "" && !r.Is(w.Digest) { // the name would change its meaning for the clients of other nodes
 			return api.RestoreSkip, r.Node.Name + " has another model of this name, which stays"
 		}
 		placed = placed || r.Model.Placed
@@ -157,7 +157,7 @@ func (p planner) model(w *cluster.Desired) (action, note string) {
 	}
 	if now.Deleted != nil {
 		note += "; was deleted on " + now.Deleted.Format(time.DateOnly)
-	} else if placed && !w.Pin { // the cluster made copies and has forgotten why
+	} else if placed && !w.Pin { // the cluster placed replicas, but no longer has their placement
 		w.Pin, note = true, note+"; will be pinned, so that all its replicas stay"
 	}
 	if downloadable {

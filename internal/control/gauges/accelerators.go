@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
 )
 
-// registerAccelerators registers the gauges about the accelerators of each member. The label accelerator counts them from 0 on each machine.
+// registerAccelerators registers the gauges about the accelerators of each member. The label accelerator counts them from 0 on each node.
 func registerAccelerators(r prometheus.Registerer, view func() *cluster.View) {
 	gauge := func(name, help string, more []string, collect func(cluster.Accelerator, setGauge)) {
 		labels := append([]string{"machine", "accelerator"}, more...)

@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// registerEngines adds the gauges of the engines beside the machines' main ones. Those of a dead machine are missing.
+// registerEngines adds the gauges of the engines beside the nodes' main ones. Those of a dead node are missing.
 func registerEngines(r prometheus.Registerer, view func() *cluster.View) {
 	each := func(name, help string, value func(cluster.Target) float64) {
 		r.MustRegister(gauges{prometheus.NewDesc(name, help, []string{"machine", "engine"}, nil), func(set setGauge) {

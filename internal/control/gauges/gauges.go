@@ -1,4 +1,4 @@
-// Package gauges shows the cluster to Prometheus as one node sees it: the agreement, each machine, and the faults.
+// Package gauges shows the cluster to Prometheus as one node sees it: the consensus, each node, and the faults.
 //
 // The gauges keep nothing. Each scrape reads the View again. No label takes its value from a request.
 package gauges
@@ -53,7 +53,7 @@ func Truth(b bool) float64 {
 	return 0
 }
 
-// short counts the models with fewer living replicas than are wanted.
+// short counts the models with fewer living replicas than desired.
 func short(state *cluster.State, view *cluster.View) (count int) {
 	ollamas := 0
 	for _, n := range view.Nodes {

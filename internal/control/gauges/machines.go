@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
 )
 
-// registerMachines registers the gauges about each member. Every node reports all members, because Prometheus cannot ask a machine that is dead or
-// behind a NAT.
+// registerMachines registers the gauges about each member. Every node reports all members, because Prometheus cannot scrape a node that
+// is dead or behind a NAT.
 func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults func() []cluster.Incident, coming func() api.Predictions) {
 	gauge := func(name, help string, labels []string, collect func(setGauge)) {
 		r.MustRegister(gauges{prometheus.NewDesc(name, help, labels, nil), collect})
@@ -80,10 +80,10 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 	})
 }
 
-// setGauge gives the series with these values of the labels its value.
+// setGauge sets the value of the series with the given label values.
 type setGauge func(value float64, labels ...string)
 
-// gauges is a gauge whose series are made at each scrape. So a removed machine or an ended fault leaves no series behind.
+// gauges is a gauge whose series are made at each scrape. So a removed node or an ended fault leaves no series behind.
 type gauges struct {
 	desc    *prometheus.Desc
 	collect func(setGauge)

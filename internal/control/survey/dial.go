@@ -58,7 +58,7 @@ func try(ctx context.Context, n netx.Network, multiaddrs []string, link *api.Lin
 	}
 }
 
-// TakesConnections reports whether the system of another machine still takes a TCP connection at its port for other nodes.
+// TakesConnections reports whether the system of another node still accepts TCP connections at its p2p port.
 func (s *Survey) TakesConnections(ctx context.Context, node *cluster.Node) bool {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()

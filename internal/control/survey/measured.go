@@ -44,7 +44,7 @@ func (s *Survey) Measured(ctx context.Context) []api.Link {
 	return all
 }
 
-// Measure measures the bandwidth from and to each other node. It takes one link at a time, because they share this machine's line.
+// Measure measures the bandwidth from and to each other node. It takes one link at a time, because they share this machine's uplink.
 func (s *Survey) Measure(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// tryTimeout is how long a node waits for another one to take a connection. It is less than peercall.GatherTimeout.
+// tryTimeout is how long a node waits for another one to accept a connection. It is less than peercall.GatherTimeout.
 const tryTimeout = 2 * time.Second
 
 // linksReply is the response of linksPath.
@@ -47,7 +47,7 @@ func (s *Survey) ownNetwork(ctx context.Context) (own linksReply) {
 	return own
 }
 
-// Network asks every node to connect to all others. Missing has the names of the nodes that did not answer.
+// Network asks every node to connect to all others. Missing has the names of the nodes that did not respond.
 func (s *Survey) Network(ctx context.Context) api.Network {
 	var mu sync.Mutex
 	found := api.Network{Clocks: map[string]api.Duration{}, Reachability: []cluster.Reachability{}, Discovery: []api.Discovery{}}
@@ -103,7 +103,7 @@ func (s *Survey) links(ctx context.Context) []api.Link {
 	return slices.DeleteFunc(links, func(l api.Link) bool { return l.From == l.To })
 }
 
-// reachability returns what this node knows about its way through routers.
+// reachability returns what this node knows about its NAT traversal.
 func (s *Survey) reachability() cluster.Reachability {
 	v := s.deps.View()
 	return s.deps.Host.Reachability(func(id cluster.NodeID) string {

@@ -12,8 +12,8 @@ import (
 
 const requestsPath = "/internal/requests" // GET what a node's gateway serves; ?recent also what it has served
 
-// Requests lists the requests that this node's gateway is serving, the oldest first. With recent it also lists the last finished prompts. With
-// all it asks every node, and missing has the names of the nodes that did not answer.
+// Requests lists the requests that this node's gateway is serving, the oldest first. With recent it also lists the last finished prompts.
+// With all it asks every node, and missing has the names of the nodes that did not respond.
 func (s *Survey) Requests(ctx context.Context, recent, all bool) (list []api.Request, missing []string) {
 	path := requestsPath
 	if recent {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	speedPath = "/internal/speed" // GET how many tokens a second a node's clients got lately
+	speedPath = "/internal/speed" // GET how many tokens a second a node's clients received recently
 
 	// The speed's history has speedPoints points, speedEvery apart: a quarter of an hour.
 	speedEvery  = 10 * time.Second

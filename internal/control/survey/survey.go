@@ -1,7 +1,7 @@
-// Package survey finds out for an operator how the machines reach each other: new connections, measured links, routers, discovery
-// and clocks. `ollamamax network` and the doctor show the result. It also gathers the requests and the speed of all machines.
+// Package survey finds out for an operator how the nodes reach each other: new connections, measured links, routers, discovery and
+// clocks. `ollamamax network` and the doctor show the result. It also gathers the requests and the speed of all nodes.
 //
-// It changes nothing, and calls other machines only when somebody asks. Start reading at Network.
+// It changes nothing, and calls other nodes only when somebody asks. Start reading at Network.
 package survey
 
 import (
@@ -42,7 +42,7 @@ type Deps struct {
 	Peers   peercall.Caller
 	// Requests lists what this node's gateway serves; with recent, also what it has served.
 	Requests func(recent bool) []api.Request
-	// Tokens counts the tokens that this node's clients have got.
+	// Tokens counts the tokens that this node's clients have received.
 	Tokens func() int64
 	// Exposed finds this node's engines that the network can use without an API key.
 	Exposed func(context.Context) []api.ExposedEngine
