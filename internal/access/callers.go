@@ -53,7 +53,8 @@ func (c GuardConfig) otherWay(r *http.Request, own bool, need cluster.UserRole) 
 // fromBrowser reports whether a request may come from a web page. A page cannot hide all of these signs:
 //   - Browsers send Origin with every method except GET and HEAD.
 //   - They send Sec-Fetch-Site to loopback addresses and over HTTPS.
-//   - They send Accept-Language everywhere. So does fetch in Node.js, but with Sec-Fetch-Mode, which no browser sends without Sec-Fetch-Site.
+//   - They send Accept-Language everywhere. So does fetch in Node.js, but with Sec-Fetch-Mode, which no browser sends without
+//     Sec-Fetch-Site.
 //   - Old browsers lack the first two, but a form or an image cannot change the User-Agent. PowerShell also calls itself Mozilla.
 func fromBrowser(r *http.Request) bool {
 	has := func(header string) bool { return len(r.Header[header]) > 0 }

@@ -23,7 +23,7 @@ const (
 	firefox = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0"
 )
 
-// visit sends a form to a route, through the door and the guard.
+// visit sends a form to a route, through the origin filter and the guard.
 func (p *users) visit(v visitor, loopback bool, pattern string) (served bool, text string) {
 	e := example(pattern)
 	r := httptest.NewRequest(e.Method, e.URL.Path, nil)

@@ -1,5 +1,5 @@
-// Package access decides who may do what. Door decides, as Ollama does, which web pages and host names may reach a node. Guard identifies
-// the caller of each request, and compares the caller's role with the role that the route needs.
+// Package access decides who may do what. OriginFilter decides, as Ollama does, which web pages and host names may reach a node. Guard
+// identifies the caller of each request, and compares the caller's role with the role that the route needs.
 //
 // Every request passes both before anything else handles it. The cluster agrees on keys; this package only reads them.
 //
@@ -25,8 +25,8 @@ type Config struct {
 	AllowedOrigins []string `yaml:"allowed_origins"`
 }
 
-// KeylessDoor is Door for a server that has no keys of its own, and adds one to every request that it forwards. It refuses the requests
-// that Door would only mark.
+// KeylessOriginFilter is OriginFilter for a server that has no keys of its own, and adds one to every request that it forwards. It
+// refuses the requests that OriginFilter would only mark.
 func KeylessDoor(n netx.Network, cfg Config, loopback bool, next http.Handler) http.Handler {
 	refuse := func(w http.ResponseWriter, _ string, status int) {
 		http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", status)
@@ -60,9 +60,9 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 	"X-Ollamamax-Other-Version," +
 	"X-Ollamamax-Reserve"
 
-// Door returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback only, a
-// foreign Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from requests,
-// cleans the path, and takes a key out of it.
+// OriginFilter returns a handler that protects next from web pages. It refuses pages of foreign origins. If the listener is on loopback
+// only, a foreign Host header needs a key, against DNS rebinding: see names.go. It answers preflights, removes internal headers from
+// requests, cleans the path, and takes a key out of it.
 //
 // Ollama's routes follow Ollama's rules. The node's own routes are stricter. A page must come from the node, or the configuration must
 // name its origin without "*". On a loopback listener, a browser needs a loopback Host or a key. A browser's body must be
@@ -74,7 +74,9 @@ func Door(n netx.Network, cfg Config, loopback bool, members func() []string, ne
 	return door(n, cfg, loopback, members, http.Error, next)
 }
 
-func door(n netx.Network, cfg Config, loopback bool, members func() []string, refuse func(http.ResponseWriter, string, int), next http.Handler) http.Handler {
+func door(
+	n netx.Network, cfg Config, loopback bool, members func() []string, refuse func(http.ResponseWriter, string, int), next http.Handler,
+) http.Handler {
 	hostname, _ := os.Hostname() // on an error, requests must use another name for this machine
 	hostname = strings.ToLower(hostname)
 	origins := append(ownOrigins[:], cfg.AllowedOrigins...)
@@ -88,7 +90,7 @@ func door(n netx.Network, cfg Config, loopback bool, members func() []string, re
 		}
 		ownAPI := ownRoute(r.URL.Path)
 		strict := ownAPI && fromBrowser(r)
-		if loopback && (!localHost(n, r.Host, hostname) || strict && !loopbackHost(r.Host)) {
+		if loopback && (!localHost(n, r.Host, hostname) || (strict && !loopbackHost(r.Host))) {
 			if !mayHaveKey(r) && !beforeSignIn(r) && !isPreflight(r) {
 				refuse(w, foreignHost, http.StatusForbidden)
 				return
@@ -108,7 +110,8 @@ func door(n netx.Network, cfg Config, loopback bool, members func() []string, re
 		}
 		switch {
 		case origin == "" || sameOrigin(origin, r.Host):
-		case slices.ContainsFunc(allowed, func(pattern string) bool { return matches(pattern, origin) }), !loopback && membersPage(origin, members()):
+		case slices.ContainsFunc(allowed, func(pattern string) bool { return matches(pattern, origin) }),
+			!loopback && membersPage(origin, members()):
 			if allowOrigin(w, r, anyOrigin); r.Method == http.MethodOptions {
 				w.WriteHeader(http.StatusNoContent)
 				return
@@ -167,7 +170,7 @@ func membersPage(origin string, members []string) bool {
 	_, page, _ := strings.Cut(origin, "://")
 	name, port, err := net.SplitHostPort(page)
 	return err == nil && slices.ContainsFunc(members, func(member string) bool {
-		return page == member || name == clusterName && strings.HasSuffix(member, ":"+port)
+		return page == member || (name == clusterName && strings.HasSuffix(member, ":"+port))
 	})
 }
 

@@ -32,7 +32,9 @@ type Guard struct {
 
 // NewGuard returns a guard without routes. A request with machineSecret comes from an administrator: the commands on this machine send it.
 func NewGuard(cfg GuardConfig, sessions Sessions, machineSecret string, state func() *cluster.State, note Note) *Guard {
-	return &Guard{cfg: cfg, sessions: sessions, state: state, note: note, machine: cluster.HashSecret(machineSecret), mux: http.NewServeMux()}
+	return &Guard{
+		cfg: cfg, sessions: sessions, state: state, note: note, machine: cluster.HashSecret(machineSecret), mux: http.NewServeMux(),
+	}
 }
 
 // NewCode returns a code with which a browser can sign in as a caller, once, within a minute.
@@ -112,7 +114,8 @@ func (rs Routes) Handle(pattern string, next http.Handler) {
 		}
 		switch {
 		case allowed && caller.Restricted() && !forRestrictedKeys[pattern]:
-			rs.refuse(w, r, http.StatusForbidden, "the API key of "+caller.User+" is for some models only, and this route needs access to all",
+			rs.refuse(w, r, http.StatusForbidden,
+				"the API key of "+caller.User+" is for some models only, and this route needs access to all",
 				allModelsKeyHint)
 		case allowed, free:
 			if r.Method == http.MethodPost {
@@ -194,10 +197,14 @@ func (g *Guard) identify(r *http.Request) (cluster.Caller, error) {
 			continue
 		}
 		if len(values) > 1 {
-			return cluster.Caller{}, &identityError{errors.New("the request has more than one " + header + " header"), "send only one API key"}
+			return cluster.Caller{}, &identityError{
+				errors.New("the request has more than one " + header + " header"), "send only one API key",
+			}
 		}
 		if len(values[0]) > maxCredential {
-			return cluster.Caller{}, &identityError{fmt.Errorf("the header %s is longer than %d bytes", header, maxCredential), "send only one API key"}
+			return cluster.Caller{}, &identityError{
+				fmt.Errorf("the header %s is longer than %d bytes", header, maxCredential), "send only one API key",
+			}
 		}
 		text := strings.TrimSpace(values[0])
 		if scheme, rest, ok := strings.Cut(text, " "); ok && strings.EqualFold(scheme, "Bearer") {
@@ -208,7 +215,9 @@ func (g *Guard) identify(r *http.Request) (cluster.Caller, error) {
 		case strings.HasPrefix(text, cluster.KeyPrefix):
 			caller, err = g.bearer(text)
 		case strings.HasPrefix(text, cluster.TokenPrefix):
-			return cluster.Caller{}, &identityError{errors.New("this is a join token, not an API key"), "an API key begins with " + cluster.KeyPrefix}
+			return cluster.Caller{}, &identityError{
+				errors.New("this is a join token, not an API key"), "an API key begins with " + cluster.KeyPrefix,
+			}
 		case strings.HasPrefix(text, sshPrefix):
 			caller, err = g.signer(r, text)
 		case strings.HasPrefix(text, sessionPrefix):
@@ -236,7 +245,9 @@ func (g *Guard) bearer(text string) (cluster.Caller, error) {
 	}
 	k, err := g.state().FindKey(hash, time.Now())
 	if err == nil && k.Kind == cluster.Invitation {
-		return cluster.Caller{}, &identityError{errors.New("this is an invitation, not an API key"), "open its link in a browser, which exchanges it for an API key"}
+		return cluster.Caller{}, &identityError{
+			errors.New("this is an invitation, not an API key"), "open its link in a browser, which exchanges it for an API key",
+		}
 	}
 	if err == nil && k.Kind != cluster.SecretKey {
 		err = cluster.ErrKeyUnknown

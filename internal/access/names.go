@@ -9,7 +9,7 @@ import (
 )
 
 // A request under a foreign name comes through a proxy, or from a web page whose owner has pointed its name at this machine (DNS
-// rebinding). Only a key tells the two apart. So the Door marks such a request, and the Guard gives it no rights without a valid key.
+// rebinding). Only a key tells the two apart. So OriginFilter marks such a request, and the Guard gives it no rights without a valid key.
 
 const (
 	foreignHost   = "requests for a Host other than localhost need a valid API key: create one with `ollamamax key create --name NAME`"
@@ -38,7 +38,7 @@ func beforeSignIn(r *http.Request) bool {
 	case http.MethodGet, http.MethodHead:
 		return strings.HasPrefix(r.URL.Path, "/ui/")
 	case http.MethodPost:
-		return r.URL.Path == "/api/v1/invitations/accept" && hasJSON(r) || r.URL.Path == "/api/v1/auth/logout" && hasHalf(r)
+		return (r.URL.Path == "/api/v1/invitations/accept" && hasJSON(r)) || (r.URL.Path == "/api/v1/auth/logout" && hasHalf(r))
 	}
 	return false
 }
@@ -51,10 +51,11 @@ func mayHaveKey(r *http.Request) bool {
 // mayBeOwnPage reports whether a request with a foreign Origin may come from the web UI, through a proxy that changes the Host header.
 // Only the web UI sends sessions and api.HalfHeader. Other pages cannot read the response, because it gets no CORS headers.
 func mayBeOwnPage(r *http.Request) bool {
-	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" || r.Method == http.MethodOptions {
+	if site := r.Header.Get("Sec-Fetch-Site"); (site != "" && site != "same-origin") || r.Method == http.MethodOptions {
 		return false
 	}
-	hasSession := strings.HasPrefix(r.Header.Get("Authorization"), "Bearer "+sessionPrefix) || strings.HasPrefix(socketSession(r), sessionPrefix)
+	hasSession := strings.HasPrefix(r.Header.Get("Authorization"), "Bearer "+sessionPrefix) ||
+		strings.HasPrefix(socketSession(r), sessionPrefix)
 	return hasSession || hasHalf(r) || beforeSignIn(r)
 }
 

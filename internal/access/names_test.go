@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// through sends an example of a route through the door of a loopback listener, and reports whether the route got it.
+// through sends an example of a route through the origin filter of a loopback listener, and reports whether the route got it.
 func (p *users) through(pattern, host string, header map[string]string) (bool, *httptest.ResponseRecorder) {
 	r := example(pattern)
 	r.RemoteAddr, r.Host = here, host

@@ -217,5 +217,5 @@ func withModelRoutes[T any](value T, routes map[string]T) map[string]T {
 
 // ownRoute reports whether a path belongs to OllamaMax and not to Ollama's API.
 func ownRoute(path string) bool {
-	return path != "/api/v1/health" && strings.HasPrefix(path, "/api/v1/") || path == "/metrics"
+	return (path != "/api/v1/health" && strings.HasPrefix(path, "/api/v1/")) || path == "/metrics"
 }

@@ -83,7 +83,8 @@ func (s *Sessions) caller(text, half string, state *cluster.State, now time.Time
 	case err != nil:
 		return cluster.Caller{}, fmt.Errorf("%w: the session belongs to another cluster", errRefused)
 	}
-	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot { // the owner of another machine has no rights here
+	// The owner of another machine has no rights here.
+	if claims.Subject == machineKey && claims.Issuer == string(s.Self) && claims.ID == s.Boot {
 		return machine, nil
 	}
 	if claims.Subject == machineKey {

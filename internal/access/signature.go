@@ -36,7 +36,9 @@ func (g *Guard) signer(r *http.Request, text string) (cluster.Caller, error) {
 		if err != nil {
 			return cluster.Caller{}, errRefused
 		}
-		return cluster.Caller{}, &identityError{errUnknownSigner, "an admin can add your key with `ollamamax key add NAME '" + key.Type() + " " + public + "'`"}
+		return cluster.Caller{}, &identityError{
+			errUnknownSigner, "an admin can add your key with `ollamamax key add NAME '" + key.Type() + " " + public + "'`",
+		}
 	case err != nil:
 		return cluster.Caller{}, &identityError{err, "an admin can add it again with `ollamamax key add NAME FILE`"}
 	}
@@ -49,7 +51,8 @@ func (g *Guard) signer(r *http.Request, text string) (cluster.Caller, error) {
 		return cluster.Caller{}, badSignature("the parameter ts is not a Unix time")
 	}
 	if off := time.Since(time.Unix(seconds, 0)); off.Abs() > signatureWindow {
-		return cluster.Caller{}, &identityError{fmt.Errorf("the signature is from %s: the clocks are more than %d minutes apart", time.Unix(seconds, 0).UTC().Format(time.DateTime), int(signatureWindow.Minutes())),
+		return cluster.Caller{}, &identityError{fmt.Errorf("the signature is from %s: the clocks are more than %d minutes apart",
+			time.Unix(seconds, 0).UTC().Format(time.DateTime), int(signatureWindow.Minutes())),
 			"set the clock of your machine"}
 	}
 	key, err := ssh.ParsePublicKey(wire)

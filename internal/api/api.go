@@ -156,31 +156,33 @@ const (
 
 // Request is a client's request that the entry node's gateway is serving, or has served.
 type Request struct {
-	ID        string          `json:"id"`
-	Path      string          `json:"path"`
-	Model     string          `json:"model"`
-	Caller    string          `json:"caller"`           // the user, the client's address and its program, as far as known
-	Asked     string          `json:"asked"`            // the node that got the request from the client
-	State     string          `json:"state"`            // one of the constants above
-	Place     int             `json:"place,omitempty"`  // in the queue, from 1
-	Node      string          `json:"node"`             // the node that generates or generated the response; "" while the request waits
-	Engine    string          `json:"engine,omitempty"` // of that node; "" for its main engine
-	Why       string          `json:"why"`              // human-readable reason why that node was chosen
-	Priority  string          `json:"priority"`         // high, normal or low
-	Since     time.Time       `json:"since"`
-	Deadline  *time.Time      `json:"deadline,omitempty"`
-	Pieces    int64           `json:"pieces"`                  // records of a stream that the client has so far
-	Resumes   int             `json:"resumes"`                 // how often another node continued the response
-	Resumed   int64           `json:"resumed_after,omitempty"` // Pieces when the response was last resumed
-	Broke     string          `json:"broke,omitempty"`         // why the response was last resumed: reset, error, truncated, frozen, garbage or drained
-	Context   int             `json:"context,omitempty"`       // the request's context window in tokens, if its node has chosen one
-	Truncated int             `json:"cut,omitempty"`           // the context window, in tokens, to which the engine truncated the prompt
-	Fallback  string          `json:"reserve,omitempty"`       // the fallback provider to which the prompt was sent, even if no response came
-	Restored  *RestoredPrompt `json:"restored,omitempty"`      // what the engine did not have to process
-	Waited    Duration        `json:"waited,omitempty"`        // time in the queue
-	First     Duration        `json:"first,omitempty"`         // from the request's arrival to the response's first token
-	Took      Duration        `json:"took,omitempty"`          // from the request's arrival to its end; only for finished requests
-	Status    int             `json:"status,omitempty"`        // HTTP status; only for finished requests
+	ID       string     `json:"id"`
+	Path     string     `json:"path"`
+	Model    string     `json:"model"`
+	Caller   string     `json:"caller"`           // the user, the client's address and its program, as far as known
+	Asked    string     `json:"asked"`            // the node that got the request from the client
+	State    string     `json:"state"`            // one of the constants above
+	Place    int        `json:"place,omitempty"`  // in the queue, from 1
+	Node     string     `json:"node"`             // the node that generates or generated the response; "" while the request waits
+	Engine   string     `json:"engine,omitempty"` // of that node; "" for its main engine
+	Why      string     `json:"why"`              // human-readable reason why that node was chosen
+	Priority string     `json:"priority"`         // high, normal or low
+	Since    time.Time  `json:"since"`
+	Deadline *time.Time `json:"deadline,omitempty"`
+	Pieces   int64      `json:"pieces"`                  // records of a stream that the client has so far
+	Resumes  int        `json:"resumes"`                 // how often another node continued the response
+	Resumed  int64      `json:"resumed_after,omitempty"` // Pieces when the response was last resumed
+	// Broke says why the response was last resumed: reset, error, truncated, frozen, garbage or drained.
+	Broke     string `json:"broke,omitempty"`
+	Context   int    `json:"context,omitempty"` // the request's context window in tokens, if its node has chosen one
+	Truncated int    `json:"cut,omitempty"`     // the context window, in tokens, to which the engine truncated the prompt
+	// Fallback is the fallback provider to which the prompt was sent, even if no response came.
+	Fallback string          `json:"reserve,omitempty"`
+	Restored *RestoredPrompt `json:"restored,omitempty"` // what the engine did not have to process
+	Waited   Duration        `json:"waited,omitempty"`   // time in the queue
+	First    Duration        `json:"first,omitempty"`    // from the request's arrival to the response's first token
+	Took     Duration        `json:"took,omitempty"`     // from the request's arrival to its end; only for finished requests
+	Status   int             `json:"status,omitempty"`   // HTTP status; only for finished requests
 
 	// Error is the engine's or the gateway's error; only for failed requests. It is cut off where it may begin to quote the prompt, the
 	// response or an API key.

@@ -31,7 +31,8 @@ func (s *State) applyOnce(c Command) (*State, error) {
 		return s, nil
 	}
 	if c.Since < s.Forgotten { // it may have been done before
-		return s, fmt.Errorf("%s: the proposer knew version %d, and commands until %d are forgotten: %w", c.Kind(), c.Since, s.Forgotten, ErrOutdated)
+		return s, fmt.Errorf("%s: the proposer knew version %d, and commands until %d are forgotten: %w",
+			c.Kind(), c.Since, s.Forgotten, ErrOutdated)
 	}
 	if err := s.checkRoom(c); err != nil {
 		return s, err
@@ -115,7 +116,8 @@ func (s *State) CheckToken(id string, secretHash []byte, at time.Time) error {
 		return fmt.Errorf("check join token %s: it was revoked, has expired long ago, or belongs to another cluster; "+
 			"create a new one with `ollamamax token create`: %w", id, ErrTokenUnknown)
 	case subtle.ConstantTimeCompare(t.Hash, secretHash) != 1:
-		return fmt.Errorf("check join token %s: it was altered; copy it again, or create a new one with `ollamamax token create`: %w", id, ErrTokenSecret)
+		return fmt.Errorf("check join token %s: it was altered; copy it again, or create a new one with `ollamamax token create`: %w",
+			id, ErrTokenSecret)
 	case !at.Before(t.ExpiresAt):
 		return fmt.Errorf("check join token %s: it expired at %s; create a new one with `ollamamax token create`: %w",
 			id, t.ExpiresAt.Format(time.RFC3339), ErrTokenExpired)
@@ -181,7 +183,8 @@ func (s *State) remove(r *Remove, at time.Time, anonymous bool) (*State, error) 
 		return s, fmt.Errorf("remove node %s: %w", r.ID, ErrUnknownNode)
 	}
 	if len(s.Members) == 1 {
-		return s, fmt.Errorf("remove node %s: %w; stop it and delete identity.key, membership.json and raft in its data directory instead", m.Name, ErrLastMember)
+		return s, fmt.Errorf("remove node %s: %w; stop it and delete identity.key, membership.json and raft in its data directory instead",
+			m.Name, ErrLastMember)
 	}
 	n := s.next()
 	n.Members = maps.Clone(s.Members)

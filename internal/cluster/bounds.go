@@ -37,10 +37,12 @@ func (s *State) checkRoom(c Command) error {
 			}
 		}
 		if valid >= maxTokens {
-			return Explained(ErrNotAllowed, fmt.Sprintf("the limit of %d join tokens is reached: revoke some with `ollamamax token revoke ID`", valid))
+			return Explained(ErrNotAllowed,
+				fmt.Sprintf("the limit of %d join tokens is reached: revoke some with `ollamamax token revoke ID`", valid))
 		}
 	case c.CreateKey != nil && c.CreateKey.Invitation == nil && len(s.Keys) >= maxKeys:
-		return Explained(ErrNotAllowed, fmt.Sprintf("the limit of %d API keys is reached: revoke some with `ollamamax key revoke ID`", len(s.Keys)))
+		return Explained(ErrNotAllowed,
+			fmt.Sprintf("the limit of %d API keys is reached: revoke some with `ollamamax key revoke ID`", len(s.Keys)))
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func (v *View) rank(replicas []Replica, r *Request) []candidate {
 			i, ranked = len(ranked), append(ranked, candidate{model: m, agreed: v.agreed(replica)})
 		}
 		c := &ranked[i]
-		if c.model.Digest == "" && (m.Digest != "" || c.model.Size == 0 && m.Size > 0) {
+		if c.model.Digest == "" && (m.Digest != "" || (c.model.Size == 0 && m.Size > 0)) {
 			c.model = m // more is known of this replica
 		}
 		if route == r.Path {

@@ -168,7 +168,7 @@ func (c Command) Format() int {
 	if c.Place != nil && len(c.Place.Replaces) > 0 {
 		return 12
 	}
-	if c.Configure != nil || c.Restore != nil && len(c.Restore.Settings) > 0 {
+	if c.Configure != nil || (c.Restore != nil && len(c.Restore.Settings) > 0) {
 		return 11
 	}
 	if c.ChangeRights != nil {
@@ -256,18 +256,21 @@ func (c Command) malformed() string {
 		return "the node's id is malformed"
 	case found != nil && !validID(found.ClusterID):
 		return "the cluster's id is malformed"
-	case found != nil && !validName(found.Name), join != nil && !validName(join.Name), update != nil && update.Name != nil && !validName(*update.Name):
+	case found != nil && !validName(found.Name), join != nil && !validName(join.Name),
+		update != nil && update.Name != nil && !validName(*update.Name):
 		return "the node's name is malformed"
-	case found != nil && !validAddrs(found.Addrs), join != nil && !validAddrs(join.Addrs), update != nil && update.Addrs != nil && !validAddrs(*update.Addrs):
+	case found != nil && !validAddrs(found.Addrs), join != nil && !validAddrs(join.Addrs),
+		update != nil && update.Addrs != nil && !validAddrs(*update.Addrs):
 		return "the node's addresses are malformed"
 	case join != nil && (!validID(join.TokenID) || len(join.SecretHash) != sha256.Size),
-		token != nil && (!validID(token.ID) || len(token.Hash) != sha256.Size || !validTime(token.ExpiresAt) || token.Uses < 0 || token.Uses > MaxTokenUses):
+		token != nil && (!validID(token.ID) || len(token.Hash) != sha256.Size ||
+			!validTime(token.ExpiresAt) || token.Uses < 0 || token.Uses > MaxTokenUses):
 		return "the token is malformed"
 	case c.RevokeToken != nil && !validID(c.RevokeToken.ID):
 		return "the token's id is malformed"
 	case c.Remove != nil && len(c.Remove.Why) > 1024:
 		return "the reason is longer than 1024 bytes"
-	case c.Forget != nil && (!validModel(c.Forget.Model) || c.Forget.Digest != "" && !validDigest(c.Forget.Digest)):
+	case c.Forget != nil && (!validModel(c.Forget.Model) || (c.Forget.Digest != "" && !validDigest(c.Forget.Digest))):
 		return "the model's name or digest is malformed"
 	case c.SetRoot != nil && !c.SetRoot.valid():
 		return "a digest or the size is malformed"

@@ -154,7 +154,7 @@ func (p *Place) malformed() string {
 		return "the model's digest is malformed"
 	case p.Replicas != nil && *p.Replicas != EveryNode && (*p.Replicas < 1 || *p.Replicas > maxReplicas):
 		return "the number of replicas is out of range"
-	case p.Nodes != nil && !validIDs(*p.Nodes) || !validIDs(p.Also):
+	case (p.Nodes != nil && !validIDs(*p.Nodes)) || !validIDs(p.Also):
 		return "a node's id is malformed, or there are too many"
 	case p.Labels != nil && !validLabels(*p.Labels):
 		return "the labels are malformed"
@@ -233,10 +233,13 @@ func (s *State) checkDesired(name string, w Desired) error {
 		}
 	}
 	if w.Nodes != nil && w.Replicas.Of(len(w.Nodes)) > len(w.Nodes) {
-		return Explained(ErrContradiction, fmt.Sprintf("%s cannot have %d replicas, because the placement's list of nodes has only %d", name, w.Replicas, len(w.Nodes)))
+		return Explained(ErrContradiction,
+			fmt.Sprintf("%s cannot have %d replicas, because the placement's list of nodes has only %d", name, w.Replicas, len(w.Nodes)))
 	}
 	if w.Split && (w.Replicas != 1 || len(w.Nodes) != 1) {
-		return Explained(ErrContradiction, fmt.Sprintf("to split %s across several nodes, name exactly one node as its head node and do not set a number of replicas", name))
+		return Explained(ErrContradiction,
+			fmt.Sprintf("to split %s across several nodes, name exactly one node as its head node and do not set a number of replicas",
+				name))
 	}
 	return nil
 }
@@ -248,7 +251,7 @@ func (w Desired) changed(p *Place) Desired {
 		w.Replaces = slices.Clone(p.Replaces)
 	}
 	if p.Digest != nil {
-		w.Made = p.Made || w.Made && w.Digest == *p.Digest
+		w.Made = p.Made || (w.Made && w.Digest == *p.Digest)
 		w.Digest = *p.Digest
 	}
 	if p.Replicas != nil {
@@ -290,8 +293,10 @@ func mergeNodes(nodes, more []NodeID) []NodeID {
 
 // SameAs compares the name, the digest and the settings.
 func (w Desired) SameAs(o Desired) bool {
-	return w.Name == o.Name && w.Digest == o.Digest && w.Replicas == o.Replicas && slices.Equal(w.Nodes, o.Nodes) && slices.Equal(w.Also, o.Also) &&
-		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload && w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made &&
+	return w.Name == o.Name && w.Digest == o.Digest && w.Replicas == o.Replicas &&
+		slices.Equal(w.Nodes, o.Nodes) && slices.Equal(w.Also, o.Also) &&
+		maps.Equal(w.Labels, o.Labels) && w.Pin == o.Pin && w.Preload == o.Preload &&
+		w.Split == o.Split && w.OrWhole == o.OrWhole && w.Made == o.Made &&
 		slices.EqualFunc(w.Replaces, o.Replaces, Consent.equal)
 }
 
@@ -313,7 +318,7 @@ func (s *State) dropOldestDeleted() bool {
 func (s *State) forget(f *Forget, at time.Time, anonymous bool) (*State, error) {
 	key := CanonicalModel(f.Model)
 	w, known := s.Models[key]
-	if f.Kept && (!known || w.Deleted != nil) || anonymous && w.Deleted != nil && !at.After(*w.Deleted) {
+	if (f.Kept && (!known || w.Deleted != nil)) || (anonymous && w.Deleted != nil && !at.After(*w.Deleted)) {
 		return s, nil
 	}
 	if f.Seen != 0 && f.Seen != w.Version {

@@ -157,7 +157,8 @@ func Explained(err error, text string) error { return &explainedError{text: text
 func NoMajority(voters []string, up int) error {
 	slices.Sort(voters)
 	need := len(voters)/2 + 1
-	text := fmt.Sprintf("no quorum: configuration changes need %d of the voters %s to be online; start another one", need, strings.Join(voters, ", "))
+	text := fmt.Sprintf("no quorum: configuration changes need %d of the voters %s to be online; start another one",
+		need, strings.Join(voters, ", "))
 	switch {
 	case len(voters) == 0:
 		text = "this node has not connected to its cluster yet; try again in a minute"

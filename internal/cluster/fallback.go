@@ -78,7 +78,8 @@ func ForbidsFallback(h http.Header) (barred bool, err error) {
 	for _, name := range []string{"X-Fallback", NoFallbackHeader} {
 		for _, value := range h[name] {
 			if value != "no" && value != "yes" {
-				return true, fmt.Errorf("%s is %.40q: use yes to allow fallback providers for this request, or no to forbid them", name, value)
+				return true, fmt.Errorf("%s is %.40q: use yes to allow fallback providers for this request, or no to forbid them",
+					name, value)
 			}
 			barred = barred || value == "no"
 		}

@@ -71,7 +71,7 @@ func (r Replica) paused() Cause {
 // Limited reports whether a quota or a rate limit keeps requests from a fallback provider's model.
 func (r Replica) Limited() bool {
 	state := r.Engine.Fallback
-	return r.paused() == CauseThrottled || state.Closed && (state.Cause == CauseUsedUp || state.Cause == CauseThrottled)
+	return r.paused() == CauseThrottled || (state.Closed && (state.Cause == CauseUsedUp || state.Cause == CauseThrottled))
 }
 
 // hasSameModel reports whether a fallback provider has the same model as all of the cluster's engines that hold that name. If none has

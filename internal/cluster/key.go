@@ -153,7 +153,8 @@ func (s *State) Key(id string, at time.Time) (Key, error) {
 	case !ok:
 		return Key{}, ErrKeyUnknown
 	case k.expired(at):
-		return Key{}, Explained(ErrKeyExpired, fmt.Sprintf("the %s of %s expired on %s", k.noun(), k.User, k.ExpiresAt.Format(time.DateOnly)))
+		return Key{}, Explained(ErrKeyExpired,
+			fmt.Sprintf("the %s of %s expired on %s", k.noun(), k.User, k.ExpiresAt.Format(time.DateOnly)))
 	}
 	return k, nil
 }
@@ -171,7 +172,7 @@ func (k Key) noun() string {
 func (c *CreateKey) malformed() string {
 	k := c.Key
 	switch {
-	case len(k.Hash) != sha256.Size || c.Invitation != nil && len(c.Invitation) != sha256.Size:
+	case len(k.Hash) != sha256.Size || (c.Invitation != nil && len(c.Invitation) != sha256.Size):
 		return "the hash is malformed"
 	case k.Kind != SecretKey && k.Kind != SSHKey && k.Kind != Invitation:
 		return "the kind is malformed"
@@ -185,7 +186,8 @@ func (c *CreateKey) malformed() string {
 
 // sameAs compares two keys, but not their CreatedAt.
 func (k Key) sameAs(other Key) bool {
-	return bytes.Equal(k.Hash, other.Hash) && k.User == other.User && k.Role == other.Role && k.Kind == other.Kind && k.Priority == other.Priority &&
+	return bytes.Equal(k.Hash, other.Hash) && k.User == other.User &&
+		k.Role == other.Role && k.Kind == other.Kind && k.Priority == other.Priority &&
 		k.ExpiresAt.Equal(other.ExpiresAt) && slices.Equal(k.Models, other.Models) && slices.Equal(k.Limits, other.Limits)
 }
 
@@ -234,7 +236,7 @@ func (s *State) createKey(c *CreateKey, at time.Time) (*State, error) {
 func (s *State) revokeKeys(r *RevokeKeys) (*State, error) {
 	n := s.next()
 	n.Keys = maps.Clone(s.Keys)
-	maps.DeleteFunc(n.Keys, func(id string, k Key) bool { return id == r.ID || r.User != "" && k.User == r.User })
+	maps.DeleteFunc(n.Keys, func(id string, k Key) bool { return id == r.ID || (r.User != "" && k.User == r.User) })
 	n.dropKeyless(r.User)
 	if len(n.Keys) < len(s.Keys) || len(n.Keyless) < len(s.Keyless) {
 		return n, nil
@@ -249,7 +251,8 @@ func (s *State) revokeKeys(r *RevokeKeys) (*State, error) {
 // character.
 func ValidPattern(pattern string) bool {
 	_, err := path.Match(pattern, "")
-	return err == nil && pattern != "" && len(pattern) <= 200 && !strings.ContainsFunc(pattern, func(r rune) bool { return r <= ' ' || r == 0x7f })
+	return err == nil && pattern != "" && len(pattern) <= 200 &&
+		!strings.ContainsFunc(pattern, func(r rune) bool { return r <= ' ' || r == 0x7f })
 }
 
 // Caller is the user or program that sent a request.

@@ -73,7 +73,7 @@ func (v *View) meaning(r, rankedFor *Request) Meaning {
 	}
 	m.spelling = twinSpelling(replicas, r.Model)
 	mayDiffer := m.Digest == "" && r.Accepts == ExactModel && len(replicas) > 1
-	if r.Pinned || same && !mayDiffer { // nearly always
+	if r.Pinned || (same && !mayDiffer) { // nearly always
 		return m
 	}
 	ranked := v.rank(replicas, rankedFor)

@@ -45,7 +45,9 @@ func PortOf(multiaddrs []string) string {
 
 // OnlyLocal reports whether no other machine can use the addresses. Such addresses never replace better ones.
 func OnlyLocal(multiaddrs []string) bool {
-	return !slices.ContainsFunc(multiaddrs, func(a string) bool { return !strings.HasPrefix(a, "/ip4/127.") && !strings.HasPrefix(a, "/ip6/::1/") })
+	return !slices.ContainsFunc(multiaddrs, func(a string) bool {
+		return !strings.HasPrefix(a, "/ip4/127.") && !strings.HasPrefix(a, "/ip6/::1/")
+	})
 }
 
 // ReachableAt returns the hosts and ports of multiaddrs such as /ip4/192.0.2.1/tcp/11436/p2p/ID, each once.

@@ -31,7 +31,7 @@ func CleanName(text string) string {
 func validName(name string) bool { return name != "" && CleanName(name) == name }
 
 func validNameByte(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
+	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9')
 }
 
 // CheckNewName returns an ErrNotRenamed if the name, ignoring case, stands for a member other than id.

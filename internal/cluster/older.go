@@ -76,7 +76,10 @@ func findCause(cause *Cause, sentence string, phrases ...phrase) {
 func olderAbilities(kind EngineKind) Abilities {
 	switch kind {
 	case Ollama:
-		return Abilities{AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Truncates: true, CheapSeed: true, Queues: true, Continues: ByRendering}
+		return Abilities{
+			AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true,
+			Truncates: true, CheapSeed: true, Queues: true, Continues: ByRendering,
+		}
 	case LlamaServer:
 		return Abilities{TellsContext: true, StreamsTools: true, IgnoresSuffix: true, Charset: true, CheapSeed: true, Continues: ByPrefill}
 	}

@@ -104,7 +104,9 @@ func (r Restore) Malformed() string {
 		}
 	}
 	for _, w := range r.Models {
-		why := (&Place{Model: w.Name, Digest: &w.Digest, Replicas: &w.Replicas, Nodes: &w.Nodes, Also: w.Also, Labels: &w.Labels}).malformed()
+		why := (&Place{
+			Model: w.Name, Digest: &w.Digest, Replicas: &w.Replicas, Nodes: &w.Nodes, Also: w.Also, Labels: &w.Labels,
+		}).malformed()
 		if w.Deleted != nil {
 			why = "it is deleted"
 		}
@@ -139,7 +141,8 @@ func (s *State) restore(r Restore) (*State, error) {
 		}
 	}
 	if max(len(r.Models), len(s.Models)+added) > maxDesired || len(s.Keyless)+len(r.Users) > maxKeys {
-		return s, Explained(ErrNotAllowed, fmt.Sprintf("the cluster would have more than %d models or %d users: restore into a new cluster", maxDesired, maxKeys))
+		return s, Explained(ErrNotAllowed,
+			fmt.Sprintf("the cluster would have more than %d models or %d users: restore into a new cluster", maxDesired, maxKeys))
 	}
 	n := s.next()
 	if r.More {
@@ -149,7 +152,7 @@ func (s *State) restore(r Restore) (*State, error) {
 	n.Restoring, n.Models, n.Keyless = nil, maps.Clone(s.Models), maps.Clone(s.Keyless)
 	for _, w := range r.Models {
 		key := CanonicalModel(w.Name)
-		if old, known := s.Models[key]; known && old.Deleted == nil || old.Version != w.Version {
+		if old, known := s.Models[key]; (known && old.Deleted == nil) || old.Version != w.Version {
 			return s, Explained(ErrChanged, "the model "+w.Name+" was changed in the meantime")
 		}
 		w.Nodes, w.Also, w.Version = mergeNodes(nil, w.Nodes), mergeNodes(nil, w.Also), n.Version

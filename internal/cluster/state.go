@@ -243,7 +243,8 @@ func DecodeState(b []byte) (*State, error) {
 		return nil, fmt.Errorf("decode cluster state: %w", err)
 	}
 	if head.Format > StateFormat {
-		return nil, fmt.Errorf("decode cluster state: it has format %d, and this version reads formats up to %d: %w", head.Format, StateFormat, ErrNewer)
+		return nil, fmt.Errorf("decode cluster state: it has format %d, and this version reads formats up to %d: %w",
+			head.Format, StateFormat, ErrNewer)
 	}
 	if head.Format < firstFormat {
 		return nil, fmt.Errorf("decode cluster state: there is no format %d", head.Format)
@@ -257,7 +258,8 @@ func DecodeState(b []byte) (*State, error) {
 		return nil, fmt.Errorf("decode cluster state: %w", err)
 	}
 	s := f.State
-	if s == nil || s.Members == nil || s.Barred == nil || s.Tokens == nil || s.Models == nil || s.Roots == nil || s.Keys == nil || s.Keyless == nil {
+	if s == nil || s.Members == nil || s.Barred == nil || s.Tokens == nil ||
+		s.Models == nil || s.Roots == nil || s.Keys == nil || s.Keyless == nil {
 		return nil, fmt.Errorf("decode cluster state: a part is missing")
 	}
 	return s, nil

@@ -48,13 +48,15 @@ type tokenJSON struct {
 // MaxToken, the last addresses are left out.
 func NewToken(at time.Time, ttl time.Duration, uses int, clusterID string, addrs []string) (JoinToken, Command, error) {
 	if len(addrs) == 0 || !validAddrs(addrs) {
-		return JoinToken{}, Command{}, fmt.Errorf("create join token: this node has no address that other nodes can reach; set p2p.announce")
+		return JoinToken{}, Command{},
+			fmt.Errorf("create join token: this node has no address that other nodes can reach; set p2p.announce")
 	}
 	if ttl <= 0 {
 		return JoinToken{}, Command{}, fmt.Errorf("create join token: the TTL must be positive, but is %s", ttl)
 	}
 	if uses < 1 || uses > MaxTokenUses {
-		return JoinToken{}, Command{}, fmt.Errorf("create join token: a token cannot admit %d nodes; choose a number from 1 to %d", uses, MaxTokenUses)
+		return JoinToken{}, Command{}, fmt.Errorf("create join token: a token cannot admit %d nodes; choose a number from 1 to %d",
+			uses, MaxTokenUses)
 	}
 	t := JoinToken{ClusterID: clusterID, ID: randomID(5), Secret: make(Secret, secretSize), Addrs: slices.Clone(addrs)}
 	_, _ = rand.Read(t.Secret) // never fails: the runtime ends the process instead

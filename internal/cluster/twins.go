@@ -30,7 +30,7 @@ func twinSpelling(replicas []Replica, name string) string {
 	first, differ := "", false
 	for i := range replicas {
 		if r := &replicas[i]; r.Model.Digest == "" {
-			differ = differ || first != "" && (r.Model.Name != first || first != name)
+			differ = differ || (first != "" && (r.Model.Name != first || first != name))
 			first = r.Model.Name
 		}
 	}

@@ -20,7 +20,8 @@ func CheckUserName(name string) error {
 // SimilarName returns a valid name for any text, such as jurgen-muller for "Jürgen Müller". If the text has no Latin letter and
 // no digit, it returns the fallback.
 func SimilarName(text, fallback string) string {
-	text = strings.NewReplacer("ß", "ss", "æ", "ae", "œ", "oe", "ø", "o", "ł", "l", "đ", "d", "ð", "d", "þ", "th", "ı", "i", "'", "", "’", "").
+	text = strings.NewReplacer("ß", "ss", "æ", "ae", "œ", "oe", "ø", "o",
+		"ł", "l", "đ", "d", "ð", "d", "þ", "th", "ı", "i", "'", "", "’", "").
 		Replace(strings.ToLower(text))
 	var plain strings.Builder
 	for _, r := range norm.NFD.String(text) { // which separates letters from their accents

@@ -168,8 +168,9 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 			continue
 		}
 		elsewhere := slices.ContainsFunc(v.Replicas(m.Name), func(r Replica) bool {
-			same := r.Model.Digest == m.Of() || r.Model.Kin() == m.Kin() // a whole replica can replace one with only the weights, but not the reverse
-			same = same || r.Model.Digest != "" && slices.Contains(r.VariantOf, m.Of())
+			// A whole replica can replace one with only the weights, but not the reverse.
+			same := r.Model.Digest == m.Of() || r.Model.Kin() == m.Kin()
+			same = same || (r.Model.Digest != "" && slices.Contains(r.VariantOf, m.Of()))
 			return same && r.Node != n && r.Node.Condition != Dead && r.Node.State == Active && !r.Model.Damaged
 		})
 		if !elsewhere {

@@ -64,7 +64,8 @@ func (c Config) checkPaths(f *findings) {
 	}
 	if c.API.TLS.CertFile != "" {
 		_, err := c.API.TLS.ReadPair()
-		f.add(err != nil && !errors.Is(err, fs.ErrPermission), "api.tls.cert_file and key_file cannot be used: %v", err) // a service has other rights
+		// A permission error is ignored, because the service may run as another user.
+		f.add(err != nil && !errors.Is(err, fs.ErrPermission), "api.tls.cert_file and key_file cannot be used: %v", err)
 	}
 }
 
@@ -104,7 +105,8 @@ func (c Config) checkListeners(n netx.Network, f *findings) {
 			f.add(true, "p2p.listen has %s: write /ip4/ADDRESS/tcp/PORT or /ip4/ADDRESS/udp/PORT/quic-v1", addr)
 			continue
 		}
-		f.add(!canListen(n, parts[2]), "p2p.listen has %s, which is not an address of this machine: write 0.0.0.0 for all of its addresses", parts[2])
+		f.add(!canListen(n, parts[2]),
+			"p2p.listen has %s, which is not an address of this machine: write 0.0.0.0 for all of its addresses", parts[2])
 		f.add(slices.Contains(c.P2P.Listen[:i], addr) && !strings.Contains(addr, "p/0"), "p2p.listen has %s twice", addr)
 	}
 	f.add(c.Models.RegistryListen == c.API.Listen && port != "0", "models.registry_listen is the same as api.listen: choose another port")
@@ -113,7 +115,7 @@ func (c Config) checkListeners(n netx.Network, f *findings) {
 	}
 	if u, err := url.Parse(cmp.Or(c.Engine.URL, engine.DefaultURL)); err == nil && c.Engine.Command == "" && c.Engine.HasEngine() {
 		here := u.Hostname() == "localhost" || u.Hostname() == "127.0.0.1"
-		f.add(u.Host == c.API.Listen || here && u.Port() == port && overlap(host, "127.0.0.1"),
+		f.add(u.Host == c.API.Listen || (here && u.Port() == port && overlap(host, "127.0.0.1")),
 			"api.listen and engine.url both have port %s: give OllamaMax and its engine different ports", port)
 	}
 }
@@ -138,7 +140,8 @@ func (c Config) checkAddresses(f *findings) {
 	}
 	for _, addr := range c.P2P.Bootstrap {
 		parts := transport.FindStringSubmatch(addr)
-		f.add(parts == nil || parts[3] == "", "p2p.bootstrap has %s: write /ip4/ADDRESS/tcp/PORT/p2p/ID, or put HOST:PORT into p2p.dns", addr)
+		f.add(parts == nil || parts[3] == "",
+			"p2p.bootstrap has %s: write /ip4/ADDRESS/tcp/PORT/p2p/ID, or put HOST:PORT into p2p.dns", addr)
 	}
 	for _, origin := range c.API.CORS.AllowedOrigins {
 		_, host, whole := strings.Cut(origin, "://")
@@ -164,7 +167,8 @@ func (c Config) checkSecrets(f *findings) {
 		"engine.env": slices.Collect(maps.Values(c.Engine.Env)), "telemetry.traces.endpoint": {c.Telemetry.Traces.Endpoint},
 		"telemetry.traces.headers": slices.Collect(maps.Values(c.Telemetry.Traces.Headers)),
 	} {
-		f.add(slices.ContainsFunc(values, isMask), "%s contains the mask that `config show` prints for a secret: replace it with the real value", setting)
+		f.add(slices.ContainsFunc(values, isMask),
+			"%s contains the mask that `config show` prints for a secret: replace it with the real value", setting)
 	}
 }
 

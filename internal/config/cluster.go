@@ -25,7 +25,8 @@ func (c Config) validateCluster(f *findings) {
 		f.add(len(c.P2P.DNS) == 0, "cluster.secret needs p2p.dns: set it to a DNS name that resolves to the other nodes")
 	}
 	founders := c.Cluster.Founders
-	f.add(len(founders) > 0 && c.Cluster.Secret == "", "cluster.secret is empty, but cluster.founders needs it: use the same random string on all nodes")
+	f.add(len(founders) > 0 && c.Cluster.Secret == "",
+		"cluster.secret is empty, but cluster.founders needs it: use the same random string on all nodes")
 	f.add(len(founders) > maxVoters, "cluster.founders has %d names: use at most %d (3 is recommended)", len(founders), maxVoters)
 	for i, name := range founders[:min(len(founders), maxVoters)] {
 		f.add(name != cluster.CleanName(name), "cluster.founders has %.100q: use the names of nodes, as in their node.name", name)

@@ -45,7 +45,8 @@ func (r *reader) withUnit(path string, node ast.Node, text string) string {
 
 // keepEarlierValues keeps the files of earlier releases working. A value that Validate now refuses becomes the nearest valid one.
 func (c *Config) keepEarlierValues() {
-	if rest, is := strings.CutPrefix(c.Node.DataDir, "~/"); is { // in a file, ~ has always meant the home folder, even if a folder is named ~
+	// In a file, ~ has always meant the home folder, even if a folder is named ~.
+	if rest, is := strings.CutPrefix(c.Node.DataDir, "~/"); is {
 		if home, err := os.UserHomeDir(); err == nil {
 			c.Node.DataDir = filepath.Join(home, rest)
 		}

@@ -66,8 +66,9 @@ func (r *reader) engine(node ast.Node) (other engine.Other, err error) {
 
 // zeroAdvice has the settings of an entry in which 0 looks like "none", but means the default.
 var zeroAdvice = map[string]string{
-	"max_wait": fmt.Sprintf("max_wait is 0, which means the default of %v: write 1ms to use the provider without waiting", cluster.DefaultMaxWait),
-	"timeout":  "timeout is 0, which means the default: write 24h for the longest timeout",
+	"max_wait": fmt.Sprintf("max_wait is 0, which means the default of %v: write 1ms to use the provider without waiting",
+		cluster.DefaultMaxWait),
+	"timeout": "timeout is 0, which means the default: write 24h for the longest timeout",
 }
 
 // warnOfEntry warns of a setting of an entry that has been read, and may not do what it seems to.
@@ -82,7 +83,7 @@ func (r *reader) readAPIPath(node ast.Node, other *engine.Other) {
 	base := strings.TrimSuffix(engine.TidyURL(other.URL), "/api")
 	named := strings.ToLower(string(other.Kind))
 	hasOllamaRoutes := named != "" && engine.Config{Kind: cluster.EngineKind(named)}.Can().AnyRoute
-	if strings.HasSuffix(base, ":11434") || hasOllamaRoutes && !strings.HasPrefix(base, "https:") {
+	if strings.HasSuffix(base, ":11434") || (hasOllamaRoutes && !strings.HasPrefix(base, "https:")) {
 		other.URL = base
 		return
 	}

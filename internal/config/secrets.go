@@ -15,7 +15,8 @@ var secretMaps = map[string]bool{"engine.env": true, "telemetry.traces.headers":
 
 // Masked returns the configuration without its secrets. engine.api_key masks itself.
 func (c Config) Masked() Config {
-	for _, secret := range []*string{&c.Cluster.Join, &c.Cluster.Secret, &c.Fault.Webhook} { // anybody who knows a webhook's URL can post to it
+	// The webhook is a secret, because anybody who knows its URL can post to it.
+	for _, secret := range []*string{&c.Cluster.Join, &c.Cluster.Secret, &c.Fault.Webhook} {
 		if *secret != "" {
 			*secret = engine.Mask
 		}

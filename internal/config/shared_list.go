@@ -89,7 +89,7 @@ func FindShared(s cluster.Setting) (info Shared, key string, err error) {
 		return info, "", errors.New(why)
 	}
 	matches := func(one Shared) bool {
-		return s.Name == one.Path || one.Entries && strings.HasPrefix(s.Name, one.Path+".")
+		return s.Name == one.Path || (one.Entries && strings.HasPrefix(s.Name, one.Path+"."))
 	}
 	i := slices.IndexFunc(AllShared(), matches)
 	if i < 0 {

@@ -89,7 +89,8 @@ func (r *reader) warnOfOctal(node ast.Node, setting reflect.Value) {
 	}
 	switch setting.Interface().(type) {
 	case int, int64, float64:
-		r.warn(node, fmt.Sprintf("%s is read as a decimal number, but version 0.2.0 read it as %v: remove the leading zero", r.reading, number.Value))
+		r.warn(node, fmt.Sprintf("%s is read as a decimal number, but version 0.2.0 read it as %v: remove the leading zero",
+			r.reading, number.Value))
 	}
 }
 

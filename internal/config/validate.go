@@ -55,9 +55,11 @@ func (f findings) placed(sources Sources) (all []error) {
 func (c Config) mistakes() []error {
 	var f findings
 	clean := cluster.CleanName(c.Node.Name)
-	f.add(c.Node.Name != clean, "node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, in node.name or with --name",
+	f.add(c.Node.Name != clean,
+		"node.name is %q: give 1 to %d letters, digits, dots, dashes and underscores, such as %s, in node.name or with --name",
 		c.Node.Name, cluster.MaxName, clean)
-	f.add(!slices.Contains([]string{"auto", "on", "off"}, c.Node.AlwaysOn), "node.always_on is %q: use auto, true or false", c.Node.AlwaysOn)
+	f.add(!slices.Contains([]string{"auto", "on", "off"}, c.Node.AlwaysOn),
+		"node.always_on is %q: use auto, true or false", c.Node.AlwaysOn)
 	f.add(c.Node.AlwaysOn == "on" && c.Sleep.Wake, "node.always_on is true, but sleep.wake lets the machine sleep: remove one of them")
 	f.add(c.Node.DataDir == "", "node.data_dir is empty: choose a folder with --data-dir")
 	f.add(c.API.MaxConnections < 1, "api.max_connections is %d: give at least 1", c.API.MaxConnections)
@@ -65,13 +67,15 @@ func (c Config) mistakes() []error {
 	f.add(!slices.Contains(modes, c.Access.Mode), "access.mode is %q: use auto, required, open or trusted", c.Access.Mode)
 	f.add(!slices.Contains(healings, c.Fault.Healing), "fault.healing is %q: use act, propose or off", c.Fault.Healing)
 	f.add(c.Fault.Webhook != "" && !isURL(c.Fault.Webhook), "fault.webhook must be a URL that begins with http:// or https://")
-	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters, "cluster.voters is %d: use 1 to %d (3 or 5 is recommended)", c.Cluster.Voters, maxVoters)
+	f.add(c.Cluster.Voters < 1 || c.Cluster.Voters > maxVoters,
+		"cluster.voters is %d: use 1 to %d (3 or 5 is recommended)", c.Cluster.Voters, maxVoters)
 	c.validateStop(&f)
 	c.validateCluster(&f)
 	c.validateListeners(&f)
 	c.validateRanges(&f)
 	f.join(c.API.TLS.Validate(), c.P2P.Config.Validate(), c.P2P.Discovery.Validate(), c.Engine.Validate(), c.Gateway.Validate(),
-		c.Gateway.Queue.Validate(), c.Schedule.Validate(), c.Access.Limits.Validate(), c.Schedule.Availability.Validate(), c.Sleep.Validate(),
+		c.Gateway.Queue.Validate(), c.Schedule.Validate(), c.Access.Limits.Validate(),
+		c.Schedule.Availability.Validate(), c.Sleep.Validate(),
 		c.Context.Validate(), c.PromptCache.Validate(), c.History.Validate(), c.Telemetry.Validate())
 	f.join(engine.ValidateOthers(c.Engine, c.Engines))
 	if c.Models.Mirror != "" && !isMirror(c.Models.Mirror) { // the error of Models would repeat a password

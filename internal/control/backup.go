@@ -18,7 +18,8 @@ import (
 
 // registerBackup adds the routes that back up and restore the agreed state.
 func (c *Control) registerBackup(routes *catalog) {
-	routes.add("POST /api/v1/backup", does("Create a backup of the model placements, users and cluster settings").gives(200, api.Backup{}), c.handle(c.backup))
+	routes.add("POST /api/v1/backup",
+		does("Create a backup of the model placements, users and cluster settings").gives(200, api.Backup{}), c.handle(c.backup))
 	restores := does("Restore a backup").takes(api.Backup{}).gives(200, api.Restored{}).
 		query("dry_run", "boolean", "Only show the changes.").
 		query("force", "boolean", "Allow the backup of another cluster in a cluster that is in use.").
@@ -41,7 +42,10 @@ func (c *Control) backup(r *http.Request) (int, any, error) {
 	confirmed := c.deps.CatchUp(r.Context()) == nil
 	state := c.deps.State()
 	if !state.Founded() {
-		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "this node has no cluster state", Hint: "create the backup on another node, or wait until this one has joined"}
+		return 0, nil, &api.Error{
+			Code: api.CodeConflict, Message: "this node has no cluster state",
+			Hint: "create the backup on another node, or wait until this one has joined",
+		}
 	}
 	return http.StatusOK, backup.Of(state, c.deps.Now(), confirmed), nil
 }
@@ -89,7 +93,8 @@ func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
 			return told, err
 		}
 	}
-	cluster.Note(r.Context(), fmt.Sprintf("restore a backup (%s)", backup.Counts(len(change.Models), len(change.Users), len(change.Settings))))
+	cluster.Note(r.Context(),
+		fmt.Sprintf("restore a backup (%s)", backup.Counts(len(change.Models), len(change.Users), len(change.Settings))))
 	return told, nil
 }
 

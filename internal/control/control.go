@@ -189,9 +189,13 @@ func (c *Control) Register(to Routes) {
 	}
 	routes.add("GET /metrics", does("Get the metrics for Prometheus").givesAs(200, "text/plain", ""), metricsWithDeadline)
 	routes.add("GET /api/v1/metrics", does("Get the metrics for Prometheus").givesAs(200, "text/plain", ""), metricsWithDeadline)
-	routes.add("GET /healthz", does("Liveness check").givesAs(200, "text/plain", ""), func(w http.ResponseWriter, _ *http.Request) { text(w, http.StatusOK, "ok\n") })
-	routes.add("GET /readyz", does("Readiness check: whether clients can use this node").givesAs(200, "text/plain", "").givesAs(503, "text/plain", ""), c.ready)
-	routes.add("GET /api/v1/health", does("Get the health of this node's services").gives(200, api.Health{}).gives(503, api.Health{}), c.health)
+	routes.add("GET /healthz", does("Liveness check").givesAs(200, "text/plain", ""), func(w http.ResponseWriter, _ *http.Request) {
+		text(w, http.StatusOK, "ok\n")
+	})
+	routes.add("GET /readyz",
+		does("Readiness check: whether clients can use this node").givesAs(200, "text/plain", "").givesAs(503, "text/plain", ""), c.ready)
+	routes.add("GET /api/v1/health",
+		does("Get the health of this node's services").gives(200, api.Health{}).gives(503, api.Health{}), c.health)
 	routes.add("GET /api/v1/cluster/status", does("Get the state of the cluster").gives(200, api.Status{}), c.status)
 	routes.add("GET /api/v1/nodes", does("List the nodes").gives(200, api.Nodes{}), func(w http.ResponseWriter, r *http.Request) {
 		c.show(w, r, http.StatusOK, api.Nodes{Nodes: c.deps.View().Nodes})
@@ -200,7 +204,8 @@ func (c *Control) Register(to Routes) {
 	routes.add("GET /api/v1/network", does("Test the connections between all nodes").gives(200, api.Network{}).
 		query("measure", "boolean", "First measure the bandwidth from and to this node."), c.handle(c.network))
 	routes.add("GET /api/v1/requests", does("List the running and queued requests").gives(200, api.Requests{}).
-		query("recent", "boolean", "Include recently finished requests.").query("all", "boolean", "Include the requests of the other nodes."), c.handle(c.requests))
+		query("recent", "boolean", "Include recently finished requests.").
+		query("all", "boolean", "Include the requests of the other nodes."), c.handle(c.requests))
 	routes.add("GET /api/v1/config", does("Get this node's configuration").gives(200, api.Settings{}),
 		c.handle(func(*http.Request) (int, any, error) { s, err := c.deps.Settings(); return http.StatusOK, s, err }))
 	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's configuration").gives(200, api.Settings{}), c.handle(c.settingsOf))
@@ -211,7 +216,8 @@ func (c *Control) Register(to Routes) {
 		c.handle(func(*http.Request) (int, any, error) { r, err := c.deps.Reload(); return http.StatusOK, r, err }))
 	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil).
 		query("node", "string", "The entry node of the request. Default: this node."), c.handle(c.cancel))
-	routes.add("PUT /api/v1/lend", does("Set how much memory this node offers to split models; only for the machine's owner").takes(api.Lend{}).gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
+	routes.add("PUT /api/v1/lend", does("Set how much memory this node offers to split models; only for the machine's owner").
+		takes(api.Lend{}).gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		var lend api.Lend
 		if err := decode(r, &lend); err != nil {
 			return 0, nil, err
@@ -249,7 +255,8 @@ func (c *Control) status(w http.ResponseWriter, r *http.Request) {
 
 func statusOfView(v *cluster.View, strangers []api.Stranger) api.Status {
 	return api.Status{
-		Self: v.Self, ClusterID: v.ClusterID, Leader: nameOf(v, v.Leader), Term: v.Term, Quorum: v.Quorum, Apart: v.Apart, Voters: v.Voters, Nodes: v.Nodes, Pending: strangers,
+		Self: v.Self, ClusterID: v.ClusterID, Leader: nameOf(v, v.Leader), Term: v.Term,
+		Quorum: v.Quorum, Apart: v.Apart, Voters: v.Voters, Nodes: v.Nodes, Pending: strangers,
 	}
 }
 
@@ -257,7 +264,9 @@ func (c *Control) node(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("node")
 	n := c.deps.View().Find(name)
 	if n == nil {
-		c.fail(w, http.StatusNotFound, &api.Error{Code: api.CodeNotFound, Message: "no node " + name, Hint: "`ollamamax nodes` lists the names and ids"})
+		c.fail(w, http.StatusNotFound, &api.Error{
+			Code: api.CodeNotFound, Message: "no node " + name, Hint: "`ollamamax nodes` lists the names and ids",
+		})
 		return
 	}
 	c.show(w, r, http.StatusOK, n)
@@ -334,7 +343,7 @@ func (c *Control) mayCancelRequest(r *http.Request, id, node string) bool {
 		return true
 	}
 	list, _ := c.deps.Requests(r.Context(), false, node != "")
-	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id || node != "" && q.Asked != node })
+	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id || (node != "" && q.Asked != node) })
 	return len(list) > 0 && len(requestsFor(who, list)) == len(list)
 }
 
@@ -342,7 +351,8 @@ func (c *Control) mayCancelRequest(r *http.Request, id, node string) bool {
 func (c *Control) show(w http.ResponseWriter, r *http.Request, status int, v any) {
 	shown, ok := shownTo(cluster.CallerOf(r.Context()), v)
 	if !ok {
-		c.Refuse(w, r, http.StatusForbidden, "an API key that is restricted to some models cannot see this", "an admin can create a key for all models with `ollamamax key create --name NAME`")
+		c.Refuse(w, r, http.StatusForbidden, "an API key that is restricted to some models cannot see this",
+			"an admin can create a key for all models with `ollamamax key create --name NAME`")
 		return
 	}
 	reply(w, status, shown)
@@ -400,7 +410,9 @@ func decode(r *http.Request, v any) error {
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return fmt.Errorf("read body: %w", err)
 	}
-	return &api.Error{Code: api.CodeBadRequest, Message: "read body: " + err.Error(), Hint: "send one JSON object, with only the fields of this route"}
+	return &api.Error{
+		Code: api.CodeBadRequest, Message: "read body: " + err.Error(), Hint: "send one JSON object, with only the fields of this route",
+	}
 }
 
 func nameOf(v *cluster.View, id cluster.NodeID) string {

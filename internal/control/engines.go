@@ -22,7 +22,8 @@ type Engines interface {
 // registerEngines adds the routes about engines.
 func (c *Control) registerEngines(routes *catalog) {
 	routes.add("GET /api/v1/engines", does("List the engines of all nodes").gives(200, api.Engines{}), c.handle(c.listEngines))
-	routes.add("POST /api/v1/engines", does("Add an engine to this node").takes(api.NewEngine{}).gives(201, api.Engine{}), c.handle(c.addEngine))
+	routes.add("POST /api/v1/engines",
+		does("Add an engine to this node").takes(api.NewEngine{}).gives(201, api.Engine{}), c.handle(c.addEngine))
 	routes.add("DELETE /api/v1/engines/{engine}", does("Remove an added engine from this node").gives(204, nil), c.handle(c.removeEngine))
 }
 
@@ -62,7 +63,9 @@ func (c *Control) addEngine(r *http.Request) (int, any, error) {
 	}
 	t, found := c.deps.View().SelfNode().Target(name)
 	if !found {
-		return 0, nil, &api.Error{Code: api.CodeConflict, Message: "the engine " + name + " was added, but another request removed it immediately"}
+		return 0, nil, &api.Error{
+			Code: api.CodeConflict, Message: "the engine " + name + " was added, but another request removed it immediately",
+		}
 	}
 	cluster.Note(r.Context(), "add engine "+t.Name()+" at "+t.Engine.Site.Address())
 	return http.StatusCreated, describeEngine(t), nil

@@ -51,7 +51,8 @@ func explain(err error) (int, *api.Error) {
 	case errors.As(err, new(*http.MaxBytesError)):
 		status, e.Code, e.Hint = http.StatusRequestEntityTooLarge, api.CodeBadRequest, fmt.Sprintf("send at most %d bytes", maxBody)
 	case errors.Is(err, cluster.ErrNotAlone):
-		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "leave that cluster with `ollamamax leave`. Then restart this node with --join TOKEN"
+		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict,
+			"leave that cluster with `ollamamax leave`. Then restart this node with --join TOKEN"
 	case errors.Is(err, ErrUnknownTransfer):
 		status, e.Code, e.Hint = http.StatusNotFound, api.CodeNotFound, "`ollamamax transfers` lists the running transfers"
 	case is(cluster.ErrNoQuorum, cluster.ErrNotLeader):
@@ -69,24 +70,28 @@ func explain(err error) (int, *api.Error) {
 	case is(cluster.ErrTokenExpired, cluster.ErrTokenSecret, cluster.ErrTokenDamaged, cluster.ErrTokenUsed):
 		status, e.Hint = http.StatusForbidden, "create a new token with `ollamamax token create` on a node of the cluster"
 	case errors.Is(err, cluster.ErrHasUsers):
-		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict, "`ollamamax user list` shows these users. To join anyway, run `ollamamax user remove NAME` for each"
+		status, e.Code, e.Hint = http.StatusConflict, api.CodeConflict,
+			"`ollamamax user list` shows these users. To join anyway, run `ollamamax user remove NAME` for each"
 	case is(cluster.ErrKeyUnknown):
 		status, e.Hint = http.StatusNotFound, "`ollamamax key list` shows the API keys and invitations"
 	case is(cluster.ErrKeyExpired):
-		status, e.Hint = http.StatusForbidden, "an admin can create a new one with `ollamamax key create --name NAME` or `ollamamax invite NAME`"
+		status, e.Hint = http.StatusForbidden,
+			"an admin can create a new one with `ollamamax key create --name NAME` or `ollamamax invite NAME`"
 	case is(cluster.ErrTheirs):
 		status, e.Hint = http.StatusConflict, "run `ollamamax rm MODEL` on that node"
 	case is(cluster.ErrContradiction):
 		status, e.Hint = http.StatusConflict, "name more nodes, or ask for fewer replicas; --nodes '' allows all nodes"
 	case is(cluster.ErrChanged):
-		status, e.Hint = http.StatusConflict, "somebody else has changed it in the meantime: fetch it again, then repeat the change with the new version"
+		status, e.Hint = http.StatusConflict,
+			"somebody else has changed it in the meantime: fetch it again, then repeat the change with the new version"
 	case is(cluster.ErrNotRenamed):
 		status, e.Code = http.StatusConflict, api.CodeConflict
 	case is(cluster.ErrNotAllowed):
 		status = http.StatusForbidden
 	case is(cluster.ErrBadCommand):
 		status = http.StatusBadRequest
-	case is(cluster.ErrLastMember, cluster.ErrBarred, cluster.ErrObserver, cluster.ErrAmbiguousNode, cluster.ErrNotMember, cluster.ErrAlreadyFounded, cluster.ErrKeyTaken, cluster.ErrTooLarge):
+	case is(cluster.ErrLastMember, cluster.ErrBarred, cluster.ErrObserver, cluster.ErrAmbiguousNode,
+		cluster.ErrNotMember, cluster.ErrAlreadyFounded, cluster.ErrKeyTaken, cluster.ErrTooLarge):
 		status = http.StatusConflict
 	}
 	if hinted, is := errors.AsType[withHint](err); is {

@@ -12,25 +12,28 @@ import (
 
 // registerFaults adds the routes about incidents.
 func (c *Control) registerFaults(routes *catalog) {
-	routes.add("GET /api/v1/faults", does("List the faults and their repairs").gives(200, api.Faults{}), func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), time.Second) // the leader may be the fault
-		defer cancel()
-		history := make(chan []cluster.Incident, 1)
-		go func() { history <- c.faultHistory(ctx) }()
-		all := api.Faults{Remedies: remedies(ctx, c.deps), Learned: c.deps.Lessons(), Coming: c.deps.Predictions()}
-		all.Faults = <-history
-		all.Down = downWithoutFault(c.deps.View(), all.Faults, c.deps.Now())
-		c.show(w, r, http.StatusOK, all)
-	})
+	routes.add("GET /api/v1/faults", does("List the faults and their repairs").gives(200, api.Faults{}),
+		func(w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithTimeout(r.Context(), time.Second) // the leader may be the fault
+			defer cancel()
+			history := make(chan []cluster.Incident, 1)
+			go func() { history <- c.faultHistory(ctx) }()
+			all := api.Faults{Remedies: remedies(ctx, c.deps), Learned: c.deps.Lessons(), Coming: c.deps.Predictions()}
+			all.Faults = <-history
+			all.Down = downWithoutFault(c.deps.View(), all.Faults, c.deps.Now())
+			c.show(w, r, http.StatusOK, all)
+		})
 	routes.add("GET /api/v1/predictions", does("List the predicted faults").gives(200, api.Predictions{}),
 		func(w http.ResponseWriter, r *http.Request) { c.show(w, r, http.StatusOK, c.deps.Predictions()) })
-	routes.add("GET /api/v1/faults/{id}", does("Get a fault").gives(200, cluster.Incident{}), c.handle(func(r *http.Request) (int, any, error) {
-		id, list := r.PathValue("id"), faultsFor(cluster.CallerOf(r.Context()), c.faultHistory(r.Context()))
-		if i := slices.IndexFunc(list, func(f cluster.Incident) bool { return f.ID == id }); i >= 0 { // the open one, or else the newest
-			return http.StatusOK, list[i], nil
-		}
-		return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no fault " + id, Hint: "`ollamamax faults --json` lists the ids"}
-	}))
+	routes.add("GET /api/v1/faults/{id}", does("Get a fault").gives(200, cluster.Incident{}),
+		c.handle(func(r *http.Request) (int, any, error) {
+			id, list := r.PathValue("id"), faultsFor(cluster.CallerOf(r.Context()), c.faultHistory(r.Context()))
+			// The first match is the open fault, or else the newest.
+			if i := slices.IndexFunc(list, func(f cluster.Incident) bool { return f.ID == id }); i >= 0 {
+				return http.StatusOK, list[i], nil
+			}
+			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no fault " + id, Hint: "`ollamamax faults --json` lists the ids"}
+		}))
 }
 
 // downWithoutFault returns the nodes that the status does not count as up or asleep, unless an active fault names them. A fault opens only

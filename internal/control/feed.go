@@ -161,7 +161,7 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 	defer leave()
 	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{
 		Subprotocols: []string{feedProtocol}, CompressionMode: websocket.CompressionContextTakeover,
-		InsecureSkipVerify: true, // access.Door has checked the origin
+		InsecureSkipVerify: true, // access.OriginFilter has checked the origin
 	})
 	if err != nil {
 		return // Accept has sent the error

@@ -52,7 +52,8 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 		}
 		h.Status = api.Degraded
 	}
-	if self := v.SelfNode(); self == nil || self.Engine != nil && self.Engine.Condition != cluster.EngineReady { // Engine is nil with --engine none
+	// Engine is nil with --engine none.
+	if self := v.SelfNode(); self == nil || (self.Engine != nil && self.Engine.Condition != cluster.EngineReady) {
 		h.Services["engine"] = api.Down
 		if self != nil && self.Engine.Condition == cluster.EngineSilent {
 			h.Services["engine"] = api.Degraded
@@ -84,9 +85,10 @@ func isDown(e cluster.EngineState) bool {
 // engines counts the engines that accept requests, including those whose node must be woken first.
 func engines(v *cluster.View) (n int) {
 	for _, node := range v.Nodes {
-		heard := node.ID == v.Self || node.Boot != 0 || node.Condition == cluster.Alive // else its engine is only remembered from before this node's start
+		// Until a node has been heard from, its engine is only remembered from before this node's start.
+		heard := node.ID == v.Self || node.Boot != 0 || node.Condition == cluster.Alive
 		for t := range node.Targets() {
-			if heard && t.Serves() || node.Wakeable() && node.State == cluster.Active {
+			if (heard && t.Serves()) || (node.Wakeable() && node.State == cluster.Active) {
 				n++
 			}
 		}

@@ -23,7 +23,8 @@ func (c *Control) inviteAt(given string) (string, error) {
 		web := err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
 		if !web || len(given) > maxAddress || strings.ContainsAny(given, "@?#") {
 			return "", badRequest(fmt.Sprintf("the address is %.80q", given),
-				fmt.Sprintf("give one like https://example.org/ai: it must begin with http:// or https://, and have at most %d bytes", maxAddress))
+				fmt.Sprintf("give one like https://example.org/ai: it must begin with http:// or https://, and have at most %d bytes",
+					maxAddress))
 		}
 		if host := u.Hostname(); strings.Trim(host, "0123456789") == "" || net.ParseIP(host).IsUnspecified() {
 			return "", badRequest(fmt.Sprintf("the address %.80q does not name a machine", given),

@@ -20,26 +20,32 @@ const (
 // registerMembers adds the routes about members, tokens and the leader.
 func (c *Control) registerMembers(routes *catalog) {
 	routes.add("GET /api/v1/cluster/leader", does("Get the leader").gives(200, api.Leader{}), c.leader)
-	routes.add("POST /api/v1/cluster/leader", does("Make another voter the leader").takes(api.NodeName{}).gives(200, api.Leader{}), c.handle(c.transfer))
+	routes.add("POST /api/v1/cluster/leader",
+		does("Make another voter the leader").takes(api.NodeName{}).gives(200, api.Leader{}), c.handle(c.transfer))
 	routes.add("POST /api/v1/cluster/join", does("Join another cluster").takes(api.JoinRequest{}).gives(204, nil), c.handle(c.join))
-	routes.add("POST /api/v1/cluster/leave", does("Leave the cluster").gives(204, nil).guardsLastCopies(), c.guardLastCopies(func(r *http.Request) (int, any, error) {
-		return http.StatusNoContent, nil, c.deps.Leave(r.Context())
-	}))
+	routes.add("POST /api/v1/cluster/leave", does("Leave the cluster").gives(204, nil).guardsLastCopies(),
+		c.guardLastCopies(func(r *http.Request) (int, any, error) {
+			return http.StatusNoContent, nil, c.deps.Leave(r.Context())
+		}))
 	routes.add("GET /api/v1/tokens", does("List the join tokens").gives(200, api.Tokens{}), c.handle(c.tokens))
-	routes.add("POST /api/v1/tokens", does("Create a join token").takes(api.TokenRequest{}).gives(201, api.Token{}), c.handle(c.createToken))
+	routes.add("POST /api/v1/tokens",
+		does("Create a join token").takes(api.TokenRequest{}).gives(201, api.Token{}), c.handle(c.createToken))
 	routes.add("DELETE /api/v1/tokens/{id}", does("Revoke a join token").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
 		return http.StatusNoContent, nil, c.apply(r, cluster.Command{RevokeToken: &cluster.RevokeToken{ID: r.PathValue("id")}})
 	}))
-	routes.add("DELETE /api/v1/nodes/{node}", does("Remove a node").gives(204, nil).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
-		return cluster.Command{Remove: &cluster.Remove{ID: id, Why: "removed by an operator"}}
-	})))
-	routes.add("POST /api/v1/nodes/{node}/drain", does("Drain a node: route no new requests to it").gives(200, cluster.Node{}).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
+	routes.add("DELETE /api/v1/nodes/{node}", does("Remove a node").gives(204, nil).guardsLastCopies(),
+		c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
+			return cluster.Command{Remove: &cluster.Remove{ID: id, Why: "removed by an operator"}}
+		})))
+	routes.add("POST /api/v1/nodes/{node}/drain", does("Drain a node: route no new requests to it").
+		gives(200, cluster.Node{}).guardsLastCopies(), c.guardLastCopies(c.onNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: true}}
 	})))
 	routes.add("POST /api/v1/nodes/{node}/undrain", does("Undrain a node").gives(200, cluster.Node{}), c.handle(c.undrain))
 	routes.add("POST /api/v1/nodes/{node}/reserve", does("Drain a node for a while, and unload the cluster's models").
 		takes(api.Reservation{}).gives(200, cluster.Node{}), c.handle(c.hold))
-	routes.add("POST /api/v1/nodes/{node}/rename", does("Rename a node").takes(api.NewName{}).gives(200, cluster.Node{}), c.handle(c.rename))
+	routes.add("POST /api/v1/nodes/{node}/rename",
+		does("Rename a node").takes(api.NewName{}).gives(200, cluster.Node{}), c.handle(c.rename))
 }
 
 // guardLastCopies protects models that only one node has. It wraps requests after which the cluster can no longer use the models of a
@@ -67,8 +73,10 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 		force := asked["force"] || (who.Trusted && !asked["copy"])
 		switch stranded := needLender(v, state, id); {
 		case len(only) == 0 && len(stranded) > 0 && !force:
-			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastLender, Message: strings.Join(stranded, ", ") + " cannot run without the memory that " + nameOf(v, id) + " provides",
-				Hint: "set engine.lend on another node first, or continue with --force"})
+			c.fail(w, http.StatusConflict,
+				&api.Error{Code: api.CodeLastLender,
+					Message: strings.Join(stranded, ", ") + " cannot run without the memory that " + nameOf(v, id) + " provides",
+					Hint:    "set engine.lend on another node first, or continue with --force"})
 		case len(only) == 0 || force:
 			c.handle(do)(w, r)
 		case asked["copy"]:
@@ -93,7 +101,9 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			if who.Key == "" {
 				hint += ". In the API, add ?copy=true or ?force=true; access.mode: trusted skips this check"
 			}
-			c.fail(w, http.StatusConflict, &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can serve " + strings.Join(names, ", "), Hint: hint})
+			c.fail(w, http.StatusConflict, &api.Error{
+				Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can serve " + strings.Join(names, ", "), Hint: hint,
+			})
 		}
 	}
 }
@@ -124,7 +134,7 @@ func needLender(v *cluster.View, state *cluster.State, id cluster.NodeID) (model
 			w, _ := state.DesiredModel(m.Name)
 			room := head.ForModels()
 			onGPUs := room.Fast.Total > 0 && m.Size <= room.Fast.Total
-			tooLittle := rest == 0 || room.All.Total > 0 && m.Size > room.All.Total+rest
+			tooLittle := rest == 0 || (room.All.Total > 0 && m.Size > room.All.Total+rest)
 			if m.Spread != "" && !m.CannotRun && !w.OrWhole && !onGPUs && tooLittle {
 				models = append(models, m.Name)
 			}
@@ -201,12 +211,18 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	if request.TTL != "" {
 		d, err := cluster.ParseDuration(request.TTL)
 		if err != nil || d <= 0 || d > maxTokenTTL {
-			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("ttl is %q", request.TTL), Hint: "give a duration such as 1h or 7d, at most 30d"}
+			return 0, nil, &api.Error{
+				Code: api.CodeBadRequest, Message: fmt.Sprintf("ttl is %q", request.TTL),
+				Hint: "give a duration such as 1h or 7d, at most 30d",
+			}
 		}
 		ttl = d
 	}
 	if request.Uses < 0 || request.Uses > cluster.MaxTokenUses {
-		return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses), Hint: fmt.Sprintf("give a number of nodes from 1 to %d", cluster.MaxTokenUses)}
+		return 0, nil, &api.Error{
+			Code: api.CodeBadRequest, Message: fmt.Sprintf("uses is %d", request.Uses),
+			Hint: fmt.Sprintf("give a number of nodes from 1 to %d", cluster.MaxTokenUses),
+		}
 	}
 	if request.Uses == 0 && cluster.CallerOf(r.Context()).Trusted {
 		request.Uses = cluster.MaxTokenUses // before there were keys, a token had no such limit
@@ -216,7 +232,10 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 	if request.At != "" {
 		addr, begin, err := c.deps.Call(r.Context(), request.At)
 		if err != nil {
-			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "at: " + err.Error(), Hint: "give the public address of the new node, such as 203.0.113.7"}
+			return 0, nil, &api.Error{
+				Code: api.CodeBadRequest, Message: "at: " + err.Error(),
+				Hint: "give the public address of the new node, such as 203.0.113.7",
+			}
 		}
 		addrs, call = append([]string{addr}, addrs...), begin
 		neighbour = nil // the new machine must not copy --listen: its network is the internet

@@ -17,38 +17,47 @@ func (c *Control) registerModels(routes *catalog) {
 	routes.add("GET /api/v1/models", does("List the models").gives(200, api.Models{}), func(w http.ResponseWriter, r *http.Request) {
 		c.show(w, r, http.StatusOK, api.Models{Models: listModels(c.deps)})
 	})
-	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Placed{}), c.handle(func(r *http.Request) (int, any, error) {
-		m, ok := c.find(r.PathValue("model"))
-		mayUse := cluster.CallerOf(r.Context()).MayUse(m.Name)
-		if alias := c.aliasNamed(m.Name); alias != "" && mayUse && !ok {
-			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: alias + isAliasText, Hint: removeAliasHint(alias)}
-		}
-		if !ok || !mayUse {
-			return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no node has the model " + r.PathValue("model"), Hint: "`ollamamax models` lists the models"}
-		}
-		return http.StatusOK, c.placed(m, api.PlacementNotes{}), nil
-	}))
-	routes.add("GET /api/v1/models/{model}/fit", does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
-	routes.add("POST /api/v1/models/{model}/download", does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
-	routes.add("DELETE /api/v1/models/{model}/download", does("Cancel the pull or update of a model").gives(204, nil), c.handle(c.cancelDownload))
+	routes.add("GET /api/v1/models/{model}", does("Get a model").gives(200, api.Placed{}),
+		c.handle(func(r *http.Request) (int, any, error) {
+			m, ok := c.find(r.PathValue("model"))
+			mayUse := cluster.CallerOf(r.Context()).MayUse(m.Name)
+			if alias := c.aliasNamed(m.Name); alias != "" && mayUse && !ok {
+				return 0, nil, &api.Error{Code: api.CodeNotFound, Message: alias + isAliasText, Hint: removeAliasHint(alias)}
+			}
+			if !ok || !mayUse {
+				return 0, nil, &api.Error{
+					Code: api.CodeNotFound, Message: "no node has the model " + r.PathValue("model"),
+					Hint: "`ollamamax models` lists the models",
+				}
+			}
+			return http.StatusOK, c.placed(m, api.PlacementNotes{}), nil
+		}))
+	routes.add("GET /api/v1/models/{model}/fit",
+		does("Check which nodes could hold a model, before pulling it").gives(200, api.Fit{}), c.handle(c.fit))
+	routes.add("POST /api/v1/models/{model}/download",
+		does("Pull a model").takes(api.Download{}).gives(202, api.Downloading{}).givesAs(200, linesType, api.Progress{}), c.download)
+	routes.add("DELETE /api/v1/models/{model}/download",
+		does("Cancel the pull or update of a model").gives(204, nil), c.handle(c.cancelDownload))
 	c.registerUpdates(routes)
-	routes.add("PUT /api/v1/models/{model}/placement", does("Change a model's placement, or remove one replica").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
+	routes.add("PUT /api/v1/models/{model}/placement",
+		does("Change a model's placement, or remove one replica").takes(api.Placement{}).gives(200, api.Placed{}), c.handle(c.place))
 	routes.add("POST /api/v1/models/{model}/delete", does("Delete the confirmed replicas of a model on all nodes").
 		takes(api.DeleteEverywhere{}).gives(200, api.DeletedEverywhere{}), c.handle(c.deleteEverywhere))
-	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}), c.handle(func(r *http.Request) (int, any, error) {
-		name, err := modelOf(r)
-		if err != nil {
-			return 0, nil, err
-		}
-		kept, err := c.deps.Delete(r.Context(), name)
-		if alias := c.aliasNamed(name); alias != "" && errors.Is(err, cluster.ErrUnknownModel) {
-			return 0, nil, withHint{cluster.Explained(cluster.ErrUnknownModel, alias+isAliasText), removeAliasHint(alias)}
-		}
-		if err != nil || len(kept) == 0 {
-			return http.StatusNoContent, nil, err
-		}
-		return http.StatusOK, api.Deleted{Kept: kept}, nil
-	}))
+	routes.add("DELETE /api/v1/models/{model}", does("Delete a model").gives(204, nil).gives(200, api.Deleted{}),
+		c.handle(func(r *http.Request) (int, any, error) {
+			name, err := modelOf(r)
+			if err != nil {
+				return 0, nil, err
+			}
+			kept, err := c.deps.Delete(r.Context(), name)
+			if alias := c.aliasNamed(name); alias != "" && errors.Is(err, cluster.ErrUnknownModel) {
+				return 0, nil, withHint{cluster.Explained(cluster.ErrUnknownModel, alias+isAliasText), removeAliasHint(alias)}
+			}
+			if err != nil || len(kept) == 0 {
+				return http.StatusNoContent, nil, err
+			}
+			return http.StatusOK, api.Deleted{Kept: kept}, nil
+		}))
 }
 
 // aliasNamed returns the alias of a name as the configuration spells it; "" if there is none.
@@ -76,10 +85,15 @@ func removeAliasHint(alias string) string {
 func modelOf(r *http.Request) (string, error) {
 	name := r.PathValue("model")
 	if cluster.CanonicalModel(name) == "" {
-		return "", &api.Error{Code: api.CodeBadRequest, Message: "the model name is missing", Hint: "put the name in the path, with %2F for each slash"}
+		return "", &api.Error{
+			Code: api.CodeBadRequest, Message: "the model name is missing", Hint: "put the name in the path, with %2F for each slash",
+		}
 	}
 	if who := cluster.CallerOf(r.Context()); !who.MayUse(name) {
-		return "", &api.Error{Code: api.CodeForbidden, Message: "the API key of " + who.User + " does not allow the model " + name, Hint: "ask an admin for an API key that does"}
+		return "", &api.Error{
+			Code: api.CodeForbidden, Message: "the API key of " + who.User + " does not allow the model " + name,
+			Hint: "ask an admin for an API key that does",
+		}
 	}
 	return name, nil
 }
@@ -88,8 +102,9 @@ func modelOf(r *http.Request) (string, error) {
 func modelToPull(r *http.Request) (string, error) {
 	name, err := modelOf(r)
 	if err == nil && cluster.CallerOf(r.Context()).ClosedRegistry(name) != "" {
-		err = &api.Error{Code: api.CodeForbidden, Message: "an API key that is restricted to some models can pull only from public registries and from the registries that it names",
-			Hint: "ask an admin for an API key that allows 'REGISTRY/*'"}
+		err = &api.Error{Code: api.CodeForbidden,
+			Message: "an API key that is restricted to some models can pull only from public registries and from the registries that it names",
+			Hint:    "ask an admin for an API key that allows 'REGISTRY/*'"}
 	}
 	return name, err
 }
@@ -105,8 +120,9 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 	}
 	if p.Remove != "" {
 		if !reflect.DeepEqual(p, api.Placement{Remove: p.Remove, Seen: p.Seen}) {
-			return 0, nil, &api.Error{Code: api.CodeBadRequest, Message: "removing a replica cannot be combined with other changes to the placement",
-				Hint: "make the other changes separately"}
+			return 0, nil, &api.Error{Code: api.CodeBadRequest,
+				Message: "removing a replica cannot be combined with other changes to the placement",
+				Hint:    "make the other changes separately"}
 		}
 		member, err := c.deps.State().Member(p.Remove)
 		if err != nil {
@@ -187,9 +203,11 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 			}
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
-			m.Replicas = append(m.Replicas, api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest, Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
-				Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: held.AddedByUser(),
-				SharedSize: max(min(held.Shared, held.Size), 0), LastUsed: n.LastUse(name)})
+			m.Replicas = append(m.Replicas,
+				api.Replica{Node: n.Name, Condition: n.Condition, Asleep: n.Asleep, Digest: held.Digest,
+					Weights: held.Weights, Size: held.Size, Loaded: loaded, Damaged: held.Damaged,
+					Runner: held.Runner, Spread: held.Spread, CannotRun: held.CannotRun, AddedByUser: held.AddedByUser(),
+					SharedSize: max(min(held.Shared, held.Size), 0), LastUsed: n.LastUse(name)})
 		}
 		for t := range n.Targets() {
 			if t.IsMain() || t.IsFallback() {
@@ -237,7 +255,10 @@ func conflict(v *cluster.View, m *api.Model) bool {
 
 // desired converts a placement for the API: with names of nodes instead of ids.
 func desired(w cluster.Desired, s *cluster.State) *api.Desired {
-	onWire := &api.Desired{Digest: w.Digest, Replicas: w.Replicas, Nodes: []string{}, Labels: w.Labels, Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version}
+	onWire := &api.Desired{
+		Digest: w.Digest, Replicas: w.Replicas, Nodes: []string{}, Labels: w.Labels,
+		Pin: w.Pin, Preload: w.Preload, Split: w.Split, Version: w.Version,
+	}
 	if onWire.Labels == nil {
 		onWire.Labels = map[string]string{}
 	}

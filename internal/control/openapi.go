@@ -79,8 +79,10 @@ func gatewayOperations() map[string]*operation {
 		return &operation{summary: summary, request: object{}, failure: object{}}
 	}
 	return map[string]*operation{
-		"POST /api/v1/generate":   ollama("Generate a completion, like Ollama's /api/generate").gives(200, object{}).givesAs(200, linesType, object{}),
-		"POST /api/v1/chat":       ollama("Generate a chat response, like Ollama's /api/chat").gives(200, object{}).givesAs(200, linesType, object{}),
+		"POST /api/v1/generate": ollama("Generate a completion, like Ollama's /api/generate").
+			gives(200, object{}).givesAs(200, linesType, object{}),
+		"POST /api/v1/chat": ollama("Generate a chat response, like Ollama's /api/chat").
+			gives(200, object{}).givesAs(200, linesType, object{}),
 		"POST /api/v1/embeddings": ollama("Generate embeddings, like Ollama's /api/embed").gives(200, object{}),
 		"POST /api/v1/schedule/explain": ollama("Explain which node would serve the request in the body").gives(200, cluster.Explanation{}).
 			query("path", "string", "The route of that request. Default /api/chat."),
@@ -93,10 +95,11 @@ type apiDocument object
 // registerOpenAPI adds the route that describes all routes. It makes the document at the first request, when the catalog is complete.
 func (c *Control) registerOpenAPI(routes *catalog) {
 	document := sync.OnceValues(func() (object, error) { return c.openAPI(routes.operations) })
-	routes.add("GET /api/v1/openapi.json", does("Get this description of the API").gives(200, object{}), c.handle(func(*http.Request) (int, any, error) {
-		d, err := document()
-		return http.StatusOK, apiDocument(d), err
-	}))
+	routes.add("GET /api/v1/openapi.json", does("Get this description of the API").gives(200, object{}),
+		c.handle(func(*http.Request) (int, any, error) {
+			d, err := document()
+			return http.StatusOK, apiDocument(d), err
+		}))
 }
 
 // openAPI returns a document of OpenAPI 3.1.
@@ -114,11 +117,14 @@ func (c *Control) openAPI(operations map[string]*operation) (object, error) {
 		"openapi": "3.1.0",
 		"info": object{"title": "OllamaMax", "version": c.deps.Version, "license": object{"name": "MIT", "identifier": "MIT"},
 			"description": "The management API. Each node also serves Ollama's own routes, which are not listed here. Sizes are in bytes, and durations are strings such as 1m30s. " +
-				"The schema of " + linesType + " describes one line; the last line may be an error instead. Newer versions may add fields to responses."},
+				"The schema of " + linesType +
+				" describes one line; the last line may be an error instead. Newer versions may add fields to responses."},
 		"servers": []object{{"url": "/"}},
 		"paths":   paths,
 		"components": object{"schemas": types.named, "securitySchemes": object{
-			"key": object{"type": "http", "scheme": "bearer", "description": "An API key from `ollamamax key create --name NAME`, or a session."}}},
+			"key": object{
+				"type": "http", "scheme": "bearer", "description": "An API key from `ollamamax key create --name NAME`, or a session.",
+			}}},
 	}, types.err
 }
 
@@ -129,7 +135,9 @@ func (o *operation) openAPI(method, path string, role cluster.UserRole, types *s
 	parameters := []object{}
 	for part := range strings.SplitSeq(path, "/") {
 		if name := strings.Trim(part, "{}"); name != part {
-			parameters = append(parameters, object{"name": name, "in": "path", "required": true, "description": pathParameters[name], "schema": object{"type": "string"}})
+			parameters = append(parameters, object{
+				"name": name, "in": "path", "required": true, "description": pathParameters[name], "schema": object{"type": "string"},
+			})
 		}
 	}
 	schema := func(body any) object { return object{"schema": types.of(reflect.TypeOf(body))} }

@@ -45,7 +45,8 @@ func (c *Control) rename(r *http.Request) (int, any, error) {
 }
 
 func checkName(name string) error {
-	rule := fmt.Sprintf("use 1 to %d letters (a to z), digits, dots, dashes and underscores, with a letter or digit at both ends", cluster.MaxName)
+	rule := fmt.Sprintf("use 1 to %d letters (a to z), digits, dots, dashes and underscores, with a letter or digit at both ends",
+		cluster.MaxName)
 	switch {
 	case name == "":
 		return badRequest("the new name is empty", rule)

@@ -72,7 +72,9 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return safeFault(who, v), concerns(who, v)
 	case api.Faults:
 		none := api.Predictions{Predictions: []cluster.Prediction{}}
-		return api.Faults{Faults: faultsFor(who, v.Faults), Remedies: []api.Plan{}, Learned: []api.Lesson{}, Coming: none, Down: v.Down}, true
+		return api.Faults{
+			Faults: faultsFor(who, v.Faults), Remedies: []api.Plan{}, Learned: []api.Lesson{}, Coming: none, Down: v.Down,
+		}, true
 	case api.Me: // the key is the caller's own
 		usage := allowed(who, v.Usage, func(u api.Usage) string { return u.Model })
 		return api.Me{Key: v.Key, Usage: each(usage, safeUsage), Missing: v.Missing}, true
@@ -150,20 +152,24 @@ func engineFor(who cluster.Caller, state cluster.EngineState) cluster.EngineStat
 	shown := cluster.EngineState{Slots: cluster.Slots{Busy: state.Slots.Busy, Total: state.Slots.Total}, Standby: state.Standby}
 	if e := state.Engine; e != nil {
 		shown.Engine = &cluster.Engine{
-			Name: e.Name, Kind: e.Kind, Product: e.Product, Version: e.Version, Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy),
+			Name: e.Name, Kind: e.Kind, Product: e.Product, Version: e.Version,
+			Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy),
 			Ours: e.Ours, Folder: e.Folder,
 		}
 	}
 	shown.Models = each(allowed(who, state.Models, func(m cluster.Model) string { return m.Name }), func(m cluster.Model) cluster.Model {
 		return cluster.Model{
-			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks, Context: m.Context, ModifiedAt: m.ModifiedAt,
+			Name: m.Name, Digest: m.Digest, Weights: m.Weights, Size: m.Size, Thinks: m.Thinks,
+			Context: m.Context, ModifiedAt: m.ModifiedAt,
 			Damaged: m.Damaged, Placed: m.Placed, Spread: safeSpread(m.Spread, m.CannotRun), CannotRun: m.CannotRun,
 			Tools: m.Tools, Vision: m.Vision, Embeds: m.Embeds, Slots: m.Slots, Made: m.Made, Footprint: safeFootprint(m.Footprint),
 			MaxContext: m.MaxContext,
 		}
 	})
 	shown.Loaded = each(allowed(who, state.Loaded, func(l cluster.Loaded) string { return l.Name }), func(l cluster.Loaded) cluster.Loaded {
-		return cluster.Loaded{Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, Size: l.Size, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt}
+		return cluster.Loaded{
+			Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, Size: l.Size, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt,
+		}
 	})
 	return shown
 }
@@ -183,7 +189,9 @@ func safeSpread(text string, cannotRun bool) string {
 }
 
 func safeLink(l api.Link) api.Link {
-	return api.Link{From: l.From, To: l.To, Path: l.Path, Relay: l.Relay, RoundTrip: l.RoundTrip, Loss: l.Loss, Bandwidth: l.Bandwidth, Far: l.Far}
+	return api.Link{
+		From: l.From, To: l.To, Path: l.Path, Relay: l.Relay, RoundTrip: l.RoundTrip, Loss: l.Loss, Bandwidth: l.Bandwidth, Far: l.Far,
+	}
 }
 
 func modelsFor(who cluster.Caller, list []api.Model) []api.Model {
@@ -200,7 +208,8 @@ func safeModel(m api.Model) api.Model {
 	}
 	safe := func(r api.Replica) api.Replica {
 		return api.Replica{
-			Node: r.Node, Engine: r.Engine, Down: r.Down, Condition: r.Condition, Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
+			Node: r.Node, Engine: r.Engine, Down: r.Down, Condition: r.Condition,
+			Asleep: r.Asleep, Digest: r.Digest, Weights: r.Weights, Size: r.Size,
 			Loaded: r.Loaded, Damaged: r.Damaged, Spread: safeSpread(r.Spread, r.CannotRun), CannotRun: r.CannotRun,
 			AddedByUser: r.AddedByUser, LastUsed: r.LastUsed, // no SharedSize, which would reveal other models
 		}
@@ -215,7 +224,8 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 			r.Timings = nil
 		}
 		return api.Request{
-			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked, State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
+			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked,
+			State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
 			Truncated: r.Truncated, Fallback: r.Fallback,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
@@ -275,11 +285,13 @@ func safeFault(who cluster.Caller, f cluster.Incident) cluster.Incident {
 		names = []string{"the cluster"}
 	}
 	return cluster.Incident{
-		ID: id, Class: f.Class, Severity: f.Severity, Machines: machines, Models: allowed(who, f.Models, func(m string) string { return m }),
-		What:  "A fault on " + strings.Join(names, ", ") + ": " + strings.ReplaceAll(string(f.Class), "_", " "),
-		Cause: "hidden from API keys that are restricted to some models", Cluster: "Repairs are hidden from API keys that are restricted to some models",
-		Advice: "Tell an admin of this cluster",
-		Since:  f.Since, Noticed: f.Noticed, Ended: f.Ended, Timeline: []cluster.IncidentEvent{},
+		ID: id, Class: f.Class, Severity: f.Severity, Machines: machines,
+		Models:  allowed(who, f.Models, func(m string) string { return m }),
+		What:    "A fault on " + strings.Join(names, ", ") + ": " + strings.ReplaceAll(string(f.Class), "_", " "),
+		Cause:   "hidden from API keys that are restricted to some models",
+		Cluster: "Repairs are hidden from API keys that are restricted to some models",
+		Advice:  "Tell an admin of this cluster",
+		Since:   f.Since, Noticed: f.Noticed, Ended: f.Ended, Timeline: []cluster.IncidentEvent{},
 	}
 }
 

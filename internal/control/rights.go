@@ -75,7 +75,8 @@ func readChange(r *http.Request) (*cluster.ChangeRights, error) {
 		return nil, badRequest(fmt.Sprintf("there are more than %d model patterns", maxPatterns), "give fewer, such as llama*")
 	case who.NoFallback && request.NoFallback != nil && !*request.NoFallback:
 		return nil, &api.Error{
-			Code: api.CodeForbidden, Message: "an API key without access to fallback providers cannot grant that access", Hint: "ask another admin",
+			Code: api.CodeForbidden, Message: "an API key without access to fallback providers cannot grant that access",
+			Hint: "ask another admin",
 		}
 	}
 	change := &cluster.ChangeRights{

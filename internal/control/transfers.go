@@ -16,28 +16,31 @@ var ErrUnknownTransfer = errors.New("unknown transfer")
 
 // registerTransfers adds the routes about downloads and copies of models.
 func (c *Control) registerTransfers(routes *catalog) {
-	routes.add("GET /api/v1/transfers", does("List the running model transfers").gives(200, api.Transfers{}), func(w http.ResponseWriter, r *http.Request) {
-		c.show(w, r, http.StatusOK, c.transfers(r))
-	})
-	routes.add("GET /api/v1/transfers/{id}", does("Get a transfer").gives(200, api.Transfer{}), c.handle(func(r *http.Request) (int, any, error) {
-		id, list := r.PathValue("id"), c.transfers(r)
-		if i := slices.IndexFunc(list.Transfers, func(t api.Transfer) bool { return t.ID == id }); i >= 0 {
-			return http.StatusOK, list.Transfers[i], nil
-		}
-		e := &api.Error{Code: api.CodeNotFound, Message: "no transfer " + id, Hint: "`ollamamax transfers` lists the running transfers"}
-		if len(list.Missing) > 0 {
-			e.Message += " is known; no response from " + strings.Join(list.Missing, ", ")
-		}
-		return 0, nil, e
-	}))
-	routes.add("DELETE /api/v1/transfers/{id}", does("Cancel a transfer").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
-		id := r.PathValue("id")
-		hasID := func(t api.Transfer) bool { return t.ID == id }
-		if cluster.CallerOf(r.Context()).Restricted() && !slices.ContainsFunc(c.transfers(r).Transfers, hasID) {
-			return 0, nil, ErrUnknownTransfer
-		}
-		return http.StatusNoContent, nil, c.deps.CancelTransfer(r.Context(), id)
-	}))
+	routes.add("GET /api/v1/transfers", does("List the running model transfers").gives(200, api.Transfers{}),
+		func(w http.ResponseWriter, r *http.Request) {
+			c.show(w, r, http.StatusOK, c.transfers(r))
+		})
+	routes.add("GET /api/v1/transfers/{id}", does("Get a transfer").gives(200, api.Transfer{}),
+		c.handle(func(r *http.Request) (int, any, error) {
+			id, list := r.PathValue("id"), c.transfers(r)
+			if i := slices.IndexFunc(list.Transfers, func(t api.Transfer) bool { return t.ID == id }); i >= 0 {
+				return http.StatusOK, list.Transfers[i], nil
+			}
+			e := &api.Error{Code: api.CodeNotFound, Message: "no transfer " + id, Hint: "`ollamamax transfers` lists the running transfers"}
+			if len(list.Missing) > 0 {
+				e.Message += " is known; no response from " + strings.Join(list.Missing, ", ")
+			}
+			return 0, nil, e
+		}))
+	routes.add("DELETE /api/v1/transfers/{id}", does("Cancel a transfer").gives(204, nil),
+		c.handle(func(r *http.Request) (int, any, error) {
+			id := r.PathValue("id")
+			hasID := func(t api.Transfer) bool { return t.ID == id }
+			if cluster.CallerOf(r.Context()).Restricted() && !slices.ContainsFunc(c.transfers(r).Transfers, hasID) {
+				return 0, nil, ErrUnknownTransfer
+			}
+			return http.StatusNoContent, nil, c.deps.CancelTransfer(r.Context(), id)
+		}))
 }
 
 // transfers lists the transfers of all nodes that the caller may see, oldest first.

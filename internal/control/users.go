@@ -23,8 +23,10 @@ const (
 
 // registerUsers adds the routes about users and their keys.
 func (c *Control) registerUsers(routes *catalog) {
-	routes.add("POST /api/v1/invitations", does("Invite a user").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
-	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for an API key").takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
+	routes.add("POST /api/v1/invitations",
+		does("Invite a user").takes(api.InvitationRequest{}).gives(201, api.Invitation{}), c.handle(c.invite))
+	routes.add("POST /api/v1/invitations/accept", does("Exchange an invitation for an API key").
+		takes(api.AcceptRequest{}).gives(201, api.Key{}).gives(200, api.Key{}), c.handle(c.accept))
 	routes.add("GET /api/v1/keys", does("List the API keys").gives(200, api.Keys{}), c.handle(c.keys))
 	routes.add("POST /api/v1/keys", does("Create an API key").takes(api.KeyRequest{}).gives(201, api.Key{}), c.handle(c.createKey))
 	routes.add("POST /api/v1/keys/{id}/rotate",
@@ -33,21 +35,25 @@ func (c *Control) registerUsers(routes *catalog) {
 		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{ID: r.PathValue("id")})
 	}))
 	routes.add("GET /api/v1/users", does("List the users").gives(200, api.Users{}), c.handle(c.users))
-	routes.add("DELETE /api/v1/users/{user}", does("Revoke all API keys of a user").gives(204, nil), c.handle(func(r *http.Request) (int, any, error) {
-		return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
-	}))
-	routes.add("GET /api/v1/usage", does("Get the usage by user and model").gives(200, api.UsageList{}).query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
+	routes.add("DELETE /api/v1/users/{user}", does("Revoke all API keys of a user").gives(204, nil),
+		c.handle(func(r *http.Request) (int, any, error) {
+			return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
+		}))
+	routes.add("GET /api/v1/usage", does("Get the usage by user and model").gives(200, api.UsageList{}).
+		query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
 	routes.add("GET /api/v1/audit", does("Get the audit log").gives(200, api.Audit{}).
 		query("refused", "string", "With any value but false or 0: list the refused requests instead."), c.handle(c.audit))
 	routes.add("POST /api/v1/auth/login", does("Exchange an API key for a session").gives(200, api.Session{}), c.login)
-	routes.add("POST /api/v1/auth/refresh", does("Renew a session").gives(200, api.Session{}), c.login) // with a session, or the cookie of an earlier one
+	// A refresh needs a session, or the cookie of an earlier one.
+	routes.add("POST /api/v1/auth/refresh", does("Renew a session").gives(200, api.Session{}), c.login)
 	routes.add("POST /api/v1/auth/logout", does("Delete the session cookie").gives(204, nil), func(w http.ResponseWriter, _ *http.Request) {
 		setCookie(w, "", -1)
 		w.WriteHeader(http.StatusNoContent)
 	})
-	routes.add("POST /api/v1/auth/code", does("Create a one-time sign-in code for the web UI").gives(201, api.Code{}), c.handle(func(r *http.Request) (int, any, error) {
-		return http.StatusCreated, api.Code{Code: c.deps.Code(cluster.CallerOf(r.Context()))}, nil
-	}))
+	routes.add("POST /api/v1/auth/code", does("Create a one-time sign-in code for the web UI").gives(201, api.Code{}),
+		c.handle(func(r *http.Request) (int, any, error) {
+			return http.StatusCreated, api.Code{Code: c.deps.Code(cluster.CallerOf(r.Context()))}, nil
+		}))
 }
 
 // login returns a session to a caller with a key, a session or the session cookie. A web page also gets this cookie, so that it is still
@@ -77,8 +83,11 @@ func (c *Control) login(w http.ResponseWriter, r *http.Request) {
 // setCookie sets the session cookie. Browsers never send it from pages of other sites, and hide it from scripts. It names no path, so
 // browsers take the folder of the route, /api/v1/auth, with whatever a proxy puts before it.
 func setCookie(w http.ResponseWriter, text string, seconds int) {
-	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, Value: text, MaxAge: seconds, HttpOnly: true, SameSite: http.SameSiteStrictMode})
-	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, MaxAge: -1, Path: api.RefreshPath}) // expires the cookie of an earlier release, which would hide ours
+	http.SetCookie(w, &http.Cookie{
+		Name: api.SessionCookie, Value: text, MaxAge: seconds, HttpOnly: true, SameSite: http.SameSiteStrictMode,
+	})
+	// Delete the cookie of an earlier release, which would hide this one.
+	http.SetCookie(w, &http.Cookie{Name: api.SessionCookie, MaxAge: -1, Path: api.RefreshPath})
 }
 
 func (c *Control) invite(r *http.Request) (int, any, error) {
@@ -91,7 +100,9 @@ func (c *Control) invite(r *http.Request) (int, any, error) {
 		return 0, nil, err
 	}
 	secret := cluster.NewSecret()
-	rights := api.KeyRequest{User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, Priority: request.Priority}
+	rights := api.KeyRequest{
+		User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, Priority: request.Priority,
+	}
 	rights.NoFallback = request.NoFallback || cluster.CallerOf(r.Context()).NoFallback
 	rights.NoInherit = request.NoInherit
 	rights, inherited := c.withInheritedRights(rights)
@@ -128,10 +139,15 @@ func (c *Control) accept(r *http.Request) (int, any, error) {
 	}
 	_, err = c.deps.State().FindKey(invitation, c.deps.Now()) // check this before apply, so that strangers cannot keep the cluster busy
 	if err == nil {
-		err = c.apply(r, cluster.Command{CreateKey: &cluster.CreateKey{Key: cluster.Key{Kind: cluster.SecretKey, Hash: hash}, Invitation: invitation}})
+		err = c.apply(r, cluster.Command{CreateKey: &cluster.CreateKey{
+			Key: cluster.Key{Kind: cluster.SecretKey, Hash: hash}, Invitation: invitation,
+		}})
 	}
 	if errors.Is(err, cluster.ErrKeyUnknown) {
-		err = &api.Error{Code: api.CodeNotFound, Message: "this link is incomplete, or has already been used", Hint: "open the whole link, or ask for another one"}
+		err = &api.Error{
+			Code: api.CodeNotFound, Message: "this link is incomplete, or has already been used",
+			Hint: "open the whole link, or ask for another one",
+		}
 	}
 	if err != nil {
 		return 0, nil, err
@@ -157,7 +173,8 @@ func (c *Control) createKey(r *http.Request) (int, any, error) {
 	} else {
 		public, _, _, _, err := ssh.ParseAuthorizedKey([]byte(request.PublicKey))
 		if err != nil {
-			return 0, nil, badRequest("this is not an SSH public key: "+err.Error(), "give the file ~/.ollama/id_ed25519.pub from the user's machine")
+			return 0, nil, badRequest("this is not an SSH public key: "+err.Error(),
+				"give the file ~/.ollama/id_ed25519.pub from the user's machine")
 		}
 		hash = cluster.HashSecret(string(public.Marshal()))
 	}

@@ -64,7 +64,7 @@ func ParseQuery(v url.Values, now time.Time) (q Query, err error) {
 	switch {
 	case !q.Since.Before(q.Until):
 		return q, errors.New("since must be earlier than until")
-	case err != nil || q.Step != 0 && q.Step < q.Until.Sub(q.Since)/maxSteps:
+	case err != nil || (q.Step != 0 && q.Step < q.Until.Sub(q.Since)/maxSteps):
 		return q, fmt.Errorf("step is %q: use a duration such as 1h that gives at most %d steps", v.Get("step"), maxSteps)
 	case q.Result != "" && !slices.Contains(results, q.Result):
 		return q, fmt.Errorf("result is %q: use one of %s", q.Result, strings.Join(results, ", "))
@@ -133,7 +133,7 @@ func (q *Query) matches(e *api.HistoryEntry) bool {
 	is := func(wanted, value string) bool { return wanted == "" || strings.EqualFold(wanted, value) }
 	return !e.At.Before(q.Since) && e.At.Before(q.Until) &&
 		is(q.User, cmp.Or(e.User, e.Client)) && is(q.Model, e.Model) && is(q.Node, e.Node) &&
-		(is(q.Result, e.Result) || q.Result == api.AnyError && isError(e))
+		(is(q.Result, e.Result) || (q.Result == api.AnyError && isError(e)))
 }
 
 func isError(e *api.HistoryEntry) bool {

@@ -222,7 +222,7 @@ func (l *Ledger) changes(now time.Time) map[string]Counts {
 	all := map[string]Counts{}
 	for name, a := range l.accounts {
 		since := now.Sub(a.sent)
-		if a.changed || a.own.Running > 0 && since >= tellAgain || a.own.Requests > 0 && since >= tellAllAgain {
+		if a.changed || (a.own.Running > 0 && since >= tellAgain) || (a.own.Requests > 0 && since >= tellAllAgain) {
 			counts := a.withResponses(a.own)
 			counts.Levels = map[cluster.Limited]float64{}
 			for of, b := range a.buckets {
@@ -259,7 +259,9 @@ func (l *Ledger) Hear(from cluster.NodeID, counts map[string]Counts) {
 			continue
 		}
 		a := l.account(name, now)
-		for of, n := range map[cluster.Limited][2]int64{cluster.LimitedRequests: {c.NewRequests, a.own.NewRequests}, cluster.LimitedTokens: {c.NewTokens, a.own.NewTokens}} {
+		for of, n := range map[cluster.Limited][2]int64{
+			cluster.LimitedRequests: {c.NewRequests, a.own.NewRequests}, cluster.LimitedTokens: {c.NewTokens, a.own.NewTokens},
+		} {
 			if b := a.buckets[of]; b != nil {
 				b.fill(now)
 				b.level -= float64(n[0])

@@ -57,7 +57,9 @@ func (c Cluster) tell(ctx context.Context, changes map[string]Counts, informed [
 		maps.Copy(all, changes)
 		return all
 	})
-	others := slices.DeleteFunc(slices.Clone(c.View().Nodes), func(node *cluster.Node) bool { return node.ID == c.Self || node.Condition != cluster.Alive })
+	others := slices.DeleteFunc(slices.Clone(c.View().Nodes), func(node *cluster.Node) bool {
+		return node.ID == c.Self || node.Condition != cluster.Alive
+	})
 	reached, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]start, error) {
 		to, news := start{node.ID, node.Boot}, changes
 		if !slices.Contains(informed, to) {
@@ -116,7 +118,9 @@ func (c Cluster) RegisterPeers(mux *http.ServeMux) {
 
 // Usage returns who used what in the last days, through any node.
 func (c Cluster) Usage(ctx context.Context, days int) ([]api.Usage, []string) {
-	list, missing := peercall.FromAll(ctx, c.Peers, c.View(), fmt.Sprint(usagePath, "?days=", days), func() ([]api.Usage, error) { return c.Own.Usage(days), nil })
+	list, missing := peercall.FromAll(ctx, c.Peers, c.View(), fmt.Sprint(usagePath, "?days=", days), func() ([]api.Usage, error) {
+		return c.Own.Usage(days), nil
+	})
 	return Sum(list), missing
 }
 

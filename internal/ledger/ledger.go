@@ -54,7 +54,10 @@ type Ledger struct {
 
 // Open loads the usage from a folder, and creates the folder if necessary.
 func Open(cfg Config, dir string, self func() string, log *slog.Logger) (*Ledger, error) {
-	l := &Ledger{log: log, dir: dir, self: self, accounts: map[string]*account{}, days: map[string]*day{}, refusals: rate.NewLimiter(1, 100), strangers: rate.NewLimiter(1, 100)}
+	l := &Ledger{
+		log: log, dir: dir, self: self, accounts: map[string]*account{}, days: map[string]*day{},
+		refusals: rate.NewLimiter(1, 100), strangers: rate.NewLimiter(1, 100),
+	}
 	l.Configure(cfg)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the usage folder: %w", err)

@@ -44,7 +44,8 @@ func ineffective(shared cluster.Settings, v *cluster.View, reports []Report) (al
 			found.add(s.Name, "has no unit, so it means "+s.Value+" seconds", "Write "+s.Value+"m for minutes, or "+s.Value+"s")
 		}
 		if period := config.DailyAfterDays(s); period != "" {
-			found.add(s.Name, "has "+period+" without days, so that period applies every day", "Write its days before it, or Mon-Sun for all")
+			found.add(s.Name, "has "+period+" without days, so that period applies every day",
+				"Write its days before it, or Mon-Sun for all")
 		}
 	}
 	for _, r := range reports {

@@ -31,7 +31,8 @@ const (
 // Of returns the backup of a State. confirmed says that the State has all changes that the cluster agreed on.
 func Of(s *cluster.State, now time.Time, confirmed bool) api.Backup {
 	b := api.Backup{
-		Format: firstFormat, ClusterID: s.ClusterID, MadeAt: now.UTC().Truncate(time.Second), Incarnation: s.Incarnation, Version: s.Version, Unconfirmed: !confirmed,
+		Format: firstFormat, ClusterID: s.ClusterID, MadeAt: now.UTC().Truncate(time.Second),
+		Incarnation: s.Incarnation, Version: s.Version, Unconfirmed: !confirmed,
 		Models: []cluster.Desired{}, Machines: map[cluster.NodeID]string{}, Users: []cluster.UserRights{},
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Models)) {

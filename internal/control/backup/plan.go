@@ -82,7 +82,7 @@ func CheckCluster(b api.Backup, s *cluster.State, now time.Time) error {
 		delete(users, p.Name)
 	}
 	own := slices.Concat(slices.Sorted(maps.Keys(models)), slices.Sorted(maps.Keys(users)))
-	if len(own) == 0 || len(own) == 1 && users[own[0]].Role == cluster.RoleAdministrator {
+	if len(own) == 0 || (len(own) == 1 && users[own[0]].Role == cluster.RoleAdministrator) {
 		return nil
 	}
 	return &api.Error{
@@ -145,7 +145,8 @@ func (p planner) model(w *cluster.Desired) (action, note string) {
 		placed = placed || r.Model.Placed
 	}
 	if w.Made && !p.held[w.Digest] && !downloadable { // Made also marks a model that an Ollama had pulled before it joined
-		return api.RestoreSkip, "no node has its files, and no registry has this version: add a node that has it and restore again, or " + pull
+		return api.RestoreSkip,
+			"no node has its files, and no registry has this version: add a node that has it and restore again, or " + pull
 	}
 	w.Version = now.Version
 	if len(nodes) > 0 && w.Replicas != cluster.EveryNode {

@@ -24,7 +24,8 @@ func registerAccelerators(r prometheus.Registerer, view func() *cluster.View) {
 			}
 		}})
 	}
-	gauge("ollamamax_accelerator_info", "Always 1, with the vendor and name of a discrete or integrated GPU as labels.", []string{"maker", "name"},
+	gauge("ollamamax_accelerator_info", "Always 1, with the vendor and name of a discrete or integrated GPU as labels.",
+		[]string{"maker", "name"},
 		func(a cluster.Accelerator, set setGauge) { set(1, incident.Clean(a.Maker), incident.Clean(a.Name)) })
 	gauge("ollamamax_accelerator_used", "1 if the engine has loaded a model on the GPU.", nil,
 		func(a cluster.Accelerator, set setGauge) { set(Truth(a.Use == cluster.Used)) })

@@ -23,7 +23,8 @@ func Register(r prometheus.Registerer, deps Deps) {
 	registerMachines(r, deps.View, deps.Faults, deps.Predictions)
 	for _, condition := range []cluster.Condition{cluster.Alive, cluster.Suspect, cluster.Dead} {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "ollamamax_nodes", Help: "Number of nodes in the cluster, by condition: alive, suspect or dead.", ConstLabels: prometheus.Labels{"condition": string(condition)},
+			Name: "ollamamax_nodes", Help: "Number of nodes in the cluster, by condition: alive, suspect or dead.",
+			ConstLabels: prometheus.Labels{"condition": string(condition)},
 		}, func() (count float64) {
 			for _, node := range deps.View().Nodes {
 				if node.Condition == condition {
@@ -36,13 +37,19 @@ func Register(r prometheus.Registerer, deps Deps) {
 	gauge := func(name, help string, value func() float64) {
 		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
-	gauge("ollamamax_quorum", "1 if the cluster has a quorum for configuration changes, as seen by this node.", func() float64 { return Truth(deps.View().Quorum) })
+	gauge("ollamamax_quorum", "1 if the cluster has a quorum for configuration changes, as seen by this node.", func() float64 {
+		return Truth(deps.View().Quorum)
+	})
 	gauge("ollamamax_leader", "1 if this node is the leader.", func() float64 {
 		v := deps.View()
 		return Truth(v.Leader != "" && v.Leader == v.Self)
 	})
-	gauge("ollamamax_term", "The current Raft term, which increases with each leader election.", func() float64 { return float64(deps.View().Term) })
-	gauge("ollamamax_models_short", "Number of models with fewer healthy replicas than desired.", func() float64 { return float64(short(deps.State(), deps.View())) })
+	gauge("ollamamax_term", "The current Raft term, which increases with each leader election.", func() float64 {
+		return float64(deps.View().Term)
+	})
+	gauge("ollamamax_models_short", "Number of models with fewer healthy replicas than desired.", func() float64 {
+		return float64(short(deps.State(), deps.View()))
+	})
 }
 
 // Truth returns the value of a gauge for a yes or a no.

@@ -41,25 +41,35 @@ func registerMachines(r prometheus.Registerer, view func() *cluster.View, faults
 	flag("ollamamax_machine_drained", "1 if an operator has drained the node.", func(m *cluster.Node) bool {
 		return !m.Leaving && (m.State == cluster.Draining || m.State == cluster.Drained)
 	})
-	count("ollamamax_machine_slots_busy", "Number of requests in progress on the node's main engine.", func(m *cluster.Node) int { return m.Slots.Busy })
-	count("ollamamax_machine_models_loaded", "Number of models loaded in the node's main engine.", func(m *cluster.Node) int { return len(m.Loaded) })
+	count("ollamamax_machine_slots_busy", "Number of requests in progress on the node's main engine.", func(m *cluster.Node) int {
+		return m.Slots.Busy
+	})
+	count("ollamamax_machine_models_loaded", "Number of models loaded in the node's main engine.", func(m *cluster.Node) int {
+		return len(m.Loaded)
+	})
 	size("ollamamax_machine_memory_bytes", "Total RAM of the node.", func(m *cluster.Node) int64 { return m.Memory.Total })
-	size("ollamamax_machine_memory_free_bytes", "RAM that is available on the node without swapping.", func(m *cluster.Node) int64 { return m.Memory.Free })
+	size("ollamamax_machine_memory_free_bytes", "RAM that is available on the node without swapping.", func(m *cluster.Node) int64 {
+		return m.Memory.Free
+	})
 	size("ollamamax_machine_model_memory_bytes", "Memory that the node's engine can use for models, VRAM and RAM together.",
 		func(m *cluster.Node) int64 { return m.ForModels().All.Total })
 	size("ollamamax_machine_fast_memory_bytes", "The part of the memory for models that a GPU can use (VRAM or unified memory).",
 		func(m *cluster.Node) int64 { return m.ForModels().Fast.Total })
 	registerAccelerators(r, view)
 	registerEngines(r, view)
-	size("ollamamax_machine_disk_free_bytes", "Free space on the disk that holds the node's models.", func(m *cluster.Node) int64 { return cmp.Or(m.ModelsDiskFree, m.DiskFree) })
-	gauge("ollamamax_machine_info", "Always 1, with the node's OllamaMax version as a label.", []string{"machine", "version"}, func(set setGauge) {
-		for _, m := range view().Nodes {
-			if m.Version != "" {
-				set(1, m.Name, incident.Clean(m.Version))
-			}
-		}
+	size("ollamamax_machine_disk_free_bytes", "Free space on the disk that holds the node's models.", func(m *cluster.Node) int64 {
+		return cmp.Or(m.ModelsDiskFree, m.DiskFree)
 	})
-	gauge("ollamamax_fault", "1 while a fault is active, as in `ollamamax faults`. The severity is notice, warning or critical. The machine label is empty for a cluster-wide fault.",
+	gauge("ollamamax_machine_info", "Always 1, with the node's OllamaMax version as a label.",
+		[]string{"machine", "version"}, func(set setGauge) {
+			for _, m := range view().Nodes {
+				if m.Version != "" {
+					set(1, m.Name, incident.Clean(m.Version))
+				}
+			}
+		})
+	gauge("ollamamax_fault",
+		"1 while a fault is active, as in `ollamamax faults`. The severity is notice, warning or critical. The machine label is empty for a cluster-wide fault.",
 		[]string{"class", "severity", "machine"}, func(set setGauge) {
 			for _, f := range faults() {
 				if f.Ended != nil {

@@ -23,7 +23,9 @@ func (s *Survey) discovery(ctx context.Context) (all []api.Discovery) {
 		return list
 	}
 	for _, f := range s.deps.Finder.Report(ctx) {
-		d := api.Discovery{Strategy: f.Strategy, Name: f.Name, Found: names(f.Found), Connected: names(f.Connected), Unanswered: f.Unanswered}
+		d := api.Discovery{
+			Strategy: f.Strategy, Name: f.Name, Found: names(f.Found), Connected: names(f.Connected), Unanswered: f.Unanswered,
+		}
 		if f.Err != nil {
 			d.Error = f.Err.Error()
 		}

@@ -18,7 +18,10 @@ const measureTimeout = 20 * time.Second // for all links of a node
 // linkTo returns what this node has measured of its link to another one.
 func (s *Survey) linkTo(node *cluster.Node) api.Link {
 	l := s.deps.Meter.Link(node.ID)
-	link := api.Link{From: s.deps.Name, To: node.Name, Path: l.Path, RoundTrip: api.Duration(l.RoundTrip), Loss: l.Loss, Bandwidth: int64(math.Round(l.Bandwidth)), Far: l.Far}
+	link := api.Link{
+		From: s.deps.Name, To: node.Name, Path: l.Path, RoundTrip: api.Duration(l.RoundTrip),
+		Loss: l.Loss, Bandwidth: int64(math.Round(l.Bandwidth)), Far: l.Far,
+	}
 	if self := s.deps.View().SelfNode(); self != nil {
 		link.From = self.Name
 	}

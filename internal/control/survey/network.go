@@ -51,31 +51,32 @@ func (s *Survey) ownNetwork(ctx context.Context) (own linksReply) {
 func (s *Survey) Network(ctx context.Context) api.Network {
 	var mu sync.Mutex
 	found := api.Network{Clocks: map[string]api.Duration{}, Reachability: []cluster.Reachability{}, Discovery: []api.Discovery{}}
-	found.Links, found.Missing = peercall.Gather(ctx, s.deps.View().Nodes, func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
-		var told linksReply
-		if node.ID == s.deps.Self {
-			told = s.ownNetwork(ctx)
-		} else if err := s.deps.Peers.Call(ctx, node.ID, http.MethodGet, linksPath, nil, &told); err != nil {
-			return nil, err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		if node.ID != s.deps.Self {
-			found.Clocks[node.Name] = api.Duration(time.Until(told.Now))
-		}
-		for _, d := range told.Discovery {
-			d.Node = node.Name
-			found.Discovery = append(found.Discovery, d)
-		}
-		for _, e := range told.Exposed {
-			e.Node = node.Name
-			found.Exposed = append(found.Exposed, e)
-		}
-		if told.Reachability.Node != "" {
-			found.Reachability = append(found.Reachability, told.Reachability)
-		}
-		return told.Links, nil
-	})
+	found.Links, found.Missing = peercall.Gather(ctx, s.deps.View().Nodes,
+		func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
+			var told linksReply
+			if node.ID == s.deps.Self {
+				told = s.ownNetwork(ctx)
+			} else if err := s.deps.Peers.Call(ctx, node.ID, http.MethodGet, linksPath, nil, &told); err != nil {
+				return nil, err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if node.ID != s.deps.Self {
+				found.Clocks[node.Name] = api.Duration(time.Until(told.Now))
+			}
+			for _, d := range told.Discovery {
+				d.Node = node.Name
+				found.Discovery = append(found.Discovery, d)
+			}
+			for _, e := range told.Exposed {
+				e.Node = node.Name
+				found.Exposed = append(found.Exposed, e)
+			}
+			if told.Reachability.Node != "" {
+				found.Reachability = append(found.Reachability, told.Reachability)
+			}
+			return told.Links, nil
+		})
 	slices.SortFunc(found.Links, func(a, b api.Link) int { return strings.Compare(a.From+" "+a.To, b.From+" "+b.To) })
 	slices.SortFunc(found.Reachability, func(a, b cluster.Reachability) int { return strings.Compare(a.Node, b.Node) })
 	slices.SortStableFunc(found.Discovery, func(a, b api.Discovery) int { return strings.Compare(a.Node, b.Node) })

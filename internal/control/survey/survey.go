@@ -70,5 +70,7 @@ func (s *Survey) RegisterPeers(mux *http.ServeMux) {
 
 // LivingPeers returns the other nodes that are not dead. Their links are worth measuring.
 func LivingPeers(v *cluster.View) []*cluster.Node {
-	return slices.DeleteFunc(slices.Clone(v.Nodes), func(node *cluster.Node) bool { return node.ID == v.Self || node.Condition == cluster.Dead })
+	return slices.DeleteFunc(slices.Clone(v.Nodes), func(node *cluster.Node) bool {
+		return node.ID == v.Self || node.Condition == cluster.Dead
+	})
 }
