@@ -32,8 +32,8 @@ func TestSloppyPathsThatOllamaForgivesAreCleanedBeforeAllChecks(t *testing.T) {
 		"/ui/":                        "/ui/",
 	} {
 		got := ""
-		door := Door(netx.System{}, Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.RequestURI() }))
-		door.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil))
+		filter := Door(netx.System{}, Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.RequestURI() }))
+		filter.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil))
 		if got != want {
 			t.Errorf("%s goes on as %q, want %q", path, got, want)
 		}

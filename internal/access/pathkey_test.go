@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-func TestAKeyInThePathGoesNoFurtherThanTheDoor(t *testing.T) {
+func TestAKeyInThePathGoesNoFurtherThanTheOriginFilter(t *testing.T) {
 	key := cluster.NewSecret()
 	for _, tc := range []struct {
 		path, route string // route "": refused

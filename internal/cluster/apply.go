@@ -34,7 +34,7 @@ func (s *State) applyOnce(c Command) (*State, error) {
 		return s, fmt.Errorf("%s: the proposer knew version %d, and commands until %d are forgotten: %w",
 			c.Kind(), c.Since, s.Forgotten, ErrOutdated)
 	}
-	if err := s.checkRoom(c); err != nil {
+	if err := s.checkLimits(c); err != nil {
 		return s, err
 	}
 	next, err := s.change(c)

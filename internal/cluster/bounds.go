@@ -26,8 +26,8 @@ func (s *State) bar(id NodeID, bar Bar, anonymous bool) {
 	s.Barred[id] = bar
 }
 
-// checkRoom refuses a command that would exceed the limit on join tokens or API keys.
-func (s *State) checkRoom(c Command) error {
+// checkLimits refuses a command that would exceed the limit on join tokens or API keys.
+func (s *State) checkLimits(c Command) error {
 	switch {
 	case c.CreateToken != nil && len(s.Tokens) >= maxTokens:
 		valid := 0

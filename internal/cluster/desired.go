@@ -123,7 +123,7 @@ type Place struct {
 	OrWhole  bool               `json:"or_whole,omitempty"` // as in Desired; counts only with Split
 	Made     bool               `json:"made,omitempty"`     // as in Desired
 	Replaces []Consent          `json:"replaces,omitempty"` // as in Desired; a new digest clears the earlier ones
-	// Seen is the Version of the Desired that the caller has read; 0 skips the check. If the Wanted has changed since, Place is refused,
+	// Seen is the Version of the Desired that the caller has read; 0 skips the check. If the Desired has changed since, Place is refused,
 	// unless it would change nothing.
 	Seen uint64 `json:"seen,omitempty"`
 }

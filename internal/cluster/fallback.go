@@ -31,9 +31,9 @@ type Fallback struct {
 // The causes of a Fallback. CauseHangs and CauseOther occur too.
 const (
 	CauseUsedUp     Cause = "used_up"     // today's token quota is used up
-	CauseKeyRefused Cause = "key_refused" // it answers 401, or 403 for its list of models
-	CauseForbidden  Cause = "forbidden"   // it answers 403 for one model
-	CauseThrottled  Cause = "throttled"   // it answers 429
+	CauseKeyRefused Cause = "key_refused" // it responds with 401, or 403 for its list of models
+	CauseForbidden  Cause = "forbidden"   // it responds with 403 for one model
+	CauseThrottled  Cause = "throttled"   // it responds with 429
 	CauseFalseUsage Cause = "false_usage" // it reports numbers of tokens that cannot be true
 )
 

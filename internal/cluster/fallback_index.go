@@ -9,8 +9,8 @@ type fallbackIndex struct {
 	replicas map[string][]Replica // by CanonicalModel
 }
 
-// add adds a fallback provider and its models. Models of Ollama's cloud are left out: they belong to the account of whoever runs the
-// provider.
+// add adds a fallback provider and its models. Models of Ollama's cloud are left out: they are tied to the account of one of
+// this cluster's own Ollamas.
 func (x *fallbackIndex) add(t Target) {
 	if x.replicas == nil {
 		x.replicas = map[string][]Replica{}

@@ -11,9 +11,9 @@ import (
 // The limits of cluster.secret. It must be strong, because whoever responds at an address of p2p.dns gets a proof derived from it, and
 // can then guess it offline.
 const (
-	minSecret      = 32   // bytes
-	maxSecret      = 1024 // bytes
-	minSecretSigns = 8    // distinct characters
+	minSecret        = 32   // bytes
+	maxSecret        = 1024 // bytes
+	minDistinctChars = 8
 )
 
 var placeholder = regexp.MustCompile(`(?i)replace|change|example|secret|password`)
@@ -36,8 +36,8 @@ func (c Config) validateCluster(f *findings) {
 
 // weakness says why a secret is too weak, or returns "". It catches obvious mistakes, but cannot tell whether a text is random.
 func weakness(secret string) string {
-	signs := []byte(secret)
-	slices.Sort(signs)
+	chars := []byte(secret)
+	slices.Sort(chars)
 	switch {
 	case placeholder.MatchString(secret):
 		return "is a placeholder"
@@ -45,7 +45,7 @@ func weakness(secret string) string {
 		return "has fewer than 32 characters"
 	case len(secret) > maxSecret:
 		return "has more than 1024 bytes"
-	case len(slices.Compact(signs)) < minSecretSigns, strings.Contains(secret[1:], secret[:minSecretSigns]):
+	case len(slices.Compact(chars)) < minDistinctChars, strings.Contains(secret[1:], secret[:minDistinctChars]):
 		return "is too repetitive"
 	}
 	return ""

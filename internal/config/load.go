@@ -58,8 +58,8 @@ func Parse(path string, data []byte) (Config, error) {
 	}
 	r := newReader(path, &c, documents[0])
 	r.section("", documents[0], reflect.ValueOf(&c).Elem())
-	if r.spent != nil {
-		return Default(), r.spent
+	if r.overLimit != nil {
+		return Default(), r.overLimit
 	}
 	if len(documents) > 1 {
 		r.warn(documents[1], `everything after the second "---" has no effect: remove that line`)

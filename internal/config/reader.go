@@ -24,7 +24,7 @@ type reader struct {
 	mistakes []error
 
 	values, bytes int   // read so far; each use of an alias counts again
-	spent         error // set once they have exceeded the limits
+	overLimit     error // set once they have exceeded the limits
 }
 
 func newReader(file string, into *Config, document ast.Node) *reader {
@@ -54,11 +54,11 @@ var errNeedsQuotes = errors.New("a value that begins with *, & or ! needs quotes
 func (r *reader) resolve(node ast.Node) (ast.Node, error) {
 	for node != nil {
 		r.values, r.bytes = r.values+1, r.bytes+len(node.GetToken().Value)
-		if r.spent == nil && (r.values > 2*maxMarks || r.bytes > maxFile) {
-			r.spent = fmt.Errorf("%s: the aliases make the file too large: use fewer of them", r.place(node))
+		if r.overLimit == nil && (r.values > 2*maxMarks || r.bytes > maxFile) {
+			r.overLimit = fmt.Errorf("%s: the aliases make the file too large: use fewer of them", r.place(node))
 		}
-		if r.spent != nil {
-			return nil, r.spent
+		if r.overLimit != nil {
+			return nil, r.overLimit
 		}
 		switch n := node.(type) {
 		case *ast.NullNode:

@@ -51,8 +51,8 @@ func (s Source) text() ([]byte, error) {
 	return Read(s.File)
 }
 
-// lookEvery is how often the configuration file is polled.
-const lookEvery = time.Second
+// pollEvery is how often the configuration file is polled.
+const pollEvery = time.Second
 
 // checkEvery is how often an unchanged file is checked, in polls. A certificate or an address that it names may go away.
 const checkEvery = 60
@@ -63,11 +63,11 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 	if s.File == "" {
 		return
 	}
-	ticker := periodic.NewTicker(ctx, lookEvery)
+	ticker := periodic.NewTicker(ctx, pollEvery)
 	defer ticker.Stop()
 	var used, last []byte // the first poll reloads the file, since it may have changed after the start
 	readable := true
-	for look := 1; ; look++ {
+	for poll := 1; ; poll++ {
 		select {
 		case <-ctx.Done():
 			return
@@ -82,7 +82,7 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 		}
 		read := err == nil && settled(used, last, now)
 		back := err == nil && !readable
-		if read || back || err != nil || look%checkEvery == 0 {
+		if read || back || err != nil || poll%checkEvery == 0 {
 			check()
 		}
 		if !bytes.Equal(now, last) {

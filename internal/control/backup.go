@@ -25,7 +25,7 @@ func (c *Control) registerBackup(routes *catalog) {
 		query("force", "boolean", "Allow the backup of another cluster in a cluster that is in use.").
 		query("plan", "string", "The plan of a dry run. The restore is refused if it would make other changes.")
 	routes.add("POST /api/v1/restore", restores, func(w http.ResponseWriter, r *http.Request) { // backup.Read limits the body
-		told, err := c.restore(r)
+		result, err := c.restore(r)
 		if errors.Is(err, cluster.ErrChanged) {
 			err = &api.Error{Code: api.CodeConflict, Message: err.Error() + ", so nothing was restored", Hint: "restore again"}
 		}
@@ -33,7 +33,7 @@ func (c *Control) registerBackup(routes *catalog) {
 			c.failWith(w, r, err)
 			return
 		}
-		c.show(w, r, http.StatusOK, told)
+		c.show(w, r, http.StatusOK, result)
 	})
 }
 
@@ -50,52 +50,52 @@ func (c *Control) backup(r *http.Request) (int, any, error) {
 	return http.StatusOK, backup.Of(state, c.deps.Now(), confirmed), nil
 }
 
-func (c *Control) restore(r *http.Request) (told api.Restored, err error) {
+func (c *Control) restore(r *http.Request) (result api.Restored, err error) {
 	query := r.URL.Query()
 	shown := query["plan"]
 	for name := range query {
 		if name != "dry_run" && strings.HasPrefix(strings.ToLower(name), "dry") { // a misspelled dry_run must not restore
-			return told, badRequest("?"+name+" is not valid", "give ?dry_run=true")
+			return result, badRequest("?"+name+" is not valid", "give ?dry_run=true")
 		}
 	}
 	asked, err := switches(query, "dry_run", "force")
 	if err != nil {
-		return told, err
+		return result, err
 	}
 	b, err := backup.Read(r.Body)
 	if err != nil {
-		return told, badRequest("read backup: "+err.Error(), backup.Advice(err))
+		return result, badRequest("read backup: "+err.Error(), backup.Advice(err))
 	}
 	c.deps.WakeVoters(r.Context())
 	users := cluster.Command{Restore: &cluster.Restore{Users: b.Users}}
 	if err := cmp.Or(c.deps.CatchUp(r.Context()), c.deps.Supported(r.Context(), users)); err != nil {
-		return told, err
+		return result, err
 	}
 	state := c.deps.State()
 	if err := backup.CheckCluster(b, state, c.deps.Now()); err != nil && !asked["force"] {
-		return told, err
+		return result, err
 	}
 	view := c.deps.View()
 	c.respellSettings(state, b.Settings)
-	change, told := backup.Plan(b, state, view, c.inRegistry(r.Context(), backup.Lost(b, state, view)))
-	if shown != nil && shown[0] != told.Plan {
-		return told, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
+	change, result := backup.Plan(b, state, view, c.inRegistry(r.Context(), backup.Lost(b, state, view)))
+	if shown != nil && shown[0] != result.Plan {
+		return result, cluster.Explained(cluster.ErrChanged, "the cluster has changed since the plan was shown")
 	}
 	if err := c.checkRestoredSettings(r.Context(), state, change); err != nil {
-		return told, err
+		return result, err
 	}
 	if asked["dry_run"] || len(change.Models)+len(change.Users)+len(change.Settings) == 0 {
 		cluster.Note(r.Context(), "compare a backup with the cluster")
-		return told, nil
+		return result, nil
 	}
 	for _, part := range change.Parts() {
 		if err := c.apply(r, cluster.Command{Restore: part}); err != nil {
-			return told, err
+			return result, err
 		}
 	}
 	cluster.Note(r.Context(),
 		fmt.Sprintf("restore a backup (%s)", backup.Counts(len(change.Models), len(change.Users), len(change.Settings))))
-	return told, nil
+	return result, nil
 }
 
 // inRegistry returns the canonical names of the models that their registries still have. A registry that responds too slowly counts as

@@ -28,8 +28,8 @@ const (
 // noon is the current time in the tests.
 var noon = time.Date(2025, 6, 1, 12, 0, 0, 0, time.UTC)
 
-// room is the operators' API with a fake node behind it. The fake records what it was asked.
-type room struct {
+// testAPI is the operators' API with a fake node behind it. The fake records what it was asked.
+type testAPI struct {
 	mux   *http.ServeMux
 	view  *cluster.View
 	state *cluster.State
@@ -50,8 +50,8 @@ type room struct {
 	missing   []string
 }
 
-// newRoom returns the API of node alpha in a cluster with node beta, which is dead.
-func newRoom(t *testing.T) *room {
+// newTestAPI returns the API of node alpha in a cluster with node beta, which is dead.
+func newTestAPI(t *testing.T) *testAPI {
 	t.Helper()
 	state := cluster.NewState()
 	state.ClusterID = "c"
@@ -65,7 +65,7 @@ func newRoom(t *testing.T) *room {
 		"old:latest":    {Name: "old", Replicas: 1, Deleted: &deleted, Version: 3},
 		"remade:latest": {Name: "remade", Replicas: 1, Deleted: &deleted, Version: 4},
 	}
-	h := &room{mux: http.NewServeMux(), state: state, pull: func(context.Context, func([]byte) error) error { return nil }}
+	h := &testAPI{mux: http.NewServeMux(), state: state, pull: func(context.Context, func([]byte) error) error { return nil }}
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
 		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, EngineState: cluster.EngineState{
 			Models: []cluster.Model{
@@ -118,7 +118,7 @@ func newRoom(t *testing.T) *room {
 }
 
 // ask sends a request and decodes the response into v, if v is not nil.
-func (h *room) ask(t *testing.T, method, path, body string, v any) *httptest.ResponseRecorder {
+func (h *testAPI) ask(t *testing.T, method, path, body string, v any) *httptest.ResponseRecorder {
 	t.Helper()
 	w := httptest.NewRecorder()
 	h.mux.ServeHTTP(w, httptest.NewRequest(method, path, strings.NewReader(body)))
@@ -131,7 +131,7 @@ func (h *room) ask(t *testing.T, method, path, body string, v any) *httptest.Res
 }
 
 // refused checks the error in the response to a request: its status, code and origin, and a part of its text.
-func (h *room) refused(t *testing.T, method, path, body string, status int, code, says string) {
+func (h *testAPI) refused(t *testing.T, method, path, body string, status int, code, says string) {
 	t.Helper()
 	var e api.ErrorBody
 	w := h.ask(t, method, path, body, &e)
@@ -141,7 +141,7 @@ func (h *room) refused(t *testing.T, method, path, body string, status int, code
 }
 
 func TestModelsListsDesiredAndExistingReplicas(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	var got api.Models
 	h.ask(t, "GET", "/api/v1/models", "", &got)
 	m := api.Model{
@@ -178,7 +178,7 @@ func TestModelsListsDesiredAndExistingReplicas(t *testing.T) {
 }
 
 func TestModelNamesKeepTheirSpelling(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	for path, name := range map[string]string{
 		"User%2FM:tag":                      "User/M:tag",
 		"hf.co%2FA%2FB-GGUF:Q4_K_M":         "hf.co/A/B-GGUF:Q4_K_M",
@@ -198,7 +198,7 @@ func TestModelNamesKeepTheirSpelling(t *testing.T) {
 }
 
 func TestPlacementChangesOnlyGivenFields(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	var m api.Model
 	if w := h.ask(t, "PUT", "/api/v1/models/M/placement", `{"replicas":2,"nodes":["Beta","alpha","id-beta"],"labels":{},"pin":false,"preload":true,"version":7}`, &m); w.Code != 200 || m.Desired == nil {
 		t.Errorf("%d %s", w.Code, w.Body)
@@ -224,7 +224,7 @@ func TestTheLastCopyOfAModelIsProtected(t *testing.T) {
 		{"DELETE", "/api/v1/nodes/ALPHA", "alpha", "remove"},
 		{"POST", "/api/v1/cluster/leave", "alpha", "leave"},
 	} {
-		h := newRoom(t)
+		h := newTestAPI(t)
 		h.refused(t, tc.method, tc.path, "", 409, api.CodeLastCopy, "only alpha can serve m, remade: use --copy")
 		if len(h.done) > 0 {
 			t.Errorf("%s: refused, and did %v", tc.path, h.done)
@@ -242,7 +242,7 @@ func TestTheLastCopyOfAModelIsProtected(t *testing.T) {
 			t.Errorf("%s, copied and refused: %s", tc.path, w.Body)
 		}
 	}
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
 		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m", Digest: digest}}}},
 		{ID: "id-beta", Name: "beta", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m:latest", Digest: digest}}}},
@@ -271,7 +271,7 @@ func TestErrorsOfModelsSayWhatToDo(t *testing.T) {
 		{&api.Error{Code: api.CodeConflict, Message: "too large: 9 GB"}, 409, api.CodeConflict, "9 GB"},
 		{&api.Error{Code: api.CodeNotFound, Message: "the registry has none"}, 404, api.CodeNotFound, "registry"},
 	} {
-		h := newRoom(t)
+		h := newTestAPI(t)
 		h.err = fmt.Errorf("do it: %w", tc.err)
 		h.pull = func(context.Context, func([]byte) error) error { return h.err }
 		for _, call := range [][3]string{{"POST", "/m/download", `{"replicas":2}`}, {"PUT", "/m/placement"}, {"DELETE", "/m"}} {
@@ -281,7 +281,7 @@ func TestErrorsOfModelsSayWhatToDo(t *testing.T) {
 }
 
 func TestWrongBodiesChangeNothing(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	for _, call := range [][2]string{{"POST", "/api/v1/models/m/download"}, {"PUT", "/api/v1/models/m/placement"}} {
 		for _, tc := range []struct {
 			body       string
@@ -310,7 +310,7 @@ func TestWrongBodiesChangeNothing(t *testing.T) {
 }
 
 func TestTransfersAreListedFoundAndCancelled(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	if body := h.ask(t, "GET", "/api/v1/transfers", "", nil).Body.String(); body != `{"transfers":[],"missing":[]}`+"\n" {
 		t.Errorf("none: %s", body)
 	}
@@ -338,7 +338,7 @@ func TestTransfersAreListedFoundAndCancelled(t *testing.T) {
 }
 
 func TestDeleteIsAnsweredWithoutABody(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.kept = []string{"b"}
 	if w := h.ask(t, "DELETE", "/api/v1/models/m", "", nil); w.Code != 200 || strings.TrimSpace(w.Body.String()) != `{"kept":["b"]}` {
 		t.Errorf("copies that stay: %d %s", w.Code, w.Body)
@@ -352,7 +352,7 @@ func TestDeleteIsAnsweredWithoutABody(t *testing.T) {
 func TestSlowClientsGetTimeForEachPiece(t *testing.T) {
 	for _, path := range []string{"/healthz", "/metrics", "/api/v1/nodes"} {
 		synctest.Test(t, func(t *testing.T) {
-			h := newRoom(t)
+			h := newTestAPI(t)
 			w := &bounded{ResponseRecorder: httptest.NewRecorder()}
 			h.mux.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 			if w.Code != 200 || !w.write.Equal(time.Now().Add(writeTimeout)) {
@@ -363,7 +363,7 @@ func TestSlowClientsGetTimeForEachPiece(t *testing.T) {
 }
 
 func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	for query, want := range map[string]string{
 		"?_=1&recent&x": "recent true all false",
 		"":              "recent false all false", "?recent": "recent true all false", "?recent=true&all=1": "recent true all true", "?recent=false&all=true": "recent false all true",
@@ -380,7 +380,7 @@ func TestRequestsCanIncludeFinishedOnesAndOtherNodes(t *testing.T) {
 }
 
 func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.state.Models["big:latest"] = cluster.Desired{Name: "big", Digest: digest, Replicas: 1, Nodes: []cluster.NodeID{"id-alpha"}, Split: true}
 	lender := func(name string) *cluster.Node {
 		return &cluster.Node{ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Lends: &cluster.Lends{Total: 12e9, Version: "8"}}
@@ -398,7 +398,7 @@ func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
 }
 
 func TestSwitchesAndNodeNamesAreReadAsTyped(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	for _, route := range []string{
 		"GET /api/v1/nodes/ALPHA", "POST /api/v1/nodes/alpha/drain?force=1", "POST /api/v1/nodes/alpha/drain?force",
 	} {

@@ -19,20 +19,20 @@ type noAddedEngines struct{ Engines }
 
 func (noAddedEngines) Problems() []string { return nil }
 
-// clinic is the API of node alpha, whose clock differs from that of node beta. It counts the tests of the network.
-type clinic struct {
-	room
+// doctorAPI is the API of node alpha, whose clock differs from that of node beta. It counts the tests of the network.
+type doctorAPI struct {
+	testAPI
 	alpha, beta cluster.Node
 	now         time.Time
 	surveys     int
 }
 
-func newClinic() *clinic {
-	c := &clinic{
-		room:  room{mux: http.NewServeMux()},
-		alpha: cluster.Node{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
-		beta:  cluster.Node{ID: "id-beta", Name: "beta", Condition: cluster.Alive},
-		now:   noon,
+func newDoctorAPI() *doctorAPI {
+	c := &doctorAPI{
+		testAPI: testAPI{mux: http.NewServeMux()},
+		alpha:   cluster.Node{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
+		beta:    cluster.Node{ID: "id-beta", Name: "beta", Condition: cluster.Alive},
+		now:     noon,
 	}
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(),
@@ -50,7 +50,7 @@ func newClinic() *clinic {
 }
 
 func TestTheDoctorsFindingsAreCurrentAndHaveTopics(t *testing.T) {
-	c := newClinic()
+	c := newDoctorAPI()
 	c.ask(t, "GET", "/api/v1/doctor", "", nil)
 	c.alpha.DiskFree = 2e9
 	c.beta.State = cluster.Drained
@@ -69,7 +69,7 @@ func TestTheDoctorsFindingsAreCurrentAndHaveTopics(t *testing.T) {
 }
 
 func TestTheDoctorTestsTheNetworkOnlyWhenItsLastTestNoLongerHolds(t *testing.T) {
-	c := newClinic()
+	c := newDoctorAPI()
 	expect := func(when, query string, want int) {
 		t.Helper()
 		c.surveys = 0

@@ -18,7 +18,7 @@ import (
 )
 
 func TestDownloadRespondsOnceItIsAgreed(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	var m api.Model
 	if w := h.ask(t, "POST", "/api/v1/models/M/download", "", &m); w.Code != 202 || m.Desired == nil || m.Name != "m:latest" || h.streamed {
 		t.Errorf("%d %+v, streamed %v", w.Code, m, h.streamed)
@@ -37,7 +37,7 @@ func TestDownloadRespondsOnceItIsAgreed(t *testing.T) {
 }
 
 func TestDownloadStreamsEachRecordAtOnce(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	w := httptest.NewRecorder()
 	h.pull = func(_ context.Context, progress func([]byte) error) error {
 		for i, record := range []string{`{"status":"pulling manifest"}`, `{"status":"pulling aa","digest":"sha256:aa","total":2,"completed":1}` + "\n", `{"status":"success"}`} {
@@ -62,7 +62,7 @@ func TestDownloadStreamsEachRecordAtOnce(t *testing.T) {
 }
 
 func TestDownloadStreamEndsWithItsError(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.pull = func(_ context.Context, progress func([]byte) error) error {
 		if err := progress([]byte(`{"status":"pulling manifest"}`)); err != nil {
 			return err
@@ -90,14 +90,14 @@ type gone struct{ *httptest.ResponseRecorder }
 func (gone) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
 
 func TestPullLearnsThatItsClientIsGone(t *testing.T) {
-	h := newRoom(t)
-	var told error
+	h := newTestAPI(t)
+	var result error
 	h.pull = func(_ context.Context, progress func([]byte) error) error {
-		told = progress([]byte(`{"status":"pulling manifest"}`))
-		return told
+		result = progress([]byte(`{"status":"pulling manifest"}`))
+		return result
 	}
 	h.mux.ServeHTTP(gone{httptest.NewRecorder()}, httptest.NewRequest("POST", "/api/v1/models/m/download", strings.NewReader(`{"stream":true}`)))
-	if told == nil {
+	if result == nil {
 		t.Error("progress returns no error although the client is gone")
 	}
 }
@@ -112,7 +112,7 @@ func (b *bounded) SetWriteDeadline(at time.Time) error { b.write = at; return ni
 
 func TestDownloadsMayTakeLongButSendingARecordMayNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newRoom(t)
+		h := newTestAPI(t)
 		w := &bounded{ResponseRecorder: httptest.NewRecorder()}
 		h.pull = func(_ context.Context, progress func([]byte) error) error {
 			time.Sleep(time.Hour)

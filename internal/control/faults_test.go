@@ -10,7 +10,7 @@ import (
 )
 
 func TestFaultsAreListedAndFound(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.faults = []cluster.Incident{{ID: "a", What: "now", Noticed: time.Unix(100*3600, 0)}}
 	for hour := range int64(100) {
 		at := time.Unix(hour*3600, 0)
@@ -44,7 +44,7 @@ func TestFaultsAreListedAndFound(t *testing.T) {
 }
 
 func TestFaultsNameEveryNodeThatTheStatusDoesNotCountAsUp(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
 		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
 		{ID: "id-beta", Name: "beta", Condition: cluster.Suspect},

@@ -47,7 +47,7 @@ type topic struct {
 
 func newFeed(deps Deps) *feed {
 	return &feed{deps: deps, open: map[string]int{}, topics: []*topic{
-		{name: "nodes", every: feedEvery, get: func(context.Context) any { return pageStatus(deps) }},
+		{name: "nodes", every: feedEvery, get: func(context.Context) any { return statusForWebUI(deps) }},
 		{name: "models", every: time.Second, get: func(context.Context) any { return listModels(deps) }},
 		{name: "requests", every: time.Second, get: func(ctx context.Context) any {
 			list, missing := deps.Requests(ctx, false, true)
@@ -215,8 +215,8 @@ func send(ctx context.Context, conn *websocket.Conn, m message) error {
 	return conn.Write(ctx, websocket.MessageText, text)
 }
 
-// pageStatus returns the cluster's status for the web UI. It leaves out fields that the UI does not show or that change all the time.
-func pageStatus(deps Deps) api.Status {
+// statusForWebUI returns the cluster's status for the web UI. It leaves out fields that the UI does not show or that change all the time.
+func statusForWebUI(deps Deps) api.Status {
 	v := deps.View()
 	s := statusOfView(v, deps.Strangers())
 	s.Nodes = make([]*cluster.Node, len(v.Nodes))
@@ -227,12 +227,12 @@ func pageStatus(deps Deps) api.Status {
 		if n.Condition == cluster.Alive {
 			shown.LastSeen = time.Time{}
 		}
-		shown.Loaded = loadedForPage(&n.EngineState)
+		shown.Loaded = loadedForWebUI(&n.EngineState)
 		shown.OtherEngines = slices.Clone(n.OtherEngines)
 		for j, added := range n.OtherEngines {
 			shown.OtherEngines[j].Models, shown.OtherEngines[j].Loaded = nil, nil // the list of models has them
 			if usesNodeMemory(added) {
-				shown.OtherEngines[j].Loaded = loadedForPage(&added)
+				shown.OtherEngines[j].Loaded = loadedForWebUI(&added)
 			}
 		}
 		s.Nodes[i] = &shown
@@ -240,8 +240,8 @@ func pageStatus(deps Deps) api.Status {
 	return s
 }
 
-// loadedForPage returns an engine's loaded models for the memory bars. If the engine reports no size, the size of the file stands in.
-func loadedForPage(e *cluster.EngineState) []cluster.Loaded {
+// loadedForWebUI returns an engine's loaded models for the memory bars. If the engine reports no size, the size of the file stands in.
+func loadedForWebUI(e *cluster.EngineState) []cluster.Loaded {
 	list := make([]cluster.Loaded, len(e.Loaded))
 	for i, l := range e.Loaded {
 		if l.VRAM == 0 { // Ollama does not use a GPU

@@ -103,7 +103,7 @@ func TestMemoryBarsCountEachEngineOnTheNodesMachineOnce(t *testing.T) {
 		added("local", here, ""), added("remote", &cluster.Site{Host: "nas"}, ""), added("twin", here, "a/local"),
 	}}
 	view := &cluster.View{Self: "a", Nodes: []*cluster.Node{node}}
-	status := pageStatus(Deps{View: func() *cluster.View { return view }, Strangers: func() []api.Stranger { return nil }})
+	status := statusForWebUI(Deps{View: func() *cluster.View { return view }, Strangers: func() []api.Stranger { return nil }})
 	want := map[string]int64{"local": 4e9}
 	for _, e := range status.Nodes[0].OtherEngines {
 		var size int64

@@ -7,7 +7,7 @@ import (
 )
 
 func TestRemovingAReplicaNamesOneNodeAndNothingElse(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	const path = "/api/v1/models/m/placement"
 	if w := h.ask(t, "PUT", path, `{"remove":"Beta","version":7}`, nil); w.Code != 200 || h.placement.Remove != "id-beta" || h.placement.Seen != 7 {
 		t.Errorf("%d %s, reached the node as %+v", w.Code, w.Body, h.placement)

@@ -31,7 +31,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 	case api.Status:
 		return api.Status{
 			Self: v.Self, ClusterID: v.ClusterID, Leader: v.Leader, Term: v.Term, Quorum: v.Quorum, Voters: v.Voters,
-			Apart: instead(v.Apart, askWhy), Nodes: nodesFor(who, v.Nodes), Problems: v.Problems, Pending: []api.Stranger{},
+			Apart: instead(v.Apart, reasonHidden), Nodes: nodesFor(who, v.Nodes), Problems: v.Problems, Pending: []api.Stranger{},
 		}, true
 	case api.Nodes:
 		return api.Nodes{Nodes: nodesFor(who, v.Nodes)}, true
@@ -46,12 +46,12 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 	case api.Model:
 		return safeModel(v), who.MayUse(v.Name)
 	case api.Placed:
-		left := each(v.LeftOut, func(l api.LeftOut) api.LeftOut { return api.LeftOut{Node: l.Node, Why: askWhy} })
-		kept := each(v.Kept, func(k api.Kept) api.Kept { return api.Kept{Node: k.Node, Why: askWhy, Removable: k.Removable} })
+		left := each(v.LeftOut, func(l api.LeftOut) api.LeftOut { return api.LeftOut{Node: l.Node, Why: reasonHidden} })
+		kept := each(v.Kept, func(k api.Kept) api.Kept { return api.Kept{Node: k.Node, Why: reasonHidden, Removable: k.Removable} })
 		return api.Placed{Model: safeModel(v.Model), LeftOut: left, Kept: kept}, who.MayUse(v.Name)
 	case api.Fit:
 		nodes := each(v.Nodes, func(n api.NodeFit) api.NodeFit {
-			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, askWhy), OnGPU: n.OnGPU, Context: n.Context}
+			return api.NodeFit{Node: n.Node, Holds: n.Holds, Why: instead(n.Why, reasonHidden), OnGPU: n.OnGPU, Context: n.Context}
 		})
 		return api.Fit{Model: v.Model, Size: v.Size, Memory: v.Memory, Nodes: nodes, Split: v.Split}, who.MayUse(v.Model)
 	case api.Deleted:
@@ -85,8 +85,8 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 	return nil, false
 }
 
-// askWhy replaces a reason that may name other models.
-const askWhy = "the reason is hidden from API keys that are restricted to some models"
+// reasonHidden replaces a reason that may name other models.
+const reasonHidden = "the reason is hidden from API keys that are restricted to some models"
 
 // instead returns the replacement for a text, or "" if there is no text.
 func instead(text, replacement string) string {
@@ -120,7 +120,8 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 		Role: n.Role, Leader: n.Leader, Condition: n.Condition, State: n.State, Leaving: n.Leaving, LastSeen: n.LastSeen, Boot: n.Boot,
 		Cause: n.Cause, Why: n.Why, // about the connection or the membership
 		Intermittent: n.Intermittent, PresenceFrom: n.PresenceFrom, NewlyIntermittent: n.NewlyIntermittent, StaysOn: n.StaysOn,
-		Asleep: n.Asleep, NoWake: instead(n.NoWake, askWhy), Unavailable: instead(n.Unavailable, askWhy), ReservedUntil: n.ReservedUntil,
+		Asleep: n.Asleep, NoWake: instead(n.NoWake, reasonHidden),
+		Unavailable: instead(n.Unavailable, reasonHidden), ReservedUntil: n.ReservedUntil,
 		EngineState: engineFor(who, n.EngineState), Queue: n.Queue, Risk: n.Risk,
 		Machine: cluster.Machine{
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
@@ -136,7 +137,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 	}
 	if c := n.PromptCache; c != nil {
 		shown.PromptCache = &cluster.PromptCache{
-			Files: c.Files, Bytes: c.Bytes, Standby: c.Standby, Unverified: c.Unverified, Trouble: instead(c.Trouble, askWhy),
+			Files: c.Files, Bytes: c.Bytes, Standby: c.Standby, Unverified: c.Unverified, Trouble: instead(c.Trouble, reasonHidden),
 		}
 	}
 	if n.OtherEngines != nil {
@@ -153,7 +154,7 @@ func engineFor(who cluster.Caller, state cluster.EngineState) cluster.EngineStat
 	if e := state.Engine; e != nil {
 		shown.Engine = &cluster.Engine{
 			Name: e.Name, Kind: e.Kind, Product: e.Product, Version: e.Version,
-			Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, askWhy),
+			Condition: e.Condition, Cause: e.Cause, Why: instead(e.Why, reasonHidden),
 			Ours: e.Ours, Folder: e.Folder,
 		}
 	}
@@ -183,7 +184,7 @@ func safeFootprint(f *cluster.Footprint) *cluster.Footprint {
 
 func safeSpread(text string, cannotRun bool) string {
 	if cannotRun {
-		return cluster.CannotRunNow + askWhy
+		return cluster.CannotRunNow + reasonHidden
 	}
 	return instead(text, "split across several nodes")
 }
@@ -229,7 +230,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 			Truncated: r.Truncated, Fallback: r.Fallback,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
-			Pauses: r.Pauses, FailedNode: r.FailedNode, Error: instead(r.Error, askWhy),
+			Pauses: r.Pauses, FailedNode: r.FailedNode, Error: instead(r.Error, reasonHidden),
 			Broke: r.Broke, Waited: r.Waited, First: r.First, Took: r.Took, Status: r.Status,
 			WakeMS: r.WakeMS, CPUPercent: r.CPUPercent, Result: r.Result, Timings: r.Timings,
 		}
@@ -247,7 +248,7 @@ func transfersFor(who cluster.Caller, list []api.Transfer) []api.Transfer {
 func safeTransfer(t api.Transfer) api.Transfer {
 	sources := each(t.Sources, func(s api.TransferSource) api.TransferSource {
 		return api.TransferSource{
-			Node: s.Node, Bytes: s.Bytes, Rate: s.Rate, Connected: s.Connected, Failure: instead(s.Failure, askWhy), Banned: s.Banned,
+			Node: s.Node, Bytes: s.Bytes, Rate: s.Rate, Connected: s.Connected, Failure: instead(s.Failure, reasonHidden), Banned: s.Banned,
 		}
 	})
 	return api.Transfer{
@@ -333,5 +334,5 @@ func explainTo(who cluster.Caller, err error) (int, *api.Error) {
 		return status, e
 	}
 	message := strings.ToLower(http.StatusText(status)) + " (" + strings.ReplaceAll(e.Code, "_", " ") + ")"
-	return status, &api.Error{Code: e.Code, Message: message, Hint: askWhy}
+	return status, &api.Error{Code: e.Code, Message: message, Hint: reasonHidden}
 }

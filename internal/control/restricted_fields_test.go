@@ -20,7 +20,7 @@ func TestAKeyForSomeModelsSeesTheNodeFieldsThatNameNoModel(t *testing.T) {
 }
 
 func TestAKeyForSomeModelsSeesThatTheKVCacheIsOn(t *testing.T) {
-	for trouble, want := range map[string]string{"": "", "secret:latest cannot be restored": askWhy} {
+	for trouble, want := range map[string]string{"": "", "secret:latest cannot be restored": reasonHidden} {
 		got := nodeFor(ann, &cluster.Node{PromptCache: &cluster.PromptCache{Files: 2, Trouble: trouble}}).PromptCache
 		if got == nil || got.Files != 2 || got.Trouble != want {
 			t.Errorf("with the trouble %q, the cache is %+v", trouble, got)

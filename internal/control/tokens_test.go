@@ -14,7 +14,7 @@ import (
 )
 
 func TestTheLineForARentedMachineDoesNotOpenItsAPI(t *testing.T) {
-	h := newRoom(t)
+	h := newTestAPI(t)
 	h.mux, h.view.SelfNode().APIAddr = http.NewServeMux(), "192.168.1.2:11435"
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: time.Now,

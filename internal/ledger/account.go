@@ -54,13 +54,13 @@ type bucket struct {
 const (
 	// maxWait is how long a prompt may wait for a bucket. A prompt that would wait longer is refused at once.
 	maxWait = 15 * time.Second
-	// tellAgain is how often nodes repeat the number of running prompts. After three times as long without a message, these prompts count
-	// as ended.
-	tellAgain    = 5 * time.Second
-	tellAllAgain = time.Minute // how often nodes repeat today's use, in case a message was lost
-	maxAccounts  = 100_000
-	// approach is the fraction of the difference by which each message moves a bucket's level towards the sender's.
-	approach = 0.2
+	// resendRunningEvery is how often nodes repeat the number of running prompts. After three times as long without a message, these
+	// prompts count as ended.
+	resendRunningEvery = 5 * time.Second
+	resendTotalsEvery  = time.Minute // how often nodes repeat today's use, in case a message was lost
+	maxAccounts        = 100_000
+	// convergenceRate is the fraction of the difference by which each message moves a bucket's level towards the sender's.
+	convergenceRate = 0.2
 )
 
 func dayOf(at time.Time) int64 { return at.Unix() / int64(cluster.PerDay/time.Second) }
@@ -108,7 +108,7 @@ func (a *account) sum(now time.Time) Counts {
 			s.Requests += o.Requests
 			s.Tokens += o.Tokens
 		}
-		if now.Sub(o.at) < 3*tellAgain {
+		if now.Sub(o.at) < 3*resendRunningEvery {
 			s.Running += o.Running
 		}
 	}
@@ -222,7 +222,7 @@ func (l *Ledger) changes(now time.Time) map[string]Counts {
 	all := map[string]Counts{}
 	for name, a := range l.accounts {
 		since := now.Sub(a.sent)
-		if a.changed || (a.own.Running > 0 && since >= tellAgain) || (a.own.Requests > 0 && since >= tellAllAgain) {
+		if a.changed || (a.own.Running > 0 && since >= resendRunningEvery) || (a.own.Requests > 0 && since >= resendTotalsEvery) {
 			counts := a.withResponses(a.own)
 			counts.Levels = map[cluster.Limited]float64{}
 			for of, b := range a.buckets {
@@ -268,7 +268,7 @@ func (l *Ledger) Hear(from cluster.NodeID, counts map[string]Counts) {
 				// Move the level towards the other node's. Otherwise the levels drift apart, and the node with the lowest level admits
 				// nothing. The other node does not know yet what was used here since the last message.
 				if level, has := c.Levels[of]; has {
-					b.level += (level - float64(n[1]) - b.level) * approach
+					b.level += (level - float64(n[1]) - b.level) * convergenceRate
 				}
 			}
 		}

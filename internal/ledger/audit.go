@@ -31,7 +31,7 @@ func (l *Ledger) auditFiles() (changes, others string) {
 func (l *Ledger) Record(d api.AuditEntry) {
 	file, others := l.auditFiles()
 	if d.Refused || d.Key == "" {
-		limiter := l.strangers
+		limiter := l.keyless
 		if d.Key != "" {
 			limiter = l.refusals
 		}

@@ -31,26 +31,26 @@ type Cluster struct {
 	Peers peercall.Caller
 }
 
-// tellTimeout is how long another node may take to accept this node's counts. A node that misses them lets users exceed their limits a
+// broadcastTimeout is how long another node may take to accept this node's counts. A node that misses them lets users exceed their limits a
 // little.
-const tellTimeout = 2 * time.Second
+const broadcastTimeout = 2 * time.Second
 
 // Run runs the node's ledger until ctx ends, and tells all other nodes what users with limits have used here.
 func (c Cluster) Run(ctx context.Context) {
-	var informed []start
-	c.Own.Run(ctx, func(changes map[string]Counts) { informed = c.tell(ctx, changes, informed) })
+	var informed []nodeRun
+	c.Own.Run(ctx, func(changes map[string]Counts) { informed = c.broadcast(ctx, changes, informed) })
 }
 
-// start is one run of a node's process.
-type start struct {
+// nodeRun is one run of a node's process.
+type nodeRun struct {
 	node cluster.NodeID
 	boot uint64
 }
 
-// tell sends the changes to the nodes that have received every message so far. The others also get all of today's counts: they have just
-// started, or could not be reached. It returns the nodes that are informed now.
-func (c Cluster) tell(ctx context.Context, changes map[string]Counts, informed []start) []start {
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+// broadcast sends the changes to the nodes that have received every message so far. The others also get all of today's counts: they have
+// just started, or could not be reached. It returns the nodes that are informed now.
+func (c Cluster) broadcast(ctx context.Context, changes map[string]Counts, informed []nodeRun) []nodeRun {
+	ctx, cancel := context.WithTimeout(ctx, broadcastTimeout)
 	defer cancel()
 	everything := sync.OnceValue(func() map[string]Counts {
 		all := c.Own.totals(time.Now())
@@ -60,8 +60,8 @@ func (c Cluster) tell(ctx context.Context, changes map[string]Counts, informed [
 	others := slices.DeleteFunc(slices.Clone(c.View().Nodes), func(node *cluster.Node) bool {
 		return node.ID == c.Self || node.Condition != cluster.Alive
 	})
-	reached, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]start, error) {
-		to, news := start{node.ID, node.Boot}, changes
+	reached, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]nodeRun, error) {
+		to, news := nodeRun{node.ID, node.Boot}, changes
 		if !slices.Contains(informed, to) {
 			news = everything()
 		}
@@ -70,7 +70,7 @@ func (c Cluster) tell(ctx context.Context, changes map[string]Counts, informed [
 				return nil, err
 			}
 		}
-		return []start{to}, nil
+		return []nodeRun{to}, nil
 	})
 	if len(missing) > 0 {
 		c.Log.Debug("cannot report this node's usage", "to", missing)
@@ -89,7 +89,7 @@ func (c Cluster) isLost(ctx context.Context, id cluster.NodeID) bool {
 		return true
 	}
 	// The client's deadline or disconnect must not make a node look lost.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tellTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), broadcastTimeout)
 	defer cancel()
 	return c.Peers.Call(ctx, id, http.MethodGet, usagePath, nil, new([]api.Usage)) != nil
 }

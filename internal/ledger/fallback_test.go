@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestUsageKeepsHowManyPromptsLeft(t *testing.T) {
+func TestUsageCountsPromptsSentToAFallbackProvider(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, Config{})
 	l.End(cluster.Caller{}, "", "m", cluster.Spent{Left: true})

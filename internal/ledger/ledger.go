@@ -47,16 +47,16 @@ type Ledger struct {
 	unsaved atomic.Bool      // the counts may differ from saved
 	stopped atomic.Bool      // Run saves no more
 
-	files     sync.Mutex    // guards the audit files
-	refusals  *rate.Limiter // for refused requests with a key
-	strangers *rate.Limiter // for requests without a key
+	files    sync.Mutex    // guards the audit files
+	refusals *rate.Limiter // for refused requests with a key
+	keyless  *rate.Limiter // for requests without a key
 }
 
 // Open loads the usage from a folder, and creates the folder if necessary.
 func Open(cfg Config, dir string, self func() string, log *slog.Logger) (*Ledger, error) {
 	l := &Ledger{
 		log: log, dir: dir, self: self, accounts: map[string]*account{}, days: map[string]*day{},
-		refusals: rate.NewLimiter(1, 100), strangers: rate.NewLimiter(1, 100),
+		refusals: rate.NewLimiter(1, 100), keyless: rate.NewLimiter(1, 100),
 	}
 	l.Configure(cfg)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

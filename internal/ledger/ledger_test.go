@@ -255,7 +255,7 @@ func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
 		for i, l := range all {
 			go func() {
 				time.Sleep(2 * time.Minute)
-				restarted.Hear(cluster.NodeID(fmt.Sprint(i)), l.changes(time.Now().Add(tellAllAgain)))
+				restarted.Hear(cluster.NodeID(fmt.Sprint(i)), l.changes(time.Now().Add(resendTotalsEvery)))
 			}()
 		}
 		time.Sleep(3 * time.Minute)

@@ -75,12 +75,12 @@ func key(user string, role cluster.UserRole) cluster.Command {
 }
 
 // restore plans a restore into a cluster where the machine attic holds some models.
-func restore(b api.Backup, s *cluster.State, held ...cluster.Model) (commands []cluster.Command, told api.Restored) {
-	change, told := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: held}}}), nil)
+func restore(b api.Backup, s *cluster.State, held ...cluster.Model) (commands []cluster.Command, result api.Restored) {
+	change, result := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: held}}}), nil)
 	for _, part := range change.Parts() {
 		commands = append(commands, cluster.Command{Restore: part})
 	}
-	return commands, told
+	return commands, result
 }
 
 func encode(t *testing.T, b api.Backup) []byte {
@@ -117,9 +117,9 @@ func TestARestoreAdaptsModelsAndReplacesNone(t *testing.T) {
 			tc.saved.Name, tc.saved.Digest = "m", one
 			old.Models["m:latest"] = tc.saved
 			before := must(t, clusterOf("new", "attic"), append(tc.since, place("mine", other))...)
-			commands, told := restore(Of(old, now, true), before, tc.held)
-			if len(told.Models) != 1 || !strings.Contains(told.Models[0].Action+" "+told.Models[0].Note, tc.says) {
-				t.Errorf("%+v", told.Models)
+			commands, result := restore(Of(old, now, true), before, tc.held)
+			if len(result.Models) != 1 || !strings.Contains(result.Models[0].Action+" "+result.Models[0].Note, tc.says) {
+				t.Errorf("%+v", result.Models)
 			}
 			after := must(t, before, commands...)
 			if w := tc.want; w != nil {
@@ -140,11 +140,11 @@ func TestAModelThatAnOllamaHadBeforeComesBackFromItsRegistry(t *testing.T) {
 	if lost := Lost(b, s, view); len(lost) != 1 || len(Lost(b, old, view)) != 0 {
 		t.Fatalf("lost: %+v", lost)
 	}
-	if change, told := Plan(b, s, view, map[string]bool{"m:latest": true}); len(change.Models) != 1 {
-		t.Errorf("%+v", told.Models)
+	if change, result := Plan(b, s, view, map[string]bool{"m:latest": true}); len(change.Models) != 1 {
+		t.Errorf("%+v", result.Models)
 	}
-	if change, told := Plan(b, s, view, nil); len(change.Models) != 0 || !strings.Contains(told.Models[0].Note, "ollamamax pull") {
-		t.Errorf("%+v", told.Models)
+	if change, result := Plan(b, s, view, nil); len(change.Models) != 0 || !strings.Contains(result.Models[0].Note, "ollamamax pull") {
+		t.Errorf("%+v", result.Models)
 	}
 }
 
@@ -159,8 +159,8 @@ func TestUsersComeBackWithoutAccess(t *testing.T) {
 		}
 	}
 	removeBob := cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: "bob"}}
-	if _, told := restore(b, must(t, old, removeBob)); told.Users[1].Action != api.RestoreSkip {
-		t.Errorf("a removed person: %+v", told.Users)
+	if _, result := restore(b, must(t, old, removeBob)); result.Users[1].Action != api.RestoreSkip {
+		t.Errorf("a removed person: %+v", result.Users)
 	}
 	before := must(t, clusterOf("new"), key("ann", cluster.RoleAdministrator))
 	commands, _ := restore(b, before)

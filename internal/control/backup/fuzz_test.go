@@ -44,14 +44,14 @@ func FuzzBackup(f *testing.F) {
 			return
 		}
 		s := clusterOf("new", "attic")
-		commands, told := restore(b, s, cluster.Model{Digest: one}, cluster.Model{Digest: other})
+		commands, result := restore(b, s, cluster.Model{Digest: one}, cluster.Model{Digest: other})
 		s = must(t, s, commands...)
 		again, err := Read(bytes.NewReader(encode(t, Of(s, now, true))))
 		if err != nil {
 			t.Fatalf("the backup of the restored cluster cannot be read: %v", err)
 		}
 		added := 0
-		for _, item := range append(told.Models, told.Users...) {
+		for _, item := range append(result.Models, result.Users...) {
 			if item.Action == api.RestoreAdd {
 				added++
 			}

@@ -35,14 +35,14 @@ func heldDigests(v *cluster.View) map[string]bool {
 // names of the Lost models that their registries still have.
 func Plan(b api.Backup, s *cluster.State, v *cluster.View, inRegistry map[string]bool) (cluster.Restore, api.Restored) {
 	var change cluster.Restore
-	told := api.Restored{Models: []api.RestoredItem{}, Users: []api.RestoredItem{}}
+	result := api.Restored{Models: []api.RestoredItem{}, Users: []api.RestoredItem{}}
 	p := planner{backup: b, state: s, view: v, held: heldDigests(v), inRegistry: inRegistry}
 	for _, w := range b.Models {
 		action, note := p.model(&w)
 		if action == api.RestoreAdd {
 			change.Models = append(change.Models, w)
 		}
-		told.Models = append(told.Models, api.RestoredItem{Name: w.Name, Action: action, Note: note})
+		result.Models = append(result.Models, api.RestoredItem{Name: w.Name, Action: action, Note: note})
 	}
 	// A cluster that was recovered since may have lost users. Otherwise an administrator has removed those who are missing.
 	lostNothing := s.ClusterID == b.ClusterID && s.Incarnation == b.Incarnation && s.Version >= b.Version
@@ -58,11 +58,11 @@ func Plan(b api.Backup, s *cluster.State, v *cluster.View, inRegistry map[string
 			item.Action, item.Note = api.RestoreAdd, Rights(user)
 			change.Users = append(change.Users, user)
 		}
-		told.Users = append(told.Users, item)
+		result.Users = append(result.Users, item)
 	}
-	change.Settings, told.Settings = p.clusterSettings()
-	told.Plan = checksum(change)
-	return change, told
+	change.Settings, result.Settings = p.clusterSettings()
+	result.Plan = checksum(change)
+	return change, result
 }
 
 // CheckCluster returns an error if the backup is from another cluster, and this cluster has a model or a user that the backup lacks. One

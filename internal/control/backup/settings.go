@@ -19,7 +19,7 @@ func addSettings(b *api.Backup, s *cluster.State) {
 }
 
 // clusterSettings returns the backup's settings that the cluster lacks, and says what happens to each one.
-func (p planner) clusterSettings() (add cluster.Settings, told []api.RestoredItem) {
+func (p planner) clusterSettings() (add cluster.Settings, result []api.RestoredItem) {
 	for _, s := range p.backup.Settings {
 		item := api.RestoredItem{Name: s.Name, Action: api.RestoreKeep}
 		if s.Node != "" {
@@ -27,7 +27,7 @@ func (p planner) clusterSettings() (add cluster.Settings, told []api.RestoredIte
 			found, _ := p.machines([]cluster.NodeID{s.Node})
 			if len(found) == 0 {
 				item.Action, item.Note = api.RestoreSkip, "add a node of that name and restore again"
-				told = append(told, item)
+				result = append(result, item)
 				continue
 			}
 			s.Node = found[0]
@@ -37,7 +37,7 @@ func (p planner) clusterSettings() (add cluster.Settings, told []api.RestoredIte
 		} else if !slices.Contains(p.state.Settings, s) {
 			item.Note = "has another value now; in the backup: " + s.Value
 		}
-		told = append(told, item)
+		result = append(result, item)
 	}
-	return add, told
+	return add, result
 }

@@ -53,29 +53,29 @@ func (s *Survey) Network(ctx context.Context) api.Network {
 	found := api.Network{Clocks: map[string]api.Duration{}, Reachability: []cluster.Reachability{}, Discovery: []api.Discovery{}}
 	found.Links, found.Missing = peercall.Gather(ctx, s.deps.View().Nodes,
 		func(ctx context.Context, node *cluster.Node) ([]api.Link, error) {
-			var told linksReply
+			var result linksReply
 			if node.ID == s.deps.Self {
-				told = s.ownNetwork(ctx)
-			} else if err := s.deps.Peers.Call(ctx, node.ID, http.MethodGet, linksPath, nil, &told); err != nil {
+				result = s.ownNetwork(ctx)
+			} else if err := s.deps.Peers.Call(ctx, node.ID, http.MethodGet, linksPath, nil, &result); err != nil {
 				return nil, err
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			if node.ID != s.deps.Self {
-				found.Clocks[node.Name] = api.Duration(time.Until(told.Now))
+				found.Clocks[node.Name] = api.Duration(time.Until(result.Now))
 			}
-			for _, d := range told.Discovery {
+			for _, d := range result.Discovery {
 				d.Node = node.Name
 				found.Discovery = append(found.Discovery, d)
 			}
-			for _, e := range told.Exposed {
+			for _, e := range result.Exposed {
 				e.Node = node.Name
 				found.Exposed = append(found.Exposed, e)
 			}
-			if told.Reachability.Node != "" {
-				found.Reachability = append(found.Reachability, told.Reachability)
+			if result.Reachability.Node != "" {
+				found.Reachability = append(found.Reachability, result.Reachability)
 			}
-			return told.Links, nil
+			return result.Links, nil
 		})
 	slices.SortFunc(found.Links, func(a, b api.Link) int { return strings.Compare(a.From+" "+a.To, b.From+" "+b.To) })
 	slices.SortFunc(found.Reachability, func(a, b cluster.Reachability) int { return strings.Compare(a.Node, b.Node) })

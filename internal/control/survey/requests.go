@@ -21,17 +21,17 @@ func (s *Survey) Requests(ctx context.Context, recent, all bool) (list []api.Req
 	}
 	nodes := slices.DeleteFunc(slices.Clone(s.deps.View().Nodes), func(node *cluster.Node) bool { return node.ID != s.deps.Self && !all })
 	list, missing = peercall.Gather(ctx, nodes, func(ctx context.Context, node *cluster.Node) ([]api.Request, error) {
-		var told api.Requests
+		var result api.Requests
 		var err error
 		if node.ID == s.deps.Self {
-			told.Requests = s.deps.Requests(recent)
+			result.Requests = s.deps.Requests(recent)
 		} else {
-			err = s.deps.Peers.Call(ctx, node.ID, http.MethodGet, path, nil, &told)
+			err = s.deps.Peers.Call(ctx, node.ID, http.MethodGet, path, nil, &result)
 		}
-		for i := range told.Requests {
-			told.Requests[i].Asked = node.Name
+		for i := range result.Requests {
+			result.Requests[i].Asked = node.Name
 		}
-		return told.Requests, err
+		return result.Requests, err
 	})
 	slices.SortStableFunc(list, func(a, b api.Request) int { return a.Since.Compare(b.Since) })
 	return list, missing

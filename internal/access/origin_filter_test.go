@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-func TestDoorRefusesForeignPagesAndHosts(t *testing.T) {
+func TestTheOriginFilterRefusesForeignPagesAndHosts(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		origins  []string

@@ -31,13 +31,14 @@ func KeylessDoor(n netx.Network, cfg Config, loopback bool, next http.Handler) h
 	refuse := func(w http.ResponseWriter, _ string, status int) {
 		http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", status)
 	}
-	return door(n, cfg, loopback, func() []string { return nil }, refuse, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if UnderForeignName(r) {
-			refuse(w, "", http.StatusForbidden)
-			return
-		}
-		next.ServeHTTP(w, r)
-	}))
+	return originFilter(n, cfg, loopback, func() []string { return nil }, refuse,
+		http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if UnderForeignName(r) {
+				refuse(w, "", http.StatusForbidden)
+				return
+			}
+			next.ServeHTTP(w, r)
+		}))
 }
 
 // ownOrigins are the origins that Ollama always allows: the machine itself, and desktop programs.
@@ -71,10 +72,10 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 // members returns the APIs of the members as HOST:PORT. If the network can reach this node, pages of other members may call it too: a page
 // continues here when its own machine fails.
 func Door(n netx.Network, cfg Config, loopback bool, members func() []string, next http.Handler) http.Handler {
-	return door(n, cfg, loopback, members, http.Error, next)
+	return originFilter(n, cfg, loopback, members, http.Error, next)
 }
 
-func door(
+func originFilter(
 	n netx.Network, cfg Config, loopback bool, members func() []string, refuse func(http.ResponseWriter, string, int), next http.Handler,
 ) http.Handler {
 	hostname, _ := os.Hostname() // on an error, requests must use another name for this machine
