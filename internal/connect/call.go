@@ -78,7 +78,8 @@ func setKey(h http.Header, key string) {
 	}
 }
 
-// checkStatus returns an error if a status means that this node is of no use and another one is. It may be stopping, or dead behind a proxy.
+// checkStatus returns an error if a status means that this node is of no use and another one is. It may be stopping, or
+// dead behind a proxy.
 func (c *Connection) checkStatus(ctx context.Context, url string, status int) error {
 	unavailable := status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout
 	if unavailable && !c.probe(ctx, url, probeTimeout).useful && c.search(ctx, "", []string{url}).useful {

@@ -1,4 +1,4 @@
-// Package connect gives a machine that is no member a local Ollama endpoint for a whole cluster. It has only an API key.
+// Package connect gives a machine that is not a member a local Ollama endpoint for a whole cluster. It has only an API key.
 //
 // The gateway's relay serves the clients and resumes their streams. This package finds the entry nodes for it, and carries the requests.
 //
@@ -40,13 +40,13 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// Connection is the way into one cluster.
+// Connection is a client's access to one cluster.
 type Connection struct {
 	cfg       Config
 	transport *http.Transport
 	searches  singleflight.Group
 	conns     sync.Map // its keys are the open *nodeConn
-	written   []byte   // to File, last
+	written   []byte   // what was last written to File
 
 	mu        sync.Mutex
 	saved     saved

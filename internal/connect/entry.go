@@ -122,7 +122,7 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 	if i < 0 {
 		return probed{err: cmp.Or(err, notANode(url))}
 	}
-	if health.Services["consensus"] == api.Down && health.Services["p2p"] == api.OK { // it has no quorum, yet misses no peer
+	if health.Services["consensus"] == api.Down && health.Services["p2p"] == api.OK { // it has no quorum although it reaches all its peers
 		_, refusal := c.listNodes(ctx, url)
 		if errors.Is(refusal, errRemoved) {
 			return probed{err: refusal}

@@ -208,7 +208,7 @@ func (c *Connection) ask(ctx context.Context, q question, result any) (status in
 		return 0, err
 	}
 	r.Header.Set("Content-Type", "application/json")
-	r.Header.Set("Cache-Control", "max-stale") // leaves an idle cluster idle
+	r.Header.Set("Cache-Control", "max-stale") // does not wake an idle cluster
 	setKey(r.Header, q.key)
 	resp, err := c.transport.RoundTrip(r)
 	if err != nil {

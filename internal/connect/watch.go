@@ -8,9 +8,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
-// A node that loses its power or its cable closes no connection. So a node whose responses are all silent is asked whether it lives.
-// It loses its requests only if it misses two probes while another node responds between them. Otherwise this machine's own network
-// may be away for a moment, which TCP survives.
+// A node that loses its power or its cable closes no connection. So a node whose responses are all silent is probed. It loses its
+// requests only if it misses two probes while another node responds between them. Otherwise this machine's own network may be away for a
+// moment, which TCP survives.
 
 const (
 	watchEvery   = time.Second
@@ -41,8 +41,8 @@ func (c *Connection) abandonUnlessAlive(ctx context.Context, url string) {
 	}
 }
 
-// lives reports whether a node responds to a probe, or sends anything else meanwhile. A node that has closed its port is there too:
-// it finishes its requests before it stops.
+// lives reports whether a node responds to a probe, or sends anything else meanwhile. A node that has closed its port counts as alive,
+// because it finishes its requests before it stops.
 func (c *Connection) lives(ctx context.Context, url string) bool {
 	if err := c.probe(ctx, url, probeTimeout).err; err == nil || socket.Refused(err) {
 		c.eachCall(url, (*call).hear)

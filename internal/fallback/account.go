@@ -14,7 +14,7 @@ type account struct {
 	day     string // in UTC
 	used    int64  // tokens of the requests that have ended on that day
 	running []*claim
-	others  []count // of the days that the clock showed before, the latest first
+	others  []count // the counts of other days that the clock has shown, the latest first
 
 	trouble   cluster.Reason
 	troubleAt time.Time
@@ -33,7 +33,7 @@ type claim struct {
 	reserved int64 // the worst case
 	spent    int64 // so far, as far as it was seen
 	output   int64 // the limit for each choice that the request must be given; 0 if it goes as it is
-	short    bool  // that limit is less than the request wants, because the quota has no more
+	short    bool  // that limit is below the request's, because the quota has no more
 }
 
 const (
@@ -43,12 +43,12 @@ const (
 	defaultOutput = 32 << 10
 	// leastOutput is the lowest limit that all APIs accept.
 	leastOutput = 16
-	// shownFor is how long a trouble is reported if no request shows that it is over.
+	// shownFor is how long a problem is reported if no request shows that it is over.
 	shownFor = time.Hour
 )
 
-// budget returns how many tokens may be used and reserved. It takes half of the tenth by which the quota may be exceeded, so that the
-// last request has room. The other half covers errors in the estimates of prompts.
+// budget returns how many tokens may be used and reserved. The quota may be exceeded by 10 %. Half of that is added here, so that the
+// last request fits, and the other half covers errors in the estimates of prompts.
 func budget(limit int64) int64 { return limit + limit/20 }
 
 func usedUp(limit int64) string {
@@ -58,7 +58,7 @@ func usedUp(limit int64) string {
 // keptDays is how many other days an account remembers.
 const keptDays = 3
 
-// turnTo makes a day the present one. It keeps the count of the day before, because the clock may be wrong and come back.
+// turnTo switches the account to a day. It keeps the previous day's count, because the clock may be wrong and later be set back.
 func (a *account) turnTo(day string) {
 	if a.day == day {
 		return
@@ -104,7 +104,7 @@ func (a *account) whyNot(o *order, limit int64, now time.Time) string {
 }
 
 // reserve sets the worst case of a request aside. It returns nil if the request must wait until another one has ended. Only a request
-// that runs alone gets less than it wants, so concurrency never shortens a response.
+// that runs alone gets a lower output limit than it asks for, so concurrency never shortens a response.
 func (a *account) reserve(o *order, limit int64, slots int) *claim {
 	free := budget(limit) - a.committed()
 	c := &claim{reserved: o.worst(o.wanted())}
@@ -141,10 +141,10 @@ func (a *account) model(name string) *modelState {
 	return a.models[name]
 }
 
-// note records a trouble for users to see.
+// note records a problem for users to see.
 func (a *account) note(why cluster.Reason, now time.Time) { a.trouble, a.troubleAt = why, now }
 
-// answered forgets the troubles that a good response of a model disproves.
+// answered clears the problems and expired backoffs that a successful response of a model disproves.
 func (a *account) answered(model string, now time.Time) {
 	if !a.whole.paused(now) {
 		a.trouble, a.whole = cluster.Reason{}, backoff{}
@@ -154,15 +154,15 @@ func (a *account) answered(model string, now time.Time) {
 	}
 }
 
-// forget forgets all but the tokens.
+// forget clears everything but the token counts.
 func (a *account) forget() { a.trouble, a.whole, a.models = cluster.Reason{}, backoff{}, nil }
 
-// report is what the other nodes hear of an account.
+// report is what the other nodes learn about an account.
 type report struct {
 	used    int64
 	trouble cluster.Reason
 	paused  bool
-	models  map[string]cluster.Cause // the paused ones
+	models  map[string]cluster.Cause // those in backoff
 }
 
 func (a *account) report(now time.Time) report {

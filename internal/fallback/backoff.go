@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// After a failure, no requests are sent for firstPause. The time doubles with each failure in a row, up to longestPause.
+	// The backoff after a failure is firstPause. It doubles with each failure in a row, up to longestPause.
 	firstPause   = time.Second
 	longestPause = time.Minute
-	// longestRetryAfter bounds the pause that a provider asks for.
+	// longestRetryAfter bounds the backoff that a provider asks for.
 	longestRetryAfter = 10 * time.Minute
 )
 
@@ -23,7 +23,7 @@ type backoff struct {
 
 func (b *backoff) paused(now time.Time) bool { return now.Before(b.until) }
 
-// pause records a failure, and returns how long the pause lasts. asked is the time that the provider has named, or 0.
+// pause records a failure, and returns how long the backoff lasts. asked is the time that the provider has named in Retry-After, or 0.
 func (b *backoff) pause(why cluster.Reason, asked time.Duration, now time.Time) time.Duration {
 	if b.paused(now) { // many requests fail at once
 		return b.until.Sub(now)

@@ -31,7 +31,8 @@ type call struct {
 	settled bool
 }
 
-// The headers that pass. All others may tell who the client is, or would speak to the client in this cluster's name.
+// Only these headers are passed on. Other request headers may identify the client, and other response headers would
+// seem to come from this cluster.
 var (
 	requestHeaders  = []string{"Content-Type", "Content-Encoding", "Accept", "Anthropic-Version", "Anthropic-Beta", "Openai-Beta"}
 	responseHeaders = []string{"Content-Type", "Content-Length", "Cache-Control", "Retry-After"}
@@ -50,7 +51,7 @@ func only(names []string, from http.Header) http.Header {
 	return kept
 }
 
-// admit reserves the request's worst case, or returns why the request may not leave now.
+// admit reserves the request's worst case, or returns why the request may not be sent now.
 func (c *call) admit(r *http.Request, slots int) (err error) {
 	switch {
 	case r.Header.Get(cluster.FallbackAllowedHeader) == "":
@@ -90,7 +91,7 @@ func (c *call) kept(why string) error {
 	return cluster.Explained(cluster.ErrFallbackRefused, c.says(why))
 }
 
-// says makes a sentence about the fallback provider.
+// says returns a sentence with the fallback provider as its subject.
 func (c *call) says(what string) string { return "the fallback provider " + c.engine.Name + " " + what }
 
 // send sends an admitted request, and returns when the response begins or the client has left.
@@ -183,7 +184,7 @@ func (c *call) ask(out *http.Request) (*http.Response, error) {
 	}
 }
 
-// answersProbes reports whether the fallback provider still answers its node's questions.
+// answersProbes reports whether the fallback provider still responds to its node's probes.
 func (c *call) answersProbes() bool {
 	e, _ := c.guard.deps.Fallback(c.engine.Name)
 	return e != nil && e.Condition == cluster.EngineReady

@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// filter decides which bytes of a response the client gets, so that the terms of the request do not show.
+// filter decides which bytes of a response the client gets, so that the client does not notice the guard's changes to its request.
 type filter struct {
 	hideUsage bool // the client has not asked for token counts
 	short     bool // the quota may truncate the response

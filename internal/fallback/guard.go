@@ -1,11 +1,12 @@
-// Package fallback checks what leaves the cluster. Every request to a fallback provider passes the Guard of the node that has the fallback provider. So the
-// daily limit of tokens holds for the whole cluster, without agreement.
+// Package fallback checks the requests that go to fallback providers. Each one passes the Guard of the node on which its provider is
+// configured, so the daily token quota holds for the whole cluster without consensus.
 //
-// The package does not decide which requests leave: schedule does. It does not probe the fallback provider or know its key: engine does.
+// The package does not decide which requests fall back: schedule does. It does not probe the fallback provider or know
+// its key: engine does.
 //
-// Invariants: only a request that a gateway has marked leaves. No header of a client leaves, except those that describe the body. A request's
-// worst case is reserved, and saved, before it is sent, so a day's tokens exceed the quota by at most a tenth.
-// A fallback provider's word for its usage is believed only as far as it can be true.
+// Invariants: only a request with cluster.FallbackAllowedHeader is sent. No header of a client is sent, except those that describe the
+// body. A request's worst case is reserved, and saved, before it is sent, so a day's tokens exceed the quota by at most a tenth. The
+// usage that a provider reports is accepted only if it is plausible.
 //
 // Start reading at Guard.RoundTrip.
 package fallback
@@ -35,7 +36,7 @@ type Deps struct {
 	Changed func()
 }
 
-// Guard stands before a node's engines, and checks the requests to those that are reserves.
+// Guard sits in front of a node's engines, and checks the requests to those that are fallback providers.
 type Guard struct {
 	deps    Deps
 	news    chan struct{} // wakes Run
@@ -57,7 +58,8 @@ func Open(deps Deps) *Guard {
 }
 
 const (
-	// lookEvery is how often Run looks for what changes by itself: a pause that ends, a new day, a stream beyond its reservation.
+	// lookEvery is how often Run checks for changes that no event announces: the end of a backoff, a new day, or a
+	// stream that exceeds its reservation.
 	lookEvery = time.Second
 	// tellEvery is the least time between two reports. All other nodes fetch each one.
 	tellEvery = 200 * time.Millisecond
@@ -106,8 +108,8 @@ func (g *Guard) reports() map[string]report {
 	return all
 }
 
-// Describe adds today's state to the fallback providers among all of a node's other engines. It replaces their Engine, and changes nothing
-// that this pointed to. The troubles of a fallback provider that is gone are forgotten, and its tokens are not.
+// Describe adds today's state to the fallback providers among a node's added engines. It replaces each provider's Engine with a changed
+// copy. If a provider is no longer in the list, its problems are forgotten, but its token count is kept.
 func (g *Guard) Describe(engines []cluster.EngineState) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -145,8 +147,8 @@ func (g *Guard) account(name string, now time.Time) *account {
 	return a
 }
 
-// RoundTrip sends a request to one of the node's engines. If a fallback provider has got nothing of it, the error is cluster.ErrFallbackFull, wraps
-// cluster.ErrFallbackRefused, or is that of a dial.
+// RoundTrip sends a request to one of the node's engines. If nothing was sent to a fallback provider, the error is
+// cluster.ErrFallbackFull, an error that wraps cluster.ErrFallbackRefused, or a dial error.
 func (g *Guard) RoundTrip(r *http.Request) (*http.Response, error) {
 	e, slots := g.deps.Fallback(r.URL.Host)
 	if e == nil {

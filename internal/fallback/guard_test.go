@@ -20,7 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// house is a Guard with the fallback provider "office", for which answer speaks.
+// house is a Guard with the fallback provider "office", whose responses come from the given function.
 type house struct {
 	*Guard
 	t        *testing.T
@@ -50,7 +50,7 @@ func newHouse(t *testing.T, file string, limit int64) *house {
 
 func tempFile(t *testing.T) string { return filepath.Join(t.TempDir(), "reserves.json") }
 
-// prompt returns a request of 100 tokens that may leave.
+// prompt returns a request of 100 tokens that may go to a fallback provider.
 func (h *house) prompt(maxTokens int) *http.Request {
 	more := `"stream":true`
 	if maxTokens > 0 {
@@ -59,7 +59,7 @@ func (h *house) prompt(maxTokens int) *http.Request {
 	return h.request("/v1/chat/completions", `{"model":"m","messages":[{"content":"`+strings.Repeat("word ", 77)+`"}],`+more+"}")
 }
 
-// request returns a request that may leave.
+// request returns a request that may go to a fallback provider.
 func (h *house) request(path, body string) *http.Request {
 	ctx := cluster.WithRequest(h.t.Context(), &cluster.Request{PromptBytes: 400})
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://office"+path, strings.NewReader(body))
@@ -106,7 +106,7 @@ func usage(prompt, output int) string {
 	return fmt.Sprintf(`data: {"model":"m","choices":[],"usage":{"prompt_tokens":%d,"completion_tokens":%d}}`+"\n\n", prompt, output)
 }
 
-// dripping is a stream that has a record after each pause, for ever.
+// dripping is a stream that has a record after each interval, for ever.
 type dripping struct {
 	ctx    context.Context
 	record string

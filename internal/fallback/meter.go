@@ -165,7 +165,7 @@ func (m *meter) output() int64 {
 	return max(m.pieces, m.text/dialect.BytesPerToken)
 }
 
-// soFar estimates the tokens of prompt and answer.
+// soFar estimates the tokens of prompt and response.
 func (m *meter) soFar() int64 {
 	if m.free {
 		return 0
@@ -173,8 +173,9 @@ func (m *meter) soFar() int64 {
 	return m.prompt + m.output()
 }
 
-// total returns the tokens of prompt and answer. Each is the fallback provider's own count if that can be true, and else the estimate. lied says
-// that a count is surely false. A small count of the prompt is not: the fallback provider may have truncated the prompt, or left out what it had cached.
+// total returns the tokens of prompt and response. Each is the fallback provider's own count if that is plausible, and else the estimate.
+// lied says that a count is surely false. A small count of the prompt is not: the fallback provider may have truncated the prompt, or
+// left out what it had cached.
 func (m *meter) total() (tokens int64, lied bool) {
 	if m.free {
 		return 0, false

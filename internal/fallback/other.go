@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// CheckOther returns an error if the header of a list of models comes from a node of the viewer's own cluster. A node of 466aa22 does not
-// tell its cluster, so its name decides.
+// CheckOther returns an error if the header of a list of models comes from a node of this cluster. An old node (commit 466aa22) does not
+// report its cluster's id, so it is recognized by its name.
 func CheckOther(v *cluster.View, h http.Header) error {
 	const advice = "the nodes of a cluster already use each other's engines. A fallback provider must be another cluster or a hosted API"
 	id, member := h.Get(cluster.IDHeader), v.Find(h.Get("X-Ollamamax-Node"))

@@ -22,7 +22,7 @@ var fileKeys = []string{"images", "url", "image_url", "data", "file_data"}
 // imageStarts are the beginnings of an image's URL, and of JPEG, PNG, GIF and WebP in base64.
 var imageStarts = []string{"http", "data:image/", "/9j/", "iVBOR", "R0lGOD", "UklGR"}
 
-// mostTokens estimates the tokens of a request's prompt from above, without a tokenizer.
+// mostTokens estimates an upper bound for the tokens of a request's prompt, without a tokenizer.
 func mostTokens(body rawjson.Value) int64 {
 	tokens := templateTokens + mostTextTokens(body)
 	body.Strings(func(key rawjson.Escaped, text rawjson.Value) {

@@ -43,8 +43,9 @@ func (c *call) amend(status int, body []byte) bool {
 	return true
 }
 
-// refusal records why the provider has refused a request. If the reason is not the request itself, it returns another response: the
-// client must not take the provider's key for its own. The provider's own words may quote that key, so they are left out.
+// refusal records why the provider has refused a request. If the reason is not the request itself, it returns another
+// response: the client must not mistake an error about the provider's API key for one about its own. The provider's own
+// words may quote that key, so they are left out.
 func (c *call) refusal(resp *http.Response) *http.Response {
 	seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 31) // 0 for a date
 	wait, code := time.Duration(seconds)*time.Second, resp.StatusCode

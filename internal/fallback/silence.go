@@ -13,8 +13,8 @@ const (
 	checkEvery  = 5 * time.Second
 )
 
-// silence ends a request whose fallback provider says nothing for too long. It counts only the time in which somebody waits for the fallback provider, so a
-// slow client ends nothing.
+// silence ends a request whose fallback provider sends nothing for too long. It counts only the time spent waiting for the provider, so a
+// slow client never causes a timeout.
 type silence struct {
 	limit  time.Duration
 	alive  func() bool

@@ -5,7 +5,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// accepts returns which holders of the model's name may answer the request.
+// accepts returns which holders of the model's name may serve the request.
 func (req *request) accepts() cluster.Accepts {
 	form, generates := dialect.FormOf(req.Path)
 	switch {

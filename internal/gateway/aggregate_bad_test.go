@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// streaming is a gateway of nodes, in the order of their engines, that answer with these streams.
+// streaming is a gateway of nodes, in the order of their engines, that respond with these streams.
 func streaming(t *testing.T, path string, engines ...func() io.Reader) http.Handler {
 	t.Helper()
 	kind := "text/event-stream"

@@ -110,8 +110,8 @@ func TestABrokenWholeResponseOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
 	})
 }
 
-// TestAWholeResponseThatCannotGoOnIsMadeAnew breaks answers behind a call, and sampled ones without a
-// seed: of a stream neither can go on.
+// TestAWholeResponseThatCannotGoOnIsMadeAnew breaks responses after a call, and sampled ones without a seed: of a
+// stream neither can go on.
 func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
 	h := newHouse(t, 2, func(c *Config) { c.Resume.Seed = false; c.Resume.Thinking = thinkingError }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
 	for _, tc := range []struct{ path, model, more, want string }{

@@ -12,18 +12,18 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// quietLimit is the longest silence that the client of a stream hears. Proxies give up after 60 s, and Node after 300 s.
+// quietLimit is the longest time for which the client of a stream receives nothing. Proxies give up after 60 s, and Node.js after 300 s.
 const quietLimit = 30 * time.Second
 
-// fallbackGrace delays the first sign for a request that may go to a fallback provider. By default it does so after 30 s too, and
-// the header should tell that.
+// fallbackGrace delays the first keep-alive for a request that may go to a fallback provider. By default, such a request also falls back
+// after 30 s, and the response's header should name the provider.
 const fallbackGrace = 5 * time.Second
 
-// aliveWriter is the ResponseWriter of a stream. It sends a sign of life whenever nothing was written for quietLimit.
+// aliveWriter is the ResponseWriter of a stream. It sends a keep-alive whenever nothing was written for quietLimit.
 //
-// If the response has not begun by then, the writer begins it early, with status 200. The rest of the gateway does not
-// notice: it sets headers and a status as ever. The writer turns these headers into trailers, and an error into the
-// stream's last record. Each Write of a stream must end with a whole record.
+// If the response has not begun by then, the writer begins it early, with status 200. The rest of the gateway does not notice: it sets
+// headers and a status as usual. The writer turns these headers into trailers, and an error into the stream's last record. Each Write of
+// a stream must end with a whole record.
 type aliveWriter struct {
 	x       *exchange
 	to      http.ResponseWriter
@@ -36,7 +36,7 @@ type aliveWriter struct {
 	wrote   time.Time
 	status  int    // that the handler has set; 0 before
 	early   bool   // the client had status 200 before that
-	ended   bool   // no more signs of life follow
+	ended   bool   // no more keep-alives follow
 	failure []byte // the body of an error that came after the early status
 }
 
@@ -46,8 +46,7 @@ type writeLock chan struct{}
 func (l writeLock) Lock()   { l <- struct{}{} }
 func (l writeLock) Unlock() { <-l }
 
-// keepAlive gives the client of a stream signs of life from now on. It returns nil for other requests. The caller must
-// close the writer.
+// keepAlive sends keep-alives to the client of a stream from now on. It returns nil for other requests. The caller must close the writer.
 func (x *exchange) keepAlive(req *request) *aliveWriter {
 	form, generates := dialect.FormOf(req.Path)
 	switch {
@@ -57,7 +56,7 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 		return nil
 	case req.Loads: // the response is one body
 		return nil
-	case x.r.UserAgent() == cluster.FallbackAgent: // another cluster keeps its own client, and acts on the status
+	case x.r.UserAgent() == cluster.FallbackAgent: // another cluster sends its own keep-alives, and needs the real status
 		return nil
 	}
 	w := &aliveWriter{x: x, to: x.w, form: form, req: req, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
@@ -90,7 +89,7 @@ func (w *aliveWriter) WriteHeader(status int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.status = status
-	w.ended = status != http.StatusOK || !streamed(w.pending) // a sign would be in the middle of a body
+	w.ended = status != http.StatusOK || !streamed(w.pending) // a keep-alive would corrupt such a body
 	if !w.early {
 		maps.Copy(w.to.Header(), w.pending)
 		w.to.WriteHeader(status)
@@ -127,7 +126,7 @@ func (w *aliveWriter) SetWriteDeadline(at time.Time) error {
 
 func (w *aliveWriter) failedLate() bool { return w.early && w.status != 0 && w.status != http.StatusOK }
 
-// check sends a sign of life if one is due.
+// check sends a keep-alive if one is due.
 func (w *aliveWriter) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -149,7 +148,7 @@ func (w *aliveWriter) beginEarly() {
 	h, p := w.to.Header(), &w.x.progress
 	h.Set("Content-Type", w.form.StreamType())
 	h.Set("Cache-Control", "no-cache")
-	h.Set("X-Accel-Buffering", "no") // else nginx keeps the signs from its own client
+	h.Set("X-Accel-Buffering", "no") // otherwise nginx buffers the keep-alives
 	if at := p.target.Load(); at != nil && !p.waiting.Load() && !isEntry(*at) {
 		nameEngine(h, *at)
 		w.x.tellRelay(h, *at, w.req)
@@ -166,14 +165,14 @@ func (w *aliveWriter) beginEarly() {
 // send writes the writer's own bytes. It ignores errors, because net/http cancels the request of a client that is gone.
 func (w *aliveWriter) send(b []byte) {
 	control := http.NewResponseController(w.to)
-	// With HTTP/2 a deadline ends the response even if nobody writes, so it must reach beyond the next sign.
+	// With HTTP/2 a deadline ends the response even if nobody writes, so it must reach beyond the next keep-alive.
 	_ = control.SetWriteDeadline(time.Now().Add(quietLimit + w.x.writeTimeout))
 	_, _ = w.to.Write(b)
 	_ = control.Flush()
 	w.wrote = time.Now()
 }
 
-// close ends the signs of life, and sends what an early response still lacks.
+// close stops the keep-alives, and sends what an early response still lacks.
 func (w *aliveWriter) close() {
 	if w == nil {
 		return

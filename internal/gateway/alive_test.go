@@ -34,7 +34,7 @@ func waitFor(h http.Handler, path, body string, header ...string) *listener {
 	}
 	l := &listener{ResponseRecorder: httptest.NewRecorder(), heard: time.Now()}
 	h.ServeHTTP(l, r)
-	time.Sleep(2 * quietLimit) // a sign after the end would show
+	time.Sleep(2 * quietLimit) // a keep-alive after the end would show
 	return l
 }
 

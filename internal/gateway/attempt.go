@@ -85,7 +85,7 @@ func (g *Gateway) begin(ctx context.Context, req *request, a *attempt) (err erro
 	if err != nil {
 		return err
 	}
-	if a.target.Node.ID != g.deps.View().Self { // an own engine's headers must not pass for a node's
+	if a.target.Node.ID != g.deps.View().Self { // a local engine must not be able to fake a peer's headers
 		if err := peerError(a.resp.Header); err != nil {
 			return err
 		}
@@ -152,7 +152,7 @@ func (a *attempt) endLease() {
 	if a.done == nil {
 		return
 	}
-	if a.outcome.Total > 0 { // the engine's times lack the load
+	if a.outcome.Total > 0 { // the engine's times do not include the separate load
 		a.outcome.Load, a.outcome.Total = a.outcome.Load+a.loading, a.outcome.Total+a.loading
 	}
 	done := a.done

@@ -18,12 +18,12 @@ func (e refusedError) Error() string { return string(e) }
 // fullError says that a node refused a request because it had no free slot.
 type fullError struct {
 	cluster.Slots
-	retryAfter time.Duration // if the node's engine has asked for a pause
+	retryAfter time.Duration // if the node's engine has sent Retry-After
 }
 
 func (e fullError) Error() string { return fmt.Sprintf("all %d slots are busy", e.Total) }
 
-// crowdedError says that an engine refused a request because so many others fill it.
+// crowdedError says that an engine refused a request because other requests fill its slots.
 type crowdedError struct {
 	others     int
 	retryAfter time.Duration
@@ -73,7 +73,7 @@ type methodError string
 
 func (e methodError) Error() string { return string(e) }
 
-// cannotResumeError says that no engine can go on with a response.
+// cannotResumeError says that no engine can resume a response.
 type cannotResumeError string
 
 func (e cannotResumeError) Error() string { return string(e) }

@@ -27,7 +27,7 @@ type response struct {
 	followed int   // how many of them the stream has taken
 	err      error // from the body; after io.EOF buf has the rest
 
-	spoke   bool // a record had text
+	spoke   bool // a chunk with text has arrived
 	calling bool // the last token is a part of a tool call that is not whole
 }
 
@@ -40,10 +40,10 @@ func (r *response) head(most int) []byte { return (*r.buf)[:min(r.n, most)] }
 // unfollowed returns the bytes that the stream has not taken yet.
 func (r *response) unfollowed() []byte { return (*r.buf)[r.followed:r.n] }
 
-// skip removes the first bytes of those.
+// skip discards the first unfollowed bytes.
 func (r *response) skip(bytes int) { r.n = r.followed + copy(r.unfollowed(), r.unfollowed()[bytes:]) }
 
-// readBeginning reads as much as is needed to judge the response. A whole body may have up to most bytes.
+// readBeginning reads as much as is needed to judge the response. Of a non-streaming body, it reads up to most bytes.
 func (a *attempt) readBeginning(req *request, most int64) (err error) {
 	form, generates := dialect.FormOf(req.Path)
 	judges, ok := req.origin != fromPeer, a.resp.StatusCode == http.StatusOK // a peer's request is judged by that peer
@@ -169,8 +169,8 @@ func (a *attempt) readUntil(enough func(dialect.Event) (bool, error)) error {
 	}
 }
 
-// hear records the time of each token. The first one starts the response. It returns the silence before the token, 0 for the
-// first one.
+// hear records the arrival of a token, and reports the first one to the scheduler. It returns the silence before the
+// token, or 0 for the first one.
 func (a *attempt) hear(e dialect.Event) time.Duration {
 	if !e.Says() {
 		return 0
@@ -208,7 +208,7 @@ func (a *attempt) readMore() error {
 func (a *attempt) fill() {
 	a.watch.waitBegins()
 	n, err := a.resp.Body.Read((*a.buf)[a.n:])
-	if a.watch.waitEnds() { // a hedge has won just now, and goes on behind what was read before
+	if a.watch.waitEnds() { // a hedge has just won, and continues from what was read before
 		n, err = 0, errOvertaken
 	}
 	a.n += n

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// A large batch of embeddings is cut into pieces. Each engine with the same model gets one piece at a time, and each piece has its own
+// A large batch of embeddings is split into pieces. Each engine with the same model gets one piece at a time, and each piece has its own
 // lease. So a search query waits for one piece, and not for the batch.
 //
 //   - batch.go: the loop that gives out pieces and takes their results.
@@ -24,11 +24,11 @@ import (
 const (
 	// leastBatch is the weight below which a request stays whole: 16 KiB of text, or 64 very short texts.
 	leastBatch = 16 << 10
-	// batchTick is the time between two looks for a free engine, and for a piece that is late.
+	// batchTick is the time between two checks for a free engine, and for a piece that is late.
 	batchTick = 25 * time.Millisecond
 	// awayAfterFailure is how long an engine gets no piece of a batch after it has failed with one.
 	awayAfterFailure = 30 * time.Second
-	// maxPieceLosses is how often a text may be lost in another way, before the request is served whole.
+	// maxPieceLosses is how often a piece may fail for another reason than a server error, before the request is served unsplit.
 	maxPieceLosses = 8
 )
 
@@ -46,7 +46,7 @@ type batch struct {
 	running []*piece
 	ended   chan *piece
 	waiter  *waiter        // nil if the batch is not in the scheduler's queue
-	tried   failover.Tried // the paused engines get no piece
+	tried   failover.Tried // engines in backoff get no piece
 	refusal *attempt       // the last failure, if it was an engine's response
 
 	vectors  vectors
@@ -78,7 +78,7 @@ func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 		return errWhole
 	}
 	b.needs.Piece, b.needs.Prefix, b.needs.FallbackPolicy = true, nil, cluster.NeverFallBack
-	b.needs.PromptBytes = min(req.PromptBytes, leastBatch) // a piece is cut only when its engine is known
+	b.needs.PromptBytes = min(req.PromptBytes, leastBatch) // a piece's size is chosen only when its engine is known
 	defer b.vectors.close()
 	defer func() { b.refusal.close() }()
 	err := b.run()
@@ -86,7 +86,7 @@ func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 	return b.respond(err)
 }
 
-// mayBeBatch tells whether a request is worth a closer look. With keep_alive 0, each piece would load the model again.
+// mayBeBatch tells whether a request may be a batch that is worth splitting. With keep_alive 0, each piece would load the model again.
 func (req *request) mayBeBatch() bool {
 	if !req.embeds() || req.has(dialect.WrongType|dialect.NoKeepAlive) || req.only != nil {
 		return false
@@ -95,7 +95,8 @@ func (req *request) mayBeBatch() bool {
 	return several && !cluster.CloudModel(req.Key())
 }
 
-// mayNeedFallback tells whether a fallback provider could take the request, and no own engine is ready for it. Pieces never go to a fallback provider.
+// mayNeedFallback tells whether a fallback provider could take the request, and no own engine is ready for it. Pieces
+// never go to a fallback provider.
 func (req *request) mayNeedFallback(v *cluster.View) bool {
 	if req.FallbackPolicy == cluster.NeverFallBack || len(v.InFallbacks(req.Key())) == 0 {
 		return false
@@ -133,7 +134,7 @@ func (b *batch) run() error {
 	return nil
 }
 
-// take ends a piece. It returns an error if that ends the batch.
+// take handles the result of a piece that has ended. It returns an error if that ends the batch.
 func (b *batch) take(p *piece) error {
 	b.running = slices.DeleteFunc(b.running, func(other *piece) bool { return other == p })
 	if p.overtaken || b.ctx.Err() != nil {
@@ -161,7 +162,7 @@ func (b *batch) take(p *piece) error {
 	return nil
 }
 
-// noteResponse keeps what the client's headers say of a good response.
+// noteResponse records what the client's headers need from a piece's successful response.
 func (b *batch) noteResponse(p *piece) {
 	id := p.lease.ID()
 	if b.header == nil {
@@ -175,7 +176,7 @@ func (b *batch) noteResponse(p *piece) {
 	b.x.noteTruncation(b.req, p.attempt)
 }
 
-// takeFailure puts the texts of a piece back, unless no other engine would do better.
+// takeFailure returns the texts of a failed piece to the open ones. It returns an error if no other engine would do better.
 func (b *batch) takeFailure(p *piece) (err error) {
 	b.refusal.close()
 	b.refusal = nil
@@ -198,8 +199,8 @@ func (b *batch) takeFailure(p *piece) (err error) {
 	return err
 }
 
-// blame keeps an engine away that has failed with a piece. action is what a whole request would do next.
-// It returns an error if no other engine is to try.
+// blame puts an engine that has failed a piece into backoff. action is what an unsplit request would do next. It
+// returns an error if no other engine is to try.
 func (b *batch) blame(p *piece, action failover.Action) error {
 	failed, id := p.failed, p.lease.ID()
 	b.refusal = failed.response
@@ -238,7 +239,7 @@ func (b *batch) stop() {
 	}
 }
 
-// respond answers the client after run has returned an error or nil. If it returns an error, the client has received nothing.
+// respond sends the client the result of run, whose error is err. If respond returns an error, the client has received nothing.
 func (b *batch) respond(err error) error {
 	x := b.x
 	switch over := contextError(x.ctx); {

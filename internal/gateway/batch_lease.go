@@ -39,12 +39,12 @@ func (b *batch) findEngines() error {
 	}
 }
 
-// askHelp returns the request for a further engine.
+// askHelp returns the claim for an additional engine.
 func (b *batch) askHelp(plan plan) *cluster.Claim {
 	r := b.needs
 	r.Purpose, r.Idle, r.Besides = cluster.ForHedge, plan.worthALoad(), plan.needless()
 	if len(b.running) > 0 && !slices.ContainsFunc(b.running, func(p *piece) bool { return !b.isStuck(p) }) {
-		r.Purpose = cluster.ForFirstAttempt // any engine must do, even if it evicts a model
+		r.Purpose = cluster.ForFirstAttempt // all running pieces are stuck, so any engine will do, even if it evicts a model
 	}
 	return &r
 }
@@ -57,8 +57,8 @@ func (b *batch) isStuck(p *piece) bool {
 // failed returns the engines that get no piece now because they have failed.
 func (b *batch) failed() []cluster.EngineID { return b.tried.InBackoff(time.Now()) }
 
-// awaitEngine waits in the queue. If no engine is left, the client gets the last refusal. Without one, the whole request finds a
-// fallback provider, or the reason why nobody can serve it.
+// awaitEngine waits in the queue. If no engine is left, the client gets the last refusal. If there was none, awaitEngine returns
+// errWhole, so that the unsplit request goes to a fallback provider or gets the proper error.
 func (b *batch) awaitEngine() (grant, error) {
 	b.leaveQueue()
 	claim, wait := b.needs, withinLimits
@@ -81,14 +81,14 @@ func (b *batch) awaitEngine() (grant, error) {
 	return granted, nil
 }
 
-// use sends a piece to the engine of a lease. It returns false, and the slot, if the engine is not needed.
+// use sends a piece to the engine of a lease. If the engine is not needed, it frees the slot and returns false.
 func (b *batch) use(granted grant, plan plan) bool {
 	texts, twin, needed := plan.textsFor(granted.ID())
 	if !needed {
 		granted.giveBack()
 		return false
 	}
-	if b.began.IsZero() { // the vectors of two models must never meet, even if the name changes its meaning now
+	if b.began.IsZero() { // pin the model, so that vectors of two models are never mixed
 		b.began, b.needs.Pinned, b.needs.Digest = time.Now(), true, modelDigest(granted.Target, b.req.Key())
 	}
 	if twin == nil {
@@ -101,7 +101,7 @@ func (b *batch) use(granted grant, plan plan) bool {
 // waiter is a batch's place in the scheduler's queue while other pieces run. Without it, a batch that has a slow engine would never get
 // its turn at a busy fast one.
 type waiter struct {
-	lease  chan grant // gets one, which may have no lease
+	lease  chan grant // receives one grant, whose Lease may be nil
 	cancel context.CancelFunc
 }
 
@@ -136,7 +136,7 @@ func (b *batch) joinQueue(plan plan) {
 	b.waiter = w
 }
 
-// useGranted takes what the waiter has got.
+// useGranted uses the lease that the waiter has received, unless its engine has failed meanwhile.
 func (b *batch) useGranted(granted grant) {
 	b.waiter.cancel()
 	b.waiter = nil

@@ -14,14 +14,16 @@ const (
 	// leastPieceTime. Both are in seconds.
 	pieceTime      = 0.5
 	leastPieceTime = 0.05
-	// overheads is how many times its overhead a piece takes at least. Each request may cost a far link's round trip, or a load of the model.
-	// An engine that works alone gains no speed from pieces, and must lose little.
+	// A piece takes at least overheads times its engine's overhead, because each request may cost the round trip of a slow link, or a
+	// load of the model. The factor is larger for an engine that works alone, since splitting gains it no speed.
 	overheads, overheadsAlone = 10, 30
 	// An engine of unknown pace gets one text. No later piece has more than pieceGrowth times the weight of the largest so far.
 	pieceGrowth = 8
-	// Only a piece that is larger than the quickest shows the overhead. At most smallPieces others come before the next such piece.
+	// The overhead can be measured only with a piece that is larger than the quickest one. Such a piece is sent after
+	// at most smallPieces smaller ones.
 	smallPieces = 8
-	// paceLasts is how long a pace counts without a measurement. An engine that seems slow gets no short batches, and could not correct that.
+	// paceLasts is how long a pace stays valid without a new measurement. It must expire, because an engine that seems slow gets no short
+	// batches, and so would never be measured again.
 	paceLasts = 5 * time.Minute
 )
 
@@ -32,7 +34,8 @@ type measurement struct {
 	cold   bool // the engine had to load the model first
 }
 
-// pace says how fast an engine embeds with a model: a piece takes an overhead, and a time that grows with its weight. The zero value is unknown.
+// pace says how fast an engine embeds with a model: a piece takes an overhead, and a time that grows with its weight.
+// The zero value is unknown.
 type pace struct {
 	quickest     measurement
 	largest      float64 // weight
@@ -73,7 +76,8 @@ func (p pace) size(share float64, alone bool) float64 {
 	return min(max(min(share, most), least), pieceGrowth*p.largest)
 }
 
-// learn ignores a first load, but not an engine that loads the model for each piece.
+// learn updates the pace with a measurement. It ignores a single cold start, but not those of an engine that loads the
+// model for each piece.
 func (p *pace) learn(m measurement) {
 	firstLoad := m.cold && !p.wasCold
 	if p.wasCold = m.cold; firstLoad {
@@ -131,7 +135,7 @@ func (s *paces) learn(key paceKey, m measurement) {
 	s.update(key, func(p *pace) { p.learn(m) })
 }
 
-// learnAtLeast takes a piece that would have taken even longer.
+// learnAtLeast updates the pace with a piece that was cancelled, so its time is only a lower bound.
 func (s *paces) learnAtLeast(key paceKey, m measurement) {
 	s.update(key, func(p *pace) {
 		if unproven := p.unproven || !p.known(); !m.cold && m.took.Seconds() > p.seconds(m.weight) {

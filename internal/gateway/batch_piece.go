@@ -44,7 +44,7 @@ func (b *batch) start(granted grant, texts span, twin *piece) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	p := &piece{span: texts, req: b.request(texts), lease: lease, weight: b.weight(texts), sent: time.Now(), cancel: cancel, twin: twin}
 	p.expected, p.memory.of = b.g.paces.of(b.paceKey(lease.ID())).seconds(p.weight), &b.g.bodies
-	granted.claim = new(b.needs) // the first piece has only now fixed the model
+	granted.claim = new(b.needs) // the model may have been pinned after the lease was granted
 	if twin != nil {
 		twin.twin = p
 	}

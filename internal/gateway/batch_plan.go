@@ -17,15 +17,15 @@ const (
 	maxPieceTexts = 1024
 	// loadWorth is how long the rest of a batch must take before a further engine loads the model for it, in seconds.
 	loadWorth = 1.0
-	// twinGain is the least time that it must save to give a running piece to a second engine, in seconds.
+	// twinGain is the time in seconds that a second engine must be expected to save before it also gets a running piece.
 	twinGain = 0.05
 )
 
-// span is the texts of a batch from one index up to, but without, another.
+// span is the texts of a batch in the index range [from, to).
 type span struct {
 	from, to int
 	errors   failover.Errors
-	losses   int // how often an engine has failed with them in another way
+	losses   int // how often they have failed for another reason than a server error
 }
 
 func (b *batch) weight(s span) float64 {
@@ -84,8 +84,9 @@ func (b *batch) runsOn(id cluster.EngineID) bool {
 	return slices.ContainsFunc(b.running, func(p *piece) bool { return p.lease.ID() == id })
 }
 
-// isBetterWhole tells whether there is only one engine, and each piece might cost it much time. An Ollama that does not have the model
-// loaded may be one that keeps no model loaded. A background job takes that risk, because only pieces can give way.
+// isBetterWhole tells whether there is only one engine, and each piece might cost it much time. An Ollama that does not
+// have the model loaded may be one that keeps no model loaded. A background job takes that risk, because it can yield
+// to higher priorities only between pieces.
 func (p plan) isBetterWhole() bool {
 	if len(p.engines) != 1 {
 		return false
@@ -131,7 +132,7 @@ func (p plan) isNeeded(e teamEngine) bool {
 	return !p.isTooSlow(e) || p.latePiece(e.pace) != nil // the faster engine may hang
 }
 
-// isTooSlow tells whether the other engines would be done with everything before this one is with the next text.
+// isTooSlow tells whether the other engines would finish the whole batch before this one finishes the next text.
 func (p plan) isTooSlow(e teamEngine) bool {
 	if !e.pace.known() || !e.loaded {
 		return false
@@ -147,8 +148,8 @@ func (p plan) isTooSlow(e teamEngine) bool {
 	return slices.ContainsFunc(p.engines, faster) && takes > p.left/(p.rate-e.pace.rate())
 }
 
-// latePiece returns a running piece that an engine with the given pace should end sooner than the engine that has it, nil if there is none.
-// A piece that is overdue will probably take as long again.
+// latePiece returns a running piece that an engine with the given pace would finish sooner than its present engine, or nil. An overdue
+// piece is expected to need as much more time as it is already late.
 func (p plan) latePiece(second pace) *piece {
 	for _, running := range p.running {
 		if running.twin != nil || running.overtaken {

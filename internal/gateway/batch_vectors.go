@@ -55,7 +55,7 @@ func (v *vectors) write(list []byte) (err error) {
 	v.filed += int64(len(list))
 	most := int64(maxVectorFiles)
 	if self := v.g.deps.View().SelfNode(); self != nil && self.DiskFree > 0 {
-		most = min(most, self.DiskFree/2) // the agreed state needs this disk too
+		most = min(most, self.DiskFree/2) // the cluster's State needs this disk too
 	}
 	if v.g.filed.Add(int64(len(list))) > most {
 		return fmt.Errorf("the batches in progress exceed %d bytes in total", most)
@@ -86,7 +86,7 @@ func createVanishing(folder string) (*os.File, error) {
 	return file, err
 }
 
-// send answers the client with the vectors in the order of their texts, and the given bytes around them.
+// send sends the client the vectors in the order of their texts, and the given bytes around them.
 func (v *vectors) send(x *exchange, before, behind []byte) {
 	slices.SortFunc(v.parts, func(a, b vectorPart) int { return cmp.Compare(a.from, b.from) })
 	readers, size := []io.Reader{bytes.NewReader(before)}, int64(len(before)+len(behind))

@@ -42,11 +42,11 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 	return body, nil
 }
 
-// spare is the room behind a body in which prepareBody's changes fit.
+// spare is the extra capacity of a body's buffer, which lets prepareBody change the body in place.
 const spare = 256
 
-// readAll is io.ReadAll with less memory: it keeps small pieces, and copies them once. expected is the length of the text, or more,
-// and negative if it is unknown. Memory for so many bytes is taken when proof bytes have arrived.
+// readAll is io.ReadAll with less memory: it keeps small pieces, and copies them once. expected is the length of the text, or more, and
+// negative if it is unknown. The full buffer is allocated only after proof bytes have arrived.
 func readAll(r io.Reader, expected, proof int64) ([]byte, error) {
 	var full [][]byte
 	var last []byte
@@ -82,7 +82,7 @@ func tooLarge(max int64) error {
 	return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("request body is larger than %d bytes: send a smaller request, or raise gateway.max_body_bytes on this node", max))
 }
 
-// impatientReader reads a client's body. The client has a time limit for each piece and a least rate for the whole.
+// impatientReader reads a client's body. The client has a time limit for each piece and a minimum rate for the whole.
 // Reading ends with the exchange.
 type impatientReader struct {
 	x        *exchange
@@ -150,8 +150,8 @@ func (i *impatientReader) giveUp(err error) error {
 	return err
 }
 
-// ended reports whether the exchange is over, or its client is gone. A transport may still read an upload then, but the connection may already
-// serve the client's next request, which a deadline would break.
+// ended reports whether the exchange is over, or its client is gone. A transport may still read an upload then, but the connection may
+// already serve the client's next request, which a deadline would break.
 func (i *impatientReader) ended() bool { return errors.Is(context.Cause(i.x.ctx), context.Canceled) }
 
 // extendDeadline gives the client time for the next pieces, but not beyond over, the exchange's own deadline, if it has one.

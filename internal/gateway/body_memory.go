@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// bodies bounds the memory of all requests' bodies together. The first 64 KiB of each are free, so that long bodies
-// do not keep the many short ones out. The queue counts that part: see overhead.
+// bodies bounds the memory of all requests' bodies together. The first 64 KiB of each are not counted, so that large bodies cannot crowd
+// out the many small ones. The queue counts that part: see overhead.
 type bodies struct {
 	max  int64
 	held atomic.Int64
@@ -20,7 +20,7 @@ const (
 	// requestMemory is the resident memory of a tiny queued request: its goroutines, its connection's buffers, and
 	// the garbage collector's headroom. With 10,000 of them on Linux, each took 42 to 65 KiB.
 	requestMemory = 64 << 10
-	// shedPause is the time in which a refused request gives back its memory.
+	// shedPause is the time that a refused request gets to free its memory, before another one is refused.
 	shedPause = 10 * time.Millisecond
 )
 
@@ -33,7 +33,7 @@ func (b *bodies) reserve(x *exchange, received int64, caller string) error {
 	if more <= 0 {
 		return nil
 	}
-	if b.held.Add(more) > b.max && (x.local || !b.makeRoom(caller, x.reserved+more)) { // nobody makes room for another node's request
+	if b.held.Add(more) > b.max && (x.local || !b.makeRoom(caller, x.reserved+more)) { // nothing is shed for another node's request
 		b.held.Add(-more)
 		return errNoMemory
 	}
@@ -91,7 +91,7 @@ func (l *loan) take(more int64) error {
 // giveBack may be called twice.
 func (l *loan) giveBack() { l.of.held.Add(-l.bytes.Swap(0)) }
 
-// Borrow takes a loan.
+// Borrow takes memory from the budget for bodies, until giveBack is called.
 func (b *bodies) Borrow(bytes int64) (giveBack func(), err error) {
 	memory := &loan{of: b}
 	return memory.giveBack, memory.take(bytes)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Retry bounds second attempts after an engine's error. Without a bound, overloaded engines would get twice the requests.
-// Attempts after a node that did nothing are free, and so are those of a request that succeeds.
+// Retry bounds second attempts after an engine's error. Without a bound, overloaded engines would get twice the requests. A retry is free
+// if the failed node did no work, or if the request succeeds in the end.
 type Retry struct {
 	// Budget is the fraction of requests that may be retried in vain. Requests that succeed do not count. Default 0.2.
 	Budget float64 `yaml:"budget"`
@@ -23,7 +23,8 @@ func (r Retry) Validate() error {
 	return nil
 }
 
-// budget counts retries without a lock. Each request earns a share of one, up to a small reserve. Time earns the floor.
+// budget counts retries without a lock. Each request earns a fraction of a retry, up to maxSaved. Retry.Floor allows
+// further retries at a fixed rate.
 type budget struct {
 	earned int64 // by each request, in thousandths of a retry
 	every  int64 // nanoseconds between two retries of the floor; 0 for no floor
@@ -31,7 +32,7 @@ type budget struct {
 	floor  atomic.Int64 // when the floor was last used, in Unix nanoseconds
 }
 
-// maxSaved is the fallback provider, in retries.
+// maxSaved is the largest number of retries that the budget can save up.
 const maxSaved = 10
 
 func newBudget(r Retry) *budget {
@@ -60,7 +61,7 @@ func (b *budget) floorIsDue() bool {
 	return b.every > 0 && time.Now().UnixNano()-b.floor.Load() >= b.every
 }
 
-// charge counts a retry that has failed too. Retries that ran at the same time can leave a debt, up to the size of the fallback provider.
+// charge counts a retry that has failed too. Retries that ran at the same time can leave a debt, of up to maxSaved.
 func (b *budget) charge() {
 	switch saved := b.saved.Load(); {
 	case saved < 1000 && b.floorIsDue():

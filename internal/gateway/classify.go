@@ -39,7 +39,7 @@ type failure struct {
 
 func (f *failure) fromEngine() bool { return f.target.Node != nil }
 
-// teach narrows a claim by what the failure says about the prompt's length.
+// teach adds to a claim what the failure has revealed about the prompt's length.
 func (f *failure) teach(c *cluster.Claim) {
 	if less, found := errors.AsType[lessContextError](f.err); found {
 		c.Exceeds = max(c.Exceeds, less.exceeds)
@@ -133,8 +133,8 @@ func (a *attempt) anotherMayAccept(req *request) bool {
 	case a.claim.Accepts != cluster.AnyEngine || a.claim.Pinned:
 		return false
 	}
-	// An engine that only shares the load may lack what the chosen one has, such as tools or images. Or it refuses a prompt that an
-	// Ollama would truncate. Sharing must not break what works without it.
+	// An engine of another kind that only shares the load may lack a feature of the chosen one, such as tools or images, or refuse a
+	// prompt that an Ollama would truncate. Load balancing must not break a request that works without it.
 	holder, held := replicaIn(req.view, a.target, req.Key())
 	return held && !holder.Is(req.view.Meaning(&a.claim.Request).Digest)
 }
@@ -238,7 +238,7 @@ func kindOfRejection(status int, regenerates bool) failover.Kind {
 	return failover.Rejected // the engine refuses the client's own request
 }
 
-// kindOfSilence tells whether the engine may still be writing a tool call.
+// kindOfSilence returns Silent while the engine may still be generating a tool call, and Hung after that.
 func (s *stream) kindOfSilence(silent time.Duration) failover.Kind {
 	longest := s.longestSilence()
 	if s.g.unresponsive(s.from.target) {

@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// An Ollama sends prompts to ollama.com in two ways: for a cloud model, and for a web search. This file closes both to an API key with
+// An Ollama sends prompts to ollama.com in two ways: for a cloud model, and for a web search. This file blocks both for an API key with
 // --no-fallback. The entry node does all of it, so it also holds if the engine's node has an older version.
 
 var (

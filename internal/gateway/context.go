@@ -16,15 +16,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// An Ollama truncates a prompt that is longer than its context, and says nothing. The count in its response comes late, and may be far below the
-// context. So the gateway finds out before: first the context, if the scheduler is not sure of it, and then whether the prompt exceeds it.
-// A node that chooses context windows does both itself: see fit.go.
+// An Ollama silently truncates a prompt that is longer than its context window. The token count in its response comes late, and may be
+// far below the window. So the gateway checks beforehand: it finds out the window, if the scheduler is not sure of it, and then whether
+// the prompt exceeds it. A node that chooses context windows does both itself: see fit.go.
 
 const (
 	maxRefusal = 4 << 10 // bytes of an engine's error that are searched
 	maxPS      = 1 << 20 // bytes of /api/ps
 	psTimeout  = 5 * time.Second
-	leastKept  = 2 * time.Second // a model that ends sooner is being unloaded
+	leastKept  = 2 * time.Second // a model that expires sooner is being unloaded
 )
 
 // attemptContext is what an attempt has found out about the engine's context window.
@@ -32,7 +32,7 @@ type attemptContext struct {
 	context     int           // of the engine for this request, in tokens; 0 means unknown
 	loading     time.Duration // that the engine took to load the model before it got the prompt
 	truncated   bool          // the engine truncates the prompt
-	leastTokens int           // of the prompt, if that was needed
+	leastTokens int           // a lower bound for the prompt's tokens; 0 if it was not needed
 	fit         local.Fit     // if the engine's node has chosen the context window
 }
 
@@ -59,11 +59,11 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 	if !a.outcome.MayBeTruncated || a.context == 0 {
 		return g.sendAttempt(ctx, req, a)
 	}
-	if a.claim.Exceeds >= a.context { // the scheduler knows that
+	if a.claim.Exceeds >= a.context { // the scheduler already knows that the prompt is too long
 		a.expectTruncation(true)
 		return g.sendAttempt(ctx, req, a)
 	}
-	// Ollama embeds a batch's other texts before it refuses one. That is worth it only if another node has more room.
+	// Ollama embeds a batch's other texts before it refuses one. That is worth it only if another node has a larger context window.
 	refusalIsWasted := req.hasSeveralInputs() && lease.Exceeded(a.context, a.excluded)
 	if !a.claim.Refusable || refusalIsWasted {
 		a.leastTokens = leastTokens(req.reread().Texts())
@@ -77,7 +77,7 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 	if err != nil {
 		return nil, err
 	}
-	// Any refusal may be for the field that the client did not send.
+	// Any 400 may be caused by the added field "truncate", so the request is then sent again without it.
 	a.expectTruncation(resp.StatusCode >= http.StatusBadRequest && cluster.SaysTooLong(local.Peek(resp)))
 	if !a.truncated && resp.StatusCode != http.StatusBadRequest {
 		a.outcome.MayBeTruncated = false
@@ -91,7 +91,7 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 	return g.sendAttempt(ctx, req, a)
 }
 
-// expectTruncation notes whether the engine will truncate the prompt. The client may get its headers while the engine still reads.
+// expectTruncation notes whether the engine will truncate the prompt. The client may get its headers during prefill.
 func (a *attempt) expectTruncation(truncated bool) {
 	a.truncated = truncated
 	if truncated {
@@ -99,7 +99,8 @@ func (a *attempt) expectTruncation(truncated bool) {
 	}
 }
 
-// mayBeTruncatedOn tells whether the node's engine would truncate the prompt if it is too long. Other engines than Ollama refuse it, and so does MLX.
+// mayBeTruncatedOn tells whether the node's engine would truncate the prompt if it is too long. Engines other than Ollama refuse it
+// instead, and so does Ollama's MLX runner.
 func (req *request) mayBeTruncatedOn(t cluster.Target) bool {
 	if !req.Infers || req.origin != fromClient || req.has(dialect.WrongType|dialect.NoTruncation) || !t.Engine.Can().Truncates {
 		return false
@@ -109,7 +110,8 @@ func (req *request) mayBeTruncatedOn(t cluster.Target) bool {
 	return !held.MLX() && (generates || req.Path == "/api/embed" || req.Path == "/v1/embeddings")
 }
 
-// withoutTruncation returns the request with a body that an Ollama refuses if the prompt is too long. Only Ollama's own routes have that field.
+// withoutTruncation returns the request with a body that an Ollama refuses if the prompt is too long. Only Ollama's own
+// routes have that field.
 func (req *request) withoutTruncation() *request {
 	fields := []rawjson.Field{{Name: "truncate", Value: rawjson.Literal("false")}}
 	if req.renamed() {
@@ -167,7 +169,7 @@ func (req *request) loading() *draft {
 	return req.about(path, fields...)
 }
 
-// about returns a request of the gateway's own about the same model.
+// about returns an internal request for the same model on another route.
 func (req *request) about(path string, fields ...rawjson.Field) *draft {
 	fields = append(fields, rawjson.Field{Name: "model", Value: rawjson.Pieces{rawjson.Quote(req.Model)}})
 	own := &draft{request{route: req.route, origin: fromGateway, body: rawjson.With([]byte(`{"stream":false}`), fields...)}}

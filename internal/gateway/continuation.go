@@ -36,7 +36,7 @@ func (c *continuation) drop() {
 	}
 }
 
-// resumer asks engines to go on with a response. It has a copy of the transcript, so a hedge can use it while the stream goes on.
+// resumer asks engines to resume a response. It has a copy of the transcript, so a hedge can use it while the stream goes on.
 type resumer struct {
 	g   *Gateway
 	x   *exchange
@@ -54,7 +54,7 @@ func (s *stream) resumer() *resumer {
 // mayStartOver reports whether the client has nothing yet.
 func (r *resumer) mayStartOver() bool { return r.req.delivery == aggregated }
 
-// digest returns what a successor's model must have in common with the first engine's.
+// digest returns what a resuming engine's model must have in common with the first engine's.
 func (s *stream) digest() string { return modelDigest(s.first, s.req.Key()) }
 
 // modelDigest returns the digest that an engine's model shares with its other replicas.
@@ -88,7 +88,7 @@ func (s *stream) takeoverClaim() *cluster.Claim {
 // firstWindow returns the first engine's context window, or 0. The View forgets it when that engine crashes or unloads the model.
 func (s *stream) firstWindow() int { return max(s.window, s.g.contextOn(s.first, &s.req.Request)) }
 
-// continueOn has a leased engine go on with the response, while ctx lasts.
+// continueOn asks a leased engine to resume the response. The continuation ends when ctx does.
 func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*continuation, *failure) {
 	if by := r.x.served; by != nil {
 		granted.Target = by.behind(granted.Target, r.req.Model)
@@ -123,7 +123,7 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	return next, nil
 }
 
-// resumePlan is how one engine is to go on with a response.
+// resumePlan is how one engine will resume a response.
 type resumePlan struct {
 	before resume.Response
 	facts  resume.Facts

@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// render asks an engine for the prompt that it would make of a request.
+// render asks an engine for the prompt that its template produces for a request.
 func (r *resumer) render(ctx context.Context, lease *cluster.Lease, path string, body rawjson.Pieces) (resume.Rendering, error) {
 	most := int64(len(r.req.text))*5/4 + renderingMargin
 	text, err := r.fetch(ctx, lease, r.question(path, body), most, most)
@@ -21,11 +21,13 @@ func (r *resumer) render(ctx context.Context, lease *cluster.Lease, path string,
 	return resume.ReadRendering(text)
 }
 
-// renderingMargin is the room for the model's template and system prompt. A prompt that grows by more than this and a quarter, as
-// by many escapes, takes too much memory. Its response is asked for again from the beginning.
+// renderingMargin is the allowance in bytes for the model's template and system prompt. A rendered prompt that exceeds
+// the request by more than a quarter plus this margin, for example because of many escapes, takes too much memory. The
+// response is then regenerated from the beginning.
 const renderingMargin = 1 << 20
 
-// fetch is Gateway.fetch with the time that the leased engine gets, and with the length of the client's prompt.
+// fetch is Gateway.fetch for a leased engine. It sets a timeout that allows for a load if one may be needed, and passes
+// on the length of the client's prompt.
 func (r *resumer) fetch(ctx context.Context, lease *cluster.Lease, req *request, most, expected int64) ([]byte, error) {
 	length, within := r.x.lengthOn(lease), local.LoadTimeout
 	loaded, isLoaded := lease.LoadedModel(r.req.Key())
@@ -66,7 +68,7 @@ func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts
 			return resume.Facts{}, err
 		}
 		if !more || verbose {
-			if !lease.IsFallback() { // its word must not count for own engines
+			if !lease.IsFallback() { // a provider's facts must not be cached for own engines
 				r.g.shown.Store(model.Digest, facts)
 			}
 			return facts, nil

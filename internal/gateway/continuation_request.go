@@ -10,7 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// descend goes down the ladder of methods until it can make the request for one. It notes the method in next. Finish has no request.
+// descend tries the resume methods from best to worst, and returns the request for the first one that is possible. It records that method
+// in next. The method Finish has no request.
 func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
 	for {
 		method, why := resume.Decide(before, facts)
@@ -94,7 +95,7 @@ func (r *resumer) prefilled(ctx context.Context, lease *cluster.Lease, next *con
 func (r *resumer) raw(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
 	prompt, err := r.rawPrompt(ctx, lease, next.method, before, facts)
 	if err == nil {
-		_, err = prompt.continued(before) // before the engine reads the prompt to count it
+		_, err = prompt.continued(before) // before the engine spends a prefill on counting the prompt
 	}
 	if err != nil {
 		return nil, err
@@ -113,7 +114,7 @@ func (r *resumer) raw(ctx context.Context, lease *cluster.Lease, next *continuat
 	return r.derived(dialect.GenerateRoute, body), nil
 }
 
-// rawPrompt is the client's prompt, as the engine that goes on has rendered it.
+// rawPrompt is the client's prompt, as the resuming engine has rendered it.
 type rawPrompt struct {
 	plain resume.Rendering
 	whole *resume.Rendering // only for the method Probe

@@ -28,11 +28,11 @@ func (a *attempt) saysFull() bool {
 	return slices.ContainsFunc(fullSigns, func(sign string) bool { return strings.Contains(text, sign) })
 }
 
-// noteFull tells the scheduler of such a response. It returns a crowdedError if the request should wait for a slot.
+// noteFull reports such a refusal to the scheduler. It returns a crowdedError if the request should wait for a slot.
 func (a *attempt) noteFull() error {
 	pause := retryAfter(a.resp.Header)
 	others := a.lease.Crowded(pause)
-	a.endLease() // two requests might wait for each other's; a hedge goes on
+	a.endLease() // or two requests might wait for each other's slot; a hedge goes on
 	if others > 0 {
 		return crowdedError{others: others, retryAfter: pause}
 	}
@@ -56,7 +56,7 @@ func (g *Gateway) attemptOwn(x *exchange, req *request, granted grant) (*attempt
 		}
 		if time.Since(granted.claim.Since) < returnableFor {
 			held, _ := own.Model(req.Key())
-			busy := max(crowded.others, own.Slots.Total, held.Slots) // the gateway must not see a free one among told slots
+			busy := max(crowded.others, own.Slots.Total, held.Slots) // the gateway must not see a free slot among the reported ones
 			return nil, fullError{Slots: cluster.Slots{Busy: busy, Total: crowded.others}, retryAfter: crowded.retryAfter}
 		}
 		var err error
@@ -83,6 +83,6 @@ func (g *Gateway) awaitOwn(x *exchange, claim cluster.Claim, own cluster.Target)
 		granted.giveBack()
 		return grant{}, cluster.ErrNobody
 	}
-	granted.Context = cluster.LeaseContext{} // the asking gateway keeps the prompt whole
+	granted.Context = cluster.LeaseContext{} // the entry node guards against truncation
 	return granted, nil
 }

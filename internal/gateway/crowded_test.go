@@ -156,7 +156,7 @@ func TestAnotherGatewaysRequestReturnsFromAFullEngineOrWaitsAtItsNode(t *testing
 	}
 }
 
-// An engine may refuse while it writes a response, just after one, or long after one. The gateway that asked may be on another node.
+// An engine may refuse while it generates a response, just after one, or long after one. The gateway that asked may be on another node.
 func TestAnEngineThatAsksToBeLeftAloneIsAskedLast(t *testing.T) {
 	for _, after := range []time.Duration{500 * time.Millisecond, 1050 * time.Millisecond, 2 * time.Second} {
 		for _, remote := range []bool{false, true} {
@@ -192,7 +192,7 @@ func refuseTheSecondRequest(t *testing.T, after time.Duration, remote bool) {
 	}
 }
 
-// The engine a writes three answers in a second, b one in three seconds. Together they need 36 s for these requests.
+// The engine a generates three responses in a second, b one in three seconds. Together they need 36 s for these requests.
 func TestAFullEngineThatAsksForAPauseGetsWhatWouldWaitForOthers(t *testing.T) {
 	for _, pause := range []string{"1", "5", "20"} {
 		synctest.Test(t, func(t *testing.T) {

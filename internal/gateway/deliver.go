@@ -56,7 +56,7 @@ func (g *Gateway) takeHeaders(x *exchange, req *request, a *attempt) {
 	x.nameDropped(a.dropped)
 }
 
-// nameEngine sets the headers that tell the client who answers.
+// nameEngine sets the headers that tell the client which node and engine serve it.
 func nameEngine(header http.Header, t cluster.Target) {
 	header["X-Ollamamax-Node"] = []string{t.Node.Name}
 	if !t.IsMain() {

@@ -16,7 +16,7 @@ type drains struct {
 	moving chan struct{}
 }
 
-// maxMoves is how many responses a gateway moves at the same time. For each one, another node reads the prompt again.
+// maxMoves is how many responses a gateway moves at the same time. For each one, another node repeats the prefill.
 const maxMoves = 8
 
 func newDrains() drains { return drains{moving: make(chan struct{}, maxMoves)} }
@@ -59,14 +59,14 @@ func (g *Gateway) Run(ctx context.Context) {
 
 const drainCheck = 250 * time.Millisecond
 
-// drainState is how a stream has fared in leaving a drained node.
+// drainState records a stream's attempts to move off a drained node.
 type drainState struct {
 	stays    bool      // it cannot move
 	next     time.Time // when to try again
 	failures int
 }
 
-// mustLeaveDrained reports whether the stream's node has been draining for too long, and this is a place to move.
+// mustLeaveDrained reports whether the stream's node has been draining for too long, and the stream can move at this point.
 func (s *stream) mustLeaveDrained() bool {
 	if s.x.probe != nil {
 		return s.x.probe.leavesNow(s)
@@ -134,7 +134,7 @@ func (j *job) askToMove() (*continuation, *failure) {
 	return nil, failed
 }
 
-// moveRetry is the pause after the first move that failed. It doubles each time, since the client waits during a move.
+// moveRetry is the backoff after the first move that failed. It doubles each time, since the client waits during a move.
 const moveRetry = 10 * time.Second
 
 // stay leaves the stream on its drained node, until the next try or to its end.

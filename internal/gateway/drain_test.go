@@ -163,7 +163,7 @@ func (d *draining) resumed(t *testing.T, broke string) map[string]int {
 	return by
 }
 
-// start asks for n answers and returns what they say once they have ended.
+// start asks for n responses and returns what they say once they have ended.
 func (d *draining) start(n int, path, body string) func(t *testing.T) []said {
 	all := make([]*httptest.ResponseRecorder, n)
 	var running sync.WaitGroup

@@ -36,9 +36,9 @@ func (o engineResponse) failed() string {
 	return ""
 }
 
-// onEveryEngine sends the request to every engine that it concerns, at the same time. If all succeed, the client gets the own
-// node's response, or the first one's. Otherwise it gets an error that names the nodes. If the request concerns no node, one
-// engine answers.
+// onEveryEngine sends the request to every engine that it concerns, at the same time. If all succeed, the client gets
+// the entry node's response, or else the first one. Otherwise it gets an error that names the nodes. If the request
+// concerns no node, it is dispatched as usual.
 func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster.Target) bool) {
 	if req.route.path == "/api/copy" && req.fields.Destination == "" && (req.Model != "" || !req.has(dialect.WrongType)) { // as Ollama does
 		if req.Model == "" {
@@ -150,7 +150,7 @@ const everyNodeTimeout = time.Minute
 
 var errSilent = fmt.Errorf("its engine has not responded for %v", everyNodeTimeout)
 
-// ownRank sorts the asked node before the others.
+// ownRank sorts the entry node before the others.
 func ownRank(v *cluster.View, n *cluster.Node) int {
 	if n.ID == v.Self {
 		return 0

@@ -34,7 +34,7 @@ type exchange struct {
 	status       int       // sent to the client; 0 before
 	bytes        int64
 	reserved     int64  // bytes of the body that count towards bodies.max
-	node         string // the name of the node that answers
+	node         string // the name of the node that serves the request
 	model        string
 	body         []byte // of the request, without compression
 	failure      string // the error that the client got
@@ -42,7 +42,7 @@ type exchange struct {
 	aborted      bool      // the response broke off after its first byte
 	clientLeft   bool      // before the end of the response
 	local        bool      // from another node's gateway
-	served       *servedBy // if an entry node has told this relay
+	served       *servedBy // set in a relay, if the entry node has reported it
 	probe        *probe
 	yield        func() // cancels a speed probe; nil for other requests
 	doubt        doubt
@@ -52,10 +52,10 @@ type exchange struct {
 	writeTimeout time.Duration  // for each piece of the response
 	running      sync.WaitGroup // hedges that nobody waits for any more
 
-	shard      *shard // of requests, and its neighbours there
+	shard      *shard // its shard of requests, and its neighbours in that ring
 	next, prev *exchange
 
-	refusals atomic.Int64 // of the prompt, for its length
+	refusals atomic.Int64 // how often a node has refused the prompt for its length
 	tooLong  atomic.Int64 // tokens of a prompt that no node holds on its GPU
 }
 

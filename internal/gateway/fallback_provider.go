@@ -18,10 +18,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// The scheduler decides when a request goes to a fallback provider. This file decides which requests may, and reports which ones went.
-// Three checks stand before a fallback provider: the scheduler reads Request.FallbackPolicy, sendOut asks for a pass, and the fallback provider's node asks for a mark.
+// The scheduler decides when a request goes to a fallback provider. This file decides which requests may, and reports which ones went. A
+// request must pass three checks on its way to a provider: the scheduler reads Request.FallbackPolicy, sendOut requires the pass from
+// issuePass, and the provider's node requires cluster.FallbackAllowedHeader.
 
-// fallbackHeader names the fallback provider to which the prompt was sent, even if no response came. It is a trailer if the header was already sent.
+// fallbackHeader names the fallback provider to which the prompt was sent, even if no response came. It is a trailer if
+// the header was already sent.
 const fallbackHeader = "X-Ollamamax-Reserve"
 
 // passKey is the key of the exchange in a context whose requests may go to a fallback provider.
@@ -49,7 +51,7 @@ func (req *request) fallbackPolicy(x *exchange) cluster.FallbackPolicy {
 	switch {
 	case !x.hasPass(), req.route.changes(), req.route.effect == searches, req.isUnload():
 		return cluster.NeverFallBack
-	case len(x.r.Header["X-Require-Label"]) > 0, cluster.WithoutLocal(req.Model) != req.Model: // the client wants certain machines
+	case len(x.r.Header["X-Require-Label"]) > 0, cluster.WithoutLocal(req.Model) != req.Model: // the client asks for specific nodes
 		return cluster.NeverFallBack
 	}
 	return cluster.FallBackIfAlone
@@ -85,8 +87,8 @@ func (g *Gateway) onlyInFallback(x *exchange, name string) (cluster.Replica, boo
 	return cluster.Replica{}, false
 }
 
-// aliasRequests returns a request for each model of an alias, in the order to try them. No request leaves for lack of a machine before
-// all models of the alias were tried at home.
+// aliasRequests returns a request for each model of an alias, in the order to try them. A request falls back for lack of a node only
+// after all models of the alias were tried inside the cluster.
 func (g *Gateway) aliasRequests(req *request, models []string) (all []*request) {
 	v := g.deps.View()
 	var outside []*request
@@ -130,7 +132,8 @@ func (x *exchange) refuseUntilTomorrow(message string) *refusal {
 	return &refusal{status: http.StatusTooManyRequests, message: message}
 }
 
-// requireDigest keeps a request of another cluster to the model that was listed there. Its response may continue one of that cluster.
+// requireDigest pins a request from another cluster to the model version that was listed there, because the response may continue one
+// that began in that cluster.
 func (g *Gateway) requireDigest(x *exchange, d *draft) error {
 	digest := x.r.Header.Get(cluster.DigestHeader)
 	if digest == "" || !d.Infers {
@@ -194,7 +197,8 @@ func (x *exchange) leaveMark(to cluster.Target) string {
 	return cluster.AnyDigest
 }
 
-// keepLoaded takes from a prompt the wish to unload the model afterwards. The fallback provider's memory is its owner's business.
+// keepLoaded removes keep_alive from a request that would unload the model afterwards. Only a fallback provider's owner
+// manages its memory.
 func keepLoaded(r *http.Request) {
 	if r.GetBody == nil {
 		return
@@ -210,7 +214,7 @@ func keepLoaded(r *http.Request) {
 	r.Body, _ = r.GetBody()
 }
 
-// leftFor returns the fallback provider to which the prompt was sent, "" if it has stayed at home.
+// leftFor returns the fallback provider to which the prompt was sent, or "" if it has stayed in the cluster.
 func (p *progress) leftFor() string {
 	if p.left.Load() == 0 {
 		return ""
@@ -218,7 +222,7 @@ func (p *progress) leftFor() string {
 	return *p.fallback.Load()
 }
 
-// tellFallback sets fallbackHeader if the prompt has left: before the response begins, and else as a trailer.
+// tellFallback sets fallbackHeader if the prompt went to a fallback provider. Once the response has begun, it is set as a trailer.
 func (x *exchange) tellFallback() {
 	switch name, header := x.progress.leftFor(), x.w.Header(); {
 	case name == "" || header.Get(fallbackHeader) != "":
@@ -229,7 +233,8 @@ func (x *exchange) tellFallback() {
 	}
 }
 
-// believable bounds the cost of a prompt that has left, for the limits of its key. A fallback provider may report any number.
+// believable bounds the cost of a prompt that went to a fallback provider, before it counts against the API key's
+// limits. A provider may report any number.
 func (x *exchange) believable(s cluster.Spent) cluster.Spent {
 	const unseen = 1 << 20 // tokens of a file behind a URL or of hidden reasoning, as for the daily quota
 	if s.Left = x.progress.leftFor() != ""; !s.Left {

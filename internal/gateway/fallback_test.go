@@ -37,7 +37,7 @@ type household struct {
 	slot  chan struct{} // of a's engine
 
 	homeTakes, officeTakes time.Duration
-	// home and office may answer in place of the engines. If they return nil twice, these response as usual.
+	// home and office may answer in place of the engines. If they return nil twice, the engines respond as usual.
 	home, office func(*http.Request) (*http.Response, error)
 
 	mu      sync.Mutex
@@ -242,7 +242,7 @@ func (h *household) begin(e errand) <-chan answered {
 	go func() {
 		w := h.ask(e)
 		var response struct{ Response string }
-		for line := range strings.Lines(w.Body.String()) { // signs of life may come first
+		for line := range strings.Lines(w.Body.String()) { // keep-alives may come first
 			_ = json.Unmarshal([]byte(line), &response)
 		}
 		if response.Response == "" {

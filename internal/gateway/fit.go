@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
-// The entry node tells a node that chooses context windows what it knows about a prompt's length, and hears how the prompt has fitted.
-// That node refuses a prompt that it cannot hold on its GPU. If no other node can, it gets the prompt again and does its best.
+// The entry node tells a node that chooses context windows what it knows about a prompt's length, and learns whether the prompt has
+// fitted. That node refuses a prompt that it cannot hold on its GPU. If no other node can, it gets the prompt again and does its best.
 
 const (
 	// lengthHeader carries a local.Length to the engine's node, and fitHeader a local.Fit back. Older nodes ignore them.
@@ -80,8 +80,8 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 	return resp, err
 }
 
-// losesPrompt reports whether a response would be resumed without a part of the prompt that the first engine has read whole. A node
-// may give less than it advertises, such as beside a busy model.
+// losesPrompt reports whether a resumed response would lose a part of a prompt that the first engine processed in full. A node may grant
+// a smaller context window than it advertises, for example while another model is busy.
 func (a *attempt) losesPrompt() bool {
 	return !a.fit.Whole && a.fit.Window > 0 && a.fit.Window < a.claim.MinContext && a.x.progress.truncating.Load() == 0
 }
@@ -96,7 +96,7 @@ func (a *attempt) judgeFit(req *request) {
 	}
 }
 
-// noteFit takes what the engine's node has found out. A node that serves another gateway passes it on.
+// noteFit records what the engine's node has found out. A node that serves another gateway passes it on.
 func (a *attempt) noteFit(f local.Fit) {
 	a.fit, a.context, a.loading = f, cmp.Or(f.Window, a.context), a.loading+f.Loading
 	switch {

@@ -16,7 +16,7 @@ const (
 	factsWaitUnknown = 4 * time.Second // the client would get a 404
 )
 
-// isHealthCheck reports whether monitors poll the route. It leaves an idle cluster idle.
+// isHealthCheck reports whether monitors poll the route. Such a request must not wake an idle cluster.
 func (rt *route) isHealthCheck() bool { return rt.path == "/{$}" || rt.path == "/api/version" }
 
 // usesOneModel reports whether awaitFactsOn is enough for the route. `ollama run` asks for /api/show before its prompt.
@@ -64,8 +64,8 @@ func (g *Gateway) awaitFactsOn(x *exchange, model string) {
 	}
 }
 
-// recheckOwnEngine probes this node's Ollama before a request that a fact of a few seconds ago would harm. Its owner may just have
-// created or changed the model, or restarted Ollama.
+// recheckOwnEngine probes this node's Ollama first if facts that are a few seconds old could make the request fail. The machine's owner
+// may just have created or changed the model, or restarted Ollama.
 func (g *Gateway) recheckOwnEngine(x *exchange, model string) {
 	if g.deps.IsOutdated == nil || model == "" {
 		return

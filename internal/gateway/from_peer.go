@@ -17,12 +17,12 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+pausePath, g.servePause)
 	for _, rt := range routes() {
 		if strings.HasPrefix(rt.path, "/api/v1/") {
-			continue // the asking gateway uses Ollama's name of the route
+			continue // the entry node uses Ollama's name of the route
 		}
 		mux.HandleFunc(rt.path, func(w http.ResponseWriter, r *http.Request) {
 			x := &exchange{w: w, r: r, route: rt, id: requestID(r), began: time.Now(), ctx: r.Context(), local: true, writeTimeout: g.cfg().Timeouts.Write}
 			defer g.bodies.release(x)
-			_ = g.issuePass(x) // the asked gateway has checked the header
+			_ = g.issuePass(x) // the entry node has checked the header
 			if r.Header.Get(speedProbeHeader) != "" {
 				end := g.beginSpeedProbe(x)
 				defer end()
@@ -34,9 +34,9 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 	}
 }
 
-// local serves a request of another node's gateway. If nothing was sent to the engine, an error is a refusal, and the other
-// gateway may ask the next node. If the engine fails before it answers, the other gateway learns that too. An error after
-// that breaks the connection, as the engine's own death would.
+// local serves a request of another node's gateway. If nothing was sent to the engine, an error is a refusal, and the other gateway may
+// ask the next node. If the engine fails before it responds, the other gateway learns that too. An error after that breaks the
+// connection, as the engine's own death would.
 func (g *Gateway) local(x *exchange) {
 	own, known := g.deps.View().SelfNode().Target(x.r.Header.Get(engineHeader))
 	const notServing = "the node is not accepting requests: it is draining, or its engine is not running"
@@ -104,7 +104,7 @@ func (g *Gateway) admit(x *exchange, req *request, own cluster.Target) (granted 
 	if asks == "" || !req.Infers {
 		return unscheduled(req, own), slots
 	}
-	waited, _ := strconv.ParseInt(asks, 10, 32) // 0 for a try
+	waited, _ := strconv.ParseInt(asks, 10, 32) // 0 for a trial
 	granted.claim = req.claim()
 	granted.claim.Gateway = cluster.NodeID(x.r.RemoteAddr)
 	granted.claim.Yield = x.yield
@@ -114,7 +114,7 @@ func (g *Gateway) admit(x *exchange, req *request, own cluster.Target) (granted 
 	return granted, slots
 }
 
-// refuseAsFull tells the asking gateway that the engine has no free slot.
+// refuseAsFull tells the entry node that the engine has no free slot.
 func refuseAsFull(x *exchange, full fullError) {
 	x.w.Header().Set(fullHeader, fmt.Sprintf("%d/%d", full.Busy, full.Total))
 	if full.retryAfter > 0 {
@@ -131,7 +131,7 @@ func printable(r rune) rune {
 	return r
 }
 
-// refusePeer tells the asking gateway that nothing was sent to the engine.
+// refusePeer tells the entry node that nothing was sent to the engine.
 func refusePeer(x *exchange, why string) {
 	x.w.Header().Set(RefusedHeader, why)
 	x.respond(http.StatusServiceUnavailable, textType, []byte(why+"\n"))

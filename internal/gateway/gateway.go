@@ -1,11 +1,11 @@
-// Package gateway serves the clients of the cluster. It has every route of Ollama, OpenAI and Anthropic that an Ollama has. If
-// the engine has the client's route, its bytes are passed on unchanged. If not, request and answer are translated.
+// Package gateway serves the clients of the cluster. It has every route of Ollama, OpenAI and Anthropic that an Ollama has. If the engine
+// has the client's route, its bytes are passed on unchanged. If not, request and response are translated.
 //
 // The gateway does not declare the engine's types. dialect.ReadRequest reads the few fields of a body that routing needs, and the
 // body is sent on as it came. Deps.Scheduler chooses the engine, and Deps.Peers reaches its node.
 //
-// Invariants: a client gets one response, even if several nodes write it. A request that changes an engine (pull, push, create,
-// copy, delete) is never sent twice. Every response ends once, and a broken one never looks complete.
+// Invariants: a client gets one response, even if several nodes generate it. A request that changes an engine (pull, push, create, copy,
+// delete) is never sent twice. Every response ends once, and a broken one never looks complete.
 //
 // Start reading at job.run, the failover loop. A request goes through these files:
 //
@@ -22,10 +22,10 @@
 // The loop's actions are in job_retry.go, job_resume.go, job_fallback.go and drain.go. These files join in when they are needed:
 //
 //   - watch.go, silence.go, hedge.go: a second engine is asked while the first is silent.
-//   - continuation.go, takeover.go, splice.go: another engine goes on with a stream.
+//   - continuation.go, takeover.go, splice.go: another engine resumes a stream.
 //   - job_pause.go, pauser.go, pause_peers.go: a background job gives way, and is resumed.
 //   - translate.go, rewrite.go, names.go: the body is changed where it must be.
-//   - context.go, truncation.go: a long prompt stays whole, or the client is told that it was truncated.
+//   - context.go, truncation.go: a long prompt is not truncated, or the client is told that it was truncated.
 //   - fit.go: the engine's node gives the prompt the context window that it needs.
 //   - saved.go: the engine's node restores the KV cache of a long prompt.
 //   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
@@ -127,8 +127,8 @@ type Scheduler interface {
 	// Try leases a slot without waiting. It returns nil if no node is left, or if none has a free slot and the claim is
 	// not for a takeover.
 	Try(c *cluster.Claim, tried []cluster.EngineID) *cluster.Lease
-	// Admit leases a slot of an own engine for another gateway's request, nil if none is free. With try, the request tests
-	// whether the engine takes one more.
+	// Admit leases a slot of an own engine for another gateway's request, nil if none is free. With try, the request is a trial of
+	// whether the engine can run one more at once.
 	Admit(c *cluster.Claim, engine cluster.Target, try bool) (*cluster.Lease, cluster.Slots)
 	// Resolve returns the models of an alias, in the order to try them, nil for other names.
 	Resolve(model string) []string
@@ -143,7 +143,7 @@ type Scheduler interface {
 type Deps struct {
 	Log      *slog.Logger
 	Registry prometheus.Registerer
-	// View returns the present picture of the cluster; never nil.
+	// View returns the current View of the cluster, which is never nil.
 	View func() *cluster.View
 	Scheduler
 	// Aliases returns the configured aliases with all their models. The caller must not change the map. It may be nil.
@@ -164,7 +164,7 @@ type Deps struct {
 	IsOutdated func(cluster.Model) bool
 	// Models manages the cluster's models. If it is nil, each engine manages its own.
 	Models Models
-	// Prompts may be nil.
+	// Prompts finds saved KV caches. It may be nil.
 	Prompts Prompts
 	// Ledger counts prompts. It may be nil.
 	Ledger Ledger
@@ -172,8 +172,8 @@ type Deps struct {
 	ResponseLedger func(name string) Ledger
 	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
 	Tracer trace.Tracer
-	// NoteTruncation is told of each prompt that an engine has cut because no machine had room for it: its CanonicalModel, about how many tokens
-	// it has, and the context. It may be nil.
+	// NoteTruncation is called for each prompt that an engine has truncated because no node had a large enough context window. It gets
+	// the CanonicalModel, the prompt's approximate tokens, and the window. It may be nil.
 	NoteTruncation func(model string, tokens, context int)
 	// Scratch is a folder for files that may be lost.
 	Scratch string
@@ -185,7 +185,7 @@ type Deps struct {
 	Record func(api.HistoryEntry)
 }
 
-// Ledger counts what users use, and enforces their limits.
+// Ledger counts each user's usage, and enforces their limits.
 type Ledger interface {
 	// Begin admits a prompt, and returns the rest of the caller's quota. Its error is a *cluster.LimitError or the context's.
 	Begin(ctx context.Context, c cluster.Caller, address string) (cluster.Quota, error)

@@ -20,12 +20,12 @@ func (req *request) mayHedge() bool {
 	return !req.Loads && failover.Decide(failover.State{Repeat: req.repeat()}, failover.Silent).Action == failover.Hedge
 }
 
-// hedgeRequest returns a hedge for a request whose first attempt has not begun to respond, nil if no engine is free. The engines
-// of earlier hedges are in lost. They are asked again only if the silent engine responds no more.
+// hedgeRequest returns a hedge for a request whose first attempt has not begun to respond, nil if no engine is free. The engines of
+// earlier hedges are in lost. They are asked again only if the silent engine is unresponsive.
 func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Tried, yield func()) hedge {
 	all := slices.Concat(first.excluded, lost.All())
 	excluded, silent := all, first.target
-	if g.unresponsive(silent) { // any engine must do
+	if g.unresponsive(silent) { // any engine will do
 		excluded = first.excluded
 	}
 	granted, err := g.leaseForHedge(first.x, *first.claim, silent, excluded, yield)
@@ -57,7 +57,7 @@ func (g *Gateway) overtake(req *request, a *attempt, silent cluster.Target) *fai
 	switch {
 	case !a.isStream:
 	case req.has(dialect.Tools) && req.holdsCallsOn(silent.Engine) && !g.unresponsive(silent):
-		// The silent engine may be writing a call. A first word does not show that this engine is faster.
+		// The silent engine may be generating a tool call. A first word does not show that this engine is faster.
 		err = a.readUntil(func(e dialect.Event) (bool, error) { return e.ToolDone || e.Done || a.n > maxRecord/2, nil })
 	default:
 		err = a.readUntil(func(e dialect.Event) (bool, error) { return e.Says(), nil })
@@ -101,7 +101,8 @@ func (g *Gateway) leaseForHedge(x *exchange, c cluster.Claim, silent cluster.Tar
 	c.FallbackPolicy = min(c.FallbackPolicy, cluster.FallBackIfAlone) // the silent engine is not down
 	if !g.unresponsive(silent) {
 		c.Purpose, c.Idle, c.Yield = cluster.ForHedge, g.streamsStuck(silent), yield
-		// A long prompt is processed in silence. An engine that truncates it would always begin first.
+		// The prefill of a long prompt is silent. An engine that truncates the prompt would always win, so the hedge
+		// needs as large a context window.
 		most := c.Tokens(1)
 		c.MinContext = max(c.MinContext, min(most, cmp.Or(c.NumCtx, g.contextOn(silent, &c.Request), most)))
 	}

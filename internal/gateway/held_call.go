@@ -7,12 +7,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// Some records wait in the attempt's buffer, because no other engine could go on behind them:
+// Some records wait in the attempt's buffer, because no other engine could resume the response after them:
 //
 //   - the pieces of a tool call, until the call is whole;
 //   - the events that close an item of /v1/responses, until the next event shows that the response has not failed.
 //
-// If the stream breaks meanwhile, the client has none of them. The next engine writes its own call, or continues the open item.
+// If the stream breaks meanwhile, the client has none of them. The next engine generates its own call, or continues the open item.
 
 // A call that takes longer or is larger goes to the client in pieces, so that the client sees progress.
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// minLoadMS tells a load from Ollama's check of a loaded model, which it also reports as load time.
+// minLoadMS distinguishes a real load from Ollama's check of a loaded model, which it also reports as load time.
 const minLoadMS = 500
 
 // phases are the times of the engine that finished a response. A zero was not reported.

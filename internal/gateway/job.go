@@ -26,7 +26,7 @@ type job struct {
 	pauser   *pauser // nil unless the request is a background job that may be paused
 
 	stream *stream // nil until an engine has begun one
-	search search  // for an engine that goes on with the stream
+	search search  // for an engine that resumes the stream
 }
 
 // serve serves the request, in pieces if it is a large batch. If it returns an error, the client has received nothing.

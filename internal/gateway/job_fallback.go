@@ -11,15 +11,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// fallbackState is what a job knows about its last resort. If no own engine could be reached, they are down, although the View may not
-// say so yet. The request then goes to a fallback provider.
-type fallbackState struct {
+// fallback is a job's state for its last resort, a fallback provider. If no own engine could be reached, the job takes them to be down
+// even if the View does not say so yet, and sends the request to a provider.
+type fallback struct {
 	reach         reach
 	ownError      error // with which the own engines have failed; nil before the last resort
 	providerError error // of the last fallback provider that had the request
 }
 
-// reach is how close a request has come to the cluster's own engines.
+// reach is how far a request has got with the cluster's own engines.
 type reach uint8
 
 const (
@@ -49,7 +49,7 @@ func (f *fallbackState) noteFailure(failed *failure) reach {
 	return reached
 }
 
-// mayFallBack reports whether the last resort is open to a request without a response.
+// mayFallBack reports whether a request that has no response yet may now go to a fallback provider.
 func (j *job) mayFallBack() bool {
 	if j.fallback.reach != unreachable || j.fallback.ownError != nil || !j.hasFallback() {
 		return false
@@ -76,8 +76,8 @@ func (j *job) mayStartOverOutside(v *cluster.View) bool {
 	})
 }
 
-// lostOutside reports whether a fallback provider's broken response has nobody to wait for. Only a provider that reports its
-// model's digest can resume its own response, and not if its quota has ended it.
+// lostOutside reports whether a response that broke at a fallback provider cannot be resumed by any engine, so that waiting is pointless.
+// A provider can resume its own response only if it reports its model's digest, and if its quota has not ended the response.
 func (j *job) lostOutside(v *cluster.View) bool {
 	failed, key := j.cause.target, j.req.Key()
 	if !j.cause.fromEngine() || !failed.IsFallback() {

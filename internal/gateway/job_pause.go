@@ -99,7 +99,7 @@ func (s *stream) pauseCost() pauseCost {
 	return cannotPause
 }
 
-// continuesText reports whether an engine can go on behind the response's text. It asks the engine only once.
+// continuesText reports whether an engine can continue after the response's text. It asks the engine only once.
 func (s *stream) continuesText() bool {
 	if s.foreign || s.refused.Load() != 0 || s.req.has(dialect.Tools|dialect.Format) {
 		return false
@@ -150,7 +150,7 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 	}
 }
 
-// notePause frees the slot of a paused job, and prepares its claim for the wait. A pause is no reason to leave the cluster.
+// notePause frees the slot of a paused job, and prepares its claim for the wait. A pause is no reason to use a fallback provider.
 func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 	claim := j.narrow()
 	claim.YieldsUntil = yieldsUntil
@@ -165,7 +165,7 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "on", paused.target.Name())
 }
 
-// unpause waits for an engine, and has it go on with the stream. If that fails, the search for a successor begins.
+// unpause waits for an engine, and has it resume the stream. If that fails, the search for a successor begins.
 func (j *job) unpause() *failure {
 	s := j.stream
 	claim := s.takeoverClaim()

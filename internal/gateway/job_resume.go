@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// search is the look for a successor: an engine that goes on with a stream.
+// search is the state of the search for a successor, which is an engine that resumes a stream.
 type search struct {
 	began    time.Time
 	deadline time.Time
@@ -60,7 +60,7 @@ func (j *job) patience() time.Duration {
 		return wait
 	}
 	if punched := j.g.deps.WasPunched; punched != nil && punched(j.stream.from.target.Node.ID) {
-		wait *= 4 // such a connection ends after seconds of silence, where TCP would have waited for the line to come back
+		wait *= 4 // such a connection ends after seconds of silence, where TCP would have waited for the network to recover
 	}
 	if model, _ := j.stream.first.Model(j.req.Key()); model.Spread != "" {
 		return min(wait, splitWait)
@@ -75,7 +75,7 @@ func (j *job) noteSuccessor(failed *failure) {
 	}
 	j.search.last = failed
 	switch id := failed.target.ID(); {
-	case failed.kind == failover.MethodFailed: // the same engine may go on by another method
+	case failed.kind == failover.MethodFailed: // the same engine may resume it by another method
 	case j.last == failover.Move: // it may still resume the stream if that breaks
 		j.search.passed = append(j.search.passed, id)
 	case failed.kind == failover.Rejected:
@@ -87,7 +87,7 @@ func (j *job) noteSuccessor(failed *failure) {
 
 // leftForStream returns which engines could still serve a stream.
 func (j *job) leftForStream() (left failover.Left) {
-	if isEntry(j.stream.first) { // only the cluster knows
+	if isEntry(j.stream.first) { // only the entry node knows
 		return left
 	}
 	v, digest := j.g.deps.View(), j.stream.digest()
@@ -107,7 +107,7 @@ func (j *job) leftForStream() (left failover.Left) {
 	return left
 }
 
-// allPausedForLong reports whether no engine with the stream's model may be asked before the time is over.
+// allPausedForLong reports whether every engine with the stream's model stays in backoff for longer than gateway.resume.wait.
 func (j *job) allPausedForLong(v *cluster.View) bool {
 	late := time.Now().Add(j.g.cfg().Resume.Wait)
 	return !slices.ContainsFunc(v.Holders(j.req.Key()), func(r cluster.Replica) bool {
@@ -115,7 +115,7 @@ func (j *job) allPausedForLong(v *cluster.View) bool {
 	})
 }
 
-// resume has another engine go on with the broken stream.
+// resume has another engine continue the broken stream.
 func (j *job) resume() *failure {
 	granted, err := j.awaitSuccessor()
 	if err != nil {
@@ -196,7 +196,7 @@ func (j *job) dropStream(action failover.Action) {
 	j.stream.traceResume(j.search.began, broken, nil)
 	j.stream.close()
 	j.stream, j.cause, j.retried, j.errors = nil, nil, false, failover.Errors{}
-	j.fallback.ownError = nil // the last resort is open again
+	j.fallback.ownError = nil // a fallback provider may be tried again
 	j.x.progress.failedAt(broken.target)
 	j.x.w.Header().Del(engineHeader)
 	j.x.w.Header().Del(otherVersionHeader)
@@ -228,7 +228,7 @@ func (j *job) failStream(why string) {
 	}
 }
 
-// failUnresumed tells the client that no engine goes on with its response.
+// failUnresumed tells the client that no engine can resume its response.
 func (j *job) failUnresumed(why string) {
 	failed := j.cause.target
 	if quota := quotaReason(failed, j.cause.err); quota != "" {

@@ -14,7 +14,7 @@ import (
 // ask sends the client's request to the next engine, and passes its response on.
 func (j *job) ask(action failover.Action) *failure {
 	if j.cause != nil {
-		j.cause.response.freeSlot() // two requests might wait for each other's
+		j.cause.response.freeSlot() // or two requests might wait for each other's slot
 	}
 	granted, err := j.lease(action)
 	if err != nil {
@@ -39,7 +39,7 @@ func (j *job) ask(action failover.Action) *failure {
 	return j.deliver(a)
 }
 
-// retryPause is the time before the only engine is asked again.
+// retryPause is the backoff before the only engine is asked again.
 const retryPause = 250 * time.Millisecond
 
 // lease returns the lease that an action calls for.
@@ -67,7 +67,8 @@ func (j *job) lease(action failover.Action) (grant, error) {
 	return j.g.lease(j.x, j.claim, j.tried.All(), inQueue)
 }
 
-// narrow returns the claim for the next attempt, to be changed. The scheduler may still have the last one.
+// narrow copies the claim and returns the copy, which the caller may change for the next attempt. The scheduler may
+// still hold the old one.
 func (j *job) narrow() *cluster.Claim {
 	j.claim = new(*j.claim)
 	return j.claim
@@ -141,7 +142,7 @@ func (j *job) noteTried(id cluster.EngineID, r reach) {
 	}
 }
 
-// moveOn leaves the last failure behind, because another engine gets the request.
+// moveOn records and drops the last failure, because another engine gets the request.
 func (j *job) moveOn() {
 	if j.cause.fromEngine() && j.cause.kind != failover.TooLong {
 		j.x.progress.failedAt(j.cause.target)

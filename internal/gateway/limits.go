@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// spent is the cost of a request: of the one response that the client got or left, however many nodes wrote it.
+// spent is the cost of a request. It counts the one response that the client received or abandoned, however many nodes generated it.
 type spent struct {
 	prompt, output atomic.Int64 // tokens
 	bytes          atomic.Int64 // of the prompt, for an estimate
@@ -21,7 +21,7 @@ type spent struct {
 	ledger         Ledger
 }
 
-// set records the tokens of the response. 0 means that no engine told them.
+// set records the tokens of the response. 0 means that no engine reported them.
 func (s *spent) set(prompt, output int) {
 	s.prompt.Store(int64(max(0, prompt))) // an engine may report nonsense
 	s.output.Store(int64(max(0, output)))
@@ -36,8 +36,8 @@ func (s *spent) total(took time.Duration) cluster.Spent {
 	return cluster.Spent{PromptTokens: prompt, OutputTokens: s.output.Load(), Took: took}
 }
 
-// countRequest asks the Ledger to admit a request, and tells the client what is left of its quota. It returns false if it has
-// answered with a refusal. Call it after the body was read: only then does net/http notice that a client has left.
+// countRequest asks the Ledger to admit a request, and tells the client what is left of its quota. It returns false if it has sent a
+// refusal. Call it after the body was read: only then does net/http notice that a client has left.
 func (g *Gateway) countRequest(x *exchange) bool {
 	if g.deps.Ledger == nil {
 		return true

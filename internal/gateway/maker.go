@@ -12,8 +12,8 @@ import (
 // chooseMaker returns the engine that creates or copies a model from a base model. That is the first of these:
 //
 //  1. The entry node's, if it has the base.
-//  2. Another one that has the base, unless a user has a model of the new name there or on the entry node. The first would be
-//     replaced, and the second would not.
+//  2. Another one that has the base, unless a user has a model of the new name there or on the entry node. A model there would be
+//     overwritten, and one on the entry node would stay outdated.
 //  3. The entry node's, after the base was copied to it.
 func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.Target, error) {
 	v := g.deps.View()

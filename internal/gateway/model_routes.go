@@ -28,7 +28,8 @@ func extraRoutes() (all []*route) {
 	return all
 }
 
-// forwardExtra sends a request to an engine that has both its model and its route. A request that takes no slot counts as one without tokens.
+// forwardExtra sends a request to an engine that has both its model and its route. A request that takes no slot counts
+// as one without tokens.
 func (g *Gateway) forwardExtra(x *exchange) {
 	req := g.read(x)
 	if req == nil {
@@ -62,15 +63,15 @@ func impliedModel(v *cluster.View, req *request) (string, error) {
 	return "", whyUnheld(v, req)
 }
 
-// flows tells whether the response of a route that does not generate must pass while it arrives: sound, or events.
+// flows tells whether the response of a route that does not generate must be passed on as it arrives, as audio and events must.
 func flows(resp *http.Response) bool {
 	kind := resp.Header.Get("Content-Type")
 	sound := strings.HasPrefix(kind, "audio/") || strings.HasPrefix(kind, "application/octet-stream")
 	return resp.StatusCode == http.StatusOK && (sound || streamed(resp.Header))
 }
 
-// forwardModel serves a request whose path names a model. Other engines than Ollama often have no route for a single model, and Ollama's
-// takes no name with a slash. So the gateway answers for these from their list.
+// forwardModel serves a request whose path names a model. Engines other than Ollama often have no route for a single model, and Ollama's
+// takes no name with a slash. In these cases the gateway responds from the list of models.
 func (g *Gateway) forwardModel(x *exchange) {
 	v, name := g.deps.View(), strings.TrimPrefix(x.r.URL.Path, "/v1/models/")
 	if len(v.Holders(name)) == 0 && len(v.Holders("/"+name)) > 0 { // a double slash in a path is redirected to a single one

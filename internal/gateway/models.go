@@ -20,15 +20,15 @@ type Models interface {
 	Valid(name string) bool
 	// Pull brings a model into the cluster. It reports progress in records of Ollama's form.
 	Pull(ctx context.Context, req PullRequest, progress func(record []byte) error) error
-	// Made tells that a client of this node created or copied a model on a node.
+	// Made reports that a client of this node created or copied a model on a node.
 	Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error
-	// MadeForPeer tells that a client of another node created or copied a model on this node.
+	// MadeForPeer reports that a client of another node created or copied a model on this node.
 	MadeForPeer(ctx context.Context, name, digest string)
 	// FetchBase copies a model from another node to this one, so that a model can be created from it here.
 	FetchBase(ctx context.Context, base cluster.Replica) error
-	// Delete deletes a model on this node and the cluster's copies of it. Copies on unreachable nodes are deleted later.
-	// Copies that users put on other nodes stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has
-	// the model, and cluster.ErrTheirs if only other users have it.
+	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. Replicas
+	// that users put on other nodes stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has the model, and
+	// cluster.ErrTheirs if only other users have it.
 	Delete(ctx context.Context, name string) (kept []string, err error)
 }
 
@@ -56,7 +56,7 @@ func (g *Gateway) pull(x *exchange) {
 		}
 		req = req.forModel(model)
 	}
-	if g.deps.Models == nil || cluster.CloudModel(req.Model) || err != nil { // the engine answers with the error
+	if g.deps.Models == nil || cluster.CloudModel(req.Model) || err != nil { // the engine reports the error
 		g.forwardToSelf(x, req)
 		return
 	}
@@ -162,8 +162,8 @@ func whyProtected(own cluster.Target, req *request) string {
 	return ""
 }
 
-// create serves /api/create. The asked node has the blobs that were sent for the new model, so it creates the model. If the
-// new model is made from one that only other nodes have, see chooseMaker.
+// create serves /api/create. The entry node has the blobs that were sent for the new model, so it creates the model. If the new model is
+// made from one that only other nodes have, see chooseMaker.
 func (g *Gateway) create(x *exchange) {
 	req := g.read(x)
 	if req == nil {
@@ -192,7 +192,7 @@ func (g *Gateway) create(x *exchange) {
 	g.dispatch(x, d.done())
 }
 
-// undeletable returns the engines with a model in which the cluster deletes nothing.
+// undeletable returns the engines that have a model but whose models the cluster cannot delete.
 func undeletable(v *cluster.View, model string) (engines []string) {
 	for _, r := range v.Holders(model) {
 		if !r.IsMain() || !r.Engine.Has("/api/delete") && r.Model.Weights == "" {
@@ -202,7 +202,7 @@ func undeletable(v *cluster.View, model string) (engines []string) {
 	return engines
 }
 
-// delete serves /api/delete. It deletes the model on the asked node, and the cluster's copies everywhere.
+// delete serves /api/delete. It deletes the model on the entry node, and the cluster's replicas everywhere.
 func (g *Gateway) delete(x *exchange) {
 	req := g.read(x)
 	if req == nil {
@@ -229,7 +229,7 @@ func (g *Gateway) delete(x *exchange) {
 		x.respond(http.StatusOK, "", nil)
 	case errors.Is(err, cluster.ErrTheirs):
 		g.fail(x, refuse(http.StatusConflict, err.Error()))
-	case errors.Is(err, cluster.ErrNotMember), errors.Is(err, cluster.ErrUnknownModel): // only the own engine answers
+	case errors.Is(err, cluster.ErrNotMember), errors.Is(err, cluster.ErrUnknownModel): // only the own engine is asked
 		v := g.deps.View()
 		self := v.SelfNode()
 		_, here := self.Model(req.Key())

@@ -25,7 +25,7 @@ type keeper struct {
 	says []string // records of a pull, before err
 	// goesOn: a pull does not end by itself.
 	goesOn bool
-	kept   []string // where users' copies of a deleted model stay
+	kept   []string // where users' replicas of a deleted model stay
 }
 
 func (k *keeper) Valid(name string) bool { return !strings.Contains(name, " ") }

@@ -52,8 +52,9 @@ func (g *Gateway) asCalled(t cluster.Target, req *request) *request {
 	return d.done()
 }
 
-// calledBy returns the name that an engine is to get, and whether the body must change for that. An engine that is no Ollama knows only
-// one spelling, or the name of a file. Its own node gives it that name. But an older node changes no form, and knows fewer spellings.
+// calledBy returns the model name that an engine must get, and whether the body has to change for that. An engine other than Ollama knows
+// only one spelling, or a file name. Its own node normally substitutes that name. An older node does not do so in a multipart form, and
+// knows fewer spellings, so the entry node helps in these cases.
 func (g *Gateway) calledBy(t cluster.Target, req *request) (string, bool) {
 	if t.Engine == nil || t.Engine.Can().Stores {
 		return req.Model, false
@@ -86,10 +87,11 @@ func replicaIn(v *cluster.View, t cluster.Target, key string) (cluster.Replica, 
 	return cluster.Replica{Target: t, Model: m}, held
 }
 
-// otherVersionHeader tells the client that the model which its name usually means could not answer, and which one did.
+// otherVersionHeader tells the client that the version of the model that its name usually means was not available, and
+// which version served the request.
 const otherVersionHeader = "X-Ollamamax-Other-Version"
 
-// noteVersion sets otherVersionHeader if the engine that answers stands in for the chosen model.
+// noteVersion sets otherVersionHeader if the serving engine has another version than the chosen one.
 func (g *Gateway) noteVersion(h http.Header, req *request, t cluster.Target) {
 	if req.origin == fromPeer || req.Accepts < cluster.ChosenFirst || t.IsFallback() {
 		return

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// This file tells a client why no engine can serve its request. A caller may have a key for some models, so no text quotes an engine
-// or a machine's owner.
+// This file tells a client why no engine can serve its request. A caller's API key may be restricted to some models, so no text quotes an
+// engine or a machine's owner.
 
 var errNoEngine = &refusal{status: http.StatusServiceUnavailable,
 	message: "no node can serve this request, because no suitable engine is running: run `ollamamax status` to see why"}
@@ -38,7 +38,7 @@ func (req *request) notFound(v *cluster.View) error {
 // sortedHolders are the holders of a request's model.
 type sortedHolders struct {
 	meant   cluster.Meaning
-	fit     []cluster.Replica // they would answer if they could
+	fit     []cluster.Replica // they would serve the request if they were available
 	other   []cluster.Replica // they have a version that the request does not accept
 	noRoute []cluster.Replica
 }
@@ -101,7 +101,7 @@ func whyOut(v *cluster.View, t cluster.Target, req *request) string {
 	return "which cannot serve this request: run " + explain + " to see why"
 }
 
-// versions ends an error with the engines that could answer with another version of the model; "" if there are none.
+// versions ends an error with the engines that could serve another version of the model; "" if there are none.
 func (h sortedHolders) versions() string {
 	var has []string
 	for _, r := range h.other {
@@ -144,7 +144,7 @@ func noRouteStatus(req *request) int {
 	return http.StatusNotImplemented
 }
 
-// whyUnheld tells why no engine can serve a request for which none holds a model.
+// whyUnheld tells why no engine can serve a request when none has its model.
 func whyUnheld(v *cluster.View, req *request) error {
 	var engines []cluster.Target
 	for _, n := range v.Nodes {

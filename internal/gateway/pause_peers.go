@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Only the engine's node sees the requests of all entry nodes, but only a job's entry node can pause it. So the one asks the other.
-// Older nodes neither mark their jobs nor ask, so between them nothing is paused.
+// Only the engine's node sees the requests of all entry nodes, but only a job's entry node can pause it. So the engine's node asks the
+// entry node to pause it. Older nodes neither mark their jobs nor ask, so between them nothing is paused.
 
 const (
 	// backgroundHeader tells the engine's node that a request has low priority. Its value is pausableJob, or "1".

@@ -29,7 +29,7 @@ func wordsFrom(from, to int) (pieces []timed) {
 	return pieces
 }
 
-// silentCall is a tool call that takes a while, with the name of the node that writes it.
+// silentCall is a tool call that takes a while, with the name of the node that generates it.
 func silentCall(takes time.Duration, node string) []timed {
 	const form = `{"model":"m","created_at":"T","message":{"role":"assistant","content":"",` +
 		`"tool_calls":[{"function":{"name":"f","arguments":{"by":%q}}}]},"done":false}` + "\n"

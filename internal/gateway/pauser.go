@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// errPaused ends the attempt of a background job that gives way.
+// errPaused ends the attempt of a background job that yields to a higher priority.
 var errPaused = errors.New("it was paused for a request of higher priority")
 
 const (
@@ -63,7 +63,7 @@ const (
 )
 
 // pauser is the cluster.Pauser of a background job. It ends an attempt only between offer and withdraw, while the job waits for the
-// engine. So the response is exactly as the job has described it.
+// engine. So the response cannot have changed since the job stated the cost of a pause.
 type pauser struct {
 	debts    *debts
 	caller   string
@@ -117,8 +117,8 @@ func (p *pauser) pauseIfDue() {
 	}
 }
 
-// allowance returns how much more time the request may lose. running is the time of its present attempt, and useful is the part
-// of that which a pause would not waste. It counts only once it repays the whole debt, so that a job is not paused again at once.
+// allowance returns how much more time the request may lose. running is the time of its present attempt, and useful is the part of that
+// which a pause would not waste. The useful time counts only once it repays the whole debt, so that a job is not paused again at once.
 func (p *pauser) allowance(running, useful time.Duration) time.Duration {
 	left := debtLimit
 	if debt := p.debts.of(p.caller); debt > repayRate*useful {
@@ -189,8 +189,8 @@ func (p *pauser) withdraw() (isPaused bool) {
 	return p.isPaused
 }
 
-// end books an attempt that is over. After a pause, it returns until when the job lets higher priorities go first.
-// It may be called on nil.
+// end adds a finished attempt to the job's working time and its caller's debt. After a pause, it returns until when the job lets higher
+// priorities go first. It may be called on nil.
 func (p *pauser) end() (yieldsUntil time.Time) {
 	if p == nil {
 		return time.Time{}

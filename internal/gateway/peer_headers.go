@@ -10,19 +10,19 @@ import (
 
 // These headers carry a request and its refusal between two nodes' gateways.
 
-// RefusedHeader tells the asking gateway why a node refused a request. Nothing was sent to the node's engine.
+// RefusedHeader tells the entry node why a node refused a request. Nothing was sent to the node's engine.
 const RefusedHeader = "X-Ollamamax-Refused"
 
-// engineHeader names an engine that is not its node's main one. A gateway tells another node with it where a request is to go, and a client
-// who has answered.
+// engineHeader names an engine that is not its node's main one. In a request to another node it selects the engine, and in a response it
+// tells the client which engine has served it.
 const engineHeader = "X-Ollamamax-Engine"
 
-// brokeHeader tells that a node's engine failed before it answered.
+// brokeHeader tells the entry node that a node's engine failed before it responded.
 const brokeHeader = "X-Ollamamax-Broke"
 
 const (
-	// slotHeader allows a node to refuse a request if its engine has no free slot. Its value is how many milliseconds the
-	// request has waited, or slotTry if the request tests whether the engine takes one more. Older gateways do not send it.
+	// slotHeader allows a node to refuse a request if its engine has no free slot. Its value is how many milliseconds the request has
+	// waited, or slotTry if the request is a trial of whether the engine can run one more at once. Older gateways do not send it.
 	slotHeader = "X-Ollamamax-Slot"
 	slotTry    = "try"
 	// slotStay is so long a wait that no node refuses the request.

@@ -8,9 +8,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// The beginnings of prompts are hashed, so that the scheduler can tell which node has a prompt's beginning in its cache. A
-// piece ends with a message. Long messages have more pieces, whose length grows: short ones tell short prompts apart, and long
-// ones keep the list of a long prompt short. All gateways of a cluster get the same hashes, so each one recognizes the conversations of the others.
+// The beginnings of prompts are hashed, so that the scheduler can tell which node has a prompt's beginning in its cache. A piece ends
+// with a message. Long messages have more pieces, whose length grows: short ones tell short prompts apart, and long ones keep the list of
+// a long prompt short. All gateways of a cluster get the same hashes, so each one recognizes the conversations of the others.
 const (
 	minPiece      = 256
 	piecesPerSize = 32
@@ -48,7 +48,7 @@ func isBillingBlock(block rawjson.Value) bool {
 	return len(block) < longest && bytes.Contains(block, []byte(`"x-anthropic-billing-header`)) && block.Get("role") == nil
 }
 
-// castagnoli is for a checksum that processors compute themselves. A collision only makes the scheduler guess wrong.
+// castagnoli is for a checksum that CPUs compute in hardware. A collision only makes the scheduler guess wrong.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // chain hashes a text piece by piece. Each hash covers all pieces before it too.

@@ -11,7 +11,7 @@ import (
 // probe ties a request of the self-test to one engine, and may move its response to a second one. It is nil for other requests.
 type probe struct {
 	from, to cluster.EngineID
-	room     int  // tokens
+	room     int  // tokens of the prompt for which the context window is chosen
 	left     bool // the move has been tried
 }
 

@@ -17,9 +17,9 @@ type tokenCount struct {
 	prompt   int           // tokens of the client's prompt
 	response int           // tokens of the client's part of the response
 	cached   int           // tokens of the prompt that the engine had in its cache before
-	took     time.Duration // to read these texts
+	took     time.Duration // to process these texts
 
-	restored *cluster.Restored // for the count; nil if nothing was
+	restored *cluster.Restored // the KV cache that was restored for the count, or nil
 }
 
 // maxCountReply bounds a response with one token.
@@ -60,8 +60,8 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	return count
 }
 
-// addTo adds the reading to the outcome of the continuation, which found those tokens in the cache. Otherwise the scheduler would
-// learn that the node reads in no time.
+// addTo adds the count's prefill to the outcome of the continuation, which found those tokens in the cache. Otherwise the scheduler would
+// learn that the node's prefill takes no time.
 func (c tokenCount) addTo(o *cluster.Outcome) {
 	o.Restored = cmp.Or(o.Restored, c.restored)
 	if c.prompt > 0 {

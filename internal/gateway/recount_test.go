@@ -46,7 +46,7 @@ func TestCountsAndLimitsHoldWhenARecordHasSeveralTokens(t *testing.T) {
 	}
 }
 
-// patient keeps a busy machine's pauses from looking like a frozen engine.
+// patient keeps a busy machine's delays from looking like a frozen engine.
 func patient(c *Config) {
 	c.Stall = Default().Stall
 	c.Resume.Wait = Default().Resume.Wait

@@ -14,14 +14,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// refusal is an error that the gateway itself answers with.
+// refusal is an error response that comes from the gateway itself.
 type refusal struct {
 	status  int
 	message string
 	// fromAPI marks an error that Ollama's /api handlers find. Its /v1 routes write such an error with another
 	// Content-Type than their own.
 	fromAPI bool
-	// elsewhere tells that another node may take the request.
+	// elsewhere says that another node may take the request.
 	elsewhere bool
 	// retryAfter is the value of Retry-After. 0 means one second.
 	retryAfter time.Duration
@@ -33,7 +33,7 @@ func refuse(status int, message string) error { return &refusal{status: status, 
 
 func badRequest(message string) error { return refuse(http.StatusBadRequest, message) }
 
-// fail answers with an error, in the form of the client's route. No other function chooses a status for an error.
+// fail responds with an error, in the form of the client's route. No other function chooses a status for an error.
 func (g *Gateway) fail(x *exchange, err error) {
 	status, message := http.StatusBadGateway, err.Error()
 	var refused *refusal
@@ -74,7 +74,7 @@ func (g *Gateway) fail(x *exchange, err error) {
 	x.respond(status, contentType, body)
 }
 
-// Refuse answers a request that its sender may not make, in the form of its route.
+// Refuse rejects a request that its sender may not make, in the API format of its route.
 func (g *Gateway) Refuse(w http.ResponseWriter, r *http.Request, status int, message, hint string) {
 	w.Header().Set("Content-Type", jsonType)
 	w.WriteHeader(status)

@@ -36,7 +36,8 @@ type servedBy struct {
 	route     string // on which the engine got the request
 }
 
-// behind returns an entry node as that engine, so that a response is resumed in a way that the engine knows.
+// behind returns a Target for an entry node that has the abilities of the engine behind it, so that the response is resumed by a method
+// which that engine supports.
 func (by *servedBy) behind(entry cluster.Target, model string) cluster.Target {
 	can := cluster.Abilities{AnyRoute: by.continues == cluster.ByRendering, Stores: true, Continues: by.continues}
 	node := *entry.Node

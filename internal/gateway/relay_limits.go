@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// If a relay loses its connection to an entry node that lives on, the prompts that resume the response count against the API key.
+// If a relay loses its connection to an entry node that is still running, the prompts that resume the response count against the API key.
 // They wait for a rate limit, because an error would cost the client its response.
 
 // maxLimitWait is how long one such prompt waits.

@@ -9,7 +9,7 @@ import (
 )
 
 // request is what an engine is asked. It never changes, so hedges and pieces of a batch can share it. A variant is made from a draft.
-// What failures teach about a request is in its job's claim.
+// What failures reveal about a request is kept in its job's claim.
 type request struct {
 	cluster.Request // for the scheduler
 	route           *route

@@ -121,7 +121,7 @@ type progress struct {
 	broke      atomic.Pointer[string]                  // how the stream broke before the last resume
 	failed     atomic.Pointer[string]                  // the last node that failed before a resume or retry
 	unlisted   atomic.Bool                             // the request only unloads a model
-	restored   atomic.Pointer[cluster.Restored]        // the last time that an engine got the prompt from a file
+	restored   atomic.Pointer[cluster.Restored]        // the last KV cache that an engine restored for the prompt
 	left       atomic.Int32                            // how often the prompt was sent to a fallback provider
 	fallback   atomic.Pointer[string]                  // the name of the last one
 }

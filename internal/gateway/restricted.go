@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// A key for some models gets only the fields that are known to reach no other model. A newer engine may have a new field that
-// does, as draft_files does in /api/create. Package access has the list of routes for such a key.
+// An API key that is restricted to some models may send only the fields that are known to reach no other model. A newer engine may have a
+// new field that does, as draft_files does in /api/create. Package access has the list of routes for such a key.
 
 // changeFields are the safe fields of the routes that change models. A request with another field is refused.
 var changeFields = map[string]rawjson.Names{
@@ -64,7 +64,7 @@ func (g *Gateway) restrict(x *exchange, d *draft) error {
 	if !c.Restricted() || d.route.effect == searches {
 		return nil
 	}
-	// Engines differ in which of several names they use, and some read the address.
+	// Engines differ in which of several names they use, and some read the URL's query.
 	for _, name := range slices.Concat(d.fields.Names, x.r.URL.Query()["model"]) {
 		if err := d.mayName(x.r, name); err != nil {
 			return err
@@ -160,8 +160,8 @@ func mayUse(r *http.Request, model string) error {
 		c.User, strings.Join(c.Models, ", "), shown(model, 200)))
 }
 
-// mustBeListed returns Ollama's error if a key for some models asks for a model that no node has. Otherwise any engine would get
-// the request, and a llama-server answers with its model, whatever the name.
+// mustBeListed returns Ollama's error if a restricted API key asks for a model that no node has. Otherwise any engine would get the
+// request, and a llama-server responds with its model, whatever the name.
 func (g *Gateway) mustBeListed(x *exchange, req *request) error {
 	if !cluster.CallerOf(x.r.Context()).Restricted() || req.Model == "" || req.route.changes() {
 		return nil

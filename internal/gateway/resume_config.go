@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Resume says how another node goes on with a broken response.
+// Resume configures how another node resumes an interrupted response.
 type Resume struct {
 	// Attempts is how many times one response may fail over to another node. 0 turns mid-stream failover off. Default 3.
 	Attempts int `yaml:"attempts"`

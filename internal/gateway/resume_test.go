@@ -309,7 +309,7 @@ func TestABrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T
 func aBrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T, l layout) {
 	h := l.newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
 	afters := []int{1, 2, 17, 39, 40}
-	if l != nodeForEach { // the place of the cut has nothing to do with the layout, and each freeze takes time
+	if l != nodeForEach { // the place of the break has nothing to do with the layout, and each freeze takes time
 		afters = []int{17}
 	}
 	for _, path := range generating {

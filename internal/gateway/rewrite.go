@@ -30,8 +30,8 @@ import (
 //   - A large batch of embeddings is divided among the nodes.
 //   - Text after the body's JSON is dropped.
 
-// prepareBody changes a body so that the response can survive its node. A request that may have to be repeated gets a seed.
-// A request for a long response in one body becomes a request for a stream, which the gateway folds into that body.
+// prepareBody changes a body so that the response can survive its node. A request that may have to be repeated gets a seed. A request for
+// a long response in one body becomes a request for a stream, which the gateway aggregates into that body.
 func (g *Gateway) prepareBody(x *exchange, d *draft) {
 	form, generates := dialect.FormOf(d.Path)
 	if !generates || g.cfg().Resume.Attempts == 0 || d.has(dialect.WrongType) {
@@ -72,7 +72,7 @@ func (req *request) withoutAddedStream() *request {
 // minAggregated is the limit of tokens up to which a response in one body does not stream from its engine.
 const minAggregated = 32
 
-// canAggregate tells whether dialect.Aggregator can make the engine's own body of a stream, for all nodes that may answer.
+// canAggregate tells whether dialect.Aggregator can make the engine's own body of a stream, for all nodes that may serve the request.
 func (g *Gateway) canAggregate(model string, form dialect.Form) bool {
 	if form == dialect.Generate || form == dialect.Chat {
 		return true
@@ -87,7 +87,8 @@ func (g *Gateway) canAggregate(model string, form dialect.Form) bool {
 			return false
 		}
 	}
-	// Without a holder, a fallback provider answers. Its response may have text beside tool calls, which the fold drops as Ollama does.
+	// Without a holder, a fallback provider serves the request. Its response may have text beside tool calls, which the
+	// aggregator drops as Ollama does.
 	return held || form != dialect.Responses
 }
 

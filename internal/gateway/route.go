@@ -21,7 +21,7 @@ type route struct {
 	takes    bodyKind
 	extra    bool   // only some engines have the route: see cluster.ModelRoute
 	servedAs string // the engine's name of the route, if it differs
-	// missing returns Ollama's error for a body without a model. If it is nil, the engine answers.
+	// missing returns Ollama's error for a body without a model. If it is nil, the engine reports the error.
 	missing func(*request) error
 }
 
@@ -177,8 +177,8 @@ func missingInEmbeddings(req *request) error {
 
 func missingInMessages(*request) error { return badRequest("model is required") }
 
-// forward sends a request to a node with its model. A request to unload the model goes to every node that has it loaded. It is
-// free of limits only if it is known to do nothing else.
+// forward sends a request to a node with its model. A request to unload the model goes to every node that has it loaded. It is exempt
+// from rate limits and quotas only if it is known to do nothing else.
 func (g *Gateway) forward(x *exchange) {
 	req := g.read(x)
 	if req == nil {
@@ -208,8 +208,8 @@ func (g *Gateway) forwardHolders(x *exchange) {
 	}
 }
 
-// forwardOwn sends a request to the own engine, even if the node takes no prompts. Without an engine that has the route, the
-// first node that answers serves it. Models of Ollama's cloud are served in the same way, with that engine's account.
+// forwardOwn sends a request to the own engine, even if the node takes no prompts. Without an engine that has the route, the first node
+// that responds serves it. Models of Ollama's cloud are served in the same way, with that engine's account.
 func (g *Gateway) forwardOwn(x *exchange) {
 	req := g.read(x)
 	if req == nil || x.route.effect == searches && !g.countRequest(x) {
@@ -232,8 +232,8 @@ func (g *Gateway) changeAccount(x *exchange) {
 	g.forwardOwn(x)
 }
 
-// blob passes a blob of any size to the engine while it arrives. If the engine has the blob, nothing is sent. An Ollama
-// would answer without reading it, which breaks the connection while the gateway still sends.
+// blob passes a blob of any size to the engine while it arrives. If the engine has the blob, nothing is sent. An Ollama would respond
+// without reading it, which breaks the connection while the gateway still sends.
 func (g *Gateway) blob(x *exchange) {
 	req := newDraft(x).done()
 	if x.r.Method == http.MethodPost {

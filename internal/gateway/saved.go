@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// The node of an engine may have the cache of a long prompt in a file. The asked gateway tells it whose prompt it is, and its digests. So
-// a translation and the rest of a broken response find the same file as the client's own request.
+// The node of an engine may have the KV cache of a long prompt in a file. The entry node tells it who owns the prompt, and the prompt's
+// digests. So a translated request and a resumed response find the same file as the client's own request.
 
 // Prompts finds the saved KV caches of long prompts. See promptcache.Keeper.
 type Prompts interface {
@@ -41,7 +41,7 @@ func (g *Gateway) findSaved(x *exchange, d *draft) {
 	}
 }
 
-// noteRestored takes what the engine's node has restored, or nil. A node that serves another gateway passes it on.
+// noteRestored records what the engine's node has restored, or nil. A node that serves another gateway passes it on.
 func (x *exchange) noteRestored(r *cluster.Restored) {
 	if r == nil {
 		return

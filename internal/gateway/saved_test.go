@@ -32,7 +32,7 @@ type noFiles struct{ Prompts }
 
 func (noFiles) Saved(*cluster.Turn) []cluster.Saved { return nil }
 
-// Otherwise the scheduler learns that the standby machine reads a whole prompt in no time.
+// Otherwise the scheduler learns that the standby machine processes a whole prompt in no time.
 func TestTheSchedulerHearsOfARestoreForTheCountOfABrokenResponse(t *testing.T) {
 	h := newHouse(t, 2, patient, nil)
 	deps := &h.gateway.deps

@@ -32,7 +32,7 @@ func (g *Gateway) needsSeed(req *request) bool {
 	var checked resume.Facts
 	digest := ""
 	for r := range g.replicasFor(req.Model) {
-		if digest != "" && r.Model.Digest == digest { // a copy of a model that needs none
+		if digest != "" && r.Model.Digest == digest { // a replica of a model that needs none
 			continue
 		}
 		can := r.Engine.Can()

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// Engines is the way into this node's engines. See local.Engines.
+// Engines sends requests to this node's engines. See local.Engines.
 type Engines interface {
 	Send(cluster.Target, local.Call) (*http.Response, local.Report, error)
 }
@@ -29,7 +29,7 @@ func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Cal
 	return c
 }
 
-// send sends a call to an engine. Every request of the gateway goes through it, so it has the last word on what an engine gets.
+// send sends a call to an engine. Every request of the gateway goes through it, so its checks cannot be bypassed.
 func (g *Gateway) send(to cluster.Target, c local.Call) (resp *http.Response, report local.Report, err error) {
 	switch {
 	case !to.IsMain() && !onlyUses(c.HTTP):

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// Stall says when a second node is asked because the first one is silent. The first response is dropped only when the second
-// node has begun to answer, so a slow engine loses nothing.
+// Stall says when a second node is asked because the first one is silent. The first response is dropped only when the second node has
+// begun to respond, so a slow engine loses nothing.
 type Stall struct {
 	// Floor is the shortest pause between two tokens that counts as a stall, however regular the stream has been.
 	// Default 1.5s.
@@ -30,7 +30,7 @@ func (s Stall) Validate() error {
 	return nil
 }
 
-// watchSilence lets another engine answer when this one is silent.
+// watchSilence starts a watch that hedges the attempt on another engine when this one is silent.
 func (g *Gateway) watchSilence(a *attempt, second secondEngine) {
 	if isEntry(a.target) {
 		return
@@ -50,7 +50,7 @@ func (g *Gateway) watchSilence(a *attempt, second secondEngine) {
 	}, stall.Ceiling)
 }
 
-// watchSilence lets another engine go on with the stream when this one is silent.
+// watchSilence lets another engine resume the stream when this one is silent.
 func (s *stream) watchSilence(a *attempt) {
 	s.g.watchSilence(a, secondEngine{
 		findHedge: s.hedgeStream,
@@ -58,7 +58,7 @@ func (s *stream) watchSilence(a *attempt) {
 	})
 }
 
-// watchRequest lets another engine answer a request when this one does not begin.
+// watchRequest hedges a request on another engine when this one does not begin to respond.
 func (g *Gateway) watchRequest(req *request, a *attempt) {
 	var lost failover.Tried
 	g.watchSilence(a, secondEngine{
@@ -68,9 +68,10 @@ func (g *Gateway) watchRequest(req *request, a *attempt) {
 }
 
 const (
-	// readingMargin allows for an engine that reads a long prompt more slowly than the short ones from which its speed is known.
+	// readingMargin allows for an engine whose prefill is slower for a long prompt than for the short ones on which its
+	// speed was measured.
 	readingMargin = 3
-	// silenceMargin is how many times Stall.Ceiling an engine may pause before another one is asked.
+	// silenceMargin is how many times Stall.Ceiling an engine may be silent before another one is asked.
 	silenceMargin = 3
 )
 
@@ -86,20 +87,20 @@ func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	return reading
 }
 
-// working returns how long a healthy engine may be silent at this place of the stream, 0 if it writes token by token.
+// working returns how long a healthy engine may be silent at this place of the stream, 0 if it sends each token as it is generated.
 func (s *stream) working() time.Duration {
 	switch a := s.from; {
 	case a.outcome.First == 0:
 		return s.g.beforeFirstToken(s.req, a)
 	case !s.mayBeSilent() || s.tracker.Finished():
 		return 0
-	case s.calls.whole && !s.sink.aggregates(): // another engine could only end the turn, without the call that this one may be writing
+	case s.calls.whole && !s.sink.aggregates(): // another engine could only end the turn, without the call that this one may be generating
 		return s.longestSilence()
 	}
 	return silenceMargin * s.g.cfg().Stall.Ceiling
 }
 
-// longestSilence returns the silence after which a response may end without the tool call that its engine might still be writing.
+// longestSilence returns the silence after which a response may end without the tool call that its engine might still be generating.
 func (s *stream) longestSilence() time.Duration {
 	const least, longestCall = 10 * time.Minute, 16 << 10 // tokens
 	gap := 100 * time.Millisecond                         // of a slow engine
@@ -140,7 +141,7 @@ func (p *gaps) limit(s Stall) time.Duration {
 	return min(max(s.Floor, 16*p.mean(), 3*p.max), s.Ceiling)
 }
 
-// hear records the silence before a token, unless the engine may pause there.
+// hear records the silence before a token, unless the engine is expected to be silent there.
 func (s *stream) hear(e dialect.Event) {
 	mayBeSilent := s.mayBeSilent()
 	gap := s.from.hear(e)
@@ -150,8 +151,8 @@ func (s *stream) hear(e dialect.Event) {
 	s.gaps.add(gap)
 }
 
-// mayBeSilent tells whether the engine may be silent while it generates. It may be writing a tool call. And after its thinking, an Ollama
-// starts the response again if that follows a grammar.
+// mayBeSilent tells whether the engine may be silent while it generates. It may be generating a tool call. And after its thinking, an
+// Ollama starts the response again if that follows a grammar.
 func (s *stream) mayBeSilent() bool {
 	a := s.from
 	if s.req.has(dialect.Tools) && s.req.holdsCallsOn(a.target.Engine) {
@@ -161,7 +162,7 @@ func (s *stream) mayBeSilent() bool {
 	return s.req.has(dialect.Format) && onlyThought && a.target.Engine.Can().Continues == cluster.ByRendering
 }
 
-// endsSilence tells whether a record has what an engine writes during a pause.
+// endsSilence tells whether a record has the output that an engine generates in silence.
 func (req *request) endsSilence(e dialect.Event) bool {
 	return e.Tool || e.Done || req.has(dialect.Format) && len(e.Text) > 0
 }

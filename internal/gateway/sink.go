@@ -31,7 +31,7 @@ type sink interface {
 // newSink returns the sink for an attempt's stream, whose headers the exchange has taken.
 func (g *Gateway) newSink(x *exchange, req *request, a *attempt) sink {
 	header := x.w.Header()
-	delete(header, "Content-Length") // another engine may write the rest
+	delete(header, "Content-Length") // another engine may generate the rest
 	if req.delivery == aggregated {
 		header["Content-Type"] = []string{wholeType(a)}
 		delete(header, "Cache-Control") // engines send it with streams only
@@ -130,7 +130,7 @@ func (s *aggregator) reset() bool {
 
 func (s *aggregator) close() {}
 
-// wholeType returns the Content-Type with which the engine answers in one body.
+// wholeType returns the Content-Type of the engine's non-streaming responses.
 func wholeType(a *attempt) string {
 	if a.target.Engine.Can().Charset || a.form == dialect.Generate || a.form == dialect.Chat {
 		return jsonType

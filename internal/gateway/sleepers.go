@@ -25,7 +25,7 @@ import (
 // and parameters, so the gateway caches the engine's own response while the machine is awake. A file keeps the cache over a restart.
 
 const (
-	showsRest     = 5 * time.Second // at least, between two refreshes
+	showsRest     = 5 * time.Second // the minimum time between two refreshes
 	showsFile     = "shows.json"
 	showTimeout   = 30 * time.Second
 	maxCachedShow = 1 << 20 // bytes
@@ -123,7 +123,7 @@ func (g *Gateway) fetchShow(ctx context.Context, t cluster.Target, model string)
 	return body, true
 }
 
-// describeAsleep answers a request for the description of a listed model that only absent nodes have, and reports whether it could.
+// describeAsleep serves a request for the description of a listed model that only absent nodes have, and reports whether it could.
 func (g *Gateway) describeAsleep(x *exchange, req *request, isLastChoice bool, present func(cluster.Replica) bool) bool {
 	inV1 := req.route.path == "/v1/models/{model}"
 	if !inV1 && !isPlainShow(req) {

@@ -60,7 +60,7 @@ func (g *Gateway) probeExchange(ctx context.Context, path string) (x *exchange, 
 	return x, g.beginSpeedProbe(x)
 }
 
-// beginSpeedProbe makes an exchange one that gives way, and ends with the node.
+// beginSpeedProbe marks an exchange as a speed probe, which yields to other requests and ends when the node stops.
 func (g *Gateway) beginSpeedProbe(x *exchange) (end func()) {
 	x.ctx, x.cancel = withDeadline(x.ctx, x.began.Add(local.LoadTimeout))
 	x.yield = func() { x.cancel(nil) }

@@ -58,7 +58,7 @@ func (u unchanged) add(record []byte, e dialect.Event) error {
 	return nil
 }
 
-// continued is the splicer for an engine that begins where the transcript ends. It may write another form than the client's.
+// continued is the splicer for an engine that begins where the transcript ends. It may use another API format than the client's.
 type continued struct {
 	s      *stream
 	next   *continuation

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// stream is a response on its way to the client, record by record. Several engines may write it, one after the other.
+// stream is a response on its way to the client, record by record. Several engines may generate it, one after the other.
 type stream struct {
 	g     *Gateway
 	x     *exchange
@@ -102,7 +102,7 @@ func (s *stream) relay() *failure {
 		case e.Failed, e.Garbage:
 			return s.breakAt(e)
 		}
-		if s.held.bytes > 0 { // it was heard when it came
+		if s.held.bytes > 0 { // its arrival was recorded when it was read ahead
 			s.held.bytes -= len(record)
 		} else {
 			s.hear(e)
@@ -196,7 +196,7 @@ func (s *stream) breakAt(e dialect.Event) *failure {
 		return s.broken(garbageError("the engine sent an invalid stream chunk"))
 	case s.repeats >= maxRepeatsWithError, s.from.endsByModel(e.Message):
 		return s.broken(cmp.Or(modelError(e.Message), errRepeats))
-	case s.tracker.Finished(): // no engine can go on behind a finish reason, and the closing records would hide the error
+	case s.tracker.Finished(): // no engine can resume after a finish reason, and closing records would hide the error
 		return s.broken(cmp.Or(modelError(e.Message), modelError(errNoReason)))
 	case e.Message == "":
 		return s.broken(errNoReason)

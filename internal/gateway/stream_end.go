@@ -87,8 +87,8 @@ func (s *stream) fail(message string) {
 	s.failWith(&refusal{status: http.StatusBadGateway, message: message})
 }
 
-// failForRetry is fail for a response that a new request may well get. A stream has sent its status already, so agents decide by
-// the words of an error whether they ask again.
+// failForRetry is fail for an error after which a new request may well succeed. A stream has already sent its status, so agents decide by
+// the error's text whether to retry.
 func (s *stream) failForRetry(message string) { s.fail("502 server error: " + message) }
 
 // failAsEngine ends the response with a modelError, and with the status that engines give it.

@@ -16,8 +16,8 @@ const (
 	errOnlyEnds cannotResumeError = "it made no tool call, and the original engine may still be generating a tool call"
 )
 
-// takeOver has an engine go on with a response that another one still writes. It returns when the engine has sent something that
-// the client does not have.
+// takeOver has an engine resume a response that another one is still generating. It returns when the engine has sent
+// something that the client does not have.
 func (r *resumer) takeOver(ctx context.Context, granted grant) (*continuation, *failure) {
 	next, failed := r.continueOn(ctx, granted, noHedge)
 	if failed != nil || next.method == resume.Finish {
@@ -43,8 +43,9 @@ func (r *resumer) takeOver(ctx context.Context, granted grant) (*continuation, *
 	return next, nil
 }
 
-// outrun is takeOver beside an engine that may be working in silence. A token of the other engine proves nothing then. So outrun
-// returns when that engine has got through the pause itself. Only with mayEnd is it enough to end the response.
+// outrun is takeOver for when the first engine may be working in silence, such as on a tool call. A single token of the second engine
+// proves nothing then, so outrun returns only when that engine has got through the silent part itself. A continuation that only ends the
+// response is accepted only with mayEnd.
 func (r *resumer) outrun(ctx context.Context, granted grant, mayEnd bool) (*continuation, *failure) {
 	next, failed := r.continueOn(ctx, granted, noHedge)
 	if failed != nil {
@@ -65,8 +66,8 @@ func (r *resumer) outrun(ctx context.Context, granted grant, mayEnd bool) (*cont
 	return next, nil
 }
 
-// readThroughPause reads a continuation up to the end of its pause, or until its buffer is half full. It reports whether the continuation is worth
-// more than the call that the first engine may be writing.
+// readThroughPause reads a continuation up to the end of its silent part, or until its buffer is half full. It reports whether the
+// continuation is worth more than the call that the first engine may be generating.
 func (r *resumer) readThroughPause(next *continuation) (adds bool, err error) {
 	isNew := func(dialect.Event) (bool, error) { return true, nil }
 	if next.method == resume.Replay && !r.mayStartOver() {
@@ -81,7 +82,7 @@ func (r *resumer) readThroughPause(next *continuation) (adds bool, err error) {
 		if r.mayStartOver() && r.calls.whole { // the continuation starts over, and its first call is nothing new
 			return e.Done || next.n > maxRecord/2, nil
 		}
-		through := r.req.endsSilence(e) && !next.calling // some engines send a call's name at once, and pause behind it
+		through := r.req.endsSilence(e) && !next.calling // some engines send a call's name at once, and then fall silent
 		return through || e.Done || next.n > maxRecord/2, nil
 	})
 	return adds, err
@@ -97,8 +98,9 @@ func (r *resumer) mayBeginCall() bool {
 	return size > 0 && last != ',' && !unicode.IsLetter(last) && !unicode.IsDigit(last)
 }
 
-// followReplay returns a function that takes the records of a response that is written again. It returns true from the first one that the
-// client can use. Other thinking than the client's counts only when it has ended: the first engine may just be slow.
+// followReplay returns a function that follows the records of a regenerated response. That function returns true from
+// the first record that is new to the client. Thinking that differs from the client's counts only once it has ended,
+// because the first engine may just be slow.
 func (r *resumer) followReplay() func(dialect.Event) (bool, error) {
 	repeat, more, same := dialect.NewRepeat(r.text, r.thinking), false, true
 	mayThinkAgain := r.g.cfg().Resume.Thinking == thinkingRestart && len(trimmed(r.text)) == 0

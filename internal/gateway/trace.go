@@ -18,11 +18,11 @@ import (
 
 // The trace of a prompt has these spans:
 //
-//	POST /api/chat        the node that the client asked
+//	POST /api/chat        the entry node
 //	  queue               each wait for a slot
 //	  chat MODEL          each attempt, by OpenTelemetry's conventions for generative AI; only these spans count tokens
 //	    POST /api/chat    the node that serves the attempt, if it is another one
-//	  resume              the pause between a broken response and its rest
+//	  resume              the gap between a broken response and its rest
 //
 // All attributes are set in this file. None has the text of an error, because an engine's error may quote the prompt.
 
@@ -115,7 +115,7 @@ var resultNames = map[cluster.Result]string{
 	cluster.Abandoned: "abandoned", cluster.Answered: "answered", cluster.Failed: "failed", cluster.Overloaded: "overloaded", cluster.Full: "full",
 }
 
-// traceResume records the pause after a broken response, which ends now. If next is nil, no node goes on.
+// traceResume records the gap after a broken response, which ends now. If next is nil, no node resumes it.
 func (s *stream) traceResume(since time.Time, broken *failure, next *continuation) {
 	if !s.g.traces(s.x) {
 		return

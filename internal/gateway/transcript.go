@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// transcript is what a response has said so far, so that another engine can go on from there.
+// transcript is the content of a response so far, so that another engine can resume from there.
 type transcript struct {
 	text, thinking []byte // escaped as in a JSON string
 	tooLong        bool   // they are not kept any more

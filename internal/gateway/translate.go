@@ -17,8 +17,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect/translate"
 )
 
-// An engine that lacks the client's route, or a part of it, gets the request in another form. The asked gateway translates, right around
-// the call that sends the request. So all other code sees only the client's form, and older nodes need not know of it.
+// An engine that lacks the client's route, or a part of it, gets the request in another API format. The entry node translates, right
+// around the call that sends the request. So all other code sees only the client's form, and older nodes need not know of it.
 
 // translatesFor returns the route into which the request must be translated for an engine, "" if there is none or no need.
 func (req *request) translatesFor(e *cluster.Engine) string {
@@ -73,7 +73,7 @@ func (g *Gateway) tryTranslations(d *draft) error {
 			memory := loan{of: &g.bodies}
 			_, err := d.translate(holder.Target, d.Model, &memory)
 			memory.giveBack()
-			if err == nil || route == d.Path { // only a lack of memory keeps a request from being amended
+			if err == nil || route == d.Path { // on the client's own route, only a lack of memory causes an error
 				tried = append(tried, way)
 				break
 			}

@@ -94,7 +94,7 @@ func (h *mixedHouse) takeSent() []string {
 
 const wholeSchema = `{"type":"object","properties":{"city":{"type":"string","minLength":2}},"additionalProperties":false}`
 
-// features has the same wish in each form that can say it.
+// features has the same request in each API format that can express it.
 var features = []struct {
 	name, model, prompt string
 	in                  map[string]string // the members that say it, by route; nil if it needs none

@@ -12,7 +12,8 @@ import (
 // truncationHeader tells the client that the engine has truncated the prompt. Its value is the context in tokens that was too small.
 const truncationHeader = "X-Ollamamax-Cut"
 
-// leastTokens returns a number of tokens that the texts have with any usual tokenizer: one for a word, and one for 16 letters of a long one.
+// leastTokens returns a number of tokens that the texts have with any usual tokenizer: one for a word, and one for 16
+// letters of a long one.
 func leastTokens(texts []rawjson.Escaped) (tokens int) {
 	const lettersPerToken = 16
 	for _, text := range texts {
@@ -33,7 +34,7 @@ func leastTokens(texts []rawjson.Escaped) (tokens int) {
 	return tokens
 }
 
-// doubt describes a prompt that may have been cut. The token count in the response will tell. The zero value means no doubt.
+// doubt describes a prompt that may have been truncated. The token count in the response will tell. The zero value means that it was not.
 type doubt struct {
 	context     int
 	leastTokens int
@@ -59,8 +60,8 @@ func (req *request) hasSeveralInputs() bool {
 	return req.embeds() && req.PromptBytes-req.LongestInput > len("[ ]")
 }
 
-// checkCount looks whether the engine's count of the prompt shows a cut: it fills the context, it is far too small for the text, or it is
-// just what an Ollama keeps of a prompt with that many bytes.
+// checkCount detects truncation from the engine's token count of the prompt: the count fills the context window, it is far too small for
+// the text, or it is just what an Ollama keeps of a prompt with that many bytes.
 func (x *exchange) checkCount(tokens int) {
 	d := x.doubt
 	if d.context == 0 || tokens <= 0 || x.progress.resumes.Load() > 0 {
@@ -73,8 +74,8 @@ func (x *exchange) checkCount(tokens int) {
 	}
 }
 
-// isHalved tells whether an Ollama keeps so many tokens of a message that is too long: half of the context, and half of num_keep. That is 4,
-// and one more if the model begins each text with a token.
+// isHalved tells whether an Ollama keeps so many tokens of a message that is too long: half of the context, and half of num_keep. That is
+// 4, and one more if the model begins each text with a token.
 func isHalved(tokens, context int) bool {
 	return tokens == context-(context-4)/2 || tokens == context-(context-5)/2
 }

@@ -17,7 +17,7 @@ const (
 	textType = "text/plain; charset=utf-8"
 )
 
-// root answers as an Ollama does, even without an engine. Clients use it to check that the server is up.
+// root responds as an Ollama does, even without an engine. Clients use it to check that the server is up.
 func (g *Gateway) root(x *exchange) {
 	x.respond(http.StatusOK, textType, []byte("Ollama is running"))
 }
@@ -55,7 +55,7 @@ func (g *Gateway) version(x *exchange) {
 	x.respond(http.StatusOK, jsonType, body)
 }
 
-// translatedVersion is the version of a cluster that has only other engines than Ollama: that of the API which the gateway translates.
+// translatedVersion is the version of a cluster that has no Ollama but other engines: that of the API which the gateway translates.
 const translatedVersion = "0.33.0"
 
 func (g *Gateway) selfName(v *cluster.View) string {
@@ -106,7 +106,7 @@ func (g *Gateway) v1Models(x *exchange) {
 	x.respond(http.StatusOK, "application/json", g.lists(x).V1Models())
 }
 
-// noteOutages looks at all engines. Only Run calls it.
+// noteOutages records which engines are out of service. Only Run calls it.
 func (g *Gateway) noteOutages(now time.Time) {
 	out := g.outagesNow().Next(g.deps.View(), now)
 	g.outages.Store(&out)

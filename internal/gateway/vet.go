@@ -29,7 +29,7 @@ func (r *resumer) vet(next *continuation, before resume.Response, facts resume.F
 			return len(e.Text) > 0 || e.Tool || e.Done, nil
 		}
 		if e.Says() {
-			silent.Reset(local.LoadTimeout) // an engine may pause while it reads somebody else's prompt
+			silent.Reset(local.LoadTimeout) // an engine may be silent during the prefill of another request
 		}
 		whole = append(whole, dialect.Unescape(e.Text)...)
 		if !format.Allows(whole, e.Done) {

@@ -20,7 +20,7 @@ type watch struct {
 	ended   bool
 	since   time.Time     // when the reader last began or stopped to wait
 	waited  time.Duration // before that, since the last token
-	limit   time.Duration // above this silence another engine is asked, but see patience; earlier if this one does not respond
+	limit   time.Duration // another engine is asked after this silence (see patience), or earlier if this one is unresponsive
 	askedAt time.Duration // the silence at which the last hedge began; 0 after a token
 
 	watched
@@ -40,7 +40,7 @@ type watched struct {
 	secondEngine
 	x        *exchange
 	floor    time.Duration           // below this silence nothing is checked
-	responds func() bool             // tells whether the engine and its node answer
+	responds func() bool             // tells whether the engine and its node respond
 	frozen   func() bool             // tells whether another request has just found the engine frozen
 	slow     func()                  // reports that the client reads slowly; may be nil
 	cancel   context.CancelCauseFunc // ends the exchange with the engine
@@ -53,7 +53,7 @@ type secondEngine struct {
 	working   func() time.Duration                           // returns the silence that the first engine's work explains
 }
 
-// errOvertaken ends an attempt whose hedge has answered first.
+// errOvertaken ends an attempt whose hedge has responded first.
 var errOvertaken = errors.New("another node responded first")
 
 // hedgeInterval is the shortest time between two hedges of one response.
@@ -125,8 +125,8 @@ func (w *watch) overtaken() bool {
 	return w.next != nil
 }
 
-// successor returns the hedge's response, nil if there is none, and how long the first engine was silent. It waits for a hedge that is still
-// running, because the first engine has failed.
+// successor returns the hedge's response, nil if there is none, and how long the first engine was silent. It waits for a hedge that is
+// still running, because the first engine has failed.
 func (w *watch) successor() (next *continuation, silent time.Duration) {
 	w.mu.Lock()
 	running, done := w.cancelHedge != nil, w.hedgeDone

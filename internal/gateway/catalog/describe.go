@@ -52,7 +52,7 @@ func Describer(replicas iter.Seq[cluster.Replica]) (best cluster.Replica, found 
 	return best, found
 }
 
-// describe returns the same values on every node, as long as the model stays the same. Its digest only looks like one.
+// describe returns the same values on every node, as long as the model stays the same. The digest is synthetic.
 func describe(m cluster.Model) described {
 	name := withTag(m.Name)
 	digest := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", cluster.CanonicalModel(name), m.Size, m.Weights))

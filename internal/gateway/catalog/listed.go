@@ -11,7 +11,7 @@ import (
 // listedFor is how long a model stays in the lists after its last engine has stopped serving. A restart must not look like a deletion.
 const listedFor = 20 * time.Second
 
-// Outages has the time since which each engine is out: see isOut. A stored map never changes.
+// Outages has the time since which each engine has been out of service: see isOut. A stored map never changes.
 type Outages map[cluster.EngineID]time.Time
 
 // isOut tells whether a request for an engine would fail. A request waits for an engine that starts, and wakes a machine.

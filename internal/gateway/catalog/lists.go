@@ -17,7 +17,7 @@ type Lists struct {
 	Outages Outages
 	MayUse  func(model string) bool
 	Aliases []Alias
-	IsAlias func(name string) bool // it goes before a fallback provider's model of that name
+	IsAlias func(name string) bool // an alias hides a fallback provider's model of that name
 	// Fallbacks has a replica of each model of the fallback providers, unless the caller's requests must stay in the cluster.
 	Fallbacks []cluster.Replica
 }
@@ -122,7 +122,7 @@ func (l Lists) PS() []byte {
 	return list(`{"models":[`, records, `]}`)
 }
 
-// ownFirst returns the nodes that are not dead, the asked node first.
+// ownFirst returns the nodes that are not dead, the entry node first.
 func ownFirst(v *cluster.View) []*cluster.Node {
 	nodes := make([]*cluster.Node, 0, len(v.Nodes))
 	for _, n := range v.Nodes {

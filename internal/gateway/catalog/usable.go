@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// An Ollama tells the context window for which a model was trained, and agents fill that. The gateway tells them the one that a
-// prompt can really have, so that they compact a conversation before it is truncated.
+// An Ollama reports the context window for which a model was trained, and agents fill that. The gateway reports the one that a prompt can
+// really have, so that they compact a conversation before it is truncated.
 
 // UsableContext returns the largest context window of the replicas that a request can reach. It returns 0 unless a node
 // chooses their windows, and the window of each is known.

@@ -76,7 +76,7 @@ func retry(s State, failure Kind) Action {
 	return GiveUp
 }
 
-// mayHaveRestarted reports whether the only engine has vanished without a word. Its connection may have been reset.
+// mayHaveRestarted reports whether the only engine has failed without an error response. Its connection may have been reset.
 func mayHaveRestarted(s State) bool {
 	vanished := s.Cause == Unreachable || s.Cause == Broke || s.Cause == Crashed
 	return vanished && s.Tried == 1 && !s.Retried
@@ -162,10 +162,10 @@ func duringSilence(s State, silence Kind) Action {
 	case s.Sent == WholeCall && silence == Hung:
 		return EndTurn
 	}
-	return Relay // no engine can go on behind a tool call
+	return Relay // no engine can resume after a tool call
 }
 
-// duringDrain decides whether a response leaves its drained node. That node still works, so no failure here is an error.
+// duringDrain decides whether a response moves off its drained node. That node still works, so no failure here is an error.
 func duringDrain(s State, failure Kind) Action {
 	switch {
 	case s.Sent != Text, s.MaxResumes == 0, failure == CannotResume:

@@ -45,7 +45,7 @@ const (
 	Overtaken
 	// Drained means that the node's drain grace is over.
 	Drained
-	// Paused means that a background job has left its engine to a request of higher priority.
+	// Paused means that a background job has yielded its engine to a request of higher priority.
 	Paused
 	// MethodFailed means that an engine works, but cannot resume the response by the method that was tried.
 	MethodFailed

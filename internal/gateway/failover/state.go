@@ -64,7 +64,7 @@ type Left struct {
 	Fallback bool   // a fallback provider, as the last resort
 }
 
-// Chance says when an engine can be had.
+// Chance says when an engine may be available.
 type Chance uint8
 
 // The chances.
@@ -83,7 +83,7 @@ const (
 	Requeue                           // go back to the old place in the queue; the engine has not failed
 	Retry                             // wait for another engine
 	RetryInBudget                     // the same, if the retry budget allows
-	RetryAfterBackoff                 // no engine is left: forget the failures after a short pause, if the budget allows
+	RetryAfterBackoff                 // no engine is left: forget the failures after a short backoff, if the budget allows
 	Fallback                          // go to a fallback provider, because no node could be reached
 	StartOver                         // drop the aggregated response, and wait for another engine
 	StartOverUnstreamed               // the same without a stream from the engine, so that Ollama names its error

@@ -7,33 +7,33 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// FirstBackoff is how long an engine is left alone after its first failure. The pause doubles with each further one.
+// FirstBackoff is how long an engine is avoided after its first failure. The backoff doubles with each further failure.
 const FirstBackoff = 250 * time.Millisecond
 
-// Tried is the engines that have had a request. A retry avoids all of them. A broken response or a batch, which has more to lose,
-// avoids only those that are paused. The zero value is empty.
+// Tried is the engines that have had a request. A retry avoids all of them. A broken response or a batch, which has more to lose, avoids
+// only those that are in backoff. The zero value is empty.
 type Tried struct{ engines []triedEngine }
 
 type triedEngine struct {
 	id      cluster.EngineID
-	until   time.Time // zero if the engine was never paused
+	until   time.Time // zero if the engine was never in backoff
 	backoff time.Duration
 }
 
 // Add notes that an engine has had the request.
 func (t *Tried) Add(id cluster.EngineID) { t.entry(id) }
 
-// BackOff keeps an engine away after a failure, at least for the given time.
+// BackOff puts an engine into backoff after a failure, at least for the given time.
 func (t *Tried) BackOff(id cluster.EngineID, now time.Time, least time.Duration) {
 	e := t.entry(id)
 	e.backoff = min(max(FirstBackoff, 2*e.backoff), time.Hour)
 	e.until = now.Add(max(e.backoff, least))
 }
 
-// Ban pauses an engine for as long as any request lasts.
+// Ban puts an engine into a backoff that outlasts any request.
 func (t *Tried) Ban(id cluster.EngineID, now time.Time) { t.entry(id).until = now.AddDate(1, 0, 0) }
 
-// BackOffAgain briefly keeps away every engine that was ever paused, so that the others are asked first.
+// BackOffAgain puts every engine that was ever in backoff into a short one again, so that the others are asked first.
 func (t *Tried) BackOffAgain(now time.Time) {
 	soon := now.Add(FirstBackoff)
 	for i := range t.engines {
@@ -49,7 +49,7 @@ func (t *Tried) Len() int { return len(t.engines) }
 // Has reports whether an engine has had the request.
 func (t *Tried) Has(id cluster.EngineID) bool { return t.index(id) >= 0 }
 
-// BackoffEnd returns the end of an engine's last pause, or the zero time if it had none.
+// BackoffEnd returns the end of an engine's last backoff, or the zero time if it had none.
 func (t *Tried) BackoffEnd(id cluster.EngineID) time.Time {
 	if i := t.index(id); i >= 0 {
 		return t.engines[i].until

@@ -44,10 +44,10 @@ func AsStream(path string, body []byte) ([]byte, bool) {
 	return rawjson.Set(object, fields...), true
 }
 
-// streams tells whether a response can be folded although the request has this member. The name is in lower case.
+// streams tells whether a response can be aggregated although the request has this member. The name is in lower case.
 func streams(path, name string, value rawjson.Value) bool {
 	switch name {
-	case "n", "best_of", "n_cmpl": // several answers at once
+	case "n", "best_of", "n_cmpl": // several choices at once
 		return count(value) <= 1 && !value.IsString()
 	case "prompt": // several prompts
 		return !value.IsArray()

@@ -7,14 +7,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// Counted is what an Ollama reports after it has read a prompt.
+// Counted is what an Ollama reports after it has processed a prompt.
 type Counted struct {
 	Tokens, Cached int
 	Took           time.Duration
 }
 
-// ToCount returns an Answer for which RawBody and ProbedBody give a request that reads the prompt and writes one token. An Ollama has
-// no other way to count tokens. It keeps the prompt in its cache, so the continuation does not read the prompt again.
+// ToCount returns a Response for which RawBody and ProbedBody give a request that processes the prompt and generates one token. An Ollama
+// has no other way to count tokens. It keeps the prompt in its KV cache, so the continuation does not repeat the prefill.
 func ToCount(a Response) Response {
 	a.onlyRead = true
 	return a

@@ -1,24 +1,24 @@
-// Package resume decides how another engine gives the rest of a broken response. It makes the requests' bodies and reads small
+// Package resume decides how another engine generates the rest of a broken response. It makes the requests' bodies and reads small
 // responses. It sends nothing, and has no clock.
 //
-// Decide returns the best Method that is not refused. So the methods form a ladder, which the gateway descends until one works:
+// Decide returns the best Method that is not refused. The gateway tries the methods in this order until one works:
 //
 //   - Raw: ask the engine for the prompt that it would make of the client's request (Render, ReadRendering). Then let it go on
 //     after that prompt and the client's text (RawBody).
 //   - Probe: as Raw, with a second rendering (RenderWhole). It shows what the model's template writes before the text, such as
 //     the thinking (ProbedBody).
-//   - Prefill: send the client's request with the thinking and the text at its end (PrefillBody). Only so the engine parses tool
-//     calls. An Ollama must first show that its template leaves such a message open (Trial, ReadTrial).
+//   - Prefill: send the client's request with the thinking and the text at its end (PrefillBody). Only with this method does the engine
+//     parse tool calls in the rest. An Ollama must first show that its template leaves such a message open (Trial, ReadTrial).
 //   - Replay: send the client's request again. The gateway drops the part that the client has. NeedsSeed and WithSeed make
 //     requests repeatable before they are first sent.
 //
-// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount). The rest of an
-// answer in JSON counts only if the whole is valid (FormatOf).
+// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount). The rest of a response
+// in JSON counts only if the whole is valid (FormatOf).
 //
-// Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between APIs, so
-// Ollama's own code converts /v1 requests. A limit of tokens holds for the whole response. If the parts cannot be joined exactly,
-// the result is an error, never another response. Replay is always left. The long texts of a request are
-// never decoded: see outline.
+// Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between
+// APIs, so Ollama's own code converts /v1 requests. A limit of tokens holds for the whole response. If the parts cannot
+// be joined exactly, the result is an error, never another response. Replay is the last resort, and is never refused.
+// The long texts of a request are never decoded: see outline.
 package resume
 
 import (
@@ -40,19 +40,19 @@ type Response struct {
 	// record has log probabilities. A record may hold more tokens (one character of several, or a stop sequence
 	// that was not completed), so Pieces is rather too low than too high.
 	Pieces int
-	// Called tells that the client has a tool call, or a part of one.
+	// Called says that the client has a tool call, or a part of one.
 	Called bool
-	// Foreign tells that the client has a part that is neither thinking nor text, such as the result of a search.
+	// Foreign says that the client has a part that is neither thinking nor text, such as the result of a search.
 	Foreign bool
-	// Suspect tells that the response may have ended because Ollama's parser rejected what came next.
+	// Suspect says that the response may have ended because Ollama's parser rejected what came next.
 	Suspect bool
-	// Refused has the methods that have not worked for this answer.
+	// Refused has the methods that have not worked for this response.
 	Refused Methods
 
 	onlyRead bool // the request counts tokens; see ToCount
 }
 
-// Facts is what Decide must know about the model and the engine that is to go on. For an Ollama, ReadShow reads it.
+// Facts is what Decide must know about the model and the resuming engine. For an Ollama, ReadShow reads it.
 type Facts struct {
 	Continues cluster.Continuation // "" counts as cluster.ByRendering
 
@@ -68,12 +68,12 @@ type Facts struct {
 // renders tells whether Ollama's own code reads the request.
 func (f Facts) renders() bool { return f.Continues == cluster.ByRendering || f.Continues == "" }
 
-// Method is how another engine gives the rest of a response.
+// Method is how another engine generates the rest of a response.
 type Method int
 
 // The methods; see the package comment for what each takes.
 const (
-	None    Method = iota // no engine can go on: the client gets an error
+	None    Method = iota // no engine can resume: the client gets an error
 	Finish                // the output limit is reached: the gateway itself ends the response, with "length"
 	Raw                   // go on after the rendered prompt and the text
 	Probe                 // as Raw, with what the template writes before the text
@@ -136,8 +136,8 @@ func (r *request) continuesFormat(f Facts) bool {
 	return able && !r.tools && newFormat(r.schema) != nil
 }
 
-// decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its
-// answers, the model may have written more before the text than the client has seen.
+// decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its output,
+// the model may have generated more before the text than the client has seen.
 func (r *request) decideRaw(a Response, f Facts) (Method, string) {
 	switch n := r.native; {
 	case r.tools:
@@ -156,7 +156,7 @@ func (r *request) decideRaw(a Response, f Facts) (Method, string) {
 		return Replay, "it is a thinking model, and the prompt is not a list of messages"
 	case f.Thinks && n.thinks():
 		return Probe, "it is a thinking model"
-	case r.format: // the grammar has let the model write nothing before the text
+	case r.format: // the grammar allows no output before the text
 		return Raw, ""
 	case f.Parser != "" && n.chatLike():
 		return Probe, "Ollama parses this model's output"
@@ -188,9 +188,9 @@ func (r *request) whyNoPrefill(a Response, f Facts) string {
 	return ""
 }
 
-// Count returns the token counts for the client. pieces is what the client had before the last engine went on; the others
-// are from that engine's last record. The sum is exact if the text has the same tokens when the engine reads it. Count is
-// for Raw, Probe and Prefill. The counts of a Replay are right as they are.
+// Count returns the token counts for the client. pieces is what the client had before the last engine took over; the others are from that
+// engine's last record. The sum is exact if the text has the same tokens when the engine tokenizes it again. Count is for Raw, Probe and
+// Prefill. The counts of a Replay are right as they are.
 func Count(pieces, promptEval, eval int) (prompt, output int) {
 	return max(promptEval-pieces, 0), pieces + eval
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // PrefillBody returns the client's request as a stream, with the client's thinking and text at the end of the prompt. An Ollama and a
-// llama-server go on with a last message of the assistant by themselves. Newer llama-servers also read continue_final_message, even if they were started
-// with another setting. vLLM and SGLang need that field.
+// llama-server continue a final assistant message by default. Newer llama-servers also read continue_final_message, even if they were
+// started with another setting. vLLM and SGLang need that field.
 func PrefillBody(a Response, f Facts) ([]byte, error) {
 	r, err := read(a.Path, a.Body, f)
 	if err != nil {
@@ -76,8 +76,8 @@ func begunMessage(path, text, thinking string) string {
 	return `{"role":"assistant","content":` + said + `}`
 }
 
-// lengthenedMessages returns the messages with the text in a new last message. If the client's own last message begins the
-// answer, the text comes at its end.
+// lengthenedMessages returns the messages with the text in a new last message. If the client's own last message begins
+// the response, the text comes at its end.
 func (r *request) lengthenedMessages(a Response, f Facts) rawjson.Pieces {
 	list := r.Get("messages")
 	if !fromAssistant(list) || !r.continued(f) {

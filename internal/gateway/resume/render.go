@@ -16,7 +16,7 @@ import (
 // effect, and so unpin the model.
 const renderKeepAlive = "null"
 
-// sentinel marks the place of the client's text in a rendered prompt. No template changes it, and no model writes it.
+// sentinel marks the place of the client's text in a rendered prompt. No template changes it, and no model generates it.
 const sentinel = "ollamamax-goes-on-here"
 
 // Rendering is the prompt that an engine would give to its model.
@@ -52,8 +52,8 @@ func (a Response) onlyRendered() []rawjson.Field {
 	return a.naming(field("_debug_render_only", "true"), field("keep_alive", renderKeepAlive), field("stream", "false"))
 }
 
-// RenderWhole returns a request like Render's, for a conversation whose last message is the begun answer: the thinking that
-// the client has, and the sentinel instead of its text.
+// RenderWhole returns a request like Render's, for a conversation whose last message is the partial response: the thinking that the
+// client has, and the sentinel instead of its text.
 func RenderWhole(a Response, f Facts) (path string, body rawjson.Pieces, err error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
@@ -111,7 +111,7 @@ func ProbedBody(a Response, plain, whole Rendering, f Facts) (rawjson.Pieces, er
 	}
 	added, ok := bytes.CutPrefix(whole.Text, plain.Text) // one engine has escaped both in the same way
 	if !ok && a.Thinking == "" && !(f.Thinks && n.thinks()) {
-		// Some templates turn thinking off with an empty block at the prompt's end, and leave that out before a begun answer.
+		// Some templates turn thinking off with an empty block at the prompt's end, and leave that out before a partial response.
 		if before, _, found := bytes.Cut(whole.Text, []byte(sentinel)); found && bytes.HasPrefix(plain.Text, before) {
 			return n.raw(a, plain, nil, f)
 		}

@@ -109,7 +109,7 @@ func isZero(v rawjson.Value) bool {
 func WithSeed(path string, body []byte, seed int) []byte {
 	object, err := firstObject(body)
 	if err != nil {
-		return body // the engine answers with the error
+		return body // the engine reports the error
 	}
 	switch canonical(path) {
 	case dialect.ChatCompletionsRoute, dialect.CompletionsRoute:

@@ -63,8 +63,8 @@ func trailingSpace(text string) string {
 	return text[len(strings.TrimRightFunc(text, unicode.IsSpace)):]
 }
 
-// Seam mends the white space between the client's text and the rest. Many templates cut it off a message's end, and some add their own.
-// The zero value changes nothing.
+// Seam repairs the white space between the client's text and the rest. Many templates trim it from a message's end, and some add their
+// own. The zero value changes nothing.
 type Seam struct {
 	had   int    // characters of white space at the end of the client's text
 	added string // what the model sees there
