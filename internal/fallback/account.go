@@ -89,13 +89,13 @@ func (a *account) committed() int64 {
 
 // whyNot returns why a request cannot be sent even if no other one runs, or "".
 func (a *account) whyNot(o *order, limit int64, now time.Time) string {
-	model, least := a.models[o.model], o.worst(min(o.wanted(), leastOutput))
+	model, least := a.models[o.model], o.worst(min(o.desiredOutput(), leastOutput))
 	switch {
 	case a.used >= limit:
 		return usedUp(limit)
-	case a.whole.paused(now):
+	case a.whole.inBackoff(now):
 		return a.whole.why.Text
-	case model != nil && model.paused(now):
+	case model != nil && model.inBackoff(now):
 		return model.why.Text
 	case a.used+least > budget(limit):
 		return fmt.Sprintf("has %d tokens left of its daily quota, %s, and the request may need %d", limit-a.used, cluster.QuotaWords, least)
@@ -107,7 +107,7 @@ func (a *account) whyNot(o *order, limit int64, now time.Time) string {
 // that runs alone gets a lower output limit than it asks for, so concurrency never shortens a response.
 func (a *account) reserve(o *order, limit int64, slots int) *claim {
 	free := budget(limit) - a.committed()
-	c := &claim{reserved: o.worst(o.wanted())}
+	c := &claim{reserved: o.worst(o.desiredOutput())}
 	switch {
 	case len(a.running) >= slots, c.reserved > free && len(a.running) > 0:
 		return nil
@@ -146,10 +146,10 @@ func (a *account) note(why cluster.Reason, now time.Time) { a.trouble, a.trouble
 
 // answered clears the problems and expired backoffs that a successful response of a model disproves.
 func (a *account) answered(model string, now time.Time) {
-	if !a.whole.paused(now) {
+	if !a.whole.inBackoff(now) {
 		a.trouble, a.whole = cluster.Reason{}, backoff{}
 	}
-	if m := a.models[model]; m != nil && !m.paused(now) {
+	if m := a.models[model]; m != nil && !m.inBackoff(now) {
 		m.backoff = backoff{}
 	}
 }
@@ -159,21 +159,21 @@ func (a *account) forget() { a.trouble, a.whole, a.models = cluster.Reason{}, ba
 
 // report is what the other nodes learn about an account.
 type report struct {
-	used    int64
-	trouble cluster.Reason
-	paused  bool
-	models  map[string]cluster.Cause // those in backoff
+	used      int64
+	trouble   cluster.Reason
+	inBackoff bool
+	models    map[string]cluster.Cause // those in backoff
 }
 
 func (a *account) report(now time.Time) report {
-	r := report{used: a.used, paused: a.whole.paused(now), models: map[string]cluster.Cause{}}
-	if r.paused {
+	r := report{used: a.used, inBackoff: a.whole.inBackoff(now), models: map[string]cluster.Cause{}}
+	if r.inBackoff {
 		r.trouble = a.whole.why
 	} else if now.Sub(a.troubleAt) < shownFor {
 		r.trouble = a.trouble
 	}
 	for name, m := range a.models {
-		if m.paused(now) {
+		if m.inBackoff(now) {
 			r.models[name] = m.why.Cause
 		}
 	}
@@ -181,6 +181,6 @@ func (a *account) report(now time.Time) report {
 }
 
 func (r report) equal(other report) bool {
-	same := r.used == other.used && r.trouble == other.trouble && r.paused == other.paused
+	same := r.used == other.used && r.trouble == other.trouble && r.inBackoff == other.inBackoff
 	return same && maps.Equal(r.models, other.models)
 }

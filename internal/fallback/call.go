@@ -55,22 +55,22 @@ func only(names []string, from http.Header) http.Header {
 func (c *call) admit(r *http.Request, slots int) (err error) {
 	switch {
 	case r.Header.Get(cluster.FallbackAllowedHeader) == "":
-		return c.kept("is outside this cluster, and the request is not allowed to leave it")
+		return c.refuse("is outside this cluster, and the request is not allowed to leave it")
 	case r.Method != http.MethodPost || !c.engine.Has(r.URL.Path): // a fallback provider has no route that changes anything
-		return c.kept("does not support " + r.Method + " " + r.URL.Path)
+		return c.refuse("does not support " + r.Method + " " + r.URL.Path)
 	}
 	if r.Context().Err() != nil {
 		return context.Cause(r.Context())
 	}
 	if c.order, err = readOrder(r, c.engine); err != nil {
-		return c.kept("was not asked: " + err.Error())
+		return c.refuse("was not asked: " + err.Error())
 	}
 	c.guard.mu.Lock()
 	defer c.guard.mu.Unlock()
 	now := time.Now()
 	a := c.guard.account(c.engine.Name, now)
 	if why := a.whyNot(c.order, c.quota(), now); why != "" {
-		return c.kept(why)
+		return c.refuse(why)
 	}
 	if c.claim = a.reserve(c.order, c.quota(), cmp.Or(slots, cluster.FallbackSlots)); c.claim == nil {
 		return cluster.ErrFallbackFull
@@ -87,7 +87,7 @@ func (c *call) admit(r *http.Request, slots int) (err error) {
 
 func (c *call) quota() int64 { return c.engine.Fallback.DailyTokens }
 
-func (c *call) kept(why string) error {
+func (c *call) refuse(why string) error {
 	return cluster.Explained(cluster.ErrFallbackRefused, c.says(why))
 }
 
@@ -139,7 +139,7 @@ func (c *call) run(out *http.Request, d *delivery, begin func(*http.Response, er
 	case err != nil:
 	case resp.StatusCode != http.StatusOK:
 		resp = c.refusal(resp)
-	case c.claim.short && c.meter.writes && c.meter.tracker == nil:
+	case c.claim.short && c.meter.generates && c.meter.tracker == nil:
 		resp, err = c.collect(resp)
 	default:
 		body := resp.Body
@@ -208,7 +208,7 @@ func (c *call) whyBroken(err error) error {
 	why := cluster.Reason{Cause: cluster.CauseHangs, Text: fmt.Sprintf("hangs: it has sent no response data for %v", silent.Round(time.Second))}
 	c.update(func(a *account, now time.Time) {
 		a.note(why, now)
-		a.whole.pause(why, 0, now)
+		a.whole.backOff(why, 0, now)
 	})
 	return errors.New(c.says(why.Text))
 }
@@ -239,7 +239,7 @@ func (c *call) settle() {
 // mayBill returns what the request may have cost if the provider may bill tokens that were neither seen nor reported, and else 0.
 func (c *call) mayBill() int64 {
 	switch {
-	case c.meter.free, c.meter.done && c.meter.told.Output > 0:
+	case c.meter.free, c.meter.done && c.meter.reported.Output > 0:
 		return 0
 	case c.meter.done: // without token counts
 		reachedLimit := c.meter.truncated && c.terms.output+c.order.limit > 0

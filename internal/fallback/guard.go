@@ -121,7 +121,7 @@ func (g *Guard) Describe(engines []cluster.EngineState) {
 		e, r := *state.Engine, *state.Engine.Fallback
 		a := g.account(e.Name, now)
 		told := a.report(now)
-		r.UsedTokens, r.Cause, r.Why, r.Closed = told.used, told.trouble.Cause, told.trouble.Text, told.paused
+		r.UsedTokens, r.Cause, r.Why, r.Closed = told.used, told.trouble.Cause, told.trouble.Text, told.inBackoff
 		r.PausedModels = told.models
 		if told.used >= r.DailyTokens {
 			r.Cause, r.Why, r.Closed = cluster.CauseUsedUp, usedUp(r.DailyTokens), true

@@ -20,8 +20,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// house is a Guard with the fallback provider "office", whose responses come from the given function.
-type house struct {
+// testGuard is a Guard with the fallback provider "office", whose responses come from the given function.
+type testGuard struct {
 	*Guard
 	t        *testing.T
 	engine   cluster.Engine
@@ -30,7 +30,7 @@ type house struct {
 	crashed  atomic.Bool
 }
 
-func (h *house) RoundTrip(r *http.Request) (*http.Response, error) {
+func (h *testGuard) RoundTrip(r *http.Request) (*http.Response, error) {
 	if h.crashed.Load() {
 		return nil, errors.New("the node has crashed")
 	}
@@ -40,8 +40,8 @@ func (h *house) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var routes = []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/api/chat", "/api/generate"}
 
-func newHouse(t *testing.T, file string, limit int64) *house {
-	h := &house{t: t, engine: cluster.Engine{Name: "office", Condition: cluster.EngineReady, Routes: routes,
+func newTestGuard(t *testing.T, file string, limit int64) *testGuard {
+	h := &testGuard{t: t, engine: cluster.Engine{Name: "office", Condition: cluster.EngineReady, Routes: routes,
 		Fallback: &cluster.Fallback{DailyTokens: limit, TimeoutSeconds: 120}}}
 	h.Guard = Open(Deps{Log: slog.New(slog.DiscardHandler), File: file, Engines: h, Changed: func() {},
 		Fallback: func(string) (*cluster.Engine, int) { return &h.engine, 0 }})
@@ -51,7 +51,7 @@ func newHouse(t *testing.T, file string, limit int64) *house {
 func tempFile(t *testing.T) string { return filepath.Join(t.TempDir(), "reserves.json") }
 
 // prompt returns a request of 100 tokens that may go to a fallback provider.
-func (h *house) prompt(maxTokens int) *http.Request {
+func (h *testGuard) prompt(maxTokens int) *http.Request {
 	more := `"stream":true`
 	if maxTokens > 0 {
 		more += fmt.Sprintf(`,"max_tokens":%d`, maxTokens)
@@ -60,7 +60,7 @@ func (h *house) prompt(maxTokens int) *http.Request {
 }
 
 // request returns a request that may go to a fallback provider.
-func (h *house) request(path, body string) *http.Request {
+func (h *testGuard) request(path, body string) *http.Request {
 	ctx := cluster.WithRequest(h.t.Context(), &cluster.Request{PromptBytes: 400})
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://office"+path, strings.NewReader(body))
 	r.Header.Set(cluster.FallbackAllowedHeader, cluster.AnyDigest)
@@ -68,7 +68,7 @@ func (h *house) request(path, body string) *http.Request {
 }
 
 // ask sends a request and reads the whole response.
-func (h *house) ask(r *http.Request) (*http.Response, string, error) {
+func (h *testGuard) ask(r *http.Request) (*http.Response, string, error) {
 	resp, err := h.Guard.RoundTrip(r)
 	if err != nil {
 		return nil, "", err
@@ -78,7 +78,7 @@ func (h *house) ask(r *http.Request) (*http.Response, string, error) {
 	return resp, string(text), err
 }
 
-func (h *house) state() cluster.Fallback {
+func (h *testGuard) state() cluster.Fallback {
 	states := []cluster.EngineState{{Engine: &h.engine}}
 	h.Describe(states)
 	return *states[0].Engine.Fallback
@@ -108,29 +108,29 @@ func usage(prompt, output int) string {
 
 // dripping is a stream that has a record after each interval, for ever.
 type dripping struct {
-	ctx    context.Context
-	record string
-	pause  time.Duration
+	ctx      context.Context
+	record   string
+	interval time.Duration
 }
 
 func (d dripping) Read(p []byte) (int, error) {
 	select {
-	case <-time.After(d.pause):
+	case <-time.After(d.interval):
 		return copy(p, d.record), nil
 	case <-d.ctx.Done():
 		return 0, d.ctx.Err()
 	}
 }
 
-func drips(record string, pause time.Duration) func(*http.Request) (*http.Response, error) {
+func drips(record string, interval time.Duration) func(*http.Request) (*http.Response, error) {
 	return func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"text/event-stream"}},
-			Body: io.NopCloser(dripping{r.Context(), record, pause})}, nil
+			Body: io.NopCloser(dripping{r.Context(), record, interval})}, nil
 	}
 }
 
-func TestNothingOfTheClientLeavesButItsBody(t *testing.T) {
-	h := newHouse(t, tempFile(t), 1e6)
+func TestAProviderGetsNothingOfTheClientButItsBody(t *testing.T) {
+	h := newTestGuard(t, tempFile(t), 1e6)
 	var got *http.Request
 	h.response = func(r *http.Request) (*http.Response, error) {
 		got = r
@@ -153,8 +153,8 @@ func TestNothingOfTheClientLeavesButItsBody(t *testing.T) {
 	}
 }
 
-func TestOnlyMarkedPromptsLeave(t *testing.T) {
-	h := newHouse(t, tempFile(t), 1e6)
+func TestOnlyMarkedPromptsReachAProvider(t *testing.T) {
+	h := newTestGuard(t, tempFile(t), 1e6)
 	unmarked, pull := h.prompt(0), h.prompt(0)
 	unmarked.Header.Del(cluster.FallbackAllowedHeader)
 	pull.URL.Path = "/api/pull"
@@ -188,7 +188,7 @@ func TestWhatAResponseCounts(t *testing.T) {
 	} {
 		file := tempFile(t)
 		synctest.Test(t, func(t *testing.T) {
-			h := newHouse(t, file, 1e6)
+			h := newTestGuard(t, file, 1e6)
 			h.response = tc.response
 			_, _, _ = h.ask(h.prompt(0))
 			if got := h.state(); got.UsedTokens != tc.tokens || got.Cause != tc.cause || got.Closed {
@@ -201,7 +201,7 @@ func TestWhatAResponseCounts(t *testing.T) {
 func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 	file := tempFile(t)
 	synctest.Test(t, func(t *testing.T) {
-		h := newHouse(t, file, 1500)
+		h := newTestGuard(t, file, 1500)
 		go h.Run(t.Context())
 		h.response = drips(token, time.Millisecond)
 		resp, err := h.Guard.RoundTrip(h.prompt(0))
@@ -211,7 +211,7 @@ func TestTheLimitSurvivesACrashAndEndsAtMidnight(t *testing.T) {
 		for range 60 {
 			_, _ = resp.Body.Read(make([]byte, 200))
 		}
-		after := newHouse(t, file, 1500) // the response has not ended
+		after := newTestGuard(t, file, 1500) // the response has not ended
 		after.response = responds(200, token+done)
 		if _, _, err := after.ask(after.prompt(0)); !errors.Is(err, cluster.ErrFallbackRefused) || !strings.Contains(err.Error(), "daily quota of 1500 tokens") {
 			t.Errorf("after a crash: %v", err)
@@ -232,7 +232,7 @@ func TestManyEndlessResponsesOverrunTheLimitByLittle(t *testing.T) {
 	file := tempFile(t)
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 2000
-		h := newHouse(t, file, limit)
+		h := newTestGuard(t, file, limit)
 		h.response = drips(token, time.Millisecond)
 		ended, running := make(chan error), 0
 		for range 500 {
@@ -259,7 +259,7 @@ func TestManyEndlessResponsesOverrunTheLimitByLittle(t *testing.T) {
 }
 
 func TestAHugePromptDoesNotOverrunTheLimit(t *testing.T) {
-	h := newHouse(t, tempFile(t), 1000)
+	h := newTestGuard(t, tempFile(t), 1000)
 	r := h.request("/api/generate", `{"prompt":"`+strings.Repeat("1", 1100)+`"}`)
 	if _, _, err := h.ask(r); !errors.Is(err, cluster.ErrFallbackRefused) || !strings.Contains(err.Error(), "1000 tokens left") {
 		t.Error(err)
@@ -279,7 +279,7 @@ func TestAFallbackProviderThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) 
 	} {
 		file := tempFile(t)
 		synctest.Test(t, func(t *testing.T) {
-			h := newHouse(t, file, 1e6)
+			h := newTestGuard(t, file, 1e6)
 			h.response = responds(tc.code, `{"error":"wrong key sk-123"}`, "Retry-After", "20", "WWW-Authenticate", "Bearer")
 			resp, text, _ := h.ask(h.prompt(0))
 			if resp.StatusCode != tc.status || !strings.Contains(text, "the fallback provider office") || strings.Contains(text, "sk-123") {
@@ -315,11 +315,11 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 		{"before the answer", mute, cluster.EngineReady, 2 * time.Minute},
 		{"in the answer", drips(token, time.Hour), cluster.EngineReady, 2 * time.Minute},
 		{"with comments", drips(": wait\n\n", time.Second), cluster.EngineReady, 2 * time.Minute},
-		{"also for probes", mute, cluster.EngineSilent, deafTimeout},
+		{"also for probes", mute, cluster.EngineSilent, unresponsiveTimeout},
 	} {
 		file := tempFile(t)
 		synctest.Test(t, func(t *testing.T) {
-			h, began := newHouse(t, file, 1e6), time.Now()
+			h, began := newTestGuard(t, file, 1e6), time.Now()
 			h.response, h.engine.Condition = tc.response, tc.condition
 			_, _, err := h.ask(h.prompt(0))
 			took := time.Since(began)
@@ -333,7 +333,7 @@ func TestOnlySilenceEndsARequest(t *testing.T) {
 	}
 	file := tempFile(t)
 	synctest.Test(t, func(t *testing.T) {
-		h := newHouse(t, file, 1e6)
+		h := newTestGuard(t, file, 1e6)
 		go h.Run(t.Context())
 		h.response = drips(token, 119*time.Second)
 		resp, _ := h.Guard.RoundTrip(h.prompt(0))

@@ -34,20 +34,20 @@ type meter struct {
 	reserved  int64 // tokens
 	free      bool  // no model has worked
 	form      dialect.Form
-	writes    bool             // the route generates text
+	generates bool             // the route generates text
 	tracker   *dialect.Tracker // nil if the response is no stream
 	kept      []byte           // the beginning of the next record, or of the whole response
 	received  int64            // bytes
 	text      int64            // bytes of text, thinking and tool calls
 	pieces    int64            // records with these
-	told      dialect.Usage
+	reported  dialect.Usage
 	done      bool // the response is complete
 	truncated bool // it has ended at its limit of tokens
 }
 
 func newMeter(r *http.Request, o *order, reserved int64) *meter {
 	m := &meter{sent: max(r.ContentLength, 0), reserved: reserved}
-	m.form, m.writes = dialect.FormOf(r.URL.Path)
+	m.form, m.generates = dialect.FormOf(r.URL.Path)
 	asked := cluster.RequestOf(r.Context())
 	if m.free = asked == nil; m.free { // such as /api/show
 		return m
@@ -63,7 +63,7 @@ func newMeter(r *http.Request, o *order, reserved int64) *meter {
 // begin takes the header of a good response.
 func (m *meter) begin(resp *http.Response) {
 	kind := resp.Header.Get("Content-Type")
-	if m.writes && (strings.HasPrefix(kind, "text/event-stream") || strings.HasPrefix(kind, "application/x-ndjson")) {
+	if m.generates && (strings.HasPrefix(kind, "text/event-stream") || strings.HasPrefix(kind, "application/x-ndjson")) {
 		m.tracker = dialect.NewTracker(m.form, false)
 		resp.Header.Del("Content-Length") // the filter may change it
 		resp.ContentLength = -1
@@ -108,7 +108,7 @@ func (m *meter) readRecord(rec []byte) (said bool) {
 	if len(e.Text)+len(e.Thinking) > 0 || e.Tool || e.Other {
 		m.pieces++
 	}
-	m.told.Prompt, m.told.Output = cmp.Or(e.Prompt, m.told.Prompt), cmp.Or(e.Output, m.told.Output)
+	m.reported.Prompt, m.reported.Output = cmp.Or(e.Prompt, m.reported.Prompt), cmp.Or(e.Output, m.reported.Output)
 	if e.Output > 0 {
 		m.readTotal(rec)
 	}
@@ -122,22 +122,22 @@ func (m *meter) readWhole() {
 	m.done = true
 	switch {
 	case m.received > maxKept:
-	case m.writes:
-		m.told = m.form.Usage(m.kept)
+	case m.generates:
+		m.reported = m.form.Usage(m.kept)
 		m.readTotal(m.kept)
 		for _, reason := range gjson.GetManyBytes(m.kept, "done_reason", "choices.0.finish_reason", "stop_reason", "incomplete_details.reason") {
 			m.truncated = m.truncated || dialect.OllamaReason(reason.Str) == "length"
 		}
 		m.text = textBytes(m.kept, "content", "text", "response", "thinking", "reasoning", "reasoning_content", "arguments")
 	default:
-		m.told = dialect.OtherUsage(m.kept)
+		m.reported = dialect.OtherUsage(m.kept)
 	}
 }
 
 // readTotal counts the reasoning that some providers leave out of the output tokens, but not out of the total.
 func (m *meter) readTotal(data []byte) {
-	if total := dialect.TotalTokens(data); total > 0 && m.told.Prompt > 0 {
-		m.told.Output = max(m.told.Output, total-m.told.Prompt)
+	if total := dialect.TotalTokens(data); total > 0 && m.reported.Prompt > 0 {
+		m.reported.Output = max(m.reported.Output, total-m.reported.Prompt)
 	}
 }
 
@@ -155,7 +155,7 @@ func textBytes(data []byte, keys ...string) (sum int64) {
 // output estimates the tokens of the response so far.
 func (m *meter) output() int64 {
 	switch {
-	case !m.writes:
+	case !m.generates:
 		return 0
 	case m.tracker == nil && (!m.done || m.received > maxKept):
 		return m.received / dialect.BytesPerToken
@@ -180,7 +180,7 @@ func (m *meter) total() (tokens int64, lied bool) {
 	if m.free {
 		return 0, false
 	}
-	prompt, output := int64(m.told.Prompt), int64(m.told.Output)
+	prompt, output := int64(m.reported.Prompt), int64(m.reported.Output)
 	if tooMany := prompt > m.sent+unseenTokens; tooMany || prompt*mostBytesPerToken < m.prompt*dialect.BytesPerToken {
 		prompt, lied = m.prompt, tooMany
 	}

@@ -182,5 +182,5 @@ func number(name string, n int64) rawjson.Field {
 	return rawjson.Field{Name: name, Value: rawjson.Literal(strconv.FormatInt(n, 10))}
 }
 
-// wanted returns the limit for each choice that the request gets if the quota allows it.
-func (o *order) wanted() int64 { return cmp.Or(o.limit, defaultOutput) }
+// desiredOutput returns the limit for each choice that the request gets if the quota allows it.
+func (o *order) desiredOutput() int64 { return cmp.Or(o.limit, defaultOutput) }

@@ -51,14 +51,14 @@ func (b *biller) billResponse(r *http.Request) (*http.Response, error) {
 	if first == "" {
 		return resp, wait()
 	}
-	resp.Body = io.NopCloser(io.MultiReader(strings.NewReader(first), pause(wait), resp.Body))
+	resp.Body = io.NopCloser(io.MultiReader(strings.NewReader(first), delay(wait), resp.Body))
 	return resp, nil
 }
 
-// pause is an empty reader that takes time.
-type pause func() error
+// delay is an empty reader that takes time.
+type delay func() error
 
-func (p pause) Read([]byte) (int, error) { return 0, cmp.Or(p(), io.EOF) }
+func (p delay) Read([]byte) (int, error) { return 0, cmp.Or(p(), io.EOF) }
 
 var limitField = map[string]string{"/v1/chat/completions": "max_tokens", "/v1/completions": "max_tokens", "/v1/messages": "max_tokens",
 	"/v1/responses": "max_output_tokens", "/api/chat": "options.num_predict", "/api/generate": "options.num_predict"}
@@ -119,7 +119,7 @@ func randomRequest(r *rand.Rand) (path, body string) {
 }
 
 // askInTurn is ask for a client that waits while the provider is full, as the scheduler does, and leaves after some time.
-func (h *house) askInTurn(path, body string, patience time.Duration) (*http.Response, string, error) {
+func (h *testGuard) askInTurn(path, body string, patience time.Duration) (*http.Response, string, error) {
 	for {
 		r := h.request(path, body)
 		ctx, cancel := context.WithTimeout(r.Context(), patience)
@@ -133,14 +133,14 @@ func (h *house) askInTurn(path, body string, patience time.Duration) (*http.Resp
 }
 
 // crash returns the house that a restart at this moment would give.
-func (h *house) crash(file string) *house {
+func (h *testGuard) crash(file string) *testGuard {
 	saved, _ := os.ReadFile(h.deps.File) // there is none before the first request
 	if len(saved) > 0 {
 		if err := os.WriteFile(file, saved, 0o600); err != nil {
 			h.t.Fatal(err)
 		}
 	}
-	next := newHouse(h.t, file, h.engine.Fallback.DailyTokens)
+	next := newTestGuard(h.t, file, h.engine.Fallback.DailyTokens)
 	next.response = h.response
 	h.crashed.Store(true)
 	return next
@@ -153,7 +153,7 @@ func TestAProviderNeverBillsATenthMoreThanItsQuota(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r, provider := rand.New(rand.NewPCG(seed, 0)), &biller{}
 			quota := []int64{2000, 20_000, 200_000, 1e6}[seed%4]
-			h := newHouse(t, files[0], quota)
+			h := newTestGuard(t, files[0], quota)
 			h.response = provider.billResponse
 			var clients sync.WaitGroup
 			for wave := range 4 {
@@ -184,7 +184,7 @@ func TestAgentsRunSideBySideUnderAnOrdinaryQuota(t *testing.T) {
 		for _, limit := range []string{"", `"max_tokens":32000,`} {
 			file := tempFile(t)
 			synctest.Test(t, func(t *testing.T) {
-				h, provider := newHouse(t, file, quota), &biller{}
+				h, provider := newTestGuard(t, file, quota), &biller{}
 				h.response = provider.billResponse
 				var agents sync.WaitGroup
 				for i := range 4 {
@@ -210,7 +210,7 @@ func TestAgentsRunSideBySideUnderAnOrdinaryQuota(t *testing.T) {
 func TestAResponseThatTheQuotaTruncatesEndsWithAnError(t *testing.T) {
 	for _, path := range routes {
 		for _, stream := range []bool{false, true} {
-			h := newHouse(t, tempFile(t), 20_000)
+			h := newTestGuard(t, tempFile(t), 20_000)
 			h.response = new(biller).billResponse
 			ask := func(needs int) (status int, all string) {
 				resp, text, err := h.ask(h.request(path, fmt.Sprintf(`{"stream":%t,"needs":%d}`, stream, needs)))
@@ -238,7 +238,7 @@ func TestAClientGetsTokenCountsOnlyIfItAsksForThem(t *testing.T) {
 		`{"include_usage":false}`: strings.Replace(token, `]}`, `]             }`, 1) + done,
 		`{"include_usage":true}`:  withNull + usage(90, 5000) + done,
 	} {
-		h := newHouse(t, tempFile(t), 1e6)
+		h := newTestGuard(t, tempFile(t), 1e6)
 		h.response = responds(200, withNull+usage(90, 5000)+done)
 		_, text, err := h.ask(h.request("/v1/chat/completions", `{"stream":true,"stream_options":`+options+"}"))
 		if err != nil || text != want || h.state().UsedTokens != 5090 {
@@ -249,7 +249,7 @@ func TestAClientGetsTokenCountsOnlyIfItAsksForThem(t *testing.T) {
 
 func TestHiddenReasoningCountsWhereverItIsReported(t *testing.T) {
 	for _, counts := range []string{`"completion_tokens":100000`, `"completion_tokens":2,"total_tokens":100090`} {
-		h := newHouse(t, tempFile(t), 1e6)
+		h := newTestGuard(t, tempFile(t), 1e6)
 		h.response = responds(200, token+`data: {"choices":[],"usage":{"prompt_tokens":90,`+counts+"}}\n\n"+done)
 		if _, _, err := h.ask(h.prompt(0)); err != nil || h.state().UsedTokens != 100090 {
 			t.Errorf("%s: %v, %+v", counts, err, h.state())
@@ -265,7 +265,7 @@ func TestOnlyTheProvidersOwnCountsAreBilled(t *testing.T) {
 		{"a space before the colon", "/v1/embeddings", `{"data" : [], "usage" : {"total_tokens" : 1000}}`},
 		{"the end of a stream", "/completion", `data: {"tokens_predicted":1}` + "\n\n" + `data: {"tokens_evaluated":90,"tokens_predicted":910}`},
 	} {
-		h := newHouse(t, tempFile(t), 1e6)
+		h := newTestGuard(t, tempFile(t), 1e6)
 		h.engine.Routes, h.response = []string{tc.path}, responds(200, tc.response)
 		_, _, err := h.ask(h.request(tc.path, `{"model":"m","prompt":"`+strings.Repeat("word ", 80)+`"}`))
 		if used := h.state().UsedTokens; err != nil || used != 1000 {
@@ -289,7 +289,7 @@ func TestWhatAProviderIsSent(t *testing.T) {
 		{1e4, "/v1/messages", `{"max_tokens":32000,"thinking":{"budget_tokens":31999}}`, `{"max_tokens":10428,"thinking":{"budget_tokens":5214}}`},
 		{1e5, "/api/generate", `{"images":["` + strings.Repeat("A", 1<<18) + `"]}`, `"],"options":{"num_predict":32768}}`},
 	} {
-		h, got := newHouse(t, tempFile(t), tc.quota), ""
+		h, got := newTestGuard(t, tempFile(t), tc.quota), ""
 		h.response = func(r *http.Request) (*http.Response, error) {
 			text, _ := io.ReadAll(r.Body)
 			got = string(text)
@@ -302,7 +302,7 @@ func TestWhatAProviderIsSent(t *testing.T) {
 }
 
 func TestAProviderThatRefusesWhatWasAddedIsAskedAgain(t *testing.T) {
-	h := newHouse(t, tempFile(t), 200_000)
+	h := newTestGuard(t, tempFile(t), 200_000)
 	h.response = func(r *http.Request) (*http.Response, error) {
 		text, _ := io.ReadAll(r.Body)
 		refusal := ""
@@ -328,7 +328,7 @@ func TestAProviderThatRefusesWhatWasAddedIsAskedAgain(t *testing.T) {
 // A file's URL costs far more than its bytes, and some providers apply the output limit only to the visible tokens.
 func TestTokensBeyondTheReservationCount(t *testing.T) {
 	for _, counts := range [][2]int{{300_000, 50}, {90, 120_000}} {
-		h := newHouse(t, tempFile(t), 1e6)
+		h := newTestGuard(t, tempFile(t), 1e6)
 		h.response = responds(200, token+usage(counts[0], counts[1])+done)
 		if _, _, err := h.ask(h.prompt(100)); err != nil || h.state().UsedTokens != int64(counts[0]+counts[1]) {
 			t.Errorf("%v: %v, %+v", counts, err, h.state())
@@ -346,7 +346,7 @@ func TestAResponseThatIsLostCountsWhatTheModelMayHaveGenerated(t *testing.T) {
 		for after, want := range map[time.Duration]int64{2 * time.Second: 10_100, 100 * time.Second: 32_000} {
 			file := tempFile(t)
 			synctest.Test(t, func(t *testing.T) {
-				h := newHouse(t, file, 1e6)
+				h := newTestGuard(t, file, 1e6)
 				h.response = func(r *http.Request) (*http.Response, error) { time.Sleep(after); return response(r) }
 				_, _, _ = h.ask(h.prompt(32_000))
 				if used := h.state().UsedTokens; used < want || used > want+500 {
@@ -363,7 +363,7 @@ func TestAResponseThatItsModelTruncatesIsNotBlamedOnTheQuota(t *testing.T) {
 		true:  token + "data: {" + end + "}\n\n" + usage(90, 4096) + done,
 		false: "{" + end + `,"usage":{"prompt_tokens":90,"completion_tokens":4096}}`,
 	} {
-		h := newHouse(t, tempFile(t), 20_000)
+		h := newTestGuard(t, tempFile(t), 20_000)
 		h.response = responds(200, body)
 		_, text, err := h.ask(h.request("/v1/chat/completions", fmt.Sprintf(`{"stream":%t,"stream_options":{"include_usage":true}}`, stream)))
 		if err != nil || text != body {
@@ -375,19 +375,19 @@ func TestAResponseThatItsModelTruncatesIsNotBlamedOnTheQuota(t *testing.T) {
 // A machine without a clock battery starts on another day, until it has reached a time server.
 func TestAWrongClockDoesNotEraseTheDaysTokens(t *testing.T) {
 	file := tempFile(t)
-	onDay := func(day int, do func(h *house)) {
+	onDay := func(day int, do func(h *testGuard)) {
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Duration(day) * cluster.PerDay)
-			h := newHouse(t, file, 1e6)
+			h := newTestGuard(t, file, 1e6)
 			h.response = responds(200, token+usage(100, 900)+done)
 			do(h)
 		})
 	}
-	spend := func(h *house) { _, _, _ = h.ask(h.prompt(0)) }
+	spend := func(h *testGuard) { _, _, _ = h.ask(h.prompt(0)) }
 	onDay(10, spend)
 	for _, wrong := range []int{0, 500} {
 		onDay(wrong, spend)
-		onDay(10, func(h *house) {
+		onDay(10, func(h *testGuard) {
 			if used := h.state().UsedTokens; used != 1000 {
 				t.Errorf("after a start on day %d: %d tokens", wrong, used)
 			}
@@ -398,7 +398,7 @@ func TestAWrongClockDoesNotEraseTheDaysTokens(t *testing.T) {
 
 func TestTheDaysTokensSurviveADiskThatHasNoRoomForANewFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), strings.Repeat("n", 250)) // the name of its temporary file is too long
-	h := newHouse(t, file, 1e6)
+	h := newTestGuard(t, file, 1e6)
 	h.response = responds(200, token+usage(100, 900)+done)
 	_, _, _ = h.ask(h.prompt(0))
 	if err := os.WriteFile(file, []byte("{}"), 0o600); err != nil {
@@ -406,7 +406,7 @@ func TestTheDaysTokensSurviveADiskThatHasNoRoomForANewFile(t *testing.T) {
 	}
 	for _, want := range []int64{1000, 2000} {
 		h.save()
-		if used := newHouse(t, file, 1e6).state().UsedTokens; used != want {
+		if used := newTestGuard(t, file, 1e6).state().UsedTokens; used != want {
 			t.Errorf("%d tokens after a restart, want %d", used, want)
 		}
 		_, _, _ = h.ask(h.prompt(0))
@@ -423,7 +423,7 @@ func TestWhatIsReservedBesideTheOutputLimit(t *testing.T) {
 		{"/v1/messages", `{"data":"http ` + strings.Repeat(text, 10) + `"}`, 25_000},
 		{"/v1/images/generations", `{"prompt":"a cat","n":4}`, 4 * 6240},
 	} {
-		h := newHouse(t, tempFile(t), 1e6)
+		h := newTestGuard(t, tempFile(t), 1e6)
 		if o, err := readOrder(h.request(tc.path, tc.body), &h.engine); err != nil || o.worst(0) < tc.least {
 			t.Errorf("%.50s: %v, %d tokens", tc.body, err, o.worst(0))
 		}

@@ -64,12 +64,12 @@ func (c *call) refusal(resp *http.Response) *http.Response {
 		return resp
 	}
 	c.update(func(a *account, now time.Time) {
-		paused := &a.whole
+		affected := &a.whole
 		if code == http.StatusForbidden || code == http.StatusTooManyRequests { // providers set these limits for each model
-			paused = &a.model(c.order.model).backoff
+			affected = &a.model(c.order.model).backoff
 		}
 		a.note(why, now)
-		wait = paused.pause(why, wait, now)
+		wait = affected.backOff(why, wait, now)
 	})
 	return c.errorResponse(status, why.Text, wait)
 }

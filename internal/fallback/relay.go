@@ -126,7 +126,7 @@ func (c *call) collect(resp *http.Response) (*http.Response, error) {
 // truncatedByQuota reports whether the response has ended at the limit that the quota has set, and not at a lower one of its model.
 // A provider's count may be a little below the limit that it has applied.
 func (c *call) truncatedByQuota() bool {
-	output := int64(c.meter.told.Output)
+	output := int64(c.meter.reported.Output)
 	endedEarlier := c.meter.done && output > 0 && output < c.terms.output-c.terms.output/10
 	return c.claim.short && c.meter.truncated && !endedEarlier
 }

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// deafTimeout is the timeout for a fallback provider that does not answer its node's probes either.
-	deafTimeout = 30 * time.Second
-	checkEvery  = 5 * time.Second
+	// unresponsiveTimeout is the timeout for a fallback provider that does not answer its node's probes either.
+	unresponsiveTimeout = 30 * time.Second
+	checkEvery          = 5 * time.Second
 )
 
 // silence ends a request whose fallback provider sends nothing for too long. It counts only the time spent waiting for the provider, so a
@@ -48,7 +48,7 @@ func (s *silence) check() {
 	}
 	switch {
 	case s.stopped:
-	case silent >= s.limit, silent >= deafTimeout && !alive:
+	case silent >= s.limit, silent >= unresponsiveTimeout && !alive:
 		s.gaveUp = true
 		s.cancel(errHangs)
 	default:

@@ -99,7 +99,7 @@ func TestARequestWhoseRunnerDiedGoesToAnotherNodeEvenIfItMustWait(t *testing.T) 
 	}
 }
 
-func TestADeadlineEndsThePauseBeforeANodeIsAskedAgain(t *testing.T) {
+func TestADeadlineEndsTheBackoffBeforeANodeIsAskedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
 		nodes := testNodes("b")

@@ -12,19 +12,19 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// quietLimit is the longest time for which the client of a stream receives nothing. Proxies give up after 60 s, and Node.js after 300 s.
-const quietLimit = 30 * time.Second
+// keepAliveInterval is the longest time for which the client of a stream receives nothing. Proxies give up after 60 s, and Node.js after 300 s.
+const keepAliveInterval = 30 * time.Second
 
 // fallbackGrace delays the first keep-alive for a request that may go to a fallback provider. By default, such a request also falls back
 // after 30 s, and the response's header should name the provider.
 const fallbackGrace = 5 * time.Second
 
-// aliveWriter is the ResponseWriter of a stream. It sends a keep-alive whenever nothing was written for quietLimit.
+// keepAliveWriter is the ResponseWriter of a stream. It sends a keep-alive whenever nothing was written for keepAliveInterval.
 //
 // If the response has not begun by then, the writer begins it early, with status 200. The rest of the gateway does not notice: it sets
 // headers and a status as usual. The writer turns these headers into trailers, and an error into the stream's last record. Each Write of
 // a stream must end with a whole record.
-type aliveWriter struct {
+type keepAliveWriter struct {
 	x       *exchange
 	to      http.ResponseWriter
 	form    dialect.Form
@@ -47,7 +47,7 @@ func (l writeLock) Lock()   { l <- struct{}{} }
 func (l writeLock) Unlock() { <-l }
 
 // keepAlive sends keep-alives to the client of a stream from now on. It returns nil for other requests. The caller must close the writer.
-func (x *exchange) keepAlive(req *request) *aliveWriter {
+func (x *exchange) keepAlive(req *request) *keepAliveWriter {
 	form, generates := dialect.FormOf(req.Path)
 	switch {
 	case !generates || req.delivery != inStream:
@@ -59,9 +59,9 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 	case x.r.UserAgent() == cluster.FallbackAgent: // another cluster sends its own keep-alives, and needs the real status
 		return nil
 	}
-	w := &aliveWriter{x: x, to: x.w, form: form, req: req, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
+	w := &keepAliveWriter{x: x, to: x.w, form: form, req: req, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
 	w.mu = make(writeLock, 1)
-	first := quietLimit
+	first := keepAliveInterval
 	if req.FallbackPolicy != cluster.NeverFallBack {
 		first += fallbackGrace
 	}
@@ -72,7 +72,7 @@ func (x *exchange) keepAlive(req *request) *aliveWriter {
 }
 
 // shareHeader lets an early response have the headers that were set so far.
-func (w *aliveWriter) shareHeader() {
+func (w *keepAliveWriter) shareHeader() {
 	if w == nil {
 		return
 	}
@@ -83,9 +83,9 @@ func (w *aliveWriter) shareHeader() {
 	}
 }
 
-func (w *aliveWriter) Header() http.Header { return w.pending }
+func (w *keepAliveWriter) Header() http.Header { return w.pending }
 
-func (w *aliveWriter) WriteHeader(status int) {
+func (w *keepAliveWriter) WriteHeader(status int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.status = status
@@ -96,7 +96,7 @@ func (w *aliveWriter) WriteHeader(status int) {
 	}
 }
 
-func (w *aliveWriter) Write(b []byte) (int, error) {
+func (w *keepAliveWriter) Write(b []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.failedLate() {
@@ -109,7 +109,7 @@ func (w *aliveWriter) Write(b []byte) (int, error) {
 }
 
 // FlushError is for http.ResponseController.
-func (w *aliveWriter) FlushError() error {
+func (w *keepAliveWriter) FlushError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	err := http.NewResponseController(w.to).Flush()
@@ -118,32 +118,34 @@ func (w *aliveWriter) FlushError() error {
 }
 
 // SetWriteDeadline is for http.ResponseController.
-func (w *aliveWriter) SetWriteDeadline(at time.Time) error {
+func (w *keepAliveWriter) SetWriteDeadline(at time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return http.NewResponseController(w.to).SetWriteDeadline(at)
 }
 
-func (w *aliveWriter) failedLate() bool { return w.early && w.status != 0 && w.status != http.StatusOK }
+func (w *keepAliveWriter) failedLate() bool {
+	return w.early && w.status != 0 && w.status != http.StatusOK
+}
 
 // check sends a keep-alive if one is due.
-func (w *aliveWriter) check() {
+func (w *keepAliveWriter) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended {
 		return
 	}
-	if time.Since(w.wrote) >= quietLimit {
+	if time.Since(w.wrote) >= keepAliveInterval {
 		if w.status == 0 && !w.early {
 			w.beginEarly()
 		}
 		w.send(w.form.KeepAlive(w.x.r.Header))
 	}
-	w.timer.Reset(quietLimit - time.Since(w.wrote))
+	w.timer.Reset(keepAliveInterval - time.Since(w.wrote))
 }
 
 // beginEarly sends status 200, and the headers that are known by now.
-func (w *aliveWriter) beginEarly() {
+func (w *keepAliveWriter) beginEarly() {
 	w.early = true
 	h, p := w.to.Header(), &w.x.progress
 	h.Set("Content-Type", w.form.StreamType())
@@ -156,24 +158,24 @@ func (w *aliveWriter) beginEarly() {
 			h.Set(truncationHeader, strconv.FormatInt(context, 10))
 		}
 	}
-	if name := p.leftFor(); name != "" {
+	if name := p.usedFallback(); name != "" {
 		h.Set(fallbackHeader, name)
 	}
 	w.to.WriteHeader(http.StatusOK)
 }
 
 // send writes the writer's own bytes. It ignores errors, because net/http cancels the request of a client that is gone.
-func (w *aliveWriter) send(b []byte) {
+func (w *keepAliveWriter) send(b []byte) {
 	control := http.NewResponseController(w.to)
 	// With HTTP/2 a deadline ends the response even if nobody writes, so it must reach beyond the next keep-alive.
-	_ = control.SetWriteDeadline(time.Now().Add(quietLimit + w.x.writeTimeout))
+	_ = control.SetWriteDeadline(time.Now().Add(keepAliveInterval + w.x.writeTimeout))
 	_, _ = w.to.Write(b)
 	_ = control.Flush()
 	w.wrote = time.Now()
 }
 
 // close stops the keep-alives, and sends what an early response still lacks.
-func (w *aliveWriter) close() {
+func (w *keepAliveWriter) close() {
 	if w == nil {
 		return
 	}

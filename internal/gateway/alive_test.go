@@ -34,7 +34,7 @@ func waitFor(h http.Handler, path, body string, header ...string) *listener {
 	}
 	l := &listener{ResponseRecorder: httptest.NewRecorder(), heard: time.Now()}
 	h.ServeHTTP(l, r)
-	time.Sleep(2 * quietLimit) // a keep-alive after the end would show
+	time.Sleep(2 * keepAliveInterval) // a keep-alive after the end would show
 	return l
 }
 
@@ -99,7 +99,7 @@ func TestAStreamIsNeverSilentForLong(t *testing.T) {
 				l := waitFor(routesOf(g), form.Route(), anyStream)
 				sign := string(form.KeepAlive(nil))
 				want := sign + sign + records[0] + sign + sign + records[1]
-				if got := l.Body.String(); got != want || l.longest != quietLimit {
+				if got := l.Body.String(); got != want || l.longest != keepAliveInterval {
 					t.Errorf("silent for %v, and got\n%s\nwant\n%s", l.longest, got, want)
 				}
 				resp := l.Result()
@@ -173,7 +173,7 @@ func TestOnlyAStreamThatWaitsLongLosesItsStatus(t *testing.T) {
 		name, path, body, agent string
 		after                   time.Duration
 	}{
-		{"a quick error", dialect.ChatRoute, anyStream, "", quietLimit - time.Millisecond},
+		{"a quick error", dialect.ChatRoute, anyStream, "", keepAliveInterval - time.Millisecond},
 		{"one body", dialect.ChatRoute, strings.Replace(anyStream, "true", "false", 1), "", time.Hour},
 		{"one body that is folded", dialect.ChatCompletionsRoute, `{"model":"m","messages":[{"content":"x"}]}`, "", time.Hour},
 		{"a request to load the model", dialect.GenerateRoute, `{"model":"m"}`, "", time.Hour},

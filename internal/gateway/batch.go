@@ -26,8 +26,8 @@ const (
 	leastBatch = 16 << 10
 	// batchTick is the time between two checks for a free engine, and for a piece that is late.
 	batchTick = 25 * time.Millisecond
-	// awayAfterFailure is how long an engine gets no piece of a batch after it has failed with one.
-	awayAfterFailure = 30 * time.Second
+	// pieceBackoff is how long an engine gets no piece of a batch after it has failed with one.
+	pieceBackoff = 30 * time.Second
 	// maxPieceLosses is how often a piece may fail for another reason than a server error, before the request is served unsplit.
 	maxPieceLosses = 8
 )
@@ -213,7 +213,7 @@ func (b *batch) blame(p *piece, action failover.Action) error {
 	if failed.kind == failover.TooLong {
 		b.tried.Ban(id, time.Now())
 	} else {
-		b.tried.BackOff(id, time.Now(), awayAfterFailure)
+		b.tried.BackOff(id, time.Now(), pieceBackoff)
 		b.x.progress.failedAt(p.lease.Target)
 	}
 	b.g.metrics.failed.Inc()

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestABatchLeavesAsOtherRequestsDoIfNoOwnEngineIsReady(t *testing.T) {
+func TestABatchFallsBackAsOtherRequestsDoIfNoOwnEngineIsReady(t *testing.T) {
 	batch := strings.Replace(batchOf(numberedTexts(200), ""), `"e"`, `"m"`, 1)
 	for name, change := range map[string]func(a, b *cluster.Node){
 		"down":     homeIsDown,

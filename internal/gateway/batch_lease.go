@@ -21,7 +21,7 @@ func (b *batch) findEngines() error {
 			b.leaveQueue()
 			return nil
 		}
-		granted, err := b.g.lease(b.x, b.askHelp(plan), b.failed(), ifFree)
+		granted, err := b.g.lease(b.x, b.helperClaim(plan), b.failed(), ifFree)
 		if err != nil && len(b.running) > 0 {
 			b.joinQueue(plan)
 			return nil
@@ -39,8 +39,8 @@ func (b *batch) findEngines() error {
 	}
 }
 
-// askHelp returns the claim for an additional engine.
-func (b *batch) askHelp(plan plan) *cluster.Claim {
+// helperClaim returns the claim for an additional engine.
+func (b *batch) helperClaim(plan plan) *cluster.Claim {
 	r := b.needs
 	r.Purpose, r.Idle, r.Besides = cluster.ForHedge, plan.worthALoad(), plan.needless()
 	if len(b.running) > 0 && !slices.ContainsFunc(b.running, func(p *piece) bool { return !b.isStuck(p) }) {
@@ -120,7 +120,7 @@ func (b *batch) joinQueue(plan plan) {
 		return
 	}
 	ctx, cancel := context.WithCancel(b.ctx)
-	w, r, failed := &waiter{make(chan grant, 1), cancel}, b.askHelp(plan), b.failed()
+	w, r, failed := &waiter{make(chan grant, 1), cancel}, b.helperClaim(plan), b.failed()
 	r.Idle = false
 	// To refuse this waiter would free no memory, and save no time.
 	r.Held = 0

@@ -22,9 +22,9 @@ const (
 	// The overhead can be measured only with a piece that is larger than the quickest one. Such a piece is sent after
 	// at most smallPieces smaller ones.
 	smallPieces = 8
-	// paceLasts is how long a pace stays valid without a new measurement. It must expire, because an engine that seems slow gets no short
+	// paceTTL is how long a pace stays valid without a new measurement. It must expire, because an engine that seems slow gets no short
 	// batches, and so would never be measured again.
-	paceLasts = 5 * time.Minute
+	paceTTL = 5 * time.Minute
 )
 
 // measurement is the time that an engine took for a piece.
@@ -125,7 +125,7 @@ func (b *batch) paceKey(engine cluster.EngineID) paceKey {
 func (s *paces) of(key paceKey) pace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.all[key]; time.Since(p.at) < paceLasts {
+	if p := s.all[key]; time.Since(p.at) < paceTTL {
 		return p
 	}
 	return pace{}
@@ -151,7 +151,7 @@ func (s *paces) update(key paceKey, change func(*pace)) {
 	if s.all == nil {
 		s.all = map[paceKey]pace{}
 	}
-	maps.DeleteFunc(s.all, func(_ paceKey, p pace) bool { return time.Since(p.at) >= paceLasts })
+	maps.DeleteFunc(s.all, func(_ paceKey, p pace) bool { return time.Since(p.at) >= paceTTL })
 	p := s.all[key]
 	change(&p)
 	p.at = time.Now()

@@ -174,7 +174,7 @@ func (p plan) textsFor(id cluster.EngineID) (texts span, twin *piece, needed boo
 	case p.runsOn(id):
 		return span{}, nil, false
 	case len(p.open) > 0:
-		return p.cut(own.size(p.left*p.share(id, own), len(p.engines) == 1)), nil, true
+		return p.nextSpan(own.size(p.left*p.share(id, own), len(p.engines) == 1)), nil, true
 	}
 	if twin = p.latePiece(own); twin == nil {
 		return span{}, nil, false
@@ -194,8 +194,8 @@ func (p plan) share(id cluster.EngineID, own pace) float64 {
 	return own.rate() / all
 }
 
-// cut returns the next open texts up to a weight, but at least one.
-func (p plan) cut(weight float64) span {
+// nextSpan returns the next open texts up to a weight, but at least one.
+func (p plan) nextSpan(weight float64) span {
 	s := p.open[len(p.open)-1]
 	most := min(s.to-s.from, maxPieceTexts)
 	fitting := sort.Search(most, func(more int) bool { return p.weight(span{from: s.from, to: s.from + more + 1}) > weight })

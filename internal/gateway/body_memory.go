@@ -20,8 +20,8 @@ const (
 	// requestMemory is the resident memory of a tiny queued request: its goroutines, its connection's buffers, and
 	// the garbage collector's headroom. With 10,000 of them on Linux, each took 42 to 65 KiB.
 	requestMemory = 64 << 10
-	// shedPause is the time that a refused request gets to free its memory, before another one is refused.
-	shedPause = 10 * time.Millisecond
+	// shedInterval is the time that a refused request gets to free its memory, before another one is refused.
+	shedInterval = 10 * time.Millisecond
 )
 
 var errNoMemory = &refusal{status: http.StatusServiceUnavailable, elsewhere: true,
@@ -45,7 +45,7 @@ func (b *bodies) reserve(x *exchange, received int64, caller string) error {
 // that is the given caller.
 func (b *bodies) makeRoom(caller string, held int64) bool {
 	now, last := time.Now().UnixNano(), b.last.Load()
-	if now-last < int64(shedPause) {
+	if now-last < int64(shedInterval) {
 		return true
 	}
 	if !b.shed(caller, held) {

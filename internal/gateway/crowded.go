@@ -13,8 +13,8 @@ import (
 // An engine that refuses a request because it is full has not failed. If other requests of this node fill it, the request goes back to its
 // place in the queue. Otherwise it goes to another engine, and without one the client gets the refusal.
 
-// fullSigns are in the 503 of a full llama-server, Ollama and SGLang.
-var fullSigns = []string{"no slot available", "server busy", "queue is full"}
+// fullMessages are in the 503 of a full llama-server, Ollama and SGLang.
+var fullMessages = []string{"no slot available", "server busy", "queue is full"}
 
 // saysFull tells whether the response of an engine with a lease of a slot refuses the request for lack of one.
 func (a *attempt) saysFull() bool {
@@ -25,16 +25,16 @@ func (a *attempt) saysFull() bool {
 		return a.resp.StatusCode == http.StatusTooManyRequests
 	}
 	text := strings.ToLower(string(a.head(maxRefusal)))
-	return slices.ContainsFunc(fullSigns, func(sign string) bool { return strings.Contains(text, sign) })
+	return slices.ContainsFunc(fullMessages, func(sign string) bool { return strings.Contains(text, sign) })
 }
 
 // noteFull reports such a refusal to the scheduler. It returns a crowdedError if the request should wait for a slot.
 func (a *attempt) noteFull() error {
-	pause := retryAfter(a.resp.Header)
-	others := a.lease.Crowded(pause)
+	delay := retryAfter(a.resp.Header)
+	others := a.lease.Crowded(delay)
 	a.endLease() // or two requests might wait for each other's slot; a hedge goes on
 	if others > 0 {
-		return crowdedError{others: others, retryAfter: pause}
+		return crowdedError{others: others, retryAfter: delay}
 	}
 	return nil
 }

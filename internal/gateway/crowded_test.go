@@ -193,7 +193,7 @@ func refuseTheSecondRequest(t *testing.T, after time.Duration, remote bool) {
 }
 
 // The engine a generates three responses in a second, b one in three seconds. Together they need 36 s for these requests.
-func TestAFullEngineThatAsksForAPauseGetsWhatWouldWaitForOthers(t *testing.T) {
+func TestAFullEngineThatSendsRetryAfterGetsWhatWouldWaitForOthers(t *testing.T) {
 	for _, pause := range []string{"1", "5", "20"} {
 		synctest.Test(t, func(t *testing.T) {
 			refusal := func() *http.Response { return respond(429, "Too many requests", "Retry-After", pause) }

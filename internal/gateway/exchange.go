@@ -45,7 +45,7 @@ type exchange struct {
 	served       *servedBy // set in a relay, if the entry node has reported it
 	probe        *probe
 	yield        func() // cancels a speed probe; nil for other requests
-	doubt        doubt
+	truncation   possibleTruncation
 	spent        spent
 	phases       phases
 	progress     progress

@@ -19,7 +19,7 @@ import (
 )
 
 // The scheduler decides when a request goes to a fallback provider. This file decides which requests may, and reports which ones went. A
-// request must pass three checks on its way to a provider: the scheduler reads Request.FallbackPolicy, sendOut requires the pass from
+// request must pass three checks on its way to a provider: the scheduler reads Request.FallbackPolicy, sendToFallback requires the pass from
 // issuePass, and the provider's node requires cluster.FallbackAllowedHeader.
 
 // fallbackHeader names the fallback provider to which the prompt was sent, even if no response came. It is a trailer if
@@ -91,20 +91,20 @@ func (g *Gateway) onlyInFallback(x *exchange, name string) (cluster.Replica, boo
 // after all models of the alias were tried inside the cluster.
 func (g *Gateway) aliasRequests(req *request, models []string) (all []*request) {
 	v := g.deps.View()
-	var outside []*request
+	var atFallback []*request
 	for _, model := range models {
 		one := req.forModel(model)
 		inFallback := len(v.InFallbacks(one.Key())) > 0
 		if inFallback && req.FallbackPolicy != cluster.NeverFallBack {
-			outside = append(outside, req.forModel(model))
+			atFallback = append(atFallback, req.forModel(model))
 		}
 		if !inFallback || len(v.Holders(one.Key())) > 0 {
-			atHome := one.edit()
-			atHome.FallbackPolicy = min(one.FallbackPolicy, cluster.FallBackIfBusy)
-			all = append(all, atHome.done())
+			inCluster := one.edit()
+			inCluster.FallbackPolicy = min(one.FallbackPolicy, cluster.FallBackIfBusy)
+			all = append(all, inCluster.done())
 		}
 	}
-	all = append(all, outside...)
+	all = append(all, atFallback...)
 	if len(all) == 0 {
 		return []*request{req.forModel(models[len(models)-1])} // the client learns that this model is missing
 	}
@@ -153,13 +153,13 @@ func (g *Gateway) requireDigest(x *exchange, d *draft) error {
 	return nil
 }
 
-// sendOut sends a request to a fallback provider, through the node that has it.
-func (g *Gateway) sendOut(to cluster.Target, r *http.Request) (*http.Response, error) {
+// sendToFallback sends a request to a fallback provider, through the node that has it.
+func (g *Gateway) sendToFallback(to cluster.Target, r *http.Request) (*http.Response, error) {
 	x, _ := r.Context().Value(passKey{}).(*exchange)
 	if x == nil {
 		return nil, refusedError("the request is not allowed to use the fallback provider " + to.Engine.Name)
 	}
-	r.Header.Set(cluster.FallbackAllowedHeader, x.leaveMark(to))
+	r.Header.Set(cluster.FallbackAllowedHeader, x.fallbackMark(to))
 	asked := cluster.RequestOf(r.Context())
 	if asked != nil && asked.Unloads {
 		keepLoaded(r)
@@ -167,7 +167,7 @@ func (g *Gateway) sendOut(to cluster.Target, r *http.Request) (*http.Response, e
 	hasPrompt := !x.local && r.URL.Path != "/api/show" && (asked == nil || !asked.Loads)
 	if hasPrompt { // before it is sent: another response may reach the client meanwhile
 		x.progress.fallback.Store(&to.Engine.Name)
-		x.progress.left.Add(1)
+		x.progress.fallbackSends.Add(1)
 	}
 	resp, _, err := g.carry(to, local.Call{HTTP: r})
 	switch {
@@ -179,13 +179,13 @@ func (g *Gateway) sendOut(to cluster.Target, r *http.Request) (*http.Response, e
 		return resp, err
 	}
 	if hasPrompt {
-		x.progress.left.Add(-1)
+		x.progress.fallbackSends.Add(-1)
 	}
 	return resp, err
 }
 
-// leaveMark returns the value of cluster.FallbackAllowedHeader.
-func (x *exchange) leaveMark(to cluster.Target) string {
+// fallbackMark returns the value of cluster.FallbackAllowedHeader.
+func (x *exchange) fallbackMark(to cluster.Target) string {
 	if x.local {
 		return x.r.Header.Get(cluster.FallbackAllowedHeader)
 	}
@@ -214,9 +214,9 @@ func keepLoaded(r *http.Request) {
 	r.Body, _ = r.GetBody()
 }
 
-// leftFor returns the fallback provider to which the prompt was sent, or "" if it has stayed in the cluster.
-func (p *progress) leftFor() string {
-	if p.left.Load() == 0 {
+// usedFallback returns the fallback provider to which the prompt was sent, or "" if it has stayed in the cluster.
+func (p *progress) usedFallback() string {
+	if p.fallbackSends.Load() == 0 {
 		return ""
 	}
 	return *p.fallback.Load()
@@ -224,7 +224,7 @@ func (p *progress) leftFor() string {
 
 // tellFallback sets fallbackHeader if the prompt went to a fallback provider. Once the response has begun, it is set as a trailer.
 func (x *exchange) tellFallback() {
-	switch name, header := x.progress.leftFor(), x.w.Header(); {
+	switch name, header := x.progress.usedFallback(), x.w.Header(); {
 	case name == "" || header.Get(fallbackHeader) != "":
 	case x.status == 0:
 		header.Set(fallbackHeader, name)
@@ -233,11 +233,11 @@ func (x *exchange) tellFallback() {
 	}
 }
 
-// believable bounds the cost of a prompt that went to a fallback provider, before it counts against the API key's
+// plausibleCost bounds the cost of a prompt that went to a fallback provider, before it counts against the API key's
 // limits. A provider may report any number.
-func (x *exchange) believable(s cluster.Spent) cluster.Spent {
+func (x *exchange) plausibleCost(s cluster.Spent) cluster.Spent {
 	const unseen = 1 << 20 // tokens of a file behind a URL or of hidden reasoning, as for the daily quota
-	if s.Left = x.progress.leftFor() != ""; !s.Left {
+	if s.Left = x.progress.usedFallback() != ""; !s.Left {
 		return s
 	}
 	if bytes := x.spent.bytes.Load(); s.PromptTokens > bytes+unseen {

@@ -392,7 +392,7 @@ func TestAWaitBeyondTheLimitEndsAtTheFallbackProvider(t *testing.T) {
 	})
 }
 
-func TestWithoutAnOwnMachineARequestLeavesAtOnce(t *testing.T) {
+func TestWithoutAnOwnNodeARequestFallsBackAtOnce(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
 		h.expect(h.begin(errand{model: "far"}), answered{"office", 0, "office"})
 		h.expect(h.begin(errand{model: "far", at: "b", who: cluster.Caller{Models: []string{"far"}}}), answered{"office", 0, "office"})
@@ -420,7 +420,7 @@ func breaksOff(*http.Request) (*http.Response, error) {
 	return respond(200, `{"model":"m","response":"off","done":false}`+"\n", "Content-Type", "application/x-ndjson"), nil
 }
 
-func TestNoBarredPromptLeaves(t *testing.T) {
+func TestNoBarredPromptGoesToAFallbackProvider(t *testing.T) {
 	for name, barred := range map[string]errand{
 		"by its key":    {who: cluster.Caller{NoFallback: true}, header: []string{cluster.NoFallbackHeader, "yes", cluster.FallbackAllowedHeader, "any"}},
 		"by its header": {header: []string{cluster.NoFallbackHeader, "no"}},
@@ -498,7 +498,7 @@ func TestNoChangeAndNoOtherEmbeddingGoesToAFallbackProvider(t *testing.T) {
 	})
 }
 
-func TestWhatAFallbackProviderRefusesIsAnsweredAtHome(t *testing.T) {
+func TestWhatAFallbackProviderRefusesIsServedInTheCluster(t *testing.T) {
 	for status, alone := range map[int]string{
 		400: "400 no", 500: "500 no",
 		401: `502 {"error":"the fallback provider office rejects the configured API key (status 401)"}`,
@@ -574,7 +574,7 @@ func TestAResponseThatMovesToTheFallbackProviderSaysSoInATrailer(t *testing.T) {
 	}
 }
 
-func TestAResponseOnADrainedMachineEndsAtHome(t *testing.T) {
+func TestAResponseOnADrainedNodeEndsInTheCluster(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
 		go h.a.Run(t.Context())
 		h.home = func(*http.Request) (*http.Response, error) {
@@ -600,7 +600,7 @@ func TestAResponseOnADrainedMachineEndsAtHome(t *testing.T) {
 	})
 }
 
-func TestAWholeResponseThatBreaksAtHomeStartsOverAtTheFallbackProvider(t *testing.T) {
+func TestAWholeResponseThatBreaksInTheClusterStartsOverAtTheFallbackProvider(t *testing.T) {
 	inHousehold(t, func(t *testing.T, h *household) {
 		h.home = func(r *http.Request) (*http.Response, error) {
 			h.set(func(a, b *cluster.Node) { homeIsDown(a, b); b.OtherEngines[0].Models[0].Digest = "" })

@@ -54,7 +54,7 @@ func (x *exchange) result() string {
 // historyEntry returns what the history keeps of a finished request.
 func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntry {
 	took := time.Duration(listed.Took)
-	p, spent := x.phases, x.believable(x.spent.total(took))
+	p, spent := x.phases, x.plausibleCost(x.spent.total(took))
 	queue, first := time.Duration(x.progress.waited.Load()), cmp.Or(time.Duration(x.progress.first.Load()), p.first)
 	switch {
 	case p.generate > 0:
@@ -85,7 +85,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		}
 	}
 	why := x.progress.why.Load()
-	cold := why != nil && !why.Loaded && x.progress.leftFor() == "" && !cluster.CloudModel(e.Model)
+	cold := why != nil && !why.Loaded && x.progress.usedFallback() == "" && !cluster.CloudModel(e.Model)
 	unreported := cold && p.load == 0 // as on Ollama's /v1 routes
 	if e.LoadMS >= minLoadMS || unreported && ms(first-queue) >= minLoadMS {
 		e.Loads = 1

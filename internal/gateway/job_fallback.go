@@ -69,16 +69,16 @@ func (j *job) allowFallback() {
 	j.narrow().FallbackPolicy = cluster.FallBackIfTried
 }
 
-// mayStartOverOutside reports whether a fallback provider could regenerate a broken response. The scheduler may still refuse it.
-func (j *job) mayStartOverOutside(v *cluster.View) bool {
+// mayStartOverAtFallback reports whether a fallback provider could regenerate a broken response. The scheduler may still refuse it.
+func (j *job) mayStartOverAtFallback(v *cluster.View) bool {
 	return j.claim.FallbackPolicy != cluster.NeverFallBack && slices.ContainsFunc(v.InFallbacks(j.req.Key()), func(r cluster.Replica) bool {
 		return !j.tried.Has(r.ID()) && v.WhyNotFallback(r, &j.claim.Request) == ""
 	})
 }
 
-// lostOutside reports whether a response that broke at a fallback provider cannot be resumed by any engine, so that waiting is pointless.
+// isLostAtFallback reports whether a response that broke at a fallback provider cannot be resumed by any engine, so that waiting is pointless.
 // A provider can resume its own response only if it reports its model's digest, and if its quota has not ended the response.
-func (j *job) lostOutside(v *cluster.View) bool {
+func (j *job) isLostAtFallback(v *cluster.View) bool {
 	failed, key := j.cause.target, j.req.Key()
 	if !j.cause.fromEngine() || !failed.IsFallback() {
 		return false
@@ -94,8 +94,8 @@ func (j *job) lostOutside(v *cluster.View) bool {
 
 // explainFallback adds to an error why no fallback provider has responded either.
 func (j *job) explainFallback(err error) error {
-	home, refused := errors.AsType[*refusal](err)
-	if !refused || home.status == http.StatusBadRequest || !j.hasFallback() {
+	own, refused := errors.AsType[*refusal](err)
+	if !refused || own.status == http.StatusBadRequest || !j.hasFallback() {
 		return err
 	}
 	v, req := j.g.deps.View(), j.req
@@ -116,9 +116,9 @@ func (j *job) explainFallback(err error) error {
 		noRoute = noRoute && r.Engine.RouteFor(&req.Request) == ""
 	}
 	if len(reasons) == 0 {
-		return home
+		return own
 	}
-	both := *home
+	both := *own
 	both.message += "; " + strings.Join(reasons, "; ")
 	if len(v.Holders(req.Key())) > 0 {
 		return &both

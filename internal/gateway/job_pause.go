@@ -24,7 +24,7 @@ func (j *job) makePausable() {
 	if req.Priority != cluster.Low || !settings.Pause || settings.Attempts == 0 || !isStreamed || !req.Deadline.IsZero() {
 		return
 	}
-	_, getsKeepAlives := j.x.w.(*aliveWriter)
+	_, getsKeepAlives := j.x.w.(*keepAliveWriter)
 	j.pauser = &pauser{debts: &j.g.debts, caller: req.Caller, isSilent: !getsKeepAlives}
 	j.claim.Pauser = j.pauser
 	j.x.progress.pauser.Store(j.pauser)

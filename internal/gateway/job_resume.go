@@ -100,15 +100,15 @@ func (j *job) leftForStream() (left failover.Left) {
 			left.Other = true
 		}
 	}
-	left.Fallback = j.mayStartOverOutside(v)
-	if j.last == failover.Relay && j.lostOutside(v) || j.last == failover.Resume && j.allPausedForLong(v) {
+	left.Fallback = j.mayStartOverAtFallback(v)
+	if j.last == failover.Relay && j.isLostAtFallback(v) || j.last == failover.Resume && j.allInLongBackoff(v) {
 		left.Same = failover.None
 	}
 	return left
 }
 
-// allPausedForLong reports whether every engine with the stream's model stays in backoff for longer than gateway.resume.wait.
-func (j *job) allPausedForLong(v *cluster.View) bool {
+// allInLongBackoff reports whether every engine with the stream's model stays in backoff for longer than gateway.resume.wait.
+func (j *job) allInLongBackoff(v *cluster.View) bool {
 	late := time.Now().Add(j.g.cfg().Resume.Wait)
 	return !slices.ContainsFunc(v.Holders(j.req.Key()), func(r cluster.Replica) bool {
 		return r.Model.IsKin(j.stream.digest()) && j.tried.BackoffEnd(r.ID()).Before(late)
@@ -160,11 +160,11 @@ func (j *job) searchEnd() time.Time {
 // switchTo goes on with the stream from a successor, or ends it if only the closing records are missing.
 func (j *job) switchTo(next *continuation) *failure {
 	s, broken, p := j.stream, j.cause, &j.x.progress
-	pause := time.Since(j.search.began)
+	gap := time.Since(j.search.began)
 	s.traceResume(j.search.began, broken, next)
 	if next.attempt == nil {
 		s.writeEnd(s.missingEnd(next.count))
-		j.logResume(next.method, "", pause)
+		j.logResume(next.method, "", gap)
 		return nil
 	}
 	if broken.kind != failover.Drained {
@@ -174,18 +174,18 @@ func (j *job) switchTo(next *continuation) *failure {
 	p.at(next.target)
 	p.resumed.Store(int64(s.pieces))
 	p.resumes.Add(1) // last, so that whoever sees it sees the others
-	j.g.metrics.pause.Observe(pause.Seconds())
-	j.logResume(next.method, next.target.Name(), pause)
+	j.g.metrics.resumeGap.Observe(gap.Seconds())
+	j.logResume(next.method, next.target.Name(), gap)
 	s.splice(next)
 	return j.relay()
 }
 
 // logResume counts a resume and logs it.
-func (j *job) logResume(method resume.Method, node string, pause time.Duration) {
+func (j *job) logResume(method resume.Method, node string, gap time.Duration) {
 	broken := j.cause
 	j.g.metrics.resumes.WithLabelValues(broken.label(), method.String()).Inc()
 	j.g.deps.Log.Info("resumed an interrupted stream", "id", j.x.id, "broke", broken.label(), "why", broken.err,
-		"failed", broken.target.Name(), "method", method, "node", node, "pieces", j.stream.pieces, "pause", pause)
+		"failed", broken.target.Name(), "method", method, "node", node, "pieces", j.stream.pieces, "pause", gap)
 }
 
 // dropStream forgets an aggregated response, of which the client has nothing, so that the request can start over.

@@ -39,8 +39,8 @@ func (j *job) ask(action failover.Action) *failure {
 	return j.deliver(a)
 }
 
-// retryPause is the backoff before the only engine is asked again.
-const retryPause = 250 * time.Millisecond
+// retryBackoff is the backoff before the only engine is asked again.
+const retryBackoff = 250 * time.Millisecond
 
 // lease returns the lease that an action calls for.
 func (j *job) lease(action failover.Action) (grant, error) {
@@ -59,7 +59,7 @@ func (j *job) lease(action failover.Action) (grant, error) {
 			return grant{}, errNoSlot
 		}
 		j.retried, j.tried = true, failover.Tried{}
-		if !periodic.Sleep(j.x.ctx, retryPause) {
+		if !periodic.Sleep(j.x.ctx, retryBackoff) {
 			return grant{}, context.Cause(j.x.ctx)
 		}
 	}

@@ -62,15 +62,15 @@ func (g *Gateway) lease(x *exchange, claim *cluster.Claim, excluded []cluster.En
 		if wait != withinLimits {
 			return granted, nil
 		}
-		pause, err := g.checkLimits(x) // the requests before this one may have used them up
-		if pause == 0 && err == nil {
+		delay, err := g.checkLimits(x) // the requests before this one may have used them up
+		if delay == 0 && err == nil {
 			return granted, nil
 		}
 		granted.giveBack() // others may use the slot meanwhile
 		if err != nil {
 			return grant{}, err
 		}
-		if !periodic.Sleep(x.ctx, pause) {
+		if !periodic.Sleep(x.ctx, delay) {
 			return grant{}, context.Cause(x.ctx)
 		}
 	}

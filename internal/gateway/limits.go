@@ -81,7 +81,7 @@ func (g *Gateway) book(x *exchange) {
 		return
 	}
 	x.spent.open = false
-	model, spent := "", x.believable(x.spent.total(time.Since(x.began)))
+	model, spent := "", x.plausibleCost(x.spent.total(time.Since(x.began)))
 	if x.spent.worked.Load() || spent.Left {
 		model, _ = g.deps.View().Lookup(cluster.HideKeys(x.model))
 	}

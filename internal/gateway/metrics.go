@@ -18,10 +18,10 @@ type metrics struct {
 	// Attempts by result.
 	answered, failed, abandoned prometheus.Counter
 	resumes                     *prometheus.CounterVec
-	pause                       prometheus.Histogram
+	resumeGap                   prometheus.Histogram
 	aborted                     prometheus.Counter
 	peers                       prometheus.Counter
-	left                        prometheus.Counter
+	fallbackPrompts             prometheus.Counter
 	prompts                     *promptMetrics
 }
 
@@ -40,19 +40,19 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		resumes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ollamamax_resumes_total", Help: "Mid-stream failovers, by cause (reset, error, truncated, frozen, garbage, drained) " +
 				"and by resume method (raw, template, prefill, replay, finish, stayed, failed)."}, []string{"broke", "method"}),
-		pause: prometheus.NewHistogram(prometheus.HistogramOpts{
+		resumeGap: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "ollamamax_resume_pause_seconds", Help: "Time from a stream's interruption to the first chunk of the resumed response.", Buckets: buckets}),
 		aborted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_answers_cut_total", Help: "Responses that were aborted after their first byte."}),
 		peers: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engines served for other entry nodes."}),
-		left: prometheus.NewCounter(prometheus.CounterOpts{
+		fallbackPrompts: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_reserve_prompts_total", Help: "Completed requests whose prompt was sent to a fallback provider, even if it did not respond."}),
 	}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "ollamamax_attempts_total", Help: "Attempts to serve a request on an engine, including retries, by result: answered, failed or abandoned."}, []string{"result"})
 	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"), attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
-	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.pause, m.aborted, m.peers, m.left)
+	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.resumeGap, m.aborted, m.peers, m.fallbackPrompts)
 	return m
 }
 
@@ -87,8 +87,8 @@ func (m *metrics) observe(x *exchange, took time.Duration) {
 	if x.aborted {
 		m.aborted.Inc()
 	}
-	if x.progress.leftFor() != "" {
-		m.left.Inc()
+	if x.progress.usedFallback() != "" {
+		m.fallbackPrompts.Inc()
 	}
 	if x.route.infers() {
 		m.prompts.observe(x, took)
@@ -138,7 +138,7 @@ func (m *promptMetrics) observe(x *exchange, took time.Duration) {
 	default:
 		m.answered.Inc()
 	}
-	spent := x.believable(x.spent.total(took))
+	spent := x.plausibleCost(x.spent.total(took))
 	m.input.Add(float64(spent.PromptTokens))
 	m.output.Add(float64(spent.OutputTokens))
 	m.waited.Observe(time.Duration(x.progress.waited.Load()).Seconds())

@@ -57,7 +57,7 @@ func scriptedOllamas(t *testing.T, first, later []timed) (h *holders, prompts *a
 	return h, prompts
 }
 
-func TestASilenceWithToolsCutsNoResponseAndAFrozenRunnerIsNoticed(t *testing.T) {
+func TestASilenceWithToolsEndsNoResponseAndAFrozenRunnerIsNoticed(t *testing.T) {
 	frozen, end, ten := []timed{{0, ""}}, []timed{{0, chatEnd + "}\n"}}, wordsFrom(0, 10)
 	const long = 5 * time.Minute
 	fullStop := []timed{{0, strings.Replace(ten[0].text, " w0", ".", 1)}}

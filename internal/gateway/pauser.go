@@ -77,14 +77,14 @@ type pauser struct {
 
 // pausable is the state of the present attempt.
 type pausable struct {
-	cancel    context.CancelCauseFunc // nil between attempts
-	node      cluster.NodeID
-	sent      time.Time
-	prefill   time.Duration // until the first token; 0 before it
-	cost      pauseCost
-	isOffered bool
-	isWanted  bool
-	isPaused  bool
+	cancel      context.CancelCauseFunc // nil between attempts
+	node        cluster.NodeID
+	sent        time.Time
+	prefill     time.Duration // until the first token; 0 before it
+	cost        pauseCost
+	isOffered   bool
+	isRequested bool
+	isPaused    bool
 }
 
 // MayPause reports whether Pause would take effect at once.
@@ -106,12 +106,12 @@ func (p *pauser) mayPause() bool {
 func (p *pauser) Pause() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.isWanted = true
+	p.isRequested = true
 	p.pauseIfDue()
 }
 
 func (p *pauser) pauseIfDue() {
-	if p.isWanted && p.isOffered && !p.isPaused && p.mayPause() {
+	if p.isRequested && p.isOffered && !p.isPaused && p.mayPause() {
 		p.isPaused = true
 		p.cancel(errPaused)
 	}
@@ -162,10 +162,10 @@ func (p *pauser) begin(ctx context.Context, node cluster.NodeID) context.Context
 func (p *pauser) pauseOn(node cluster.NodeID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.node != node || p.isWanted {
+	if p.node != node || p.isRequested {
 		return false
 	}
-	p.isWanted = true
+	p.isRequested = true
 	p.pauseIfDue()
 	return true
 }

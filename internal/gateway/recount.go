@@ -44,10 +44,10 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 		return c
 	}
 	begun := resume.ToCount(before)
-	unanswered := begun
-	unanswered.Text = ""
+	promptOnly := begun
+	promptOnly.Text = ""
 	earlier := r.x.progress.restored.Load()
-	first := read(resume.RawBody(unanswered, p.plain, p.facts))
+	first := read(resume.RawBody(promptOnly, p.plain, p.facts))
 	count := tokenCount{prompt: first.Tokens, cached: first.Cached, took: first.Took}
 	if restored := r.x.progress.restored.Load(); restored != earlier {
 		count.restored = restored

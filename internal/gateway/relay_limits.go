@@ -30,12 +30,12 @@ func (w limitWaiter) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil || resp.StatusCode != http.StatusTooManyRequests {
 			return resp, err
 		}
-		pause := retryAfter(resp.Header)
-		if pause <= 0 || pause > time.Until(deadline) {
+		delay := retryAfter(resp.Header)
+		if delay <= 0 || delay > time.Until(deadline) {
 			return resp, nil
 		}
 		_ = resp.Body.Close() // only read from
-		if !periodic.Sleep(ctx, pause) {
+		if !periodic.Sleep(ctx, delay) {
 			return nil, context.Cause(ctx)
 		}
 		r = r.Clone(ctx)

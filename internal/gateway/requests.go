@@ -102,28 +102,28 @@ func (r *requests) each(f func(*exchange)) {
 
 // progress is the part of an exchange that others read while it runs.
 type progress struct {
-	model      atomic.Pointer[string]
-	target     atomic.Pointer[cluster.Target]
-	why        atomic.Pointer[cluster.Choice] // why the scheduler chose that node
-	waiting    atomic.Bool
-	pieces     atomic.Int64
-	said       atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
-	resumes    atomic.Int32
-	pauses     atomic.Int32
-	pauser     atomic.Pointer[pauser]                  // of the present job; nil if it has none
-	context    atomic.Int64                            // the window that the engine's node has chosen; 0 if it has not
-	truncated  atomic.Int64                            // the context for which the engine has truncated the prompt; 0 if it has not
-	truncating atomic.Int64                            // the same for the present attempt, known before its response
-	resumed    atomic.Int64                            // pieces that the client had at the last resume
-	waited     atomic.Int64                            // for a slot, in nanoseconds
-	first      atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
-	reading    atomic.Pointer[http.ResponseController] // of the client's connection, while its body is read
-	broke      atomic.Pointer[string]                  // how the stream broke before the last resume
-	failed     atomic.Pointer[string]                  // the last node that failed before a resume or retry
-	unlisted   atomic.Bool                             // the request only unloads a model
-	restored   atomic.Pointer[cluster.Restored]        // the last KV cache that an engine restored for the prompt
-	left       atomic.Int32                            // how often the prompt was sent to a fallback provider
-	fallback   atomic.Pointer[string]                  // the name of the last one
+	model         atomic.Pointer[string]
+	target        atomic.Pointer[cluster.Target]
+	why           atomic.Pointer[cluster.Choice] // why the scheduler chose that node
+	waiting       atomic.Bool
+	pieces        atomic.Int64
+	said          atomic.Int64 // when the last token came, in Unix nanoseconds; 0 before the first
+	resumes       atomic.Int32
+	pauses        atomic.Int32
+	pauser        atomic.Pointer[pauser]                  // of the present job; nil if it has none
+	context       atomic.Int64                            // the window that the engine's node has chosen; 0 if it has not
+	truncated     atomic.Int64                            // the context for which the engine has truncated the prompt; 0 if it has not
+	truncating    atomic.Int64                            // the same for the present attempt, known before its response
+	resumed       atomic.Int64                            // pieces that the client had at the last resume
+	waited        atomic.Int64                            // for a slot, in nanoseconds
+	first         atomic.Int64                            // nanoseconds from the request's arrival to the first token; 0 before it
+	reading       atomic.Pointer[http.ResponseController] // of the client's connection, while its body is read
+	broke         atomic.Pointer[string]                  // how the stream broke before the last resume
+	failed        atomic.Pointer[string]                  // the last node that failed before a resume or retry
+	unlisted      atomic.Bool                             // the request only unloads a model
+	restored      atomic.Pointer[cluster.Restored]        // the last KV cache that an engine restored for the prompt
+	fallbackSends atomic.Int32                            // how often the prompt was sent to a fallback provider
+	fallback      atomic.Pointer[string]                  // the name of the last one
 }
 
 // at notes the engine that has the request now.
@@ -177,7 +177,7 @@ func (x *exchange) listed() api.Request {
 	if r.Truncated = int(p.truncated.Load()); r.Truncated > 0 {
 		r.Why = strings.TrimSuffix(fmt.Sprintf("prompt truncated to fit a context window of %d tokens; %s", r.Truncated, r.Why), "; ")
 	}
-	if r.Fallback = p.leftFor(); r.Fallback != "" {
+	if r.Fallback = p.usedFallback(); r.Fallback != "" {
 		r.Why = strings.TrimSuffix("sent to the fallback provider "+r.Fallback+"; "+r.Why, "; ")
 	}
 	if at, ok := x.ctx.Deadline(); ok {

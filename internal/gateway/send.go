@@ -37,7 +37,7 @@ func (g *Gateway) send(to cluster.Target, c local.Call) (resp *http.Response, re
 	case leaksToCloud(c.HTTP.Context(), to):
 		return nil, report, errCloudReplica
 	case to.IsFallback():
-		resp, err = g.sendOut(to, c.HTTP)
+		resp, err = g.sendToFallback(to, c.HTTP)
 		return resp, report, err
 	}
 	return g.carry(to, c)

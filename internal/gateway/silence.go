@@ -68,9 +68,9 @@ func (g *Gateway) watchRequest(req *request, a *attempt) {
 }
 
 const (
-	// readingMargin allows for an engine whose prefill is slower for a long prompt than for the short ones on which its
+	// prefillMargin allows for an engine whose prefill is slower for a long prompt than for the short ones on which its
 	// speed was measured.
-	readingMargin = 3
+	prefillMargin = 3
 	// silenceMargin is how many times Stall.Ceiling an engine may be silent before another one is asked.
 	silenceMargin = 3
 )
@@ -80,11 +80,11 @@ func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	if a.lease.Overflow != nil { // the request may be waiting inside the engine, and the fallback provider has its own time
 		return 0
 	}
-	reading := readingMargin * a.lease.Reading
+	prefill := prefillMargin * a.lease.Reading
 	if req.has(dialect.Tools) && req.holdsCallsOn(a.target.Engine) {
-		return reading + silenceMargin*g.cfg().Stall.Ceiling
+		return prefill + silenceMargin*g.cfg().Stall.Ceiling
 	}
-	return reading
+	return prefill
 }
 
 // working returns how long a healthy engine may be silent at this place of the stream, 0 if it sends each token as it is generated.

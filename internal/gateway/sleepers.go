@@ -25,7 +25,7 @@ import (
 // and parameters, so the gateway caches the engine's own response while the machine is awake. A file keeps the cache over a restart.
 
 const (
-	showsRest     = 5 * time.Second // the minimum time between two refreshes
+	showsInterval = 5 * time.Second // the minimum time between two refreshes
 	showsFile     = "shows.json"
 	showTimeout   = 30 * time.Second
 	maxCachedShow = 1 << 20 // bytes
@@ -59,14 +59,14 @@ func (g *Gateway) CacheShows(ctx context.Context, changed <-chan struct{}) {
 		before := *g.shows.Load()
 		complete := g.refreshShows(ctx)
 		if !complete {
-			retry = time.After(showsRest)
+			retry = time.After(showsInterval)
 		}
 		if now := *g.shows.Load(); !maps.EqualFunc(before, now, bytes.Equal) {
 			if err := atomicfile.WriteJSON(file, now); err != nil {
 				g.deps.Log.Warn("cannot save the cached model descriptions", "err", err)
 			}
 		}
-		periodic.Sleep(ctx, showsRest)
+		periodic.Sleep(ctx, showsInterval)
 	}
 }
 

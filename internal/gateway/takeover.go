@@ -54,7 +54,7 @@ func (r *resumer) outrun(ctx context.Context, granted grant, mayEnd bool) (*cont
 	var adds bool
 	var err error
 	if next.method != resume.Finish {
-		adds, err = r.readThroughPause(next)
+		adds, err = r.readThroughSilence(next)
 	}
 	if err == nil && !adds && !mayEnd {
 		err = errOnlyEnds
@@ -66,9 +66,9 @@ func (r *resumer) outrun(ctx context.Context, granted grant, mayEnd bool) (*cont
 	return next, nil
 }
 
-// readThroughPause reads a continuation up to the end of its silent part, or until its buffer is half full. It reports whether the
+// readThroughSilence reads a continuation up to the end of its silent part, or until its buffer is half full. It reports whether the
 // continuation is worth more than the call that the first engine may be generating.
-func (r *resumer) readThroughPause(next *continuation) (adds bool, err error) {
+func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) {
 	isNew := func(dialect.Event) (bool, error) { return true, nil }
 	if next.method == resume.Replay && !r.mayStartOver() {
 		isNew = r.followReplay()

@@ -34,8 +34,8 @@ func leastTokens(texts []rawjson.Escaped) (tokens int) {
 	return tokens
 }
 
-// doubt describes a prompt that may have been truncated. The token count in the response will tell. The zero value means that it was not.
-type doubt struct {
+// possibleTruncation describes a prompt that may have been truncated. The token count in the response will tell. The zero value means that it was not.
+type possibleTruncation struct {
 	context     int
 	leastTokens int
 	bytes       int  // of the prompt, with the schemas of its tools
@@ -47,11 +47,11 @@ func (x *exchange) noteTruncation(req *request, a *attempt) {
 	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeTruncated || a.context == 0 {
 		return
 	}
-	x.doubt.unwanted = req.NumCtx == 0 && !req.has(dialect.Truncation)
+	x.truncation.unwanted = req.NumCtx == 0 && !req.has(dialect.Truncation)
 	if a.truncated {
 		x.setTruncation(a.context)
 	} else if !req.hasSeveralInputs() { // the count of several texts says nothing about one
-		x.doubt.context, x.doubt.leastTokens, x.doubt.bytes = a.context, a.leastTokens, req.PromptBytes
+		x.truncation.context, x.truncation.leastTokens, x.truncation.bytes = a.context, a.leastTokens, req.PromptBytes
 	}
 }
 
@@ -63,7 +63,7 @@ func (req *request) hasSeveralInputs() bool {
 // checkCount detects truncation from the engine's token count of the prompt: the count fills the context window, it is far too small for
 // the text, or it is just what an Ollama keeps of a prompt with that many bytes.
 func (x *exchange) checkCount(tokens int) {
-	d := x.doubt
+	d := x.truncation
 	if d.context == 0 || tokens <= 0 || x.progress.resumes.Load() > 0 {
 		return
 	}
@@ -93,7 +93,7 @@ func (g *Gateway) reportTruncation(x *exchange) {
 	if !x.clientLeft && !x.aborted {
 		x.checkCount(int(x.spent.prompt.Load()))
 	}
-	if context := int(x.progress.truncated.Load()); context > 0 && x.doubt.unwanted && g.deps.NoteTruncation != nil {
+	if context := int(x.progress.truncated.Load()); context > 0 && x.truncation.unwanted && g.deps.NoteTruncation != nil {
 		g.deps.NoteTruncation(cluster.CanonicalModel(x.model), int(x.spent.bytes.Load()/dialect.BytesPerToken), context)
 	}
 }

@@ -13,7 +13,7 @@ var (
 	noon    = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 )
 
-func TestAnEnginesPauseDoublesAndHonorsRetryAfter(t *testing.T) {
+func TestAnEnginesBackoffDoublesAndHonorsRetryAfter(t *testing.T) {
 	var tried Tried
 	for _, step := range []struct{ least, want time.Duration }{{0, FirstBackoff}, {0, 2 * FirstBackoff}, {time.Minute, time.Minute}, {0, 8 * FirstBackoff}} {
 		tried.BackOff(a, noon, step.least)
@@ -23,7 +23,7 @@ func TestAnEnginesPauseDoublesAndHonorsRetryAfter(t *testing.T) {
 	}
 }
 
-func TestARetryAvoidsAllEnginesAndAResumeOnlyThePausedOnes(t *testing.T) {
+func TestARetryAvoidsAllEnginesAndAResumeOnlyThoseInBackoff(t *testing.T) {
 	var tried Tried
 	tried.Add(a)
 	tried.BackOff(b, noon, 0)

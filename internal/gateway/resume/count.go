@@ -16,7 +16,7 @@ type Counted struct {
 // ToCount returns a Response for which RawBody and ProbedBody give a request that processes the prompt and generates one token. An Ollama
 // has no other way to count tokens. It keeps the prompt in its KV cache, so the continuation does not repeat the prefill.
 func ToCount(a Response) Response {
-	a.onlyRead = true
+	a.onlyCount = true
 	return a
 }
 

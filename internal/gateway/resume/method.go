@@ -49,7 +49,7 @@ type Response struct {
 	// Refused has the methods that have not worked for this response.
 	Refused Methods
 
-	onlyRead bool // the request counts tokens; see ToCount
+	onlyCount bool // the request counts tokens; see ToCount
 }
 
 // Facts is what Decide must know about the model and the resuming engine. For an Ollama, ReadShow reads it.

@@ -171,7 +171,7 @@ func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawj
 	for name, value := range n.options {
 		out.Options[name] = value
 	}
-	if a.onlyRead {
+	if a.onlyCount {
 		out.Options["num_predict"], out.Stream, out.Logprobs, out.TopLogprobs = 1, new(false), false, 0
 		return n.write(out, a.naming(field("keep_alive", renderKeepAlive))...)
 	}
