@@ -41,7 +41,7 @@ func parseLink(cfg Config) (link, error) {
 func (l *link) readURL(text string) error {
 	u, err := api.Base(text)
 	isSecret := strings.HasPrefix(text, cluster.KeyPrefix) || strings.HasPrefix(text, cluster.TokenPrefix)
-	if err != nil || isSecret || len(text) > maxURL || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || isSecret || len(text) > maxURL || (u.Scheme != "http" && u.Scheme != "https") {
 		return errors.New("the URL is invalid: write it like http://studio:11435, and give the API key with --token")
 	}
 	path, rest, _ := strings.Cut(u.Path+"/", "/key/")

@@ -45,7 +45,9 @@ func (c *Connection) verify(host string, chain []*x509.Certificate) error {
 	}
 	firstContact := len(known.Nodes) == 0
 	if firstContact && known.Fingerprint != "" {
-		return fmt.Errorf("%w: %s has the fingerprint %s, not %s: check the URL and --fingerprint", errCertificate, host, got, known.Fingerprint)
+		return fmt.Errorf(
+			"%w: %s has the fingerprint %s, not %s: check the URL and --fingerprint", errCertificate, host, got, known.Fingerprint,
+		)
 	}
 	options := x509.VerifyOptions{DNSName: host, Intermediates: x509.NewCertPool()}
 	for _, cert := range chain[1:] {

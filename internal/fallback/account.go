@@ -98,7 +98,9 @@ func (a *account) whyNot(o *order, limit int64, now time.Time) string {
 	case model != nil && model.inBackoff(now):
 		return model.why.Text
 	case a.used+least > budget(limit):
-		return fmt.Sprintf("has %d tokens left of its daily quota, %s, and the request may need %d", limit-a.used, cluster.QuotaWords, least)
+		return fmt.Sprintf(
+			"has %d tokens left of its daily quota, %s, and the request may need %d", limit-a.used, cluster.QuotaWords, least,
+		)
 	}
 	return ""
 }

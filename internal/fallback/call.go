@@ -165,7 +165,7 @@ func (c *call) ask(out *http.Request) (*http.Response, error) {
 		c.silence.waitEnds()
 		if err != nil {
 			var op *net.OpError
-			c.meter.free = c.meter.free || errors.As(err, &op) && op.Op == "dial"
+			c.meter.free = c.meter.free || (errors.As(err, &op) && op.Op == "dial")
 			return nil, c.whyBroken(err)
 		}
 		resp.Header = only(responseHeaders, resp.Header)
@@ -205,7 +205,9 @@ func (c *call) whyBroken(err error) error {
 	if !hung {
 		return err
 	}
-	why := cluster.Reason{Cause: cluster.CauseHangs, Text: fmt.Sprintf("hangs: it has sent no response data for %v", silent.Round(time.Second))}
+	why := cluster.Reason{
+		Cause: cluster.CauseHangs, Text: fmt.Sprintf("hangs: it has sent no response data for %v", silent.Round(time.Second)),
+	}
 	c.update(func(a *account, now time.Time) {
 		a.note(why, now)
 		a.whole.backOff(why, 0, now)

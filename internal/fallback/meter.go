@@ -90,7 +90,7 @@ func (m *meter) read(p []byte, last bool, to *filter) (said bool, err error) {
 		}
 		n = cmp.Or(n, len(rest))
 		said = m.readRecord(rest[:n]) || said
-		to.add(rest[:n], m.truncated || m.tracker.Finished() && !m.done)
+		to.add(rest[:n], m.truncated || (m.tracker.Finished() && !m.done))
 		rest = rest[n:]
 	}
 	if m.kept = append(m.kept[:0], rest...); len(m.kept)+len(to.held) > maxKept {
@@ -125,7 +125,9 @@ func (m *meter) readWhole() {
 	case m.generates:
 		m.reported = m.form.Usage(m.kept)
 		m.readTotal(m.kept)
-		for _, reason := range gjson.GetManyBytes(m.kept, "done_reason", "choices.0.finish_reason", "stop_reason", "incomplete_details.reason") {
+		for _, reason := range gjson.GetManyBytes(
+			m.kept, "done_reason", "choices.0.finish_reason", "stop_reason", "incomplete_details.reason",
+		) {
 			m.truncated = m.truncated || dialect.OllamaReason(reason.Str) == "length"
 		}
 		m.text = textBytes(m.kept, "content", "text", "response", "thinking", "reasoning", "reasoning_content", "arguments")

@@ -48,7 +48,7 @@ func readOrder(r *http.Request, e *cluster.Engine) (*order, error) {
 	if strings.HasPrefix(o.path, "/v1/images/") {
 		o.images = 1
 	}
-	if r.Body == nil || cluster.ModelRouteAt(o.path).Multipart && isForm(r) {
+	if r.Body == nil || (cluster.ModelRouteAt(o.path).Multipart && isForm(r)) {
 		return o, nil
 	}
 	var text bytes.Buffer
@@ -121,7 +121,7 @@ func (o *order) worst(output int64) int64 {
 // streams reports whether the request asks for a stream.
 func (o *order) streams() bool {
 	stream := o.body.Get("stream")
-	return stream.IsTrue() || stream.IsNull() && slices.Contains(o.fields, numPredict)
+	return stream.IsTrue() || (stream.IsNull() && slices.Contains(o.fields, numPredict))
 }
 
 // lacksUsage reports whether the response will have no token counts unless the request is changed.

@@ -16,7 +16,10 @@ func CheckOther(v *cluster.View, h http.Header) error {
 	case id != "" && id == v.ClusterID:
 		return fmt.Errorf("it is a node of this cluster: %s", advice)
 	case id == "" && member != nil:
-		return fmt.Errorf("it seems to be the node %s of this cluster: %s. If it is a different node with the same name, upgrade it", member.Name, advice)
+		return fmt.Errorf(
+			"it seems to be the node %s of this cluster: %s. If it is a different node with the same name, upgrade it", member.Name,
+			advice,
+		)
 	}
 	return nil
 }

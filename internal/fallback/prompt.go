@@ -41,7 +41,7 @@ func mostTokens(body rawjson.Value) int64 {
 func mostTextTokens(text []byte) int64 {
 	halves := 2 * int64(len(text))
 	for _, b := range text {
-		if b == ' ' || 'a' <= b && b <= 'z' {
+		if b == ' ' || ('a' <= b && b <= 'z') {
 			halves--
 		}
 	}
@@ -60,7 +60,7 @@ func isBase64(text rawjson.Value) bool {
 		_, data, _ = bytes.Cut(data, []byte(","))
 	}
 	return len(data) > 0 && !slices.ContainsFunc(data, func(b byte) bool {
-		alphanumeric := 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9'
+		alphanumeric := ('a' <= b && b <= 'z') || ('A' <= b && b <= 'Z') || ('0' <= b && b <= '9')
 		return !alphanumeric && strings.IndexByte(`+/-_=\`, b) < 0
 	})
 }

@@ -54,7 +54,9 @@ func (c *call) refusal(resp *http.Response) *http.Response {
 	case code == http.StatusUnauthorized, code == http.StatusPaymentRequired, code == http.StatusProxyAuthRequired:
 		why = cluster.Reason{Cause: cluster.CauseKeyRefused, Text: fmt.Sprintf("rejects the configured API key (status %d)", code)}
 	case code == http.StatusForbidden: // a key that is refused altogether also fails the request for the model list
-		why = cluster.Reason{Cause: cluster.CauseForbidden, Text: fmt.Sprintf("denies access to the model '%.200s' (status 403)", c.order.model)}
+		why = cluster.Reason{
+			Cause: cluster.CauseForbidden, Text: fmt.Sprintf("denies access to the model '%.200s' (status 403)", c.order.model),
+		}
 	case code == http.StatusTooManyRequests:
 		status, why = code, cluster.Reason{Cause: cluster.CauseThrottled, Text: "is rate limiting this cluster (status 429)"}
 	case code >= http.StatusInternalServerError: // perhaps for one model only

@@ -72,7 +72,8 @@ func (g *Gateway) pullNothing(x *exchange, req *request, alias catalog.Alias) {
 	case req.delivery == inOneBody:
 		x.respond(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
 	default:
-		const records = `{"status":"this is an alias: to update its model, pull that by its own name"}` + "\n" + `{"status":"success"}` + "\n"
+		const records = `{"status":"this is an alias: to update its model, pull that by its own name"}` + "\n" +
+			`{"status":"success"}` + "\n"
 		x.respond(http.StatusOK, "application/x-ndjson", []byte(records))
 	}
 }
@@ -110,5 +111,5 @@ func (g *Gateway) servingModel(name string) string {
 
 // asksForDigest reports whether a digest from /api/tags, which may be that of the request's alias, means the model with the listed one.
 func (req *request) asksForDigest(digest, listed string) bool {
-	return listed == digest || req.renamed() && catalog.AliasDigest(req.fields.Model, listed) == digest
+	return listed == digest || (req.renamed() && catalog.AliasDigest(req.fields.Model, listed) == digest)
 }

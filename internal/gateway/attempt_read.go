@@ -54,7 +54,7 @@ func (a *attempt) readBeginning(req *request, most int64) (err error) {
 	switch {
 	case a.isStream:
 		err = a.readUntil(func(dialect.Event) (bool, error) { return true, nil })
-		if is[modelError](err) || is[engineError](err) && isEntry(a.target) {
+		if is[modelError](err) || (is[engineError](err) && isEntry(a.target)) {
 			err = nil // the client gets the stream with its error
 		}
 	case judges && req.Infers && !flowing:

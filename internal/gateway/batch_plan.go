@@ -93,7 +93,7 @@ func (p plan) isBetterWhole() bool {
 	}
 	only := p.engines[0]
 	givesWay := p.req.Priority == cluster.Low && p.g.cfg().Resume.Pause
-	return !only.loaded && !givesWay || only.pace.overhead > pieceTime
+	return (!only.loaded && !givesWay) || only.pace.overhead > pieceTime
 }
 
 // hasWork tells whether a further engine could get texts.
@@ -119,7 +119,7 @@ func (p plan) worthALoad() bool {
 	if p.began.IsZero() {
 		return false // the scheduler decides where the model is loaded first
 	}
-	return time.Since(p.began).Seconds() > loadWorth || p.rate > 0 && p.left/p.rate > loadWorth
+	return time.Since(p.began).Seconds() > loadWorth || (p.rate > 0 && p.left/p.rate > loadWorth)
 }
 
 func (p plan) isNeeded(e teamEngine) bool {

@@ -101,7 +101,7 @@ func (v *vectors) send(x *exchange, before, behind []byte) {
 	defer putBuffer(buf)
 	for {
 		n, err := body.Read(*buf)
-		if n > 0 && to.write((*buf)[:n], false) != nil || err == io.EOF {
+		if (n > 0 && to.write((*buf)[:n], false) != nil) || err == io.EOF {
 			return
 		}
 		if err != nil { // the client must not take a part for the whole

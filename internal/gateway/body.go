@@ -79,7 +79,9 @@ func readAll(r io.Reader, expected, proof int64) ([]byte, error) {
 }
 
 func tooLarge(max int64) error {
-	return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("request body is larger than %d bytes: send a smaller request, or raise gateway.max_body_bytes on this node", max))
+	return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf(
+		"request body is larger than %d bytes: send a smaller request, or raise gateway.max_body_bytes on this node", max,
+	))
 }
 
 // impatientReader reads a client's body. The client has a time limit for each piece and a minimum rate for the whole.
@@ -180,7 +182,9 @@ func decompress(body []byte, hold func(int64) error) ([]byte, error) {
 		return nil, err
 	}
 	if len(text) > maxDecompressed {
-		return nil, badRequest(fmt.Sprintf("failed to decompress request body: it expands to more than %d bytes; send it without compression", maxDecompressed))
+		return nil, badRequest(fmt.Sprintf(
+			"failed to decompress request body: it expands to more than %d bytes; send it without compression", maxDecompressed,
+		))
 	}
 	if err != nil {
 		return nil, badRequest("failed to decompress request body")

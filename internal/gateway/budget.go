@@ -18,7 +18,10 @@ type Retry struct {
 // Validate returns what is wrong with the budget, for an operator.
 func (r Retry) Validate() error {
 	if r.Budget < 0 || r.Budget > 1 || r.Floor < 0 {
-		return fmt.Errorf("gateway.retry is {budget: %v, floor: %v}: budget must be a fraction from 0 to 1, and floor a number of retries per second; 0 disables either", r.Budget, r.Floor)
+		return fmt.Errorf(
+			"gateway.retry is {budget: %v, floor: %v}: budget must be a fraction from 0 to 1, and floor a number of retries per second; 0 disables either",
+			r.Budget, r.Floor,
+		)
 	}
 	return nil
 }
@@ -54,7 +57,7 @@ func (b *budget) earn() {
 
 // allows reports whether a request may be retried, after so many failed retries that are not charged yet.
 func (b *budget) allows(wasted int) bool {
-	return b.saved.Load() >= int64(wasted+1)*1000 || wasted == 0 && b.floorIsDue()
+	return b.saved.Load() >= int64(wasted+1)*1000 || (wasted == 0 && b.floorIsDue())
 }
 
 func (b *budget) floorIsDue() bool {

@@ -217,7 +217,7 @@ func (s *stream) kindOfBreak(err error) (failover.Kind, error) {
 		return failover.BadOutput, errHidden
 	}
 	s.hidden = hiddenErrors{count: s.hidden.count + 1, pieces: s.pieces}
-	if s.req.has(dialect.Tools) || s.sink.aggregates() && s.hasParser() {
+	if s.req.has(dialect.Tools) || (s.sink.aggregates() && s.hasParser()) {
 		return failover.HiddenError, err
 	}
 	return failover.Broke, err

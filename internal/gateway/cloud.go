@@ -29,7 +29,7 @@ const errCloudReplica = refusedError("it does not list a local model of that nam
 // it does not apply to a model that the client has named itself.
 func (g *Gateway) mustStayInside(x *exchange, req *request) error {
 	byHeader, _ := cluster.ForbidsFallback(x.r.Header) // issuePass has checked it
-	applies := cluster.CallerOf(x.ctx).NoFallback || byHeader && req.renamed()
+	applies := cluster.CallerOf(x.ctx).NoFallback || (byHeader && req.renamed())
 	if !applies || !req.Infers {
 		return nil
 	}
@@ -57,7 +57,9 @@ func (g *Gateway) mustStayInside(x *exchange, req *request) error {
 
 // namesSeveralModels reports whether the field "model" is repeated with different names. Ollama's routes differ in which one they read.
 func (req *request) namesSeveralModels() bool {
-	return req.has(dialect.OddModel) && !req.renamed() && slices.ContainsFunc(req.fields.Names, func(name string) bool { return name != req.Model })
+	return req.has(dialect.OddModel) && !req.renamed() && slices.ContainsFunc(
+		req.fields.Names, func(name string) bool { return name != req.Model },
+	)
 }
 
 // leaksToCloud reports whether an engine might forward a prompt whose API key forbids that.

@@ -12,7 +12,9 @@ import (
 
 // descend tries the resume methods from best to worst, and returns the request for the first one that is possible. It records that method
 // in next. The method Finish has no request.
-func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
+func (r *resumer) descend(
+	ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts,
+) (*request, error) {
 	for {
 		method, why := resume.Decide(before, facts)
 		if method == resume.None && !r.mayStartOver() {
@@ -36,7 +38,10 @@ func (r *resumer) descend(ctx context.Context, lease *cluster.Lease, next *conti
 		if ctx.Err() != nil { // nobody waits for the rest any more
 			return nil, context.Cause(ctx)
 		}
-		r.g.deps.Log.Debug("cannot resume the response with this method; trying the next one", "id", r.x.id, "node", lease.Name(), "method", method, "why", err)
+		r.g.deps.Log.Debug(
+			"cannot resume the response with this method; trying the next one", "id", r.x.id, "node", lease.Name(), "method", method,
+			"why", err,
+		)
 		before.Refused |= method.Set()
 	}
 }
@@ -67,7 +72,9 @@ func (r *resumer) responseFor(to cluster.Target, memory *loan) (resume.Response,
 }
 
 // prefilled makes the request for the method Prefill.
-func (r *resumer) prefilled(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
+func (r *resumer) prefilled(
+	ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts,
+) (*request, error) {
 	if facts.Continues == cluster.ByRendering {
 		body, err := resume.Trial(before, facts)
 		if err != nil {
@@ -92,7 +99,9 @@ func (r *resumer) prefilled(ctx context.Context, lease *cluster.Lease, next *con
 
 // raw makes the request for the methods Raw and Probe. If the client's text has as many tokens as its limit allows, the method
 // becomes Finish.
-func (r *resumer) raw(ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts) (*request, error) {
+func (r *resumer) raw(
+	ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts,
+) (*request, error) {
 	prompt, err := r.rawPrompt(ctx, lease, next.method, before, facts)
 	if err == nil {
 		_, err = prompt.continued(before) // before the engine spends a prefill on counting the prompt

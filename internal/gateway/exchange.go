@@ -135,8 +135,8 @@ func (g *Gateway) finish(x *exchange) {
 	g.deps.Log.Log(x.ctx, level, "request", "id", x.id, "method", x.r.Method, "route", x.route.path,
 		"model", shown(x.model, 200), "caller", sender(x.r), "node", x.node,
 		"status", x.status, "bytes", x.bytes, "attempts", x.attempts,
-		"resumes", x.progress.resumes.Load(), "waited", time.Duration(x.progress.waited.Load()), "first", time.Duration(x.progress.first.Load()),
-		"took", took, "cut", x.aborted)
+		"resumes", x.progress.resumes.Load(), "waited", time.Duration(x.progress.waited.Load()),
+		"first", time.Duration(x.progress.first.Load()), "took", took, "cut", x.aborted)
 }
 
 // setModel notes the model that is asked for.

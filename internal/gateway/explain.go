@@ -22,7 +22,10 @@ func (g *Gateway) explain(x *exchange) {
 		}
 		x.r.URL.Path = path
 		// read changes the exchange that it gets. x itself is listed among the requests and must not change.
-		asked := &exchange{w: x.w, r: x.r, ctx: x.ctx, cancel: x.cancel, route: rt, id: x.id, began: x.began, priority: x.priority, writeTimeout: x.writeTimeout}
+		asked := &exchange{
+			w: x.w, r: x.r, ctx: x.ctx, cancel: x.cancel, route: rt, id: x.id, began: x.began, priority: x.priority,
+			writeTimeout: x.writeTimeout,
+		}
 		defer g.bodies.release(asked)
 		req := g.read(asked)
 		if req == nil {

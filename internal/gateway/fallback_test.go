@@ -204,7 +204,7 @@ func (h *household) End(_ cluster.Caller, _, model string, spent cluster.Spent) 
 	}
 }
 
-// errand is a client's request to a household.
+// errand is a client's request to a fallbackCluster.
 type errand struct {
 	at           cluster.NodeID // default a
 	method, path string         // default POST /api/generate

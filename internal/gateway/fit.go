@@ -89,7 +89,7 @@ func (a *attempt) losesPrompt() bool {
 // judgeFit notes whether the engine has truncated the prompt, or may have.
 func (a *attempt) judgeFit(req *request) {
 	a.context = cmp.Or(a.context, a.lease.Context.Tokens)
-	a.outcome.MayBeTruncated = a.truncated || !a.fit.Whole && a.lease.Context.MostTokens >= a.context
+	a.outcome.MayBeTruncated = a.truncated || (!a.fit.Whole && a.lease.Context.MostTokens >= a.context)
 	if a.outcome.MayBeTruncated && !a.truncated && a.context > 0 {
 		a.leastTokens = leastTokens(req.reread().Texts())
 		a.expectTruncation(a.leastTokens > a.context)

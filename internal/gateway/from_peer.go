@@ -20,7 +20,10 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 			continue // the entry node uses Ollama's name of the route
 		}
 		mux.HandleFunc(rt.path, func(w http.ResponseWriter, r *http.Request) {
-			x := &exchange{w: w, r: r, route: rt, id: requestID(r), began: time.Now(), ctx: r.Context(), local: true, writeTimeout: g.cfg().Timeouts.Write}
+			x := &exchange{
+				w: w, r: r, route: rt, id: requestID(r), began: time.Now(), ctx: r.Context(), local: true,
+				writeTimeout: g.cfg().Timeouts.Write,
+			}
 			defer g.bodies.release(x)
 			_ = g.issuePass(x) // the entry node has checked the header
 			if r.Header.Get(speedProbeHeader) != "" {
@@ -40,12 +43,12 @@ func (g *Gateway) RegisterLocal(mux *http.ServeMux) {
 func (g *Gateway) local(x *exchange) {
 	own, known := g.deps.View().SelfNode().Target(x.r.Header.Get(engineHeader))
 	const notServing = "the node is not accepting requests: it is draining, or its engine is not running"
-	serves := known && (own.Serves() || x.route.concernsReplicas() && own.Engine.Condition == cluster.EngineReady)
+	serves := known && (own.Serves() || (x.route.concernsReplicas() && own.Engine.Condition == cluster.EngineReady))
 	switch {
 	case g.deps.Stopping():
 		refusePeer(x, "the node is stopping")
 		return
-	case !known || !serves && !(takesUnloads(own) && mayUnload(x)):
+	case !known || (!serves && !(takesUnloads(own) && mayUnload(x))):
 		refusePeer(x, notServing)
 		return
 	case !own.Engine.Has(x.r.URL.Path):

@@ -23,7 +23,7 @@
 //
 //   - watch.go, silence.go, hedge.go: a second engine is asked while the first is silent.
 //   - continuation.go, takeover.go, splice.go: another engine resumes a stream.
-//   - job_pause.go, pauser.go, pause_peers.go: a background job gives way, and is resumed.
+//   - job_pause.go, pauser.go, pause_peers.go: a background job is paused for a higher priority, and is resumed.
 //   - translate.go, rewrite.go, names.go: the body is changed where it must be.
 //   - context.go, truncation.go: a long prompt is not truncated, or the client is told that it was truncated.
 //   - fit.go: the engine's node gives the prompt the context window that it needs.
@@ -32,7 +32,7 @@
 //   - alive.go: a silent stream gets keep-alives.
 //   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
 //   - models.go, union.go, unload.go: the routes that list, change and unload models. alias.go: what they make of an alias.
-//   - speed_probe.go, speed_probe_unload.go: the scheduler measures an engine with a synthetic prompt.
+//   - speed_probe.go: the scheduler measures an engine with a synthetic prompt.
 //   - sleepers.go: a model is described while its node sleeps.
 //   - fresh.go: the first request after an idle period waits for a fresh View.
 //   - relay.go: the same loop outside the cluster, for `ollamamax connect`.
@@ -111,7 +111,9 @@ func (c Config) Validate() error {
 	if c.BodyBudgetBytes < 1024 {
 		return fmt.Errorf("gateway.body_budget_bytes is %d: it must be at least 1024", c.BodyBudgetBytes)
 	}
-	for name, d := range map[string]time.Duration{"header": c.Timeouts.Header, "read": c.Timeouts.Read, "write": c.Timeouts.Write, "idle": c.Timeouts.Idle} {
+	for name, d := range map[string]time.Duration{
+		"header": c.Timeouts.Header, "read": c.Timeouts.Read, "write": c.Timeouts.Write, "idle": c.Timeouts.Idle,
+	} {
 		if d <= 0 {
 			return fmt.Errorf("gateway.timeouts.%s is %v: use a positive duration, such as 60s", name, d)
 		}
@@ -225,8 +227,11 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	g := &Gateway{deps: deps, metrics: newMetrics(deps.Registry), budget: newBudget(cfg.Retry), bodies: bodies{max: cfg.BodyBudgetBytes, shed: deps.Shed}, requests: &requests{}, drains: newDrains(),
-		seed: maphash.MakeSeed()}
+	g := &Gateway{
+		deps: deps, metrics: newMetrics(deps.Registry), budget: newBudget(cfg.Retry),
+		bodies:   bodies{max: cfg.BodyBudgetBytes, shed: deps.Shed},
+		requests: &requests{}, drains: newDrains(), seed: maphash.MakeSeed(),
+	}
 	g.config.Store(&cfg)
 	g.probesEnd = make(chan struct{})
 	g.shows.Store(&showCache{})

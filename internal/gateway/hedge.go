@@ -96,7 +96,9 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 // leaseForHedge leases a slot of another engine. A hedge must disturb nobody. So the engine must have the model loaded and a free
 // slot, and the hedge gives the slot back when somebody needs it. If all streams of the silent engine are stuck, an idle node with
 // room for the model will do too. Only if the engine does not even respond to its own node, the request takes the best other one.
-func (g *Gateway) leaseForHedge(x *exchange, c cluster.Claim, silent cluster.Target, excluded []cluster.EngineID, yield func()) (grant, error) {
+func (g *Gateway) leaseForHedge(
+	x *exchange, c cluster.Claim, silent cluster.Target, excluded []cluster.EngineID, yield func(),
+) (grant, error) {
 	c.Purpose, c.Pauser = cluster.ForTakeover, nil
 	c.FallbackPolicy = min(c.FallbackPolicy, cluster.FallBackIfAlone) // the silent engine is not down
 	if !g.unresponsive(silent) {

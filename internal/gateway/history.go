@@ -87,7 +87,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 	why := x.progress.why.Load()
 	cold := why != nil && !why.Loaded && x.progress.usedFallback() == "" && !cluster.CloudModel(e.Model)
 	unreported := cold && p.load == 0 // as on Ollama's /v1 routes
-	if e.LoadMS >= minLoadMS || unreported && ms(first-queue) >= minLoadMS {
+	if e.LoadMS >= minLoadMS || (unreported && ms(first-queue) >= minLoadMS) {
 		e.Loads = 1
 	}
 	return e

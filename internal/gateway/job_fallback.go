@@ -109,7 +109,9 @@ func (j *job) explainFallback(err error) error {
 		case why != "":
 			reasons = append(reasons, "the fallback provider "+r.Engine.Name+" "+why)
 		case j.fallback.providerError != nil && j.tried.Has(r.ID()):
-			reasons = append(reasons, fmt.Sprintf("the request to the fallback provider %s failed: %v", r.Engine.Name, j.fallback.providerError))
+			reasons = append(reasons, fmt.Sprintf(
+				"the request to the fallback provider %s failed: %v", r.Engine.Name, j.fallback.providerError,
+			))
 		}
 		usedUp = usedUp && (quota != "" || r.Engine.Fallback.Cause == cluster.CauseUsedUp)
 		limited = limited && (quota != "" || r.Limited())

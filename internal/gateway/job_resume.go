@@ -101,7 +101,7 @@ func (j *job) leftForStream() (left failover.Left) {
 		}
 	}
 	left.Fallback = j.mayStartOverAtFallback(v)
-	if j.last == failover.Relay && j.isLostAtFallback(v) || j.last == failover.Resume && j.allInLongBackoff(v) {
+	if (j.last == failover.Relay && j.isLostAtFallback(v)) || (j.last == failover.Resume && j.allInLongBackoff(v)) {
 		left.Same = failover.None
 	}
 	return left

@@ -34,9 +34,13 @@ func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.T
 			return r.Target, nil
 		}
 	}
-	conflict := fmt.Sprintf("a user added a model named '%s', so it can only be created on this node, which lacks the base model '%s'", name, from)
+	conflict := fmt.Sprintf(
+		"a user added a model named '%s', so it can only be created on this node, which lacks the base model '%s'", name, from,
+	)
 	if self == nil || g.deps.Models == nil || !self.Engine.Has("/api/copy") {
-		return cluster.Target{}, refuse(http.StatusConflict, conflict+": send the request to "+bases[0].Node.Name+", or choose another name")
+		return cluster.Target{}, refuse(
+			http.StatusConflict, conflict+": send the request to "+bases[0].Node.Name+", or choose another name",
+		)
 	}
 	if err := g.deps.Models.FetchBase(ctx, bases[0]); err != nil {
 		return cluster.Target{}, refuse(http.StatusConflict, conflict+" and cannot get it: "+err.Error())

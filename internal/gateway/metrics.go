@@ -32,26 +32,42 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "ollamamax_requests_in_flight", Help: "Client requests in progress."}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "ollamamax_requests_total", Help: "Completed client requests, by route and HTTP status. 499 means that the client disconnected."}, []string{"route", "code"}),
+			Name: "ollamamax_requests_total",
+			Help: "Completed client requests, by route and HTTP status. 499 means that the client disconnected.",
+		}, []string{"route", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "ollamamax_request_duration_seconds", Help: "Time from a request's arrival to the end of its response.", Buckets: buckets}, []string{"route"}),
+			Name:    "ollamamax_request_duration_seconds",
+			Help:    "Time from a request's arrival to the end of its response.",
+			Buckets: buckets,
+		}, []string{"route"}),
 		first: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "ollamamax_first_byte_seconds", Help: "Time from a request's arrival to the first byte of its response.", Buckets: buckets}, []string{"route"}),
+			Name:    "ollamamax_first_byte_seconds",
+			Help:    "Time from a request's arrival to the first byte of its response.",
+			Buckets: buckets,
+		}, []string{"route"}),
 		resumes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ollamamax_resumes_total", Help: "Mid-stream failovers, by cause (reset, error, truncated, frozen, garbage, drained) " +
 				"and by resume method (raw, template, prefill, replay, finish, stayed, failed)."}, []string{"broke", "method"}),
 		resumeGap: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "ollamamax_resume_pause_seconds", Help: "Time from a stream's interruption to the first chunk of the resumed response.", Buckets: buckets}),
+			Name:    "ollamamax_resume_pause_seconds",
+			Help:    "Time from a stream's interruption to the first chunk of the resumed response.",
+			Buckets: buckets,
+		}),
 		aborted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_answers_cut_total", Help: "Responses that were aborted after their first byte."}),
 		peers: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "ollamamax_peer_requests_total", Help: "Requests that this node's engines served for other entry nodes."}),
 		fallbackPrompts: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ollamamax_reserve_prompts_total", Help: "Completed requests whose prompt was sent to a fallback provider, even if it did not respond."}),
+			Name: "ollamamax_reserve_prompts_total",
+			Help: "Completed requests whose prompt was sent to a fallback provider, even if it did not respond.",
+		}),
 	}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "ollamamax_attempts_total", Help: "Attempts to serve a request on an engine, including retries, by result: answered, failed or abandoned."}, []string{"result"})
-	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"), attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
+		Name: "ollamamax_attempts_total",
+		Help: "Attempts to serve a request on an engine, including retries, by result: answered, failed or abandoned.",
+	}, []string{"result"})
+	m.answered, m.failed, m.abandoned = attempts.WithLabelValues("answered"),
+		attempts.WithLabelValues("failed"), attempts.WithLabelValues("abandoned")
 	r.MustRegister(m.inFlight, m.requests, m.duration, m.first, attempts, m.resumes, m.resumeGap, m.aborted, m.peers, m.fallbackPrompts)
 	return m
 }

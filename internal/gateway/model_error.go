@@ -17,11 +17,12 @@ func rejectsOutput(message string) bool {
 // readModelError returns the modelError in a response that is not a stream, or nil.
 func (a *attempt) readModelError(req *request) error {
 	status := a.resp.StatusCode
-	if _, generates := dialect.FormOf(req.Path); !generates || status != http.StatusInternalServerError && status != http.StatusBadGateway {
+	if _, generates := dialect.FormOf(req.Path); !generates ||
+		(status != http.StatusInternalServerError && status != http.StatusBadGateway) {
 		return nil
 	}
 	message := dialect.ErrorMessage(status, a.head(maxErrorBody))
-	if cluster.SaysBadOutput(message) || req.has(dialect.Tools) && cluster.SaysUndecodable(message) || req.fields.IsRejectedBy(message) {
+	if cluster.SaysBadOutput(message) || (req.has(dialect.Tools) && cluster.SaysUndecodable(message)) || req.fields.IsRejectedBy(message) {
 		return modelError(message)
 	}
 	return nil
@@ -49,7 +50,7 @@ func (a *attempt) hidesError(err error) bool {
 		return false
 	}
 	endedEarly := errors.Is(err, errNoFinalChunk) || errors.Is(err, io.ErrUnexpectedEOF)
-	return errors.Is(err, errNoReason) || endedEarly && a.err == io.EOF
+	return errors.Is(err, errNoReason) || (endedEarly && a.err == io.EOF)
 }
 
 // hiddenErrors are the hidden errors of one response.

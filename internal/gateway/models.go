@@ -195,7 +195,7 @@ func (g *Gateway) create(x *exchange) {
 // undeletable returns the engines that have a model but whose models the cluster cannot delete.
 func undeletable(v *cluster.View, model string) (engines []string) {
 	for _, r := range v.Holders(model) {
-		if !r.IsMain() || !r.Engine.Has("/api/delete") && r.Model.Weights == "" {
+		if !r.IsMain() || (!r.Engine.Has("/api/delete") && r.Model.Weights == "") {
 			engines = append(engines, r.Name())
 		}
 	}

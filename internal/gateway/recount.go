@@ -39,7 +39,9 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 			c, err = resume.ReadCount(reply)
 		}
 		if err != nil {
-			r.g.deps.Log.Debug("cannot count tokens; counting each stream chunk as one token", "id", r.x.id, "node", lease.Name(), "why", err)
+			r.g.deps.Log.Debug(
+				"cannot count tokens; counting each stream chunk as one token", "id", r.x.id, "node", lease.Name(), "why", err,
+			)
 		}
 		return c
 	}

@@ -110,7 +110,9 @@ func (g *Gateway) allFailed(req *request, failed *failure, tried int) error {
 	if tried <= 1 {
 		return refuse(http.StatusBadGateway, fmt.Sprintf("node %s failed, and no other node can serve this request: %s", last.Name(), why))
 	}
-	return refuse(http.StatusBadGateway, fmt.Sprintf("all %d nodes that can serve this request failed; the last one was %s: %s", tried, last.Name(), why))
+	return refuse(http.StatusBadGateway, fmt.Sprintf(
+		"all %d nodes that can serve this request failed; the last one was %s: %s", tried, last.Name(), why,
+	))
 }
 
 // errorBody returns an error as Ollama writes it on a route: in Ollama's, OpenAI's or Anthropic's form.

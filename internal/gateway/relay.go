@@ -126,7 +126,9 @@ func (x *exchange) tellRelay(header http.Header, t cluster.Target, req *request)
 	if t.IsFallback() { // no holder has that digest
 		model.Digest = ""
 	}
-	header.Set(servedHeader, fmt.Sprintf(servedFormat, t.Engine.Can().Continues, model.Digest, cmp.Or(req.translatesFor(t.Engine), req.Path)))
+	header.Set(servedHeader, fmt.Sprintf(
+		servedFormat, t.Engine.Can().Continues, model.Digest, cmp.Or(req.translatesFor(t.Engine), req.Path),
+	))
 }
 
 // takeEntryHeaders passes on the headers or trailers that an entry node has added, and keeps the rest of the response on the same model.

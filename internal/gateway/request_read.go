@@ -117,7 +117,7 @@ func (d *draft) readJSON(r *http.Request, body []byte, hold func(int64) error) (
 		d.encoding = "zstd"
 		d.text, err = decompress(body, hold)
 	}
-	if err != nil || len(d.text) == 0 && d.route.takes == optionalBody {
+	if err != nil || (len(d.text) == 0 && d.route.takes == optionalBody) {
 		return err
 	}
 	return d.readFields()

@@ -98,7 +98,7 @@ func (g *Gateway) restrict(x *exchange, d *draft) error {
 
 // isSafe tells whether a field of a prompt is known to reach no other model.
 func (req *request) isSafe(field string) bool {
-	return promptFields.Has(field) || req.route.extra && extraFields.Has(field)
+	return promptFields.Has(field) || (req.route.extra && extraFields.Has(field))
 }
 
 // restrictForm refuses a form with an unknown field. Forms for transcriptions have always passed whole.
@@ -106,7 +106,8 @@ func restrictForm(req *request) error {
 	for _, field := range req.form.fields {
 		if req.route.extra && !req.isSafe(strings.TrimSuffix(field, "[]")) {
 			return refuse(http.StatusForbidden, fmt.Sprintf(
-				"this API key is restricted to certain models, so it can send only known fields: remove %q, or use an unrestricted key", shown(field, 100)))
+				"this API key is restricted to certain models, so it can send only known fields: remove %q, or use an unrestricted key",
+				shown(field, 100)))
 		}
 	}
 	return nil
@@ -152,7 +153,7 @@ func (req *request) mayName(r *http.Request, name string) error {
 // mayUse returns an error if the caller's key does not allow the model.
 func mayUse(r *http.Request, model string) error {
 	c := cluster.CallerOf(r.Context())
-	if model == "" || !c.Restricted() || c.MayUse(model) && !cluster.DigestName(model) {
+	if model == "" || !c.Restricted() || (c.MayUse(model) && !cluster.DigestName(model)) {
 		return nil
 	}
 	return refuse(http.StatusForbidden, fmt.Sprintf(

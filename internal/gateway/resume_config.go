@@ -44,9 +44,14 @@ func defaultResume() Resume {
 func (r Resume) Validate() error {
 	switch {
 	case r.Attempts < 0 || r.MaxBytes < 0 || r.Wait < 0:
-		return fmt.Errorf("gateway.resume is {attempts: %d, max_bytes: %d, wait: %v}: the values must not be negative; attempts: 0 disables mid-stream failover", r.Attempts, r.MaxBytes, r.Wait)
+		return fmt.Errorf(
+			"gateway.resume is {attempts: %d, max_bytes: %d, wait: %v}: the values must not be negative; attempts: 0 disables mid-stream failover",
+			r.Attempts, r.MaxBytes, r.Wait,
+		)
 	case r.DrainGrace < 0:
-		return fmt.Errorf("gateway.resume.drain_grace is %v: it must not be negative; 0 moves streams off a drained node immediately", r.DrainGrace)
+		return fmt.Errorf(
+			"gateway.resume.drain_grace is %v: it must not be negative; 0 moves streams off a drained node immediately", r.DrainGrace,
+		)
 	case r.Thinking != thinkingRestart && r.Thinking != thinkingError:
 		return fmt.Errorf("gateway.resume.thinking is %q: use restart or error", r.Thinking)
 	}

@@ -36,10 +36,10 @@ type house struct {
 	outcome atomic.Pointer[cluster.Outcome] // of the last that was given back
 }
 
-// models of the house: plain ones, some that think, one whose template closes what the assistant said.
+// houseModels are the models of a testCluster: plain ones, some that think, one whose template closes what the assistant said.
 var houseModels = []enginetest.Model{{Name: "m"}, {Name: "thinks", Thinking: true}, {Name: "tools", Tools: true}, {Name: "bos", BOS: true}}
 
-// layout says which nodes have the engines of a house. The gateway's node is "a".
+// layout says which nodes have the engines of a testCluster. The gateway's node is "a".
 type layout string
 
 const (
@@ -48,7 +48,7 @@ const (
 	allOnOtherNode layout = "all on another node"
 )
 
-// place returns the id of a house's engine. The first one of a node is its main engine.
+// place returns the id of a testCluster's engine. The first one of a node is its main engine.
 func (l layout) place(i int) cluster.EngineID {
 	if l == nodeForEach {
 		return cluster.EngineID{Node: cluster.NodeID(rune('a' + i))}

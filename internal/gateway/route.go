@@ -80,10 +80,19 @@ func routes() []*route {
 		{path: "/v1/responses/compact", methods: post, serve: (*Gateway).forward, effect: infers},
 		{path: "/v1/systemone", methods: post, serve: (*Gateway).forward, effect: infers},
 		{path: "/v1/messages", methods: post, serve: (*Gateway).forward, effect: infers, missing: missingInMessages},
-		{path: "/v1/audio/transcriptions", methods: post, serve: (*Gateway).forward, effect: infers, takes: formBody, missing: missingInMessages},
-		{path: "/api/v1/generate", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/generate", missing: emptyModelNotFound},
+		{
+			path: "/v1/audio/transcriptions", methods: post, serve: (*Gateway).forward, effect: infers, takes: formBody,
+			missing: missingInMessages,
+		},
+		{
+			path: "/api/v1/generate", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/generate",
+			missing: emptyModelNotFound,
+		},
 		{path: "/api/v1/chat", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/chat", missing: modelRequired},
-		{path: "/api/v1/embeddings", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/embed", missing: emptyModelNotFound},
+		{
+			path: "/api/v1/embeddings", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/embed",
+			missing: emptyModelNotFound,
+		},
 
 		{path: "/api/v1/schedule/explain", methods: post, serve: (*Gateway).explain},
 
@@ -102,7 +111,10 @@ func routes() []*route {
 		{path: "/api/status", methods: get, serve: (*Gateway).forwardOwn},
 		{path: "/api/me", methods: post, serve: (*Gateway).forwardOwn, takes: optionalBody, effect: changes},
 		{path: "/api/signout", methods: post, serve: (*Gateway).changeAccount, takes: optionalBody, effect: changes},
-		{path: "/api/user/keys/{key}", methods: []string{http.MethodDelete}, serve: (*Gateway).changeAccount, takes: optionalBody, effect: changes},
+		{
+			path: "/api/user/keys/{key}", methods: []string{http.MethodDelete}, serve: (*Gateway).changeAccount, takes: optionalBody,
+			effect: changes,
+		},
 		{path: "/api/experimental/web_search", methods: post, serve: (*Gateway).forwardOwn, effect: searches},
 		{path: "/api/experimental/web_fetch", methods: post, serve: (*Gateway).forwardOwn, effect: searches},
 		{path: "/api/experimental/model-recommendations", methods: get, serve: (*Gateway).forwardOwn},
@@ -212,7 +224,7 @@ func (g *Gateway) forwardHolders(x *exchange) {
 // that responds serves it. Models of Ollama's cloud are served in the same way, with that engine's account.
 func (g *Gateway) forwardOwn(x *exchange) {
 	req := g.read(x)
-	if req == nil || x.route.effect == searches && !g.countRequest(x) {
+	if req == nil || (x.route.effect == searches && !g.countRequest(x)) {
 		return
 	}
 	if self := g.deps.View().SelfNode(); self != nil && self.Engine.Has(req.Path) {

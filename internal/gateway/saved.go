@@ -78,7 +78,9 @@ func readTurn(text string) *cluster.Turn {
 	}
 	for ; len(pieces) >= pieceSize; pieces = pieces[pieceSize:] {
 		end := binary.BigEndian.Uint32(pieces[8:])
-		t.Prefix = append(t.Prefix, cluster.Prefix{Digest: binary.BigEndian.Uint64(pieces), Bytes: int(end &^ insideBit), Inside: end&insideBit != 0})
+		t.Prefix = append(t.Prefix, cluster.Prefix{
+			Digest: binary.BigEndian.Uint64(pieces), Bytes: int(end &^ insideBit), Inside: end&insideBit != 0,
+		})
 	}
 	return &t
 }

@@ -25,7 +25,10 @@ func defaultStall() Stall { return Stall{Floor: 1500 * time.Millisecond, Ceiling
 // Validate returns what is wrong with the settings, for an operator.
 func (s Stall) Validate() error {
 	if s.Floor <= 0 || s.Ceiling < s.Floor {
-		return fmt.Errorf("gateway.stall.floor is %v and ceiling is %v: both must be positive, and ceiling must not be less than floor", s.Floor, s.Ceiling)
+		return fmt.Errorf(
+			"gateway.stall.floor is %v and ceiling is %v: both must be positive, and ceiling must not be less than floor", s.Floor,
+			s.Ceiling,
+		)
 	}
 	return nil
 }
@@ -145,7 +148,7 @@ func (p *gaps) limit(s Stall) time.Duration {
 func (s *stream) hear(e dialect.Event) {
 	mayBeSilent := s.mayBeSilent()
 	gap := s.from.hear(e)
-	if gap == 0 || mayBeSilent && s.req.endsSilence(e) {
+	if gap == 0 || (mayBeSilent && s.req.endsSilence(e)) {
 		return
 	}
 	s.gaps.add(gap)
@@ -164,7 +167,7 @@ func (s *stream) mayBeSilent() bool {
 
 // endsSilence tells whether a record has the output that an engine generates in silence.
 func (req *request) endsSilence(e dialect.Event) bool {
-	return e.Tool || e.Done || req.has(dialect.Format) && len(e.Text) > 0
+	return e.Tool || e.Done || (req.has(dialect.Format) && len(e.Text) > 0)
 }
 
 // holdsCallsOn tells whether a tool call of an engine arrives only when it is complete. Only llama-server streams its calls, and a

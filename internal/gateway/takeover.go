@@ -78,7 +78,7 @@ func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) 
 		if more, err := isNew(e); !more {
 			return false, err
 		}
-		adds = adds || e.Tool || textCounts && len(trimmed(e.Text)) > 0
+		adds = adds || e.Tool || (textCounts && len(trimmed(e.Text)) > 0)
 		if r.mayStartOver() && r.calls.whole { // the continuation starts over, and its first call is nothing new
 			return e.Done || next.n > maxRecord/2, nil
 		}
@@ -111,7 +111,7 @@ func (r *resumer) followReplay() func(dialect.Event) (bool, error) {
 		if !same && !mayThinkAgain {
 			return false, errDiverged
 		}
-		more = more || !same && (e.Tool || e.Done || len(e.Text) > 0)
+		more = more || (!same && (e.Tool || e.Done || len(e.Text) > 0))
 		return more, nil
 	}
 }

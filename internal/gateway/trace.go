@@ -37,8 +37,10 @@ func (g *Gateway) traceExchange(x *exchange) {
 		return
 	}
 	ctx := propagation.TraceContext{}.Extract(x.ctx, propagation.HeaderCarrier(x.r.Header))
-	x.ctx, _ = g.deps.Tracer.Start(ctx, "POST "+x.route.path, trace.WithSpanKind(trace.SpanKindServer), trace.WithTimestamp(x.began), trace.WithAttributes(
-		attribute.String("http.request.method", http.MethodPost), attribute.String("http.route", x.route.path), attribute.String("ollamamax.request.id", x.id)))
+	x.ctx, _ = g.deps.Tracer.Start(ctx, "POST "+x.route.path, trace.WithSpanKind(trace.SpanKindServer),
+		trace.WithTimestamp(x.began), trace.WithAttributes(
+			attribute.String("http.request.method", http.MethodPost), attribute.String("http.route", x.route.path),
+			attribute.String("ollamamax.request.id", x.id)))
 }
 
 // endExchangeSpan ends the span that traceExchange began.
@@ -66,7 +68,9 @@ func (g *Gateway) traceQueue(x *exchange, since time.Time) {
 	if !g.traces(x) || x.local {
 		return
 	}
-	_, span := g.deps.Tracer.Start(x.ctx, "queue", trace.WithTimestamp(since), trace.WithAttributes(attribute.String("ollamamax.priority", x.priority.String())))
+	_, span := g.deps.Tracer.Start(
+		x.ctx, "queue", trace.WithTimestamp(since), trace.WithAttributes(attribute.String("ollamamax.priority", x.priority.String())),
+	)
 	span.End()
 }
 
@@ -77,7 +81,8 @@ func (g *Gateway) traceAttempt(ctx context.Context, req *request, a *attempt) co
 	}
 	name, model := operation(a.x.route.path), tracedModel(req.Model)
 	ctx, a.span = g.deps.Tracer.Start(ctx, name+" "+model, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(
-		attribute.String("gen_ai.operation.name", name), attribute.String("gen_ai.request.model", model), attribute.String("ollamamax.node", a.target.Node.Name)))
+		attribute.String("gen_ai.operation.name", name), attribute.String("gen_ai.request.model", model),
+		attribute.String("ollamamax.node", a.target.Node.Name)))
 	if e := a.target.Engine; e != nil {
 		a.span.SetAttributes(attribute.String("gen_ai.provider.name", string(e.Kind)))
 	}
@@ -112,7 +117,8 @@ func (a *attempt) endSpan() {
 }
 
 var resultNames = map[cluster.Result]string{
-	cluster.Abandoned: "abandoned", cluster.Answered: "answered", cluster.Failed: "failed", cluster.Overloaded: "overloaded", cluster.Full: "full",
+	cluster.Abandoned: "abandoned", cluster.Answered: "answered", cluster.Failed: "failed",
+	cluster.Overloaded: "overloaded", cluster.Full: "full",
 }
 
 // traceResume records the gap after a broken response, which ends now. If next is nil, no node resumes it.

@@ -29,7 +29,7 @@ func (req *request) translatesFor(e *cluster.Engine) string {
 		return e.RouteFor(&req.Request)
 	}
 	const chat = dialect.ChatCompletionsRoute
-	possible := req.Path == chat || slices.Contains(req.Instead, chat) && e.Has(chat)
+	possible := req.Path == chat || (slices.Contains(req.Instead, chat) && e.Has(chat))
 	if possible && req.hasGap(e) {
 		return chat
 	}
@@ -104,8 +104,9 @@ func untranslatable(req *request, to cluster.Target, route string, err error) er
 	if !errors.As(err, &field) {
 		return err
 	}
-	return badRequest(fmt.Sprintf("model '%s' is on %s, whose engine does not support %s, so the request must be translated to %s; but %v. "+
-		"Change that field, or use %[4]s", req.Model, to.Name(), req.Path, route, field))
+	return badRequest(fmt.Sprintf(
+		"model '%s' is on %s, whose engine does not support %s, so the request must be translated to %s; but %v. "+
+			"Change that field, or use %[4]s", req.Model, to.Name(), req.Path, route, field))
 }
 
 // translate returns the request in the form that an engine reads. called is the engine's name for the model.

@@ -143,7 +143,8 @@ func (g *Gateway) show(x *exchange) {
 
 // showUsableContext lowers the context length in an Ollama's response to /api/show to what a prompt can have.
 func (g *Gateway) showUsableContext(req *request, a *attempt) {
-	if req.Path != "/api/show" || req.origin != fromClient || a.resp.StatusCode != http.StatusOK || a.resp.Header.Get("Content-Encoding") != "" {
+	if req.Path != "/api/show" || req.origin != fromClient || a.resp.StatusCode != http.StatusOK ||
+		a.resp.Header.Get("Content-Encoding") != "" {
 		return
 	}
 	usable := catalog.UsableContext(g.replicasFor(req.Model))

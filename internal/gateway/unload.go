@@ -35,7 +35,7 @@ func (g *Gateway) unload(x *exchange, req *request) {
 
 func (req *request) unloadsOn(t cluster.Target) bool {
 	_, loaded := t.RunnerOf(req.Key())
-	return loaded && (t.Serves() || req.onlyUnloads() && takesUnloads(t)) && t.Engine.Has(req.Path)
+	return loaded && (t.Serves() || (req.onlyUnloads() && takesUnloads(t))) && t.Engine.Has(req.Path)
 }
 
 // takesUnloads reports whether an engine can unload a model, even if its node is drained or unavailable.

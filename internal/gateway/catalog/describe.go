@@ -45,7 +45,7 @@ func needsDescription(r cluster.Replica) bool {
 // Describer returns the replica that the gateway describes, false if none needs that. It prefers one that serves.
 func Describer(replicas iter.Seq[cluster.Replica]) (best cluster.Replica, found bool) {
 	for r := range replicas {
-		if needsDescription(r) && (!found || r.Serves() && !best.Serves()) {
+		if needsDescription(r) && (!found || (r.Serves() && !best.Serves())) {
 			best, found = r, true
 		}
 	}

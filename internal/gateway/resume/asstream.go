@@ -37,7 +37,8 @@ func AsStream(path string, body []byte) ([]byte, bool) {
 		return nil, false
 	}
 	fields := []rawjson.Field{field("stream", "true")}
-	if path == dialect.ChatCompletionsRoute || path == dialect.CompletionsRoute { // streams of these routes have token counts only on request
+	// Streams of these routes have token counts only on request.
+	if path == dialect.ChatCompletionsRoute || path == dialect.CompletionsRoute {
 		counted := rawjson.With(options, field("include_usage", "true"))
 		fields = append(fields, rawjson.Field{Name: "stream_options", Value: counted})
 	}
@@ -56,7 +57,8 @@ func streams(path, name string, value rawjson.Value) bool {
 	case "tools": // the engine runs some tools itself, or lists them differently
 		for tool := range value.Elements {
 			kind := tool.Get("type").Inside()
-			if _, web := kind.CutPrefix("web_"); path == dialect.ResponsesRoute && !kind.Is("function") || path == dialect.MessagesRoute && web {
+			if _, web := kind.CutPrefix("web_"); (path == dialect.ResponsesRoute && !kind.Is("function")) ||
+				(path == dialect.MessagesRoute && web) {
 				return false
 			}
 		}

@@ -132,7 +132,7 @@ func Decide(a Response, f Facts) (Method, string) {
 // continuesFormat tells whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a
 // llama-server within it.
 func (r *request) continuesFormat(f Facts) bool {
-	able := f.Continues == cluster.ByRendering || f.Continues == cluster.ByPrefill && r.path != dialect.CompletionsRoute
+	able := f.Continues == cluster.ByRendering || (f.Continues == cluster.ByPrefill && r.path != dialect.CompletionsRoute)
 	return able && !r.tools && newFormat(r.schema) != nil
 }
 

@@ -85,7 +85,9 @@ func (r *request) readOther(f Facts) {
 			r.format, r.schema = true, schemaIn(format)
 		}
 	}
-	for _, name := range []string{"json_schema", "grammar", "structured_outputs", "guided_json", "guided_regex", "guided_choice", "guided_grammar"} {
+	for _, name := range []string{
+		"json_schema", "grammar", "structured_outputs", "guided_json", "guided_regex", "guided_choice", "guided_grammar",
+	} {
 		if bound(r.Get(name)) {
 			r.format, r.schema = true, nil
 		}
@@ -99,7 +101,7 @@ func (r *request) readOther(f Facts) {
 		r.appendable = r.firstPrompt().IsString() && !r.Get("echo").IsTrue() && r.Get("suffix").IsEmpty()
 	case dialect.ResponsesRoute:
 		input := r.Get("input")
-		r.appendable = input.IsString() || input.IsArray() && !fromAssistant(input)
+		r.appendable = input.IsString() || (input.IsArray() && !fromAssistant(input))
 	default:
 		messages := r.Get("messages")
 		r.appendable = messages.IsArray() &&
@@ -230,7 +232,8 @@ func nativeGenerate(r api.GenerateRequest, err error) (*native, error) {
 
 // convert turns a client's request into what Ollama's middleware would make of it.
 func convert(path string, body rawjson.Value, f Facts) (*native, error) {
-	if path == dialect.GenerateRoute && body.Get("context").HasElements() { // it has a number for each token, and only its presence matters here
+	// "context" has a number for each token, and only its presence matters here.
+	if path == dialect.GenerateRoute && body.Get("context").HasElements() {
 		body = rawjson.With(body, field("context", "[0]")).Bytes()
 	}
 	o, short, err := newOutline(body)
@@ -297,7 +300,7 @@ func (n *native) thinks() bool { return n.think == nil || n.think.Bool() }
 // chatLike tells whether Ollama makes the prompt from messages.
 func (n *native) chatLike() bool {
 	g := n.generate
-	return n.chat != nil || !g.Raw && g.Suffix == "" && g.Template == "" && len(g.Context) == 0
+	return n.chat != nil || (!g.Raw && g.Suffix == "" && g.Template == "" && len(g.Context) == 0)
 }
 
 // images returns the request's images, in the order in which Ollama numbers them.

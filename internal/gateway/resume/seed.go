@@ -35,7 +35,7 @@ func NeedsSeed(path string, body []byte, f Facts) bool {
 	if messages := r.Get("messages"); !messages.IsNull() && !messages.IsArray() {
 		return false // the engine will refuse the request
 	}
-	if f.Parser != "" || f.Thinks && !r.forbidsThinking() {
+	if f.Parser != "" || (f.Thinks && !r.forbidsThinking()) {
 		return true
 	}
 	return r.Get("tools").HasElements() || r.hasFormat() || r.hasImages() || !convertible(r.Object)
@@ -80,7 +80,7 @@ func (r *request) forbidsThinking() bool {
 // hasFormat tells whether an Ollama's response follows a grammar.
 func (r *request) hasFormat() bool {
 	kind := r.Get("response_format").Get("type")
-	return bound(r.Get("format")) || kind.IsString() && !kind.Inside().Is("text")
+	return bound(r.Get("format")) || (kind.IsString() && !kind.Inside().Is("text"))
 }
 
 // hasImages tells whether the prompt has images or recordings.
