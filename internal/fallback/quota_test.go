@@ -132,7 +132,7 @@ func (h *testGuard) askInTurn(path, body string, patience time.Duration) (*http.
 	}
 }
 
-// crash returns the house that a restart at this moment would give.
+// crash returns the testGuard that a restart at this moment would give.
 func (h *testGuard) crash(file string) *testGuard {
 	saved, _ := os.ReadFile(h.deps.File) // there is none before the first request
 	if len(saved) > 0 {

@@ -176,7 +176,7 @@ func full(to http.RoundTripper, refused *int) transport {
 }
 
 func TestTheRestOfAResponseIsNotRefusedForLackOfASlot(t *testing.T) {
-	refused, h := 0, newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
+	refused, h := 0, newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
 	h.gateway.deps.Peers = full(h.gateway.deps.Peers, &refused)
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
 	_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "m", "tell me", ""))

@@ -35,7 +35,7 @@ func wholeBody(t *testing.T, text string) any {
 }
 
 // resumed is how many responses went on by a method.
-func (h *house) resumed(t *testing.T, method string) (n float64) {
+func (h *testCluster) resumed(t *testing.T, method string) (n float64) {
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(h.gateway.metrics.resumes)
@@ -56,7 +56,7 @@ func (h *house) resumed(t *testing.T, method string) (n float64) {
 }
 
 func TestABrokenResponseThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
-	h := newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
+	h := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)
 		_, text := h.ask(t, path, body)
@@ -86,7 +86,7 @@ func TestABrokenResponseThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
 func TestABrokenWholeResponseOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, kind := range []enginetest.Kind{enginetest.KindLlamaServer, enginetest.KindOpenAI} {
-			h := newSimulatedHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
+			h := newSimulatedCluster(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
 			for _, path := range []string{"/v1/chat/completions", "/v1/completions"} {
 				body := bodyFor(path, "m", "tell me", `"temperature":0,"max_tokens":40`)
 				_, text := h.ask(t, path, body)
@@ -113,7 +113,7 @@ func TestABrokenWholeResponseOfEnginesOfOpenAIsRoutesGoesOn(t *testing.T) {
 // TestAWholeResponseThatCannotGoOnIsMadeAnew breaks responses after a call, and sampled ones without a seed: of a
 // stream neither can go on.
 func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
-	h := newHouse(t, 2, func(c *Config) { c.Resume.Seed = false; c.Resume.Thinking = thinkingError }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
+	h := newTestCluster(t, 2, func(c *Config) { c.Resume.Seed = false; c.Resume.Thinking = thinkingError }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
 	for _, tc := range []struct{ path, model, more, want string }{
 		{"/api/chat", "tools", `"options":{"temperature":1},"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`, `"tool_calls":[{`},
 		{"/v1/chat/completions", "tools", `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`, `"finish_reason":"tool_calls"`},
@@ -138,7 +138,7 @@ func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
 }
 
 func TestWhatCannotBeAggregatedIsAskedForAsItCame(t *testing.T) {
-	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = enginetest.KindLlamaServer; c.Length = 40 })
+	h := newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Kind = enginetest.KindLlamaServer; c.Length = 40 })
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
 	for form, want := range map[dialect.Form]bool{dialect.Chat: true, dialect.ChatCompletions: true, dialect.Completions: true, dialect.Messages: false, dialect.Responses: false} {
 		if h.gateway.canAggregate("m", form) != want {
@@ -159,7 +159,7 @@ func TestWhatCannotBeAggregatedIsAskedForAsItCame(t *testing.T) {
 
 // TestARepeatingModelsWholeResponseIsWhatItsEngineSays: the engine ends it without saying why.
 func TestARepeatingModelsWholeResponseIsWhatItsEngineSays(t *testing.T) {
-	h := newHouse(t, 3, nil, nil)
+	h := newTestCluster(t, 3, nil, nil)
 	for _, path := range generating {
 		body := bodyFor(path, "m", "REPEAT it", `"stream":false`)
 		direct := directly(t, h, path, body)
@@ -174,7 +174,7 @@ func TestARepeatingModelsWholeResponseIsWhatItsEngineSays(t *testing.T) {
 }
 
 func TestWhatAnAggregatedResponseTookIsLearned(t *testing.T) {
-	h := newHouse(t, 1, nil, func(c *enginetest.Config) { c.Length, c.TokenGap = 40, time.Millisecond }) // all at once would have no gaps
+	h := newTestCluster(t, 1, nil, func(c *enginetest.Config) { c.Length, c.TokenGap = 40, time.Millisecond }) // all at once would have no gaps
 	for _, path := range generating {
 		h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":false`))
 		if o := h.outcome.Load(); o == nil || o.Result != cluster.Answered || o.First == 0 || o.PromptTokens != 4 || o.OutputTokens != 40 || o.MeanGap == 0 {

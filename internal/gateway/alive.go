@@ -12,7 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// keepAliveInterval is the longest time for which the client of a stream receives nothing. Proxies give up after 60 s, and Node.js after 300 s.
+// keepAliveInterval is the longest time for which the client of a stream receives nothing. Proxies give up after 60 s,
+// and Node.js after 300 s.
 const keepAliveInterval = 30 * time.Second
 
 // fallbackGrace delays the first keep-alive for a request that may go to a fallback provider. By default, such a request also falls back

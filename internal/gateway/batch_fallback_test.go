@@ -18,11 +18,11 @@ func TestABatchFallsBackAsOtherRequestsDoIfNoOwnEngineIsReady(t *testing.T) {
 	} {
 		var got [2]answered
 		for i, body := range []string{`{"model":"m","input":"one text"}`, batch} {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				h.home = func(r *http.Request) (*http.Response, error) { return nil, take(r.Context(), time.Hour) }
 				h.set(change)
 				time.Sleep(2 * homeLimit)
-				got[i] = <-h.begin(errand{path: "/api/embed", body: body, header: []string{"X-Deadline", "10m"}})
+				got[i] = <-h.begin(clientRequest{path: "/api/embed", body: body, header: []string{"X-Deadline", "10m"}})
 			})
 		}
 		if got[0].by != "office" || got[1] != got[0] {

@@ -74,7 +74,7 @@ func benchGateway(b *testing.B, response string, contentType string, record func
 	return mux
 }
 
-// prompt of about a kilobyte.
+// benchPrompt is a prompt of about a kilobyte.
 var benchPrompt = strings.Repeat("why is the sky blue? ", 50)
 
 func benchmark(b *testing.B, path, body, response, contentType string) {

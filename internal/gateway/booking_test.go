@@ -131,7 +131,7 @@ func TestLimitsAreCheckedAgainWhenARequestLeavesTheQueue(t *testing.T) {
 }
 
 func TestAContinuedResponseIsBookedAsAWholeOne(t *testing.T) {
-	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
+	h := newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
 	b := &book{}
 	mux := booked(h.gateway, b)
 	for _, path := range generating {

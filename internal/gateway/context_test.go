@@ -24,7 +24,7 @@ func TestATooLongPromptIsTriedElsewhereAndNoFailure(t *testing.T) {
 		},
 	} {
 		for _, large := range []string{"c", "none"} {
-			nodes, of := testNodes("a", "b", "c"), &house{leases: new(atomic.Int64)}
+			nodes, of := testNodes("a", "b", "c"), &testCluster{leases: new(atomic.Int64)}
 			h := gatewayOf(t, counted{inOrder(nodes), of}, nodes, func(node string, _ *http.Request) (*http.Response, error) {
 				if node == large {
 					return respond(200, "{}"), nil

@@ -40,7 +40,7 @@ func newDraining(t *testing.T, nodes string, cfg func(*Config), engine func(node
 	t.Helper()
 	d := &draining{registry: prometheus.NewRegistry(), engines: map[string]*enginetest.Server{}, lent: map[string]int{}, results: map[string][]cluster.Result{}}
 	for _, id := range strings.Split(nodes, "") {
-		config := enginetest.Config{Models: houseModels, Slots: 1000, Length: 200, TokenGap: 100 * time.Millisecond}
+		config := enginetest.Config{Models: testModels, Slots: 1000, Length: 200, TokenGap: 100 * time.Millisecond}
 		if engine != nil {
 			engine(id, &config)
 		}
@@ -83,7 +83,7 @@ func (d *draining) set(change func(*cluster.Node)) {
 			EngineState: cluster.EngineState{
 				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
 			}}
-		for _, m := range houseModels {
+		for _, m := range testModels {
 			n.Models = append(n.Models, cluster.Model{Name: m.Name, Digest: m.Name, Thinks: m.Thinking})
 			n.Loaded = append(n.Loaded, cluster.Loaded{Name: m.Name, ContextLength: 4096})
 		}

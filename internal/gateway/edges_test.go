@@ -128,7 +128,7 @@ func TestACompressedRequestIsReplayed(t *testing.T) {
 }
 
 func TestStreamFalseBehindWhitespace(t *testing.T) {
-	h := newHouse(t, 1, nil, func(c *enginetest.Config) { c.Length = 60 })
+	h := newTestCluster(t, 1, nil, func(c *enginetest.Config) { c.Length = 60 })
 	for _, body := range []string{
 		"\n\n  {\"model\":\"m\",\"prompt\":\"x\",\"stream\" : false}",
 		`{"stream":true,"model":"m","prompt":"x","Stream":false}`,

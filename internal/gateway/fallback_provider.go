@@ -19,8 +19,8 @@ import (
 )
 
 // The scheduler decides when a request goes to a fallback provider. This file decides which requests may, and reports which ones went. A
-// request must pass three checks on its way to a provider: the scheduler reads Request.FallbackPolicy, sendToFallback requires the pass from
-// issuePass, and the provider's node requires cluster.FallbackAllowedHeader.
+// request must pass three checks on its way to a provider: the scheduler reads Request.FallbackPolicy, sendToFallback requires the pass
+// from issuePass, and the provider's node requires cluster.FallbackAllowedHeader.
 
 // fallbackHeader names the fallback provider to which the prompt was sent, even if no response came. It is a trailer if
 // the header was already sent.

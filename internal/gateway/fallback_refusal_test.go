@@ -14,7 +14,7 @@ import (
 )
 
 // hostedService makes the office a service that has only chat completions. refusal returns its error for a request, or "".
-func (h *household) hostedService(profile *compat.Profile, refusal func(request gjson.Result) string) {
+func (h *fallbackCluster) hostedService(profile *compat.Profile, refusal func(request gjson.Result) string) {
 	const whole = `{"object":"chat.completion","usage":{"prompt_tokens":20,"completion_tokens":9},` +
 		`"choices":[{"index":0,"finish_reason":"stop","message":{"role":"assistant","content":"hello"}}]}`
 	h.set(func(a, b *cluster.Node) {
@@ -33,7 +33,7 @@ func (h *household) hostedService(profile *compat.Profile, refusal func(request 
 }
 
 // expectBilledOnce checks that the key and the daily quota have counted exactly one response of hostedService.
-func (h *household) expectBilledOnce() {
+func (h *fallbackCluster) expectBilledOnce() {
 	h.t.Helper()
 	h.set(h.change)
 	used := h.views["b"].Load().Fallbacks()[0].Engine.Fallback.UsedTokens
@@ -51,7 +51,7 @@ func refusesStreams(request gjson.Result) string {
 
 func TestAProviderThatRefusesStreamsServesAClientThatWantsNone(t *testing.T) {
 	const hi = `"stream":false,"max_tokens":99,"messages":[{"role":"user","content":"hi"}`
-	for name, e := range map[string]errand{
+	for name, e := range map[string]clientRequest{
 		"its own route":    {body: `{"model":"far",` + hi + `]}`},
 		"on its own node":  {body: `{"model":"far",` + hi + `]}`, at: "b"},
 		"for a dead node":  {body: `{"model":"m",` + hi + `]}`},
@@ -60,7 +60,7 @@ func TestAProviderThatRefusesStreamsServesAClientThatWantsNone(t *testing.T) {
 		"with a prefill":   {body: `{"model":"far",` + hi + `,{"role":"assistant","content":"Oh"}]}`, path: dialect.MessagesRoute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				h.hostedService(&compat.Profile{}, refusesStreams)
 				e.path = cmp.Or(e.path, dialect.ChatCompletionsRoute)
 				w := h.ask(e)
@@ -75,9 +75,9 @@ func TestAProviderThatRefusesStreamsServesAClientThatWantsNone(t *testing.T) {
 
 func TestAProvidersRefusalOfTheClientsOwnRequestIsPassedOn(t *testing.T) {
 	for stream, attempts := range map[string]int{"true": 1, "false": 2} {
-		inHousehold(t, func(t *testing.T, h *household) {
+		inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 			h.hostedService(&compat.Profile{}, func(gjson.Result) string { return "no stream for you" })
-			w := h.ask(errand{body: `{"model":"far","prompt":"hi","stream":` + stream + `}`})
+			w := h.ask(clientRequest{body: `{"model":"far","prompt":"hi","stream":` + stream + `}`})
 			if len(h.outside) != attempts || w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "no stream for you") {
 				t.Errorf("the provider got %s, and the client %d %s", h.outside, w.Code, w.Body)
 			}
@@ -105,7 +105,7 @@ func TestReasoningIsTurnedOffOnlyForAModelThatRefusesItWithTools(t *testing.T) {
 		"an older model":        {dialect.ChatCompletionsRoute, function + `,"reasoning_effort":"low"`, true, "low", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				var efforts []string
 				h.hostedService(profile, func(request gjson.Result) string {
 					effort := cmp.Or(request.Get("reasoning_effort").Str, "default")
@@ -115,7 +115,7 @@ func TestReasoningIsTurnedOffOnlyForAModelThatRefusesItWithTools(t *testing.T) {
 					}
 					return "Function tools with reasoning_effort are not supported"
 				})
-				w := h.ask(errand{path: tc.path, body: hi + tc.members + "}"})
+				w := h.ask(clientRequest{path: tc.path, body: hi + tc.members + "}"})
 				dropped := w.Header().Get(droppedHeader)
 				if w.Code != http.StatusOK || strings.Join(efforts, " ") != tc.efforts || dropped != tc.dropped {
 					t.Fatalf("sent the efforts %q, dropped %q, and got %d %s", efforts, dropped, w.Code, w.Body)
@@ -128,11 +128,11 @@ func TestReasoningIsTurnedOffOnlyForAModelThatRefusesItWithTools(t *testing.T) {
 
 func TestAnUpstreamErrorIsNoRefusalOfAStream(t *testing.T) {
 	const hi = `{"model":"far","stream":false,"max_tokens":99,"messages":[{"role":"user","content":"hi"}`
-	for _, e := range []errand{
+	for _, e := range []clientRequest{
 		{path: dialect.ChatCompletionsRoute, body: hi + `]}`},
 		{path: dialect.MessagesRoute, body: hi + `,{"role":"assistant","content":"Oh"}]}`},
 	} {
-		inHousehold(t, func(t *testing.T, h *household) {
+		inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 			h.hostedService(&compat.Profile{}, func(gjson.Result) string { return "Upstream error: the prompt was flagged" })
 			w := h.ask(e)
 			if len(h.outside) != 1 || w.Code != http.StatusBadRequest {

@@ -25,9 +25,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
 
-// household is a cluster of two gateways with real schedulers. The node a has an Ollama with the model m, and one slot. The node b has only
-// the fallback provider "office", behind a real guard. The office has the same m, and the model far.
-type household struct {
+// fallbackCluster is a cluster of two gateways with real schedulers. The node a has an Ollama with the model m, and one slot. The node b
+// has only the fallback provider "office", behind a real guard. The office has the same m, and the model far.
+type fallbackCluster struct {
 	t     *testing.T
 	muxes map[cluster.NodeID]*http.ServeMux // for clients
 	a     *Gateway
@@ -48,11 +48,11 @@ type household struct {
 
 const homeLimit = 30 * time.Second
 
-// inHousehold runs a test in a bubble.
-func inHousehold(t *testing.T, test func(*testing.T, *household)) {
+// inFallbackCluster runs a test in a bubble.
+func inFallbackCluster(t *testing.T, test func(*testing.T, *fallbackCluster)) {
 	file := filepath.Join(t.TempDir(), "reserves.json")
 	synctest.Test(t, func(t *testing.T) {
-		h := &household{t: t, slot: make(chan struct{}, 1), muxes: map[cluster.NodeID]*http.ServeMux{},
+		h := &fallbackCluster{t: t, slot: make(chan struct{}, 1), muxes: map[cluster.NodeID]*http.ServeMux{},
 			views: map[cluster.NodeID]*atomic.Pointer[cluster.View]{"a": {}, "b": {}}}
 		log := slog.New(slog.DiscardHandler)
 		h.guard = fallback.Open(fallback.Deps{Log: log, File: file, Engines: transport(h.serveOffice), Changed: func() {},
@@ -108,7 +108,7 @@ type withoutValues struct{ context.Context }
 func (withoutValues) Value(any) any { return nil }
 
 // set publishes the usual nodes with a change, and with the fallback provider's present state.
-func (h *household) set(change func(a, b *cluster.Node)) {
+func (h *fallbackCluster) set(change func(a, b *cluster.Node)) {
 	model := func(name, digest string) cluster.Model {
 		return cluster.Model{Name: name, Digest: digest, Context: 4096,
 			Tags: fmt.Appendf(nil, `{"name":%q}`, name), V1: fmt.Appendf(nil, `{"id":%q}`, name)}
@@ -151,7 +151,7 @@ func take(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func (h *household) serveHome(r *http.Request) (*http.Response, error) {
+func (h *fallbackCluster) serveHome(r *http.Request) (*http.Response, error) {
 	if h.home != nil {
 		if resp, err := h.home(r); resp != nil || err != nil {
 			return resp, err
@@ -171,7 +171,7 @@ func (h *household) serveHome(r *http.Request) (*http.Response, error) {
 	return writtenBy("home", h.homeTakes), nil
 }
 
-func (h *household) serveOffice(r *http.Request) (*http.Response, error) {
+func (h *fallbackCluster) serveOffice(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(r.Body)
 	h.mu.Lock()
 	h.outside = append(h.outside, r.URL.Path+" "+string(body))
@@ -190,13 +190,13 @@ func (h *household) serveOffice(r *http.Request) (*http.Response, error) {
 	return writtenBy("office", h.officeTakes), nil
 }
 
-func (*household) Begin(context.Context, cluster.Caller, string) (cluster.Quota, error) {
+func (*fallbackCluster) Begin(context.Context, cluster.Caller, string) (cluster.Quota, error) {
 	return cluster.Quota{}, nil
 }
 
-func (*household) Check(cluster.Caller, string) (time.Duration, error) { return 0, nil }
+func (*fallbackCluster) Check(cluster.Caller, string) (time.Duration, error) { return 0, nil }
 
-func (h *household) End(_ cluster.Caller, _, model string, spent cluster.Spent) {
+func (h *fallbackCluster) End(_ cluster.Caller, _, model string, spent cluster.Spent) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if model != "" {
@@ -204,8 +204,8 @@ func (h *household) End(_ cluster.Caller, _, model string, spent cluster.Spent) 
 	}
 }
 
-// errand is a client's request to a fallbackCluster.
-type errand struct {
+// clientRequest is a client's request to a fallbackCluster.
+type clientRequest struct {
 	at           cluster.NodeID // default a
 	method, path string         // default POST /api/generate
 	body         string         // default a prompt for the model
@@ -214,7 +214,7 @@ type errand struct {
 	header       []string
 }
 
-func (h *household) ask(e errand) *httptest.ResponseRecorder {
+func (h *fallbackCluster) ask(e clientRequest) *httptest.ResponseRecorder {
 	or := func(a, b string) string {
 		return slices.DeleteFunc([]string{a, b}, func(s string) bool { return s == "" })[0]
 	}
@@ -237,7 +237,7 @@ type answered struct {
 }
 
 // begin sends a request, and returns when it waits.
-func (h *household) begin(e errand) <-chan answered {
+func (h *fallbackCluster) begin(e clientRequest) <-chan answered {
 	done, began := make(chan answered, 1), time.Now()
 	go func() {
 		w := h.ask(e)
@@ -254,14 +254,14 @@ func (h *household) begin(e errand) <-chan answered {
 	return done
 }
 
-func (h *household) expect(got <-chan answered, want answered) {
+func (h *fallbackCluster) expect(got <-chan answered, want answered) {
 	h.t.Helper()
 	if got := <-got; got != want {
 		h.t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
-func (h *household) expectNothingLeft() {
+func (h *fallbackCluster) expectNothingLeft() {
 	h.t.Helper()
 	if len(h.outside) > 0 {
 		h.t.Errorf("the reserve got %q", h.outside)
@@ -269,17 +269,17 @@ func (h *household) expectNothingLeft() {
 }
 
 func TestASlowButHealthyClusterSendsNothingOut(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.homeTakes = time.Hour // one long prompt, read in silence
-		h.expect(h.begin(errand{}), answered{"home", time.Hour, ""})
+		h.expect(h.begin(clientRequest{}), answered{"home", time.Hour, ""})
 		h.expectNothingLeft()
 	})
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.homeTakes = 9 * time.Second
 		for range 3 { // first by guesses, then with measured speeds
 			var all []<-chan answered
 			for range 4 {
-				all = append(all, h.begin(errand{}))
+				all = append(all, h.begin(clientRequest{}))
 			}
 			for i, one := range all {
 				h.expect(one, answered{"home", time.Duration(i+1) * h.homeTakes, ""})
@@ -303,10 +303,10 @@ func TestASlowButHealthyClusterSendsNothingOut(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				h.homeTakes = homeLimit - time.Second
 				h.set(away)
-				got := h.begin(errand{at: "b"})
+				got := h.begin(clientRequest{at: "b"})
 				time.Sleep(homeLimit - 2*time.Second)
 				h.set(func(_, _ *cluster.Node) {})
 				if got := <-got; got.by != "home" {
@@ -323,24 +323,24 @@ func slowWithFirstList(a, _ *cluster.Node) {
 }
 
 func TestAnEngineThatNeverListsItsModelsDelaysOnlyTheFirstRequests(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.set(slowWithFirstList)
-		h.expect(h.begin(errand{model: "far"}), answered{"office", homeLimit, "office"})
-		h.expect(h.begin(errand{model: "far"}), answered{"office", 0, "office"})
+		h.expect(h.begin(clientRequest{model: "far"}), answered{"office", homeLimit, "office"})
+		h.expect(h.begin(clientRequest{model: "far"}), answered{"office", 0, "office"})
 	})
 }
 
 // Clients repeat a request after a 503, and slow down after a 429.
 func TestTheStatusTellsWhyAFallbackProviderCannotAnswer(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		for path, want := range map[string]int{"/v1/messages/count_tokens": 404, "/v1/audio/speech": 404} {
-			if w := h.ask(errand{path: path, model: "far"}); w.Code != want || !strings.Contains(w.Body.String(), "office does not support this API endpoint") {
+			if w := h.ask(clientRequest{path: path, model: "far"}); w.Code != want || !strings.Contains(w.Body.String(), "office does not support this API endpoint") {
 				t.Errorf("%s: %d %s", path, w.Code, w.Body)
 			}
 		}
 		h.office = func(*http.Request) (*http.Response, error) { return respond(429, "no", "Retry-After", "60"), nil }
 		for i := range 2 { // the second is not sent
-			if w := h.ask(errand{model: "far"}); w.Code != http.StatusTooManyRequests || len(h.outside) != 1 {
+			if w := h.ask(clientRequest{model: "far"}); w.Code != http.StatusTooManyRequests || len(h.outside) != 1 {
 				t.Errorf("request %d: %d %s", i, w.Code, w.Body)
 			}
 			h.set(h.change)
@@ -351,12 +351,12 @@ func TestTheStatusTellsWhyAFallbackProviderCannotAnswer(t *testing.T) {
 func TestAWaitBeyondTheLimitEndsAtTheFallbackProvider(t *testing.T) {
 	for name, slots := range map[string]int{"in the queue": 1, "inside an engine that does not tell its slots": 0} {
 		t.Run(name, func(t *testing.T) {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				h.set(func(a, _ *cluster.Node) { a.Slots.Total = slots })
 				h.homeTakes = 5 * time.Minute
-				first := h.begin(errand{})
+				first := h.begin(clientRequest{})
 				time.Sleep(time.Second)
-				h.expect(h.begin(errand{}), answered{"office", homeLimit, "office"})
+				h.expect(h.begin(clientRequest{}), answered{"office", homeLimit, "office"})
 				h.expect(first, answered{"home", 5 * time.Minute, ""})
 				if listed := h.a.Requests(true); listed[0].Fallback != "" || listed[1].Fallback != "office" || !strings.Contains(listed[1].Why, "30s") {
 					t.Errorf("%+v", listed)
@@ -368,24 +368,24 @@ func TestAWaitBeyondTheLimitEndsAtTheFallbackProvider(t *testing.T) {
 		})
 	}
 	t.Run("by estimate", func(t *testing.T) {
-		inHousehold(t, func(t *testing.T, h *household) {
+		inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 			h.homeTakes = 20 * time.Second
-			<-h.begin(errand{})
-			first, second := h.begin(errand{}), h.begin(errand{})
-			explained := h.ask(errand{path: "/api/v1/schedule/explain?path=/api/generate"}).Body.String()
+			<-h.begin(clientRequest{})
+			first, second := h.begin(clientRequest{}), h.begin(clientRequest{})
+			explained := h.ask(clientRequest{path: "/api/v1/schedule/explain?path=/api/generate"}).Body.String()
 			if !strings.Contains(explained, `"chosen":"b/office"`) || !strings.Contains(explained, "would be about 40s") {
 				t.Error(explained)
 			}
-			h.expect(h.begin(errand{}), answered{"office", 0, "office"})
+			h.expect(h.begin(clientRequest{}), answered{"office", 0, "office"})
 			h.expect(first, answered{"home", 20 * time.Second, ""})
 			h.expect(second, answered{"home", 40 * time.Second, ""})
 		})
 	})
 	t.Run("for an engine that hangs", func(t *testing.T) {
-		inHousehold(t, func(t *testing.T, h *household) {
+		inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 			h.homeTakes = time.Hour
 			h.set(func(a, _ *cluster.Node) { a.Engine.Condition = cluster.EngineSilent })
-			if got := <-h.begin(errand{}); got.by != "office" || got.after < homeLimit {
+			if got := <-h.begin(clientRequest{}); got.by != "office" || got.after < homeLimit {
 				t.Errorf("%+v", got)
 			}
 		})
@@ -393,22 +393,22 @@ func TestAWaitBeyondTheLimitEndsAtTheFallbackProvider(t *testing.T) {
 }
 
 func TestWithoutAnOwnNodeARequestFallsBackAtOnce(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
-		h.expect(h.begin(errand{model: "far"}), answered{"office", 0, "office"})
-		h.expect(h.begin(errand{model: "far", at: "b", who: cluster.Caller{Models: []string{"far"}}}), answered{"office", 0, "office"})
-		h.expect(h.begin(errand{model: "best"}), answered{"home", 0, ""})
-		h.expect(h.begin(errand{model: "gpt"}), answered{"home", 0, ""})
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
+		h.expect(h.begin(clientRequest{model: "far"}), answered{"office", 0, "office"})
+		h.expect(h.begin(clientRequest{model: "far", at: "b", who: cluster.Caller{Models: []string{"far"}}}), answered{"office", 0, "office"})
+		h.expect(h.begin(clientRequest{model: "best"}), answered{"home", 0, ""})
+		h.expect(h.begin(clientRequest{model: "gpt"}), answered{"home", 0, ""})
 
 		h.home = func(*http.Request) (*http.Response, error) { return respond(500, `{"error":"bad prompt"}`), nil }
-		h.expect(h.begin(errand{}), answered{`500 {"error":"bad prompt"}`, 0, ""})
+		h.expect(h.begin(clientRequest{}), answered{`500 {"error":"bad prompt"}`, 0, ""})
 		h.home = refusedDial // before the View knows it
-		h.expect(h.begin(errand{}), answered{"office", 0, "office"})
+		h.expect(h.begin(clientRequest{}), answered{"office", 0, "office"})
 		h.set(homeIsDown)
 		for _, model := range []string{"m", "gpt", "best"} {
-			h.expect(h.begin(errand{model: model}), answered{"office", 0, "office"})
+			h.expect(h.begin(clientRequest{model: model}), answered{"office", 0, "office"})
 		}
 		h.outside = nil
-		h.expect(h.begin(errand{body: `{"model":"m","prompt":"x","keep_alive":0}`}), answered{"office", 0, "office"})
+		h.expect(h.begin(clientRequest{body: `{"model":"m","prompt":"x","keep_alive":0}`}), answered{"office", 0, "office"})
 		if strings.Contains(h.outside[0], "keep_alive") {
 			t.Errorf("the reserve would unload its model: %s", h.outside)
 		}
@@ -421,7 +421,7 @@ func breaksOff(*http.Request) (*http.Response, error) {
 }
 
 func TestNoBarredPromptGoesToAFallbackProvider(t *testing.T) {
-	for name, barred := range map[string]errand{
+	for name, barred := range map[string]clientRequest{
 		"by its key":    {who: cluster.Caller{NoFallback: true}, header: []string{cluster.NoFallbackHeader, "yes", cluster.FallbackAllowedHeader, "any"}},
 		"by its header": {header: []string{cluster.NoFallbackHeader, "no"}},
 		"by a typo":     {header: []string{cluster.NoFallbackHeader, "never"}},
@@ -429,7 +429,7 @@ func TestNoBarredPromptGoesToAFallbackProvider(t *testing.T) {
 		"by a label":    {header: []string{"X-Require-Label", "zone=cellar"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				askAll := func() {
 					for _, barred.at = range []cluster.NodeID{"a", "b"} {
 						for _, barred.model = range []string{"m", "far", "best"} {
@@ -438,7 +438,7 @@ func TestNoBarredPromptGoesToAFallbackProvider(t *testing.T) {
 					}
 				}
 				h.homeTakes = 5 * time.Minute
-				busy := h.begin(errand{})
+				busy := h.begin(clientRequest{})
 				askAll()
 				<-busy
 				h.home = refusedDial
@@ -452,9 +452,9 @@ func TestNoBarredPromptGoesToAFallbackProvider(t *testing.T) {
 }
 
 func TestTheModelsOfAFallbackProviderAreListedToThoseWhoMayUseThem(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		for path, field := range map[string]string{"/api/tags": "name", "/v1/models": "id"} {
-			for want, e := range map[string]errand{
+			for want, e := range map[string]clientRequest{
 				"m far": {},
 				"far":   {who: cluster.Caller{Models: []string{"far"}}},
 				"m":     {who: cluster.Caller{NoFallback: true}},
@@ -468,7 +468,7 @@ func TestTheModelsOfAFallbackProviderAreListedToThoseWhoMayUseThem(t *testing.T)
 			}
 		}
 		for _, path := range []string{"/v1/models/far", "/api/show"} {
-			if w := h.ask(errand{method: map[bool]string{true: "GET"}[path != "/api/show"], path: path, model: "far"}); w.Code != 200 {
+			if w := h.ask(clientRequest{method: map[bool]string{true: "GET"}[path != "/api/show"], path: path, model: "far"}); w.Code != 200 {
 				t.Errorf("%s: %d %s", path, w.Code, w.Body)
 			}
 		}
@@ -479,9 +479,9 @@ func TestTheModelsOfAFallbackProviderAreListedToThoseWhoMayUseThem(t *testing.T)
 }
 
 func TestNoChangeAndNoOtherEmbeddingGoesToAFallbackProvider(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.set(func(a, b *cluster.Node) { homeIsDown(a, b); a.Models[0].Digest = "another" })
-		for _, e := range []errand{
+		for _, e := range []clientRequest{
 			{path: "/api/pull", model: "far"},
 			{path: "/api/push", model: "far"},
 			{path: "/api/delete", method: "DELETE", model: "far"},
@@ -505,15 +505,15 @@ func TestWhatAFallbackProviderRefusesIsServedInTheCluster(t *testing.T) {
 		429: `429 {"error":"the fallback provider office is rate limiting this cluster (status 429)"}`,
 		0:   "hangs: it has sent no response data for 2m0s",
 	} {
-		inHousehold(t, func(t *testing.T, h *household) {
+		inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 			h.homeTakes, h.officeTakes = 5*time.Minute, time.Hour
 			if status != 0 {
 				h.office = func(*http.Request) (*http.Response, error) { return respond(status, "no"), nil }
 			}
-			first := h.begin(errand{})
-			h.expect(h.begin(errand{}), answered{"home", 10 * time.Minute, "office"})
+			first := h.begin(clientRequest{})
+			h.expect(h.begin(clientRequest{}), answered{"home", 10 * time.Minute, "office"})
 			<-first
-			if got := <-h.begin(errand{model: "far"}); !strings.Contains(got.by, alone) || got.left != "office" || !h.booked[2].Left {
+			if got := <-h.begin(clientRequest{model: "far"}); !strings.Contains(got.by, alone) || got.left != "office" || !h.booked[2].Left {
 				t.Errorf("status %d, without a home: %+v", status, got)
 			}
 		})
@@ -521,7 +521,7 @@ func TestWhatAFallbackProviderRefusesIsServedInTheCluster(t *testing.T) {
 }
 
 func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.set(func(_, b *cluster.Node) { b.OtherEngines[0].Engine.Fallback.DailyTokens = 15000 })
 		h.office = func(r *http.Request) (*http.Response, error) {
 			const line = `{"model":"m","response":"office","done":true,"prompt_eval_count":5,"eval_count":1495}`
@@ -529,7 +529,7 @@ func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
 		}
 		var all []<-chan answered
 		for i := range 40 {
-			all = append(all, h.begin(errand{model: "far", at: []cluster.NodeID{"a", "b"}[i%2]}))
+			all = append(all, h.begin(clientRequest{model: "far", at: []cluster.NodeID{"a", "b"}[i%2]}))
 		}
 		good := 0
 		for _, one := range all {
@@ -543,26 +543,26 @@ func TestManyRequestsAtOnceUseUpTheLimitAndNoMore(t *testing.T) {
 			t.Errorf("%d answers, %d requests to the reserve", good, len(h.outside))
 		}
 		h.set(h.change)
-		if w := h.ask(errand{model: "far"}); w.Code != 429 || w.Header().Get("Retry-After") == "" || !strings.Contains(w.Body.String(), "used up") {
+		if w := h.ask(clientRequest{model: "far"}); w.Code != 429 || w.Header().Get("Retry-After") == "" || !strings.Contains(w.Body.String(), "used up") {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
 		h.homeTakes = 5 * time.Minute
-		first := h.begin(errand{})
-		h.expect(h.begin(errand{}), answered{"home", 10 * time.Minute, ""})
+		first := h.begin(clientRequest{})
+		h.expect(h.begin(clientRequest{}), answered{"home", 10 * time.Minute, ""})
 		<-first
 	})
 }
 
 func TestAResponseThatMovesToTheFallbackProviderSaysSoInATrailer(t *testing.T) {
 	for digest, want := range map[string]string{"1": "office", "another": ""} {
-		inHousehold(t, func(t *testing.T, h *household) {
+		inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 			other := func(_, b *cluster.Node) { b.OtherEngines[0].Models[0].Digest = digest }
 			h.set(other)
 			h.home = func(r *http.Request) (*http.Response, error) {
 				h.set(func(a, b *cluster.Node) { homeIsDown(a, b); other(a, b) })
 				return breaksOff(r)
 			}
-			w := h.ask(errand{})
+			w := h.ask(clientRequest{})
 			resp := w.Result()
 			if resp.Header.Get(fallbackHeader) != "" || resp.Trailer.Get(fallbackHeader) != want || strings.Contains(w.Body.String(), `"ice"`) != (want != "") {
 				t.Errorf("digest %s: %v, trailer %v: %s", digest, resp.Header, resp.Trailer, w.Body)
@@ -575,7 +575,7 @@ func TestAResponseThatMovesToTheFallbackProviderSaysSoInATrailer(t *testing.T) {
 }
 
 func TestAResponseOnADrainedNodeEndsInTheCluster(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		go h.a.Run(t.Context())
 		h.home = func(*http.Request) (*http.Response, error) {
 			h.set(func(a, _ *cluster.Node) { a.State = cluster.Draining })
@@ -593,7 +593,7 @@ func TestAResponseOnADrainedNodeEndsInTheCluster(t *testing.T) {
 			}()
 			return resp, nil
 		}
-		if w := h.ask(errand{}); !strings.Contains(w.Body.String(), "home") {
+		if w := h.ask(clientRequest{}); !strings.Contains(w.Body.String(), "home") {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
 		h.expectNothingLeft()
@@ -601,21 +601,21 @@ func TestAResponseOnADrainedNodeEndsInTheCluster(t *testing.T) {
 }
 
 func TestAWholeResponseThatBreaksInTheClusterStartsOverAtTheFallbackProvider(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.home = func(r *http.Request) (*http.Response, error) {
 			h.set(func(a, b *cluster.Node) { homeIsDown(a, b); b.OtherEngines[0].Models[0].Digest = "" })
 			return breaksOff(r)
 		}
-		if got := <-h.begin(errand{body: `{"model":"m","prompt":"secret","stream":false}`}); got.by != "office" || got.left != "office" {
+		if got := <-h.begin(clientRequest{body: `{"model":"m","prompt":"secret","stream":false}`}); got.by != "office" || got.left != "office" {
 			t.Errorf("%+v", got)
 		}
 	})
 }
 
 func TestARequestOfAnotherClusterGetsOnlyTheModelThatItNames(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		for digest, status := range map[string]int{"1": 200, "older": 404} {
-			if w := h.ask(errand{header: []string{cluster.NoFallbackHeader, "no", cluster.DigestHeader, digest}}); w.Code != status {
+			if w := h.ask(clientRequest{header: []string{cluster.NoFallbackHeader, "no", cluster.DigestHeader, digest}}); w.Code != status {
 				t.Errorf("%s: %d %s", digest, w.Code, w.Body)
 			}
 		}
@@ -640,7 +640,7 @@ func TestAResponseThatNobodyCanResumeEndsAtOnceAndNamesTheProvider(t *testing.T)
 		{"a service breaks off", "", first, "", 200, "the fallback provider office failed in the middle"},
 	} {
 		for _, at := range []cluster.NodeID{"a", "b"} {
-			inHousehold(t, func(t *testing.T, h *household) {
+			inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 				h.set(func(_, b *cluster.Node) {
 					b.OtherEngines[0].Engine.Fallback.DailyTokens, b.OtherEngines[0].Models[1].Digest = 2000, tc.digest
 				})
@@ -648,7 +648,7 @@ func TestAResponseThatNobodyCanResumeEndsAtOnceAndNamesTheProvider(t *testing.T)
 					return respond(200, tc.response, "Content-Type", "application/x-ndjson"), nil
 				}
 				began := time.Now()
-				w := h.ask(errand{at: at, body: `{"model":"far","prompt":"x"` + tc.fields + "}"})
+				w := h.ask(clientRequest{at: at, body: `{"model":"far","prompt":"x"` + tc.fields + "}"})
 				retries := w.Code == http.StatusTooManyRequests && w.Header().Get("X-Should-Retry") != "false"
 				if took := time.Since(began); took > 0 || w.Code != tc.status || retries || !strings.Contains(w.Body.String(), tc.says) {
 					t.Errorf("%s, at %s: after %v: %d %s", tc.name, at, took, w.Code, w.Body)
@@ -659,12 +659,12 @@ func TestAResponseThatNobodyCanResumeEndsAtOnceAndNamesTheProvider(t *testing.T)
 }
 
 func TestAKeyIsChargedTheTokensThatOnlyTheProviderSees(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.office = func(*http.Request) (*http.Response, error) {
 			const end = `{"model":"m","response":"hi","done":true,"prompt_eval_count":300000,"eval_count":120000}` + "\n"
 			return respond(200, end, "Content-Type", "application/x-ndjson"), nil
 		}
-		h.ask(errand{model: "far"})
+		h.ask(clientRequest{model: "far"})
 		if len(h.booked) != 1 || h.booked[0].PromptTokens != 300_000 || h.booked[0].OutputTokens != 120_000 {
 			t.Errorf("%+v", h.booked)
 		}
@@ -672,11 +672,11 @@ func TestAKeyIsChargedTheTokensThatOnlyTheProviderSees(t *testing.T) {
 }
 
 func TestTheOnlyFallbackProviderIsAskedAgainAfterItsRunnerHasCrashed(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.office = func(*http.Request) (*http.Response, error) {
 			h.office = nil
 			return respond(500, `{"error":"llama runner process no longer running"}`), nil
 		}
-		h.expect(h.begin(errand{model: "far"}), answered{by: "office", left: "office"})
+		h.expect(h.begin(clientRequest{model: "far"}), answered{by: "office", left: "office"})
 	})
 }

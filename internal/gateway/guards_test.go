@@ -274,12 +274,12 @@ func TestANoFallbackKeysResponseIsNotRescuedByACloudModel(t *testing.T) {
 
 func TestANoFallbackKeysResponseIsNotRescuedByAFallbackProvider(t *testing.T) {
 	forEachRescue(t, func(t *testing.T, who cluster.Caller, first transport) (left bool) {
-		inHousehold(t, func(_ *testing.T, h *household) {
+		inFallbackCluster(t, func(_ *testing.T, h *fallbackCluster) {
 			h.home = func(r *http.Request) (*http.Response, error) {
 				h.set(homeIsDown)
 				return first(r)
 			}
-			h.ask(errand{who: who})
+			h.ask(clientRequest{who: who})
 			synctest.Wait()
 			left = len(h.outside) > 0
 		})

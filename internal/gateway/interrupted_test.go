@@ -25,7 +25,7 @@ var interruptions = []interruption{
 
 // interrupt has a request end so after a while, by an operator not before it has begun. What it returns is to
 // be called at the end.
-func (i interruption) interrupt(h *house, r *http.Request, after time.Duration, begun func() bool) (stop func()) {
+func (i interruption) interrupt(h *testCluster, r *http.Request, after time.Duration, begun func() bool) (stop func()) {
 	r.Header.Set("X-Request-Id", "one")
 	if !i.cancel {
 		r.Header.Set("X-Deadline", after.String())
@@ -50,7 +50,7 @@ func TestAResponseThatIsWantedWholeAndInterruptedHasTheStatusOfOneThatHasNotBegu
 	for _, tc := range interruptions {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := newSimulatedHouse(t, 1, nil, func(c *enginetest.Config) { c.TokenGap = 5 * time.Millisecond })
+				h := newSimulatedCluster(t, 1, nil, func(c *enginetest.Config) { c.TokenGap = 5 * time.Millisecond })
 				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, h.url+"/api/generate",
 					strings.NewReader(`{"model":"m","prompt":"x","stream":false,"options":{"num_predict":100000}}`))
 				if err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
-// fallback is a job's state for its last resort, a fallback provider. If no own engine could be reached, the job takes them to be down
+// fallbackState is a job's state for its last resort, a fallback provider. If no own engine could be reached, the job takes them to be down
 // even if the View does not say so yet, and sends the request to a provider.
-type fallback struct {
+type fallbackState struct {
 	reach         reach
 	ownError      error // with which the own engines have failed; nil before the last resort
 	providerError error // of the last fallback provider that had the request
@@ -76,8 +76,8 @@ func (j *job) mayStartOverAtFallback(v *cluster.View) bool {
 	})
 }
 
-// isLostAtFallback reports whether a response that broke at a fallback provider cannot be resumed by any engine, so that waiting is pointless.
-// A provider can resume its own response only if it reports its model's digest, and if its quota has not ended the response.
+// isLostAtFallback reports whether a response that broke at a fallback provider cannot be resumed by any engine, so that waiting is
+// pointless. A provider can resume its own response only if it reports its model's digest, and if its quota has not ended the response.
 func (j *job) isLostAtFallback(v *cluster.View) bool {
 	failed, key := j.cause.target, j.req.Key()
 	if !j.cause.fromEngine() || !failed.IsFallback() {

@@ -73,7 +73,7 @@ func TestARequestThatStartsOverWithoutAStreamKeepsTheModelBehindItsAlias(t *test
 }
 
 func TestAResponseThatBreaksAtTheLastResortStartsOverAtTheNextProvider(t *testing.T) {
-	inHousehold(t, func(t *testing.T, h *household) {
+	inFallbackCluster(t, func(t *testing.T, h *fallbackCluster) {
 		h.set(func(_, b *cluster.Node) {
 			b.OtherEngines[0].Models[0].Digest = ""
 			second := b.OtherEngines[0]
@@ -88,7 +88,7 @@ func TestAResponseThatBreaksAtTheLastResortStartsOverAtTheNextProvider(t *testin
 			}
 			return nil, nil
 		}
-		if got := <-h.begin(errand{body: `{"model":"m","prompt":"secret","stream":false}`}); got.left != "second" || got.by != "office" {
+		if got := <-h.begin(clientRequest{body: `{"model":"m","prompt":"secret","stream":false}`}); got.left != "second" || got.by != "office" {
 			t.Errorf("%+v", got)
 		}
 	})

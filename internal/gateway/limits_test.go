@@ -53,7 +53,7 @@ func TestWhoHasReachedALimitIsToldInHisDialect(t *testing.T) {
 }
 
 func TestTokensAreCountedWhoeverTellsThem(t *testing.T) {
-	h := newHouse(t, 1, nil, func(c *enginetest.Config) { c.Length = 20 })
+	h := newTestCluster(t, 1, nil, func(c *enginetest.Config) { c.Length = 20 })
 	b := &book{}
 	h.gateway.deps.Ledger = b
 	mux := http.NewServeMux()

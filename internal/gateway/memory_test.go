@@ -170,10 +170,10 @@ func TestABodyPastALimitIsRefusedWithTheLimit(t *testing.T) {
 
 func TestAContinuedRequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 	const size = 8 << 20
-	house := newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 20 })
+	nodes := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 20 })
 	streams := map[string]string{}
 	for _, path := range generating {
-		streams[path] = directly(t, house, path, bodyFor(path, "m", "x", `"stream":true`))
+		streams[path] = directly(t, nodes, path, bodyFor(path, "m", "x", `"stream":true`))
 	}
 	prompt := strings.Repeat(someWords, size/len(someWords))
 	for _, tc := range []struct {

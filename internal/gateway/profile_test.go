@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-func (h *mixedHouse) postMembers(route, model, members string) *httptest.ResponseRecorder {
+func (h *mixedCluster) postMembers(route, model, members string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, route, strings.NewReader(`{"model":"`+model+`",`+members+`}`)))
 	return w
@@ -20,9 +20,9 @@ func (h *mixedHouse) postMembers(route, model, members string) *httptest.Respons
 func TestAStrictProviderAcceptsEveryTranslation(t *testing.T) {
 	const hi = `"messages":[{"role":"user","content":"hi"}]`
 	const image = `{"type":"image","source":{"type":"base64","media_type":"image/png","data":"iVBORw0KGgo="}}`
-	h := newMixedHouse(t, enginetest.KindHosted, []string{dialect.ChatCompletionsRoute})
+	h := newMixedCluster(t, enginetest.KindHosted, []string{dialect.ChatCompletionsRoute})
 	h.nodes[0].Engine.Abilities.Profile = &compat.Profile{Extra: []compat.Feature{compat.AnySampler}}
-	for _, m := range houseModels {
+	for _, m := range testModels {
 		if m.Embedding {
 			continue
 		}
@@ -50,7 +50,7 @@ func TestAStrictProviderAcceptsEveryTranslation(t *testing.T) {
 		}
 	}
 	for _, members := range []string{hi + `,"chat_template_kwargs":{}`, `"messages":[{"role":"assistant","reasoning_content":"a"}]`} {
-		if w := h.postMembers(dialect.ChatCompletionsRoute, houseModels[0].Name, members); w.Code != http.StatusBadRequest {
+		if w := h.postMembers(dialect.ChatCompletionsRoute, testModels[0].Name, members); w.Code != http.StatusBadRequest {
 			t.Errorf("the mock accepts %s", members)
 		}
 	}
@@ -63,7 +63,7 @@ func TestARequestIsTranslatedOnlyIfItsOwnRouteWouldLoseAPart(t *testing.T) {
 		hi     = `"max_tokens":5,"messages":[{"role":"user","content":"hi"}]`
 		format = `{"format":{"type":"json_schema","name":"n","schema":{"type":"object"}}}`
 	)
-	h := newMixedHouse(t, enginetest.KindOpenAI, []string{chat, responses, messages})
+	h := newMixedCluster(t, enginetest.KindOpenAI, []string{chat, responses, messages})
 	h.nodes[0].Engine.Abilities.Profile = &compat.Profile{
 		Extra:   []compat.Feature{compat.CompletionLimit},
 		Missing: []compat.Feature{compat.ResponsesFormat, compat.ResponsesItems, compat.MessagesOptions, compat.JSONObject},
@@ -83,7 +83,7 @@ func TestARequestIsTranslatedOnlyIfItsOwnRouteWouldLoseAPart(t *testing.T) {
 		{route: chat, members: hi + `,"novelty":1`, to: chat, has: `"novelty":1`, lacks: `"max_tokens"`},
 		{route: chat, members: hi + `,"response_format":{"type":"json_object"}`, to: chat, has: "json_schema", lacks: "json_object"},
 	} {
-		w := h.postMembers(tc.route, houseModels[0].Name, tc.members)
+		w := h.postMembers(tc.route, testModels[0].Name, tc.members)
 		sent := strings.Join(h.takeSent(), "\n")
 		wrongBody := !strings.Contains(sent, tc.has) || tc.lacks != "" && strings.Contains(sent, tc.lacks)
 		if w.Code != http.StatusOK || !strings.HasPrefix(sent, "a "+tc.to+" ") || wrongBody {

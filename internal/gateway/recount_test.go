@@ -25,7 +25,7 @@ func TestCountsAndLimitsHoldWhenARecordHasSeveralTokens(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := newSimulatedHouse(t, 3, patient, func(c *enginetest.Config) { c.Length, c.PerRecord = 60, 3 })
+				h := newSimulatedCluster(t, 3, patient, func(c *enginetest.Config) { c.Length, c.PerRecord = 60, 3 })
 				body := bodyFor(tc.path, tc.model, "tell me", tc.more)
 				_, text := h.ask(t, tc.path, body)
 				want := listen(t, tc.path, text)
@@ -70,7 +70,7 @@ func TestUsageOfAContinuedResponse(t *testing.T) {
 }
 
 func TestCountingReadsNoTokenTwiceAndTheSchedulerLearnsItsTime(t *testing.T) {
-	h := newHouse(t, 2, patient, func(c *enginetest.Config) { c.Slots, c.Prefill = 1, 500 })
+	h := newTestCluster(t, 2, patient, func(c *enginetest.Config) { c.Slots, c.Prefill = 1, 500 })
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
 	h.ask(t, "/api/chat", bodyFor("/api/chat", "m", "a b c d e f g h i j k l m n o p q r s t", `"options":{"num_predict":10}`))
 	o, read := h.outcome.Load(), h.engines[1].Stats().PrefilledTokens

@@ -42,7 +42,7 @@ func TestAFailedRequestIsListedWithTheEnginesError(t *testing.T) {
 
 func TestAnErrorInsideAStreamIsListed(t *testing.T) {
 	for _, path := range promptRoutes {
-		h := newHouse(t, 1, func(c *Config) { c.Resume.Attempts = 0 }, func(c *enginetest.Config) { c.Length = 40 })
+		h := newTestCluster(t, 1, func(c *Config) { c.Resume.Attempts = 0 }, func(c *enginetest.Config) { c.Length = 40 })
 		mux := http.NewServeMux()
 		h.gateway.Register(mux)
 		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 17})

@@ -16,7 +16,7 @@ import (
 )
 
 func TestRequestsAreListedWhileTheyCome(t *testing.T) {
-	h := newHouse(t, 1, nil, nil)
+	h := newTestCluster(t, 1, nil, nil)
 	var coming sync.WaitGroup
 	for i := range 4 {
 		path := [...]string{"/api/generate", "/api/v1/schedule/explain"}[i%2]
@@ -55,7 +55,7 @@ func TestRequestsAreListedWhileTheyCome(t *testing.T) {
 
 func TestFinishedRequestsTellWhoAskedAndHowTheyWent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newSimulatedHouse(t, 2, nil, func(c *enginetest.Config) { c.Length, c.TokenGap, c.Prefill = 40, time.Millisecond, 500 })
+		h := newSimulatedCluster(t, 2, nil, func(c *enginetest.Config) { c.Length, c.TokenGap, c.Prefill = 40, time.Millisecond, 500 })
 		var log bytes.Buffer
 		h.gateway.deps.Log, h.gateway.deps.LogRequests = slog.New(slog.NewTextHandler(&log, nil)), true
 		mux := http.NewServeMux()

@@ -26,8 +26,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
 
-// house is a gateway with fake engines that have the same models, asked in order.
-type house struct {
+// testCluster is a gateway with fake engines that have the same models, asked in order.
+type testCluster struct {
 	url     string
 	client  *http.Client
 	engines []*enginetest.Server
@@ -36,8 +36,8 @@ type house struct {
 	outcome atomic.Pointer[cluster.Outcome] // of the last that was given back
 }
 
-// houseModels are the models of a testCluster: plain ones, some that think, one whose template closes what the assistant said.
-var houseModels = []enginetest.Model{{Name: "m"}, {Name: "thinks", Thinking: true}, {Name: "tools", Tools: true}, {Name: "bos", BOS: true}}
+// testModels are the models of a testCluster: plain ones, some that think, one whose template closes what the assistant said.
+var testModels = []enginetest.Model{{Name: "m"}, {Name: "thinks", Thinking: true}, {Name: "tools", Tools: true}, {Name: "bos", BOS: true}}
 
 // layout says which nodes have the engines of a testCluster. The gateway's node is "a".
 type layout string
@@ -69,19 +69,19 @@ func inEveryLayout(t *testing.T, test func(*testing.T, layout)) {
 	}
 }
 
-func newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
+func newTestCluster(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *testCluster {
 	t.Helper()
-	return nodeForEach.newHouse(t, n, cfg, engine)
+	return nodeForEach.newTestCluster(t, n, cfg, engine)
 }
 
-func (l layout) newHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
+func (l layout) newTestCluster(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *testCluster {
 	t.Helper()
-	return l.newHouseOn(t, &http.Transport{}, httptest.NewServer, n, cfg, engine)
+	return l.newTestClusterOn(t, &http.Transport{}, httptest.NewServer, n, cfg, engine)
 }
 
-// newSimulatedHouse is newHouse for a synctest bubble. There a busy machine cannot look like a frozen engine, so a test may count
+// newSimulatedCluster is newTestCluster for a synctest bubble. There a busy machine cannot look like a frozen engine, so a test may count
 // requests and resumes.
-func newSimulatedHouse(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *house {
+func newSimulatedCluster(t *testing.T, n int, cfg func(*Config), engine func(*enginetest.Config)) *testCluster {
 	t.Helper()
 	host := memnet.New().AddHost("house")
 	serve := func(handler http.Handler) *httptest.Server {
@@ -93,19 +93,19 @@ func newSimulatedHouse(t *testing.T, n int, cfg func(*Config), engine func(*engi
 		server.Start()
 		return server
 	}
-	return nodeForEach.newHouseOn(t, &http.Transport{DialContext: host.Dial}, serve, n, cfg, engine)
+	return nodeForEach.newTestClusterOn(t, &http.Transport{DialContext: host.Dial}, serve, n, cfg, engine)
 }
 
-func (l layout) newHouseOn(t *testing.T, transport *http.Transport, serve func(http.Handler) *httptest.Server,
+func (l layout) newTestClusterOn(t *testing.T, transport *http.Transport, serve func(http.Handler) *httptest.Server,
 	n int, cfg func(*Config), engine func(*enginetest.Config),
-) *house {
+) *testCluster {
 	t.Helper()
-	h := &house{client: &http.Client{Transport: transport}, leases: new(atomic.Int64)}
+	h := &testCluster{client: &http.Client{Transport: transport}, leases: new(atomic.Int64)}
 	t.Cleanup(transport.CloseIdleConnections)
 	addrs := map[cluster.EngineID]*url.URL{}
 	nodes := []*cluster.Node{{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active}}
 	for i := range n {
-		config := enginetest.Config{Models: houseModels, Slots: 64}
+		config := enginetest.Config{Models: testModels, Slots: 64}
 		if engine != nil {
 			engine(&config)
 		}
@@ -130,7 +130,7 @@ func (l layout) newHouseOn(t *testing.T, transport *http.Transport, serve func(h
 		if kind == cluster.OpenAI { // the fake is like a vLLM
 			state.Engine.Abilities = &cluster.Abilities{Continues: cluster.ByFlag}
 		}
-		for _, m := range houseModels {
+		for _, m := range testModels {
 			digest := m.Name
 			if kind != cluster.Ollama {
 				digest = ""
@@ -195,7 +195,7 @@ func transportsTo(to *http.Transport, addrs map[cluster.EngineID]*url.URL) (own,
 // counted counts the slots that are lent.
 type counted struct {
 	inOrder
-	of *house
+	of *testCluster
 }
 
 func (c counted) Acquire(ctx context.Context, r *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
@@ -218,7 +218,7 @@ func (c counted) Try(r *cluster.Claim, tried []cluster.EngineID) *cluster.Lease 
 }
 
 // ask sends a request and returns what came, and whether it came to its end.
-func (h *house) ask(t *testing.T, path, body string) (status int, text string) {
+func (h *testCluster) ask(t *testing.T, path, body string) (status int, text string) {
 	t.Helper()
 	resp, err := h.client.Post(h.url+path, "application/json", strings.NewReader(body))
 	if err != nil {
@@ -307,7 +307,7 @@ func TestABrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T
 }
 
 func aBrokenStreamGoesOnElsewhereWithoutALostOrDoubledCharacter(t *testing.T, l layout) {
-	h := l.newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
+	h := l.newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
 	afters := []int{1, 2, 17, 39, 40}
 	if l != nodeForEach { // the place of the break has nothing to do with the layout, and each freeze takes time
 		afters = []int{17}
@@ -346,7 +346,7 @@ func TestAResponseThatIsWantedWholeIsMadeWhole(t *testing.T) {
 }
 
 func aresponseThatIsWantedWholeIsMadeWhole(t *testing.T, l layout) {
-	h := l.newHouse(t, 3, nil, func(c *enginetest.Config) { c.Length = 60 })
+	h := l.newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 60 })
 	normal := regexp.MustCompile(`("created_at":)"[^"]*"|("(?:total|load|prompt_eval|eval)_duration":)\d+|"id":"[^"]*"|"created(?:_at)?":\d+|"completed_at":\d+`)
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)
@@ -368,7 +368,7 @@ func aresponseThatIsWantedWholeIsMadeWhole(t *testing.T, l layout) {
 }
 
 // directly is what the third engine itself answers.
-func directly(t *testing.T, h *house, path, body string) string {
+func directly(t *testing.T, h *testCluster, path, body string) string {
 	t.Helper()
 	resp, err := http.Post(engineURL(t, h, path), "application/json", strings.NewReader(body))
 	if err != nil {
@@ -383,7 +383,7 @@ func directly(t *testing.T, h *house, path, body string) string {
 }
 
 // engineURL is a route of the third engine itself.
-func engineURL(t *testing.T, h *house, path string) string {
+func engineURL(t *testing.T, h *testCluster, path string) string {
 	t.Helper()
 	server := httptest.NewServer(h.engines[2])
 	t.Cleanup(server.Close)
@@ -422,7 +422,7 @@ func thinkingToolsFormatsAndTokenizersGoOn(t *testing.T, l layout) {
 		{"counts in the stream", "/v1/chat/completions", "m", "tell", `"stream_options":{"include_usage":true}`, false, []int{5, 40}},
 		{"counts in the stream of completions", "/v1/completions", "m", "tell", `"stream_options":{"include_usage":true}`, false, []int{5}},
 	} {
-		h := l.newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40; c.ClosesAssistant = tc.closes })
+		h := l.newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Length = 40; c.ClosesAssistant = tc.closes })
 		more := `"stream":true`
 		if tc.more != "" {
 			more += "," + tc.more
@@ -450,7 +450,7 @@ func thinkingToolsFormatsAndTokenizersGoOn(t *testing.T, l layout) {
 func TestAStreamThatIsSampledIsRepeatable(t *testing.T) {
 	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}],"options":{"temperature":0.8}`
 	closing := func(c *enginetest.Config) { c.Length, c.Sampling, c.ClosesAssistant = 40, true, true } // so only a replay is left
-	h := newHouse(t, 2, nil, closing)
+	h := newTestCluster(t, 2, nil, closing)
 	for i := range 5 {
 		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 1 + i%3})
 		_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
@@ -459,7 +459,7 @@ func TestAStreamThatIsSampledIsRepeatable(t *testing.T) {
 		}
 	}
 	// The control: without a seed the second node answers otherwise, which is said and never joined.
-	h = newHouse(t, 2, func(c *Config) { c.Resume.Seed = false }, closing)
+	h = newTestCluster(t, 2, func(c *Config) { c.Resume.Seed = false }, closing)
 	h.engines[1].SetFault(enginetest.Fault{})
 	differed := 0
 	for i := range 5 {
@@ -477,7 +477,7 @@ func TestAStreamThatIsSampledIsRepeatable(t *testing.T) {
 
 func TestThinkingThatDivergesBeginsAnewOrIsAnError(t *testing.T) {
 	for _, how := range []string{thinkingRestart, thinkingError} {
-		h := newHouse(t, 2, func(c *Config) { c.Resume.Thinking = how; c.Resume.Seed = false }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
+		h := newTestCluster(t, 2, func(c *Config) { c.Resume.Thinking = how; c.Resume.Seed = false }, func(c *enginetest.Config) { c.Length = 40; c.Sampling = true })
 		restarted, failed := 0, 0
 		for range 6 {
 			h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 4})
@@ -500,7 +500,7 @@ func TestThinkingThatDivergesBeginsAnewOrIsAnError(t *testing.T) {
 
 func TestAfterAWholeToolCallTheTurnEndsProperly(t *testing.T) {
 	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`
-	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
+	h := newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
 	_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
 	pieces := strings.Count(text, "\n") - 1
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: pieces})
@@ -515,7 +515,7 @@ func TestAStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T) {
 }
 
 func aStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T, l layout) {
-	h := l.newHouse(t, 5, nil, func(c *enginetest.Config) { c.Length = 60 })
+	h := l.newTestCluster(t, 5, nil, func(c *enginetest.Config) { c.Length = 60 })
 	body := bodyFor("/api/chat", "m", "tell me", "")
 	_, text := h.ask(t, "/api/chat", body)
 	want := listen(t, "/api/chat", text)
@@ -535,7 +535,7 @@ func aStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T, l layout) {
 
 func TestALongResponsesMemoryIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newSimulatedHouse(t, 2, func(c *Config) { c.Resume.MaxBytes = 100 }, func(c *enginetest.Config) { c.Length = 60 })
+		h := newSimulatedCluster(t, 2, func(c *Config) { c.Resume.MaxBytes = 100 }, func(c *enginetest.Config) { c.Length = 60 })
 		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 50})
 		for _, path := range generating {
 			_, text := h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":true`+`,"max_tokens":60`))
@@ -548,7 +548,7 @@ func TestALongResponsesMemoryIsBounded(t *testing.T) {
 
 func TestARepeatingModelsEndIsPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newSimulatedHouse(t, 2, nil, nil)
+		h := newSimulatedCluster(t, 2, nil, nil)
 		_, text := h.ask(t, "/api/generate", bodyFor("/api/generate", "m", "REPEAT it", ""))
 		if n := strings.Count(text, "\n"); n < maxRepeats || n > maxRepeats+2 {
 			t.Errorf("%d records: %s", n, text)
@@ -560,7 +560,7 @@ func TestARepeatingModelsEndIsPassedOn(t *testing.T) {
 }
 
 func TestATerminalRecordReachesTheClientOnce(t *testing.T) {
-	h := newHouse(t, 2, nil, func(c *enginetest.Config) { c.Length = 20 })
+	h := newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Length = 20 })
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultTwice})
 	for _, path := range generating {
 		_, text := h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":true`))
@@ -577,7 +577,7 @@ func TestEnginesOfOpenAIsRoutesGoOn(t *testing.T) {
 
 func enginesOfOpenAIsRoutesGoOn(t *testing.T, l layout) {
 	for _, kind := range []enginetest.Kind{enginetest.KindLlamaServer, enginetest.KindOpenAI} {
-		h := l.newHouse(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
+		h := l.newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Kind = kind; c.Length = 40 })
 		for _, path := range []string{"/v1/chat/completions", "/v1/completions"} {
 			body := bodyFor(path, "m", "tell me", `"stream":true,"temperature":0,"max_tokens":40`)
 			_, text := h.ask(t, path, body)

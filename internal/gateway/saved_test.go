@@ -34,7 +34,7 @@ func (noFiles) Saved(*cluster.Turn) []cluster.Saved { return nil }
 
 // Otherwise the scheduler learns that the standby machine processes a whole prompt in no time.
 func TestTheSchedulerHearsOfARestoreForTheCountOfABrokenResponse(t *testing.T) {
-	h := newHouse(t, 2, patient, nil)
+	h := newTestCluster(t, 2, patient, nil)
 	deps := &h.gateway.deps
 	deps.View().Nodes[1].PromptCache = &cluster.PromptCache{}
 	var restored atomic.Bool

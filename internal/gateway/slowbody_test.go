@@ -29,7 +29,7 @@ func TestASlowBodyIsReadNoLongerThanItsRequestLasts(t *testing.T) {
 func interruptSlowBody(t *testing.T, path string, how interruption, steady bool) {
 	// The request ends between two bytes, because a client whose write fails may not read the response.
 	const gap, lasts = 20 * time.Millisecond, 310 * time.Millisecond
-	h := newSimulatedHouse(t, 1, nil, nil)
+	h := newSimulatedCluster(t, 1, nil, nil)
 	body, write := io.Pipe()
 	var writer sync.WaitGroup
 	defer writer.Wait()

@@ -23,7 +23,7 @@ func recordSpans(g *Gateway) (http.Handler, *tracetest.SpanRecorder) {
 
 func TestEverySpanOfABrokenResponseEndsInOneTrace(t *testing.T) {
 	for _, kind := range []enginetest.FaultKind{enginetest.FaultReset, enginetest.FaultFreeze} {
-		h := newHouse(t, 2, nil, nil)
+		h := newTestCluster(t, 2, nil, nil)
 		mux, spans := recordSpans(h.gateway)
 		h.engines[0].SetFault(enginetest.Fault{Kind: kind, After: 5})
 		do(mux, "POST", "/api/generate", `{"model":"m","prompt":"hi"}`, "Traceparent", "nonsense")

@@ -35,8 +35,8 @@ func (o byRoute) Try(r *cluster.Claim, tried []cluster.EngineID) *cluster.Lease 
 	return slices.DeleteFunc(slices.Clone(o.inOrder), unable).Try(r, tried)
 }
 
-// mixedHouse is a gateway whose nodes a, b, ... have fake engines that claim only some routes.
-type mixedHouse struct {
+// mixedCluster is a gateway whose nodes a, b, ... have fake engines that claim only some routes.
+type mixedCluster struct {
 	http.Handler
 	gateway *Gateway
 	nodes   []*cluster.Node
@@ -47,18 +47,18 @@ type mixedHouse struct {
 	sent []string // node, route and body of each request that an engine got
 }
 
-func newMixedHouse(t *testing.T, kind enginetest.Kind, routes ...[]string) *mixedHouse {
-	h, transport := &mixedHouse{}, &http.Transport{}
+func newMixedCluster(t *testing.T, kind enginetest.Kind, routes ...[]string) *mixedCluster {
+	h, transport := &mixedCluster{}, &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
 	for i, has := range routes {
-		engine := enginetest.New(enginetest.Config{Kind: kind, Models: houseModels, Slots: 8, Length: 40})
+		engine := enginetest.New(enginetest.Config{Kind: kind, Models: testModels, Slots: 8, Length: 40})
 		server := httptest.NewServer(engine)
 		t.Cleanup(server.Close)
 		n := testNodes(cluster.NodeID(rune('a' + i)))[0]
 		n.Engine = &cluster.Engine{Kind: cluster.OpenAI, Condition: cluster.EngineReady, Routes: has,
 			Abilities: &cluster.Abilities{Continues: cluster.ByFlag}}
 		n.Models = []cluster.Model{{Name: "gone"}} // the engine lacks it
-		for _, m := range houseModels {
+		for _, m := range testModels {
 			n.Models = append(n.Models, cluster.Model{Name: m.Name, Size: 1})
 		}
 		h.nodes, h.engines, h.urls = append(h.nodes, n), append(h.engines, engine), append(h.urls, server.URL)
@@ -84,7 +84,7 @@ func newMixedHouse(t *testing.T, kind enginetest.Kind, routes ...[]string) *mixe
 }
 
 // takeSent returns what the engines got since the last call.
-func (h *mixedHouse) takeSent() []string {
+func (h *mixedCluster) takeSent() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	sent := h.sent
@@ -167,7 +167,7 @@ func meaning(t *testing.T, route, response string, stream bool) (found [4]string
 
 func TestEveryClientFormUsesEveryEngineForm(t *testing.T) {
 	for _, engine := range generating {
-		h := newMixedHouse(t, enginetest.KindOllama, []string{engine})
+		h := newMixedCluster(t, enginetest.KindOllama, []string{engine})
 		for _, client := range generating {
 			raw := client == dialect.CompletionsRoute || engine == dialect.CompletionsRoute
 			possible := client == engine || slices.Contains(dialect.Instead(client, raw), engine)
@@ -233,7 +233,7 @@ var chatOnly = []string{dialect.ChatCompletionsRoute}
 
 func TestATranslatedResponseSurvivesItsEngine(t *testing.T) {
 	has := []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute}
-	h := newMixedHouse(t, enginetest.KindOpenAI, has, has)
+	h := newMixedCluster(t, enginetest.KindOpenAI, has, has)
 	for _, tc := range []struct{ route, model, more, secondGets string }{
 		{dialect.ChatRoute, "m", "", `"continue_final_message":true`},
 		{dialect.GenerateRoute, "m", `,"options":{"num_predict":30}`, `"max_tokens":13`},
@@ -265,11 +265,11 @@ func TestATranslatedResponseSurvivesItsEngine(t *testing.T) {
 
 func TestAFieldThatCannotBeTranslatedGoesToAHolderOfTheClientsFormOrIsRefused(t *testing.T) {
 	const body = `{"model":"m","stream":false,"messages":[{"role":"user","content":"hi"}],"options":{"num_predict":3},"Stream":false}`
-	h := newMixedHouse(t, enginetest.KindOllama, chatOnly, []string{dialect.ChatRoute})
+	h := newMixedCluster(t, enginetest.KindOllama, chatOnly, []string{dialect.ChatRoute})
 	if got, sent := do(h, "POST", dialect.ChatRoute, body), h.takeSent(); got.Code != 200 || !slices.Equal(sent, []string{"b /api/chat " + body}) {
 		t.Errorf("%d %s; the engines got %q", got.Code, got.Body, sent)
 	}
-	h = newMixedHouse(t, enginetest.KindOllama, []string{dialect.ChatCompletionsRoute, dialect.MessagesRoute})
+	h = newMixedCluster(t, enginetest.KindOllama, []string{dialect.ChatCompletionsRoute, dialect.MessagesRoute})
 	got := do(h, "POST", dialect.ChatRoute, body)
 	if message := gjson.Get(got.Body.String(), "error").Str; got.Code != 400 || !strings.Contains(message, `"stream"`) || h.takeSent() != nil {
 		t.Errorf("%d %s", got.Code, got.Body)
@@ -277,7 +277,7 @@ func TestAFieldThatCannotBeTranslatedGoesToAHolderOfTheClientsFormOrIsRefused(t 
 }
 
 func TestASuffixIsRefusedIfTheEngineWouldIgnoreIt(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute})
+	h := newMixedCluster(t, enginetest.KindOpenAI, []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute})
 	const body = `{"model":"m","prompt":"a","suffix":"c"}`
 	got, sent := do(h, "POST", dialect.GenerateRoute, body), h.takeSent()
 	if got.Code != 200 || len(sent) != 1 || !strings.Contains(sent[0], `"suffix":"c"`) {
@@ -290,7 +290,7 @@ func TestASuffixIsRefusedIfTheEngineWouldIgnoreIt(t *testing.T) {
 }
 
 func TestATranslatedChatGetsASeedAsAnUntranslatedOneDoes(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	h := newMixedCluster(t, enginetest.KindOpenAI, chatOnly)
 	h.nodes[0].Engine.Abilities.CheapSeed = true
 	for _, route := range []string{dialect.ChatCompletionsRoute, dialect.ChatRoute, dialect.GenerateRoute} {
 		do(h, "POST", route, bodyFor(route, "m", "hi", `"stream":true`))
@@ -301,7 +301,7 @@ func TestATranslatedChatGetsASeedAsAnUntranslatedOneDoes(t *testing.T) {
 }
 
 func TestAdviceIsLeftOutAndNamed(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	h := newMixedCluster(t, enginetest.KindOpenAI, chatOnly)
 	got := do(h, "POST", dialect.ChatRoute, bodyFor(dialect.ChatRoute, "m", "hi", `"keep_alive":"1h","options":{"num_ctx":9,"num_predict":2}`))
 	if dropped := got.Header().Get(droppedHeader); got.Code != 200 || dropped != "keep_alive, num_ctx" {
 		t.Errorf("%d, dropped %q: %s", got.Code, dropped, got.Body)
@@ -309,7 +309,7 @@ func TestAdviceIsLeftOutAndNamed(t *testing.T) {
 }
 
 func TestARequestWithoutAPromptGetsOllamasResponse(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, []string{dialect.ChatCompletionsRoute, dialect.EmbeddingsRoute})
+	h := newMixedCluster(t, enginetest.KindOpenAI, []string{dialect.ChatCompletionsRoute, dialect.EmbeddingsRoute})
 	for _, tc := range []struct{ route, members, want string }{
 		{dialect.GenerateRoute, `"prompt":"","system":"","options":null`, `"done_reason":"load","model":"m","response":""`},
 		{dialect.GenerateRoute, `"keep_alive":0`, `"done_reason":"unload"`},
@@ -330,7 +330,7 @@ type withAlias struct{ byRoute }
 func (withAlias) Resolve(name string) []string { return map[string][]string{"best": {"m"}}[name] }
 
 func TestATranslatedRequestMayBeCompressedAndUseAnyNameOfItsModel(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	h := newMixedCluster(t, enginetest.KindOpenAI, chatOnly)
 	h.gateway.deps.Scheduler = withAlias{byRoute{h.nodes}}
 	encoder, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	defer encoder.Close()
@@ -344,7 +344,7 @@ func TestATranslatedRequestMayBeCompressedAndUseAnyNameOfItsModel(t *testing.T) 
 }
 
 func TestAKeyForSomeModelsUsesThemByTranslation(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	h := newMixedCluster(t, enginetest.KindOpenAI, chatOnly)
 	withKey := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{User: "u", Models: []string{"m"}})))
 	})
@@ -361,7 +361,7 @@ func TestAKeyForSomeModelsUsesThemByTranslation(t *testing.T) {
 }
 
 func TestATranslationStaysWithinTheBudgetForBodies(t *testing.T) {
-	h := newMixedHouse(t, enginetest.KindOpenAI, chatOnly)
+	h := newMixedCluster(t, enginetest.KindOpenAI, chatOnly)
 	body := `{"model":"m","messages":[` + strings.Repeat(`{"role":"user"},`, 2000) + `{"role":"user"}]}`
 	for budget, want := range map[int64]int{1 << 20: http.StatusServiceUnavailable, 8 << 20: http.StatusOK} {
 		h.gateway.bodies.max = budget

@@ -34,7 +34,8 @@ func leastTokens(texts []rawjson.Escaped) (tokens int) {
 	return tokens
 }
 
-// possibleTruncation describes a prompt that may have been truncated. The token count in the response will tell. The zero value means that it was not.
+// possibleTruncation describes a prompt that may have been truncated. The token count in the response will tell. The
+// zero value means that it was not.
 type possibleTruncation struct {
 	context     int
 	leastTokens int
