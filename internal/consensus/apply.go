@@ -18,8 +18,8 @@ const retryEvery = 100 * time.Millisecond
 // leader, or the leader is lost, Apply tries again until the end of ctx or of Config.ApplyTimeout. Once the command is committed,
 // Apply waits up to as long again for this node to receive it, so that a slow election does not turn a success into an error.
 //
-// The error wraps a sentinel of State.Apply if the command was refused, cluster.ErrNoQuorum if the cluster could not
-// agree, and cluster.ErrUncertain if the command may have taken effect.
+// The error wraps a sentinel of State.Apply if the command was refused, cluster.ErrNoQuorum if it could not be committed, and
+// cluster.ErrUncertain if it may have taken effect.
 func (c *Consensus) Apply(ctx context.Context, command cluster.Command) error {
 	command.By = c.deps.Self
 	if command.ID != "" {
@@ -111,7 +111,7 @@ func (c *Consensus) Found(ctx context.Context, command cluster.Command) error {
 	case err != nil:
 		return fmt.Errorf("create cluster: %w", err)
 	}
-	for began := time.Now(); ; { // no other machine is missing: a very busy one is only slow
+	for began := time.Now(); ; { // a single node has a quorum, so retry: it may just be very busy
 		if err = c.Apply(ctx, command); c.State().Founded() {
 			return nil
 		} else if !errors.Is(err, cluster.ErrNoQuorum) && !errors.Is(err, cluster.ErrUncertain) || ctx.Err() != nil || time.Since(began) > time.Minute {
@@ -141,7 +141,7 @@ func (c *Consensus) propose(ctx context.Context, command cluster.Command) (versi
 	return version, true, err
 }
 
-// awaitOtherLeader calls found when another node leads. The old leader may never answer: its machine may be off, or its disk may hang.
+// awaitOtherLeader calls found when another node leads. The old leader may never respond: its machine may be off, or its disk may hang.
 func (c *Consensus) awaitOtherLeader(ctx context.Context, old cluster.NodeID, found func()) {
 	for ctx.Err() == nil {
 		changed := c.Changed()

@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// CatchUp returns when this node's State has all changes that the cluster agreed on before the call. It changes no State. The error wraps
+// CatchUp returns when this node's State has all changes that were committed before the call. It changes no State. The error wraps
 // cluster.ErrNoQuorum if no leader confirms that within Config.ApplyTimeout.
 func (c *Consensus) CatchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)

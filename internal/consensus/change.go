@@ -26,7 +26,7 @@ type situation struct {
 	uninformed map[cluster.NodeID]bool // removed members that have not yet received their removal
 	self       cluster.NodeID          // the leader, a voter; always up
 	leaving    bool                    // the leader will stop soon; see HandOver
-	finishing  bool                    // the leader has announced its stop, and finishes its responses. It takes no commands from other nodes.
+	finishing  bool                    // the leader has announced its stop, and takes no commands from other nodes
 	maxVoters  int                     // Config.Voters
 	nonvoting  map[cluster.NodeID]bool // members that must not be voters; see Deps.Votes
 	stopping   []cluster.NodeID        // voters that are not up, but still vote; see awaitDemotion
@@ -61,7 +61,7 @@ type change struct {
 //     members that could vote. A cluster of two nodes has one voter and one observer.
 //  3. A voter loses its vote only if the voter is lost and an observer that is up has replaced it. The observer is
 //     promoted first. Without such an observer, the lost node stays a voter.
-//  4. After each change a majority of the voters is up, so that the cluster can agree on the change.
+//  4. After each change a majority of the voters is up, so that the cluster can commit the change.
 //  5. If it is safe, a removed member loses its vote before any member does, because its machine may be switched off at
 //     any moment.
 //  6. A leader hands over the leadership if it is leaving, was removed, or must not vote. If no other voter is up, it
@@ -124,7 +124,7 @@ func nextChange(p situation) (change, bool) {
 			}
 		}
 	}
-	// Stopping voters go last: they wait for that, while an intermittent one may be gone already.
+	// Stopping voters are demoted last, because they wait for their demotion, while an intermittent voter may be gone already.
 	for _, id := range append(order, p.stopping...) {
 		if votes[id] && !wanted[id] && id != p.self && p.safeWithout(votes, id) {
 			return change{demote, id}, true

@@ -10,9 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// Raft trusts that every voter keeps its data. If a voter comes back with a backup, or with the disk of an earlier snapshot, Raft may
-// agree on other commands in the same places, and notices nothing. So each node asks each new leader whether the leader's State
-// follows from its own.
+// Raft assumes that every voter keeps its data. If a voter is restored from a backup or a disk snapshot, Raft may commit different
+// commands at the same log indexes without noticing. So each node asks each new leader whether the leader's State descends from its own.
 
 // compareEvery is the time between two comparisons with the same leader.
 const compareEvery = 10 * time.Minute
@@ -29,12 +28,12 @@ type Comparison struct {
 	Incarnation uint64 `json:"incarnation,omitempty"`
 }
 
-// Fork returns the last comparison if the leader lacks changes that this node knows as agreed; else nil.
+// Fork returns the last comparison if the leader lacks changes that this node knows to be committed, and otherwise nil.
 func (c *Consensus) Fork() *Comparison { return c.fork.Load() }
 
 // CompareAsLeader compares this node's State with one at a position. A node that does not lead returns cluster.ErrNotLeader.
 func (c *Consensus) CompareAsLeader(ctx context.Context, p cluster.Position) (Comparison, error) {
-	// After a barrier the leader's State has all that was ever agreed.
+	// After a barrier the leader's State has everything that was ever committed.
 	if err := c.call(ctx, func() raft.Future { return c.raft.Barrier(c.cfg.ApplyTimeout) }); err != nil {
 		return Comparison{}, raftError("compare states", err)
 	}
@@ -42,8 +41,8 @@ func (c *Consensus) CompareAsLeader(ctx context.Context, p cluster.Position) (Co
 	return Comparison{Follows: s.Follows(p), Version: s.Version, Incarnation: s.Incarnation}, nil
 }
 
-// votersLost reports whether most voters say that they have no State of this node's incarnation. They cannot elect a leader then: they wait for
-// one that sends them the State.
+// votersLost reports whether most voters say that they have no State of this node's incarnation. They cannot elect a leader then: they
+// wait for one that sends them the State.
 func (c *Consensus) votersLost(ctx context.Context, voters []cluster.NodeID, own *cluster.State) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
 	defer cancel()
@@ -96,7 +95,7 @@ func (c *Consensus) compare(ctx context.Context) {
 					c.changed.notify()
 				}
 			}
-			changed = nil // ask again after a while if there was no answer
+			changed = nil // ask again after a while if there was no response
 		}
 		if now.Leader != "" || waits {
 			led = time.Now()

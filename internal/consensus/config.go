@@ -13,12 +13,12 @@ type Config struct {
 	Dir string
 	// Incarnation is the greatest incarnation of the cluster that this node has heard of. An older State in Dir is set aside.
 	Incarnation uint64
-	// Known is a State that counts until this node has a newer one; nil or empty if there is none.
+	// Known is a State to use until this node has a newer one. It is nil or empty if there is none.
 	Known *cluster.State
-	// ClusterID is the cluster that this node belongs to, "" if unknown. While there is no State in Dir, the one of this cluster counts that
-	// was set aside last.
+	// ClusterID is the cluster that this node belongs to, or "" if unknown. While Dir has no State, the State that was last set aside is
+	// used if it belongs to this cluster.
 	ClusterID string
-	// Voters (cluster.voters) is the greatest number of voters, default 5. n voters survive (n-1)/2 failures at once.
+	// Voters (cluster.voters) is the maximum number of voters, default 5. n voters survive (n-1)/2 failures at once.
 	// More voters make writes a little slower. An even number counts as the odd number below it.
 	Voters int
 
@@ -40,8 +40,8 @@ const (
 	// chooses each timeout at random between this value and twice this value. The leader sends a heartbeat after a tenth
 	// of it. The node itself adjusts both timeouts: see timeouts.go.
 	heartbeat = 500 * time.Millisecond
-	// lease is how long a leader without contact to a majority remains the leader. With half of this, machines whose processors had ten times as much
-	// work as they could do elected one leader after the other.
+	// lease is how long a leader without contact to a majority remains the leader. With half of this value, machines whose CPUs were
+	// overloaded tenfold elected one leader after another.
 	lease = heartbeat
 	// ioTimeout is the timeout for each message to a peer, including the connection. After a network failure, an old
 	// connection can delay heartbeats for this long.

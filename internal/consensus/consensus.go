@@ -31,7 +31,7 @@ type Deps struct {
 	// Position returns the position of another node's State.
 	Position func(ctx context.Context, id cluster.NodeID) (cluster.Position, error)
 	// Healthy reports whether a node seems to be alive. The leader considers a node reachable only if Healthy returns
-	// true and the node also answers Raft's messages.
+	// true and the node also responds to Raft's messages.
 	Healthy func(cluster.NodeID) bool
 	// Presence describes a member for limitIntermittent. It may be nil.
 	Presence func(cluster.NodeID) Presence
@@ -72,7 +72,7 @@ type Consensus struct {
 	closeErr  error
 }
 
-// Open opens the agreed state in cfg.Dir and joins its cluster. Without such a state the node waits for Found, or until
+// Open opens the replicated state in cfg.Dir and joins its cluster. Without such a state the node waits for Found, or until
 // it is a member and a leader sends the state.
 //
 // Open returns an error if another process uses the directory, or if the files are damaged.
@@ -117,8 +117,8 @@ func Open(cfg Config, deps Deps) (_ *Consensus, err error) {
 	return c, nil
 }
 
-// openState opens the store and returns the newest agreed State in it. If the cluster has been recovered since then, the folder gets
-// another name, and the node begins with an empty one. The old State counts until the new one arrives.
+// openState opens the store and returns the newest committed State in it. If the cluster has been recovered since then, the folder is set
+// aside, and the node begins with an empty one. The old State is used until the new one arrives.
 func (c *Consensus) openState() (known *cluster.State, err error) {
 	for {
 		if c.store, err = c.deps.open(c.cfg.Dir, c.log); err != nil {
@@ -155,8 +155,8 @@ func (c *Consensus) openState() (known *cluster.State, err error) {
 	}
 }
 
-// Incarnation returns the incarnation of the cluster whose agreements this node takes part in. While the State is still older, the new one is
-// on its way.
+// Incarnation returns the incarnation of the cluster whose Raft group this node belongs to. If the State is of an older one, the new
+// State has not arrived yet.
 func (c *Consensus) Incarnation() uint64 { return c.incarnation }
 
 // Run adapts Raft's configuration to the members while this node leads, and Raft's timeouts to the load of the machine. It also compares
@@ -242,13 +242,14 @@ func (c *Consensus) raftConfig() *raft.Config {
 	rc.HeartbeatTimeout = heartbeat
 	rc.ElectionTimeout = heartbeat
 	rc.LeaderLeaseTimeout = lease
-	// CommitTimeout is how long a follower may wait to learn that a command was agreed. It is also the time between two
+	// CommitTimeout is how long a follower may wait to learn that a command was committed. It is also the time between two
 	// empty messages to each follower, unless the leader rests.
 	rc.CommitTimeout = heartbeat * 5 / 6
 	rc.SnapshotThreshold = c.cfg.SnapshotAfter
 	rc.SnapshotInterval = c.cfg.SnapshotEvery
 	rc.TrailingLogs = c.cfg.SnapshotAfter
-	// If responses are lost, a follower has up to MaxAppendEntries more than its leader knows. It must keep these, or it refuses all others.
+	// If responses are lost, a follower has up to MaxAppendEntries more than its leader knows. It must keep these, or it refuses all
+	// others.
 	rc.MaxAppendEntries = int(min(512, c.cfg.SnapshotAfter/2))
 	rc.ShutdownOnRemove = false // a removed node goes on serving, and shows that it was removed
 	rc.NoLegacyTelemetry = true
@@ -256,7 +257,7 @@ func (c *Consensus) raftConfig() *raft.Config {
 	return rc
 }
 
-// startAgain is the advice for a node whose agreed state is lost.
+// startAgain is the advice for a node whose Raft state is lost.
 const startAgain = "delete identity.key, membership.json and raft in the data directory, and join the cluster again. " +
 	"If this is the only node of its cluster, restore a backup of the whole data directory instead"
 

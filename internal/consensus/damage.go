@@ -14,8 +14,8 @@ import (
 
 var errLostLog = errors.New("is empty or missing, so the newest changes are lost")
 
-// findLostLog returns an error if dir has a snapshot, and raft.db is empty or missing. Raft would go on from the snapshot without a
-// word, and a key that was revoked since would be valid again.
+// findLostLog returns an error if dir has a snapshot, but raft.db is empty or missing. Raft would silently continue from the snapshot,
+// and a key that was revoked since would be valid again.
 func findLostLog(dir string, snapshots raft.SnapshotStore) error {
 	path := filepath.Join(dir, "raft.db")
 	info, err := os.Stat(path)

@@ -10,7 +10,7 @@
 //   - State().Members is the truth. Only the leader changes Raft's configuration, one server at a time, and each change
 //     leaves a majority of the voters reachable. See nextChange.
 //   - The number of voters is odd, except between two changes.
-//   - An agreed command survives the crash of all processes at once, if the disks keep synced data. After a restart,
+//   - A committed command survives the crash of all processes at once, if the disks keep synced data. After a restart,
 //     State shows the command before there is a leader.
 //
 // Start reading at Consensus, then Apply in apply.go, then nextChange in change.go.

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// maxSnapshot is the greatest size of a snapshot in bytes.
+// maxSnapshot is the maximum size of a snapshot in bytes.
 const maxSnapshot = 256 << 20
 
 // fsm applies Raft's log to the State. Raft calls its methods from one goroutine.

@@ -20,8 +20,8 @@ type Presence struct {
 	Running      bool
 }
 
-// hasIntermittent reports whether a member that could vote comes and goes, or has stopped and may not be back soon. Otherwise all are
-// servers; see limitStoppedServers.
+// hasIntermittent reports whether a member that could vote is intermittent, or has stopped and may not be back soon. Otherwise all
+// members count as servers; see limitStoppedServers.
 func (c *Consensus) hasIntermittent(members []cluster.NodeID) bool {
 	return c.deps.Presence != nil && slices.ContainsFunc(members, func(id cluster.NodeID) bool {
 		presence := c.deps.Presence(id)
@@ -30,8 +30,8 @@ func (c *Consensus) hasIntermittent(members []cluster.NodeID) bool {
 	})
 }
 
-// limitIntermittent keeps the members that come and go, or were stopped, in the minority of the voters. If no member that
-// stays on is there to lead, it does so only for those that were stopped.
+// limitIntermittent keeps intermittent and stopped members a minority of the voters. If the cluster has no always-on member to lead, it
+// does so only for the stopped ones.
 func (c *Consensus) limitIntermittent(p *situation, seen map[cluster.NodeID]reachability, now time.Time) {
 	if !c.hasIntermittent(p.members) {
 		c.limitStoppedServers(p, seen)
@@ -42,7 +42,7 @@ func (c *Consensus) limitIntermittent(p *situation, seen map[cluster.NodeID]reac
 	}
 }
 
-// hasAlwaysOn reports whether a member that could vote does not come and go, and has not been stopped.
+// hasAlwaysOn reports whether some member that could vote is neither intermittent nor stopped.
 func (c *Consensus) hasAlwaysOn(members []cluster.NodeID) bool {
 	return slices.ContainsFunc(members, func(id cluster.NodeID) bool {
 		presence := c.deps.Presence(id)
@@ -50,9 +50,10 @@ func (c *Consensus) hasAlwaysOn(members []cluster.NodeID) bool {
 	})
 }
 
-// limitVoters keeps some members in the minority of the voters. It returns false if none of the others is there to lead.
+// limitVoters keeps the members for which mayGo is true a minority of the voters. It returns false, and changes nothing, if none of the
+// other members is available to lead.
 func (c *Consensus) limitVoters(p *situation, seen map[cluster.NodeID]reachability, now time.Time, mayGo func(Presence) bool) bool {
-	var voters, observers []cluster.NodeID // that the cluster cannot count on
+	var voters, observers []cluster.NodeID // the members that the cluster cannot count on
 	steady, there := 0, false
 	for _, id := range p.members {
 		presence := c.deps.Presence(id)
@@ -101,7 +102,7 @@ func (c *Consensus) awaitDemotion(ctx context.Context) {
 	}
 }
 
-// voteIsNeeded reports whether other members stay on, but are no majority of the voters.
+// voteIsNeeded reports whether other members stay on, but are not a majority of the voters.
 // An intermittent voter may be gone already, and still seem healthy.
 func (c *Consensus) voteIsNeeded() bool {
 	st, steady := c.Status(), 0

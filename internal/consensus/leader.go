@@ -17,8 +17,8 @@ import (
 // transferTries is the number of attempts to hand the leadership to a voter.
 const transferTries = 3
 
-// errNotReady: the voter that should lead has not answered recently, or lacks agreed log entries. During a transfer to
-// such a voter, the cluster could agree on nothing.
+// errNotReady means that the voter that should lead has not responded recently, or lacks committed log entries. During a transfer to such
+// a voter, the cluster could commit nothing.
 var errNotReady = errors.New("unreachable or not up to date")
 
 // WhileLeader runs fn each time this node becomes the leader and its State is up to date. The context of fn ends with
@@ -29,7 +29,7 @@ func (c *Consensus) WhileLeader(ctx context.Context, fn func(context.Context) er
 		changed := c.Changed()
 		term, leads := c.leads()
 		if !leads || c.call(ctx, func() raft.Future { return c.raft.Barrier(c.cfg.ApplyTimeout) }) != nil {
-			// The barrier fails only if the leadership ends or no majority answers.
+			// The barrier fails only if the leadership ends or no majority responds.
 			pause(ctx, changed, periodic.UntilTick(time.Second))
 			continue
 		}
@@ -135,7 +135,7 @@ func (c *Consensus) AnnounceStop() {
 // commands after it. Its effect lasts until Stay or the next Open.
 //
 // A follower only waits for its demotion. HandOver returns at once if no other node can take over. It returns an error if ctx
-// ends first. Then the others may be unable to agree until this node is back.
+// ends first. Then the others may have no quorum until this node is back.
 func (c *Consensus) HandOver(ctx context.Context) error {
 	if _, leads := c.leads(); !leads {
 		c.awaitDemotion(ctx)
@@ -161,7 +161,7 @@ func (c *Consensus) Stay() {
 	c.changed.notify()
 }
 
-// othersCanAgree reports whether the others can agree without this node. It also returns true if there are no others,
+// othersCanAgree reports whether the others have a quorum without this node. It also returns true if there are no others,
 // since waiting would be useless.
 func (c *Consensus) othersCanAgree() bool {
 	st := c.Status()

@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// lagAllowed is the number of log entries that an observer may lack and still become a voter. While the cluster agrees
-// on commands, every follower lacks a few.
+// lagAllowed is the number of log entries that an observer may lack and still become a voter. While commands are being committed, every
+// follower lacks a few.
 const lagAllowed = 64
 
 // removalNotice is how long the leader waits until a removed member has received its removal.
@@ -123,7 +123,7 @@ func (c *Consensus) judge(h reachability, f followerState, votes bool, now time.
 	return up
 }
 
-// apply makes a change. It returns when the cluster has agreed on the change, or when this node no longer leads.
+// apply makes a change. It returns when the change is committed, or when this node no longer leads.
 func (c *Consensus) apply(ctx context.Context, ch change) error {
 	id, addr := server(ch.id)
 	err := c.call(ctx, func() raft.Future {

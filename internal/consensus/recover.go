@@ -14,13 +14,13 @@ import (
 )
 
 // Recover makes self the only voter of the cluster in cfg.Dir, and keeps the State with all its members. Use it if a majority of the
-// voters is lost for ever. No process may be using the folder. Commands in the log count as agreed, even if they were only proposed.
+// voters is lost for ever. No process may be using the folder. Commands in the log count as committed, even if they were only proposed.
 //
 // It returns the cluster's new incarnation, which is greater than cfg.Incarnation. Other members take over the recovered State when they
-// hear of it. What the lost voters agreed on without this node is then lost.
+// hear of it. What the lost voters committed without this node is then lost.
 //
-// cfg.Known counts if it is newer than the State in the folder, which a leader from a backup may have damaged. Recover changes nothing if
-// check returns an error for the State with which the cluster would go on; nil: there is nothing to check.
+// cfg.Known is used if it is newer than the State in the folder, which a leader that was restored from a backup may have damaged. If
+// check is not nil, it gets the State with which the cluster would continue. If it returns an error, Recover changes nothing.
 func Recover(cfg Config, self cluster.NodeID, check func(*cluster.State) error, log *slog.Logger) (incarnation uint64, err error) {
 	defer func() {
 		if err != nil {
@@ -97,7 +97,7 @@ func (f *recoveringFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot{f.latest().Recovered(f.incarnation)}, nil
 }
 
-// SetAside renames dir, if it is there, so that its node begins without an agreed state. The next call deletes the renamed folder.
+// SetAside renames dir, if it is there, so that its node begins without a State. The next call deletes the renamed folder.
 func SetAside(dir string) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -108,8 +108,8 @@ func SetAside(dir string) error {
 	return os.Rename(dir, oldFolder(dir))
 }
 
-// stateSetAside returns the State that SetAside has put away, or nil if it belongs to another cluster. The node needs it if the machine with
-// the newer State dies before it has sent that State.
+// stateSetAside returns the State that SetAside has put away, or nil if it belongs to another cluster. The node needs it if the machine
+// with the newer State dies before it has sent that State.
 func stateSetAside(cfg Config, self cluster.NodeID, log *slog.Logger) *cluster.State {
 	dir := oldFolder(cfg.Dir)
 	if has, err := HasState(dir); err != nil || !has {
@@ -122,7 +122,7 @@ func stateSetAside(cfg Config, self cluster.NodeID, log *slog.Logger) *cluster.S
 	}
 	defer s.close()
 	state, err := s.replay()
-	if err != nil || state.ClusterID != cfg.ClusterID || state.NextSerial == 2 { // nobody else had joined: the others know more
+	if err != nil || state.ClusterID != cfg.ClusterID || state.NextSerial == 2 { // if no other node had joined yet, the others know more
 		return nil
 	}
 	if _, member := state.Members[self]; !member { // it had another identity
@@ -131,8 +131,8 @@ func stateSetAside(cfg Config, self cluster.NodeID, log *slog.Logger) *cluster.S
 	return state
 }
 
-// dropFirstLog deletes a log that follows no snapshot. A recovered cluster begins with a snapshot, so such a log is older. Its entries would
-// match the leader's terms, and the leader would then not send the recovered State.
+// dropFirstLog deletes a log that follows no snapshot. A recovered cluster begins with a snapshot, so such a log is older. Its entries
+// would match the leader's terms, and the leader would then not send the recovered State.
 func (s *store) dropFirstLog() error {
 	if list, err := s.snapshots.List(); err != nil || len(list) > 0 {
 		return err
@@ -144,8 +144,8 @@ func (s *store) dropFirstLog() error {
 	return s.LogStore.DeleteRange(1, last)
 }
 
-// begin gives a log without a snapshot at least two entries. Raft recovers no empty log. After a single entry, joinSnapshot would make the log
-// look complete, and the leader would send it to the others instead of the recovered State.
+// begin pads a log without a snapshot to at least two entries. Raft refuses to recover an empty log. With a single entry, joinSnapshot
+// would make the log look complete, and the leader would send that log to the others instead of the recovered State.
 func (s *store) begin() error {
 	last, err := s.LastIndex()
 	if err != nil || last > 1 {

@@ -10,10 +10,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// hashicorp/raft has no idle mode, and its lease cannot change while it runs. So the transport adds one. A leader at rest
-// sends each follower one heartbeat a second, and repeats the follower's last answer to Raft in between. Each of these
-// heartbeats tells the follower to wait a second longer. Votes and log entries always need real answers.
-// Raft's VerifyLeader would count a repeated answer, so use Barrier instead.
+// hashicorp/raft has no idle mode, and its lease cannot change while it runs, so the transport adds one, called a rest. A leader at rest
+// sends each follower one heartbeat a second, and repeats the follower's last response to Raft in between. Each of these heartbeats tells
+// the follower to wait a second longer. Votes and log entries always need real responses. Raft's VerifyLeader would count a repeated
+// response, so use Barrier instead.
 //
 // The signals use two fields that Raft ignores in a heartbeat: the request's Leader is restMark, and the response's
 // NoRetryBackoff says that the follower knows this mark. Releases up to 0.4.0 do not, and so keep their leader from resting.
@@ -23,7 +23,7 @@ const (
 	restAfter = 10 * time.Second
 	// restBeat is the time between two heartbeats at rest.
 	restBeat = time.Second
-	// answerLasts is how long a follower's answer is repeated. It ends before the second tick after a heartbeat without an answer.
+	// responseLasts is how long a follower's response is repeated. It ends before the second tick after an unanswered heartbeat.
 	answerLasts = restBeat + clockTick/2
 	restMark    = "at rest"
 )
@@ -37,7 +37,7 @@ func markOf(req *raft.AppendEntriesRequest) *[]byte {
 // rest is a node's state in the idle mode.
 type rest struct {
 	ended   signal // this node's own rest has ended
-	changed signal // leaderDue has another result
+	changed signal // the result of leaderDue has changed
 
 	mu      sync.Mutex
 	resting bool
@@ -76,7 +76,7 @@ func (r *rest) heard(atRest bool) {
 		return
 	}
 	r.due = time.Time{}
-	if atRest { // at random, or all followers would be candidates at the same moment
+	if atRest { // with jitter, or all followers would become candidates at the same moment
 		r.due = time.Now().Add(restBeat + rand.N(heartbeat/2))
 	}
 	r.changed.notify()
@@ -129,7 +129,7 @@ func (t *transport) heartbeat(id raft.ServerID, req *raft.AppendEntriesRequest, 
 	marked := *req
 	*markOf(&marked) = []byte(restMark)
 	repeat, due := t.repeatAnswer(id, req.Term)
-	if due { // in the background, because half of the lease is over. After a failure, no answer is repeated.
+	if due { // in the background, because half of the lease is over. After a failure, no response is repeated.
 		go func() { _ = t.send(id, &marked, &raft.AppendEntriesResponse{}) }()
 	}
 	if repeat {
@@ -146,8 +146,8 @@ func (t *transport) heartbeat(id raft.ServerID, req *raft.AppendEntriesRequest, 
 	return nil
 }
 
-// repeatAnswer reports whether a follower's last answer still counts, and if so, whether it is time to ask for the next one.
-// That is on the full second, when the mesh's heartbeats wake both nodes anyway.
+// repeatResponse reports whether a follower's last response is still valid, and if so, whether it is time to ask for the next one. That
+// happens on the full second, when the mesh's heartbeats wake both nodes anyway.
 func (t *transport) repeatAnswer(id raft.ServerID, term uint64) (repeat, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

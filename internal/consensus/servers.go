@@ -59,6 +59,7 @@ func (c *Consensus) limitStoppedServers(p *situation, seen map[cluster.NodeID]re
 			p.stopping = append(p.stopping, id)
 		}
 	}
-	// The first to announce its stop may have seen a majority without itself, and be about to end. The later ones wait.
+	// The first server to announce its stop may have seen a majority without itself, and be about to exit, so it is demoted first. The
+	// later ones wait for their demotion.
 	slices.SortStableFunc(p.stopping, func(a, b cluster.NodeID) int { return seen[a].since.Compare(seen[b].since) })
 }

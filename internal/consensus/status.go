@@ -15,18 +15,18 @@ type Status struct {
 	Leader cluster.NodeID
 	// Term counts elections.
 	Term uint64
-	// Quorum says that the cluster can agree on a command now, as far as this node knows.
+	// Quorum says that the cluster can commit a command now, as far as this node knows.
 	Quorum bool
 	// Voters and Observers are Raft's servers, sorted. A new member is in neither until the leader has added it.
 	Voters    []cluster.NodeID
 	Observers []cluster.NodeID
-	// Apart is the reason why this node takes no part in Raft now, for a user; "" if it does.
+	// Apart says in human-readable form why this node takes no part in Raft now. It is "" if the node does.
 	Apart string
 	// Version is State().Version.
 	Version uint64
 }
 
-// State returns the newest agreed State that this node knows. It is never nil, and State never waits.
+// State returns the newest committed State that this node knows. It is never nil, and State never waits.
 func (c *Consensus) State() *cluster.State { return c.fsm.latest() }
 
 // Changed returns a channel that is closed after a change of the State, the leader or the voters. Call it before

@@ -78,7 +78,7 @@ func openStore(dir string, log *slog.Logger) (_ *store, err error) {
 }
 
 // retryingStore is a stable store that repeats a failed write until the disk accepts it. Without it, Raft would end the
-// process if it cannot write a term, and all running answers would break.
+// process if it cannot write a term, and all running responses would break.
 type retryingStore struct {
 	raft.StableStore
 	store *store
@@ -101,7 +101,7 @@ func (s retryingStore) retry(write func() error) error {
 	return nil
 }
 
-// HasState reports whether dir contains the agreed state of a cluster. It returns an error if another process uses dir.
+// HasState reports whether dir contains the Raft state of a cluster. It returns an error if another process uses dir.
 func HasState(dir string) (bool, error) {
 	info, err := os.Stat(filepath.Join(dir, "raft.db"))
 	switch {
@@ -200,12 +200,12 @@ type diskState struct {
 	began      atomic.Int64 // Unix nanoseconds, of a write that has not ended; 0: there is none
 }
 
-// hangs is how long a write may take until another node should lead. Raft sends heartbeats while it waits for the disk, so a leader
-// whose disk hangs would lead, and nothing could be agreed.
+// hangs is how long a write may take before another node should lead. Raft keeps sending heartbeats while it waits for the disk, so a
+// leader whose disk hangs would stay the leader, and nothing could be committed.
 const hangs = 3 * time.Second
 
-// refusalCounts is how long a failed write counts. After this time the node takes part in elections again. Without a leader,
-// only an election writes to the disk. So only an election can show that the disk has space again.
+// refusalCounts is how long a failed write keeps the node out of elections. It must expire, because without a leader only an election
+// writes to the disk, and so only an election can show that the disk has space again.
 const refusalCounts = 5 * time.Second
 
 func (d *diskState) refuses() bool {

@@ -12,9 +12,9 @@ import (
 const (
 	// clockTick is the time between two measurements of this process's own delay.
 	clockTick = 250 * time.Millisecond
-	// maxFactor is the greatest factor on the timeouts.
+	// maxFactor is the maximum factor on the timeouts.
 	maxFactor = 4
-	// shrinkAfter is the number of consecutive ticks in time after which the factor shrinks by one.
+	// shrinkAfter is the number of consecutive punctual ticks after which the factor shrinks by one.
 	shrinkAfter = 20
 	// leaderFactor is the factor on a leader's timeouts. A leader does not wait for heartbeats, but sends them: one
 	// after each tenth of its timeout, or up to twice that. With a factor of 2, followers still get at least two within

@@ -31,10 +31,10 @@ type followerState struct {
 	lastAnswer  time.Time
 	term        uint64 // the leader's term; what was learned in an earlier term no longer counts
 	match       uint64 // the follower's log equals the leader's up to this index
-	knownCommit uint64 // the follower knows that the entries up to this index were agreed
+	knownCommit uint64 // the follower knows that the entries up to this index are committed
 
-	failed bool      // the last message got no answer
-	rested time.Time // when it answered a heartbeat at rest; zero if its last heartbeat was another one
+	failed bool      // the last message got no response
+	rested time.Time // when it last responded to a heartbeat at rest; zero after a normal heartbeat
 	round  time.Time // the second of the last heartbeat at rest
 }
 
@@ -76,11 +76,11 @@ func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 	return t.send(id, req, resp)
 }
 
-// awaitReturn holds back the log from a silent follower until it answers a heartbeat. After many failures Raft would pause for
+// awaitReturn holds back the log from a silent follower until it responds to a heartbeat. After many failures Raft would pause for
 // ten seconds, during which a node that has just returned could make no change, and would accept revoked keys.
 func (t *transport) awaitReturn(id raft.ServerID, term uint64) {
 	for {
-		stirred, _ := t.rest.current() // by that answer, and by a change of leader or members
+		stirred, _ := t.rest.current() // closed by that response, and by a change of leader or members
 		if !t.follower(cluster.NodeID(id), term).failed || !t.replicates(id, term) {
 			return
 		}

@@ -25,7 +25,7 @@ func (m *Member) TokenAddrs() []string {
 	for _, other := range m.State().Sorted() {
 		node := m.deps.View().Node(other.ID)
 		if other.ID != m.id && node != nil && node.Condition == cluster.Alive && len(addrs)+len(other.Addrs) <= maxTokenAddrs-1 { // one is for callNewcomer
-			addrs = append(addrs, slices.DeleteFunc(slices.Clone(other.Addrs), func(a string) bool { return slices.Contains(addrs, a) })...) // agreed, and so well-formed
+			addrs = append(addrs, slices.DeleteFunc(slices.Clone(other.Addrs), func(a string) bool { return slices.Contains(addrs, a) })...) // replicated, and so well-formed
 		}
 	}
 	return addrs
@@ -43,7 +43,7 @@ func (m *Member) KeepAddrs(id cluster.NodeID, addrs []string) {
 
 const saveAddrsEvery = time.Second
 
-// keepSavingAddrs writes down the peers' new addresses, many at a time, until ctx ends.
+// keepSavingAddrs saves the peers' new addresses in batches, until ctx ends.
 func (m *Member) keepSavingAddrs(ctx context.Context) {
 	failing := false
 	save := func() {

@@ -31,7 +31,7 @@ func (m *Member) newAdmission() *admission.Gate {
 // Admit returns an error if a peer may not use the members' protocols.
 func (m *Member) Admit(id cluster.NodeID) error { return m.admission.Admit(id) }
 
-// ServeNewcomers answers machines that want to join, until ctx ends.
+// ServeNewcomers serves join requests until ctx ends.
 func (m *Member) ServeNewcomers(ctx context.Context) error {
 	return join.Serve(ctx, m.newcomers, m.answerJoin)
 }
@@ -53,7 +53,7 @@ func (m *Member) askWhoBelongs(ctx context.Context, ids []cluster.NodeID) [][]cl
 	return lists
 }
 
-// serveMembers answers askWhoBelongs. A node that has not heard of the cluster's last recovery does not know who belongs.
+// serveMembers is the handler for askWhoBelongs. A node that has missed the cluster's last recovery refuses, because its list is outdated.
 func (m *Member) serveMembers(w http.ResponseWriter, r *http.Request) {
 	asked, _ := strconv.ParseUint(r.URL.Query().Get("incarnation"), 10, 64) // earlier versions do not send it
 	if s := m.State(); asked <= s.Incarnation {
@@ -63,7 +63,7 @@ func (m *Member) serveMembers(w http.ResponseWriter, r *http.Request) {
 	peercall.Answer(w, nil, cluster.ErrOutdated)
 }
 
-// askByToken asks the members of the token that this node was started with, if the token is of this node's cluster.
+// askByToken asks the nodes named in this node's --join token for the ids of all members, if the token is for this node's cluster.
 func (m *Member) askByToken(ctx context.Context) []cluster.NodeID {
 	token, err := cluster.ParseToken(m.cfg.Token)
 	if err != nil || token.ClusterID != m.kept.read().ClusterID {
@@ -76,7 +76,7 @@ func (m *Member) askByToken(ctx context.Context) []cluster.NodeID {
 	return slices.Collect(maps.Keys(a.Addrs))
 }
 
-// redeem turns a token into a membership.
+// redeem joins the token's cluster, and returns the new membership.
 func redeem(ctx context.Context, newcomer join.Newcomer, token cluster.JoinToken) (*membership, error) {
 	a, err := newcomer.Redeem(ctx, token)
 	if errors.Is(err, join.ErrUnreachable) {
@@ -93,7 +93,7 @@ func (m *Member) newcomer() join.Newcomer {
 	return join.Newcomer{Mesh: m.host, Log: m.log, Name: m.WantedName(), Addrs: m.Addrs()}
 }
 
-// answerJoin answers a newcomer.
+// answerJoin handles a newcomer's join request.
 func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Request) (join.Answer, error) {
 	m.admitting.RLock()
 	defer m.admitting.RUnlock()
@@ -103,7 +103,7 @@ func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Reque
 	return m.answerByToken(ctx, id, r)
 }
 
-// answerByToken lets a newcomer in whose token is good.
+// answerByToken admits a newcomer whose token is valid.
 func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
 	name := cluster.CleanName(r.Name)
 	defer func() {
@@ -115,7 +115,7 @@ func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Re
 		return a, cluster.ErrNotMember
 	}
 	token, now := cluster.JoinToken{ID: r.TokenID, Secret: r.Secret}, time.Now()
-	_, member := m.State().Members[id] // a member is a newcomer whose answer was lost
+	_, member := m.State().Members[id] // a member asks again if its reply was lost
 	if !member {
 		if err := m.State().CheckToken(token.ID, token.Hash(), now); err != nil {
 			return a, err
@@ -152,7 +152,7 @@ func (m *Member) checkFormat(r join.Request) error {
 	return nil
 }
 
-// unreachable says what to do if no member of a token answers.
+// unreachable returns an error that says what to do if none of a token's nodes responds.
 func unreachable(token cluster.JoinToken) error {
 	if slices.ContainsFunc(token.Addrs, func(a string) bool { return strings.HasPrefix(a, "/p2p/") }) {
 		return errors.New("join: the node that created the token has not connected to this one: open the peer port (11436, TCP and UDP) " +

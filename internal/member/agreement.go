@@ -17,7 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// State is what is agreed, as far as this node has heard; never nil.
+// State returns this node's copy of the replicated State, which may lag. It is never nil.
 func (m *Member) State() *cluster.State {
 	if c := m.consensus.Load(); c != nil {
 		return c.State()
@@ -25,7 +25,7 @@ func (m *Member) State() *cluster.State {
 	return cluster.NewState()
 }
 
-// Agreed is what this node knows of the agreement.
+// Agreed returns this node's Raft status.
 func (m *Member) Agreed() consensus.Status {
 	if c := m.consensus.Load(); c != nil {
 		return m.explainLostState(c.Status())
@@ -33,7 +33,7 @@ func (m *Member) Agreed() consensus.Status {
 	return consensus.Status{}
 }
 
-// openConsensus takes the node's part in the agreement that its data directory knows, or waits for one.
+// openConsensus opens the Raft state in the data directory. If there is none, the node waits for a leader to send it.
 func (m *Member) openConsensus() error {
 	c, err := consensus.Open(consensus.Config{
 		Dir: m.raftDir(), Voters: m.cfg.Voters, Incarnation: m.Incarnation(), ClusterID: m.kept.read().ClusterID, Known: m.State(),
@@ -66,7 +66,7 @@ func raftProtocol(incarnation uint64) string {
 	return fmt.Sprintf("raft/1/%x", incarnation)
 }
 
-// Apply has a command agreed.
+// Apply commits a command through Raft.
 func (m *Member) Apply(ctx context.Context, c cluster.Command) error {
 	agreement, err := m.agreement()
 	if err != nil {
@@ -99,11 +99,11 @@ func (m *Member) Apply(ctx context.Context, c cluster.Command) error {
 	if c.Remove != nil && !leaves { // the operator may switch that machine off as soon as this returns
 		agreement.AwaitLossOfVote(ctx, c.Remove.ID)
 	}
-	m.deps.Publish() // whoever asked sees what it did
+	m.deps.Publish() // the caller must see the effect of its command
 	return nil
 }
 
-// CatchUp returns when this node's State has all that was agreed before the call.
+// CatchUp returns when this node's State has everything that was committed before the call.
 func (m *Member) CatchUp(ctx context.Context) error {
 	agreement, err := m.agreement()
 	if err != nil {
@@ -118,7 +118,7 @@ func (m *Member) Check() error {
 	return err
 }
 
-// agreement returns this node's part in the agreement, or cluster.ErrNotMember.
+// agreement returns this node's Consensus, or cluster.ErrNotMember.
 func (m *Member) agreement() (*consensus.Consensus, error) {
 	c := m.consensus.Load()
 	if c == nil || m.Removed() != "" {
@@ -182,7 +182,7 @@ func checkSupported(v *cluster.View, leastFormat, format int) error {
 	return nil
 }
 
-// runConsensus takes part in the agreement until ctx ends, and changes to another cluster when asked to.
+// runConsensus runs Raft until ctx ends, and changes to another cluster when asked to.
 func (m *Member) runConsensus(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := m.runUntilMove(ctx); err != nil {
@@ -192,7 +192,7 @@ func (m *Member) runConsensus(ctx context.Context) error {
 	return nil
 }
 
-// runUntilMove takes part in the agreement of one cluster, until ctx ends or the node has moved to another cluster.
+// runUntilMove runs Raft for one cluster, until ctx ends or the node has moved to another cluster or branch.
 func (m *Member) runUntilMove(ctx context.Context) error {
 	member, leave := context.WithCancel(ctx)
 	defer leave()
@@ -240,7 +240,7 @@ func (m *Member) runUntilMove(ctx context.Context) error {
 	}
 }
 
-// replaceConsensus forgets the agreement of the cluster of one, and takes the node's part in that of its new cluster.
+// replaceConsensus sets the Raft state of the single-node cluster aside, and opens Raft for the node's new cluster.
 func (m *Member) replaceConsensus() error {
 	if err := m.Close(); err != nil {
 		return fmt.Errorf("leave the single-node cluster: %w", err)
@@ -251,7 +251,7 @@ func (m *Member) replaceConsensus() error {
 	return m.openConsensus()
 }
 
-// runMember runs the agreement and follows its State, until ctx ends.
+// runMember runs Raft and follows its State, until ctx ends.
 func (m *Member) runMember(ctx context.Context, c *consensus.Consensus) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return c.Run(ctx) })

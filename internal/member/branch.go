@@ -18,14 +18,14 @@ func (m *Member) noteIncarnation(heard uint64) error {
 	return m.kept.change(func(k *membership) { k.Incarnation = max(k.Incarnation, heard) })
 }
 
-// onOldBranch tells whether the node follows another State than its cluster.
+// onOldBranch reports whether this node's State has diverged from the cluster's, or belongs to an earlier incarnation.
 func (m *Member) onOldBranch() bool {
 	c := m.consensus.Load()
 	return c != nil && (c.Fork() != nil || c.Incarnation() < m.Incarnation())
 }
 
-// findRecovered looks for a cluster that was recovered without this node. It believes only a leader of that cluster, and not a member that
-// tells an incarnation: nobody may have the State for it, and this node would give up its own.
+// findRecovered looks for a cluster that was recovered without this node. It trusts only that cluster's leader, and not a member that
+// merely reports an incarnation: perhaps no node has the State for it, and this node would give up its own.
 func (m *Member) findRecovered(ctx context.Context, c *consensus.Consensus) {
 	var ids []cluster.NodeID
 	for _, peer := range m.deps.View().Nodes {
@@ -40,13 +40,13 @@ func (m *Member) findRecovered(ctx context.Context, c *consensus.Consensus) {
 		asked, cancel := context.WithTimeout(ctx, lookTimeout)
 		leader, err := m.compareWithLeader(asked, id, c.State().Position())
 		cancel()
-		if err == nil { // else it does not lead, or not yet
+		if err == nil { // otherwise that node is not the leader, or not yet
 			m.heardIncarnation(leader.Incarnation)
 		}
 	}
 }
 
-// heardIncarnation notes which incarnation the cluster has. If this node follows an older one, it changes soon.
+// heardIncarnation records the cluster's incarnation. If this node follows an older one, it soon switches to the new one.
 func (m *Member) heardIncarnation(heard uint64) {
 	if err := m.noteIncarnation(heard); err != nil {
 		m.log.Error("cannot save the cluster's incarnation", "err", err)
@@ -64,9 +64,9 @@ func (m *Member) checkBranch() {
 	}
 }
 
-// changeBranch ends a fork of the agreed State. If the cluster was recovered without this node, the node takes over the recovered State. If
-// the leader lacks changes that the cluster had agreed on, the State with more changes wins. If the disk refuses that, changeBranch tries again until ctx
-// ends: the node still answers prompts.
+// changeBranch resolves a fork of the replicated State. If the cluster was recovered without this node, the node adopts the recovered
+// State. If the leader lacks committed changes, the State with more changes wins. After a disk error, changeBranch retries until ctx
+// ends, while the node keeps serving requests.
 func (m *Member) changeBranch(ctx context.Context) {
 	old := m.consensus.Load()
 	if err := old.Close(); err != nil { // it can still be read

@@ -34,8 +34,8 @@ func placeOf(dataDir string) string {
 // lookTimeout is how long a starting node, or `ollamamax recover`, looks for others.
 const lookTimeout = 3 * time.Second
 
-// checkCopy refuses to run a copy of a data directory while the original runs: both would be the same member of the cluster. A data
-// directory that was moved, or restored from a backup, may go on. The clone of a whole machine has the same name and the same folder.
+// checkCopy refuses to run a copy of a data directory while the original runs, because both would be the same member. A data directory
+// that was moved, or restored from a backup, may run. The check dials the original, since a cloned machine has the same name and folder.
 func (m *Member) checkCopy(ctx context.Context) error {
 	last := m.kept.read().Home
 	if last == nil {

@@ -22,7 +22,7 @@ const (
 	RaftFolder   = "raft"
 )
 
-// kept is the file membership.json in the data directory. By it a node finds its way back to its cluster. It is safe for concurrent use.
+// kept is the file membership.json in the data directory, by which a node finds its cluster after a restart. It is safe for concurrent use.
 type kept struct {
 	path string
 
@@ -34,11 +34,11 @@ type kept struct {
 // membership is the file's content.
 type membership struct {
 	ClusterID string `json:"cluster_id"`
-	// Incarnation is the greatest one of the cluster that this node has heard of. An older agreed state does not count.
+	// Incarnation is the highest incarnation of the cluster that this node has heard of. A State of an older one does not count.
 	Incarnation uint64                      `json:"incarnation,omitempty"`
 	Addrs       map[cluster.NodeID][]string `json:"addrs,omitempty"`   // where peers were last reached
 	Token       string                      `json:"token,omitempty"`   // the id of the join token that made this node a member
-	Removed     string                      `json:"removed,omitempty"` // why we are no member any more
+	Removed     string                      `json:"removed,omitempty"` // why this node is no longer a member
 	// Name is set while a rename overrides the configured name. It stays when the node changes to another cluster.
 	Name *givenName `json:"name,omitempty"`
 	// Home is where the node ran last. If it runs elsewhere now, the data directory may be a copy.
@@ -66,7 +66,7 @@ func openKept(dir string) (*kept, error) {
 	return k, nil
 }
 
-// IsMember tells whether the node of a data directory belongs to a cluster, be it one of its own.
+// IsMember reports whether the node of a data directory belongs to a cluster, even a single-node one.
 func IsMember(dataDir string) bool {
 	k, err := openKept(dataDir)
 	return err == nil && k.ClusterID != "" && k.Removed == ""
@@ -79,7 +79,7 @@ func (k *kept) read() membership {
 	return k.membership
 }
 
-// change applies f and writes the file, whole or not at all. f must copy a map before it changes it.
+// change applies f and writes the file, atomically. f must copy a map before it changes it.
 func (k *kept) change(f func(*membership)) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -106,7 +106,7 @@ func (k *kept) setAddrs(id cluster.NodeID, addrs []string) {
 	k.Addrs, k.unsaved = next, true
 }
 
-// saveAddrs writes the file if it lacks addresses.
+// saveAddrs writes the file if there are unsaved addresses.
 func (k *kept) saveAddrs() error {
 	k.mu.Lock()
 	unsaved := k.unsaved

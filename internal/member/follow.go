@@ -41,7 +41,7 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 	}
 }
 
-// expel closes what is still open with a node that was removed, once it has had the time to hear of it.
+// expel closes the connections to a removed node, after giving it time to learn of its removal.
 func (m *Member) expel(ctx context.Context, id cluster.NodeID) {
 	select {
 	case <-ctx.Done():
@@ -98,8 +98,9 @@ const (
 	announceWait  = 3 * time.Second
 )
 
-// waitForMembers returns when this node hears all members, or after announceWait. Every node writes each agreed address to its disk. If all
-// addresses have changed, that slows the search for the members. Connected members have the new addresses from the entry meanwhile.
+// waitForMembers returns when this node hears all members, or after announceWait. It delays an announcement, because every node writes
+// each committed address to disk, which slows the search for members if all addresses have changed. Meanwhile, connected members get the
+// new addresses from this node's entry.
 func (m *Member) waitForMembers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, announceWait)
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-// takePart takes this node's part in a cluster: the one that its data directory knows, else the one that a token invites to,
-// else that of the machines with its secret, else a new one.
+// takePart makes this node a member of a cluster. In order of preference, that is the cluster in its data directory, that of its join
+// token, that of the nodes with its secret, or a new one.
 func (m *Member) takePart(ctx context.Context) error {
 	known, text := m.kept.read(), m.cfg.Token
 	if known.Removed != "" {
@@ -43,7 +43,8 @@ func (m *Member) takePart(ctx context.Context) error {
 }
 
 // joinAgain makes a node that was removed, or has left, a member again if it is started with a new token. It gets a new identity, because
-// the old one is barred. The token with which it once joined does not count: a start script may still have it, and somebody has removed the node.
+// the old one is barred. The token with which it once joined does not count, because a start script that still has it must not undo the
+// removal.
 func (m *Member) joinAgain(ctx context.Context) error {
 	token, err := cluster.ParseToken(m.cfg.Token)
 	if known := m.kept.read(); known.Removed == "" || err != nil || token.ID == known.Token {
@@ -75,7 +76,7 @@ func (m *Member) joinAgain(ctx context.Context) error {
 	return m.kept.change(func(k *membership) { *k = *member })
 }
 
-// comeBack takes the node's part in the cluster that its data directory knows. With a token of another cluster it joins that one, if it is alone.
+// comeBack returns to the cluster in the data directory. A node that is alone and has a token for another cluster joins that one instead.
 func (m *Member) comeBack(ctx context.Context, clusterID string, token cluster.JoinToken) error {
 	if err := m.openConsensus(); err != nil {
 		return err
@@ -101,8 +102,8 @@ func (m *Member) comeBack(ctx context.Context, clusterID string, token cluster.J
 	return nil
 }
 
-// isMemberWith tells whether this node is a member of the token's cluster. A node that is alone in it, and does not know the token, has a backup from
-// before the others joined. It joins them like any other.
+// isMemberWith reports whether this node is a member of the token's cluster. A node that is alone in it and does not know the token was
+// restored from a backup made before the others joined, so it joins them like a newcomer.
 func (m *Member) isMemberWith(token cluster.JoinToken) bool {
 	k := m.kept.read()
 	_, known := m.State().Tokens[token.ID]
@@ -129,9 +130,9 @@ func (m *Member) joinFromAlone(ctx context.Context, token cluster.JoinToken) err
 	return nil
 }
 
-// enterFirst joins the cluster that ask returns, with a data directory that knows none.
+// enterFirst joins the cluster that ask returns, for a data directory that belongs to none yet.
 func (m *Member) enterFirst(ask func() (*membership, error)) error {
-	if err := consensus.SetAside(m.raftDir()); err != nil { // of a cluster that was founded only by half, or whose membership.json is lost
+	if err := consensus.SetAside(m.raftDir()); err != nil { // left from an interrupted founding, or membership.json is lost
 		return fmt.Errorf("join: %w", err)
 	}
 	next, err := ask()
@@ -158,7 +159,7 @@ func (m *Member) foundCluster(ctx context.Context) error {
 	return m.kept.change(func(k *membership) { k.ClusterID = c.State().ClusterID })
 }
 
-// writeMembership makes this node a member of another cluster. The models that it holds stay, as users'.
+// writeMembership makes this node a member of another cluster. Its models stay, and count as added by a user.
 func (m *Member) writeMembership(next *membership) error {
 	if err := m.deps.Disown(); err != nil {
 		return err
@@ -219,7 +220,8 @@ func (m *Member) redeemIfAlone(ctx context.Context, token cluster.JoinToken) (*m
 	return redeem(ctx, m.newcomer(), token)
 }
 
-// changeCluster makes this node, which is alone in its cluster, a member of the next one. A crash leaves it in one of the two clusters: see comeBack.
+// changeCluster makes this node, which is alone in its cluster, a member of the next one. A crash leaves it in one of the two clusters:
+// see comeBack.
 func (m *Member) changeCluster(next *membership) error {
 	m.admitting.Lock()
 	defer m.admitting.Unlock()

@@ -15,17 +15,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// unknownFor is how long a member may refuse this node as unknown before another node is to lead.
+// unknownFor is how long a member may refuse this node as unknown before this node hands the leadership over.
 const unknownFor = 3 * time.Second
 
 // newcomerFor is how long it may take until a new member and all others know of each other.
 const newcomerFor = 2 * time.Minute
 
-// lostFor is how long the leader must have heard nothing from a machine that another one reaches. Otherwise the machine may have died, and the other one
-// may not know that yet.
+// lostFor is how long the leader must have heard nothing from a node that another voter reaches. After a shorter time, that node may have
+// died without the voter knowing yet.
 const lostFor = 30 * time.Second
 
-// Refused hears that a peer has refused this node, with the reason that the peer gave.
+// Refused is called when a peer has refused this node, with the reason that the peer gave.
 func (m *Member) Refused(by cluster.NodeID, reason string) {
 	why := admission.Refusal(reason)
 	if _, member := m.State().Members[by]; member && errors.Is(why, cluster.ErrBarred) {
@@ -34,10 +34,10 @@ func (m *Member) Refused(by cluster.NodeID, reason string) {
 	m.notAdmitted(by, why)
 }
 
-// notAdmitted hears that a member does not let this node in, and why.
+// notAdmitted handles a member's refusal to admit this node.
 func (m *Member) notAdmitted(by cluster.NodeID, why error) {
 	member := m.State().Members[by]
-	// One member's word is not enough while a majority is heard: it may be the one that is apart.
+	// While there is a quorum, one member's word is not enough, because that member's State may be the one that has diverged.
 	if errors.Is(why, cluster.ErrBarred) && member.ID == by && !m.Agreed().Quorum {
 		m.noteRemoval("removed from the cluster, according to " + member.Name)
 	}
@@ -49,9 +49,9 @@ func (m *Member) notAdmitted(by cluster.NodeID, why error) {
 	}
 }
 
-// keepReachingAll lets another node lead when this one has lost a member that the other one reaches, or is unknown to a member for some time, until
-// ctx ends. If there is no leader, that member was perhaps restored from a backup that is older than this node's membership. A token then makes this
-// node known again, and the newer State wins.
+// keepReachingAll runs until ctx ends. It hands the leadership over if this node has lost a member that another voter reaches, or if a
+// member keeps refusing this node as unknown. If there is no leader, that member may have been restored from a backup that is older than
+// this node's membership. A token then makes this node known again, and the newer State wins.
 func (m *Member) keepReachingAll(ctx context.Context) {
 	refused := map[cluster.NodeID]time.Time{} // since when
 	advised := false
@@ -97,8 +97,8 @@ func haveMet(state *cluster.State, a, b cluster.NodeID, now time.Time) bool {
 	return isSettled(a) && isSettled(b)
 }
 
-// reachesMore returns a voter that reaches a machine that this node has lost, and everybody whom this node reaches. So the leadership cannot go
-// back and forth. It returns nil if there is no such voter.
+// reachesMore returns a voter that reaches a node that this one has lost, or nil. The voter must also reach every node that this one
+// reaches, so that the leadership cannot go back and forth.
 func reachesMore(v *cluster.View, now time.Time) (voter, lost *cluster.Node) {
 	for _, lost := range v.Nodes {
 		if lost.Condition != cluster.Dead || now.Sub(lost.LastSeen) < lostFor {
@@ -117,8 +117,8 @@ func reachesMore(v *cluster.View, now time.Time) (voter, lost *cluster.Node) {
 	return nil, nil
 }
 
-// letKnownLead hands the leadership to the member that joined first, if this node leads. A member that was away, and finds too few of the voters that it
-// knows, learns of the others from a leader that it knows.
+// letKnownLead hands the leadership to the live voter that joined first, if this node leads. A member that was offline, and reaches too
+// few of the voters that it knows, can learn of newer members only from a leader that it knows.
 func (m *Member) letKnownLead(ctx context.Context, stranded cluster.NodeID) {
 	state, v := m.State(), m.deps.View()
 	if _, member := state.Members[stranded]; !member || v.Leader != m.id {
@@ -126,7 +126,7 @@ func (m *Member) letKnownLead(ctx context.Context, stranded cluster.NodeID) {
 	}
 	for _, other := range state.Sorted() {
 		if other.ID == m.id {
-			return // who joined before is away
+			return // no earlier member is a live voter
 		}
 		if node := v.Node(other.ID); node != nil && node.Condition == cluster.Alive && node.Role == cluster.Voter {
 			m.log.Info("transferring leadership, because a node that was offline does not know this one", "leader", other.Name, "away", state.Members[stranded].Name)
@@ -207,8 +207,8 @@ func (m *Member) stepDown(ctx context.Context, agreement *consensus.Consensus) e
 // handOverGrace is how long a leader waits for another node to take over.
 const handOverGrace = 10 * time.Second
 
-// keepsVote reports whether this node leads and is known to stay on, while only nodes that are not could take over its vote.
-// One of those might suspend with it before this node is back from its reboot.
+// keepsVote reports whether this leader should keep its vote when it stops: it is known to stay on, and no node that could take the vote
+// is. Such a node might suspend with the vote before this one is back from its reboot.
 func keepsVote(v *cluster.View) bool {
 	otherVoters := 0
 	for _, n := range v.Nodes {

@@ -17,7 +17,7 @@ func (m *Member) Leave(ctx context.Context) error {
 	return nil
 }
 
-// logLoweredReplicas names the models that have lost a desired replica with a removed node. Only the command line tells that itself.
+// logLoweredReplicas logs the models that have lost a desired replica with a removed node, because only the CLI reports that by itself.
 func (m *Member) logLoweredReplicas(before *cluster.State, id cluster.NodeID) {
 	for _, w := range before.Models {
 		if slices.Contains(w.Nodes, id) && w.Replicas.NeedsAllOf(len(w.Nodes)) {
@@ -27,7 +27,7 @@ func (m *Member) logLoweredReplicas(before *cluster.State, id cluster.NodeID) {
 	}
 }
 
-// noteRemoval notes that this node is no member any more. From now on it serves from its own engine alone.
+// noteRemoval records that this node is no longer a member. From now on it serves only from its own engine.
 func (m *Member) noteRemoval(why string) {
 	if m.Removed() != "" {
 		return

@@ -2,13 +2,13 @@ package member
 
 import "github.com/ollamamax/ollamamax/internal/consensus"
 
-// stateLost is the Status.Apart of a member that started without an agreed state, until another member sends it.
+// stateLost is the Status.Apart of a member that started without a replicated State, until another member sends it.
 const stateLost = "it has no cluster state, because raft/raft.db in its data directory was empty or missing: " +
 	"start the other nodes of its cluster, and they will send it. If no other node has it, restore a backup of the whole " +
 	"data directory. Without a backup, delete identity.key, membership.json and raft there; the node then starts a new cluster, without the API keys"
 
-// noteLostState logs it if this member has just opened an empty agreed state. The node runs anyway: it can answer prompts, and usually
-// the leader sends the state in a moment.
+// noteLostState logs an error if this member has just opened an empty State. The node runs anyway: it can serve requests, and usually the
+// leader sends the State in a moment.
 func (m *Member) noteLostState() {
 	if isEmpty(m.Agreed()) {
 		m.withoutState.Store(true)
@@ -16,7 +16,7 @@ func (m *Member) noteLostState() {
 	}
 }
 
-// explainLostState adds the reason to the status of a member that still lacks its agreed state.
+// explainLostState adds the reason to the status of a member that still lacks its State.
 func (m *Member) explainLostState(s consensus.Status) consensus.Status {
 	if s.Apart == "" && isEmpty(s) && m.withoutState.Load() {
 		s.Apart = stateLost

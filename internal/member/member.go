@@ -1,7 +1,7 @@
-// Package member keeps this node's place in a cluster. It founds, joins and leaves a cluster, takes part in the agreement, ends forks of
-// the agreed State, hands the leadership over, and spreads news after a user's command.
+// Package member manages this node's membership. It founds, joins and leaves a cluster, runs Raft, resolves forks of the replicated
+// State, hands the leadership over, and waits for other nodes to catch up after a user's command.
 //
-// It knows nothing of engines, models or requests, and a node answers prompts whatever happens here. It never deletes an agreed State: it
+// It knows nothing of engines, models or requests, and a node serves requests whatever happens here. It never deletes a State, but only
 // sets it aside. After a crash the node is in its old cluster or in its new one, never in both.
 //
 // A node calls Open, Attach, FindCluster and Run, in this order. Start reading there.
@@ -36,7 +36,7 @@ type Config struct {
 	DataDir string
 	Name    string // of this machine
 	Token   string // the join token that the node was started with; may be ""
-	Voters  int    // at most
+	Voters  int    // the maximum number of voters
 
 	NameIsSet bool // Name comes from a file or a flag, and not from the host
 
@@ -48,7 +48,7 @@ type Config struct {
 type Deps struct {
 	Log  *slog.Logger
 	View func() *cluster.View
-	// Network leads to other nodes before the mesh is attached; nil means netx.System.
+	// Network is used to reach other nodes before the mesh is attached; nil means netx.System.
 	Network netx.Network
 	// Changed asks for a new View, and never blocks. Publish makes one at once.
 	Changed, Publish func()
@@ -65,13 +65,13 @@ type Deps struct {
 	Presence func(cluster.NodeID) consensus.Presence
 	// Lead does the work of the leader until its context ends.
 	Lead func(context.Context) error
-	// MembersChanged hears that Members has another result.
+	// MembersChanged is called when the result of Members has changed.
 	MembersChanged func()
 	// Audit records a change of the members that a newcomer has caused.
 	Audit func(api.AuditEntry)
 	// Forget drops what is known of a node that was removed. It returns false if nothing was known.
 	Forget func(cluster.NodeID) bool
-	// Disown makes the models that the cluster has placed here users', so that no other agreement removes them.
+	// Disown marks the replicas that the cluster has placed here as added by a user, so that no other cluster removes them.
 	Disown func() error
 }
 
@@ -89,7 +89,7 @@ type Member struct {
 
 	kept      *kept
 	lastToken string                              // the one in the file before this start
-	consensus atomic.Pointer[consensus.Consensus] // nil: no part in any agreement
+	consensus atomic.Pointer[consensus.Consensus] // nil while Raft is not open
 	admission *admission.Gate
 	strangers strangers
 	seenKeys  seenKeys // after Open, only keepRevoked uses it
@@ -100,8 +100,8 @@ type Member struct {
 	branches     chan struct{}  // has a value when changeBranch is due
 	admitting    sync.RWMutex   // read while a newcomer is admitted, written while this node changes to another cluster
 	naming       sync.Mutex     // held while this node proposes a name for itself
-	announced    atomic.Bool    // the own addresses are agreed, or being told
-	withoutState atomic.Bool    // it started as a member, but with an empty agreed state: see lost_state.go
+	announced    atomic.Bool    // this node's addresses are committed, or being announced
+	withoutState atomic.Bool    // it started as a member, but with an empty State: see lost_state.go
 	handlers     sync.WaitGroup // short work that must end before Run returns
 }
 
@@ -131,7 +131,7 @@ func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
 	return m, nil
 }
 
-// Attach gives the Member its way to other nodes. It comes after Open, because the host needs Admit.
+// Attach connects the Member to the mesh. It is separate from Open, because the host needs Admit.
 func (m *Member) Attach(host *mesh.Host, peers peercall.Caller) (err error) {
 	m.id, m.host, m.peers = host.ID(), host, peers
 	for id, addrs := range m.kept.read().Addrs {
@@ -141,7 +141,7 @@ func (m *Member) Attach(host *mesh.Host, peers peercall.Caller) (err error) {
 	return err
 }
 
-// FindCluster takes this node's part in a cluster, and notes where the node runs. It reports whether the node has joined at this start.
+// FindCluster founds, joins or returns to a cluster, and records where the node runs. It reports whether the node has joined at this start.
 func (m *Member) FindCluster(ctx context.Context) (joined bool, err error) {
 	if err := m.takePart(ctx); err != nil {
 		return false, err
@@ -153,7 +153,7 @@ func (m *Member) FindCluster(ctx context.Context) (joined bool, err error) {
 	return m.kept.read().Token != m.lastToken, nil
 }
 
-// Run takes part in the agreement until ctx ends. Call HandOver before that.
+// Run runs Raft until ctx ends. Call HandOver before that.
 func (m *Member) Run(ctx context.Context) error {
 	defer m.handlers.Wait()
 	group, ctx := errgroup.WithContext(ctx)
@@ -164,7 +164,7 @@ func (m *Member) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Close releases the agreed State.
+// Close closes the Raft state.
 func (m *Member) Close() error {
 	if c := m.consensus.Swap(nil); c != nil {
 		return c.Close()
@@ -172,7 +172,7 @@ func (m *Member) Close() error {
 	return nil
 }
 
-// Removed returns why this node is no member any more, or "".
+// Removed returns why this node is no longer a member, or "".
 func (m *Member) Removed() string { return m.kept.read().Removed }
 
 // Incarnation returns the greatest incarnation of the cluster that this node has heard of.
@@ -184,7 +184,7 @@ func (m *Member) Members() []cluster.NodeID {
 		return nil
 	}
 	state := m.State()
-	if !state.Founded() { // it has joined, and heard nothing of the agreement yet
+	if !state.Founded() { // it has joined, but has no State yet
 		return slices.Collect(maps.Keys(m.kept.read().Addrs))
 	}
 	return slices.Collect(maps.Keys(state.Members))

@@ -27,7 +27,8 @@ func (m *Member) WantedName() string {
 	return cluster.CleanName(m.cfg.Name)
 }
 
-// dropOutdatedName ends a rename if somebody has set another node.name since then: the later change wins. A new host name is no such change.
+// dropOutdatedName ends a rename if somebody has set another node.name since then: the later change wins. A new host name is no such
+// change.
 func (m *Member) dropOutdatedName() error {
 	given := m.kept.read().Name
 	if given == nil || !m.cfg.NameIsSet || m.cfg.Name == given.Overrides {
@@ -77,7 +78,7 @@ func (m *Member) Rename(ctx context.Context, name, configured string) error {
 
 func (m *Member) proposeName(ctx context.Context, name string) error {
 	err := m.Apply(ctx, cluster.Command{At: time.Now(), Update: &cluster.Update{ID: m.id, Name: &name}})
-	if errors.Is(err, context.DeadlineExceeded) { // it is agreed, but has not arrived here
+	if errors.Is(err, context.DeadlineExceeded) { // it is committed, but has not arrived here
 		return cluster.Explained(cluster.ErrUncertain, err.Error())
 	}
 	return err

@@ -14,10 +14,10 @@ import (
 
 // The routes between members.
 const (
-	applyPath    = "/internal/apply"    // POST a command: the leader has it agreed
+	applyPath    = "/internal/apply"    // POST a command: the leader commits it
 	comparePath  = "/internal/compare"  // POST the position of a State: the leader says whether its own follows from it
 	positionPath = "/internal/position" // GET the position of the node's State
-	learnPath    = "/internal/learn"    // POST the caller's knowledge: the node answers when it knows as much; GET its own
+	learnPath    = "/internal/learn"    // POST the caller's knowledge: the node responds once it has caught up; GET its own
 	transferPath = "/internal/transfer" // POST {"node"}: the leader hands over
 	membersPath  = "/internal/members"  // GET the ids of all members
 
@@ -36,7 +36,7 @@ func (m *Member) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+supportedPath, m.serveSupported)
 }
 
-// applied is the answer of applyPath and transferPath.
+// applied is the response of applyPath and transferPath.
 type applied struct {
 	Version uint64 `json:"version,omitempty"`
 }
@@ -51,7 +51,7 @@ func (m *Member) serveApply(w http.ResponseWriter, r *http.Request) {
 	if err == nil && command.Format() > cluster.OldestPeerFormat { // nodes up to 0.5.0 do not ask first
 		err = m.supportedHere(r.Context(), command.Format())
 	}
-	command.By = cluster.NodeID(r.RemoteAddr) // nobody speaks for another
+	command.By = cluster.NodeID(r.RemoteAddr) // a node cannot send a command in another's name
 	c := m.consensus.Load()
 	switch {
 	case err != nil:
@@ -111,7 +111,7 @@ func (m *Member) compareWithLeader(ctx context.Context, leader cluster.NodeID, p
 	return answer, m.peers.Call(ctx, leader, http.MethodPost, comparePath, p, &answer)
 }
 
-// forwardCommand has the leader agree on a command.
+// forwardCommand has the leader commit a command.
 func (m *Member) forwardCommand(ctx context.Context, leader cluster.NodeID, c cluster.Command) (version uint64, err error) {
 	data, err := c.Encode()
 	if err != nil {

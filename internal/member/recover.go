@@ -17,9 +17,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// Recover makes the node of a data directory, which must not be running, the only voter of its cluster, for a majority that is lost for good.
-// It returns an error if the others still have a majority, or if one of them knows more. It calls disown before it changes anything:
-// see Deps.Disown.
+// Recover makes the node of a data directory the only voter of its cluster, after the quorum is lost for good. The node must not be
+// running. Recover returns an error if the others still have a quorum, or if one of them has a newer State. It calls disown before it
+// changes anything: see Deps.Disown.
 func Recover(ctx context.Context, n netx.Network, dataDir string, disown func(dataDir string) error, log *slog.Logger) error {
 	known, err := openKept(dataDir)
 	if err != nil {
@@ -41,7 +41,7 @@ func Recover(ctx context.Context, n netx.Network, dataDir string, disown func(da
 		if err := askOthers(ctx, n, dataDir, known.read().Addrs, state); err != nil {
 			return err
 		}
-		return disown(dataDir) // what is agreed from now on knows less than what was
+		return disown(dataDir) // the recovered State may lack changes that were committed before
 	}, log)
 	if err != nil {
 		return err
@@ -49,8 +49,8 @@ func Recover(ctx context.Context, n netx.Network, dataDir string, disown func(da
 	return known.change(func(k *membership) { k.Incarnation = incarnation })
 }
 
-// askOthers returns an error if the other members of the cluster have a leader, or if one of them knows a newer State than own. The node of the
-// data directory must not be running.
+// askOthers returns an error if the other members of the cluster have a leader, or if one of them knows a newer State than own. The node
+// of the data directory must not be running.
 func askOthers(ctx context.Context, n netx.Network, dataDir string, members map[cluster.NodeID][]string, own *cluster.State) error {
 	key, err := mesh.LoadIdentity(filepath.Join(dataDir, IdentityFile))
 	if err != nil {
@@ -73,13 +73,13 @@ func askOthers(ctx context.Context, n netx.Network, dataDir string, members map[
 			var answer consensus.Comparison
 			var p cluster.Position
 			err := peers.Call(ctx, id, http.MethodPost, comparePath, cluster.Position{}, &answer)
-			if err == nil || errors.Is(err, cluster.ErrNotLeader) { // it leads a majority, or follows a leader that this node may not know
+			if err == nil || errors.Is(err, cluster.ErrNotLeader) { // it is the leader, or follows a leader that this node may not know
 				return errors.New("the other nodes still have a quorum, so no recovery is needed. Start OllamaMax here instead, and it will reconnect to them")
 			}
 			if err := peers.Call(ctx, id, http.MethodGet, positionPath, nil, &p); err == nil && p.After(own.Position()) {
 				return fmt.Errorf("%s has configuration changes that this node is missing: run the recovery there instead. To discard them, stop OllamaMax there first", own.Members[id].Name)
 			}
-			return nil // it is away, or knows no more
+			return nil // it is offline, or its State is not newer
 		})
 	}
 	return asking.Wait()

@@ -25,23 +25,23 @@ const (
 	revokeRetry = 2 * time.Second
 )
 
-// seenKeys has the API keys that this node has seen, by id. The valid ones are there so that a crash hides no revocation.
+// seenKeys holds the API keys that this node has seen, by id. Valid keys are included, so that a revocation is noticed even across a crash.
 type seenKeys map[string]seenKey
 
 type seenKey struct {
 	Created int64 `json:"created"`           // in Unix microseconds; an SSH key that is added again has the same id
 	Revoked int64 `json:"revoked,omitempty"` // likewise
-	// Cluster and At name the State in which the key appeared or was gone.
+	// Cluster and At name the State in which the key appeared or disappeared.
 	Cluster string           `json:"cluster"`
 	At      cluster.Position `json:"at"`
 }
 
-// precedes reports whether the State has come out of the noted one by commands alone.
+// precedes reports whether s descends from the recorded State by commands alone, without a recovery or a fork.
 func (k seenKey) precedes(s *cluster.State) bool {
 	return k.Cluster == s.ClusterID && k.At.Incarnation == s.Incarnation && s.Follows(k.At)
 }
 
-// after returns what is known after a State, and the ids of the revoked keys that are back in it.
+// after returns the keys as they are known after seeing s, and the ids of the revoked keys that have come back in it.
 func (seen seenKeys) after(s *cluster.State, now time.Time) (next seenKeys, back []string) {
 	next = seenKeys{}
 	for id, key := range s.Keys {
@@ -51,13 +51,13 @@ func (seen seenKeys) after(s *cluster.State, now time.Time) (next seenKeys, back
 		present, listed := next[id]
 		switch {
 		case listed && present.Created != old.Created: // added again on purpose
-		case old.Revoked == 0 && !old.precedes(s): // another history says nothing of a revocation
+		case old.Revoked == 0 && !old.precedes(s): // a key that is missing from another history need not have been revoked
 		case old.Revoked == 0 && !listed:
 			old.Revoked, old.At = now.UnixMicro(), s.Position()
 			next[id] = old
 		case old.Revoked == 0, !listed:
 			next[id] = old
-		case !old.precedes(s): // else a change of permissions has revoked the key and created it again
+		case !old.precedes(s): // otherwise a change of permissions has revoked the key and created it again
 			next[id], back = old, append(back, id)
 		}
 	}
@@ -103,7 +103,7 @@ func (m *Member) noteKeys(s *cluster.State) []string {
 	return back
 }
 
-// keepRevoked revokes the keys that come back, until ctx ends.
+// keepRevoked revokes keys again that a recovery has brought back, until ctx ends.
 func (m *Member) keepRevoked(ctx context.Context, c *consensus.Consensus) {
 	for {
 		changed := c.Changed()

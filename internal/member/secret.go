@@ -13,16 +13,16 @@ import (
 	"github.com/ollamamax/ollamamax/internal/member/join"
 )
 
-// Machines that share a secret form a cluster without a user. A new one joins whichever of them has a cluster. Only the first of
-// Config.Founders founds one, and only after all other founders have said that they have none. A majority would not do: the silent one
-// may be the last with the cluster's State.
+// Nodes that share a secret form a cluster without an operator. A new node joins whichever of them has a cluster. Only the first of
+// Config.Founders founds one, and only after all other founders have said that they have none. A majority would not be enough, because
+// the silent founder may be the last one with the cluster's State.
 
 const (
 	askBySecretEvery = time.Second      // strangers may not ask more often: p2p.limits.open_per_peer
 	ownTokenLife     = 10 * time.Minute // only this node's clock counts, but it may be set meanwhile
 )
 
-// findBySecret joins or founds a cluster, with a data directory that knows none. It waits as long as neither is safe.
+// findBySecret joins or founds a cluster, for a data directory that belongs to none yet. It waits for as long as neither is safe.
 func (m *Member) findBySecret(ctx context.Context) error {
 	stop := m.sayWaiting(ctx)
 	next, err := m.awaitCluster(ctx)
@@ -77,7 +77,7 @@ func (m *Member) awaitCluster(ctx context.Context) (*membership, error) {
 	}
 }
 
-// round is what the other machines have answered, if none has let this node in.
+// round collects the replies of the other nodes, if none has admitted this one.
 type round struct {
 	waiting   []string // the names of those that have no cluster
 	strangers int      // how many have another secret
@@ -104,7 +104,7 @@ func (m *Member) askAround(ctx context.Context) (next *membership, heard round) 
 	return nil, heard
 }
 
-// bySecret stands for the token in the membership of a node that had none. No token has such an id.
+// bySecret takes the place of the token id in the membership of a node that joined with the secret. No token has such an id.
 const bySecret = "(secret)"
 
 // whyWait returns why the node with this name may not found a cluster now, or "" if it may.
@@ -153,7 +153,7 @@ func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.R
 	}
 	r.TokenID, r.Secret = token.ID, token.Secret
 	a, err = m.answerByToken(ctx, id, r)
-	_ = m.Apply(ctx, cluster.Command{At: time.Now(), RevokeToken: &cluster.RevokeToken{ID: token.ID}}) // else it expires
+	_ = m.Apply(ctx, cluster.Command{At: time.Now(), RevokeToken: &cluster.RevokeToken{ID: token.ID}}) // if this fails, the token expires anyway
 	return a, err
 }
 
@@ -161,7 +161,7 @@ func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.R
 // be alive, the newcomer has to wait.
 func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, r join.Request) error {
 	state := m.State()
-	if _, member := state.Members[id]; member { // its answer was lost
+	if _, member := state.Members[id]; member { // its reply was lost
 		return nil
 	}
 	for _, old := range state.Members {
@@ -182,7 +182,7 @@ func (m *Member) removeNamesake(ctx context.Context, id cluster.NodeID, r join.R
 	return nil
 }
 
-// gone reports whether a member is more than slow, asleep, or cut off from this node alone.
+// gone reports whether a member is really lost, and not just slow, asleep, or cut off from this node alone.
 func gone(v *cluster.View, id cluster.NodeID, now time.Time) bool {
 	reaches := func(other *cluster.Node) bool { return other.Condition == cluster.Alive && other.PeerAddrs[id] != nil }
 	node := v.Node(id)

@@ -12,21 +12,21 @@ import (
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
-// News reaches every node by itself, within about a second. That is too late for a script that creates a key on one machine and uses it on
-// another. So a user's command ends with Spread.
+// Changes reach every node by themselves within about a second. That is too late for a script that creates a key on one node and uses it
+// on another, so a user's command ends with Spread.
 
-// askAgain is the pause between two calls to a node that does not answer.
+// askAgain is the pause between two calls to a node that does not respond.
 const askAgain = 20 * time.Millisecond
 
 // knowledge says how new a node's picture of the cluster is.
 type knowledge struct {
-	// Version and Term are those of the agreement. They are 0 if there is no majority: then nobody can catch up.
+	// Version and Term are those of Raft. They are 0 without a quorum, because no node can catch up then.
 	Version uint64                        `json:"version"`
 	Term    uint64                        `json:"term"`
 	Entries map[cluster.NodeID]view.Stamp `json:"entries"`
 }
 
-// known returns this node's knowledge. It has no entries of dead nodes: a node that has just started would wait for them.
+// known returns this node's knowledge. It leaves out the entries of dead nodes, because a node that has just started would wait for them.
 func (m *Member) known() knowledge {
 	m.deps.Publish()
 	stamps := m.deps.Stamps()
@@ -42,8 +42,8 @@ func (m *Member) known() knowledge {
 	return k
 }
 
-// Spread returns when all other nodes know what this one knows now. It leaves out dead nodes and those that are still joining. It waits at most
-// peercall.GatherTimeout for a silent node, which then catches up by itself.
+// Spread returns when all other nodes know what this one knows now. It leaves out dead nodes and those that are still joining. It waits
+// at most peercall.GatherTimeout for a silent node, which then catches up by itself.
 func (m *Member) Spread(ctx context.Context) {
 	known := m.known()
 	heard := slices.DeleteFunc(m.others(), func(node *cluster.Node) bool { return node.Boot == 0 })
@@ -85,7 +85,7 @@ func (m *Member) Introduce(ctx context.Context) {
 	m.Spread(ctx)
 }
 
-// serveLearn answers when this node knows at least as much as its caller.
+// serveLearn responds once this node knows at least as much as its caller.
 func (m *Member) serveLearn(w http.ResponseWriter, r *http.Request) {
 	var theirs knowledge
 	if !peercall.Read(w, r, peercall.Small, &theirs) {
@@ -116,7 +116,8 @@ func (m *Member) others() []*cluster.Node {
 	return slices.DeleteFunc(slices.Clone(m.deps.View().Nodes), func(node *cluster.Node) bool { return node.ID == m.id })
 }
 
-// askUntilDone asks all the nodes at the same time. It asks a node again until ask succeeds, the node is dead or stops, or peercall.GatherTimeout has passed.
+// askUntilDone asks all the nodes at the same time. It asks a node again until ask succeeds, the node is dead or stops, or
+// peercall.GatherTimeout has passed.
 func (m *Member) askUntilDone(ctx context.Context, nodes []*cluster.Node, ask func(context.Context, cluster.NodeID) error) {
 	peercall.Gather(ctx, nodes, func(ctx context.Context, node *cluster.Node) ([]struct{}, error) {
 		for ask(ctx, node.ID) != nil {

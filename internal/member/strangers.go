@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	maxStrangers   = 64              // remembered at once: anybody can invent any number
+	maxStrangers   = 64              // the most that are remembered, because anybody can invent strangers
 	strangersFade  = 5 * time.Minute // since they were last seen
-	strangersAddrs = 4               // shown of each
+	strangersAddrs = 4               // addresses shown for each
 )
 
-// strangers are nodes of the local network that are no members.
+// strangers are nodes of the local network that are not members.
 type strangers struct {
 	mu   sync.Mutex
 	seen map[cluster.NodeID]api.Stranger
 }
 
-// Seen hears of a node on the local network. A stranger is only remembered, for an operator to see: what is said there proves nothing,
-// and admits nobody.
+// Seen is called for each node that mDNS finds. A stranger is only remembered for the operator to see, because an announcement proves
+// nothing and admits nobody.
 func (m *Member) Seen(id cluster.NodeID, name string, addrs []string) {
 	if _, member := m.State().Members[id]; member {
 		return
@@ -41,7 +41,7 @@ func (m *Member) Seen(id cluster.NodeID, name string, addrs []string) {
 	}
 }
 
-// Strangers returns who was seen lately and could join, by id: no member, none that was removed, and not this node.
+// Strangers returns the recently seen nodes that could join, sorted by id. It leaves out members, removed nodes and this node.
 func (m *Member) Strangers() []api.Stranger {
 	state := m.State()
 	m.strangers.mu.Lock()

@@ -73,8 +73,8 @@ func (h *Host) announce(found []ma.Multiaddr) []ma.Multiaddr {
 	return usefulAddrs(found, hostaddr.All(h.deps.Network))
 }
 
-// usefulAddrs returns the addresses that other machines can dial, in the order of own, or else those of loopback.
-// An interface may have many temporary IPv6 addresses, so only one of each network is taken.
+// usefulAddrs returns the addresses that other machines can dial, sorted like own, or the loopback addresses if there are none. An
+// interface may have many temporary IPv6 addresses, so only one of each network is taken.
 func usefulAddrs(found []ma.Multiaddr, own []hostaddr.Address) []ma.Multiaddr {
 	place := func(a ma.Multiaddr) int {
 		i := slices.IndexFunc(own, func(o hostaddr.Address) bool { return o.Addr() == addrIP(a) })
@@ -184,7 +184,7 @@ func (h *Host) AddAddrs(id cluster.NodeID, addrs []string) (skipped int) {
 	return skipped
 }
 
-// ClearBackoff is Transport's. After a failed dial libp2p does not dial the peer again for 5 s, growing to 5 min.
+// ClearBackoff implements Transport. After a failed dial libp2p does not dial the peer again for 5 s, growing to 5 min.
 func (h *Host) ClearBackoff(id cluster.NodeID) {
 	if p, err := peer.Decode(string(id)); err == nil {
 		h.p2p.Network().(*swarm.Swarm).Backoff().Clear(p)

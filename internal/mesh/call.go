@@ -20,7 +20,8 @@ const (
 	callTimeout = 3 * time.Second
 )
 
-// Caller connects to a machine that wants to join, and cannot reach this node behind its NAT. The machine stays a stranger until it shows a token.
+// Caller connects to a machine that wants to join but cannot reach this node, because this node is behind a NAT. The machine stays a
+// stranger until it shows a token.
 type Caller struct {
 	h  *Host
 	at ma.Multiaddr
@@ -74,8 +75,8 @@ func (c *Caller) call(ctx context.Context) (peer.ID, error) {
 	return peer.Decode(string(id))
 }
 
-// dialPeer returns as soon as there is a connection with a peer, whoever has dialed it. libp2p would go on waiting for addresses behind a NAT.
-// With awaitCall, it waits for the peer until ctx ends, even if all addresses have failed.
+// dialPeer returns as soon as there is a connection with a peer, whoever has dialed it. libp2p would go on waiting for addresses behind a
+// NAT. With awaitCall, it waits for the peer until ctx ends, even if all addresses have failed.
 func (h *Host) dialPeer(ctx context.Context, p peer.ID, awaitCall bool) error {
 	if h.bestConn(p) != nil {
 		return nil

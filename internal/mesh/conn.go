@@ -31,14 +31,14 @@ type conn struct {
 	transferred   *atomic.Int64 // the gate's counter
 	closed        atomic.Bool
 	resets        atomic.Bool // see ResetOnClose
-	quic          bool        // so a Read after its deadline fails even if bytes have come
+	quic          bool        // over QUIC, a Read after its deadline fails even if bytes have arrived
 
-	// The first Read of a dialed conn takes the peer's answer from the stream. If it times out, the next
+	// The first Read of a dialed conn takes the peer's reply from the stream. If it times out, the next
 	// Read goes on where it stopped.
 	answered atomic.Bool // always true for an accepted conn
 	mu       sync.Mutex
-	greeting string // that the peer sends before its answer
-	answer   []byte // the part that has come
+	greeting string // what the peer sends before its reply
+	answer   []byte // the part that has arrived so far
 	refusal  error
 }
 

@@ -21,7 +21,7 @@ import (
 // dialTimeout applies if the context has no deadline.
 const dialTimeout = 10 * time.Second
 
-// Dial is Transport's.
+// Dial implements Transport.
 func (h *Host) Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error) {
 	if err := checkProtocol(protocol); err != nil {
 		return nil, fmt.Errorf("dial %s: %w", id, err)
@@ -103,5 +103,5 @@ func dialError(ctx context.Context, id cluster.NodeID, err error) *DialError {
 	return e
 }
 
-// wsaeaddrinuse is the error of Windows, which does not match syscall.EADDRINUSE.
+// wsaeaddrinuse is Windows' error for an address in use, which does not match syscall.EADDRINUSE.
 const wsaeaddrinuse = syscall.Errno(10048)

@@ -21,11 +21,11 @@ type DirectPath interface {
 	Ends() Ends
 	// Tunneled reports whether the path leaves this machine through a VPN.
 	Tunneled() bool
-	// Dial is Transport's, on this path.
+	// Dial is like Transport.Dial, but uses this path.
 	Dial(ctx context.Context, protocol string) (net.Conn, error)
 	// Prefer makes new streams to the peer take this path, whenever it is connected.
 	Prefer()
-	// CloseIfDead closes the connection if the peer stays silent on it, but answers on another path. It waits for that.
+	// CloseIfDead closes the connection if the peer stays silent on it but responds on the other path. It blocks until that is decided.
 	CloseIfDead(ctx context.Context, other DirectPath)
 }
 
@@ -64,7 +64,7 @@ func (h *Host) DirectPaths(ctx context.Context, id cluster.NodeID) []DirectPath 
 	if current == nil || relayed(current) {
 		return nil
 	}
-	h.prefer(current) // or libp2p's own streams on a new connection would make that one the best
+	h.prefer(current) // otherwise libp2p's own streams on a new connection would make that one the best
 	h.connectStandbys(ctx, current)
 	if current = h.bestConn(p); current == nil || relayed(current) {
 		return nil

@@ -65,9 +65,9 @@ const (
 
 // Finder connects to members that are no longer at their last known addresses. Heartbeats dial those.
 //
-// Each strategy gives hints: addresses that somebody else has told, and that may be lies. Hints stay apart from the known addresses until the
-// member has answered there. The sources of hints take turns, so a liar only wastes its own turns.
-// While all members are connected, a Finder sends nothing.
+// Each strategy gives hints: addresses that come from somebody else, and may be false. Hints are kept apart from the known addresses
+// until the member has responded there. The sources of hints take turns, so a liar only wastes its own turns. While all members are
+// connected, a Finder sends nothing.
 type Finder struct {
 	host     *Host
 	config   Discovery
@@ -93,7 +93,7 @@ type Finder struct {
 type source struct {
 	strategy string
 	name     string         // the entry of Discovery.DNS or Discovery.Bootstrap
-	member   cluster.NodeID // who has told them, for rendezvous and the DHT
+	member   cluster.NodeID // the member that reported them, for rendezvous and the DHT
 }
 
 type hints struct {
@@ -101,7 +101,7 @@ type hints struct {
 	turn  uint64 // Finder.turns at the last try
 }
 
-// anybody stands for the member in a hint of DNS, which has no ids.
+// anybody takes the place of the member's id in hints from DNS, which carries no ids.
 const anybody cluster.NodeID = ""
 
 // NewFinder makes a Finder. members returns the nodes to find; the own id is skipped.
@@ -128,7 +128,7 @@ func NewFinder(config Discovery, host *Host, members func() []cluster.NodeID) *F
 // Notify says that the members have changed, or that one cannot be reached. It never blocks.
 func (f *Finder) Notify() { signal(f.notified) }
 
-// Told takes the addresses at which a member reaches the others. This is the rendezvous. Nobody may change addrs afterwards.
+// Told takes the addresses at which a member reaches the others, for the rendezvous strategy. The caller must not change addrs afterwards.
 func (f *Finder) Told(by cluster.NodeID, addrs map[cluster.NodeID][]string) {
 	if !f.config.Rendezvous {
 		return
@@ -222,7 +222,7 @@ func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
 			missing[id], lost = true, lost || !f.missing[id]
 		}
 	}
-	if lost { // the member may now be where nobody was a moment ago
+	if lost { // the member may have moved to an address that was unused a moment ago
 		for _, r := range f.lookups {
 			r.hurry(now.Add(firstRetry))
 		}
@@ -236,7 +236,7 @@ func (f *Finder) follow(members []cluster.NodeID, now time.Time) {
 		for s, r := range f.lookups {
 			r.wait, r.due = 0, now.Add(firstRetry) // the present hints may find everybody
 			if s.strategy == byDHT && len(f.missing) == len(members)-1 {
-				r.due = now.Add(tryEvery) // there is a first peer to ask, once it has told its protocols
+				r.due = now.Add(tryEvery) // the first peer can be asked once it has announced its protocols
 			}
 		}
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The DHT answers one question: where is this member? It stores no records. libp2p's DHT is made for an open network, and believes
-// what it hears. dhtHost keeps strangers out of it, and dhtSender turns the answers into hints.
+// The DHT is only used to find out where a member is, and stores no records. libp2p's DHT is made for an open network, and trusts what it
+// is told. dhtHost keeps strangers out of it, and dhtSender turns its responses into hints.
 const (
 	dhtPrefix   = "/ollamamax"
 	dhtProtocol = dhtPrefix + "/kad/1.0.0"
@@ -31,7 +31,7 @@ const (
 	dhtStreams   = 256             // inbound, of all members
 	dhtPerSecond = 10              // new streams of one member, with bursts of four times as many
 	dhtLookups   = 2               // at the same time
-	dhtBucket    = 20              // Kademlia's k. An answer has so many peers, and the wanted one.
+	dhtBucket    = 20              // Kademlia's k. A response has this many peers, plus the one that was asked for.
 	maxDHTAnswer = 256 << 10       // bytes
 	maxHint      = 512             // bytes of an address
 )
@@ -50,7 +50,7 @@ func (f *Finder) openDHT(ctx context.Context) (*dht.IpfsDHT, error) {
 		}))
 }
 
-// askDHT looks for some of the missing members. The answers name their neighbours in the table, too.
+// askDHT looks for some of the missing members. The responses name their neighbours in the table, too.
 func (f *Finder) askDHT(ctx context.Context) {
 	f.mu.Lock()
 	table, missing := f.dht, slices.Collect(maps.Keys(f.missing))
@@ -61,7 +61,7 @@ func (f *Finder) askDHT(ctx context.Context) {
 	var work sync.WaitGroup
 	for _, id := range sample(missing)[:min(len(missing), dhtLookups)] {
 		if p, err := peer.Decode(string(id)); err == nil {
-			work.Go(func() { _, _ = table.FindPeer(ctx, p) }) // dhtSender takes the answers
+			work.Go(func() { _, _ = table.FindPeer(ctx, p) }) // dhtSender takes the responses
 		}
 	}
 	work.Wait()
@@ -126,7 +126,7 @@ func (dhtHost) ConnManager() connmgr.ConnManager { return connmgr.NullConnMgr{} 
 // dhtSender sends the DHT's requests, to members only.
 type dhtSender struct{ f *Finder }
 
-// SendRequest returns an answer that has only connected members, and no addresses. The addresses of missing members become hints.
+// SendRequest returns a response that has only connected members, and no addresses. The addresses of missing members become hints.
 func (d dhtSender) SendRequest(ctx context.Context, to peer.ID, request *pb.Message) (*pb.Message, error) {
 	members, asked := d.f.members(), cluster.NodeID(to.String())
 	if !slices.Contains(members, asked) {
@@ -172,7 +172,7 @@ func (dhtSender) SendMessage(context.Context, peer.ID, *pb.Message) error {
 // OnDisconnect has nothing to do, because no stream stays open.
 func (dhtSender) OnDisconnect(context.Context, peer.ID) {}
 
-// exchangeDHT sends a request to a connected peer, and reads the answer.
+// exchangeDHT sends a request to a connected peer, and reads the response.
 func exchangeDHT(ctx context.Context, from host.Host, to peer.ID, request *pb.Message) (*pb.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, dhtTimeout)
 	defer cancel()

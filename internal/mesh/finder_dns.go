@@ -41,8 +41,8 @@ func (f *Finder) askDNS(ctx context.Context, s source) {
 	f.hintsOf(s).addrs[anybody] = addrs
 }
 
-// Around connects to the other nodes at the addresses of Discovery.DNS, members or not, and returns them in the order of their ids. It needs
-// no Run. The error names an entry that has no addresses; silent addresses are no error.
+// Around connects to the other nodes at the addresses of Discovery.DNS, members or not, and returns them in the order of their ids. It
+// needs no Run. The error names an entry that has no addresses; silent addresses are not an error.
 func (f *Finder) Around(ctx context.Context) (reached []cluster.NodeID, err error) {
 	var mu sync.Mutex
 	var work errgroup.Group
@@ -76,7 +76,7 @@ func (h *Host) connectAt(ctx context.Context, addr string) []cluster.NodeID {
 		return nil
 	}
 	h.ClearBackoff(id)
-	reached, _ := h.Connect(ctx, []string{addr + "/p2p/" + string(id)}) // it has just gone
+	reached, _ := h.Connect(ctx, []string{addr + "/p2p/" + string(id)}) // an error means that the node has just gone
 	return reached
 }
 
@@ -167,7 +167,7 @@ func multiaddrAt(ip netip.Addr, port uint16, quic bool) string {
 	return fmt.Sprintf("/%s/%s/tcp/%d", family, ip, port)
 }
 
-// sample shuffles records, and returns at most maxRecords. So a true record behind many false ones gets its turn.
+// sample shuffles records and returns at most maxRecords, so that a true record behind many false ones gets its turn.
 func sample[T any](records []T) []T {
 	rand.Shuffle(len(records), func(i, j int) { records[i], records[j] = records[j], records[i] })
 	return slices.Clone(records[:min(len(records), maxRecords)])

@@ -19,11 +19,12 @@ type Finding struct {
 	Strategy string
 	Name     string // the entry of Discovery.DNS or Discovery.Bootstrap
 
-	// Found are the members for which the strategy has an address. With a Name, they have just answered there, and this node may be among them.
+	// Found are the members for which the strategy has an address. With a Name, they have just responded there, and this node may be
+	// among them.
 	Found []cluster.NodeID
 	// Connected are the members whose present connection this node has opened by this strategy.
 	Connected []cluster.NodeID
-	// Unanswered is the number of Name's addresses at which no member has answered.
+	// Unanswered is the number of Name's addresses at which no member has responded.
 	Unanswered int
 	// Err says why Name has no addresses.
 	Err error

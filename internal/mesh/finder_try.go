@@ -20,15 +20,16 @@ import (
 )
 
 const (
-	// tryEvery is the time from one try to the next, unless a member answers earlier. So lies cause ten dials a second at most.
+	// tryEvery is the time from one try to the next, unless a member responds earlier. False hints thus cause at most ten dials a second.
 	tryEvery = 100 * time.Millisecond
 	// probeTimeout is as long as a heartbeat's dial.
 	probeTimeout = 5 * time.Second
-	// maxDialing is how many hints for one member libp2p gets at the same time. It dials 8 addresses at once; the rest is for the known ones.
+	// maxDialing is how many hints for one member libp2p gets at the same time. It dials 8 addresses at once; the rest is for the known
+	// ones.
 	maxDialing = 3
 	// maxResolved is how many addresses of a name in a multiaddr are tried.
 	maxResolved = 4
-	// recheckAfter is when an address of DNS is tried again after a member has answered there.
+	// recheckAfter is when an address of DNS is tried again after a member has responded there.
 	recheckAfter = time.Minute
 )
 
@@ -175,7 +176,7 @@ func (f *Finder) needsProbe(s source, id cluster.NodeID, addr ma.Multiaddr) bool
 	return false
 }
 
-// try reports whether a member that is wanted answers at an address, and is connected now.
+// try reports whether a member that is being looked for responds at an address, and is connected now.
 func (f *Finder) try(ctx context.Context, s source, id cluster.NodeID, addr ma.Multiaddr, probe bool) bool {
 	if probe {
 		there, err := f.host.probe(ctx, addr)

@@ -18,7 +18,7 @@ import (
 // every listener, strangers only those of ListenOpen. TLS has proved before who the peer is.
 type gate struct {
 	local  cluster.NodeID
-	member func(cluster.NodeID) error // returns nil for a member, or why the peer is none
+	member func(cluster.NodeID) error // returns nil for a member, or why the peer is not one
 	limits Limits
 
 	pendingMembers, pendingStrangers *streamLimiter // streams whose preamble has not come yet
@@ -31,7 +31,7 @@ type gate struct {
 	serving   sync.WaitGroup
 }
 
-// Strangers open a few streams to join. Who opens more than this, with bursts of four times as many, is cut off.
+// Strangers need only a few streams to join. One that exceeds these rates, with bursts of four times as many, is disconnected.
 const (
 	strangersPerSecond = 200 // all together
 	strangerPerSecond  = 20  // each
@@ -93,7 +93,7 @@ func (g *gate) serve(s stream, from cluster.NodeID, trusted bool) bool {
 	return true
 }
 
-// admit reads a preamble and answers it. It returns nil, and closes the stream, if the peer may not use it.
+// admit reads a preamble and replies to it. It returns nil, and closes the stream, if the peer may not use it.
 func (g *gate) admit(s stream, from cluster.NodeID) (*conn, *listener) {
 	s.SetDeadline(time.Now().Add(g.limits.Preamble))
 	protocol, err := readPreamble(s)

@@ -13,7 +13,7 @@ import (
 //
 //   - The dialer sends the greeting, the length of the protocol's name (1 byte) and the name. Then it goes on
 //     with the protocol and waits for nothing, so admission costs no round trip.
-//   - The accepting side sends the greeting and an answer (1 byte). After answerRefused come the length of the
+//   - The accepting side sends the greeting and a reply (1 byte). After replyRefused come the length of the
 //     reason (1 byte) and the reason.
 //
 // The greeting is left out in Memory.
@@ -26,7 +26,7 @@ const streamProtocol = "/ollamamax/mesh/2"
 // The dialer writes it itself, because libp2p's NewStream waits for a round trip.
 const greeting = "\x13/multistream/1.0.0\n" + "\x12" + streamProtocol + "\n"
 
-// The answers.
+// The reply codes.
 const (
 	answerOK byte = iota
 	answerRefused
@@ -50,7 +50,7 @@ func readPreamble(r io.Reader) (protocol string, err error) {
 	return string(name), checkProtocol(string(name))
 }
 
-// refusal returns the answer that tells the dialer err.
+// refusal returns the reply that reports err to the dialer.
 func refusal(err error) []byte {
 	if errors.Is(err, ErrNoListener) {
 		return []byte{answerNoListener}
@@ -60,8 +60,8 @@ func refusal(err error) []byte {
 	return append([]byte{answerRefused, byte(len(reason))}, reason...)
 }
 
-// parseAnswer reads the accepting side's greeting and answer, as far as they have come. It returns how many
-// more bytes must come at least, 0 if the peer has admitted us, or the error that the answer means.
+// parseReply parses the accepting side's greeting and reply, as far as they have arrived. It returns the minimum number of bytes that are
+// still missing, 0 if the peer has admitted us, or the error that the reply stands for.
 func parseAnswer(greeting string, got []byte, from cluster.NodeID) (missing int, err error) {
 	if n := min(len(greeting), len(got)); greeting[:n] != string(got[:n]) {
 		return 0, ErrForeign

@@ -150,10 +150,10 @@ func (h *Host) open(key crypto.PrivKey) (host.Host, error) {
 		libp2p.SwarmOpts(swarm.WithDialRanker(rankDials)),
 		libp2p.WithFxOption(fx.Populate(&h.nat.upgrader, &h.nat.identify, &h.nat.udp)),
 		libp2p.DisableRelay(),             // traversal starts it when it is needed
-		libp2p.Ping(false),                // it answers strangers without a limit
+		libp2p.Ping(false),                // it would respond to strangers without a limit
 		libp2p.ForceReachabilityPrivate(), // traversal asks AutoNAT itself
 		libp2p.DisableIdentifyAddressDiscovery(),
-		// These would stop all dialing over UDP or IPv6 because a few dead members do not answer.
+		// These would stop all dialing over UDP or IPv6 because a few dead members do not respond.
 		libp2p.UDPBlackHoleSuccessCounter(nil),
 		libp2p.IPv6BlackHoleSuccessCounter(nil),
 		libp2p.DisableMetrics(), // they are global variables
@@ -171,8 +171,8 @@ func (h *Host) open(key crypto.PrivKey) (host.Host, error) {
 func newMuxer() *yamux.Transport {
 	muxer := *yamux.DefaultTransport
 	muxer.MaxMessageSize = maxFrame
-	// A connection outlasts a minute without network, while a router restarts or a laptop sleeps. Then the answers
-	// on it go on. Heartbeats find out sooner that a peer is dead.
+	// A connection survives a minute without network, while a router restarts or a laptop sleeps, so that the responses on it can
+	// continue. Heartbeats find out sooner that a peer is dead.
 	muxer.KeepAliveInterval = 2 * time.Minute
 	muxer.ConnectionWriteTimeout = 2 * time.Minute // half of it may have passed when the peer stops reading
 	return &muxer
@@ -247,18 +247,18 @@ func (h *Host) Close() error {
 	return h.closed
 }
 
-// ID is Transport's.
+// ID implements Transport.
 func (h *Host) ID() cluster.NodeID { return h.id }
 
-// Listen is Transport's.
+// Listen implements Transport.
 func (h *Host) Listen(protocol string) (net.Listener, error) { return h.gate.listen(protocol, false) }
 
-// ListenOpen is Transport's.
+// ListenOpen implements Transport.
 func (h *Host) ListenOpen(protocol string) (net.Listener, error) {
 	return h.gate.listen(protocol, true)
 }
 
-// Watch is Transport's.
+// Watch implements Transport.
 func (h *Host) Watch(connected func(cluster.NodeID)) (stop func()) {
 	events := &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
 		connected(cluster.NodeID(c.RemotePeer().String()))
@@ -267,7 +267,7 @@ func (h *Host) Watch(connected func(cluster.NodeID)) (stop func()) {
 	return func() { h.p2p.Network().StopNotify(events) }
 }
 
-// Disconnect is Transport's.
+// Disconnect implements Transport.
 func (h *Host) Disconnect(id cluster.NodeID) {
 	if p, err := peer.Decode(string(id)); err == nil {
 		h.connections.Unprotect(p, admittedTag)
@@ -303,7 +303,7 @@ func (h *Host) Protect(members []cluster.NodeID) {
 // trusts reports whether a peer gets members' limits. The gate still checks each of its streams.
 func (h *Host) trusts(p peer.ID) bool { return h.connections.IsProtected(p, "") }
 
-// admit asks Deps.Admit, and remembers the answer for trusts.
+// admit asks Deps.Admit, and remembers the result for trusts.
 func (h *Host) admit(id cluster.NodeID) error {
 	p, err := peer.Decode(string(id))
 	if err != nil {

@@ -38,7 +38,7 @@ func (h *Host) runMDNS(ctx context.Context) {
 			logged = true
 			h.log.Warn("mDNS is not working yet; until it does, nodes are found only at their known addresses", "err", err)
 		}
-		retry := time.Now().Add(time.Since(began)) // ever more rarely, because the library logs each failure
+		retry := time.Now().Add(time.Since(began)) // backs off, because the library logs each failure
 		for periodic.Sleep(ctx, periodic.UntilTick(mdnsCheck)) {
 			moved := !slices.Equal(before, h.Addrs()) // the service goes on showing the addresses of its start
 			if moved || err != nil && time.Now().After(retry) {

@@ -16,12 +16,12 @@ import (
 )
 
 // Every node responds to a query by multicast, and every node parses each response. If each asked once a minute, the cost would grow with
-// the cube of their number. But one node's query serves all that listen, so they share the asking: the more there are, the more rarely
-// each asks. A node that starts or moves announces itself, and asks at once.
+// the cube of their number. But one node's query serves all listeners, so the nodes share the querying: the more there are, the more
+// rarely each asks. A node that starts or moves announces itself, and asks at once.
 const (
 	firstQueryPause   = 4 * time.Second
 	longestQueryPause = time.Minute     // for the network as a whole
-	maxAskers         = 30              // that count, because anybody can invent any number
+	maxAskers         = 30              // the most that are counted, because anybody can invent nodes
 	askerLasts        = 5 * time.Minute // without a response; then that node is off, and the others must ask more often
 
 	// unansweredSubtype makes zeroconf only listen. It always repeats its query, but no node has this subtype.

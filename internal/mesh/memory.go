@@ -67,7 +67,7 @@ func (m *Memory) change(fn func()) {
 // Cut makes the link between two nodes swallow everything, without an error.
 func (m *Memory) Cut(a, b cluster.NodeID) { m.change(func() { m.cuts[link(a, b)] = true }) }
 
-// Heal mends a cut link. What waited goes on.
+// Heal restores a cut link, and delivers the data that was waiting.
 func (m *Memory) Heal(a, b cluster.NodeID) { m.change(func() { delete(m.cuts, link(a, b)) }) }
 
 func link(a, b cluster.NodeID) [2]cluster.NodeID { return [2]cluster.NodeID{min(a, b), max(a, b)} }
@@ -116,7 +116,7 @@ func (n *MemoryNode) Listen(protocol string) (net.Listener, error) {
 	return n.gate.listen(protocol, false)
 }
 
-// ListenOpen is Transport's.
+// ListenOpen implements Transport.
 func (n *MemoryNode) ListenOpen(protocol string) (net.Listener, error) {
 	return n.gate.listen(protocol, true)
 }
@@ -127,7 +127,7 @@ func (n *MemoryNode) Reconnect(cluster.NodeID) {}
 // ClearBackoff does nothing: there is no backoff here.
 func (n *MemoryNode) ClearBackoff(cluster.NodeID) {}
 
-// Watch is Transport's.
+// Watch implements Transport.
 func (n *MemoryNode) Watch(connected func(id cluster.NodeID)) (stop func()) {
 	n.memory.mu.Lock()
 	defer n.memory.mu.Unlock()
@@ -139,7 +139,7 @@ func (n *MemoryNode) Watch(connected func(id cluster.NodeID)) (stop func()) {
 	}
 }
 
-// Disconnect is Transport's.
+// Disconnect implements Transport.
 func (n *MemoryNode) Disconnect(id cluster.NodeID) {
 	n.memory.mu.Lock()
 	c := n.conns[id]
@@ -149,7 +149,7 @@ func (n *MemoryNode) Disconnect(id cluster.NodeID) {
 	}
 }
 
-// Dial is Transport's. Like libp2p, it needs no answer if there is a connection already, even over a cut link.
+// Dial implements Transport. Like libp2p, it needs no reply if there is a connection already, even over a cut link.
 func (n *MemoryNode) Dial(ctx context.Context, id cluster.NodeID, protocol string) (net.Conn, error) {
 	if err := checkProtocol(protocol); err != nil {
 		return nil, &DialError{Peer: id, Err: err}

@@ -1,5 +1,5 @@
 // Package mesh connects the nodes of a cluster over libp2p. A node has a permanent identity, a key pair. Nodes
-// Listen and Dial by node id. A gate keeps strangers out. Package heartbeat tells each node how the others are.
+// Listen and Dial by node id. A gate keeps strangers out. Package heartbeat tells each node the status of the others.
 //
 // The package does not decide who is a member: Deps.Admit does.
 //
@@ -44,8 +44,8 @@ type Transport interface {
 	// Disconnect closes every connection with a peer. All streams on them fail at once.
 	Disconnect(id cluster.NodeID)
 
-	// Reconnect makes the next Dial open a new connection. Open streams stay on the old one. After a minute without network, TCP may wait for
-	// another minute before it tries to send again; a new connection works at once.
+	// Reconnect makes the next Dial open a new connection. Open streams stay on the old one. After a minute without network, TCP may wait
+	// for another minute before it tries to send again; a new connection works at once.
 	Reconnect(id cluster.NodeID)
 
 	// ClearBackoff makes the next Dial try at once, even if earlier ones have just failed.
@@ -65,7 +65,7 @@ type Deps struct {
 	// The text of its error is sent to the peer. If Admit is nil, nobody is a member.
 	Admit func(id cluster.NodeID) error
 
-	// AddrsChanged is told that Host.Addrs has gained or lost an address on a router. It must not block, and may be nil.
+	// AddrsChanged is called when Host.Addrs has gained or lost an address on a router. It must not block, and may be nil.
 	AddrsChanged func()
 
 	// Name is the name that mDNS shows on the local network, or "".
@@ -107,7 +107,7 @@ type DialError struct {
 	// Refused means that every address refused the connection: the machine is up, but the process is gone.
 	Refused bool
 
-	// TimedOut means that at least one address did not answer in time.
+	// TimedOut means that at least one address did not respond in time.
 	TimedOut bool
 
 	Err error

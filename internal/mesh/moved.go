@@ -8,7 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 )
 
-// movedPatience is how long an old connection may take to answer after a move. It is longer than heartbeats wait.
+// movedPatience is how long an old connection may take to respond after a move. It is longer than heartbeats wait.
 const movedPatience = 15 * time.Second
 
 // checkMoved tests the other connections with a member that has connected over other addresses. If a laptop has moved to another
@@ -32,14 +32,14 @@ func (t *traversal) checkMoved(ctx context.Context) {
 	t.fresh = nil
 }
 
-// closeIfDead closes old if the peer is silent there, and answers on fresh.
+// closeIfDead closes old if the peer is silent there, but responds on fresh.
 func closeIfDead(ctx context.Context, old, fresh network.Conn) {
 	if IsTimeout(greet(ctx, old)) && greet(ctx, fresh) == nil {
 		_ = old.Close() // it is gone, even after an error
 	}
 }
 
-// greet exchanges the first line of a stream, which every libp2p host answers.
+// greet exchanges the first line of a stream, which every libp2p host replies to.
 func greet(ctx context.Context, c network.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, movedPatience) // closing the host ends the wait
 	defer cancel()

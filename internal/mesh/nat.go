@@ -31,11 +31,12 @@ import (
 // traversal connects members across NATs. It sends nothing until a member is in another network, or offers to relay. Then:
 //
 //  1. A member in another network tries to connect to this node (reachability.go). If it can, this node relays.
-//  2. This node reserves a place at some relays, and dials through them when no address of a peer answers (relay.go).
+//  2. This node reserves a place at some relays, and dials through them when no address of a peer responds (relay.go).
 //  3. It asks the relays for the outside address of its UDP port (stun.go).
 //  4. Two nodes with a relayed connection try to punch a direct one (punch.go).
 //
-// The protocols are libp2p's. Its automation of them is made for large public networks: it waits for minutes, and for four peers that agree.
+// The protocols are libp2p's. Its automation of them is made for large public networks: it waits for minutes, and for four peers that
+// agree.
 type traversal struct {
 	h *Host
 
@@ -68,7 +69,7 @@ type traversal struct {
 	networksUntil time.Time
 }
 
-// route is the last way to a member.
+// route is the last path to a member.
 type route struct {
 	path       cluster.Path // "": there was none yet
 	relay      cluster.NodeID

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// oldProtocol is the streamProtocol of the release 56f18c2. Its nodes have another handshake. Without the code in this file, both
+// oldProtocol is the streamProtocol of release 0.1.0 (56f18c2). Its nodes have another handshake. Without the code in this file, both
 // sides would only see streams that break, as with a bad network.
 const oldProtocol = "/ollamamax/mesh/1"
 

@@ -100,8 +100,8 @@ func relayOf(c network.Conn) cluster.NodeID {
 type pathStream struct {
 	network.Stream
 	host *Host
-	// restarts says that the stream then fails, because it would hardly ever end, and loses nothing if it is dialed again.
-	// Responses end on the path on which they began.
+	// restarts means that the stream fails as soon as a better path appears. It is set for long-lived streams that lose nothing by being
+	// dialed again. Responses finish on the path on which they began.
 	restarts bool
 }
 

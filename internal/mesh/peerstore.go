@@ -15,8 +15,8 @@ const (
 	maxToldName  = 64 // bytes of the name of a protocol or a program
 )
 
-// boundedPeerstore limits what libp2p remembers of a peer's description of itself. libp2p alone keeps over a megabyte for 15 minutes, for each
-// id that a stranger invents.
+// boundedPeerstore limits what libp2p remembers of a peer's description of itself. libp2p alone keeps over a megabyte for 15 minutes, for
+// each id that a stranger invents.
 type boundedPeerstore struct {
 	peerstore.Peerstore
 	peerstore.CertifiedAddrBook // has only this node's own record

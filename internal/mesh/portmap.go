@@ -22,8 +22,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// This file uses the libraries below libp2p's port mapping. libp2p itself takes a new random port at each start, so members in other networks
-// would lose the node. It also leaves ports open when it stops.
+// This file uses the libraries below libp2p's port mapping. libp2p itself takes a new random port at each start, so members in other
+// networks would lose the node. It also leaves ports open when it stops.
 
 const (
 	mapEvery      = 30 * time.Second
@@ -73,8 +73,8 @@ func (t *traversal) mapPorts(ctx context.Context) {
 	}
 }
 
-// openPorts opens one port for TCP and one for UDP, and adds them to opened. Their number follows from the node's id. So it is the same at each
-// start, and is not the 11436 that a user may have forwarded.
+// openPorts opens one port for TCP and one for UDP, and adds them to opened. The port number is derived from the node's id, so it is the
+// same at each start, and is never the 11436 that a user may have forwarded.
 func (t *traversal) openPorts(ctx context.Context, r router, opened map[forward]router) (mapped []ma.Multiaddr, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*routerTimeout)
 	defer cancel()

@@ -14,12 +14,12 @@ import (
 
 const maxUPnPAnswer = 1 << 20 // bytes; a router describes itself in a few thousand
 
-// goupnp reads the description of any device that answers its search. This variable is its only way to take a limit.
+// goupnp reads the description of any device that responds to its search. This variable is its only way to take a limit.
 func init() { goupnp.HTTPClientDefault = &http.Client{Transport: upnpTransport{}} }
 
 type gatewayKey struct{}
 
-// onlyFrom returns a context in which only the gateway's description is fetched. Any device can answer a search, with any URL.
+// onlyFrom returns a context in which only the gateway's description is fetched. Any device can respond to a search, with any URL.
 func onlyFrom(ctx context.Context, gateway net.IP) context.Context {
 	return context.WithValue(ctx, gatewayKey{}, gateway.String())
 }

@@ -53,7 +53,8 @@ func (t *traversal) punch(ctx context.Context, conns []network.Conn) (err error)
 	return nil
 }
 
-// connectDirectly punches if this node has accepted the relayed connection, as the protocol wants. If that fails, a plain dial may work by now.
+// connectDirectly punches if this node has accepted the relayed connection, as the protocol wants. If that fails, a plain dial may work
+// by now.
 func (t *traversal) connectDirectly(ctx context.Context, puncher *holepunch.Service, p peer.ID) error {
 	if puncher != nil && t.h.acceptedRelayed(p) != nil {
 		if err := puncher.DirectConnect(p); err == nil || errors.Is(err, holepunch.ErrHolePunchActive) {
@@ -74,8 +75,8 @@ func (t *traversal) closeIdleRelayed(p peer.ID) {
 	}
 }
 
-// closeIfCut closes a punched connection if it stays silent although the peer answers through a relay. A peer that is silent on both paths may
-// only be swapping, and then its answers go on. closeIfCut does not wait.
+// closeIfCut closes a punched connection that stays silent although the peer responds through a relay. A peer that is silent on both
+// paths may only be swapping, and its responses may still continue. closeIfCut does not block.
 func (t *traversal) closeIfCut(c network.Conn) {
 	var punched *quic.Conn
 	relays := t.h.p2p.Network().(*swarm.Swarm).TransportForDialing(anyRelay)
@@ -95,7 +96,7 @@ func (t *traversal) closeIfCut(c network.Conn) {
 				answers = true
 				_ = probe.Close() // nobody has used it
 			}
-			periodic.Sleep(open, time.Second) // a peer that has just come back needs time to answer on both paths
+			periodic.Sleep(open, time.Second) // a peer that has just come back needs time to respond on both paths
 		}
 	})
 }
@@ -120,7 +121,8 @@ func (h *Host) acceptedRelayed(p peer.ID) (newest network.Conn) {
 	return newest
 }
 
-// punchHost opens streams on acceptedRelayed. If both nodes have dialed, libp2p may take the other connection, on which the peer refuses to punch.
+// punchHost opens streams on acceptedRelayed. If both nodes have dialed, libp2p may take the other connection, on which the peer refuses
+// to punch.
 type punchHost struct{ gatedHost }
 
 func (h punchHost) NewStream(ctx context.Context, p peer.ID, _ ...protocol.ID) (network.Stream, error) {

@@ -28,11 +28,11 @@ const (
 type reachability struct {
 	retry
 	state cluster.Reach
-	at    []ma.Multiaddr // where they can
+	at    []ma.Multiaddr // the addresses at which they can
 	asked string         // the addresses of the last check; other ones are checked at once
 }
 
-// Reachability returns what this node knows about its way through routers. name returns the name of a member, and "" for other nodes.
+// Reachability returns what this node knows about its NAT and its relays. name returns the name of a member, and "" for other nodes.
 func (h *Host) Reachability(name func(cluster.NodeID) string) cluster.Reachability {
 	t := h.nat
 	relays := t.relaysTo("")
@@ -66,7 +66,7 @@ func PublicAddrs(addrs []string) []string {
 	})
 }
 
-// publicAddrs returns the addresses on routers that lead to this node. Until a member has tried it, the STUN servers' answer counts as one.
+// publicAddrs returns the addresses on routers that lead to this node. Until a member has tried it, the STUN servers' result counts as one.
 func (t *traversal) publicAddrs() []ma.Multiaddr {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,7 +83,7 @@ func (t *traversal) tcpAt(ip netip.Addr) []ma.Multiaddr {
 }
 
 // serveAutoNAT connects to members that ask for it. It uses only TCP: many routers let UDP in from an address to which they have just sent.
-// This is version 1 of AutoNAT, in which the client chooses the server, and one answer counts.
+// This is version 1 of AutoNAT, in which the client chooses the server, and one response is enough.
 func (t *traversal) serveAutoNAT() error {
 	dialer, err := libp2p.New(tcpOn(t.h.deps.Network), libp2p.NoListenAddrs, libp2p.DisableRelay(), libp2p.Ping(false), libp2p.DisableMetrics(),
 		libp2p.ForceReachabilityPrivate(), libp2p.DisableIdentifyAddressDiscovery(), libp2p.IPv6BlackHoleSuccessCounter(nil),

@@ -9,7 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// maxReplaced is the number of connections with streams to a peer from which on none is replaced any more: long answers may still use them all.
+// maxReplaced is the number of connections with open streams to a peer at which no more are replaced, because long responses may still be
+// using them all.
 const maxReplaced = 4
 
 // replaceable is a connection that Reconnect can replace. libp2p opens no stream on a connection that says it is closed.
@@ -63,8 +64,8 @@ func (l *replaceableListener) Accept() (transport.CapableConn, error) {
 	}
 }
 
-// Reconnect is Transport's. It also closes the connections that have no streams. It leaves QUIC's alone, which end after 30 s of silence.
-// But it closes a punched one if only a relay still reaches the peer.
+// Reconnect implements Transport. It also closes the connections that have no streams. It leaves QUIC connections alone, which end after
+// 30 s of silence, except for a punched one if only a relay still reaches the peer.
 func (h *Host) Reconnect(id cluster.NodeID) {
 	p, err := peer.Decode(string(id))
 	if err != nil {

@@ -41,11 +41,12 @@ const (
 	reserveEvery = 30 * time.Second
 )
 
-// anyRelay is the address of a peer that means: through one of this node's relays. Nodes do not tell each other their relays, because they choose
-// the same ones.
+// anyRelay is the address of a peer that means: through one of this node's relays. Nodes do not tell each other their relays, because
+// they choose the same ones.
 var anyRelay = ma.StringCast("/p2p-circuit")
 
-// serveRelay begins to relay if this node is reachable. It never ends: answers may be on their way.
+// serveRelay starts the relay service if this node is reachable. The service then keeps running, because responses may be passing through
+// it.
 func (t *traversal) serveRelay() error {
 	t.mu.Lock()
 	begin := !t.relaying && (t.reach.state == cluster.ReachPublic || t.h.config.Relay.on())
@@ -56,7 +57,7 @@ func (t *traversal) serveRelay() error {
 	}
 	limits := t.h.config.Limits
 	service, err := relay.New(t.gated(), relay.WithResources(relay.Resources{
-		Limit:          nil,                  // of time and bytes; it would cut answers and copies
+		Limit:          nil,                  // a limit on time or bytes would break responses and model transfers
 		ReservationTTL: 365 * 24 * time.Hour, // a reservation ends with its connection, and a member's clock may be wrong
 		MaxCircuits:    limits.Relayed, BufferSize: maxFrame,
 		MaxReservations: limits.Connections, MaxReservationsPerIP: limits.Connections, MaxReservationsPerASN: limits.Connections,
@@ -98,7 +99,7 @@ type reservation struct {
 	failed bool         // the last attempt
 }
 
-// reserve keeps a place at wantedRelays relays that answer in other networks, and as many in its own. It prefers small ids.
+// reserve keeps reservations at desiredRelays working relays in other networks, and at as many in this node's own. It prefers small ids.
 func (t *traversal) reserve(ctx context.Context, conns []network.Conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -209,7 +210,7 @@ func (r *relayTransport) Dial(ctx context.Context, _ ma.Multiaddr, p peer.ID) (t
 	return nil, errors.Join(errs...)
 }
 
-// Listen is transport.Transport's.
+// Listen implements transport.Transport.
 func (r *relayTransport) Listen(at ma.Multiaddr) (transport.Listener, error) {
 	l, err := r.Client.Listen(at)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
 
-// A standby is a TCP connection to another address of a member than the one in use. It stays open, so that it can be
-// measured cheaply, and so that no stream ever breaks because of a change of path.
+// A standby is a spare TCP connection to a member, at another address than the one in use. It stays open, so that it can be measured
+// cheaply, and so that no stream ever breaks because of a change of path.
 
 const (
 	maxPaths       = 4 // connected addresses of one member

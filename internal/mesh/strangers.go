@@ -12,7 +12,7 @@ import (
 )
 
 // strangerGater bounds the connections of all strangers together. It refuses nobody: a new stranger takes the
-// place of an old one. What a connection may be used for, the gate decides for each stream.
+// place of an old one. The gate decides for each stream what a connection may be used for.
 // Two strangers that come at the same time may both pass.
 type strangerGater struct{ h *Host }
 
@@ -34,7 +34,7 @@ func (strangerGater) InterceptUpgraded(network.Conn) (bool, control.DisconnectRe
 	return true, 0
 }
 
-// strangers returns the inbound connections of peers that are no members.
+// strangers returns the inbound connections of peers that are not members.
 func (h *Host) strangers() (all []network.Conn) {
 	for _, c := range h.p2p.Network().Conns() {
 		if c.Stat().Direction == network.DirInbound && !h.trusts(c.RemotePeer()) {

@@ -10,9 +10,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// streamLimiter bounds how many streams are open at the same time, and how many begin a second: from all
-// peers together, and from each peer. A stranger can have any number of ids, so the bound for all is
-// the protection. The bound for each peer only keeps a broken peer from using up the other one.
+// streamLimiter bounds how many streams are open at the same time, and how many are opened per second, both by all peers together and by
+// each peer. A stranger can have any number of ids, so the overall limit is the real protection. The limit for each peer only keeps a
+// broken peer from using up the overall one.
 type streamLimiter struct {
 	slots   chan struct{}
 	all     *rate.Limiter

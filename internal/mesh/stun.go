@@ -22,16 +22,16 @@ const (
 	stunEvery     = 20 * time.Second // routers forget a UDP port after 30 s
 	stunTimeout   = 3 * time.Second  // of one server
 	stunResend    = 500 * time.Millisecond
-	stunPerSecond = 100 // requests that a relay answers
+	stunPerSecond = 100 // requests that a relay serves
 )
 
 // stunState is about the outside address of the QUIC port. Members connect to their relays over TCP, so libp2p cannot observe that address.
-// Instead, relays answer their members' STUN requests (RFC 8489).
+// Instead, relays respond to their members' STUN requests (RFC 8489).
 type stunState struct {
 	retry
 	port    *stunPort
-	outside netip.AddrPort // the last answer
-	err     string         // if none of Config.STUNServers answered
+	outside netip.AddrPort // from the last response
+	err     string         // if none of Config.STUNServers responded
 }
 
 // stunPort is the QUIC listener's socket, for packets that are not QUIC.
@@ -40,7 +40,7 @@ type stunPort struct {
 	responses chan *stun.Message
 }
 
-// askSTUN asks the operator's servers, and then the relays, until one answers.
+// askSTUN asks the operator's servers, and then the relays, until one responds.
 func (t *traversal) askSTUN(ctx context.Context) {
 	named := t.h.config.STUNServers
 	t.mu.Lock()
@@ -114,7 +114,7 @@ func (t *traversal) relaysFor(ip netip.Addr) bool {
 	})
 }
 
-// read passes responses on to ask, and answers the requests of allowed addresses, until the port is closed.
+// read passes responses on to ask, and serves the requests of allowed addresses, until the port is closed.
 func (p *stunPort) read(allowed func(netip.Addr) bool) {
 	buf, limit := make([]byte, 1500), rate.NewLimiter(stunPerSecond, stunPerSecond)
 	for {
@@ -138,7 +138,7 @@ func (p *stunPort) read(allowed func(netip.Addr) bool) {
 	}
 }
 
-// askAny returns the first answer, or the last error.
+// askAny returns the first result, or the last error.
 func (p *stunPort) askAny(ctx context.Context, servers []string) (outside netip.AddrPort, err error) {
 	for _, server := range servers {
 		if outside, err = p.ask(ctx, server); err == nil {

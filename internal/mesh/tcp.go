@@ -32,12 +32,12 @@ func newTCP(on netx.Network, upgrader transport.Upgrader, manager network.Resour
 	return &directTCP{t, on, upgrader, manager, &sockets{}, make(chan transport.CapableConn)}, err
 }
 
-// Dial is transport.Transport's.
+// Dial implements transport.Transport.
 func (t *directTCP) Dial(ctx context.Context, at ma.Multiaddr, p peer.ID) (transport.CapableConn, error) {
 	return t.DialWithUpdates(ctx, at, p, nil)
 }
 
-// DialWithUpdates is transport.DialUpdater's.
+// DialWithUpdates implements transport.DialUpdater.
 func (t *directTCP) DialWithUpdates(ctx context.Context, at ma.Multiaddr, p peer.ID, updates chan<- transport.DialUpdate) (transport.CapableConn, error) {
 	scope, err := t.manager.OpenConnection(network.DirOutbound, true, at)
 	if err != nil {
@@ -107,7 +107,7 @@ func (l directListener) Accept() (net.Conn, error) {
 	return direct(conn), nil
 }
 
-// Listen is transport.Transport's. It does not set SO_REUSEPORT as libp2p does: a second node could then listen on
+// Listen implements transport.Transport. It does not set SO_REUSEPORT as libp2p does: a second node could then listen on
 // the same port, and take half of the connections.
 func (t *directTCP) Listen(at ma.Multiaddr) (transport.Listener, error) {
 	network, addr, err := manet.DialArgs(at)

@@ -1,4 +1,4 @@
-// Package netx is a node's way to the network. A Network is a value that node passes to the components, never a global, so
+// Package netx is a node's interface to the network. A Network is a value that node passes to the components, never a global, so
 // a test can run whole nodes on a network in memory. The subfolders are tools for connections and addresses.
 package netx
 

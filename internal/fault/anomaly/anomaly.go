@@ -10,7 +10,7 @@
 //   - An event gets one alert. After that, only more surprising values score, until the event is forgotten after about 500 values.
 //   - NaN is a missing value. It scores 0 and changes nothing.
 //   - Infinite and giant values score high. The detectors learn little from them, so they still notice smaller anomalies later.
-//   - Every clear change of a constant series is an anomaly. But a series that becomes constant is none.
+//   - Every clear change of a constant series is an anomaly, but a series that becomes constant is not.
 //   - A change that lasts becomes usual after a few thousand values. A slow drift becomes usual while it goes on, and may get no alert.
 //
 // The package does not know what is good: a metric that suddenly improves is an anomaly, too. Start reading at Detector.Add.
@@ -32,7 +32,7 @@ const (
 	alertSum        = 12   // sum of the detectors' surprises that scores Alert
 	largestSurprise = 20   // of one detector
 	eventPeriod     = 200  // values after which an event is mostly forgotten
-	newEvent        = 1.2  // a new event must be so many times as surprising as what is remembered of the last one
+	newEvent        = 1.2  // a new event must be this many times as surprising as what is remembered of the last one
 	outlier         = 10   // limit for a value's distance to the level, in multiples of the largest one so far
 	giant           = 1e30 // limit for values, so that their fourth powers are finite
 )
@@ -127,8 +127,8 @@ func (d *Detector) surprise(value float64) float64 {
 	return sum
 }
 
-// usual knows which deviations of one detector are usual: their mean, and the mean fourth power of their distance to it. A variance would
-// give rare large deviations less weight. So if a series often has outliers, only larger ones are a surprise.
+// usual holds the typical deviation of one detector: the mean, and the mean fourth power of the distance to that mean. Unlike a variance,
+// this gives rare large deviations much weight, so in a series that often has outliers, only larger ones are a surprise.
 type usual struct{ mean, fourth float64 }
 
 // surprise returns how many times as large as usual the deviation is, and learns from the deviation.

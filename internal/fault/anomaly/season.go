@@ -3,7 +3,7 @@ package anomaly
 import "math"
 
 const (
-	stepValues    = 4    // a step is the mean of so many values
+	stepValues    = 4    // a step is the mean of this many values
 	longestSeason = 512  // steps
 	alike         = 0.35 // steps one season apart differ by less than this part of the usual distance between a value and the level
 )
@@ -28,7 +28,7 @@ func (s *season) deviation(value, usualDistance float64) float64 {
 	step := s.sum / stepValues
 	s.sum, s.values = 0, 0
 
-	// Neighbouring steps are always alike. So a season is longer than the first steps that differ.
+	// Neighbouring steps are always alike, so a season must be longer than the first lag at which steps differ.
 	known := min(s.steps, longestSeason)
 	change := s.change[:known]
 	best, least, differ := 0, float32(alike*usualDistance), false
@@ -36,7 +36,7 @@ func (s *season) deviation(value, usualDistance float64) float64 {
 		learn := 1 / float32(min(s.steps-i, memory/stepValues))
 		change[i] += learn * (float32(math.Abs(step-float64(p))) - change[i])
 		differ = differ || change[i] > float32(usualDistance)
-		if differ && change[i] < least && i < s.steps/3 { // the season was there three times
+		if differ && change[i] < least && i < s.steps/3 { // the series covers at least three such seasons
 			best, least = i, change[i]
 		}
 	}

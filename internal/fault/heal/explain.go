@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Explained returns a copy of the incidents. Those that the cluster would repair, and does not, say why.
+// Explained returns a copy of the incidents, in which those whose repair is suspended say why.
 func Explained(v *cluster.View, all []cluster.Incident) []cluster.Incident {
 	shown := slices.Clone(all)
 	for i := range shown {

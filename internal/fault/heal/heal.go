@@ -1,18 +1,19 @@
-// Package heal decides what the cluster does about an incident beyond what it always does. Prompts avoid a faulty machine, lost copies and lost votes
-// are replaced, and damaged files are mended without this package.
+// Package heal chooses and carries out repairs for incidents. Some self-healing works without it: requests avoid a faulty node, lost
+// replicas and voters are replaced, and corrupt files are repaired.
 //
-// The leader calls Next once a second. Next is a pure function: it chooses at most a few remedies, from gentle to harsh. A Worker on the faulty
-// machine carries them out and remembers them. Whether a remedy helped is seen from the incident alone, never from what the machine says.
+// The leader calls Next once a second. Next is a pure function: it chooses at most a few remedies, from gentle to harsh. A Worker on the
+// faulty machine carries them out and remembers them. Whether a remedy helped is seen from the incident alone, never from what the node
+// reports.
 //
 // Invariants:
 //
-//   - A remedy that did not help twice gives way to the next one, and the last one to a user. A machine never does more than
-//     maxAnHour remedies in an hour, whoever leads. It does none again before the fault shows again.
-//   - At most a quarter of the machines are treated at once, but always one.
-//   - If more than a third of the machines fell ill at about the same time, and at least two, nothing is done for them: the cause is probably the
-//     network, or this program. See Suspended.
-//   - Only a frozen engine is restarted while it has requests. A remedy for one model never unloads others that work. Nothing keeps prompts away
-//     from the last machine that can serve a model. No remedy takes a model from a GPU to which it could not return.
+//   - After a remedy has failed twice, the next one is tried, and after the last one the fault is left to an operator. A node never runs
+//     more than maxAnHour remedies in an hour, whichever node leads, and runs another one only after the fault has shown again.
+//   - At most a quarter of the nodes are repaired at once, but one is always allowed.
+//   - If more than a third of the nodes, and at least two, became faulty at about the same time, none of them is repaired, because the
+//     cause is probably the network or this program. See Suspended.
+//   - Only a frozen engine is restarted while it has requests. A remedy for one model never unloads others that work. Nothing keeps
+//     prompts away from the last machine that can serve a model. No remedy takes a model from a GPU to which it could not return.
 //
 // Start reading at Next.
 package heal
@@ -27,13 +28,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// remedies are those for each class, from gentle to harsh. The other classes need a user, or what the cluster always does. A slow engine has none:
-// usually somebody uses the machine for something else, and the scheduler knows its speed.
+// remedies lists the remedies for each fault class, from gentle to harsh. Other classes need an operator, or are covered by routing and
+// replication. A slow engine has no remedy: usually somebody is using the machine for something else, and the scheduler knows its speed.
 var remedies = map[cluster.FaultClass][]cluster.RemedyKind{
 	cluster.EngineFrozen: {cluster.RestartEngine},
 	cluster.OffGPU:       {cluster.ReloadModel, cluster.RestartEngine},
 	cluster.GPULost:      {cluster.RestartEngine},
-	cluster.ModelFails:   {cluster.CheckModel, cluster.FreeMemory, cluster.RestartEngine}, // the check costs nobody anything, and goes on meanwhile
+	cluster.ModelFails:   {cluster.CheckModel, cluster.FreeMemory, cluster.RestartEngine}, // the check runs in the background
 	cluster.OutOfMemory:  {cluster.FreeMemory},
 	cluster.Overheating:  {cluster.Rest},
 	cluster.Failing:      {cluster.Rest},
@@ -43,9 +44,9 @@ var remedies = map[cluster.FaultClass][]cluster.RemedyKind{
 func Treats(class cluster.FaultClass) bool { return len(remedies[class]) > 0 }
 
 const (
-	// waitFirst is how long an incident must last: many faults end by themselves.
+	// waitFirst is how long an incident must last before it is repaired, because many faults end by themselves.
 	waitFirst = 20 * time.Second
-	// confirmedLately is the greatest age of the last evidence. After a restart of this node, an open incident may be long over.
+	// confirmedLately is the maximum age of an incident's last evidence. After a restart of this node, an open incident may be long over.
 	confirmedLately = 5 * time.Second
 	tries           = 2 // of one remedy for one incident; a check of files is done once
 )
@@ -76,7 +77,7 @@ type Input struct {
 	Incidents []cluster.Incident
 	// Treated are the machines on which a remedy is being carried out.
 	Treated []cluster.NodeID
-	// Resting are the machines that get no remedy now, because the last one has just ended, failed or was refused by a user.
+	// Resting are the nodes that get no remedy now, because their last one has just ended, has failed or was rejected by a user.
 	Resting []cluster.NodeID
 }
 
@@ -112,12 +113,12 @@ func Next(in Input) (next []Treatment) {
 	return next
 }
 
-// sameTime is the greatest time between the beginnings of faults that may have one cause.
+// sameTime is the maximum time between the starts of two faults that may have the same cause.
 const sameTime = time.Hour
 
-// Suspended reports whether an open fault gets no remedy because more than a third of the machines fell ill at about the same time. A machine that has
-// been ill for days does not count: among three machines, one that is off would otherwise prevent all repairs. A full disk, or a model that does not load,
-// says nothing about other faults either.
+// Suspended reports whether an open fault gets no remedy because more than a third of the nodes became faulty at about the same time. A
+// node that has been faulty for days does not count: otherwise, one of three nodes being off would prevent all repairs. A full disk or a
+// model that does not load does not count either, because it says nothing about other faults.
 func Suspended(v *cluster.View, incidents []cluster.Incident, i *cluster.Incident) bool {
 	if i.Ended != nil || !Treats(i.Class) {
 		return false
@@ -138,10 +139,10 @@ func Suspended(v *cluster.View, incidents []cluster.Incident, i *cluster.Inciden
 // choose returns the next remedy for an incident on a machine; "" if there is none, or not now.
 func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api.Lesson, ill map[cluster.NodeID]bool) cluster.RemedyKind {
 	if n.Condition != cluster.Alive || n.State != cluster.Active || n.HandsOff || n.Engine == nil {
-		return "" // somebody works on it, or nobody may
+		return "" // the node is down, in maintenance, or closed to repairs
 	}
 	count := map[cluster.RemedyKind]int{}
-	began := i.Began() // if the fault was over since a remedy, that has helped
+	began := i.Began() // earlier remedies do not count, because the fault ended after them
 	if i.Class == cluster.ModelFails || i.Class == cluster.Overheating {
 		began = i.Since // a model that loads may still crash with each prompt, and a machine may be hot again whenever it works
 	}
@@ -165,16 +166,16 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 			return ""
 		}
 		if !harmless(in.View, i, n, kind, ill) {
-			return "" // later, and nothing harsher instead
+			return "" // wait for a harmless moment, and do not escalate
 		}
 		return kind
 	}
 	return ""
 }
 
-// endangersGPU reports whether a remedy would make the trouble with a driver worse. After an update of the driver, only programs that
-// run already have the GPU: a model that is loaded again runs on the processor. A new program gets stuck in a driver that hangs. Only
-// a frozen engine has nothing to lose.
+// endangersGPU reports whether a remedy would make a driver problem worse. After a driver update, only programs that are already running
+// have the GPU, so a reloaded model runs on the CPU. If the driver hangs, a new program gets stuck in it. Only a frozen engine has
+// nothing to lose.
 func endangersGPU(m *cluster.Machine, class cluster.FaultClass, kind cluster.RemedyKind) bool {
 	if kind == cluster.CheckModel || kind == cluster.Rest || class == cluster.EngineFrozen {
 		return false
@@ -184,8 +185,8 @@ func endangersGPU(m *cluster.Machine, class cluster.FaultClass, kind cluster.Rem
 	})
 }
 
-// cannotLoad reports whether the machine has too little memory for a model that fails, or has the model or its symptom no more. An
-// Ollama unloads all others itself before it says that the memory does not suffice.
+// cannotLoad reports whether the node has too little memory for a failing model, or no longer has the model or its symptom. Freeing
+// memory would not help, because Ollama unloads all other models before it reports a lack of memory.
 func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 	held := slices.ContainsFunc(n.Models, func(m cluster.Model) bool { return slices.Contains(i.Models, cluster.CanonicalModel(m.Name)) })
 	curable := slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { // the incident outlives the symptom by some seconds
@@ -197,7 +198,7 @@ func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 // stillFails reports whether the node has tried the model after the remedy, and it did not load.
 func stillFails(r cluster.Remedy) bool { return r.Class == cluster.ModelFails && r.Error != "" }
 
-// harmless reports whether the remedy costs nobody a response now.
+// harmless reports whether the remedy can run now without disturbing any client.
 func harmless(v *cluster.View, i *cluster.Incident, n *cluster.Node, kind cluster.RemedyKind, ill map[cluster.NodeID]bool) bool {
 	switch kind {
 	case cluster.CheckModel:
@@ -211,15 +212,16 @@ func harmless(v *cluster.View, i *cluster.Incident, n *cluster.Node, kind cluste
 	return i.Class == cluster.EngineFrozen || n.Slots.Busy == 0
 }
 
-// hasOthers reports whether the engine has loaded models that do not have the fault. An Ollama unloads them when nobody has used them for some minutes.
+// hasOthers reports whether the engine has loaded models that do not have the fault. An Ollama unloads them when nobody has used them for
+// some minutes.
 func hasOthers(n *cluster.Node, class cluster.FaultClass) bool {
 	return slices.ContainsFunc(n.Loaded, func(l cluster.Loaded) bool {
 		return !slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == class && s.Model == cluster.CanonicalModel(l.Name) })
 	})
 }
 
-// Spared reports whether other machines that are not ill can serve all models of a node, and nobody waits for a free one. Processors do not replace a
-// GPU.
+// Spared reports whether the cluster can do without a node: healthy nodes can serve all of its models, and no request is queued. A CPU
+// does not count as a replacement for a GPU.
 func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool {
 	if slices.ContainsFunc(v.Nodes, func(other *cluster.Node) bool { return other.Condition == cluster.Alive && other.Queue > 0 }) {
 		return false
@@ -227,7 +229,7 @@ func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool 
 	leads := func(other *cluster.Node) bool {
 		return slices.ContainsFunc(other.Models, func(m cluster.Model) bool { return m.Spread != "" })
 	}
-	if n.Lends != nil && slices.ContainsFunc(v.Nodes, leads) { // a resting machine lends nothing, and the split model may need its memory
+	if n.Lends != nil && slices.ContainsFunc(v.Nodes, leads) { // a resting node is no worker, and a split model may need its memory
 		return false
 	}
 	return !slices.ContainsFunc(n.Models, func(m cluster.Model) bool {
@@ -263,10 +265,11 @@ func accelerates(n *cluster.Node, m cluster.Model) share {
 	return fullShare
 }
 
-// Learn joins what the nodes remember of their remedies with the incidents. A remedy helped if its fault ended soon afterwards, before the next
-// remedy for it. Remedies that may still help do not count yet. Neither do those that no node of this version would try: a node may lie.
+// Learn matches the remedies that the nodes remember with the incidents, and counts how often each helped. A remedy helped if its fault
+// ended before the next remedy for it. Remedies that may still help do not count yet. Neither do those that this version would never try,
+// because a node may lie.
 func Learn(v *cluster.View, incidents []cluster.Incident) []api.Lesson {
-	lessons := []api.Lesson{} // a list, also on the wire
+	lessons := []api.Lesson{} // encoded as [], never as null
 	for _, n := range v.Nodes {
 		tried := n.Remedies[max(0, len(n.Remedies)-maxKept):]
 		for at, r := range tried {
@@ -307,7 +310,7 @@ func during(i cluster.Incident, r cluster.Remedy) bool {
 	return i.ID == r.Incident && !r.At.Before(i.Since) && (i.Ended == nil || !i.Ended.Before(r.At))
 }
 
-// enough is how many tries are evidence. A remedy that then has helped less than one time in five comes last.
+// enough is the number of tries after which a remedy is judged. If it has helped less than one time in five, it is tried last.
 const enough = 5
 
 func order(class cluster.FaultClass, learned []api.Lesson) []cluster.RemedyKind {

@@ -37,10 +37,10 @@ type WorkerDeps struct {
 	Free   func(context.Context) error
 	Reload func(ctx context.Context, models []string) error
 	Check  func(ctx context.Context, models []string) error
-	// Load has the engine load models, and fails if it cannot. If it can, the machine notices the fault no more. Prompts avoid a model that fails, so
-	// nothing else would show whether a remedy has helped.
+	// Load has the engine load models, and fails if it cannot. A successful load clears the node's symptom. Requests avoid a failing
+	// model, so nothing else would show whether a remedy has helped.
 	Load func(ctx context.Context, models []string) error
-	// Restart restarts the engine, which this node must have started, or returns ErrBusy. A frozen one never gets idle.
+	// Restart restarts the engine, which this node must have started, or returns ErrBusy. A frozen engine never becomes idle.
 	Restart func(ctx context.Context, frozen bool) error
 	// Evidence returns when the machine itself last had evidence for a fault.
 	Evidence func(cluster.FaultClass) time.Time
@@ -70,7 +70,7 @@ type rest struct {
 // errNothingNew means that the last remedy may have helped: there has been no evidence for the fault since then.
 var errNothingNew = errors.New("there is no evidence that the last repair failed")
 
-// ErrBusy means that the engine works, which the leader does not know yet. Nothing was done.
+// ErrBusy means that the engine is busy, which the leader does not know yet. Nothing was done.
 var ErrBusy = errors.New("the engine is serving a request or installing a model")
 
 // NewWorker returns a Worker with the remedies in its file.
@@ -118,8 +118,8 @@ func (w *Worker) Run(ctx context.Context) {
 	}
 }
 
-// Do carries out a remedy and remembers it. Ctx ends only the wait. A remedy that has begun is finished, also if its leader dies: half of one would leave a
-// model unloaded.
+// Do carries out a remedy and records it. Cancelling ctx ends only the wait: a remedy that has begun is finished even if the leader dies,
+// because stopping halfway could leave a model unloaded.
 func (w *Worker) Do(ctx context.Context, r cluster.Remedy) error {
 	if r.Kind == cluster.EndRest {
 		w.resting.Store(nil)
@@ -191,8 +191,8 @@ func (w *Worker) do(ctx context.Context, r cluster.Remedy) error {
 	return err
 }
 
-// tryLoad has the engine load models as long as no client needs it: an Ollama answers prompts for other models only after a load, which may take minutes.
-// Then clients' prompts will show whether the models load.
+// tryLoad has the engine load models, but gives up as soon as a client needs the engine: Ollama serves other models only after a load has
+// finished, which may take minutes. Clients' requests will then show whether the models load.
 func (w *Worker) tryLoad(ctx context.Context, models []string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

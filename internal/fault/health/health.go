@@ -26,7 +26,7 @@ const (
 	maxReason  = 120 // bytes
 )
 
-// ErrRefused means that a node's machine answered that nothing listens at the node's port.
+// ErrRefused means that a node's machine replied that nothing listens at the node's port.
 var ErrRefused = errors.New("connection refused: its process is gone")
 
 // Deps is what a Detector needs.
@@ -34,9 +34,9 @@ type Deps struct {
 	Log *slog.Logger
 	// Knock returns nil if a node answers now, and ErrRefused if its machine refuses the connection.
 	Knock func(ctx context.Context, id cluster.NodeID) error
-	// Changed is told that Judge has new answers.
+	// Changed is called when the results of Judge have changed.
 	Changed func()
-	// Disconnect closes all connections with a node that has just died, so that whoever waits for an answer fails at once.
+	// Disconnect closes all connections to a node that has just died, so that calls that wait for its response fail at once.
 	Disconnect func(id cluster.NodeID)
 }
 
@@ -49,15 +49,15 @@ type Detector struct {
 
 	mu    sync.Mutex
 	nodes map[cluster.NodeID]*record
-	due   time.Time // of the next look; zero: Run does not run
+	due   time.Time // when the next look is due; zero while Run is not running
 }
 
-// New returns a Detector that knows nobody.
+// New returns a Detector that knows no nodes yet.
 func New(deps Deps) *Detector {
 	return &Detector{deps: deps, news: make(chan struct{}, 1), heard: make(chan struct{}, 1), nodes: map[cluster.NodeID]*record{}}
 }
 
-// Heard notes a heartbeat that came at a time. A node that is about to stop says so with its last ones.
+// Heard records a heartbeat and its time of arrival. A node that is about to stop sets leaving in its last heartbeats.
 func (d *Detector) Heard(id cluster.NodeID, leaving bool, at time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -66,7 +66,7 @@ func (d *Detector) Heard(id cluster.NodeID, leaving bool, at time.Time) {
 	if condition != cluster.Alive {
 		d.wake()
 	}
-	if r.ever && condition != cluster.Dead { // the time without power does not make a machine's heartbeats late
+	if r.ever && condition != cluster.Dead { // an outage must not count as a late heartbeat
 		r.gaps.add(at.Sub(r.heard))
 	}
 	*r = record{heard: at, ever: true, leaving: leaving, gaps: r.gaps, condition: r.condition}
@@ -89,9 +89,9 @@ func (d *Detector) Broke(id cluster.NodeID, err error) {
 	switch {
 	case errors.Is(err, ErrRefused):
 		r.refused, r.why = true, cluster.Reason{Cause: cluster.CauseRefused, Text: reason(err)}
-	case errors.Is(err, cluster.ErrOldRelease): // nobody need wait for such a node either
+	case errors.Is(err, cluster.ErrOldRelease): // such a node is dead at once, too
 		r.refused, r.why = true, cluster.Reason{Cause: cluster.CauseOldRelease, Text: cluster.ErrOldRelease.Error()}
-	case r.why.Cause != cluster.CauseOldRelease: // that release also breaks connections, which says less
+	case r.why.Cause != cluster.CauseOldRelease: // an old release also breaks connections, so keep the more specific reason
 		r.why = cluster.Because(reason(err))
 	}
 	if *r != before { // a node that is away fails each dial in the same way
@@ -121,8 +121,8 @@ func (d *Detector) Forget(id cluster.NodeID) {
 	delete(d.nodes, id)
 }
 
-// Judge returns a node's condition, the reason for one other than alive, and when the node was last heard; the zero time: never.
-// The first question about a node starts the time that it has for its first heartbeat.
+// Judge returns a node's condition, the reason if it is not alive, and when it was last heard, which is the zero time for never. The
+// first call for a node starts the timeout for its first heartbeat.
 func (d *Detector) Judge(id cluster.NodeID) (condition cluster.Condition, why cluster.Reason, lastHeard time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -158,8 +158,8 @@ func (d *Detector) record(id cluster.NodeID) *record {
 	return d.nodes[id]
 }
 
-// forgiveDelay adds the time by which this process looks too late to the time of each node's last heartbeat: it may have read the heartbeats
-// too late, too. The caller holds the lock.
+// forgiveDelay moves each node's last heartbeat forward by the time that this process is behind schedule. If the process was paused, it
+// could not read heartbeats either, so that time must not count as silence. The caller holds the lock.
 func (d *Detector) forgiveDelay(now time.Time) {
 	delay := now.Sub(d.due)
 	if d.due.IsZero() || delay <= 0 {
@@ -239,8 +239,8 @@ func (d *Detector) stopLooking() {
 	d.due = time.Time{}
 }
 
-// look judges all nodes. It returns whether a condition has changed, and the nodes that have just died. Died has no nodes that are only
-// silent: they may come back and continue their answers.
+// look judges all nodes. It returns whether a condition has changed, and the nodes that have just died. Nodes that are merely silent are
+// not among those, because they may come back and continue their responses.
 func (d *Detector) look(ctx context.Context) (changed bool, died []cluster.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -265,8 +265,8 @@ func (d *Detector) look(ctx context.Context) (changed bool, died []cluster.NodeI
 	return changed, died
 }
 
-// knock looks at once, and a few times more, whether a node whose connection broke is still there. If its process is gone, nobody need wait for it.
-// A process that is ending may still answer the first time.
+// knock checks, at once and then repeatedly, whether a node whose connection broke is still there, so that nobody waits for a process
+// that is gone. One check is not enough, because a process that is exiting may still reply.
 func (d *Detector) knock(ctx context.Context, id cluster.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, DeadAfterBreak)
 	defer cancel()

@@ -9,8 +9,8 @@ import (
 const (
 	// SuspectAfter is the silence after which every node is suspect. A node whose heartbeats come in time is suspect sooner: see accrual.
 	SuspectAfter = 3500 * time.Millisecond
-	// DeadAfter is the silence after which a node is dead, without any other sign. It is the same for all nodes: a steady machine may begin to
-	// swap at any time, and no ordinary pause takes this long.
+	// DeadAfter is the silence after which a node is dead, without any other sign. It is the same for all nodes: a steady machine may
+	// begin to swap at any time, and no ordinary pause takes this long.
 	DeadAfter = 12 * time.Second
 	// DeadAfterBreak is the time that a node has to answer after its connection broke. A node that was never heard may
 	// still be starting, and has DeadAfter. A node whose process is gone has no time: its machine refuses connections.
@@ -24,10 +24,10 @@ type record struct {
 	leaving bool      // the last heartbeat said that the node is about to stop
 	gaps    accrual   // between its heartbeats
 
-	broken   time.Time      // when the connection broke after the last heartbeat; zero: it did not
+	broken   time.Time      // when the connection broke after the last heartbeat; zero if it did not
 	refused  bool           // a connection was refused since then: nothing listens there, or only an old release
 	why      cluster.Reason // why the connection broke
-	knocked  bool           // somebody has looked whether the node is still there
+	knocked  bool           // knock has been started
 	answered bool           // the node was still there
 
 	condition cluster.Condition // at the last look

@@ -16,7 +16,7 @@ const (
 	// staleFor is how long an incident stays open without news about it.
 	staleFor = time.Hour
 
-	// A fault that came back so often is no update that somebody makes.
+	// A fault that has come back this often is not caused by somebody who installs an update.
 	manyReturns = 3
 
 	maxOpen    = 200
@@ -25,7 +25,7 @@ const (
 	maxFailing = 10 // incidents in an hour about models that fail on one machine; the machine may lie, and there are many names
 )
 
-// book has the incidents. It decides when a finding becomes one, and when an incident is over. It is not safe for concurrent use.
+// book holds the incidents. It decides when a finding becomes one, and when an incident is over. It is not safe for concurrent use.
 type book struct {
 	open    map[string]*entry
 	closed  []cluster.Incident   // the newest last
@@ -101,7 +101,7 @@ func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.I
 	return alarms, over, changed || len(over) > 0
 }
 
-// enough reports whether so many models have failed on the finding's machine lately that one more is no news.
+// enough reports whether so many models have recently failed on the finding's node that no further incident is opened.
 func (b *book) enough(now time.Time, f *finding) bool {
 	if f.Class != cluster.ModelFails {
 		return false
@@ -121,7 +121,7 @@ func (b *book) enough(now time.Time, f *finding) bool {
 	return count >= maxFailing
 }
 
-// forgivePause adds the time in which this process stood still to all times. Nothing has lasted, and nothing was gone, in that time.
+// forgivePause shifts all timestamps by the time for which this process was paused, so that a pause neither opens nor closes an incident.
 func (b *book) forgivePause(now time.Time) {
 	pause := now.Sub(b.updated)
 	if b.updated.IsZero() {
@@ -139,7 +139,7 @@ func (b *book) forgivePause(now time.Time) {
 	}
 }
 
-// begin opens an incident, or the last one with the same id again.
+// begin opens an incident, or reopens a recently closed one with the same id.
 func (b *book) begin(now, first time.Time, f *finding) *entry {
 	e := &entry{Incident: f.Incident, began: first}
 	if i := slices.IndexFunc(b.closed, func(c cluster.Incident) bool { return c.ID == f.ID && now.Sub(*c.Ended) < reopenWithin }); i >= 0 {
@@ -200,7 +200,7 @@ func (e *entry) returns() (n int) {
 	return n
 }
 
-// note adds an event to the timeline, unless it has the text already. The last places are for the news that the fault is over or back.
+// note adds an event to the timeline, unless its text is already there. The last two entries are kept for the fault's end and return.
 func (e *entry) note(at time.Time, text string) bool {
 	again := text == cluster.FaultOver || text == cluster.FaultAgain
 	if !again && (len(e.Timeline) >= maxEvents-2 || slices.ContainsFunc(e.Timeline, func(old cluster.IncidentEvent) bool { return old.Text == text })) {
@@ -210,7 +210,7 @@ func (e *entry) note(at time.Time, text string) bool {
 	if keep >= maxEvents { // a fault that comes and goes
 		keep -= 2
 	}
-	e.Timeline = append(slices.Clone(e.Timeline[:keep]), cluster.IncidentEvent{At: at.UTC(), Text: text}) // readers have the old one
+	e.Timeline = append(slices.Clone(e.Timeline[:keep]), cluster.IncidentEvent{At: at.UTC(), Text: text}) // readers share the old slice
 	return true
 }
 

@@ -11,8 +11,8 @@ import (
 // engineDownFor is how long an added engine must be down. A restart by hand takes less.
 const engineDownFor = 10 * time.Second
 
-// addedEngines returns a finding for each engine beside a node's main one that does not work. The finding names no machine: the machine
-// is well, gets no remedy, and does not count as ill.
+// addedEngines returns a finding for each added engine of a node that does not work. The finding names no node, because the node itself
+// is healthy: it gets no remedy, and does not count as faulty.
 func (f Facts) addedEngines(n *cluster.Node) (found []*finding) {
 	for t := range n.Targets() {
 		if t.IsMain() || !f.troubled(t) {

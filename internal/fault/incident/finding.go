@@ -13,15 +13,15 @@ import (
 // Facts is what a node knows at one moment.
 type Facts struct {
 	View *cluster.View
-	// Desired are the agreed models, as in cluster.State.
+	// Desired is the desired state of each model, as in cluster.State.
 	Desired map[string]cluster.Desired
 	// LeastFormat is as in cluster.State.
 	LeastFormat int
-	// Uncopied are the models that need another copy, although the leader makes none.
+	// Uncopied are the models that need another replica, although the leader is not making one.
 	Uncopied []string
-	// RepairAfter is how long the cluster waits before it replaces lost copies.
+	// RepairAfter is how long the cluster waits before it replaces lost replicas.
 	RepairAfter time.Duration
-	// Waiting are the requests that wait at this node's gateway. Answer is how long a response takes here, in the median; 0 if unknown.
+	// Waiting are the requests that are queued at this node's gateway. Response is the median duration of a response here, or 0 if unknown.
 	Waiting  []Waiting
 	Response time.Duration
 	// Relays has the relay of each machine that this one last reached through a relay.
@@ -49,7 +49,7 @@ type finding struct {
 	evidence         []string      // the timeline gets each text once
 	after            time.Duration // how long it must last; usually a moment
 	calm             time.Duration // it is only a Notice until it has lasted so long
-	// stale: there is no new evidence. The incident stays open for a while, but no new one is opened.
+	// stale means that there is no new evidence. An open incident stays open for a while, but no new one is opened.
 	stale bool
 	// explains are more machines whose incidents are consequences of this one.
 	explains []cluster.Affected
@@ -94,7 +94,7 @@ func (f Facts) clues(m cluster.Affected) (texts []string) {
 	return texts
 }
 
-// paused reports whether somebody has paused the machine. A machine that is only being stopped is not.
+// paused reports whether somebody has drained the node. A node that drains only because it is stopping does not count.
 func paused(n *cluster.Node) bool {
 	return !n.Leaving && (n.State == cluster.Draining || n.State == cluster.Drained)
 }
@@ -142,8 +142,7 @@ func merge(found []*finding) []*finding {
 	})
 }
 
-// consequences are the faults of a machine that another fault of the same machine brings with it, also those of its consequences. There is
-// no circle in it.
+// consequences lists, for each fault class, the faults that it causes on the same node, directly or indirectly. The relation has no cycles.
 var consequences = map[cluster.FaultClass][]cluster.FaultClass{
 	cluster.DiskFailing:   {cluster.DiskFull, cluster.OutOfSync, cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.Slow},
 	cluster.OutOfMemory:   {cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.OffGPU, cluster.Slow, cluster.Failing},
@@ -175,7 +174,7 @@ func Lasts(fault cluster.Incident, all []cluster.Incident) bool {
 	})
 }
 
-// within reports whether there are machines, and all of them are among the others.
+// within reports whether machines is not empty, and each of them is in others or in more.
 func within(machines, others []cluster.Affected, more ...cluster.Affected) bool {
 	return len(machines) > 0 && !slices.ContainsFunc(machines, func(m cluster.Affected) bool {
 		same := func(o cluster.Affected) bool { return o.ID == m.ID }

@@ -1,8 +1,9 @@
-// Package incident turns the many signs of a fault into one incident: what happened, what the cluster does about it, and what a user could
-// do. Each node does this alone, from its own View, so it works without a leader and without messages. The package repairs nothing.
+// Package incident groups the symptoms of a fault into one incident, which says what happened, what the cluster does about it, and what a
+// user could do. Each node does this alone, from its own View, so it works without a leader and without messages. The package repairs
+// nothing.
 //
-// Slow is not broken, and a machine that somebody switched off is no fault. A fault has one incident, which also has what the fault brings
-// with it, such as the engine of a dead machine.
+// A slow node is not a broken one, and a machine that somebody switched off is not a fault. Each fault has one incident, which includes
+// its consequences, such as the unreachable engine of a dead node.
 //
 // Start reading at find, which is a pure function, then book.update.
 package incident
@@ -33,7 +34,7 @@ type Deps struct {
 	VersionsFile string
 	// Facts returns what the node knows now, without Open.
 	Facts func() Facts
-	// Tell gets the faults that need attention from now on, and all incidents, after each look. It must not block.
+	// Tell is called after each look, with the faults that newly need attention and with all incidents. It must not block.
 	Tell func(now time.Time, alarms, all []cluster.Incident)
 }
 

@@ -38,7 +38,7 @@ func (f Facts) crashedWhileOn() (found []*finding) {
 	return found
 }
 
-// isAlone reports whether this node comes and goes, and reaches nobody. It cannot tell then who has left whom.
+// isAlone reports whether this node is intermittent and reaches no other node. It then cannot tell which side has gone away.
 // A laptop may be in another network, where any machine can refuse a connection.
 func (f Facts) isAlone() bool {
 	self := f.View.SelfNode()
@@ -48,7 +48,7 @@ func (f Facts) isAlone() bool {
 	})
 }
 
-// wasJustAlone reports whether this node has returned a moment ago. It finds the other nodes one by one.
+// wasJustAlone reports whether this node came back a moment ago, and may still be reconnecting to the others one by one.
 func (f Facts) wasJustAlone() bool {
 	const reconnectsWithin = 20 * time.Second
 	self := f.View.SelfNode()
@@ -60,7 +60,8 @@ func (f Facts) isStillUnheard(n *cluster.Node) bool {
 	return f.inPartition(f.View.SelfNode()) && n.Boot == 0 && n.Condition != cluster.Alive
 }
 
-// awayWhileAlone blames no further node. A desktop still raises an alert about itself, because it may be the only witness of a death.
+// awayWhileAlone is away for a node that isAlone, and declares no further node dead. A desktop still raises an alert about itself,
+// because it may be the only node that can notice another one's failure.
 func (f Facts) awayWhileAlone() (found []*finding) {
 	var missed []*cluster.Node
 	for _, n := range f.View.Nodes {

@@ -14,9 +14,9 @@ import (
 const (
 	// silentFor is how long a silent machine must count as dead. It may only be very busy.
 	silentFor = 5 * time.Second
-	// sameMoment is the greatest difference between the last heartbeats of machines that one fault took away.
+	// sameMoment is the maximum difference between the last heartbeats of nodes that went away because of the same fault.
 	sameMoment = 5 * time.Second
-	// maxSymptoms are taken from one machine, and maxText bytes of each text.
+	// At most maxSymptoms symptoms are accepted from one node, and maxText bytes of each text.
 	maxSymptoms = 32
 	maxText     = 200
 )
@@ -102,7 +102,8 @@ func (f Facts) awayInCompany() (found []*finding) {
 	return append(found, partition)
 }
 
-// lostRelay returns the relay through which a machine was reached, if the relay is away and the machine had not died before. Else it returns nil.
+// lostRelay returns the relay through which a machine was reached, if the relay is away and the machine had not died before. Else it
+// returns nil.
 func (f Facts) lostRelay(id cluster.NodeID) *cluster.Node {
 	if relay := f.View.Node(f.Relays[id]); relay != nil && relay.Condition != cluster.Alive && f.Open[incidentID(cluster.NodeDead, string(id))] == nil {
 		return relay
@@ -113,14 +114,14 @@ func (f Facts) lostRelay(id cluster.NodeID) *cluster.Node {
 func (f Facts) dead(n *cluster.Node) *finding {
 	dead := newFinding(cluster.NodeDead, "", affected(n), string(n.ID))
 	dead.Since = n.LastSeen
-	if n.Why != "" && f.Open[dead.ID] == nil { // later it only says for how long
+	if n.Why != "" && f.Open[dead.ID] == nil { // later, Why only says how long the node has been silent
 		dead.evidence = []string{"no heartbeat from " + n.Name + ": " + Clean(n.Why)}
 	}
 	return dead
 }
 
-// missed reports whether a machine is away and should not be. A machine that is missed already stays so until it is back. After a restart of
-// this node, the View takes every machine that it has not heard yet for one that said goodbye. One that stays on is missed all the same.
+// missed reports whether a node is away although it should not be. Once missed, it stays so until it is back. After a restart of this
+// node, the View assumes that each node that it has not heard yet has stopped cleanly. A node that is known to stay on is missed anyway.
 func (f Facts) missed(n *cluster.Node) bool {
 	if n.MayVanish() {
 		return false
@@ -158,7 +159,8 @@ var told = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, clu
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
 	cluster.PullFailed, cluster.UpdateFailed}
 
-// symptoms returns what a machine tells about itself. It may be wrong or malicious: everything is bounded, and its times are ignored.
+// symptoms returns findings for what a node reports about itself. The node may be wrong or malicious, so everything is bounded, and its
+// timestamps are ignored.
 func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 	down := n.Engine != nil && n.Engine.Condition == cluster.EngineDown
 	for _, s := range n.Symptoms[:min(len(n.Symptoms), maxSymptoms)] {
@@ -171,10 +173,10 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 			scope = model
 		}
 		symptom := newFinding(s.Class, model, affected(n), scope)
-		if s.Class == cluster.PromptTruncated { // the machine that received the prompt is well, and one fault is enough for all models
+		if s.Class == cluster.PromptTruncated { // the entry node is healthy, and one incident covers all models
 			symptom = newFinding(s.Class, model, nil)
 		}
-		if s.Class == cluster.PullFailed || s.Class == cluster.UpdateFailed { // the node that began the download is well too
+		if s.Class == cluster.PullFailed || s.Class == cluster.UpdateFailed { // the node that began the download is healthy too
 			symptom = newFinding(s.Class, model, nil, model)
 		}
 		if s.Class == cluster.Overheating && n.Portable {
@@ -191,7 +193,7 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 		if f.Open[engine.ID] == nil {
 			engine.evidence = []string{n.Name + ": " + Clean(n.Engine.Why)}
 		}
-		if n.Engine.Version == "" { // it has never answered: there may be none
+		if n.Engine.Version == "" { // it has never responded, so it may not be installed
 			engine.Severity = cluster.Notice
 		}
 		found = append(found, engine)
@@ -223,10 +225,11 @@ func cleanModel(name string) string {
 	return cluster.CanonicalModel(name)
 }
 
-// An engine is slow if its speed is below slowBelow of what the other engines make likely. It stays slow until its speed is above fineAbove.
-// For an engine without two peers it takes slowAloneFor, because nobody knows whether the requests are to blame.
+// An engine is slow if its speed is below slowBelow of what the other engines suggest, and stays slow until it is above fineAbove. With
+// fewer than two engines to compare with, that must last for slowAloneFor, because the requests may be the cause.
 //
-// A higher slowBelow finds more slow engines, and more that are not slow. TestOneEngineOfEightThatIsTwiceAsSlowIsFound measures both.
+// A higher slowBelow finds more slow engines, but also raises more false alarms. TestOneEngineOfEightThatIsTwiceAsSlowIsFound measures
+// both.
 const (
 	slowBelow    = 0.60
 	fineAbove    = 0.85
@@ -277,7 +280,7 @@ func (f Facts) slow() (found []*finding) {
 	return found
 }
 
-// paces returns the present speed of a machine's engine as a part of its usual speed, by model.
+// paces returns, by model, the current speed of a node's engine as a fraction of its usual speed.
 func paces(n *cluster.Node) map[string]float64 {
 	if n.Condition == cluster.Dead || len(n.Paces) == 0 {
 		return nil
@@ -285,14 +288,14 @@ func paces(n *cluster.Node) map[string]float64 {
 	quotients := map[string]float64{}
 	for _, p := range n.Paces[:min(len(n.Paces), maxSymptoms)] {
 		quotient, model := p.Now/p.Usual, cleanModel(p.Model)
-		if model != "" && p.Now > 0 && p.Usual > 0 && quotient > 0 && !math.IsInf(quotient, 0) { // which NaN never is
+		if model != "" && p.Now > 0 && p.Usual > 0 && quotient > 0 && !math.IsInf(quotient, 0) { // NaN fails these comparisons
 			quotients[model] = quotient
 		}
 	}
 	return quotients
 }
 
-// median sorts the values.
+// median returns the median, and sorts values in place.
 func median(values []float64) float64 {
 	slices.Sort(values)
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2

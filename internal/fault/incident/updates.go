@@ -10,12 +10,13 @@ import (
 )
 
 const (
-	// newFor is how long after an update a new fault may come from it. A fault is not new if it was there within oldTrouble before the update.
+	// newFor is how long after an engine update a new fault may be blamed on it. A fault is not new if it occurred within oldTrouble
+	// before the update.
 	newFor     = 24 * time.Hour
 	oldTrouble = 7 * 24 * time.Hour
 
 	maxVersion = 40 // bytes
-	// versionEvery is the least time between two changes of an engine that are noted. A machine may lie, and each one is written to the disk.
+	// versionEvery is the minimum time between two recorded version changes of an engine. Each is written to disk, and a node may lie.
 	versionEvery = 10 * time.Second
 )
 

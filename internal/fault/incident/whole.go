@@ -9,8 +9,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// quorum returns a finding if the cluster cannot agree on changes. If a machine has died, the finding is a consequence, and then it is also
-// one that the next failure would do it. Without a fault this is no news: every night, users switch machines off.
+// quorum returns a finding if the cluster has no quorum. While a node is away because of a fault, it also returns one if the next failure
+// would cost the quorum, and the finding becomes a consequence of that fault. Without a fault this risk is not reported, because users
+// switch machines off every night.
 func (f Facts) quorum(away []*finding) []*finding {
 	v := f.View
 	if v.SelfNode().State == cluster.Removed {
@@ -45,14 +46,14 @@ func (f Facts) quorum(away []*finding) []*finding {
 	return []*finding{risk}
 }
 
-// copies returns a finding if the cluster has lost all good copies of a wanted model, or does not make copies that it could make. Copies on
-// machines that are away count. If a machine has died before, this is a consequence.
+// copies returns a finding if the cluster has lost all intact replicas of a desired model, or fails to make replicas that it could make.
+// Replicas on nodes that are away count. If a node has died first, this becomes a consequence of its death.
 func (f Facts) copies(away []*finding) []*finding {
 	missing := newFinding(cluster.ReplicaMissing, "", nil)
 	missing.after = f.RepairAfter + time.Minute
 	for key, w := range f.Desired {
 		good := slices.ContainsFunc(f.View.Replicas(key), func(r cluster.Replica) bool {
-			return r.Model.Of() != "" && !r.Model.Damaged // another version serves until the wanted one is there
+			return r.Model.Of() != "" && !r.Model.Damaged // another version serves until the desired one is there
 		})
 		coming := func(n *cluster.Node) bool {
 			return slices.ContainsFunc(n.Fetches, func(x cluster.Fetch) bool { return x.Digest == w.Digest })
@@ -81,14 +82,14 @@ func (f Facts) copies(away []*finding) []*finding {
 	return []*finding{missing}
 }
 
-// Requests wait too long if they wait for longPatience, and for manyResponses times the time that a response takes.
+// Requests are queued for too long after longPatience, or after manyResponses times the duration of a response if that is longer.
 const (
 	longPatience  = 10 * time.Minute
 	manyResponses = 5
 )
 
-// overload returns a finding if requests of several callers wait too long. One caller with many requests is no fault: that is how users
-// have a night's work done. Waiting for a model that a dead machine has is a consequence of its death.
+// overload returns a finding if requests are queued for too long. If they all come from one caller, it is only a notice, because that is
+// how users run overnight jobs. Waiting for a model that a dead node has is a consequence of its death.
 func (f Facts) overload(away []*finding) []*finding {
 	over := newFinding(cluster.Overload, "", nil)
 	over.after = time.Minute

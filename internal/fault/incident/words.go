@@ -19,7 +19,7 @@ type words struct {
 
 const goesElsewhere = "Requests are routed to the node that will finish first, so {machine} gets fewer of them"
 
-// vocabulary has the words for each class. The third column says only what the cluster really does.
+// vocabulary has the texts for each class. The cluster field must only describe what the cluster really does.
 var vocabulary = map[cluster.FaultClass]words{
 	cluster.NodeDead: {cluster.Critical, "{machine} stopped responding", "It has lost power or its network connection, or it has frozen",
 		"Its requests fail over to other nodes with the same models, and its replicas are replaced after {repair}",
@@ -95,7 +95,7 @@ func newFinding(class cluster.FaultClass, model string, machines []cluster.Affec
 	return f
 }
 
-// inSentence returns what a sentence calls an engine.
+// inSentence returns the name of an engine as it appears in the middle of a sentence.
 func inSentence(kind cluster.EngineKind) string {
 	if kind == cluster.Ollama {
 		return "Ollama"
@@ -114,7 +114,7 @@ func (f *finding) write(facts Facts) {
 	}
 	engine, absent, back := "Ollama", false, false
 	var only []string                                                    // models that nobody can use now
-	whole := f.Class == cluster.NodeDead || f.Class == cluster.Partition // else only their main engines have the fault
+	whole := f.Class == cluster.NodeDead || f.Class == cluster.Partition // otherwise only the main engines have the fault
 	for _, m := range f.Machines {
 		n := facts.View.Node(m.ID)
 		if n.Engine != nil {
@@ -226,13 +226,13 @@ func (f *finding) stops(model string) bool {
 	case cluster.NodeDead, cluster.EngineCrashed, cluster.EngineFrozen:
 		return model != "" && !cluster.CloudModel(model)
 	case cluster.Partition:
-		return model != "" && !cluster.CloudModel(model) && len(f.explains) == 0 // else the other machines are well
+		return model != "" && !cluster.CloudModel(model) && len(f.explains) == 0 // otherwise the other nodes are healthy
 	}
 	return f.Class == cluster.ModelFails && slices.Contains(f.Models, model)
 }
 
 // servedElsewhere reports whether an engine that is not affected can serve the model. With onlyMain, the added engines of the affected
-// machines are well.
+// machines count as healthy.
 func servedElsewhere(v *cluster.View, model string, affected []cluster.Affected, onlyMain bool) bool {
 	return slices.ContainsFunc(v.Holders(model), func(r cluster.Replica) bool {
 		hit := slices.ContainsFunc(affected, func(m cluster.Affected) bool { return m.ID == r.Node.ID })

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// withdrawnAfter is how long a trend must be gone before users do not see its forecast any more.
+	// withdrawnAfter is how long a trend must be gone before its forecast is hidden from users.
 	withdrawnAfter = 10 * time.Minute
-	// atLimit is how many values in a row are a fault.
+	// atLimit is the number of consecutive values at the limit that count as a fault.
 	atLimit = 3
 )
 
@@ -20,11 +20,11 @@ type outlook struct {
 	beyond    int       // values in a row that are at the limit
 
 	told cluster.Forecast
-	due  time.Time // until when told has to come true; the zero time: there is no forecast
+	due  time.Time // the deadline for told to come true; zero if there is no forecast
 }
 
-// add takes the way from the signal's present value to its limit, and what its trend says. It returns a forecast if that has come true now, or if
-// its time is over.
+// add takes the distance from the signal's current value to its limit, and what its trend predicts. It returns a forecast that has just
+// come true or expired, and otherwise nil.
 func (o *outlook) add(now time.Time, left float64, f foreseen, falls bool, text func(foreseen) string) (ended *cluster.Forecast) {
 	if o.beyond++; !(left <= 0) { // also NaN
 		o.beyond = 0
@@ -45,7 +45,7 @@ func (o *outlook) add(now time.Time, left float64, f foreseen, falls bool, text 
 	next := cluster.Forecast{
 		Since: now.UTC().Truncate(time.Second), Earliest: moment(max(f.earliest, soonest)), Likely: moment(max(f.likely, soonest)), Latest: moment(f.latest),
 	}
-	if open { // its first promise counts, but users see the newest one
+	if open { // the first forecast is the one that is scored, but users see the newest
 		next.Since = o.told.Since
 	} else {
 		o.due = next.Latest

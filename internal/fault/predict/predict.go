@@ -1,12 +1,13 @@
-// Package predict foresees faults. Each machine looks at its own signals: free memory and disk space, its hottest sensor, and the speed of its
-// engine. If a signal falls steadily towards its limit, the machine tells the others when the limit will be reached. Later it finds out
+// Package predict predicts faults. Each node watches its own signals: free memory and disk space, its hottest sensor, and the speed of
+// its engine. If a signal falls steadily towards its limit, the node tells the others when the limit will be reached. Later it checks
 // whether that came true.
 //
-// It also notices when a signal gets unusually bad all at once, which no trend shows. That alone is no fault: it is told as a clue to the cause of one.
+// It also notices when a signal suddenly gets unusually bad, which no trend shows. That alone is not a fault, but it is reported as a
+// clue to the cause of one.
 //
-// The package repairs nothing. A step is no trend: a model that is loaded takes much memory and then no more, a download ends, and a machine
-// that works stays warm. So a forecast needs a steady fall over at least ten minutes, most of the way to the limit. TestFaultsAreForeseen
-// says how good such forecasts are.
+// The package repairs nothing. A step is not a trend: a model that is loaded takes much memory and then no more, a download ends, and a
+// machine that works stays warm. So a forecast needs a steady fall over at least ten minutes, most of the way to the limit.
+// TestFaultsAreForeseen says how good such forecasts are.
 //
 // Start reading at trend, which is a pure function of the past values, then outlook.
 package predict
@@ -40,7 +41,7 @@ type signal struct {
 	class cluster.FaultClass
 	// read returns the present value and its limit. The value falls towards the limit.
 	read func(Reading) (value, limit float64)
-	// has and loses are the two halves of the evidence: what the value is, and how much of it goes in a unit of time.
+	// has and loses are the format strings of the evidence: one for the current value, and one for its loss per unit of time.
 	has, loses string
 	format     func(float64) string
 }
@@ -88,11 +89,11 @@ func unit(left float64) (name string, seconds float64) {
 // Deps is what a Watch needs.
 type Deps struct {
 	Log *slog.Logger
-	// File keeps the forecasts that have ended over a restart.
+	// File keeps finished forecasts across restarts.
 	File string
 	// Read returns the signals now.
 	Read func(context.Context) Reading
-	// Prevented reports whether the cluster did something since then so that a foreseen fault does not happen.
+	// Prevented reports whether the cluster has acted since that time to prevent a predicted fault.
 	Prevented func(since time.Time) bool
 	// Changed is called when Forecasts has a new result. It must not block.
 	Changed func()
@@ -175,7 +176,7 @@ func (w *Watch) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			w.sample(time.Now().Round(0), w.deps.Read(ctx)) // the time on the wall, because only that goes on while the machine sleeps
+			w.sample(time.Now().Round(0), w.deps.Read(ctx)) // wall-clock time, because the monotonic clock stops during a suspend
 		}
 	}
 }

@@ -14,13 +14,14 @@ import (
 const (
 	maxTold = maxScored + len(signals) // forecasts that are taken from one machine
 
-	// A machine is expected to fail again after manyFailures within the probation. One or two say little: plugs get pulled, also to try failover.
+	// A node is expected to fail again after manyFailures within the probation period. One or two say little, because people pull plugs,
+	// for example to try failover.
 	probation    = 7 * 24 * time.Hour
 	manyFailures = 3
 	// failsAgain is the Risk of such a machine. It is a weight for routing, not a measured probability.
 	failsAgain = 0.3
 
-	// soon is when a machine should get no new prompts any more.
+	// soon is how long before a predicted fault a node should stop getting new requests.
 	soon = 10 * time.Minute
 )
 
@@ -41,12 +42,12 @@ var vocabulary = map[cluster.FaultClass]words{
 		"Find out which program is keeping {machine} busy"},
 }
 
-// List returns what is foreseen for all machines, the soonest first. It also returns how many of the last forecasts were scored, at most
-// maxScored, and how many of these came true. The other machines may be wrong or malicious: everything that they tell is bounded.
+// List returns the predictions for all nodes, the soonest first. It also returns how many of the last forecasts were scored, at most
+// maxScored, and how many of these came true. Other nodes may be wrong or malicious, so everything that they report is bounded.
 func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []cluster.Prediction, scored, came int) {
 	var ended []cluster.Forecast
 	var again []cluster.Prediction
-	all = []cluster.Prediction{} // a list, also on the wire
+	all = []cluster.Prediction{} // encoded as [], never as null
 	for _, n := range v.Nodes {
 		machine := cluster.Affected{ID: n.ID, Name: n.Name}
 		for _, f := range n.Forecasts[:min(len(n.Forecasts), maxTold)] {
@@ -54,7 +55,7 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 			switch {
 			case !known:
 			case !f.Ended.IsZero():
-				if f.Ended.Before(now.Add(time.Hour)) { // or its clock is far off
+				if f.Ended.Before(now.Add(time.Hour)) { // otherwise its clock is far off
 					ended = append(ended, f)
 				}
 			case n.Condition != cluster.Dead && f.Latest.After(now):
@@ -85,12 +86,13 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 	return append(all, again...), len(ended), came
 }
 
-// repeatedFailures returns a machine's failures within the probation, the newest first. It returns nil unless there are at least manyFailures.
+// repeatedFailures returns a machine's failures within the probation, the newest first. It returns nil unless there are at least
+// manyFailures.
 func repeatedFailures(now time.Time, n *cluster.Node, incidents []cluster.Incident) (failures []cluster.Incident) {
 	for _, i := range incidents {
 		recent := i.Ended != nil && now.Sub(*i.Ended) < probation
 		alone := len(i.Machines) == 1 && i.Machines[0].ID == n.ID
-		night := n.Intermittent && (i.Class == cluster.NodeDead || i.Class == cluster.Partition) // before that was known
+		night := n.Intermittent && (i.Class == cluster.NodeDead || i.Class == cluster.Partition) // it was off before it counted as intermittent
 		if recent && alone && !night && i.Severity != cluster.Notice && slices.Contains(onProbation, i.Class) {
 			failures = append(failures, i)
 		}

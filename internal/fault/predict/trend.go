@@ -8,27 +8,28 @@ import (
 
 const (
 	sampleEvery = 10 * time.Second
-	// A trend looks at its past in levels. Each has the same number of points, and the time between them is coarser times that of the level
-	// before. So the levels reach back ten minutes, an hour, six hours, a day and a half, and nine days.
+	// A trend keeps its history at several levels. Each level has the same number of points, and their interval grows by the factor
+	// coarser from one level to the next. The levels thus cover ten minutes, an hour, six hours, a day and a half, and nine days.
 	levels  = 5
 	coarser = 6
 	points  = 60
 
-	// A past is cut into parts, and the value falls by a drop from each part to the next. alike is the least quotient of two drops that are
-	// alike, and agreeing is how many drops must be alike. So it is no trend if a model is loaded or a download ends.
+	// The history is divided into parts, and a drop is the fall from one part to the next. A drop is like the median drop if their ratio
+	// is at least alike, and a trend needs agreeing such drops. A single step, such as a model load or a download that ends, is thus not
+	// a trend.
 	parts    = 6
 	drops    = parts - 1
 	alike    = 0.65
 	agreeing = drops - 1
-	// reach is the longest way to the limit, compared with the way that the value has fallen in that past.
+	// reach is the maximum distance to the limit, as a fraction of how far the value has fallen during the history.
 	reach = 0.4
-	// sure is how many pasts in a row must have a trend.
+	// sure is the number of consecutive points at which a level must show a trend.
 	sure = 2
-	// gaps is how long a past may be, compared with one without gaps.
+	// gaps is the maximum duration of a history, as a multiple of the duration of one without gaps.
 	gaps = 5
 )
 
-// trend foresees when a value reaches 0. It needs constant memory, and knows no time but that of the values.
+// trend predicts when a value reaches 0. It needs constant memory, and reads no clock.
 type trend struct{ levels [levels]level }
 
 // level has the last points of the past, the newest last.
@@ -40,13 +41,13 @@ type level struct {
 	summed int
 
 	foreseen     // from the points
-	seen     int // how many points in a row something was foreseen
+	seen     int // the number of consecutive points that showed a trend
 }
 
 // point is a mean value. Its time is in seconds.
 type point struct{ at, value float64 }
 
-// foreseen is when the value reaches 0, in seconds, and how much it falls in a second.
+// foreseen is a prediction: when the value reaches 0, in Unix seconds, and how much it falls per second.
 type foreseen struct{ earliest, likely, latest, rate float64 }
 
 // add takes the next value. It reports whether the value falls steadily, and is about to reach 0. NaN means unknown.
@@ -98,7 +99,7 @@ func (t *trend) note(p point) {
 	}
 }
 
-// foresee looks for a trend in points that should be so many seconds apart.
+// foresee looks for a trend in the points. every is their expected interval in seconds.
 func foresee(past []point, every float64) (f foreseen, ok bool) {
 	end := past[len(past)-1].at
 	long := (end - past[0].at) * float64(len(past)) / float64(len(past)-1) / parts // a part, in seconds

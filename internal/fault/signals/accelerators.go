@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// lostGPU returns the evidence that the machine has lost an accelerator. An updated driver is none: the engine may use the GPU for
-// as long as it runs.
+// lostGPU returns the evidence that the machine has lost an accelerator. A driver update does not count, because a running engine can
+// keep using the GPU.
 func lostGPU(m *cluster.Machine) cluster.Reason {
 	a, ill := m.IllAccelerator()
 	if !ill || a.Cause == cluster.CauseDriverUpdated {
@@ -17,11 +17,11 @@ func lostGPU(m *cluster.Machine) cluster.Reason {
 	return cluster.Reason{Cause: a.Cause, Text: cmp.Or(a.Name, "a GPU") + ": " + shorten(a.Why, 160)}
 }
 
-// place remembers how a model lay on the accelerators.
+// place remembers how much of a model was in VRAM.
 type place struct {
-	vram    int64     // bytes; 0: it never lay there
-	whole   bool      // all of it lay there
-	context int       // at that time
+	vram    int64     // bytes; 0 if it has never been in VRAM
+	whole   bool      // all of it was in VRAM
+	context int       // its context length at that time
 	tuned   time.Time // when a client last sent options that may have moved it; zero if it has been back since then
 }
 
@@ -41,32 +41,32 @@ func (p *place) learn(l cluster.Loaded, now time.Time) {
 	}
 }
 
-// gpusNow is what a model finds on the accelerators.
+// gpusNow is the current state of the accelerators, as one model finds it.
 type gpusNow struct {
 	machine *cluster.Machine
 	others  int64 // bytes that other models have there
 	peak    int64 // the most bytes that models had there at once
 }
 
-// slipped returns the evidence that a loaded model runs on the processor for no good reason, or "".
+// slipped returns the evidence that a loaded model runs on the CPU for no good reason, or "".
 func (p *place) slipped(l cluster.Loaded, gpus gpusNow) string {
 	const left = "the model used to run on the GPU and now runs on the CPU"
 	switch {
 	case !p.tuned.IsZero():
-		return "" // a client wants it so
+		return "" // a client has asked for that
 	case l.VRAM == 0 && gpus.others == 0 && gpus.peak > 0 && foundNoGPU(l, gpus.machine):
 		return "the engine used to have a GPU and now finds none"
 	case p.vram == 0, l.VRAM > l.Size/2, l.VRAM > 0 && !p.whole:
 		return "" // it is about where it always was
 	case l.ContextLength > p.context, gpus.others+p.vram > gpus.peak:
-		return "" // a longer context, or another model, has taken its room
+		return "" // a longer context, or another model, has taken its VRAM
 	}
 	free, known := freeOnGPUs(gpus.machine)
 	switch {
 	case known && free+l.VRAM >= p.vram:
 		return left
 	case l.VRAM == 0 && (!known || onlyUnified(gpus.machine)):
-		// A game leaves some room for a part of a model. Unified memory had room, because the processor has the model in it.
+		// A game would leave VRAM for a part of the model. Unified memory cannot have been full, because the CPU runs the model from it.
 		return left
 	}
 	return ""
@@ -96,7 +96,7 @@ func freeOnGPUs(m *cluster.Machine) (free int64, known bool) {
 	return free, known
 }
 
-// onlyUnified reports whether all accelerators of the engine compute in the main memory.
+// onlyUnified reports whether all accelerators of the engine compute in RAM.
 func onlyUnified(m *cluster.Machine) bool {
 	for _, a := range m.Accelerators {
 		if a.Use != cluster.Unused && !a.Unified {

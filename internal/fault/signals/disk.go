@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// watchDisk looks whether the disk with the node's data has become read-only.
+// watchDisk checks whether the disk with the node's data has become read-only.
 func (w *Watch) watchDisk() {
 	if err := w.deps.OpenForWriting(); errors.Is(err, syscall.EROFS) {
 		w.disk.Store(new("the disk with OllamaMax's data directory is read-only"))
@@ -16,7 +16,7 @@ func (w *Watch) watchDisk() {
 	}
 }
 
-// noteError notes an error if a disk that does not work is its cause.
+// noteError records an error if it was caused by a failing disk.
 func (w *Watch) noteError(err error) {
 	if errors.Is(err, syscall.EIO) {
 		w.disk.Store(new("a disk is reporting errors: " + shorten(err.Error(), 160)))

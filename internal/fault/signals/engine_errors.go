@@ -20,7 +20,8 @@ var (
 
 // causeOfError returns why an engine could not load or run a model. It returns "" for other errors, which may come from the request.
 //
-// An error may quote the request or the response. Quoted words do not count: a client could invent a fault with them, and everybody would read its text.
+// An error may quote the request or the response. Quoted words do not count: a client could invent a fault with them, and everybody would
+// read its text.
 func causeOfError(text string) cluster.Cause {
 	if strings.HasPrefix(text, "template:") { // a request can bring its own template
 		return ""

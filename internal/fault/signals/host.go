@@ -15,7 +15,7 @@ import (
 type counters struct {
 	in, out uint64  // pages that came back from swap space, and that went there
 	kills   uint64  // programs that the system ended because memory ran out, also that of one container
-	misses  uint64  // requests for memory that had to wait until the machine, and not only a container, had some
+	misses  uint64  // allocations that stalled because the whole machine, and not only a container, was out of memory
 	stalled float64 // seconds in which all programs waited for memory; NaN: not known
 }
 
@@ -68,7 +68,8 @@ func (c counters) since(last counters, step time.Duration, slept bool) memory {
 	}
 }
 
-// heat tells which part of the machine is too hot; "" for none. The hottest sensor is cooler degrees below its critical mark; infinite: there is no sensor.
+// heat describes the machine's temperature. text names the part that is too hot, or is "". cooler is how many degrees the hottest sensor
+// is below its critical temperature, and is infinite without a sensor.
 type heat struct {
 	text   string
 	cooler float64
@@ -81,7 +82,7 @@ const (
 	throttledFile = "sys/devices/system/cpu/cpu0/thermal_throttle/package_throttle_total_time_ms"
 )
 
-// watchHeat looks at sensors and disks until ctx ends. These may be slow to answer.
+// watchHeat looks at sensors and disks until ctx ends. These may be slow to read.
 func (w *Watch) watchHeat(ctx context.Context) {
 	cool := map[string]bool{} // sensors that have shown a normal temperature
 	throttled, last := w.throttled(), time.Now()
@@ -130,9 +131,9 @@ func (w *Watch) hottest(ctx context.Context, cool map[string]bool) heat {
 	return hottest
 }
 
-// throttled returns for how many seconds the processor was slowed down because of its heat. Only Intel's tell.
+// throttled returns for how many seconds the CPU has been thermally throttled. Only Intel CPUs report that.
 func (w *Watch) throttled() float64 {
-	text, _ := fs.ReadFile(w.deps.Root, throttledFile) // nil: another processor
+	text, _ := fs.ReadFile(w.deps.Root, throttledFile) // nil: another kind of CPU
 	millis, _ := strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
 	return millis / 1000
 }

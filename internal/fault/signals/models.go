@@ -18,10 +18,10 @@ const (
 	outdated        = 40 * time.Second // then only the last response counts: a slow engine gets few new prompts
 	minTokens       = 16               // of a response whose speed counts
 	maxPrompt       = 4096
-	knownAfter      = 20            // answers
+	knownAfter      = 20            // responses after which the usual speed is known
 	fewResponses    = 3             // that give a first idea of a speed
 	forgetsIn       = 6 * time.Hour // the usual speed follows a lasting change in about this time
-	sameSpeed       = 0.15          // a smaller change is not told
+	sameSpeed       = 0.15          // a smaller change is not reported
 
 	// manyFailures in a row are a symptom of the model. A single one may come from the request.
 	manyFailures = 3
@@ -32,12 +32,12 @@ const (
 // Response says how the engine served one prompt.
 type Response struct {
 	Model  string // by its CanonicalModel
-	Error  string // the engine's own; "" if it answered
+	Error  string // the engine's own error; "" on success
 	Prompt int    // tokens; 0: not known
-	// Tokens were written in Took; 0 if the engine does not tell.
+	// Tokens were generated in the time Took. Both are 0 if the engine does not report them.
 	Tokens   int
 	Took     time.Duration
-	Together float64 // mean number of responses that the engine wrote at the same time
+	Together float64 // mean number of responses that the engine generated at the same time
 	Tuned    bool    // the request had options that move the model, such as num_gpu; the other fields are 0
 }
 
@@ -57,7 +57,7 @@ type model struct {
 	usual     float64 // logarithm of the tokens a second
 	learned   time.Time
 	told      cluster.Pace
-	// beside is the usual speed while the engine writes about 1, 1.4, 2, 2.8, 4 and so on answers at once.
+	// beside holds the usual speed while the engine generates about 1, 1.4, 2, 2.8, 4 and so on responses at once.
 	beside [12]usualSpeed
 
 	failures int // in a row
@@ -84,7 +84,7 @@ func (w *Watch) Answered(a Response) { w.models.answered(a, time.Now()) }
 
 func (m *models) answered(a Response, now time.Time) {
 	if cluster.CloudModel(a.Model) {
-		return // another machine answered
+		return // the model ran on another machine
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,7 +100,8 @@ func (m *models) answered(a Response, now time.Time) {
 		of.failures, of.failedAt = min(of.failures+1, manyFailures), now
 		of.failure = cluster.Reason{Cause: cause, Text: "the engine cannot run the model: " + shorten(a.Error, 160)}
 	}
-	// Some engines write eight answers as fast as one, others each of them at an eighth of the speed. Alone, this answer would have had a speed between both.
+	// Some engines generate eight responses as fast as one, and others generate each at an eighth of the speed. Running alone, this
+	// response would have had a speed between these two bounds.
 	least := float64(a.Tokens) / a.Took.Seconds()
 	most := least * max(1, a.Together)
 	if a.Error == "" && a.Tokens >= minTokens && a.Prompt <= maxPrompt && least > 0 && most < 1e6 { // a longer prompt makes each token slower
@@ -128,14 +129,15 @@ func (m *models) get(name string, now time.Time) *model {
 	return of
 }
 
-// learn adds a response. Its speed counts as low for what is usual, and as high for the present: an engine is slow only if that is beyond doubt.
+// learn adds a response with the bounds of its speed. The usual speed learns from the lower bound and the current speed from the upper
+// one, so an engine counts as slow only if that is beyond doubt.
 func (m *model) learn(least, most float64, now time.Time) {
 	if len(m.recent) == recentResponses {
 		m.recent = slices.Delete(m.recent, 0, 1)
 	}
 	weight := min(float64(now.Sub(m.learned))/float64(forgetsIn), 0.1)
 	if i := int(math.Round(2 * math.Log2(most/least))); i < len(m.beside) {
-		alike := &m.beside[i] // the earlier responses beside as many others show what these cost
+		alike := &m.beside[i] // earlier responses at the same concurrency show what that concurrency costs
 		differs := math.Log(least) - alike.log
 		if alike.responses >= fewResponses {
 			most = min(most, max(least, math.Exp(m.usual+differs)))
@@ -156,7 +158,7 @@ func (m *model) learn(least, most float64, now time.Time) {
 	m.learned = now
 }
 
-// paces returns the speeds of the models that answered lately.
+// paces returns the speeds of the models that were used recently.
 func (m *models) paces(now time.Time) (all []cluster.Pace) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,7 +180,7 @@ func (m *models) paces(now time.Time) (all []cluster.Pace) {
 	return all
 }
 
-// present returns the median speed of the recent answers, but no more than the usual speed, or 0 if there are none.
+// present returns the median speed of the recent responses, but no more than the usual speed, or 0 if there are none.
 func (m *model) present(now time.Time) float64 {
 	m.recent = slices.DeleteFunc(m.recent, func(s speed) bool { return now.Sub(s.at) > recently })
 	for len(m.recent) > 1 && now.Sub(m.recent[0].at) > outdated {
@@ -215,7 +217,7 @@ func (m *models) speed(now time.Time) float64 {
 	return parts[len(parts)/2]
 }
 
-// steady returns what was told before if the value is about the same, else the value with two digits.
+// steady returns the previously reported value if the new one is about the same, and otherwise the new one rounded to two digits.
 func steady(told, value float64) float64 {
 	if math.Abs(value-told) <= sameSpeed*told {
 		return told
@@ -240,7 +242,7 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 	m.peak = max(m.peak, onGPUs)
 	for name, l := range loaded {
 		of := m.get(name, s.now)
-		if of.digest != "" && of.digest != l.Digest { // the name has got another model
+		if of.digest != "" && of.digest != l.Digest { // the name now stands for another model
 			*of = model{usedAt: s.now}
 		}
 		of.digest = l.Digest
@@ -253,7 +255,7 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 		var fails cluster.Reason
 		ends := time.Duration(0)
 		if of.failures >= manyFailures {
-			ends = failedLately // nobody may ask again soon
+			ends = failedLately // there may be no further request for a while
 			if s.now.Sub(of.failedAt) <= s.step {
 				fails = of.failure
 			}

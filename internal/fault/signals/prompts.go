@@ -8,8 +8,9 @@ import (
 // truncatedLately is how long a prompt that was truncated stays a symptom.
 const truncatedLately = time.Hour
 
-// NoteTruncation notes that a prompt of this node's client is cut, because no machine has room for it. The model is a CanonicalModel. The prompt
-// has about so many tokens, and context is the largest one that a machine has; each is 0 if unknown. Cut never blocks for long.
+// NoteTruncation records that a prompt of this node's client is truncated, because no node has a context window for it. The model is a
+// CanonicalModel. tokens is the prompt's approximate length, and context is the largest window that any node has; each is 0 if unknown.
+// NoteTruncation never blocks for long.
 func (w *Watch) NoteTruncation(model string, tokens, context int) {
 	text := "a prompt was longer than the context window of every node"
 	if tokens > context && context > 0 {

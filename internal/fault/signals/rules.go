@@ -22,9 +22,9 @@ type sample struct {
 }
 
 const (
-	// maxStep is the most time that one sample counts for. A process that stood still has seen nothing in the meantime.
+	// maxStep is the maximum time that one sample counts for, because a paused process has seen nothing in the meantime.
 	maxStep = 5 * time.Second
-	// textEvery is the least time between two texts of a symptom.
+	// textEvery is the minimum time between two changes of a symptom's text.
 	textEvery = 5 * time.Minute
 
 	littleDisk = 1 << 30 // bytes free
@@ -41,7 +41,7 @@ type rules struct {
 
 	crashes  int64 // of the engine, that were judged
 	answered bool  // the engine has been ready
-	looked   bool  // at the disks
+	looked   bool  // the disks have been checked before
 }
 
 // subject is what a symptom is about.
@@ -50,8 +50,8 @@ type subject struct {
 	model string
 }
 
-// condition remembers the evidence for one symptom. Evidence adds to the level, and its absence takes from it. The symptom begins at 1
-// and is over at 0. So a state that comes and goes does not make the symptom come and go.
+// condition accumulates the evidence for one symptom. Evidence raises the level, and its absence lowers it. The symptom begins at 1 and
+// ends at 0, so a flapping state does not make the symptom flap.
 type condition struct {
 	level  float64
 	told   bool
@@ -116,7 +116,7 @@ func (r *rules) judgeEngine(e Engine) {
 	ready := e.Condition == cluster.EngineReady
 	text, begins, ends := "", 10*time.Second, 5*time.Second // a user who restarts the engine needs some seconds
 	switch {
-	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent one runs
+	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent engine is still running
 		text, begins = "the engine exited unexpectedly: "+shorten(e.Ended, 160), 0
 	case r.answered && e.Cause == cluster.CauseRefused:
 		text = "the engine has exited: nothing is listening on its address"
@@ -130,7 +130,7 @@ func (r *rules) judgeEngine(e Engine) {
 	text, begins = "", time.Minute
 	if e.Condition == cluster.EngineSilent {
 		text = "the engine accepts connections but does not respond"
-		if e.Cause == cluster.CauseHangs { // only the program that runs the model
+		if e.Cause == cluster.CauseHangs { // only the runner hangs
 			text = e.Why
 		}
 	}
@@ -140,14 +140,14 @@ func (r *rules) judgeEngine(e Engine) {
 	r.note(cluster.EngineFrozen, "", cluster.Because(text), begins, 5*time.Second)
 }
 
-// has reports whether a class has a symptom that is about no model.
+// has reports whether there is a symptom of that class for the node as a whole, rather than for a model.
 func (r *rules) has(class cluster.FaultClass) bool {
 	c := r.conditions[subject{class, ""}]
 	return c != nil && c.told
 }
 
-// note takes the evidence for a symptom in this sample, if there is any. The symptom begins after so much time with evidence, and ends after so
-// much time without.
+// note takes this sample's evidence for a symptom, if there is any. The symptom starts once there has been evidence for the time begins,
+// and is over once there has been none for the time ends.
 func (r *rules) note(class cluster.FaultClass, model string, evidence cluster.Reason, begins, ends time.Duration) {
 	about := subject{class, model}
 	c := r.conditions[about]

@@ -1,9 +1,10 @@
-// Package signals notices what is wrong with this machine and its engine, and measures how fast the engine writes.
+// Package signals notices what is wrong with this machine and its engine, and measures how fast the engine generates.
 //
-// It only tells: it repairs nothing, and does not compare this machine with others. It sends no prompts to the engine.
+// It only reports: it repairs nothing, and does not compare this machine with others. It sends no prompts to the engine.
 //
-// Slow is not broken: a loading model, a busy engine or a backup is no symptom. So most rules need evidence that lasts, and some compare
-// with what was normal here, such as an engine that has answered before. Texts and lists change seldom, because all nodes hear of each change.
+// Slow does not mean broken: a loading model, a busy engine or a backup is not a symptom. Most rules therefore need evidence that lasts,
+// and some compare with what was normal here, such as an engine that has responded before. Texts and lists change seldom, because each
+// change is sent to all nodes.
 //
 // Start reading at rules.judge.
 package signals
@@ -63,7 +64,7 @@ type Watch struct {
 	evidence atomic.Pointer[map[cluster.FaultClass]time.Time]
 }
 
-// told is what the other nodes hear.
+// told is what this node reports to the others.
 type told struct {
 	symptoms []cluster.Symptom
 	paces    []cluster.Pace
@@ -84,7 +85,7 @@ func (w *Watch) Symptoms() []cluster.Symptom { return w.told.Load().symptoms }
 // Evidence returns when the machine last had evidence for a symptom of a class. A symptom outlives its evidence, some by half an hour.
 func (w *Watch) Evidence(class cluster.FaultClass) time.Time { return (*w.evidence.Load())[class] }
 
-// Paces returns how fast the engine writes, sorted by model.
+// Paces returns how fast the engine generates, sorted by model.
 func (w *Watch) Paces() []cluster.Pace { return w.told.Load().paces }
 
 // Cooler returns how many degrees the hottest sensor is below its critical mark. It is infinite if there is no sensor.
@@ -120,7 +121,7 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 }
 
-// slept reports whether the machine slept between two times, or somebody set its clock. Only the clock on the wall goes on during sleep.
+// slept reports whether the machine slept between two times, or somebody set its clock. Only the wall clock advances during sleep.
 func slept(from, to time.Time) bool {
 	return (to.Round(0).Sub(from.Round(0)) - to.Sub(from)).Abs() > 5*time.Second
 }

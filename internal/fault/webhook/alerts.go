@@ -17,13 +17,13 @@ const (
 	firstPause, longestPause, maxTries = 2 * time.Second, 5 * time.Minute, 300
 )
 
-// alert is a fault of which the webhook has heard, or is yet to hear. It is kept until its end has been sent.
+// alert is a fault that has been sent to the webhook, or is yet to be sent. It is kept until its end has been sent too.
 type alert struct {
 	Fault cluster.Incident `json:"fault"`
-	// IsOwn says that this node is to call. That is not decided yet while there is no leader.
+	// IsOwn means that this node sends the alert. It is false while that is undecided for lack of a leader.
 	IsOwn bool `json:"own,omitempty"`
 	Tries int  `json:"tries,omitempty"` // of the next call
-	// MayBeHeard says that a call has left, and IsHeard that the webhook has confirmed it.
+	// MayBeHeard means that a request was sent, and IsHeard that the webhook has confirmed it.
 	MayBeHeard bool `json:"may_be_heard,omitempty"`
 	IsHeard    bool `json:"heard,omitempty"`
 
@@ -36,7 +36,7 @@ type alert struct {
 // isNotice reports whether the alert is a single call, without an end.
 func (a *alert) isNotice() bool { return a.Fault.Severity == cluster.Notice }
 
-// Follow takes the faults that need attention from now on, and all that the node knows after its look at a time. It does not block.
+// Follow takes the faults that newly need attention, and all incidents that the node knows at the time now. It does not block.
 func (w *Caller) Follow(now time.Time, alarms, all []cluster.Incident) {
 	v := w.deps.View()
 	if w.deps.URL() == "" || v.SelfNode() == nil {

@@ -1,7 +1,7 @@
-// Package webhook tells an address of the operator about faults. Each node notices the faults, and the leader calls.
-// Whoever has called also sends the fault's end, even after its own restart.
+// Package webhook sends faults to the operator's webhook. Every node notices the faults, and the leader sends them. The node that has
+// sent a fault also sends its end, even after a restart.
 //
-// The address is a secret: it reaches no log.
+// The URL is a secret, and is never logged.
 package webhook
 
 import (
@@ -106,7 +106,7 @@ func (w *Caller) post(ctx context.Context, client *http.Client, c Call) (hasLeft
 		return false, errors.New("it is no valid URL")
 	}
 	r.Header.Set("Content-Type", "application/json")
-	r.Close = true // an old connection would take the call even without a network
+	r.Close = true // a reused connection would accept the write even without a network
 	resp, err := client.Do(r)
 	if err != nil {
 		if at, ok := err.(*url.Error); ok { // it has the address, which is a secret

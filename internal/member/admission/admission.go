@@ -1,9 +1,9 @@
-// Package admission decides which peers may use the members' protocols: agreed members, and nobody else. Each stream and each request is checked.
-// The mesh has proved who the peer is.
+// Package admission decides which peers may use the members' protocols: only the members in the replicated State. Each stream and each
+// request is checked. The mesh has already authenticated the peer.
 //
-// A node that was away does not know the members that joined meanwhile, and one of them may lead. Such a peer is admitted if most of the voters
-// that this node knows name it as a member, or if the members of a token do that an operator gave this node (--join). Otherwise nobody new is
-// admitted, and the node serves from its own engine.
+// A node that was offline does not know the members that joined meanwhile, and one of them may be the leader. Such a peer is admitted if
+// a majority of the voters that this node knows name it as a member, or if the nodes in this node's --join token do. Otherwise no new
+// peer is admitted, and the node serves from its own engine.
 //
 // Start reading at Gate.Admit.
 package admission
@@ -27,22 +27,22 @@ const askAgain = time.Second
 // Deps is what a Gate needs.
 type Deps struct {
 	Log *slog.Logger
-	// State returns what is agreed, as far as this node has heard.
+	// State returns this node's copy of the replicated State, which may lag.
 	State func() *cluster.State
 	// ToldAtJoin returns the members that this node was told of when it joined.
 	ToldAtJoin func() []cluster.NodeID
-	// Agreement returns the voters, and whether a majority of them is heard.
+	// Agreement returns the voters, and whether they have a quorum.
 	Agreement func() (voters []cluster.NodeID, quorum bool)
 	// Ask asks nodes who belongs to the cluster. It returns one list of members for each node that answers.
 	Ask func(ctx context.Context, nodes []cluster.NodeID) [][]cluster.NodeID
-	// AskByToken asks the members of the operator's token, if there is one of this cluster.
+	// AskByToken returns the members that the nodes in the --join token name, if there is a token for this cluster.
 	AskByToken func(context.Context) []cluster.NodeID
 }
 
 // Gate is safe for concurrent use.
 type Gate struct {
 	deps    Deps
-	unknown chan struct{}                           // a peer came that is no member, as far as this node knows
+	unknown chan struct{}                           // signals that an unknown peer has connected
 	named   atomic.Pointer[map[cluster.NodeID]bool] // the members that most of the known voters name
 }
 
@@ -53,7 +53,7 @@ func New(deps Deps) *Gate {
 	return g
 }
 
-// Admit returns nil if a peer may use the members' protocols. The peer is told the text of the error, from which Refusal makes the error again.
+// Admit returns nil if a peer may use the members' protocols. The error's text is sent to the peer, where Refusal parses it.
 func (g *Gate) Admit(id cluster.NodeID) error {
 	err := g.belongs(id)
 	if errors.Is(err, cluster.ErrNotMember) {
@@ -76,15 +76,15 @@ func (g *Gate) Admit(id cluster.NodeID) error {
 
 const incarnationMark = "; incarnation "
 
-// Incarnation returns the cluster's incarnation in the text of another node's Admit; 0 if there is none. A node that was removed after a recovery of the
-// cluster hears of the recovery only in this way.
+// Incarnation returns the cluster's incarnation from the text of another node's Admit error, or 0 if there is none. This is the only way
+// in which a node that was removed after a recovery learns of that recovery.
 func Incarnation(reason string) (n uint64) {
 	_, text, _ := strings.Cut(reason, incarnationMark)
 	n, _ = strconv.ParseUint(text, 16, 64)
 	return n
 }
 
-// belongs returns nil for a member. A newcomer that has heard nothing of the agreement yet knows the members that it was told of.
+// belongs returns nil for a member. A newcomer that has no State yet relies on the members that it was told of when it joined.
 func (g *Gate) belongs(id cluster.NodeID) error {
 	state := g.deps.State()
 	if !state.Founded() && slices.Contains(g.deps.ToldAtJoin(), id) {
@@ -93,7 +93,7 @@ func (g *Gate) belongs(id cluster.NodeID) error {
 	return state.Admit(id)
 }
 
-// Refusal returns the error that another node's Admit has told as text.
+// Refusal turns the text of another node's Admit error back into an error.
 func Refusal(reason string) error {
 	code, text, _ := strings.Cut(reason, ": ")
 	return cluster.ErrorFromCode(code, text)
@@ -128,7 +128,7 @@ func (g *Gate) askWhoBelongs(ctx context.Context) {
 	counts, named := map[cluster.NodeID]int{}, map[cluster.NodeID]bool{}
 	for _, members := range g.deps.Ask(ctx, voters) {
 		slices.Sort(members)
-		for _, id := range slices.Compact(members) { // one node has one voice
+		for _, id := range slices.Compact(members) { // each voter counts once for a member
 			if counts[id]++; counts[id] > len(voters)/2 {
 				named[id] = true
 			}

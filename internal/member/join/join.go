@@ -1,5 +1,5 @@
-// Package join is the protocol by which a machine with a token or a Secret becomes a member: one JSON value each way, over a stream that strangers may open.
-// It does not decide who is let in.
+// Package join is the protocol by which a machine with a token or a Secret becomes a member: one JSON value each way, over a stream that
+// strangers may open. It does not decide who is let in.
 //
 // Start reading at Newcomer.Redeem.
 package join
@@ -41,14 +41,14 @@ type Request struct {
 	Proof []byte `json:"proof,omitempty"`
 }
 
-// Answer is what a member sends to a machine that it let in.
+// Answer is the reply of a member to a machine that it has admitted.
 type Answer struct {
 	ClusterID   string                      `json:"cluster_id"`
 	Incarnation uint64                      `json:"incarnation,omitempty"` // of the agreed State
 	Addrs       map[cluster.NodeID][]string `json:"addrs"`                 // of all members
 
 	// Only for a newcomer that has proved the Secret.
-	Name    string `json:"name,omitempty"` // of the machine that answers
+	Name    string `json:"name,omitempty"` // of the node that replies
 	Proof   []byte `json:"proof,omitempty"`
 	Waiting bool   `json:"waiting,omitempty"` // that machine has no cluster either, and has let nobody in
 }
@@ -76,18 +76,18 @@ type Newcomer struct {
 }
 
 var (
-	// ErrUnreachable means that nothing answers at the addresses of a token.
+	// ErrUnreachable means that nothing responds at the addresses of a token.
 	ErrUnreachable = errors.New("no member is reachable")
 
 	errLost = errors.New("no response") // of a member that was reached
 )
 
-// Redeem turns a token into a membership. If the members cannot agree now, or an answer is lost, they are asked again for 15 seconds: joining
-// twice is joining once.
+// Redeem joins the token's cluster. If there is no quorum, or a reply is lost, it retries for 15 seconds. That is safe, because joining
+// is idempotent.
 func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	var before error // says more than a lost answer, as the last one is when the time is over
+	var before error // an earlier error says more than the lost reply with which a timeout ends
 	for {
 		a, err := n.Ask(ctx, token)
 		again := errors.Is(err, errLost) || errors.Is(err, cluster.ErrNoQuorum) || errors.Is(err, cluster.ErrUncertain) || errors.Is(err, cluster.ErrNotLeader)
@@ -110,7 +110,7 @@ func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Answer, 
 
 // Ask asks the members that the token names, one after the other, until one lets the newcomer in. A refusal changed nothing.
 func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, error) {
-	connect, cancel := context.WithTimeout(ctx, connectTimeout) // not all that the token names need be up
+	connect, cancel := context.WithTimeout(ctx, connectTimeout) // some of the token's nodes may be down
 	defer cancel()
 	reached, err := n.Mesh.Connect(connect, token.Addrs)
 	if len(reached) == 0 {
@@ -141,7 +141,7 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 	return Answer{}, fmt.Errorf("join: %w", why(refused, lost))
 }
 
-// arrive takes the members' addresses from the answer that has let the newcomer in.
+// arrive takes the members' addresses from the reply that admitted the newcomer.
 func (n Newcomer) arrive(a Answer, through cluster.NodeID) {
 	for peer, addrs := range a.Addrs {
 		n.Mesh.AddAddrs(peer, addrs)
@@ -149,8 +149,8 @@ func (n Newcomer) arrive(a Answer, through cluster.NodeID) {
 	n.Log.Info("joined", "cluster", a.ClusterID, "through", through)
 }
 
-// why is the reason that no member let the newcomer in. A refusal says more than a lost answer. But a member that lags, or is cut off, does not
-// know the token, and the one whose answer was lost may.
+// why returns the reason that no member admitted the newcomer. A refusal says more than a lost reply, except for an unknown token: a
+// member that lags or is cut off does not know the token, while the one whose reply was lost may.
 func why(refused, lost error) error {
 	switch {
 	case refused == nil:
@@ -182,7 +182,8 @@ func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, r Request) (
 	return a, nil
 }
 
-// Serve has newcomers answered until ctx ends. The remote address of each connection is the newcomer's id, which the mesh has proved.
+// Serve passes newcomers' requests to answer until ctx ends. The remote address of each connection is the newcomer's id, which the mesh
+// has authenticated.
 func Serve(ctx context.Context, listener net.Listener, answer func(context.Context, cluster.NodeID, Request) (Answer, error)) error {
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })() // its only error: closed already
 	var answering sync.WaitGroup
@@ -197,11 +198,11 @@ func Serve(ctx context.Context, listener net.Listener, answer func(context.Conte
 		}
 		answering.Go(func() {
 			defer conn.Close()
-			defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // nobody waits for a stranger
+			defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // a stranger must not delay the shutdown
 			_ = conn.SetDeadline(time.Now().Add(joinTimeout))           // a stream that is gone fails below
 			var r Request
 			if json.NewDecoder(bounded.Reader(conn, maxRequest)).Decode(&r) != nil {
-				return // no newcomer of ours
+				return // not a join request
 			}
 			ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 			defer cancel()

@@ -22,7 +22,7 @@ func (s Secret) Check(r Request, newcomer, member cluster.NodeID) error {
 	return s.verify(r.Proof, "request", newcomer, member, r.Name)
 }
 
-// Sign adds the member's name and proof to an answer.
+// Sign adds the member's name and proof to a reply.
 func (s Secret) Sign(a Answer, newcomer, member cluster.NodeID, name string) Answer {
 	a.Name, a.Proof = name, s.proof("answer", newcomer, member, name)
 	return a

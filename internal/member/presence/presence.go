@@ -1,7 +1,7 @@
 // Package presence learns whether this node comes and goes, or stays on.
 //
-// Only a suspend or a clean stop is an absence, and never a crash or a power cut. It must last longer than models.repair_after, and a
-// peer must report that it has missed this node. So a jump of the clock does not count, nor does a shutdown of the whole cluster.
+// Only a suspend or a clean stop counts as an absence, never a crash or a power cut. It must last longer than models.repair_after, and a
+// peer must report that it has missed this node. A jump of the clock therefore does not count, nor does a shutdown of the whole cluster.
 //
 // Start reading at Tracker.Missed.
 package presence
@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	// enoughAbsences make a node intermittent.
+	// enoughAbsences is the number of absences that make a node intermittent.
 	enoughAbsences = 2
-	// reconnectWithin is the least time that a node gets after its start to hear from a peer.
+	// reconnectWithin is the minimum time that a node gets after its start to hear from a peer.
 	reconnectWithin = 2 * time.Minute
-	// shortestPause is the least time between two readings of the clock that shows a suspend.
+	// shortestPause is the minimum gap between two readings of the clock that counts as a suspend.
 	shortestPause = 2500 * time.Millisecond
 )
 
-// These are times of running, as multiples of models.repair_after. The comments have their defaults.
+// These are uptimes, as multiples of models.repair_after. The comments give their values with its default.
 const (
-	noticeFactor  = 36   // six hours: for so long, a notice says that the node has come to count as intermittent
+	noticeFactor  = 36   // six hours: how long the notice is shown that the node now counts as intermittent
 	staysOnFactor = 432  // three days show that it stays on
 	forgetFactor  = 2016 // two weeks clear its absences
 )
@@ -42,7 +42,7 @@ type Deps struct {
 	RepairAfter func() time.Duration
 	// IsNewcomer says that the node has belonged to no cluster before this start.
 	IsNewcomer bool
-	// Wall returns the time of day. It keeps running while the machine is suspended, and may jump.
+	// Wall returns the wall-clock time, which keeps running while the machine is suspended, and may jump.
 	Wall func() time.Time
 	// Report calls Missed on a peer.
 	Report func(ctx context.Context, peer cluster.NodeID, absence time.Duration) error
@@ -81,11 +81,11 @@ type Tracker struct {
 	looked       time.Time
 	running      time.Duration // how long this process has run, without its pauses
 	awake        time.Duration // since the last pause
-	paused       time.Duration // the last pauses, as far as they followed each other closely
-	accompanied  time.Duration // since the last pause, with a peer alive
+	paused       time.Duration // total length of the last run of pauses that followed each other closely
+	accompanied  time.Duration // time since the last pause during which a peer was alive
 	hadCleanStop bool          // before this start
-	wasStopped   bool          // for long, before this start, and no peer has confirmed that yet
-	wasSuspended bool          // likewise
+	wasStopped   bool          // it was stopped for long before this start, and no peer has confirmed that yet
+	wasSuspended bool          // it was suspended for long, and no peer has confirmed that yet
 }
 
 // New returns a Tracker that continues the history in its file.
@@ -129,8 +129,8 @@ func (t *Tracker) CoversNightsSince() time.Time {
 	return t.history.CoversNightsSince
 }
 
-// HasJustResumed reports whether the machine was suspended until a moment ago, so that its network may not be back yet. That is
-// so throughout Windows' Modern Standby.
+// HasJustResumed reports whether the machine was suspended until a moment ago, so that its network may not be back yet. It stays true
+// throughout Windows' Modern Standby.
 func (t *Tracker) HasJustResumed() bool {
 	t.advance()
 	t.mu.Lock()
@@ -188,7 +188,7 @@ func (t *Tracker) Run(ctx context.Context) {
 	t.save()
 }
 
-// noteStart takes the clean stop out of the file, so that a crash does not look like one.
+// noteStart removes the record of a clean stop from the file, so that a later crash does not look like one.
 func (t *Tracker) noteStart() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -18,7 +18,7 @@ type peer struct {
 	gone     bool
 	isSilent bool          // it has gone without announcing its stop
 	since    time.Duration // Tracker.running when it went
-	tries    int           // to report its absence
+	tries    int           // attempts to report its absence
 	retry    time.Duration // Tracker.running at the next try; the connections of a resumed node often break once more
 }
 
@@ -50,7 +50,7 @@ func (t *Tracker) witness(ctx context.Context, running time.Duration) {
 	}
 }
 
-// silentPeers returns those that are yet to hear of their absence.
+// silentPeers returns the peers that went away without announcing it, and have not been told of their absence yet.
 func (t *Tracker) silentPeers() (ids []cluster.NodeID) {
 	for id, p := range t.peers {
 		if p.isSilent {

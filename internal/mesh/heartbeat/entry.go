@@ -11,13 +11,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Each pull of an entry has a stream of its own, on which only the answering node writes: boot and version
+// Each pull of an entry has a stream of its own, on which only the responding node writes: boot and version
 // (8 bytes each), length (4 bytes), data.
 
 const (
 	entryProtocol = "entry/1"
 	entryTimeout  = 10 * time.Second
-	entryServers  = 64 // pulls that are answered at the same time; more wait
+	entryServers  = 64 // pulls that are served at the same time; more wait
 )
 
 // MaxEntry is the most bytes that an entry may have.
@@ -55,7 +55,7 @@ func (h *Heartbeats) pull(ctx context.Context, id cluster.NodeID) (version stamp
 	return stamp{binary.BigEndian.Uint64(head[0:]), binary.BigEndian.Uint64(head[8:])}, data, nil
 }
 
-// answerPulls sends this node's entry to whoever asks, until the listener closes.
+// servePulls sends this node's entry to whoever asks, until the listener closes.
 func (h *Heartbeats) answerPulls(l net.Listener) {
 	slots := make(chan struct{}, entryServers)
 	for {

@@ -1,5 +1,5 @@
-// Package heartbeat tells each node how the others are, over a mesh.Transport. It does not decide whether a silent node is dead: it
-// reports heartbeats and broken streams. It does not read the entries that nodes send each other.
+// Package heartbeat tells each node the status of the others, over a mesh.Transport. It does not decide whether a silent node is dead,
+// but only reports heartbeats and broken streams. It does not parse the entries that nodes send each other.
 package heartbeat
 
 import (
@@ -19,7 +19,7 @@ import (
 )
 
 // Heartbeats tells every member that this node is alive, each interval and at once on a change. It hears the
-// same from each member, over one long-lived stream a pair. A heartbeat carries the version of the sender's
+// same from each member, over one long-lived stream for each pair of nodes. A heartbeat carries the version of the sender's
 // entry, and what has changed in it. If that is not enough, the receiver pulls the whole entry.
 type Heartbeats struct {
 	config    Config
@@ -56,7 +56,7 @@ type Config struct {
 // no methods of Heartbeats but Notify and NotifyPeers.
 type Deps struct {
 	// Members returns the nodes to dial; the own id is skipped. It is called at MembersChanged and every five
-	// intervals. Other nodes that the gate admits are heard and answered, but not dialed.
+	// intervals. Other nodes that the gate admits exchange heartbeats too, but are not dialed.
 	Members func() []cluster.NodeID
 
 	// Pulse and Entry return this node's own state. They are called for each heartbeat, so they must be fast.
@@ -72,7 +72,7 @@ type Deps struct {
 	// Heard reports a heartbeat and the time when it came.
 	Heard func(id cluster.NodeID, pulse Pulse, at time.Time)
 
-	// EntryReceived reports a peer's entry: after connecting, and when the entry has changed in another way than ChangesReceived tells.
+	// EntryReceived reports a peer's entry: after connecting, and when the entry has changed in a way that ChangesReceived does not report.
 	EntryReceived func(id cluster.NodeID, boot, version uint64, data []byte)
 
 	// ChangesReceived reports a result of the peer's Changes. If it returns false, the whole entry is pulled.
@@ -164,7 +164,7 @@ func (h *Heartbeats) Run(ctx context.Context) (err error) {
 	}
 }
 
-// followMembers starts to dial new members, and stops for nodes that are no members any more.
+// followMembers starts to dial new members, and stops for nodes that are no longer members.
 func (h *Heartbeats) followMembers(ctx context.Context, dialed map[cluster.NodeID]context.CancelFunc) {
 	members := make(map[cluster.NodeID]bool)
 	for _, id := range h.deps.Members() {

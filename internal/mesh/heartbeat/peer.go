@@ -44,7 +44,7 @@ func newHeartbeatPeer(h *Heartbeats, id cluster.NodeID) *heartbeatPeer {
 // keepConnected dials the peer whenever there is no stream with it, until ctx ends.
 func (p *heartbeatPeer) keepConnected(ctx context.Context) {
 	signal(p.lost)
-	defer signal(p.lost) // a member that has left and returned has another keepConnected already, whose signal this one may have taken
+	defer signal(p.lost) // if the member left and returned, this call may have taken the signal meant for its new keepConnected
 	for {
 		select {
 		case <-ctx.Done():
@@ -146,7 +146,7 @@ func (p *heartbeatPeer) begin(conn net.Conn, dialed bool) bool {
 	return true
 }
 
-// drop closes a stream without waiting. To close it takes time if its connection is silent.
+// drop closes a stream in the background, because closing takes time if the connection is silent.
 func (p *heartbeatPeer) drop(conn net.Conn) { p.h.work.Go(func() { conn.Close() }) }
 
 // end forgets a stream, or none after a failed dial. If no stream is left, it reports Closed, unless ctx has ended.

@@ -91,8 +91,8 @@ func (s *heartbeatStream) send(timeout time.Duration) error {
 	return err
 }
 
-// sayGoodbye sends the last heartbeat, and waits until the peer has read it and closed the stream. The connection ends next, and with it all
-// bytes that the peer has not read. The peer would then take the stop for a crash.
+// sayGoodbye sends the last heartbeat, and waits until the peer has read it and closed the stream. Otherwise closing the connection would
+// discard unread bytes, and the peer would take the stop for a crash.
 func (s *heartbeatStream) sayGoodbye(readEnded <-chan struct{}) {
 	interval := s.h.config.Interval
 	half, ok := s.conn.(interface{ CloseWrite() error })

@@ -24,16 +24,16 @@ const (
 	samplePings = 8
 	sampleSize  = 32 << 10
 	sampleTime  = 2 * time.Second // after this, the remaining pings are extrapolated
-	samples     = 3               // of each path in one comparison, if it is not decided by the first
+	samples     = 3               // of each path in one comparison, unless the first sample decides it
 
-	// A new path is compared firstComparisons times, because nodes that have just started are busy. At rest it is then
-	// compared after compareEvery, or if a round trip has changed, which counts compareBurst times and then every compareGap.
+	// A new path is compared firstComparisons times, because nodes that have just started are busy. An idle path is then compared every
+	// compareEvery, or when its round trip has changed. That is limited to a burst of compareBurst, and then one every compareGap.
 	firstComparisons = 2
 	compareEvery     = 6 * time.Hour
 	compareBurst     = 3
 	compareGap       = 10 * time.Minute
-	// No ping shows that only a bandwidth has changed. So paths are also compared every inUseGap while the member gets
-	// more than inUsePackets between two looks.
+	// A small ping does not show that only the bandwidth has changed, so paths are also compared every inUseGap while more than
+	// inUsePackets are sent to the member between two looks.
 	inUsePackets = 2000
 	inUseGap     = 2 * time.Minute
 
@@ -41,7 +41,7 @@ const (
 	busyBytes = 4 << 20
 	// tunnelWeight makes a VPN lose against a network that measures about the same. It costs CPU, and may be metered.
 	tunnelWeight = 2
-	// maxRemembered is the number of paths to a member from which on those without a connection are forgotten.
+	// maxRemembered is the number of known paths to a member at which those without a connection are forgotten.
 	maxRemembered = 16
 )
 
@@ -68,7 +68,7 @@ type record struct {
 	comparedAt  time.Time
 }
 
-// candidate is a path that has answered in this look.
+// candidate is a path that has responded in this look.
 type candidate struct {
 	mesh.DirectPath
 	*record

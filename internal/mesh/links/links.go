@@ -1,7 +1,8 @@
-// Package links measures the ways from this node to the other members, and keeps copies of models from filling them.
+// Package links measures the links from this node to the other members, and keeps model replication from saturating them.
 //
-// At rest it sends three pings a minute to each member. The loss comes from the counters of TCP and QUIC. The bandwidth comes from copies that
-// fill the link. A line may be metered, so test data is sent only by Measure, and to choose among several paths to a member.
+// When idle, it sends three pings a minute to each member. Packet loss comes from the counters of TCP and QUIC, and bandwidth from model
+// transfers that saturate the link. A link may be metered, so test data is sent only by Measure, and to choose among several paths to a
+// member.
 //
 // Start reading at Meter.Run, then pacer and chooser.
 package links
@@ -25,10 +26,10 @@ const (
 	pingAgain = 5 * time.Second // for a new link: nodes that have just started are busy
 	// recent is how many measurements are kept. The shortest one counts as the round trip.
 	recent = 3
-	// A link is far if no ping came back within farFrom for nearFor. So a busy Wi-Fi or processor does not make it far.
+	// A link is far if no ping has come back within farFrom for the time nearFor, so a busy Wi-Fi or CPU does not make it far.
 	farFrom = 10 * time.Millisecond
 	nearFor = time.Hour
-	// bandwidthFor is how long a bandwidth counts.
+	// bandwidthFor is how long a measured bandwidth stays valid.
 	bandwidthFor = 24 * time.Hour
 )
 
@@ -82,7 +83,7 @@ func (m *Meter) Link(id cluster.NodeID) cluster.Link {
 	return cluster.Link{}
 }
 
-// Run pings the connected members, chooses the paths to them, and answers their pings, until ctx ends.
+// Run pings the connected members, chooses the paths to them, and replies to their pings, until ctx ends.
 func (m *Meter) Run(ctx context.Context) error {
 	listener, err := m.host.Listen(protocol)
 	if err != nil {
@@ -129,7 +130,7 @@ func (m *Meter) Run(ctx context.Context) error {
 	}
 }
 
-// Heard says that a member is connected. A new link is then measured at once, before copies fill it. Heard never blocks.
+// Heard says that a member is connected. A new link is then measured at once, before model transfers saturate it. Heard never blocks.
 func (m *Meter) Heard(id cluster.NodeID) {
 	select {
 	case m.heard <- id:
@@ -184,7 +185,7 @@ func (l *link) addTrips(trips []time.Duration) {
 // addPackets takes the Host's counters.
 func (l *link) addPackets(sent, lost uint64) {
 	const enough = 50   // packets
-	if sent >= l.sent { // else a connection has ended
+	if sent >= l.sent { // otherwise a connection has ended
 		l.sentLately = l.sentLately/2 + float64(sent-l.sent)
 		l.lostLately = l.lostLately/2 + float64(lost-min(lost, l.lost))
 	}
@@ -194,7 +195,8 @@ func (l *link) addPackets(sent, lost uint64) {
 	}
 }
 
-// addCopied takes the bytes a second of copies. Copies that did not fill the link only show that it is not slower.
+// addTransferRate takes the rate of model transfers in bytes a second. Transfers that did not saturate the link only give a lower bound
+// for its bandwidth.
 func (l *link) addCopied(rate float64, filled bool) {
 	if l.Bandwidth > 0 && rate > l.Bandwidth || filled && time.Since(l.bandwidthAt) > time.Minute {
 		l.Bandwidth, l.bandwidthAt = rate, time.Now()

@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// roundLength is how often copies let the link run empty, to measure the round trip without them. Otherwise they would starve behind the queue
-	// of another program. Rounds end by the wall clock, so all copies that share a line pause together.
+	// roundLength is how often transfers let the link drain, to measure the round trip without them. Otherwise they would starve behind
+	// another program's queue. Rounds end by the wall clock, so all transfers that share a line pause together.
 	roundLength = 10 * time.Second
 	maxMarks    = 256
 )
 
-// pacer limits the bytes of copies that are on their way to one node.
+// pacer limits the bytes of model transfers that are in flight to one node.
 //
-// Priorities in this process would not help: the bytes wait in the kernel, in a modem or in a relay, and there nothing overtakes them. So
-// the pacer keeps those queues short. It sends pings between the bytes. An answer shows that the bytes before the ping have arrived.
+// Priorities in this process would not help: the bytes wait in the kernel, in a modem or in a relay, where nothing overtakes them. So the
+// pacer keeps those queues short. It sends pings between the bytes, and a reply shows that the bytes before its ping have arrived.
 type pacer struct {
 	meter *Meter
 	id    cluster.NodeID
@@ -33,7 +33,7 @@ type pacer struct {
 	window window
 }
 
-// mark is a ping that has no answer yet.
+// mark is a ping that has no reply yet.
 type mark struct {
 	at     time.Time
 	sent   int64 // bytes of this round before the ping
@@ -50,7 +50,7 @@ func (p *pacer) run(ctx context.Context) {
 			return
 		case want = <-p.wants:
 		}
-		if time.Now().Before(unpacedUntil) || want < minChunk { // small answers need no pings
+		if time.Now().Before(unpacedUntil) || want < minChunk { // small responses need no pings
 			p.grants <- want
 			continue
 		}
@@ -65,7 +65,8 @@ func (p *pacer) run(ctx context.Context) {
 	}
 }
 
-// round serves the writers until the round is over and all bytes have arrived. Its pings have a new stream, because the path may have changed.
+// round serves the writers until the round is over and all bytes have arrived. Its pings have a new stream, because the path may have
+// changed.
 func (p *pacer) round(ctx context.Context) error {
 	conn, err := p.meter.host.Dial(ctx, p.id, protocol)
 	if err != nil {
@@ -89,7 +90,7 @@ func (p *pacer) round(ctx context.Context) error {
 	}
 	p.window.base = 0
 	addMark()
-	hold := time.After(minQueue) // or until the answer: the first pings of other copies must find the line empty, too
+	hold := time.After(minQueue) // or until the reply: the first pings of other transfers must find the line empty too
 	end, over := time.After(time.Until(time.Now().Truncate(roundLength).Add(roundLength))), false
 	for err == nil && (!over || len(marks) > 0) {
 		wants := p.wants
@@ -126,7 +127,7 @@ func (p *pacer) round(ctx context.Context) error {
 			hold = nil
 		case <-end:
 			over = true
-			addMark() // the last pings of all copies on a line are answered together
+			addMark() // the last pings of all transfers on a line get their replies together
 		case <-silent:
 			p.window = window{newer: firstWindow}
 			return nil
@@ -135,7 +136,7 @@ func (p *pacer) round(ctx context.Context) error {
 	return err
 }
 
-// readAnswers sends nil for each answer to a ping, or an error, until done is closed.
+// readReplies sends nil for each reply to a ping, or an error, until done is closed.
 func readAnswers(conn net.Conn, to chan<- error, done <-chan struct{}) {
 	for b := make([]byte, 1); ; {
 		_, err := io.ReadFull(conn, b)
@@ -154,14 +155,14 @@ type speedometer struct {
 	queued      time.Duration // for which the link had a queue
 }
 
-// add takes the answer to a ping. Every two seconds it returns the bytes a second, and whether they have filled the link.
+// add takes the reply to a ping. Every two seconds it returns the bytes a second, and whether they have filled the link.
 func (s *speedometer) add(now time.Time, arrived int64, queued bool) (rate float64, filled bool) {
 	gap := now.Sub(s.last)
 	s.last = now
 	if queued {
 		s.queued += gap
 	}
-	if took := now.Sub(s.since); gap < time.Second { // else the copies have paused
+	if took := now.Sub(s.since); gap < time.Second { // otherwise the transfers have paused
 		if took < 2*time.Second {
 			return 0, false
 		}

@@ -14,17 +14,18 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-// A ping is a length in 4 bytes, and so many bytes. The other node answers each ping with one byte.
+// A ping is a 4-byte length, followed by that many bytes. The other node replies to each ping with one byte.
 
 const (
 	protocol    = "ping/1"
 	pingTimeout = 5 * time.Second
 	maxPing     = 1 << 20     // bytes
-	maxStream   = time.Minute // for which a node answers the pings of one stream
+	maxStream   = time.Minute // how long a node serves the pings of one stream
 )
 
-// Measure measures the round trip and the bandwidth to a node now, within 5 s. It sends 1.1 MB, or 66 kB on a thin link. That is too
-// little to fill a link that is both fast and long: a copy corrects the figure. Of an older version it measures only the round trip.
+// Measure measures the round trip and the bandwidth to a node now, within 5 s. It sends 1.1 MB, or 66 kB on a slow link. That is too
+// little to saturate a link with both high bandwidth and high latency, where the next model transfer corrects the figure. If the node
+// runs an older version, it measures only the round trip.
 func (m *Meter) Measure(ctx context.Context, id cluster.NodeID) error {
 	if err := m.probe(ctx, id, maxPing/16, maxPing); err != nil {
 		return fmt.Errorf("measure link: %w", err)
@@ -71,7 +72,7 @@ func (m *Meter) probe(ctx context.Context, id cluster.NodeID, sizes ...int) erro
 	return nil
 }
 
-// ping sends a ping and waits for its answer.
+// ping sends a ping and waits for its reply.
 func ping(conn net.Conn, size int) (time.Duration, error) {
 	began := time.Now()
 	failed := writePing(conn, size)
@@ -86,7 +87,7 @@ func writePing(conn net.Conn, size int) error {
 	return err
 }
 
-// answer answers pings until the other node or ctx ends, and closes the stream.
+// servePings replies to pings until the stream or ctx ends, and closes the stream.
 func answer(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(maxStream))

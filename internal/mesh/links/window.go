@@ -3,9 +3,9 @@ package links
 import "time"
 
 const (
-	// minQueue is how long other traffic may wait behind copies. On a long link it is a quarter of the round trip.
+	// minQueue is how long other traffic may wait behind model transfers. On a high-latency link it is a quarter of the round trip.
 	minQueue = 25 * time.Millisecond
-	// maxPause is the longest pause that makes the queue longer.
+	// maxPause caps how much a pause in the replies can lengthen the queue.
 	maxPause = 300 * time.Millisecond
 
 	minChunk    = 4 << 10
@@ -13,18 +13,20 @@ const (
 	firstWindow = 32 << 10
 )
 
-// window computes how many bytes of copies may be on their way: as many as the link delivers in a round trip plus a short queue. With a
-// queue the link is never idle, so a larger window would not make copies faster. The idea is that of BBR (Cardwell et al., 2016).
+// window computes how many bytes of model transfers may be in flight: as many as the link delivers in a round trip plus a short queue.
+// With a queue the link is never idle, so a larger window would not make transfers faster. The idea is that of BBR (Cardwell et al.,
+// 2016).
 type window struct {
-	base time.Duration // the round trip without copies; 0 until the next answer
+	base time.Duration // the round trip without transfers; 0 until the next reply
 
-	// pause is the longest recent time without any answer, less base. A bad Wi-Fi pauses often. The queue must be nearly as long, or the link looks always full.
+	// pause is the longest recent time without any reply, minus base. A bad Wi-Fi pauses often. The queue must be nearly as long as these
+	// pauses, or the link would always look full.
 	pause     time.Duration
 	lastHeard time.Time
 
 	queuedAt time.Time // when a ping that had waited in a queue was last answered
 
-	// The largest estimates of this period and of the one before. One late answer therefore changes nothing.
+	// The largest estimates of this period and of the one before. One late reply therefore changes nothing.
 	newer, older int64
 	since        time.Time
 }
@@ -34,7 +36,8 @@ func (w *window) size() int64 { return max(w.newer, w.older, minWindow) }
 // chunk returns the bytes between two pings.
 func (w *window) chunk() int64 { return max(w.size()/8, minChunk) }
 
-// answered takes the round trip of a ping that was sent behind so many bytes. It reports whether the ping has waited in a queue.
+// addReply takes the round trip of a ping, and the bytes that were in flight ahead of it. It reports whether the ping has waited in a
+// queue.
 func (w *window) answered(now time.Time, trip time.Duration, behind int64) (queued bool) {
 	trip = max(trip, time.Microsecond)
 	if w.base == 0 || trip < w.base {
@@ -45,7 +48,7 @@ func (w *window) answered(now time.Time, trip time.Duration, behind int64) (queu
 		w.pause = w.pause * 7 / 8
 	}
 	w.pause, w.lastHeard = max(w.pause, min(min(trip, now.Sub(w.lastHeard))-w.base, maxPause)), now
-	queue := max(minQueue, w.base/4, w.pause*3/4) // less than all, because other copies in the queue cause pauses too
+	queue := max(minQueue, w.base/4, w.pause*3/4) // less than all, because other transfers in the queue cause pauses too
 	queued = trip > w.base+queue/4
 	if queued {
 		w.queuedAt = now

@@ -10,14 +10,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Yield returns a listener for copies. What its connections write leaves room on the link for all other traffic. A Write may miss its deadline by
-// some seconds. All writes fail when ctx ends or the listener is closed.
+// Yield returns a listener for model transfers. What its connections write leaves room on the link for all other traffic. A Write may
+// miss its deadline by some seconds. All writes fail when ctx ends or the listener is closed.
 func (m *Meter) Yield(ctx context.Context, l net.Listener) net.Listener {
 	ctx, cancel := context.WithCancel(ctx)
 	return &yieldingListener{Listener: l, meter: m, ctx: ctx, cancel: cancel, pacers: map[cluster.NodeID]*pacer{}}
 }
 
-// errBetterPath ends a stream through a relay. Otherwise a copy would stay there for hours, and its pings would take another way.
+// errBetterPath ends a stream through a relay. Otherwise a transfer would stay there for hours, while its pings take another path.
 var errBetterPath = errors.New("the node can be reached without a relay now")
 
 type yieldingListener struct {

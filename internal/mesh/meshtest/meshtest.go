@@ -54,7 +54,7 @@ func Hosts(n int) (hosts []*mesh.Host, err error) {
 
 // Sizes of a single write, in bytes.
 const (
-	Round   = 64 << 10          // what most programs write: the muxer makes four full messages and a small one of it
+	Round   = 64 << 10          // a common write size, which the muxer splits into four full messages and a small one
 	Fitting = 4 * (16<<10 - 12) // exactly four full messages, which is the fastest
 )
 

@@ -13,7 +13,8 @@ import (
 // GatherTimeout is how long Gather waits for a node.
 const GatherTimeout = 3 * time.Second
 
-// Gather asks all the nodes for a list at the same time, and joins the lists. Missing has the sorted names of the nodes that did not answer.
+// Gather asks all the nodes for a list at the same time, and joins the lists. Missing has the sorted names of the nodes that did not
+// respond.
 func Gather[T any](ctx context.Context, nodes []*cluster.Node, ask func(context.Context, *cluster.Node) ([]T, error)) (all []T, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, GatherTimeout)
 	defer cancel()
@@ -41,7 +42,7 @@ func Gather[T any](ctx context.Context, nodes []*cluster.Node, ask func(context.
 	return all, missing
 }
 
-// FromAll joins this node's own list with the lists that the other nodes of a View answer on a path.
+// FromAll joins this node's own list with the lists that the other nodes of a View return for a URL path.
 func FromAll[T any](ctx context.Context, c Caller, v *cluster.View, path string, own func() ([]T, error)) (all []T, missing []string) {
 	return Gather(ctx, v.Nodes, func(ctx context.Context, node *cluster.Node) (list []T, err error) {
 		if node.ID == v.Self {

@@ -1,5 +1,5 @@
-// Package peercall lets a component of one node call the same component of another: JSON over HTTP over the mesh. An error keeps its meaning on
-// the way, as far as package cluster knows it.
+// Package peercall lets a component of one node call the same component on another, with JSON over HTTP over the mesh. Errors that
+// package cluster knows still match errors.Is on the caller's side.
 package peercall
 
 import (
@@ -19,7 +19,8 @@ import (
 )
 
 var (
-	// ErrNoAnswer is returned if the other node cannot be reached, or is lost before it has answered. Nobody knows whether the call took effect.
+	// ErrNoAnswer is returned if the other node cannot be reached, or is lost before it has responded. Nobody knows whether the call took
+	// effect.
 	ErrNoAnswer = errors.New("no response")
 	// ErrStopping is the error of a node that is stopping. The caller gets it as an ErrNoAnswer.
 	ErrStopping = errors.New("node is stopping")
@@ -43,7 +44,7 @@ func Failed(err error) Failure {
 	switch {
 	case err == nil:
 		return Failure{}
-	case errors.Is(err, ErrStopping), errors.Is(err, ErrNoAnswer): // the caller of this node cannot do more about a lost node than this one
+	case errors.Is(err, ErrStopping), errors.Is(err, ErrNoAnswer): // this node's caller treats a lost node like one that is stopping
 		return Failure{codeStopping, err.Error()}
 	}
 	return Failure{cluster.ErrorCode(err), err.Error()}
@@ -94,7 +95,7 @@ func (c Caller) Open(ctx context.Context, id cluster.NodeID, method, path string
 		return nil, fmt.Errorf("ask node %s: %w: %w", c.Name(id), ErrNoAnswer, err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // it only explains
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // the text is only for the error message
 		resp.Body.Close()
 		return nil, fmt.Errorf("ask node %s for %s: status %d: %s", c.Name(id), path, resp.StatusCode, bytes.TrimSpace(text))
 	}
@@ -184,8 +185,8 @@ func AnswerStream(w http.ResponseWriter, work func(to func(record []byte) error)
 	Answer(w, ended{&failure}, nil)
 }
 
-// CatchUp waits until this node has heard of a version of the State which its caller knows. It gives up after two seconds: a node that is cut off
-// must not hold up what was agreed.
+// CatchUp waits until this node's State has reached a version that its caller knows. It gives up after two seconds, because a node that
+// is cut off must not hold up a change that is already committed.
 func CatchUp(ctx context.Context, state func() *cluster.State, version uint64) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -15,8 +15,8 @@ const Protocol = "http/1"
 
 // Transport carries HTTP to other nodes: the URL's host is the node's id.
 type Transport struct {
-	uploads   *http.Transport   // for what streams to the other node
-	exchanges *roundtrip.Client // for all else
+	uploads   *http.Transport   // for requests with a streamed body
+	exchanges *roundtrip.Client // for all other requests
 }
 
 // NewTransport returns a Transport that connects with the Dial of a mesh.
@@ -48,7 +48,7 @@ func NewTransport(mesh func(ctx context.Context, id cluster.NodeID, protocol str
 	}
 }
 
-// RoundTrip sends a request to the node that its URL's host is.
+// RoundTrip sends a request to the node whose id is the URL's host.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil || r.GetBody != nil {
 		return t.exchanges.RoundTrip(r)

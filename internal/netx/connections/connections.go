@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// Limit bounds how many connections are open. If there are too many, it closes the one that has been silent for longest. So clients that only connect keep
-// nobody out who sends requests.
+// Limit bounds how many connections are open. If there are too many, it closes the one that has been silent for longest, so clients that
+// only connect cannot lock out those that send requests.
 type Limit struct {
 	max int
 

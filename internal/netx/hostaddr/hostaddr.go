@@ -29,7 +29,7 @@ func OnNetwork(n netx.Network, listen string) string {
 }
 
 func onAllAddresses(listen string) (host, port string, all bool) {
-	host, port, _ = net.SplitHostPort(listen) // after an error, the host is no IP address
+	host, port, _ = net.SplitHostPort(listen) // after an error, the host is not an IP address
 	ip, err := netip.ParseAddr(host)
 	return host, port, err == nil && ip.IsUnspecified()
 }

@@ -118,7 +118,7 @@ func readInterfaces() (nics []nic) {
 	interfaces, _ := net.Interfaces() // after an error there are none
 	for _, i := range interfaces {
 		n := nic{Interface: i}
-		addrs, _ := i.Addrs() // the interface has just gone
+		addrs, _ := i.Addrs() // an error means that the interface has just gone
 		for _, a := range addrs {
 			if prefix, err := netip.ParsePrefix(a.String()); err == nil {
 				n.addrs = append(n.addrs, prefix)

@@ -1,6 +1,6 @@
 // Package localname makes the cluster reachable as ollamamax.local on the local network, by mDNS (RFC 6762).
 //
-// Every node answers with the addresses of all living nodes. When a node dies, the others withdraw its address. In a
+// Every node answers with the addresses of all live nodes. When a node dies, the others withdraw its address. In a
 // large cluster they take turns, so that only a few announce each change. If a machine outside the cluster uses the name,
 // this node stops answering for it.
 //
@@ -40,7 +40,7 @@ type Deps struct {
 const (
 	tickEvery   = 500 * time.Millisecond
 	joinEvery   = time.Minute // to find new networks
-	maxQuestion = 9000        // greatest size of a message in bytes; RFC 6762, section 17
+	maxQuestion = 9000        // maximum size of a message in bytes; RFC 6762, section 17
 )
 
 // Run answers queries for the name until ctx ends. Then it withdraws the name.
@@ -95,7 +95,7 @@ type packet struct {
 	on      *net.Interface // nil if unknown
 }
 
-// answer sends the responder's answer to a packet, if it has one.
+// respond sends the responder's response to a packet, if it has one.
 func (q packet) answer(r *responder) {
 	if !onNetwork(q.from.IP, q.on) { // a packet with a forged sender must not direct the response to a distant machine
 		return

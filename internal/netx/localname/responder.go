@@ -18,7 +18,7 @@ const (
 
 	// probeTime is how long to wait for responses to a probe.
 	probeTime = 2 * time.Second
-	// strangerTimeout is how long an unknown address must use the name until this node gives the name up. The address
+	// strangerTimeout is how long an unknown address must use the name before this node gives the name up. The address
 	// may belong to a member that has just got it.
 	strangerTimeout = 10 * time.Second
 	// probeAgainAfter is the time until the next probe if a stranger uses the name.

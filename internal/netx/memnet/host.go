@@ -19,7 +19,7 @@ var (
 	loopback6 = netip.IPv6Loopback()
 )
 
-// Host is one machine. As a netx.Network it stands for a process that is never killed, and is back when the power is.
+// Host is one machine. Used as a netx.Network, it stands for a process that is never killed, and that comes back when the power does.
 type Host struct {
 	net  *Network
 	name string
@@ -40,24 +40,24 @@ func (h *Host) Name() string { return h.name }
 // IP returns the host's first address.
 func (h *Host) IP() netip.Addr { return h.ips[0] }
 
-// Listen is netx.Network's.
+// Listen implements netx.Network.
 func (h *Host) Listen(network, addr string) (net.Listener, error) {
 	return h.own.Listen(network, addr)
 }
 
-// Dial is netx.Network's.
+// Dial implements netx.Network.
 func (h *Host) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return h.own.Dial(ctx, network, addr)
 }
 
-// LookupNetIP is netx.Network's. It answers at once, also on an isolated host.
+// LookupNetIP implements netx.Network. It answers at once, also on an isolated host.
 func (h *Host) LookupNetIP(_ context.Context, network, host string) ([]netip.Addr, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	return h.lookup(network, host)
 }
 
-// InterfaceAddrs is netx.Network's. The host's own addresses are in a /24 or a /64.
+// InterfaceAddrs implements netx.Network. The host's own addresses are in a /24 or a /64.
 func (h *Host) InterfaceAddrs() ([]net.Addr, error) {
 	addrs := []net.Addr{ipNet(loopback4, 8), ipNet(loopback6, 128)}
 	for _, ip := range h.ips {

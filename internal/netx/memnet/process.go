@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// connectTimeout is when Linux gives up on a host that does not answer.
+// connectTimeout is when Linux gives up on a host that does not respond.
 const connectTimeout = 127 * time.Second
 
 // Process is a host's network for one program, whose sockets end together when it is killed. It is a netx.Network.
@@ -37,15 +37,15 @@ func (p *Process) Kill() {
 	p.kill()
 }
 
-// LookupNetIP is netx.Network's.
+// LookupNetIP implements netx.Network.
 func (p *Process) LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error) {
 	return p.host.LookupNetIP(ctx, network, host)
 }
 
-// InterfaceAddrs is netx.Network's.
+// InterfaceAddrs implements netx.Network.
 func (p *Process) InterfaceAddrs() ([]net.Addr, error) { return p.host.InterfaceAddrs() }
 
-// Listen is netx.Network's.
+// Listen implements netx.Network.
 func (p *Process) Listen(network, addr string) (net.Listener, error) {
 	h := p.host
 	h.net.mu.Lock()
@@ -70,7 +70,7 @@ func (p *Process) Listen(network, addr string) (net.Listener, error) {
 	return nil, &net.OpError{Op: "listen", Net: network, Addr: net.TCPAddrFromAddrPort(addrs[0]), Err: os.NewSyscallError("bind", errno)}
 }
 
-// Dial is netx.Network's. It takes one round trip, and tries a name's addresses one after the other.
+// Dial implements netx.Network. It takes one round trip, and tries a name's addresses one after the other.
 func (p *Process) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	p.host.net.mu.Lock()
 	defer p.host.net.mu.Unlock()

@@ -36,7 +36,7 @@ type Config struct {
 	// Dial connects to a host, which is the request's URL.Host. A connection is reused only if it has a method Quiet() bool.
 	// Quiet must return at once: true if there is nothing to read, neither data nor the end of the stream nor an error.
 	Dial func(ctx context.Context, host string) (net.Conn, error)
-	// MaxIdle is the greatest number of idle connections. With 0, each request has the header "Connection: close".
+	// MaxIdle is the maximum number of idle connections. With 0, each request has the header "Connection: close".
 	MaxIdle int
 	// IdleTimeout is how long an idle connection is kept.
 	IdleTimeout time.Duration
@@ -123,7 +123,7 @@ type connection struct {
 	net.Conn
 	client      *Client
 	host        string
-	reader      *bufio.Reader    // borrowed while an answer is read
+	reader      *bufio.Reader    // borrowed while a response is read
 	headerLimit io.LimitedReader // under reader
 	idleSince   time.Time        // when it was given back
 }
@@ -187,7 +187,7 @@ func (c *connection) response(r *http.Request) (*http.Response, error) {
 
 const (
 	maxInformational = 5
-	// maxHeader is the greatest size of a response's header in bytes.
+	// maxHeader is the maximum size of a response's header in bytes.
 	maxHeader = 1 << 20
 )
 

@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// wsaeconnrefused is the error of Windows, which does not match syscall.ECONNREFUSED.
+// wsaeconnrefused is Windows' error for a refused connection, which does not match syscall.ECONNREFUSED.
 const wsaeconnrefused = syscall.Errno(10061)
 
 // Refused reports whether a dial has failed because nothing listens at the address.

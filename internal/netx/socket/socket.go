@@ -15,7 +15,7 @@ package socket
 
 import "net"
 
-// maxDirect is the greatest number of bytes of a direct call. Larger pieces go through package net, because copying
+// maxDirect is the maximum number of bytes of a direct call. Larger pieces go through package net, because copying
 // them takes longer than waking a thread.
 const maxDirect = 64 << 10
 
