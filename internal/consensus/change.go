@@ -96,9 +96,9 @@ func nextChange(p situation) (change, bool) {
 		return change{transfer, successor}, true
 	}
 
-	wanted := p.wanted(votes)
+	desired := p.desiredVoters(votes)
 	for _, id := range p.members {
-		if wanted[id] && !votes[id] {
+		if desired[id] && !votes[id] {
 			return change{promote, id}, true // the node is up, so the majority remains
 		}
 	}
@@ -126,7 +126,7 @@ func nextChange(p situation) (change, bool) {
 	}
 	// Stopping voters are demoted last, because they wait for their demotion, while an intermittent voter may be gone already.
 	for _, id := range append(order, p.stopping...) {
-		if votes[id] && !wanted[id] && id != p.self && p.safeWithout(votes, id) {
+		if votes[id] && !desired[id] && id != p.self && p.safeWithout(votes, id) {
 			return change{demote, id}, true
 		}
 	}
@@ -136,9 +136,9 @@ func nextChange(p situation) (change, bool) {
 	return change{}, false
 }
 
-// wanted returns the nodes that should be voters. It prefers current voters that are not lost, so that votes rarely
+// desiredVoters returns the nodes that should be voters. It prefers current voters that are not lost, so that votes rarely
 // move. Then come observers that are up, then lost voters.
-func (p situation) wanted(votes map[cluster.NodeID]bool) map[cluster.NodeID]bool {
+func (p situation) desiredVoters(votes map[cluster.NodeID]bool) map[cluster.NodeID]bool {
 	var order []cluster.NodeID
 	for _, fits := range []func(cluster.NodeID) bool{
 		func(id cluster.NodeID) bool { return id == p.self },
@@ -157,11 +157,11 @@ func (p situation) wanted(votes map[cluster.NodeID]bool) map[cluster.NodeID]bool
 	if n%2 == 0 {
 		n--
 	}
-	wanted := map[cluster.NodeID]bool{}
+	desired := map[cluster.NodeID]bool{}
 	for _, id := range order[:max(n, 0)] {
-		wanted[id] = true
+		desired[id] = true
 	}
-	return wanted
+	return desired
 }
 
 // successor returns the voter that should lead next, or "" if no other voter is up. others is the number of other voters that are up.

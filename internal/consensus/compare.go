@@ -85,13 +85,13 @@ func (c *Consensus) compare(ctx context.Context) {
 		waits := own == c.cfg.Known // the leader's State is on its way
 		if due && now.Leader != "" && now.Leader != c.deps.Self && own.Founded() && !waits {
 			asked, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout) // the leader's disk may hang
-			answer, err := c.deps.Compare(asked, now.Leader, own.Position())
+			comparison, err := c.deps.Compare(asked, now.Leader, own.Position())
 			cancel()
 			if err == nil {
 				with, at = now, time.Now()
-				if !answer.Follows && c.fork.Swap(&answer) == nil {
+				if !comparison.Follows && c.fork.Swap(&comparison) == nil {
 					c.log.Error("the leader is missing changes that the cluster had committed: was it restored from a backup?", "leader", c.name(now.Leader),
-						"its version", answer.Version, "own version", own.Version)
+						"its version", comparison.Version, "own version", own.Version)
 					c.changed.notify()
 				}
 			}

@@ -284,7 +284,7 @@ func TestAnOlderVersionStopsAtAnUnknownCommandAndContinuesAfterItsUpdate(t *test
 func TestAProposerHearsWhetherItsCommandMayHaveTakenEffect(t *testing.T) {
 	lost := errors.New("connection lost")
 	for name, tc := range map[string]struct {
-		leader []error // its first answers; the last one stays
+		leader []error // its first responses; the last one stays
 		want   string  // the code of the error
 	}{
 		"the leader was lost after the first attempt": {[]error{lost, cluster.ErrNotLeader}, "uncertain"},

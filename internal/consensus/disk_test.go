@@ -33,7 +33,7 @@ func TestTheClusterAgreesAgainWhenFullDisksHaveRoom(t *testing.T) {
 	for name, tc := range map[string]struct {
 		full []cluster.NodeID // whose disks are full for half a minute
 		off  []cluster.NodeID
-		cut  bool // the leader is disconnected with a command that is not agreed, and its disk is full when it comes back
+		cut  bool // the leader is disconnected with a command that is not committed, and its disk is full when it comes back
 	}{
 		"all disks":                {full: []cluster.NodeID{"a", "b", "c"}},
 		"the leader's":             {full: []cluster.NodeID{"a"}},

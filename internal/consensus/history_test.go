@@ -24,7 +24,7 @@ import (
 )
 
 // In a history, clients of all nodes write and read registers while links, disks and nodes fail. A register is a model: its value is the
-// number of wanted replicas, or 0 for a deleted one.
+// number of desired replicas, or 0 for a deleted one.
 
 // number returns an environment variable: OLLAMAMAX_HISTORIES is the number of histories, and OLLAMAMAX_SEED the first seed.
 func number(variable string, otherwise uint64) uint64 {
@@ -171,7 +171,7 @@ func (h *history) run(t *testing.T) {
 	h.mend()
 }
 
-// fault breaks something, or mends the network.
+// fault breaks something, or repairs the network.
 func (h *history) fault() {
 	some := h.ids[h.IntN(len(h.ids))]
 	switch h.IntN(8) {
@@ -227,7 +227,7 @@ func (h *history) mend() {
 	}
 }
 
-// forward brings a command to the leader, as a network does: it may lose the command or the answer, or bring the command after the sender
+// forward brings a command to the leader, as a network does: it may lose the command or the response, or bring the command after the sender
 // has given up.
 func (h *history) forward(ctx context.Context, leader *testNode, cmd cluster.Command) (uint64, error) {
 	lost := errors.New("connection lost")
@@ -260,7 +260,7 @@ func (h *history) client(number int, id cluster.NodeID, rng *rand.Rand) {
 			continue
 		}
 		in := operation{register: []string{"x", "y"}[rng.IntN(2)], write: rng.IntN(2) == 0}
-		cmd := cluster.Command{At: time.Now(), Update: &cluster.Update{ID: id}} // changes nothing, and waits for all that was agreed before
+		cmd := cluster.Command{At: time.Now(), Update: &cluster.Update{ID: id}} // changes nothing, and waits for all earlier commits
 		if in.write {
 			in.value = rng.IntN(5)
 			cmd.Update, cmd.Place = nil, &cluster.Place{Model: in.register, Digest: &digest, Replicas: new(cluster.Replicas(in.value))}

@@ -195,7 +195,7 @@ func (c *Consensus) successor(to cluster.NodeID, term uint64) (cluster.NodeID, e
 	var most uint64
 	for _, id := range st.Voters {
 		f := c.trans.follower(id, term)
-		ready := id != c.deps.Self && c.deps.Healthy(id) && time.Since(f.lastAnswer) < leaderFactor*heartbeat && f.match >= c.raft.CommitIndex()
+		ready := id != c.deps.Self && c.deps.Healthy(id) && time.Since(f.lastResponse) < leaderFactor*heartbeat && f.match >= c.raft.CommitIndex()
 		switch {
 		case to == "" && ready && (best == "" || f.match > most):
 			best, most = id, f.match

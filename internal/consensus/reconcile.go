@@ -73,7 +73,7 @@ func (c *Consensus) situation(seen map[cluster.NodeID]reachability, now time.Tim
 		p.servers = append(p.servers, raftServer{id: id, votes: s.Suffrage == raft.Voter})
 		f := c.trans.follower(id, c.raft.CurrentTerm())
 		h := seen[id]
-		h.update(c.deps.Healthy(id) && now.Sub(f.lastAnswer) < leaderFactor*heartbeat, now)
+		h.update(c.deps.Healthy(id) && now.Sub(f.lastResponse) < leaderFactor*heartbeat, now)
 		if _, member := state.Members[id]; member {
 			h.removed = false
 		} else {

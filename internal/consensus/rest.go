@@ -24,8 +24,8 @@ const (
 	// restBeat is the time between two heartbeats at rest.
 	restBeat = time.Second
 	// responseLasts is how long a follower's response is repeated. It ends before the second tick after an unanswered heartbeat.
-	answerLasts = restBeat + clockTick/2
-	restMark    = "at rest"
+	responseLasts = restBeat + clockTick/2
+	restMark      = "at rest"
 )
 
 // markOf returns the field of a heartbeat that carries restMark.
@@ -105,18 +105,18 @@ func (s stirringStore) StoreLogs(logs []*raft.Log) error {
 // SetHeartbeatHandler adds the follower's part to Raft's handler.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		answers := make(chan raft.RPCResponse, 1)
-		handle(raft.RPC{Command: rpc.Command, RespChan: answers})
-		if len(answers) == 0 { // Raft has stopped
+		responses := make(chan raft.RPCResponse, 1)
+		handle(raft.RPC{Command: rpc.Command, RespChan: responses})
+		if len(responses) == 0 { // Raft has stopped
 			return
 		}
-		answer := <-answers
+		response := <-responses
 		req, _ := rpc.Command.(*raft.AppendEntriesRequest)
-		if resp, ok := answer.Response.(*raft.AppendEntriesResponse); ok && resp.Success {
+		if resp, ok := response.Response.(*raft.AppendEntriesResponse); ok && resp.Success {
 			resp.NoRetryBackoff = true
 			t.rest.heard(string(*markOf(req)) == restMark)
 		}
-		rpc.RespChan <- answer
+		rpc.RespChan <- response
 	})
 }
 
@@ -128,7 +128,7 @@ func (t *transport) heartbeat(id raft.ServerID, req *raft.AppendEntriesRequest, 
 	}
 	marked := *req
 	*markOf(&marked) = []byte(restMark)
-	repeat, due := t.repeatAnswer(id, req.Term)
+	repeat, due := t.repeatResponse(id, req.Term)
 	if due { // in the background, because half of the lease is over. After a failure, no response is repeated.
 		go func() { _ = t.send(id, &marked, &raft.AppendEntriesResponse{}) }()
 	}
@@ -148,16 +148,16 @@ func (t *transport) heartbeat(id raft.ServerID, req *raft.AppendEntriesRequest, 
 
 // repeatResponse reports whether a follower's last response is still valid, and if so, whether it is time to ask for the next one. That
 // happens on the full second, when the mesh's heartbeats wake both nodes anyway.
-func (t *transport) repeatAnswer(id raft.ServerID, term uint64) (repeat, due bool) {
+func (t *transport) repeatResponse(id raft.ServerID, term uint64) (repeat, due bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f, now := t.peers[id], time.Now()
-	if f.term != term || now.Sub(f.rested) >= answerLasts {
+	if f.term != term || now.Sub(f.rested) >= responseLasts {
 		return false, false
 	}
 	round := now.Round(clockTick).Truncate(restBeat)
 	due = !round.Equal(f.round)
-	f.round, f.lastAnswer = round, now
+	f.round, f.lastResponse = round, now
 	t.peers[id] = f
 	return true, due
 }

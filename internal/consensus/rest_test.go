@@ -102,7 +102,7 @@ func TestRestGoesOnWithoutAFollowerAndFindsItAgain(t *testing.T) {
 func TestNoRestWithAnOlderFollower(t *testing.T) {
 	atRest(t, func(t *testing.T, _ *testCluster, _ *testNode, followers []*testNode) {
 		var plain raft.Transport = followers[0].trans.NetworkTransport
-		plain.SetHeartbeatHandler(nil) // Raft's main loop answers, and knows no mark
+		plain.SetHeartbeatHandler(nil) // Raft's main loop responds, and knows no mark
 		time.Sleep(2 * restAfter)
 		for _, n := range followers {
 			if got, timeout := contacts(n), n.raft.ReloadableConfig().HeartbeatTimeout; got < 50 || timeout != heartbeat {

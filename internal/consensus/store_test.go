@@ -45,7 +45,7 @@ func TestRecoverLetsASurvivorWriteAlone(t *testing.T) {
 		if err := tc.drain(d, "d", true); err != nil {
 			t.Fatal(err)
 		}
-		// The lost voter a was not lost after all. With c it has a majority of the old voters, and changes what was agreed.
+		// The lost voter a was not lost after all. With c it has a majority of the old voters, and changes what was committed.
 		a := tc.open("a")
 		tc.leader(a, nodes[2])
 		if err := tc.drain(a, "c", true); err != nil {

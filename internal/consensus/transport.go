@@ -28,10 +28,10 @@ type transport struct {
 }
 
 type followerState struct {
-	lastAnswer  time.Time
-	term        uint64 // the leader's term; what was learned in an earlier term no longer counts
-	match       uint64 // the follower's log equals the leader's up to this index
-	knownCommit uint64 // the follower knows that the entries up to this index are committed
+	lastResponse time.Time
+	term         uint64 // the leader's term; what was learned in an earlier term no longer counts
+	match        uint64 // the follower's log equals the leader's up to this index
+	knownCommit  uint64 // the follower knows that the entries up to this index are committed
 
 	failed bool      // the last message got no response
 	rested time.Time // when it last responded to a heartbeat at rest; zero after a normal heartbeat
@@ -123,10 +123,10 @@ func (t *transport) send(id raft.ServerID, req *raft.AppendEntriesRequest, resp 
 	if f.failed || older || !resp.Success {
 		t.rest.stir()
 	}
-	f.failed, f.lastAnswer = false, time.Now()
+	f.failed, f.lastResponse = false, time.Now()
 	switch {
 	case string(*markOf(req)) == restMark:
-		f.rested = f.lastAnswer
+		f.rested = f.lastResponse
 	case isHeartbeat(req):
 		f.rested = time.Time{}
 	case resp.Success:

@@ -33,7 +33,7 @@ func (m *Member) Admit(id cluster.NodeID) error { return m.admission.Admit(id) }
 
 // ServeNewcomers serves join requests until ctx ends.
 func (m *Member) ServeNewcomers(ctx context.Context) error {
-	return join.Serve(ctx, m.newcomers, m.answerJoin)
+	return join.Serve(ctx, m.newcomers, m.handleJoin)
 }
 
 // askWhoBelongs asks other nodes for the ids of all members.
@@ -93,18 +93,18 @@ func (m *Member) newcomer() join.Newcomer {
 	return join.Newcomer{Mesh: m.host, Log: m.log, Name: m.WantedName(), Addrs: m.Addrs()}
 }
 
-// answerJoin handles a newcomer's join request.
-func (m *Member) answerJoin(ctx context.Context, id cluster.NodeID, r join.Request) (join.Answer, error) {
+// handleJoin handles a newcomer's join request.
+func (m *Member) handleJoin(ctx context.Context, id cluster.NodeID, r join.Request) (join.Response, error) {
 	m.admitting.RLock()
 	defer m.admitting.RUnlock()
 	if r.Proof != nil {
-		return m.answerBySecret(ctx, id, r)
+		return m.admitBySecret(ctx, id, r)
 	}
-	return m.answerByToken(ctx, id, r)
+	return m.admitByToken(ctx, id, r)
 }
 
-// answerByToken admits a newcomer whose token is valid.
-func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
+// admitByToken admits a newcomer whose token is valid.
+func (m *Member) admitByToken(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Response, err error) {
 	name := cluster.CleanName(r.Name)
 	defer func() {
 		if err != nil {
@@ -134,7 +134,7 @@ func (m *Member) answerByToken(ctx context.Context, id cluster.NodeID, r join.Re
 	state := m.State()
 	m.auditJoins(state)
 	m.host.AddAddrs(id, r.Addrs)
-	a = join.Answer{ClusterID: state.ClusterID, Incarnation: state.Incarnation, Addrs: map[cluster.NodeID][]string{}}
+	a = join.Response{ClusterID: state.ClusterID, Incarnation: state.Incarnation, Addrs: map[cluster.NodeID][]string{}}
 	for _, node := range m.deps.View().Nodes {
 		if node.ID != id {
 			a.Addrs[node.ID] = node.P2PAddrs

@@ -23,7 +23,7 @@ func TestANewMemberIsAuditedOnceHoweverItJoined(t *testing.T) {
 			r.Proof = []byte("answerBySecret has checked it, and made the token")
 		}
 		for range 2 { // the first response is lost
-			_, err := m.answerByToken(t.Context(), "newcomer", r)
+			_, err := m.admitByToken(t.Context(), "newcomer", r)
 			must(t, err)
 		}
 		entry := <-entries

@@ -107,7 +107,7 @@ func newToken(t *testing.T, m *Member) string {
 	return token.Text()
 }
 
-// place has the cluster agree on a model.
+// place commits the desired state of a model.
 func place(t *testing.T, m *Member, name string) {
 	t.Helper()
 	digest := strings.Repeat("a", 64)
@@ -124,7 +124,7 @@ func TestAnOlderVersionCannotJoinOnceAKeyHasHadAPriority(t *testing.T) {
 	joins := func(id cluster.NodeID, format int) error {
 		token, err := cluster.ParseToken(newToken(t, m))
 		must(t, err)
-		_, err = m.answerJoin(t.Context(), id, join.Request{TokenID: token.ID, Secret: token.Secret, Name: string(id), StateFormat: format})
+		_, err = m.handleJoin(t.Context(), id, join.Request{TokenID: token.ID, Secret: token.Secret, Name: string(id), StateFormat: format})
 		return err
 	}
 	must(t, joins("before", 0))
@@ -143,7 +143,7 @@ func TestANewcomersNonsenseIsRefused(t *testing.T) {
 	before := m.State().Version
 	for _, text := range []string{"", "{", "null", strings.Repeat("[", 1<<16), "\x00\xff"} {
 		r := join.Request{TokenID: text, Secret: []byte(text), Name: text, Addrs: []string{text}}
-		if _, err := m.answerJoin(t.Context(), "somebody", r); err == nil {
+		if _, err := m.handleJoin(t.Context(), "somebody", r); err == nil {
 			t.Errorf("%.10q was let in", text)
 		}
 	}

@@ -91,11 +91,11 @@ func (m *Member) serveCompare(w http.ResponseWriter, r *http.Request) {
 		peercall.Answer(w, nil, cluster.ErrNotLeader)
 		return
 	}
-	answer, err := c.CompareAsLeader(r.Context(), p)
+	comparison, err := c.CompareAsLeader(r.Context(), p)
 	if now := c.Status().Leader; errors.Is(err, cluster.ErrNotLeader) && (now == "" || now == cluster.NodeID(r.RemoteAddr)) {
 		err = cluster.ErrNoQuorum // askOthers needs to know
 	}
-	peercall.Answer(w, answer, err)
+	peercall.Answer(w, comparison, err)
 }
 
 func (m *Member) servePosition(w http.ResponseWriter, _ *http.Request) {
@@ -107,8 +107,8 @@ func (m *Member) servePosition(w http.ResponseWriter, _ *http.Request) {
 }
 
 // compareWithLeader has the leader compare its State with one at a position.
-func (m *Member) compareWithLeader(ctx context.Context, leader cluster.NodeID, p cluster.Position) (answer consensus.Comparison, err error) {
-	return answer, m.peers.Call(ctx, leader, http.MethodPost, comparePath, p, &answer)
+func (m *Member) compareWithLeader(ctx context.Context, leader cluster.NodeID, p cluster.Position) (comparison consensus.Comparison, err error) {
+	return comparison, m.peers.Call(ctx, leader, http.MethodPost, comparePath, p, &comparison)
 }
 
 // forwardCommand has the leader commit a command.

@@ -70,9 +70,9 @@ func askOthers(ctx context.Context, n netx.Network, dataDir string, members map[
 	for id, addrs := range members {
 		host.AddAddrs(id, addrs)
 		asking.Go(func() error {
-			var answer consensus.Comparison
+			var comparison consensus.Comparison
 			var p cluster.Position
-			err := peers.Call(ctx, id, http.MethodPost, comparePath, cluster.Position{}, &answer)
+			err := peers.Call(ctx, id, http.MethodPost, comparePath, cluster.Position{}, &comparison)
 			if err == nil || errors.Is(err, cluster.ErrNotLeader) { // it is the leader, or follows a leader that this node may not know
 				return errors.New("the other nodes still have a quorum, so no recovery is needed. Start OllamaMax here instead, and it will reconnect to them")
 			}

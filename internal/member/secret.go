@@ -40,11 +40,11 @@ func (m *Member) sayWaiting(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	served := make(chan error, 1)
 	go func() {
-		served <- join.Serve(ctx, m.newcomers, func(_ context.Context, id cluster.NodeID, r join.Request) (join.Answer, error) {
+		served <- join.Serve(ctx, m.newcomers, func(_ context.Context, id cluster.NodeID, r join.Request) (join.Response, error) {
 			if err := m.cfg.Secret.Check(r, id, m.id); err != nil {
-				return join.Answer{}, cluster.ErrNotFounded
+				return join.Response{}, cluster.ErrNotFounded
 			}
-			return m.cfg.Secret.Sign(join.Answer{Waiting: true}, id, m.id, m.cfg.Name), nil
+			return m.cfg.Secret.Sign(join.Response{Waiting: true}, id, m.id, m.cfg.Name), nil
 		})
 	}()
 	return func() (err error) {
@@ -128,8 +128,8 @@ func (r round) whyWait(name string, founders []string) (why string) {
 	return why
 }
 
-// answerBySecret lets a newcomer in that proves the secret. It uses a token that never leaves this node, so the State needs nothing new.
-func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Answer, err error) {
+// admitBySecret admits a newcomer that proves the secret. It uses a token that never leaves this node, so the State needs nothing new.
+func (m *Member) admitBySecret(ctx context.Context, id cluster.NodeID, r join.Request) (a join.Response, err error) {
 	if err := m.cfg.Secret.Check(r, id, m.id); err != nil {
 		m.log.Warn("refused a node's request to join", "peer", id, "name", cluster.CleanName(r.Name), "why", err)
 		return a, cluster.ErrNotAllowed
@@ -152,7 +152,7 @@ func (m *Member) answerBySecret(ctx context.Context, id cluster.NodeID, r join.R
 		return a, err
 	}
 	r.TokenID, r.Secret = token.ID, token.Secret
-	a, err = m.answerByToken(ctx, id, r)
+	a, err = m.admitByToken(ctx, id, r)
 	_ = m.Apply(ctx, cluster.Command{At: time.Now(), RevokeToken: &cluster.RevokeToken{ID: token.ID}}) // if this fails, the token expires anyway
 	return a, err
 }

@@ -46,10 +46,10 @@ func (h *Host) NewCaller(ctx context.Context, address string) (*Caller, error) {
 // Addr returns the address for the token. It makes Connect on the other machine wait for the call.
 func (c *Caller) Addr() string { return "/p2p/" + string(c.h.id) }
 
-// Run keeps a connection with the machine until it is a member, wanted returns false, or ctx ends.
-func (c *Caller) Run(ctx context.Context, wanted func() bool) {
+// Run keeps a connection with the machine until it is a member, isNeeded returns false, or ctx ends.
+func (c *Caller) Run(ctx context.Context, isNeeded func() bool) {
 	var p peer.ID
-	for ctx.Err() == nil && wanted() && !c.h.trusts(p) {
+	for ctx.Err() == nil && isNeeded() && !c.h.trusts(p) {
 		if c.h.bestConn(p) == nil {
 			var err error
 			if p, err = c.call(ctx); err != nil {

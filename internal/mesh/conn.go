@@ -35,10 +35,10 @@ type conn struct {
 
 	// The first Read of a dialed conn takes the peer's reply from the stream. If it times out, the next
 	// Read goes on where it stopped.
-	answered atomic.Bool // always true for an accepted conn
+	gotReply atomic.Bool // always true for an accepted conn
 	mu       sync.Mutex
 	greeting string // what the peer sends before its reply
-	answer   []byte // the part that has arrived so far
+	reply    []byte // the part that has arrived so far
 	refusal  error
 }
 
@@ -49,8 +49,8 @@ func (nodeAddr) Network() string  { return "mesh" }
 func (a nodeAddr) String() string { return string(a) }
 
 func (c *conn) Read(b []byte) (int, error) {
-	if !c.answered.Load() {
-		if err := c.readAnswer(); err != nil {
+	if !c.gotReply.Load() {
+		if err := c.readReply(); err != nil {
 			return 0, c.standard(err)
 		}
 	}
@@ -62,22 +62,22 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, c.standard(err)
 }
 
-func (c *conn) readAnswer() error {
+func (c *conn) readReply() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.refusal == nil {
-		missing, err := parseAnswer(c.greeting, c.answer, cluster.NodeID(c.remote))
+		missing, err := parseReply(c.greeting, c.reply, cluster.NodeID(c.remote))
 		if err != nil {
 			c.refusal = err
 			break
 		}
 		if missing == 0 {
-			c.answered.Store(true)
+			c.gotReply.Store(true)
 			return nil
 		}
 		buf := make([]byte, missing)
 		n, err := c.s.Read(buf) // not io.ReadFull: a foreign peer sends less, and then waits
-		c.answer = append(c.answer, buf[:n]...)
+		c.reply = append(c.reply, buf[:n]...)
 		if n == 0 && err == io.EOF {
 			return io.ErrUnexpectedEOF
 		}
@@ -97,7 +97,7 @@ func (c *conn) Write(b []byte) (int, error) {
 // Quiet reports whether the stream is open and every byte that the peer has sent was read. It never waits.
 // After false the conn must not be used any more, because Quiet may have taken a byte from it.
 func (c *conn) Quiet() bool {
-	if c.quic || detour(c.s) || !c.answered.Load() || c.s.SetReadDeadline(time.Unix(1, 0)) != nil {
+	if c.quic || detour(c.s) || !c.gotReply.Load() || c.s.SetReadDeadline(time.Unix(1, 0)) != nil {
 		return false
 	}
 	n, err := c.s.Read(make([]byte, 1))

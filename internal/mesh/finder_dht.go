@@ -27,13 +27,13 @@ const (
 	dhtPrefix   = "/ollamamax"
 	dhtProtocol = dhtPrefix + "/kad/1.0.0"
 
-	dhtTimeout   = 5 * time.Second // of a stream, which carries one request
-	dhtStreams   = 256             // inbound, of all members
-	dhtPerSecond = 10              // new streams of one member, with bursts of four times as many
-	dhtLookups   = 2               // at the same time
-	dhtBucket    = 20              // Kademlia's k. A response has this many peers, plus the one that was asked for.
-	maxDHTAnswer = 256 << 10       // bytes
-	maxHint      = 512             // bytes of an address
+	dhtTimeout     = 5 * time.Second // of a stream, which carries one request
+	dhtStreams     = 256             // inbound, of all members
+	dhtPerSecond   = 10              // new streams of one member, with bursts of four times as many
+	dhtLookups     = 2               // at the same time
+	dhtBucket      = 20              // Kademlia's k. A response has this many peers, plus the one that was asked for.
+	maxDHTResponse = 256 << 10       // bytes
+	maxHint        = 512             // bytes of an address
 )
 
 func (f *Finder) openDHT(ctx context.Context) (*dht.IpfsDHT, error) {
@@ -132,12 +132,12 @@ func (d dhtSender) SendRequest(ctx context.Context, to peer.ID, request *pb.Mess
 	if !slices.Contains(members, asked) {
 		return nil, cluster.ErrNotMember
 	}
-	answer, err := exchangeDHT(ctx, d.f.host.p2p, to, request)
+	response, err := exchangeDHT(ctx, d.f.host.p2p, to, request)
 	if err != nil {
 		return nil, err
 	}
-	checked := &pb.Message{Type: answer.Type}
-	for _, told := range answer.CloserPeers[:min(len(answer.CloserPeers), dhtBucket+1)] {
+	checked := &pb.Message{Type: response.Type}
+	for _, told := range response.CloserPeers[:min(len(response.CloserPeers), dhtBucket+1)] {
 		if len(told.Id) > maxHint { // the text of a long id takes seconds to compute
 			continue
 		}
@@ -184,6 +184,6 @@ func exchangeDHT(ctx context.Context, from host.Host, to peer.ID, request *pb.Me
 	if err := pbio.NewDelimitedWriter(s).WriteMsg(request); err != nil {
 		return nil, err
 	}
-	answer := new(pb.Message)
-	return answer, pbio.NewDelimitedReader(s, maxDHTAnswer).ReadMsg(answer)
+	response := new(pb.Message)
+	return response, pbio.NewDelimitedReader(s, maxDHTResponse).ReadMsg(response)
 }

@@ -184,7 +184,7 @@ func TestOnlyMembersCanUseTheDHT(t *testing.T) {
 	defer old.Reset()
 	askOnOld := func() error {
 		pbio.NewDelimitedWriter(old).WriteMsg(where)
-		return pbio.NewDelimitedReader(old, maxDHTAnswer).ReadMsg(new(pb.Message))
+		return pbio.NewDelimitedReader(old, maxDHTResponse).ReadMsg(new(pb.Message))
 	}
 	if err := askOnOld(); err != nil {
 		t.Fatal(err)
@@ -199,8 +199,8 @@ func TestOnlyMembersCanUseTheDHT(t *testing.T) {
 		allowFewStreams(a, h.ID())
 		c.await(name+" that keeps asking is disconnected", func() bool {
 			for range 20 {
-				if answer, err := exchangeDHT(t.Context(), h.p2p, a.p2p.ID(), where); err == nil {
-					t.Fatalf("%s reads %v", name, answer)
+				if response, err := exchangeDHT(t.Context(), h.p2p, a.p2p.ID(), where); err == nil {
+					t.Fatalf("%s reads %v", name, response)
 				}
 			}
 			return !f.connected(h.ID())

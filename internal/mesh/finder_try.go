@@ -55,10 +55,10 @@ func (f *Finder) startTry(ctx context.Context, now time.Time) (next time.Time) {
 		hint
 	}
 	var due []candidate
-	wanted := map[hint]bool{}
+	current := map[hint]bool{}
 	for s := range f.sources {
-		for _, h := range f.wanted(s) {
-			if wanted[h] = true; f.tries[h] == nil {
+		for _, h := range f.hintsToTry(s) {
+			if current[h] = true; f.tries[h] == nil {
 				f.tries[h] = new(retry)
 			}
 			switch r := f.tries[h]; {
@@ -70,7 +70,7 @@ func (f *Finder) startTry(ctx context.Context, now time.Time) (next time.Time) {
 			}
 		}
 	}
-	maps.DeleteFunc(f.tries, func(h hint, r *retry) bool { return !wanted[h] && !r.running })
+	maps.DeleteFunc(f.tries, func(h hint, r *retry) bool { return !current[h] && !r.running })
 	if len(due) == 0 {
 		return next
 	}
@@ -121,8 +121,8 @@ func (f *Finder) compareInRing(a, b hint, ownAddrs []string) int {
 	return cmp.Compare(x, y)
 }
 
-// wanted returns a source's hints for missing members. The caller holds mu.
-func (f *Finder) wanted(s source) (all []hint) {
+// hintsToTry returns a source's hints for missing members. The caller holds mu.
+func (f *Finder) hintsToTry(s source) (all []hint) {
 	add := func(id cluster.NodeID, limit int) {
 		addrs := f.sources[s].addrs[id]
 		for _, addr := range addrs[:min(len(addrs), limit)] {

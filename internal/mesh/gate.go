@@ -116,7 +116,7 @@ func (g *gate) admit(s stream, from cluster.NodeID) (*conn, *listener) {
 		s.Close()
 		return nil, nil
 	}
-	if _, err = s.Write([]byte{answerOK}); err == nil {
+	if _, err = s.Write([]byte{replyOK}); err == nil {
 		err = s.SetDeadline(time.Time{})
 	}
 	if err != nil {
@@ -125,7 +125,7 @@ func (g *gate) admit(s stream, from cluster.NodeID) (*conn, *listener) {
 		return nil, nil
 	}
 	c := g.newConn(s, from, release)
-	c.answered.Store(true)
+	c.gotReply.Store(true)
 	return c, l
 }
 

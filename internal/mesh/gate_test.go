@@ -21,14 +21,14 @@ func FuzzReadPreamble(f *testing.F) {
 	})
 }
 
-func FuzzParseAnswer(f *testing.F) {
-	for _, answer := range []string{"\x00", "\x01\x02no", "\x02", "\x09"} {
-		f.Add([]byte(greeting + answer))
+func FuzzParseReply(f *testing.F) {
+	for _, reply := range []string{"\x00", "\x01\x02no", "\x02", "\x09"} {
+		f.Add([]byte(greeting + reply))
 	}
 	f.Add([]byte("\x13/multistream/1.0.0\n\x03na\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for read := 0; ; {
-			need, err := parseAnswer(greeting, data[:read], "b")
+			need, err := parseReply(greeting, data[:read], "b")
 			if err != nil || need == 0 || read+need > len(data) {
 				return
 			}
@@ -37,7 +37,7 @@ func FuzzParseAnswer(f *testing.F) {
 	})
 }
 
-func TestAnswersMeanWhatTheySay(t *testing.T) {
+func TestEachHandshakeReplyGivesItsError(t *testing.T) {
 	refused := new(RefusedError)
 	for name, c := range map[string]struct {
 		data string
@@ -54,7 +54,7 @@ func TestAnswersMeanWhatTheySay(t *testing.T) {
 			if read > len(c.data) {
 				t.Fatalf("%s: wants more than there is", name)
 			}
-			missing, err = parseAnswer(greeting, []byte(c.data)[:read], "b")
+			missing, err = parseReply(greeting, []byte(c.data)[:read], "b")
 		}
 		if !c.ok(err) {
 			t.Errorf("%s: %v", name, err)

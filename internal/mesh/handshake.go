@@ -28,9 +28,9 @@ const greeting = "\x13/multistream/1.0.0\n" + "\x12" + streamProtocol + "\n"
 
 // The reply codes.
 const (
-	answerOK byte = iota
-	answerRefused
-	answerNoListener
+	replyOK byte = iota
+	replyRefused
+	replyNoListener
 )
 
 const maxReason = 255 // bytes
@@ -53,34 +53,34 @@ func readPreamble(r io.Reader) (protocol string, err error) {
 // refusal returns the reply that reports err to the dialer.
 func refusal(err error) []byte {
 	if errors.Is(err, ErrNoListener) {
-		return []byte{answerNoListener}
+		return []byte{replyNoListener}
 	}
 	reason := strings.ToValidUTF8(err.Error(), "?")
 	reason = reason[:min(len(reason), maxReason)]
-	return append([]byte{answerRefused, byte(len(reason))}, reason...)
+	return append([]byte{replyRefused, byte(len(reason))}, reason...)
 }
 
 // parseReply parses the accepting side's greeting and reply, as far as they have arrived. It returns the minimum number of bytes that are
 // still missing, 0 if the peer has admitted us, or the error that the reply stands for.
-func parseAnswer(greeting string, got []byte, from cluster.NodeID) (missing int, err error) {
+func parseReply(greeting string, got []byte, from cluster.NodeID) (missing int, err error) {
 	if n := min(len(greeting), len(got)); greeting[:n] != string(got[:n]) {
 		return 0, ErrForeign
 	}
 	if len(got) <= len(greeting) {
 		return len(greeting) + 1 - len(got), nil
 	}
-	switch answer := got[len(greeting):]; {
-	case answer[0] == answerOK:
+	switch reply := got[len(greeting):]; {
+	case reply[0] == replyOK:
 		return 0, nil
-	case answer[0] == answerNoListener:
+	case reply[0] == replyNoListener:
 		return 0, ErrNoListener
-	case answer[0] != answerRefused:
+	case reply[0] != replyRefused:
 		return 0, ErrForeign
-	case len(answer) == 1:
+	case len(reply) == 1:
 		return 1, nil
-	case len(answer) < 2+int(answer[1]):
-		return 2 + int(answer[1]) - len(answer), nil
+	case len(reply) < 2+int(reply[1]):
+		return 2 + int(reply[1]) - len(reply), nil
 	default:
-		return 0, &RefusedError{Peer: from, Reason: string(bytes.ToValidUTF8(answer[2:], []byte("?")))}
+		return 0, &RefusedError{Peer: from, Reason: string(bytes.ToValidUTF8(reply[2:], []byte("?")))}
 	}
 }

@@ -115,7 +115,7 @@ func TestADeadProcessAndASilentMachineDiffer(t *testing.T) {
 	if _, err := a.Dial(t.Context(), b.ID(), "test/1"); !errors.As(err, &e) || !e.Refused || IsTimeout(err) {
 		t.Errorf("closed host: %v", err)
 	}
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, and nobody answers
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, and nobody responds
 	if err != nil {
 		t.Fatal(err)
 	}

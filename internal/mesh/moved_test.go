@@ -9,7 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 )
 
-// lateConn is a connection whose peer answers after a delay.
+// lateConn is a connection whose peer responds after a delay.
 type lateConn struct {
 	network.Conn
 	delay  time.Duration
@@ -19,12 +19,12 @@ type lateConn struct {
 func (c *lateConn) Close() error { c.closed = true; return nil }
 
 func (c *lateConn) NewStream(context.Context) (network.Stream, error) {
-	return &lateStream{answer: time.Now().Add(c.delay)}, nil
+	return &lateStream{replyAt: time.Now().Add(c.delay)}, nil
 }
 
 type lateStream struct {
 	network.Stream
-	answer, deadline time.Time
+	replyAt, deadline time.Time
 }
 
 func (s *lateStream) SetDeadline(at time.Time) error { s.deadline = at; return nil }
@@ -32,7 +32,7 @@ func (s *lateStream) Write(b []byte) (int, error)    { return len(b), nil }
 func (s *lateStream) Reset() error                   { return nil }
 
 func (s *lateStream) Read([]byte) (int, error) {
-	if s.answer.After(s.deadline) {
+	if s.replyAt.After(s.deadline) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	return 1, nil

@@ -21,7 +21,7 @@ func (s sleeper) Read(p []byte) (int, error) {
 	return s.Conn.Read(p)
 }
 
-// An answer must not break because the machine swaps or sleeps just while a model is being copied to it.
+// A response must not break because the machine swaps or sleeps just while a model is being copied to it.
 func TestAConnectionOutlastsAMinuteInWhichThePeerReadsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()

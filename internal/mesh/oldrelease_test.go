@@ -72,13 +72,13 @@ func TestTheOldReleaseIsToldWhyItIsRefused(t *testing.T) {
 	if _, err := io.WriteString(s, greets+"\x06join/1\x00\x00"); err != nil { // the zeros say that it has no certificate
 		t.Fatal(err)
 	}
-	answer, err := io.ReadAll(s)
+	reply, err := io.ReadAll(s)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var refused *RefusedError
-	_, err = parseAnswer(greets, answer, h.ID())
+	_, err = parseReply(greets, reply, h.ID())
 	if !errors.As(err, &refused) || !strings.Contains(refused.Reason, "0.1.0") || !strings.HasSuffix(refused.Reason, "docs/upgrade.md") {
-		t.Errorf("the answer %q means %v", answer, err)
+		t.Errorf("the answer %q means %v", reply, err)
 	}
 }

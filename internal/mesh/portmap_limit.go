@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-const maxUPnPAnswer = 1 << 20 // bytes; a router describes itself in a few thousand
+const maxUPnPResponse = 1 << 20 // bytes; a router describes itself in a few thousand
 
 // goupnp reads the description of any device that responds to its search. This variable is its only way to take a limit.
 func init() { goupnp.HTTPClientDefault = &http.Client{Transport: upnpTransport{}} }
@@ -40,6 +40,6 @@ func (upnpTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp.Body = struct {
 		io.Reader
 		io.Closer
-	}{bounded.Reader(resp.Body, maxUPnPAnswer), resp.Body}
+	}{bounded.Reader(resp.Body, maxUPnPResponse), resp.Body}
 	return resp, nil
 }

@@ -36,7 +36,7 @@ func TestPortZeroOfARouterIsNoMapping(t *testing.T) {
 
 func TestALargeResponseOfARouterIsRefused(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, strings.Repeat(" ", maxUPnPAnswer)+"<root/>") // the node hangs up
+		_, _ = io.WriteString(w, strings.Repeat(" ", maxUPnPResponse)+"<root/>") // the node hangs up
 	}))
 	defer server.Close()
 	at, err := url.Parse(server.URL)

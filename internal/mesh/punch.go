@@ -21,7 +21,7 @@ import (
 const (
 	punchTimeout = 3 * time.Second  // of one dial; libp2p makes up to four
 	punchEvery   = 5 * time.Minute  // the longest wait between tries; the first is a second
-	settledAfter = 10 * time.Second // then the peer surely knows a direct connection, too
+	settledAfter = 10 * time.Second // by then the peer surely knows of the direct connection too
 )
 
 // punch tries to replace relayed connections with direct ones. libp2p itself tries that only once.
@@ -87,13 +87,13 @@ func (t *traversal) closeIfCut(c network.Conn) {
 	}
 	t.work.Go(func() {
 		open, received := punched.Context(), punched.ConnectionStats().PacketsReceived
-		for answers := false; open.Err() == nil && punched.ConnectionStats().PacketsReceived == received; {
-			if answers {
+		for responds := false; open.Err() == nil && punched.ConnectionStats().PacketsReceived == received; {
+			if responds {
 				_ = c.Close() // it is gone, even after an error
 				return
 			}
 			if probe, err := relays.Dial(open, anyRelay, c.RemotePeer()); err == nil {
-				answers = true
+				responds = true
 				_ = probe.Close() // nobody has used it
 			}
 			periodic.Sleep(open, time.Second) // a peer that has just come back needs time to respond on both paths

@@ -36,9 +36,9 @@ func (m RelayMode) off() bool   { return m == RelayOff || m == "false" }
 func (m RelayMode) valid() bool { return m == "" || m == RelayAuto || m.on() || m.off() }
 
 const (
-	wantedRelays = 3
-	relayTimeout = 5 * time.Second // to reserve, or to connect through one relay
-	reserveEvery = 30 * time.Second
+	desiredRelays = 3
+	relayTimeout  = 5 * time.Second // to reserve, or to connect through one relay
+	reserveEvery  = 30 * time.Second
 )
 
 // anyRelay is the address of a peer that means: through one of this node's relays. Nodes do not tell each other their relays, because
@@ -118,7 +118,7 @@ func (t *traversal) reserve(ctx context.Context, conns []network.Conn) {
 		good := 0
 		for _, c := range group {
 			r := t.reservations[c.RemotePeer()]
-			if r == nil && good >= wantedRelays {
+			if r == nil && good >= desiredRelays {
 				continue
 			}
 			if r == nil {

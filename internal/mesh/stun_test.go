@@ -30,7 +30,7 @@ func (s *stunRequests) WriteTo(packet []byte, to net.Addr) (int, error) {
 	return len(packet), nil
 }
 
-func TestStrangersDoNotUseUpTheSTUNAnswersOfMembers(t *testing.T) {
+func TestStrangersDoNotUseUpTheSTUNResponsesOfMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stranger, member := slices.Repeat([]string{"192.0.2.1:1"}, stunPerSecond), slices.Repeat([]string{"192.0.2.2:1"}, stunPerSecond)
 		socket := &stunRequests{from: slices.Concat(stranger, member, member)}
@@ -41,7 +41,7 @@ func TestStrangersDoNotUseUpTheSTUNAnswersOfMembers(t *testing.T) {
 	})
 }
 
-// stunReplies is a socket that answers a request once with each value of XOR-MAPPED-ADDRESS.
+// stunReplies is a socket that responds to a request once with each value of XOR-MAPPED-ADDRESS.
 type stunReplies struct {
 	net.PacketConn
 	values    []stun.Setter

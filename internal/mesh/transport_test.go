@@ -218,9 +218,9 @@ func checkHalfClose(t *testing.T, p pair) {
 	}
 	mustWrite(t, s, "answer")
 	s.Close()
-	answer, err := io.ReadAll(c)
-	if err != nil || string(answer) != "answer" {
-		t.Fatalf("read %q, %v", answer, err)
+	reply, err := io.ReadAll(c)
+	if err != nil || string(reply) != "answer" {
+		t.Fatalf("read %q, %v", reply, err)
 	}
 }
 
@@ -301,7 +301,7 @@ func checkEarlyDeadline(t *testing.T, p pair) {
 	mustRead(t, c, "late")
 }
 
-// checkEmptyRead checks that a Read without a buffer waits for the peer's answer, and for nothing else.
+// checkEmptyRead checks that a Read without a buffer waits for the peer's reply, and for nothing else.
 func checkEmptyRead(t *testing.T, p pair) {
 	l := listen(t, p.b)
 	c := dial(t, p.a, p.b)

@@ -166,7 +166,7 @@ func TestADetectorIsSmall(t *testing.T) {
 	}
 }
 
-// TestPublicAnomaliesAreFound uses the Numenta Anomaly Benchmark: real and made metrics, with the periods that users found unusual.
+// TestPublicAnomaliesAreFound uses the Numenta Anomaly Benchmark: real and synthetic metrics, with the periods that people found unusual.
 func TestPublicAnomaliesAreFound(t *testing.T) {
 	const dir = "../../../../shared/data/nab"
 	text, err := os.ReadFile(filepath.Join(dir, "windows.json"))

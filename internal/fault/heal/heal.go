@@ -83,11 +83,11 @@ type Input struct {
 
 // Next returns the remedies that should begin now.
 func Next(in Input) (next []Treatment) {
-	ill := map[cluster.NodeID]bool{}
+	faulty := map[cluster.NodeID]bool{}
 	for _, i := range in.Incidents {
 		for _, m := range i.Machines {
 			if i.Ended == nil && i.Severity != cluster.Notice {
-				ill[m.ID] = true
+				faulty[m.ID] = true
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func Next(in Input) (next []Treatment) {
 			if n == nil || slices.Contains(treated, n.ID) || slices.Contains(in.Resting, n.ID) || len(treated) >= max(1, len(in.View.Nodes)/4) {
 				continue
 			}
-			if kind := choose(in, &i, n, learned, ill); kind != "" {
+			if kind := choose(in, &i, n, learned, faulty); kind != "" {
 				treated = append(treated, n.ID)
 				next = append(next, Treatment{n.ID, i.What, cluster.Remedy{Incident: i.ID, Class: i.Class, Kind: kind, Models: i.Models, At: in.Now.UTC()}})
 			}
@@ -123,21 +123,21 @@ func Suspended(v *cluster.View, incidents []cluster.Incident, i *cluster.Inciden
 	if i.Ended != nil || !Treats(i.Class) {
 		return false
 	}
-	ill := map[cluster.NodeID]bool{}
+	faulty := map[cluster.NodeID]bool{}
 	for _, other := range incidents {
 		unrelated := other.Class == cluster.DiskFull || other.Class == cluster.ModelFails && i.Class != cluster.ModelFails
 		if other.Ended != nil || other.Severity == cluster.Notice || unrelated || other.Began().Sub(i.Began()).Abs() > sameTime {
 			continue
 		}
 		for _, m := range other.Machines {
-			ill[m.ID] = true
+			faulty[m.ID] = true
 		}
 	}
-	return len(ill) > 1 && 3*len(ill) > len(v.Nodes)
+	return len(faulty) > 1 && 3*len(faulty) > len(v.Nodes)
 }
 
 // choose returns the next remedy for an incident on a machine; "" if there is none, or not now.
-func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api.Lesson, ill map[cluster.NodeID]bool) cluster.RemedyKind {
+func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api.Lesson, faulty map[cluster.NodeID]bool) cluster.RemedyKind {
 	if n.Condition != cluster.Alive || n.State != cluster.Active || n.HandsOff || n.Engine == nil {
 		return "" // the node is down, in maintenance, or closed to repairs
 	}
@@ -165,7 +165,7 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 		if kind != cluster.CheckModel && i.Class == cluster.ModelFails && cannotLoad(i, n) {
 			return ""
 		}
-		if !harmless(in.View, i, n, kind, ill) {
+		if !harmless(in.View, i, n, kind, faulty) {
 			return "" // wait for a harmless moment, and do not escalate
 		}
 		return kind
@@ -199,12 +199,12 @@ func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 func stillFails(r cluster.Remedy) bool { return r.Class == cluster.ModelFails && r.Error != "" }
 
 // harmless reports whether the remedy can run now without disturbing any client.
-func harmless(v *cluster.View, i *cluster.Incident, n *cluster.Node, kind cluster.RemedyKind, ill map[cluster.NodeID]bool) bool {
+func harmless(v *cluster.View, i *cluster.Incident, n *cluster.Node, kind cluster.RemedyKind, faulty map[cluster.NodeID]bool) bool {
 	switch kind {
 	case cluster.CheckModel:
 		return true
 	case cluster.Rest:
-		return Spared(v, n, ill)
+		return Spared(v, n, faulty)
 	}
 	if kind != cluster.ReloadModel && i.Class != cluster.EngineFrozen && i.Class != cluster.OutOfMemory && hasOthers(n, i.Class) {
 		return false // whoever uses those models would wait until they are loaded again
@@ -222,7 +222,7 @@ func hasOthers(n *cluster.Node, class cluster.FaultClass) bool {
 
 // Spared reports whether the cluster can do without a node: healthy nodes can serve all of its models, and no request is queued. A CPU
 // does not count as a replacement for a GPU.
-func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool {
+func Spared(v *cluster.View, n *cluster.Node, faulty map[cluster.NodeID]bool) bool {
 	if slices.ContainsFunc(v.Nodes, func(other *cluster.Node) bool { return other.Condition == cluster.Alive && other.Queue > 0 }) {
 		return false
 	}
@@ -234,7 +234,7 @@ func Spared(v *cluster.View, n *cluster.Node, ill map[cluster.NodeID]bool) bool 
 	}
 	return !slices.ContainsFunc(n.Models, func(m cluster.Model) bool {
 		return !slices.ContainsFunc(v.Replicas(cluster.CanonicalModel(m.Name)), func(r cluster.Replica) bool {
-			return r.Node.ID != n.ID && r.Node.Serves() && !ill[r.Node.ID] && accelerates(r.Node, m) >= accelerates(n, m)
+			return r.Node.ID != n.ID && r.Node.Serves() && !faulty[r.Node.ID] && accelerates(r.Node, m) >= accelerates(n, m)
 		})
 	})
 }
@@ -310,13 +310,13 @@ func during(i cluster.Incident, r cluster.Remedy) bool {
 	return i.ID == r.Incident && !r.At.Before(i.Since) && (i.Ended == nil || !i.Ended.Before(r.At))
 }
 
-// enough is the number of tries after which a remedy is judged. If it has helped less than one time in five, it is tried last.
-const enough = 5
+// triesToJudge is the number of tries after which a remedy is judged. If it has helped less than one time in five, it is tried last.
+const triesToJudge = 5
 
 func order(class cluster.FaultClass, learned []api.Lesson) []cluster.RemedyKind {
 	useless := func(kind cluster.RemedyKind) int {
 		for _, l := range learned {
-			if l.Class == class && l.Remedy == kind && l.Tried >= enough && 5*l.Helped < l.Tried {
+			if l.Class == class && l.Remedy == kind && l.Tried >= triesToJudge && 5*l.Helped < l.Tried {
 				return 1
 			}
 		}

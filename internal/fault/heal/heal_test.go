@@ -262,7 +262,7 @@ func TestTheGuardHoldsWhateverIsWrong(t *testing.T) {
 		nodes := machines(1 + r.IntN(20))
 		now := start.Add(time.Hour)
 		var incidents []cluster.Incident
-		ill, otherwise := map[cluster.NodeID]bool{}, map[cluster.NodeID]bool{} // otherwise: without those that only cannot load a model
+		faulty, otherwise := map[cluster.NodeID]bool{}, map[cluster.NodeID]bool{} // otherwise: without those that only cannot load a model
 		for _, n := range nodes {
 			n.Slots.Busy = r.IntN(2)
 			if r.IntN(3) == 0 {
@@ -270,7 +270,7 @@ func TestTheGuardHoldsWhateverIsWrong(t *testing.T) {
 			}
 			for class := range remedies {
 				if r.IntN(30) == 0 {
-					incidents, ill[n.ID] = append(incidents, fault(class, n, now)), true
+					incidents, faulty[n.ID] = append(incidents, fault(class, n, now)), true
 					if class != cluster.ModelFails {
 						otherwise[n.ID] = true
 					}
@@ -287,7 +287,7 @@ func TestTheGuardHoldsWhateverIsWrong(t *testing.T) {
 			t.Fatalf("seed %d: %d of %d machines are treated at once", seed, len(next)+len(treated), len(nodes))
 		}
 		for _, treatment := range next {
-			sick := ill
+			sick := faulty
 			if treatment.Class != cluster.ModelFails {
 				sick = otherwise
 			}
@@ -295,7 +295,7 @@ func TestTheGuardHoldsWhateverIsWrong(t *testing.T) {
 				t.Fatalf("seed %d: %+v while %d of %d machines look ill", seed, treatment, len(sick), len(nodes))
 			}
 			i := slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.ID == treatment.Node })
-			if !ill[treatment.Node] || nodes[i].Slots.Busy > 0 && treatment.Class != cluster.EngineFrozen && treatment.Kind != cluster.CheckModel && treatment.Kind != cluster.Rest {
+			if !faulty[treatment.Node] || nodes[i].Slots.Busy > 0 && treatment.Class != cluster.EngineFrozen && treatment.Kind != cluster.CheckModel && treatment.Kind != cluster.Rest {
 				t.Fatalf("seed %d: %+v harms a healthy or busy engine", seed, treatment)
 			}
 		}

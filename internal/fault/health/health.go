@@ -32,7 +32,7 @@ var ErrRefused = errors.New("connection refused: its process is gone")
 // Deps is what a Detector needs.
 type Deps struct {
 	Log *slog.Logger
-	// Knock returns nil if a node answers now, and ErrRefused if its machine refuses the connection.
+	// Knock returns nil if a node responds now, and ErrRefused if its machine refuses the connection.
 	Knock func(ctx context.Context, id cluster.NodeID) error
 	// Changed is called when the results of Judge have changed.
 	Changed func()
@@ -101,7 +101,7 @@ func (d *Detector) Broke(id cluster.NodeID, err error) {
 
 // Interrupted notes that the connection with a node ended, perhaps because of a relay. The node is suspect, and only silence makes it dead.
 func (d *Detector) Interrupted(id cluster.NodeID, err error) {
-	d.answered(id)
+	d.noteResponse(id)
 	d.Broke(id, err)
 }
 
@@ -275,7 +275,7 @@ func (d *Detector) knock(ctx context.Context, id cluster.NodeID) {
 	for {
 		switch err := d.deps.Knock(ctx, id); {
 		case err == nil:
-			d.answered(id)
+			d.noteResponse(id)
 		case errors.Is(err, ErrRefused), errors.Is(err, cluster.ErrOldRelease):
 			d.Broke(id, err)
 			return
@@ -288,9 +288,9 @@ func (d *Detector) knock(ctx context.Context, id cluster.NodeID) {
 	}
 }
 
-// answered notes that a node whose connection broke is still there.
-func (d *Detector) answered(id cluster.NodeID) {
+// noteResponse notes that a node whose connection broke is still there.
+func (d *Detector) noteResponse(id cluster.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.record(id).answered = true
+	d.record(id).responded = true
 }

@@ -89,10 +89,10 @@ func TestNobodyIsDeadBecauseThisProcessStoodStill(t *testing.T) {
 // This machine has lost its network. After ten seconds it dials again, which fails at once.
 func TestASilentNodeThatCannotBeDialedKeepsItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var answer atomic.Pointer[error]
+		var knockResult atomic.Pointer[error]
 		unreachable := errors.New("network is unreachable")
-		answer.Store(&unreachable)
-		d, disconnected, _ := detector(t, &answer)
+		knockResult.Store(&unreachable)
+		d, disconnected, _ := detector(t, &knockResult)
 		d.Heard("a", false, time.Now())
 		time.Sleep(10 * time.Second)
 		d.Broke("a", unreachable)
@@ -109,7 +109,7 @@ func TestNobodyIsSuspectBecauseThisProcessIsLate(t *testing.T) {
 		d.Heard("a", false, time.Now())
 		time.Sleep(700 * ms)
 		d.due = time.Now().Add(lookEvery)
-		time.Sleep(900 * ms) // the next look, and perhaps the next heartbeat, waits for the processor
+		time.Sleep(900 * ms) // the next look, and perhaps the next heartbeat, waits for the CPU
 		if got, _, _ := d.Judge("a"); got != cluster.Alive {
 			t.Errorf("a node whose heartbeat may lie here unread is %s", got)
 		}
@@ -162,15 +162,15 @@ func detector(t *testing.T, err *atomic.Pointer[error]) (d *Detector, disconnect
 
 func TestAProcessThatIsGoneIsDeadAfterAFewKnocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var answer atomic.Pointer[error]
-		d, disconnected, _ := detector(t, &answer)
+		var knockResult atomic.Pointer[error]
+		d, disconnected, _ := detector(t, &knockResult)
 		d.Heard("a", false, time.Now())
 		d.Broke("a", io.EOF)
 		time.Sleep(100 * ms)
 		if got, _, _ := d.Judge("a"); got != cluster.Suspect {
 			t.Errorf("a node that still answers is %s", got)
 		}
-		answer.Store(&ErrRefused) // it was ending
+		knockResult.Store(&ErrRefused) // it was ending
 		time.Sleep(knockEvery)
 		synctest.Wait()
 		if got, why, _ := d.Judge("a"); got != cluster.Dead || why.Cause != cluster.CauseRefused || disconnected.Load() != 1 {
@@ -179,7 +179,7 @@ func TestAProcessThatIsGoneIsDeadAfterAFewKnocks(t *testing.T) {
 	})
 }
 
-func TestANodeThatAnswersIsNotDeadBecauseItsConnectionBroke(t *testing.T) {
+func TestANodeThatRespondsIsNotDeadBecauseItsConnectionBroke(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, disconnected, _ := detector(t, new(atomic.Pointer[error]))
 		d.Heard("a", false, time.Now())

@@ -12,7 +12,7 @@ const (
 	// DeadAfter is the silence after which a node is dead, without any other sign. It is the same for all nodes: a steady machine may
 	// begin to swap at any time, and no ordinary pause takes this long.
 	DeadAfter = 12 * time.Second
-	// DeadAfterBreak is the time that a node has to answer after its connection broke. A node that was never heard may
+	// DeadAfterBreak is the time that a node has to respond after its connection broke. A node that was never heard may
 	// still be starting, and has DeadAfter. A node whose process is gone has no time: its machine refuses connections.
 	DeadAfterBreak = 1500 * time.Millisecond
 )
@@ -24,11 +24,11 @@ type record struct {
 	leaving bool      // the last heartbeat said that the node is about to stop
 	gaps    accrual   // between its heartbeats
 
-	broken   time.Time      // when the connection broke after the last heartbeat; zero if it did not
-	refused  bool           // a connection was refused since then: nothing listens there, or only an old release
-	why      cluster.Reason // why the connection broke
-	knocked  bool           // knock has been started
-	answered bool           // the node was still there
+	broken    time.Time      // when the connection broke after the last heartbeat; zero if it did not
+	refused   bool           // a connection was refused since then: nothing listens there, or only an old release
+	why       cluster.Reason // why the connection broke
+	knocked   bool           // knock has been started
+	responded bool           // the node was still there
 
 	condition cluster.Condition // at the last look
 }
@@ -41,7 +41,7 @@ func (r *record) judge(now time.Time) (cluster.Condition, cluster.Reason) {
 		return cluster.Dead, cluster.Because("stopped")
 	case broken && r.refused:
 		return cluster.Dead, r.why
-	case broken && r.ever && !r.answered && now.Sub(r.broken) >= DeadAfterBreak:
+	case broken && r.ever && !r.responded && now.Sub(r.broken) >= DeadAfterBreak:
 		return cluster.Dead, r.why
 	case silence >= DeadAfter:
 		return cluster.Dead, cluster.Because("silent for " + silence.Truncate(time.Second).String())

@@ -70,7 +70,7 @@ func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.I
 			switch {
 			case f.stale:
 				continue
-			case now.Sub(first) < f.after || len(b.open) >= maxOpen || b.enough(now, f):
+			case now.Sub(first) < f.after || len(b.open) >= maxOpen || b.hasTooManyModelFailures(now, f):
 				if len(pending) < maxOpen {
 					pending[f.ID] = first
 				}
@@ -101,8 +101,8 @@ func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.I
 	return alarms, over, changed || len(over) > 0
 }
 
-// enough reports whether so many models have recently failed on the finding's node that no further incident is opened.
-func (b *book) enough(now time.Time, f *finding) bool {
+// hasTooManyModelFailures reports whether so many models have recently failed on the finding's node that no further incident is opened.
+func (b *book) hasTooManyModelFailures(now time.Time, f *finding) bool {
 	if f.Class != cluster.ModelFails {
 		return false
 	}

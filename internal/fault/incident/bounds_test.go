@@ -37,14 +37,14 @@ func TestAPeerThatLiesIsBounded(t *testing.T) {
 			liar.Engine = &cluster.Engine{}
 		}
 		for i := range 1000 {
-			class := append(told, "no_class", cluster.NodeDead, cluster.QuorumAtRisk, cluster.Slow)[i%(len(told)+4)]
+			class := append(selfReportedClasses, "no_class", cluster.NodeDead, cluster.QuorumAtRisk, cluster.Slow)[i%(len(selfReportedClasses)+4)]
 			text := strings.Repeat("x`\n\x1b\xff", 1<<10) + fmt.Sprint(second, i)
 			liar.Symptoms = append(liar.Symptoms, cluster.Symptom{Class: class, Model: fmt.Sprint("`; rm -rf $HOME", i), Text: fmt.Sprint(second, i, text), Since: noon.AddDate(1000, 0, 0)})
 			liar.Paces = append(liar.Paces, cluster.Pace{Model: "shared", Now: []float64{math.NaN(), math.Inf(1), -1, 0, 1e-300}[i%5], Usual: []float64{math.NaN(), 0, math.Inf(1), -1}[i%4]})
 		}
 		w.pass(time.Second)
 	}
-	if n, size := len(w.book.list()), w.size(t); n > len(told) || size > 100<<10 {
+	if n, size := len(w.book.list()), w.size(t); n > len(selfReportedClasses) || size > 100<<10 {
 		t.Errorf("%d incidents of %d bytes", n, size)
 	}
 	for _, i := range w.book.list() {
@@ -144,12 +144,12 @@ func TestIncidentsSurviveARestart(t *testing.T) {
 
 func TestAFaultIsToldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, path, told := newWorld("self", "b"), filepath.Join(t.TempDir(), "faults.json"), ""
+		w, path, selfReportedClasses := newWorld("self", "b"), filepath.Join(t.TempDir(), "faults.json"), ""
 		run := func() { // a restart in between tells nothing again
 			watcher := New(Deps{Log: slog.New(slog.DiscardHandler), File: path, VersionsFile: path + ".versions",
 				Facts: func() Facts { w.now = time.Now(); return w.facts() }, Tell: func(_ time.Time, alarms, _ []cluster.Incident) {
 					for _, i := range alarms {
-						told += fmt.Sprint(i.Class, "; ")
+						selfReportedClasses += fmt.Sprint(i.Class, "; ")
 					}
 				}})
 			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -161,8 +161,8 @@ func TestAFaultIsToldOnce(t *testing.T) {
 		run()
 		w.node("b").Symptoms = nil
 		run()
-		if want := "disk_full; "; told != want {
-			t.Errorf("told %s", told)
+		if want := "disk_full; "; selfReportedClasses != want {
+			t.Errorf("told %s", selfReportedClasses)
 		}
 	})
 }

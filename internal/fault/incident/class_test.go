@@ -266,7 +266,7 @@ func TestAModelThatNobodyCanUseIsNamed(t *testing.T) {
 	}
 }
 
-// A machine with a fault counts as ill, and several of them would stop all healing.
+// A node that an incident names counts as faulty, and several of them would suspend self-healing.
 func TestTruncatedPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	w := newWorld("self", "b", "c")
 	symptom(w.node("b"), cluster.PromptTruncated, "shared")

@@ -65,7 +65,7 @@ func find(f Facts) []*finding {
 		return nil
 	}
 	away := f.away()
-	found := slices.Concat(away, f.copies(away), f.vanished(), f.quorum(away), f.overload(away), f.slow(), f.newlyIntermittent(), f.crashedWhileOn())
+	found := slices.Concat(away, f.missingReplicas(away), f.vanished(), f.quorum(away), f.overload(away), f.slow(), f.newlyIntermittent(), f.crashedWhileOn())
 	for _, n := range f.View.Nodes {
 		if n.Condition != cluster.Dead && len(found) < maxFound {
 			found = slices.Concat(found, f.symptoms(n), f.addedEngines(n), f.outOfSync(n))

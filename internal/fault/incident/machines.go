@@ -154,8 +154,8 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 	return nil
 }
 
-// told are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the others.
-var told = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
+// selfReportedClasses are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the others.
+var selfReportedClasses = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
 	cluster.PullFailed, cluster.UpdateFailed}
 
@@ -164,7 +164,7 @@ var told = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, clu
 func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 	down := n.Engine != nil && n.Engine.Condition == cluster.EngineDown
 	for _, s := range n.Symptoms[:min(len(n.Symptoms), maxSymptoms)] {
-		if !slices.Contains(told, s.Class) {
+		if !slices.Contains(selfReportedClasses, s.Class) {
 			continue
 		}
 		down = down && s.Class != cluster.EngineCrashed

@@ -29,7 +29,7 @@ func TestAnOrdinaryHourIsNoFault(t *testing.T) {
 	}
 	hiccups(time.Minute)
 
-	// A model loads for two minutes, and its engine answers nothing meanwhile.
+	// A model loads for two minutes, and its engine does not respond meanwhile.
 	w.node("attic").Engine.Condition, w.node("attic").Engine.Why = cluster.EngineSilent, "it answers nothing: it may be overloaded or stuck"
 	hiccups(2 * time.Minute)
 	w.node("attic").Engine.Condition = cluster.EngineReady
@@ -42,7 +42,7 @@ func TestAnOrdinaryHourIsNoFault(t *testing.T) {
 		hiccups(10 * time.Second)
 	}
 
-	// Three users ask much at once, and one has a night's work done: their requests wait.
+	// Three users send many requests at once, and one runs an overnight job, so their requests are queued.
 	for wait := range 8 {
 		w.waiting = []Waiting{{"shared", "maya", time.Duration(wait) * time.Minute}, {"shared", "jonas", time.Duration(wait) * time.Minute}, {"shared", "batch", time.Duration(wait) * 10 * time.Minute}}
 		hiccups(time.Minute)

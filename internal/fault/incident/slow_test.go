@@ -10,14 +10,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// engine simulates the speed of an engine that answers one prompt after the other.
+// engine simulates the speed of an engine that serves one prompt after the other.
 type engine struct {
 	random *rand.Rand
-	base   float64 // tokens a second of a usual answer
+	base   float64 // tokens a second of a usual response
 	factor float64 // 0.5: it has become twice as slow
 
-	until  time.Time // the present answer, or the pause after it, ends
-	speed  float64   // of the present answer; 0 in a pause
+	until  time.Time // the current response, or the pause after it, ends
+	speed  float64   // of the current response; 0 in a pause
 	drift  float64   // slow changes: the room's temperature, other programs
 	hog    time.Time // another program takes a part until then
 	takes  float64

@@ -42,8 +42,8 @@ func (known versions) note(v *cluster.View, now time.Time) (changed bool) {
 		if n.Engine == nil {
 			continue
 		}
-		last, told := known[n.ID], n.Engine.Version[:min(len(n.Engine.Version), maxVersion)]
-		next := version{Kind: n.Engine.Kind, Now: Clean(told), Since: now}
+		last, reported := known[n.ID], n.Engine.Version[:min(len(n.Engine.Version), maxVersion)]
+		next := version{Kind: n.Engine.Kind, Now: Clean(reported), Since: now}
 		if next.Now == "" || next.Now == last.Now || now.Sub(last.Since).Abs() < versionEvery {
 			continue
 		}

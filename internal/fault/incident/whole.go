@@ -46,9 +46,9 @@ func (f Facts) quorum(away []*finding) []*finding {
 	return []*finding{risk}
 }
 
-// copies returns a finding if the cluster has lost all intact replicas of a desired model, or fails to make replicas that it could make.
+// missingReplicas returns a finding if the cluster has lost all intact replicas of a desired model, or fails to make replicas that it could make.
 // Replicas on nodes that are away count. If a node has died first, this becomes a consequence of its death.
-func (f Facts) copies(away []*finding) []*finding {
+func (f Facts) missingReplicas(away []*finding) []*finding {
 	missing := newFinding(cluster.ReplicaMissing, "", nil)
 	missing.after = f.RepairAfter + time.Minute
 	for key, w := range f.Desired {

@@ -25,7 +25,7 @@ type outlook struct {
 
 // add takes the distance from the signal's current value to its limit, and what its trend predicts. It returns a forecast that has just
 // come true or expired, and otherwise nil.
-func (o *outlook) add(now time.Time, left float64, f foreseen, falls bool, text func(foreseen) string) (ended *cluster.Forecast) {
+func (o *outlook) add(now time.Time, left float64, f estimate, falls bool, text func(estimate) string) (ended *cluster.Forecast) {
 	if o.beyond++; !(left <= 0) { // also NaN
 		o.beyond = 0
 	}

@@ -197,7 +197,7 @@ func (w *Watch) sample(now time.Time, r Reading) {
 		value, limit := of.read(r)
 		w.compare(now, i, value)
 		f, falls := o.trend.add(now, value-limit)
-		over := o.add(now, value-limit, f, falls, func(f foreseen) string { return of.evidence(value, f.rate) })
+		over := o.add(now, value-limit, f, falls, func(f estimate) string { return of.evidence(value, f.rate) })
 		if over != nil && (over.CameTrue || !w.deps.Prevented(over.Since)) {
 			over.Class, ended = of.class, true
 			w.scored = append(slices.Clone(w.scored), *over)

@@ -90,7 +90,7 @@ func TestWhatEndsByItselfIsNoTrend(t *testing.T) {
 	}
 }
 
-func TestADiskThatFillsUpIsForeseenAndScored(t *testing.T) {
+func TestADiskThatFillsUpIsPredictedAndScored(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "f")
 	w, pass := watch(t, file)
 	fills := func(h float64, r *Reading) { r.DiskFree = 31*gb - 1.5*gb*h } // full after 20 hours

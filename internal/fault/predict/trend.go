@@ -40,18 +40,18 @@ type level struct {
 	sum    point
 	summed int
 
-	foreseen     // from the points
+	estimate     // from the points
 	seen     int // the number of consecutive points that showed a trend
 }
 
 // point is a mean value. Its time is in seconds.
 type point struct{ at, value float64 }
 
-// foreseen is a prediction: when the value reaches 0, in Unix seconds, and how much it falls per second.
-type foreseen struct{ earliest, likely, latest, rate float64 }
+// estimate is a prediction: when the value reaches 0, in Unix seconds, and how much it falls per second.
+type estimate struct{ earliest, likely, latest, rate float64 }
 
 // add takes the next value. It reports whether the value falls steadily, and is about to reach 0. NaN means unknown.
-func (t *trend) add(at time.Time, value float64) (next foreseen, ok bool) {
+func (t *trend) add(at time.Time, value float64) (next estimate, ok bool) {
 	if math.IsNaN(value) || math.IsInf(value, 0) {
 		return next, false
 	}
@@ -62,7 +62,7 @@ func (t *trend) add(at time.Time, value float64) (next foreseen, ok bool) {
 	t.note(p)
 	for i := range t.levels {
 		if l := &t.levels[i]; l.seen >= sure && l.latest > p.at && (!ok || l.likely < next.likely) {
-			next, ok = l.foreseen, true
+			next, ok = l.estimate, true
 		}
 	}
 	return next, ok
@@ -77,10 +77,10 @@ func (t *trend) note(p point) {
 		l.points[points-1] = p
 		l.count = min(l.count+1, points)
 		if l.count == points {
-			l.foreseen, ok = foresee(l.points[:], every)
+			l.estimate, ok = foresee(l.points[:], every)
 		}
 		if !ok && i > 0 && l.count >= points/2 { // half of the finest level is too short: a model may take five minutes to load
-			l.foreseen, ok = foresee(l.points[points/2:], every)
+			l.estimate, ok = foresee(l.points[points/2:], every)
 		}
 		if l.seen++; !ok {
 			l.seen = 0
@@ -100,7 +100,7 @@ func (t *trend) note(p point) {
 }
 
 // foresee looks for a trend in the points. every is their expected interval in seconds.
-func foresee(past []point, every float64) (f foreseen, ok bool) {
+func foresee(past []point, every float64) (f estimate, ok bool) {
 	end := past[len(past)-1].at
 	long := (end - past[0].at) * float64(len(past)) / float64(len(past)-1) / parts // a part, in seconds
 	if long*parts > gaps*float64(len(past))*every {                                // the machine slept, or most values were missing
@@ -138,7 +138,7 @@ func foresee(past []point, every float64) (f foreseen, ok bool) {
 		return f, false
 	}
 	now := end - long*float64(size-1)/float64(2*size) // the time of the last part's mean
-	return foreseen{now + likely/2*long, now + likely*long, now + 2.5*likely*long, late / 2 / long}, true
+	return estimate{now + likely/2*long, now + likely*long, now + 2.5*likely*long, late / 2 / long}, true
 }
 
 // mean returns the mean value without the highest and the lowest one.

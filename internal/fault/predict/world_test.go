@@ -31,7 +31,7 @@ func (s *score) recall() float64    { return float64(s.noticed) / float64(max(1,
 
 // forecaster is a method to foresee when the value reaches 0.
 type forecaster interface {
-	add(at time.Time, value float64) (foreseen, bool)
+	add(at time.Time, value float64) (estimate, bool)
 }
 
 // judge has a method forecast all stories.
@@ -42,7 +42,7 @@ func judge(stories []story, method func() forecaster) *score {
 		for i, left := range story.left {
 			now := time.Unix(1e9, 0).Add(time.Duration(i) * sampleEvery)
 			f, falls := of.add(now, left)
-			over := o.add(now, left, f, falls, func(foreseen) string { return "" })
+			over := o.add(now, left, f, falls, func(estimate) string { return "" })
 			if over == nil {
 				if o.beyond >= atLimit {
 					break
@@ -85,7 +85,7 @@ func trends() forecaster { return &trend{} }
 // lastMinute is the control: a line through the values of the last minute.
 type lastMinute struct{ past []float64 }
 
-func (l *lastMinute) add(at time.Time, value float64) (f foreseen, ok bool) {
+func (l *lastMinute) add(at time.Time, value float64) (f estimate, ok bool) {
 	const n = int(time.Minute/sampleEvery) + 1
 	if math.IsNaN(value) {
 		return f, false
@@ -101,7 +101,7 @@ func (l *lastMinute) add(at time.Time, value float64) (f foreseen, ok bool) {
 	}
 	slope /= squares
 	now, until := float64(at.Unix()), -value/slope*sampleEvery.Seconds()
-	return foreseen{now + until/2, now + until, now + 2*until, 0}, slope < 0 && -value/slope < float64(hour)
+	return estimate{now + until/2, now + until, now + 2*until, 0}, slope < 0 && -value/slope < float64(hour)
 }
 
 // The generators below make the signals of machines that are slow, busy and strange. Healthy machines never reach a limit. harm says how much of the way to

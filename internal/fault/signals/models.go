@@ -80,9 +80,9 @@ type speed struct {
 }
 
 // Answered learns from a response. It is cheap, and never blocks for long.
-func (w *Watch) Answered(a Response) { w.models.answered(a, time.Now()) }
+func (w *Watch) Answered(a Response) { w.models.noteResponse(a, time.Now()) }
 
-func (m *models) answered(a Response, now time.Time) {
+func (m *models) noteResponse(a Response, now time.Time) {
 	if cluster.CloudModel(a.Model) {
 		return // the model ran on another machine
 	}

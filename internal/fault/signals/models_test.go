@@ -9,11 +9,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// responses lets a model write one response a second.
+// responses lets a model generate one response a second.
 func responses(m *models, now time.Time, n int, a Response) time.Time {
 	for range n {
 		now = now.Add(time.Second)
-		m.answered(a, now)
+		m.noteResponse(a, now)
 	}
 	return now
 }
@@ -64,7 +64,7 @@ func TestThePaceComparesAnEngineWithItsPast(t *testing.T) {
 	expect("the name has another model", cluster.Pace{Model: "m:latest", Now: 10})
 }
 
-func TestAnEngineIsNotSlowBecauseItWritesFewerAnswersAtOnce(t *testing.T) {
+func TestAnEngineIsNotSlowBecauseItGeneratesFewerResponsesAtOnce(t *testing.T) {
 	for name, eight := range map[string]time.Duration{"writes eight answers as fast as one": 2 * time.Second, "shares its speed among them": 16 * time.Second} {
 		m, now := &models{known: map[string]*model{}}, time.Now()
 		together := response(100, eight)
@@ -103,14 +103,14 @@ func TestNonsenseTeachesNoPace(t *testing.T) {
 		{Model: "m:latest", Error: "broken", Tokens: 100, Took: time.Second}, {Model: "big:671b-cloud", Tokens: 100, Took: time.Second},
 		{Model: "m:latest", Tokens: 100, Took: time.Second, Together: math.Inf(1)},
 	} {
-		m.answered(a, now)
+		m.noteResponse(a, now)
 	}
 	if got := m.paces(now); len(got) != 0 {
 		t.Errorf("%v", got)
 	}
 	a := response(100, time.Second)
 	a.Together = math.NaN()
-	m.answered(a, now)
+	m.noteResponse(a, now)
 	if got := m.paces(now); len(got) != 0 {
 		t.Errorf("%v", got)
 	}
@@ -140,8 +140,8 @@ func TestAModelThatCannotRunIsNoticed(t *testing.T) {
 	} {
 		s, seen := newStory(), map[cluster.FaultClass]bool{}
 		for _, e := range tc.errors {
-			for range 5 { // one crash ends five answers
-				s.models.answered(Response{Model: "m:latest", Error: e}, s.now)
+			for range 5 { // one crash ends five responses
+				s.models.noteResponse(Response{Model: "m:latest", Error: e}, s.now)
 			}
 			s.last(10*time.Second, seen, nil)
 		}
@@ -171,7 +171,7 @@ func TestAClientCannotInventAFaultOfAModel(t *testing.T) {
 	}
 }
 
-func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
+func TestAClientMayRunAModelOnTheCPU(t *testing.T) {
 	s, seen := newStory(), map[cluster.FaultClass]bool{}
 	loaded := func(vram int64) func(time.Duration, *sample) {
 		return func(_ time.Duration, next *sample) {
@@ -179,8 +179,8 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 		}
 	}
 	s.last(time.Minute, seen, loaded(8e9))
-	s.models.answered(Response{Model: "m:latest", Tuned: true}, s.now) // with num_gpu: 0
-	s.last(2*time.Second, seen, loaded(8e9))                           // the node has not asked the engine again yet
+	s.models.noteResponse(Response{Model: "m:latest", Tuned: true}, s.now) // with num_gpu: 0
+	s.last(2*time.Second, seen, loaded(8e9))                               // the node has not asked the engine again yet
 	s.last(time.Hour, seen, loaded(0))
 	if len(seen) > 0 {
 		t.Errorf("a client's wish is taken for a fault: %v", seen)
@@ -191,7 +191,7 @@ func TestAClientMayRunAModelOnTheProcessor(t *testing.T) {
 	}
 }
 
-// A slow engine writes more responses at once, because each one takes longer. That must not hide its slowness.
+// A slow engine generates more responses at once, because each one takes longer. That must not hide its slowness.
 func TestAnEngineThatUsuallyWritesTwoResponsesAsFastAsOneIsSlowIfItDoesNot(t *testing.T) {
 	for name, tc := range map[string]struct {
 		usualForTwo time.Duration
@@ -201,7 +201,7 @@ func TestAnEngineThatUsuallyWritesTwoResponsesAsFastAsOneIsSlowIfItDoesNot(t *te
 		response := func(times int, together float64, took time.Duration) {
 			for range times {
 				now = now.Add(time.Second)
-				m.answered(Response{Model: "m", Tokens: 20, Took: took, Together: together}, now)
+				m.noteResponse(Response{Model: "m", Tokens: 20, Took: took, Together: together}, now)
 			}
 		}
 		response(30, 1, time.Second)

@@ -39,9 +39,9 @@ type rules struct {
 	step       time.Duration
 	now        time.Time
 
-	crashes  int64 // of the engine, that were judged
-	answered bool  // the engine has been ready
-	looked   bool  // the disks have been checked before
+	crashes      int64 // of the engine, that were judged
+	wasReady     bool  // the engine has been ready
+	checkedDisks bool  // the disks have been checked before
 }
 
 // subject is what a symptom is about.
@@ -100,10 +100,10 @@ func (r *rules) judgeDisk(s sample) {
 		text = "less than 1 GB is free on the disk with the engine's models"
 	}
 	begins := 2 * time.Minute
-	if !r.looked { // it was full before this process started, and still is
+	if !r.checkedDisks { // it was full before this process started, and still is
 		begins = 0
 	}
-	r.looked = true
+	r.checkedDisks = true
 	r.note(cluster.DiskFull, "", cluster.Because(text), begins, time.Minute)
 	text = ""
 	if s.disk != nil {
@@ -118,12 +118,12 @@ func (r *rules) judgeEngine(e Engine) {
 	switch {
 	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent engine is still running
 		text, begins = "the engine exited unexpectedly: "+shorten(e.Ended, 160), 0
-	case r.answered && e.Cause == cluster.CauseRefused:
+	case r.wasReady && e.Cause == cluster.CauseRefused:
 		text = "the engine has exited: nothing is listening on its address"
 	case e.Crashes > 0:
 		ends = time.Minute // it may crash again
 	}
-	r.crashes, r.answered = e.Crashes, r.answered || ready
+	r.crashes, r.wasReady = e.Crashes, r.wasReady || ready
 	r.note(cluster.EngineCrashed, "", cluster.Because(text), begins, ends)
 
 	// A silent engine has sent nothing at all for some seconds, neither a token nor its version.

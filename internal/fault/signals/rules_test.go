@@ -272,13 +272,13 @@ func TestAnEngineThatFreezesAfterACrashIsOnlyFrozen(t *testing.T) {
 func TestASymptomOfAForgottenModelEnds(t *testing.T) {
 	s, seen := newStory(), map[cluster.FaultClass]bool{}
 	for i := range manyFailures {
-		s.models.answered(Response{Model: "m", Error: "llama runner process has terminated"}, s.now.Add(time.Duration(i)*time.Second))
+		s.models.noteResponse(Response{Model: "m", Error: "llama runner process has terminated"}, s.now.Add(time.Duration(i)*time.Second))
 	}
 	if got := s.last(time.Second, seen, nil); len(got) != 1 {
 		t.Fatalf("%+v", got)
 	}
 	for i := range maxModels {
-		s.models.answered(Response{Model: fmt.Sprint(i)}, s.now.Add(time.Minute))
+		s.models.noteResponse(Response{Model: fmt.Sprint(i)}, s.now.Add(time.Minute))
 	}
 	if got := s.last(time.Second, seen, nil); len(got) != 0 || len(s.models.known) != maxModels {
 		t.Errorf("%+v, %d models", got, len(s.models.known))

@@ -112,7 +112,7 @@ type changing struct{ atomic.Pointer[fstest.MapFS] }
 
 func (c *changing) Open(name string) (fs.File, error) { return c.Load().Open(name) }
 
-func TestAThrottledProcessorIsNoticed(t *testing.T) {
+func TestAThrottledCPUIsNoticed(t *testing.T) {
 	d, root, total := deps(), &changing{}, 5000
 	root.Store(&fstest.MapFS{throttledFile: file("5000")})
 	d.Root = root

@@ -33,7 +33,7 @@ type Deps struct {
 	ToldAtJoin func() []cluster.NodeID
 	// Agreement returns the voters, and whether they have a quorum.
 	Agreement func() (voters []cluster.NodeID, quorum bool)
-	// Ask asks nodes who belongs to the cluster. It returns one list of members for each node that answers.
+	// Ask asks nodes who belongs to the cluster. It returns one list of members for each node that responds.
 	Ask func(ctx context.Context, nodes []cluster.NodeID) [][]cluster.NodeID
 	// AskByToken returns the members that the nodes in the --join token name, if there is a token for this cluster.
 	AskByToken func(context.Context) []cluster.NodeID
@@ -46,7 +46,7 @@ type Gate struct {
 	named   atomic.Pointer[map[cluster.NodeID]bool] // the members that most of the known voters name
 }
 
-// New returns a Gate that admits agreed members.
+// New returns a Gate that admits the members in the replicated State.
 func New(deps Deps) *Gate {
 	g := &Gate{deps: deps, unknown: make(chan struct{}, 1)}
 	g.named.Store(&map[cluster.NodeID]bool{})

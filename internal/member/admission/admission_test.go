@@ -14,7 +14,7 @@ import (
 func TestAnUnknownPeerIsAdmittedOnlyIfMostVotersNameIt(t *testing.T) {
 	voters := []cluster.NodeID{"a", "b", "c"}
 	for name, c := range map[string]struct {
-		lists  [][]cluster.NodeID // what the voters say that answer
+		lists  [][]cluster.NodeID // the replies of the voters that respond
 		token  []cluster.NodeID   // what the members of the token say
 		quorum bool
 		admits bool

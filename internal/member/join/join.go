@@ -26,7 +26,7 @@ const (
 	joinAgain      = 250 * time.Millisecond
 	connectTimeout = 5 * time.Second
 	maxRequest     = 64 << 10 // bytes
-	maxAnswer      = 4 << 20  // bytes, with the addresses of all members
+	maxReply       = 4 << 20  // bytes, with the addresses of all members
 )
 
 // Request is what a newcomer sends.
@@ -41,10 +41,10 @@ type Request struct {
 	Proof []byte `json:"proof,omitempty"`
 }
 
-// Answer is the reply of a member to a machine that it has admitted.
-type Answer struct {
+// Response is the reply of a member to a machine that it has admitted.
+type Response struct {
 	ClusterID   string                      `json:"cluster_id"`
-	Incarnation uint64                      `json:"incarnation,omitempty"` // of the agreed State
+	Incarnation uint64                      `json:"incarnation,omitempty"` // of the replicated State
 	Addrs       map[cluster.NodeID][]string `json:"addrs"`                 // of all members
 
 	// Only for a newcomer that has proved the Secret.
@@ -53,11 +53,11 @@ type Answer struct {
 	Waiting bool   `json:"waiting,omitempty"` // that machine has no cluster either, and has let nobody in
 }
 
-// reply is an Answer or a refusal.
+// reply is what a member sends back: an admission or a refusal.
 type reply struct {
 	Code  string `json:"code,omitempty"` // of Error, for errors.Is
 	Error string `json:"error,omitempty"`
-	Answer
+	Response
 }
 
 // Mesh reaches the members. mesh.Host is one.
@@ -84,7 +84,7 @@ var (
 
 // Redeem joins the token's cluster. If there is no quorum, or a reply is lost, it retries for 15 seconds. That is safe, because joining
 // is idempotent.
-func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Answer, error) {
+func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var before error // an earlier error says more than the lost reply with which a timeout ends
@@ -93,7 +93,7 @@ func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Answer, 
 		again := errors.Is(err, errLost) || errors.Is(err, cluster.ErrNoQuorum) || errors.Is(err, cluster.ErrUncertain) || errors.Is(err, cluster.ErrNotLeader)
 		switch {
 		case err != nil && ctx.Err() != nil && before != nil:
-			return Answer{}, before
+			return Response{}, before
 		case !again:
 			return a, err
 		}
@@ -102,20 +102,20 @@ func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Answer, 
 		}
 		select {
 		case <-ctx.Done():
-			return Answer{}, before
+			return Response{}, before
 		case <-time.After(joinAgain):
 		}
 	}
 }
 
 // Ask asks the members that the token names, one after the other, until one lets the newcomer in. A refusal changed nothing.
-func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, error) {
+func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Response, error) {
 	connect, cancel := context.WithTimeout(ctx, connectTimeout) // some of the token's nodes may be down
 	defer cancel()
 	reached, err := n.Mesh.Connect(connect, token.Addrs)
 	if len(reached) == 0 {
 		n.Log.Debug("cannot reach the cluster", "err", err)
-		return Answer{}, ErrUnreachable
+		return Response{}, ErrUnreachable
 	}
 	var refused, lost error
 	for _, id := range reached {
@@ -133,16 +133,16 @@ func (n Newcomer) Ask(ctx context.Context, token cluster.JoinToken) (Answer, err
 			continue
 		}
 		if a.ClusterID != token.ClusterID {
-			return Answer{}, fmt.Errorf("join: member %s belongs to cluster %s instead of %s", id, a.ClusterID, token.ClusterID)
+			return Response{}, fmt.Errorf("join: member %s belongs to cluster %s instead of %s", id, a.ClusterID, token.ClusterID)
 		}
-		n.arrive(a.Answer, id)
-		return a.Answer, nil
+		n.arrive(a.Response, id)
+		return a.Response, nil
 	}
-	return Answer{}, fmt.Errorf("join: %w", why(refused, lost))
+	return Response{}, fmt.Errorf("join: %w", why(refused, lost))
 }
 
 // arrive takes the members' addresses from the reply that admitted the newcomer.
-func (n Newcomer) arrive(a Answer, through cluster.NodeID) {
+func (n Newcomer) arrive(a Response, through cluster.NodeID) {
 	for peer, addrs := range a.Addrs {
 		n.Mesh.AddAddrs(peer, addrs)
 	}
@@ -176,18 +176,18 @@ func (n Newcomer) askMember(ctx context.Context, id cluster.NodeID, r Request) (
 	if err := json.NewEncoder(conn).Encode(r); err != nil {
 		return a, fmt.Errorf("ask member %s: %w", id, err)
 	}
-	if err := json.NewDecoder(bounded.Reader(conn, maxAnswer)).Decode(&a); err != nil {
+	if err := json.NewDecoder(bounded.Reader(conn, maxReply)).Decode(&a); err != nil {
 		return a, fmt.Errorf("read response of member %s: %w", id, err)
 	}
 	return a, nil
 }
 
-// Serve passes newcomers' requests to answer until ctx ends. The remote address of each connection is the newcomer's id, which the mesh
+// Serve passes newcomers' requests to handle until ctx ends. The remote address of each connection is the newcomer's id, which the mesh
 // has authenticated.
-func Serve(ctx context.Context, listener net.Listener, answer func(context.Context, cluster.NodeID, Request) (Answer, error)) error {
+func Serve(ctx context.Context, listener net.Listener, handle func(context.Context, cluster.NodeID, Request) (Response, error)) error {
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })() // its only error: closed already
-	var answering sync.WaitGroup
-	defer answering.Wait()
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
 	for {
 		conn, err := listener.Accept()
 		if err != nil {
@@ -196,7 +196,7 @@ func Serve(ctx context.Context, listener net.Listener, answer func(context.Conte
 			}
 			return fmt.Errorf("accept joins: %w", err)
 		}
-		answering.Go(func() {
+		handlers.Go(func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // a stranger must not delay the shutdown
 			_ = conn.SetDeadline(time.Now().Add(joinTimeout))           // a stream that is gone fails below
@@ -206,8 +206,8 @@ func Serve(ctx context.Context, listener net.Listener, answer func(context.Conte
 			}
 			ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 			defer cancel()
-			a, err := answer(ctx, cluster.NodeID(conn.RemoteAddr().String()), r)
-			told := reply{Answer: a}
+			a, err := handle(ctx, cluster.NodeID(conn.RemoteAddr().String()), r)
+			told := reply{Response: a}
 			if err != nil {
 				told.Code, told.Error = cluster.ErrorCode(err), err.Error()
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestARefusalIsToldThoughAnotherMemberGaveNoAnswer(t *testing.T) {
+func TestARefusalIsReportedThoughAnotherMemberDidNotRespond(t *testing.T) {
 	lost := fmt.Errorf("%w: reset", errLost)
 	for name, c := range map[string]struct {
 		refused, lost error
@@ -68,11 +68,11 @@ func TestANewcomerAsksAgainUntilTheMembersAgree(t *testing.T) {
 		served := make(chan error)
 		asked := 0
 		go func() {
-			served <- Serve(ctx, m, func(_ context.Context, _ cluster.NodeID, r Request) (Answer, error) {
+			served <- Serve(ctx, m, func(_ context.Context, _ cluster.NodeID, r Request) (Response, error) {
 				if asked++; asked < 3 {
-					return Answer{}, cluster.ErrNoQuorum
+					return Response{}, cluster.ErrNoQuorum
 				}
-				return Answer{ClusterID: "c", Addrs: map[cluster.NodeID][]string{"a": {r.Name}}}, nil
+				return Response{ClusterID: "c", Addrs: map[cluster.NodeID][]string{"a": {r.Name}}}, nil
 			})
 		}()
 		begun := time.Now()

@@ -23,14 +23,14 @@ func (s Secret) Check(r Request, newcomer, member cluster.NodeID) error {
 }
 
 // Sign adds the member's name and proof to a reply.
-func (s Secret) Sign(a Answer, newcomer, member cluster.NodeID, name string) Answer {
+func (s Secret) Sign(a Response, newcomer, member cluster.NodeID, name string) Response {
 	a.Name, a.Proof = name, s.proof("answer", newcomer, member, name)
 	return a
 }
 
 // AskBySecret asks one connected machine to let the newcomer in, whose id is self. If that machine has proved the secret,
-// the Answer has its Name, also beside an error.
-func (n Newcomer) AskBySecret(ctx context.Context, s Secret, self, other cluster.NodeID) (Answer, error) {
+// the result has its Name, even with an error.
+func (n Newcomer) AskBySecret(ctx context.Context, s Secret, self, other cluster.NodeID) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	a, err := n.askMember(ctx, other, Request{Proof: s.proof("request", self, other, n.Name)})
@@ -39,13 +39,13 @@ func (n Newcomer) AskBySecret(ctx context.Context, s Secret, self, other cluster
 	}
 	switch {
 	case err != nil:
-		return Answer{}, err
+		return Response{}, err
 	case a.Error != "":
-		return Answer{Name: a.Name}, cluster.ErrorFromCode(a.Code, a.Error)
+		return Response{Name: a.Name}, cluster.ErrorFromCode(a.Code, a.Error)
 	case !a.Waiting:
-		n.arrive(a.Answer, other)
+		n.arrive(a.Response, other)
 	}
-	return a.Answer, nil
+	return a.Response, nil
 }
 
 func (s Secret) verify(proof []byte, kind string, newcomer, member cluster.NodeID, name string) error {

@@ -24,7 +24,7 @@ func TestAProofCountsOnlyBetweenItsTwoMachines(t *testing.T) {
 		"another newcomer":    {ours, request(ours), "third", "old"},
 		"another member":      {ours, request(ours), "new", "third"},
 		"another name":        {ours, Request{Name: "m", Proof: request(ours).Proof}, "new", "old"},
-		"an answer's proof":   {ours, Request{Name: "n", Proof: ours.Sign(Answer{}, "new", "old", "n").Proof}, "new", "old"},
+		"an answer's proof":   {ours, Request{Name: "n", Proof: ours.Sign(Response{}, "new", "old", "n").Proof}, "new", "old"},
 	} {
 		if err := c.has.Check(c.r, c.newcomer, c.member); !errors.Is(err, ErrOtherSecret) {
 			t.Errorf("%s: %v", name, err)

@@ -56,7 +56,7 @@ func (h *Heartbeats) pull(ctx context.Context, id cluster.NodeID) (version stamp
 }
 
 // servePulls sends this node's entry to whoever asks, until the listener closes.
-func (h *Heartbeats) answerPulls(l net.Listener) {
+func (h *Heartbeats) servePulls(l net.Listener) {
 	slots := make(chan struct{}, entryServers)
 	for {
 		c, err := l.Accept()

@@ -140,7 +140,7 @@ func (h *Heartbeats) Run(ctx context.Context) (err error) {
 	defer streams.Close()
 	defer pulls.Close()
 	h.work.Go(func() { h.acceptStreams(ctx, streams) })
-	h.work.Go(func() { h.answerPulls(pulls) })
+	h.work.Go(func() { h.servePulls(pulls) })
 
 	dialed := make(map[cluster.NodeID]context.CancelFunc)
 	ticker := time.NewTicker(5 * h.config.Interval)

@@ -28,7 +28,7 @@ type heartbeatPeer struct {
 	accepted, dialed net.Conn      // the open streams, or nil
 	backoff          time.Duration // before the next dial
 	last             beat          // the newest one
-	wanted           stamp         // of the entry of the newest heartbeat that was read with its changes
+	announced        stamp         // of the entry of the newest heartbeat that was read with its changes
 	pulling          bool          // the entry
 	hasEntry         bool          // since the peer connected
 	entry            stamp         // of the newest entry that has come
@@ -189,16 +189,16 @@ func (p *heartbeatPeer) hear(b beat, at time.Time) bool {
 func (p *heartbeatPeer) catchUp(ctx context.Context, b beat, c changes) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.wanted = stamp{b.boot, b.version}
-	if b.hasChanges && p.hasEntry && p.wanted.newer(p.entry) && p.h.deps.ChangesReceived(p.id, b.boot, c.since, b.version, c.data) {
-		p.entry = p.wanted
+	p.announced = stamp{b.boot, b.version}
+	if b.hasChanges && p.hasEntry && p.announced.newer(p.entry) && p.h.deps.ChangesReceived(p.id, b.boot, c.since, b.version, c.data) {
+		p.entry = p.announced
 	}
 	p.pullNewer(ctx)
 }
 
 // pullNewer pulls the peer's entry if the last heartbeat told of a newer one. The caller holds mu.
 func (p *heartbeatPeer) pullNewer(ctx context.Context) {
-	if p.pulling || p.hasEntry && !p.wanted.newer(p.entry) {
+	if p.pulling || p.hasEntry && !p.announced.newer(p.entry) {
 		return
 	}
 	p.pulling = true

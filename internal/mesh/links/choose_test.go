@@ -121,7 +121,7 @@ func (p *fakePath) Dial(ctx context.Context, _ string) (net.Conn, error) {
 	return &pingStream{path: p, ended: ctx.Done()}, nil
 }
 
-// pingStream answers each ping after the time that it takes on its path.
+// pingStream replies to each ping after the time that it takes on its path.
 type pingStream struct {
 	net.Conn
 	path  *fakePath

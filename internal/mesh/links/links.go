@@ -98,7 +98,7 @@ func (m *Meter) Run(ctx context.Context) error {
 			if err != nil {
 				return
 			}
-			work.Go(func() { answer(ctx, conn) })
+			work.Go(func() { servePings(ctx, conn) })
 		}
 	})
 	work.Go(func() { m.choosePaths(ctx) })
@@ -197,7 +197,7 @@ func (l *link) addPackets(sent, lost uint64) {
 
 // addTransferRate takes the rate of model transfers in bytes a second. Transfers that did not saturate the link only give a lower bound
 // for its bandwidth.
-func (l *link) addCopied(rate float64, filled bool) {
+func (l *link) addTransferRate(rate float64, filled bool) {
 	if l.Bandwidth > 0 && rate > l.Bandwidth || filled && time.Since(l.bandwidthAt) > time.Minute {
 		l.Bandwidth, l.bandwidthAt = rate, time.Now()
 	}

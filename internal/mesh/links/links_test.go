@@ -26,9 +26,9 @@ type line struct {
 	mu           sync.Mutex
 	rate         float64 // bytes a second
 	trip, jitter time.Duration
-	writeLag     time.Duration // the longest time before a copy's bytes are in the buffer; a ping may overtake them
+	writeLag     time.Duration // the longest time before a transfer's bytes are in the buffer; a ping may overtake them
 	path         cluster.Path
-	old          bool      // the other nodes answer no pings
+	old          bool      // the other nodes do not reply to pings
 	emptyAt      time.Time // the buffer
 	bytes        int
 }
@@ -42,8 +42,8 @@ func start(t *testing.T, rate float64, trip time.Duration) (*line, *Meter) {
 
 func (l *line) with(f func()) { l.mu.Lock(); defer l.mu.Unlock(); f() }
 
-// send returns how long the bytes stay in the buffer, and when an answer to them comes.
-func (l *line) send(n int) (queue time.Duration, answer time.Time) {
+// send returns how long the bytes stay in the buffer, and when a reply to them comes.
+func (l *line) send(n int) (queue time.Duration, replyAt time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queue = max(0, time.Until(l.emptyAt)) + time.Duration(float64(n)/l.rate*1e9)
@@ -72,12 +72,12 @@ func (l *line) Path(cluster.NodeID) (p cluster.Path, _ cluster.NodeID) {
 
 func (l *line) Dial(context.Context, cluster.NodeID, string) (net.Conn, error) {
 	near, far := net.Pipe()
-	s := &stream{Conn: near, line: l, answers: make(chan time.Time, 2*maxMarks)}
+	s := &stream{Conn: near, line: l, replies: make(chan time.Time, 2*maxMarks)}
 	l.with(func() { s.refused = l.old })
 	go func() {
 		for {
 			select {
-			case at := <-s.answers:
+			case at := <-s.replies:
 				l.wait(time.Until(at))
 				far.Write([]byte{0})
 			case <-l.ctx.Done():
@@ -93,7 +93,7 @@ type stream struct {
 	line    *line
 	to      string
 	refused bool
-	answers chan time.Time // nil for a copy
+	replies chan time.Time // nil for a model transfer
 }
 
 func (s *stream) RemoteAddr() net.Addr { return &net.UnixAddr{Name: s.to} }
@@ -107,13 +107,13 @@ func (s *stream) Read(b []byte) (int, error) {
 }
 
 func (s *stream) Write(b []byte) (int, error) {
-	if s.answers == nil {
+	if s.replies == nil {
 		var lag time.Duration
 		s.line.with(func() { lag = s.line.writeLag })
 		s.line.wait(rand.N(lag + 1))
 	}
-	if queue, at := s.line.send(len(b)); s.answers != nil {
-		s.answers <- at
+	if queue, at := s.line.send(len(b)); s.replies != nil {
+		s.replies <- at
 	} else if queue > 10*time.Second {
 		s.line.wait(queue - 10*time.Second)
 	}
@@ -131,7 +131,7 @@ func (l listener) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// copyTo starts endless copies to some nodes, one a second, with two streams each.
+// copyTo starts endless model transfers to some nodes, one a second, with two streams each.
 func (l *line) copyTo(m *Meter, nodes int, pause time.Duration) {
 	streams := make(listener, 1)
 	yielding := m.Yield(l.ctx, streams)
@@ -147,7 +147,7 @@ func (l *line) copyTo(m *Meter, nodes int, pause time.Duration) {
 	}
 }
 
-func TestCopiesFillALinkButNotItsBuffer(t *testing.T) {
+func TestTransfersFillALinkButNotItsBuffer(t *testing.T) {
 	for name, c := range map[string]struct {
 		rate        float64
 		trip, queue time.Duration
@@ -232,7 +232,7 @@ func TestAtRestOnlyPingsAreSentAndABusyNetworkStaysNear(t *testing.T) {
 	})
 }
 
-func TestANewMemberThatGetsCopiesAtOnceIsNear(t *testing.T) {
+func TestANewMemberThatGetsTransfersAtOnceIsNear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, m := start(t, 10e6, ms)
 		m.Heard("0")
@@ -245,7 +245,7 @@ func TestANewMemberThatGetsCopiesAtOnceIsNear(t *testing.T) {
 	})
 }
 
-func TestACopyLeavesTheRelayForABetterPath(t *testing.T) {
+func TestATransferLeavesTheRelayForABetterPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, m := start(t, 1e6, 30*ms)
 		l.with(func() { l.path = cluster.Relayed })
@@ -289,7 +289,7 @@ func TestASilentNodeEndsTheMeasurement(t *testing.T) {
 
 func TestAPingThatIsTooLargeEndsTheStream(t *testing.T) {
 	near, far := net.Pipe()
-	go answer(t.Context(), far)
+	go servePings(t.Context(), far)
 	if _, err := ping(near, maxPing); err != nil {
 		t.Error(err)
 	}

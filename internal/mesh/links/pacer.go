@@ -77,9 +77,9 @@ func (p *pacer) round(ctx context.Context) error {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(maxStream))
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
-	answers, done := make(chan error), make(chan struct{})
+	replies, done := make(chan error), make(chan struct{})
 	defer close(done)
-	reading.Go(func() { readAnswers(conn, answers, done) })
+	reading.Go(func() { readReplies(conn, replies, done) })
 
 	var marks []mark
 	var sent, marked, arrived int64
@@ -114,14 +114,14 @@ func (p *pacer) round(ctx context.Context) error {
 			if sent-marked >= p.window.chunk() {
 				addMark()
 			}
-		case err = <-answers:
+		case err = <-replies:
 			if err != nil || len(marks) == 0 {
 				continue
 			}
 			m, now := marks[0], time.Now()
 			marks, arrived, hold = marks[1:], m.sent, nil
-			if rate, filled := speed.add(now, arrived, p.window.answered(now, now.Sub(m.at), m.behind)); rate > 0 {
-				p.meter.update(p.id, func(l *link) { l.addCopied(rate, filled) })
+			if rate, filled := speed.add(now, arrived, p.window.addReply(now, now.Sub(m.at), m.behind)); rate > 0 {
+				p.meter.update(p.id, func(l *link) { l.addTransferRate(rate, filled) })
 			}
 		case <-hold:
 			hold = nil
@@ -137,7 +137,7 @@ func (p *pacer) round(ctx context.Context) error {
 }
 
 // readReplies sends nil for each reply to a ping, or an error, until done is closed.
-func readAnswers(conn net.Conn, to chan<- error, done <-chan struct{}) {
+func readReplies(conn net.Conn, to chan<- error, done <-chan struct{}) {
 	for b := make([]byte, 1); ; {
 		_, err := io.ReadFull(conn, b)
 		select {

@@ -88,7 +88,7 @@ func writePing(conn net.Conn, size int) error {
 }
 
 // servePings replies to pings until the stream or ctx ends, and closes the stream.
-func answer(ctx context.Context, conn net.Conn) {
+func servePings(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(maxStream))
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()

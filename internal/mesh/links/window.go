@@ -24,7 +24,7 @@ type window struct {
 	pause     time.Duration
 	lastHeard time.Time
 
-	queuedAt time.Time // when a ping that had waited in a queue was last answered
+	queuedAt time.Time // when a ping that had waited in a queue last got its reply
 
 	// The largest estimates of this period and of the one before. One late reply therefore changes nothing.
 	newer, older int64
@@ -38,7 +38,7 @@ func (w *window) chunk() int64 { return max(w.size()/8, minChunk) }
 
 // addReply takes the round trip of a ping, and the bytes that were in flight ahead of it. It reports whether the ping has waited in a
 // queue.
-func (w *window) answered(now time.Time, trip time.Duration, behind int64) (queued bool) {
+func (w *window) addReply(now time.Time, trip time.Duration, behind int64) (queued bool) {
 	trip = max(trip, time.Microsecond)
 	if w.base == 0 || trip < w.base {
 		w.base = trip

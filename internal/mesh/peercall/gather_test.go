@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestEveryNodeThatDoesNotAnswerIsMissing(t *testing.T) {
+func TestEveryNodeThatDoesNotRespondIsMissing(t *testing.T) {
 	var nodes []*cluster.Node
 	for range 100 {
 		nodes = append(nodes, &cluster.Node{Condition: cluster.Alive}, &cluster.Node{Condition: cluster.Dead})

@@ -22,7 +22,7 @@ var (
 	// ErrNoAnswer is returned if the other node cannot be reached, or is lost before it has responded. Nobody knows whether the call took
 	// effect.
 	ErrNoAnswer = errors.New("no response")
-	// ErrStopping is the error of a node that is stopping. The caller gets it as an ErrNoAnswer.
+	// ErrStopping is the error of a node that is stopping. The caller gets the same error as for a node that does not respond.
 	ErrStopping = errors.New("node is stopping")
 )
 

@@ -83,7 +83,7 @@ func Run(ctx context.Context, deps Deps) error {
 				multicast(m)
 			}
 		case q := <-questions:
-			q.answer(r)
+			q.respond(r)
 		}
 	}
 }
@@ -96,7 +96,7 @@ type packet struct {
 }
 
 // respond sends the responder's response to a packet, if it has one.
-func (q packet) answer(r *responder) {
+func (q packet) respond(r *responder) {
 	if !onNetwork(q.from.IP, q.on) { // a packet with a forged sender must not direct the response to a distant machine
 		return
 	}

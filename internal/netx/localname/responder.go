@@ -157,10 +157,10 @@ func (r *responder) handle(m *dns.Msg, legacy bool, now time.Time) *dns.Msg {
 	}
 	known := ttlsOf(m.Answer)
 	for _, rr := range records(r.announced, seconds) {
-		wanted := slices.ContainsFunc(m.Question, func(q dns.Question) bool {
+		asked := slices.ContainsFunc(m.Question, func(q dns.Question) bool {
 			return isName(q.Name) && (q.Qtype == dns.TypeANY || q.Qtype == rr.Header().Rrtype)
 		})
-		if wanted && known[addrOf(rr)] < ttl/2 {
+		if asked && known[addrOf(rr)] < ttl/2 {
 			answer = append(answer, rr)
 		}
 	}

@@ -123,15 +123,15 @@ func (p *Process) connect(ctx context.Context, network string, to netip.AddrPort
 // handshake waits until the path has been open for a round trip. It releases the network's lock meanwhile.
 func (p *Process) handshake(ctx context.Context, path *path) error {
 	n, giveUp := p.host.net, time.Now().Add(connectTimeout)
-	var answer time.Time // zero while the path is closed
+	var replyAt time.Time // zero while the path is closed
 	for {
 		now := time.Now()
 		if !path.open() {
-			answer = time.Time{}
-		} else if answer.IsZero() {
-			answer = now.Add(2 * path.link().Latency)
+			replyAt = time.Time{}
+		} else if replyAt.IsZero() {
+			replyAt = now.Add(2 * path.link().Latency)
 		}
-		next := answer
+		next := replyAt
 		if next.IsZero() {
 			next = giveUp
 		}
@@ -142,7 +142,7 @@ func (p *Process) handshake(ctx context.Context, path *path) error {
 			return os.NewSyscallError("connect", syscall.ENETDOWN)
 		case now.Before(next):
 			n.waitForChange(ctx, next)
-		case answer.IsZero():
+		case replyAt.IsZero():
 			return os.NewSyscallError("connect", syscall.ETIMEDOUT)
 		default:
 			return nil

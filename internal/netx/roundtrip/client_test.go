@@ -164,7 +164,7 @@ func scriptedServer(t *testing.T, serve ...func(net.Conn)) string {
 	return "http://" + l.Addr().String()
 }
 
-func answerOnce(conn net.Conn) {
+func respondOnce(conn net.Conn) {
 	if _, err := http.ReadRequest(bufio.NewReader(conn)); err != nil {
 		return
 	}
@@ -172,7 +172,7 @@ func answerOnce(conn net.Conn) {
 }
 
 func TestAnIdleConnectionThatTheServerClosedIsReplaced(t *testing.T) {
-	url := scriptedServer(t, answerOnce, answerOnce, answerOnce)
+	url := scriptedServer(t, respondOnce, respondOnce, respondOnce)
 	c, dialed := countingClient(t, keepAlive)
 	for range 3 {
 		resp, err := c.RoundTrip(post(t, url, "body"))
@@ -188,8 +188,8 @@ func TestAnIdleConnectionThatTheServerClosedIsReplaced(t *testing.T) {
 	}
 }
 
-// answerThenBreak answers one request, reads another and closes the connection, like a server that is stopped.
-func answerThenBreak(conn net.Conn) {
+// respondThenBreak serves one request, reads another and closes the connection, like a server that is stopped.
+func respondThenBreak(conn net.Conn) {
 	requests := bufio.NewReader(conn)
 	r, err := http.ReadRequest(requests)
 	if err != nil {
@@ -213,7 +213,7 @@ func TestARequestIsRepeatedAfterAServersRestartIfItsBodyCanBeReadAgain(t *testin
 		{"a GET", func(r *http.Request) { r.Method, r.Body, r.GetBody, r.ContentLength = "GET", nil, nil, 0 }, true},
 	} {
 		c, dialed := countingClient(t, keepAlive)
-		url := scriptedServer(t, answerThenBreak, answerOnce)
+		url := scriptedServer(t, respondThenBreak, respondOnce)
 		resp, err := c.RoundTrip(post(t, url, "body"))
 		if err != nil {
 			t.Fatal(err)
@@ -234,11 +234,11 @@ func TestARequestIsRepeatedAfterAServersRestartIfItsBodyCanBeReadAgain(t *testin
 func TestALateResponseReachesNoOtherRequest(t *testing.T) {
 	late := make(chan struct{})
 	url := scriptedServer(t, func(conn net.Conn) {
-		answerOnce(conn)
+		respondOnce(conn)
 		<-late
 		_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nsecret")
 		_, _ = io.Copy(io.Discard, conn) // until the client closes it
-	}, answerOnce)
+	}, respondOnce)
 	var first net.Conn
 	c := New(Config{MaxIdle: 64, IdleTimeout: time.Minute, Dial: func(ctx context.Context, host string) (net.Conn, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", host)
@@ -400,7 +400,7 @@ func TestAResponseBeforeTheEndOfTheRequestCounts(t *testing.T) {
 		_, _ = bufio.NewReader(c).ReadString('\n')
 		_, _ = io.WriteString(c, "HTTP/1.1 413 Too Large\r\nContent-Length: 3\r\nConnection: close\r\n\r\nno!")
 		_ = c.(*net.TCPConn).CloseWrite()
-		_, _ = io.Copy(io.Discard, c) // until the client has read the answer
+		_, _ = io.Copy(io.Discard, c) // until the client has read the response
 	})
 	c, _ := countingClient(t, keepAlive)
 	resp, err := c.RoundTrip(post(t, url, strings.Repeat("x", 8<<20)))
