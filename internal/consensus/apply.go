@@ -58,7 +58,7 @@ func (c *Consensus) commit(ctx context.Context, command cluster.Command) (uint64
 		}
 		if proposed {
 			last = err
-			uncertain = uncertain || !errors.Is(err, cluster.ErrNotLeader) && !errors.Is(err, cluster.ErrNoQuorum)
+			uncertain = uncertain || (!errors.Is(err, cluster.ErrNotLeader) && !errors.Is(err, cluster.ErrNoQuorum))
 			command.Again = uncertain && command.ID != ""
 		}
 		if !pause(ctx, changed, retryEvery) {
@@ -114,7 +114,8 @@ func (c *Consensus) Found(ctx context.Context, command cluster.Command) error {
 	for began := time.Now(); ; { // a single node has a quorum, so retry: it may just be very busy
 		if err = c.Apply(ctx, command); c.State().Founded() {
 			return nil
-		} else if !errors.Is(err, cluster.ErrNoQuorum) && !errors.Is(err, cluster.ErrUncertain) || ctx.Err() != nil || time.Since(began) > time.Minute {
+		} else if (!errors.Is(err, cluster.ErrNoQuorum) && !errors.Is(err, cluster.ErrUncertain)) ||
+			ctx.Err() != nil || time.Since(began) > time.Minute {
 			return err
 		}
 	}
@@ -161,7 +162,8 @@ func (c *Consensus) waitForVersion(ctx context.Context, version uint64) error {
 			return nil
 		}
 		if !pause(ctx, changed, time.Hour) {
-			return fmt.Errorf("wait for this node to catch up: the change was committed, but this node has not received it yet: %w", ctx.Err())
+			return fmt.Errorf("wait for this node to catch up: the change was committed, but this node has not received it yet: %w",
+				ctx.Err())
 		}
 	}
 }

@@ -184,7 +184,7 @@ func (p situation) safeWithout(votes map[cluster.NodeID]bool, id cluster.NodeID)
 	n, alive := len(votes)-1, 0
 	reliable := p.condition(id) == up && !p.nonvoting[id]
 	for _, v := range p.voters() {
-		if v != id && (p.condition(v) == up || !reliable && slices.Contains(p.stopping, v)) {
+		if v != id && (p.condition(v) == up || (!reliable && slices.Contains(p.stopping, v))) {
 			alive++
 		}
 	}

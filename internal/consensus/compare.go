@@ -90,8 +90,8 @@ func (c *Consensus) compare(ctx context.Context) {
 			if err == nil {
 				with, at = now, time.Now()
 				if !comparison.Follows && c.fork.Swap(&comparison) == nil {
-					c.log.Error("the leader is missing changes that the cluster had committed: was it restored from a backup?", "leader", c.name(now.Leader),
-						"its version", comparison.Version, "own version", own.Version)
+					c.log.Error("the leader is missing changes that the cluster had committed: was it restored from a backup?",
+						"leader", c.name(now.Leader), "its version", comparison.Version, "own version", own.Version)
 					c.changed.notify()
 				}
 			}
@@ -100,7 +100,8 @@ func (c *Consensus) compare(ctx context.Context) {
 		if now.Leader != "" || waits {
 			led = time.Now()
 		} else if time.Since(led) > lostAfter && c.votersLost(ctx, now.Voters, own) && c.fork.Swap(&Comparison{}) == nil {
-			c.log.Error("most voters have lost changes that the cluster had committed: were they restored from a backup?", "own version", own.Version)
+			c.log.Error("most voters have lost changes that the cluster had committed: were they restored from a backup?",
+				"own version", own.Version)
 			c.changed.notify()
 		}
 		if !pause(ctx, changed, periodic.UntilTick(time.Second)) {

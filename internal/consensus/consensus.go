@@ -100,7 +100,8 @@ func Open(cfg Config, deps Deps) (_ *Consensus, err error) {
 	c.trans = newTransport(c.stream, raftLogger(c.log), c.apart)
 	c.trans.replicates = c.replicates
 	logs := stirringStore{c.store, &c.trans.rest}
-	if c.raft, err = raft.NewRaft(c.raftConfig(), c.fsm, logs, retryingStore{c.store.stable, c.store}, c.store.snapshots, c.trans); err != nil {
+	if c.raft, err = raft.NewRaft(c.raftConfig(), c.fsm, logs,
+		retryingStore{c.store.stable, c.store}, c.store.snapshots, c.trans); err != nil {
 		_ = c.trans.Close()
 		_ = c.store.close()
 		return nil, unreadable(cfg.Dir, err)

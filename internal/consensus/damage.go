@@ -19,7 +19,7 @@ var errLostLog = errors.New("is empty or missing, so the newest changes are lost
 func findLostLog(dir string, snapshots raft.SnapshotStore) error {
 	path := filepath.Join(dir, "raft.db")
 	info, err := os.Stat(path)
-	if lost := errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0; !lost {
+	if lost := errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() == 0); !lost {
 		return nil
 	}
 	last, err := lastInSnapshots(snapshots)
@@ -40,7 +40,8 @@ func findLostSnapshot(dir string, snapshots raft.SnapshotStore, logs raft.LogSto
 	if err != nil || first <= last+1 {
 		return err
 	}
-	return fmt.Errorf("open cluster state: the newest snapshot in %s is missing or damaged; %s", filepath.Join(dir, "snapshots"), startAgain)
+	return fmt.Errorf("open cluster state: the newest snapshot in %s is missing or damaged; %s",
+		filepath.Join(dir, "snapshots"), startAgain)
 }
 
 // lastInSnapshots returns the index of the last entry in the newest snapshot, or 0 if there is no snapshot.
@@ -151,7 +152,7 @@ func (w *pages) walk(id uint64) error {
 	if err != nil {
 		return err
 	}
-	if flags != pageBranch && flags != pageLeaf || flags == pageBranch && count == 0 || pageHeader+count*element > len(p) {
+	if (flags != pageBranch && flags != pageLeaf) || (flags == pageBranch && count == 0) || pageHeader+count*element > len(p) {
 		return fmt.Errorf("page %d is overwritten", id)
 	}
 	o := binary.NativeEndian

@@ -67,7 +67,7 @@ func (c *Consensus) limitVoters(p *situation, seen map[cluster.NodeID]reachabili
 		case presence.Known && !(id == p.self && p.leaving):
 			steady++
 			// A member that has just handed over in order to leave must not get the leadership back.
-			there = there || id == p.self || p.conditions[id] == up && now.Sub(seen[id].since) >= c.cfg.ReplaceAfter
+			there = there || id == p.self || (p.conditions[id] == up && now.Sub(seen[id].since) >= c.cfg.ReplaceAfter)
 		}
 	}
 	if !there {

@@ -195,7 +195,8 @@ func (c *Consensus) successor(to cluster.NodeID, term uint64) (cluster.NodeID, e
 	var most uint64
 	for _, id := range st.Voters {
 		f := c.trans.follower(id, term)
-		ready := id != c.deps.Self && c.deps.Healthy(id) && time.Since(f.lastResponse) < leaderFactor*heartbeat && f.match >= c.raft.CommitIndex()
+		ready := id != c.deps.Self && c.deps.Healthy(id) &&
+			time.Since(f.lastResponse) < leaderFactor*heartbeat && f.match >= c.raft.CommitIndex()
 		switch {
 		case to == "" && ready && (best == "" || f.match > most):
 			best, most = id, f.match
@@ -216,9 +217,10 @@ func (c *Consensus) successor(to cluster.NodeID, term uint64) (cluster.NodeID, e
 		for _, id := range st.Voters {
 			voters = append(voters, c.name(id))
 		}
-		return "", cluster.Explained(cluster.ErrObserver, fmt.Sprintf("%s is not a voter, so it cannot become the leader; only %s can. A cluster of two nodes has one voter, "+
-			"and a cluster of three has three, unless some are intermittent",
-			c.name(to), strings.Join(voters, ", ")))
+		return "", cluster.Explained(cluster.ErrObserver,
+			fmt.Sprintf("%s is not a voter, so it cannot become the leader; only %s can. A cluster of two nodes has one voter, "+
+				"and a cluster of three has three, unless some are intermittent",
+				c.name(to), strings.Join(voters, ", ")))
 	}
 	return "", fmt.Errorf("transfer leadership to %s: Raft does not know this node yet: %w", c.name(to), cluster.ErrUnknownNode)
 }

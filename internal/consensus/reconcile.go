@@ -47,7 +47,8 @@ func (c *Consensus) reconcile(ctx context.Context) error {
 				}
 			case ctx.Err() != nil: // the leadership has ended; the next leader decides again
 			case failed != next:
-				c.log.Warn("cannot change the voters or observers; trying again", "do", string(next.action), "node", c.name(next.id), "err", err)
+				c.log.Warn("cannot change the voters or observers; trying again",
+					"do", string(next.action), "node", c.name(next.id), "err", err)
 				failed = next
 			}
 			changed = nil // repeat a failed change only after reconcileEvery
@@ -61,7 +62,8 @@ func (c *Consensus) reconcile(ctx context.Context) error {
 // situation collects the input of nextChange. seen keeps the reachability of each server between two calls.
 func (c *Consensus) situation(seen map[cluster.NodeID]reachability, now time.Time) situation {
 	p := situation{
-		conditions: map[cluster.NodeID]condition{}, uninformed: map[cluster.NodeID]bool{}, nonvoting: map[cluster.NodeID]bool{}, self: c.deps.Self, leaving: c.leaving.Load(), maxVoters: c.cfg.Voters,
+		conditions: map[cluster.NodeID]condition{}, uninformed: map[cluster.NodeID]bool{},
+		nonvoting: map[cluster.NodeID]bool{}, self: c.deps.Self, leaving: c.leaving.Load(), maxVoters: c.cfg.Voters,
 	}
 	state := c.State()
 	for _, m := range state.Sorted() {

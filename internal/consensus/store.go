@@ -150,7 +150,7 @@ func (s *store) joinSnapshot() error {
 	}
 	end := raft.Log{Index: list[0].Index, Term: list[0].Term, Type: raft.LogNoop}
 	var has raft.Log
-	if err := s.GetLog(end.Index, &has); err == nil && has.Term == end.Term || err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+	if err := s.GetLog(end.Index, &has); (err == nil && has.Term == end.Term) || (err != nil && !errors.Is(err, raft.ErrLogNotFound)) {
 		return err
 	}
 	first, err := s.FirstIndex()

@@ -50,7 +50,9 @@ func newTransport(s *stream, log hclog.Logger, apart func() string) *transport {
 }
 
 // RequestVote asks for a vote, unless this node must not lead.
-func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *transport) RequestVote(
+	id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	if why := t.apart(); why != "" {
 		return errors.New(why)
 	}
@@ -58,7 +60,9 @@ func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *ra
 }
 
 // RequestPreVote is like RequestVote.
-func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	if why := t.apart(); why != "" {
 		return errors.New(why)
 	}
@@ -67,7 +71,9 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req 
 
 // AppendEntries sends entries or a heartbeat, and records the response. A leader that must no longer lead sends
 // nothing, so that the others elect another one.
-func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if isHeartbeat(req) {
 		return t.heartbeat(id, req, resp)
 	}

@@ -24,8 +24,10 @@ func (m *Member) TokenAddrs() []string {
 	addrs := slices.Concat(m.Addrs(), m.publicAddrs())
 	for _, other := range m.State().Sorted() {
 		node := m.deps.View().Node(other.ID)
-		if other.ID != m.id && node != nil && node.Condition == cluster.Alive && len(addrs)+len(other.Addrs) <= maxTokenAddrs-1 { // one is for callNewcomer
-			addrs = append(addrs, slices.DeleteFunc(slices.Clone(other.Addrs), func(a string) bool { return slices.Contains(addrs, a) })...) // replicated, and so well-formed
+		// One place stays free for the address of a mesh.Caller.
+		if other.ID != m.id && node != nil && node.Condition == cluster.Alive && len(addrs)+len(other.Addrs) <= maxTokenAddrs-1 {
+			// These addresses come from the State, so they are well-formed.
+			addrs = append(addrs, slices.DeleteFunc(slices.Clone(other.Addrs), func(a string) bool { return slices.Contains(addrs, a) })...)
 		}
 	}
 	return addrs
@@ -34,7 +36,7 @@ func (m *Member) TokenAddrs() []string {
 // KeepAddrs keeps the addresses of a peer, also for the next start.
 func (m *Member) KeepAddrs(id cluster.NodeID, addrs []string) {
 	known := m.kept.read().Addrs[id]
-	if len(addrs) == 0 || slices.Equal(known, addrs) || cluster.OnlyLocal(addrs) && !cluster.OnlyLocal(known) {
+	if len(addrs) == 0 || slices.Equal(known, addrs) || (cluster.OnlyLocal(addrs) && !cluster.OnlyLocal(known)) {
 		return
 	}
 	m.host.AddAddrs(id, addrs)

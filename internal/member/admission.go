@@ -127,7 +127,9 @@ func (m *Member) admitByToken(ctx context.Context, id cluster.NodeID, r join.Req
 	if !member {
 		m.expectJoin(id, r)
 	}
-	err = m.Apply(ctx, cluster.Command{At: now, Join: &cluster.Join{ID: id, Name: name, Addrs: r.Addrs, TokenID: token.ID, SecretHash: token.Hash()}})
+	err = m.Apply(ctx, cluster.Command{
+		At: now, Join: &cluster.Join{ID: id, Name: name, Addrs: r.Addrs, TokenID: token.ID, SecretHash: token.Hash()},
+	})
 	if err != nil {
 		return a, err
 	}
@@ -147,7 +149,8 @@ func (m *Member) admitByToken(ctx context.Context, id cluster.NodeID, r join.Req
 // checkFormat refuses a newcomer that cannot read the State. It would not even hear of a revoked key.
 func (m *Member) checkFormat(r join.Request) error {
 	if r.StateFormat < m.State().LeastFormat {
-		return cluster.Explained(cluster.ErrNotAllowed, "this cluster uses a feature of a newer version of OllamaMax: upgrade this node first")
+		return cluster.Explained(cluster.ErrNotAllowed,
+			"this cluster uses a feature of a newer version of OllamaMax: upgrade this node first")
 	}
 	return nil
 }
@@ -160,5 +163,6 @@ func unreachable(token cluster.JoinToken) error {
 	}
 	return fmt.Errorf("join: no response from %s: start OllamaMax there, and open that port in its firewall. "+
 		"If the cluster is in another network and this machine has a public address, run `ollamamax token create --at ADDRESS` there, with that address. "+
-		"If no machine has one, set p2p.port_mapping: true on a node of the cluster, and create another token", strings.Join(cluster.ReachableAt(token.Addrs), " or "))
+		"If no machine has one, set p2p.port_mapping: true on a node of the cluster, and create another token",
+		strings.Join(cluster.ReachableAt(token.Addrs), " or "))
 }

@@ -78,7 +78,9 @@ func (m *Member) changeBranch(ctx context.Context) {
 	case fork == nil:
 	case state.Version > fork.Version:
 		var incarnation uint64
-		if incarnation, err = consensus.Recover(consensus.Config{Dir: m.raftDir(), Incarnation: m.Incarnation(), Known: state}, m.id, nil, m.log); err == nil {
+		if incarnation, err = consensus.Recover(consensus.Config{
+			Dir: m.raftDir(), Incarnation: m.Incarnation(), Known: state,
+		}, m.id, nil, m.log); err == nil {
 			m.log.Warn("the cluster state has diverged; continuing with this node's state, which is newer")
 			err = m.noteIncarnation(incarnation)
 		}
@@ -90,7 +92,8 @@ func (m *Member) changeBranch(ctx context.Context) {
 		m.log.Error("cannot resolve the diverged cluster state", "err", err) // the new Consensus finds the fork again
 	}
 	for err = m.openConsensus(); err != nil; err = m.openConsensus() {
-		m.log.Error("cannot open the cluster state: this node still serves requests, but takes no part in configuration changes", "err", err)
+		m.log.Error("cannot open the cluster state: this node still serves requests, but takes no part in configuration changes",
+			"err", err)
 		select {
 		case <-ctx.Done():
 			return

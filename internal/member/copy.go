@@ -41,7 +41,8 @@ func (m *Member) checkCopy(ctx context.Context) error {
 	if last == nil {
 		return nil
 	}
-	addrs := slices.DeleteFunc(slices.Clone(last.Addrs), func(a string) bool { return !strings.Contains(a, "/tcp/") }) // closed ports refuse at once
+	// Only TCP addresses are tried, because a closed TCP port refuses at once.
+	addrs := slices.DeleteFunc(slices.Clone(last.Addrs), func(a string) bool { return !strings.Contains(a, "/tcp/") })
 	if len(addrs) == 0 {
 		return nil
 	}

@@ -19,7 +19,8 @@ import (
 func (m *Member) takePart(ctx context.Context) error {
 	known, text := m.kept.read(), m.cfg.Token
 	if known.Removed != "" {
-		m.log.Warn("this node has left its cluster and serves requests only from its own engine", "why", known.Removed, "cluster", known.ClusterID)
+		m.log.Warn("this node has left its cluster and serves requests only from its own engine",
+			"why", known.Removed, "cluster", known.ClusterID)
 		return nil
 	}
 	var token cluster.JoinToken

@@ -64,7 +64,8 @@ func (m *Member) keepReachingAll(ctx context.Context) {
 		case <-ticker.C:
 			if v := m.deps.View(); v.Leader == m.id {
 				if next, lost := reachesMore(v, time.Now()); next != nil {
-					m.log.Info("transferring leadership, because this node cannot reach all other nodes", "leader", next.Name, "lost", lost.Name)
+					m.log.Info("transferring leadership, because this node cannot reach all other nodes",
+						"leader", next.Name, "lost", lost.Name)
 					if err := m.Transfer(ctx, next.ID); err != nil {
 						m.log.Warn("cannot transfer leadership", "leader", next.Name, "err", err)
 					}
@@ -80,7 +81,8 @@ func (m *Member) keepReachingAll(ctx context.Context) {
 				} else if m.askByToken(ctx) == nil && !advised && haveMet(m.State(), m.id, id, time.Now()) {
 					advised = true
 					m.log.Error("another node no longer knows this one: was it restored from an old backup? "+
-						"To bring both back in sync, run `ollamamax token create` there, and start this node with --join and that token", "machine", m.State().Members[id].Name)
+						"To bring both back in sync, run `ollamamax token create` there, and start this node with --join and that token",
+						"machine", m.State().Members[id].Name)
 				}
 			}
 		}
@@ -109,7 +111,8 @@ func reachesMore(v *cluster.View, now time.Time) (voter, lost *cluster.Node) {
 				_, reaches := voter.PeerAddrs[node.ID]
 				return !reaches && node != voter && (node == lost || node.Condition == cluster.Alive)
 			}
-			if voter.ID != v.Self && voter.Role == cluster.Voter && voter.Condition == cluster.Alive && !voter.Leaving && !slices.ContainsFunc(v.Nodes, misses) {
+			if voter.ID != v.Self && voter.Role == cluster.Voter && voter.Condition == cluster.Alive &&
+				!voter.Leaving && !slices.ContainsFunc(v.Nodes, misses) {
 				return voter, lost
 			}
 		}
@@ -129,7 +132,8 @@ func (m *Member) letKnownLead(ctx context.Context, stranded cluster.NodeID) {
 			return // no earlier member is a live voter
 		}
 		if node := v.Node(other.ID); node != nil && node.Condition == cluster.Alive && node.Role == cluster.Voter {
-			m.log.Info("transferring leadership, because a node that was offline does not know this one", "leader", other.Name, "away", state.Members[stranded].Name)
+			m.log.Info("transferring leadership, because a node that was offline does not know this one",
+				"leader", other.Name, "away", state.Members[stranded].Name)
 			if err := m.Transfer(ctx, other.ID); err != nil {
 				m.log.Warn("cannot transfer leadership", "leader", other.Name, "err", err)
 			}
@@ -199,7 +203,8 @@ func (m *Member) stepDown(ctx context.Context, agreement *consensus.Consensus) e
 		return fmt.Errorf("transfer leadership before leaving: %w", err)
 	}
 	if agreement.Status().Leader == m.id {
-		return fmt.Errorf("%w: no other node is online to take over as the leader: start one, or first remove the nodes that are gone", cluster.ErrNoQuorum)
+		return fmt.Errorf("%w: no other node is online to take over as the leader: start one, or first remove the nodes that are gone",
+			cluster.ErrNoQuorum)
 	}
 	return nil
 }

@@ -107,7 +107,9 @@ func (m *Member) servePosition(w http.ResponseWriter, _ *http.Request) {
 }
 
 // compareWithLeader has the leader compare its State with one at a position.
-func (m *Member) compareWithLeader(ctx context.Context, leader cluster.NodeID, p cluster.Position) (comparison consensus.Comparison, err error) {
+func (m *Member) compareWithLeader(
+	ctx context.Context, leader cluster.NodeID, p cluster.Position,
+) (comparison consensus.Comparison, err error) {
 	return comparison, m.peers.Call(ctx, leader, http.MethodPost, comparePath, p, &comparison)
 }
 

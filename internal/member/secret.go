@@ -116,7 +116,8 @@ func (r round) whyWait(name string, founders []string) (why string) {
 	case len(founders) == 0:
 		why = "no node found through p2p.dns belongs to a cluster, and cluster.founders is empty"
 	case len(silent) > 0:
-		why = "no response from " + strings.Join(silent, ", ") + ": a new cluster is only created once every node in cluster.founders confirms that it has none"
+		why = "no response from " + strings.Join(silent, ", ") +
+			": a new cluster is only created once every node in cluster.founders confirms that it has none"
 	case founders[0] != name:
 		why = founders[0] + " is expected to create the cluster"
 	default:
@@ -153,7 +154,8 @@ func (m *Member) admitBySecret(ctx context.Context, id cluster.NodeID, r join.Re
 	}
 	r.TokenID, r.Secret = token.ID, token.Secret
 	a, err = m.admitByToken(ctx, id, r)
-	_ = m.Apply(ctx, cluster.Command{At: time.Now(), RevokeToken: &cluster.RevokeToken{ID: token.ID}}) // if this fails, the token expires anyway
+	// If the revocation fails, the token expires anyway.
+	_ = m.Apply(ctx, cluster.Command{At: time.Now(), RevokeToken: &cluster.RevokeToken{ID: token.ID}})
 	return a, err
 }
 

@@ -92,7 +92,7 @@ func (m *Member) serveLearn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	now := m.Agreed()
-	behind := m.State().Version < theirs.Version || now.Term < theirs.Term || theirs.Term > 0 && now.Leader == ""
+	behind := m.State().Version < theirs.Version || now.Term < theirs.Term || (theirs.Term > 0 && now.Leader == "")
 	if behind && now.Apart == "" {
 		if err := m.CatchUp(r.Context()); err != nil && !errors.Is(err, cluster.ErrNotMember) {
 			peercall.Answer(w, nil, err)

@@ -164,7 +164,7 @@ func (h *Host) AddAddrs(id cluster.NodeID, addrs []string) (skipped int) {
 	for _, s := range addrs {
 		a, err := ma.NewMultiaddr(s)
 		transport, named := peer.SplitAddr(a)
-		if err != nil || named != "" && named != p {
+		if err != nil || (named != "" && named != p) {
 			skipped++
 		} else if len(transport) > 0 {
 			known = append(known, transport)

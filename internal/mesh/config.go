@@ -122,7 +122,9 @@ func (c Config) Validate() error {
 		if _, _, err := splitHost(server, 1); err != nil {
 			return fmt.Errorf("p2p.stun_servers: %w, such as stun.example.org:3478", err)
 		}
-		if !slices.ContainsFunc(c.Listen, func(a string) bool { return strings.HasPrefix(a, "/ip4/") && strings.HasSuffix(a, "/quic-v1") }) {
+		if !slices.ContainsFunc(c.Listen, func(a string) bool {
+			return strings.HasPrefix(a, "/ip4/") && strings.HasSuffix(a, "/quic-v1")
+		}) {
 			return fmt.Errorf("p2p.stun_servers: STUN needs a UDP port: add /ip4/0.0.0.0/udp/11436/quic-v1 to p2p.listen")
 		}
 	}

@@ -43,7 +43,7 @@ type Discovery struct {
 // Validate checks all that can be checked without the network.
 func (d Discovery) Validate() error {
 	for _, name := range d.DNS {
-		if _, port, err := splitHost(name, 0); err != nil || name[0] == '_' && port != 0 { // SRV records have their own ports
+		if _, port, err := splitHost(name, 0); err != nil || (name[0] == '_' && port != 0) { // SRV records have their own ports
 			return fmt.Errorf("p2p.dns %q: want a name such as office.example.org, office.example.org:11436 or _ollamamax._tcp.example.org", name)
 		}
 	}
@@ -107,7 +107,8 @@ const anybody cluster.NodeID = ""
 // NewFinder makes a Finder. members returns the nodes to find; the own id is skipped.
 func NewFinder(config Discovery, host *Host, members func() []cluster.NodeID) *Finder {
 	f := &Finder{
-		host: host, config: config, members: members, notified: make(chan struct{}, 1), sources: map[source]*hints{}, guessed: map[cluster.NodeID]bool{},
+		host: host, config: config, members: members, notified: make(chan struct{}, 1),
+		sources: map[source]*hints{}, guessed: map[cluster.NodeID]bool{},
 		lookups: map[source]*retry{}, tries: map[hint]*retry{}, dialing: map[peer.ID]int{}, credits: map[cluster.NodeID]credit{},
 		decoded: map[cluster.NodeID]peer.ID{},
 	}
@@ -312,7 +313,7 @@ func (f *Finder) connected(id cluster.NodeID) bool {
 
 // earlier returns the earlier time. The zero time means never.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
 	}
 	return a

@@ -72,9 +72,9 @@ func (f *Finder) recall(r *Finding) {
 		if err != nil || id == f.host.id {
 			continue
 		}
-		found := r.Strategy == byLastKnown && len(f.knownAddrs(p)) > 0 || r.Strategy == byDHT && slices.Contains(inDHT, p)
+		found := (r.Strategy == byLastKnown && len(f.knownAddrs(p)) > 0) || (r.Strategy == byDHT && slices.Contains(inDHT, p))
 		for s, told := range f.sources {
-			found = found || s.strategy == r.Strategy && s.name == "" && len(told.addrs[id]) > 0
+			found = found || (s.strategy == r.Strategy && s.name == "" && len(told.addrs[id]) > 0)
 		}
 		if found {
 			r.Found = append(r.Found, id)

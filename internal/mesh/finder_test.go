@@ -80,7 +80,8 @@ func (c *scattered) await(what string, ok func() bool) {
 	}
 }
 
-// beat runs the heartbeats of a Finder's host. It returns how many members the host has heard. The entry of the first host has the addresses of all.
+// beat runs the heartbeats of a Finder's host. It returns how many members the host has heard. The entry of the first host has the
+// addresses of all.
 func (c *scattered) beat(f *Finder) *atomic.Int64 {
 	heard, first := new(atomic.Int64), new(sync.Map)
 	all := map[cluster.NodeID][]string{}

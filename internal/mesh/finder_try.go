@@ -153,7 +153,7 @@ func (f *Finder) screen(s source, h hint, first bool) (addr ma.Multiaddr, wait t
 	p, _ := peer.Decode(string(h.id)) // "" for anybody
 	isAt := func(p peer.ID) bool { return ma.Contains(f.host.p2p.Peerstore().Addrs(p), addr) }
 	switch {
-	case err != nil || len(addr) == 0 || named != "" && named != p || isCircuit(addr): // Host.dialPeer chooses the relays
+	case err != nil || len(addr) == 0 || (named != "" && named != p) || isCircuit(addr): // Host.dialPeer chooses the relays
 		return nil, recheckAfter
 	case s.strategy == byBootstrap:
 	case ma.Contains(f.knownAddrs(p), addr): // heartbeats dial it
@@ -180,7 +180,7 @@ func (f *Finder) needsProbe(s source, id cluster.NodeID, addr ma.Multiaddr) bool
 func (f *Finder) try(ctx context.Context, s source, id cluster.NodeID, addr ma.Multiaddr, probe bool) bool {
 	if probe {
 		there, err := f.host.probe(ctx, addr)
-		if err != nil || id != anybody && id != there || !f.isMember(there) {
+		if err != nil || (id != anybody && id != there) || !f.isMember(there) {
 			return false
 		}
 		id = there

@@ -210,7 +210,8 @@ func (h *Host) listenAddr(addr string) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, wsaeaddrinuse):
-		return fmt.Errorf("ollamamax may already run here: %s %w; see `ollamamax status`, or give another port with --p2p-listen", addr, errPortInUse)
+		return fmt.Errorf("ollamamax may already run here: %s %w; see `ollamamax status`, or give another port with --p2p-listen",
+			addr, errPortInUse)
 	}
 	return fmt.Errorf("listen on %s: %w", addr, err)
 }

@@ -54,11 +54,13 @@ func (h *Host) keepRoomFor(c network.Conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	old := h.room[p]
-	if !h.members[p] || isCircuit(from) || old != nil && old[0].Equal(&from[0]) {
+	if !h.members[p] || isCircuit(from) || (old != nil && old[0].Equal(&from[0])) {
 		return
 	}
 	h.dropRoom(p)
-	if at := from[:1].Encapsulate(ma.StringCast("/p2p/" + p.String())); rcmgr.GetAllowlist(h.p2p.Network().ResourceManager()).Add(at) == nil {
+	if at := from[:1].Encapsulate(
+		ma.StringCast("/p2p/" + p.String()),
+	); rcmgr.GetAllowlist(h.p2p.Network().ResourceManager()).Add(at) == nil {
 		h.room[p] = at
 	}
 }

@@ -41,7 +41,7 @@ func (h *Host) runMDNS(ctx context.Context) {
 		retry := time.Now().Add(time.Since(began)) // backs off, because the library logs each failure
 		for periodic.Sleep(ctx, periodic.UntilTick(mdnsCheck)) {
 			moved := !slices.Equal(before, h.Addrs()) // the service goes on showing the addresses of its start
-			if moved || err != nil && time.Now().After(retry) {
+			if moved || (err != nil && time.Now().After(retry)) {
 				break
 			}
 		}

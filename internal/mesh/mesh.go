@@ -128,7 +128,7 @@ func (e *DialError) Temporary() bool { return true }
 // errors of Dial, Read, Write and heartbeat.Deps.Closed.
 func IsTimeout(err error) bool {
 	var ne net.Error
-	return errors.As(err, &ne) && ne.Timeout() ||
+	return (errors.As(err, &ne) && ne.Timeout()) ||
 		errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
 }
 

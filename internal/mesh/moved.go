@@ -23,7 +23,8 @@ func (t *traversal) checkMoved(ctx context.Context) {
 			continue
 		}
 		for _, old := range t.h.p2p.Network().ConnsToPeer(fresh.RemotePeer()) {
-			same := addrIP(old.LocalMultiaddr()) == addrIP(fresh.LocalMultiaddr()) && addrIP(old.RemoteMultiaddr()) == addrIP(fresh.RemoteMultiaddr())
+			same := addrIP(old.LocalMultiaddr()) == addrIP(fresh.LocalMultiaddr()) &&
+				addrIP(old.RemoteMultiaddr()) == addrIP(fresh.RemoteMultiaddr())
 			if !same && (far(old) || far(fresh)) {
 				t.work.Go(func() { closeIfDead(ctx, old, fresh) })
 			}

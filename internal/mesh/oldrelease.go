@@ -25,7 +25,8 @@ func (h *Host) refuseOldRelease() {
 	logs := &rate.Sometimes{Interval: time.Minute} // strangers must not fill the log
 	h.p2p.SetStreamHandler(oldProtocol, func(s network.Stream) {
 		logs.Do(func() {
-			h.log.Warn("refused a connection from a node", "peer", s.Conn().RemotePeer(), "from", s.Conn().RemoteMultiaddr(), "why", cluster.ErrOldRelease)
+			h.log.Warn("refused a connection from a node", "peer", s.Conn().RemotePeer(),
+				"from", s.Conn().RemoteMultiaddr(), "why", cluster.ErrOldRelease)
 		})
 		s.SetDeadline(time.Now().Add(h.config.Limits.Preamble))
 		s.Write(refusal(errUpgradeYourself)) // a peer that does not get it sees the stream end

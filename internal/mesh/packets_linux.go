@@ -7,5 +7,6 @@ func tcpPackets(fd uintptr) (sent, lost uint64) {
 	if err != nil {
 		return 0, 0
 	}
-	return uint64(info.Data_segs_out), uint64(info.Total_retrans - min(info.Dsack_dups, info.Total_retrans)) // a packet that arrived twice was not lost
+	// A packet that arrived twice was not lost.
+	return uint64(info.Data_segs_out), uint64(info.Total_retrans - min(info.Dsack_dups, info.Total_retrans))
 }

@@ -114,7 +114,7 @@ const blobsProtocol = "blobs/"
 // onPath makes a pathStream of s. protocol is "" for an accepted stream. Heartbeats leave a direct path by themselves.
 func (h *Host) onPath(s network.Stream, protocol string) pathStream {
 	restarts := strings.HasPrefix(protocol, "raft/") || strings.HasPrefix(protocol, blobsProtocol)
-	return pathStream{s, h, restarts || protocol == HeartbeatProtocol && relayed(s.Conn())}
+	return pathStream{s, h, restarts || (protocol == HeartbeatProtocol && relayed(s.Conn()))}
 }
 
 var errBetterPath = errors.New("a better network path is available now: reconnect")

@@ -27,7 +27,8 @@ type boundedPeerstore struct {
 // AddAddrs leaves out addresses that are too long, and those of a stranger that has left.
 func (s boundedPeerstore) AddAddrs(p peer.ID, addrs []ma.Multiaddr, ttl time.Duration) {
 	if ttl != peerstore.RecentlyConnectedAddrTTL || s.trusts(p) {
-		s.Peerstore.AddAddrs(p, ma.FilterAddrs(addrs, func(a ma.Multiaddr) bool { return len(a) <= maxAddrParts && len(a.Bytes()) <= maxHint }), ttl)
+		s.Peerstore.AddAddrs(p,
+			ma.FilterAddrs(addrs, func(a ma.Multiaddr) bool { return len(a) <= maxAddrParts && len(a.Bytes()) <= maxHint }), ttl)
 	}
 }
 

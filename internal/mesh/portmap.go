@@ -92,7 +92,9 @@ func (t *traversal) openPorts(ctx context.Context, r router, opened map[forward]
 			continue
 		}
 		port := addrs[0][1]
-		f := forward{port.Protocol().Name, binary.BigEndian.Uint16(port.RawValue()), uint16(20000 + crc32.ChecksumIEEE([]byte(t.h.id))%10000)}
+		f := forward{
+			port.Protocol().Name, binary.BigEndian.Uint16(port.RawValue()), uint16(20000 + crc32.ChecksumIEEE([]byte(t.h.id))%10000),
+		}
 		outside, err := r.open(ctx, f)
 		if err != nil {
 			return mapped, fmt.Errorf("the router refuses to open %s port %d: %w", f.protocol, f.outside, err)
@@ -119,7 +121,9 @@ func findRouter(ctx context.Context) (router, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, mapEvery)
 	defer cancel()
-	for _, kind := range []string{internetgateway2.URN_WANIPConnection_2, internetgateway2.URN_WANIPConnection_1, internetgateway2.URN_WANPPPConnection_1} {
+	for _, kind := range []string{
+		internetgateway2.URN_WANIPConnection_2, internetgateway2.URN_WANIPConnection_1, internetgateway2.URN_WANPPPConnection_1,
+	} {
 		services, _, _ := goupnp.NewServiceClientsCtx(onlyFrom(ctx, gateway), kind) // after an error there are none
 		for _, s := range services {
 			if r := (upnpRouter{newUPnP(kind, s), own}); s.Location.Hostname() == gateway.String() {
@@ -166,7 +170,9 @@ func (r pmpRouter) close(_ context.Context, f forward) error {
 // upnpService is what the kinds of UPnP routers have in common.
 type upnpService interface {
 	GetExternalIPAddressCtx(context.Context) (string, error)
-	AddPortMappingCtx(ctx context.Context, from string, outside uint16, protocol string, inside uint16, to string, on bool, name string, lease uint32) error
+	AddPortMappingCtx(
+		ctx context.Context, from string, outside uint16, protocol string, inside uint16, to string, on bool, name string, lease uint32,
+	) error
 	DeletePortMappingCtx(ctx context.Context, from string, outside uint16, protocol string) error
 }
 
@@ -196,7 +202,8 @@ func (r upnpRouter) publicIP(ctx context.Context) (netip.Addr, error) {
 
 func (r upnpRouter) open(ctx context.Context, f forward) (_ uint16, err error) {
 	for _, lease := range []uint32{mapLease, 0} { // some routers know no leases
-		if err = r.AddPortMappingCtx(ctx, "", f.outside, strings.ToUpper(f.protocol), f.inside, r.own.String(), true, "OllamaMax", lease); err == nil {
+		if err = r.AddPortMappingCtx(ctx, "", f.outside, strings.ToUpper(f.protocol),
+			f.inside, r.own.String(), true, "OllamaMax", lease); err == nil {
 			break
 		}
 	}

@@ -27,7 +27,8 @@ const (
 // punch tries to replace relayed connections with direct ones. libp2p itself tries that only once.
 func (t *traversal) punch(ctx context.Context, conns []network.Conn) (err error) {
 	if t.puncher == nil && len(t.punchAddrs()) > 0 {
-		if t.puncher, err = holepunch.NewService(punchHost{t.gated()}, t.identify, t.punchAddrs, holepunch.DirectDialTimeout(punchTimeout)); err != nil {
+		if t.puncher, err = holepunch.NewService(punchHost{t.gated()}, t.identify,
+			t.punchAddrs, holepunch.DirectDialTimeout(punchTimeout)); err != nil {
 			return fmt.Errorf("start hole punching: %w", err)
 		}
 		t.services = append(t.services, t.puncher)
@@ -134,7 +135,8 @@ func (h punchHost) NewStream(ctx context.Context, p peer.ID, _ ...protocol.ID) (
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(s.SetDeadline(time.Now().Add(relayTimeout)), s.SetProtocol(holepunch.Protocol), multistream.SelectProtoOrFail(holepunch.Protocol, s))
+	err = errors.Join(s.SetDeadline(time.Now().Add(relayTimeout)),
+		s.SetProtocol(holepunch.Protocol), multistream.SelectProtoOrFail(holepunch.Protocol, s))
 	if err != nil {
 		s.Reset()
 		return nil, err

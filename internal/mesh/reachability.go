@@ -38,7 +38,9 @@ func (h *Host) Reachability(name func(cluster.NodeID) string) cluster.Reachabili
 	relays := t.relaysTo("")
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := cluster.Reachability{Node: name(h.id), State: t.reach.state, Relaying: t.relaying, STUNError: t.stun.err, MappingError: t.mappingError}
+	r := cluster.Reachability{
+		Node: name(h.id), State: t.reach.state, Relaying: t.relaying, STUNError: t.stun.err, MappingError: t.mappingError,
+	}
 	if t.stun.outside.IsValid() {
 		r.Outside = t.stun.outside.String()
 	}
@@ -85,14 +87,16 @@ func (t *traversal) tcpAt(ip netip.Addr) []ma.Multiaddr {
 // serveAutoNAT connects to members that ask for it. It uses only TCP: many routers let UDP in from an address to which they have just sent.
 // This is version 1 of AutoNAT, in which the client chooses the server, and one response is enough.
 func (t *traversal) serveAutoNAT() error {
-	dialer, err := libp2p.New(tcpOn(t.h.deps.Network), libp2p.NoListenAddrs, libp2p.DisableRelay(), libp2p.Ping(false), libp2p.DisableMetrics(),
+	dialer, err := libp2p.New(tcpOn(t.h.deps.Network), libp2p.NoListenAddrs,
+		libp2p.DisableRelay(), libp2p.Ping(false), libp2p.DisableMetrics(),
 		libp2p.ForceReachabilityPrivate(), libp2p.DisableIdentifyAddressDiscovery(), libp2p.IPv6BlackHoleSuccessCounter(nil),
 		libp2p.ResourceManager(&network.NullResourceManager{})) // AutoNAT limits its dials, and closes each connection at once
 	if err != nil {
 		return fmt.Errorf("start AutoNAT: %w", err)
 	}
 	t.services = append(t.services, dialer)
-	service, err := autonat.New(t.gated(), autonat.EnableService(dialer.Network()), autonat.WithReachability(network.ReachabilityPublic)) // only the server
+	// A fixed reachability turns AutoNAT's client off, so only its server runs.
+	service, err := autonat.New(t.gated(), autonat.EnableService(dialer.Network()), autonat.WithReachability(network.ReachabilityPublic))
 	if err != nil {
 		return fmt.Errorf("start AutoNAT: %w", err)
 	}

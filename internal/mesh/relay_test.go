@@ -20,7 +20,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// relayedPair returns two members that have no working address of each other, and their relays in the order in which they are tried. b echoes.
+// relayedPair returns two members that have no working address of each other, and their relays in the order in which they are tried. b
+// echoes.
 func relayedPair(t *testing.T, count int) (a, b *Host, relays []*Host) {
 	t.Helper()
 	var ids []cluster.NodeID

@@ -199,7 +199,7 @@ func splitHost(text string, usualPort uint16) (host string, port uint16, err err
 			host, port = before, uint16(n)
 		}
 	}
-	if len(host) > 254 || net.ParseIP(host) == nil && !hostName.MatchString(host) {
+	if len(host) > 254 || (net.ParseIP(host) == nil && !hostName.MatchString(host)) {
 		return "", 0, fmt.Errorf("%q is not a valid HOST or HOST:PORT", text)
 	}
 	return host, port, nil

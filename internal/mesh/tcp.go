@@ -38,7 +38,9 @@ func (t *directTCP) Dial(ctx context.Context, at ma.Multiaddr, p peer.ID) (trans
 }
 
 // DialWithUpdates implements transport.DialUpdater.
-func (t *directTCP) DialWithUpdates(ctx context.Context, at ma.Multiaddr, p peer.ID, updates chan<- transport.DialUpdate) (transport.CapableConn, error) {
+func (t *directTCP) DialWithUpdates(
+	ctx context.Context, at ma.Multiaddr, p peer.ID, updates chan<- transport.DialUpdate,
+) (transport.CapableConn, error) {
 	scope, err := t.manager.OpenConnection(network.DirOutbound, true, at)
 	if err != nil {
 		return nil, err

@@ -96,17 +96,21 @@ func Next(in Input) (next []Treatment) {
 	for _, i := range in.Incidents {
 		foreseen := i.Class == cluster.Failing // only a Notice, since nothing is wrong yet
 		recent := in.Now.Sub(i.Confirmed) < confirmedLately
-		if i.Ended != nil || i.Severity == cluster.Notice && !foreseen || in.Now.Sub(i.Noticed) < waitFirst || !recent || !Treats(i.Class) || Suspended(in.View, in.Incidents, &i) {
+		if i.Ended != nil || (i.Severity == cluster.Notice && !foreseen) || in.Now.Sub(i.Noticed) < waitFirst ||
+			!recent || !Treats(i.Class) || Suspended(in.View, in.Incidents, &i) {
 			continue
 		}
 		for _, m := range i.Machines {
 			n := in.View.Node(m.ID)
-			if n == nil || slices.Contains(treated, n.ID) || slices.Contains(in.Resting, n.ID) || len(treated) >= max(1, len(in.View.Nodes)/4) {
+			if n == nil || slices.Contains(treated, n.ID) || slices.Contains(in.Resting, n.ID) ||
+				len(treated) >= max(1, len(in.View.Nodes)/4) {
 				continue
 			}
 			if kind := choose(in, &i, n, learned, faulty); kind != "" {
 				treated = append(treated, n.ID)
-				next = append(next, Treatment{n.ID, i.What, cluster.Remedy{Incident: i.ID, Class: i.Class, Kind: kind, Models: i.Models, At: in.Now.UTC()}})
+				next = append(next, Treatment{
+					n.ID, i.What, cluster.Remedy{Incident: i.ID, Class: i.Class, Kind: kind, Models: i.Models, At: in.Now.UTC()},
+				})
 			}
 		}
 	}
@@ -125,7 +129,7 @@ func Suspended(v *cluster.View, incidents []cluster.Incident, i *cluster.Inciden
 	}
 	faulty := map[cluster.NodeID]bool{}
 	for _, other := range incidents {
-		unrelated := other.Class == cluster.DiskFull || other.Class == cluster.ModelFails && i.Class != cluster.ModelFails
+		unrelated := other.Class == cluster.DiskFull || (other.Class == cluster.ModelFails && i.Class != cluster.ModelFails)
 		if other.Ended != nil || other.Severity == cluster.Notice || unrelated || other.Began().Sub(i.Began()).Abs() > sameTime {
 			continue
 		}
@@ -137,7 +141,9 @@ func Suspended(v *cluster.View, incidents []cluster.Incident, i *cluster.Inciden
 }
 
 // choose returns the next remedy for an incident on a machine; "" if there is none, or not now.
-func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api.Lesson, faulty map[cluster.NodeID]bool) cluster.RemedyKind {
+func choose(
+	in Input, i *cluster.Incident, n *cluster.Node, learned func() []api.Lesson, faulty map[cluster.NodeID]bool,
+) cluster.RemedyKind {
 	if n.Condition != cluster.Alive || n.State != cluster.Active || n.HandsOff || n.Engine == nil {
 		return "" // the node is down, in maintenance, or closed to repairs
 	}
@@ -156,7 +162,7 @@ func choose(in Input, i *cluster.Incident, n *cluster.Node, learned func() []api
 		}
 	}
 	for _, kind := range order(i.Class, learned()) {
-		if count[kind] >= tries || kind == cluster.CheckModel && count[kind] > 0 || kind == cluster.RestartEngine && !n.Engine.Ours {
+		if count[kind] >= tries || (kind == cluster.CheckModel && count[kind] > 0) || (kind == cluster.RestartEngine && !n.Engine.Ours) {
 			continue
 		}
 		if endangersGPU(&n.Machine, i.Class, kind) {
@@ -216,7 +222,9 @@ func harmless(v *cluster.View, i *cluster.Incident, n *cluster.Node, kind cluste
 // some minutes.
 func hasOthers(n *cluster.Node, class cluster.FaultClass) bool {
 	return slices.ContainsFunc(n.Loaded, func(l cluster.Loaded) bool {
-		return !slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == class && s.Model == cluster.CanonicalModel(l.Name) })
+		return !slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool {
+			return s.Class == class && s.Model == cluster.CanonicalModel(l.Name)
+		})
 	})
 }
 

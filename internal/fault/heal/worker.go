@@ -152,7 +152,8 @@ func (w *Worker) do(ctx context.Context, r cluster.Remedy) error {
 			recent++
 		}
 		if done.Incident == r.Incident {
-			helped = done.Kind != cluster.CheckModel && !stillFails(done) && !w.deps.Evidence(r.Class).After(done.Did.Add(settleAfter(done.Kind)))
+			helped = done.Kind != cluster.CheckModel && !stillFails(done) &&
+				!w.deps.Evidence(r.Class).After(done.Did.Add(settleAfter(done.Kind)))
 		}
 	}
 	switch {

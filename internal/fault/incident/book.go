@@ -169,7 +169,8 @@ func (b *book) confirm(now time.Time, e *entry, f *finding) (changed bool) {
 	}
 	e.seen, e.news, e.Confirmed = now, now, now
 	before := e.Incident
-	e.Severity, e.Machines, e.Models, e.What, e.Cause, e.Cluster, e.Advice = f.Severity, f.Machines, f.Models, f.What, f.Cause, f.Cluster, f.Advice
+	e.Severity, e.Machines, e.Models, e.What, e.Cause, e.Cluster, e.Advice =
+		f.Severity, f.Machines, f.Models, f.What, f.Cause, f.Cluster, f.Advice
 	if now.Sub(e.began) < f.calm && e.returns() < manyReturns {
 		e.Severity = cluster.Notice
 	}
@@ -187,7 +188,8 @@ func (b *book) confirm(now time.Time, e *entry, f *finding) (changed bool) {
 	for _, text := range f.evidence {
 		changed = e.note(now, text) || changed
 	}
-	return changed || before.Severity != e.Severity || before.What != e.What || before.Cluster != e.Cluster || !slices.Equal(before.Machines, e.Machines) || !slices.Equal(before.Models, e.Models)
+	return changed || before.Severity != e.Severity || before.What != e.What || before.Cluster != e.Cluster ||
+		!slices.Equal(before.Machines, e.Machines) || !slices.Equal(before.Models, e.Models)
 }
 
 // returns counts how often the fault came back.
@@ -203,7 +205,8 @@ func (e *entry) returns() (n int) {
 // note adds an event to the timeline, unless its text is already there. The last two entries are kept for the fault's end and return.
 func (e *entry) note(at time.Time, text string) bool {
 	again := text == cluster.FaultOver || text == cluster.FaultAgain
-	if !again && (len(e.Timeline) >= maxEvents-2 || slices.ContainsFunc(e.Timeline, func(old cluster.IncidentEvent) bool { return old.Text == text })) {
+	if !again && (len(e.Timeline) >= maxEvents-2 ||
+		slices.ContainsFunc(e.Timeline, func(old cluster.IncidentEvent) bool { return old.Text == text })) {
 		return false
 	}
 	keep := len(e.Timeline)

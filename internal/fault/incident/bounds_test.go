@@ -144,12 +144,12 @@ func TestIncidentsSurviveARestart(t *testing.T) {
 
 func TestAFaultIsToldOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, path, selfReportedClasses := newWorld("self", "b"), filepath.Join(t.TempDir(), "faults.json"), ""
+		w, path, told := newWorld("self", "b"), filepath.Join(t.TempDir(), "faults.json"), ""
 		run := func() { // a restart in between tells nothing again
 			watcher := New(Deps{Log: slog.New(slog.DiscardHandler), File: path, VersionsFile: path + ".versions",
 				Facts: func() Facts { w.now = time.Now(); return w.facts() }, Tell: func(_ time.Time, alarms, _ []cluster.Incident) {
 					for _, i := range alarms {
-						selfReportedClasses += fmt.Sprint(i.Class, "; ")
+						told += fmt.Sprint(i.Class, "; ")
 					}
 				}})
 			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -161,8 +161,8 @@ func TestAFaultIsToldOnce(t *testing.T) {
 		run()
 		w.node("b").Symptoms = nil
 		run()
-		if want := "disk_full; "; selfReportedClasses != want {
-			t.Errorf("told %s", selfReportedClasses)
+		if want := "disk_full; "; told != want {
+			t.Errorf("told %s", told)
 		}
 	})
 }

@@ -48,8 +48,10 @@ func (f Facts) troubled(t cluster.Target) bool {
 func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
 	if t.IsFallback() {
 		what, remedy := t.FallbackTrouble()
-		w.what, w.cause = "The fallback provider "+t.Name()+" "+Clean(what), "The provider changed something, or the connection to it failed"
-		w.cluster, w.advice = "Requests that it cannot serve wait for one of the cluster's nodes, or fail if no node has the model", plaintext.Capital(remedy)
+		w.what, w.cause = "The fallback provider "+t.Name()+" "+Clean(what),
+			"The provider changed something, or the connection to it failed"
+		w.cluster, w.advice = "Requests that it cannot serve wait for one of the cluster's nodes, or fail if no node has the model",
+			plaintext.Capital(remedy)
 		return
 	}
 	w.what, w.advice = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())

@@ -65,7 +65,8 @@ func find(f Facts) []*finding {
 		return nil
 	}
 	away := f.away()
-	found := slices.Concat(away, f.missingReplicas(away), f.vanished(), f.quorum(away), f.overload(away), f.slow(), f.newlyIntermittent(), f.crashedWhileOn())
+	found := slices.Concat(away, f.missingReplicas(away), f.vanished(), f.quorum(away),
+		f.overload(away), f.slow(), f.newlyIntermittent(), f.crashedWhileOn())
 	for _, n := range f.View.Nodes {
 		if n.Condition != cluster.Dead && len(found) < maxFound {
 			found = slices.Concat(found, f.symptoms(n), f.addedEngines(n), f.outOfSync(n))
@@ -76,7 +77,8 @@ func find(f Facts) []*finding {
 		if len(fault.Machines) == 1 && !fault.stale {
 			fault.evidence = append(fault.evidence, f.clues(fault.Machines[0])...)
 		}
-		if len(fault.Machines) > 0 && !slices.ContainsFunc(fault.Machines, func(m cluster.Affected) bool { return !paused(f.View.Node(m.ID)) }) {
+		if len(fault.Machines) > 0 &&
+			!slices.ContainsFunc(fault.Machines, func(m cluster.Affected) bool { return !paused(f.View.Node(m.ID)) }) {
 			fault.Severity = cluster.Notice // somebody may be working there
 		}
 		fault.write(f)
@@ -144,7 +146,9 @@ func merge(found []*finding) []*finding {
 
 // consequences lists, for each fault class, the faults that it causes on the same node, directly or indirectly. The relation has no cycles.
 var consequences = map[cluster.FaultClass][]cluster.FaultClass{
-	cluster.DiskFailing:   {cluster.DiskFull, cluster.OutOfSync, cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.Slow},
+	cluster.DiskFailing: {
+		cluster.DiskFull, cluster.OutOfSync, cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.Slow,
+	},
 	cluster.OutOfMemory:   {cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.OffGPU, cluster.Slow, cluster.Failing},
 	cluster.GPULost:       {cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.OffGPU, cluster.Slow},
 	cluster.Overheating:   {cluster.Slow, cluster.Failing},
@@ -163,7 +167,7 @@ func (f *finding) causes(effect *cluster.Incident) bool {
 	if f.Class != cluster.NodeDead && f.Class != cluster.Partition {
 		return slices.Contains(consequences[f.Class], effect.Class) && within(effect.Machines, f.Machines)
 	}
-	return effect.Class == cluster.QuorumAtRisk || effect.Class != cluster.Partition && within(effect.Machines, f.Machines, f.explains...)
+	return effect.Class == cluster.QuorumAtRisk || (effect.Class != cluster.Partition && within(effect.Machines, f.Machines, f.explains...))
 }
 
 // Lasts reports whether a fault is still open among all incidents, or has become a part of one that is.

@@ -46,7 +46,7 @@ func (f Facts) awayInCompany() (found []*finding) {
 		case n.RunsOldRelease(): // the network works
 			others++
 			found = append(found, f.dead(n))
-		case f.missed(n) && (n.Cause == cluster.CauseRefused || n.Boot == 0 && f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil):
+		case f.missed(n) && (n.Cause == cluster.CauseRefused || (n.Boot == 0 && f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil)):
 			// The network works. Boot is 0 after a restart of this node.
 			others++
 			found = append(found, f.dead(n))
@@ -58,7 +58,7 @@ func (f Facts) awayInCompany() (found []*finding) {
 	}
 	gone = slices.DeleteFunc(gone, func(n *cluster.Node) bool {
 		relay := f.lostRelay(n.ID)
-		if relay == nil || others == 0 && f.missed(relay) && together(n, relay) { // then this machine may be the one that is cut off
+		if relay == nil || (others == 0 && f.missed(relay) && together(n, relay)) { // then this machine may be the one that is cut off
 			return false
 		}
 		apart = append(apart, n)
@@ -66,7 +66,7 @@ func (f Facts) awayInCompany() (found []*finding) {
 	})
 	slices.SortStableFunc(gone, func(a, b *cluster.Node) int { return b.LastSeen.Compare(a.LastSeen) })
 	atOnce := func(i int) bool { // whether another machine vanished at the same moment
-		return i > 0 && together(gone[i-1], gone[i]) || i+1 < len(gone) && together(gone[i], gone[i+1])
+		return (i > 0 && together(gone[i-1], gone[i])) || (i+1 < len(gone) && together(gone[i], gone[i+1]))
 	}
 	for i, n := range gone {
 		if atOnce(i) || f.inPartition(n) || f.reachedBy(n) != nil {
@@ -105,7 +105,8 @@ func (f Facts) awayInCompany() (found []*finding) {
 // lostRelay returns the relay through which a machine was reached, if the relay is away and the machine had not died before. Else it
 // returns nil.
 func (f Facts) lostRelay(id cluster.NodeID) *cluster.Node {
-	if relay := f.View.Node(f.Relays[id]); relay != nil && relay.Condition != cluster.Alive && f.Open[incidentID(cluster.NodeDead, string(id))] == nil {
+	if relay := f.View.Node(f.Relays[id]); relay != nil && relay.Condition != cluster.Alive &&
+		f.Open[incidentID(cluster.NodeDead, string(id))] == nil {
 		return relay
 	}
 	return nil
@@ -154,10 +155,13 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 	return nil
 }
 
-// selfReportedClasses are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the others.
-var selfReportedClasses = []cluster.FaultClass{cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
+// selfReportedClasses are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the
+// others.
+var selfReportedClasses = []cluster.FaultClass{
+	cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
-	cluster.PullFailed, cluster.UpdateFailed}
+	cluster.PullFailed, cluster.UpdateFailed,
+}
 
 // symptoms returns findings for what a node reports about itself. The node may be wrong or malicious, so everything is bounded, and its
 // timestamps are ignored.
@@ -219,7 +223,8 @@ func Clean(text string) string {
 
 // cleanModel returns the canonical name of a model, or "" if the name cannot be part of a command, or would be a link in a chat.
 func cleanModel(name string) string {
-	if len(name) > maxText || strings.HasPrefix(name, "-") || strings.Contains(name, "//") || strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._:/-") != "" {
+	if len(name) > maxText || strings.HasPrefix(name, "-") || strings.Contains(name, "//") ||
+		strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._:/-") != "" {
 		return ""
 	}
 	return cluster.CanonicalModel(name)
@@ -272,7 +277,7 @@ func (f Facts) slow() (found []*finding) {
 		if open {
 			limit = fineAbove
 		}
-		if slow.stale = len(compared) == 0; slow.stale && open || !slow.stale && median(compared) < limit {
+		if slow.stale = len(compared) == 0; (slow.stale && open) || (!slow.stale && median(compared) < limit) {
 			slices.Sort(slow.Models)
 			found = append(found, slow)
 		}

@@ -95,7 +95,8 @@ func (f Facts) hadBefore(fault *finding, m cluster.Affected, update time.Time) b
 // blame says that the fault began with a version of a machine's engine.
 func (w *words) blame(class cluster.FaultClass, n *cluster.Node, u version) {
 	engine := inSentence(u.Kind)
-	w.cause = "The fault began after " + engine + " on " + n.Name + " changed from version " + u.Earlier + " to " + u.Now + ", which may be the cause"
+	w.cause = "The fault began after " + engine + " on " + n.Name +
+		" changed from version " + u.Earlier + " to " + u.Now + ", which may be the cause"
 	back := "go back to version " + u.Earlier + " of " + engine + " on " + n.Name
 	if class == cluster.ModelFails { // the usual advice is an update
 		w.advice = "If the model ran before, " + back + "; otherwise use a smaller model"

@@ -61,25 +61,25 @@ func TestAnUpdateIsNoticedAcrossARestart(t *testing.T) {
 	folder := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld("self")
-		run := func() (selfReportedClasses []cluster.Incident) {
+		run := func() (told []cluster.Incident) {
 			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 			defer stop()
 			New(Deps{
 				Log: slog.New(slog.DiscardHandler), File: filepath.Join(folder, "faults"), VersionsFile: filepath.Join(folder, "versions"),
 				Facts: w.facts, Tell: func(_ time.Time, alarms, _ []cluster.Incident) {
-					selfReportedClasses = append(selfReportedClasses, alarms...)
+					told = append(told, alarms...)
 				},
 			}).Run(ctx)
-			return selfReportedClasses
+			return told
 		}
 		run()
 		w.node("self").Engine.Version = "0.40\x1b`rm`" + strings.Repeat("9", 1000)
 		symptom(w.node("self"), cluster.OffGPU, "shared")
-		selfReportedClasses := run()
-		if len(selfReportedClasses) != 1 || !strings.Contains(selfReportedClasses[0].Cause, "from version 0.33 to 0.40") {
-			t.Fatalf("%+v", selfReportedClasses)
+		told := run()
+		if len(told) != 1 || !strings.Contains(told[0].Cause, "from version 0.33 to 0.40") {
+			t.Fatalf("%+v", told)
 		}
-		if cause := selfReportedClasses[0].Cause; len(cause) > 200 || strings.ContainsAny(cause, "\x1b`") {
+		if cause := told[0].Cause; len(cause) > 200 || strings.ContainsAny(cause, "\x1b`") {
 			t.Errorf("a foreign version is shown as it came: %q", cause)
 		}
 	})

@@ -46,8 +46,8 @@ func (f Facts) quorum(away []*finding) []*finding {
 	return []*finding{risk}
 }
 
-// missingReplicas returns a finding if the cluster has lost all intact replicas of a desired model, or fails to make replicas that it could make.
-// Replicas on nodes that are away count. If a node has died first, this becomes a consequence of its death.
+// missingReplicas returns a finding if the cluster has lost all intact replicas of a desired model, or fails to make replicas that it
+// could make. Replicas on nodes that are away count. If a node has died first, this becomes a consequence of its death.
 func (f Facts) missingReplicas(away []*finding) []*finding {
 	missing := newFinding(cluster.ReplicaMissing, "", nil)
 	missing.after = f.RepairAfter + time.Minute
@@ -58,7 +58,7 @@ func (f Facts) missingReplicas(away []*finding) []*finding {
 		coming := func(n *cluster.Node) bool {
 			return slices.ContainsFunc(n.Fetches, func(x cluster.Fetch) bool { return x.Digest == w.Digest })
 		}
-		abandoned := f.View.Abandoned(key, w) || !slices.ContainsFunc(f.View.Replicas(key), w.IsKeptBy) && f.mayBeDeleted(key)
+		abandoned := f.View.Abandoned(key, w) || (!slices.ContainsFunc(f.View.Replicas(key), w.IsKeptBy) && f.mayBeDeleted(key))
 		if w.Deleted == nil && w.Digest != "" && !good && !abandoned && !slices.ContainsFunc(f.View.Nodes, coming) {
 			missing.Models = append(missing.Models, key)
 			missing.Severity = cluster.Critical
@@ -114,7 +114,9 @@ func (f Facts) overload(away []*finding) []*finding {
 	over.evidence = []string{"requests for " + list(over.Models, short) + " are queued for too long"}
 	for _, fault := range away {
 		for _, model := range over.Models {
-			if slices.ContainsFunc(f.View.Replicas(model), func(r cluster.Replica) bool { return within(affected(r.Node), fault.Machines, fault.explains...) }) {
+			if slices.ContainsFunc(f.View.Replicas(model), func(r cluster.Replica) bool {
+				return within(affected(r.Node), fault.Machines, fault.explains...)
+			}) {
 				fault.evidence = append(fault.evidence, over.evidence...)
 				return nil
 			}

@@ -24,11 +24,14 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.NodeDead: {cluster.Critical, "{machine} stopped responding", "It has lost power or its network connection, or it has frozen",
 		"Its requests fail over to other nodes with the same models, and its replicas are replaced after {repair}",
 		"Check its power and network connection, or run `ollamamax remove {machine}` if it is gone for good"},
-	cluster.Partition: {cluster.Critical, "{self} cannot reach {machine}", "A switch, Wi-Fi network or power strip that they depend on has failed",
-		"Requests are routed to the nodes that {self} can still reach", "Check the network connection and power of {machine}; `ollamamax doctor` tests all connections"},
+	cluster.Partition: {cluster.Critical, "{self} cannot reach {machine}",
+		"A switch, Wi-Fi network or power strip that they depend on has failed",
+		"Requests are routed to the nodes that {self} can still reach",
+		"Check the network connection and power of {machine}; `ollamamax doctor` tests all connections"},
 	cluster.EngineCrashed: {cluster.Critical, "{engine} on {machine} is not running", "It crashed, or it was stopped or updated",
 		"Requests are routed to other nodes that have the models", ""},
-	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} is not responding", "It has frozen, which is often caused by the GPU driver",
+	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} is not responding",
+		"It has frozen, which is often caused by the GPU driver",
 		"Requests are routed to other nodes that have the models, and to {machine} only if there are none", ""},
 	cluster.AddedEngineDown: {cluster.Warning, "An added engine is not running", "It crashed or was stopped",
 		"Requests are routed to other engines that have the models", ""},
@@ -43,18 +46,23 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.OutOfMemory: {cluster.Warning, "{machine} is running out of memory", "Its programs and models need more RAM than it has",
 		goesElsewhere, "Close programs on {machine}, or use smaller models there"},
 	cluster.DiskFull: {cluster.Warning, "A disk on {machine} is full", "Models take up a lot of disk space",
-		"{machine} still serves requests, but gets no new replicas", "Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`"},
+		"{machine} still serves requests, but gets no new replicas",
+		"Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`"},
 	cluster.DiskFailing: {cluster.Critical, "A disk on {machine} is reporting errors", "The disk may be about to fail",
-		"Corrupted model files are replaced with intact ones from other nodes", "Back up what you need from {machine} and replace the disk; until then, `ollamamax drain {machine}` keeps requests away from it"},
-	cluster.Failing: {cluster.Notice, "{machine} will soon overheat or run out of memory", "Its temperature or memory use is rising steadily",
-		"New requests are routed to other nodes, provided that they have all of its models", "Improve its cooling if it is hot, or close programs on it"},
+		"Corrupted model files are replaced with intact ones from other nodes",
+		"Back up what you need from {machine} and replace the disk; until then, `ollamamax drain {machine}` keeps requests away from it"},
+	cluster.Failing: {cluster.Notice, "{machine} will soon overheat or run out of memory",
+		"Its temperature or memory use is rising steadily",
+		"New requests are routed to other nodes, provided that they have all of its models",
+		"Improve its cooling if it is hot, or close programs on it"},
 	cluster.Overheating: {cluster.Warning, "{machine} is overheating", "The usual causes are dust, blocked airflow or a stopped fan",
 		goesElsewhere, "Improve its cooling, or let it cool down with `ollamamax drain {machine}`"},
 	cluster.ReplicaVanished: {cluster.Notice, "A replica of {model} has disappeared", "Its owner deleted it, or the model folder was lost",
 		"The cluster replicates it to another node if it can",
 		"Run `ollamamax pull {first}` to get it back, or `ollamamax rm {first}` to delete it everywhere"},
 	cluster.ReplicaMissing: {cluster.Warning, "There are too few replicas of {model}", "Replication keeps failing",
-		"The cluster keeps retrying the replication", "Run `ollamamax plans` to see why, or `ollamamax pull {first}` to pull the model again"},
+		"The cluster keeps retrying the replication",
+		"Run `ollamamax plans` to see why, or `ollamamax pull {first}` to pull the model again"},
 	cluster.PullFailed: {cluster.Warning, "The pull of {model} has failed", "The model could not be downloaded or installed",
 		"The download is retried only if the cluster has placed the model", "Run `ollamamax pull {first}` to try again"},
 	cluster.UpdateFailed: {cluster.Warning, "The update of {model} has failed", "The new version could not be downloaded or installed",
@@ -63,13 +71,16 @@ var vocabulary = map[cluster.FaultClass]words{
 		"Requests are served as usual", "Start the nodes that are offline"},
 	cluster.OutOfSync:       outOfSyncWords,
 	cluster.NowIntermittent: nowIntermittentWords,
-	cluster.PromptTruncated: {cluster.Warning, "Prompts for {model} were truncated", "The prompts did not fit the context window of any node that could serve them",
+	cluster.PromptTruncated: {cluster.Warning, "Prompts for {model} were truncated",
+		"The prompts did not fit the context window of any node that could serve them",
 		"Unless context.enabled is false, a context window grows as far as context.max and the node's memory allow. " +
 			"Beyond that, Ollama truncates the prompt, and a response header reports that",
 		"Run `ollamamax explain {first}` to see the largest windows. Check context.enabled and raise context.max, or free memory with a smaller model or OLLAMA_KV_CACHE_TYPE=q8_0. " +
 			"If the model does not support a longer context, shorten the prompts"},
-	cluster.Overload: {cluster.Warning, "Requests for {model} are queued for a long time", "More requests are arriving than the nodes can serve",
-		"Users take turns in the queue, so nobody has to wait for all of another user's requests", "Add a replica on another node with `ollamamax place {first} --also NODE`"},
+	cluster.Overload: {cluster.Warning, "Requests for {model} are queued for a long time",
+		"More requests are arriving than the nodes can serve",
+		"Users take turns in the queue, so nobody has to wait for all of another user's requests",
+		"Add a replica on another node with `ollamamax place {first} --also NODE`"},
 }
 
 // withoutQuorum replaces the advice whose commands need a quorum.
@@ -85,7 +96,12 @@ var withoutQuorum = map[cluster.FaultClass]string{
 
 // newFinding returns a finding with the class's usual severity. The model may be "". Without a scope, the fault is about the whole cluster.
 func newFinding(class cluster.FaultClass, model string, machines []cluster.Affected, scope ...string) *finding {
-	f := &finding{Incident: cluster.Incident{ID: incidentID(class, scope...), Class: class, Severity: vocabulary[class].severity, Machines: machines, Models: []string{}}, after: 2 * time.Second}
+	f := &finding{
+		Incident: cluster.Incident{
+			ID: incidentID(class, scope...), Class: class, Severity: vocabulary[class].severity, Machines: machines, Models: []string{},
+		},
+		after: 2 * time.Second,
+	}
 	if f.Machines == nil {
 		f.Machines = []cluster.Affected{}
 	}
@@ -141,11 +157,14 @@ func (f *finding) write(facts Facts) {
 	case f.engine != nil:
 		w.ofEngine(facts.View, *f.engine)
 	case f.Class == cluster.Partition && len(f.explains) > 0:
-		w.what, w.cause = "{self} has lost contact with all other nodes", "Its network connection has failed, or the other nodes have lost power"
-		w.cluster, w.advice = "{self} still serves requests for its own models", "Check the network cable or Wi-Fi of {self}, and the power of the other nodes"
+		w.what, w.cause = "{self} has lost contact with all other nodes",
+			"Its network connection has failed, or the other nodes have lost power"
+		w.cluster, w.advice = "{self} still serves requests for its own models",
+			"Check the network cable or Wi-Fi of {self}, and the power of the other nodes"
 	case f.Class == cluster.Partition && facts.lostRelay(f.Machines[0].ID) != nil:
 		relay := facts.lostRelay(f.Machines[0].ID).Name
-		w.cause, w.advice = "The relay "+relay+" is unreachable; {machine} itself may be healthy", "Bring "+relay+" back online. If a second node were reachable from other networks, it would take over as the relay"
+		w.cause, w.advice = "The relay "+relay+" is unreachable; {machine} itself may be healthy",
+			"Bring "+relay+" back online. If a second node were reachable from other networks, it would take over as the relay"
 	case f.Class == cluster.NodeDead && facts.View.Node(f.Machines[0].ID).RunsOldRelease():
 		w.what, w.cause = "{machine} runs a version of OllamaMax that is too old", "Version 0.1.0 cannot communicate with newer versions"
 		w.advice = "Upgrade {machine} to the version that {self} runs, as described in docs/upgrade.md"
@@ -153,9 +172,11 @@ func (f *finding) write(facts Facts) {
 		w.cause, w.advice = "OllamaMax crashed or was killed there; the machine itself is still on",
 			unlessBack+facts.View.Node(f.Machines[0].ID).HowToRestartOllamaMax()
 	case f.Class == cluster.EngineCrashed && absent:
-		w.what, w.cause, w.advice = "{engine} has never responded on {machine}", "It is not installed, or it has not been started", "Start it, or run `ollamamax doctor` on {machine}"
+		w.what, w.cause, w.advice = "{engine} has never responded on {machine}",
+			"It is not installed, or it has not been started", "Start it, or run `ollamamax doctor` on {machine}"
 	case f.Class == cluster.DiskFull && facts.View.Node(f.Machines[0].ID).DataDiskIsFuller():
-		w.what, w.cause = "The disk with OllamaMax's data directory on {machine} is full", "Other files are using the space; the models are on a different disk"
+		w.what, w.cause = "The disk with OllamaMax's data directory on {machine} is full",
+			"Other files are using the space; the models are on a different disk"
 		w.advice = "Free up space on that disk"
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
@@ -167,7 +188,8 @@ func (f *finding) write(facts Facts) {
 		w.cause, w.advice = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"
 	}
 	if f.Class == cluster.EngineCrashed && back { // it may crash again
-		w.what, w.cluster, w.advice = "{engine} on {machine} exited and is running again", "{machine} is receiving requests again", "No action is needed. If it happens often, check the engine's log"
+		w.what, w.cluster, w.advice = "{engine} on {machine} exited and is running again",
+			"{machine} is receiving requests again", "No action is needed. If it happens often, check the engine's log"
 	}
 	if n, u := facts.updateBefore(f); n != nil {
 		w.blame(f.Class, n, u)
@@ -183,8 +205,14 @@ func (f *finding) write(facts Facts) {
 	if len(f.Models) > 0 {
 		first = cluster.Quote("", short(f.Models[0])) // for a command
 	}
-	fill := strings.NewReplacer("{first}", first, "{machine}", list(f.Machines, func(m cluster.Affected) string { return m.Name }), "{engine}", engine, "{model}", list(f.Models, short),
-		"{self}", self.Name, "{repair}", plain(facts.RepairAfter))
+	fill := strings.NewReplacer(
+		"{first}", first,
+		"{machine}", list(f.Machines, func(m cluster.Affected) string { return m.Name }),
+		"{engine}", engine,
+		"{model}", list(f.Models, short),
+		"{self}", self.Name,
+		"{repair}", plain(facts.RepairAfter),
+	)
 	f.What, f.Cause, f.Cluster, f.Advice = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.advice)
 }
 
@@ -236,7 +264,7 @@ func (f *finding) stops(model string) bool {
 func servedElsewhere(v *cluster.View, model string, affected []cluster.Affected, onlyMain bool) bool {
 	return slices.ContainsFunc(v.Holders(model), func(r cluster.Replica) bool {
 		hit := slices.ContainsFunc(affected, func(m cluster.Affected) bool { return m.ID == r.Node.ID })
-		return r.Serves() && !r.Model.Damaged && (!hit || onlyMain && !r.IsMain())
+		return r.Serves() && !r.Model.Damaged && (!hit || (onlyMain && !r.IsMain()))
 	})
 }
 

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// The gate has its own generator, with which nothing was tuned. The whole way to the limit is 1. Ordinary days are made of events, which take a part of the way for
-// a while: at once, as a line that ends, or slower and slower.
+// The gate has its own generator, with which nothing was tuned. The whole way to the limit is 1. Ordinary days are made of events, which
+// take a part of the way for a while: at once, as a line that ends, or slower and slower.
 
 type event struct {
 	from, to   int // samples

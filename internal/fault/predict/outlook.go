@@ -30,7 +30,7 @@ func (o *outlook) add(now time.Time, left float64, f estimate, falls bool, text 
 		o.beyond = 0
 	}
 	open := !o.due.IsZero()
-	if o.beyond >= atLimit || open && now.After(o.due) {
+	if o.beyond >= atLimit || (open && now.After(o.due)) {
 		if !open {
 			return nil
 		}
@@ -43,7 +43,8 @@ func (o *outlook) add(now time.Time, left float64, f estimate, falls bool, text 
 	o.confirmed = now
 	soonest := float64(now.Unix()) // the trend may be a little old
 	next := cluster.Forecast{
-		Since: now.UTC().Truncate(time.Second), Earliest: moment(max(f.earliest, soonest)), Likely: moment(max(f.likely, soonest)), Latest: moment(f.latest),
+		Since: now.UTC().Truncate(time.Second), Earliest: moment(max(f.earliest, soonest)),
+		Likely: moment(max(f.likely, soonest)), Latest: moment(f.latest),
 	}
 	if open { // the first forecast is the one that is scored, but users see the newest
 		next.Since = o.told.Since

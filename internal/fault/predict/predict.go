@@ -47,11 +47,26 @@ type signal struct {
 }
 
 var signals = [...]signal{
-	{cluster.OutOfMemory, func(r Reading) (float64, float64) { return r.MemoryFree, r.Memory / 32 }, "%s of RAM is free", "falling by %s", size},
-	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.DiskFree, 1 << 30 }, "%s of disk space is free", "falling by %s", size},
-	{cluster.DiskFull, func(r Reading) (float64, float64) { return r.ModelsFree, 1 << 30 }, "%s is free on the disk with the engine's models", "falling by %s", size},
-	{cluster.Overheating, func(r Reading) (float64, float64) { return r.Cooler, 2 }, "Its hottest sensor is %s °C below its critical temperature", "rising by %s °C", short},
-	{cluster.Slow, func(r Reading) (float64, float64) { return r.Speed, 0.5 }, "Its engine is generating at %s %% of its usual speed", "falling by %s %%", percent},
+	{
+		cluster.OutOfMemory, func(r Reading) (float64, float64) { return r.MemoryFree, r.Memory / 32 },
+		"%s of RAM is free", "falling by %s", size,
+	},
+	{
+		cluster.DiskFull, func(r Reading) (float64, float64) { return r.DiskFree, 1 << 30 },
+		"%s of disk space is free", "falling by %s", size,
+	},
+	{
+		cluster.DiskFull, func(r Reading) (float64, float64) { return r.ModelsFree, 1 << 30 },
+		"%s is free on the disk with the engine's models", "falling by %s", size,
+	},
+	{
+		cluster.Overheating, func(r Reading) (float64, float64) { return r.Cooler, 2 },
+		"Its hottest sensor is %s °C below its critical temperature", "rising by %s °C", short,
+	},
+	{
+		cluster.Slow, func(r Reading) (float64, float64) { return r.Speed, 0.5 },
+		"Its engine is generating at %s %% of its usual speed", "falling by %s %%", percent,
+	},
 }
 
 // state says what the value is.
@@ -201,7 +216,8 @@ func (w *Watch) sample(now time.Time, r Reading) {
 		if over != nil && (over.CameTrue || !w.deps.Prevented(over.Since)) {
 			over.Class, ended = of.class, true
 			w.scored = append(slices.Clone(w.scored), *over)
-			w.deps.Log.Info("a prediction has ended", "fault", over.Class, "came_true", over.CameTrue, "foreseen", over.Since, "evidence", o.told.Text)
+			w.deps.Log.Info("a prediction has ended", "fault", over.Class, "came_true", over.CameTrue,
+				"foreseen", over.Since, "evidence", o.told.Text)
 		}
 		if o.shown(now) {
 			told := o.told

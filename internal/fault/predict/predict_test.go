@@ -19,7 +19,8 @@ const gb = 1 << 30
 
 var start = time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
 
-// watch returns a Watch with its results in a file, and a function that gives it a signal for some time. The signal is a function of the hours.
+// watch returns a Watch with its results in a file, and a function that gives it a signal for some time. The signal is a function of the
+// hours.
 func watch(t *testing.T, file string) (*Watch, func(hours float64, read func(hour float64, r *Reading))) {
 	w := New(Deps{Log: slog.New(slog.DiscardHandler), File: file, Prevented: func(time.Time) bool { return false }, Changed: func() {}})
 	at := 0

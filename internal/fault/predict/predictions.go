@@ -32,13 +32,15 @@ var onProbation = []cluster.FaultClass{cluster.NodeDead, cluster.GPULost, cluste
 type words struct{ what, cluster, advice string }
 
 var vocabulary = map[cluster.FaultClass]words{
-	cluster.OutOfMemory: {"{machine} will run out of memory", "Shortly before that happens, requests are routed to other nodes that have the models",
+	cluster.OutOfMemory: {"{machine} will run out of memory",
+		"Shortly before that happens, requests are routed to other nodes that have the models",
 		"Close programs on {machine}, or restart the one whose memory use keeps growing"},
 	cluster.DiskFull: {"A disk on {machine} will fill up", "{machine} gets no new replicas that do not fit on its disk",
 		"Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`"},
 	cluster.Overheating: {"{machine} will overheat", "Shortly before that happens, requests are routed to other nodes that have the models",
 		"Improve its cooling: the usual cause is dust or blocked airflow"},
-	cluster.Slow: {"{machine} will slow down to half of its usual speed", "Requests are routed to the node that will finish first, so {machine} gets fewer of them",
+	cluster.Slow: {"{machine} will slow down to half of its usual speed",
+		"Requests are routed to the node that will finish first, so {machine} gets fewer of them",
 		"Find out which program is keeping {machine} busy"},
 }
 
@@ -62,7 +64,8 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 				fill := strings.NewReplacer("{machine}", n.Name)
 				all = append(all, cluster.Prediction{
 					Machine: machine, Class: f.Class, Since: f.Since, Earliest: f.Earliest, Likely: f.Likely, Latest: f.Latest,
-					What: fill.Replace(w.what), Evidence: incident.Clean(f.Text), Cluster: fill.Replace(w.cluster), Advice: fill.Replace(w.advice),
+					What: fill.Replace(w.what), Evidence: incident.Clean(f.Text),
+					Cluster: fill.Replace(w.cluster), Advice: fill.Replace(w.advice),
 				})
 			}
 		}
@@ -71,7 +74,8 @@ func List(now time.Time, v *cluster.View, incidents []cluster.Incident) (all []c
 			again = append(again, cluster.Prediction{
 				Machine: machine, Class: last.Class, Since: *last.Ended, Latest: until, What: n.Name + " may fail again",
 				Evidence: fmt.Sprintf("It has failed %d times in the last 7 days", len(failures)),
-				Cluster:  "Requests are routed to other nodes if those are equally fast", Advice: "Check its past faults with `ollamamax faults`, and make sure that their cause is fixed",
+				Cluster:  "Requests are routed to other nodes if those are equally fast",
+				Advice:   "Check its past faults with `ollamamax faults`, and make sure that their cause is fixed",
 			})
 		}
 	}
@@ -92,7 +96,8 @@ func repeatedFailures(now time.Time, n *cluster.Node, incidents []cluster.Incide
 	for _, i := range incidents {
 		recent := i.Ended != nil && now.Sub(*i.Ended) < probation
 		alone := len(i.Machines) == 1 && i.Machines[0].ID == n.ID
-		night := n.Intermittent && (i.Class == cluster.NodeDead || i.Class == cluster.Partition) // it was off before it counted as intermittent
+		// An intermittent node may have incidents from nights before it counted as intermittent. Those are not failures.
+		night := n.Intermittent && (i.Class == cluster.NodeDead || i.Class == cluster.Partition)
 		if recent && alone && !night && i.Severity != cluster.Notice && slices.Contains(onProbation, i.Class) {
 			failures = append(failures, i)
 		}

@@ -104,8 +104,8 @@ func (l *lastMinute) add(at time.Time, value float64) (f estimate, ok bool) {
 	return estimate{now + until/2, now + until, now + 2*until, 0}, slope < 0 && -value/slope < float64(hour)
 }
 
-// The generators below make the signals of machines that are slow, busy and strange. Healthy machines never reach a limit. harm says how much of the way to
-// the limit a fault has taken at a sample: from 0 to 1, and more.
+// The generators below make the signals of machines that are slow, busy and strange. Healthy machines never reach a limit. harm says how
+// much of the way to the limit a fault has taken at a sample: from 0 to 1, and more.
 
 type harm func(sample int) float64
 
@@ -197,8 +197,8 @@ func disk(r *rand.Rand, hours int, harm harm) []float64 {
 	return left
 }
 
-// heat is how many degrees the hottest sensor is below its critical mark. Work warms the machine up, and then it stays warm. A machine with a fault
-// works all the time.
+// heat is how many degrees the hottest sensor is below its critical mark. Work warms the machine up, and then it stays warm. A machine
+// with a fault works all the time.
 func heat(r *rand.Rand, hours int, harm harm) []float64 {
 	idle, busy := 45+15*r.Float64(), 8+20*r.Float64()
 	warms := 6 + 60*r.Float64() // samples
@@ -223,8 +223,8 @@ func heat(r *rand.Rand, hours int, harm harm) []float64 {
 	return left
 }
 
-// speed is how much the engine's speed is above half of the usual one, which is 1. It is unknown while nobody asks anything. An engine with a fault has
-// much to do.
+// speed is how much the engine's speed is above half of the usual one, which is 1. It is unknown while nobody asks anything. An engine
+// with a fault has much to do.
 func speed(r *rand.Rand, hours int, harm harm) []float64 {
 	left := make([]float64, hours*hour)
 	noise, level, asked, until := .02+.06*r.Float64(), 1., true, 0
@@ -248,8 +248,8 @@ var worlds = []struct {
 	generate func(*rand.Rand, int, harm) []float64
 }{{"memory", memory}, {"disk", disk}, {"heat", heat}, {"speed", speed}}
 
-// inject returns a fault that takes from least to most, after some ordinary hours. fallen says which part of the way to the limit is gone after which
-// part of the time.
+// inject returns a fault that takes from least to most, after some ordinary hours. fallen says which part of the way to the limit is gone
+// after which part of the time.
 func inject(r *rand.Rand, fallen func(part float64) float64, least, most time.Duration) (hours int, _ harm) {
 	steps := float64(least/sampleEvery) * math.Pow(float64(most/least), r.Float64())
 	before := hour + r.IntN(3*hour)

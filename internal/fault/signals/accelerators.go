@@ -32,7 +32,7 @@ const staleFor = 30 * time.Second
 func (p *place) learn(l cluster.Loaded, now time.Time) {
 	whole := float64(l.VRAM) >= 0.9*float64(l.Size)
 	larger := !p.whole && l.VRAM >= p.vram && l.VRAM >= l.Size/10 // a smaller part is only a buffer
-	if l.VRAM <= 0 || !whole && !larger {
+	if l.VRAM <= 0 || (!whole && !larger) {
 		return
 	}
 	p.vram, p.whole, p.context = l.VRAM, whole, l.ContextLength

@@ -104,7 +104,8 @@ func (m *models) noteResponse(a Response, now time.Time) {
 	// response would have had a speed between these two bounds.
 	least := float64(a.Tokens) / a.Took.Seconds()
 	most := least * max(1, a.Together)
-	if a.Error == "" && a.Tokens >= minTokens && a.Prompt <= maxPrompt && least > 0 && most < 1e6 { // a longer prompt makes each token slower
+	// Responses to long prompts do not count, because a longer prompt makes each token slower.
+	if a.Error == "" && a.Tokens >= minTokens && a.Prompt <= maxPrompt && least > 0 && most < 1e6 {
 		of.learn(least, most, now)
 	}
 }
@@ -142,7 +143,7 @@ func (m *model) learn(least, most float64, now time.Time) {
 		if alike.responses >= fewResponses {
 			most = min(most, max(least, math.Exp(m.usual+differs)))
 		}
-		if alike.responses < fewResponses || alike.responses < knownAfter && differs > -2*sameSpeed {
+		if alike.responses < fewResponses || (alike.responses < knownAfter && differs > -2*sameSpeed) {
 			alike.responses++
 			alike.log += differs / float64(alike.responses)
 		} else {

@@ -116,7 +116,8 @@ func (r *rules) judgeEngine(e Engine) {
 	ready := e.Condition == cluster.EngineReady
 	text, begins, ends := "", 10*time.Second, 5*time.Second // a user who restarts the engine needs some seconds
 	switch {
-	case e.Crashes > r.crashes || e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed): // a silent engine is still running
+	case e.Crashes > r.crashes ||
+		(e.Crashes > 0 && !ready && e.Condition != cluster.EngineSilent && r.has(cluster.EngineCrashed)): // a silent engine still runs
 		text, begins = "the engine exited unexpectedly: "+shorten(e.Ended, 160), 0
 	case r.wasReady && e.Cause == cluster.CauseRefused:
 		text = "the engine has exited: nothing is listening on its address"
@@ -186,7 +187,9 @@ func (r *rules) symptoms() (all []cluster.Symptom) {
 		if c.judged != r.now { // its model was forgotten
 			delete(r.conditions, about)
 		} else if c.told {
-			all = append(all, cluster.Symptom{Class: about.class, Model: about.model, Since: c.since.UTC().Truncate(time.Second), Cause: c.why.Cause, Text: c.why.Text})
+			all = append(all, cluster.Symptom{
+				Class: about.class, Model: about.model, Since: c.since.UTC().Truncate(time.Second), Cause: c.why.Cause, Text: c.why.Text,
+			})
 		}
 	}
 	slices.SortFunc(all, func(a, b cluster.Symptom) int {

@@ -90,7 +90,8 @@ func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Response
 	var before error // an earlier error says more than the lost reply with which a timeout ends
 	for {
 		a, err := n.Ask(ctx, token)
-		again := errors.Is(err, errLost) || errors.Is(err, cluster.ErrNoQuorum) || errors.Is(err, cluster.ErrUncertain) || errors.Is(err, cluster.ErrNotLeader)
+		again := errors.Is(err, errLost) || errors.Is(err, cluster.ErrNoQuorum) ||
+			errors.Is(err, cluster.ErrUncertain) || errors.Is(err, cluster.ErrNotLeader)
 		switch {
 		case err != nil && ctx.Err() != nil && before != nil:
 			return Response{}, before

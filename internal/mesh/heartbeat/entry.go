@@ -27,7 +27,7 @@ const MaxEntry = 4 << 20
 type stamp struct{ boot, version uint64 }
 
 func (s stamp) newer(than stamp) bool {
-	return s.boot > than.boot || s.boot == than.boot && s.version > than.version
+	return s.boot > than.boot || (s.boot == than.boot && s.version > than.version)
 }
 
 // pull asks a peer for its entry.

@@ -198,7 +198,7 @@ func (p *heartbeatPeer) catchUp(ctx context.Context, b beat, c changes) {
 
 // pullNewer pulls the peer's entry if the last heartbeat told of a newer one. The caller holds mu.
 func (p *heartbeatPeer) pullNewer(ctx context.Context) {
-	if p.pulling || p.hasEntry && !p.announced.newer(p.entry) {
+	if p.pulling || (p.hasEntry && !p.announced.newer(p.entry)) {
 		return
 	}
 	p.pulling = true

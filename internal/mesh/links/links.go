@@ -179,7 +179,7 @@ func (l *link) addTrips(trips []time.Duration) {
 	if trips[0] < farFrom {
 		l.nearAt = time.Now()
 	}
-	l.Far = l.Path == cluster.Relayed || len(l.trips) > 1 && time.Since(l.nearAt) > nearFor
+	l.Far = l.Path == cluster.Relayed || (len(l.trips) > 1 && time.Since(l.nearAt) > nearFor)
 }
 
 // addPackets takes the Host's counters.
@@ -198,7 +198,7 @@ func (l *link) addPackets(sent, lost uint64) {
 // addTransferRate takes the rate of model transfers in bytes a second. Transfers that did not saturate the link only give a lower bound
 // for its bandwidth.
 func (l *link) addTransferRate(rate float64, filled bool) {
-	if l.Bandwidth > 0 && rate > l.Bandwidth || filled && time.Since(l.bandwidthAt) > time.Minute {
+	if (l.Bandwidth > 0 && rate > l.Bandwidth) || (filled && time.Since(l.bandwidthAt) > time.Minute) {
 		l.Bandwidth, l.bandwidthAt = rate, time.Now()
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 const checkAliveEvery = 250 * time.Millisecond
 
-// WhileAlive returns a context that ends with a "no response" error when the View shows a node as dead. Without it, a call to a node that has
-// lost power hangs for minutes, because nothing closes the connection. The caller must call cancel.
+// WhileAlive returns a context that ends with a "no response" error when the View shows a node as dead. Without it, a call to a node that
+// has lost power hangs for minutes, because nothing closes the connection. The caller must call cancel.
 func WhileAlive(ctx context.Context, view func() *cluster.View, id cluster.NodeID) (alive context.Context, cancel func()) {
 	alive, abort := context.WithCancelCause(ctx)
 	go func() {

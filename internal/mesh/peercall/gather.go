@@ -15,7 +15,9 @@ const GatherTimeout = 3 * time.Second
 
 // Gather asks all the nodes for a list at the same time, and joins the lists. Missing has the sorted names of the nodes that did not
 // respond.
-func Gather[T any](ctx context.Context, nodes []*cluster.Node, ask func(context.Context, *cluster.Node) ([]T, error)) (all []T, missing []string) {
+func Gather[T any](
+	ctx context.Context, nodes []*cluster.Node, ask func(context.Context, *cluster.Node) ([]T, error),
+) (all []T, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, GatherTimeout)
 	defer cancel()
 	all, missing = []T{}, []string{}

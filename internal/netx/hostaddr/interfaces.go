@@ -138,7 +138,7 @@ func rank(nics []nic, defaults []netip.Addr) (all []Address) {
 		routed[n.Name] = slices.ContainsFunc(n.addrs, isDefault)
 		for _, prefix := range n.addrs {
 			ip := prefix.Addr()
-			usable := ip.IsGlobalUnicast() || ip.Is4() && ip.IsLinkLocalUnicast()
+			usable := ip.IsGlobalUnicast() || (ip.Is4() && ip.IsLinkLocalUnicast())
 			if usable && n.Flags&net.FlagUp != 0 && !n.isFloating(prefix) {
 				all = append(all, Address{prefix, n.Name, n.kind(ip, routed[n.Name])})
 			}

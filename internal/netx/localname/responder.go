@@ -125,7 +125,8 @@ func (r *responder) checkStranger(now time.Time) []*dns.Msg {
 		r.stranger = netip.Addr{}
 	case since >= strangerTimeout:
 		if !r.warned {
-			r.deps.Log.Warn("another program already uses the mDNS name "+Name+", so this cluster does not announce it", "address", r.stranger)
+			r.deps.Log.Warn("another program already uses the mDNS name "+Name+", so this cluster does not announce it",
+				"address", r.stranger)
 		}
 		r.phase, r.next, r.warned, r.stranger = waiting, now.Add(probeAgainAfter), true, netip.Addr{}
 		if bye := r.withdraw(); bye != nil {

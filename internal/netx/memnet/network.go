@@ -162,7 +162,7 @@ func (n *Network) path(from, to *Host) *path {
 }
 
 func (p *path) open() bool {
-	return p.from == p.to || !p.partitioned && p.from.connected() && p.to.connected()
+	return p.from == p.to || (!p.partitioned && p.from.connected() && p.to.connected())
 }
 
 func (p *path) link() Link {
