@@ -5,71 +5,94 @@ import (
 	"time"
 )
 
-// Some engines have no queue, and refuse a request while all their slots are taken. That is no failure. The engine then gets only as
-// many requests as it had, and the refused one goes elsewhere or waits here. The bound relaxes with time, because the slots may have been
-// taken by other programs.
+// Some engines have no queue, and refuse a request while all their slots are taken. Such an engine is called crowded, and its refusal
+// is not a failure. The refused request goes to another engine, or waits in this gateway's queue.
+//
+// A refusal sets a cap: the engine gets only as many requests at once as it had at that moment, whatever slots.go would allow.
+// The cap rises with time and is finally dropped, because other programs may have held some of the slots.
+//
+// A refusal may also ask for a pause, with Retry-After. If the engine is serving other requests of this gateway, it only yields during
+// that time: it is passed over if another engine has a free slot. Otherwise it is avoided, as if its circuit breaker were open.
 
 // releaseLag is how long after the end of a response an engine may still count its slot as taken.
 const releaseLag = 100 * time.Millisecond
 
 // crowding is what an engine's refusals have shown.
 type crowding struct {
-	crowdedAt  time.Time // the last refusal
-	inside     int       // number of requests that the engine had then
-	relaxEvery time.Duration
-	servedAt   time.Time // end of the last response
-	avoidUntil time.Time // other engines go first until then
-	yieldUntil time.Time // until then, other engines go first if they have a free slot; see withoutYielding
+	crowdedAt  time.Time     // time of the last refusal
+	inside     int           // number of this gateway's requests that the engine had then
+	relaxEvery time.Duration // time between two rises of the cap
+	servedAt   time.Time     // end of the last response
+	avoidUntil time.Time     // until then, other engines go first
+	yieldUntil time.Time     // until then, other engines go first if they have a free slot; see withoutYielding
 }
 
-// accepts returns how many requests the engine may get. After a refusal that number grows by 1, 3, 7 and so on.
+// accepts returns the cap on the engine's requests, or math.MaxInt if there is none. The cap starts at the number of requests that
+// the engine had at its last refusal. After each relaxEvery it is higher than that: by 1, then by 3, then by 7, and so on.
 func (c *crowding) accepts(now time.Time) int {
-	const forgetAfter = 12 // steps
+	const maxSteps = 12 // then the refusal is forgotten
 	if c.crowdedAt.IsZero() {
 		return math.MaxInt
 	}
 	steps := now.Sub(c.crowdedAt) / c.relaxEvery
-	if steps > forgetAfter {
+	if steps > maxSteps {
 		return math.MaxInt
 	}
-	return c.inside + 1<<steps - 1
+	return c.inside + (1 << steps) - 1
 }
 
-// prolong lets a pause last for at least the time that an engine has asked for.
+// setCap records a refusal by an engine that had so many requests inside.
+func (c *crowding) setCap(inside int, relaxEvery time.Duration, now time.Time) {
+	c.crowdedAt = now
+	c.inside = inside
+	c.relaxEvery = relaxEvery
+}
+
+// prolong extends a pause so that it lasts for the given time from now, or for longestRetryAfter if that is less. It never shortens one.
 func prolong(until *time.Time, asked time.Duration, now time.Time) {
-	if end := now.Add(min(asked, longestRetryAfter)); end.After(*until) {
+	end := now.Add(min(asked, longestRetryAfter))
+	if end.After(*until) {
 		*until = end
 	}
 }
 
-// withoutYielding leaves out the engines that have asked for a pause while they were full, if another one can answer at once. A request
-// does not wait for others, and a conversation does not leave its home: the end of each response there makes room.
+// withoutYielding removes the offers of engines that yield, if another engine can serve the request at once. A yielding engine gets a
+// free slot whenever one of its responses ends. So a request does not wait for another engine instead, and a conversation keeps its home.
 func withoutYielding(offers []offer, now time.Time) []offer {
 	yields := func(o *offer) bool { return o.stats.yieldUntil.After(now) && !o.isHome }
-	if quickest(offers, yields) != nil && quickest(offers, func(o *offer) bool { return o.free && o.warm && !yields(o) }) != nil {
-		return keepOffers(offers, func(o *offer) bool { return !yields(o) })
+	if quickest(offers, yields) == nil {
+		return offers
 	}
-	return offers
+	servesAtOnce := func(o *offer) bool { return o.free && o.warm && !yields(o) }
+	if quickest(offers, servesAtOnce) == nil {
+		return offers
+	}
+	return keepOffers(offers, func(o *offer) bool { return !yields(o) })
 }
 
-// engineWasFull implements cluster.Lease.Crowded.
+// engineWasFull learns from the engine's refusal of the request, and implements cluster.Lease.Crowded. It returns the number of
+// this gateway's other requests that held the slots, or 0 if waiting for one of them would not help.
 func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others int) {
-	p, pause := a.stats, min(max(retryAfter, time.Second), longestRetryAfter)
+	p := a.stats
 	a.refused = true
+	pause := min(max(retryAfter, time.Second), longestRetryAfter)
+	cannotWaitForSlot := a.r.Loads || a.slotReturned
+	othersAreRunning := p.busy > 1
+	othersJustEnded := a.modelRequests > 1 || a.sentAt.Sub(p.servedAt) < releaseLag
 	switch {
-	case a.r.Loads || a.slotReturned: // it cannot wait for a slot
+	case cannotWaitForSlot:
 		prolong(&p.avoidUntil, retryAfter, now)
 		return 0
-	case p.busy > 1:
-		p.crowdedAt, p.inside, p.relaxEvery = now, p.busy-1, pause
+	case othersAreRunning:
+		p.setCap(p.busy-1, pause, now)
 		prolong(&p.yieldUntil, retryAfter, now)
 		return p.inside
-	case a.modelRequests > 1 || a.sentAt.Sub(p.servedAt) < releaseLag: // the others have just ended
-		p.crowdedAt, p.inside, p.relaxEvery = now, 0, releaseLag/2
+	case othersJustEnded: // their slots will be free in a moment
+		p.setCap(0, releaseLag/2, now)
 		prolong(&p.avoidUntil, retryAfter, now)
 		return 1
+	default: // other clients may be using the engine directly, or it may have a rate limit
+		prolong(&p.avoidUntil, pause, now)
+		return 0
 	}
-	// No end of a request from here will make room. The engine may be used directly, or limit its callers' rate.
-	prolong(&p.avoidUntil, pause, now)
-	return 0
 }

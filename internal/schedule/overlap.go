@@ -8,75 +8,77 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// This file finds out how many requests an engine has surely served at a time. A gateway does not see when a request gets a slot. It
-// sees the first sign of a response: the first token of a stream, or the end of a whole response. It also learns of each end a little late,
-// so an overlap of two responses proves something only if it lasts.
+// This file proves how many requests an engine has served at once, which raises its limit. slots.go defines the terms limit, trial,
+// first sign and silence.
+//
+// A gateway does not see when a request gets a slot. It only sees the first sign of the response and its end. From these it derives the
+// request's span: the time during which the request certainly had a slot. If n spans overlap, the engine has at least n slots.
+// The gateway learns of each end a little late, so an overlap counts only if it lasts for a while.
+//
+//   - A span begins at the first sign, or earlier if there is evidence: the engine reports its own times (reportedStart), or the fastest
+//     similar response shows how long the engine must have worked before the first sign (learnSilence).
+//   - Overlaps are counted when a response is complete (learnOverlap), and by a timer while streams run (planCount).
 
 const (
 	// reorderTime is the greatest difference between the sending times of two requests that may arrive in the other order.
 	reorderTime = 20 * time.Millisecond
-	// maxJitter is the most by which the times of two equal answers may differ, if neither has waited.
+	// maxJitter is the most by which the times of two equal responses may differ, if neither has waited.
 	maxJitter = 50 * time.Millisecond
 	// trustedSamples is the number of similar responses after which the fastest one counts as the least possible time.
 	trustedSamples = 4
-	// suspectTime is the time of a first response from which it may include a load that the View has not shown.
+	// suspectTime is the silence from which a single sample is not trusted, because it may include a load that the View has not shown.
 	suspectTime = 10 * time.Second
-	// maxSpans bounds the number of ended answers that are kept.
+	// maxSpans bounds the number of spans of ended responses that are kept.
 	maxSpans = 2048
+	// recountAfter is the shortest time between two counts of the running streams.
+	recountAfter = 50 * time.Millisecond
 )
 
-// overlaps is what is kept to count the responses that an engine serves at a time.
+// overlaps holds what is needed to count the responses that an engine serves at once.
 type overlaps struct {
 	ended        []span // the oldest end first
-	countPlanned bool
+	countPlanned bool   // a timer of planCount is pending
 	fastest      map[sizeClass]sample
 }
 
-// span is a time in which a request surely had a slot.
+// span is the time during which a request certainly had a slot.
 type span struct {
 	from, until time.Time // the zero time if that is unknown, or has not happened
 	sentAt      time.Time
-	inOrder     bool // the engine has put the request into its queue when it arrived
-	bytes       int  // of the prompt and its images
+	inOrder     bool // the engine queued the request in the order of arrival
+	bytes       int  // size of the prompt and its images
 }
 
-// sizeClass is equal for requests whose prompts and answers have lengths within a factor of two. tokens is 0 for a stream.
+// sizeClass groups similar responses: those whose prompts and outputs have lengths of the same magnitude. See classOf.
 type sizeClass struct {
 	stream        bool
-	bytes, tokens int
+	bytes, tokens int // tokens is 0 for a stream, whose first sign does not depend on its length
 }
 
-// sample is the shortest time to the first sign of a response in a sizeClass.
+// sample describes the response with the shortest silence in a sizeClass.
 type sample struct {
-	took          time.Duration
-	bytes, tokens int
-	among         int // number of responses
+	took          time.Duration // its silence
+	bytes, tokens int           // the size of its uncached prompt, and of its output
+	among         int           // number of responses that were compared
 }
 
-// confirmTime returns how long streams must run side by side to count. A mistake matters most for an engine with one slot.
+// confirmTime returns how long streams must run side by side to count as an overlap. It is longest for an engine with one slot,
+// where a mistake matters most.
 func (c *capacity) confirmTime() time.Duration {
-	return max(400*time.Millisecond/time.Duration(c.limit), recountAfter)
+	const withOneSlot = 400 * time.Millisecond
+	return max(withOneSlot/time.Duration(c.limit), recountAfter)
 }
 
-const recountAfter = 50 * time.Millisecond
-
-// planCount counts the running streams after a while, so that long ones prove something before their end.
+// planCount sets a timer that counts the running streams, so that long streams can raise the limit before they end.
 func (s *Scheduler) planCount(n *engineState, p *modelStats, wait time.Duration) {
-	if p.countPlanned || p.reported || p.busy <= p.limit {
+	hasTrials := p.busy > p.limit
+	if p.countPlanned || p.reported || !hasTrials {
 		return
 	}
 	p.countPlanned = true
 	s.after(p, wait, func(now time.Time) {
 		p.countPlanned = false
-		begun, confirmed := 0, 0
-		for _, a := range n.running {
-			if a.stats != p || a.beganAt.IsZero() {
-				continue
-			}
-			if begun++; now.Sub(a.beganAt) >= p.confirmTime() {
-				confirmed++
-			}
-		}
+		begun, confirmed := n.countStreams(p, now)
 		s.raiseLimit(n, p, confirmed, now)
 		if begun > p.limit {
 			s.planCount(n, p, recountAfter)
@@ -84,82 +86,172 @@ func (s *Scheduler) planCount(n *engineState, p *modelStats, wait time.Duration)
 	})
 }
 
-// learnSilence takes the first sign of a response. tokens is the length of a whole response. It returns how long the fastest similar response took,
-// 0 if there was none. It also notes since when the request has had its slot, as far as that shows.
+// countStreams returns how many running streams of a model have begun, and how many of those have run for confirmTime.
+func (n *engineState) countStreams(p *modelStats, now time.Time) (begun, confirmed int) {
+	for _, a := range n.running {
+		if a.stats != p || a.beganAt.IsZero() {
+			continue
+		}
+		begun++
+		if now.Sub(a.beganAt) >= p.confirmTime() {
+			confirmed++
+		}
+	}
+	return begun, confirmed
+}
+
+// learnSilence is called at the first sign of a response. It sets the start of the request's span, and keeps the silence as a sample
+// unless the request may have waited. tokens is the length of a response that is not streamed.
+// It returns the silence of the fastest similar response before this one, or 0 if there was none.
 func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) {
-	p, took := a.stats, now.Sub(a.sentAt)
-	if a.servedFrom = now; a.loading {
+	p := a.stats
+	took := now.Sub(a.sentAt)
+	a.servedFrom = now
+	if a.loading {
 		p.loadSilence = took
 		return 0
 	}
 	tokens = min(max(tokens, 0), maxTokens)
-	class := sizeClass{!a.beganAt.IsZero(), bits.Len(uint(a.freshBytes)), bits.Len(uint(tokens))}
-	if tokens >= sureTokens {
-		class.bytes, class.tokens = bits.Len(uint(a.freshBytes>>10))/2, sureTokens+class.tokens/3
-	}
+	class := a.classOf(tokens)
 	best := p.fastest[class]
 	if best.among > 0 {
-		ratio := func(tokenCosts int) float64 { // in bytes of a prompt; it lies between that of a CPU and of a GPU
-			return float64(a.freshBytes+tokens*tokenCosts+1) / float64(best.bytes+best.tokens*tokenCosts+1)
-		}
-		share := min(1, ratio(20), ratio(1000))
-		least := time.Duration(share * float64(best.took))
-		// One sample may be too long: a stream may have waited for a trial whose end was not known yet, and any response for a load.
-		sure := best.among > 1 || (!class.stream || p.limit > 1) && least < suspectTime
-		asFast := sure && (took-least).Abs() <= min(maxJitter, least/2)
-		if asFast || p.limit > 1 && best.among >= trustedSamples && took > least {
-			a.servedFrom = now.Add(-min(least, took))
-		} else if sure && tokens >= sureTokens {
-			a.servedFrom = now.Add(-min(least, took) * 3 / 4)
-		}
+		a.servedFrom = now.Add(-a.provenWork(class, best, tokens, took))
 	}
-	usual, a.punctual = best.took, (took-best.took).Abs() <= maxJitter
-	if a.mayHaveWaited() {
-		return usual
+	a.punctual = (took - best.took).Abs() <= maxJitter
+	if !a.mayHaveWaited() {
+		p.addSample(class, sample{took: took, bytes: a.freshBytes, tokens: tokens})
 	}
-	if tokens >= sureTokens { // so that it follows an engine that has become busier; more would count waits as work
-		best.took += best.took / time.Duration(max(32, p.limit*p.limit))
+	return best.took
+}
+
+// classOf returns the sizeClass of the response. The lengths in a class differ by at most a factor of two. For outputs of
+// sureTokens or more, the classes are wider: a factor of four for the prompt, counted in KiB, and of eight for the output.
+func (a *attempt) classOf(tokens int) sizeClass {
+	stream := !a.beganAt.IsZero()
+	if tokens < sureTokens {
+		return sizeClass{stream: stream, bytes: bits.Len(uint(a.freshBytes)), tokens: bits.Len(uint(tokens))}
 	}
-	if best.among == 0 || took < best.took {
-		best.took, best.bytes, best.tokens = took, a.freshBytes, tokens
+	kibibytes := a.freshBytes >> 10
+	return sizeClass{
+		stream: stream,
+		bytes:  bits.Len(uint(kibibytes)) / 2,
+		tokens: sureTokens + bits.Len(uint(tokens))/3, // the offset keeps these classes apart from the narrow ones
+	}
+}
+
+// provenWork returns how long the engine must have worked on the request before its first sign, or 0 if that is unknown.
+// best is the fastest similar response, and took is the silence of this one.
+func (a *attempt) provenWork(class sizeClass, best sample, tokens int, took time.Duration) time.Duration {
+	least := best.scaledTo(a.freshBytes, tokens)
+	provenParallel := a.stats.limit > 1
+
+	// A single sample may be too long. A stream may have waited for a trial whose end was not known yet, and any response for a load.
+	mayIncludeWait := class.stream && !provenParallel
+	mayIncludeLoad := least >= suspectTime
+	reliable := best.among > 1 || (!mayIncludeWait && !mayIncludeLoad)
+
+	asFastAsBest := reliable && (took-least).Abs() <= min(maxJitter, least/2)
+	bestIsTrusted := provenParallel && best.among >= trustedSamples
+	switch {
+	case asFastAsBest, bestIsTrusted && took > least:
+		return min(least, took)
+	case reliable && tokens >= sureTokens: // the evidence is weaker, so only a part counts
+		return min(least, took) * 3 / 4
+	}
+	return 0
+}
+
+// scaledTo returns the least silence that the sample implies for a response of the given size. That is less than the sample's own
+// silence if the response is smaller, and never more.
+func (best sample) scaledTo(bytes, tokens int) time.Duration {
+	// Generating a token takes as long as the prefill of so many bytes. The real figure lies between those of a CPU and of a GPU.
+	const (
+		tokenCostOnCPU = 20
+		tokenCostOnGPU = 1000
+	)
+	workRatio := func(tokenCost int) float64 {
+		return float64(bytes+tokens*tokenCost+1) / float64(best.bytes+best.tokens*tokenCost+1)
+	}
+	share := min(1, workRatio(tokenCostOnCPU), workRatio(tokenCostOnGPU))
+	return time.Duration(share * float64(best.took))
+}
+
+// addSample records the silence of a response that did not wait for a slot.
+func (p *modelStats) addSample(class sizeClass, latest sample) {
+	best := p.fastest[class]
+	if latest.tokens >= sureTokens {
+		// The best time creeps up, so that it follows an engine that has become busier. A larger step would count waits as work.
+		const leastDivisor = 32
+		best.took += best.took / time.Duration(max(leastDivisor, p.limit*p.limit))
+	}
+	if best.among == 0 || latest.took < best.took {
+		best.took = latest.took
+		best.bytes = latest.bytes
+		best.tokens = latest.tokens
 	}
 	best.among++
-	p.fastest[class], p.silence = best, took
-	return usual
+	p.fastest[class] = best
+	p.silence = latest.took
 }
 
 // mayHaveWaited reports whether the request may have waited for a slot before the first sign of its response.
 func (a *attempt) mayHaveWaited() bool {
-	// The first token of a stream may come before the end of the response for which it has waited.
-	mayFollow := a.stats.limit == 1 && a.modelRequests == 2 && !a.beganAt.IsZero()
-	return !a.hadSlot() && (mayFollow || !a.firstEndAt.IsZero())
+	if a.hadSlot() {
+		return false
+	}
+	// The first token of a stream may arrive before the end of the response for which it has waited.
+	secondAtOneSlot := a.stats.limit == 1 && a.modelRequests == 2
+	endMayBeInTransit := secondAtOneSlot && !a.beganAt.IsZero()
+	return a.sawAnotherEnd() || endMayBeInTransit
 }
 
-// learnOverlap counts the requests that had a slot when a complete response got its own.
+// learnOverlap is called when a response is complete. It counts the requests that had a slot when this one got its own, including
+// this one, raises the limit to that number, and returns it. If the count has to be put off, it returns 1.
 func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (served int) {
-	n, p := a.engine, a.stats
+	n := a.engine
+	p := a.stats
 	own := a.span()
 	own.until = now
-	if from := a.reportedStart(o, now); from.Before(now) {
-		own.from = from
+	if start := a.reportedStart(o, now); start.Before(now) {
+		own.from = start
 	}
-	// With many slots, answers end often. So the margin shrinks, and costs at most one slot.
-	at := own.from.Add(max(reorderTime, now.Sub(own.from)/4) / time.Duration(max(p.limit/4, 1)))
-	if at.After(now) && p.limit == 1 { // the end of another response may be on its way
-		s.after(p, at.Sub(now), func(now time.Time) { s.raiseLimit(n, p, 1+n.servedBeside(a, own, at), now) })
+	confirmedAt := own.from.Add(p.overlapMargin(now.Sub(own.from)))
+	served = 1
+	if confirmedAt.After(now) && p.limit == 1 { // count later, because the end of another response may be in transit
+		s.after(p, confirmedAt.Sub(now), func(now time.Time) {
+			s.raiseLimit(n, p, 1+n.servedBeside(a, own, confirmedAt), now)
+		})
 	} else {
-		served = 1 + n.servedBeside(a, own, at)
+		served += n.servedBeside(a, own, confirmedAt)
 		s.raiseLimit(n, p, served, now)
 	}
-	for len(p.ended) >= maxSpans || len(p.ended) > 0 && p.ended[0].until.Before(n.running[0].sentAt) {
+	a.keepSpan(own)
+	return served
+}
+
+// overlapMargin returns how long an overlap with a span of the given length must last to count. With many slots, responses end often.
+// The margin then shrinks, so that it makes the count miss at most one slot.
+func (c *capacity) overlapMargin(length time.Duration) time.Duration {
+	return max(reorderTime, length/4) / time.Duration(max(c.limit/4, 1))
+}
+
+// keepSpan keeps the span of a complete response for later counts, and forgets those that no running request can overlap.
+func (a *attempt) keepSpan(own span) {
+	p := a.stats
+	for len(p.ended) > 0 {
+		full := len(p.ended) >= maxSpans
+		forget := full || p.ended[0].until.Before(a.engine.running[0].sentAt)
+		if !forget {
+			break
+		}
 		p.ended = p.ended[1:]
 	}
-	ended := own
-	if a.beganAt.IsZero() && !a.loading && a.firstEndAt.IsZero() { // no slot has become free for it
-		ended.from = a.sentAt
+	// If no slot has become free since the request was sent, it has had its own from the start.
+	hadSlotFromStart := !a.loading && !a.sawAnotherEnd()
+	if a.beganAt.IsZero() && hadSlotFromStart {
+		own.from = a.sentAt
 	}
-	p.ended = append(p.ended, ended)
-	return max(served, 1)
+	p.ended = append(p.ended, own)
 }
 
 // servedBeside counts the other requests that had a slot from the beginning of an attempt's span until the given time.
@@ -180,9 +272,14 @@ func (n *engineState) servedBeside(a *attempt, own span, until time.Time) (count
 	return count
 }
 
+// span returns the span of a request that has not ended.
 func (a *attempt) span() span {
-	// Requests that wait for a load get the slot in any order.
-	return span{from: a.servedFrom, sentAt: a.sentAt, inOrder: !a.loading, bytes: a.r.PromptBytes + a.r.ImageBytes}
+	return span{
+		from:    a.servedFrom,
+		sentAt:  a.sentAt,
+		inOrder: !a.loading, // requests that wait for a load get their slots in any order
+		bytes:   a.r.PromptBytes + a.r.ImageBytes,
+	}
 }
 
 // reportedStart returns when the request got its slot according to the engine's times. Without them, it returns now.
@@ -190,22 +287,25 @@ func (a *attempt) reportedStart(o cluster.Outcome, now time.Time) time.Time {
 	if o.Total <= 0 || o.Eval <= 0 || o.Prefill < 0 {
 		return now
 	}
-	start := a.beganAt.Add(-o.Prefill)
+	prefillEnd := a.beganAt
 	if a.beganAt.IsZero() {
-		start = now.Add(-o.Prefill).Add(-o.Eval)
+		prefillEnd = now.Add(-o.Eval)
 	}
+	start := prefillEnd.Add(-o.Prefill)
 	if start.Before(a.sentAt) {
 		return a.sentAt
 	}
 	return start
 }
 
-// startsBefore reports whether a request surely got its slot no later than another one. An engine's queue is fair, but a much
-// larger prompt takes longer to get there.
+// startsBefore reports whether a request certainly got its slot no later than another one. Either its span shows that, or it was sent
+// clearly earlier, because an engine's queue is fair. The latter does not hold for a much larger prompt, which reaches that queue later.
 func (s span) startsBefore(other span) bool {
 	const smallPrompt = 4 << 10
 	if !s.from.IsZero() && !s.from.After(other.from) {
 		return true
 	}
-	return s.inOrder && other.sentAt.Sub(s.sentAt) > reorderTime && s.bytes <= 2*other.bytes+smallPrompt
+	sentEarlier := other.sentAt.Sub(s.sentAt) > reorderTime
+	muchLarger := s.bytes > 2*other.bytes+smallPrompt
+	return s.inOrder && sentEarlier && !muchLarger
 }

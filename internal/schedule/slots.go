@@ -9,160 +9,236 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Most engines do not tell how many requests they serve at a time. This file decides how many they get. A request beyond the
-// number that an engine has surely served at a time (see overlap.go) is a trial.
+// Most engines do not report their concurrency, so the scheduler learns it for each model in each engine. This file decides how many
+// requests an engine gets at once. It uses these terms:
 //
-//  1. An engine gets up to twice that number, as long as it goes on proving more.
-//  2. If trials wait inside the engine or prove nothing, they stop. They begin again after growing pauses.
-//  3. With long prompts or whole responses, a proof takes long. If there is little to lose, the number doubles without it: see rush.
-//  4. An engine that answers within milliseconds gets more as long as it stays so quick: see learnQuick.
-//  5. If a full engine has long served no more than half of the number, the number is halved.
+//   - A slot is the engine's room for one request. A request that finds no free slot waits inside the engine.
+//   - The limit is the number of requests that the engine is proven to serve at once. It starts at 1. overlap.go finds the proofs.
+//   - A trial is a request that is sent although the limit is reached, to find out whether there is another slot.
+//   - The first sign of a response is the first token of a stream, or the end of a response that is not streamed.
+//     The silence is the time from sending the request until then.
+//
+// The rules are:
+//
+//  1. When more requests than the limit are proven to have run at once, the limit rises to that number, and as many trials may run on
+//     top of it. So the requests in flight double as long as the engine keeps up: see raiseLimit.
+//  2. When a trial has waited inside the engine, or many trials have proven nothing, trials pause. The pause doubles each time:
+//     see firstToken, judgeTrial and stopTrials.
+//  3. A proof takes long if prompts are long or responses are not streamed. If a wrong guess would cost little, the requests in flight
+//     double without a proof: see planGrowth.
+//  4. An engine that responds within milliseconds gets more requests for as long as it stays that quick: see learnQuick.
+//  5. When many responses in a row of a full engine have proven at most half of the limit, the limit is halved: see learnSlots.
+//
+// An engine's own node knows it best. If that node reports a limit (modelStats.reported, see report.go), this node uses it and learns
+// none itself. crowded.go deals with engines that refuse a request instead of queueing it.
 
 const (
-	firstBackoff = 5 * time.Second // until the next trial, after one that waited
+	// The pause of the trials starts at firstBackoff, and doubles up to maxBackoff.
+	firstBackoff = 5 * time.Second
 	maxBackoff   = 5 * time.Minute
-	fewSlots     = 4 // an engine with more probably has more than it can prove, so its trials never pause
+	// fewSlots is the highest limit that counts as small. An engine with a higher one probably has more slots than it can prove,
+	// so trials that merely prove nothing do not pause there.
+	fewSlots = 4
 	// lateAfter is how much later than expected, in seconds, a first token must come to show that the request waited.
 	lateAfter = 0.25
-	// loadEndsWithin is how far apart equal answers end that have waited for the same load.
+	// loadEndsWithin is how far apart similar responses may end if they have waited for the same load of the model.
 	loadEndsWithin = 300 * time.Millisecond
 
+	// growthEvery is the time between two doublings without a proof.
 	growthEvery = 250 * time.Millisecond
-	// maxGrowth is the greatest number of requests that an engine gets without proof.
+	// maxGrowth is the greatest number of requests that an engine gets without a proof.
 	maxGrowth = 256
-	// maxGrowthFactor bounds that number for an engine that may have few slots, as a multiple of the proven number.
+	// maxGrowthFactor bounds that number for an engine that may have few slots, as a multiple of its limit.
 	maxGrowthFactor = 32
-	// maxGrowthWait bounds the work that such an engine gets without proof, for all holders of a model together.
+	// maxGrowthWait bounds the work that such engines get without a proof, for all holders of a model together.
 	maxGrowthWait = 2 * time.Minute
+	// maxSharedGrowth bounds that number for an Ollama whose model other engines hold too.
+	maxSharedGrowth = 4 * fewSlots
 
-	quickResponse = 20 * time.Millisecond // nobody minds to wait so long inside an engine
-	// If an engine has just needed no more than instantResponse, longer times come from busy processors. Then up to busyResponse is quick.
+	// A response is quick if it takes less than quickResponse. Such a short wait inside an engine harms no client.
+	quickResponse = 20 * time.Millisecond
+	// If a recent response took no more than instantResponse, longer times are caused by busy CPUs.
+	// A response then counts as quick up to busyResponse.
 	instantResponse = 5 * time.Millisecond
 	busyResponse    = 100 * time.Millisecond
-	quickLasts      = 250 * time.Millisecond // after the last quick response; the next requests may be long ones
+	// quickLasts is how long an engine counts as quick after its last quick response. It is short, because the next requests may be long.
+	quickLasts = 250 * time.Millisecond
 )
 
-// capacity is what is known about the number of requests for one model that an engine takes.
+// capacity is what is known about the number of requests for one model that an engine takes at once.
 type capacity struct {
-	limit    int // number of requests that the engine serves at a time
-	extra    int // number of trials that may be inside at once; at least one
-	told     int // number of slots for the model, if the engine tells it
+	limit    int // number of requests that the engine is proven to serve at once
+	extra    int // number of trials that may run at once; 0 also allows one
+	told     int // number of slots for the model, if the engine itself reports it
 	unproven int // consecutive responses of the full engine that have proven at most half of the limit
 
-	fruitless    float64   // trials that have proven nothing, weighted by how much they could have
-	trialAt      time.Time // no trial is sent before
-	trialBackoff time.Duration
-	waitedAt     time.Time // when trials last stopped; the zero time if the limit has risen since
+	fruitless    float64       // number of trials that have proven nothing, each weighted by how much it could have proven
+	trialAt      time.Time     // end of the pause of the trials
+	trialBackoff time.Duration // length of the next pause
+	waitedAt     time.Time     // when trials were last stopped; the zero time if the limit has risen since
 
-	timers        []*time.Timer // see after
-	growthPlanned bool
-	silence       time.Duration // until the first sign of the last response that has not waited
-	loadSilence   time.Duration // the same for a response that may have waited for a load
+	timers        []*time.Timer // pending calls of Scheduler.after
+	growthPlanned bool          // a timer of planGrowth is pending
+	silence       time.Duration // silence of the last response that did not wait for a slot
+	loadSilence   time.Duration // silence of the last response that may have waited for the model to load
 
-	quick   int // number of requests at a time that the engine has just answered quickly
-	quickAt time.Time
-	instant bool // one of these responses took no more than instantResponse
+	quick   int       // number of requests at once to which the engine has recently responded quickly
+	quickAt time.Time // end of the last quick response
+	instant bool      // one of these responses took no more than instantResponse
 }
 
 // slots returns the number of requests that the engine takes without a noticeable wait.
 func (c *capacity) slots(now time.Time) int {
-	if c.quick > c.limit && now.Sub(c.quickAt) < quickLasts {
+	if c.quick > c.limit && c.isQuick(now) {
 		return c.quick
 	}
 	return c.limit
 }
 
+// isQuick reports whether the engine has recently given a quick response.
+func (c *capacity) isQuick(now time.Time) bool { return now.Sub(c.quickAt) < quickLasts }
+
 // maxInFlight returns the greatest number of requests inside the engine, trials included.
 func (c *capacity) maxInFlight() int { return c.limit + max(c.extra, 1) }
 
-// mayTrial reports whether trials may now fill the window.
+// trialsWereStopped reports whether trials have been stopped since the limit last rose.
+func (c *capacity) trialsWereStopped() bool { return !c.waitedAt.IsZero() }
+
+// mayTrial reports whether the engine may get a trial now.
 func (n *engineState) mayTrial(p *modelStats, now time.Time) bool {
 	if p.reported {
 		return p.trialDue || p.extra > 0
 	}
-	// The request that has caused a load may be about to end. The next one would then be alone, and show nothing as a trial.
+	hasForeignRequests := n.foreign != 0
+	paused := now.Before(p.trialAt)
+	// The request that has caused a load may be about to end. A trial would then run alone, and prove nothing.
 	loadEnds := !p.loadingSince.IsZero() && now.Sub(p.servedAt) < loadEndsWithin
-	// Only a request that finds the engine empty shows how long one takes without a wait.
-	silentTrial := func(a *attempt) bool { return a.stats == p && a.trial && (a.beganAt.IsZero() || len(p.fastest) == 0) }
-	needsSample := p.limit == 1 && p.extra <= 1 && slices.ContainsFunc(n.running, silentTrial)
-	return n.foreign == 0 && !needsSample && !now.Before(p.trialAt) && !loadEnds
+	return !hasForeignRequests && !paused && !loadEnds && !n.needsSample(p)
 }
 
-// raiseLimit takes a number of requests that the engine has surely served at a time.
+// needsSample reports whether an engine with a limit of 1 should become empty before its next trial. Only a request that finds
+// the engine empty shows how long a response takes without a wait.
+func (n *engineState) needsSample(p *modelStats) bool {
+	if p.limit != 1 || p.extra > 1 {
+		return false
+	}
+	noSamples := len(p.fastest) == 0
+	isUndecidedTrial := func(a *attempt) bool {
+		isTrial := a.stats == p && a.trial
+		return isTrial && (a.beganAt.IsZero() || noSamples)
+	}
+	return slices.ContainsFunc(n.running, isUndecidedTrial)
+}
+
+// raiseLimit records a proof that the engine has served so many requests at once. If the limit rises, trials start afresh.
 func (s *Scheduler) raiseLimit(n *engineState, p *modelStats, served int, now time.Time) {
 	if served <= p.limit || p.reported {
 		return
 	}
-	p.extra, p.limit = max(served, p.limit+p.extra-served), served
-	p.fruitless, p.trialBackoff, p.trialAt, p.waitedAt = 0, firstBackoff, now, time.Time{}
+	allowed := p.limit + p.extra
+	p.limit = served
+	p.extra = max(served, allowed-served) // allows twice the new limit, but never fewer requests than before
+	p.fruitless = 0
+	p.trialBackoff = firstBackoff
+	p.trialAt = now
+	p.waitedAt = time.Time{}
 	s.announceMoreSlots(n)
 }
 
-// planGrowth lets the window double soon after a trial, if there is little to lose. Requests that wait inside an engine
-// cannot go to another one, and are not in a fair order. Most engines are built for many requests. But an Ollama, and an engine whose
-// requests could go elsewhere, must first show that it serves more than one. One of several Ollamas gets its share of a backlog.
+// planGrowth is called when a trial is sent. It sets a timer that doubles the requests in flight without a proof, up to growthCeiling.
 func (s *Scheduler) planGrowth(round *round, o *offer) {
-	n, p := o.state, o.stats
-	if p.growthPlanned || p.reported || !p.waitedAt.IsZero() {
+	n := o.state
+	p := o.stats
+	if p.growthPlanned || p.reported || p.trialsWereStopped() {
 		return
 	}
-	holders, most := len(round.view.Holders(p.name)), 0
+	holders := len(round.view.Holders(p.name))
 	queues := o.Engine.Can().Queues
-	switch {
-	case holders == 1 && !queues:
-		most = maxGrowth
-	case p.limit > 1 && (holders == 1 || !queues):
-		rounds := int(maxGrowthWait/max(cmp.Or(p.silence, p.loadSilence), 1)) / max(holders, 1) // that the last request may have to wait
-		most = min(maxGrowth, p.limit*min(rounds, maxGrowthFactor))
-	case p.limit > 1:
-		most = min(4*fewSlots, len(s.queue.waiters)/max(holders, 1))
-	}
-	if p.maxInFlight() >= most {
+	ceiling := s.growthCeiling(p, holders, queues)
+	if p.maxInFlight() >= ceiling {
 		return
 	}
 	p.growthPlanned = true
 	s.after(p, growthEvery, func(now time.Time) {
 		p.growthPlanned = false
-		if provesSoon := p.silence > 0 && p.silence < growthEvery; !queues || !provesSoon {
-			s.growConcurrency(n, p, most, now)
+		provesSoon := p.silence > 0 && p.silence < growthEvery
+		if queues && provesSoon {
+			return
 		}
+		s.growConcurrency(n, p, ceiling, now)
 	})
 }
 
-// growConcurrency doubles the window up to most, if it is in use and no request seems to wait inside the engine.
-func (s *Scheduler) growConcurrency(n *engineState, p *modelStats, most int, now time.Time) {
-	used := p.busy > max(p.limit, p.maxInFlight()*3/4)
-	if !used || p.reported || !p.waitedAt.IsZero() || n.trialIsOverdue(p, now) {
+// growthCeiling returns how many requests an engine may get without a proof, or 0 if it must prove each step. Too many have a cost:
+// requests that wait inside an engine cannot move to another one, and are not served in a fair order.
+//
+// holders is the number of engines that have the model. queues is true for an engine such as Ollama, which has one slot unless
+// its owner configures more. The other engines are built for many requests.
+func (s *Scheduler) growthCeiling(p *modelStats, holders int, queues bool) int {
+	onlyHolder := holders == 1
+	builtForMany := !queues
+	provenParallel := p.limit > 1
+	switch {
+	case onlyHolder && builtForMany:
+		return maxGrowth
+	case !provenParallel:
+		return 0
+	case onlyHolder || builtForMany:
+		// If there are no more slots than the limit, the requests run in batches, and the last batch waits for all the others.
+		batchTime := max(cmp.Or(p.silence, p.loadSilence), time.Nanosecond)
+		batches := int(maxGrowthWait/batchTime) / max(holders, 1)
+		return min(maxGrowth, p.limit*min(batches, maxGrowthFactor))
+	default: // an Ollama that is one of several holders
+		shareOfQueue := len(s.queue.waiters) / max(holders, 1)
+		return min(maxSharedGrowth, shareOfQueue)
+	}
+}
+
+// growConcurrency doubles maxInFlight, up to ceiling, if most of it is in use and no request seems to wait inside the engine.
+func (s *Scheduler) growConcurrency(n *engineState, p *modelStats, ceiling int, now time.Time) {
+	mostlyUsed := p.busy > max(p.limit, p.maxInFlight()*3/4)
+	if !mostlyUsed || p.reported {
 		return
 	}
-	p.extra = max(p.extra, min(2*p.maxInFlight(), most)-p.limit)
+	if p.trialsWereStopped() || n.trialIsOverdue(p, now) {
+		return
+	}
+	doubled := min(2*p.maxInFlight(), ceiling)
+	p.extra = max(p.extra, doubled-p.limit)
 	s.announceMoreSlots(n)
 }
 
 // trialIsOverdue reports whether a trial has been silent for clearly longer than the requests that have a slot.
 func (n *engineState) trialIsOverdue(p *modelStats, now time.Time) bool {
 	const slack = 100 * time.Millisecond
-	usual, longest := p.silence, time.Duration(0)
+	usual := p.silence
+	var longestTrial time.Duration
 	for _, a := range n.running {
-		switch {
-		case a.stats != p || !a.beganAt.IsZero():
-		case a.modelRequests > p.limit:
-			longest = max(longest, now.Sub(a.sentAt))
-		default:
-			usual = max(usual, now.Sub(a.sentAt))
+		if a.stats != p || !a.beganAt.IsZero() {
+			continue
+		}
+		silentFor := now.Sub(a.sentAt)
+		if a.isBeyondLimit() {
+			longestTrial = max(longestTrial, silentFor)
+		} else {
+			usual = max(usual, silentFor)
 		}
 	}
-	return longest > usual*5/4+slack
+	return longestTrial > usual*5/4+slack
 }
 
-// after calls f later, with the lock held. Then it sends the requests that can go. The end of the pair's last request cancels the call.
+// isBeyondLimit reports whether the request was a trial, and the limit has not risen to cover it since.
+func (a *attempt) isBeyondLimit() bool { return a.modelRequests > a.stats.limit }
+
+// after calls f after the delay d, with the lock held, and then dispatches the waiting requests.
+// The call is cancelled when the engine's last request for the model ends.
 func (s *Scheduler) after(p *modelStats, d time.Duration, f func(now time.Time)) {
 	var timer *time.Timer
 	timer = time.AfterFunc(d, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		i := slices.Index(p.timers, timer)
-		if i < 0 {
+		if i < 0 { // cancelled while it waited for the lock
 			return
 		}
 		p.timers = slices.Delete(p.timers, i, i+1)
@@ -173,98 +249,168 @@ func (s *Scheduler) after(p *modelStats, d time.Duration, f func(now time.Time))
 	p.timers = append(p.timers, timer)
 }
 
-// stopTimers cancels the calls of after. They can learn nothing without requests, and must not outlive their node.
+// stopTimers cancels the pending calls of after. They can learn nothing without requests, and must not outlive their node.
 func (p *modelStats) stopTimers() {
 	for _, timer := range p.timers {
 		timer.Stop()
 	}
-	p.timers, p.growthPlanned, p.countPlanned = nil, false, false
+	p.timers = nil
+	p.growthPlanned = false
+	p.countPlanned = false
 }
 
-// learnQuick takes the time of a whole response. An engine that needs almost no time cannot show its slots. One request at a time
-// would leave it idle while requests and answers are on their way.
+// learnQuick adjusts capacity.quick when a response is complete: a quick response adds one request, and a slow one removes one.
+// An engine that needs almost no time cannot prove its slots, because its responses do not overlap for long enough.
+// But with one request at a time, it would be idle while requests and responses are in transit.
 func (a *attempt) learnQuick(now time.Time) {
-	p, took := a.stats, now.Sub(a.sentAt)
-	p.instant = took <= instantResponse || p.instant && now.Sub(p.quickAt) < quickLasts
-	if took >= busyResponse || took >= quickResponse && !p.instant {
+	p := a.stats
+	took := now.Sub(a.sentAt)
+	stillInstant := p.instant && p.isQuick(now)
+	p.instant = took <= instantResponse || stillInstant
+	slowFrom := quickResponse
+	if p.instant {
+		slowFrom = busyResponse
+	}
+	if took >= slowFrom {
 		p.quick = max(p.quick-1, 0)
 		return
 	}
-	p.quick, p.quickAt = p.slots(now), now
-	if p.quick < 2*a.modelRequests {
+	p.quick = p.slots(now)
+	p.quickAt = now
+	if p.quick < 2*a.modelRequests { // it grows to at most twice the number that is in use
 		p.quick++
 	}
 }
 
-// firstToken notes the time of the first token. If it came late, and soon after another response ended, the request
-// waited for that answer's slot.
+// firstToken records the first token of a stream. If the token came late, and only after another response had ended, the request
+// has waited for the slot of that response, so trials stop.
 func (s *Scheduler) firstToken(a *attempt, now time.Time) {
+	// A request that got its slot at the end of another one needs at least this share of its expected prefill time from then on.
+	const leastPrefillShare = 0.8
 	a.engine.addRequestSeconds(now)
-	a.beganAt, a.secondsAtBegin = now, a.engine.requestSeconds
+	a.beganAt = now
+	a.secondsAtBegin = a.engine.requestSeconds
 	a.stats.breaker.began(now)
 	usual := a.learnSilence(0, now)
-	afterAnEnd := !a.firstEndAt.IsZero() && now.Sub(a.firstEndAt).Seconds() >= 0.8*a.expectedPrefill
-	if afterAnEnd && a.beganLate(usual) {
+	followsAnEnd := a.sawAnotherEnd() && now.Sub(a.firstEndAt).Seconds() >= leastPrefillShare*a.expectedPrefill
+	if followsAnEnd && a.beganLate(usual) {
 		a.stopTrials(0, now)
 	}
 	s.planCount(a.engine, a.stats, a.stats.confirmTime())
 }
 
-// beganLate reports whether the first token took clearly longer than usual, which is 0 if no similar response has been timed.
+// sawAnotherEnd reports whether another request at the engine has ended, and so freed a slot, since this one was sent.
+func (a *attempt) sawAnotherEnd() bool { return !a.firstEndAt.IsZero() }
+
+// beganLate reports whether the first token took clearly longer than expected. usual is the silence of the fastest similar response,
+// or 0 if none has been timed.
 func (a *attempt) beganLate(usual time.Duration) bool {
-	p, took := a.stats, a.beganAt.Sub(a.sentAt).Seconds()
+	p := a.stats
+	took := a.beganAt.Sub(a.sentAt).Seconds()
 	if usual > 0 {
 		alone := max(a.expectedPrefill, usual.Seconds())
-		return took > 2*alone*math.Sqrt(float64(a.modelRequests))+lateAfter
+		slowdown := math.Sqrt(float64(a.modelRequests)) // concurrent requests slow each other down
+		return took > 2*alone*slowdown+lateAfter
 	}
-	// None can be timed while trials keep the engine full. After many fruitless ones, any response that has not waited must do.
+	// No similar response can be timed while trials keep the engine full. So after many fruitless trials, the comparison is with
+	// the last response that did not wait, whatever its size.
 	seemsFull := p.limit <= fewSlots && p.fruitless > 2*fewSlots
-	return seemsFull && p.silence > 0 && took > 2*max(a.expectedPrefill, p.silence.Seconds())+lateAfter
+	if !seemsFull || p.silence <= 0 {
+		return false
+	}
+	alone := max(a.expectedPrefill, p.silence.Seconds())
+	return took > 2*alone+lateAfter
 }
 
-// learnSlots learns from a complete response how many requests the engine takes.
+// learnSlots learns from a complete response how many requests the engine takes. It may raise the limit, halve it, or stop the trials.
 func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
-	p, limit := a.stats, a.stats.limit
+	// The limit is halved after more unproven responses than this number plus twice the limit.
+	const unprovenAllowance = 8
+	p := a.stats
+	oldLimit := p.limit
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
 		a.learnSilence(o.OutputTokens, now)
 	}
 	a.learnQuick(now)
-	if p.reported || now.Sub(a.sentAt) < reorderTime {
+	tooShortToProve := now.Sub(a.sentAt) < reorderTime
+	if p.reported || tooShortToProve {
 		return
 	}
-	served := s.learnOverlap(a, o, now)
-	if served > limit/2 {
+	served := s.learnOverlap(a, o, now) // this may raise p.limit
+
+	tookLastSlot := a.modelRequests == oldLimit && a.onlyOwn
+	if served > oldLimit/2 {
 		p.unproven = 0
-	} else if a.modelRequests == limit && a.onlyOwn && !a.punctual {
+	} else if tookLastSlot && !a.punctual {
 		p.unproven++
 	}
-	switch timed := o.Total > 0 && o.Eval > 0; {
-	case p.unproven > 8+2*limit:
-		p.limit, p.extra, p.unproven, p.trialAt = limit/2, limit/2, 0, now
-	case a.loading || a.punctual || a.modelRequests <= p.limit || served > limit:
-	case a.sentAt.Before(p.waitedAt) && limit <= fewSlots:
+	if p.unproven > unprovenAllowance+2*oldLimit {
+		p.limit = oldLimit / 2
+		p.extra = oldLimit / 2
+		p.unproven = 0
+		p.trialAt = now
+		return
+	}
+
+	provedNothing := a.isBeyondLimit() && served <= oldLimit
+	// A request that was on time has not waited, and one that waited for a load says nothing about the slots.
+	if provedNothing && !a.punctual && !a.loading {
+		a.judgeTrial(o, oldLimit, now)
+	}
+}
+
+// judgeTrial decides whether trials go on after one that has ended without proving another slot.
+func (a *attempt) judgeTrial(o cluster.Outcome, limit int, now time.Time) {
+	// Trials stop when the fruitless ones exceed maxInFlight by more than this.
+	const fruitlessAllowance = 4
+	p := a.stats
+	if a.predatesStop() && limit <= fewSlots {
 		// The pause must outlast the trials that are still inside. Only then does a request show how long it takes without a wait.
 		prolong(&p.trialAt, firstBackoff, now)
-	case timed && a.reportedStart(o, now).Sub(a.sentAt).Seconds()-a.network > lateAfter && !a.firstEndAt.IsZero():
+		return
+	}
+	if a.waitedByEngineTimes(o, now) {
 		a.stopTrials(0, now)
-	default:
-		p.fruitless += min(1, float64(a.modelRequests-limit)/float64(limit))
-		if p.fruitless > float64(p.maxInFlight()+4) {
-			a.stopTrials(limit, now) // a single trial could prove even less
-			if limit > fewSlots {
-				p.trialAt = now
-			}
+		return
+	}
+	couldHaveProven := float64(a.modelRequests-limit) / float64(limit)
+	p.fruitless += min(1, couldHaveProven)
+	if p.fruitless > float64(p.maxInFlight()+fruitlessAllowance) {
+		a.stopTrials(limit, now) // several trials follow the pause, because a single one could prove even less
+		if limit > fewSlots {
+			p.trialAt = now // no pause
 		}
 	}
 }
 
-// stopTrials begins a pause after a trial that has found no slot. So many trials will follow it.
-func (a *attempt) stopTrials(next int, now time.Time) {
+// predatesStop reports whether the request was sent before trials were last stopped.
+func (a *attempt) predatesStop() bool { return a.sentAt.Before(a.stats.waitedAt) }
+
+// waitedByEngineTimes reports whether the times that the engine gives in its response show that the request waited for a slot.
+func (a *attempt) waitedByEngineTimes(o cluster.Outcome, now time.Time) bool {
+	hasTimes := o.Total > 0 && o.Eval > 0
+	if !hasTimes || !a.sawAnotherEnd() {
+		return false
+	}
+	waited := a.reportedStart(o, now).Sub(a.sentAt).Seconds() - a.network
+	return waited > lateAfter
+}
+
+// stopTrials pauses the trials because this one has found no slot. nextTrials is how many may run at once after the pause.
+func (a *attempt) stopTrials(nextTrials int, now time.Time) {
 	p := a.stats
-	// With foreign requests, it is unknown for which one it waited. Trials that waited together count once.
-	if p.reported || a.modelRequests <= p.limit || !a.onlyOwn || a.sentAt.Before(p.waitedAt) {
+	if p.reported || !a.isBeyondLimit() {
 		return
 	}
-	p.extra, p.fruitless, p.waitedAt = next, 0, now
-	p.trialAt, p.trialBackoff = now.Add(p.trialBackoff), min(2*p.trialBackoff, maxBackoff)
+	if !a.onlyOwn { // it may have waited for a request of another gateway
+		return
+	}
+	if a.predatesStop() { // trials that waited together cause only one pause
+		return
+	}
+	p.extra = nextTrials
+	p.fruitless = 0
+	p.waitedAt = now
+	p.trialAt = now.Add(p.trialBackoff)
+	p.trialBackoff = min(2*p.trialBackoff, maxBackoff)
 }

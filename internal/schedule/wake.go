@@ -8,43 +8,117 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// This file decides whether a request wakes a sleeping node, and which one.
+//
+// A sleeper is a replica of the model on a node that is offline and may only be asleep. An offer is the estimate of how an engine that
+// is awake would serve the request. The candidate is the sleeper that would complete the response first, including the time to wake up
+// and to load the model. It is woken in three cases:
+//
+//  1. There is no offer.
+//  2. Every offer would take much longer than the candidate, which means more than wakeGain times as long.
+//  3. The request has already waited much longer than the candidate would take.
+//
+// The request is not bound to the node that it wakes. It takes the first good slot on any node.
+
 const (
-	guessWake = 15.0 // seconds until a machine that slept answers
-	// wakeGain is how many times as long a response must take without a sleeping machine. Waking costs power, and the estimates are rough.
+	// guessWake is the assumed time until a sleeping machine responds, in seconds.
+	guessWake = 15.0
+	// wakeGain is how many times as long a response must take without the sleeping node before that node is woken.
+	// The margin is there because waking costs power, and the estimates are rough.
 	wakeGain = 1.5
 )
 
-// wakeFor wakes one of round.sleepers if there are no offers, or if it would complete the response much sooner. It returns that node, or nil.
-// The request is not bound to that machine: it takes the first good slot.
+// wakeFor wakes the best of round.sleepers if the request is worth it. It returns that node, or nil.
+// since is the time at which the request began to wait.
 func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, offers []offer) *cluster.Node {
-	nobody := len(offers) == 0
-	if len(round.sleepers) == 0 || !r.Infers && !(nobody && needsModel(r)) {
+	if len(round.sleepers) == 0 {
 		return nil
 	}
-	var best *cluster.Node
-	soonest := math.Inf(1)
-	for _, replica := range round.sleepers {
-		if !replica.Node.Wakeable() {
-			if nobody {
-				s.deps.Wake(replica.Node) // it may work this time, but nobody waits for that
-			}
-		} else if takes := s.afterWaking(round, replica, r); takes < soonest {
-			best, soonest = replica.Node, takes
-		}
-	}
-	worth := func(seconds float64) bool { return seconds > wakeGain*soonest }
-	sooner := len(offers) > 0
-	for i := range offers {
-		sooner = sooner && (offers[i].stats.gap > 0 || offers[i].blocked > 0) && worth(offers[i].total()-offers[i].penalty) // a guess wakes nobody
-	}
-	if best == nil || !nobody && !sooner && !worth(round.now.Sub(since).Seconds()) {
+	noOffers := len(offers) == 0
+	mayWake := r.Infers || (noOffers && needsModel(r))
+	if !mayWake {
 		return nil
 	}
-	s.deps.Wake(best)
-	return best
+	if noOffers {
+		s.wakeUnreliable(round)
+	}
+	candidate, seconds := s.fastestSleeper(round, r)
+	if candidate == nil {
+		return nil
+	}
+	tolerable := wakeGain * seconds
+	waitedTooLong := round.now.Sub(since).Seconds() > tolerable
+	if noOffers || allTakeLonger(offers, tolerable) || waitedTooLong {
+		s.deps.Wake(candidate)
+		return candidate
+	}
+	return nil
 }
 
-// waking is the node that is being woken for a waiting request, and the first and last time that the request saw it asleep.
+// needsModel reports whether a request that runs no inference still justifies waking a node. `ollama run` begins with a load,
+// and agents count tokens before they send a prompt.
+func needsModel(r *cluster.Claim) bool {
+	return r.Loads || cluster.ModelRouteAt(r.Path).Extra
+}
+
+// wakeUnreliable tries to wake the sleepers that are not Wakeable, and so are not expected to come back. It may work this time,
+// but no request waits for them.
+func (s *Scheduler) wakeUnreliable(round *round) {
+	for _, replica := range round.sleepers {
+		if !replica.Node.Wakeable() {
+			s.deps.Wake(replica.Node)
+		}
+	}
+}
+
+// fastestSleeper returns the wakeable node that would complete the response first, and the seconds that it would need.
+// The node is nil if no sleeper is wakeable.
+func (s *Scheduler) fastestSleeper(round *round, r *cluster.Claim) (fastest *cluster.Node, seconds float64) {
+	seconds = math.Inf(1)
+	for _, replica := range round.sleepers {
+		if !replica.Node.Wakeable() {
+			continue
+		}
+		takes := s.afterWaking(round, replica, r)
+		if takes < seconds {
+			fastest = replica.Node
+			seconds = takes
+		}
+	}
+	return fastest, seconds
+}
+
+// afterWaking estimates the seconds until a sleeping node would have woken up, loaded the model and completed the response.
+func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluster.Claim) float64 {
+	engine := s.engineState(replica.ID())
+	m := s.model(r.Key())
+	o := offer{Target: replica.Target, state: engine, stats: engine.statsOf(r.Key())}
+	if len(round.able) > 0 {
+		// Assume that it runs as much of the model on the CPU as a node that is awake, so that it is not woken for a GPU that it may lack.
+		o.onCPU = round.able[0].onCPU
+	}
+	promptTokens := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes)
+	needs := work{read: promptTokens, written: m.expectedTokens(r)}
+	loadSeconds := s.expectedLoad(o.stats, &round.peers, replica.Model.Size)
+	expected := o.expectedSpeed(m, &round.peers, false, round.now)
+	return guessWake + loadSeconds + needs.at(expected)
+}
+
+// allTakeLonger reports whether every offer is known to take longer than the given seconds. An offer whose speed is only a guess is not
+// known to be slow, unless it must wait until other models can be evicted. Penalties do not count.
+func allTakeLonger(offers []offer, seconds float64) bool {
+	for i := range offers {
+		o := &offers[i]
+		known := o.stats.gap > 0 || o.blocked > 0
+		takesLonger := known && o.total()-o.penalty > seconds
+		if !takesLonger {
+			return false
+		}
+	}
+	return true
+}
+
+// waking records which node is being woken for a waiting request, and the first and the last time that the request saw it asleep.
 type waking struct {
 	node        cluster.NodeID
 	first, last time.Time
@@ -61,7 +135,7 @@ func (w *waking) note(n *cluster.Node, now time.Time) {
 	w.last = now
 }
 
-// asleep returns how long the request saw a node asleep.
+// asleep returns how long the request has waited for a node to wake up.
 func (w *waking) asleep(n *cluster.Node) time.Duration {
 	if n.ID != w.node {
 		return 0
@@ -69,24 +143,7 @@ func (w *waking) asleep(n *cluster.Node) time.Duration {
 	return w.last.Sub(w.first)
 }
 
-// needsModel reports whether a request that takes no slot is worth waking a machine. `ollama run` begins with a load,
-// and agents count tokens before they send a prompt.
-func needsModel(r *cluster.Claim) bool {
-	return r.Loads || cluster.ModelRouteAt(r.Path).Extra
-}
-
-// afterWaking estimates the seconds until a sleeping node would have completed the response.
-func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluster.Claim) float64 {
-	n, m := s.engineState(replica.ID()), s.model(r.Key())
-	o := offer{Target: replica.Target, state: n, stats: n.statsOf(r.Key())}
-	if len(round.able) > 0 { // a guess about its hardware wakes nobody
-		o.onCPU = round.able[0].onCPU
-	}
-	needs := work{read: float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes), written: m.expectedTokens(r)}
-	return guessWake + s.expectedLoad(o.stats, &round.peers, replica.Model.Size) + needs.at(o.expectedSpeed(m, &round.peers, false, round.now))
-}
-
-// wakeAwaited wakes the nodes that have fallen asleep with a request that no other node has taken over.
+// wakeAwaited wakes the nodes that fell asleep while they were serving a request which no other node has taken over.
 func (s *Scheduler) wakeAwaited() {
 	for _, n := range s.deps.View().Nodes {
 		for t := range n.Targets() {
