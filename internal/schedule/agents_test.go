@@ -19,21 +19,21 @@ import (
 // team is the work of coding agents: conversations with one long system prompt, which grow by a tool's output in each turn.
 type team struct {
 	name     string
-	machines [][3]float64 // tokens read a second, tokens written a second, and slots
+	machines [][3]float64 // prefill tokens per second, generated tokens per second, and slots
 	keeps    int          // tokens in each engine's cache
 	agents   int
 
 	turns, system int           // 0 means 15, and 12,000 tokens
 	apart         time.Duration // between the starts of two agents; 0 means 10 s
-	pause         time.Duration // the longest between two turns; 0 means 4.5 s
+	pause         time.Duration // the longest time between two turns; 0 means 4.5 s
 	hurry         float64       // how many times as fast everything but the heartbeats is; 0 means 1
-	fresh         bool          // the cluster has answered nothing before
+	fresh         bool          // the cluster has served no request before
 	tells         func(*cluster.Outcome)
 	silent        bool
 	branches      int          // the number of conversations into which each one forks after a third of its turns; 0 means none
-	change        func(*agent) // before each turn; it may be nil
+	change        func(*agent) // called before each turn; it may be nil
 
-	runs          int     // the least number, if luck matters; 0 means 1
+	runs          int     // the least number of runs, if chance matters; 0 means 1
 	sticky, least float64 // limits of the mean time of a turn, as multiples of those of the two proxies; 0 means none
 }
 
@@ -42,7 +42,7 @@ type agent struct {
 	*rand.Rand
 	number, turn int
 	talk         []cluster.Prefix
-	forks        int  // further prompts that go at the same time, and end otherwise
+	forks        int  // further prompts that are sent at the same time, and have different endings
 	marksLast    bool // the last message differs from what the next prompt has in its place
 }
 
@@ -157,10 +157,10 @@ func stickyProxy(engines []*ollama) balancer {
 	}
 }
 
-// The ways to the engines.
+// The ways in which requests reach the engines.
 const (
 	oneGateway = iota
-	ownGateway // each agent keeps to one of all gateways
+	ownGateway // each agent always uses the same one of the gateways
 	anyGateway // each turn takes the next gateway
 	viaSticky
 	viaLeast
@@ -241,7 +241,7 @@ var badTeams = []*team{
 	{name: "more forks than the cache keeps", machines: unequal[:1], keeps: 100_000, agents: 1, branches: 6, least: 0.96, runs: 8},
 }
 
-// moreTeams are only tried for the figures.
+// moreTeams are only run to measure figures.
 func moreTeams() (more []*team) {
 	fleets := map[string][][3]float64{
 		"unequal": unequal, "equal": equal, "slowest first": {{400, 50}, {900, 35}, {3000, 100}},
@@ -284,7 +284,8 @@ func moreTeams() (more []*team) {
 	)
 }
 
-// Each team takes one of the three ways through the cluster. The sticky proxy has good and bad luck, so only the figures compare with it.
+// Each team takes one of the three ways through the cluster. The sticky proxy's results vary by chance, so only the
+// measurement of figures compares with it.
 func TestAgentsWaitLessThanWithFewestConnections(t *testing.T) {
 	for i, tm := range slices.Concat(teams, badTeams) {
 		t.Run(tm.name, func(t *testing.T) {

@@ -40,7 +40,7 @@ func TestABreakerOpensAndSendsOneTestRequest(t *testing.T) {
 		} else {
 			lease.Done(cluster.Outcome{})
 		}
-		time.Sleep(2 * time.Second) // the breaker's time is over: one probe may go
+		time.Sleep(2 * time.Second) // the breaker's time is over: one test request may go
 		testRequest := s.Try(prompt(1), mains("good"))
 		if countRequests(s, "bad", 50) > 0 {
 			t.Fatal("there were two probes at once")

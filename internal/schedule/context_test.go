@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// growing has the node choose the windows of its model, up to so many tokens.
+// growing lets the node choose the context window of its model, up to the given number of tokens.
 func growing(n *cluster.Node, largest int) *cluster.Node {
 	n.Models[0].Context, n.Models[0].MaxContext = 4096, largest
 	n.Models[0].Footprint = &cluster.Footprint{PerToken: 128 << 10, Context: 131072}

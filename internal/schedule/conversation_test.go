@@ -19,7 +19,7 @@ func talk(digests ...uint64) *cluster.Claim {
 	return r
 }
 
-// takeTurn answers a prompt within a second, and waits another one.
+// takeTurn responds to a prompt within a second, and waits another one.
 func takeTurn(t *testing.T, s *Scheduler, r *cluster.Claim, cached int, not ...cluster.NodeID) *cluster.Lease {
 	t.Helper()
 	lease, err := s.Acquire(t.Context(), r, mains(not...))
@@ -100,7 +100,7 @@ func TestNotesCountMoreTurnsThanTheirBitsHold(t *testing.T) {
 	})
 }
 
-// Goroutines that wake at the same instant run in any order, so single runs vary. The test judges the middle one of five.
+// Goroutines that wake at the same instant run in any order, so single runs vary. The test judges the median of five runs.
 func TestTheSizeOfACacheIsLearnedWithAndWithoutCounts(t *testing.T) {
 	for name, tells := range map[string]func(*cluster.Outcome){"counts": withoutTimes, "times": withoutCount} {
 		var runs []cluster.Learned
@@ -123,7 +123,7 @@ func TestTheSizeOfACacheIsLearnedWithAndWithoutCounts(t *testing.T) {
 	}
 }
 
-// The gateway takes the whole prompts for cached, and the engine has dropped them.
+// The gateway assumes that the whole prompts are cached, but the engine has dropped them.
 func TestARepeatedConversationIsANewOneAndShrinksNoCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, digests := twoHomes(t), []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9}

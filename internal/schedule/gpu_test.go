@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// withGPU returns a node with 64 GB of main memory, a GPU of so many bytes, and a model m of 9 GB.
+// withGPU returns a node with 64 GB of RAM, the given bytes of VRAM, and a model m of 9 GB.
 func withGPU(id cluster.NodeID, gpu int64) *cluster.Node {
 	n := ready(id, "m")
 	n.Models[0].Size = 9e9
@@ -26,7 +26,7 @@ func running(n *cluster.Node, onGPU int64) *cluster.Node {
 	return n
 }
 
-// responseOn has one node answer, with that time for a token.
+// responseOn lets one node serve a request, with the given time per token.
 func responseOn(t *testing.T, s *Scheduler, id cluster.NodeID, gap time.Duration) {
 	t.Helper()
 	var others []cluster.EngineID

@@ -42,7 +42,7 @@ func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
 	}
 }
 
-// Inside an engine, a request with a high priority or of another caller cannot overtake.
+// Inside an engine, a request with a high priority or from another caller cannot overtake the others.
 func TestASlowOllamaWithTwoSlotsGetsNoLongQueue(t *testing.T) {
 	slow := []responses{
 		{name: "long prompts", read: time.Minute, write: 5 * time.Second, timed: true},

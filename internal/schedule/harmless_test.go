@@ -11,7 +11,7 @@ import (
 
 // besideTower is one user on the node "self", which has the model loaded. The node "tower" has it on disk, and has VRAM for one model.
 type besideTower struct {
-	gap    time.Duration                          // for a token on the tower; "self" needs 100 ms
+	gap    time.Duration                          // time per token on the tower; "self" needs 100 ms
 	change func(tower *cluster.Node, request int) // gives the tower its state before a request
 }
 
@@ -20,7 +20,7 @@ type atTower struct{ requests, loads, probes int }
 
 func (b besideTower) play(t *testing.T) atTower { return b.playWith(t, func(*cluster.Outcome) {}) }
 
-// playWith lets a test change the outcomes of the tower's probes.
+// playWith lets a test change the outcomes of the tower's speed probes.
 func (b besideTower) playWith(t *testing.T, probed func(*cluster.Outcome)) (got atTower) {
 	respond := func(gap time.Duration, tokens int) cluster.Outcome {
 		eval := time.Duration(tokens) * gap

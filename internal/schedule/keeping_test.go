@@ -13,7 +13,7 @@ func TestHitsUndoAStrayCacheMiss(t *testing.T) {
 			digests = append(digests, uint64(message+1))
 			switch {
 			case message < 20:
-			case message <= 21: // the engine's owner has pushed the first prompt out
+			case message <= 21: // the engine's owner has evicted the first prompt from the cache
 				takeTurn(t, s, talk(digests...), 0, "a")
 			default:
 				takeTurn(t, s, talk(digests...), 1000*message, "a")
