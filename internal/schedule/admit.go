@@ -9,19 +9,20 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Several gateways send requests to one engine. The engine's own node knows best whether there is a free slot. Without
-// one, the node refuses another gateway's request if a third node could serve it. The request goes back to its
-// gateway's queue. When a slot gets free, the node tells those that wait for one at once, and all if the engine is idle.
+// Several gateways send requests to one engine, and the engine's own node knows best whether there is a free slot. If there is none,
+// the node refuses another gateway's request, provided that another engine could serve it. The request goes back to its gateway's queue.
+// When a slot becomes free, the node at once tells the gateways that may be waiting for one. When the engine becomes idle, it tells all.
 
 // refusableFor is the age up to which a request may be refused. An older one waits inside the engine, whose queue is
 // fair. Otherwise a busy gateway could starve the others.
 const refusableFor = 5 * time.Second
 
-// announcedFrom is the duration from which a heartbeat may well have shown a request. It also bounds the rate of extra heartbeats.
+// announcedFrom is how long a request must have run before its end is announced to all nodes. A shorter one has probably not appeared in
+// any heartbeat. This also bounds the rate of extra heartbeats.
 const announcedFrom = 250 * time.Millisecond
 
-// Admit returns a lease of one of this node's engines for a request from another gateway. try says that the request may be a probe
-// for one more slot. If there is no free slot, the lease is nil, and Admit returns the number of slots for the model.
+// Admit returns a lease of one of this node's engines for a request from another gateway. try says that the request may be a trial
+// for one more slot. If the request is refused, the lease is nil, and Admit returns the number of slots for the model.
 func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*cluster.Lease, cluster.Slots) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -33,25 +34,35 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 		return &cluster.Lease{Target: engine, Done: func(cluster.Outcome) {}}, cluster.Slots{} // the engine returns the right error
 	}
 	meant := cluster.MeaningOf(replicas[own])
-	elsewhere := slices.ContainsFunc(replicas, func(o cluster.Replica) bool {
-		return o.ID() != engine.ID() && meant.Fit(o, &r.Request) == cluster.Shares && s.whyUnfit(o, r, nil, meant) == ""
+	hasAlternative := slices.ContainsFunc(replicas, func(o cluster.Replica) bool {
+		if o.ID() == engine.ID() {
+			return false
+		}
+		return meant.Fit(o, &r.Request) == cluster.Shares && s.whyUnfit(o, r, nil, meant) == ""
 	})
 	o := s.newOffer(round, replicas[own], r)
 	s.estimate(round, &o, r)
-	if o.blocked > 0 && o.busy < o.limit || o.free || try && o.trial || o.waitsOnlyForPieces(r) {
+	waitsOnlyForMemory := o.blocked > 0 && o.busy < o.limit
+	isTrial := try && o.trial
+	if o.free || waitsOnlyForMemory || isTrial || o.waitsOnlyForPieces(r) {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
 	o.state.reclaimSlots()
-	if !elsewhere || now.Sub(r.Since) >= refusableFor {
+	refusable := hasAlternative && now.Sub(r.Since) < refusableFor
+	if !refusable {
 		return s.startAttempt(round, &o, r, true), cluster.Slots{}
 	}
 	o.state.refusedAt[r.Gateway] = now
-	return nil, cluster.Slots{Busy: max(o.busy, o.Slots.Total, o.model.Slots), Total: o.limit} // a gateway must not see a free one among told slots
+	// If the engine reports its slots, all count as busy, so that the gateway does not see a free one.
+	busy := max(o.busy, o.Slots.Total, o.model.Slots)
+	return nil, cluster.Slots{Busy: busy, Total: o.limit}
 }
 
-// announceMoreSlots calls Deps.Freed if an engine of this node takes more requests than before, and has some of other gateways.
+// announceMoreSlots is called when an engine takes more requests than before. It calls Deps.Freed if the engine is serving requests
+// that other gateways have sent to this node.
 func (s *Scheduler) announceMoreSlots(n *engineState) {
-	if s.deps.Freed != nil && slices.ContainsFunc(n.running, func(a *attempt) bool { return a.foreign }) {
+	isForeign := func(a *attempt) bool { return a.foreign }
+	if s.deps.Freed != nil && slices.ContainsFunc(n.running, isForeign) {
 		s.deps.Freed(s.askers(n))
 	}
 }
@@ -61,22 +72,31 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if s.deps.Freed == nil || a.engine.id.Node != s.view.Self {
 		return
 	}
-	busy, limit := a.stats.busy, cmp.Or(a.stats.told, a.stats.limit+a.stats.extra)
+	busy := a.stats.busy
+	limit := cmp.Or(a.stats.told, a.stats.limit+a.stats.extra)
 	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 { // all models share the slots
-		busy, limit = len(a.engine.running), own.Slots.Total
+		busy = len(a.engine.running)
+		limit = own.Slots.Total
 	}
-	switch {
-	case len(a.engine.running) == 0 && time.Since(a.sentAt) >= announcedFrom: // the client's next request may come to any gateway
+	idle := len(a.engine.running) == 0
+	if idle && time.Since(a.sentAt) >= announcedFrom { // the client's next request may come to any gateway
 		var all []cluster.NodeID
 		for _, n := range s.view.Nodes {
 			all = append(all, n.ID)
 		}
 		s.deps.Freed(all)
-	case busy < limit && (len(a.engine.refusedLately()) > 0 || s.otherQueues > 0):
+		return
+	}
+	if busy >= limit {
+		return
+	}
+	othersMayWait := len(a.engine.refusedLately()) > 0 || s.otherQueues > 0
+	if othersMayWait {
 		s.deps.Freed(s.askers(a.engine, a))
 	}
 }
 
+// hasQueue reports whether n is another node, and requests wait in its queue.
 func (s *Scheduler) hasQueue(n *cluster.Node) bool { return n.Queue > 0 && n.ID != s.view.Self }
 
 // refusedLately returns the gateways whose refused requests may still wait, and forgets the others.
@@ -85,8 +105,8 @@ func (n *engineState) refusedLately() []cluster.NodeID {
 	return slices.Collect(maps.Keys(n.refusedAt))
 }
 
-// askers returns the gateways that may wait for a slot of an own engine: those that it has refused, those with a queue, and those with
-// a request there, whose queue may be too new to be known. All others can wait for the next heartbeat.
+// askers returns the gateways that may be waiting for a slot of an engine of this node: those that it has refused, those with a queue,
+// and those with a request there, whose queue may be too new to be known. All others can wait for the next heartbeat.
 func (s *Scheduler) askers(n *engineState, ended ...*attempt) []cluster.NodeID {
 	gateways := n.refusedLately()
 	for _, node := range s.view.Nodes {
@@ -107,7 +127,10 @@ func (s *Scheduler) askers(n *engineState, ended ...*attempt) []cluster.NodeID {
 func (a *attempt) nodeWasFull(has cluster.Slots) {
 	p := a.stats
 	p.setReportedSlots(has.Busy+1, has.Total) // the refused request still counts as this gateway's
-	a.refused, p.full, p.quick = true, true, 0
+	a.refused = true
+	p.full = true
+	p.quick = 0
 	a.engine.foreignPausable = 0
-	a.engine.setForeign(max(a.engine.foreign, has.Busy-len(a.engine.running)+1), time.Now())
+	ownInside := len(a.engine.running) - 1 // without the refused request
+	a.engine.setForeign(max(a.engine.foreign, has.Busy-ownInside), time.Now())
 }

@@ -14,97 +14,117 @@ type attempt struct {
 	stats  *modelStats
 
 	// What was known when the request was sent.
-	sentAt                       time.Time
-	nodeRequests                 int     // requests at the node, including this one
-	modelRequests                int     // requests for the model, including this one
-	onlyOwn                      bool    // the node had no requests of other gateways
-	expectedPrefill              float64 // seconds to read the prompt on an otherwise idle node
-	expected                     speed   // by which the engine was chosen
-	onCPU, network, promptTokens float64 // as in the offer
-	synthetic                    bool    // see speed_probe.go
-	turn                         turn
-	freshBytes                   int           // of the prompt and its images, without the cached part
-	hasSlot                      bool          // one of the known slots was free
-	racesTrials                  int           // modelRequests with the trials that may have overtaken this request
-	trial                        bool          // see slots.go
-	cold                         bool          // the request makes the engine load the model
-	loading                      bool          // the request waits for a load of the model, its own or another request's
-	foreign                      bool          // another gateway sent the request to this node, and learns speeds from it
-	yielded                      bool          // the hedge was told to give its slot back
-	pausing                      bool          // the job was told to pause
-	assumedModels                []*modelStats // the models that this load brings or evicts; nil after the load
+	sentAt          time.Time
+	nodeRequests    int     // requests at the engine, including this one
+	modelRequests   int     // requests for the model, including this one
+	onlyOwn         bool    // the engine had no requests of other gateways
+	expectedPrefill float64 // seconds of prefill on an otherwise idle node
+	expected        speed   // the speed by which the engine was chosen
+	onCPU           float64 // as in the offer
+	network         float64 // as in the offer
+	promptTokens    float64 // as in the offer
+	synthetic       bool    // the request is a speed probe; see speed_probe.go
+	turn            turn
+	freshBytes      int           // size of the prompt and its images, without the cached part
+	hasSlot         bool          // one of the known slots was free
+	racesTrials     int           // modelRequests, plus the trials that may have overtaken this request
+	trial           bool          // see slots.go
+	cold            bool          // the request makes the engine load the model
+	loading         bool          // the request waits for a load of the model, its own or another request's
+	foreign         bool          // another gateway sent the request to this node, and learns speeds from it
+	yielded         bool          // the hedge was told to give its slot back
+	pausing         bool          // the job was told to pause
+	assumedModels   []*modelStats // the models that this load brings or evicts; nil after the load
 
-	beganAt        time.Time // first token; the zero time if there was none yet, or the response is not a stream
-	secondsAtBegin float64   // the node's requestSeconds at that time
-	firstEndAt     time.Time // the first end of another request at the node, after this one was sent
-	servedFrom     time.Time // since when the request surely has a slot; the zero time before the first sign of its response
+	beganAt        time.Time // time of the first token; the zero time if there was none yet, or the response is not a stream
+	secondsAtBegin float64   // the engine's requestSeconds at that time
+	firstEndAt     time.Time // the first end of another request at the engine after this one was sent
+	servedFrom     time.Time // since when the request has certainly had a slot; the zero time before the first sign of its response
 	punctual       bool      // its first sign came as soon as that of the fastest similar response
 	refused        bool      // the engine or its node had no slot for the request
-	slotReturned   bool
+	slotReturned   bool      // the slot was returned before the attempt ended; see cluster.Lease.Slow
 	done           bool
 }
 
 // start records that the request is sent.
 func (a *attempt) start(now time.Time) {
-	n, p, r := a.engine, a.stats, a.r
+	n := a.engine
+	p := a.stats
+	r := a.r
 	a.sentAt = now
 	p.breaker.sent(now)
-	p.runnerKnown, p.runner, p.numCtx, p.usedAt = true, r.Runner, r.NumCtx, now
-	p.defaultKeepAlive = !r.HasKeepAlive && (p.defaultKeepAlive || !p.isLoaded(now) && p.loaded == nil)
+	p.runnerKnown = true
+	p.runner = r.Runner
+	p.numCtx = r.NumCtx
+	p.usedAt = now
+	if r.HasKeepAlive {
+		p.defaultKeepAlive = false
+	} else if !p.defaultKeepAlive { // it becomes true only if this request loads the model
+		p.defaultKeepAlive = !p.isLoaded(now) && p.loaded == nil
+	}
 	if r.Loads {
 		return
 	}
 	n.addRequestSeconds(now)
 	n.running = append(n.running, a)
 	p.busy++
-	p.noteLoaded() // the engine loads it if it must
+	p.noteLoaded() // the engine loads the model if it must
 	a.secondsAtBegin = n.requestSeconds
-	a.nodeRequests, a.modelRequests, a.onlyOwn = n.requests(), p.busy+n.foreign, n.foreign == 0
+	a.nodeRequests = n.requests()
+	a.modelRequests = p.busy + n.foreign
+	a.onlyOwn = n.foreign == 0
 	if a.trial {
 		p.trialDue = false
-		for _, other := range n.running {
-			if other.stats == p && now.Sub(other.sentAt) <= reorderTime {
-				other.hasSlot, other.racesTrials = false, a.modelRequests
-			}
-		}
+		a.markOvertakable(now)
 	}
 	if len(r.Prefix) > 0 {
 		p.rememberPrompt(r.Prefix)
 	}
 }
 
+// markOvertakable marks the requests that were sent just before this trial. The trial may arrive first and take the slot of one of them.
+func (a *attempt) markOvertakable(now time.Time) {
+	for _, other := range a.engine.running {
+		if other.stats == a.stats && now.Sub(other.sentAt) <= reorderTime {
+			other.hasSlot = false
+			other.racesTrials = a.modelRequests
+		}
+	}
+}
+
 // returnSlot records that the engine no longer works on the request.
 func (a *attempt) returnSlot(now time.Time) {
-	n, p := a.engine, a.stats
+	n := a.engine
+	p := a.stats
 	p.usedAt = now
 	if a.r.Loads {
 		return
 	}
 	n.addRequestSeconds(now)
-	n.running = slices.DeleteFunc(n.running, func(o *attempt) bool { return o == a })
-	if p.busy--; p.busy == 0 {
+	n.running = slices.DeleteFunc(n.running, func(other *attempt) bool { return other == a })
+	p.busy--
+	if p.busy == 0 {
 		p.stopTimers()
 	}
 	n.freedAt = now
-	for _, o := range slices.Backward(n.running) {
-		if a.refused || !o.firstEndAt.IsZero() {
+	if a.refused { // it had no slot, so it frees none
+		return
+	}
+	for _, other := range slices.Backward(n.running) {
+		if other.sawAnotherEnd() { // and so have all older ones
 			break
 		}
-		o.firstEndAt = now
+		other.firstEndAt = now
 	}
 }
 
 // startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
-	lease := &cluster.Lease{Target: o.Target}
-	a := &attempt{r: r, engine: o.state, stats: o.stats, foreign: foreign, trial: o.trial && !o.free,
-		expectedPrefill: o.idlePrefill, cold: !o.warm, expected: o.speed, hasSlot: o.busy < o.limit}
-	a.onCPU, a.network, a.promptTokens = o.onCPU, o.network, float64(o.promptTokens)
-	a.freshBytes = max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes
-	a.loading = a.cold || !o.stats.loadingSince.IsZero()
-	a.synthetic = o.synthetic
-	lease.Try = a.trial
-	if o.busy+1 < o.limit || a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag {
+	a := newAttempt(o, r, foreign)
+	lease := &cluster.Lease{Target: o.Target, Try: a.trial}
+	leavesFreeSlot := o.busy+1 < o.limit
+	takesIdleSlot := a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag
+	if leavesFreeSlot || takesIdleSlot {
 		o.stats.sparedAt = round.now
 	}
 	if !a.synthetic {
@@ -114,8 +134,8 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	s.settle(round, a, o)
 	if !a.synthetic {
 		s.model(r.Key()).noteDemand(round.now)
-		if p := a.engine.speedProbe; p != nil {
-			p.giveWay(a)
+		if probe := a.engine.speedProbe; probe != nil {
+			probe.giveWay(a)
 		}
 	}
 	if a.cold {
@@ -124,6 +144,33 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	if a.trial {
 		s.planGrowth(round, o)
 	}
+	s.connectLease(lease, a)
+	return lease
+}
+
+// newAttempt returns the attempt of a request that accepts an offer.
+func newAttempt(o *offer, r *cluster.Claim, foreign bool) *attempt {
+	return &attempt{
+		r:               r,
+		engine:          o.state,
+		stats:           o.stats,
+		expectedPrefill: o.idlePrefill,
+		expected:        o.speed,
+		onCPU:           o.onCPU,
+		network:         o.network,
+		promptTokens:    float64(o.promptTokens),
+		synthetic:       o.synthetic,
+		freshBytes:      max(r.PromptBytes-o.cachedBytes, 0) + r.ImageBytes,
+		hasSlot:         o.busy < o.limit,
+		trial:           o.trial && !o.free,
+		cold:            !o.warm,
+		loading:         !o.warm || !o.stats.loadingSince.IsZero(),
+		foreign:         foreign,
+	}
+}
+
+// connectLease sets the functions by which the holder of a lease reports the progress of the attempt.
+func (s *Scheduler) connectLease(lease *cluster.Lease, a *attempt) {
 	lease.Crowded = func(retryAfter time.Duration) int {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -140,18 +187,19 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	lease.Slow = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if now := time.Now(); !a.done && !a.slotReturned {
-			a.slotReturned = true
-			a.returnSlot(now)
-			s.dispatch(now)
+		if a.done || a.slotReturned {
+			return
 		}
+		now := time.Now()
+		a.slotReturned = true
+		a.returnSlot(now)
+		s.dispatch(now)
 	}
 	lease.Done = func(o cluster.Outcome) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.finishAttempt(a, o)
 	}
-	return lease
 }
 
 // finishAttempt learns from the outcome, returns the slot and gives it to the next request.
@@ -166,8 +214,9 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 		a.nodeWasFull(o.Slots)
 		prolong(&a.stats.yieldUntil, o.RetryAfter, now)
 	}
-	if a.refused { // that is nobody's failure, and the request keeps its place in the queue
-		o, a.r.Returns = cluster.Outcome{}, true
+	if a.refused { // a refusal is not a failure, and the request keeps its place in the queue
+		o = cluster.Outcome{}
+		a.r.Returns = true
 		a.stats.forgetPrompt(a.r.Prefix)
 	} else {
 		s.learnOutcome(a, o, now)
@@ -184,6 +233,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 	s.dispatch(now)
 }
 
+// learnOutcome updates what is known about the engine from a request that was not refused.
 func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 	if o.Paused {
 		a.notePause(now)
@@ -194,9 +244,10 @@ func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 		a.endLoad(now, viewLag)
 		a.stats.forgetPrompt(a.r.Prefix)
 	case cluster.Answered:
-		// Without a first token, the engine has refused the request. The pace of a slow client, or of a replay, is no speed.
+		// Without a first token, the engine has refused the request. The pace of a slow client or of a replay is not the engine's speed.
 		worked := o.First > 0 && !a.r.Piece && !a.slotReturned
-		if worked && !a.foreign && a.r.Purpose != cluster.ForTakeover && !a.r.WasPaused() {
+		resumed := a.r.Purpose == cluster.ForTakeover || a.r.WasPaused()
+		if worked && !a.foreign && !resumed {
 			s.learn(a, o, now)
 		}
 		if worked && !a.r.Loads {
@@ -206,7 +257,8 @@ func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 		a.endLoad(now, viewLag)
 	case cluster.Abandoned, cluster.Overloaded:
 		a.learnFromAbandoned(o, now)
-		if a.beganAt.IsZero() && !a.loading {
+		mayHaveLackedSlot := a.beganAt.IsZero() && !a.loading
+		if mayHaveLackedSlot {
 			a.stopTrials(0, now)
 		}
 	}

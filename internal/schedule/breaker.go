@@ -8,10 +8,10 @@ import (
 )
 
 // breaker is a circuit breaker for one model on one node. After some failures it opens: the node gets no requests for
-// the model. After a while one request goes there as a probe, and its outcome decides whether the others may follow.
+// the model. After a while one test request goes there, and its outcome decides whether the others may follow.
 type breaker struct {
 	openUntil        time.Time // the zero time if the breaker is closed
-	testRequestUntil time.Time // the other requests wait for the probe until then
+	testRequestUntil time.Time // the other requests wait for the test request until then
 	failures         int       // consecutive failures
 	opened           int       // number of openings since the last success
 }
@@ -22,7 +22,7 @@ const (
 	firstOpen          = time.Second
 	longestOpen        = 5 * time.Second
 	longestRetryAfter  = 30 * time.Second
-	testRequestTimeout = 30 * time.Second // then the next request is a probe
+	testRequestTimeout = 30 * time.Second // after that, another test request may go
 )
 
 // ejectedFor returns how long the node gets no requests from now on.
@@ -30,17 +30,19 @@ func (b *breaker) ejectedFor(now time.Time) time.Duration {
 	return max(b.openUntil.Sub(now), b.testRequestUntil.Sub(now), 0)
 }
 
-// sent records a request to the node. If the breaker's time is over, the request is the probe.
+// sent records a request to the node. If the breaker's time is over, this is the test request.
 func (b *breaker) sent(now time.Time) {
 	if !b.openUntil.IsZero() && b.ejectedFor(now) == 0 {
 		b.testRequestUntil = now.Add(testRequestTimeout)
 	}
 }
 
-// began records that a response has begun. The other requests need not wait for its end. The next failure opens the breaker again.
+// began records that a response has begun. If the breaker's time is over, it closes, so that other requests need not wait for the end
+// of the test request. The failures stay counted, so the next one opens the breaker again.
 func (b *breaker) began(now time.Time) {
 	if !b.openUntil.After(now) {
-		b.openUntil, b.testRequestUntil = time.Time{}, time.Time{}
+		b.openUntil = time.Time{}
+		b.testRequestUntil = time.Time{}
 	}
 }
 
@@ -55,11 +57,21 @@ func (b *breaker) ended(now time.Time, o cluster.Outcome) {
 		return
 	}
 	b.failures++
-	if b.openUntil.After(now) && o.RetryAfter == 0 || b.failures < opensAfter && o.RetryAfter == 0 {
-		return // too few failures, or already open: when an engine dies, many responses fail at once
+	askedForPause := o.RetryAfter != 0
+	alreadyOpen := b.openUntil.After(now) // when an engine dies, many responses fail at once
+	failedTooOften := b.failures >= opensAfter
+	if askedForPause || (failedTooOften && !alreadyOpen) {
+		b.open(now, o.RetryAfter)
 	}
-	wait := min(firstOpen<<min(b.opened, 10), longestOpen)
-	wait += time.Duration(rand.Float64() * float64(wait) / 4) // so that not all gateways send their probes at once
+}
+
+// open opens the breaker for its next backoff, or for the time that the engine has asked for if that is longer.
+func (b *breaker) open(now time.Time, retryAfter time.Duration) {
+	const maxDoublings = 10 // keeps the shift from overflowing
+	backoff := min(firstOpen<<min(b.opened, maxDoublings), longestOpen)
+	jitter := time.Duration(rand.Float64() * float64(backoff) / 4) // so that not all gateways send their test requests at once
+	asked := min(retryAfter, longestRetryAfter)
 	b.opened++
-	b.openUntil, b.testRequestUntil = now.Add(max(wait, min(o.RetryAfter, longestRetryAfter))), time.Time{}
+	b.openUntil = now.Add(max(backoff+jitter, asked))
+	b.testRequestUntil = time.Time{}
 }

@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"cmp"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -11,7 +10,7 @@ import (
 )
 
 const (
-	// recheckEvery is the time between two looks at the queue if nothing happens.
+	// recheckEvery is the time between two checks of the queue if nothing happens.
 	recheckEvery = time.Second
 	// maxPerKind is the number of waiting requests of one kind that a round considers. The others wait for the same nodes.
 	maxPerKind = 16
@@ -31,7 +30,8 @@ func (s *Scheduler) dispatch(now time.Time) {
 	}
 	for len(s.queue.waiters) > 0 { // each request that goes changes the estimates
 		round := &round{view: s.refreshView(now), now: now, recheckIn: recheckEvery}
-		if !s.sendNext(round) {
+		sent := s.sendNext(round)
+		if !sent {
 			s.recheck = time.AfterFunc(round.recheckIn, s.Notify)
 			return
 		}
@@ -41,62 +41,88 @@ func (s *Scheduler) dispatch(now time.Time) {
 // sendNext removes one request from the queue: the first one that should go now, or that no node can serve. It returns
 // false if all must go on waiting.
 func (s *Scheduler) sendNext(round *round) bool {
-	perKind, left := map[kind]int{}, 0
+	seen := map[kind]int{}
+	toCheck := 0
 	for _, waiting := range s.queue.perKind {
-		left = min(left+min(waiting, maxPerKind), maxChecked)
+		toCheck = min(toCheck+min(waiting, maxPerKind), maxChecked)
 	}
 	for _, w := range s.queue.inTurn(round.now) {
-		if left == 0 {
+		if toCheck == 0 {
 			break
 		}
-		perKind[w.kind]++
-		if perKind[w.kind] > maxPerKind {
+		seen[w.kind]++
+		if seen[w.kind] > maxPerKind {
 			continue
 		}
-		left--
+		toCheck--
 		round.standsFor = 1
-		if perKind[w.kind] == maxPerKind-1 { // so that the last one sees the whole backlog
-			round.standsFor = s.queue.perKind[w.kind] - perKind[w.kind]
+		if seen[w.kind] == maxPerKind-1 {
+			// This request also stands for those that are not checked, so that the last one that is checked sees the whole backlog.
+			round.standsFor = s.queue.perKind[w.kind] - seen[w.kind]
 		}
-		offers, later := s.offers(round, w.r, w.tried)
-		out, offers, later := s.fallBackIfAlone(round, w.r, w.tried, offers, later)
-		if out != nil {
-			return s.fallBack(w, out)
-		}
-		woken := s.wakeFor(round, w.r, w.since, offers)
-		w.waking.note(woken, round.now)
-		if len(offers) == 0 && !later && woken == nil {
-			if w.nobodySince.IsZero() {
-				w.nobodySince = round.now
-			}
-			if round.cannotWake(w.r) || onlyOutside(round.view, w.r) || round.now.Sub(w.nobodySince) >= noNodePatience {
-				s.queue.drop(w)
-				w.granted <- grant{err: cluster.ErrNobody}
-				return true
-			}
-			continue
-		}
-		w.nobodySince = time.Time{}
-		if o := s.choose(round, w.r, w.since, offers); o != nil {
-			s.queue.serve(w)
-			lease := s.newLease(round, o, w.r)
-			lease.Why.Asleep = w.waking.asleep(lease.Node)
-			w.granted <- grant{lease: lease}
+		ended := s.endWaitIfDue(round, w)
+		if ended {
 			return true
-		}
-		if out := s.fallBackIfBusy(round, w.r, w.tried, 0); out != nil {
-			return s.fallBack(w, out)
-		}
-		for i := range offers {
-			if o := &offers[i]; !o.keepsSpeedProbe(offers) {
-				o.state.reclaimSlots()
-			}
 		}
 	}
 	return false
 }
 
-// cannotWake reports whether all holders of the model are silent, and the first one is lost and cannot be woken.
+// endWaitIfDue gives a waiting request a lease or an error, and removes it from the queue. It returns false if the request must go on
+// waiting.
+func (s *Scheduler) endWaitIfDue(round *round, w *waiter) bool {
+	offers, later := s.offers(round, w.r, w.tried)
+	fallback, offers, later := s.fallBackIfAlone(round, w.r, w.tried, offers, later)
+	if fallback != nil {
+		s.grantFallback(w, fallback)
+		return true
+	}
+	woken := s.wakeFor(round, w.r, w.since, offers)
+	w.waking.note(woken, round.now)
+	noNodeInSight := len(offers) == 0 && !later && woken == nil
+	if noNodeInSight {
+		return s.failIfHopeless(round, w)
+	}
+	w.nobodySince = time.Time{}
+	chosen := s.choose(round, w.r, w.since, offers)
+	if chosen != nil {
+		s.queue.serve(w)
+		lease := s.newLease(round, chosen, w.r)
+		lease.Why.Asleep = w.waking.asleep(lease.Node)
+		w.granted <- grant{lease: lease}
+		return true
+	}
+	fallback = s.fallBackIfBusy(round, w.r, w.tried, 0)
+	if fallback != nil {
+		s.grantFallback(w, fallback)
+		return true
+	}
+	for i := range offers {
+		o := &offers[i]
+		if !o.keepsSpeedProbe(offers) {
+			o.state.reclaimSlots()
+		}
+	}
+	return false
+}
+
+// failIfHopeless is called for a waiting request that no node can serve. It ends the wait with cluster.ErrNobody and returns true
+// if no node can be expected, or if none has appeared within noNodePatience.
+func (s *Scheduler) failIfHopeless(round *round, w *waiter) bool {
+	if w.nobodySince.IsZero() {
+		w.nobodySince = round.now
+	}
+	outOfPatience := round.now.Sub(w.nobodySince) >= noNodePatience
+	hopeless := round.cannotWake(w.r) || onlyInFallbacks(round.view, w.r) || outOfPatience
+	if !hopeless {
+		return false
+	}
+	s.queue.drop(w)
+	w.granted <- grant{err: cluster.ErrNobody}
+	return true
+}
+
+// cannotWake reports whether all holders of the model are offline, and the first one is lost and cannot be woken.
 func (round *round) cannotWake(r *cluster.Claim) bool {
 	if len(round.sleepers) == 0 || len(round.sleepers) != len(round.view.Holders(r.Key())) {
 		return false
@@ -107,43 +133,67 @@ func (round *round) cannotWake(r *cluster.Claim) bool {
 
 // choose returns the offer that the request should take now, or nil if the request should wait.
 func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offers []offer) *offer {
-	switch {
-	case len(offers) == 0, offers[0].state == nil && r.Purpose == cluster.ForHedge && r.Infers:
+	if len(offers) == 0 {
 		return nil
-	case !r.Infers && !r.Loads, offers[0].state == nil: // it needs no slot, or no node holds the model
+	}
+	isHedge := r.Purpose == cluster.ForHedge
+	isTakeover := r.Purpose == cluster.ForTakeover
+	noHolder := offers[0].state == nil
+	if noHolder && isHedge && r.Infers {
+		return nil
+	}
+	usesModel := r.Infers || r.Loads
+	if noHolder || !usesModel { // prefer this node, and otherwise take the first offer
 		self := slices.IndexFunc(offers, func(o offer) bool { return o.Node.ID == round.view.Self })
 		return &offers[max(self, 0)]
 	}
-	if r.Piece && (r.Purpose == cluster.ForHedge || len(r.Besides) > 0) {
+	if r.Piece && (isHedge || len(r.Besides) > 0) {
 		return choosePiece(offers, r)
 	}
 	if s.settings.Load().Policy == Weighted && !r.Loads && r.Waits() {
 		return s.drawByWeight(offers)
 	}
-	if o, decided := s.chooseHome(round, r, offers); decided {
-		return o
+	home, decided := s.chooseHome(round, r, offers)
+	if decided {
+		return home
 	}
-	if r.Purpose == cluster.ForHedge || r.Purpose == cluster.ForTakeover {
-		ready := quickest(offers, func(o *offer) bool { return o.free && (o.warm || r.Idle) && o.wait == 0 })
-		if ready != nil || r.Purpose == cluster.ForHedge {
+	if isHedge || isTakeover {
+		ready := quickest(offers, func(o *offer) bool {
+			modelIsReady := o.warm || r.Idle
+			return o.free && modelIsReady && o.wait == 0
+		})
+		if ready != nil || isHedge { // a hedge takes nothing else
 			return ready
 		}
 	}
+	return s.chooseSoonest(round, r, since, offers)
+}
+
+// chooseSoonest returns the best offer if it can be taken now. Otherwise it returns a slower one with a free slot, if that beats
+// waiting for the best. It returns nil if the request should wait.
+func (s *Scheduler) chooseSoonest(round *round, r *cluster.Claim, since time.Time, offers []offer) *offer {
 	best := s.invest(round, r, offers, quickest(offers, nil))
 	beatsWaiting := func(o *offer) bool { return o.total() < best.total()+best.backlog(round.now) }
-	if best.trial && best.limit > fewSlots { // it probably waits, so the rule for a backlog applies
-		best = cmp.Or(quickest(offers, func(o *offer) bool { return o.free && beatsWaiting(o) }), best)
+	probablyWaitsInside := best.trial && best.limit > fewSlots
+	if probablyWaitsInside {
+		if free := quickest(offers, func(o *offer) bool { return o.free && beatsWaiting(o) }); free != nil {
+			best = free
+		}
 	}
-	if best.free || best.trial || r.Loads || r.Purpose == cluster.ForTakeover {
+	cannotQueue := r.Loads || r.Purpose == cluster.ForTakeover
+	if best.free || best.trial || cannotQueue {
 		return best
 	}
 	// A trial may find no slot, so a long backlog does not justify it.
-	free := quickest(offers, func(o *offer) bool { return o.free || o.trial && o.total() < best.total()+best.wait+best.blocked })
-	if free != nil && beatsWaiting(free) {
-		if round.now.Sub(since) < slotGrace || round.now.Sub(free.state.freedAt) >= slotGrace {
-			return free
+	worthATrial := func(o *offer) bool { return o.trial && o.total() < best.total()+best.wait+best.blocked }
+	other := quickest(offers, func(o *offer) bool { return o.free || worthATrial(o) })
+	if other != nil && beatsWaiting(other) {
+		justArrived := round.now.Sub(since) < slotGrace
+		freeFor := round.now.Sub(other.state.freedAt)
+		if justArrived || freeFor >= slotGrace {
+			return other
 		}
-		round.recheckIn = min(round.recheckIn, slotGrace-round.now.Sub(free.state.freedAt))
+		round.recheckIn = min(round.recheckIn, slotGrace-freeFor)
 	}
 	round.holdSlot(best.stats)
 	return nil
@@ -152,22 +202,29 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 // quickest returns the offer with the least total among those that pass a test, or nil. A nil test passes all.
 func quickest(offers []offer, passes func(*offer) bool) (best *offer) {
 	for i := range offers {
-		if o := &offers[i]; (passes == nil || passes(o)) && (best == nil || o.total() < best.total()) {
+		o := &offers[i]
+		if passes != nil && !passes(o) {
+			continue
+		}
+		if best == nil || o.total() < best.total() {
 			best = o
 		}
 	}
 	return best
 }
 
-// drawByWeight returns a random offer with a free slot.
+// drawByWeight returns a random one of the offers that can be taken now, or nil. Each one's chance is proportional to its node's weight.
 func (s *Scheduler) drawByWeight(offers []offer) (drawn *offer) {
 	sum := 0.0
 	for i := range offers {
-		if o := &offers[i]; o.free || o.trial {
-			weight := s.nodeWeight(o.Node)
-			if sum += weight; rand.Float64()*sum < weight {
-				drawn = o
-			}
+		o := &offers[i]
+		if !o.free && !o.trial {
+			continue
+		}
+		weight := s.nodeWeight(o.Node)
+		sum += weight
+		if rand.Float64()*sum < weight {
+			drawn = o
 		}
 	}
 	return drawn
@@ -182,7 +239,9 @@ func (s *Scheduler) nodeWeight(n *cluster.Node) float64 {
 
 // newLease accepts an offer.
 func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.Lease {
-	if o.state == nil || !r.Infers && !r.Loads {
+	noHolder := o.state == nil
+	usesModel := r.Infers || r.Loads
+	if noHolder || !usesModel { // there is nothing to count or to learn
 		return &cluster.Lease{Target: o.Target, Done: func(cluster.Outcome) {}}
 	}
 	why := s.reasonsFor(round, o, r)
@@ -192,9 +251,11 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	}
 	lease := s.startAttempt(round, o, r, false)
 	lease.Stays = o.settles
-	lease.Why, lease.Context = why, s.leaseContext(o, r)
+	lease.Why = why
+	lease.Context = s.leaseContext(o, r)
 	lease.Reading = o.reading(r, round.now)
-	lease.Returns = r.Piece || !r.Loads && !r.Unloads && r.Waits()
+	loadsOrUnloads := r.Loads || r.Unloads
+	lease.Returns = r.Piece || (r.Waits() && !loadsOrUnloads)
 	s.allowOverflow(round, lease, o, r)
 	return lease
 }

@@ -10,21 +10,26 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A fallback provider makes no offer, however quick it may be. A request goes there in two cases only: no own engine can serve it (fallBackIfAlone), or
-// its wait for an own slot passes the fallback provider's limit (fallBackIfBusy).
+// A fallback provider makes no offer, however fast it may be. A request goes there in two cases only:
+//
+//  1. No own engine, which means no engine of the cluster itself, can serve it: see fallBackIfAlone.
+//  2. Its wait for a slot of an own engine exceeds the provider's maximum wait: see fallBackIfBusy.
 
-// outside is what this gateway knows for the use of fallback providers.
-type outside struct {
-	silentSince map[cluster.EngineID]time.Time // of own engines
-	// unlistedSince is the latest time at which an own engine was newly found without its first list of models; zero if none is.
+// unresponsiveEngines records since when own engines have not responded to their nodes.
+// It is only kept if there are fallback providers.
+type unresponsiveEngines struct {
+	silentSince map[cluster.EngineID]time.Time
+	// unlistedSince is the latest time at which an own engine was newly found without its first list of models.
+	// It is the zero time if all have listed their models.
 	unlistedSince time.Time
 }
 
-// fallbackState is this gateway's use of one fallback provider. The fallback provider's node refuses requests when it has enough: see cluster.ErrFallbackFull.
+// fallbackState is this gateway's use of one fallback provider. The provider's node refuses requests beyond its concurrency limit:
+// see cluster.ErrFallbackFull.
 type fallbackState struct {
 	running  int
-	admitted int // how many ran at the last such refusal, and one more for each response since; 0 if there was none
-	fullTill time.Time
+	admitted int       // how many ran at the last such refusal, plus one for each response since; 0 if there was no refusal
+	fullTill time.Time // no request is sent before this time
 }
 
 // fullPause is the time between two tries of a fallback provider that other gateways have filled.
@@ -37,78 +42,86 @@ func (s *Scheduler) hasRoom(round *round, t cluster.Target) bool {
 		round.recheckIn = min(round.recheckIn, state.fullTill.Sub(round.now))
 		return false
 	}
-	return state.running < min(cmp.Or(t.Slots.Total, cluster.FallbackSlots), cmp.Or(state.admitted, math.MaxInt))
+	configured := cmp.Or(t.Slots.Total, cluster.FallbackSlots)
+	admitted := cmp.Or(state.admitted, math.MaxInt)
+	return state.running < min(configured, admitted)
 }
 
-// leaveBy leases the first fallback provider that may take the request and has room. why returns the reason to use a fallback provider, or "" to skip it.
-// full is true if a fallback provider could have taken the request, but had no room.
-func (s *Scheduler) leaveBy(
+// leaseFirstFallback leases the first fallback provider that may take the request and has room. why returns the reason to use
+// a provider, or "" to skip it. full is true if a provider could have taken the request, but had no room.
+func (s *Scheduler) leaseFirstFallback(
 	round *round, r *cluster.Claim, tried []cluster.EngineID, why func(*cluster.Fallback) string,
 ) (lease *cluster.Lease, full bool) {
 	for _, replica := range round.view.InFallbacks(r.Key()) {
 		if slices.Contains(tried, replica.ID()) || round.view.WhyNotFallback(replica, &r.Request) != "" {
 			continue
 		}
-		switch reason := why(replica.Engine.Fallback); {
-		case reason == "":
-		case !r.Infers || s.hasRoom(round, replica.Target):
-			return s.leaseFallback(replica.Target, reason), false
-		default:
-			full = true
+		reason := why(replica.Engine.Fallback)
+		if reason == "" {
+			continue
 		}
+		if !r.Infers || s.hasRoom(round, replica.Target) {
+			return s.leaseFallback(replica.Target, reason), false
+		}
+		full = true
 	}
 	return nil, full
 }
 
+// leaseFallback returns a lease of a fallback provider. why is the reason that the request goes there.
 func (s *Scheduler) leaseFallback(t cluster.Target, why string) *cluster.Lease {
 	state := &s.engineState(t.ID()).fallback
 	state.running++
-	return &cluster.Lease{Target: t, Why: cluster.Choice{Left: why}, Done: func(o cluster.Outcome) {
+	done := func(o cluster.Outcome) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		now := time.Now()
 		state.running--
 		switch {
 		case o.Result == cluster.Full:
-			state.admitted, state.fullTill = max(state.running, 1), now.Add(fullPause)
+			state.admitted = max(state.running, 1)
+			state.fullTill = now.Add(fullPause)
 		case o.Result == cluster.Answered && state.admitted > 0:
-			state.admitted, state.fullTill = min(state.admitted+1, math.MaxInt32), time.Time{}
+			state.admitted = min(state.admitted+1, math.MaxInt32)
+			state.fullTill = time.Time{}
 		}
 		s.dispatch(now)
-	}}
+	}
+	return &cluster.Lease{Target: t, Why: cluster.Choice{Left: why}, Done: done}
 }
 
-// fallBack ends a wait with the lease of a fallback provider. It returns true.
-func (s *Scheduler) fallBack(w *waiter, lease *cluster.Lease) bool {
+// grantFallback ends a wait with the lease of a fallback provider.
+func (s *Scheduler) grantFallback(w *waiter, lease *cluster.Lease) {
 	s.queue.drop(w)
 	w.granted <- grant{lease: lease}
-	return true
 }
 
-// fallBackIfAlone returns a lease of a fallback provider if no own engine can serve the request. Otherwise it returns the results of Scheduler.offers,
-// corrected: a request may wait for room in a fallback provider, and a model that only reserves have is asked of no own engine.
+// fallBackIfAlone returns a lease of a fallback provider if no own engine can serve the request. It also returns offers and later,
+// the results of Scheduler.offers, with two corrections. There are no offers for a model that only fallback providers have.
+// later is also true if the request may wait for room at a provider, or for an own engine's list of models.
 func (s *Scheduler) fallBackIfAlone(
 	round *round, r *cluster.Claim, tried []cluster.EngineID, offers []offer, later bool,
 ) (*cluster.Lease, []offer, bool) {
 	if r.FallbackPolicy < cluster.FallBackIfAlone || len(round.view.InFallbacks(r.Key())) == 0 {
 		return nil, offers, later
 	}
-	if onlyOutside(round.view, r) {
+	if onlyInFallbacks(round.view, r) {
 		offers = nil
 	}
 	if r.Purpose == cluster.ForHedge {
 		return nil, offers, later
 	}
-	lease, full := s.leaveBy(round, r, tried, func(fallback *cluster.Fallback) string {
+	lease, full := s.leaseFirstFallback(round, r, tried, func(fallback *cluster.Fallback) string {
 		later = later || s.awaitsList(round, r, fallback)
 		return s.whyAlone(round, r, tried, fallback)
 	})
 	return lease, offers, later || full
 }
 
-// onlyOutside reports whether the request is for a model that only reserves have.
-func onlyOutside(v *cluster.View, r *cluster.Claim) bool {
-	return r.FallbackPolicy >= cluster.FallBackIfAlone && len(v.InFallbacks(r.Key())) > 0 && len(v.Holders(r.Key())) == 0
+// onlyInFallbacks reports whether the request may use fallback providers, and only they have its model.
+func onlyInFallbacks(v *cluster.View, r *cluster.Claim) bool {
+	mayFallBack := r.FallbackPolicy >= cluster.FallBackIfAlone
+	return mayFallBack && len(v.InFallbacks(r.Key())) > 0 && len(v.Holders(r.Key())) == 0
 }
 
 // whyAlone returns why no own engine can serve the request, or "" if one can or soon may.
@@ -121,7 +134,8 @@ func (s *Scheduler) whyAlone(round *round, r *cluster.Claim, tried []cluster.Eng
 		if r.Pinned && replica.Model.Kin() != r.Digest {
 			continue
 		}
-		if !s.isDown(round, replica, r, slices.Contains(tried, replica.ID()), fallback) {
+		failed := slices.Contains(tried, replica.ID())
+		if !s.isDown(round, replica, r, failed, fallback) {
 			return ""
 		}
 		why = "all nodes with the model are down"
@@ -129,53 +143,66 @@ func (s *Scheduler) whyAlone(round *round, r *cluster.Claim, tried []cluster.Eng
 	return why
 }
 
-// awaitsList reports whether a prompt stays because an own engine has not told its models yet. That engine may have the model. It gets
-// the fallback provider's limit once, not for each request: it may never answer.
+// awaitsList reports whether a prompt must not fall back yet, because an own engine that has not listed its models may have the model.
+// That engine may never respond. So the provider's maximum wait is counted once for the engine, and not anew for each request.
 func (s *Scheduler) awaitsList(round *round, r *cluster.Claim, fallback *cluster.Fallback) bool {
-	if s.outside.unlistedSince.IsZero() || r.Purpose == cluster.ForTakeover || !r.Infers && !cluster.ModelRouteAt(r.Path).Extra {
+	if s.unresponsive.unlistedSince.IsZero() || r.Purpose == cluster.ForTakeover {
 		return false
 	}
-	rest := s.maxWait(fallback) - round.now.Sub(s.outside.unlistedSince)
+	hasPrompt := r.Infers || cluster.ModelRouteAt(r.Path).Extra
+	if !hasPrompt {
+		return false
+	}
+	rest := s.maxWait(fallback) - round.now.Sub(s.unresponsive.unlistedSince)
 	if rest > 0 {
 		round.recheckIn = min(round.recheckIn, rest)
 	}
 	return rest > 0
 }
 
-// isUnlisted reports whether an own engine that may be healthy has not told its models yet, as after the start of its node.
+// isUnlisted reports whether an own engine that may be healthy has not listed its models yet, as after the start of its node.
 func isUnlisted(t cluster.Target) bool {
 	if t.IsFallback() || t.Node.Condition == cluster.Dead || t.Node.State != cluster.Active {
 		return false
 	}
-	if t.Engine.Cause == cluster.CauseNotAsked { // it counts as down, and its node may remember models
+	if t.Engine.Cause == cluster.CauseNotAsked { // its node has not asked it yet, and may only remember its earlier models
 		return true
 	}
-	return len(t.Models) == 0 && (servesSoon(t) || t.Engine.Condition == cluster.EngineSilent)
+	if len(t.Models) > 0 {
+		return false
+	}
+	return servesSoon(t) || t.Engine.Condition == cluster.EngineSilent
 }
 
-// isDown reports whether a request cannot count on an own replica. failed says that the request has been there.
+// isDown reports whether a request cannot count on an own replica. failed says that the request has already tried it.
 func (s *Scheduler) isDown(round *round, replica cluster.Replica, r *cluster.Claim, failed bool, fallback *cluster.Fallback) bool {
-	n := replica.Node
-	switch {
-	case failed && r.FallbackPolicy == cluster.FallBackIfTried, replica.Model.CannotRun:
-		return true
-	case n.Wakeable() && n.State == cluster.Active, servesSoon(replica.Target):
-		return failed && r.Purpose == cluster.ForTakeover // a response that a client reads cannot wait for the start
-	case !replica.Serves():
+	if replica.Model.CannotRun {
 		return true
 	}
-	since, silent := s.outside.silentSince[replica.ID()]
+	if failed && r.FallbackPolicy == cluster.FallBackIfTried {
+		return true
+	}
+	canBeWoken := replica.Node.Wakeable() && replica.Node.State == cluster.Active
+	if canBeWoken || servesSoon(replica.Target) {
+		return failed && r.Purpose == cluster.ForTakeover // a response that a client is reading cannot wait for the start
+	}
+	if !replica.Serves() {
+		return true
+	}
+	since, silent := s.unresponsive.silentSince[replica.ID()]
 	return silent && round.now.Sub(since) >= fallback.MaxWait()
 }
 
-// noteSilentEngines records since when own engines have not even answered their nodes. They may only be slow, but not beyond the limit.
+// noteSilentEngines records since when own engines have not responded to their nodes. Such an engine may only be slow,
+// so it counts as down only after a provider's maximum wait.
 func (s *Scheduler) noteSilentEngines(now time.Time) {
-	v, before := s.deps.View(), s.outside.silentSince
-	s.outside.silentSince, s.outside.unlistedSince = nil, time.Time{}
+	v := s.deps.View()
+	before := s.unresponsive.silentSince
+	s.unresponsive = unresponsiveEngines{}
 	if len(v.Fallbacks()) == 0 {
 		return
 	}
-	s.outside.silentSince = map[cluster.EngineID]time.Time{}
+	s.unresponsive.silentSince = map[cluster.EngineID]time.Time{}
 	for _, n := range v.Nodes {
 		for t := range n.Targets() {
 			unlisted := isUnlisted(t)
@@ -183,30 +210,31 @@ func (s *Scheduler) noteSilentEngines(now time.Time) {
 				continue
 			}
 			since := cmp.Or(before[t.ID()], now)
-			s.outside.silentSince[t.ID()] = since
-			if unlisted && since.After(s.outside.unlistedSince) {
-				s.outside.unlistedSince = since
+			s.unresponsive.silentSince[t.ID()] = since
+			if unlisted && since.After(s.unresponsive.unlistedSince) {
+				s.unresponsive.unlistedSince = since
 			}
 		}
 	}
 }
 
-// maxWait returns how long a request waits at home before it may go to the fallback provider. It leaves before the queue would refuse it.
+// maxWait returns how long a request waits for an own engine before it may go to the fallback provider. That is at most 90 % of the
+// queue's timeout, so that the request falls back before the queue refuses it.
 func (s *Scheduler) maxWait(fallback *cluster.Fallback) time.Duration {
-	if queue := s.settings.Load().queue.Wait; queue > 0 {
-		return min(fallback.MaxWait(), queue-queue/10)
+	if timeout := s.settings.Load().queue.Wait; timeout > 0 {
+		return min(fallback.MaxWait(), timeout-timeout/10)
 	}
 	return fallback.MaxWait()
 }
 
-// fallBackIfBusy returns a lease of a fallback provider for a request that gets no own slot now, if its wait passes the limit. expected is the rest of
-// the wait; 0 if that is unknown.
+// fallBackIfBusy returns a lease of a fallback provider for a request that gets no slot of an own engine now, if its wait exceeds
+// maxWait. expected is the rest of the wait, or 0 if that is unknown.
 func (s *Scheduler) fallBackIfBusy(round *round, r *cluster.Claim, tried []cluster.EngineID, expected time.Duration) *cluster.Lease {
 	if r.FallbackPolicy == cluster.NeverFallBack || len(round.view.Holders(r.Key())) == 0 {
 		return nil
 	}
 	waited := round.now.Sub(r.Queued)
-	lease, _ := s.leaveBy(round, r, tried, func(fallback *cluster.Fallback) string {
+	lease, _ := s.leaseFirstFallback(round, r, tried, func(fallback *cluster.Fallback) string {
 		limit := s.maxWait(fallback)
 		if waited < limit {
 			round.recheckIn = min(round.recheckIn, limit-waited)
@@ -216,26 +244,29 @@ func (s *Scheduler) fallBackIfBusy(round *round, r *cluster.Claim, tried []clust
 	return lease
 }
 
+// whyBusy returns why a request should fall back instead of waiting, or "" if it should wait.
 func whyBusy(waited, expected, limit time.Duration) string {
 	switch {
 	case waited >= limit:
 		return fmt.Sprintf("no node had a free slot within %v", limit)
 	case waited+expected > limit:
-		return fmt.Sprintf("the wait for a node would be about %v, and the limit is %v", (waited + expected).Round(time.Second/10), limit)
+		total := (waited + expected).Round(time.Second / 10)
+		return fmt.Sprintf("the wait for a node would be about %v, and the limit is %v", total, limit)
 	}
 	return ""
 }
 
-// leastWait is queueTime, or 0 if that is a guess: a guess sends nobody out.
+// leastWait returns queueTime, or 0 if that is only a guess. No request should leave the cluster because of a guess.
 func (s *Scheduler) leastWait(r *cluster.Claim, tried []cluster.EngineID, w *waiter) time.Duration {
-	if wait, sure := s.queueTime(r, tried, w); sure {
-		return wait
+	wait, sure := s.queueTime(r, tried, w)
+	if !sure {
+		return 0
 	}
-	return 0
+	return wait
 }
 
-// leaveByEstimate sends a request that has just entered the queue to a fallback provider, if its wait will pass the limit.
-func (s *Scheduler) leaveByEstimate(round *round, w *waiter) *cluster.Lease {
+// fallBackByEstimate sends a request that has just entered the queue to a fallback provider, if its wait will exceed maxWait.
+func (s *Scheduler) fallBackByEstimate(round *round, w *waiter) *cluster.Lease {
 	if w.r.FallbackPolicy == cluster.NeverFallBack || len(round.view.InFallbacks(w.r.Key())) == 0 {
 		return nil
 	}
@@ -246,13 +277,21 @@ func (s *Scheduler) leaveByEstimate(round *round, w *waiter) *cluster.Lease {
 	return lease
 }
 
-// allowOverflow completes the lease of a request that is sent to an engine whose slots are all taken. Its wait goes on inside the engine.
+// allowOverflow lets a request still fall back after it was sent to an engine whose slots are all taken, because its wait goes on
+// inside that engine. It sets the lease's Overflow and OverflowAfter.
 func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, r *cluster.Claim) {
 	fallbacks := round.view.InFallbacks(r.Key())
-	if len(fallbacks) == 0 || r.FallbackPolicy == cluster.NeverFallBack || o.busy < o.limit || r.Loads || !r.Waits() {
+	mayFallBack := len(fallbacks) > 0 && r.FallbackPolicy != cluster.NeverFallBack
+	waitsForSlot := o.busy >= o.limit && !r.Loads && r.Waits()
+	if !mayFallBack || !waitsForSlot {
 		return
 	}
-	state, p, slots, sentAt, asked := o.state, o.stats, o.limit, round.now, *r
+	// Overflow runs later, when the offer is no longer valid, so it needs copies.
+	state := o.state
+	p := o.stats
+	slots := o.limit
+	sentAt := round.now
+	asked := *r
 	asked.Queued = cmp.Or(r.Queued, sentAt)
 	limit := cluster.PerDay
 	for _, replica := range fallbacks {
@@ -262,7 +301,9 @@ func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, 
 	lease.Overflow = func(tried []cluster.EngineID) *cluster.Lease {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if state.freedAt.After(sentAt) || max(state.requests(), p.busy+p.others) <= slots { // it has a slot by now, and is only slow
+		slotWasFreed := state.freedAt.After(sentAt)
+		allHaveSlots := max(state.requests(), p.busy+p.others) <= slots
+		if slotWasFreed || allHaveSlots { // the request has a slot by now, and is only slow
 			return nil
 		}
 		return s.fallBackIfBusy(s.newRound(time.Now()), &asked, tried, 0)
@@ -271,17 +312,22 @@ func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, 
 
 // explainFallbacks adds to an explanation why each fallback provider would get the request, or would not.
 func (s *Scheduler) explainFallbacks(e *cluster.Explanation, r *cluster.Claim, now time.Time) {
-	round, left := s.newRound(now), false
-	if onlyOutside(round.view, r) {
-		e.Chosen, e.Reason = "", "no node has the model, and no fallback provider is available now"
+	round := s.newRound(now)
+	if onlyInFallbacks(round.view, r) {
+		e.Chosen = ""
+		e.Reason = "no node has the model, and no fallback provider is available now"
 	}
+	providerChosen := false
 	for _, t := range round.view.Fallbacks() {
 		why, used := s.explainFallback(round, t, r, e.Chosen != "")
 		switch {
-		case used && left:
-			why, used = "another fallback provider takes precedence", false
+		case used && providerChosen:
+			why = "another fallback provider takes precedence"
+			used = false
 		case used:
-			e.Chosen, e.Reason, left = t.Name(), why, true
+			e.Chosen = t.Name()
+			e.Reason = why
+			providerChosen = true
 		}
 		e.Fallbacks = append(e.Fallbacks, cluster.FallbackVerdict{Name: t.Name(), Used: used, Why: why})
 	}
@@ -303,10 +349,13 @@ func (s *Scheduler) explainFallback(round *round, t cluster.Target, r *cluster.C
 		return "it " + why, false
 	}
 	limit := s.maxWait(t.Engine.Fallback)
-	if why = s.whyAlone(round, r, nil, t.Engine.Fallback); why == "" && free {
+	why = s.whyAlone(round, r, nil, t.Engine.Fallback)
+	if why == "" && free {
 		return "a node in the cluster can serve the request now", false
 	}
-	if why = cmp.Or(why, whyBusy(0, s.leastWait(r, nil, nil), limit)); why == "" {
+	expected := s.leastWait(r, nil, nil)
+	why = cmp.Or(why, whyBusy(0, expected, limit))
+	if why == "" {
 		return fmt.Sprintf("the request first waits up to %v for a node in the cluster", limit), false
 	}
 	if !s.hasRoom(round, t) {

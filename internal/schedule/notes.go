@@ -9,10 +9,11 @@ import (
 	"time"
 )
 
-// A gateway tells the others of its conversations in notes, at the end of its report on slots (report.go). A note has digests and sizes,
-// and no text. An idle gateway sends none. A lost note only makes estimates worse.
+// A gateway tells the others about its conversations in notes, which follow its report on slots (report.go). A note has digests and
+// sizes, but no text. An idle gateway sends none. A lost note only makes estimates worse.
 //
-// First come the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
+// A home is the engine and model that hold a conversation's cache (home.go), and its place is the number that identifies it.
+// The notes begin with the speeds of four homes: 4 bytes for the place, 1 for prefill and 1 for gap. Each note then has, at these offsets:
 //
 //	 0  place of the home    16  bytes of the prompt    22  turns, with busyBit
 //	 4  id                   18  shared bytes           23  size of the home's cache
@@ -24,9 +25,12 @@ const (
 	notesBegin = "\xffturns"
 	noteSize   = 4 * entrySize
 	speedsSize = 4 * entrySize
-	busyBit    = 1 << 7
-	maxTurns   = 1<<6 - 1 // in a note; the count then goes on with firstLap. Older versions use the next bit.
-	firstLap   = 32
+	// busyBit says that a turn of the conversation is running.
+	busyBit = 1 << 7
+	// maxTurns is the greatest number of turns that fits into a note, because older versions use the next bit.
+	// Beyond it, the number wraps around to firstLap.
+	maxTurns = 1<<6 - 1
+	firstLap = 32
 
 	// toldWithin is how long a note may wait for the next heartbeat.
 	toldWithin = time.Second
@@ -40,9 +44,24 @@ const (
 	maxHomes = 4096
 )
 
+// The offsets of the fields in a note.
+const (
+	notePlace     = 0
+	noteID        = 4
+	noteTip       = 8
+	noteStem      = 12
+	noteBytes     = 16
+	noteShared    = 18
+	noteGrowth    = 20
+	noteTurnPause = 21
+	noteTurns     = 22
+	noteCacheSize = 23
+)
+
 var wireOrder = binary.BigEndian
 
-// scale packs a positive number into one byte, in steps of 9 %. Its value is the number that 1 stands for. 0 stands for 0.
+// scale packs a positive number into one byte, logarithmically, in steps of 9 %. The byte 0 stands for 0, and the byte 1 for the value
+// of the scale itself.
 type scale float64
 
 const (
@@ -50,33 +69,38 @@ const (
 	bytesScale   scale = 16
 )
 
+// stepsPerDoubling is the resolution of a scale.
+const stepsPerDoubling = 8
+
 func (least scale) pack(value float64) byte {
 	if value <= 0 {
 		return 0
 	}
-	return byte(min(max(math.Round(8*math.Log2(value/float64(least)))+1, 1), math.MaxUint8))
+	steps := math.Round(stepsPerDoubling * math.Log2(value/float64(least)))
+	return byte(min(max(steps+1, 1), math.MaxUint8))
 }
 
 func (least scale) unpack(b byte) float64 {
 	if b == 0 {
 		return 0
 	}
-	return float64(least) * math.Exp2(float64(b-1)/8)
+	return float64(least) * math.Exp2(float64(b-1)/stepsPerDoubling)
 }
 
 // promptUnit is the unit of a prompt's size in a note, in bytes.
 const promptUnit = 128
 
-// noteChange has the next heartbeats tell of an own conversation.
+// noteChange puts a conversation of this gateway first among those that the next heartbeats report.
 func (all *conversations) noteChange(c *conversation, now time.Time) {
 	c.changedAt = now
 	all.fresh = slices.DeleteFunc(all.fresh, func(other *conversation) bool { return other == c })
 	all.fresh = slices.Insert(all.fresh[:min(len(all.fresh), maxFresh-1)], 0, c)
 }
 
-// noteSpeed has the next heartbeats tell of a speed, so that not every gateway has to try every engine.
+// noteSpeed makes the next heartbeats report a measured speed, so that not every gateway has to try every engine.
 func (all *conversations) noteSpeed(h *home, now time.Time) {
-	if all.measuredAt = now; !slices.Contains(all.measured, h) {
+	all.measuredAt = now
+	if !slices.Contains(all.measured, h) {
 		all.measured = slices.Insert(all.measured[:min(len(all.measured), maxFresh-1)], 0, h)
 	}
 }
@@ -84,13 +108,16 @@ func (all *conversations) noteSpeed(h *home, now time.Time) {
 // appendNotes fills the rest of a report with notes.
 func (all *conversations) appendNotes(report []byte, now time.Time) []byte {
 	all.fresh = slices.DeleteFunc(all.fresh, func(c *conversation) bool {
-		return !c.own || c.home == nil || c.requests == 0 && now.Sub(c.changedAt) > toldFor
+		toldEnough := c.requests == 0 && now.Sub(c.changedAt) > toldFor
+		return !c.own || c.home == nil || toldEnough
 	})
 	room := (maxEntries*entrySize - len(report) - len(notesBegin) - speedsSize) / noteSize
-	if len(all.fresh) == 0 && now.Sub(all.measuredAt) > toldFor || room <= 0 {
+	nothingNew := len(all.fresh) == 0 && now.Sub(all.measuredAt) > toldFor
+	if nothingNew || room <= 0 {
 		return report
 	}
-	report = all.appendSpeeds(append(report, notesBegin...), now)
+	report = append(report, notesBegin...)
+	report = all.appendSpeeds(report, now)
 	for _, c := range all.fresh[:min(room, len(all.fresh))] {
 		report = c.appendNote(report, now)
 	}
@@ -100,12 +127,14 @@ func (all *conversations) appendNotes(report []byte, now time.Time) []byte {
 // appendSpeeds appends the usual speeds that this gateway has measured. If it knows many homes, they take turns.
 func (all *conversations) appendSpeeds(b []byte, now time.Time) []byte {
 	const count = speedsSize / entrySize
+	if len(all.measured) == 0 {
+		return append(b, make([]byte, speedsSize)...)
+	}
+	first := now.Unix() * count // each second continues with the next homes
 	for i := range count {
-		if len(all.measured) == 0 {
-			return append(b, make([]byte, speedsSize)...)
-		}
-		h := all.measured[(now.Unix()*count+int64(i))%int64(len(all.measured))]
-		b = append(wireOrder.AppendUint32(b, h.place), secondsScale.pack(h.stats.prefill), secondsScale.pack(h.stats.gap))
+		h := all.measured[(first+int64(i))%int64(len(all.measured))]
+		b = wireOrder.AppendUint32(b, h.place)
+		b = append(b, secondsScale.pack(h.stats.prefill), secondsScale.pack(h.stats.gap))
 	}
 	return b
 }
@@ -138,12 +167,13 @@ func splitReport(report string) (slots, notes string) {
 	return report, ""
 }
 
-// hearNotes takes the notes of another gateway.
+// hearNotes records the notes of another gateway.
 func (s *Scheduler) hearNotes(notes string, now time.Time) {
 	if len(notes) < speedsSize {
 		return
 	}
-	all, b := &s.conversations, []byte(notes)
+	all := &s.conversations
+	b := []byte(notes)
 	for entry := range slices.Chunk(b[:speedsSize], entrySize) {
 		if h := all.homes[wireOrder.Uint32(entry)]; h != nil && h.stats != nil {
 			s.hearSpeed(h.stats, speed{prefill: secondsScale.unpack(entry[4]), gap: secondsScale.unpack(entry[5])})
@@ -155,46 +185,77 @@ func (s *Scheduler) hearNotes(notes string, now time.Time) {
 	}
 }
 
+// hearNote updates a conversation from another gateway's note, unless this gateway knows better.
 func (all *conversations) hearNote(note []byte, now time.Time) {
-	place, id, turns := wireOrder.Uint32(note), wireOrder.Uint32(note[4:]), int(note[22]&maxTurns)
-	tooMany := all.homes[place] == nil && len(all.homes) >= maxHomes
-	if tooMany || min(place, id) == 0 || turns == 0 {
+	place := wireOrder.Uint32(note[notePlace:])
+	id := wireOrder.Uint32(note[noteID:])
+	turns := int(note[noteTurns] & maxTurns)
+	invalid := place == 0 || id == 0 || turns == 0
+	tooManyHomes := all.homes[place] == nil && len(all.homes) >= maxHomes
+	if invalid || tooManyHomes {
 		return
 	}
-	h, c := all.homeAt(place), all.byID[id]
+	h := all.homeAt(place)
+	c := all.byID[id]
 	if c == nil {
-		if c = all.add(id, now); c == nil {
-			return
-		}
+		c = all.add(id, now)
 	}
-	if c.turns >= firstLap && turns >= firstLap { // the nearest number that gives this note
-		turns = c.turns + (turns-c.turns%firstLap+firstLap/2)%firstLap - firstLap/2
-	}
-	if turns < c.turns || turns == c.turns && c.own {
+	if c == nil { // there is no room for another conversation
 		return
 	}
-	isNew := turns > c.turns
-	if isNew && c.home != nil && c.isBusy(now) { // no note has told the end of the last turn
+	turns = unwrapTurns(turns, c.turns)
+	outdated := turns < c.turns
+	knownFirstHand := turns == c.turns && c.own
+	if outdated || knownFirstHand {
+		return
+	}
+	isNewTurn := turns > c.turns
+	if isNewTurn && c.home != nil && c.isBusy(now) { // no note has reported the end of the last turn
 		c.home.use(c)
 	}
-	if isNew || c.home != h {
-		c.marks = marks{tip: wireOrder.Uint32(note[8:]), stem: wireOrder.Uint32(note[12:])}
-		c.head = cmp.Or(c.head, c.stem)
-		c.bytes, c.growth = int(wireOrder.Uint16(note[16:]))*promptUnit, bytesScale.unpack(note[20])
-		c.shared = max(c.shared, int(wireOrder.Uint16(note[18:]))*promptUnit)
-		c.turns, c.cached, c.pause = turns, c.bytes, secondsScale.unpack(note[21])
-		c.own, c.caller, c.why = false, "", ""
+	if isNewTurn || c.home != h {
+		c.adoptNote(note, turns)
 		c.moveTo(h)
 	}
-	if isNew && turns > 1 {
+	if isNewTurn && turns > 1 {
 		all.continuedAt = now
 	}
-	if busy := note[22]&busyBit != 0; busy {
-		c.busyUntil, c.idleSince = now.Add(busyFor), now.Add(busyFor)
-	} else if isNew || c.isBusy(now) {
-		c.busyUntil, c.idleSince = time.Time{}, now
-		c.processedBy, c.processed = h, c.bytes
+	turnIsRunning := note[noteTurns]&busyBit != 0
+	switch {
+	case turnIsRunning:
+		c.busyUntil = now.Add(busyFor)
+		c.idleSince = now.Add(busyFor)
+	case isNewTurn || c.isBusy(now): // this is the first note about the end of the turn
+		c.busyUntil = time.Time{}
+		c.idleSince = now
+		c.processedBy = h
+		c.processed = c.bytes
 		h.use(c)
-		h.hearSize(bytesScale.unpack(note[23]), now)
+		h.hearSize(bytesScale.unpack(note[noteCacheSize]), now)
 	}
+}
+
+// unwrapTurns returns the number of turns that a note stands for. The number in the note may have wrapped around, so the result is
+// the one nearest to the known number among all that give this note.
+func unwrapTurns(noted, known int) int {
+	if known < firstLap || noted < firstLap {
+		return noted
+	}
+	ahead := (noted-known%firstLap+firstLap/2)%firstLap - firstLap/2
+	return known + ahead
+}
+
+// adoptNote replaces what is known about the conversation's newest prompt by what another gateway's note says.
+func (c *conversation) adoptNote(note []byte, turns int) {
+	c.marks = marks{tip: wireOrder.Uint32(note[noteTip:]), stem: wireOrder.Uint32(note[noteStem:])}
+	c.head = cmp.Or(c.head, c.stem)
+	c.bytes = int(wireOrder.Uint16(note[noteBytes:])) * promptUnit
+	c.growth = bytesScale.unpack(note[noteGrowth])
+	c.shared = max(c.shared, int(wireOrder.Uint16(note[noteShared:]))*promptUnit)
+	c.turns = turns
+	c.cached = c.bytes
+	c.pause = secondsScale.unpack(note[noteTurnPause])
+	c.own = false
+	c.caller = ""
+	c.why = ""
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A background job is a request with low priority. One that can be paused leaves its engine to a request of higher priority:
+// A background job is a request with low priority. If it can be paused, it gives way to a request of higher priority:
 //
 //  1. For that request, the job's slot counts as free, and so does its model's memory.
 //  2. When the request is sent, the job is told to pause. If it cannot, the request waits inside the engine, as with Ollama alone.
@@ -16,7 +16,7 @@ import (
 const (
 	// pausePenalty is added to an offer that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
 	pausePenalty = 1.0
-	// turnGap is how long a paused job leaves another model loaded after its last use, for the conversation's next turn.
+	// turnGap is how long after the last use of another model a paused job does not evict it, because a conversation may go on.
 	turnGap = 30 * time.Second
 	// pauseIsHeardIn is how long it may take until a heartbeat shows the request for which another node has paused a job.
 	pauseIsHeardIn = 1500 * time.Millisecond
@@ -24,24 +24,28 @@ const (
 	pausableSuffix = "\npausable"
 )
 
-// pausesJobs reports whether background jobs give way to a request. Hedges, speed probes and plain loads keep nobody waiting.
+// pausesJobs reports whether background jobs give way to a request. They do not for hedges, speed probes and plain loads, because
+// no client waits for a response from those.
 func pausesJobs(r *cluster.Claim) bool {
-	return r.Priority > cluster.Low && r.Purpose != cluster.ForHedge && r.Yield == nil && !r.Loads
+	clientWaits := r.Purpose != cluster.ForHedge && r.Yield == nil && !r.Loads
+	return r.Priority > cluster.Low && clientWaits
 }
 
+// mayPause reports whether the attempt is a job that would pause at once, and has not been told to yet.
 func (a *attempt) mayPause() bool { return a.r.Pauser != nil && !a.pausing && a.r.Pauser.MayPause() }
 
-// pausable counts this gateway's jobs that would pause at once. With a nil pair, it counts those of all models.
+// pausable counts this gateway's jobs that would pause at once. If p is nil, it counts those of all models.
 func (n *engineState) pausable(p *modelStats) (jobs int) {
 	for _, a := range n.running {
-		if (p == nil || a.stats == p) && a.mayPause() {
+		counts := p == nil || a.stats == p
+		if counts && a.mayPause() {
 			jobs++
 		}
 	}
 	return jobs
 }
 
-// slotGroup returns the pair whose requests compete for the offer's slots, or nil if all models share them.
+// slotGroup returns the model whose requests compete for the offer's slots, or nil if all models share them.
 func (o *offer) slotGroup() *modelStats {
 	if o.Slots.Total > 0 {
 		return nil
@@ -57,7 +61,7 @@ func (o *offer) slotsByPausing(r *cluster.Claim) int {
 	return o.state.pausable(o.slotGroup()) + min(o.state.foreignPausable, o.state.foreign)
 }
 
-// keepsRunning reports whether a victim of the offer's load has requests that would not pause for this one.
+// keepsRunning reports whether a model that the offer's load would evict has requests that would not pause for this one.
 func (o *offer) keepsRunning(victim *modelStats, r *cluster.Claim) bool {
 	if !pausesJobs(r) {
 		return victim.busy > 0 || o.state.foreign > 0
@@ -65,20 +69,26 @@ func (o *offer) keepsRunning(victim *modelStats, r *cluster.Claim) bool {
 	return victim.busy > o.state.pausable(victim) || o.state.foreign > o.state.foreignPausable
 }
 
-// pauseJobs pauses the jobs that are in the way of a request that takes this offer: all whose model it evicts, and enough for a slot.
-// The engine's own node does the same for the jobs of other gateways.
+// pauseJobs pauses the jobs that are in the way of a request that takes this offer: all jobs whose model it evicts, and as many
+// others as it needs to get a slot. The engine's own node does the same for the jobs of other gateways.
 func (o *offer) pauseJobs(r *cluster.Claim) {
 	if !pausesJobs(r) {
 		return
 	}
-	missing := o.busy + 1 - o.limit // slots
-	var atOnce, later []*attempt
+	missing := o.busy + 1 - o.limit                      // number of slots that must become free
+	var atOnce, later []*attempt                         // the jobs that can pause now, and those that cannot yet
 	for _, a := range slices.Backward(o.state.running) { // the newest job has the least to lose
-		if a.r.Pauser != nil && !a.pausing && slices.Contains(o.victims, a.stats) {
+		if a.r.Pauser == nil {
+			continue
+		}
+		if !a.pausing && slices.Contains(o.victims, a.stats) {
 			a.pause()
 		}
-		switch competes := o.slotGroup() == nil || a.stats == o.stats; {
-		case a.r.Pauser == nil || !competes:
+		competes := o.slotGroup() == nil || a.stats == o.stats
+		if !competes {
+			continue
+		}
+		switch {
 		case a.pausing:
 			missing--
 		case a.mayPause():
@@ -103,7 +113,8 @@ func (a *attempt) pause() {
 	a.r.Pauser.Pause()
 }
 
-// notePause learns from a job that its engine's node has paused: the slot has gone to another gateway's request.
+// notePause records that a job was paused. If this gateway did not ask for that, the engine's node has given the slot to a request of
+// another gateway.
 func (a *attempt) notePause(now time.Time) {
 	if !a.pausing {
 		a.engine.pausedAt = now
@@ -125,8 +136,8 @@ func (q *queue) hasYielding(engine *engineState, now time.Time) bool {
 	return false
 }
 
-// yields reports whether a request must stand back at an engine. While a job for that engine is paused, all jobs do: otherwise the
-// next one would take its place.
+// yields reports whether a request must let higher priorities go first at an engine. While one job for that engine is paused, all jobs
+// must, because otherwise the next one would take its place.
 func (q *queue) yields(r *cluster.Claim, engine *engineState, now time.Time) bool {
 	if r.Priority != cluster.Low {
 		return false
@@ -144,7 +155,8 @@ func (q *queue) inTurn(now time.Time) []*waiter {
 	}
 	var first, last []*waiter
 	for _, w := range q.waiters {
-		if w.r.Priority == cluster.Low && (!w.r.WasPaused() || now.Before(w.r.YieldsUntil)) {
+		hasYieldedEnough := w.r.WasPaused() && !now.Before(w.r.YieldsUntil)
+		if w.r.Priority == cluster.Low && !hasYieldedEnough {
 			last = append(last, w)
 		} else {
 			first = append(first, w)
@@ -153,7 +165,7 @@ func (q *queue) inTurn(now time.Time) []*waiter {
 	return append(first, last...)
 }
 
-// awaitsHeartbeat reports whether a job that yields cannot know yet what has taken its slot.
+// awaitsHeartbeat reports whether a job that yields must wait, because no heartbeat may have shown the request that took its slot yet.
 func (o *offer) awaitsHeartbeat(round *round) bool {
 	left := pauseIsHeardIn - round.now.Sub(o.state.pausedAt)
 	if !o.yields || left <= 0 {
@@ -163,8 +175,8 @@ func (o *offer) awaitsHeartbeat(round *round) bool {
 	return true
 }
 
-// interruptsConversation reports whether a job that yields would evict a model whose next turn may follow.
-// The View may not show the model yet for which the job was paused.
+// interruptsConversation reports whether a job that yields would evict a model for which a conversation's next turn may follow.
+// A recent pause counts too, because the View may not yet show the model for which the job was paused.
 func (o *offer) interruptsConversation(victims []*modelStats, now time.Time) bool {
 	if !o.yields {
 		return false

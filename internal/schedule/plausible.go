@@ -6,13 +6,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// This file keeps impossible figures of engines and peers out of the estimates. Such a figure counts as unreported.
+// This file keeps impossible figures from engines and peers out of the estimates. Such a figure counts as unreported.
 
 const (
-	// An engine may generate burstTokens in no time, and fastestOutput more in each second.
+	// An engine may generate burstTokens at once, and fastestOutput more tokens in each second.
 	burstTokens   = 8192
 	fastestOutput = 10_000
-	// The bounds of the seconds for one token.
+	// The least and the most seconds that one token can take.
 	fastestToken = 1e-6
 	slowestToken = 60
 )
@@ -21,16 +21,21 @@ const (
 func plausible(o cluster.Outcome, r *cluster.Claim, elapsed time.Duration) cluster.Outcome {
 	// A byte makes at most one token. The model's system prompt and the images come on top.
 	if o.PromptTokens < 0 || o.PromptTokens > r.PromptBytes+maxTokens {
-		o.PromptTokens, o.CachedTokens = 0, 0
+		o.PromptTokens = 0
+		o.CachedTokens = 0
 	}
-	if o.OutputTokens < 0 || float64(o.OutputTokens) > min(burstTokens+fastestOutput*elapsed.Seconds(), maxTokens) {
+	mostOutput := min(burstTokens+fastestOutput*elapsed.Seconds(), maxTokens)
+	if o.OutputTokens < 0 || float64(o.OutputTokens) > mostOutput {
 		o.OutputTokens = 0
 	}
 	negative := min(o.Load, o.Prefill, o.Eval) < 0
 	tooLong := max(o.Load, o.Prefill, o.Eval) > elapsed*3/2+maxJitter
 	tooShort := o.Eval > 0 && o.Eval.Seconds() < fastestToken*float64(o.OutputTokens-1) // the first token comes with the prefill
 	if negative || tooLong || tooShort {
-		o.Load, o.Prefill, o.Eval, o.Total = 0, 0, 0, 0
+		o.Load = 0
+		o.Prefill = 0
+		o.Eval = 0
+		o.Total = 0
 	}
 	return o
 }

@@ -27,7 +27,9 @@ func DefaultQueue() Queue { return Queue{Max: 10_000} }
 // Validate returns an error for the operator if the configuration is invalid.
 func (q Queue) Validate() error {
 	if q.Max < 0 || q.Wait < 0 {
-		return fmt.Errorf("gateway.queue.max is %d and wait is %v: max must be a number of requests, and wait a duration, or 0 for no limit", q.Max, q.Wait)
+		return fmt.Errorf(
+			"gateway.queue.max is %d and wait is %v: max must be a number of requests, and wait a duration, or 0 for no limit",
+			q.Max, q.Wait)
 	}
 	return nil
 }
@@ -47,11 +49,11 @@ type queue struct {
 	overhead    int64        // the sum of the waiters' Overhead
 	accounts    map[account]*served
 	sweepAt     int     // number of accounts at which unused ones are deleted
-	virtualTime float64 // tokens that a caller would have got who had always been waiting
+	virtualTime float64 // the tokens that a caller would have received if it had always been waiting
 	nextOrder   uint64
 }
 
-// account stands for the requests of one caller with one priority.
+// account identifies the requests of one caller with one priority.
 type account struct {
 	caller   string
 	priority cluster.Priority
@@ -84,15 +86,22 @@ type grant struct {
 
 // kind is equal for requests that the same nodes can serve.
 type kind struct {
-	model, path, digest string
-	length              int // grows as the prompt doubles: long prompts wait for other nodes than short ones
-	fallbackPolicy      cluster.FallbackPolicy
-	rest                string // labels and tried nodes
+	model          string
+	path           string
+	digest         string
+	length         int // grows as the prompt doubles: long prompts wait for other nodes than short ones
+	fallbackPolicy cluster.FallbackPolicy
+	rest           string // labels and tried nodes
 }
 
 func kindOf(r *cluster.Claim, tried []cluster.EngineID) kind {
-	k := kind{model: r.Key(), path: r.Path, digest: r.Digest, length: bits.Len(uint(r.Tokens(1) / cluster.UsualContext))}
-	k.fallbackPolicy = r.FallbackPolicy
+	k := kind{
+		model:          r.Key(),
+		path:           r.Path,
+		digest:         r.Digest,
+		length:         bits.Len(uint(r.Tokens(1) / cluster.UsualContext)),
+		fallbackPolicy: r.FallbackPolicy,
+	}
 	if len(r.Labels)+len(tried) > 0 {
 		k.rest = fmt.Sprint(r.Labels, tried)
 	}
@@ -107,18 +116,21 @@ func compareTurns(a, b *waiter) int {
 func (q *queue) add(w *waiter) {
 	a := q.account(w.r)
 	start := max(q.virtualTime, a.paidUntil)
-	cost, share := tokenCost(w.r), priorityWeight(w.r.Priority)
-	w.tag, w.order = start+cost/share-cost, q.nextOrder
+	cost := tokenCost(w.r)
+	share := priorityWeight(w.r.Priority)
+	w.tag = start + cost/share - cost // start itself, for the normal priority
+	w.order = q.nextOrder
 	q.nextOrder++
 	switch {
 	case w.r.Purpose == cluster.ForRetry:
 		w.tag = -1 // before all others, because it has had its turn once
-	case w.r.Returns:
+	case w.r.Returns: // it was refused, and keeps its place
 		w.tag = w.r.Turn
 	default:
 		a.paidUntil = start + cost/share
 	}
-	w.r.Turn, w.r.Queued = w.tag, cmp.Or(w.r.Queued, w.since)
+	w.r.Turn = w.tag
+	w.r.Queued = cmp.Or(w.r.Queued, w.since)
 	a.waiting++
 	q.perKind[w.kind]++
 	q.overhead += w.r.Overhead
@@ -126,12 +138,14 @@ func (q *queue) add(w *waiter) {
 	q.waiters = slices.Insert(q.waiters, i, w)
 }
 
+// account returns the state of the request's account. Before it creates one, it may delete those that are no longer needed.
 func (q *queue) account(r *cluster.Claim) *served {
 	key := account{r.Caller, r.Priority}
 	a := q.accounts[key]
 	if a == nil {
 		if len(q.accounts) >= max(q.sweepAt, manyAccounts) {
-			maps.DeleteFunc(q.accounts, func(_ account, a *served) bool { return a.waiting == 0 && a.paidUntil <= q.virtualTime })
+			isSettled := func(_ account, a *served) bool { return a.waiting == 0 && a.paidUntil <= q.virtualTime }
+			maps.DeleteFunc(q.accounts, isSettled)
 			q.sweepAt = 2 * len(q.accounts)
 		}
 		a = &served{}
@@ -140,32 +154,42 @@ func (q *queue) account(r *cluster.Claim) *served {
 	return a
 }
 
-// manyAccounts is a number of accounts from which on the exact number matters little.
+// manyAccounts is the number of accounts above which their exact number hardly matters.
 const manyAccounts = 64
 
 // serve removes a request that has got a slot, and advances the virtual time.
 func (q *queue) serve(w *waiter) {
 	firstOfKind := slices.IndexFunc(q.waiters, func(other *waiter) bool { return other.kind == w.kind })
-	first, active := q.waiters[firstOfKind].tag, manyAccounts
-	if len(q.accounts) <= manyAccounts {
-		active = 0
-		for _, a := range q.accounts {
-			active += min(a.waiting, 1)
-		}
-	}
+	first := q.waiters[firstOfKind].tag
+	active := q.activeAccounts()
 	q.remove(w)
 	// A new caller starts at the virtual time, as if it had already got as much as the waiting callers on average.
 	// Otherwise a stream of new callers would block the older ones for ever.
 	q.virtualTime = max(q.virtualTime, first) + tokenCost(w.r)/float64(active+1)
 }
 
+// activeAccounts returns the number of accounts with waiting requests. If there are more accounts than manyAccounts, it returns that
+// number instead of counting.
+func (q *queue) activeAccounts() (active int) {
+	if len(q.accounts) > manyAccounts {
+		return manyAccounts
+	}
+	for _, a := range q.accounts {
+		active += min(a.waiting, 1)
+	}
+	return active
+}
+
 // drop removes a request that did not get a slot. It returns false if the request is no longer in the queue.
 func (q *queue) drop(w *waiter) bool {
-	if !q.remove(w) {
+	removed := q.remove(w)
+	if !removed {
 		return false
 	}
-	// Refund the cost, so that the caller's next request is not put back.
-	if a := q.accounts[account{w.r.Caller, w.r.Priority}]; a != nil && w.r.Purpose != cluster.ForRetry && !w.r.Returns {
+	// Refund the cost, so that the caller's next request is not delayed.
+	a := q.accounts[account{w.r.Caller, w.r.Priority}]
+	wasCharged := w.r.Purpose != cluster.ForRetry && !w.r.Returns
+	if a != nil && wasCharged {
 		a.paidUntil = max(q.virtualTime, a.paidUntil-tokenCost(w.r)/priorityWeight(w.r.Priority))
 	}
 	return true
@@ -192,7 +216,9 @@ func (q *queue) remove(w *waiter) bool {
 // correctCost replaces the expected cost of a request by the real one.
 func (q *queue) correctCost(r *cluster.Claim, o cluster.Outcome) {
 	a := q.accounts[account{r.Caller, r.Priority}]
-	if a == nil || o.Result == cluster.TooLong || o.OutputTokens == 0 && o.Result == cluster.Answered { // it comes again; or the engine reports no tokens
+	comesAgain := o.Result == cluster.TooLong
+	tokensUnknown := o.Result == cluster.Answered && o.OutputTokens == 0
+	if a == nil || comesAgain || tokensUnknown {
 		return
 	}
 	used := float64(o.PromptTokens + o.OutputTokens)
@@ -210,7 +236,9 @@ func (q *queue) newestOfHeaviest(caller string, extra int64, weigh func(*waiter)
 	}
 	heaviest := caller
 	for name, sum := range sums {
-		if sum > sums[heaviest] || sum == sums[heaviest] && heaviest != caller && name < heaviest {
+		// The given caller wins a tie. Among the others the name decides, so that the order of the map does not.
+		winsTie := heaviest != caller && name < heaviest
+		if sum > sums[heaviest] || (sum == sums[heaviest] && winsTie) {
 			heaviest = name
 		}
 	}
@@ -218,14 +246,15 @@ func (q *queue) newestOfHeaviest(caller string, extra int64, weigh func(*waiter)
 		return nil
 	}
 	for _, w := range q.waiters {
-		if w.r.Caller == heaviest && w.r.Purpose != cluster.ForRetry && weigh(w) > 0 && (newest == nil || w.order > newest.order) {
+		counts := w.r.Caller == heaviest && w.r.Purpose != cluster.ForRetry && weigh(w) > 0
+		if counts && (newest == nil || w.order > newest.order) {
 			newest = w
 		}
 	}
 	return newest
 }
 
-// tokenCost estimates the tokens of a request's prompt and answer.
+// tokenCost estimates the tokens of a request's prompt and response.
 func tokenCost(r *cluster.Claim) float64 {
 	output := guessOutput
 	if r.MaxTokens > 0 {
@@ -241,18 +270,21 @@ func priorityWeight(p cluster.Priority) float64 {
 	return math.Pow(4, float64(cmp.Compare(p, cluster.Normal)))
 }
 
-// queueTime estimates how long a request that gets no slot now will wait at least; 0 if no speed is known. w is its place in the queue, and
-// nil stands for the end. sure says that the speeds of all engines are measured, and that no other one may come soon.
+// queueTime estimates the least time that a request will wait if it gets no slot now. It is 0 if no speed is known. w is the request's
+// place in the queue, and nil stands for the end. sure says that the speeds of all engines are measured, and that no other engine is
+// expected soon.
 func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *waiter) (wait time.Duration, sure bool) {
 	round, offers, later := s.evaluate(r, tried, time.Now())
 	m := s.model(r.Key())
 	measured := keepOffers(offers, func(o *offer) bool {
-		return o.warm && o.stats.gap > 0 && !o.stats.servedAt.IsZero() && m.responseTokens > 0
+		speedIsMeasured := o.stats.gap > 0 && !o.stats.servedAt.IsZero()
+		return o.warm && speedIsMeasured && m.responseTokens > 0
 	})
 	if len(measured) == 0 {
 		return 0, false
 	}
-	rate, firstFree, tokens := 0.0, math.Inf(1), 0.0 // the rate is in tokens a second
+	rate := 0.0              // tokens per second of all engines together
+	firstFree := math.Inf(1) // seconds until the first slot is free
 	for _, o := range measured {
 		rate += float64(max(o.limit, 1)) / o.stats.gap
 		for _, a := range o.state.running {
@@ -264,14 +296,17 @@ func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *wai
 			firstFree = 0
 		}
 	}
+	tokensAhead := 0.0
 	for _, ahead := range s.queue.waiters {
 		if ahead == w {
 			break
 		}
 		if ahead.r.Key() == r.Key() {
-			tokens += m.expectedTokens(ahead.r)
+			tokensAhead += m.expectedTokens(ahead.r)
 		}
 	}
 	later = later || slices.ContainsFunc(round.sleepers, func(r cluster.Replica) bool { return r.Node.Wakeable() })
-	return duration(max(firstFree, 0) + tokens/rate), !later && len(measured) == len(offers)
+	wait = duration(max(firstFree, 0) + tokensAhead/rate)
+	sure = !later && len(measured) == len(offers)
+	return wait, sure
 }

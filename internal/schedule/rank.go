@@ -7,6 +7,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
+// An offer's rank is the sum of these values, and counts more than any estimated time.
+const (
+	rankResponsive = 4 // the engine responds to its node
+	rankHeard      = 2 // this node has heard from the engine's node at least once
+)
+
+// unheardPenalty is the seconds that are added to an offer for each second since a node that may be dead was last heard.
+const unheardPenalty = 3
+
 // newOffer returns an offer without times. estimate adds them.
 func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.Claim) offer {
 	n := replica.Node
@@ -20,21 +29,19 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	o.grows = o.warm && s.model(r.Key()).growsFor(&o, r)
 	o.warm = o.warm && !o.grows
 	o.ejectedFor = max(o.stats.breaker.ejectedFor(round.now), o.stats.avoidUntil.Sub(round.now))
-	// The rank counts more than any time: first whether the engine answers its node, then whether this node has ever
-	// heard the other one.
 	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {
-		o.rank += 4
+		o.rank += rankResponsive
 	}
 	if !n.LastSeen.IsZero() || n.Condition == cluster.Alive {
-		o.rank += 2
+		o.rank += rankHeard
 	}
 	if n.Condition != cluster.Alive { // it may be dead, or its heartbeat is late
-		o.penalty = 3 * round.now.Sub(n.LastSeen).Seconds()
+		o.penalty = unheardPenalty * round.now.Sub(n.LastSeen).Seconds()
 	}
 	return o
 }
 
-// saysItFails reports whether the node tells that its engine cannot run the model.
+// saysItFails reports whether the node reports that its engine cannot run the model.
 func saysItFails(t cluster.Target, model string) bool {
 	fails := func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model }
 	return t.IsMain() && slices.ContainsFunc(t.Node.Symptoms, fails)
@@ -47,17 +54,18 @@ func bestRank(offers []offer) []offer {
 	for i := range offers {
 		highest = max(highest, offers[i].rank)
 	}
-	if closed := keepOffers(offers, func(o *offer) bool { return o.rank == highest && o.ejectedFor == 0 }); closed != nil {
+	closed := keepOffers(offers, func(o *offer) bool { return o.rank == highest && o.ejectedFor == 0 })
+	if closed != nil {
 		return closed
 	}
 	return keepOffers(offers, func(o *offer) bool { return o.rank == highest })
 }
 
-// keepOffers returns the wanted offers in the memory of all. If none is wanted, it returns nil and changes nothing.
-func keepOffers(offers []offer, wanted func(*offer) bool) []offer {
+// keepOffers filters offers in place, and returns those that pass the test. If none passes, it returns nil and changes nothing.
+func keepOffers(offers []offer, passes func(*offer) bool) []offer {
 	kept := 0
 	for i := range offers {
-		if wanted(&offers[i]) {
+		if passes(&offers[i]) {
 			offers[kept] = offers[i]
 			kept++
 		}

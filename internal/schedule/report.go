@@ -11,28 +11,32 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Each heartbeat has a node's report on the slots of its engines. The report is a list of entries: 4 bytes for the digest of a name, and 2
-// for a value. A reader looks for the names that it knows, so older versions skip the newer entries.
+// Each heartbeat carries a node's report on the slots of its engines. The report is a list of entries: 4 bytes for the digest of a name,
+// and 2 bytes for a value. A reader looks only for the names that it knows, so older versions skip the newer entries.
 //
-// The value of a model has 1 byte for the number of requests, and 1 for the limit with trialDueBit. Older versions know only this entry.
-// Larger numbers, the number of trials, and the requests at an engine other than the main one have entries of their own.
+// The value of a model has 1 byte for the number of requests, and 1 byte for the limit and trialDueBit. Older versions know only this
+// entry. Larger numbers, the number of trials, and the requests at an engine other than the main one have entries of their own.
 
 const (
 	entrySize   = 6
-	maxEntries  = 27     // fit into a heartbeat
-	trialDueBit = 1 << 7 // the node wants a trial
-	smallLimit  = trialDueBit - 1
-	smallBusy   = math.MaxUint8
+	maxEntries  = 27     // as many as fit into a heartbeat
+	trialDueBit = 1 << 7 // the engine may get a trial
+	// smallLimit and smallBusy are the largest numbers that fit into the value of a model.
+	smallLimit = trialDueBit - 1
+	smallBusy  = math.MaxUint8
 
-	// These follow a model's name. No name has a line break.
-	busySuffix, limitSuffix, extraSuffix = "\nbusy", "\nlimit", "\nextra"
+	// These suffixes name the additional entries of a model. They cannot be part of a model's name, which has no line break.
+	busySuffix  = "\nbusy"
+	limitSuffix = "\nlimit"
+	extraSuffix = "\nextra"
 )
 
 // Slots returns this node's report for the other nodes. If there is no room for all loaded models, the busiest ones are in it.
 func (s *Scheduler) Slots() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v, now := s.deps.View(), time.Now()
+	v := s.deps.View()
+	now := time.Now()
 	var report []byte
 	engines := []*engineState{s.engineState(cluster.EngineID{Node: v.Self})}
 	if self := v.SelfNode(); self != nil {
@@ -60,20 +64,27 @@ func (s *Scheduler) Slots() string {
 		}
 	}
 	slices.SortFunc(loaded, func(a, b *modelStats) int {
-		return cmp.Or(cmp.Compare(b.busy, a.busy), cmp.Compare(a.engine.id.Name, b.engine.id.Name), cmp.Compare(a.name, b.name))
+		return cmp.Or(
+			cmp.Compare(b.busy, a.busy),
+			cmp.Compare(a.engine.id.Name, b.engine.id.Name),
+			cmp.Compare(a.name, b.name),
+		)
 	})
 	for _, p := range loaded {
 		report = p.engine.appendModel(report, p, now)
 	}
-	return string(s.conversations.appendNotes(report[:min(len(report), entrySize*maxEntries)], now))
+	report = report[:min(len(report), entrySize*maxEntries)]
+	return string(s.conversations.appendNotes(report, now))
 }
 
+// appendModel appends the entries of one loaded model.
 func (n *engineState) appendModel(report []byte, p *modelStats, now time.Time) []byte {
 	accepts := max(p.accepts(now), 1)
-	busy, limit := p.busy+n.foreign, min(p.limit, accepts)
-	trials := n.mayTrial(p, now) && limit < accepts
+	busy := p.busy + n.foreign
+	limit := min(p.limit, accepts)
+	trialDue := n.mayTrial(p, now) && limit < accepts
 	value := min(busy, smallBusy)<<8 | min(limit, smallLimit)
-	if trials {
+	if trialDue {
 		value |= trialDueBit
 	}
 	report = appendEntry(report, n.id.Name, p.name, value)
@@ -83,14 +94,15 @@ func (n *engineState) appendModel(report []byte, p *modelStats, now time.Time) [
 	if limit > smallLimit {
 		report = appendEntry(report, n.id.Name, p.name+limitSuffix, limit)
 	}
-	if trials && p.extra > 0 {
+	if trialDue && p.extra > 0 {
 		report = appendEntry(report, n.id.Name, p.name+extraSuffix, min(p.extra, accepts-limit))
 	}
 	return report
 }
 
 func appendEntry(report []byte, engine, name string, value int) []byte {
-	return binary.BigEndian.AppendUint16(append(report, nameDigest(engine, name)...), uint16(min(value, math.MaxUint16)))
+	report = append(report, nameDigest(engine, name)...)
+	return binary.BigEndian.AppendUint16(report, uint16(min(value, math.MaxUint16)))
 }
 
 // OthersBusy returns the number of requests at each of a node's other engines, from its Slots. Idle engines are left out.
@@ -124,50 +136,62 @@ func findDigest(report, digest string) (value int, found bool) {
 	return 0, false
 }
 
-// reportSlots takes another node's Slots. They show other gateways' loads and evictions before the View does.
+// reportSlots records another node's report for this engine. A report shows the loads and evictions that other gateways have caused
+// sooner than the View does.
 func (n *engineState) reportSlots(report string, now time.Time) {
 	jobs, _ := findEntry(report, n.id.Name, pausableSuffix)
 	n.foreignPausable = max(jobs-n.pausable(nil), 0)
 	for _, p := range n.models {
 		n.reportModel(report, p, now)
-		p.full = p.full && p.reported && p.busy+p.others >= p.limit
+		reportedFull := p.reported && p.busy+p.others >= p.limit
+		p.full = p.full && reportedFull
 	}
 }
 
+// reportModel records what a report says about one model. A model is in the report only while it is loaded.
 func (n *engineState) reportModel(report string, p *modelStats, now time.Time) {
 	value, found := findDigest(report, p.digest)
-	if found != p.reported && p.loadingSince.IsZero() {
-		p.assumedLoaded, p.assumedUntil = found, now.Add(viewLag)
+	loadedOrEvicted := found != p.reported
+	if loadedOrEvicted && p.loadingSince.IsZero() {
+		p.assumedLoaded = found
+		p.assumedUntil = now.Add(viewLag)
 	}
-	if p.reported = found; !found {
+	p.reported = found
+	if !found {
 		return
 	}
 	p.noteLoaded()
-	more := func(suffix string) int {
+	additional := func(suffix string) int {
 		value, _ := findEntry(report, n.id.Name, p.name+suffix)
 		return value
 	}
-	busy, limit := value>>8, value&smallLimit
+	busy := value >> 8
 	if busy == smallBusy {
-		busy = max(busy, more(busySuffix))
+		busy = max(busy, additional(busySuffix))
 	}
+	limit := value & smallLimit
 	if limit == smallLimit {
-		limit = max(limit, more(limitSuffix))
+		limit = max(limit, additional(limitSuffix))
 	}
 	p.setReportedSlots(busy, limit)
-	if p.trialDue = value&trialDueBit != 0; p.trialDue {
-		p.extra = more(extraSuffix)
+	p.trialDue = value&trialDueBit != 0
+	if p.trialDue {
+		p.extra = additional(extraSuffix)
 	}
 }
 
-// setReportedSlots takes a node's own report about a model: the requests at its engine, and the number that the engine
-// serves at a time.
+// setReportedSlots records a node's own report about a model: the number of requests at its engine, and the number that the engine
+// serves at once.
 func (p *modelStats) setReportedSlots(busy, limit int) {
-	p.reported, p.limit, p.others = true, max(limit, 1), max(0, busy-p.busy)
-	p.extra, p.trialDue = 0, false
+	p.reported = true
+	p.limit = max(limit, 1)
+	p.others = max(0, busy-p.busy)
+	p.extra = 0
+	p.trialDue = false
 }
 
-// nameDigest stands for a name in an engine. For a main engine, it is the digest of the name alone, as in older versions.
+// nameDigest returns the 4 bytes that identify an entry of an engine. A main engine has an empty name, so its digests are those of
+// the entry's name alone, as in older versions.
 func nameDigest(engine, name string) string {
 	if engine != "" {
 		name = engine + "\n" + name

@@ -3,16 +3,17 @@
 // Requests wait here and not inside engines, because a request inside an engine cannot move to another node.
 //
 //   - estimate.go: a request goes to the node that should complete the response first. The estimate adds the times for
-//     waiting, loading the model, reading the uncached part of the prompt, and writing the response.
+//     waiting, loading the model, the prefill of the uncached part of the prompt, and generating the response.
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
-//   - conversation.go, home.go: a conversation stays with one engine, unless a move saves time for all conversations.
-//     notes.go tells the other gateways of it.
-//   - context.go: a prompt goes only to nodes whose context has room for it.
-//   - memory.go, invest.go: a model is loaded where the next requests repay that.
+//   - conversation.go, home.go: session affinity. A conversation stays with one engine, unless a move saves time for all
+//     conversations. notes.go tells the other gateways about it.
+//   - context.go: a prompt goes only to nodes whose context window is large enough for it.
+//   - memory.go, invest.go: a model is loaded where the time that later requests save outweighs the cost of the load.
 //   - speed_probe.go: idle nodes are measured, and faster ones load the model, without a client waiting for that.
-//   - speeds.go, gpu.go: the speed model. measure.go, reading.go, slots.go and keeping.go learn from responses.
+//   - speeds.go, gpu.go: the speed model. measure.go, reading.go and keeping.go learn from responses.
+//   - slots.go, overlap.go, crowded.go: each engine's concurrency is learned from its responses and refusals.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
-//   - fallback.go: a request goes to a fallback provider only if no own engine can take it in time.
+//   - fallback.go: a request goes to a fallback provider only if no engine in the cluster can take it in time.
 //   - queue.go: the queue is fair between callers.
 //   - pause.go: a background job gives way to a request of higher priority.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.
@@ -100,7 +101,7 @@ type Deps struct {
 	// Wake begins to wake a node, if its owner allows that. It must not block. It is only called for nodes with cluster.Node.Sleep.
 	Wake func(*cluster.Node)
 	// Measure sends an engine a synthetic prompt of r.PromptBytes, and waits for r.MaxTokens or the end of ctx. See speed_probe.go.
-	// With r.Loads it sends no prompt, and only loads the model; Outcome.First is the time of that. Without it, there are no speed probes.
+	// With r.Loads it only loads the model, and Outcome.First is the time that the load took. If it is nil, there are no speed probes.
 	Measure func(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome
 	// Lifetime returns the context of the speed probes.
 	Lifetime func() context.Context
@@ -108,7 +109,8 @@ type Deps struct {
 	QueueMemory int64
 }
 
-// minQueueMemory holds 1,000 requests of any size, so that a small budget for long bodies does not keep short ones out.
+// minQueueMemory is enough for the Overhead of 1,000 requests of any size, so that a small budget for long bodies does not keep short
+// requests out.
 const minQueueMemory = 256 << 20
 
 // Scheduler chooses nodes and keeps the queue. It is safe for concurrent use.
@@ -116,19 +118,19 @@ type Scheduler struct {
 	settings atomic.Pointer[settings]
 	deps     Deps
 
-	mu          sync.Mutex // guards the fields below and all that they point to
-	view        *cluster.View
-	otherQueues int  // number of other gateways whose requests wait too
-	showsGPU    bool // see showsGPU; if no node does, all count as alike
-	engines     map[cluster.EngineID]*engineState
-	models      map[string]*model
-	queue       queue
-	outside     outside
-	loadPerByte float64     // mean seconds to load a byte of a model, on all nodes
-	gapPerByte  float64     // the cost of the first measured model, for each of its bytes
-	recheck     *time.Timer // calls Notify if nothing else happens
-	speedProbes int         // that are running
-	offerBuffer []offer     // reused by offers
+	mu           sync.Mutex // guards the fields below and all that they point to
+	view         *cluster.View
+	otherQueues  int  // number of other gateways that have waiting requests
+	showsGPU     bool // showsGPU holds for some node; otherwise all nodes' hardware counts as alike
+	engines      map[cluster.EngineID]*engineState
+	models       map[string]*model
+	queue        queue
+	unresponsive unresponsiveEngines
+	loadPerByte  float64     // mean seconds to load a byte of a model, on all nodes
+	gapPerByte   float64     // the cost of the first measured model, for each of its bytes
+	recheck      *time.Timer // calls Notify if nothing else happens
+	speedProbes  int         // number of running speed probes
+	offerBuffer  []offer     // reused by offers
 
 	everLoadedOf map[string][]*modelStats // by model; see noteLoaded
 
@@ -144,9 +146,14 @@ func New(cfg Config, limits Queue, deps Deps) (*Scheduler, error) {
 		deps.Link = func(cluster.NodeID) cluster.Link { return cluster.Link{} }
 	}
 	deps.QueueMemory = max(deps.QueueMemory, minQueueMemory)
-	s := &Scheduler{deps: deps, engines: map[cluster.EngineID]*engineState{}, models: map[string]*model{},
-		queue: queue{accounts: map[account]*served{}, perKind: map[kind]int{}}, conversations: newConversations()}
-	s.everLoadedOf = map[string][]*modelStats{}
+	s := &Scheduler{
+		deps:          deps,
+		engines:       map[cluster.EngineID]*engineState{},
+		models:        map[string]*model{},
+		queue:         queue{accounts: map[account]*served{}, perKind: map[kind]int{}},
+		everLoadedOf:  map[string][]*modelStats{},
+		conversations: newConversations(),
+	}
 	s.Configure(cfg, limits)
 	return s, nil
 }
@@ -178,8 +185,8 @@ func (s *Scheduler) Configure(cfg Config, limits Queue) {
 func (s *Scheduler) Aliases() map[string][]string { return s.settings.Load().Aliases }
 
 // Resolve returns the available models of an alias, or nil if the name is not an alias. If none is available, Resolve returns
-// the last one, so that the client learns that this model is missing. An existing model goes before an alias of the same name.
-// The models that only reserves have come last.
+// the last one, so that the client learns that this model is missing. An existing model hides an alias of the same name.
+// Models that only fallback providers have come last.
 func (s *Scheduler) Resolve(model string) []string {
 	aliases := s.settings.Load().aliases
 	if len(aliases) == 0 {
@@ -190,7 +197,8 @@ func (s *Scheduler) Resolve(model string) []string {
 	if !ok || len(v.Holders(model)) > 0 {
 		return nil
 	}
-	available := slices.DeleteFunc(slices.Clone(chain), func(m string) bool { return len(v.Holders(m)) == 0 && !cluster.CloudModel(m) })
+	isMissing := func(m string) bool { return len(v.Holders(m)) == 0 && !cluster.CloudModel(m) }
+	available := slices.DeleteFunc(slices.Clone(chain), isMissing)
 	for _, m := range chain {
 		if len(v.Holders(m)) == 0 && len(v.InFallbacks(cluster.CanonicalModel(m))) > 0 {
 			available = append(available, m)
@@ -205,7 +213,8 @@ func (s *Scheduler) Resolve(model string) []string {
 // Acquire returns a lease of the engine that should serve the request. It never chooses one in tried. If no slot is free, Acquire
 // waits until ctx ends. The error is cluster.ErrNobody, the context's error, or a *cluster.NoRoomError if waiting is hopeless.
 func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
-	if c := s.beginTurn(r); c != nil {
+	c := s.beginTurn(r)
+	if c != nil {
 		defer s.endWait(c)
 	}
 	lease, w, err := s.acquireOrQueue(r, tried)
@@ -214,7 +223,7 @@ func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Claim, tried []clust
 	}
 	var timeout <-chan time.Time
 	limit := s.settings.Load().queue.Wait
-	if limit > 0 && !r.WasPaused() { // a paused job was admitted, and its wait has its own bound
+	if limit > 0 && !r.WasPaused() { // a paused job has already been admitted, and its wait has its own bound
 		timeout = time.After(limit)
 	}
 	select {
@@ -223,13 +232,15 @@ func (s *Scheduler) Acquire(ctx context.Context, r *cluster.Claim, tried []clust
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-timeout:
-		err = &cluster.NoRoomError{Why: fmt.Sprintf("no node had a free slot within %v: try again later, or raise gateway.queue.wait", limit), RetryAfter: time.Second}
+		why := fmt.Sprintf("no node had a free slot within %v: try again later, or raise gateway.queue.wait", limit)
+		err = &cluster.NoRoomError{Why: why, RetryAfter: time.Second}
 	}
 	s.mu.Lock()
-	waited := s.queue.drop(w)
+	wasQueued := s.queue.drop(w)
 	s.mu.Unlock()
-	if !waited { // the request has got a slot in the meantime
-		if g := <-w.granted; g.lease != nil {
+	if !wasQueued { // the wait has ended in the meantime, so a lease may have to be returned
+		g := <-w.granted
+		if g.lease != nil {
 			g.lease.Done(cluster.Outcome{})
 		}
 	}
@@ -242,56 +253,76 @@ func (s *Scheduler) acquireOrQueue(r *cluster.Claim, tried []cluster.EngineID) (
 	defer s.mu.Unlock()
 	now := time.Now()
 	round, offers, later := s.evaluate(r, tried, now)
-	out, offers, later := s.fallBackIfAlone(round, r, tried, offers, later)
-	if out != nil {
-		return out, nil, nil
+	fallback, offers, later := s.fallBackIfAlone(round, r, tried, offers, later)
+	if fallback != nil {
+		return fallback, nil, nil
 	}
-	waking := s.wakeFor(round, r, now, offers) != nil
-	if len(s.queue.waiters) == 0 || !r.Infers || r.Loads || r.Purpose == cluster.ForTakeover {
-		if o := s.choose(round, r, now, offers); o != nil {
-			return s.newLease(round, o, r), nil, nil
+	woken := s.wakeFor(round, r, now, offers)
+	isTakeover := r.Purpose == cluster.ForTakeover
+	skipsQueue := !r.Infers || r.Loads || isTakeover
+	if skipsQueue || len(s.queue.waiters) == 0 {
+		chosen := s.choose(round, r, now, offers)
+		if chosen != nil {
+			return s.newLease(round, chosen, r), nil, nil
 		}
 	}
-	worthWaiting := waking || r.Infers && (later || len(offers) > 0)
-	if !worthWaiting || r.Purpose == cluster.ForTakeover {
+	nodeInSight := later || len(offers) > 0
+	worthWaiting := woken != nil || (r.Infers && nodeInSight)
+	if !worthWaiting || isTakeover {
 		return nil, nil, cluster.ErrNobody
 	}
 	w := &waiter{r: r, tried: tried, kind: kindOf(r, tried), since: now, granted: make(chan grant, 1)}
 	s.queue.add(w)
 	s.dispatch(now)
-	if len(w.granted) > 0 {
+	if len(w.granted) > 0 { // its wait has already ended
 		return nil, w, nil
 	}
-	if out := s.leaveByEstimate(round, w); out != nil {
-		return out, nil, nil
+	fallback = s.fallBackByEstimate(round, w)
+	if fallback != nil {
+		return fallback, nil, nil
 	}
-	if !r.Deadline.IsZero() {
-		takes, _ := s.queueTime(r, tried, w)
-		if left := r.Deadline.Sub(now); takes > 2*left { // twice, because the estimate is rough
-			s.queue.drop(w)
-			return nil, nil, &cluster.NoRoomError{RetryAfter: max(takes-left, time.Second),
-				Why: fmt.Sprintf("the request's deadline is in %v, but the requests ahead of it in the queue need about %v: try again later, or send a longer X-Deadline", left.Round(time.Millisecond), takes.Round(time.Millisecond))}
-		}
+	err := s.checkDeadline(w, now)
+	if err != nil {
+		s.queue.drop(w)
+		return nil, nil, err
 	}
-	if r.Purpose != cluster.ForRetry && !r.Returns {
+	admittedBefore := r.Purpose == cluster.ForRetry || r.Returns
+	if !admittedBefore {
 		s.enforceLimits(w)
 	}
 	return nil, w, nil
 }
 
-// enforceLimits refuses requests if a new one has taken the queue beyond its length or its memory. Those of the caller who
-// uses most go first.
+// checkDeadline returns a *cluster.NoRoomError if a waiting request will clearly miss its deadline.
+func (s *Scheduler) checkDeadline(w *waiter, now time.Time) error {
+	if w.r.Deadline.IsZero() {
+		return nil
+	}
+	takes, _ := s.queueTime(w.r, w.tried, w)
+	left := w.r.Deadline.Sub(now)
+	if takes <= 2*left { // twice, because the estimate is rough
+		return nil
+	}
+	why := fmt.Sprintf(
+		"the request's deadline is in %v, but the requests ahead of it in the queue need about %v: try again later, or send a longer X-Deadline",
+		left.Round(time.Millisecond), takes.Round(time.Millisecond))
+	return &cluster.NoRoomError{Why: why, RetryAfter: max(takes-left, time.Second)}
+}
+
+// enforceLimits refuses requests if a new one has taken the queue beyond its length or its memory. The requests of the caller who
+// uses most are refused first.
 func (s *Scheduler) enforceLimits(added *waiter) {
 	const advice = "all nodes that could serve this request are busy, and %s: try again later, or raise %s"
 	refuseHeaviest := func(weigh func(*waiter) int64, why string) {
-		s.refuse(cmp.Or(s.queue.newestOfHeaviest(added.r.Caller, 0, weigh), added), why)
+		heaviest := s.queue.newestOfHeaviest(added.r.Caller, 0, weigh)
+		s.refuse(cmp.Or(heaviest, added), why)
 	}
 	limit := s.settings.Load().queue.Max
 	if len(s.queue.waiters) > limit {
 		why := fmt.Sprintf(advice, fmt.Sprint(limit, " requests are already queued"), "gateway.queue.max")
 		refuseHeaviest(func(*waiter) int64 { return 1 }, why)
 	}
-	if limit != DefaultQueue().Max { // its owner has chosen how long it may get
+	if limit != DefaultQueue().Max { // a length that the operator has chosen is the only limit
 		return
 	}
 	for s.queue.overhead > s.deps.QueueMemory && len(added.granted) == 0 {
@@ -313,17 +344,18 @@ func (s *Scheduler) Try(r *cluster.Claim, tried []cluster.EngineID) *cluster.Lea
 	defer s.mu.Unlock()
 	now := time.Now()
 	round, offers, _ := s.evaluate(r, tried, now)
-	if r.Purpose == cluster.ForTakeover && len(offers) == 0 { // for the next try
+	if r.Purpose == cluster.ForTakeover && len(offers) == 0 { // wake a node for the next try
 		s.wakeFor(round, r, now, nil)
 	}
-	out, offers, _ := s.fallBackIfAlone(round, r, tried, offers, false)
-	if out != nil {
-		return out
+	fallback, offers, _ := s.fallBackIfAlone(round, r, tried, offers, false)
+	if fallback != nil {
+		return fallback
 	}
-	if o := s.choose(round, r, now, offers); o != nil {
-		return s.newLease(round, o, r)
+	chosen := s.choose(round, r, now, offers)
+	if chosen == nil {
+		return nil
 	}
-	return nil
+	return s.newLease(round, chosen, r)
 }
 
 // Shed frees memory for a new request of the given size. It refuses the newest request of the caller whose waiting
@@ -348,6 +380,7 @@ func (s *Scheduler) RefuseAll(why string) {
 	}
 }
 
+// refuse ends a wait with a *cluster.NoRoomError. The client is told to retry after the mean time that a place in the queue takes.
 func (s *Scheduler) refuse(w *waiter, why string) {
 	wait, _ := s.queueTime(w.r, w.tried, w)
 	after := max(time.Second, wait/time.Duration(len(s.queue.waiters)))
@@ -355,7 +388,7 @@ func (s *Scheduler) refuse(w *waiter, why string) {
 	w.granted <- grant{err: &cluster.NoRoomError{Why: why, RetryAfter: after}}
 }
 
-// Heard takes the newest report of a node: the number of requests that its main engine serves, and its Slots. Older versions
+// Heard records the newest report of a node: the number of requests that its main engine serves, and its Slots. Older versions
 // send no slots.
 func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 	s.mu.Lock()
@@ -379,14 +412,14 @@ func (s *Scheduler) Heard(id cluster.NodeID, busy int, slots string) {
 func (s *Scheduler) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refreshView(time.Now()) // so that a later pin is not taken for the engine's default
+	s.refreshView(time.Now()) // at once, so that a later pin is not mistaken for the engine's default keep-alive
 	s.wakeAwaited()
 	s.doubtContexts()
 	s.noteSilentEngines(time.Now())
 	s.dispatch(time.Now())
 }
 
-// Waiting returns the places of the waiting requests by id. The first place is 1.
+// Waiting returns the queue positions of the waiting requests by id. The first position is 1.
 func (s *Scheduler) Waiting() map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

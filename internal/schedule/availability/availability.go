@@ -1,10 +1,10 @@
-// Package availability tells whether the cluster may use this machine's engine now. The owner can forbid it at certain
+// Package availability decides whether the cluster may use this machine's engine now. The owner can forbid it at certain
 // hours, on battery, and while another program uses the GPU, or for a while with a Hold.
 //
 // The node sends the result to the other nodes, and package schedule then sends no requests to it. If the machine does
 // not report its battery or GPU, the node stays available.
 //
-// Start reading at Watch.Look.
+// Start reading at Watch.Look. The node calls it periodically, and each call is called a look.
 package availability
 
 import (
@@ -40,10 +40,10 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// Machine tells the state of the machine.
+// Machine reports the state of the machine.
 type Machine interface {
 	OnBattery(context.Context) bool
-	// Busiest returns the load of the busiest GPU.
+	// Busiest returns the utilization of the busiest GPU.
 	Busiest(context.Context) (percent int, known bool)
 }
 
@@ -52,12 +52,12 @@ type Watch struct {
 	cfg     Config
 	machine Machine
 	hours   []hours
-	looks   int  // consecutive looks at which the GPU was busy; if negative, idle
-	gpuBusy bool // after gpuLooks such looks
+	looks   int  // consecutive looks at which the GPU was busy; a negative number counts looks at which it was idle
+	gpuBusy bool // the GPU counts as busy; see followGPU
 
 	reserved   int // consecutive looks within the owner's hours or on battery
 	unloadedAt int // the value of looks when models were unloaded; 0 if none were since the GPU became busy
-	needless   int // see maxNeedless
+	needless   int // number of consecutive unloads that have not proven necessary; see provenLooks
 }
 
 // New returns a Watch; cfg must be valid.
@@ -71,7 +71,8 @@ func New(cfg Config, m Machine) *Watch {
 	return w
 }
 
-// gpuLooks is the number of consecutive looks that change gpuBusy, because every GPU is busy for a moment from time to time.
+// gpuLooks is the number of consecutive looks that it takes to change gpuBusy. One is not enough, because every GPU is briefly busy
+// from time to time.
 const gpuLooks = 2
 
 // Look returns the reason why the cluster may not use the engine now, if there is one. engineBusy says that the node's own engine
@@ -91,7 +92,8 @@ func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) cluste
 	percent, known := w.machine.Busiest(ctx)
 	switch {
 	case !known:
-		w.looks, w.gpuBusy = 0, false
+		w.looks = 0
+		w.gpuBusy = false
 	case percent >= w.cfg.NotAboveGPUPercent && !engineBusy:
 		w.looks = max(w.looks, 0) + 1
 	case percent < w.cfg.NotAboveGPUPercent:
@@ -106,7 +108,7 @@ func (w *Watch) Look(ctx context.Context, now time.Time, engineBusy bool) cluste
 
 var unplugged = cluster.Reason{Cause: cluster.CauseOnBattery, Text: "on battery"}
 
-// Asleep is Look for another machine, which sleeps. last is that machine's last cause, and now is in its time zone.
+// Asleep is Look for another machine that is asleep. last is the cause that it reported last, and now is in its time zone.
 func Asleep(last cluster.Cause, notDuring []string, now time.Time) cluster.Reason {
 	if last == unplugged.Cause {
 		return unplugged
@@ -114,6 +116,7 @@ func Asleep(last cluster.Cause, notDuring []string, now time.Time) cluster.Reaso
 	return cluster.Because(New(Config{NotDuring: notDuring}, nil).during(now))
 }
 
+// during returns the reason why the engine is unavailable if now is within the owner's hours, and "" otherwise.
 func (w *Watch) during(now time.Time) string {
 	for _, h := range w.hours {
 		if h.contains(now) {

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
 
-// Hold is the time until which the owner has taken the machine with a command. It is safe for concurrent use.
+// Hold is the time until which the owner has reserved the machine with a command. It is safe for concurrent use.
 type Hold struct {
 	path    string
 	writing sync.Mutex

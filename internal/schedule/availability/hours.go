@@ -64,14 +64,14 @@ func DailyAfterDays(list string) string {
 	return ""
 }
 
-// CheckHours returns an error for a mistake in a period, also for one that Validate lets pass because earlier versions did.
+// CheckHours returns an error for any mistake in a period, including those that Validate accepts because earlier versions did.
 func CheckHours(text string) error {
 	_, err := parseHours(text)
 	return err
 }
 
-// readHours is parseHours for a stored value. Versions up to 0.5.0 read only three letters of the first and the last day. What only
-// they accepted keeps its meaning, so that an upgraded node still starts, and still leaves those hours to its owner.
+// readHours is parseHours for a stored value. Versions up to 0.5.0 read only three letters of the first and the last day. A value
+// that only they accepted keeps its meaning, so that an upgraded node still starts, and still leaves those hours to its owner.
 func readHours(text string) (hours, error) {
 	h, err := parseHours(text)
 	if err == nil {
@@ -161,12 +161,15 @@ func minuteOf(text string) int {
 }
 
 func (h hours) contains(now time.Time) bool {
-	minute, day := now.Hour()*60+now.Minute(), int(now.Weekday())
+	minute := now.Hour()*60 + now.Minute()
+	today := int(now.Weekday())
+	yesterday := (today + 6) % 7
 	switch {
-	case h.from < h.to:
-		return h.days[day] && minute >= h.from && minute < h.to
-	case minute >= h.from:
-		return h.days[day]
+	case h.from < h.to: // the range lies within one day
+		return h.days[today] && minute >= h.from && minute < h.to
+	case minute >= h.from: // before midnight
+		return h.days[today]
+	default: // after midnight
+		return minute < h.to && h.days[yesterday]
 	}
-	return minute < h.to && h.days[(day+6)%7]
 }

@@ -5,9 +5,11 @@ const (
 	memoryLooks = 4
 	// returnLooks replaces gpuLooks for an idle GPU after an unload, so that a loading screen does not bring the models back.
 	returnLooks = 8
-	// An unload was needless if the GPU is idle within provenLooks: some drivers report a GPU as busy while it holds a model.
-	// Each such unload in a row makes the next one wait eight times as long, up to maxNeedless times.
-	provenLooks, maxNeedless = 4, 4
+	// An unload was necessary only if the GPU is still busy provenLooks later, because some drivers report a GPU as busy while it merely
+	// holds a model.
+	provenLooks = 4
+	// Each needless unload in a row makes the next one wait eight times as long. maxNeedless bounds how often that happens.
+	maxNeedless = 4
 )
 
 // NeedsMemory reports whether the owner has needed the machine for so long that the cluster's models should be unloaded.
@@ -15,25 +17,33 @@ func (w *Watch) NeedsMemory() bool {
 	if w.reserved > 0 {
 		return w.reserved >= memoryLooks
 	}
-	return w.looks >= memoryLooks<<(3*w.needless)
+	backoff := 1 << (3 * w.needless) // 8 to the power of needless
+	return w.looks >= memoryLooks*backoff
 }
 
 // Unloaded notes that models were unloaded because of NeedsMemory.
 func (w *Watch) Unloaded() {
 	if w.reserved == 0 {
-		w.unloadedAt, w.needless = w.looks, min(w.needless+1, maxNeedless)
+		w.unloadedAt = w.looks
+		w.needless = min(w.needless+1, maxNeedless) // followGPU resets it if the unload proves necessary
 	}
 }
 
 // followGPU updates gpuBusy after a look at the GPU.
 func (w *Watch) followGPU() {
+	idleLooksNeeded := gpuLooks
+	if w.unloadedAt != 0 {
+		idleLooksNeeded = returnLooks
+	}
 	switch {
 	case w.looks >= gpuLooks:
 		w.gpuBusy = true
-		if w.unloadedAt > 0 && w.looks >= w.unloadedAt+provenLooks {
+		unloadWasNecessary := w.unloadedAt > 0 && w.looks >= w.unloadedAt+provenLooks
+		if unloadWasNecessary {
 			w.needless = 0
 		}
-	case w.looks <= -returnLooks, w.looks <= -gpuLooks && w.unloadedAt == 0:
-		w.gpuBusy, w.unloadedAt = false, 0
+	case w.looks <= -idleLooksNeeded:
+		w.gpuBusy = false
+		w.unloadedAt = 0
 	}
 }
