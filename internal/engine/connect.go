@@ -30,7 +30,7 @@ type connections struct {
 
 func (e *Engine) newConnections() connections {
 	dialKind := func(ctx context.Context, host string) (net.Conn, error) {
-		if e.kind().politely {
+		if e.kind().hangsOnDisconnect {
 			return e.dialOllama(ctx, host)
 		}
 		return e.dial(ctx, host)
@@ -69,7 +69,7 @@ func (e *Engine) noteRestart() {
 
 // MayHaveRestarted reports whether the engine has restarted since Status was read. It sends nothing.
 func (e *Engine) MayHaveRestarted() bool {
-	base := e.base.Load()
+	base := e.baseURL.Load()
 	if base == nil || !e.kind().can.Truncates {
 		return false
 	}
@@ -81,7 +81,7 @@ func (e *Engine) MayHaveRestarted() bool {
 // send sends a request with the engine's own Host and without an Origin. An Ollama on loopback answers 403 to others.
 // The caller's URL stays as it is, so that further requests can be made from it.
 func (e *Engine) send(r *http.Request) (*http.Response, error) {
-	base := e.base.Load()
+	base := e.baseURL.Load()
 	if base == nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ErrDown}
 	}
@@ -91,7 +91,7 @@ func (e *Engine) send(r *http.Request) (*http.Response, error) {
 	r = new(*r)
 	r.URL = new(*r.URL)
 	r.URL.Scheme, r.URL.Host, r.Host = base.Scheme, base.Host, base.Host
-	if strings.HasPrefix(r.URL.Path, "/v1/") && e.withoutV1.Load() {
+	if strings.HasPrefix(r.URL.Path, "/v1/") && e.omitsV1.Load() {
 		r.URL.Path, r.URL.RawPath = strings.TrimPrefix(r.URL.Path, "/v1"), strings.TrimPrefix(r.URL.RawPath, "/v1")
 	}
 	r.URL.Path = base.Path + r.URL.Path

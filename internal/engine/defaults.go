@@ -11,20 +11,20 @@ import (
 func (e *Engine) probeDefaults(ctx context.Context, full bool) (*Status, error) {
 	responds := func(err error) bool { return err == nil || errors.Is(err, errLoading) }
 	next, err := e.probe(ctx, full)
-	other := e.otherDefault
+	other := e.alternateURL
 	if other == nil || responds(err) {
-		e.otherDefault = nil
+		e.alternateURL = nil
 		return next, err
 	}
-	first := e.base.Swap(other)
+	first := e.baseURL.Swap(other)
 	e.forget()
 	next, otherErr := e.probe(ctx, true)
 	if responds(otherErr) {
-		e.otherDefault = nil
-		e.atOther.Store(true)
+		e.alternateURL = nil
+		e.atAlternateURL.Store(true)
 		return next, otherErr
 	}
-	e.base.Store(first)
+	e.baseURL.Store(first)
 	e.forget()
 	return nil, fmt.Errorf("%w (also tried %s)", err, other)
 }

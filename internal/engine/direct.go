@@ -24,7 +24,7 @@ func (e *Engine) UsedDirectly(ctx context.Context) (bool, error) {
 
 // otherClients returns the ports from which other programs are connected to the engine.
 func (e *Engine) otherClients(ctx context.Context) (ports []uint32, err error) {
-	base := e.base.Load()
+	base := e.baseURL.Load()
 	if base == nil {
 		return nil, nil
 	}

@@ -32,9 +32,9 @@ import (
 )
 
 const (
-	probeInterval  = time.Second
-	fullProbeEvery = 5  // probes
-	farProbeEvery  = 60 // probes; the list of a hosted service is large
+	probeInterval      = time.Second
+	fullProbeEvery     = 5  // probes
+	internetProbeEvery = 60 // probes; the list of a hosted service is large
 	// silentAfter is the time without any response after which an engine is silent. It is also the timeout of a probe.
 	silentAfter    = 7 * time.Second
 	goneAfter      = 20 * time.Second
@@ -85,53 +85,53 @@ type Engine struct {
 	cfg  Config
 	deps Deps
 	connections
-	is      atomic.Pointer[kind]    // read it with kind
-	base    atomic.Pointer[url.URL] // the engine's address; nil while it is not running
-	status  atomic.Pointer[Status]
-	located atomic.Pointer[cluster.Site] // see findSite; nil until then
+	currentKind  atomic.Pointer[kind]    // read it with kind
+	baseURL      atomic.Pointer[url.URL] // the engine's address; nil while it is not running
+	status       atomic.Pointer[Status]
+	resolvedSite atomic.Pointer[cluster.Site] // see findSite; nil until then
 
-	named     *kind       // by the settings
-	possible  []*kind     // what the engine may turn out to be
-	withoutV1 atomic.Bool // its address stands for /v1
-	far       atomic.Bool // see locate
-	lookUp    func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	lastModel atomic.Pointer[string] // of its last response, if the kind has loadsLast
+	configuredKind *kind       // by the settings
+	candidateKinds []*kind     // what the engine may turn out to be
+	omitsV1        atomic.Bool // its address stands for /v1
+	onInternet     atomic.Bool // see locate
+	lookupIP       func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	lastModel      atomic.Pointer[string] // of its last response, if the kind has loadsLast
 
-	probing       chan struct{}  // a lock whose wait a context can end
+	probeLock     chan struct{}  // a lock whose wait a context can end
 	lastResponses probeResponses // guarded by probing
 	recognized    bool           // the kind was found out since the last failure; guarded by probing
 
 	contexts *contexts
 	digests  runner.Digests // of a llama-server's files
 
-	shown map[string]shownModel // an Ollama's models, by digest; guarded by probing
+	showCache map[string]shownModel // an Ollama's models, by digest; guarded by probing
 
-	created      time.Time
-	answeredAt   atomic.Int64 // last time when the engine sent anything, in nanoseconds since created
-	busy         atomic.Int64 // clients' requests that need a slot
-	served       atomic.Int64 // see Served
-	openRequests atomic.Int64 // all clients' requests
-	ownRequests  atomic.Int64 // the node's, on Own
-	awaited      atomic.Int64 // of busy, those of which the node waits for the next bytes
-	pieces       atomic.Int64 // of clients' answers, since somebody last looked whether the engine hangs
-	restarts     atomic.Int64 // see noteRestart
-	writers      writers
+	created         time.Time
+	lastHeardAt     atomic.Int64 // last time when the engine sent anything, in nanoseconds since created
+	busy            atomic.Int64 // clients' requests that need a slot
+	served          atomic.Int64 // see Served
+	openRequests    atomic.Int64 // all clients' requests
+	ownRequests     atomic.Int64 // the node's, on Own
+	awaited         atomic.Int64 // of busy, those of which the node waits for the next bytes
+	chunksRead      atomic.Int64 // of clients' answers, since somebody last looked whether the engine hangs
+	restarts        atomic.Int64 // see noteRestart
+	activeResponses responseCounter
 
-	otherDefault *url.URL    // see probeDefaults; guarded by probing
-	atOther      atomic.Bool // the engine was found there
+	alternateURL   *url.URL    // see probeDefaults; guarded by probing
+	atAlternateURL atomic.Bool // the engine was found there
 
 	// For a supervised engine.
-	pid        atomic.Int64               // 0: it does not run
-	runners    runners                    // guarded by probing
-	hangs      atomic.Bool                // see Hangs
-	hadInput   atomic.Bool                // a request with a body was sent since its last start
-	whyEnded   atomic.Pointer[string]     // why it ended by itself; nil if it did not
-	crashes    atomic.Int64               // how often it ended by itself
-	restart    chan struct{}              // a value restarts it
-	reloading  chan struct{}              // a lock like probing
-	starts     atomic.Int64               // number of starts, including failed ones
-	slotFolder atomic.Pointer[slotFolder] // nil before the first start
-	multiModel atomic.Bool                // it is a llama-server with several models
+	pid             atomic.Int64               // 0: it does not run
+	runners         runners                    // guarded by probing
+	hangs           atomic.Bool                // see Hangs
+	hadInput        atomic.Bool                // a request with a body was sent since its last start
+	exitReason      atomic.Pointer[string]     // why it ended by itself; nil if it did not
+	crashes         atomic.Int64               // how often it ended by itself
+	restartRequests chan struct{}              // a value restarts it
+	reloadLock      chan struct{}              // a lock like probing
+	starts          atomic.Int64               // number of starts, including failed ones
+	slotFolder      atomic.Pointer[slotFolder] // nil before the first start
+	multiModel      atomic.Bool                // it is a llama-server with several models
 }
 
 // ErrDown is the error for a request while the engine is not running.
@@ -158,19 +158,19 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 	}
 	deps.Network = netx.OrSystem(deps.Network)
 	e := &Engine{
-		cfg:       cfg,
-		deps:      deps,
-		named:     k,
-		possible:  possibleKinds(k),
-		lookUp:    deps.Network.LookupNetIP,
-		created:   time.Now(),
-		contexts:  newContexts(deps.Held),
-		probing:   make(chan struct{}, 1),
-		restart:   make(chan struct{}, 1),
-		reloading: make(chan struct{}, 1),
+		cfg:             cfg,
+		deps:            deps,
+		configuredKind:  k,
+		candidateKinds:  possibleKinds(k),
+		lookupIP:        deps.Network.LookupNetIP,
+		created:         time.Now(),
+		contexts:        newContexts(deps.Held),
+		probeLock:       make(chan struct{}, 1),
+		restartRequests: make(chan struct{}, 1),
+		reloadLock:      make(chan struct{}, 1),
 	}
-	e.is.Store(k)
-	e.otherDefault = otherDefault
+	e.currentKind.Store(k)
+	e.alternateURL = otherDefault
 	e.connections = e.newConnections()
 	condition := cluster.EngineDown
 	why := cluster.Reason{Cause: cluster.CauseNotAsked, Text: "not yet reached"}
@@ -186,7 +186,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		if err != nil {
 			return nil, errors.New("parse engine.url: not a valid URL") // err has the password
 		}
-		e.base.Store(u)
+		e.baseURL.Store(u)
 	}
 	e.status.Store(&Status{
 		Engine: cluster.Engine{Kind: k.id, Abilities: &k.can, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != "",
@@ -215,12 +215,12 @@ func (e *Engine) Run(ctx context.Context) error {
 
 // probeEvery returns the number of probeIntervals from one probe to the next.
 func (e *Engine) probeEvery() int {
-	ready, far := e.Status().Engine.Condition == cluster.EngineReady, e.far.Load()
+	ready, far := e.Status().Engine.Condition == cluster.EngineReady, e.onInternet.Load()
 	switch {
-	case e.kind().often, !ready && !far:
+	case e.kind().probedEverySecond, !ready && !far:
 		return 1
 	case ready && far:
-		return farProbeEvery
+		return internetProbeEvery
 	}
 	return fullProbeEvery
 }
@@ -229,7 +229,7 @@ func (e *Engine) probeEvery() int {
 func (e *Engine) Status() *Status { return e.status.Load() }
 
 // kind returns what the engine is.
-func (e *Engine) kind() *kind { return e.is.Load() }
+func (e *Engine) kind() *kind { return e.currentKind.Load() }
 
 // Slots returns the number of requests that the engine serves at once: the configured number, or the engine's own
 // report. 0 means unknown.
@@ -243,8 +243,8 @@ func (e *Engine) Where() string {
 	if e.cfg.Command != "" {
 		return e.cfg.Command
 	}
-	if e.atOther.Load() {
-		return e.base.Load().String()
+	if e.atAlternateURL.Load() {
+		return e.baseURL.Load().String()
 	}
 	return HideSecrets(e.cfg.URL)
 }
@@ -264,8 +264,8 @@ func (e *Engine) Refresh(ctx context.Context) {
 // whether the engine is alive.
 func (e *Engine) update(ctx context.Context, full bool) {
 	select {
-	case e.probing <- struct{}{}:
-		defer func() { <-e.probing }()
+	case e.probeLock <- struct{}{}:
+		defer func() { <-e.probeLock }()
 	case <-ctx.Done():
 		return
 	}
@@ -321,7 +321,7 @@ func (e *Engine) setStatus(previous, next *Status) {
 func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 	next := *previous // keep the models, so that clients do not hear that a model does not exist
 	next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineDown, cluster.CauseOther, plaintext.Line(err.Error())
-	switch ended := e.whyEnded.Load(); {
+	switch ended := e.exitReason.Load(); {
 	case errors.Is(err, errHangs):
 		next.Engine.Condition, next.Engine.Cause = cluster.EngineSilent, cluster.CauseHangs
 	case e.isGone(err):
@@ -358,17 +358,17 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 // isGone reports whether a probe's error shows that the box of an added engine is away. Such a box does not even refuse a connection.
 // A server that works on one request at a time may look the same, so the engine must have none.
 func (e *Engine) isGone(err error) bool {
-	return e.deps.Name != "" && e.elsewhere() && neverSent(err) && timedOut(err) && e.Idle() && e.silentFor() >= goneAfter
+	return e.deps.Name != "" && e.onOtherMachine() && neverSent(err) && timedOut(err) && e.Idle() && e.silentFor() >= goneAfter
 }
 
 // silentFor returns the time since the engine last sent something.
 func (e *Engine) silentFor() time.Duration {
-	return time.Since(e.created) - time.Duration(e.answeredAt.Load())
+	return time.Since(e.created) - time.Duration(e.lastHeardAt.Load())
 }
 
 // noteResponse records that the engine has sent something. A silent engine becomes ready again.
 func (e *Engine) noteResponse() {
-	e.answeredAt.Store(int64(time.Since(e.created)))
+	e.lastHeardAt.Store(int64(time.Since(e.created)))
 	if previous := e.Status(); previous.Engine.Condition == cluster.EngineSilent && !e.Hangs() {
 		next := *previous
 		next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineReady, "", ""

@@ -42,7 +42,7 @@ func (s *Set) otherCluster(o Other) func(http.Header) error {
 func (s *Set) Fallback(name string) (*cluster.Engine, int) {
 	for _, m := range s.members.Load().serving {
 		if m.entry.Fallback && m.entry.Name == name {
-			state := m.told()
+			state := m.reportedState()
 			return state.Engine, state.Slots.Total
 		}
 	}

@@ -19,11 +19,11 @@ var localSuffixes = []string{".local", ".localhost", ".lan", ".internal", ".home
 // sharedAddresses are those of carriers' NATs, which VPNs such as Tailscale use too.
 var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
 
-// locate finds out whether the engine is far: it has an https address outside the own network. A far engine is reached through the
+// detectInternet finds out whether the engine is far: it has an https address outside the own network. A far engine is reached through the
 // environment's proxy, and is asked seldom.
-func (e *Engine) locate(ctx context.Context) {
-	if base := e.base.Load(); base != nil && base.Scheme == "https" {
-		e.far.Store(!e.isLocal(ctx, strings.ToLower(base.Hostname())))
+func (e *Engine) detectInternet(ctx context.Context) {
+	if base := e.baseURL.Load(); base != nil && base.Scheme == "https" {
+		e.onInternet.Store(!e.isLocal(ctx, strings.ToLower(base.Hostname())))
 	}
 }
 
@@ -36,7 +36,7 @@ func (e *Engine) isLocal(ctx context.Context, host string) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	addrs, _ := e.lookUp(ctx, "ip", host) // behind a proxy, only the proxy may know the name
+	addrs, _ := e.lookupIP(ctx, "ip", host) // behind a proxy, only the proxy may know the name
 	return slices.ContainsFunc(addrs, isLocalAddr)
 }
 
@@ -49,7 +49,7 @@ func isLocalAddr(addr netip.Addr) bool {
 func (e *Engine) proxy() func(*http.Request) (*url.URL, error) {
 	fromEnvironment := httpproxy.FromEnvironment().ProxyFunc()
 	return func(r *http.Request) (*url.URL, error) {
-		if !e.far.Load() {
+		if !e.onInternet.Load() {
 			return nil, nil
 		}
 		return fromEnvironment(r.URL)

@@ -49,7 +49,7 @@ func TestAHostedServiceIsReachedAtItsPathThroughTheProxy(t *testing.T) {
 			t.Setenv(name, value)
 		}
 		e := added(t, Config{URL: "https://example.com" + path + "/"}, Deps{}) // the name in httptest's certificate
-		e.lookUp, e.transport.TLSClientConfig = knowing(""), service.Client().Transport.(*http.Transport).TLSClientConfig
+		e.lookupIP, e.transport.TLSClientConfig = knowing(""), service.Client().Transport.(*http.Transport).TLSClientConfig
 		e.transport.DialContext = func(_ context.Context, network, addr string) (net.Conn, error) {
 			if addr != proxy.Listener.Addr().String() {
 				return nil, errors.New("only the proxy leads out")
@@ -65,7 +65,7 @@ func TestAHostedServiceIsReachedAtItsPathThroughTheProxy(t *testing.T) {
 			t.Fatal(err)
 		}
 		resp.Body.Close()
-		if resp.StatusCode != http.StatusBadRequest || e.probeEvery() != farProbeEvery {
+		if resp.StatusCode != http.StatusBadRequest || e.probeEvery() != internetProbeEvery {
 			t.Errorf("%s: a prompt gets %d; the service is asked every %d s", path, resp.StatusCode, e.probeEvery())
 		}
 		e.closeIdle()
@@ -84,9 +84,9 @@ func TestAnEngineInTheOwnNetworkNeedsNoProxy(t *testing.T) {
 		"https://gpu.example.com": "10.0.0.5", "http://gpu.example.com": "203.0.113.5",
 	} {
 		e := added(t, Config{URL: address}, Deps{}) // nothing is sent
-		e.lookUp = knowing(known)
-		e.locate(t.Context())
-		if proxy, err := e.transport.Proxy(&http.Request{URL: e.base.Load()}); proxy != nil || err != nil || e.far.Load() {
+		e.lookupIP = knowing(known)
+		e.detectInternet(t.Context())
+		if proxy, err := e.transport.Proxy(&http.Request{URL: e.baseURL.Load()}); proxy != nil || err != nil || e.onInternet.Load() {
 			t.Errorf("%s: %v, %v", address, proxy, err)
 		}
 	}

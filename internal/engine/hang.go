@@ -24,9 +24,9 @@ var errHangs = errors.New("the model's runner process hangs: it is idle although
 
 // runners remembers how much the programs that run the models have worked. An Ollama starts them, and answers its node even while they hang.
 type runners struct {
-	looked time.Time
-	used   float64       // seconds of processor time; NaN: not known
-	inVain time.Duration // how long somebody has waited for them since they last worked. After some seconds, another machine may take over a response
+	looked     time.Time
+	used       float64       // seconds of processor time; NaN: not known
+	stalledFor time.Duration // how long somebody has waited for them since they last worked. After some seconds, another machine may take over a response
 }
 
 // hang reports whether somebody has waited for so long while they did nothing. A slow program always uses the processor a little, also while it reads from
@@ -34,12 +34,12 @@ type runners struct {
 func (r *runners) hang(now time.Time, awaited bool, used float64, after time.Duration) bool {
 	switch step := now.Sub(r.looked); {
 	case used != r.used, step > 2*runnersEvery: // then this process stood still too
-		r.used, r.inVain = used, 0
+		r.used, r.stalledFor = used, 0
 	case awaited:
-		r.inVain += step
+		r.stalledFor += step
 	}
 	r.looked = now
-	return r.inVain >= after
+	return r.stalledFor >= after
 }
 
 // lookAtRunners finds out whether the models' programs hang. It only knows those of a supervised engine.
@@ -54,10 +54,10 @@ func (e *Engine) lookAtRunners(ctx context.Context) {
 	if e.deps.Elsewhere != nil {
 		elsewhere, gpus = e.deps.Elsewhere()
 	}
-	if e.pieces.Swap(0) > 0 { // they write a response
+	if e.chunksRead.Swap(0) > 0 { // they write a response
 		used = math.NaN()
 	} else if awaited || e.Hangs() { // else nobody needs to know
-		used = elsewhere + processorTime(ctx, int32(pid)) // which looks at all processes
+		used = elsewhere + cpuTime(ctx, int32(pid)) // which looks at all processes
 	}
 	after := hungAfter
 	if gpus {
@@ -66,9 +66,9 @@ func (e *Engine) lookAtRunners(ctx context.Context) {
 	e.hangs.Store(e.runners.hang(now, awaited, used, after))
 }
 
-// processorTime returns how many seconds the programs that an Ollama has started for its models have used. NaN means that it is not known: the
+// cpuTime returns how many seconds the programs that an Ollama has started for its models have used. NaN means that it is not known: the
 // engine's command may be a script that starts the Ollama in a container, whose work does not show.
-func processorTime(ctx context.Context, ollama int32) (used float64) {
+func cpuTime(ctx context.Context, ollama int32) (used float64) {
 	engine, err := process.NewProcessWithContext(ctx, ollama)
 	if err != nil {
 		return math.NaN() // it has ended
@@ -96,8 +96,8 @@ func processorTime(ctx context.Context, ollama int32) (used float64) {
 // Hangs reports whether the engine answers its node, but the program that runs its model does nothing although somebody waits.
 func (e *Engine) Hangs() bool { return e.hangs.Load() }
 
-// answeredElsewhere reports whether an Ollama passes prompts for the model on to another server.
-func (e *Engine) answeredElsewhere(model string) bool {
+// isRemoteModel reports whether an Ollama passes prompts for the model on to another server.
+func (e *Engine) isRemoteModel(model string) bool {
 	for _, m := range e.Status().Models {
 		if m.RemoteHost() != "" && cluster.CanonicalModel(m.Name) == model {
 			return true

@@ -100,7 +100,7 @@ func TestASlowResponseIsNoHang(t *testing.T) {
 	}) {
 		t.Error("a program that hangs gets new prompts as soon as nobody waits for it")
 	}
-	if hangs(t, time.Hour, func(e *Engine) { e.pieces.Add(1) }) {
+	if hangs(t, time.Hour, func(e *Engine) { e.chunksRead.Add(1) }) {
 		t.Error("an engine that writes an answer hangs")
 	}
 	if hangs(t, 5*time.Minute, func(e *Engine) { e.status.Store(&Status{Loaded: []cluster.Loaded{{VRAM: 1}}}) }) {
@@ -139,9 +139,9 @@ func TestAContainerThatWorksIsNoHang(t *testing.T) {
 func TestAnEngineThatWorksAgainHasTheModelsOfToday(t *testing.T) {
 	withOllama(t, func(t *testing.T, e *Engine, _ *ollama) {
 		e.hangs.Store(true)
-		e.probing <- struct{}{}
+		e.probeLock <- struct{}{}
 		e.lastResponses = probeResponses{} // somebody pulls its first model
-		<-e.probing
+		<-e.probeLock
 		e.status.Store(&Status{Engine: cluster.Engine{Condition: cluster.EngineReady}})
 		time.Sleep(fullProbeEvery * probeInterval)
 		expect(t, e, "while it hangs", cluster.EngineSilent)

@@ -23,8 +23,8 @@ type kind struct {
 	// newerURL is where newer versions listen by default, "" if that has not changed. See probeDefaults.
 	newerURL string
 	reuse    reuse
-	// politely says that the server can hang if a client disconnects at the wrong moment. See politeConn.
-	politely bool
+	// hangsOnDisconnect says that the server can hang if a client disconnects at the wrong moment. See politeConn.
+	hangsOnDisconnect bool
 	// isCluster says that the server is another OllamaMax.
 	isCluster bool
 
@@ -32,8 +32,8 @@ type kind struct {
 	recognize func(e *Engine, ctx context.Context, list listing) (bool, error)
 	// probe asks the server for its status, and returns nil if nothing has changed. Unless full is set, it may ask for less. nil means probeV1.
 	probe func(e *Engine, ctx context.Context, full bool) (*Status, error)
-	// often says that the server is asked every second. Other servers may belong to somebody else.
-	often bool
+	// probedEverySecond says that the server is asked every second. Other servers may belong to somebody else.
+	probedEverySecond bool
 
 	// These are for probeV1, and may be nil.
 	routes []string // for a server that does not show its routes when it is asked

@@ -29,7 +29,7 @@ var llamaServerKind = &kind{
 	reuse: reuseNone, // it announces that it keeps a connection, and closes it after each stream
 	can: cluster.Abilities{TellsContext: true, StreamsTools: true, IgnoresSuffix: true, Charset: true, CheapSeed: true,
 		Continues: cluster.ByPrefill, Profile: llamaServerProfile},
-	recognize: (*Engine).isLlamaServer, probe: (*Engine).probeLlamaServer, often: true, describe: (*Engine).describeLlamaServer,
+	recognize: (*Engine).isLlamaServer, probe: (*Engine).probeLlamaServer, probedEverySecond: true, describe: (*Engine).describeLlamaServer,
 	start: (*Engine).startLlamaServer, servesFiles: true, runnerOf: (*Engine).runnerOfLlamaServer,
 }
 
@@ -42,10 +42,10 @@ func saysLoading(status int, body []byte) bool {
 }
 
 func (e *Engine) isLlamaServer(ctx context.Context, list listing) (bool, error) {
-	if is := list.ownedBy("llamacpp"); is || e.far.Load() {
+	if is := list.ownedBy("llamacpp"); is || e.onInternet.Load() {
 		return is, nil
 	}
-	props, err := e.look(ctx, "/props") // a router without models has no other sign
+	props, err := e.getOptional(ctx, "/props") // a router without models has no other sign
 	return props.Get("build_info").Exists(), err
 }
 
@@ -85,7 +85,7 @@ func (e *Engine) describeLlamaServer(ctx context.Context, s *Status) error {
 			m.Slots, m.Embeds, props = numberAfter(args, "--parallel"), hasWord(args, "--embeddings"), gjson.Result{}
 			m.Context = contextIn(args, int(gjson.GetBytes(m.V1, "context_length").Int()))
 			if at >= 0 && at < maxAskedModels {
-				props, _ = e.look(ctx, "/props?autoload=false&model="+url.QueryEscape(m.Name)) // it may have been unloaded just now
+				props, _ = e.getOptional(ctx, "/props?autoload=false&model="+url.QueryEscape(m.Name)) // it may have been unloaded just now
 				m.Slots = cmp.Or(int(props.Get("total_slots").Int()), m.Slots)
 			}
 		} else {

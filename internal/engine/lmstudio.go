@@ -22,13 +22,13 @@ func (e *Engine) isLMStudio(ctx context.Context, list listing) (bool, error) {
 	if len(list.models) > 0 {
 		return list.ownedBy("organization_owner"), nil
 	}
-	own, err := e.look(ctx, lmStudioList)
+	own, err := e.getOptional(ctx, lmStudioList)
 	return own.Get("models").IsArray(), err
 }
 
 // amendLMStudio says which models are loaded. /v1/models has all downloaded ones, and each loaded instance under a name of its own.
 func (e *Engine) amendLMStudio(ctx context.Context, models []listedModel) error {
-	own, err := e.look(ctx, lmStudioList)
+	own, err := e.getOptional(ctx, lmStudioList)
 	about, instances := map[string]gjson.Result{}, map[string]gjson.Result{}
 	for _, m := range own.Get("models").Array() {
 		about[m.Get("key").Str] = m

@@ -89,7 +89,7 @@ func (e *Engine) measure(prompt *cluster.Request, length int64, resp *http.Respo
 	}
 	now := time.Now()
 	resp.Body = &measuredBody{
-		ReadCloser: resp.Body, engine: e, response: Response{Model: model, Prompt: int(length / dialect.BytesPerToken)}, failed: resp.StatusCode != http.StatusOK, began: now, shared: e.writers.change(1, now), prompt: prompt,
+		ReadCloser: resp.Body, engine: e, response: Response{Model: model, Prompt: int(length / dialect.BytesPerToken)}, failed: resp.StatusCode != http.StatusOK, began: now, shared: e.activeResponses.change(1, now), prompt: prompt,
 	}
 }
 
@@ -122,7 +122,7 @@ func (b *measuredBody) keep(data []byte) {
 
 func (b *measuredBody) ended() {
 	now := time.Now()
-	a, shared, took := &b.response, b.engine.writers.change(-1, now)-b.shared, now.Sub(b.began).Seconds()
+	a, shared, took := &b.response, b.engine.activeResponses.change(-1, now)-b.shared, now.Sub(b.began).Seconds()
 	a.Together = 1
 	if took > 0 {
 		a.Together = max(1, shared/took)
@@ -161,8 +161,8 @@ func errorIn(end []byte) string {
 	return e.String()
 }
 
-// writers counts the responses that the engine writes at the same time.
-type writers struct {
+// responseCounter counts the responses that the engine writes at the same time.
+type responseCounter struct {
 	mu      sync.Mutex
 	now     int
 	seconds float64 // the sum of the seconds of all responses
@@ -170,7 +170,7 @@ type writers struct {
 }
 
 // change adds to the number of responses, and returns the seconds so far.
-func (w *writers) change(by int, now time.Time) float64 {
+func (w *responseCounter) change(by int, now time.Time) float64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seconds += float64(w.now) * now.Sub(w.at).Seconds()

@@ -21,11 +21,11 @@ import (
 const DefaultURL = "http://127.0.0.1:11434"
 
 var ollamaKind = &kind{
-	id: cluster.Ollama, name: "Ollama", usualURL: DefaultURL, defaultURL: DefaultURL, reuse: reuseAll, politely: true,
+	id: cluster.Ollama, name: "Ollama", usualURL: DefaultURL, defaultURL: DefaultURL, reuse: reuseAll, hangsOnDisconnect: true,
 	can: cluster.Abilities{
 		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Truncates: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
 	},
-	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, often: true, runnerOf: (*Engine).runnerOfOllama,
+	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, probedEverySecond: true, runnerOf: (*Engine).runnerOfOllama,
 	start: func(_ *Engine, addr, models string) (args, env []string, err error) {
 		return []string{"serve"}, []string{"OLLAMA_HOST=" + addr, "OLLAMA_MODELS=" + models}, nil
 	},
@@ -36,11 +36,11 @@ func (e *Engine) isOllama(ctx context.Context, list listing) (bool, error) {
 	if !list.all(hasTag) {
 		return false, nil
 	}
-	version, err := e.look(ctx, "/api/version")
+	version, err := e.getOptional(ctx, "/api/version")
 	if version.Get("version").Str == "" {
 		return false, err
 	}
-	ps, err := e.look(ctx, "/api/ps")
+	ps, err := e.getOptional(ctx, "/api/ps")
 	return ps.Get("models").Exists(), err
 }
 
@@ -52,7 +52,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	var now probeResponses
 	var err error
 	if now.ps, err = e.get(ctx, "/api/ps"); err != nil {
-		if timedOut(err) && e.responsesAtOnce(ctx) {
+		if timedOut(err) && e.respondsAtOnce(ctx) {
 			return nil, nil // an Ollama does not answer /api/ps while it loads a model with MLX
 		}
 		return nil, err
@@ -172,8 +172,8 @@ func (e *Engine) ollamaLoaded(ps []byte) []cluster.Loaded {
 	return loaded
 }
 
-// responsesAtOnce reports whether an Ollama answers a request that does not need its scheduler.
-func (e *Engine) responsesAtOnce(ctx context.Context) bool {
+// respondsAtOnce reports whether an Ollama answers a request that does not need its scheduler.
+func (e *Engine) respondsAtOnce(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_, err := e.get(ctx, "/api/version")

@@ -49,7 +49,7 @@ func (e *Engine) poll(ctx context.Context) {
 // slowsDown reports whether an idle node probes the engine less often. That is only for engines that answer quickly, because a request
 // waits for CatchUp.
 func (e *Engine) slowsDown() bool {
-	return e.Status().Engine.Condition == cluster.EngineReady && !e.far.Load()
+	return e.Status().Engine.Condition == cluster.EngineReady && !e.onInternet.Load()
 }
 
 // serving returns the main engine, and the others that are not removed.
@@ -76,6 +76,6 @@ func (s *Set) CatchUp(ctx context.Context) {
 func (s *Set) AnyLoaded() bool {
 	return slices.ContainsFunc(s.serving(), func(e *Engine) bool {
 		status := e.Status()
-		return len(status.Loaded) > 0 && status.Engine.Condition != cluster.EngineDown && !e.far.Load()
+		return len(status.Loaded) > 0 && status.Engine.Condition != cluster.EngineDown && !e.onInternet.Load()
 	})
 }

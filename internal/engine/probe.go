@@ -36,17 +36,17 @@ var (
 
 // probeError is one of the errors above, with a text of its own.
 type probeError struct {
-	is     error
+	cause  error
 	text   string
 	status int  // of the response; 0 if it does not matter
 	api    bool // the response was an error in JSON, as an engine writes it
 }
 
 func (p *probeError) Error() string { return p.text }
-func (p *probeError) Unwrap() error { return p.is }
+func (p *probeError) Unwrap() error { return p.cause }
 
 func wrongResponse(is error, format string, args ...any) *probeError {
-	return &probeError{is: is, text: fmt.Sprintf(format, args...)}
+	return &probeError{cause: is, text: fmt.Sprintf(format, args...)}
 }
 
 // probeResponses are the engine's responses to the last probe. While they stay the same, Status does too.
@@ -60,7 +60,7 @@ type probeResponses struct {
 // probe asks the engine for its status. It returns nil if nothing has changed.
 func (e *Engine) probe(ctx context.Context, full bool) (*Status, error) {
 	if e.Status().Engine.Condition != cluster.EngineReady {
-		e.locate(ctx)
+		e.detectInternet(ctx)
 	}
 	known := e.recognized
 	next, err := e.probeKind(ctx, full)
@@ -78,7 +78,7 @@ func (e *Engine) probe(ctx context.Context, full bool) (*Status, error) {
 }
 
 func (e *Engine) probeKind(ctx context.Context, full bool) (*Status, error) {
-	if len(e.possible) > 1 && !e.recognized {
+	if len(e.candidateKinds) > 1 && !e.recognized {
 		if err := e.recognize(ctx); err != nil {
 			return nil, err
 		}
@@ -98,8 +98,8 @@ func (e *Engine) get(ctx context.Context, path string) ([]byte, error) {
 	return body, err
 }
 
-// look is get for a route that the server may lack. Then the result is empty. It returns an error only if another try may give a result.
-func (e *Engine) look(ctx context.Context, path string) (gjson.Result, error) {
+// getOptional is get for a route that the server may lack. Then the result is empty. It returns an error only if another try may give a result.
+func (e *Engine) getOptional(ctx context.Context, path string) (gjson.Result, error) {
 	body, err := e.get(ctx, path)
 	var wrong *probeError
 	proxyFails := errors.As(err, &wrong) && wrong.status >= http.StatusBadGateway
@@ -156,7 +156,7 @@ func (e *Engine) checkResponse(status int, body []byte) error {
 	case saysLoading(status, body):
 		return errLoading
 	case status != http.StatusOK, !valid:
-		wrong = wrongResponse(ErrNoEngine, "status %d, no %s at %s", status, e.named.name, e.Where())
+		wrong = wrongResponse(ErrNoEngine, "status %d, no %s at %s", status, e.configuredKind.name, e.Where())
 	case isError:
 		text := e.withoutSecrets(cmp.Or(said.Get("message").Str, said.String()))
 		wrong = wrongResponse(ErrNoEngine, "%s returned an error with status 200: %s", e.Where(), plaintext.Line(plaintext.Cut(text, 300)))
@@ -178,7 +178,7 @@ func (e *Engine) either(main, added string) string {
 // withoutSecrets returns a text of the engine without the secrets of its settings, which it may quote.
 func (e *Engine) withoutSecrets(text string) string {
 	secrets := []string{string(e.cfg.APIKey)}
-	if base := e.base.Load(); base != nil {
+	if base := e.baseURL.Load(); base != nil {
 		password, _ := base.User.Password()
 		secrets = append(secrets, password, base.Path)
 	}

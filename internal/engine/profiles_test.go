@@ -131,11 +131,11 @@ func TestALlamaServerIsFoundAtEitherDefaultAddress(t *testing.T) {
 	for _, first := range []string{closedURL(t), newBox(t, answering(200, "<html>")).URL} {
 		other := newBox(t, aLlamaServer).URL
 		e, err := New(Config{Kind: cluster.LlamaServer, URL: first}, Deps{})
-		if err != nil || e.otherDefault != nil {
+		if err != nil || e.alternateURL != nil {
 			t.Fatal("an address in the settings has an alternative", err)
 		}
 		t.Cleanup(e.closeIdle)
-		e.otherDefault, _ = url.Parse(other)
+		e.alternateURL, _ = url.Parse(other)
 		got, err := e.probeDefaults(t.Context(), true)
 		if err != nil || e.Where() != other || !slices.ContainsFunc(got.Models, func(m cluster.Model) bool { return m.Name == "m:q4" }) {
 			t.Errorf("%+v at %s: %v", got, e.Where(), err)

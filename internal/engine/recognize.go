@@ -44,13 +44,13 @@ func (e *Engine) recognize(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, k := range e.possible {
+	for _, k := range e.candidateKinds {
 		is, err := k.recognize(e, ctx, list)
 		if err != nil {
 			return err
 		}
 		if is {
-			if e.is.Swap(k) != k {
+			if e.currentKind.Swap(k) != k {
 				e.closeIdle() // they were made for another kind
 			}
 			break
@@ -62,12 +62,12 @@ func (e *Engine) recognize(ctx context.Context) error {
 
 // findList asks for the list of models. It also finds out whether the engine's address stands for /v1, as https://HOST/v1beta/openai does.
 func (e *Engine) findList(ctx context.Context) (listing, error) {
-	e.withoutV1.Store(false)
+	e.omitsV1.Store(false)
 	list, err := e.list(ctx)
-	if base := e.base.Load(); !errors.Is(err, ErrNoEngine) || base == nil || base.Path == "" {
+	if base := e.baseURL.Load(); !errors.Is(err, ErrNoEngine) || base == nil || base.Path == "" {
 		return list, err
 	}
-	e.withoutV1.Store(true)
+	e.omitsV1.Store(true)
 	list, other := e.list(ctx)
 	if errors.Is(other, ErrNoEngine) {
 		return list, err
@@ -93,5 +93,5 @@ func (e *Engine) list(ctx context.Context) (listing, error) {
 	if data.Type == gjson.Null && gjson.GetBytes(body, "object").Str == "list" { // an Ollama without models
 		return listing{header: header}, nil
 	}
-	return listing{}, wrongResponse(ErrNoEngine, "read the engine's /v1/models: no %s at %s", e.named.name, e.Where())
+	return listing{}, wrongResponse(ErrNoEngine, "read the engine's /v1/models: no %s at %s", e.configuredKind.name, e.Where())
 }

@@ -36,7 +36,7 @@ func (e *Engine) Folder() string {
 
 // Ended returns why a supervised engine ended by itself since its last intended start, or "" if it did not.
 func (e *Engine) Ended() string {
-	if why := e.whyEnded.Load(); why != nil {
+	if why := e.exitReason.Load(); why != nil {
 		return *why
 	}
 	return ""
@@ -56,8 +56,8 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 		return nil
 	}
 	select {
-	case e.reloading <- struct{}{}:
-		defer func() { <-e.reloading }()
+	case e.reloadLock <- struct{}{}:
+		defer func() { <-e.reloadLock }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -73,7 +73,7 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 	}
 	e.update(ctx, false) // so that clients wait instead of getting an error
 	select {
-	case e.restart <- struct{}{}:
+	case e.restartRequests <- struct{}{}:
 	default: // it is restarting already
 	}
 	for e.starts.Load() == before {
@@ -104,7 +104,7 @@ func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 	defer ticker.Stop()
 	if before := e.starts.Load(); frozen {
 		select {
-		case e.restart <- struct{}{}:
+		case e.restartRequests <- struct{}{}:
 		default: // it is restarting already
 		}
 		for e.starts.Load() == before && ctx.Err() == nil {
@@ -127,7 +127,7 @@ func (e *Engine) closeWhenIdle(ctx context.Context, run int64, wait bool) bool {
 	if !wait && !e.Idle() {
 		return false
 	}
-	base := e.base.Swap(nil)
+	base := e.baseURL.Swap(nil)
 	if wait && !e.Idle() {
 		e.update(ctx, false)
 		ticker := time.NewTicker(idleEvery)
@@ -143,7 +143,7 @@ func (e *Engine) closeWhenIdle(ctx context.Context, run int64, wait bool) bool {
 		return true
 	}
 	if base != nil && e.starts.Load() == run {
-		e.base.CompareAndSwap(nil, base)
+		e.baseURL.CompareAndSwap(nil, base)
 	}
 	return false
 }

@@ -63,7 +63,7 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 		slots = 1
 	}
 	prompt, awaits := cluster.RequestOf(r.Context()), slots
-	if prompt != nil && e.answeredElsewhere(prompt.Key()) {
+	if prompt != nil && e.isRemoteModel(prompt.Key()) {
 		awaits = 0
 	}
 	e.openRequests.Add(1)
@@ -105,7 +105,7 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	e.awaited.Add(-b.awaits)
 	if n > 0 {
-		e.pieces.Add(1)
+		e.chunksRead.Add(1)
 		e.noteResponse()
 	}
 	return n, err

@@ -42,7 +42,7 @@ func (e *Engine) withSlotFolder(environ []string) []string {
 }
 
 // CanSave reports whether the main engine is of a kind that can save prompts, and runs on this machine.
-func (s *Set) CanSave() bool { return s.main.kind().runnerOf != nil && !s.main.elsewhere() }
+func (s *Set) CanSave() bool { return s.main.kind().runnerOf != nil && !s.main.onOtherMachine() }
 
 // Savers are the engines that could save prompts.
 type Savers struct {
@@ -61,7 +61,7 @@ func (s *Set) Savers() (found Savers) {
 	for _, e := range all {
 		switch told := e.slotFolder.Load(); {
 		case e.kind().runnerOf == nil:
-		case e.cfg.Command == "" && !e.elsewhere():
+		case e.cfg.Command == "" && !e.onOtherMachine():
 			found.Attached = append(found.Attached, e.deps.Name)
 		case told == nil:
 		case told.err != nil:
@@ -80,12 +80,12 @@ func (s *Set) Runner(ctx context.Context, engine string, m cluster.Model, load b
 	if e == nil || e.kind().runnerOf == nil {
 		return nil, runner.ErrNotFound
 	}
-	wanted, err := e.kind().runnerOf(e, ctx, m, load)
+	query, err := e.kind().runnerOf(e, ctx, m, load)
 	if err != nil {
 		return nil, err
 	}
-	wanted.Parent, wanted.Transport, wanted.Folders = int(e.pid.Load()), toRunners, in
-	return runner.Find(ctx, wanted)
+	query.Parent, query.Transport, query.Folders = int(e.pid.Load()), toRunners, in
+	return runner.Find(ctx, query)
 }
 
 // toRunners keeps no connection and uses no proxy.
@@ -127,25 +127,25 @@ func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (r
 }
 
 func (e *Engine) runnerOfLlamaServer(ctx context.Context, m cluster.Model, load bool) (runner.Wanted, error) {
-	wanted, path := runner.Wanted{Key: string(e.cfg.APIKey)}, "/props"
+	query, path := runner.Wanted{Key: string(e.cfg.APIKey)}, "/props"
 	if isRouter := gjson.GetBytes(m.V1, "status").Exists(); isRouter {
 		path = fmt.Sprintf("/props?autoload=%t&model=%s", load, url.QueryEscape(cmp.Or(m.Called, m.Name)))
-	} else if base := e.base.Load(); base != nil {
-		wanted.Port = portOf(base)
+	} else if base := e.baseURL.Load(); base != nil {
+		query.Port = portOf(base)
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://engine"+path, nil)
 	if err != nil {
-		return wanted, err
+		return query, err
 	}
 	resp, err := e.send(r) // without a timeout, because it may load the model
 	if err != nil {
-		return wanted, fmt.Errorf("query the engine's /props: %w", err)
+		return query, fmt.Errorf("query the engine's /props: %w", err)
 	}
 	defer resp.Body.Close()
 	props, err := readProbeBody(resp.Body)
-	if wanted.Path = gjson.GetBytes(props, "model_path").Str; err != nil || wanted.Path == "" {
-		return wanted, fmt.Errorf("%w: the engine does not report the model's file", runner.ErrNotFound)
+	if query.Path = gjson.GetBytes(props, "model_path").Str; err != nil || query.Path == "" {
+		return query, fmt.Errorf("%w: the engine does not report the model's file", runner.ErrNotFound)
 	}
-	wanted.Weights = func(started time.Time) (string, error) { return e.digests.Of(ctx, wanted.Path, started) }
-	return wanted, nil
+	query.Weights = func(started time.Time) (string, error) { return e.digests.Of(ctx, query.Path, started) }
+	return query, nil
 }

@@ -22,7 +22,7 @@ type secrets []string
 // secrets returns the API key, and the credentials in the engine's URL.
 func (e *Engine) secrets() (all secrets) {
 	all.add(string(e.cfg.APIKey), "Bearer ")
-	if base := e.base.Load(); base != nil {
+	if base := e.baseURL.Load(); base != nil {
 		if base.User != nil {
 			password, _ := base.User.Password()
 			all.add(cmp.Or(password, base.User.Username()), ":")

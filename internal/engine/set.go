@@ -117,7 +117,7 @@ func (s *Set) AllBusy() int {
 
 // BusyHere reports whether an engine on this machine generates or embeds now, or may do so.
 func (s *Set) BusyHere() bool {
-	works := func(m *member) bool { return m.Busy() > 0 && !m.elsewhere() }
+	works := func(m *member) bool { return m.Busy() > 0 && !m.onOtherMachine() }
 	return s.Busy("") > 0 || slices.ContainsFunc(s.members.Load().all, works)
 }
 
@@ -125,7 +125,7 @@ func (s *Set) BusyHere() bool {
 func (s *Set) UsedDirectly(ctx context.Context) (bool, error) {
 	used, err := s.main.UsedDirectly(ctx)
 	for _, m := range s.members.Load().serving {
-		if !used && err == nil && !m.elsewhere() {
+		if !used && err == nil && !m.onOtherMachine() {
 			used, err = m.UsedDirectly(ctx)
 		}
 	}
@@ -202,13 +202,13 @@ func (s *Set) MainState() cluster.EngineState {
 func (s *Set) Others() []cluster.EngineState {
 	var states []cluster.EngineState
 	for _, m := range s.members.Load().serving {
-		states = append(states, m.told())
+		states = append(states, m.reportedState())
 	}
 	return states
 }
 
-// told describes an engine beside the main one for the cluster.
-func (m *member) told() cluster.EngineState {
+// reportedState describes an engine beside the main one for the cluster.
+func (m *member) reportedState() cluster.EngineState {
 	state := m.state()
 	state.Engine.Name = m.entry.Name
 	state.Engine.Folder = false // the cluster puts models only into the main engine

@@ -197,7 +197,7 @@ func TestAnEngineThatReadsTheMainEnginesFolderLearnsOfAChangeAtOnce(t *testing.T
 		t.Fatal(err)
 	}
 	for name, at := range map[string]*box{"card": gpu, "own": own} { // as if they had been started
-		s.find(name).base.Store(&url.URL{Scheme: "http", Host: at.Listener.Addr().String()})
+		s.find(name).baseURL.Store(&url.URL{Scheme: "http", Host: at.Listener.Addr().String()})
 		s.Refresh(t.Context(), name)
 		at.requests()
 	}
@@ -255,8 +255,8 @@ func TestABoxThatTakesNoConnectionIsDownAndASlowOneIsNot(t *testing.T) {
 			}
 			defer resp.Body.Close()
 		}
-		e.located.Store(&cluster.Site{Machine: tc.machine})
-		e.answeredAt.Add(-int64(tc.silence))
+		e.resolvedSite.Store(&cluster.Site{Machine: tc.machine})
+		e.lastHeardAt.Add(-int64(tc.silence))
 		if got := e.statusAfterFailure(e.Status(), tc.err); got == nil || got.Engine.Condition != tc.want {
 			t.Errorf("%s: %+v", name, got)
 		}

@@ -19,17 +19,17 @@ var sgLangKind = &kind{
 // describeSGLang ignores errors, because prompts work without these routes.
 func (e *Engine) describeSGLang(ctx context.Context, s *Status) error {
 	prefix := "/"
-	server, err := e.look(ctx, "/server_info")
+	server, err := e.getOptional(ctx, "/server_info")
 	if err == nil && !server.Exists() {
 		prefix = "/get_" // in older versions
-		server, _ = e.look(ctx, "/get_server_info")
+		server, _ = e.getOptional(ctx, "/get_server_info")
 	}
 	s.Engine.Version = server.Get("version").Str
-	for _, ofOneCopy := range server.Get("internal_states.#.effective_max_running_requests_per_dp").Array() {
-		s.Slots += boundedSlots(int(ofOneCopy.Int()))
+	for _, ofOneReplica := range server.Get("internal_states.#.effective_max_running_requests_per_dp").Array() {
+		s.Slots += boundedSlots(int(ofOneReplica.Int()))
 	}
 	s.Slots = cmp.Or(s.Slots, int(server.Get("max_running_requests").Int()))
-	model, _ := e.look(ctx, prefix+"model_info")
+	model, _ := e.getOptional(ctx, prefix+"model_info")
 	for i := range s.Models { // the model and its adapters
 		m := &s.Models[i]
 		m.Thinks, m.Tools = server.Get("reasoning_parser").Str != "", server.Get("tool_call_parser").Str != ""

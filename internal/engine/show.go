@@ -45,7 +45,7 @@ func (e *Engine) addShown(ctx context.Context, models []cluster.Model, loaded []
 		if m.RemoteHost() != "" {
 			continue // Ollama would ask its cloud
 		}
-		shown, known := e.shown[m.Digest]
+		shown, known := e.showCache[m.Digest]
 		if !known {
 			shown, known = e.showModel(ctx, m.Name)
 		}
@@ -60,18 +60,18 @@ func (e *Engine) addShown(ctx context.Context, models []cluster.Model, loaded []
 		complete = complete && known
 	}
 	for _, l := range loaded { // a runner outlives a change of its model
-		if shown, known := e.shown[l.Digest]; known {
+		if shown, known := e.showCache[l.Digest]; known {
 			all[l.Digest] = shown
 		}
 	}
-	e.shown = all
+	e.showCache = all
 	e.addBlobs(loaded)
 	return complete
 }
 
 func (e *Engine) addBlobs(loaded []cluster.Loaded) {
 	for i, l := range loaded {
-		loaded[i].Blob = e.shown[l.Digest].blob
+		loaded[i].Blob = e.showCache[l.Digest].blob
 	}
 }
 

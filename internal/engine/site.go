@@ -27,7 +27,7 @@ var dockerBridge = netip.MustParsePrefix("172.17.0.0/16")
 
 // site returns where the engine listens, or nil if it does not run.
 func (e *Engine) site() *cluster.Site {
-	base := e.base.Load()
+	base := e.baseURL.Load()
 	if base == nil {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (e *Engine) site() *cluster.Site {
 	if base.Path != "" {
 		site.Path = shortHash(base.Path)[:4] // the path may have a token
 	}
-	if found := e.located.Load(); found != nil {
+	if found := e.resolvedSite.Load(); found != nil {
 		site.IP, site.Machine = found.IP, found.Machine
 	} else if e.cfg.Command != "" {
 		site.IP, site.Machine = site.Host, machineID(e.deps.Network)
@@ -43,9 +43,9 @@ func (e *Engine) site() *cluster.Site {
 	return site
 }
 
-// elsewhere reports whether the engine is known to run on another box.
-func (e *Engine) elsewhere() bool {
-	found := e.located.Load()
+// onOtherMachine reports whether the engine is known to run on another box.
+func (e *Engine) onOtherMachine() bool {
+	found := e.resolvedSite.Load()
 	return found != nil && found.Machine == ""
 }
 
@@ -63,7 +63,7 @@ func (e *Engine) keepLocated(ctx context.Context) {
 
 // findSite finds out whether the engine runs on this machine. If the name of its host cannot be resolved, the last result stays.
 func (e *Engine) findSite(ctx context.Context) {
-	base := e.base.Load()
+	base := e.baseURL.Load()
 	if base == nil || e.cfg.Command != "" {
 		return
 	}
@@ -82,7 +82,7 @@ func (e *Engine) findSite(ctx context.Context) {
 	if ip.IsLoopback() || ip.IsUnspecified() || ofContainer || netx.HasAddr(e.deps.Network, ip) {
 		found.Machine = machineID(e.deps.Network)
 	}
-	if before := e.located.Swap(&found); before == nil || *before != found {
+	if before := e.resolvedSite.Swap(&found); before == nil || *before != found {
 		e.deps.Changed()
 	}
 }
@@ -101,9 +101,9 @@ var systemID = sync.OnceValue(func() string {
 	network, _ := os.Readlink("/proc/self/ns/net")
 	text := host + string(boot) + network
 	if len(boot) == 0 {
-		gpus, _ := net.Interfaces()
-		for _, gpu := range gpus {
-			text += fmt.Sprint(gpu.HardwareAddr)
+		cards, _ := net.Interfaces()
+		for _, card := range cards {
+			text += fmt.Sprint(card.HardwareAddr)
 		}
 	}
 	return shortHash(text)

@@ -130,7 +130,7 @@ func TestAnEngineThatAnswersSlowlyIsReady(t *testing.T) {
 	})
 }
 
-func TestAnEngineThatAnswersNothingIsSilentUntilItsFirstAnswer(t *testing.T) {
+func TestAnEngineThatSendsNothingIsSilentUntilItsFirstResponse(t *testing.T) {
 	withOllama(t, func(t *testing.T, e *Engine, o *ollama) {
 		o.set(time.Hour, false)
 		time.Sleep(7 * time.Second)
@@ -256,7 +256,7 @@ func TestAFrozenEngineThatAnswersAgainIsLeftAlone(t *testing.T) {
 	e.status.Store(&status)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := e.Restart(ended, true); err == nil || len(e.restart) > 0 {
+	if err := e.Restart(ended, true); err == nil || len(e.restartRequests) > 0 {
 		t.Errorf("restarts an engine that may be writing answers: %v", err)
 	}
 }

@@ -40,7 +40,7 @@ func (e *Engine) supervise(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, errRestart) {
-			e.whyEnded.Store(nil)
+			e.exitReason.Store(nil)
 			backoff = minBackoff
 			continue
 		}
@@ -51,15 +51,15 @@ func (e *Engine) supervise(ctx context.Context) error {
 			e.crashes.Add(1)
 		}
 		ended := err.Error()
-		if before := e.whyEnded.Swap(&ended); !errors.Is(err, errNoModels) || before == nil || *before != ended {
+		if before := e.exitReason.Swap(&ended); !errors.Is(err, errNoModels) || before == nil || *before != ended {
 			e.deps.Log.Warn("engine exited; restarting it", "command", e.cfg.Command, "err", err, "in", backoff)
 		}
 		e.update(ctx, false) // so that the engine gets no more requests
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-e.restart:
-			e.whyEnded.Store(nil)
+		case <-e.restartRequests:
+			e.exitReason.Store(nil)
 			backoff = minBackoff
 			continue
 		case <-time.After(backoff):
@@ -71,7 +71,7 @@ func (e *Engine) supervise(ctx context.Context) error {
 // runOnce starts the engine in its own process group, and returns when the whole group has ended.
 func (e *Engine) runOnce(ctx context.Context) error {
 	select {
-	case <-e.restart: // this start is the requested one
+	case <-e.restartRequests: // this start is the requested one
 	default:
 	}
 	addr, err := process.FreeAddr()
@@ -86,19 +86,19 @@ func (e *Engine) runOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	e.base.Store(&url.URL{Scheme: "http", Host: addr})
+	e.baseURL.Store(&url.URL{Scheme: "http", Host: addr})
 	e.pid.Store(int64(p.PID))
 	e.deps.Log.Info("engine started", "command", e.cfg.Command, "pid", p.PID, "addr", addr)
 	select {
 	case <-p.Ended:
 		err = p.Err
-	case <-e.restart:
+	case <-e.restartRequests:
 		err = errRestart
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
 	p.Stop()
-	e.base.Store(nil)
+	e.baseURL.Store(nil)
 	e.pid.Store(0)
 	e.hangs.Store(false)
 	e.transport.CloseIdleConnections()
@@ -150,10 +150,10 @@ func EndOrphans(dataDir string, log *slog.Logger) error {
 // beginOutput returns the function that logs the output of the process which is about to start.
 func (e *Engine) beginOutput(ctx context.Context) func(text string, cut bool) {
 	e.hadInput.Store(false)
-	hidden, lastResponse := e.processSecrets(), e.answeredAt.Load()
+	hidden, lastResponse := e.processSecrets(), e.lastHeardAt.Load()
 	return func(text string, cut bool) {
 		line := logfile.EngineLine{Text: text, Masked: string(hidden.mask([]byte(text)))}
-		line.HadInput = e.hadInput.Load() || e.answeredAt.Load() != lastResponse // once it is up, programs may use it directly
+		line.HadInput = e.hadInput.Load() || e.lastHeardAt.Load() != lastResponse // once it is up, programs may use it directly
 		logLine(ctx, e.deps.Log, line, cut)
 	}
 }

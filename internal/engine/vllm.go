@@ -12,7 +12,7 @@ var vLLMKind = &kind{
 	can:       cluster.Abilities{Continues: cluster.ByFlag, Profile: vLLMProfile},
 	recognize: byOwner("vllm"),
 	describe: func(e *Engine, ctx context.Context, s *Status) error {
-		version, _ := e.look(ctx, "/version") // prompts work without it
+		version, _ := e.getOptional(ctx, "/version") // prompts work without it
 		s.Engine.Version = version.Get("version").Str
 		return nil
 	},

@@ -26,12 +26,12 @@ func newSessions(key crypto.PrivKey, self cluster.NodeID) (access.Sessions, erro
 // newGuard returns the guard of the API, which finds out who a client is. The ledger notes what users change.
 func (n *Node) newGuard() *access.Guard {
 	local, mode := n.cfg.LoopbackOnly(), n.cfg.Access.Mode
-	n.secret = cluster.NewSecret()
+	n.localAdminSecret = cluster.NewSecret()
 	required := mode == config.AccessRequired
 	free := mode == config.AccessOpen || local && !required
 	return access.NewGuard(access.GuardConfig{
 		FreeClients: free, FreeLocal: free, TrustPrograms: mode == config.AccessTrusted, KeysRequired: required,
-	}, n.sessions, n.secret, n.member.State, func(r *http.Request, what string, status int, refused bool) {
+	}, n.sessions, n.localAdminSecret, n.member.State, func(r *http.Request, what string, status int, refused bool) {
 		if refused {
 			n.metrics.refused.Inc()
 		}

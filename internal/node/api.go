@@ -28,10 +28,10 @@ import (
 // openAPI takes the clients' and operators' port and joins the rooms that serve there.
 func (n *Node) openAPI() error {
 	var err error
-	if n.listener, err = n.on.Network.Listen("tcp", n.cfg.API.Listen); err != nil {
+	if n.listener, err = n.computer.Network.Listen("tcp", n.cfg.API.Listen); err != nil {
 		return config.ListenError(n.cfg.API.Listen, err)
 	}
-	if n.clients, err = n.secured(socket.Listen(n.listener)); err != nil {
+	if n.clientListener, err = n.secured(socket.Listen(n.listener)); err != nil {
 		return err
 	}
 	if err := n.cfg.Engine.CheckNotAt(n.Addr()); err != nil {
@@ -59,8 +59,8 @@ func (n *Node) openAPI() error {
 	}
 	n.restoreSpeeds()
 	n.gateway, err = gateway.New(n.cfg.Gateway.Config, gateway.Deps{
-		Log: n.log, Registry: registry, View: n.View, Engines: n.local, Peers: n.toPeers, WasPunched: n.host.WasPunched,
-		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.prompts, Tracer: n.tracer, NoteTruncation: n.signals.NoteTruncation,
+		Log: n.log, Registry: registry, View: n.View, Engines: n.local, Peers: n.toPeers, WasPunched: n.meshHost.WasPunched,
+		Scheduler: n.scheduler, Waiting: n.scheduler.Waiting, Prompts: n.promptCache, Tracer: n.tracer, NoteTruncation: n.signals.NoteTruncation,
 		Aliases:        n.scheduler.Aliases,
 		UseFacts:       n.useFacts,
 		IsOutdated:     n.isOutdated,
@@ -77,7 +77,7 @@ func (n *Node) openAPI() error {
 		CatchUp: n.member.CatchUp, WakeVoters: n.wakeVoters, Supported: n.member.Supported,
 		ApplyBoth: n.applyBoth, SettingsOf: n.settingsOf, DiagnosticsOf: n.diagnosticsOf,
 		Apply: n.applyForUser, Transfer: n.transferForUser, Join: n.joinForUser, Leave: n.member.Leave, Evacuate: n.evacuate, Addrs: n.member.TokenAddrs, Call: n.callNewcomer, Strangers: n.member.Strangers,
-		Requests: n.survey.Requests, Cancel: n.gateway.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.guard.NewCode(who) },
+		Requests: n.survey.Requests, Cancel: n.gateway.Cancel, Network: n.survey.Network, Settings: n.settings.Show, Reload: n.Reload, Speed: n.survey.Speed, Version: n.version, Code: func(who cluster.Caller) string { return n.accessGuard.NewCode(who) },
 		Links: n.survey.Measured, MeasureLinks: n.survey.Measure,
 		LogOf: n.logOf, PeerFaults: n.peerFaults,
 
@@ -90,7 +90,7 @@ func (n *Node) openAPI() error {
 		Engines: usersEngines{n}, DeleteEverywhere: n.deleteEverywhere,
 		CancelPull: n.cancelPull, CheckUpdates: n.models.CheckUpdates, Update: n.updateModels, Aliases: n.scheduler.Aliases,
 		Lend: n.setLent, Pull: n.pullModel, Place: n.placeModel, Delete: n.deleteModel, Transfers: n.models.AllTransfers, CancelTransfer: n.cancelTransfer,
-		InRegistry: n.models.InRegistry, Room: modelRoom{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,
+		InRegistry: n.models.InRegistry, Room: modelCapacity{n}, CancelAt: n.cancelAt, Hold: n.holdAt, Selftest: n.newSelftest().Run,
 		History: n.history.Search,
 		Session: n.session, Reachable: n.reachable, Usage: n.ledgers.Usage, Audit: n.ledgers.Audit, Faults: n.faults, Predictions: n.predictions, Lessons: func() []api.Lesson { return heal.Learn(n.View(), n.incidents.Incidents()) }, Plans: n.plan.Described, Approve: n.plan.Approve, CancelPlan: n.plan.Cancel,
 	})
@@ -103,53 +103,53 @@ func (n *Node) openAPI() error {
 	if n.cfg.LoopbackOnly() {
 		n.gateway.RegisterUnknown(guard.Routes(n.gateway.Refuse))
 	}
-	n.guard = guard
-	n.openDoor(n.cfg)
-	n.server = n.newServer(n.closeWhenUnready(http.HandlerFunc(n.throughDoor)))
-	n.gate = newStartGate(n.server.Handler) // outermost: the time to read a body begins after the start
-	n.server.Handler = n.gate
+	n.accessGuard = guard
+	n.configureOriginCheck(n.cfg)
+	n.server = n.newServer(n.closeWhenUnready(http.HandlerFunc(n.serveAPI)))
+	n.startGate = newStartGate(n.server.Handler) // outermost: the time to read a body begins after the start
+	n.server.Handler = n.startGate
 	n.server.ConnState = connections.New(n.cfg.API.MaxConnections).Changed
-	inner := http.NewServeMux()
-	n.gateway.RegisterLocal(inner)
-	n.models.RegisterPeers(inner)
-	inner.HandleFunc("GET "+measuredSpeedsPath, n.serveMeasuredSpeeds)
-	n.plan.RegisterPeers(inner)
-	n.prompts.RegisterPeers(inner)
-	n.peerHTTP = n.peerServer(inner)
+	peerRoutes := http.NewServeMux()
+	n.gateway.RegisterLocal(peerRoutes)
+	n.models.RegisterPeers(peerRoutes)
+	peerRoutes.HandleFunc("GET "+measuredSpeedsPath, n.serveMeasuredSpeeds)
+	n.plan.RegisterPeers(peerRoutes)
+	n.promptCache.RegisterPeers(peerRoutes)
+	n.peerHTTP = n.peerServer(peerRoutes)
 	return nil
 }
 
 // serveClients starts the API's server. Its requests wait at n.gate until Run opens that.
 func (n *Node) serveClients() {
-	n.served = make(chan error, 1)
-	go func() { n.served <- serve(n.server, n.clients) }()
+	n.serverResult = make(chan error, 1)
+	go func() { n.serverResult <- serve(n.server, n.clientListener) }()
 }
 
 // waitingFor records what a starting node waits for, and lets the commands on this machine ask for it.
 func (n *Node) waitingFor(reason string) {
-	n.gate.waitingFor(reason)
-	n.announce()
+	n.startGate.waitingFor(reason)
+	n.writeAPIFiles()
 }
 
-// announce writes the API's address and secret where the commands on this machine find them, unless it has done so.
-func (n *Node) announce() {
-	if n.retracts != nil {
+// writeAPIFiles writes the API's address and secret where the commands on this machine find them, unless it has done so.
+func (n *Node) writeAPIFiles() {
+	if n.apiFileRemovers != nil {
 		return
 	}
 	commands := datadir.Commands{
 		Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: hostaddr.Local(n.Addr()),
 	}
-	removeSecret := commands.WriteSecret(n.secret)
+	removeSecret := commands.WriteSecret(n.localAdminSecret)
 	removeAddress := commands.WriteAddress() // after the secret: who finds the address needs it
-	n.retracts = []func(){removeAddress, removeSecret}
+	n.apiFileRemovers = []func(){removeAddress, removeSecret}
 }
 
-// retract undoes announce. It must come before the port is free, or commands would send the secret to whoever takes the port.
-func (n *Node) retract() {
-	for _, remove := range n.retracts {
+// removeAPIFiles undoes announce. It must come before the port is free, or commands would send the secret to whoever takes the port.
+func (n *Node) removeAPIFiles() {
+	for _, remove := range n.apiFileRemovers {
 		remove()
 	}
-	n.retracts = nil
+	n.apiFileRemovers = nil
 }
 
 // newServer returns a server that waits for slow or silent clients only as long as the configuration says.

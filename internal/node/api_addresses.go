@@ -33,7 +33,7 @@ func (n *Node) secured(plain net.Listener) (net.Listener, error) {
 		return plain, nil
 	}
 	name := strings.ToLower(n.cfg.Node.Name)
-	hosts := []string{localname.Name, "localhost", name, name + ".local", "127.0.0.1", "::1", hostaddr.Own(n.on.Network)}
+	hosts := []string{localname.Name, "localhost", name, name + ".local", "127.0.0.1", "::1", hostaddr.Own(n.computer.Network)}
 	cfg, err := n.cfg.API.TLS.Open(n.cfg.Node.DataDir, hosts, n.log)
 	if err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (n *Node) fingerprint() string {
 
 // keepName lets machines of the local network reach the cluster by one name until ctx ends.
 func (n *Node) keepName(ctx context.Context) {
-	if n.cfg.LoopbackOnly() || !n.cfg.P2P.MDNS || !netx.IsSystem(n.on.Network) {
+	if n.cfg.LoopbackOnly() || !n.cfg.P2P.MDNS || !netx.IsSystem(n.computer.Network) {
 		return
 	}
 	for !n.member.State().Founded() { // until a newcomer knows the members, it would take them for strangers that use the name

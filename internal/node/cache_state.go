@@ -38,7 +38,7 @@ type cacheCheck struct {
 	lookedAt time.Time // for hidden
 	verified bool      // a runner was able to save
 	trouble  string    // why a loaded model cannot
-	probes   map[string]runnerProbe
+	runners  map[string]runnerProbe
 }
 
 // runnerProbe says whether the runner of a loaded model can save.
@@ -55,7 +55,7 @@ func (n *Node) watchCache(ctx context.Context) {
 		if self == nil {
 			return
 		}
-		if !n.on.simulated() && n.cfg.PromptCache.Enabled {
+		if !n.computer.simulated() && n.cfg.PromptCache.Enabled {
 			n.cacheCheck.Store(n.checkCache(ctx, self))
 		}
 		now := *self
@@ -70,8 +70,8 @@ func (n *Node) watchCache(ctx context.Context) {
 func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 	ctx, cancel := context.WithTimeout(ctx, checkCacheTimeout)
 	defer cancel()
-	last, place := cmp.Or(n.cacheCheck.Load(), &cacheCheck{}), n.prompts.Place()
-	c := &cacheCheck{verified: last.verified && place.Folder != "", probes: map[string]runnerProbe{}}
+	last, place := cmp.Or(n.cacheCheck.Load(), &cacheCheck{}), n.promptCache.Place()
+	c := &cacheCheck{verified: last.verified && place.Folder != "", runners: map[string]runnerProbe{}}
 	if e := self.Engine; e != nil && !e.Ours && (e.Condition == cluster.EngineReady || e.Condition == cluster.EngineSilent) {
 		c.hidden, c.lookedAt = last.hidden, last.lookedAt
 		if time.Since(c.lookedAt) > recheckAfter {
@@ -86,7 +86,7 @@ func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 			}
 			key := t.Name() + " " + m.Name
 			find := func() (promptcache.Runner, error) { return n.findRunner(ctx, t.ID().Name, m, false) }
-			p := probeRunner(ctx, last.probes[key], find)
+			p := probeRunner(ctx, last.runners[key], find)
 			switch {
 			case p.err == nil:
 				c.verified = true
@@ -98,7 +98,7 @@ func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 			default: // it may still be loading
 				continue
 			}
-			c.probes[key] = p
+			c.runners[key] = p
 		}
 	}
 	return c
@@ -129,7 +129,7 @@ func probeRunner(ctx context.Context, last runnerProbe, find func() (promptcache
 // describeCache adds the state of the persistent KV cache to a description that has the engines and models already.
 func (n *Node) describeCache(self *cluster.Node) {
 	check := cmp.Or(n.cacheCheck.Load(), &cacheCheck{})
-	self.PromptCache, self.CacheOff = n.prompts.Describe(), nil
+	self.PromptCache, self.CacheOff = n.promptCache.Describe(), nil
 	if n.gateway == nil { // the first View is older than the gateway and its scheduler
 		return
 	}

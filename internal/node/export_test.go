@@ -30,7 +30,7 @@ func (n *Node) Engine() *engine.Engine        { return n.engine }
 func (n *Node) Health() *health.Detector      { return n.health }
 func (n *Node) Incidents() *incident.Watcher  { return n.incidents }
 func (n *Node) Member() *member.Member        { return n.member }
-func (n *Node) Mesh() *mesh.Host              { return n.host }
+func (n *Node) Mesh() *mesh.Host              { return n.meshHost }
 func (n *Node) Metrics() *prometheus.Registry { return n.metrics.registry }
 func (n *Node) PeerHandler() http.Handler     { return n.peerHTTP.Handler }
 func (n *Node) Peers() peercall.Caller        { return n.peers }
@@ -38,7 +38,7 @@ func (n *Node) Planner() *plan.Planner        { return n.plan }
 func (n *Node) Settings() *settings.Settings  { return n.settings }
 func (n *Node) Signals() *signals.Watch       { return n.signals }
 func (n *Node) Survey() *survey.Survey        { return n.survey }
-func (n *Node) Worker() *heal.Worker          { return n.worker }
+func (n *Node) Worker() *heal.Worker          { return n.healWorker }
 
 var (
 	Close          = (*Node).close

@@ -36,7 +36,7 @@ func (n *Node) exposedEngines(ctx context.Context) []api.ExposedEngine {
 // openAddress returns one of this machine's LAN or VPN addresses at which an engine responds without a key, or "".
 // It sends requests because the list of listening sockets shows neither authentication nor every port that Docker publishes.
 func (n *Node) openAddress(ctx context.Context, e *cluster.Engine) string {
-	own := hostaddr.All(n.on.Network)
+	own := hostaddr.All(n.computer.Network)
 	open := make([]string, len(own))
 	var asking sync.WaitGroup
 	for i, a := range own {
@@ -62,7 +62,7 @@ func (n *Node) statusWithoutKey(ctx context.Context, address, path string) int {
 	if err != nil {
 		return 0
 	}
-	direct := &http.Transport{DialContext: n.on.Network.Dial, DisableKeepAlives: true}
+	direct := &http.Transport{DialContext: n.computer.Network.Dial, DisableKeepAlives: true}
 	defer direct.CloseIdleConnections() // also ends a dial that a firewall leaves unanswered
 	response, err := direct.RoundTrip(request)
 	if err != nil {

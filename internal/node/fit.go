@@ -12,11 +12,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// modelRoom tells operators where there is room for models, by the rules with which the leader places them.
-type modelRoom struct{ n *Node }
+// modelCapacity tells operators where there is room for models, by the rules with which the leader places them.
+type modelCapacity struct{ n *Node }
 
 // Fit says which machines could hold a model.
-func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
+func (r modelCapacity) Fit(ctx context.Context, name string) (api.Fit, error) {
 	if err := r.n.checkModelName(name); err != nil {
 		return api.Fit{}, err
 	}
@@ -52,7 +52,7 @@ func (r modelRoom) Fit(ctx context.Context, name string) (api.Fit, error) {
 }
 
 // Kept returns the replicas of a model that stay although its placement excludes them.
-func (r modelRoom) Kept(name string) (kept []api.Kept) {
+func (r modelCapacity) Kept(name string) (kept []api.Kept) {
 	w, desired := r.n.member.State().DesiredModel(name)
 	if !desired {
 		return nil
@@ -64,7 +64,7 @@ func (r modelRoom) Kept(name string) (kept []api.Kept) {
 }
 
 // OnlyCopies returns the models that should get a second copy. A name that Ollama cannot pull cannot be copied.
-func (r modelRoom) OnlyCopies() []string {
+func (r modelCapacity) OnlyCopies() []string {
 	names := placement.OnlyCopies(r.n.placementConfig(), placement.Input{View: r.n.View(), State: r.n.member.State()})
 	return slices.DeleteFunc(names, func(name string) bool { return !clientModels(r).Valid(name) })
 }

@@ -71,7 +71,7 @@ func (n *Node) remedies(treated, resting []cluster.NodeID) (due []plan.Step, ask
 // treat has a node carry out a remedy.
 func (n *Node) treat(ctx context.Context, id cluster.NodeID, r cluster.Remedy) error {
 	if id == n.id {
-		return n.worker.Do(ctx, r)
+		return n.healWorker.Do(ctx, r)
 	}
 	ctx, cancel := context.WithTimeout(ctx, healTimeout)
 	defer cancel()
@@ -94,7 +94,7 @@ func (n *Node) serveHeal(w http.ResponseWriter, r *http.Request) {
 	case n.settings.Now().Fault.Healing == config.HealingOff:
 		err = cluster.Explained(cluster.ErrNotAllowed, "self-healing is turned off on this node (fault.healing)")
 	default:
-		err = n.worker.Do(r.Context(), remedy)
+		err = n.healWorker.Do(r.Context(), remedy)
 	}
 	peercall.Answer(w, struct{}{}, err)
 }

@@ -43,7 +43,7 @@ func (n *Node) heartbeatDeps() heartbeat.Deps {
 
 func (n *Node) newHealth() *health.Detector {
 	return health.New(health.Deps{
-		Log: n.log, Knock: n.knock, Changed: n.rebuild, Disconnect: func(id cluster.NodeID) { n.host.Disconnect(id) },
+		Log: n.log, Knock: n.knock, Changed: n.rebuild, Disconnect: func(id cluster.NodeID) { n.meshHost.Disconnect(id) },
 	})
 }
 
@@ -85,8 +85,8 @@ func (n *Node) connectionLost(id cluster.NodeID, err error) {
 
 // knock opens a stream to a peer only to see whether the peer answers. Dial alone does not show that if there is an old connection.
 func (n *Node) knock(ctx context.Context, id cluster.NodeID) error {
-	n.host.ClearBackoff(id)
-	conn, err := n.host.Dial(ctx, id, peercall.Protocol)
+	n.meshHost.ClearBackoff(id)
+	conn, err := n.meshHost.Dial(ctx, id, peercall.Protocol)
 	if err != nil {
 		return processGone(err)
 	}

@@ -24,7 +24,7 @@ func (n *Node) holdFor(ctx context.Context, d time.Duration) error {
 	if d > 0 {
 		until = time.Now().Add(d)
 	}
-	if err := n.hold.Set(until); err != nil {
+	if err := n.reservation.Set(until); err != nil {
 		return err
 	}
 	n.member.Spread(ctx)

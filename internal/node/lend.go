@@ -17,15 +17,15 @@ import (
 
 // newLender returns what lends this machine's memory to the nodes that lead split models.
 func (n *Node) newLender() *lend.Lender {
-	n.offer = lend.OpenOffer(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), n.log)
+	n.lendOffer = lend.OpenOffer(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), n.log)
 	return lend.New(lend.Deps{
-		Log: n.log, Mesh: n.host, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, CheckHead: n.leads, Closed: n.lendsNothing,
+		Log: n.log, Mesh: n.meshHost, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, CheckHead: n.checkHead, Closed: n.lendsNothing,
 		Program: n.lendingProgram,
-		Memory:  func() int64 { return cmp.Or(int64(n.settings.Now().Engine.Lend), n.offer.Bytes()) },
+		Memory:  func() int64 { return cmp.Or(int64(n.settings.Now().Engine.Lend), n.lendOffer.Bytes()) },
 		Room: func(bytes int64) bool {
 			return n.machine.Latest().DiskFree-n.settings.Now().Models.DiskReserveBytes > bytes
 		},
-		Free: n.on.Machine.OwnFreeMemory, // the machine's report may be half a minute old
+		Free: n.computer.Machine.OwnFreeMemory, // the machine's report may be half a minute old
 		VRAM: func() cluster.Memory { return n.machine.Latest().VRAM() },
 		OneDevice: func() bool { // only a node of 466aa22 tells its memory and no Room
 			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
@@ -35,14 +35,14 @@ func (n *Node) newLender() *lend.Lender {
 
 // lendingProgram returns the path of the server that lends memory, or "".
 func (n *Node) lendingProgram() string {
-	if n.on.simulated() {
+	if n.computer.simulated() {
 		return ""
 	}
 	return lend.Find(cmp.Or(n.cfg.Engine.Command, "ollama"))
 }
 
-// leads returns nil if the cluster has agreed that a node leads a split model.
-func (n *Node) leads(id cluster.NodeID, model string) error {
+// checkHead returns nil if the cluster has agreed that a node leads a split model.
+func (n *Node) checkHead(id cluster.NodeID, model string) error {
 	if w, ok := n.member.State().DesiredModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
 		return nil
 	}
@@ -73,7 +73,7 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	if err := cfg.Validate(); err != nil {
 		return &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
 	}
-	if err := n.offer.Set(to); err != nil {
+	if err := n.lendOffer.Set(to); err != nil {
 		return err
 	}
 	cluster.Note(ctx, "offer "+cfg.Lend.String()+" of memory to split models")

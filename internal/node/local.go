@@ -19,7 +19,7 @@ import (
 
 func (n *Node) newLocal() *local.Engines {
 	engines := local.New(n.cfg.Context, local.Deps{
-		Log: n.log, View: n.View, Engines: n.fallbacks, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.prompts,
+		Log: n.log, View: n.View, Engines: n.fallbacks, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.promptCache,
 		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, IsIdle: n.isIdle, HasOtherClients: n.hasOtherClients, Changed: n.touch,
 	})
 	engines.Resume(n.readClaims())
@@ -62,7 +62,7 @@ func (n *Node) isIdle(ctx context.Context, afterOwnCall bool) bool {
 
 // hasOtherClients is local.Deps.HasOtherClients.
 func (n *Node) hasOtherClients(ctx context.Context) bool {
-	if n.on.simulated() {
+	if n.computer.simulated() {
 		return false
 	}
 	connected, err := n.engine.UsedDirectly(ctx)

@@ -9,9 +9,9 @@ import (
 )
 
 func (n *Node) newMachine(ctx context.Context) *machine.Meter {
-	n.engineElsewhere = hostaddr.IsOther(n.on.Network, n.cfg.Engine.URL)
+	n.engineElsewhere = hostaddr.IsOther(n.computer.Network, n.cfg.Engine.URL)
 	return machine.New(ctx, machine.Deps{
-		System: n.on.Machine, DataDir: n.cfg.Node.DataDir, ModelsDiskFree: n.models.EngineDiskFree, Changed: n.touch,
+		System: n.computer.Machine, DataDir: n.cfg.Node.DataDir, ModelsDiskFree: n.models.EngineDiskFree, Changed: n.touch,
 		Engine: func() machine.Engine {
 			now := n.engine.Status()
 			e := machine.Engine{Engine: now.Engine, Models: now.Models, Loaded: now.Loaded, Elsewhere: n.engineElsewhere}

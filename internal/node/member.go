@@ -23,7 +23,7 @@ func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 	}
 	return member.Open(ctx, cfg, member.Deps{
 		Log: n.log, View: n.View, Changed: n.touch, Publish: n.rebuild, Meet: n.meet, Healthy: n.awake, Presence: n.presenceOf, Lead: n.lead,
-		Network: n.on.Network, Waiting: n.waitingFor,
+		Network: n.computer.Network, Waiting: n.waitingFor,
 		Around: func(ctx context.Context) ([]cluster.NodeID, error) { return n.finder.Around(ctx) },
 		Stamps: func() map[cluster.NodeID]view.Stamp {
 			version, _ := n.view.Entry()
@@ -98,7 +98,7 @@ func (n *Node) transferForUser(ctx context.Context, to cluster.NodeID) error {
 
 // callNewcomer prepares to connect to a new machine, for `token create --at`. See control.Deps.Call.
 func (n *Node) callNewcomer(ctx context.Context, at string) (addr string, begin func(cluster.JoinToken), err error) {
-	caller, err := n.host.NewCaller(ctx, at)
+	caller, err := n.meshHost.NewCaller(ctx, at)
 	if err != nil {
 		return "", nil, err
 	}

@@ -36,5 +36,5 @@ func (n *Node) registerMetrics(r *prometheus.Registry) {
 		}
 		return count
 	})
-	gauge("ollamamax_mesh_streams", "Streams open with other nodes.", func() float64 { return float64(n.host.Streams()) })
+	gauge("ollamamax_mesh_streams", "Streams open with other nodes.", func() float64 { return float64(n.meshHost.Streams()) })
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-// passing tells whether a name is one under which a model only passes.
-func passing(name string) bool {
+// isTemporaryName tells whether a name is one under which a model only passes.
+func isTemporaryName(name string) bool {
 	parsed, err := manifest.ParseName(name)
 	return err == nil && parsed.IsPassing()
 }
@@ -36,7 +36,7 @@ func (n *Node) openModels() (err error) {
 		}
 	}
 	n.plan = plan.New(plan.Deps{
-		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Refresh: refreshNode, Peers: n.peers, Do: n.carryOut, Remedies: n.remedies,
+		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Refresh: refreshNode, Peers: n.peers, Do: n.runStep, Remedies: n.remedies,
 		Config: n.placementConfig,
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
@@ -55,10 +55,10 @@ func (n *Node) openModels() (err error) {
 		RefreshNode: refreshNode,
 		CatchUp:     func(ctx context.Context) error { return n.member.CatchUp(ctx) },
 		Changed:     n.touch,
-		Peers:       n.peers, Mesh: n.host, Links: n.linkMeter,
+		Peers:       n.peers, Mesh: n.meshHost, Links: n.linkMeter,
 		Loader:  loader{n},
 		Busy:    func() bool { return n.engines.AllBusy() > 0 },
-		Network: n.on.Network, Upstream: n.upstreamTransport(),
+		Network: n.computer.Network, Upstream: n.upstreamTransport(),
 	})
 	return err
 }
@@ -69,8 +69,8 @@ func (n *Node) lead(ctx context.Context) error {
 	return n.plan.Lead(ctx)
 }
 
-// carryOut does a step of the leader's plan on its node.
-func (n *Node) carryOut(ctx context.Context, s plan.Step, to func(record []byte) error) error {
+// runStep does a step of the leader's plan on its node.
+func (n *Node) runStep(ctx context.Context, s plan.Step, to func(record []byte) error) error {
 	switch s.Kind {
 	case placement.Fetch:
 		return n.models.FetchOn(ctx, s.Node, models.FetchRequest{Name: s.Name, Digest: s.Digest, From: s.Manifest, Version: s.Version}, to)
@@ -97,7 +97,7 @@ func (n *Node) upstreamTransport() http.RoundTripper {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: n.on.Network.Dial, Protocols: &protocols,
+		Proxy: http.ProxyFromEnvironment, DialContext: n.computer.Network.Dial, Protocols: &protocols,
 		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 64, MaxIdleConnsPerHost: upstream.MaxConnections, IdleConnTimeout: 30 * time.Second,
 	}
 }

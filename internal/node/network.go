@@ -8,7 +8,7 @@ import (
 )
 
 func (n *Node) newLinkMeter() *links.Meter {
-	return links.New(n.host, func() (ids []cluster.NodeID) {
+	return links.New(n.meshHost, func() (ids []cluster.NodeID) {
 		for _, node := range survey.LivingPeers(n.View()) {
 			ids = append(ids, node.ID)
 		}
@@ -19,7 +19,7 @@ func (n *Node) newLinkMeter() *links.Meter {
 func (n *Node) newSurvey() *survey.Survey {
 	return survey.New(survey.Deps{
 		Log: n.log, Self: n.id, Name: n.cfg.Node.Name, View: n.View, State: n.member.State, Addrs: n.member.Addrs,
-		Network: n.on.Network, Host: n.host, Finder: n.finder, Meter: n.linkMeter, Peers: n.peers, Exposed: n.exposedEngines,
+		Network: n.computer.Network, Host: n.meshHost, Finder: n.finder, Meter: n.linkMeter, Peers: n.peers, Exposed: n.exposedEngines,
 		// The gateway is made later.
 		Requests: func(recent bool) []api.Request { return n.gateway.Requests(recent) },
 		Tokens:   func() int64 { return n.gateway.Tokens() },

@@ -68,7 +68,7 @@ import (
 type Node struct {
 	log      *slog.Logger
 	version  string
-	on       Host
+	computer Host
 	cfg      config.Config      // at the start
 	settings *settings.Settings // with what has changed since
 	id       cluster.NodeID
@@ -78,13 +78,13 @@ type Node struct {
 	engine          *engine.Engine // the main one
 	split           *split.Runner  // of models that are larger than a machine
 	lender          *lend.Lender   // of memory for them
-	offer           *lend.Offer
-	meter           *split.Meter // of the machines that may run them
+	lendOffer       *lend.Offer
+	splitMeter      *split.Meter // of the machines that may run them
 	splitPlanner    *planner.Planner
 	models          *models.Models
 	plan            *plan.Planner
 	local           *local.Engines
-	prompts         *promptcache.Keeper
+	promptCache     *promptcache.Keeper
 	cacheCheck      atomic.Pointer[cacheCheck] // nil before the first check
 	scheduler       *schedule.Scheduler
 	machine         *machine.Meter
@@ -93,9 +93,9 @@ type Node struct {
 	incidents       *incident.Watcher
 	webhook         *webhook.Caller
 	forecasts       *predict.Watch
-	worker          *heal.Worker
+	healWorker      *heal.Worker
 	signals         *signals.Watch
-	hold            availability.Hold
+	reservation     availability.Hold
 	unavailable     atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
 	stillLoaded     atomic.Pointer[[]string]       // see cluster.Node
 	claims          savedClaims
@@ -112,37 +112,37 @@ type Node struct {
 	sleeper *wake.Sleeper
 
 	// For clients and operators.
-	listener  net.Listener
-	apiTLS    atomic.Pointer[tls.Config]
-	clients   net.Listener // listener, with TLS if the API speaks HTTPS
-	server    *http.Server
-	served    chan error                   // gets the result of the server, once it has been started
-	gate      *startGate                   // before door
-	retracts  []func()                     // remove the files that announce has written
-	door      atomic.Pointer[http.Handler] // before guard
-	guard     *access.Guard
-	metrics   metrics
-	sessions  access.Sessions
-	secret    string // makes the commands on this machine an administrator's
-	gateway   *gateway.Gateway
-	ledger    *ledger.Ledger
-	ledgers   ledger.Cluster
-	history   history.Cluster
-	fallbacks *fallback.Guard
+	listener         net.Listener
+	apiTLS           atomic.Pointer[tls.Config]
+	clientListener   net.Listener // listener, with TLS if the API speaks HTTPS
+	server           *http.Server
+	serverResult     chan error                   // gets the result of the server, once it has been started
+	startGate        *startGate                   // before door
+	apiFileRemovers  []func()                     // remove the files that announce has written
+	originCheck      atomic.Pointer[http.Handler] // before guard
+	accessGuard      *access.Guard
+	metrics          metrics
+	sessions         access.Sessions
+	localAdminSecret string // makes the commands on this machine an administrator's
+	gateway          *gateway.Gateway
+	ledger           *ledger.Ledger
+	ledgers          ledger.Cluster
+	history          history.Cluster
+	fallbacks        *fallback.Guard
 
 	tracer     trace.Tracer // nil if traces are off
 	stopTracer func()
 
 	// For other nodes.
-	host       *mesh.Host
-	finder     *mesh.Finder
-	heartbeats *heartbeat.Heartbeats
-	linkMeter  *links.Meter
-	survey     *survey.Survey
-	peering    net.Listener // of members' HTTP
-	peerHTTP   *http.Server
-	toPeers    *peercall.Transport
-	peers      peercall.Caller // over toPeers
+	meshHost     *mesh.Host
+	finder       *mesh.Finder
+	heartbeats   *heartbeat.Heartbeats
+	linkMeter    *links.Meter
+	survey       *survey.Survey
+	peerListener net.Listener // of members' HTTP
+	peerHTTP     *http.Server
+	toPeers      *peercall.Transport
+	peers        peercall.Caller // over toPeers
 
 	presence  *presence.Tracker
 	member    *member.Member
@@ -171,9 +171,9 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	if err := datadir.Prepare(cfg.Node.DataDir, log); err != nil {
 		return nil, err
 	}
-	n := &Node{on: on, cfg: cfg, version: version, log: log.With("node", cfg.Node.Name)}
+	n := &Node{computer: on, cfg: cfg, version: version, log: log.With("node", cfg.Node.Name)}
 	n.fresh.rounds = make(chan struct{}, 1)
-	if err := n.hold.Open(filepath.Join(cfg.Node.DataDir, datadir.Reserved)); err != nil {
+	if err := n.reservation.Open(filepath.Join(cfg.Node.DataDir, datadir.Reserved)); err != nil {
 		n.log.Warn("cannot read until when this node is reserved: repeat `ollamamax drain --for 3h` if you need the machine", "err", err)
 	}
 	n.signals = n.newSignals()
@@ -200,7 +200,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	}
 	n.engines, err = engine.OpenSet(cfg.Engine, cfg.Engines, engine.Deps{
 		Log: n.log, Network: on.Network, DataDir: cfg.Node.DataDir, Environ: os.Environ(),
-		Changed: n.engineChanged, Hidden: passing, SavesIn: n.savesIn(),
+		Changed: n.engineChanged, Hidden: isTemporaryName, SavesIn: n.savesIn(),
 		Answered:     func(a engine.Response) { n.signals.Answered(signals.Response(a)) },
 		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },
 	})
@@ -214,17 +214,17 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	})
 	n.split = n.newSplit()
 	n.engines.AddSplit(n.split)
-	n.worker = n.newWorker()
+	n.healWorker = n.newWorker()
 	if err := n.openMesh(); err != nil {
 		return nil, err
 	}
 	n.linkMeter = n.newLinkMeter()
 	n.survey = n.newSurvey()
-	n.lender, n.meter = n.newLender(), split.NewMeter(n.host, n.linkMeter)
+	n.lender, n.splitMeter = n.newLender(), split.NewMeter(n.meshHost, n.linkMeter)
 	if err := n.openModels(); err != nil {
 		return nil, err
 	}
-	n.prompts = n.newPrompts()
+	n.promptCache = n.newPrompts()
 	n.local = n.newLocal()
 	n.machine = n.newMachine(ctx)
 	n.splitPlanner = n.newSplitPlanner()
@@ -232,7 +232,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	if err := n.openAPI(); err != nil {
 		return nil, err
 	}
-	if n.heartbeats, err = heartbeat.New(heartbeat.Config{Boot: n.boot}, n.host, n.heartbeatDeps()); err != nil {
+	if n.heartbeats, err = heartbeat.New(heartbeat.Config{Boot: n.boot}, n.meshHost, n.heartbeatDeps()); err != nil {
 		return nil, err
 	}
 	n.rebuild() // the agreement asks the View who is well
@@ -262,19 +262,19 @@ func (n *Node) openMesh() error {
 	if n.sessions, err = newSessions(key, n.id); err != nil {
 		return err
 	}
-	n.host, err = mesh.Open(n.cfg.P2P.Config, key, n.log, mesh.Deps{
-		Network: n.on.Network, Admit: n.member.Admit, Name: n.cfg.Node.Name, Found: n.found, AddrsChanged: n.touch,
+	n.meshHost, err = mesh.Open(n.cfg.P2P.Config, key, n.log, mesh.Deps{
+		Network: n.computer.Network, Admit: n.member.Admit, Name: n.cfg.Node.Name, Found: n.found, AddrsChanged: n.touch,
 	})
 	if err != nil {
 		return err
 	}
-	n.toPeers = peercall.NewTransport(n.host.Dial)
+	n.toPeers = peercall.NewTransport(n.meshHost.Dial)
 	n.peers = peercall.Caller{Transport: n.toPeers, Name: n.nameOf}
-	n.finder = mesh.NewFinder(n.cfg.P2P.Discovery, n.host, n.member.Members)
-	if err := n.member.Attach(n.host, n.peers); err != nil {
+	n.finder = mesh.NewFinder(n.cfg.P2P.Discovery, n.meshHost, n.member.Members)
+	if err := n.member.Attach(n.meshHost, n.peers); err != nil {
 		return err
 	}
-	n.peering, err = n.host.Listen(peercall.Protocol)
+	n.peerListener, err = n.meshHost.Listen(peercall.Protocol)
 	return err
 }
 
@@ -300,9 +300,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.newMember {
 		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
 	}
-	n.announce()
-	n.gate.open() // last: a command that waited for the API reads the address and the secret at once
-	group.Go(func() error { return <-n.served })
+	n.writeAPIFiles()
+	n.startGate.open() // last: a command that waited for the API reads the address and the secret at once
+	group.Go(func() error { return <-n.serverResult })
 	n.log.Info("serving", "api", n.scheme()+hostaddr.Local(n.Addr()), "listen", n.Addr(), "engine", n.engine.Where(),
 		"data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
 	n.logAccess()
@@ -319,7 +319,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.heartbeats.Notify()
 	n.member.AnnounceStop()
 	announced := time.Now()
-	n.retract()
+	n.removeAPIFiles()
 	n.endResponses(base, limits.StopGrace)
 	n.savePrompts(base)
 	n.saveLastClaims(base)
@@ -336,8 +336,8 @@ func (n *Node) Run(ctx context.Context) error {
 // start starts everything but the API.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context) error{
-		n.engines.Run, n.models.Run, n.lender.Run, n.meter.Run, n.linkMeter.Run, n.prompts.Run,
-		n.host.Run, n.finder.Run, n.heartbeats.Run, n.member.Run, n.member.ServeNewcomers,
+		n.engines.Run, n.models.Run, n.lender.Run, n.splitMeter.Run, n.linkMeter.Run, n.promptCache.Run,
+		n.meshHost.Run, n.finder.Run, n.heartbeats.Run, n.member.Run, n.member.ServeNewcomers,
 	} {
 		group.Go(func() error { return run(ctx) })
 	}
@@ -345,12 +345,12 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.presence.Run, n.waker.Run, n.sleeper.Run, n.fallbacks.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
 		n.keepPace, n.keepLastUsed, n.runRounds, n.settings.FollowCluster,
 		func(ctx context.Context) { n.gateway.CacheShows(ctx, n.viewChanged) },
-		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.worker.Run, n.machine.Run, n.gateway.Run, n.runSplit,
-		n.keepAvailable, n.keepName, n.keepSpeeds, n.tellDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
+		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.healWorker.Run, n.machine.Run, n.gateway.Run, n.runSplit,
+		n.keepAvailable, n.keepName, n.keepSpeeds, n.reportDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
 	} {
 		group.Go(func() error { run(ctx); return nil })
 	}
-	group.Go(func() error { return serve(n.peerHTTP, n.peering) })
+	group.Go(func() error { return serve(n.peerHTTP, n.peerListener) })
 }
 
 func serve(s *http.Server, l net.Listener) error {
@@ -372,7 +372,7 @@ func (n *Node) close() error {
 	if n.toPeers != nil {
 		n.toPeers.CloseIdleConnections()
 	}
-	n.retract()
+	n.removeAPIFiles()
 	if n.server != nil {
 		_ = n.server.Close() // ends the requests that waited for a start that has failed; the listener's error follows
 	}
@@ -381,8 +381,8 @@ func (n *Node) close() error {
 			errs = append(errs, err)
 		}
 	}
-	if n.host != nil {
-		errs = append(errs, n.host.Close())
+	if n.meshHost != nil {
+		errs = append(errs, n.meshHost.Close())
 	}
 	if n.stopTracer != nil {
 		n.stopTracer()

@@ -25,7 +25,7 @@ func (n *Node) newForecasts() *predict.Watch {
 			}
 		},
 		Prevented: func(since time.Time) bool {
-			return slices.ContainsFunc(n.worker.Done(), func(r cluster.Remedy) bool { return r.Class == cluster.Failing && r.Error == "" && r.Did.After(since) })
+			return slices.ContainsFunc(n.healWorker.Done(), func(r cluster.Remedy) bool { return r.Class == cluster.Failing && r.Error == "" && r.Did.After(since) })
 		},
 	})
 }

@@ -21,7 +21,7 @@ type absence struct {
 }
 
 func (n *Node) newPresence() *presence.Tracker {
-	wall := n.on.Wall
+	wall := n.computer.Wall
 	if wall == nil {
 		wall = time.Now
 	}

@@ -20,7 +20,7 @@ func (n *Node) newPrompts() *promptcache.Keeper {
 		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Changed: n.touch,
 		Place: n.promptsPlace, Free: blob.Free, Busy: n.engines.Busy, Stalled: n.engines.Stalled, Runner: n.findRunner,
 		Reading: func(engine cluster.EngineID, model string) float64 { return n.scheduler.Reading(engine, model) },
-		Peers:   n.peers, Mesh: n.host, Links: n.linkMeter, Throttle: n.models.Throttle,
+		Peers:   n.peers, Mesh: n.meshHost, Links: n.linkMeter, Throttle: n.models.Throttle,
 	})
 }
 
@@ -56,7 +56,7 @@ func (n *Node) promptsPlace() promptcache.Place {
 
 // sharedSlotFolder returns the folder that `ollamamax cache on` has made, or "".
 func (n *Node) sharedSlotFolder() string {
-	if n.on.simulated() {
+	if n.computer.simulated() {
 		return ""
 	}
 	return slotfolder.Shared()
@@ -64,13 +64,13 @@ func (n *Node) sharedSlotFolder() string {
 
 // findRunner returns promptcache.Deps.Runner.
 func (n *Node) findRunner(ctx context.Context, engine string, m cluster.Model, load bool) (promptcache.Runner, error) {
-	if n.on.Runner != nil {
-		return n.on.Runner(m.Name, n.prompts.Place().Folder)
+	if n.computer.Runner != nil {
+		return n.computer.Runner(m.Name, n.promptCache.Place().Folder)
 	}
-	if n.on.simulated() {
+	if n.computer.simulated() {
 		return nil, runner.ErrNotFound
 	}
-	place := n.prompts.Place()
+	place := n.promptCache.Place()
 	in := runner.Folders{Node: place.Folder}
 	if place.Attached {
 		in.Usual = n.sharedSlotFolder()
@@ -83,5 +83,5 @@ func (n *Node) savePrompts(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, saveAtStop)
 	defer cancel()
 	defer context.AfterFunc(n.hurried, cancel)()
-	n.prompts.SaveAll(ctx)
+	n.promptCache.SaveAll(ctx)
 }

@@ -15,7 +15,7 @@ import (
 
 func (n *Node) newSettings() *settings.Settings {
 	return settings.New(n.cfg, settings.Deps{
-		Log: n.log, Network: n.on.Network, Apply: n.configure, Addr: n.Addr, Changed: n.touch,
+		Log: n.log, Network: n.computer.Network, Apply: n.configure, Addr: n.Addr, Changed: n.touch,
 		Shared: func() cluster.Settings { return n.member.State().Settings.For(n.id) },
 	})
 }
@@ -31,9 +31,9 @@ func (n *Node) configure(next config.Config) {
 	n.models.Configure(next.Models)
 	n.local.Configure(next.Context)
 	n.warnOfUnknownModels(next.Context)
-	n.prompts.Configure(next.PromptCache)
+	n.promptCache.Configure(next.PromptCache)
 	n.ledger.Configure(next.Access.Limits)
-	n.openDoor(next)
+	n.configureOriginCheck(next)
 }
 
 // warnOfUnknownModels logs the limits that apply to no model, because their names may be misspelt. A node that has just started
@@ -46,21 +46,21 @@ func (n *Node) warnOfUnknownModels(cfg window.Config) {
 	}
 }
 
-// openDoor has the API let in the web pages of a configuration.
-func (n *Node) openDoor(cfg config.Config) {
-	door := access.Door(n.on.Network, cfg.API.CORS, n.cfg.LoopbackOnly(), n.memberAPIs, n.guard)
-	n.door.Store(&door)
+// configureOriginCheck has the API let in the web pages of a configuration.
+func (n *Node) configureOriginCheck(cfg config.Config) {
+	handler := access.Door(n.computer.Network, cfg.API.CORS, n.cfg.LoopbackOnly(), n.memberAPIs, n.accessGuard)
+	n.originCheck.Store(&handler)
 }
 
-// throughDoor serves a request to the API. It sends browsers from / to the page; programs hear what an Ollama says there.
-func (n *Node) throughDoor(w http.ResponseWriter, r *http.Request) {
+// serveAPI serves a request to the API. It sends browsers from / to the page; programs hear what an Ollama says there.
+func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
 	toPage := r.URL.Path+"/" == page.Root || r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html")
 	if toPage && r.Method == http.MethodGet {
 		w.Header().Set("Location", "."+page.Root) // relative, because a proxy may serve the node under a path
 		w.WriteHeader(http.StatusFound)
 		return
 	}
-	(*n.door.Load()).ServeHTTP(w, r)
+	(*n.originCheck.Load()).ServeHTTP(w, r)
 }
 
 // servePage serves the files of the page. Their headers name the machines, but not to a page that may be hostile.

@@ -32,7 +32,7 @@ func (n *Node) newView() *view.Builder {
 			case n.viewChanged <- struct{}{}:
 			default:
 			}
-			n.prompts.Notify()
+			n.promptCache.Notify()
 			n.presence.Notify()
 			n.settings.Notify()
 			n.scheduler.Notify() // a request that waited for a node may find it now
@@ -52,7 +52,7 @@ func (n *Node) rebuild() { n.view.Publish() }
 // self describes this machine for the View.
 func (n *Node) self() *cluster.Node {
 	self := &cluster.Node{
-		ID: n.id, Name: n.member.WantedName(), Version: n.version, APIAddr: hostaddr.OnNetwork(n.on.Network, n.Addr()), APITLS: n.cfg.API.TLS.On(),
+		ID: n.id, Name: n.member.WantedName(), Version: n.version, APIAddr: hostaddr.OnNetwork(n.computer.Network, n.Addr()), APITLS: n.cfg.API.TLS.On(),
 		StateFormat: cluster.StateFormat, Incarnation: n.member.Incarnation(), P2PAddrs: n.member.Addrs(),
 		Boot: n.boot, Labels: n.settings.Now().Node.Labels, Machine: n.counted(n.machine.Latest()),
 		EngineState: n.engines.MainState(), OtherEngines: n.engines.Others(),
@@ -63,8 +63,8 @@ func (n *Node) self() *cluster.Node {
 	if n.gateway != nil { // the first View is older than the gateway
 		self.Demand = n.gateway.Demand()
 	}
-	self.Remedies, self.HandsOff = n.worker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
-	kept := cluster.Because(n.worker.Resting())
+	self.Remedies, self.HandsOff = n.healWorker.Done(), n.settings.Now().Fault.Healing == config.HealingOff
+	kept := cluster.Because(n.healWorker.Resting())
 	self.APIFingerprint = n.fingerprint()
 	self.BadSettings = n.settings.Mistake()
 	n.describeModels(self)
@@ -77,7 +77,7 @@ func (n *Node) self() *cluster.Node {
 	if out := n.unavailable.Load(); out != nil && out.Cause != "" {
 		kept = *out
 	}
-	self.ReservedUntil = n.hold.Until(time.Now())
+	self.ReservedUntil = n.reservation.Until(time.Now())
 	if !self.ReservedUntil.IsZero() {
 		kept = availability.Held(self.ReservedUntil)
 	}
@@ -95,7 +95,7 @@ func (n *Node) self() *cluster.Node {
 func (n *Node) load() view.Load {
 	return view.Load{
 		Slots: cluster.Slots{Busy: n.engines.Busy(""), Total: n.engine.Slots()}, Others: n.engines.OthersBusy(), Queue: n.scheduler.Length(),
-		Leaving: n.stopping.Load(), Idle: n.engines.Idle() && !n.prompts.HandsOver(),
+		Leaving: n.stopping.Load(), Idle: n.engines.Idle() && !n.promptCache.HandsOver(),
 	}
 }
 
@@ -122,7 +122,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 			n.touch()
 			n.log.Info("the engine's availability to the cluster has changed", "unavailable", why.Text)
 		}
-		until := n.hold.Until(time.Now())
+		until := n.reservation.Until(time.Now())
 		if !until.Equal(n.View().SelfNode().ReservedUntil) {
 			n.touch()
 		}
@@ -147,7 +147,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 // demandEvery is how often the node looks whether its clients want other models than it has told.
 const demandEvery = 10 * time.Second
 
-func (n *Node) tellDemand(ctx context.Context) {
+func (n *Node) reportDemand(ctx context.Context) {
 	periodic.Every(ctx, demandEvery, func() {
 		if self := n.View().SelfNode(); self != nil && !slices.Equal(self.Demand, n.gateway.Demand()) {
 			n.touch()

@@ -8,7 +8,7 @@ import (
 func (n *Node) newSelftest() *selftest.Tester {
 	return &selftest.Tester{
 		View: n.View, Refresh: n.refresh, Generates: generates, AsLoaded: local.AsLoaded,
-		Probe: n.gateway.Probe, TryCache: n.prompts.Trial,
+		Probe: n.gateway.Probe, TryCache: n.promptCache.Trial,
 		Network: n.survey.Network, Requests: n.survey.Requests,
 	}
 }

@@ -12,8 +12,8 @@ import (
 func (n *Node) newSignals() *signals.Watch {
 	return signals.New(signals.Deps{
 		Engine:  func() signals.Engine { return signals.Engine(n.engine.Vitals()) },
-		Machine: func() cluster.Machine { return n.machine.Latest() }, Root: n.on.Machine.Root,
-		Temperatures: n.on.Machine.Temperatures, Changed: n.touch,
+		Machine: func() cluster.Machine { return n.machine.Latest() }, Root: n.computer.Machine.Root,
+		Temperatures: n.computer.Machine.Temperatures, Changed: n.touch,
 		OpenForWriting: func() error {
 			file, err := os.OpenFile(filepath.Join(n.cfg.Node.DataDir, member.IdentityFile), os.O_WRONLY, 0)
 			if err != nil {

@@ -32,7 +32,7 @@ func (n *Node) newSplit() *split.Runner {
 func (n *Node) newSplitPlanner() *planner.Planner {
 	return planner.New(planner.Deps{
 		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Peers: n.peers,
-		Meter: n.meter, Layout: n.models.Layout, Held: n.split.Held,
+		Meter: n.splitMeter, Layout: n.models.Layout, Held: n.split.Held,
 		Latest: n.machine.Latest, Measure: n.machine.Measure, Counted: n.counted, GPUs: n.lender.GPUs,
 		MainMemory: func(ctx context.Context) cluster.Memory { return n.machine.Space(ctx).Memory },
 		Variable:   func(name string) string { return cmp.Or(n.cfg.Engine.Env[name], os.Getenv(name)) },
@@ -70,7 +70,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 		}
 	}
 	return engine.New(engine.Config{Command: command, ModelsDir: dir, Env: env}, engine.Deps{
-		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: passing, Answered: observers.Answered, Elsewhere: observers.Elsewhere,
+		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: isTemporaryName, Answered: observers.Answered, Elsewhere: observers.Elsewhere,
 	})
 }
 
@@ -93,7 +93,7 @@ func endSplitOrphans(dataDir string, log *slog.Logger) error {
 
 // borrow has another node lend memory.
 func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, request cluster.LoanRequest) (split.Loan, error) {
-	l, err := lend.BorrowAsNewHead(ctx, n.host, lender, model, request)
+	l, err := lend.BorrowAsNewHead(ctx, n.meshHost, lender, model, request)
 	if err != nil {
 		return split.Loan{}, err
 	}

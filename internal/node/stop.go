@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// lastWords is the end of the grace period, in which queued requests get their error.
-	lastWords = time.Second
+	// timeToRefuseQueued is the end of the grace period, in which queued requests get their error.
+	timeToRefuseQueued = time.Second
 	// stopIsHeardIn is how long the news of a stop may take to reach the other nodes.
 	stopIsHeardIn = 250 * time.Millisecond
 )
@@ -50,7 +50,7 @@ func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
 	defer context.AfterFunc(n.hurried, cancel)()
-	patience, end := context.WithTimeout(ctx, grace-lastWords) // whoever still waits then gets a status, not a broken connection
+	patience, end := context.WithTimeout(ctx, grace-timeToRefuseQueued) // whoever still waits then gets a status, not a broken connection
 	defer end()
 	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this node is shutting down") })()
 	defer context.AfterFunc(ctx, n.disconnectSilent)()
@@ -79,7 +79,7 @@ func (n *Node) hearOtherStops(announced time.Time) {
 func (n *Node) disconnectSilent() {
 	for _, other := range n.View().Nodes {
 		if other.Condition != cluster.Alive {
-			n.host.Disconnect(other.ID)
+			n.meshHost.Disconnect(other.ID)
 		}
 	}
 }

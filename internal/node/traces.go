@@ -13,7 +13,7 @@ import (
 func (n *Node) openTracer(ctx context.Context) {
 	const timeout = 10 * time.Second // net/http goes on connecting after a request has given up
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: netx.DialWithin(n.on.Network, timeout),
+		Proxy: http.ProxyFromEnvironment, DialContext: netx.DialWithin(n.computer.Network, timeout),
 		TLSHandshakeTimeout: timeout, IdleConnTimeout: timeout,
 	}
 	from := telemetry.Source{ID: string(n.id), Name: n.cfg.Node.Name, Version: n.version}

@@ -21,7 +21,7 @@ func TestRegistriesAreAskedOverHTTP1(t *testing.T) {
 		registry := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.NotFoundHandler()}, EnableHTTP2: true}
 		registry.StartTLS()
 		defer registry.Close()
-		transport := (&Node{on: Host{Network: network.AddHost("a")}}).upstreamTransport().(*http.Transport)
+		transport := (&Node{computer: Host{Network: network.AddHost("a")}}).upstreamTransport().(*http.Transport)
 		defer transport.CloseIdleConnections()
 		transport.Proxy = nil // this network has none, whatever the environment says
 		transport.TLSClientConfig = &tls.Config{RootCAs: registry.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs}

@@ -48,8 +48,8 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 	if node == nil || node.Sleep == nil || node.Unavailable != "" {
 		return cluster.Explained(cluster.ErrNotAllowed, "its configuration does not allow Wake-on-LAN now")
 	}
-	if n.on.simulated() {
-		n.on.SendWake(node.Sleep.Cards)
+	if n.computer.simulated() {
+		n.computer.SendWake(node.Sleep.Cards)
 		return nil
 	}
 	return wake.Send(node.Sleep.Cards)
@@ -58,7 +58,7 @@ func (n *Node) sendWake(id cluster.NodeID) error {
 func (n *Node) newSleeper() *wake.Sleeper {
 	deps := wake.SleeperDeps{
 		Log: n.log, View: n.View, Changed: n.touch, Config: func() wake.Config { return n.settings.Now().Sleep },
-		Worked: n.watchWork(), IsResponding: n.answering,
+		Worked: n.watchWork(), IsResponding: n.isResponding,
 		Cards: wake.Cards, Near: wake.Near, Suspend: wake.Suspend, HoldAwake: wake.HoldAwake,
 		InUse: func(ctx context.Context) string {
 			if used, err := n.engines.UsedDirectly(ctx); err != nil {
@@ -69,8 +69,8 @@ func (n *Node) newSleeper() *wake.Sleeper {
 			return wake.InUse(ctx)
 		},
 	}
-	if n.on.simulated() {
-		deps = deps.Simulated(n.on.Cards)
+	if n.computer.simulated() {
+		deps = deps.Simulated(n.computer.Cards)
 	}
 	return wake.NewSleeper(deps)
 }
@@ -81,15 +81,15 @@ func (n *Node) watchWork() func() bool {
 	var loaded []cluster.Loaded
 	return func() bool {
 		countBefore, loadedBefore := count, loaded
-		count, loaded = n.engines.Served()+n.guard.Posts(), n.engine.Status().Loaded
+		count, loaded = n.engines.Served()+n.accessGuard.Posts(), n.engine.Status().Loaded
 		renewed := wake.Renewed(loadedBefore, loaded)
 		return count != countBefore || renewed || !n.engines.Idle() || n.engine.Working() || len(n.gateway.Requests(false)) > 0 ||
 			len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.Copies(n.View()) || n.stopping.Load()
 	}
 }
 
-// answering reports whether this machine writes a response, passes one on, or lends memory for one. A model that is only loaded does not count.
-func (n *Node) answering() bool {
+// isResponding reports whether this machine writes a response, passes one on, or lends memory for one. A model that is only loaded does not count.
+func (n *Node) isResponding() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
 	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.gateway.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())
 }
@@ -112,7 +112,7 @@ func (n *Node) awake(id cluster.NodeID) bool {
 func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
 	on := n.survey.TakesConnections(ctx, node)
 	if now := n.View().Node(node.ID); !on && now != nil && now.Condition == cluster.Dead {
-		n.host.Disconnect(node.ID)
+		n.meshHost.Disconnect(node.ID)
 	}
 }
 

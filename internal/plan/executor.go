@@ -28,7 +28,7 @@ const (
 	settleFor = 5 * time.Second // until the View shows what a step has done
 
 	firstPause = 5 * time.Second
-	lastPause  = 5 * time.Minute
+	maxPause   = 5 * time.Minute
 )
 
 // errUndesired ends a fetch of a model that is no longer wanted.
@@ -93,7 +93,7 @@ func (a *attempt) pause() time.Duration {
 }
 
 // pauseAfter doubles each time, up to five minutes.
-func pauseAfter(times int) time.Duration { return min(firstPause<<min(times, 10), lastPause) }
+func pauseAfter(times int) time.Duration { return min(firstPause<<min(times, 10), maxPause) }
 
 // running returns the actions that are under way.
 func (e *executor) running() (actions []placement.Action) {
@@ -122,7 +122,7 @@ func (e *executor) ended(now time.Time) (done, failed []placement.Action) {
 			done = append(done, a.step.Action)
 		case rest < a.pause():
 			failed = append(failed, a.step.Action)
-		case rest > 2*lastPause:
+		case rest > 2*maxPause:
 			delete(e.last, of)
 		}
 	}
@@ -135,13 +135,13 @@ func (e *executor) cancelUndesired() {
 	defer e.mu.Unlock()
 	state := e.deps.State() // after the steps: everything that they began for is agreed in it
 	for _, a := range e.last {
-		if a.run != nil && a.step.Kind != placement.Remove && a.step.Kind != Treat && !wants(state, a.step.Action) {
+		if a.run != nil && a.step.Kind != placement.Remove && a.step.Kind != Treat && !isDesired(state, a.step.Action) {
 			a.run.cancel(errUndesired)
 		}
 	}
 }
 
-func wants(state *cluster.State, a placement.Action) bool {
+func isDesired(state *cluster.State, a placement.Action) bool {
 	w, desired := state.DesiredModel(a.Name)
 	return desired && w.Digest == a.Digest
 }
@@ -207,7 +207,7 @@ func (e *executor) begin(s Step) *run {
 // await carries out a step, or joins it if it is running, and returns when it is done.
 func (e *executor) await(ctx context.Context, s Step, to func(record []byte) error) error {
 	for {
-		if s.Kind == placement.Fetch && !wants(e.deps.State(), s.Action) {
+		if s.Kind == placement.Fetch && !isDesired(e.deps.State(), s.Action) {
 			return errUndesired // do not wait for another version of the model first
 		}
 		r := e.begin(s)
@@ -235,7 +235,7 @@ func (e *executor) do(ctx context.Context, s Step, to func(record []byte) error)
 	e.deps.Log.Info("changing a node's models", "step", s.Kind, "model", s.Name, "digest", s.Digest[:min(12, len(s.Digest))], "node", e.deps.Peers.Name(s.Node), "why", s.Why)
 	if s.Kind == placement.Fetch {
 		state := e.deps.State()
-		if !wants(state, s.Action) {
+		if !isDesired(state, s.Action) {
 			return errUndesired // since a moment ago
 		}
 		if holdsVariant(e.deps.View(), s.Action) {

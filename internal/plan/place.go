@@ -18,7 +18,7 @@ const (
 	placePath    = "/internal/models/place" // POST a cluster.PlaceRequest to the leader: cluster.Placed
 	stepPath     = "/internal/plan/step"    // POST a Step to the leader: a stream of its progress
 	placeTimeout = 30 * time.Second
-	askAgain     = 250 * time.Millisecond
+	retryDelay   = 250 * time.Millisecond
 )
 
 // RegisterPeers adds the route by which other nodes ask this one as their leader.
@@ -77,7 +77,7 @@ func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (clus
 			return placed, err
 		}
 		select {
-		case <-time.After(askAgain):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return cluster.Placed{}, err
 		}

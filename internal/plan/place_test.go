@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-func TestWhoWantsAModelThatFitsNowhereHearsHowMachinesRunItTogether(t *testing.T) {
+func TestPlacingAModelThatFitsNowhereExplainsHowToSplitIt(t *testing.T) {
 	a, b := node("studio"), node("closet")
 	a.ID, a.Memory.Total, b.Memory.Total = "a", 16e9, 16e9
 	founded := cluster.NewState()
@@ -34,7 +34,7 @@ func TestWhoWantsAModelThatFitsNowhereHearsHowMachinesRunItTogether(t *testing.T
 	}
 }
 
-func TestAPullWhileTheLargeMachinesSleepLeavesTheirCopiesDesired(t *testing.T) {
+func TestAPullWhileTheLargeNodesSleepLeavesTheirReplicasDesired(t *testing.T) {
 	big := cluster.Model{Name: "big:latest", Digest: strings.Repeat("e", 64), Size: 24e9, Placed: true}
 	small, large := []*cluster.Node{node("a"), node("b")}, []*cluster.Node{node("c", big), node("d", big)}
 	for i := range 2 {

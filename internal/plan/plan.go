@@ -63,7 +63,7 @@ func (p *Planner) Lead(ctx context.Context) error {
 	defer steps.work.Wait()
 	p.steps.Store(steps)
 	defer p.steps.Store(nil)
-	seen := &history{since: time.Now(), down: map[cluster.NodeID]time.Time{}, needed: map[need]time.Time{}, copies: map[string]*copies{}}
+	seen := &history{since: time.Now(), down: map[cluster.NodeID]time.Time{}, needed: map[need]time.Time{}, replicaHistory: map[string]*replicaHistory{}}
 	ticker := periodic.NewTicker(ctx, compareEvery)
 	defer ticker.Stop()
 	for {
@@ -80,10 +80,10 @@ func (p *Planner) Lead(ctx context.Context) error {
 
 // history is what this node has seen since it leads.
 type history struct {
-	since  time.Time                    // when it began to lead
-	down   map[cluster.NodeID]time.Time // since when the engines of nodes have not been ready
-	needed map[need]time.Time           // since when steps have been needed
-	copies map[string]*copies           // of the models that had enough replicas once
+	since          time.Time                    // when it began to lead
+	down           map[cluster.NodeID]time.Time // since when the engines of nodes have not been ready
+	needed         map[need]time.Time           // since when steps have been needed
+	replicaHistory map[string]*replicaHistory   // of the models that had enough replicas once
 }
 
 // need is a step without its reason.
@@ -93,9 +93,9 @@ type need struct {
 	name, digest string
 }
 
-// patience is how long a step must have been needed before it begins. What a node holds that has just come back is not known at once, and a model that
+// startDelay is how long a step must have been needed before it begins. What a node holds that has just come back is not known at once, and a model that
 // was removed is gone.
-func patience(kind placement.Kind) time.Duration {
+func startDelay(kind placement.Kind) time.Duration {
 	switch kind {
 	case placement.Remove:
 		return 5 * time.Second
@@ -129,7 +129,7 @@ func (p *Planner) compare(steps *executor, seen *history) {
 	in.Running, in.Failed = append(in.Running, done...), failed
 	p.forgetAbandoned(steps.ctx, in)
 	actions := placement.Plan(cfg, in)
-	seen.noteCopies(in, actions)
+	seen.noteLostReplicas(in, actions)
 	needed := map[need]time.Time{}
 	for _, a := range actions {
 		key := need{a.Kind, a.Node, a.Name, a.Digest}
@@ -139,29 +139,29 @@ func (p *Planner) compare(steps *executor, seen *history) {
 		}
 		needed[key] = first
 		if a.Repairs() {
-			c := seen.copies[cluster.CanonicalModel(a.Name)]
+			c := seen.replicaHistory[cluster.CanonicalModel(a.Name)]
 			awaited := unknown && now.Sub(seen.since) < cfg.RepairAfter || c != nil && !c.lost.IsZero() && now.Sub(c.lost) < cfg.RepairAfter
 			if awaited {
 				continue
 			}
 		}
-		if now.Sub(first) >= patience(a.Kind) {
+		if now.Sub(first) >= startDelay(a.Kind) {
 			steps.begin(Step{Action: a})
 		}
 	}
 	seen.needed = needed
 }
 
-// copies is what the leader has seen of the replicas of a model.
-type copies struct {
+// replicaHistory is what the leader has seen of the replicas of a model.
+type replicaHistory struct {
 	version uint64 // of the Wanted that they fulfilled
 	on      []cluster.NodeID
 	lost    time.Time // since when there have been too few of them; zero: there are enough
 }
 
-// noteCopies notes since when replicas are gone from nodes that are there. Perhaps their disk is mounted again soon.
+// noteLostReplicas notes since when replicas are gone from nodes that are there. Perhaps their disk is mounted again soon.
 // Replicas on nodes that are away have been waited for already when placement plans others in their place. A model that is newly wanted has lost none.
-func (h *history) noteCopies(in placement.Input, actions []placement.Action) {
+func (h *history) noteLostReplicas(in placement.Input, actions []placement.Action) {
 	short := map[string]bool{}
 	for _, a := range actions {
 		if _, damaged := in.View.Node(a.Node).Model(cluster.CanonicalModel(a.Name)); a.Repairs() && !damaged {
@@ -169,7 +169,7 @@ func (h *history) noteCopies(in placement.Input, actions []placement.Action) {
 		}
 	}
 	for key, w := range in.State.Models {
-		c, changed := h.copies[key], w.Replicas == cluster.EveryNode // a new node gets its replica at once
+		c, changed := h.replicaHistory[key], w.Replicas == cluster.EveryNode // a new node gets its replica at once
 		var on []cluster.NodeID
 		for _, r := range in.View.Replicas(key) {
 			if r.Is(w.Digest) {
@@ -183,9 +183,9 @@ func (h *history) noteCopies(in placement.Input, actions []placement.Action) {
 		}
 		switch {
 		case w.Deleted != nil || changed:
-			delete(h.copies, key)
+			delete(h.replicaHistory, key)
 		case !short[key] && len(on) >= int(w.Replicas):
-			h.copies[key] = &copies{version: w.Version, on: on}
+			h.replicaHistory[key] = &replicaHistory{version: w.Version, on: on}
 		case short[key] && c != nil && c.lost.IsZero():
 			c.lost = in.Now
 		}

@@ -115,7 +115,7 @@ func TestAFetchIsCancelledWhenItsModelIsNoLongerDesiredAndHasNotFailed(t *testin
 	})
 }
 
-func TestACopyThatIsGoneFromARunningNodeIsMadeAgainOnlyAfterAWhile(t *testing.T) {
+func TestAReplicaThatIsGoneFromARunningNodeIsReplacedOnlyAfterAWhile(t *testing.T) {
 	now := time.Now()
 	desired := cluster.Desired{Name: "m", Digest: digest, Replicas: 2, Version: 3}
 	held := cluster.Model{Name: "m", Digest: digest, Placed: true}
@@ -143,16 +143,16 @@ func TestACopyThatIsGoneFromARunningNodeIsMadeAgainOnlyAfterAWhile(t *testing.T)
 		}, false},
 		"nobody had ever seen it, either": {nil, false},
 	} {
-		h := &history{copies: map[string]*copies{}}
+		h := &history{replicaHistory: map[string]*replicaHistory{}}
 		if tc.then != nil {
-			h.noteCopies(input(node("a", held), node("b", held), node("c")), nil)
+			h.noteLostReplicas(input(node("a", held), node("b", held), node("c")), nil)
 		}
 		in := input(node("a", held), node("b"), node("c"))
 		if tc.then != nil {
 			tc.then(&in)
 		}
-		h.noteCopies(in, fetch)
-		c := h.copies["m:latest"]
+		h.noteLostReplicas(in, fetch)
+		c := h.replicaHistory["m:latest"]
 		if waits := c != nil && c.lost.Equal(now); waits != tc.waits {
 			t.Errorf("%s: it waits: %v", what, waits)
 		}

@@ -124,7 +124,7 @@ func notes(ctx context.Context, p Place, node Account, e Engine) (notes []string
 		notes = append(notes, fmt.Sprintf("The sandbox of %s prevents it from writing there. "+
 			"Add ReadWritePaths=-%s to its service, and restart it.", e.Program, p.Folder))
 	}
-	if node.UID != e.User.UID && blind(ctx, node) {
+	if node.UID != e.User.UID && cannotSeeOtherUsers(ctx, node) {
 		notes = append(notes, fmt.Sprintf("This machine hides other users' processes (hidepid or ProtectProc). "+
 			"Nothing is saved until %s can see those of %s: add it to the group in the gid= mount option of /proc, "+
 			"or remove ProtectProc from its service.", node.Name, e.User.Name))

@@ -137,8 +137,8 @@ func rootMount(pid string) (root string, err error) {
 // hidesProcesses matches the mounts of a process that cannot see other users' processes.
 var hidesProcesses = regexp.MustCompile(`(?m)^\S+ /proc proc \S*hidepid=(1|2|4|noaccess|invisible|ptraceable)\b`)
 
-// blind reports whether Linux hides other users' processes from the node: from the running one, or else from all users.
-func blind(ctx context.Context, node Account) bool {
+// cannotSeeOtherUsers reports whether Linux hides other users' processes from the node: from the running one, or else from all users.
+func cannotSeeOtherUsers(ctx context.Context, node Account) bool {
 	all, _ := process.ProcessesWithContext(ctx) // Engines has reported an error
 	whose := "self"
 	if i := slices.IndexFunc(all, func(p *process.Process) bool {

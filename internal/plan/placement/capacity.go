@@ -32,15 +32,15 @@ func (p *planner) diskNeeded(digest string) int64 {
 // The GPUs and the main memory count together. A tenth must stay free.
 func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	need, total := p.memoryNeeded(digest), n.ForModels().All.Total
-	diskReserve := total / 10
+	headroom := total / 10
 	switch {
-	case total <= 0 || need <= total-diskReserve:
+	case total <= 0 || need <= total-headroom:
 		return ""
 	case need > total:
 		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatSize(need), cluster.FormatSize(total))
 	}
 	return fmt.Sprintf("needs %s of memory, has %s, of which %s is kept free",
-		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(diskReserve))
+		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(headroom))
 }
 
 // diskRefusal says why the node has too little disk space to fetch a digest besides the running fetches; "" if there is enough.

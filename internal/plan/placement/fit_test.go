@@ -22,7 +22,7 @@ func TestFitSaysWhyAMachineCannotHoldAModel(t *testing.T) {
 	}
 }
 
-func TestOnlyCopiesAreThoseThatACopyWouldProtect(t *testing.T) {
+func TestOnlyCopiesListsTheModelsThatASecondReplicaWouldProtect(t *testing.T) {
 	off := func(n *cluster.Node) { n.Condition = cluster.Dead }
 	inCloud := func(n *cluster.Node) { n.Models[0].Name = "m:cloud" }
 	for name, tc := range map[string]struct {

@@ -291,7 +291,7 @@ func TestImpossibleSizesFitNowhere(t *testing.T) {
 }
 
 // Nobody tries to wake a machine while another one answers for its models, so nobody notices that it is broken.
-func TestTheCopyOfASleeperDoesNotCountForEver(t *testing.T) {
+func TestTheReplicaOnASleepingNodeDoesNotCountForEver(t *testing.T) {
 	asleep := func(days int) change {
 		return func(n *cluster.Node) {
 			n.Condition, n.Asleep, n.LastSeen = cluster.Dead, true, now.AddDate(0, 0, -days)

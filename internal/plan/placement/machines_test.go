@@ -32,7 +32,7 @@ func server(n *cluster.Node) { n.OS, n.Arch, n.Room = "linux", "amd64", &cluster
 // olderWithGPU makes it a node of 466aa22, which tells only the maker of its GPU.
 func olderWithGPU(n *cluster.Node) { n.GPUs = []string{cluster.NVIDIA} }
 
-func TestCopiesGoWhereTheModelRunsFastest(t *testing.T) {
+func TestReplicasGoWhereTheModelRunsFastest(t *testing.T) {
 	small := memory(16*gb, 8*gb)
 	nodes := []*cluster.Node{
 		node("server", memory(256*gb, 250*gb), server),
@@ -53,7 +53,7 @@ func TestCopiesGoWhereTheModelRunsFastest(t *testing.T) {
 	}
 }
 
-func TestCopiesStayWhenAFasterMachineComes(t *testing.T) {
+func TestReplicasStayWhenAFasterNodeJoins(t *testing.T) {
 	pc := func(changes ...change) *cluster.Node {
 		return node("pc", append(changes, memory(16*gb, 8*gb), oneGPU(8*gb, 8*gb))...)
 	}

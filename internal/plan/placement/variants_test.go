@@ -16,7 +16,7 @@ func withMLX(digest string) change {
 	}
 }
 
-func TestAVariantCountsAsACopyAndStays(t *testing.T) {
+func TestAVariantCountsAsAReplicaAndStays(t *testing.T) {
 	stale := strings.Repeat("c", 64)
 	pc, air := func() *cluster.Node { return node("pc", with(right), server) }, node("air", withMLX(wrong), mac)
 	for name, c := range map[string]struct {
