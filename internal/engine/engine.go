@@ -33,10 +33,11 @@ import (
 
 const (
 	probeInterval      = time.Second
-	fullProbeEvery     = 5  // probes
-	internetProbeEvery = 60 // probes; the list of a hosted service is large
+	fullProbeEvery     = 5  // in probeIntervals
+	internetProbeEvery = 60 // in probeIntervals; a hosted service has a long list of models
 	// silentAfter is the time without any response after which an engine is silent. It is also the timeout of a probe.
-	silentAfter    = 7 * time.Second
+	silentAfter = 7 * time.Second
+	// goneAfter is the time without any response after which the machine of an added engine may count as off. See isGone.
 	goneAfter      = 20 * time.Second
 	refreshTimeout = 3 * time.Second // short, because a client waits for Refresh
 	dialTimeout    = 2 * time.Second
@@ -45,30 +46,31 @@ const (
 // Deps are the values and functions that an Engine needs from its node.
 type Deps struct {
 	Log *slog.Logger
-	// Network leads to the engine; nil means netx.System.
+	// Network is used to connect to the engine; nil means netx.System.
 	Network netx.Network
-	// Name is "" for the node's main engine. An engine with a name and without Config.Kind finds out its kind whenever it comes up.
+	// Name is "" for the node's main engine. If an engine has a name but no Config.Kind, its kind is detected whenever it comes up.
 	Name string
-	// OtherCluster lets the engine be an OllamaMax; nil forbids that. It gets the header of each response of an OllamaMax to a probe, and
-	// returns an error if that one must not be used.
+	// OtherCluster allows the engine to be another OllamaMax cluster; nil forbids that. It is called with the header of each
+	// response that such a cluster sends to a probe, and returns an error if that cluster must not be used.
 	OtherCluster func(http.Header) error
-	// DataDir contains the record of a supervised engine and, by default, its models.
+	// DataDir contains the record of a supervised engine's process and, by default, its models.
 	DataDir string
 	// Environ is the base of a supervised engine's environment, in the form of os.Environ.
 	Environ []string
-	// SavesIn is the node's data directory if a supervised engine may save the caches of prompts there; else "".
+	// SavesIn is the node's data directory if a supervised engine may save its KV cache there, and otherwise "".
 	SavesIn string
 	// Changed is called after every change of Status. It must not block.
 	Changed func()
-	// Held are the engine's models at the last stop of this node. They count until the engine answers. Otherwise
-	// clients would hear that a model does not exist while the engine is still starting. Their contexts count until the engine shows others.
+	// Held are the models that the engine had when this node last stopped. Status lists them until the engine responds, so that
+	// clients are not told that a model does not exist while the engine is still starting. Their context lengths are kept until
+	// the engine reports different ones.
 	Held []cluster.Model
 	// Hidden reports whether Status must not include a model. It may be nil.
 	Hidden func(name string) bool
 	// Answered is called after each response to a client's prompt. It must not block. It may be nil.
 	Answered func(Response)
-	// Elsewhere is for an engine whose model runs on several machines; else nil. It returns a number that grows while the others work, and whether any of the
-	// machines has a GPU.
+	// Elsewhere is set only for the engine of a split model, and is used to detect hangs. It returns a number that grows while the
+	// worker nodes compute, and whether any of the model's nodes has a GPU.
 	Elsewhere func() (work float64, gpus bool)
 }
 
@@ -80,58 +82,66 @@ type Status struct {
 	Slots  int // number of requests that the engine serves at once; 0 means unknown
 }
 
-// Engine is the inference server beside this node.
+// Engine is one of this node's inference servers.
+//
+// An engine is supervised if the node starts it (Config.Command), and attached if it already runs at Config.URL.
 type Engine struct {
-	cfg  Config
-	deps Deps
+	cfg    Config
+	deps   Deps
+	status atomic.Pointer[Status]
+
+	// Which server it is.
+	configuredKind *kind                // the kind that the configuration names, or unknownKind
+	candidateKinds []*kind              // the kinds that recognize may detect
+	currentKind    atomic.Pointer[kind] // the detected kind, or configuredKind until one is detected
+
+	// How to reach it.
 	connections
-	currentKind  atomic.Pointer[kind]    // read it with kind
-	baseURL      atomic.Pointer[url.URL] // the engine's address; nil while it is not running
-	status       atomic.Pointer[Status]
-	resolvedSite atomic.Pointer[cluster.Site] // see findSite; nil until then
-
-	configuredKind *kind       // by the settings
-	candidateKinds []*kind     // what the engine may turn out to be
-	omitsV1        atomic.Bool // its address stands for /v1
-	onInternet     atomic.Bool // see locate
+	baseURL        atomic.Pointer[url.URL]      // nil while a supervised engine is not running
+	omitsV1        atomic.Bool                  // baseURL takes the place of the prefix /v1 in routes; see findList
+	atAlternateURL atomic.Bool                  // the engine was found at alternateURL
+	onInternet     atomic.Bool                  // it has an https address outside the local network; see detectInternet
+	resolvedSite   atomic.Pointer[cluster.Site] // its IP address and machine; nil until findSite has resolved them
 	lookupIP       func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	lastModel      atomic.Pointer[string] // of its last response, if the kind has loadsLast
 
-	probeLock     chan struct{}  // a lock whose wait a context can end
-	lastResponses probeResponses // guarded by probing
-	recognized    bool           // the kind was found out since the last failure; guarded by probing
+	// The state of the probes. probeLock guards this group. It is a channel so that a context can end the wait for it.
+	probeLock     chan struct{}
+	lastResponses probeResponses
+	recognized    bool                  // the kind has been detected since the last failed probe
+	showCache     map[string]shownModel // the results of Ollama's /api/show, by digest
+	alternateURL  *url.URL              // a second default address that is still to be tried; see probeDefaults
+	runners       runners               // the activity of a supervised engine's runner processes
 
-	contexts *contexts
-	digests  runner.Digests // of a llama-server's files
+	// What the node has learned about the models.
+	contexts  *contexts              // their default context lengths
+	digests   runner.Digests         // the digests of a llama-server's model files
+	lastModel atomic.Pointer[string] // the model of the last response; only set if the kind has loadsLast
 
-	showCache map[string]shownModel // an Ollama's models, by digest; guarded by probing
+	// Requests.
+	served          atomic.Int64    // client requests since the node started
+	openRequests    atomic.Int64    // client requests that are open now
+	busy            atomic.Int64    // the open client requests that need a slot
+	awaited         atomic.Int64    // the busy requests that are waiting for the engine's next bytes
+	ownRequests     atomic.Int64    // the node's own open requests; see Own
+	activeResponses responseCounter // measures how many responses the engine generates at once
 
-	created         time.Time
-	lastHeardAt     atomic.Int64 // last time when the engine sent anything, in nanoseconds since created
-	busy            atomic.Int64 // clients' requests that need a slot
-	served          atomic.Int64 // see Served
-	openRequests    atomic.Int64 // all clients' requests
-	ownRequests     atomic.Int64 // the node's, on Own
-	awaited         atomic.Int64 // of busy, those of which the node waits for the next bytes
-	chunksRead      atomic.Int64 // of clients' answers, since somebody last looked whether the engine hangs
-	restarts        atomic.Int64 // see noteRestart
-	activeResponses responseCounter
+	// Liveness.
+	created     time.Time
+	lastHeardAt atomic.Int64 // when the engine last sent anything, in nanoseconds since created
+	chunksRead  atomic.Int64 // chunks of responses to clients since the last check for a hang
+	restarts    atomic.Int64 // restarts that the node has inferred from closed connections; see noteRestart
 
-	alternateURL   *url.URL    // see probeDefaults; guarded by probing
-	atAlternateURL atomic.Bool // the engine was found there
-
-	// For a supervised engine.
-	pid             atomic.Int64               // 0: it does not run
-	runners         runners                    // guarded by probing
+	// The process of a supervised engine.
+	pid             atomic.Int64               // 0 while it is not running
+	starts          atomic.Int64               // how often it was started, including failed starts
+	crashes         atomic.Int64               // how often it exited by itself
+	exitReason      atomic.Pointer[string]     // why it exited by itself; nil if it did not
 	hangs           atomic.Bool                // see Hangs
 	hadInput        atomic.Bool                // a request with a body was sent since its last start
-	exitReason      atomic.Pointer[string]     // why it ended by itself; nil if it did not
-	crashes         atomic.Int64               // how often it ended by itself
-	restartRequests chan struct{}              // a value restarts it
-	reloadLock      chan struct{}              // a lock like probing
-	starts          atomic.Int64               // number of starts, including failed ones
-	slotFolder      atomic.Pointer[slotFolder] // nil before the first start
 	multiModel      atomic.Bool                // it is a llama-server with several models
+	slotFolder      atomic.Pointer[slotFolder] // where it saves its KV cache; nil before the first start
+	restartRequests chan struct{}              // sending a value restarts it
+	reloadLock      chan struct{}              // held during Reload; a channel for the same reason as probeLock
 }
 
 // ErrDown is the error for a request while the engine is not running.
@@ -143,15 +153,17 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		return nil, err
 	}
 	k := cfg.kind()
-	if deps.Name != "" && cfg.Kind == "" && cfg.URL != "" {
+	mustDetectKind := deps.Name != "" && cfg.Kind == "" && cfg.URL != ""
+	if mustDetectKind {
 		k = unknownKind
 	}
-	var otherDefault *url.URL
-	if cfg.Command == "" && cfg.URL == "" && k.newerURL != "" {
-		otherDefault, _ = url.Parse(k.newerURL) // a constant
-	}
-	if cfg.Command == "" {
-		cfg.URL = cmp.Or(cfg.URL, k.defaultURL)
+	var alternateURL *url.URL
+	usesDefaultURL := cfg.Command == "" && cfg.URL == ""
+	if usesDefaultURL {
+		cfg.URL = k.defaultURL
+		if k.newerURL != "" {
+			alternateURL, _ = url.Parse(k.newerURL) // it is a valid constant
+		}
 	}
 	if deps.Hidden == nil {
 		deps.Hidden = func(string) bool { return false }
@@ -162,6 +174,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		deps:            deps,
 		configuredKind:  k,
 		candidateKinds:  possibleKinds(k),
+		alternateURL:    alternateURL,
 		lookupIP:        deps.Network.LookupNetIP,
 		created:         time.Now(),
 		contexts:        newContexts(deps.Held),
@@ -170,30 +183,59 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		reloadLock:      make(chan struct{}, 1),
 	}
 	e.currentKind.Store(k)
-	e.alternateURL = otherDefault
 	e.connections = e.newConnections()
-	condition := cluster.EngineDown
-	why := cluster.Reason{Cause: cluster.CauseNotAsked, Text: "not yet reached"}
-	if cfg.Command != "" {
-		condition, why = cluster.EngineStarting, cluster.Reason{Cause: cluster.CauseStarting, Text: "starting"}
-	} else if cfg.HasEngine() {
-		text, _, _ := strings.Cut(cfg.URL, "?") // requests have their own queries
-		text = strings.TrimSuffix(text, "/")
-		if !k.can.AnyRoute {
-			text = strings.TrimSuffix(text, "/v1") // users often include it in the address
-		}
-		u, err := url.Parse(text)
+	isAttached := cfg.Command == "" && cfg.HasEngine()
+	if isAttached {
+		base, err := parseBaseURL(cfg.URL, k)
 		if err != nil {
-			return nil, errors.New("parse engine.url: not a valid URL") // err has the password
+			return nil, err
 		}
-		e.baseURL.Store(u)
+		e.baseURL.Store(base)
 	}
-	e.status.Store(&Status{
-		Engine: cluster.Engine{Kind: k.id, Abilities: &k.can, Condition: condition, Why: why.Text, Cause: why.Cause, Folder: e.Folder() != "",
-			Routes: presumedRoutes(k, deps.Held)},
-		Models: append([]cluster.Model{}, deps.Held...), Loaded: []cluster.Loaded{},
-	})
+	e.status.Store(e.initialStatus())
 	return e, nil
+}
+
+// parseBaseURL returns the URL to which the paths of requests are appended.
+func parseBaseURL(address string, k *kind) (*url.URL, error) {
+	address, _, _ = strings.Cut(address, "?") // requests have their own queries
+	address = strings.TrimSuffix(address, "/")
+	if !k.can.AnyRoute {
+		address = strings.TrimSuffix(address, "/v1") // users often include it in the address
+	}
+	base, err := url.Parse(address)
+	if err != nil {
+		return nil, errors.New("parse engine.url: not a valid URL") // err is left out because it may contain a password
+	}
+	return base, nil
+}
+
+// initialStatus returns the status before the first probe. It lists the models that the engine had when the node last stopped.
+func (e *Engine) initialStatus() *Status {
+	k := e.configuredKind
+	status := &Status{
+		Engine: cluster.Engine{
+			Kind:      k.id,
+			Abilities: &k.can,
+			Folder:    e.Folder() != "",
+			Routes:    presumedRoutes(k, e.deps.Held),
+		},
+		Models: append([]cluster.Model{}, e.deps.Held...),
+		Loaded: []cluster.Loaded{},
+	}
+	if e.cfg.Command != "" {
+		status.setCondition(cluster.EngineStarting, cluster.CauseStarting, "starting")
+	} else {
+		status.setCondition(cluster.EngineDown, cluster.CauseNotAsked, "not yet reached")
+	}
+	return status
+}
+
+// setCondition sets the engine's condition and the reason for it. It may only be called before the Status is published.
+func (s *Status) setCondition(condition cluster.EngineCondition, cause cluster.Cause, why string) {
+	s.Engine.Condition = condition
+	s.Engine.Cause = cause
+	s.Engine.Why = why
 }
 
 // Run keeps Status up to date until ctx ends. With engine.command it also keeps the engine running. It returns after a
@@ -215,11 +257,14 @@ func (e *Engine) Run(ctx context.Context) error {
 
 // probeEvery returns the number of probeIntervals from one probe to the next.
 func (e *Engine) probeEvery() int {
-	ready, far := e.Status().Engine.Condition == cluster.EngineReady, e.onInternet.Load()
+	ready := e.Status().Engine.Condition == cluster.EngineReady
+	onInternet := e.onInternet.Load()
 	switch {
-	case e.kind().probedEverySecond, !ready && !far:
+	case e.kind().probedEverySecond:
 		return 1
-	case ready && far:
+	case !ready && !onInternet:
+		return 1 // to notice quickly when it comes up
+	case ready && onInternet:
 		return internetProbeEvery
 	}
 	return fullProbeEvery
@@ -228,14 +273,14 @@ func (e *Engine) probeEvery() int {
 // Status returns the engine's current status, never nil.
 func (e *Engine) Status() *Status { return e.status.Load() }
 
-// kind returns what the engine is.
+// kind returns which inference server the engine is, as far as that is known.
 func (e *Engine) kind() *kind { return e.currentKind.Load() }
 
 // Slots returns the number of requests that the engine serves at once: the configured number, or the engine's own
 // report. 0 means unknown.
 func (e *Engine) Slots() int { return cmp.Or(e.cfg.Slots, e.Status().Slots) }
 
-// Where returns the engine's URL or command, for a user. It has no secret.
+// Where returns the engine's URL or command, for messages. Secrets in the URL are masked.
 func (e *Engine) Where() string {
 	if !e.cfg.HasEngine() {
 		return "none: all requests go to the other nodes"
@@ -269,74 +314,105 @@ func (e *Engine) update(ctx context.Context, full bool) {
 	case <-ctx.Done():
 		return
 	}
-	shown := e.contexts.shown()
-	next, err := e.probeDefaults(ctx, full)
-	if at, limited := ctx.Deadline(); ctx.Err() != nil || limited && !time.Now().Before(at) { // a dial may time out just before the context does
+	servedWithDefault := e.contexts.shown() // the models that have just served a request with their default context length
+	next, err := e.probeDefaults(ctx, full) // next is nil if nothing has changed
+	if hasEnded(ctx) {
+		// The caller has left or the node is stopping, so the result says nothing about the engine, and is dropped.
 		if next != nil {
-			e.forget() // or the next probe would find no change
+			e.forget() // otherwise the next probe would not report this change again
 		}
-		return // the caller has left, or the node is stopping; this says nothing about the engine
+		return
 	}
+
 	previous := e.Status()
-	if err == nil && (next != nil || len(shown) > 0) {
-		if learned := e.contexts.learn(cmp.Or(next, previous), shown); learned != previous {
+	mayLearnContexts := next != nil || len(servedWithDefault) > 0
+	if err == nil && mayLearnContexts {
+		learned := e.contexts.learn(cmp.Or(next, previous), servedWithDefault)
+		if learned != previous {
 			next = learned
 		}
 	}
-	if e.lookAtRunners(ctx); err == nil && e.Hangs() {
+	e.lookAtRunners(ctx)
+	if err == nil && e.Hangs() {
 		err = errHangs
 	}
 	if err != nil {
-		next = e.statusAfterFailure(cmp.Or(next, previous), err) // an engine that hangs still tells its models
+		next = e.statusAfterFailure(cmp.Or(next, previous), err) // an engine that hangs still lists its models
 	}
 	if next != nil {
 		e.setStatus(previous, next)
 	}
 }
 
-// setStatus replaces the previous status. If the status has changed in the meantime, the engine has answered a client,
-// and next is outdated.
+// hasEnded reports whether ctx is cancelled or past its deadline. It also checks the clock, because a dial may time out just before
+// ctx.Err reports the deadline.
+func hasEnded(ctx context.Context) bool {
+	if ctx.Err() != nil {
+		return true
+	}
+	deadline, hasDeadline := ctx.Deadline()
+	return hasDeadline && !time.Now().Before(deadline)
+}
+
+// setStatus replaces the previous status, and logs the change. If the status has changed in the meantime, the engine has responded to a
+// client, so next is outdated and is dropped.
 func (e *Engine) setStatus(previous, next *Status) {
-	if !e.status.CompareAndSwap(previous, next) {
+	swapped := e.status.CompareAndSwap(previous, next)
+	if !swapped {
 		return
 	}
-	if a, b := next.Engine, previous.Engine; a.Condition != b.Condition || a.Called()+a.Version != b.Called()+b.Version || a.Why != b.Why {
-		log := e.deps.Log.Info
-		if a.Condition == cluster.EngineDown {
-			log = e.deps.Log.Warn
-		}
-		if a.Cause == cluster.CauseRefused {
-			log("no " + a.Called() + " at " + e.Where() + ": start it, or " + e.either("pass its URL with --engine-url", "run `ollamamax engine remove "+e.deps.Name+"`"))
-		} else {
-			log("engine status changed", "where", e.Where(), "condition", a.Condition, "kind", a.Called(), "version", a.Version, "why", a.Why)
-		}
+	before := previous.Engine
+	now := next.Engine
+	conditionChanged := now.Condition != before.Condition || now.Why != before.Why
+	programChanged := now.Called()+now.Version != before.Called()+before.Version
+	if conditionChanged || programChanged {
+		e.logStatus(now)
 	}
-	if leftOut := next.Engine.LeftOut; leftOut != "" && leftOut != previous.Engine.LeftOut {
-		e.deps.Log.Warn("ignoring some of the engine's models", "where", e.Where(), "why", leftOut)
+	if now.LeftOut != "" && now.LeftOut != before.LeftOut {
+		e.deps.Log.Warn("ignoring some of the engine's models", "where", e.Where(), "why", now.LeftOut)
 	}
 	e.deps.Changed()
 }
 
+// logStatus logs the engine's new condition, as a warning if the engine is down.
+func (e *Engine) logStatus(now cluster.Engine) {
+	log := e.deps.Log.Info
+	if now.Condition == cluster.EngineDown {
+		log = e.deps.Log.Warn
+	}
+	if now.Cause == cluster.CauseRefused {
+		advice := e.either("pass its URL with --engine-url", "run `ollamamax engine remove "+e.deps.Name+"`")
+		log("no " + now.Called() + " at " + e.Where() + ": start it, or " + advice)
+		return
+	}
+	log("engine status changed",
+		"where", e.Where(), "condition", now.Condition, "kind", now.Called(), "version", now.Version, "why", now.Why)
+}
+
 // statusAfterFailure returns the status after a failed probe, or nil if the status does not change.
 func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
-	next := *previous // keep the models, so that clients do not hear that a model does not exist
-	next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineDown, cluster.CauseOther, plaintext.Line(err.Error())
-	switch ended := e.exitReason.Load(); {
+	next := *previous // the models stay listed, so that clients are not told that a model does not exist
+	next.setCondition(cluster.EngineDown, cluster.CauseOther, plaintext.Line(err.Error()))
+	exitReason := e.exitReason.Load()
+	switch {
 	case errors.Is(err, errHangs):
-		next.Engine.Condition, next.Engine.Cause = cluster.EngineSilent, cluster.CauseHangs
+		next.Engine.Condition = cluster.EngineSilent
+		next.Engine.Cause = cluster.CauseHangs
 	case e.isGone(err):
 		next.Engine.Why = "cannot connect to " + e.Where() + ": its machine may be off, asleep or behind a firewall"
-	case timedOut(err): // the engine may only be slow
-		if previous.Engine.Condition == cluster.EngineStarting || e.silentFor() < silentAfter {
+	case timedOut(err):
+		mayOnlyBeSlow := previous.Engine.Condition == cluster.EngineStarting || e.silentFor() < silentAfter
+		if mayOnlyBeSlow {
 			return nil
 		}
-		next.Engine.Condition, next.Engine.Why = cluster.EngineSilent, "it is not responding: it may be overloaded or stuck"
+		next.setCondition(cluster.EngineSilent, cluster.CauseOther, "it is not responding: it may be overloaded or stuck")
 	case errors.Is(err, errLoading):
 		next.Engine.Condition = cluster.EngineStarting
-	case e.cfg.Command != "" && neverSent(err): // the process is not running or not listening yet
-		next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineStarting, cluster.CauseStarting, "starting"
-		if ended != nil {
-			next.Engine.Cause, next.Engine.Why = cluster.CauseOther, "starting again: "+*ended
+	case e.cfg.Command != "" && neverSent(err): // the supervised process is not running or not listening yet
+		if exitReason == nil {
+			next.setCondition(cluster.EngineStarting, cluster.CauseStarting, "starting")
+		} else {
+			next.setCondition(cluster.EngineStarting, cluster.CauseOther, "starting again: "+*exitReason)
 		}
 	case socket.Refused(err):
 		next.Engine.Cause = cluster.CauseRefused
@@ -344,21 +420,25 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 		next.Engine.Cause = cluster.CauseKeyRefused
 	}
 	if next.Engine.Condition != cluster.EngineSilent {
-		e.forget()
+		e.forget() // a different server may come up at this address
 	}
 	if dir := e.Folder(); dir != "" {
-		next.Models = slices.DeleteFunc(slices.Clone(next.Models), func(m cluster.Model) bool { return !hasModel(dir, m.Name) })
+		isDeleted := func(m cluster.Model) bool { return !hasModel(dir, m.Name) }
+		next.Models = slices.DeleteFunc(slices.Clone(next.Models), isDeleted)
 	}
-	if reflect.DeepEqual(next.Engine, previous.Engine) && len(next.Models) == len(previous.Models) {
+	unchanged := reflect.DeepEqual(next.Engine, previous.Engine) && len(next.Models) == len(previous.Models)
+	if unchanged {
 		return nil
 	}
 	return &next
 }
 
-// isGone reports whether a probe's error shows that the box of an added engine is away. Such a box does not even refuse a connection.
-// A server that works on one request at a time may look the same, so the engine must have none.
+// isGone reports whether a probe's error shows that the machine of an added engine is off or unreachable. Such a machine does not even
+// refuse a connection. A busy server that handles one request at a time may look the same, so the engine must also be idle.
 func (e *Engine) isGone(err error) bool {
-	return e.deps.Name != "" && e.onOtherMachine() && neverSent(err) && timedOut(err) && e.Idle() && e.silentFor() >= goneAfter
+	addedOnOtherMachine := e.deps.Name != "" && e.onOtherMachine()
+	dialTimedOut := neverSent(err) && timedOut(err)
+	return addedOnOtherMachine && dialTimedOut && e.Idle() && e.silentFor() >= goneAfter
 }
 
 // silentFor returns the time since the engine last sent something.
@@ -369,9 +449,10 @@ func (e *Engine) silentFor() time.Duration {
 // noteResponse records that the engine has sent something. A silent engine becomes ready again.
 func (e *Engine) noteResponse() {
 	e.lastHeardAt.Store(int64(time.Since(e.created)))
-	if previous := e.Status(); previous.Engine.Condition == cluster.EngineSilent && !e.Hangs() {
+	previous := e.Status()
+	if previous.Engine.Condition == cluster.EngineSilent && !e.Hangs() {
 		next := *previous
-		next.Engine.Condition, next.Engine.Cause, next.Engine.Why = cluster.EngineReady, "", ""
+		next.setCondition(cluster.EngineReady, "", "")
 		e.setStatus(previous, &next)
 	}
 }

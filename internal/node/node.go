@@ -1,10 +1,9 @@
-// Package node builds a node from its rooms, runs it and stops it.
+// Package node builds a node from its components, runs it and stops it.
 //
-// It is the only package that knows all the others: what one room needs of another it declares
-// itself, and is introduced here. `serve` and every test with several nodes use this same wiring,
-// so nothing here is global to the process.
+// It is the only package that knows all the others. Each component declares what it needs in its own Deps, and this package connects
+// them. `serve` and every test with several nodes use the same wiring, so nothing here is global to the process.
 //
-// Start reading at Open, then Run: the order of stopping is there, with its reasons.
+// Start reading at Open, then Run, which explains the order of the shutdown.
 package node
 
 import (
@@ -68,97 +67,112 @@ import (
 type Node struct {
 	log      *slog.Logger
 	version  string
-	computer Host
-	cfg      config.Config      // at the start
-	settings *settings.Settings // with what has changed since
+	computer Host               // the real or simulated computer on which the node runs
+	cfg      config.Config      // the configuration at startup
+	settings *settings.Settings // the current configuration, including later changes
 	id       cluster.NodeID
-	boot     uint64 // the number of this start
+	boot     uint64 // identifies this start of the node, and grows with each start
 
-	engines         *engine.Set
-	engine          *engine.Engine // the main one
-	split           *split.Runner  // of models that are larger than a machine
-	lender          *lend.Lender   // of memory for them
-	lendOffer       *lend.Offer
-	splitMeter      *split.Meter // of the machines that may run them
-	splitPlanner    *planner.Planner
-	models          *models.Models
-	plan            *plan.Planner
-	local           *local.Engines
-	promptCache     *promptcache.Keeper
-	cacheCheck      atomic.Pointer[cacheCheck] // nil before the first check
-	scheduler       *schedule.Scheduler
+	// Membership, and what this node knows about the cluster.
+	member      *member.Member
+	newMember   bool // the node joined its cluster during this start
+	presence    *presence.Tracker
+	view        *view.Builder
+	viewChanged chan struct{} // tells Gateway.CacheShows that there is a new View
+
+	// This machine and its engines.
 	machine         *machine.Meter
-	view            *view.Builder
-	health          *health.Detector
-	incidents       *incident.Watcher
-	webhook         *webhook.Caller
-	forecasts       *predict.Watch
-	healWorker      *heal.Worker
-	signals         *signals.Watch
-	reservation     availability.Hold
-	unavailable     atomic.Pointer[cluster.Reason] // why the owner keeps the engine from the cluster; nil: nothing does
-	stillLoaded     atomic.Pointer[[]string]       // see cluster.Node
-	claims          savedClaims
-	engineElsewhere bool // the main engine runs on another host
+	engines         *engine.Set
+	engine          *engine.Engine // the main engine
+	engineElsewhere bool           // the main engine runs on another machine
+	local           *local.Engines
+	claims          savedClaims // which of the loaded models belong to the cluster, as last saved to disk
+	fallbacks       *fallback.Guard
 
-	// Idle periods.
+	// Models and their KV caches.
+	models      *models.Models
+	plan        *plan.Planner
+	promptCache *promptcache.Keeper
+	cacheCheck  atomic.Pointer[cacheCheck] // whether the persistent KV cache works; nil before the first check
+
+	// Split models, which fit on no single node.
+	split        *split.Runner // runs the split models of which this node is the head node
+	splitPlanner *planner.Planner
+	splitMeter   *split.Meter // measures the nodes that may take part
+	lender       *lend.Lender // lends this machine's memory to other head nodes
+	lendOffer    *lend.Offer  // how much memory the owner has offered at run time
+
+	// Fault detection and self-healing.
+	health     *health.Detector
+	signals    *signals.Watch
+	incidents  *incident.Watcher
+	forecasts  *predict.Watch
+	healWorker *heal.Worker
+	webhook    *webhook.Caller
+
+	// Availability, which the machine's owner controls.
+	reservation availability.Hold              // until when the owner has reserved the machine
+	unavailable atomic.Pointer[cluster.Reason] // why the cluster may not use the engine now; nil or empty if it may
+	stillLoaded atomic.Pointer[[]string]       // see cluster.Node.StillLoaded
+
+	// Idle periods, in which the periodic loops slow down.
 	pace      periodic.Pace
 	fresh     freshness
-	lastView  atomic.Pointer[cluster.View] // see activateOnNews
-	lastState atomic.Pointer[cluster.State]
+	lastView  atomic.Pointer[cluster.View]  // what activateOnNews saw last
+	lastState atomic.Pointer[cluster.State] // likewise
 
-	// Sleep.
+	// Sleep and Wake-on-LAN.
 	waker   *wake.Waker
 	sleeper *wake.Sleeper
 
-	// For clients and operators.
-	listener         net.Listener
-	apiTLS           atomic.Pointer[tls.Config]
-	clientListener   net.Listener // listener, with TLS if the API speaks HTTPS
-	server           *http.Server
-	serverResult     chan error                   // gets the result of the server, once it has been started
-	startGate        *startGate                   // before door
-	apiFileRemovers  []func()                     // remove the files that announce has written
-	originCheck      atomic.Pointer[http.Handler] // before guard
-	accessGuard      *access.Guard
-	metrics          metrics
-	sessions         access.Sessions
-	localAdminSecret string // makes the commands on this machine an administrator's
-	gateway          *gateway.Gateway
-	ledger           *ledger.Ledger
-	ledgers          ledger.Cluster
-	history          history.Cluster
-	fallbacks        *fallback.Guard
+	// The API's server, for clients and operators.
+	listener        net.Listener
+	clientListener  net.Listener // listener, wrapped in TLS if the API uses HTTPS
+	apiTLS          atomic.Pointer[tls.Config]
+	server          *http.Server
+	serverResult    chan error // receives the server's error, or nil, when it stops serving
+	apiFileRemovers []func()   // remove the files that writeAPIFiles has written
 
-	tracer     trace.Tracer // nil if traces are off
+	// The handlers through which a client's request passes, in this order.
+	startGate   *startGate                   // holds requests until the node has started
+	originCheck atomic.Pointer[http.Handler] // applies the CORS and Host rules; replaced when the configuration changes
+	accessGuard *access.Guard                // authenticates the caller, and checks its role
+	gateway     *gateway.Gateway
+	scheduler   *schedule.Scheduler
+
+	// Credentials other than API keys.
+	sessions         access.Sessions
+	localAdminSecret string // gives commands on this machine an administrator's rights
+
+	// Records and telemetry.
+	ledger     *ledger.Ledger // this node's usage and audit log
+	ledgers    ledger.Cluster // those of all nodes
+	history    history.Cluster
+	metrics    metrics
+	tracer     trace.Tracer // nil if tracing is off
 	stopTracer func()
 
-	// For other nodes.
+	// The mesh, which connects the nodes.
 	meshHost     *mesh.Host
 	finder       *mesh.Finder
 	heartbeats   *heartbeat.Heartbeats
 	linkMeter    *links.Meter
 	survey       *survey.Survey
-	peerListener net.Listener // of members' HTTP
+	peerListener net.Listener // accepts the connections of other nodes for peerHTTP
 	peerHTTP     *http.Server
 	toPeers      *peercall.Transport
-	peers        peercall.Caller // over toPeers
+	peers        peercall.Caller // calls other nodes over toPeers
 
-	presence  *presence.Tracker
-	member    *member.Member
-	newMember bool // it has joined at this start
-
-	unready  atomic.Bool // the node was told to stop; it serves as usual until stopping
-	stopping atomic.Bool
-	hurried  context.Context // ends when Hurry is called
-	hurry    context.CancelFunc
-	handlers sync.WaitGroup // short work that must end before Run returns
-
-	viewChanged chan struct{} // for Gateway.CacheShows
+	// Shutdown. Run describes its phases.
+	unready  atomic.Bool        // the node was told to stop and reports that it is not ready, but still serves
+	stopping atomic.Bool        // node.stop_delay is over, and the node is shutting down
+	hurried  context.Context    // ends when Hurry is called
+	hurry    context.CancelFunc // ends hurried
+	handlers sync.WaitGroup     // short background work that must end before Run returns
 }
 
-// Open takes the node's data directory and its ports, and finds its cluster: it comes back to the
-// one it knows, joins with a token, or founds one. On error nothing stays taken.
+// Open locks the node's data directory, binds its ports and finds its cluster: it rejoins the cluster that it knows, joins one with a
+// token, or founds a new one. After an error, everything is released again.
 func Open(ctx context.Context, cfg config.Config, version string, log *slog.Logger) (*Node, error) {
 	return OpenOn(ctx, ThisHost(), cfg, version, log)
 }
@@ -178,49 +192,44 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	}
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
-	n.health, n.webhook = n.newHealth(), n.newWebhook()
-	n.waker, n.sleeper = n.newWaker(), n.newSleeper()
-	n.view, n.incidents, n.forecasts = n.newView(), n.newIncidents(), n.newForecasts()
+	n.health = n.newHealth()
+	n.webhook = n.newWebhook()
+	n.waker = n.newWaker()
+	n.sleeper = n.newSleeper()
+	n.view = n.newView()
+	n.incidents = n.newIncidents()
+	n.forecasts = n.newForecasts()
 	n.hurried, n.hurry = context.WithCancel(context.WithoutCancel(ctx))
 	if n.cfg.Node.Labels == nil {
-		n.cfg.Node.Labels = map[string]string{} // a list, also on the wire
+		n.cfg.Node.Labels = map[string]string{} // so that JSON has {} and not null
 	}
 	n.settings = n.newSettings()
 	n.presence = n.newPresence()
+
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
 		}
 	}()
-	if n.member, err = n.openMember(ctx); err != nil {
-		return nil, err
-	}
-	if n.boot, err = datadir.NextBoot(cfg.Node.DataDir, time.Now()); err != nil && !atomicfile.DiskFull(err) { // then the clock alone numbers the starts
-		return nil, err
-	}
-	n.engines, err = engine.OpenSet(cfg.Engine, cfg.Engines, engine.Deps{
-		Log: n.log, Network: on.Network, DataDir: cfg.Node.DataDir, Environ: os.Environ(),
-		Changed: n.engineChanged, Hidden: isTemporaryName, SavesIn: n.savesIn(),
-		Answered:     func(a engine.Response) { n.signals.Answered(signals.Response(a)) },
-		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },
-	})
+	n.member, err = n.openMember(ctx)
 	if err != nil {
 		return nil, err
 	}
-	n.engine = n.engines.Main()
-	n.fallbacks = fallback.Open(fallback.Deps{
-		Log: n.log, File: filepath.Join(cfg.Node.DataDir, datadir.Ledger, "reserves.json"),
-		Engines: n.engines, Fallback: n.engines.Fallback, Changed: n.touch,
-	})
-	n.split = n.newSplit()
-	n.engines.AddSplit(n.split)
+	n.boot, err = datadir.NextBoot(cfg.Node.DataDir, time.Now())
+	if err != nil && !atomicfile.DiskFull(err) { // on a full disk, the boot number is taken from the clock alone
+		return nil, err
+	}
+	if err := n.openEngines(); err != nil {
+		return nil, err
+	}
 	n.healWorker = n.newWorker()
 	if err := n.openMesh(); err != nil {
 		return nil, err
 	}
 	n.linkMeter = n.newLinkMeter()
 	n.survey = n.newSurvey()
-	n.lender, n.splitMeter = n.newLender(), split.NewMeter(n.meshHost, n.linkMeter)
+	n.lender = n.newLender()
+	n.splitMeter = split.NewMeter(n.meshHost, n.linkMeter)
 	if err := n.openModels(); err != nil {
 		return nil, err
 	}
@@ -232,38 +241,77 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	if err := n.openAPI(); err != nil {
 		return nil, err
 	}
-	if n.heartbeats, err = heartbeat.New(heartbeat.Config{Boot: n.boot}, n.meshHost, n.heartbeatDeps()); err != nil {
+	n.heartbeats, err = heartbeat.New(heartbeat.Config{Boot: n.boot}, n.meshHost, n.heartbeatDeps())
+	if err != nil {
 		return nil, err
 	}
-	n.rebuild() // the agreement asks the View who is well
+
+	n.rebuild() // consensus needs a View to know which nodes are healthy
 	n.serveClients()
-	if n.newMember, err = n.member.FindCluster(ctx); err != nil {
+	n.newMember, err = n.member.FindCluster(ctx)
+	if err != nil {
 		return nil, err
 	}
-	dir := cfg.Node.DataDir // which is this process's alone by now
+	dir := cfg.Node.DataDir // no other process can be using it by now, so any temporary file is left over from a crash
 	if err := atomicfile.Clean(dir, filepath.Join(dir, datadir.Peers), filepath.Join(dir, datadir.Ledger)); err != nil {
 		n.log.Warn("cannot remove temporary files left by a crash", "err", err)
 	}
-	// An engine counts as down until it is checked, and the first clients would get a 503. Prompts wait for an engine that Run starts.
+	// An attached engine counts as down until it is probed, so without this probe the first clients would get a 503.
+	// A supervised engine needs none, because requests wait for it while it starts.
 	n.engines.RefreshAttached(ctx)
 	n.rebuild()
 	return n, nil
 }
 
-// openMesh takes the ports for other nodes.
+// openEngines creates the node's engines, the guard of its fallback providers and the runner of split models. Run starts them.
+func (n *Node) openEngines() (err error) {
+	n.engines, err = engine.OpenSet(n.cfg.Engine, n.cfg.Engines, engine.Deps{
+		Log:          n.log,
+		Network:      n.computer.Network,
+		DataDir:      n.cfg.Node.DataDir,
+		Environ:      os.Environ(),
+		Changed:      n.engineChanged,
+		Hidden:       isTemporaryName,
+		SavesIn:      n.savesIn(),
+		Answered:     func(r engine.Response) { n.signals.Answered(signals.Response(r)) },
+		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },
+	})
+	if err != nil {
+		return err
+	}
+	n.engine = n.engines.Main()
+	n.fallbacks = fallback.Open(fallback.Deps{
+		Log:      n.log,
+		File:     filepath.Join(n.cfg.Node.DataDir, datadir.Ledger, "reserves.json"),
+		Engines:  n.engines,
+		Fallback: n.engines.Fallback,
+		Changed:  n.touch,
+	})
+	n.split = n.newSplit()
+	n.engines.AddSplit(n.split)
+	return nil
+}
+
+// openMesh loads the node's identity, and binds the ports for other nodes.
 func (n *Node) openMesh() error {
 	key, err := mesh.LoadIdentity(filepath.Join(n.cfg.Node.DataDir, member.IdentityFile))
 	if err != nil {
 		return err
 	}
-	if n.id, err = mesh.NodeID(key); err != nil {
+	n.id, err = mesh.NodeID(key)
+	if err != nil {
 		return err
 	}
-	if n.sessions, err = newSessions(key, n.id); err != nil {
+	n.sessions, err = newSessions(key, n.id)
+	if err != nil {
 		return err
 	}
 	n.meshHost, err = mesh.Open(n.cfg.P2P.Config, key, n.log, mesh.Deps{
-		Network: n.computer.Network, Admit: n.member.Admit, Name: n.cfg.Node.Name, Found: n.found, AddrsChanged: n.touch,
+		Network:      n.computer.Network,
+		Admit:        n.member.Admit,
+		Name:         n.cfg.Node.Name,
+		Found:        n.found,
+		AddrsChanged: n.touch,
 	})
 	if err != nil {
 		return err
@@ -278,30 +326,30 @@ func (n *Node) openMesh() error {
 	return err
 }
 
-// Follow has the node read its configuration again when it changes, and when somebody asks for that. It comes before Run.
+// Follow makes the node reload its configuration file when the file changes, and on request. It must be called before Run.
 func (n *Node) Follow(f settings.File) { n.settings.Follow(f) }
 
-// Hurry makes a node that is being stopped skip its delay and cut the responses that still run, instead of waiting for them.
+// Hurry makes a stopping node skip its delay and abort the running responses, instead of waiting for them.
 func (n *Node) Hurry() { n.hurry() }
 
-// Run serves until ctx ends. Then it stops in an order that harms nobody:
-//  1. For node.stop_delay, the node serves as usual but is not ready, so that a load balancer takes it out.
-//  2. The other nodes hear that this one is about to go, and send nothing new here.
-//  3. The running responses end, within node.stop_grace. The caches of their prompts are saved.
-//  4. The leadership and the vote are handed over, which needs the other nodes.
-//  5. The node falls silent, and the engine stops, which the responses needed.
+// Run serves until ctx ends or a component fails. It then shuts the node down in an order that loses no request:
+//  1. For node.stop_delay, the node serves as usual but reports that it is not ready, so that a load balancer takes it out.
+//  2. It tells the other nodes that it is stopping, so that they send it no new requests.
+//  3. It waits up to node.stop_grace for the running responses, and saves their KV caches.
+//  4. It hands over its leadership and its vote, for which it must still be connected to the other nodes.
+//  5. It stops its components, including the heartbeats and the engine, which the earlier phases needed.
 func (n *Node) Run(ctx context.Context) error {
-	base, stopBase := context.WithCancel(context.WithoutCancel(ctx)) // outlives the responses
-	defer stopBase()
+	componentsCtx, stopComponents := context.WithCancel(context.WithoutCancel(ctx)) // outlives ctx, until phase 5
+	defer stopComponents()
 	group, groupCtx := errgroup.WithContext(ctx)
 	n.pace.Activate()
 	n.settings.Sync()
-	n.start(periodic.WithPace(base, &n.pace), group)
+	n.start(periodic.WithPace(componentsCtx, &n.pace), group)
 	if n.newMember {
-		n.member.Introduce(groupCtx) // so that all nodes know this one when its API answers
+		n.member.Introduce(groupCtx) // so that all nodes know this one before its API responds
 	}
 	n.writeAPIFiles()
-	n.startGate.open() // last: a command that waited for the API reads the address and the secret at once
+	n.startGate.open() // after writeAPIFiles, because a command that has waited for the API reads those files at once
 	group.Go(func() error { return <-n.serverResult })
 	n.log.Info("serving", "api", n.scheme()+hostaddr.Local(n.Addr()), "listen", n.Addr(), "engine", n.engine.Where(),
 		"data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
@@ -309,50 +357,104 @@ func (n *Node) Run(ctx context.Context) error {
 
 	<-groupCtx.Done()
 	limits := n.settings.Now().Node
+
+	// 1. Report that the node is not ready. If a component has failed, there is no delay.
 	n.unready.Store(true)
-	if ctx.Err() != nil { // else a component has failed
+	wasToldToStop := ctx.Err() != nil
+	if wasToldToStop {
 		n.delayStop(limits.StopDelay)
 	}
+
+	// 2. Tell the other nodes.
 	n.stopping.Store(true)
 	n.gateway.EndSpeedProbes()
 	n.pace.Activate()
 	n.heartbeats.Notify()
 	n.member.AnnounceStop()
-	announced := time.Now()
+	announcedAt := time.Now()
+
+	// 3. Finish the running responses. The API's port closes here, so the files that lead to it are removed first.
 	n.removeAPIFiles()
-	n.endResponses(base, limits.StopGrace)
-	n.savePrompts(base)
-	n.saveLastClaims(base)
-	if n.cfg.Cluster.Secret != "" { // see consensus.Deps.IsScalable
-		n.hearOtherStops(announced)
+	n.endResponses(componentsCtx, limits.StopGrace)
+	n.savePrompts(componentsCtx)
+	n.saveLastClaims(componentsCtx)
+
+	// 4. Hand over the leadership and the vote.
+	isScalable := n.cfg.Cluster.Secret != "" // see consensus.Deps.IsScalable
+	if isScalable {
+		n.hearOtherStops(announcedAt)
 	}
-	n.member.HandOver(base)
-	stopBase()
+	n.member.HandOver(componentsCtx)
+
+	// 5. Stop the components.
+	stopComponents()
 	err := group.Wait()
 	n.handlers.Wait()
 	return errors.Join(err, n.close())
 }
 
-// start starts everything but the API.
+// start runs each component in its own goroutine until ctx ends. Only the API's server is not started here, because Open has done that.
 func (n *Node) start(ctx context.Context, group *errgroup.Group) {
-	for _, run := range []func(context.Context) error{
-		n.engines.Run, n.models.Run, n.lender.Run, n.splitMeter.Run, n.linkMeter.Run, n.promptCache.Run,
-		n.meshHost.Run, n.finder.Run, n.heartbeats.Run, n.member.Run, n.member.ServeNewcomers,
-	} {
+	// If one of these returns an error, the node shuts down.
+	mayFail := []func(context.Context) error{
+		n.engines.Run,
+		n.models.Run,
+		n.lender.Run,
+		n.splitMeter.Run,
+		n.linkMeter.Run,
+		n.promptCache.Run,
+		n.meshHost.Run,
+		n.finder.Run,
+		n.heartbeats.Run,
+		n.member.Run,
+		n.member.ServeNewcomers,
+	}
+	for _, run := range mayFail {
 		group.Go(func() error { return run(ctx) })
 	}
-	for _, run := range []func(context.Context){
-		n.presence.Run, n.waker.Run, n.sleeper.Run, n.fallbacks.Run, n.local.Run, n.ledgers.Run, n.history.Own.Run,
-		n.keepPace, n.keepLastUsed, n.runRounds, n.settings.FollowCluster,
-		func(ctx context.Context) { n.gateway.CacheShows(ctx, n.viewChanged) },
-		n.view.Run, n.health.Run, n.signals.Run, n.incidents.Run, n.forecasts.Run, n.healWorker.Run, n.machine.Run, n.gateway.Run, n.runSplit,
-		n.keepAvailable, n.keepName, n.keepSpeeds, n.reportDemand, n.watchCache, n.survey.Run, n.settings.Run, n.webhook.Run,
-	} {
-		group.Go(func() error { run(ctx); return nil })
+
+	cacheShows := func(ctx context.Context) { n.gateway.CacheShows(ctx, n.viewChanged) }
+	cannotFail := []func(context.Context){
+		n.presence.Run,
+		n.waker.Run,
+		n.sleeper.Run,
+		n.fallbacks.Run,
+		n.local.Run,
+		n.ledgers.Run,
+		n.history.Own.Run,
+		n.keepPace,
+		n.keepLastUsed,
+		n.runRounds,
+		n.settings.FollowCluster,
+		cacheShows,
+		n.view.Run,
+		n.health.Run,
+		n.signals.Run,
+		n.incidents.Run,
+		n.forecasts.Run,
+		n.healWorker.Run,
+		n.machine.Run,
+		n.gateway.Run,
+		n.runSplit,
+		n.keepAvailable,
+		n.keepName,
+		n.keepSpeeds,
+		n.reportDemand,
+		n.watchCache,
+		n.survey.Run,
+		n.settings.Run,
+		n.webhook.Run,
+	}
+	for _, run := range cannotFail {
+		group.Go(func() error {
+			run(ctx)
+			return nil
+		})
 	}
 	group.Go(func() error { return serve(n.peerHTTP, n.peerListener) })
 }
 
+// serve runs an HTTP server, and returns nil after an orderly shutdown.
 func serve(s *http.Server, l net.Listener) error {
 	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve %s: %w", l.Addr(), err)
@@ -360,7 +462,7 @@ func serve(s *http.Server, l net.Listener) error {
 	return nil
 }
 
-// close releases what Open took.
+// close releases what Open has acquired. It also works on a node that Open has built only in part.
 func (n *Node) close() error {
 	var errs []error
 	if n.member != nil {
@@ -374,7 +476,8 @@ func (n *Node) close() error {
 	}
 	n.removeAPIFiles()
 	if n.server != nil {
-		_ = n.server.Close() // ends the requests that waited for a start that has failed; the listener's error follows
+		// This ends the requests that were waiting for a start that has failed. Its only error is the listener's, which is closed next.
+		_ = n.server.Close()
 	}
 	if n.listener != nil {
 		if err := n.listener.Close(); !errors.Is(err, net.ErrClosed) {

@@ -21,7 +21,7 @@ const (
 	retryDelay   = 250 * time.Millisecond
 )
 
-// RegisterPeers adds the route by which other nodes ask this one as their leader.
+// RegisterPeers adds the routes that other nodes call while this node is the leader.
 func (p *Planner) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+placePath, func(w http.ResponseWriter, r *http.Request) {
 		var request cluster.PlaceRequest
@@ -39,8 +39,8 @@ func (p *Planner) RegisterPeers(mux *http.ServeMux) {
 	})
 }
 
-// Do has the leader carry out a step, or joins it if it is running, and returns when it is done. If the caller leaves, the step goes on. To gets records of its
-// progress; it may be nil.
+// Do has the leader run a step, and returns when the step is done. If the step is already running, Do waits for that run.
+// The step continues even if ctx ends. Its progress records are passed to the function to, which may be nil.
 func (p *Planner) Do(ctx context.Context, s Step, to func(record []byte) error) error {
 	switch leader := p.deps.View().Leader; leader {
 	case "":
@@ -52,7 +52,7 @@ func (p *Planner) Do(ctx context.Context, s Step, to func(record []byte) error) 
 		defer cancel()
 		err := p.deps.Peers.Stream(alive, leader, stepPath, s, to)
 		if !errors.Is(err, peercall.ErrNoAnswer) {
-			p.deps.Refresh(ctx, s.Node) // so that the caller sees what it did
+			p.deps.Refresh(ctx, s.Node) // so that the caller's View shows the result of the step
 		}
 		return err
 	}
@@ -66,15 +66,18 @@ func (p *Planner) await(ctx context.Context, s Step, to func(record []byte) erro
 	return steps.await(ctx, s, to)
 }
 
-// Place has the leader agree on a wish, choose the nodes and bring the model there. It returns when that has begun. If the response of the leader is lost,
-// Place asks again: the same wish changes nothing the second time.
+// Place asks the leader to choose nodes for a model, to commit the placement and to replicate the model to those nodes. It returns
+// when the replication has begun. If the leader is lost, Place sends the request again, which is safe because it is idempotent.
 func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
 	defer cancel()
 	for {
 		placed, err := p.askLeader(ctx, request)
-		if !peercall.LeaderLost(err) || errors.Is(err, cluster.ErrNoQuorum) && !p.deps.View().Quorum {
+		if !peercall.LeaderLost(err) {
 			return placed, err
+		}
+		if errors.Is(err, cluster.ErrNoQuorum) && !p.deps.View().Quorum {
+			return placed, err // no new leader can be elected, so a retry is pointless
 		}
 		select {
 		case <-time.After(retryDelay):
@@ -84,46 +87,58 @@ func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (clus
 	}
 }
 
-func (p *Planner) askLeader(ctx context.Context, request cluster.PlaceRequest) (placed cluster.Placed, err error) {
+// askLeader makes one attempt to have the current leader handle a request.
+func (p *Planner) askLeader(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	view := p.deps.View()
 	switch view.Leader {
 	case "":
-		var voters []string
-		up := 0
-		for _, n := range view.Nodes {
-			if n.Role == cluster.Voter {
-				voters = append(voters, n.Name)
-				if n.Condition != cluster.Dead {
-					up++
-				}
-			}
-		}
-		return placed, cluster.NoMajority(voters, up)
+		return cluster.Placed{}, noQuorumError(view)
 	case p.deps.Self:
 		return p.place(ctx, request)
 	}
+	var placed cluster.Placed
 	if err := p.deps.Peers.Call(ctx, view.Leader, http.MethodPost, placePath, request, &placed); err != nil {
 		return cluster.Placed{}, err
 	}
-	peercall.CatchUp(ctx, p.deps.State, placed.Version) // so that the caller sees what it did
+	peercall.CatchUp(ctx, p.deps.State, placed.Version) // so that the caller's State has the new placement
 	return placed, nil
 }
 
-// place does what Place promises, on the leader.
-func (p *Planner) place(ctx context.Context, request cluster.PlaceRequest) (placed cluster.Placed, err error) {
+// noQuorumError returns an error that names the voters, and says how many of them are up.
+func noQuorumError(view *cluster.View) error {
+	var voters []string
+	up := 0
+	for _, n := range view.Nodes {
+		if n.Role != cluster.Voter {
+			continue
+		}
+		voters = append(voters, n.Name)
+		if n.Condition != cluster.Dead {
+			up++
+		}
+	}
+	return cluster.NoMajority(voters, up)
+}
+
+// place is the leader's side of Place. It chooses the nodes, commits the placement, and starts the missing fetches.
+func (p *Planner) place(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	if p.deps.View().Leader != p.deps.Self {
-		return placed, cluster.ErrNotLeader
+		return cluster.Placed{}, cluster.ErrNotLeader
 	}
 	name := request.Place.Model
-	if request.Place.Made && request.Manifest != p.deps.Self { // that node has just made the model: its replica counts
-		p.deps.Refresh(ctx, request.Manifest)
+	createdOnPeer := request.Place.Made && request.Manifest != p.deps.Self
+	if createdOnPeer {
+		p.deps.Refresh(ctx, request.Manifest) // the View must show the new replica, so that it counts
 	}
-	view, state := p.deps.View(), p.deps.State()
-	if now := state.Models[cluster.CanonicalModel(name)]; request.Deferred && now.Version != request.Place.Seen {
-		return placed, fmt.Errorf("place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
+	view := p.deps.View()
+	state := p.deps.State()
+	currentVersion := state.Models[cluster.CanonicalModel(name)].Version
+	if request.Deferred && currentVersion != request.Place.Seen {
+		return cluster.Placed{}, fmt.Errorf(
+			"place model %s: a different model with that name was placed in the meantime: %w", name, cluster.ErrChanged)
 	}
-	in := placement.Input{View: view, Asked: request.Asked, Puller: puller(request), Runner: request.Runner, Requires: request.Requires, Awake: request.Awake}
-	in.Requested = !request.Awake && !request.Update && (request.Place.Digest != nil || request.Strict || len(request.Place.Also) > 0)
+
+	in := inputFor(request, view)
 	steps := p.steps.Load()
 	if steps != nil {
 		in.Running = steps.running()
@@ -132,104 +147,214 @@ func (p *Planner) place(ctx context.Context, request cluster.PlaceRequest) (plac
 	if request.Update {
 		in.Now = time.Now()
 	} else {
-		cfg.RepairAfter = 0 // somebody asks for the model now: a replica on a dead node does not count
+		cfg.RepairAfter = 0 // the model is needed now, so replicas on dead nodes do not count
 	}
-	if split := request.Place.Split; split != nil && *split && request.Place.Nodes == nil {
-		if request, err = spread(cfg, in, state, request); err != nil {
-			return placed, err
-		}
-	}
-	desired, err := desiredAfter(state, request.Place)
+
+	chosen, err := chooseNodes(cfg, in, state, request)
 	if err != nil {
-		return placed, err
+		return cluster.Placed{}, err
 	}
-	nodes, refusals, err := placement.Choose(cfg, in, desired, request.Size, request.Footprint)
-	if noRoom, is := errors.AsType[*placement.NoRoomError](err); is && request.Update && noRoom.Later > 0 {
-		err = nil // the nodes follow when they are back
+	warnings := chosen.warnings(cfg, in)
+	if err := chosen.check(); err != nil {
+		return cluster.Placed{}, err
 	}
-	// Only a user splits a model that has whole copies. Their machines may just be away, and would lose the copies when they return.
-	_, managed := state.DesiredModel(name)
-	hasCopies := request.Update || managed && len(view.Replicas(name)) > 0
-	var noSplit error // why several machines do not run the model together
-	if len(nodes) == 0 && !request.Strict && len(desired.Nodes) == 0 && !hasCopies {
-		if over, impossible := spread(cfg, in, state, request); impossible == nil { // it fits nowhere whole
-			request = over
-			if desired, err = desiredAfter(state, request.Place); err != nil {
-				return placed, err
-			}
-			nodes, refusals, err = placement.Choose(cfg, in, desired, request.Size, request.Footprint)
-		} else if errors.Is(impossible, cluster.ErrTooLarge) {
-			err, noSplit = impossible, impossible
-		}
+
+	if err := p.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: &chosen.request.Place}); err != nil {
+		return cluster.Placed{}, err
 	}
-	if len(nodes) == 0 && !request.Strict && in.Puller != "" {
-		nodes, refusals, err = chooseAnyway(cfg, in, desired, request)
-	}
-	warnings := placement.Warnings(cfg, in, desired, request.Size, request.Footprint, nodes)
-	if len(warnings) > 0 && noSplit != nil {
-		warnings = append(warnings, noSplit.Error())
-	}
-	for _, r := range refusals {
-		if slices.Contains(request.Place.Also, r.Node) {
-			return placed, fmt.Errorf("place model %s: cannot add a replica on %s: %s", name, r.Name, r.Why)
-		}
-	}
-	if err != nil && (request.Strict || len(nodes) == 0) {
-		return placed, err
-	}
-	if err := p.deps.Apply(ctx, cluster.Command{At: time.Now(), Place: &request.Place}); err != nil {
-		return placed, err
-	}
-	agreed, ok := p.deps.State().DesiredModel(name)
+	committed, ok := p.deps.State().DesiredModel(name)
 	if !ok {
-		return placed, fmt.Errorf("place model %s: the model was deleted", name)
+		return cluster.Placed{}, fmt.Errorf("place model %s: the model was deleted", name)
 	}
-	for _, id := range nodes {
-		if steps != nil && !p.deps.View().Holds(id, desired.Name, desired.Digest) {
-			steps.begin(Step{Manifest: request.Manifest, Action: placement.Action{
-				Kind: placement.Fetch, Node: id, Name: desired.Name, Digest: desired.Digest, Size: request.Size, Why: "the placement asks for a replica there",
-			}})
-		}
+	if steps != nil {
+		p.startFetches(steps, chosen)
 	}
-	if desired.Replicas != cluster.EveryNode {
-		refusals = nil // nobody expects a replica on every node
+
+	placed := cluster.Placed{Nodes: chosen.nodes, Version: committed.Version, Warnings: warnings}
+	if chosen.desired.Replicas == cluster.EveryNode {
+		placed.Refusals = chosen.refusals // only then does the user expect a replica on the nodes that were refused
 	}
-	return cluster.Placed{Nodes: nodes, Version: agreed.Version, Refusals: refusals, Warnings: warnings}, nil
+	return placed, nil
 }
 
-// Without is placement.Without for what this node sees now.
+// startFetches replicates the model to each chosen node that does not hold it yet.
+func (p *Planner) startFetches(steps *executor, chosen choice) {
+	desired := chosen.desired
+	for _, id := range chosen.nodes {
+		if p.deps.View().Holds(id, desired.Name, desired.Digest) {
+			continue
+		}
+		fetch := placement.Action{
+			Kind:   placement.Fetch,
+			Node:   id,
+			Name:   desired.Name,
+			Digest: desired.Digest,
+			Size:   chosen.request.Size,
+			Why:    "the placement asks for a replica there",
+		}
+		steps.begin(Step{Action: fetch, Manifest: chosen.request.Manifest})
+	}
+}
+
+// Without calls placement.Without with this node's current View and configuration.
 func (p *Planner) Without(w cluster.Desired, id cluster.NodeID) (change *cluster.Place, possible bool) {
 	return placement.Without(p.deps.Config(), placement.Input{View: p.deps.View(), Now: time.Now()}, w, id)
 }
 
-// puller returns the machine through which a user pulls the model; "" if the wish is no pull.
+// inputFor translates a request into the input of placement.Choose.
+func inputFor(request cluster.PlaceRequest, view *cluster.View) placement.Input {
+	asksForReplicas := request.Place.Digest != nil || request.Strict || len(request.Place.Also) > 0
+	return placement.Input{
+		View:      view,
+		Asked:     request.Asked,
+		Puller:    puller(request),
+		Runner:    request.Runner,
+		Requires:  request.Requires,
+		Awake:     request.Awake,
+		Requested: asksForReplicas && !request.Awake && !request.Update,
+	}
+}
+
+// puller returns the node through which a user pulls the model, or "" if the request is not a pull.
 func puller(request cluster.PlaceRequest) cluster.NodeID {
-	if request.Place.Made || request.Awake || request.Update { // Awake: a machine that leaves hands its models over
+	isHandover := request.Awake // set by a node that leaves the cluster and hands its models over
+	if request.Place.Made || isHandover || request.Update {
 		return ""
 	}
 	return cmp.Or(request.Asked, request.Manifest)
 }
 
-// chooseAnyway chooses one machine for a pulled model that fits nowhere: an Ollama alone never refuses a pull for memory. It is the machine
-// where the user pulls. If that has no Ollama, it is the one with the most memory.
-func chooseAnyway(cfg placement.Config, in placement.Input, w cluster.Desired, request cluster.PlaceRequest) (
-	nodes []cluster.NodeID, refusals []cluster.Refusal, err error,
-) {
-	tried := []cluster.NodeID{in.Puller}
-	if own := in.View.Node(in.Puller); own == nil || !own.Engine.Has("/api/pull") {
-		for _, n := range in.View.ByMemory() {
-			tried = append(tried, n.ID)
-		}
-	}
-	for _, in.Anyway = range tried {
-		if nodes, refusals, err = placement.Choose(cfg, in, w, request.Size, request.Footprint); len(nodes) > 0 {
-			break
-		}
-	}
-	return nodes, refusals, err
+// choice is the result of choosing nodes for a model.
+type choice struct {
+	request cluster.PlaceRequest // the request to commit, which names a head node if the model is to be split
+	desired cluster.Desired      // the model's desired state after that request
+
+	nodes     []cluster.NodeID  // the nodes that are to hold the model
+	refusals  []cluster.Refusal // why the other nodes cannot hold it
+	shortfall error             // why there are fewer nodes than desired; nil if there are enough
+
+	whyNotSplit error // set if the model fits on no node and is also too large to be split
 }
 
-// desiredAfter returns what would be wanted of a model after a change.
+// chooseNodes chooses the nodes for a model. It stops at the first of three attempts that finds any:
+//  1. Place the model as requested.
+//  2. Split it across several nodes.
+//  3. If a user is pulling it, put it on one node although that node has too little memory.
+//
+// A strict request gets only the first attempt. Finding too few nodes is not an error here, but is recorded in choice.shortfall.
+func chooseNodes(cfg placement.Config, in placement.Input, state *cluster.State, request cluster.PlaceRequest) (choice, error) {
+	c, err := chooseAsRequested(cfg, in, state, request)
+	if err != nil || len(c.nodes) > 0 || request.Strict {
+		return c, err
+	}
+
+	if c.maySplit(in.View, state) {
+		splitRequest, whyNot := asSplit(cfg, in, state, c.request)
+		switch {
+		case whyNot == nil:
+			c, err = choose(cfg, in, state, splitRequest)
+			if err != nil || len(c.nodes) > 0 {
+				return c, err
+			}
+		case errors.Is(whyNot, cluster.ErrTooLarge):
+			c.shortfall = whyNot
+			c.whyNotSplit = whyNot
+		}
+	}
+
+	if in.Puller != "" {
+		c.chooseDespiteMemory(cfg, in)
+	}
+	return c, nil
+}
+
+// chooseAsRequested is the first attempt of chooseNodes.
+func chooseAsRequested(cfg placement.Config, in placement.Input, state *cluster.State, request cluster.PlaceRequest) (choice, error) {
+	asksForSplit := request.Place.Split != nil && *request.Place.Split
+	namesHeadNode := request.Place.Nodes != nil
+	if asksForSplit && !namesHeadNode {
+		var err error
+		request, err = asSplit(cfg, in, state, request)
+		if err != nil {
+			return choice{}, err
+		}
+	}
+	c, err := choose(cfg, in, state, request)
+	if err != nil {
+		return choice{}, err
+	}
+	noRoom, isNoRoom := errors.AsType[*placement.NoRoomError](c.shortfall)
+	if isNoRoom && request.Update && noRoom.Later > 0 {
+		c.shortfall = nil // the nodes that are unavailable now get the update when they are back
+	}
+	return c, nil
+}
+
+// choose runs placement.Choose for the desired state that a request would lead to.
+func choose(cfg placement.Config, in placement.Input, state *cluster.State, request cluster.PlaceRequest) (choice, error) {
+	desired, err := desiredAfter(state, request.Place)
+	if err != nil {
+		return choice{}, err
+	}
+	c := choice{request: request, desired: desired}
+	c.nodes, c.refusals, c.shortfall = placement.Choose(cfg, in, desired, request.Size, request.Footprint)
+	return c, nil
+}
+
+// maySplit reports whether the model may be split although the user has not asked for that. A model that already has whole replicas
+// is split only on request, because their nodes may just be offline, and would lose the replicas when they return.
+func (c *choice) maySplit(view *cluster.View, state *cluster.State) bool {
+	name := c.request.Place.Model
+	_, isManaged := state.DesiredModel(name)
+	hasReplicas := c.request.Update || (isManaged && len(view.Replicas(name)) > 0)
+	namesNodes := len(c.desired.Nodes) > 0
+	return !namesNodes && !hasReplicas
+}
+
+// chooseDespiteMemory chooses one node for a pulled model that fits nowhere, because Ollama alone never refuses a pull for lack of
+// memory. It tries the node where the user pulls. If that node cannot pull models, it also tries the others, the largest first.
+func (c *choice) chooseDespiteMemory(cfg placement.Config, in placement.Input) {
+	candidates := []cluster.NodeID{in.Puller}
+	pullerNode := in.View.Node(in.Puller)
+	canPull := pullerNode != nil && pullerNode.Engine.Has("/api/pull")
+	if !canPull {
+		for _, n := range in.View.ByMemory() {
+			candidates = append(candidates, n.ID)
+		}
+	}
+	for _, id := range candidates {
+		in.Anyway = id
+		c.nodes, c.refusals, c.shortfall = placement.Choose(cfg, in, c.desired, c.request.Size, c.request.Footprint)
+		if len(c.nodes) > 0 {
+			return
+		}
+	}
+}
+
+// warnings returns what the user should know about the chosen nodes, such as that the model may not fit into their memory.
+func (c *choice) warnings(cfg placement.Config, in placement.Input) []string {
+	warnings := placement.Warnings(cfg, in, c.desired, c.request.Size, c.request.Footprint, c.nodes)
+	if len(warnings) > 0 && c.whyNotSplit != nil {
+		warnings = append(warnings, c.whyNotSplit.Error())
+	}
+	return warnings
+}
+
+// check returns an error if the choice must not be committed. Fewer nodes than desired are accepted, unless the request is strict,
+// there are none at all, or a node on which the user has asked for a replica cannot hold one.
+func (c *choice) check() error {
+	for _, r := range c.refusals {
+		if slices.Contains(c.request.Place.Also, r.Node) {
+			return fmt.Errorf("place model %s: cannot add a replica on %s: %s", c.request.Place.Model, r.Name, r.Why)
+		}
+	}
+	if c.request.Strict || len(c.nodes) == 0 {
+		return c.shortfall
+	}
+	return nil
+}
+
+// desiredAfter returns the desired state that a model would have after a change. It commits nothing.
 func desiredAfter(state *cluster.State, change cluster.Place) (cluster.Desired, error) {
 	next, err := state.Apply(cluster.Command{At: time.Now(), Place: &change})
 	if err != nil {
@@ -242,20 +367,21 @@ func desiredAfter(state *cluster.State, change cluster.Place) (cluster.Desired, 
 	return desired, nil
 }
 
-// spread returns the wish for a model that runs on several machines, with the one that leads them.
-func spread(cfg placement.Config, in placement.Input, state *cluster.State, request cluster.PlaceRequest) (cluster.PlaceRequest, error) {
-	whole := request.Place
-	whole.Split = nil
-	desired, err := desiredAfter(state, whole)
+// asSplit chooses a head node, and returns the request changed so that the model is split, with its only replica on that node.
+func asSplit(cfg placement.Config, in placement.Input, state *cluster.State, request cluster.PlaceRequest) (cluster.PlaceRequest, error) {
+	unsplit := request.Place
+	unsplit.Split = nil
+	desired, err := desiredAfter(state, unsplit)
 	if err != nil {
 		return request, err
 	}
-	desired.Nodes = nil
-	lead, err := placement.HeadNode(cfg, in, desired, request.Size, request.Footprint)
+	desired.Nodes = nil // any node may become the head node
+	head, err := placement.HeadNode(cfg, in, desired, request.Size, request.Footprint)
 	if err != nil {
 		return request, err
 	}
-	one, split := cluster.Replicas(1), true
-	request.Place.Replicas, request.Place.Nodes, request.Place.Split = &one, &[]cluster.NodeID{lead}, &split
+	request.Place.Replicas = new(cluster.Replicas(1))
+	request.Place.Nodes = &[]cluster.NodeID{head}
+	request.Place.Split = new(true)
 	return request, nil
 }
