@@ -18,13 +18,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// AddedFile has the engines that users have added with a command, and their keys. It is in the data directory.
+// AddedFile stores the engines that users have added with a command, and their keys. It is in the data directory.
 const AddedFile = "added-engines.json"
 
 // findTimeout is how long Add waits for an engine. A command waits a little longer for its node.
 const findTimeout = 20 * time.Second
 
-// The kinds of errors of Add and Remove, beside ErrUnknown and those of Find.
+// Errors of Add and Remove wrap one of these, ErrUnknown, or an error of Find.
 var (
 	ErrInvalid  = errors.New("the engine's configuration is not valid")
 	ErrConflict = errors.New("the engine conflicts with the node's other engines")
@@ -57,7 +57,7 @@ func (s *Set) addedPath() string { return filepath.Join(s.deps.DataDir, AddedFil
 
 // saveAdded writes the added engines, and then puts them into effect. The caller holds the lock.
 func (s *Set) saveAdded(added []Other) error {
-	if s.unreadable != "" { // a user may still get something out of it
+	if s.unreadable != "" { // keep the corrupt file, because the user may be able to recover entries from it
 		if err := os.Rename(s.addedPath(), s.addedPath()+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("move the corrupt engine list aside: %w", err)
 		}
@@ -74,8 +74,8 @@ func (s *Set) saveAdded(added []Other) error {
 	return nil
 }
 
-// apply puts the settings' engines and the added ones into effect. An added engine that does not go with the others is kept, and not used.
-// The caller holds the lock.
+// apply puts the settings' engines and the added ones into effect. An added engine that is invalid or conflicts with the others stays in
+// the file, but is not used. The caller holds the lock.
 func (s *Set) apply() {
 	entries := slices.Clone(s.listed)
 	var problems []string
@@ -112,15 +112,16 @@ func (s *Set) admits(o Other, others []Other) error {
 	return nil
 }
 
-// Problems says why added engines are not used, for a user.
+// Problems returns messages that tell the user why added engines are not used.
 func (s *Set) Problems() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.problems
 }
 
-// Add adds the engine that runs at o.URL, also for later starts, and returns its name. Without a name it gets a default one. The engine must
-// answer now: otherwise nobody would notice a mistake in its address or key. When Add returns, the engine's status is known.
+// Add adds the engine that runs at o.URL, also for later starts, and returns its name. Without a name it gets a default one.
+// The engine must respond now, because otherwise nobody would notice a mistake in its address or key. When Add returns, the
+// engine's status is known.
 func (s *Set) Add(ctx context.Context, o Other) (name string, err error) {
 	o.URL = TidyURL(o.URL)
 	named := o.Name != ""
@@ -166,7 +167,7 @@ func (s *Set) freeName(product, address string) string {
 		return slices.ContainsFunc(slices.Concat(s.listed, s.added), func(o Other) bool { return strings.EqualFold(o.Name, name) })
 	}
 	name := DefaultName(product, address)
-	if u, err := url.Parse(address); err == nil && taken(name) { // the same program on another box
+	if u, err := url.Parse(address); err == nil && taken(name) { // the same program on another machine
 		name = DefaultName(cmp.Or(product, "engine")+"-"+u.Hostname(), address)
 	}
 	for i := 2; taken(name); i++ {
@@ -175,7 +176,7 @@ func (s *Set) freeName(product, address string) string {
 	return name
 }
 
-// Remove removes an added engine. Its running responses go on to their ends.
+// Remove removes an added engine. Its running responses are allowed to finish.
 func (s *Set) Remove(name string) error {
 	s.mu.Lock()
 	defer s.deps.Changed()

@@ -43,8 +43,8 @@ var onlyPort = regexp.MustCompile(`^(:|[0-9]+(/|#|$))`)
 var pastedRoute = regexp.MustCompile(`(/v1(/(chat/completions|completions|embeddings|responses|messages|models))?` +
 	`|/api/(chat|generate|embed|embeddings|tags|ps|show|version))$`)
 
-// findAround is Find. If there is no engine below a URL that ends in /api, as Ollama's manual writes it, it looks without that part.
-// It returns the URL at which it found the engine.
+// findAround is like Find. If the URL ends in /api, as in Ollama's documentation, and no engine is found there, it tries again without
+// that suffix. It returns the URL at which it found the engine.
 func findAround(ctx context.Context, cfg Config, deps Deps) (status *Status, address string, err error) {
 	status, err = Find(ctx, cfg, deps)
 	base, isAPI := strings.CutSuffix(cfg.URL, "/api")
@@ -75,7 +75,7 @@ func (c Config) Host() string {
 	return "127.0.0.1"
 }
 
-// CheckNotAt returns an error if the engine's URL names the node's own API at HOST:PORT. Requests would go round for ever.
+// CheckNotAt returns an error if the engine's URL names the node's own API at HOST:PORT. Requests would then loop forever.
 func (c Config) CheckNotAt(api string) error {
 	u, err := url.Parse(c.address())
 	if err != nil || strings.Replace(u.Host, "localhost:", "127.0.0.1:", 1) != api {
@@ -84,7 +84,7 @@ func (c Config) CheckNotAt(api string) error {
 	return fmt.Errorf("engine.url is %s, which is this node itself: set it to Ollama's URL, or set api.listen to another port", HideSecrets(c.address()))
 }
 
-// addressOf returns a text that is the same for all spellings of a URL; "" if it is no URL. It asks no name server.
+// addressOf normalizes a URL, so that different spellings compare equal. It returns "" for an invalid URL, and makes no DNS lookup.
 func addressOf(text string) string {
 	u, err := url.Parse(TidyURL(text))
 	if err != nil || u.Host == "" {
@@ -104,7 +104,7 @@ func portOf(u *url.URL) string {
 	return cmp.Or(u.Port(), "80")
 }
 
-// DefaultName returns a name for the engine at a URL, such as vllm-8000. Without a product, the host stands for it.
+// DefaultName returns a name for the engine at a URL, such as vllm-8000. If the product is unknown, the host name is used instead.
 func DefaultName(product, address string) string {
 	u, err := url.Parse(address)
 	if err != nil {

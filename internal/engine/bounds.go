@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// The limits of what a Status takes from an engine. All other nodes get it too.
+// These limit what an engine can put into a Status, because the Status is sent to all other nodes.
 const (
 	maxDescription = 16 << 10 // bytes of a model's description; a larger one is replaced by a short one
 	maxDigest      = 128      // bytes
@@ -19,7 +19,7 @@ const (
 	maxAddedModels = 1000 // of an engine that is not the node's main one
 )
 
-// bound makes a new Status keep the limits, and says in LeftOut which models it has removed.
+// bound enforces the limits on a new Status, and records in LeftOut which models it has removed.
 func (e *Engine) bound(s *Status) {
 	s.Engine.Version, s.Slots = plaintext.Cut(s.Engine.Version, maxVersion), boundedSlots(s.Slots)
 	bad := func(m cluster.Model) bool { return !usable(m.Name, m.Digest) }
@@ -60,7 +60,7 @@ func usable(name, digest string) bool {
 	return cluster.CanonicalModel(name) != "" && plaintext.Line(name) == name && len(digest) <= maxDigest
 }
 
-// keepFirstModels keeps maxAddedModels: the loaded ones before the others.
+// keepFirstModels reduces the list to maxAddedModels models, and prefers the loaded ones.
 func keepFirstModels(s *Status) {
 	s.Loaded = slices.Clone(s.Loaded[:min(len(s.Loaded), maxAddedModels)])
 	loaded := map[string]bool{}

@@ -120,7 +120,7 @@ var (
 	urlToken = regexp.MustCompile(`/+[^/?#]{12,}`)
 )
 
-// Mask stands for a secret in texts for users.
+// Mask stands for a secret in messages.
 const Mask = "(secret)"
 
 // HideSecrets returns a URL with Mask for its user, password and query, and for the long parts of its path. The URL may be malformed.

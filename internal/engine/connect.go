@@ -17,11 +17,11 @@ type reuse int
 
 const (
 	reuseNone reuse = iota
-	reuseTLS        // whose handshake is expensive
+	reuseTLS        // only TLS connections, whose handshake is expensive
 	reuseAll
 )
 
-// connections are the ways to an engine.
+// connections holds the HTTP clients that lead to an engine.
 type connections struct {
 	transport *http.Transport   // for streamed request bodies and for HTTPS
 	client    *roundtrip.Client // for all other requests
@@ -63,7 +63,7 @@ func (c connections) closeIdle() {
 func (e *Engine) noteRestart() {
 	if e.kind().can.Truncates {
 		e.restarts.Add(1)
-		e.client.CloseIdleConnections() // each would count again
+		e.client.CloseIdleConnections() // otherwise each of them would be counted as another restart
 	}
 }
 
@@ -78,7 +78,7 @@ func (e *Engine) MayHaveRestarted() bool {
 	return told.Condition == cluster.EngineReady && told.Restarts != e.restarts.Load()
 }
 
-// send sends a request with the engine's own Host and without an Origin. An Ollama on loopback answers 403 to others.
+// send sends a request with the engine's own Host and without an Origin. An Ollama on loopback would otherwise respond with 403.
 // The caller's URL stays as it is, so that further requests can be made from it.
 func (e *Engine) send(r *http.Request) (*http.Response, error) {
 	base := e.baseURL.Load()

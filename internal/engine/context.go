@@ -12,15 +12,17 @@ import (
 const (
 	// maxContext bounds the context that an engine reports, in tokens. A greater one counts as unknown.
 	maxContext = 1 << 30
-	// shownFor is how long after a response the loaded model counts as the one that gave the response. Other programs may use the engine too.
+	// shownFor is how long after a response the loaded model is assumed to be the one that gave it. It is short, because other programs
+	// may use the engine too and load the model differently.
 	shownFor = 2 * time.Second
 )
 
-// contexts learns cluster.Model.Context. No route of an Ollama tells its default: it follows from the graphics memory, the environment, the
-// model's num_ctx and the model's own limit. /api/ps only tells the context of a loaded model, which any client may have chosen. But an
-// Ollama that answers a request without num_ctx has loaded the model with the default. So the next look at /api/ps shows it.
+// contexts learns the default context length of each model (cluster.Model.Context). Ollama does not report it: it depends on the
+// VRAM, the environment, the model's num_ctx and the model's own limit. /api/ps reports only the context length of a loaded model,
+// which any client may have chosen. But after Ollama has served a request without num_ctx, the model is loaded with the default, so
+// the next probe of /api/ps shows it.
 type contexts struct {
-	look chan struct{} // a value asks for a look at the loaded models
+	look chan struct{} // sending a value triggers a probe of the loaded models
 
 	mu     sync.Mutex
 	models map[string]*modelContext // of the listed models, by CanonicalModel
@@ -30,9 +32,9 @@ type modelContext struct {
 	digest  string
 	tokens  int
 	settled bool      // the model is loaded with that many tokens, so a response shows nothing new
-	shownAt time.Time // when the engine last began a response with its default; zero after the next look
+	shownAt time.Time // when the engine last began a response with its default; reset by the next probe
 
-	// Of the requests that may load the model with another context.
+	// These count the requests that may load the model with a different context length: all so far, and the open ones.
 	othersBegun, othersOpen int
 }
 
@@ -44,7 +46,7 @@ func newContexts(held []cluster.Model) *contexts {
 	return c
 }
 
-// sendAndLearn is send, and notes what the request does to the context of its model.
+// sendAndLearn is like send, and records how the request affects the context length with which its model is loaded.
 func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
 	prompt := cluster.RequestOf(r.Context())
 	switch k := e.kind(); {
@@ -82,7 +84,7 @@ func (e *Engine) sendAndLearn(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// sendAndNoteModel is send, and remembers the model if the engine answers.
+// sendAndNoteModel is like send, and remembers the model if the request succeeds.
 func (e *Engine) sendAndNoteModel(r *http.Request, model string) (*http.Response, error) {
 	resp, err := e.send(r)
 	if err == nil && resp.StatusCode == http.StatusOK {
@@ -96,11 +98,12 @@ func (e *Engine) sendAndNoteModel(r *http.Request, model string) (*http.Response
 func (c *contexts) askForLook() {
 	select {
 	case c.look <- struct{}{}:
-	default: // a look is due already
+	default: // a probe is already due
 	}
 }
 
-// shown returns the models whose default a look that begins now shows, with their othersBegun.
+// shown returns the models that have just served a request with their default context length, so that a probe which starts now will show
+// it. The values are their counts in othersBegun, by which learn detects a request that has interfered since.
 func (c *contexts) shown() map[string]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +117,8 @@ func (c *contexts) shown() map[string]int {
 	return shown
 }
 
-// learn takes the result of a look, and returns it with the contexts of its models. It returns the same Status if that has them already.
+// learn takes the result of a probe, and returns it with the default context lengths of its models filled in. It returns the same Status
+// if that already has them.
 func (c *contexts) learn(status *Status, shown map[string]int) *Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,12 +133,12 @@ func (c *contexts) learn(status *Status, shown map[string]int) *Status {
 		}
 		loaded := loadedContext(status.Loaded, held.Blob, name)
 		begun, isShown := shown[name]
-		isDefault := !status.Engine.Can().Truncates || isShown && begun == m.othersBegun // other engines let no client choose
+		isDefault := !status.Engine.Can().Truncates || isShown && begun == m.othersBegun // on other engines, clients cannot choose
 		if isDefault && loaded > 0 {
 			m.tokens = loaded
 		}
 		if m.tokens == 0 && held.Context <= maxContext {
-			m.tokens = held.Context // some engines and Modelfiles tell it before the model is loaded
+			m.tokens = held.Context // some engines and Modelfiles report it before the model is loaded
 		}
 		m.settled = m.tokens > 0 && m.tokens == loaded
 		listed[name], next.Models[i].Context, changed = m, m.tokens, changed || held.Context != m.tokens

@@ -6,8 +6,9 @@ import (
 	"fmt"
 )
 
-// probeDefaults is probe for an engine that may have two default addresses, because the settings name none and its port has changed
-// between versions. The address at which it first responds stays: a server that starts at the other one later is another engine.
+// probeDefaults is like probe, but also tries the alternate default URL. An engine has one if the configuration names no URL and its
+// default port has changed between versions. The address at which it first responds is kept, because a server that starts at the other
+// one later is another engine.
 func (e *Engine) probeDefaults(ctx context.Context, full bool) (*Status, error) {
 	responds := func(err error) bool { return err == nil || errors.Is(err, errLoading) }
 	next, err := e.probe(ctx, full)

@@ -9,7 +9,7 @@ import (
 	"github.com/shirou/gopsutil/v4/net"
 )
 
-// Served returns how many requests of clients the node has given to the engine.
+// Served returns how many client requests the node has sent to the engine.
 func (e *Engine) Served() int64 { return e.served.Load() }
 
 // UsedDirectly reports whether another program than this node is connected to the engine.
@@ -18,7 +18,7 @@ func (e *Engine) UsedDirectly(ctx context.Context) (bool, error) {
 	if len(first) == 0 {
 		return false, err
 	}
-	second, err := e.otherClients(ctx) // a connection that this node opens during a look seems to have no owner
+	second, err := e.otherClients(ctx) // a connection that this node opens during a scan seems to have no owner
 	return slices.ContainsFunc(first, func(port uint32) bool { return slices.Contains(second, port) }), err
 }
 

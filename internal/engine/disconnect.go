@@ -19,7 +19,7 @@ import (
 // A silent engine writes nothing, and would go on with its prompt. It gets a plain disconnect, which is safe between tokens.
 // An engine that begins a tool call within two tokens of the line break learns of the disconnect only when that call is finished.
 const (
-	silence      = 500 * time.Millisecond // after it, no token is about to come
+	silence      = 500 * time.Millisecond // after this long without data, the engine is not streaming
 	longestDrain = time.Second            // how long to discard tokens that have been waiting
 )
 

@@ -11,7 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A fallback provider is probed as any other engine. Only what the node tells of it differs. Package reserve guards the requests to it.
+// A fallback provider is probed like any other engine, but the node describes it differently to the cluster. Package fallback
+// guards the requests to it.
 
 // validateFallback returns the mistake in an entry's settings for a fallback provider.
 func (o Other) validateFallback() error {
@@ -49,8 +50,8 @@ func (s *Set) Fallback(name string) (*cluster.Engine, int) {
 	return nil, 0
 }
 
-// asFallback changes an engine's state into that of a fallback provider. A fallback provider has only the routes that use a model, whatever its kind: nothing
-// changes it, and the gateway asks it nothing about contexts. What it has loaded is its owner's business.
+// asFallback changes an engine's state into that of a fallback provider. Whatever its kind, a fallback provider offers only the inference
+// routes: the cluster never changes its models, and the gateway does not manage its context windows. Its loaded models are not reported.
 func (o Other) asFallback(state *cluster.EngineState) {
 	e, timeout := state.Engine, cluster.DefaultTimeout
 	if e.Can().Stores {
@@ -69,8 +70,8 @@ func (o Other) asFallback(state *cluster.EngineState) {
 	e.Abilities, state.Loaded = &can, []cluster.Loaded{}
 }
 
-// throttled reports whether a fallback provider has refused a probe because it gets too many. That is no news: an OllamaMax also says it after
-// many wrong keys.
+// throttled reports whether a fallback provider has rate-limited a probe, and its status should stay as it is. That also applies after a
+// refused key, because an OllamaMax responds with 429 after many wrong keys.
 func (e *Engine) throttled(err error) bool {
 	var wrong *probeError
 	if e.deps.OtherCluster == nil || !errors.As(err, &wrong) || wrong.status != http.StatusTooManyRequests {

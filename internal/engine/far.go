@@ -13,14 +13,14 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// localSuffixes end the names that only a local network knows.
+// localSuffixes are the endings of host names that resolve only on a local network.
 var localSuffixes = []string{".local", ".localhost", ".lan", ".internal", ".home.arpa"}
 
-// sharedAddresses are those of carriers' NATs, which VPNs such as Tailscale use too.
+// sharedAddresses is the range for carrier-grade NAT, which VPNs such as Tailscale use too.
 var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
 
-// detectInternet finds out whether the engine is far: it has an https address outside the own network. A far engine is reached through the
-// environment's proxy, and is asked seldom.
+// detectInternet finds out whether the engine has an https address outside the local network. Such an engine is reached through the
+// environment's proxy, and is probed rarely.
 func (e *Engine) detectInternet(ctx context.Context) {
 	if base := e.baseURL.Load(); base != nil && base.Scheme == "https" {
 		e.onInternet.Store(!e.isLocal(ctx, strings.ToLower(base.Hostname())))
@@ -56,7 +56,8 @@ func (e *Engine) proxy() func(*http.Request) (*url.URL, error) {
 	}
 }
 
-// blameProxy makes a failed connection to the proxy a dial error that says nothing about the engine. It returns other errors as they are.
+// blameProxy turns a failed connection to the proxy into a dial error that names the proxy, and not the engine, as the cause. It returns
+// other errors as they are.
 func blameProxy(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "proxyconnect" {
 		return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("cannot reach the proxy in HTTPS_PROXY: " + op.Err.Error())}

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// NameFiles gives the models that the node has put into an engine's Folder their names in the cluster. The engine calls them by their files.
-// A model without a name is still on its way, and is not told.
+// NameFiles renames the models that the node has put into an engine's Folder: the engine lists them by file name, but the cluster knows
+// them by model name. A file without a model name is still being transferred, and is left out.
 func NameFiles(state *cluster.EngineState, files map[string]cluster.Model) {
 	var held []cluster.Model
 	for _, m := range state.Models {

@@ -13,10 +13,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
-// Find asks once what is at cfg.URL, as a node does for an added engine. It starts no work there, and loads no model. Of deps it needs
-// no field. A server that loads its model gives a Status with EngineStarting, and may have no Kind yet.
+// Find probes cfg.URL once, as a node does for an added engine. It starts no work there, and loads no model. All fields of deps are
+// optional. A server that is still loading its model gives a Status with EngineStarting, and may have no Kind yet.
 //
-// The errors are for a user and have no secret. They may wrap ErrNotListening, ErrKeyRefused, ErrNoEngine or ErrOllamaMax.
+// The errors are meant for the user, and contain no secrets. They may wrap ErrNotListening, ErrKeyRefused, ErrNoEngine or ErrOllamaMax.
 func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
 	if cfg.URL == "" {
 		return nil, fmt.Errorf("specify the engine's URL, such as %s", DefaultURL)
@@ -45,7 +45,7 @@ func Find(ctx context.Context, cfg Config, deps Deps) (*Status, error) {
 // Found is an engine that FindAt has found.
 type Found struct {
 	URL    string
-	Status *Status // nil if the engine wants a key
+	Status *Status // nil if the engine requires an API key
 }
 
 // UsualURLs returns the addresses on this machine at which engines listen by default.

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// HeldFile has the models that an engine held last. See Deps.Held. It is in the engine's Deps.DataDir.
+// HeldFile stores the models that an engine held last. See Deps.Held. It is in the engine's Deps.DataDir.
 const HeldFile = "held.json"
 
 const keepHeldEvery = time.Second
@@ -26,8 +26,8 @@ func readHeld(dir string, log *slog.Logger) (held []cluster.Model) {
 	return held
 }
 
-// presumedRoutes returns the routes of an engine that has not answered yet. Its models count on every route, so that their names do not
-// mean another machine's models meanwhile.
+// presumedRoutes returns the routes of an engine that has not responded yet. All routes are presumed, so that requests for its models are
+// not meanwhile resolved to another node's models of the same name.
 func presumedRoutes(k *kind, held []cluster.Model) (routes []string) {
 	if k.can.AnyRoute || len(held) == 0 {
 		return nil
@@ -38,7 +38,7 @@ func presumedRoutes(k *kind, held []cluster.Model) (routes []string) {
 	return routes
 }
 
-// keepHeld writes down the engine's models whenever they have changed, until ctx ends.
+// keepHeld saves the engine's models whenever they have changed, until ctx ends.
 func (e *Engine) keepHeld(ctx context.Context) {
 	ticker := periodic.NewTicker(ctx, keepHeldEvery)
 	defer ticker.Stop()

@@ -28,25 +28,29 @@ type kind struct {
 	// isCluster says that the server is another OllamaMax.
 	isCluster bool
 
-	// recognize reports whether the server that gave the list is of this kind. Like all probes, it must start no work and load no model.
+	// recognize reports whether the server that returned the list is of this kind. Like all probes, it must
+	// start no work and load no model.
 	recognize func(e *Engine, ctx context.Context, list listing) (bool, error)
-	// probe asks the server for its status, and returns nil if nothing has changed. Unless full is set, it may ask for less. nil means probeV1.
+	// probe asks the server for its status, and returns nil if nothing has changed. Unless full is set, it may ask
+	// for less. nil means probeV1.
 	probe func(e *Engine, ctx context.Context, full bool) (*Status, error)
-	// probedEverySecond says that the server is asked every second. Other servers may belong to somebody else.
+	// probedEverySecond says that the server is probed every second. Other kinds are probed less often, because they
+	// may belong to somebody else.
 	probedEverySecond bool
 
 	// These are for probeV1, and may be nil.
 	routes []string // for a server that does not show its routes when it is asked
 	// amend corrects what /v1/models says, at each probe.
 	amend func(e *Engine, ctx context.Context, models []listedModel) error
-	// describe adds what else the server tells, after the list has changed.
+	// describe adds the other details that the server reports, after the list has changed.
 	describe func(e *Engine, ctx context.Context, s *Status) error
-	// loadsLast says that the server keeps the model of its last response loaded, and does not tell which one that is.
+	// loadsLast says that the server keeps the model of its last response loaded, and does not report which one that is.
 	loadsLast bool
 
-	// start returns the arguments and the environment variables for an address and a model folder. If it is nil, a node cannot start the server.
+	// start returns the arguments and the environment variables for an address and a model folder. If it is nil, a
+	// node cannot start the server.
 	start func(e *Engine, addr, models string) (args, env []string, err error)
-	// runnerOf describes the llama-server that runs a model. It is nil if the kind cannot save the cache of a prompt. See Set.Runner.
+	// runnerOf describes the llama-server that runs a model. It is nil if the kind cannot save its KV cache. See Set.Runner.
 	runnerOf func(e *Engine, ctx context.Context, m cluster.Model, load bool) (runner.Wanted, error)
 	// servesFiles says that a server which the node has started serves the files in its model folder.
 	servesFiles bool
@@ -59,10 +63,10 @@ var kinds = []*kind{
 	openAIServiceKind, groqKind, openRouterKind, togetherKind, openAIKind,
 }
 
-// unknownKind stands for a server that has not answered yet, and whose settings name no kind.
+// unknownKind stands for a server that has not responded yet, and whose settings name no kind.
 var unknownKind = &kind{name: "engine", can: openAIKind.can}
 
-// noKind stands for the engine of a node that has none. Nothing asks it.
+// noKind stands for the engine of a node that has none. It is never probed.
 var noKind = &kind{id: cluster.NoEngine}
 
 // kind returns the kind that the settings name, or nil if there is none of that name.
@@ -88,7 +92,7 @@ func (c Config) HasEngine() bool { return c.Kind != cluster.NoEngine }
 // Can returns the abilities that the settings promise. The running engine may have more.
 func (c Config) Can() cluster.Abilities { return cmp.Or(c.kind(), noKind).can }
 
-// ready returns the description of a server of this kind that answers.
+// ready returns the description of a server of this kind that is ready.
 func (k *kind) ready() cluster.Engine {
 	return cluster.Engine{Kind: k.id, Product: k.product, Abilities: &k.can, Condition: cluster.EngineReady}
 }

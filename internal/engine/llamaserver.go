@@ -33,10 +33,10 @@ var llamaServerKind = &kind{
 	start: (*Engine).startLlamaServer, servesFiles: true, runnerOf: (*Engine).runnerOfLlamaServer,
 }
 
-// errLoading: a llama-server accepts no requests until it has loaded its model.
+// errLoading means that a llama-server is still loading its model, and accepts no requests until then.
 var errLoading = errors.New("loading its model")
 
-// saysLoading reports whether a response is that of a llama-server which loads its model.
+// saysLoading reports whether a response is that of a llama-server which is still loading its model.
 func saysLoading(status int, body []byte) bool {
 	return status == http.StatusServiceUnavailable && gjson.GetBytes(body, "error.message").Str == "Loading model"
 }

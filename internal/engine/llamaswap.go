@@ -5,7 +5,7 @@ import (
 )
 
 // llamaSwapKind starts a server for the model that a request names. So it answers 404 to an empty request, and a request that names a model
-// would load it. It does not tell its limit of requests, and answers 429 beyond it.
+// would load it. It does not report its concurrency limit, and answers 429 beyond it.
 var llamaSwapKind = &kind{
 	id: cluster.OpenAI, product: "llama-swap", usualURL: "http://127.0.0.1:8080", reuse: reuseAll,
 	can:       cluster.Abilities{Continues: cluster.ByRepeating, Profile: llamaSwapProfile},

@@ -15,7 +15,7 @@ import (
 // maxHeldRecord is how many bytes of a record are held back until its end arrives.
 const maxHeldRecord = 64 << 10
 
-// errorFields are the places of an error in a JSON record. Models write in none of them.
+// errorFields are the places of an error in a JSON record. None of them contains generated text.
 var errorFields = []string{"error", "detail", "0.error", "response.error", "choices.0.error"}
 
 var binaryType = regexp.MustCompile(`^(audio/|image/|video/|application/octet-stream)`)

@@ -16,15 +16,16 @@ import (
 // Response says how the engine served one prompt.
 type Response struct {
 	Model string // by its CanonicalModel
-	// Error is what the engine said about a failure of its own; "" if it answered. Errors in the request do not count.
+	// Error is what the engine said about a failure of its own; "" on success. Errors in the request do not count.
 	Error  string
-	Prompt int // length in tokens, about
-	// Tokens were written in Took, as far as that is known; else both are 0.
+	Prompt int // approximate length in tokens
+	// Tokens is the number of generated tokens, and Took is how long that took. Both are 0 if unknown.
 	Tokens int
 	Took   time.Duration
-	// Together is the mean number of responses that the engine was writing during this one, at least 1.
+	// Together is the mean number of responses that the engine was generating during this one, at least 1.
 	Together float64
-	// Tuned says that the request had options that move the model, such as num_gpu. It has begun, and nothing else is known.
+	// Tuned says that the request had options that change how the model is loaded, such as num_gpu. Such a Response is reported when the
+	// request begins, and has only Model set.
 	Tuned bool
 }
 
@@ -36,23 +37,23 @@ type measuredBody struct {
 	response Response
 	failed   bool // by its status
 	began    time.Time
-	shared   float64 // of writers, when the response began
+	shared   float64 // the total of Engine.activeResponses when the response began
 	end      [endSize]byte
 	n        int // bytes in end, at its right side
 	events   events
 	report   sync.Once
 }
 
-// events are the server-sent events of a response. An engine sends about one for each token, and may not tell the times itself.
+// events are the server-sent events of a response. An engine sends about one for each token, and may not report timings itself.
 type events struct {
 	n       int
 	last    time.Time     // when the last Read returned
 	took    time.Duration // since the first event
 	waited  time.Duration // of that, for the engine
-	longest time.Duration // of the silences: a tool call is written in silence
+	longest time.Duration // the longest gap between events; nothing is sent while a tool call is generated
 }
 
-// add notes what a Read returned that began at a time.
+// add counts the events in the data that a Read has returned. began is when that Read was called.
 func (e *events) add(data []byte, began time.Time) {
 	more := bytes.Count(data, []byte("\n\n"))
 	if more == 0 {
@@ -66,7 +67,7 @@ func (e *events) add(data []byte, began time.Time) {
 	e.last = now
 }
 
-// speed returns the number of tokens and the time to write them, or 0 if a slow client or a silence makes the time meaningless.
+// speed returns the number of tokens and the time to generate them, or 0 if a slow client or a long gap makes the time meaningless.
 func (e *events) speed() (tokens int, took time.Duration) {
 	if e.waited < e.took*3/4 || e.longest > e.took/4 {
 		return 0, 0
@@ -137,7 +138,7 @@ func (b *measuredBody) ended() {
 	case a.Error == "" && b.failed:
 		a.Error = "the engine gave no error message"
 	case a.Error == "" && b.n == 0, bytes.Contains(end, []byte(`"model":""`)):
-		return // the client left before the response began; or the engine broke it off without a reason, which may be the model's repetitions
+		return // the client left early, or the engine aborted without a reason, as it does when a model repeats itself
 	}
 	if own := dialect.FindTimings(end); own.Output > 0 {
 		a.Prompt, a.Tokens, a.Took = own.Prompt, own.Output, own.Eval
@@ -161,7 +162,7 @@ func errorIn(end []byte) string {
 	return e.String()
 }
 
-// responseCounter counts the responses that the engine writes at the same time.
+// responseCounter counts the responses that the engine generates at the same time.
 type responseCounter struct {
 	mu      sync.Mutex
 	now     int

@@ -19,7 +19,7 @@ var lastRecord = `{"model":"m","response":"","done":true,"done_reason":"stop","c
 
 const word = `{"model":"m","response":" \"eval_count\":9 {\"error\":\"x\"}","done":false}` + "\n"
 
-// measured returns what an Engine tells about answers.
+// measured returns what an Engine reports about its responses.
 func measured(t testing.TB) (e *Engine, told *[]Response) {
 	t.Helper()
 	told = &[]Response{}

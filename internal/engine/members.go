@@ -14,7 +14,7 @@ import (
 // OthersFolder is the folder of the data directory in which each engine beside the main one has its Deps.DataDir.
 const OthersFolder = "engines"
 
-// removedEvery is how often a removed engine is asked whether its responses have ended.
+// removedEvery is how often the node checks whether a removed engine has finished its responses.
 const removedEvery = 250 * time.Millisecond
 
 // members are the engines of a Set beside the main one. The value is immutable.
@@ -160,7 +160,7 @@ func (m *member) awaitRemoval(ctx context.Context) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(removedEvery): // first, because a request may have found the engine just before
+		case <-time.After(removedEvery): // wait first, because a request may have picked the engine just before its removal
 		}
 		if m.Idle() {
 			return true
@@ -168,7 +168,7 @@ func (m *member) awaitRemoval(ctx context.Context) bool {
 	}
 }
 
-// tidy forgets a member that has ended, which may be nil. If no member uses the folder, it ends the program that a crash has left, and
+// tidy forgets a member that has ended, which may be nil. If no member uses the folder, it ends any process left over from a crash, and
 // deletes the node's own files there.
 func (s *Set) tidy(folder string, ended *member) {
 	s.mu.Lock()

@@ -24,7 +24,7 @@ var mlxKind = &kind{
 	},
 }
 
-// isMLX goes by the web server of Python's standard library, and by a list that has exactly mlx_lm's fields.
+// isMLX recognizes mlx_lm by the Server header of Python's standard library, and by a list that has exactly mlx_lm's fields.
 func isMLX(_ *Engine, _ context.Context, list listing) (bool, error) {
 	hasItsFields := func(m gjson.Result) bool { return m.Get("@keys").Raw == `["id","object","created"]` }
 	return strings.HasPrefix(list.header.Get("Server"), "BaseHTTP/") && len(list.models) > 0 && list.all(hasItsFields), nil

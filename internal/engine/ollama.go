@@ -31,7 +31,7 @@ var ollamaKind = &kind{
 	},
 }
 
-// isOllama asks for two routes that only an Ollama has both of, among the servers whose models all have a tag.
+// isOllama recognizes an Ollama by three signs: all of its models have a tag, and it serves both /api/version and /api/ps.
 func (e *Engine) isOllama(ctx context.Context, list listing) (bool, error) {
 	if !list.all(hasTag) {
 		return false, nil
@@ -100,7 +100,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 }
 
 // extraRoutes returns the routes that this Ollama has and others lack. An Ollama answers 405 to a GET on a route that it has. The result
-// is incomplete if it answers slowly, because its prompts must not wait for this.
+// is incomplete if it responds slowly, because clients' requests must not wait for this.
 func (e *Engine) extraRoutes(ctx context.Context, version string) (have []string, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// nodeHeader has the name of the OllamaMax node that answers.
+// nodeHeader names the OllamaMax node that has sent a response.
 const nodeHeader = "X-Ollamamax-Node"
 
 // ollamaMaxKind is another cluster. It is not asked for its routes, because each request counts against the limits of the key.
@@ -69,7 +69,7 @@ func routesOfACluster() []string {
 	return routes
 }
 
-// checkNode returns an error if a response comes from an OllamaMax node that must not be the engine. Requests could go round for ever.
+// checkNode returns an error if a response comes from an OllamaMax node that must not be the engine. Requests could otherwise loop forever.
 func (e *Engine) checkNode(header http.Header) error {
 	name := header.Get(nodeHeader)
 	if name == "" && e.deps.OtherCluster == nil && header.Get("WWW-Authenticate") == cluster.KeyChallenge {

@@ -15,12 +15,13 @@ import (
 const maxURL = 2048 // bytes
 
 // Other describes an engine beside the main one: an entry of the settings' engines, or one that a user has added with a command.
-// The fields that Config has too mean the same. Only the settings can name a command: AddedFile has only the fields with a name in JSON.
+// The fields that it shares with Config mean the same. Only the configuration file can name a command, because AddedFile stores only the
+// fields that have a JSON name.
 type Other struct {
 	Name      string             `yaml:"name" json:"name"`
 	URL       string             `yaml:"url,omitempty" json:"url"`
 	APIKey    APIKey             `yaml:"api_key,omitempty" json:"-"`
-	Kind      cluster.EngineKind `yaml:"kind,omitempty" json:"-"` // "": it is found out
+	Kind      cluster.EngineKind `yaml:"kind,omitempty" json:"-"` // "": detected automatically
 	Slots     int                `yaml:"slots,omitempty" json:"slots,omitempty"`
 	Command   string             `yaml:"command,omitempty" json:"-"`
 	ModelsDir string             `yaml:"models_dir,omitempty" json:"-"` // "": that of the main engine
@@ -42,7 +43,7 @@ func (o Other) config(mainFolder string) Config {
 	if cfg.ModelsDir == "" {
 		cfg.ModelsDir = mainFolder
 	}
-	cfg.Env = map[string]string{"OLLAMA_NOPRUNE": "1"} // at its start it would delete what another Ollama is pulling into the folder
+	cfg.Env = map[string]string{"OLLAMA_NOPRUNE": "1"} // or it would prune another Ollama's partial pulls at startup
 	maps.Copy(cfg.Env, o.Env)
 	cfg.Kind = cmp.Or(cfg.Kind, cluster.Ollama)
 	return cfg

@@ -21,8 +21,8 @@ import (
 const (
 	maxProbeBody = 16 << 20 // bytes
 	maxListed    = 10_000   // models
-	maxVersion   = 200      // bytes; a longer version is cut
-	// maxProbeNesting leaves room, because the descriptions of models become parts of the node's own messages.
+	maxVersion   = 200      // bytes; a longer version is truncated
+	// maxProbeNesting is half of the usual limit, because the descriptions of models are embedded in the node's own messages.
 	maxProbeNesting = bounded.Nesting / 2
 )
 
@@ -52,7 +52,7 @@ func wrongResponse(is error, format string, args ...any) *probeError {
 // probeResponses are the engine's responses to the last probe. While they stay the same, Status does too.
 type probeResponses struct {
 	version, tags, ps []byte
-	listed            []listedModel // instead of them, by an engine that is no Ollama; sorted; nil: not known
+	listed            []listedModel // used instead of those for engines other than Ollama; sorted; nil if unknown
 	routes            []string
 	allRoutes         bool // an Ollama was asked for all of them
 }
@@ -98,7 +98,8 @@ func (e *Engine) get(ctx context.Context, path string) ([]byte, error) {
 	return body, err
 }
 
-// getOptional is get for a route that the server may lack. Then the result is empty. It returns an error only if another try may give a result.
+// getOptional is like get, for a route that the server may lack. Then the result is empty. It returns an error only if
+// another try may give a result.
 func (e *Engine) getOptional(ctx context.Context, path string) (gjson.Result, error) {
 	body, err := e.get(ctx, path)
 	var wrong *probeError
@@ -109,7 +110,7 @@ func (e *Engine) getOptional(ctx context.Context, path string) (gjson.Result, er
 	return gjson.ParseBytes(body), nil
 }
 
-// fetch is get with the header. Each request has its own timeout, because a slow disk makes all of them slow.
+// fetch is like get, and also returns the header. Each request has its own timeout, because a slow disk makes all of them slow.
 func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, error) {
 	ctx, cancel := context.WithTimeout(ctx, silentAfter)
 	defer cancel()
@@ -141,7 +142,7 @@ func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, e
 	return body, resp.Header, nil
 }
 
-// checkResponse returns an error unless the response to a probe has the status 200, and JSON that is no error.
+// checkResponse returns an error unless the response to a probe has the status 200, and a JSON body that is not an error.
 func (e *Engine) checkResponse(status int, body []byte) error {
 	valid, said := json.Valid(body), gjson.GetBytes(body, "error")
 	isError := valid && said.Type != gjson.Null && said.Type != gjson.False && said.String() != ""
@@ -190,7 +191,7 @@ func (e *Engine) withoutSecrets(text string) string {
 	return string(e.secrets().mask([]byte(text))) // their other spellings
 }
 
-// readProbeBody reads a response to a probe, unless it is past a limit.
+// readProbeBody reads a response to a probe, unless it exceeds a limit.
 func readProbeBody(r io.Reader) ([]byte, error) {
 	body, err := bounded.ReadAll(r, maxProbeBody)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// errChanged: another server may be at the engine's address now.
+// errChanged means that a different server may be at the engine's address now.
 var errChanged = errors.New("the engine changed while it was being probed")
 
 // listing is a server's response to /v1/models, which every kind has.
@@ -30,7 +30,8 @@ func (l listing) ownedBy(owner string) bool {
 	return len(l.models) > 0 && l.all(func(m gjson.Result) bool { return m.Get("owned_by").Str == owner })
 }
 
-// byOwner recognizes a server that names itself as the owner of its models. An Ollama names a model's namespace there, which may be any word.
+// byOwner recognizes a server that names itself as the owner of its models. An Ollama names a model's namespace
+// there, which may be any word.
 func byOwner(owner string) func(*Engine, context.Context, listing) (bool, error) {
 	inNamespace := func(m gjson.Result) bool { return hasTag(m) && strings.HasPrefix(m.Get("id").Str, owner+"/") }
 	return func(_ *Engine, _ context.Context, l listing) (bool, error) {

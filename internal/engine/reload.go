@@ -22,7 +22,7 @@ const (
 	modelSuffix    = ".gguf"
 )
 
-// errRestart: Reload has ended the engine to restart it.
+// errRestart means that Reload has ended the engine to restart it.
 var errRestart = errors.New("restart to reload the models")
 
 // Folder returns the model folder of a supervised llama-server, or "" for other engines. The llama-server lists each
@@ -86,8 +86,8 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 	return nil
 }
 
-// Restart restarts a supervised engine and returns when it answers. It waits until the engine is idle, unless the engine is frozen. The caller
-// may not have heard yet that a frozen engine answers again: then Restart returns an error, and ends no response.
+// Restart restarts a supervised engine and returns when it is ready. It waits until the engine is idle, unless the engine is frozen. If a
+// frozen engine has recovered since the caller checked, Restart returns an error, so that no response is aborted.
 func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 	if e.cfg.Command == "" {
 		return errors.New("the engine was not started by this node")

@@ -37,7 +37,7 @@ func (b *ownBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// Working reports whether the engine does something for the node itself, such as pulling a model. Its end would be lost work.
+// Working reports whether the engine is serving one of the node's own requests, such as a pull. Stopping it now would lose that work.
 func (e *Engine) Working() bool { return e.ownRequests.Load() > 0 }
 
 // Busy returns the number of requests that generate or embed now, and so need a slot.
@@ -55,7 +55,7 @@ func takesSlot(path string) bool {
 	return cluster.ModelRouteAt(path).Slot
 }
 
-// RoundTrip sends a client's request to the engine. Of the request's URL it uses only the path and the query. The request counts
+// RoundTrip sends a client's request to the engine. It uses only the path and the query of the request's URL. The request counts
 // as open until the response's body is closed. If the engine is not running, the error is a dial error that wraps ErrDown.
 func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	var slots int64

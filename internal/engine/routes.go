@@ -41,7 +41,7 @@ func (e *Engine) routes(ctx context.Context) ([]string, error) {
 }
 
 // routesBy decides which routes a server has, by the statuses of its responses to empty requests. 0 means no response.
-// Of the routes that were not asked for, only the usual ones count.
+// A route that was not tried is assumed to exist only if it is one of the usual three.
 func routesBy(statuses map[string]int) (have []string) {
 	usual := []string{chatRoute, completionsRoute, embeddingsRoute}
 	unknown := statuses[unknownRoute] // 200 for LM Studio

@@ -21,15 +21,16 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// An Ollama and a llama-server can save the cache of a prompt, if they know a folder for that. This file tells them one, and finds their runners.
+// An Ollama and a llama-server can save their KV cache if they are given a folder for it. This file configures that
+// folder, and finds their runners.
 
-// slotFolder is how a supervised engine was told where to save.
+// slotFolder records how the KV cache folder of a supervised engine was configured.
 type slotFolder struct {
-	environ []string // of the engine, without what tells it
-	err     error    // why it was not told
+	environ []string // the engine's environment, without the variables that select the folder
+	err     error    // why the folder could not be configured
 }
 
-// withSlotFolder returns the environment with which the engine saves into the node's folder, or else the one that it got.
+// withSlotFolder returns the environment with which the engine saves into the node's folder, or environ itself if that is not possible.
 func (e *Engine) withSlotFolder(environ []string) []string {
 	if e.deps.SavesIn == "" {
 		return environ
@@ -41,18 +42,18 @@ func (e *Engine) withSlotFolder(environ []string) []string {
 	return append(environ[:len(environ):len(environ)], more...)
 }
 
-// CanSave reports whether the main engine is of a kind that can save prompts, and runs on this machine.
+// CanSave reports whether the main engine is of a kind that can save its KV cache, and runs on this machine.
 func (s *Set) CanSave() bool { return s.main.kind().runnerOf != nil && !s.main.onOtherMachine() }
 
-// Savers are the engines that could save prompts.
+// Savers are the engines that could save their KV cache.
 type Savers struct {
-	Started  []string // by the node, which has told them its folder
+	Started  []string // started by the node, with its folder
 	Attached []string // a user has started them on this machine
 	Err      error    // why a started engine has no folder
 }
 
-// Savers returns the engines that could save prompts. It makes the folder of the started ones again if somebody has deleted it, and
-// renews the copy of a user's settings there.
+// Savers returns the engines that could save their KV cache. It creates the folder of the started ones again if somebody has deleted it,
+// and renews the copy of a user's settings there.
 func (s *Set) Savers() (found Savers) {
 	all := []*Engine{s.main}
 	for _, m := range s.members.Load().serving {
@@ -74,7 +75,8 @@ func (s *Set) Savers() (found Savers) {
 	return found
 }
 
-// Runner finds the program that runs a model in an engine. With load, an engine that takes no request to load a model does so first.
+// Runner finds the process that runs a model in an engine. With load, a llama-server router loads the model first, because it takes no
+// separate request for that.
 func (s *Set) Runner(ctx context.Context, engine string, m cluster.Model, load bool, in runner.Folders) (*runner.Server, error) {
 	e := s.find(engine)
 	if e == nil || e.kind().runnerOf == nil {

@@ -35,7 +35,7 @@ func (e *Engine) secrets() (all secrets) {
 	return all.sorted()
 }
 
-// processSecrets also has the values of engine.env, which a supervised engine may print.
+// processSecrets is like secrets, but also has the values of engine.env, which a supervised engine may print.
 func (e *Engine) processSecrets() secrets {
 	all := e.secrets()
 	for name, value := range e.cfg.Env {

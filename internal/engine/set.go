@@ -31,7 +31,7 @@ type Set struct {
 var ErrUnknown = errors.New("this node has no such engine")
 
 // OpenSet returns the engines of the settings, and those that users have added. Run must be called to connect to them.
-// Only the main engine calls deps.Answered, and only reserves call deps.OtherCluster.
+// Only the main engine calls deps.Answered, and only fallback providers call deps.OtherCluster.
 func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 	if err := ValidateOthers(main, listed); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func OpenSet(main Config, listed []Other, deps Deps) (*Set, error) {
 }
 
 // Configure puts the settings' engines into effect. ValidateOthers must have accepted them. An engine whose entry has
-// changed or gone ends its running responses.
+// changed or gone still finishes its running responses.
 func (s *Set) Configure(listed []Other) {
 	s.mu.Lock()
 	s.listed = listed
@@ -59,7 +59,7 @@ func (s *Set) Configure(listed []Other) {
 	s.deps.Changed()
 }
 
-// Main returns the main engine, never nil. On a node without one it answers nothing.
+// Main returns the main engine, never nil. On a node without an engine, it is a placeholder that serves nothing.
 func (s *Set) Main() *Engine { return s.main }
 
 // find returns the engine of that name, or nil.
@@ -132,7 +132,8 @@ func (s *Set) UsedDirectly(ctx context.Context) (bool, error) {
 	return used, err
 }
 
-// Idle reports whether no engine serves a client's request. An engine on another box counts too: its responses pass through this node.
+// Idle reports whether no engine serves a client's request. An engine on another machine counts too, because its
+// responses pass through this node.
 func (s *Set) Idle() bool {
 	serves := func(m *member) bool { return !m.Idle() }
 	return s.main.Idle() && s.split.Idle() && !slices.ContainsFunc(s.members.Load().all, serves)
@@ -175,7 +176,7 @@ func (m *member) lagsBehind(main *Engine) bool {
 	return sure && mainSure && !slices.EqualFunc(own, stored, same)
 }
 
-// RefreshAttached updates the status of all engines that the node does not start itself. They count as down until they are asked.
+// RefreshAttached updates the status of all engines that the node does not start itself. They count as down until they are probed.
 func (s *Set) RefreshAttached(ctx context.Context) {
 	var asking sync.WaitGroup
 	defer asking.Wait()

@@ -43,7 +43,7 @@ func (e *Engine) site() *cluster.Site {
 	return site
 }
 
-// onOtherMachine reports whether the engine is known to run on another box.
+// onOtherMachine reports whether the engine is known to run on another machine.
 func (e *Engine) onOtherMachine() bool {
 	found := e.resolvedSite.Load()
 	return found != nil && found.Machine == ""
@@ -87,7 +87,7 @@ func (e *Engine) findSite(ctx context.Context) {
 	}
 }
 
-// machineID returns a text that is the same for all programs that mean the same by localhost.
+// machineID returns an ID that is the same for all programs that share a localhost: the same machine and network namespace.
 func machineID(n netx.Network) string {
 	if netx.IsSystem(n) {
 		return systemID()

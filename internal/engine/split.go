@@ -5,10 +5,10 @@ import (
 	"net/http"
 )
 
-// Split is the member of a Set that runs the models which are spread over several machines. It reads the main engine's files, so other
+// Split is the member of a Set that runs the models which are split across several machines. It reads the main engine's files, so other
 // nodes see its models as the main engine's.
 type Split interface {
-	// Prepare hears of a client's request before Serve does. It may spread the request's model.
+	// Prepare is called with a client's request before Serve. It may decide to split the request's model.
 	Prepare(*http.Request)
 	// Serve is like Engine.RoundTrip. It returns ErrNotSplit, and leaves the request usable, if the main engine must answer.
 	Serve(*http.Request) (*http.Response, error)
@@ -19,7 +19,7 @@ type Split interface {
 // ErrNotSplit says that a request is not for a model that runs on several machines now.
 var ErrNotSplit = errors.New("the model is not split across nodes")
 
-// AddSplit makes the runner of split models a member of the Set. It comes before any other use.
+// AddSplit makes the runner of split models a member of the Set. It must be called before any other method.
 func (s *Set) AddSplit(split Split) { s.split = split }
 
 // Own returns a transport for the node's own requests about the main engine's models. See Engine.Own.

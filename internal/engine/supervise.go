@@ -22,7 +22,7 @@ const (
 	steadyAfter = time.Minute // an engine that has run for this long restarts with minBackoff again
 )
 
-// errNoModels: a llama-server cannot start without a model.
+// errNoModels means that the model folder is empty. A llama-server cannot start without a model.
 var errNoModels = errors.New("no *" + modelSuffix)
 
 func recordPath(dataDir string) string { return filepath.Join(dataDir, "engine.json") }
@@ -135,7 +135,7 @@ func EndOrphan(dataDir string, log *slog.Logger) error {
 	return process.EndOrphan(recordPath(dataDir), log)
 }
 
-// EndOrphans is EndOrphan for all engines of a Set.
+// EndOrphans calls EndOrphan for all engines of a Set.
 func EndOrphans(dataDir string, log *slog.Logger) error {
 	err := EndOrphan(dataDir, log)
 	folders, _ := os.ReadDir(filepath.Join(dataDir, OthersFolder)) // there may be none

@@ -24,7 +24,8 @@ type listedModel struct {
 	thinks, tools, vision, embeds bool
 }
 
-// probeV1 asks a server with OpenAI's routes for its models. If they have changed, it also asks for what else the server tells.
+// probeV1 asks a server with OpenAI's routes for its models. If they have changed, it also asks for the other
+// details that the server reports.
 func (e *Engine) probeV1(ctx context.Context) (*Status, error) {
 	k := e.kind()
 	list, err := e.list(ctx)

@@ -17,7 +17,8 @@ func (e *Engine) Vitals() Vitals {
 	return Vitals{Engine: now.Engine, Busy: !e.Idle() && !e.Hangs(), Crashes: e.Crashes(), Ended: e.Ended(), Loaded: now.Loaded}
 }
 
-// RestartHarms reports whether a Restart would lose work now: a frozen engine answers again, or another one works for its node.
+// RestartHarms reports whether a Restart would lose work now. If frozen is set, that means that the engine has recovered, and otherwise
+// that it is serving one of the node's own requests.
 func (e *Engine) RestartHarms(frozen bool) bool {
 	if frozen {
 		return e.Status().Engine.Condition == cluster.EngineReady
@@ -33,7 +34,8 @@ func (e *Engine) Listed() []cluster.Model {
 	return nil
 }
 
-// Stored returns the engine's models. They are only sure if the engine is ready, and keeps models by name and digest.
+// Stored returns the engine's models. The list is reliable (sure) only if the engine is ready, and is of a kind that stores
+// models by name and digest.
 func (e *Engine) Stored() (models []cluster.Model, sure bool) {
 	now := e.Status()
 	return now.Models, now.Engine.Can().Stores && now.Engine.Condition == cluster.EngineReady

@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// vLLMKind does not tell its slots, nor what its model can do.
+// vLLMKind is vLLM, which reports neither its concurrency nor its model's capabilities.
 var vLLMKind = &kind{
 	id: cluster.OpenAI, product: "vLLM", usualURL: "http://127.0.0.1:8000", reuse: reuseAll,
 	can:       cluster.Abilities{Continues: cluster.ByFlag, Profile: vLLMProfile},

@@ -23,7 +23,7 @@ func newSessions(key crypto.PrivKey, self cluster.NodeID) (access.Sessions, erro
 	return access.Sessions{Self: self, Key: private, Boot: rand.Text(), PublicKey: mesh.PublicKey}, err
 }
 
-// newGuard returns the guard of the API, which finds out who a client is. The ledger notes what users change.
+// newGuard returns the guard of the API, which authenticates clients. It records users' changes in the audit log.
 func (n *Node) newGuard() *access.Guard {
 	local, mode := n.cfg.LoopbackOnly(), n.cfg.Access.Mode
 	n.localAdminSecret = cluster.NewSecret()

@@ -25,7 +25,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
 
-// openAPI takes the clients' and operators' port and joins the rooms that serve there.
+// openAPI binds the API's port, and builds the components and routes that serve clients, operators and other nodes.
 func (n *Node) openAPI() error {
 	var err error
 	if n.listener, err = n.computer.Network.Listen("tcp", n.cfg.API.Listen); err != nil {
@@ -119,7 +119,7 @@ func (n *Node) openAPI() error {
 	return nil
 }
 
-// serveClients starts the API's server. Its requests wait at n.gate until Run opens that.
+// serveClients starts the API's server. Its requests wait at n.startGate until Run opens that.
 func (n *Node) serveClients() {
 	n.serverResult = make(chan error, 1)
 	go func() { n.serverResult <- serve(n.server, n.clientListener) }()
@@ -140,11 +140,12 @@ func (n *Node) writeAPIFiles() {
 		Log: n.log, DataDir: n.cfg.Node.DataDir, RunDir: n.cfg.Node.RunDir, Scheme: n.scheme(), Addr: hostaddr.Local(n.Addr()),
 	}
 	removeSecret := commands.WriteSecret(n.localAdminSecret)
-	removeAddress := commands.WriteAddress() // after the secret: who finds the address needs it
+	removeAddress := commands.WriteAddress() // written second, because a command that finds the address needs the secret
 	n.apiFileRemovers = []func(){removeAddress, removeSecret}
 }
 
-// removeAPIFiles undoes announce. It must come before the port is free, or commands would send the secret to whoever takes the port.
+// removeAPIFiles undoes writeAPIFiles. It must be called before the port is free, or commands would send the secret
+// to whoever takes the port.
 func (n *Node) removeAPIFiles() {
 	for _, remove := range n.apiFileRemovers {
 		remove()
@@ -158,7 +159,8 @@ func (n *Node) newServer(handler http.Handler) *http.Server {
 	return &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.ContentLength != 0 {
-				// Before it answers, a server waits for the rest of a body that no handler reads. Handlers that read a body give each piece its own time.
+				// Before it answers, a server waits for the rest of a body that no handler reads. Handlers that read a body
+				// give each piece its own time.
 				deadline := time.Now().Add(n.settings.Now().Gateway.Timeouts.Read)
 				_ = http.NewResponseController(w).SetReadDeadline(deadline) // a connection that cannot have one is closed
 			}

@@ -24,10 +24,10 @@ func (n *Node) Addr() string {
 	return n.listener.Addr().String()
 }
 
-// scheme begins the URLs of this node's API.
+// scheme returns the prefix of this node's URLs, for HTTP or HTTPS.
 func (n *Node) scheme() string { return cluster.Scheme(n.cfg.API.TLS.On()) }
 
-// secured returns a listener of the API that speaks HTTPS if it is to.
+// secured wraps the API's listener in TLS if HTTPS is configured.
 func (n *Node) secured(plain net.Listener) (net.Listener, error) {
 	if !n.cfg.API.TLS.On() {
 		return plain, nil
@@ -42,7 +42,7 @@ func (n *Node) secured(plain net.Listener) (net.Listener, error) {
 	return tls.NewListener(plain, cfg), nil
 }
 
-// fingerprint returns that of the API's present certificate, or "".
+// fingerprint returns the fingerprint of the API's current certificate, or "".
 func (n *Node) fingerprint() string {
 	cfg := n.apiTLS.Load()
 	if cfg == nil {
@@ -52,12 +52,12 @@ func (n *Node) fingerprint() string {
 	return access.Fingerprint(cert.Certificate[0])
 }
 
-// keepName lets machines of the local network reach the cluster by one name until ctx ends.
+// keepName publishes the cluster's mDNS name on the local network, until ctx ends.
 func (n *Node) keepName(ctx context.Context) {
 	if n.cfg.LoopbackOnly() || !n.cfg.P2P.MDNS || !netx.IsSystem(n.computer.Network) {
 		return
 	}
-	for !n.member.State().Founded() { // until a newcomer knows the members, it would take them for strangers that use the name
+	for !n.member.State().Founded() { // a new node would mistake the members for strangers that use the same name
 		if !periodic.Sleep(ctx, time.Second) {
 			return
 		}

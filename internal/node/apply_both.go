@@ -9,10 +9,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// insistFor is how long applyBoth tries to have its second command agreed.
+// insistFor is how long applyBoth tries to commit its second command.
 const insistFor = 10 * time.Minute
 
-// applyBoth has two commands agreed with no wait between them. If the first may have taken effect, it repeats the second until a leader
+// applyBoth commits two commands with no wait between them. If the first may have taken effect, it repeats the second until a leader
 // answers, even if the user has left. So the second must be safe to repeat.
 func (n *Node) applyBoth(asked context.Context, first, second cluster.Command) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(asked), insistFor)

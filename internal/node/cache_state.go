@@ -23,7 +23,7 @@ import (
 const (
 	checkCacheEvery   = 5 * time.Second
 	checkCacheTimeout = 10 * time.Second
-	// recheckAfter is how long a result holds that took a search through all processes.
+	// recheckAfter is how long a result is reused if it took a scan of all processes.
 	recheckAfter = 2 * time.Minute
 
 	whyHidden  = "the engine runs in another container, or its processes are hidden from OllamaMax"
@@ -34,10 +34,10 @@ var errAsleep = errors.New("the runner sleeps")
 
 // cacheCheck is the result of the last check. It is immutable.
 type cacheCheck struct {
-	hidden   bool      // this node shares its processes and files with no engine that a user has started
-	lookedAt time.Time // for hidden
+	hidden   bool      // this node cannot see the processes and files of any engine that a user has started
+	lookedAt time.Time // when hidden was determined
 	verified bool      // a runner was able to save
-	trouble  string    // why a loaded model cannot
+	trouble  string    // why the runner of a loaded model cannot save
 	runners  map[string]runnerProbe
 }
 

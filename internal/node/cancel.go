@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-const cancelPath = "/internal/requests/cancel" // POST the id of a request: whether the node's gateway had one
+const cancelPath = "/internal/requests/cancel" // POST the id of a request; the response says whether it was found
 
 func (n *Node) serveCancel(w http.ResponseWriter, r *http.Request) {
 	var id string

@@ -20,7 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/node"
 )
 
-// Package mesh measures the strategies alone. Here they share the processor with the start of everything else. This test measures
+// Package mesh measures the strategies alone. Here they share the CPU with the start of everything else. This test measures
 // real time, so it runs on the wall clock and on real sockets.
 func TestWholeNodesFindEachOtherByEachStrategy(t *testing.T) {
 	if os.Getenv("OLLAMAMAX_FIGURES") == "" || runtime.GOOS == "darwin" {

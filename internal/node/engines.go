@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine"
 )
 
-// usersEngines is what the operators' API needs of the engines.
+// usersEngines lets the operators' API add and remove engines.
 type usersEngines struct{ n *Node }
 
 // Add adds an engine, and returns when all nodes can use it.

@@ -15,7 +15,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-// uncopiedEvery is how often a node looks for copies that the leader should have begun to make. Such a fault takes many minutes anyway.
+// uncopiedEvery is how often a node looks for replicas that the leader should have begun to make. That is often enough, because such a
+// fault is only reported after many minutes.
 const uncopiedEvery = 10 * time.Second
 
 func (n *Node) newIncidents() *incident.Watcher {
@@ -72,7 +73,7 @@ func (n *Node) waitingRequests() (waiting []incident.Waiting, response time.Dura
 	return waiting, response
 }
 
-// faults returns the incidents for users.
+// faults returns the incidents, with explanations of their repair unless self-healing is off.
 func (n *Node) faults() []cluster.Incident {
 	if n.settings.Now().Fault.Healing == config.HealingOff {
 		return slices.Clone(n.incidents.Incidents())

@@ -12,10 +12,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// modelCapacity tells operators where there is room for models, by the rules with which the leader places them.
+// modelCapacity tells operators which nodes have the capacity for a model, by the rules with which the leader places them.
 type modelCapacity struct{ n *Node }
 
-// Fit says which machines could hold a model.
+// Fit says which nodes could hold a model.
 func (r modelCapacity) Fit(ctx context.Context, name string) (api.Fit, error) {
 	if err := r.n.checkModelName(name); err != nil {
 		return api.Fit{}, err
@@ -63,7 +63,8 @@ func (r modelCapacity) Kept(name string) (kept []api.Kept) {
 	return kept
 }
 
-// OnlyCopies returns the models that should get a second copy. A name that Ollama cannot pull cannot be copied.
+// OnlyCopies returns the models that should get a second replica. It leaves out names that Ollama cannot pull, because
+// they cannot be replicated.
 func (r modelCapacity) OnlyCopies() []string {
 	names := placement.OnlyCopies(r.n.placementConfig(), placement.Input{View: r.n.View(), State: r.n.member.State()})
 	return slices.DeleteFunc(names, func(name string) bool { return !clientModels(r).Valid(name) })

@@ -13,9 +13,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/heartbeat"
 )
 
-// An idle node rarely probes its engines, so what it has told may be outdated. The first request after a pause therefore starts a round,
-// in which this node fetches the entry of each live node. That node probes its engines first, and stays active for periodic.IdleAfter.
-// While requests keep coming, further rounds run in the background.
+// An idle node rarely probes its engines, so what it has reported may be outdated. The first request after a pause therefore starts a
+// round, in which this node fetches the entry of each live node. That node probes its engines first, and stays active for
+// periodic.IdleAfter. While requests keep coming, further rounds run in the background.
 //
 // A round skips the nodes whose heartbeats say that they are fresh already, and this node's heartbeats keep those active. So the rounds of
 // a cluster that is in use send nothing, however many entry nodes it has.
@@ -32,11 +32,11 @@ const (
 
 // freshness is the state of the rounds.
 type freshness struct {
-	requests atomic.Int64  // that are open now, and need fresh facts
+	requests atomic.Int64  // the open requests that need a fresh View
 	rounds   chan struct{} // has a value when a round is due
 
 	mu    sync.Mutex
-	began time.Time       // the last round
+	began time.Time       // when the last round began
 	ready <-chan struct{} // closed when requests need not wait any more
 	done  func()          // closes ready
 
@@ -67,7 +67,7 @@ func (n *Node) isFresh() bool {
 	return !n.pace.Idle() && int64(n.pace.IdlePeriods()) == n.fresh.probed.Load()
 }
 
-// hearFreshness takes what a heartbeat says about the rounds.
+// hearFreshness records what a heartbeat says about the rounds.
 func (n *Node) hearFreshness(id cluster.NodeID, pulse heartbeat.Pulse, at time.Time) {
 	if pulse.InUse {
 		n.pace.Activate()

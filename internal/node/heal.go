@@ -22,7 +22,7 @@ const (
 	healTimeout = 10 * time.Minute
 )
 
-// newWorker returns what carries out remedies on this machine.
+// newWorker returns the worker that carries out remedies on this machine.
 func (n *Node) newWorker() *heal.Worker {
 	return heal.NewWorker(heal.WorkerDeps{
 		Log: n.log, File: filepath.Join(n.cfg.Node.DataDir, datadir.Remedies), Idle: n.engine.Idle, Changed: n.touch,
@@ -32,7 +32,7 @@ func (n *Node) newWorker() *heal.Worker {
 		Check:   func(_ context.Context, models []string) error { return n.models.CheckNow(models) },
 		Load: func(ctx context.Context, models []string) error {
 			if !n.engine.Status().Engine.Can().Stores {
-				return nil // clients' prompts will show it
+				return nil // clients' requests will show whether the models load
 			}
 			for _, model := range models {
 				if err := n.models.TryLoad(ctx, model); err != nil {
@@ -77,7 +77,7 @@ func (n *Node) treat(ctx context.Context, id cluster.NodeID, r cluster.Remedy) e
 	defer cancel()
 	err := n.peers.Call(ctx, id, http.MethodPost, healPath, r, &struct{}{})
 	if node := n.View().Node(id); node != nil {
-		n.refreshNode(ctx, node) // it tells what it did
+		n.refreshNode(ctx, node) // its entry reports what the remedy did
 	}
 	return err
 }

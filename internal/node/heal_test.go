@@ -25,7 +25,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan"
 )
 
-// rememberFault makes a node remember that the model m has failed on a machine for an hour, by the file with which incidents survive a restart.
+// rememberFault makes a node remember that the model m has failed on a machine for an hour, by the file with which
+// incidents survive a restart.
 func rememberFault(t *testing.T, on *clustertest.Node) {
 	t.Helper()
 	since, scope := time.Now().Add(-time.Hour).UTC(), sha256.Sum256([]byte("m:latest"))

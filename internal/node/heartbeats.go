@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
-// heartbeatDeps joins the heartbeats to the rooms that tell something with them, and to those that hear them.
+// heartbeatDeps connects the heartbeats to the components that fill them, and to those that receive them.
 func (n *Node) heartbeatDeps() heartbeat.Deps {
 	limit := n.view.Limited(heartbeat.MaxEntry)
 	return heartbeat.Deps{
@@ -47,7 +47,7 @@ func (n *Node) newHealth() *health.Detector {
 	})
 }
 
-// entryReceived takes what a peer tells of itself, and the addresses in it.
+// entryReceived stores a peer's description of itself, and the addresses in it.
 func (n *Node) entryReceived(id cluster.NodeID, boot, version uint64, data []byte) {
 	n.linkMeter.Heard(id)
 	if told, newer := n.view.Told(id, boot, version, data); newer {
@@ -55,7 +55,7 @@ func (n *Node) entryReceived(id cluster.NodeID, boot, version uint64, data []byt
 	}
 }
 
-// changesReceived is entryReceived for a part of the entry. It returns false if the whole entry is needed.
+// changesReceived is like entryReceived, for a part of the entry. It returns false if the whole entry is needed.
 func (n *Node) changesReceived(id cluster.NodeID, boot, since, version uint64, data []byte) bool {
 	told, ok := n.view.ToldChanges(id, boot, since, version, data)
 	if ok {
@@ -69,7 +69,7 @@ func (n *Node) takeAddrs(id cluster.NodeID, told *cluster.Node) {
 	n.finder.Told(id, told.PeerAddrs)
 }
 
-// connectionLost hears that a peer cannot be reached, and why.
+// connectionLost is called when a peer cannot be reached, with the reason.
 func (n *Node) connectionLost(id cluster.NodeID, err error) {
 	n.finder.Notify()
 	var refused *mesh.RefusedError

@@ -38,7 +38,7 @@ func withoutEngine(s *clustertest.Setup) {
 }
 func keysRequired(s *clustertest.Setup) { s.Config.Access.Mode = config.AccessRequired }
 
-// withoutService runs a node as a user does: it tells its address in the data directory, and its secret in the home directory.
+// withoutService runs a node as a user does: it writes its address in the data directory, and its secret in the home directory.
 // All nodes share that one, so such a test is not parallel.
 func withoutService(s *clustertest.Setup) { s.Config.Node.RunDir = "" }
 

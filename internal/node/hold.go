@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-const holdPath = "/internal/hold" // POST a duration: give the machine to its owner for so long; 0 ends that
+const holdPath = "/internal/hold" // POST a duration: reserve the machine for its owner for that long; 0 ends the reservation
 
 func (n *Node) serveHold(w http.ResponseWriter, r *http.Request) {
 	var d time.Duration
@@ -31,7 +31,7 @@ func (n *Node) holdFor(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// holdAt gives a member's machine to its owner. It needs no quorum.
+// holdAt reserves any member's machine for its owner. It needs no quorum.
 func (n *Node) holdAt(ctx context.Context, node *cluster.Node, d time.Duration) error {
 	if node.ID == n.id {
 		return n.holdFor(ctx, d)

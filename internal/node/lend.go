@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
 
-// newLender returns what lends this machine's memory to the nodes that lead split models.
+// newLender returns the Lender, which lends this machine's memory to the head nodes of split models.
 func (n *Node) newLender() *lend.Lender {
 	n.lendOffer = lend.OpenOffer(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), n.log)
 	return lend.New(lend.Deps{
@@ -27,7 +27,7 @@ func (n *Node) newLender() *lend.Lender {
 		},
 		Free: n.computer.Machine.OwnFreeMemory, // the machine's report may be half a minute old
 		VRAM: func() cluster.Memory { return n.machine.Latest().VRAM() },
-		OneDevice: func() bool { // only a node of 466aa22 tells its memory and no Room
+		OneDevice: func() bool { // only a node of commit 466aa22 reports its memory without Room
 			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
 		},
 	})
@@ -41,7 +41,7 @@ func (n *Node) lendingProgram() string {
 	return lend.Find(cmp.Or(n.cfg.Engine.Command, "ollama"))
 }
 
-// checkHead returns nil if the cluster has agreed that a node leads a split model.
+// checkHead returns nil if the cluster has agreed that a node is the head node of a split model.
 func (n *Node) checkHead(id cluster.NodeID, model string) error {
 	if w, ok := n.member.State().DesiredModel(model); ok && w.Split && slices.Equal(w.Nodes, []cluster.NodeID{id}) {
 		return nil
@@ -63,7 +63,8 @@ func (n *Node) lendsNothing() string {
 	return self.Unavailable
 }
 
-// setLent changes how much memory this machine lends. Only its owner may: a borrower commands a program here that its authors call insecure.
+// setLent changes how much memory this machine lends. Only its owner may do that, because the head node gets control of llama.cpp's RPC
+// server here, which its authors call insecure.
 func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	cfg := n.settings.Now().Engine
 	if err := lend.CheckOffer(to, access.RunsThisMachine(cluster.CallerOf(ctx)), cfg.Lend, n.machine.Latest()); err != nil {

@@ -27,7 +27,7 @@ func (n *Node) newLocal() *local.Engines {
 	return engines
 }
 
-// spare says whether the main engine takes work that nobody has asked for. The GPU's utilization changes too quickly for a
+// spare says whether the main engine is available for background work. The GPU's utilization changes too quickly for a
 // heartbeat, so only isIdle looks at it.
 func (n *Node) spare(self *cluster.Node) cluster.Spare {
 	gpuUnknown := slices.ContainsFunc(self.Accelerators, func(a cluster.Accelerator) bool { return a.Works() && a.Busy == nil })
@@ -45,7 +45,7 @@ func (n *Node) spare(self *cluster.Node) cluster.Spare {
 // idleGPUPercent is above what a desktop and a video use.
 const idleGPUPercent = 25
 
-// isIdle is local.Deps.IsIdle.
+// isIdle implements local.Deps.IsIdle: the machine is not on battery, and its GPU is not in use.
 func (n *Node) isIdle(ctx context.Context, afterOwnCall bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, availableTimeout)
 	defer cancel()
@@ -60,7 +60,7 @@ func (n *Node) isIdle(ctx context.Context, afterOwnCall bool) bool {
 	return ctx.Err() == nil
 }
 
-// hasOtherClients is local.Deps.HasOtherClients.
+// hasOtherClients implements local.Deps.HasOtherClients. If the check fails, it assumes that there are some.
 func (n *Node) hasOtherClients(ctx context.Context) bool {
 	if n.computer.simulated() {
 		return false
@@ -104,7 +104,8 @@ func (n *Node) readClaims() local.Snapshot {
 	return claims
 }
 
-// saveClaims records which models the cluster has loaded or grown, because the engine keeps them while the node restarts.
+// saveClaims records which models the cluster has loaded or given a larger context window, because the engine keeps
+// them while the node restarts.
 func (n *Node) saveClaims() {
 	n.claims.mu.Lock()
 	defer n.claims.mu.Unlock()
@@ -120,7 +121,7 @@ func (n *Node) saveClaims() {
 	n.claims.data = data
 }
 
-// saveLastClaims comes when the node stops, after its last response has moved an expiry.
+// saveLastClaims is called when the node stops. It probes the engine first, because the last responses have changed when the models expire.
 func (n *Node) saveLastClaims(ctx context.Context) {
 	if _, known := n.local.Snapshot(); known {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)

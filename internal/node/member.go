@@ -65,13 +65,13 @@ func (n *Node) meet(ctx context.Context, id cluster.NodeID) error {
 	return n.fetchEntry(ctx, id)
 }
 
-// found hears of a node on the local network. A member's new addresses are tried.
+// found is called when a node is discovered on the local network. A member's new addresses are tried.
 func (n *Node) found(id cluster.NodeID, name string, addrs []string) {
 	n.finder.Seen(id, addrs)
 	n.member.Seen(id, name, addrs)
 }
 
-// applyForUser has a command agreed. It wakes the voters that it needs, and returns when all nodes know the result.
+// applyForUser commits a command. It wakes the voters that it needs, and returns when all nodes know the result.
 func (n *Node) applyForUser(ctx context.Context, c cluster.Command) error {
 	n.wakeVoters(ctx)
 	return n.member.SpreadAfter(ctx, n.member.Apply(ctx, c))

@@ -22,13 +22,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-// isTemporaryName tells whether a name is one under which a model only passes.
+// isTemporaryName reports whether a name is one that a model has only while it is being transferred.
 func isTemporaryName(name string) bool {
 	parsed, err := manifest.ParseName(name)
 	return err == nil && parsed.IsPassing()
 }
 
-// openModels takes the spool and the port of the engine's registry.
+// openModels creates the planner and the model store, which opens the spool and binds the port of the engine's registry.
 func (n *Node) openModels() (err error) {
 	refreshNode := func(ctx context.Context, id cluster.NodeID) {
 		if node := n.View().Node(id); node != nil {
@@ -91,8 +91,8 @@ func (n *Node) engineFiles() *models.Files {
 	return &models.Files{Dir: n.engine.Folder(), Reload: n.engine.Reload, Ended: n.engine.Ended, Lists: n.engine.Listed}
 }
 
-// upstreamTransport carries requests to registries, through the proxy that the environment names. It uses only HTTP/1.1, because HTTP/2 would
-// put all ranges of a download on one connection.
+// upstreamTransport carries requests to registries, through the proxy that the environment names. It uses only HTTP/1.1, because HTTP/2
+// would put all ranges of a download on one connection.
 func (n *Node) upstreamTransport() http.RoundTripper {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
@@ -109,7 +109,7 @@ func (n *Node) engineChanged() {
 	}
 }
 
-// describeModels adds what this node tells of its models.
+// describeModels adds the state of this node's models to its description.
 func (n *Node) describeModels(self *cluster.Node) {
 	told := n.models.Told()
 	self.Blobs, self.Fetches, self.Preload = told.Blobs, told.Fetches, n.models.Preload()
@@ -133,7 +133,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 // clientModels is what the gateway needs of models.
 type clientModels struct{ n *Node }
 
-// Valid tells whether a name is one that a model can be pulled by.
+// Valid reports whether a model can be pulled by this name.
 func (c clientModels) Valid(name string) bool {
 	parsed, err := manifest.ParseName(name)
 	return err == nil && !parsed.IsPassing()
@@ -151,7 +151,7 @@ func (c clientModels) Pull(ctx context.Context, pull gateway.PullRequest, progre
 	return c.n.member.SpreadAfter(ctx, c.n.models.Pull(ctx, req, progress))
 }
 
-// Made has a model spread that was just made.
+// Made replicates a model that a client has just created.
 func (c clientModels) Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error {
 	if err := c.n.member.Check(); err != nil {
 		return err
@@ -159,7 +159,7 @@ func (c clientModels) Made(ctx context.Context, on cluster.NodeID, name, digest 
 	return c.n.member.SpreadAfter(ctx, c.n.models.Made(ctx, on, name, digest, size))
 }
 
-// MadeForPeer notes that nobody at this machine made a model.
+// MadeForPeer records that a model was created here for a client of another node, and not by a user of this machine.
 func (c clientModels) MadeForPeer(ctx context.Context, name, digest string) {
 	if c.n.member.Check() == nil {
 		c.n.models.MadeForPeer(ctx, name, digest)
@@ -179,7 +179,7 @@ func (c clientModels) Delete(ctx context.Context, name string) ([]string, error)
 	return c.n.deleteModel(ctx, name)
 }
 
-// pullModel does what an operator wants of a model.
+// pullModel pulls a model for an operator, with the requested placement.
 func (n *Node) pullModel(ctx context.Context, name string, request api.Download, progress func([]byte) error) error {
 	if err := n.member.Check(); err != nil {
 		return err
@@ -243,7 +243,7 @@ func nodeIDs(texts []string) []cluster.NodeID {
 	return ids
 }
 
-// placeModel has it agreed where a model is to be.
+// placeModel changes the placement of a model.
 func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (notes api.PlacementNotes, err error) {
 	if err := n.member.Check(); err != nil {
 		return notes, err
@@ -276,7 +276,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 	return notes, n.member.SpreadAfter(ctx, err)
 }
 
-// deleteModel deletes a model for a user at this machine, and returns the names of the nodes where copies of other users stay.
+// deleteModel deletes a model for a user at this machine, and returns the names of the nodes where other users' replicas remain.
 func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err error) {
 	if err := n.member.Check(); err != nil {
 		return nil, err

@@ -13,9 +13,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/view"
 )
 
-// Between nodes, HTTP runs over the mesh: the clients' routes, served by the own engine or refused
-// (gateway.RegisterLocal), those of the components, and those of this package.
-const entryPath = "/internal/entry" // GET what the node tells of itself, now
+// Between nodes, HTTP runs over the mesh. It carries the clients' routes, which a node serves with its own engines or refuses
+// (gateway.RegisterLocal), the routes of the components, and those of this package.
+const entryPath = "/internal/entry" // GET the node's current description of itself
 
 // peerServer serves other nodes. Membership is checked at each request, since a connection may
 // outlive it.
@@ -70,7 +70,7 @@ func (n *Node) serveEntry(w http.ResponseWriter, r *http.Request) {
 // knownQuery names the entry that the caller of entryPath has, so that it is not sent again.
 func knownQuery(s view.Stamp) string { return fmt.Sprintf("known=%d.%d", s.Boot, s.Version) }
 
-// refreshNode is refresh for a node's main engine.
+// refreshNode calls refresh for a node's main engine.
 func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) { n.refresh(ctx, node.Main()) }
 
 // refresh updates an engine's list of models, so that a client sees its own change in its next request.
@@ -109,5 +109,6 @@ func (n *Node) askForEntry(ctx context.Context, id cluster.NodeID) error {
 	return nil
 }
 
-// refreshTimeout bounds asking a peer that is alive and very slow; the connection of one that dies breaks.
+// refreshTimeout bounds a call to a peer that is alive but very slow. A call to a peer that dies fails sooner,
+// because its connection breaks.
 const refreshTimeout = 15 * time.Second

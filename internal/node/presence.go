@@ -43,7 +43,7 @@ func (n *Node) serveAbsence(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// describePresence adds to the description of this machine whether it comes and goes.
+// describePresence adds to the description of this machine whether it is always on or intermittent.
 func (n *Node) describePresence(self *cluster.Node) {
 	habit, alwaysOn := n.presence.Habit(), n.settings.Now().Node.AlwaysOn
 	switch {

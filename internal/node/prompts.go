@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/promptcache"
 )
 
-// saveAtStop is how long a stop waits for the caches of prompts.
+// saveAtStop is how long a stop waits for the KV caches to be saved.
 const saveAtStop = 5 * time.Second
 
 func (n *Node) newPrompts() *promptcache.Keeper {
@@ -32,7 +32,8 @@ func (n *Node) savesIn() string {
 	return n.cfg.Node.DataDir
 }
 
-// promptsPlace returns where the engines save: in the data directory if the node has started them, or else where a user has said.
+// promptsPlace returns where the engines save: in the data directory if the node has started them, or else in the folder
+// that the user has set up.
 func (n *Node) promptsPlace() promptcache.Place {
 	savers, own, named := n.engines.Savers(), slotfolder.Own(n.cfg.Node.DataDir), n.cfg.PromptCache.Folder
 	place, users := promptcache.Place{Former: own}, ""
@@ -62,7 +63,7 @@ func (n *Node) sharedSlotFolder() string {
 	return slotfolder.Shared()
 }
 
-// findRunner returns promptcache.Deps.Runner.
+// findRunner implements promptcache.Deps.Runner.
 func (n *Node) findRunner(ctx context.Context, engine string, m cluster.Model, load bool) (promptcache.Runner, error) {
 	if n.computer.Runner != nil {
 		return n.computer.Runner(m.Name, n.promptCache.Place().Folder)
@@ -78,7 +79,7 @@ func (n *Node) findRunner(ctx context.Context, engine string, m cluster.Model, l
 	return n.engines.Runner(ctx, engine, m, load, in)
 }
 
-// savePrompts saves the conversations before the engines stop.
+// savePrompts saves the KV caches before the engines stop.
 func (n *Node) savePrompts(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, saveAtStop)
 	defer cancel()

@@ -46,13 +46,13 @@ func (n *Node) warnOfUnknownModels(cfg window.Config) {
 	}
 }
 
-// configureOriginCheck has the API let in the web pages of a configuration.
+// configureOriginCheck applies a configuration's rules for the origins of web pages (CORS) to the API.
 func (n *Node) configureOriginCheck(cfg config.Config) {
 	handler := access.Door(n.computer.Network, cfg.API.CORS, n.cfg.LoopbackOnly(), n.memberAPIs, n.accessGuard)
 	n.originCheck.Store(&handler)
 }
 
-// serveAPI serves a request to the API. It sends browsers from / to the page; programs hear what an Ollama says there.
+// serveAPI serves a request to the API. It redirects browsers from / to the web UI. Other programs get Ollama's usual response there.
 func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
 	toPage := r.URL.Path+"/" == page.Root || r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html")
 	if toPage && r.Method == http.MethodGet {
@@ -63,7 +63,8 @@ func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
 	(*n.originCheck.Load()).ServeHTTP(w, r)
 }
 
-// servePage serves the files of the page. Their headers name the machines, but not to a page that may be hostile.
+// servePage serves the files of the web UI. Their headers list the nodes' addresses, unless the request uses a foreign host name and so
+// may come from a hostile page.
 func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
 	machines := n.memberAPIs
 	if access.UnderForeignName(r) {

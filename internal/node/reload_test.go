@@ -54,7 +54,8 @@ func startFollowing(t *testing.T, c *clustertest.Cluster, opts ...clustertest.Op
 	return n, write
 }
 
-// TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest changes settings of several rooms to one number at a time, or makes a mistake, while clients ask.
+// TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest changes settings of several components to one number at a time, or makes a
+// mistake, while clients ask.
 func TestAThousandChangesOfTheSettingsAreWholeAndLoseNoRequest(t *testing.T) {
 	t.Parallel()
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {

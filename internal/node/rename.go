@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-const renamePath = "/internal/rename" // POST a name: the node stores it, and has it agreed
+const renamePath = "/internal/rename" // POST a name: the node stores it, and commits it
 
 // renameTimeout bounds the wait for another node, which may itself wait for a quorum twice.
 const renameTimeout = time.Minute

@@ -40,7 +40,7 @@ func (n *Node) newView() *view.Builder {
 	})
 }
 
-// View returns the present picture of the cluster.
+// View returns this node's current view of the cluster.
 func (n *Node) View() *cluster.View { return n.view.View() }
 
 // touch asks for a new View. It never blocks.
@@ -91,7 +91,7 @@ func (n *Node) self() *cluster.Node {
 	return self
 }
 
-// load is how busy this node is.
+// load returns how busy this node is.
 func (n *Node) load() view.Load {
 	return view.Load{
 		Slots: cluster.Slots{Busy: n.engines.Busy(""), Total: n.engine.Slots()}, Others: n.engines.OthersBusy(), Queue: n.scheduler.Length(),
@@ -101,10 +101,11 @@ func (n *Node) load() view.Load {
 
 const (
 	availableEvery   = 5 * time.Second
-	availableTimeout = 3 * time.Second // of the programs that tell of battery and GPU
+	availableTimeout = 3 * time.Second // for the programs that report the battery and the GPU's load
 )
 
-// keepAvailable looks whether the owner lets the cluster have the engine, until ctx ends.
+// keepAvailable checks periodically whether the owner lets the cluster use the engine, and unloads the cluster's models when the owner
+// needs the memory. It runs until ctx ends.
 func (n *Node) keepAvailable(ctx context.Context) {
 	var watch *availability.Watch
 	var watched *config.Config
@@ -144,7 +145,7 @@ func (n *Node) keepAvailable(ctx context.Context) {
 	periodic.Every(ctx, availableEvery, look)
 }
 
-// demandEvery is how often the node looks whether its clients want other models than it has told.
+// demandEvery is how often the node checks whether its clients' demand for models differs from what it has reported.
 const demandEvery = 10 * time.Second
 
 func (n *Node) reportDemand(ctx context.Context) {

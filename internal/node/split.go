@@ -44,7 +44,7 @@ func (n *Node) newSplitPlanner() *planner.Planner {
 	})
 }
 
-// splitEngine returns an engine for a split model. It reads the models of the usual engine.
+// splitEngine returns an engine for a split model. It reads the main engine's models.
 func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
 	cfg := n.cfg.Engine
 	if !cfg.Can().Stores {
@@ -74,7 +74,7 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 	})
 }
 
-// runSplit runs the split models that this node leads, until ctx ends.
+// runSplit runs the split models of which this node is the head node, until ctx ends.
 func (n *Node) runSplit(ctx context.Context) {
 	if err := endSplitOrphans(n.cfg.Node.DataDir, n.log); err != nil {
 		n.log.Warn("cannot stop the engine of a split model that is left over from an earlier run", "err", err)
@@ -100,8 +100,7 @@ func (n *Node) borrow(ctx context.Context, lender cluster.NodeID, model string, 
 	return split.Loan{Addr: l.Addr, Layers: l.Layers, Lost: l.Lost, Why: l.Err, Release: l.Release, Work: l.Work, Waited: l.Waited}, nil
 }
 
-// EndOrphan ends the engines that a killed node of a data directory has left behind, for one that is
-// not started again.
+// EndOrphan ends the engines that a killed node of a data directory has left behind. It is for a node that will not be started again.
 func EndOrphan(dataDir string, log *slog.Logger) error {
 	return errors.Join(engine.EndOrphans(dataDir, log), lend.EndOrphans(dataDir, log), endSplitOrphans(dataDir, log))
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// timeToRefuseQueued is the end of the grace period, in which queued requests get their error.
+	// timeToRefuseQueued is the last part of the grace period, in which the requests that are still queued get an error response.
 	timeToRefuseQueued = time.Second
 	// stopIsHeardIn is how long the news of a stop may take to reach the other nodes.
 	stopIsHeardIn = 250 * time.Millisecond
@@ -40,7 +40,7 @@ func (n *Node) closeWhenUnready(next http.Handler) http.Handler {
 	})
 }
 
-// endResponses takes no new requests and waits for the running responses. After grace, or Hurry, it cuts them.
+// endResponses takes no new requests and waits for the running responses. After grace, or Hurry, it aborts them.
 func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	if running := max(len(n.gateway.Requests(false)), n.engines.AllBusy()); running > 0 {
 		n.log.Info("stopping when the running requests have finished; a second Ctrl-C aborts them", "answers", running, "grace", grace)
@@ -50,7 +50,7 @@ func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
 	defer context.AfterFunc(n.hurried, cancel)()
-	patience, end := context.WithTimeout(ctx, grace-timeToRefuseQueued) // whoever still waits then gets a status, not a broken connection
+	patience, end := context.WithTimeout(ctx, grace-timeToRefuseQueued) // so that queued requests get an error, not a broken connection
 	defer end()
 	defer context.AfterFunc(patience, func() { n.scheduler.RefuseAll("this node is shutting down") })()
 	defer context.AfterFunc(ctx, n.disconnectSilent)()

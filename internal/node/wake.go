@@ -88,7 +88,8 @@ func (n *Node) watchWork() func() bool {
 	}
 }
 
-// isResponding reports whether this machine writes a response, passes one on, or lends memory for one. A model that is only loaded does not count.
+// isResponding reports whether this machine is generating a response, forwards one, or lends memory for one. A model that is
+// only loaded does not count.
 func (n *Node) isResponding() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
 	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.gateway.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())
@@ -108,7 +109,8 @@ func (n *Node) awake(id cluster.NodeID) bool {
 	return n.health.Healthy(id) && (node == nil || !node.Asleep)
 }
 
-// disconnectIfOff ends the requests that wait for a silent node, unless its system still takes connections. Such a machine may only swap.
+// disconnectIfOff ends the requests that wait for a silent node, unless its operating system still accepts connections. Such a machine
+// may only be swapping heavily.
 func (n *Node) disconnectIfOff(ctx context.Context, node *cluster.Node) {
 	on := n.survey.TakesConnections(ctx, node)
 	if now := n.View().Node(node.ID); !on && now != nil && now.Condition == cluster.Dead {

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
-// Describe says what a step does, such as "copy llama3 to tower".
+// Describe says what a step does, such as "replicate llama3 to tower".
 func (s Step) Describe(on string) string {
 	models := strings.ReplaceAll(strings.Join(s.Remedy.Models, ", ")+",", ":latest,", ",")
 	if models = strings.TrimSuffix(models, ","); models == "" {
@@ -27,7 +27,7 @@ func (s Step) Describe(on string) string {
 	return strings.NewReplacer("{models}", models, "{model}", s.Name, "{on}", on).Replace(text)
 }
 
-// Described lists what the leader does, in words for operators.
+// Described returns the leader's steps, with human-readable descriptions.
 func (p *Planner) Described(ctx context.Context) ([]api.Plan, error) {
 	entries, err := p.List(ctx)
 	v := p.deps.View()

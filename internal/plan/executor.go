@@ -16,7 +16,7 @@ import (
 // Step is one change on one node.
 type Step struct {
 	placement.Action
-	// Version is that of the model's Wanted which a Fetch fulfils.
+	// Version is the version of the cluster.Desired that a Fetch fulfils.
 	Version uint64 `json:"Version"`
 	// Remedy is what a step of the kind Treat carries out.
 	Remedy cluster.Remedy `json:"Remedy"`
@@ -31,10 +31,10 @@ const (
 	maxPause   = 5 * time.Minute
 )
 
-// errUndesired ends a fetch of a model that is no longer wanted.
+// errUndesired ends a fetch of a model that is no longer desired.
 var errUndesired = errors.New("the model was deleted or replaced by another version")
 
-// executor carries out steps as long as this node leads.
+// executor carries out steps as long as this node is the leader.
 type executor struct {
 	deps Deps
 	ctx  context.Context // ends with the leadership
@@ -66,10 +66,10 @@ type attempt struct {
 	ended  time.Time
 	err    error // of the last run
 	failed int   // times in a row
-	loaded int   // times in a row: each time the engine has unloaded the model again
+	loaded int   // loads in a row; each further one means that the engine has unloaded the model again
 }
 
-// run is one run of a step, for all who wait for it.
+// run is one execution of a step. Several callers may wait for it.
 type run struct {
 	step     Step
 	cancel   context.CancelCauseFunc
@@ -78,8 +78,8 @@ type run struct {
 	err      error // once done is closed
 }
 
-// pause is how long the step is left alone after it has ended. An engine with too little memory unloads one model for the other: it must not go on
-// like that for ever.
+// pause returns how long to wait before the step may run again. Repeated loads back off like failures, because an engine with too little
+// memory unloads one model to load another, and would otherwise do so forever.
 func (a *attempt) pause() time.Duration {
 	switch {
 	case errors.Is(a.err, errCancelled):
@@ -92,7 +92,7 @@ func (a *attempt) pause() time.Duration {
 	return 0
 }
 
-// pauseAfter doubles each time, up to five minutes.
+// pauseAfter returns an exponential backoff of at most maxPause.
 func pauseAfter(times int) time.Duration { return min(firstPause<<min(times, 10), maxPause) }
 
 // running returns the actions that are under way.
@@ -115,7 +115,7 @@ func (e *executor) ended(now time.Time) (done, failed []placement.Action) {
 		switch rest := now.Sub(a.ended); {
 		case a.run != nil:
 		case a.step.Kind == Treat:
-			if rest > time.Hour { // until then users can see it, and a refused one counts
+			if rest > time.Hour { // until then it stays listed, and a cancelled one blocks the next
 				delete(e.last, of)
 			}
 		case a.failed == 0 && rest < settleFor:
@@ -129,11 +129,11 @@ func (e *executor) ended(now time.Time) (done, failed []placement.Action) {
 	return done, failed
 }
 
-// cancelUndesired ends the fetching and loading of models that are no longer wanted, so that they can be removed.
+// cancelUndesired ends the fetching and loading of models that are no longer desired, so that they can be removed.
 func (e *executor) cancelUndesired() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	state := e.deps.State() // after the steps: everything that they began for is agreed in it
+	state := e.deps.State() // read under the lock, so that it is not older than any running step
 	for _, a := range e.last {
 		if a.run != nil && a.step.Kind != placement.Remove && a.step.Kind != Treat && !isDesired(state, a.step.Action) {
 			a.run.cancel(errUndesired)
@@ -146,7 +146,8 @@ func isDesired(state *cluster.State, a placement.Action) bool {
 	return desired && w.Digest == a.Digest
 }
 
-// begin carries out a step, unless another one for the same target is running. It returns the run that is under way; nil: this node leads no more.
+// begin carries out a step, unless another one for the same target is running. It returns the run that is under way, or nil if this
+// node is no longer the leader.
 func (e *executor) begin(s Step) *run {
 	of := s.target()
 	e.mu.Lock()
@@ -236,10 +237,10 @@ func (e *executor) do(ctx context.Context, s Step, to func(record []byte) error)
 	if s.Kind == placement.Fetch {
 		state := e.deps.State()
 		if !isDesired(state, s.Action) {
-			return errUndesired // since a moment ago
+			return errUndesired // the placement has just changed
 		}
 		if holdsVariant(e.deps.View(), s.Action) {
-			return nil // a node of 466aa22 asks for this step: it knows no variants
+			return nil // only a node of commit 466aa22 asks for this step, because it knows no variants
 		}
 		w, _ := state.DesiredModel(s.Name)
 		s.Version = w.Version

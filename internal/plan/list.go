@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// State says how far a step is.
+// State is the progress of a step.
 type State string
 
 // The states of a step.
@@ -28,7 +28,7 @@ const (
 	Cancelled State = "cancelled"
 )
 
-// Entry is a step in the list for users.
+// Entry is a step as List shows it.
 type Entry struct {
 	Step
 	ID    string    `json:"id"`
@@ -47,7 +47,8 @@ const (
 	cancelPath  = "/internal/plan/cancel"  // POST the id of a proposed or running step
 )
 
-// id returns what users name the step by. Another step for the same target has another id, so nobody approves what has not been shown.
+// id returns the id by which users approve or cancel the step. A different step for the same target has a different id, so nobody can
+// approve a step that they have not seen.
 func (s Step) id() string {
 	of := s.target()
 	sum := sha256.Sum256(fmt.Append(nil, of.node, "\n", of.model, "\n", s.Kind, "\n", s.Remedy.Kind))
@@ -118,7 +119,7 @@ func (e *executor) approve(id string) error {
 	return nil
 }
 
-// cancel ends a step, or undoes a rest. Nothing is done to the same target for an hour.
+// cancel ends a step, or resumes routing to a node that a remedy has paused. Nothing is done to the same target for an hour.
 func (e *executor) cancel(id string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -150,8 +151,8 @@ func (e *executor) cancel(id string) error {
 	return cluster.ErrUnknownPlan
 }
 
-// registerList adds the routes by which other nodes ask this one as their leader. If it does not lead, it asks no other node: that one may
-// take this one for the leader.
+// registerList adds the routes by which other nodes list, approve and cancel the leader's steps. A node that is not the leader does not
+// forward these calls, because two nodes that take each other for the leader would pass them back and forth.
 func (p *Planner) registerList(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+listPath, func(w http.ResponseWriter, _ *http.Request) {
 		if steps := p.steps.Load(); steps != nil {

@@ -1,14 +1,14 @@
-// Package plan makes the cluster what it is wanted to be. It is the only place from which one node changes others.
+// Package plan reconciles the cluster with its desired state. It is the only place from which one node changes others.
 //
-// Once a second the leader compares what is agreed (cluster.State) with what the nodes tell (cluster.View). Package placement says which node
-// fetches a model, removes its replica or loads it. Package heal says which remedy a faulty node needs. This package has the nodes do these
-// steps, one at a time for each model on each node. After a failure it waits longer each time. A new leader needs nothing from the last one,
-// because the nodes tell what is under way.
+// Once a second the leader compares the desired state (cluster.State) with what the nodes report (cluster.View). Package placement says
+// which node fetches a model, removes its replica or loads it. Package heal says which remedy a faulty node needs. This package has the
+// nodes do these steps, one at a time for each model on each node. After a failure it waits longer each time. A new leader needs nothing
+// from the last one, because the nodes report what is under way.
 //
-// Steps have no list of dependencies. A step is due only when the View shows what it needs: a replica is loaded after it has arrived, and an old one is
-// removed after the new one answers. All due steps run in parallel.
+// Steps have no list of dependencies. A step is due only when the View shows what it needs: a replica is loaded after it has arrived, and
+// an old one is removed after the new one is ready. All due steps run in parallel.
 //
-// A node that wants a model somewhere calls Place, and Do to follow a step.
+// Any node can call Place to change where a model is, and Do to run a step and follow its progress.
 //
 // Start reading at Planner.Lead, then executor.begin.
 package plan
@@ -34,9 +34,9 @@ type Deps struct {
 	Config func() placement.Config
 	View   func() *cluster.View
 	State  func() *cluster.State
-	// Apply has a command agreed, by whichever node leads.
+	// Apply commits a command through the current leader.
 	Apply func(context.Context, cluster.Command) error
-	// Refresh reads anew what another node tells, so that the View shows what that node has just done.
+	// Refresh fetches another node's current report, so that the View shows what that node has just done.
 	Refresh func(context.Context, cluster.NodeID)
 	Peers   peercall.Caller
 	// Do carries out a step on its node, and returns when it is done. To gets records of its progress.
@@ -46,10 +46,10 @@ type Deps struct {
 	Remedies func(treated, resting []cluster.NodeID) (due []Step, ask bool)
 }
 
-// Planner is a node's part in it.
+// Planner runs the reconciliation while its node is the leader, and otherwise forwards requests to the leader.
 type Planner struct {
 	deps  Deps
-	steps atomic.Pointer[executor] // nil: this node does not lead
+	steps atomic.Pointer[executor] // nil while this node is not the leader
 }
 
 // New returns a Planner.
@@ -57,13 +57,13 @@ func New(deps Deps) *Planner { return &Planner{deps: deps} }
 
 const compareEvery = time.Second
 
-// Lead makes the cluster what it is wanted to be, until ctx ends: as long as this node leads.
+// Lead reconciles the cluster with its desired state until ctx ends. The caller ends ctx when this node loses the leadership.
 func (p *Planner) Lead(ctx context.Context) error {
 	steps := &executor{deps: p.deps, ctx: ctx, last: map[target]*attempt{}}
 	defer steps.work.Wait()
 	p.steps.Store(steps)
 	defer p.steps.Store(nil)
-	seen := &history{since: time.Now(), down: map[cluster.NodeID]time.Time{}, needed: map[need]time.Time{}, replicaHistory: map[string]*replicaHistory{}}
+	seen := &history{since: time.Now(), down: map[cluster.NodeID]time.Time{}, needed: map[need]time.Time{}, replicas: map[string]*replicaHistory{}}
 	ticker := periodic.NewTicker(ctx, compareEvery)
 	defer ticker.Stop()
 	for {
@@ -78,12 +78,12 @@ func (p *Planner) Lead(ctx context.Context) error {
 	}
 }
 
-// history is what this node has seen since it leads.
+// history is what this node has observed since it became the leader.
 type history struct {
-	since          time.Time                    // when it began to lead
-	down           map[cluster.NodeID]time.Time // since when the engines of nodes have not been ready
-	needed         map[need]time.Time           // since when steps have been needed
-	replicaHistory map[string]*replicaHistory   // of the models that had enough replicas once
+	since    time.Time                    // when it became the leader
+	down     map[cluster.NodeID]time.Time // since when the engines of nodes have not been ready
+	needed   map[need]time.Time           // since when steps have been needed
+	replicas map[string]*replicaHistory   // of the models that had enough replicas once
 }
 
 // need is a step without its reason.
@@ -93,8 +93,8 @@ type need struct {
 	name, digest string
 }
 
-// startDelay is how long a step must have been needed before it begins. What a node holds that has just come back is not known at once, and a model that
-// was removed is gone.
+// startDelay returns how long a step must have been needed before it begins. The models of a node that has just come back are not known
+// at once. A removal waits longest, because it cannot be undone.
 func startDelay(kind placement.Kind) time.Duration {
 	switch kind {
 	case placement.Remove:
@@ -111,13 +111,13 @@ func (p *Planner) compare(steps *executor, seen *history) {
 	if view.Leader != p.deps.Self || !view.Quorum {
 		return
 	}
-	unknown := false // what a node holds that is away
+	unknown := false // the models of some dead node are unknown
 	for _, n := range view.Nodes {
 		if n.Condition != cluster.Dead && n.ID != p.deps.Self && n.Boot == 0 {
-			return // it has not told yet what it holds
+			return // a live node has not reported its models yet
 		}
 		unknown = unknown || n.Condition == cluster.Dead && n.Boot == 0
-		if n.Engine == nil || n.Engine.Condition == cluster.EngineReady || n.Engine.Condition == cluster.EngineSilent { // slow is not lost
+		if n.Engine == nil || n.Engine.Condition == cluster.EngineReady || n.Engine.Condition == cluster.EngineSilent { // may only be slow
 			delete(seen.down, n.ID)
 		} else if seen.down[n.ID].IsZero() {
 			seen.down[n.ID] = now
@@ -139,7 +139,7 @@ func (p *Planner) compare(steps *executor, seen *history) {
 		}
 		needed[key] = first
 		if a.Repairs() {
-			c := seen.replicaHistory[cluster.CanonicalModel(a.Name)]
+			c := seen.replicas[cluster.CanonicalModel(a.Name)]
 			awaited := unknown && now.Sub(seen.since) < cfg.RepairAfter || c != nil && !c.lost.IsZero() && now.Sub(c.lost) < cfg.RepairAfter
 			if awaited {
 				continue
@@ -154,13 +154,14 @@ func (p *Planner) compare(steps *executor, seen *history) {
 
 // replicaHistory is what the leader has seen of the replicas of a model.
 type replicaHistory struct {
-	version uint64 // of the Wanted that they fulfilled
+	version uint64 // of the cluster.Desired that they fulfilled
 	on      []cluster.NodeID
 	lost    time.Time // since when there have been too few of them; zero: there are enough
 }
 
-// noteLostReplicas notes since when replicas are gone from nodes that are there. Perhaps their disk is mounted again soon.
-// Replicas on nodes that are away have been waited for already when placement plans others in their place. A model that is newly wanted has lost none.
+// noteLostReplicas records since when a model has been missing replicas on nodes that are up. Their repair is delayed, because the disk
+// may soon be mounted again. Replicas on dead nodes do not count here, because package placement has already waited for them. A model
+// whose placement has just changed has lost none.
 func (h *history) noteLostReplicas(in placement.Input, actions []placement.Action) {
 	short := map[string]bool{}
 	for _, a := range actions {
@@ -169,7 +170,7 @@ func (h *history) noteLostReplicas(in placement.Input, actions []placement.Actio
 		}
 	}
 	for key, w := range in.State.Models {
-		c, changed := h.replicaHistory[key], w.Replicas == cluster.EveryNode // a new node gets its replica at once
+		c, changed := h.replicas[key], w.Replicas == cluster.EveryNode // a new node gets its replica at once
 		var on []cluster.NodeID
 		for _, r := range in.View.Replicas(key) {
 			if r.Is(w.Digest) {
@@ -183,9 +184,9 @@ func (h *history) noteLostReplicas(in placement.Input, actions []placement.Actio
 		}
 		switch {
 		case w.Deleted != nil || changed:
-			delete(h.replicaHistory, key)
+			delete(h.replicas, key)
 		case !short[key] && len(on) >= int(w.Replicas):
-			h.replicaHistory[key] = &replicaHistory{version: w.Version, on: on}
+			h.replicas[key] = &replicaHistory{version: w.Version, on: on}
 		case short[key] && c != nil && c.lost.IsZero():
 			c.lost = in.Now
 		}

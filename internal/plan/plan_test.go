@@ -25,7 +25,8 @@ func node(id string, models ...cluster.Model) *cluster.Node {
 	}}
 }
 
-// lead has node a lead nodes that never change, until the test ends. Do carries out the steps. Forget makes the model unwanted.
+// lead makes node a the leader of nodes that never change, until the test ends. Do carries out the steps. Forget
+// ends the model's placement.
 func lead(t *testing.T, w cluster.Desired, nodes []*cluster.Node, do func(context.Context, Step) error) (p *Planner, forget func()) {
 	var state atomic.Pointer[cluster.State]
 	desired := cluster.NewState()
@@ -143,7 +144,7 @@ func TestAReplicaThatIsGoneFromARunningNodeIsReplacedOnlyAfterAWhile(t *testing.
 		}, false},
 		"nobody had ever seen it, either": {nil, false},
 	} {
-		h := &history{replicaHistory: map[string]*replicaHistory{}}
+		h := &history{replicas: map[string]*replicaHistory{}}
 		if tc.then != nil {
 			h.noteLostReplicas(input(node("a", held), node("b", held), node("c")), nil)
 		}
@@ -152,7 +153,7 @@ func TestAReplicaThatIsGoneFromARunningNodeIsReplacedOnlyAfterAWhile(t *testing.
 			tc.then(&in)
 		}
 		h.noteLostReplicas(in, fetch)
-		c := h.replicaHistory["m:latest"]
+		c := h.replicas["m:latest"]
 		if waits := c != nil && c.lost.Equal(now); waits != tc.waits {
 			t.Errorf("%s: it waits: %v", what, waits)
 		}

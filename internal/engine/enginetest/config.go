@@ -58,7 +58,7 @@ type Config struct {
 	// ClosesAssistant makes the template close a last message of the assistant, as the templates of some models do.
 	// Otherwise the response continues that message.
 	ClosesAssistant bool
-	// ContinuesJSON makes the model finish a JSON answer that the prompt has begun, even without a format.
+	// ContinuesJSON makes the model finish a JSON response that the prompt has begun, even without a format.
 	ContinuesJSON bool
 	// StreamsCalls sends the arguments of a tool call in several chunks of a chat completion, as engines other than Ollama do.
 	StreamsCalls bool
@@ -67,10 +67,10 @@ type Config struct {
 	LoadTime time.Duration
 	// Memory is how many models can be loaded; 0 means all. An idle model makes room for the next one.
 	Memory int
-	// Prefill is how many tokens of a prompt are read a second; 0 means that reading takes no time. What the slot has
-	// in its cache is not read again.
+	// Prefill is how many tokens of a prompt are prefilled per second; 0 means that the prefill takes no time. What the slot has
+	// in its cache is not prefilled again.
 	Prefill float64
-	// Kept is how many tokens of prompts each slot keeps, as llama-server does in main memory; 0 means only the last prompt.
+	// Kept is how many tokens of prompts each slot keeps, as llama-server does in RAM; 0 means only the last prompt.
 	// With Kept, Ollama's streams report the cached tokens.
 	Kept int
 	// PerRecord is how many tokens of text a record holds, as when a character has several tokens; 0 means one.
@@ -80,7 +80,7 @@ type Config struct {
 	// TokenGap is the time between two tokens.
 	TokenGap time.Duration
 
-	// Sampling makes answers depend on the request's seed if its temperature is above 0. Without a seed each response is
+	// Sampling makes responses depend on the request's seed if its temperature is above 0. Without a seed each response is
 	// another one.
 	Sampling bool
 	// Seed changes all responses. Servers with the same seed stand for the same build.
@@ -90,7 +90,7 @@ type Config struct {
 // Model is a model in a server's memory.
 type Model struct {
 	Name string
-	// Digest is the SHA-256 of the manifest, in hex. Answers depend on it. "" means one that is made from the name.
+	// Digest is the SHA-256 of the manifest, in hex. Responses depend on it. "" means one that is made from the name.
 	Digest string
 	// Size in bytes; 0 means 1 GiB.
 	Size int64

@@ -51,7 +51,7 @@ func (s *Server) dropMessages(m Model, req *request, text string) string {
 	return text
 }
 
-// refusesToEmbed answers with an error if a text is too long and must not be cut, or else if the model does not embed.
+// refusesToEmbed answers with an error if a text is too long and must not be truncated, or else if the model does not embed.
 func (s *Server) refusesToEmbed(a *response, m Model, req *api.EmbedRequest, texts []any) bool {
 	if !s.cfg.Truncates || req.Input == nil {
 		return false

@@ -90,7 +90,7 @@ func (a *response) fault() *activeFault {
 	return f
 }
 
-// gate is passed before each record. It carries out a fault that is due, and returns an error if nothing more may be sent.
+// gate is called before each record. It carries out a fault that is due, and returns an error if nothing more may be sent.
 func (a *response) gate() error {
 	for {
 		f := a.fault()

@@ -11,7 +11,7 @@ import (
 	"github.com/ollama/ollama/api"
 )
 
-// infer waits for a slot, loads the model and reads the text. Then it calls answer, which may add to the text that the slot remembers.
+// infer waits for a slot, loads the model and prefills the text. Then it calls response, which may add to the text that the slot remembers.
 func (s *Server) infer(a *response, m Model, req *request, text string, response func(*slot, api.Metrics) error) error {
 	began := time.Now()
 	sl, err := s.slots.take(a.r.Context(), m.Digest, text)
@@ -49,7 +49,7 @@ func (s *Server) infer(a *response, m Model, req *request, text string, response
 	return response(sl, api.Metrics{PromptEvalCount: prompt, LoadDuration: reading.Sub(loading), PromptEvalDuration: time.Since(reading), TotalDuration: time.Since(began)})
 }
 
-// load brings the model into memory, with the context that the request wants, unless it is there.
+// load brings the model into memory, with the context that the request asks for, unless it is there.
 func (s *Server) load(a *response, m Model, req *request) (*loaded, error) {
 	return s.memory.use(a.r.Context(), m, s.context(m, req), func(replaces int) error {
 		s.count.loads.Add(1)
@@ -119,7 +119,7 @@ func (s *Server) generate(a *response, m Model, req *request, text string) error
 	})
 }
 
-// speak makes the tokens of a response. If the response is streamed, speak sends them, else it returns the whole message.
+// speak generates the tokens of a response. If the response is streamed, speak sends them, else it returns the whole message.
 func (a *response) speak(sp *speech, sl *slot, req *request, streams bool) (api.Message, error) {
 	var content, thinking strings.Builder
 	whole := api.Message{Role: "assistant"}

@@ -14,7 +14,7 @@ type memory struct {
 	most    int  // models at a time; 0: all
 	gpu     *GPU // may be nil
 	slots   int
-	loading chan struct{} // held by who loads a model
+	loading chan struct{} // a lock that is held while a model loads
 
 	mu      sync.Mutex
 	loaded  []*loaded
@@ -22,7 +22,7 @@ type memory struct {
 	history []Load
 }
 
-// loaded is a model in memory. It leaves when it expires and nobody uses it.
+// loaded is a model in memory. It is unloaded when it expires and nobody uses it.
 type loaded struct {
 	Model
 	context int
@@ -143,7 +143,7 @@ func (s *Server) keepAlive(req *request) *api.Duration {
 	return req.KeepAlive
 }
 
-// unload takes a model out of memory if nobody uses it. On a GPU, one that is in use leaves afterwards.
+// unload takes a model out of memory if nobody uses it. On a GPU, one that is in use is unloaded afterwards.
 func (m *memory) unload(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

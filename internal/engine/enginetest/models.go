@@ -219,7 +219,7 @@ func (s *Server) deleteModel(a *response) {
 	a.changed(req.Model, s.models.remove(name))
 }
 
-// changed answers how a copy or a deletion went. If all is well, the response has no body.
+// changed sends the result of a copy or a deletion. On success, the response has no body.
 func (a *response) changed(name string, err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

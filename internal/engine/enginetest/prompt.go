@@ -105,8 +105,8 @@ const (
 	thinkClose    = "</think>"
 )
 
-// render makes a prompt with the model's template. An earlier response stands as it was spoken, so a longer conversation begins with the
-// text of the shorter one.
+// render makes a prompt with the model's template. An earlier response appears exactly as it was generated, so a longer conversation
+// begins with the text of the shorter one.
 func (s *Server) render(m Model, req *request) string {
 	messages := req.Messages
 	if req.Prompt != "" {

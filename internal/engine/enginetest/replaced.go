@@ -2,8 +2,8 @@ package enginetest
 
 import "encoding/json"
 
-// Replaced reads JSON for a comparison: with sees every member of its objects, and what it returns for
-// one stands in its place; nil leaves the member out. If it does not replace one, its own members are seen.
+// Replaced parses JSON for a comparison. It calls with for every member of an object, and uses the result in that member's place; nil
+// leaves the member out. If with does not replace a member, it is called for that member's own members.
 func Replaced(text []byte, with func(key string, value any) (other any, replace bool)) (any, error) {
 	var v any
 	if err := json.Unmarshal(text, &v); err != nil {

@@ -12,7 +12,7 @@ import (
 // errSpoilt says that a fault has ended the response.
 var errSpoilt = errors.New("spoilt by a fault")
 
-// response is the way out of one request. All faults but FaultRefuse happen here.
+// response writes the response to one request. All faults but FaultRefuse happen here.
 type response struct {
 	s      *Server
 	w      http.ResponseWriter
@@ -129,7 +129,7 @@ func writeBody(w http.ResponseWriter, status int, contentType string, b []byte) 
 func marshal(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
-		panic(err) // all that this package says has a form in JSON
+		panic(err) // every value in this package can be marshalled
 	}
 	return b
 }

@@ -29,7 +29,7 @@ func newKVCache(id, slots int) *kvCache {
 	return c
 }
 
-// begin reads a text in the idle slot that has most of it. It returns the slot, and the tokens that it lacked.
+// begin prefills a text in the idle slot that has most of it. It returns the slot, and the tokens that it lacked.
 func (c *kvCache) begin(text string) (id, fresh int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -38,7 +38,7 @@ type Server struct {
 	blobs  sync.Map // the uploaded ones, by digest
 	fault  atomic.Pointer[activeFault]
 	count  counters
-	ids    atomic.Uint64 // numbers answers
+	ids    atomic.Uint64 // numbers the responses
 }
 
 // New returns a server with the given settings.

@@ -20,13 +20,13 @@ type slots struct {
 	running int
 }
 
-// slot remembers the last text that was read and written in it: the prompt cache. It belongs to who holds it.
+// slot remembers the last text that was prefilled and generated in it: the prompt cache. Only the request that holds the slot may use it.
 type slot struct {
 	model string // digest
 	text  []byte
 
 	earlier []slot // the newest first; see Config.Kept
-	cached  int    // tokens of the last prompt that were not read
+	cached  int    // tokens of the last prompt that needed no prefill
 }
 
 type waiter struct {
@@ -122,8 +122,8 @@ func (sl *slot) read(model, text string) (fresh int) {
 	return max(tokens(text[n:]), 1)
 }
 
-// recall puts the slot's text among the earlier ones, and continues from the one that has most of a new text. The oldest texts go until all fit
-// into room tokens.
+// recall puts the slot's text among the earlier ones, and continues from the one that has most of a new text. The oldest texts go until
+// all fit into room tokens.
 func (sl *slot) recall(model, text string, room int) {
 	all := append([]slot{{model: sl.model, text: sl.text}}, sl.earlier...)
 	best := slices.MaxFunc(all, func(a, b slot) int { return a.common(model, text) - b.common(model, text) })

@@ -8,7 +8,7 @@ type Stats struct {
 	InFlight  int   `json:"in_flight"` // requests that hold a slot now
 	Waiting   int   `json:"waiting"`   // requests that wait for one
 	Cancelled int64 `json:"cancelled"` // clients that left before their response was whole
-	Faulted   int64 `json:"faulted"`   // answers that a fault spoilt
+	Faulted   int64 `json:"faulted"`   // responses that a fault has spoilt
 	Loads     int64 `json:"loads"`     // of models
 	Truncated int64 `json:"cut"`       // prompts that were truncated; see Config.Truncates
 

@@ -36,7 +36,7 @@ func (s *Server) transfer(a *response, begins string, move func(context.Context,
 	}
 	name := model.ParseName(req.Model)
 	err := errors.New("file does not exist")
-	if s.folder != nil && name.Host != model.DefaultName().Host { // no test is to talk to Ollama's own registry
+	if s.folder != nil && name.Host != model.DefaultName().Host { // no test may contact Ollama's own registry
 		err = move(a.r.Context(), name, say)
 	}
 	if err == nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/ollama/ollama/openai"
 )
 
-// convert returns a request that Ollama's own converters have made one of /api/chat or /api/generate, or answers why they could not.
+// convert returns a request that Ollama's own converters have translated to /api/chat or /api/generate. If they have
+// failed, it sends the error.
 func (a *response) convert(from any, err error) (*request, bool) {
 	var req request
 	if err == nil {

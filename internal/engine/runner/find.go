@@ -19,27 +19,28 @@ import (
 var (
 	// ErrNotFound says that no process runs the model, as far as this user can see.
 	ErrNotFound = errors.New("the model's runner process was not found on this machine")
-	// ErrUnsafe says that a restored cache could give another response than reading the prompt.
+	// ErrUnsafe says that a restored cache could lead to a different response than prefilling the prompt.
 	ErrUnsafe = errors.New("a saved KV cache may be incompatible")
 )
 
 // Wanted describes the runner to find.
 type Wanted struct {
-	// Path is that of the model's file, as the engine tells it.
+	// Path is that of the model's file, as the engine reports it.
 	Path string
 	// Port is set if the engine itself is the runner. Otherwise the engine has started it, with Path in its command line.
 	Port string
 	// Parent is the id of the engine's process, 0 if that is unknown.
 	Parent int
-	// Weights returns a text that differs for different models. It gets the time at which the runner has started.
+	// Weights returns a fingerprint that differs for different models. It gets the time at which the runner has started.
 	Weights func(started time.Time) (string, error)
-	// AnyContext says that the model's cache does not depend on the size of the context. It does for some ways to stretch a context.
+	// AnyContext says that the model's cache does not depend on the size of the context. It does depend on it with some
+	// methods of context extension.
 	AnyContext bool
 	// ForwardOnly becomes Facts.ForwardOnly.
 	ForwardOnly bool
 	Folders     Folders
 
-	Key       string // for a server that wants one
+	Key       string // the API key, if the server requires one
 	Transport http.RoundTripper
 }
 
@@ -55,7 +56,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	environ, _ := p.EnvironWithContext(ctx) // another user's is closed. llama.cpp itself refuses a cache of another type.
+	environ, _ := p.EnvironWithContext(ctx) // unreadable for another user; but llama.cpp itself refuses a cache of another type.
 	given := settings{args, environ}
 	if err := given.check(); err != nil {
 		return nil, err
@@ -117,7 +118,7 @@ func findProcess(ctx context.Context, w Wanted) (found *process.Process, foundAr
 	return found, foundArgs, nil
 }
 
-// fits reports whether a command line is that of the wanted runner.
+// fits reports whether a command line is that of the runner to find.
 func (w Wanted) fits(args []string) bool {
 	if !runsLlamaServer(args) {
 		return false
@@ -166,7 +167,7 @@ func loadedProgram(args []string) string {
 
 func baseName(path string) string { return path[strings.LastIndexAny(path, `/\`)+1:] }
 
-// isOwn reports whether a process is the engine or stems from it, or whether that is unknown.
+// isOwn reports whether a process is the engine or one of its descendants. It also returns true if the engine's process is unknown.
 func (w Wanted) isOwn(ctx context.Context, p *process.Process) bool {
 	const generations = 5
 	if w.Parent == 0 {

@@ -1,7 +1,7 @@
-// Package runner talks to the llama-server that runs a model, also to one that an Ollama has started. It reads the state of the
+// Package runner is a client for the llama-server that runs a model, including one that an Ollama has started. It reads the state of the
 // server's slots, and has it save and restore them.
 //
-// An Ollama does not tell where its runners listen, so Find reads the command lines of this machine's processes.
+// An Ollama does not report where its runners listen, so Find reads the command lines of this machine's processes.
 //
 // Start reading at Find.
 package runner
@@ -57,7 +57,8 @@ type Slot struct {
 	Task *int `json:"id_task"`
 	// Tokens is the length of its prompt and its response.
 	Tokens int `json:"n_prompt_tokens"`
-	// Cached and Read are parts of the prompt. They are 0 before the reading has begun, and after the response.
+	// Cached and Read count the prompt's tokens that were cached and that were prefilled. They are 0 before the prefill has
+	// begun, and after the response.
 	Cached int `json:"n_prompt_tokens_cache"`
 	Read   int `json:"n_prompt_tokens_processed"`
 }
@@ -107,7 +108,7 @@ func (s *Server) Save(ctx context.Context, slot int, name string) (tokens int, s
 	return int(result.Get("n_saved").Int()), result.Get("n_written").Int(), err
 }
 
-// Restore reads a file of the server's folder into a slot. What the slot had is lost, also after an error: see Vacate.
+// Restore reads a file of the server's folder into a slot. The slot's previous content is lost, even after an error: see Vacate.
 func (s *Server) Restore(ctx context.Context, slot int, name string) (tokens int, err error) {
 	if s.misplaced != nil { // a refusal would count against the file
 		return 0, s.misplaced

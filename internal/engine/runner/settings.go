@@ -91,7 +91,8 @@ func (s settings) ofCache() []string {
 	return all
 }
 
-// checkFolder refuses a runner that would save where the node keeps no order. In doubt it refuses nothing.
+// checkFolder refuses a runner that would save into a folder that the node does not manage. If that cannot be
+// determined, it accepts the runner.
 func (s settings) checkFolder(want Folders) error {
 	folder := cmp.Or(s.value("LLAMA_ARG_SLOT_SAVE_PATH", "--slot-save-path"), want.Usual)
 	theirs, err := os.Stat(folder)

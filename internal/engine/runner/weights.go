@@ -14,14 +14,14 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Digests remembers the digests of model files, for an engine that tells none. The zero value is ready for use.
+// Digests remembers the digests of model files, for an engine that reports none. The zero value is ready for use.
 type Digests struct {
 	known sync.Map // of func() (string, error), by a file's path, size and time
 }
 
-// Of returns the digest of a model that a runner has loaded. It reads each file once, and goes on with that if ctx ends.
+// Of returns the digest of a model that a runner has loaded. It reads each file once, and continues in the background if ctx ends.
 func (d *Digests) Of(ctx context.Context, path string, loaded time.Time) (digest string, err error) {
-	const blur = 2 * time.Second // of the time at which a process has started
+	const blur = 2 * time.Second // the imprecision of a process's start time
 	for _, part := range partsOf(path) {
 		info, err := os.Stat(part)
 		if err != nil || !filepath.IsAbs(part) || !info.Mode().IsRegular() {

@@ -17,7 +17,7 @@ var ErrNeedsRoot = errors.New("only root can do this")
 type Choice struct {
 	Place
 	Engine Engine
-	// Notes say what may still keep the prompts from being saved, and what to do.
+	// Notes say what may still keep the KV cache from being saved, and what to do.
 	Notes []string
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Users have folders with the name "prompts" too. So only a file's whole name shows that a node has made it.
+// Users may have their own folders called "prompts", so a file counts as a node's only if its whole name matches one of these patterns.
 var (
 	promptName  = regexp.MustCompile(`^` + Prefix + `[0-9a-f]{8}-[a-z2-7]{26}\.(cache|json)$`)
 	countName   = regexp.MustCompile(`^` + Prefix + `[0-9a-f]{8}-writes\.json$`)
@@ -38,7 +38,8 @@ func HasOthers(folder string) bool {
 	return slices.ContainsFunc(entries, madeByOthers)
 }
 
-// DeleteOlder deletes the prompts that any node has saved in a folder before a time. Repeat it for those that are in use.
+// DeleteOlder deletes the prompts that any node has saved in a folder before a time. Files that are in use may
+// survive, so call it again later.
 func DeleteOlder(folder string, before time.Time) {
 	entries, _ := os.ReadDir(folder) // none: there is no folder
 	for _, e := range entries {

@@ -102,7 +102,7 @@ func standIn(home, theirs string, config []byte) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	if runtime.GOOS != "windows" { // there a link needs an administrator, and drivers are found by the registry
+	if runtime.GOOS != "windows" { // on Windows, a link needs an administrator, and drivers are found by the registry
 		if err := linkAll(home, theirs); err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func standIn(home, theirs string, config []byte) error {
 
 // linkAll puts a link into home for each entry of theirs, such as the list of Vulkan's drivers.
 func linkAll(home, theirs string) error {
-	if _, err := os.Stat(theirs + "/."); err != nil || theirs == "" { // missing or closed, so the engine misses nothing
+	if _, err := os.Stat(theirs + "/."); err != nil || theirs == "" { // the engine could not read it either
 		return nil
 	}
 	entries, err := os.ReadDir(theirs)

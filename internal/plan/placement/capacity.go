@@ -23,13 +23,13 @@ func (p *planner) memoryToLoad(digest string) int64 {
 	return max(p.memoryNeeded(digest), p.digest(digest).size)
 }
 
-// diskNeeded is the free disk space for a fetch of which no byte has come: the model lies in the spool and in the engine's folder.
+// diskNeeded is the free disk space that a new fetch needs. The model takes its size twice: in the spool and in the engine's folder.
 func (p *planner) diskNeeded(digest string) int64 {
 	return add(add(p.size(digest), p.size(digest)), p.cfg.DiskReserve)
 }
 
 // memoryRefusal says why the node has too little memory for a digest; "" if the digest fits, or the node does not report its memory.
-// The GPUs and the main memory count together. A tenth must stay free.
+// VRAM and RAM count together. A tenth must stay free.
 func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	need, total := p.memoryNeeded(digest), n.ForModels().All.Total
 	headroom := total / 10
@@ -88,8 +88,8 @@ func (p *planner) diskShortage(n *cluster.Node, digest string) *shortage {
 	return nil
 }
 
-// fitsNoDisk returns a cluster.ErrTooLarge if a model is too large for the disk of every node that could otherwise fetch it now, and else nil.
-// It names only the node that lacks the least.
+// fitsNoDisk returns a cluster.ErrTooLarge if a model is too large for the disk of every node that could otherwise fetch it now, and else
+// nil. It names only the node that lacks the least.
 func (p *planner) fitsNoDisk(w cluster.Desired, all []*candidate) error {
 	var closest *shortage
 	for _, c := range all {
@@ -114,7 +114,7 @@ func (p *planner) fitsNoDisk(w cluster.Desired, all []*candidate) error {
 		w.Name, size(p.size(w.Digest)), closest.node.Name, size(closest.free), size(closest.need), size(closest.missing())))
 }
 
-// add returns the greatest number instead of overflowing: other nodes report the sizes, which may be wrong.
+// add is a saturating addition, because other nodes report the sizes, which may be wrong.
 func add(a, b int64) int64 {
 	if b > 0 && a > math.MaxInt64-b {
 		return math.MaxInt64

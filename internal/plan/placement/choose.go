@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// NoRoomError says that fewer nodes than wanted can hold a model.
+// NoRoomError says that fewer nodes than desired can hold a model.
 type NoRoomError struct {
 	Model   string
 	Desired cluster.Replicas
@@ -22,7 +22,7 @@ type NoRoomError struct {
 // maxRefusals limits the text of Error; Refusals has them all.
 const maxRefusals = 20
 
-// Unwrap makes it a conflict for users who asked for the copies.
+// Unwrap returns cluster.ErrContradiction, so that the user who asked for the replicas gets a conflict.
 func (e *NoRoomError) Unwrap() error { return cluster.ErrContradiction }
 
 func (e *NoRoomError) Error() string {
@@ -48,10 +48,10 @@ func (e *NoRoomError) Error() string {
 }
 
 // Choose returns the nodes that should hold a model, and why each other node that may hold the model cannot. The nodes that
-// hold the model already come first, then the best ones; those whose update must wait are left out. Size (in bytes) and footprint describe the model. If they are 0 and nil,
-// Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than wanted can hold the model, or
-// if a model for every node fits nowhere. It is a cluster.ErrTooLarge instead if no nodes are named and every disk is too small.
-// Choose needs neither State nor times in the Input.
+// hold the model already come first, then the best ones; those whose update must wait are left out. Size (in bytes) and footprint
+// describe the model. If they are 0 and nil, Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than desired can
+// hold the model, or if a model for every node fits nowhere. It is a cluster.ErrTooLarge instead if no nodes are named and every disk is
+// too small. Choose needs neither State nor times in the Input.
 func Choose(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	chosen, all := p.choose(cluster.CanonicalModel(desired.Name), desired)
@@ -117,26 +117,26 @@ func minReplicas(w cluster.Desired) int {
 type holding int
 
 const (
-	holdsModel          holding = iota // the wanted digest or its variant under the wanted name, undamaged
+	holdsModel          holding = iota // the desired digest or its variant under the desired name, undamaged
 	fetchesModel                       // a fetch of it is under way
-	holdsUnderOtherName                // the wanted digest under another name
-	holdsWrongReplica                  // another digest under the wanted name, or a damaged replica
+	holdsUnderOtherName                // the desired digest under another name
+	holdsWrongReplica                  // another digest under the desired name, or a damaged replica
 	holdsNothing
 )
 
 // candidate is a node, rated for one model.
 type candidate struct {
 	node    *cluster.Node
-	replica *cluster.Replica // of the wanted name, whatever its digest; nil: none
+	replica *cluster.Replica // of the desired name, whatever its digest; nil: none
 	holding holding
 
 	refusal  string // why the node cannot hold the model; "" if it can
-	excluded bool   // the refusal comes from the wanted nodes and labels, not from the node's condition
+	excluded bool   // the refusal comes from the desired nodes and labels, not from the node's condition
 
 	required  bool // an operator asked for a replica on this very node
 	unplugged bool // the node runs on battery, and would get a replica although nobody has named it
 	available bool // the node can be used now
-	outdated  bool // it has another version, which the wanted one may replace
+	outdated  bool // it has another version, which the desired one may replace
 	postponed bool // its outdated replica counts, and is updated when the node is available again
 	domains   domains
 	score     []int64 // see keepScore and fetchScore
@@ -151,15 +151,16 @@ func (c *candidate) isNamed(w cluster.Desired) bool {
 
 // choose returns the nodes that should hold the model, the best first, and all nodes in the order of the View.
 //
-// Nodes in Wanted.Also come first, then nodes that hold the model, then nodes that need to fetch the least. Among equals, the replicas are spread over zones,
-// racks and hosts; then the score decides. The result has the wanted number of nodes, or fewer if the others cannot hold the model. For a pinned model,
-// every node with another digest of the name is added: its replica is replaced and not removed. See also withUpdates.
+// Nodes in Desired.Also come first, then nodes that hold the model, then nodes that need to fetch the least. Among equals, the replicas
+// are spread over zones, racks and hosts; then the score decides. The result has the desired number of nodes, or fewer if the others
+// cannot hold the model. For a pinned model, every node with another digest of the name is added: its replica is replaced and not
+// removed. See also withUpdates.
 func (p *planner) choose(key string, w cluster.Desired) (chosen, all []*candidate) {
 	all = p.candidates(key, w)
 	return pick(all, w), all
 }
 
-// pick is choose for nodes that are rated already.
+// pick is the part of choose that selects among rated nodes.
 func pick(all []*candidate, w cluster.Desired) (chosen []*candidate) {
 	var able []*candidate
 	for _, c := range all {

@@ -22,7 +22,7 @@ func (p *planner) followHardware(key string, w cluster.Desired) {
 		return c.node.Deletion(key).Kind == cluster.ByOwner && p.muchFaster(c.node, holders, w.Digest)
 	}
 	if slices.ContainsFunc(all, wasDeleted) {
-		return // a copy to another fast node would replace the replica that an owner has deleted
+		return // a replica on another fast node would replace the replica that an owner has deleted
 	}
 	faster := slices.DeleteFunc(all, func(c *candidate) bool {
 		mayHaveDeleted := c.node.Deletion(key).Kind != "" || c.node.PresenceFrom == "" // 0.4.0 reports neither
@@ -44,7 +44,7 @@ func (p *planner) followHardware(key string, w cluster.Desired) {
 	}
 }
 
-// mayCopyNow reports whether a copy that is no repair can begin: nothing else happens to the model, and a node can send it.
+// mayCopyNow reports whether a replication that is not a repair can begin: nothing else happens to the model, and a node can send it.
 func (p *planner) mayCopyNow(key string, w cluster.Desired) bool {
 	sources, _ := p.sources(w.Digest)
 	if len(sources) == 1 && p.isBusySource(sources[0], w.Digest) {

@@ -22,8 +22,8 @@ func Fit(cfg Config, in Input, desired cluster.Desired, size int64, footprint *c
 	return p.memoryNeeded(desired.Digest), verdicts
 }
 
-// OnlyCopies returns the canonical names of the models that one machine alone has, although another one could take a copy now. It leaves
-// out the models that the cluster manages: somebody has chosen their number of copies. It needs View and State in the Input.
+// OnlyCopies returns the canonical names of the models that only one node has, although another one could take a replica now. It leaves
+// out the models that the cluster manages: somebody has chosen their number of replicas. It needs View and State in the Input.
 func OnlyCopies(cfg Config, in Input) (names []string) {
 	p := newPlanner(cfg, in)
 	couldTake := func(c *candidate) bool { return c.refusal == "" && c.holding != holdsModel }

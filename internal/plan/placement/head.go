@@ -8,8 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// HeadNode returns the node that should lead a model which runs on several machines: it holds the files, and others lend it memory (cluster.Node.Lends). Size and
-// footprint are as for Choose. Lead only compares sums. The head node itself plans with the sizes of the layers when it has the files.
+// HeadNode chooses the head node of a split model: it holds the files, and other nodes lend it memory (cluster.Node.Lends). Size and
+// footprint are as for Choose. HeadNode only compares total memory. The head node itself plans layer by layer once it has the files.
 func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	d := p.digest(desired.Digest)

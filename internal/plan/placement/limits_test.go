@@ -129,7 +129,7 @@ func TestReplicasOfAnUnreachableNodeCountForAWhile(t *testing.T) {
 	}
 }
 
-// placeMany puts models of 4 GB on the first node. Each is wanted with that many replicas.
+// placeMany puts models of 4 GB on the first node. Each has that many desired replicas.
 func placeMany(models int, replicas cluster.Replicas, nodes ...*cluster.Node) placement.Input {
 	in := input(cluster.Desired{}, nodes...)
 	for i := range models {
@@ -290,7 +290,7 @@ func TestImpossibleSizesFitNowhere(t *testing.T) {
 	expect(t, input(want(2), node("a", negative), node("b", negative), node("c", negative)), "remove c m")
 }
 
-// Nobody tries to wake a machine while another one answers for its models, so nobody notices that it is broken.
+// Nobody tries to wake a machine while another one serves its models, so nobody notices that it is broken.
 func TestTheReplicaOnASleepingNodeDoesNotCountForEver(t *testing.T) {
 	asleep := func(days int) change {
 		return func(n *cluster.Node) {

@@ -39,7 +39,7 @@ func TestReplicasGoWhereTheModelRunsFastest(t *testing.T) {
 		node("sliver", oneGPU(4*gb, 4*gb)),
 		node("half", oneGPU(12*gb, 12*gb)),
 		node("older", small, olderWithGPU),
-		node("playing", small, oneGPU(24*gb, gb)), // a game ends, and the copy stays
+		node("playing", small, oneGPU(24*gb, gb)), // a game ends, and the replica stays
 		node("studio", mac),
 		node("air", small, mac),
 	}
@@ -82,7 +82,7 @@ func TestAPreloadPushesNoModelOffTheGPU(t *testing.T) {
 	w, little := want(1, preloaded), memory(16*gb, gb)
 	expect(t, input(w, node("a", with(right), little, oneGPU(24*gb, 20*gb), other)), "load a m:latest")
 	expect(t, input(w, node("a", with(right), oneGPU(24*gb, 2*gb), other)))
-	expect(t, input(w, node("a", with(right), oneGPU(2*gb, 2*gb))), "load a m:latest") // partly on the processor
+	expect(t, input(w, node("a", with(right), oneGPU(2*gb, 2*gb))), "load a m:latest") // partly on the CPU
 	expect(t, input(w, node("a", with(right), little, oneGPU(2*gb, 2*gb))))
 }
 

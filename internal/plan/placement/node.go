@@ -51,15 +51,16 @@ func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
 
 func isOllama(n *cluster.Node) bool { return n.Engine.Can().Stores }
 
-// mayRunMLX reports whether the node's engine may have MLX. An Ollama has it on Apple silicon, and for NVIDIA GPUs if somebody has added it.
-// An Ollama without MLX refuses such a model, but only after its node has fetched the files. named says that a user wants the model there.
+// mayRunMLX reports whether the node's engine may have MLX. An Ollama has it on Apple silicon, and for NVIDIA GPUs if somebody has
+// added it. An Ollama without MLX refuses such a model, but only after its node has fetched the files. named says that a user has
+// asked for the model there.
 func mayRunMLX(n *cluster.Node, named bool) bool {
 	switch {
 	case !isOllama(n):
 		return false
 	case slices.ContainsFunc(n.Models, cluster.Model.MLX), named && slices.Contains(n.GPUs, cluster.NVIDIA):
 		return true
-	case n.OS == "": // a node of 466aa22, which tells GPUs only on Linux
+	case n.OS == "": // a node of commit 466aa22, which reports GPUs only on Linux
 		return len(n.GPUs) == 0
 	}
 	return n.OS == "darwin" && n.Arch == "arm64" && !n.Engine.Contained // a container runs Linux

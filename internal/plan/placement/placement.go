@@ -5,9 +5,9 @@
 // A plan depends only on the agreed state and on the nodes' reports, so a new leader continues where the last one stopped.
 // These rules hold whatever the nodes report:
 //
-//   - Only copies that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All other copies belong to users,
+//   - Only replicas that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All others belong to users,
 //     and are replaced only with a cluster.Consent.
-//   - A surplus replica is removed only if the wanted number remains on other nodes, all of them alive. The last replica
+//   - A surplus replica is removed only if the desired number remains on other nodes, all of them alive. The last replica
 //     is removed only if somebody deleted the model.
 //   - The replicas of an unreachable node still count for a while (Config.RepairAfter), so a restart copies nothing.
 //   - A node's own llama-server gets a model's weights only if an operator named that node. They count there as a replica. But an
@@ -86,7 +86,7 @@ type Input struct {
 	Asked cluster.NodeID
 	// Puller is the machine through which a user pulls the model. Its Ollama can pull by itself, without the spool; "": none.
 	Puller cluster.NodeID
-	// Anyway is a machine that may get the model although it has too little memory; "": none.
+	// Anyway is a node that may get the model although it has too little memory; "": none.
 	Anyway cluster.NodeID
 	// Runner is the cluster.Model.Runner of the model for Choose, which no node may hold yet; "" if unknown.
 	Runner string
@@ -96,12 +96,12 @@ type Input struct {
 	Requested bool
 	// Awake is as in cluster.PlaceRequest.
 	Awake bool
-	// Down is since when the engine of each node has not been ready. The replicas there count as long as those of an
+	// Down has the time since which each node's engine has not been ready. The replicas there count as long as those of an
 	// unreachable node. Without an entry, the engine has just stopped.
 	Down map[cluster.NodeID]time.Time
 }
 
-// Plan returns the actions that are needed now, the most urgent first. The plan is empty if every model is as wanted, or if
+// Plan returns the actions that are needed now, the most urgent first. The plan is empty if every model is in its desired state, or if
 // nothing can be done. Choose says why nodes cannot hold a model.
 func Plan(cfg Config, in Input) []Action {
 	if in.View == nil || in.State == nil {

@@ -18,7 +18,7 @@ const gb = 1_000_000_000
 
 var (
 	now   = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	right = strings.Repeat("a", 64) // the wanted digest
+	right = strings.Repeat("a", 64) // the desired digest
 	wrong = strings.Repeat("b", 64)
 )
 
@@ -72,7 +72,7 @@ func damaged(n *cluster.Node) {
 	}
 }
 
-// addedByUser makes the node's replicas a user's own copies.
+// addedByUser makes the node's replicas a user's own.
 func addedByUser(n *cluster.Node) {
 	for i := range n.Models {
 		n.Models[i].Placed = false

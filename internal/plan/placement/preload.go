@@ -2,7 +2,8 @@ package placement
 
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
-// preload plans to load a model with Wanted.Preload on every node that holds it, if there is enough free memory. Requests load all other models.
+// preload plans to load a model with Desired.Preload on every node that holds it, if there is enough free memory.
+// Requests load all other models.
 func (p *planner) preload(key string, w cluster.Desired) {
 	if !w.Preload {
 		return
@@ -19,8 +20,8 @@ func (p *planner) preload(key string, w cluster.Desired) {
 	}
 }
 
-// fitsBeside reports whether the node can load a model without unloading another one. An Ollama with a GPU puts only a single model
-// partly into the main memory: for a second one, it makes room on the GPU.
+// fitsBeside reports whether the node can load a model without unloading another one. An Ollama with a GPU offloads a model partly to RAM
+// only if it is the only one. To load a second model that does not fit into VRAM, it unloads the first.
 func (p *planner) fitsBeside(n *cluster.Node, need int64) bool {
 	loading, fast := p.node(n.ID).loading, n.ForModels().Fast
 	if fast.Total > 0 && (len(n.Loaded) > 0 || loading > 0) {

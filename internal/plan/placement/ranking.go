@@ -71,7 +71,7 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 	n, need := r.Node, p.memoryNeeded(r.Model.Of())
 	total := memoryOf(n).Total
 	return []int64{
-		toInt(!r.Model.Placed), // a user's copy stays in any case
+		toInt(!r.Model.Placed), // a user's replica stays in any case
 		speed(n, need),
 		toInt(!n.Intermittent),
 		ratio(total, need),
@@ -132,8 +132,8 @@ func (r rating) compareGPU(other rating) int {
 	return cmp.Or(cmp.Compare(r.speed, other.speed), cmp.Compare(r.vram, other.vram))
 }
 
-// speed rates how fast a model that needs so many bytes runs on a node: 0 on the processor, 1 to 4 partly on an accelerator, 5 wholly.
-// It reads no free memory, because a game or another model takes that only for a while.
+// speed rates how fast a model that needs so many bytes runs on a node: 0 on the CPU, 1 to 4 partly on an accelerator, and 5 entirely on
+// it. It reads no free memory, because a game or another model takes that only for a while.
 func speed(n *cluster.Node, need int64) int64 {
 	switch share, known := n.FastShare(need); {
 	case !known:
@@ -145,7 +145,7 @@ func speed(n *cluster.Node, need int64) int64 {
 	}
 }
 
-// memoryOf returns the node's memory for models. If that is unknown, the node has at least its main memory.
+// memoryOf returns the node's memory for models. If that is unknown, the node has at least its RAM.
 func memoryOf(n *cluster.Node) cluster.Memory { return cmp.Or(n.ForModels().All, n.Memory) }
 
 // ratio rates has/need in powers of two, up to a ratio of 16. If need is unknown, it rates has alone.

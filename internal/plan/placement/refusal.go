@@ -81,7 +81,8 @@ func (p *planner) refusal(key string, w cluster.Desired, c *candidate) string {
 	return p.diskRefusal(n, w.Digest)
 }
 
-// mayBeVariant reports whether a replica may turn out to be the variant of the wanted model. The View pairs variants only when both have come.
+// mayBeVariant reports whether a replica may turn out to be the variant of the desired model. The View can match variants
+// only when nodes hold both.
 func (p *planner) mayBeVariant(m cluster.Model, w cluster.Desired) bool {
 	d := p.digest(w.Digest)
 	return !d.listed && !w.Made && m.MLX() != d.mlx

@@ -15,7 +15,7 @@ const (
 	surplusDelay   = 10 * time.Second // a new leader removes no surplus replica for so long
 )
 
-// removeDeleted plans to remove the cluster's copies of a deleted model. They are left on nodes that were away when somebody deleted it.
+// removeDeleted plans to remove the cluster's replicas of a deleted model. They are left on nodes that were away when somebody deleted it.
 func (p *planner) removeDeleted(key string, w cluster.Desired) {
 	for _, r := range p.in.View.Replicas(key) {
 		if w.Takes(r.Model) && isManaged(r) && isReady(r.Node) {
@@ -48,7 +48,7 @@ func (p *planner) withoutDeleted(key string, w cluster.Desired, chosen []*candid
 	return slices.Concat(chosen[:left], outdated)
 }
 
-// isComplete reports whether a model has exactly the wanted replicas. This is nearly always so, and saves rating all nodes.
+// isComplete reports whether a model has exactly the desired replicas. This is nearly always so, and saves rating all nodes.
 func (p *planner) isComplete(key string, w cluster.Desired) bool {
 	replicas := p.in.View.Replicas(key)
 	for _, r := range replicas {
@@ -111,8 +111,8 @@ func (p *planner) isBusySource(holder *cluster.Node, digest string) bool {
 	return !sending[digest] && len(sending) >= maxFromOneNode
 }
 
-// removeSurplus plans to remove one replica that is not among the chosen ones, the worst first. It waits until all chosen nodes hold the model
-// and are ready, and until no other fetch or removal of the model is under way.
+// removeSurplus plans to remove one replica that is not among the chosen ones, the worst first. It waits until all chosen nodes hold the
+// model and are ready, and until no other fetch or removal of the model is under way.
 func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*candidate) {
 	leadsLongEnough := p.in.Since.IsZero() || p.in.Now.Sub(p.in.Since) >= surplusDelay
 	if w.Pin || len(chosen) < minReplicas(w) || !leadsLongEnough || p.changing[key] {
@@ -127,7 +127,7 @@ func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*ca
 		ollamaKeepsOne = ollamaKeepsOne || isOllama(c.node)
 		rank.addChosen(c)
 	}
-	agreed := 0 // replicas that are no variants
+	agreed := 0 // replicas of the desired digest itself, not of a variant
 	for _, c := range all {
 		if c.holding == holdsModel && c.refusal == "" && isReady(c.node) && c.replica.Model.Of() == w.Digest {
 			agreed++
@@ -142,12 +142,12 @@ func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*ca
 			continue
 		case coversNights(c, chosen, all), p.keepsOldVersion(c, w):
 			continue
-		case !c.excluded && !c.available && p.muchFaster(c.node, chosen, w.Digest): // it would be copied again after the game
+		case !c.excluded && !c.available && p.muchFaster(c.node, chosen, w.Digest): // it would be copied back once the node is free
 			continue
 		case agreed == 0: // only variants would remain
 			continue
 		case c.holding == holdsModel && !c.excluded && (c.replica.Model.Of() != w.Digest || agreed <= minReplicas(w)):
-			continue // a variant is no surplus, and makes none
+			continue // a variant is never a surplus, and does not make another replica one
 		}
 		if worst == nil || cmp.Or(trueFirst(worst.excluded, c.excluded), rank.compare(c, worst)) > 0 {
 			worst = c

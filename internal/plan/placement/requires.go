@@ -16,7 +16,7 @@ func (p *planner) versionRefusal(n *cluster.Node, digest string) string {
 	return fmt.Sprintf("needs Ollama %s or newer, has %s: upgrade Ollama on that node", requires, n.Engine.OllamaRelease())
 }
 
-// keepsOldVersion reports whether the node has another version of the model, and an Ollama that is too old for the wanted one.
+// keepsOldVersion reports whether the node has another version of the model, and an Ollama that is too old for the desired one.
 // That replica stays until the Ollama is upgraded, unless the placement excludes the node.
 func (p *planner) keepsOldVersion(c *candidate, w cluster.Desired) bool {
 	isOutdated := c.replica != nil && !c.replica.Is(w.Digest)

@@ -12,7 +12,7 @@ import (
 
 func tooOld(n *cluster.Node) { n.Engine.Version = "0.33.0" }
 
-// withNew adds the wanted replica, which requires Ollama 0.40.
+// withNew adds the desired replica, which requires Ollama 0.40.
 func withNew(n *cluster.Node) {
 	with(right)(n)
 	n.Models[len(n.Models)-1].Requires = "0.40.0"

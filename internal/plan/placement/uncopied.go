@@ -2,7 +2,7 @@ package placement
 
 import "slices"
 
-// Uncopied returns the models that need another copy, although the leader makes none. Usually there are none.
+// Uncopied returns the models that need another replica, although the leader is not making one. Usually there are none.
 func Uncopied(cfg Config, in Input) (models []string) {
 	for _, a := range Plan(cfg, in) {
 		if a.Repairs() && !slices.Contains(models, a.Name) {

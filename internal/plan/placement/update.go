@@ -8,7 +8,7 @@ import (
 
 // A new version goes to the nodes that have the old one. A node that is off, reserved or on battery keeps its place, and follows later.
 
-// isOutdated reports whether the node has another version under the name, which the wanted one may replace.
+// isOutdated reports whether the node has another version under the name, which the desired one may replace.
 func (p *planner) isOutdated(c *candidate, w cluster.Desired) bool {
 	if c.replica == nil || c.replica.Is(w.Digest) {
 		return false
@@ -28,7 +28,8 @@ func (p *planner) mustPostpone(key string, w cluster.Desired, n *cluster.Node) b
 	return isRestarting || n.Unavailable != ""
 }
 
-// postponeOnBattery has the nodes on battery wait with an update, if another node can take it. Whoever names a node wants it now.
+// postponeOnBattery has the nodes on battery wait with an update, if another node can take it. A node that the
+// user has named does not wait.
 func postponeOnBattery(all []*candidate, w cluster.Desired) {
 	isPluggedIn := func(c *candidate) bool { return c.refusal == "" && !c.postponed && !c.node.OnBattery }
 	if !slices.ContainsFunc(all, isPluggedIn) {
