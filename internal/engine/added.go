@@ -86,7 +86,8 @@ func (s *Set) apply() {
 		if err := s.admits(o, entries); err == nil {
 			entries = append(entries, o)
 		} else if len(problems) < cluster.MaxOtherEngines {
-			problems = append(problems, fmt.Sprintf("the added engine %s is not used: %v", plaintext.Cut(o.Name, cluster.MaxEngineName), err))
+			problems = append(problems,
+				fmt.Sprintf("the added engine %s is not used: %v", plaintext.Cut(o.Name, cluster.MaxEngineName), err))
 		}
 	}
 	for _, problem := range problems {
@@ -107,7 +108,8 @@ func (s *Set) admits(o Other, others []Other) error {
 		return cluster.Explained(ErrConflict, err.Error())
 	}
 	if len(others) >= cluster.MaxOtherEngines {
-		return cluster.Explained(ErrConflict, fmt.Sprintf("this node already has the maximum of %d added engines: remove one first", len(others)))
+		return cluster.Explained(ErrConflict,
+			fmt.Sprintf("this node already has the maximum of %d added engines: remove one first", len(others)))
 	}
 	return nil
 }
@@ -186,7 +188,8 @@ func (s *Set) Remove(name string) error {
 	case slices.ContainsFunc(s.added, called):
 		return s.saveAdded(slices.DeleteFunc(slices.Clone(s.added), called))
 	case slices.ContainsFunc(s.listed, called):
-		return cluster.Explained(ErrConflict, "the engine "+name+" is defined in the configuration file: remove it from the engines list there")
+		return cluster.Explained(ErrConflict,
+			"the engine "+name+" is defined in the configuration file: remove it from the engines list there")
 	case strings.EqualFold(name, cluster.MainEngine):
 		return cluster.Explained(ErrConflict, "the main engine cannot be removed: to run without one, start the node with --engine none")
 	}

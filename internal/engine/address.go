@@ -81,7 +81,8 @@ func (c Config) CheckNotAt(api string) error {
 	if err != nil || strings.Replace(u.Host, "localhost:", "127.0.0.1:", 1) != api {
 		return nil
 	}
-	return fmt.Errorf("engine.url is %s, which is this node itself: set it to Ollama's URL, or set api.listen to another port", HideSecrets(c.address()))
+	return fmt.Errorf("engine.url is %s, which is this node itself: set it to Ollama's URL, or set api.listen to another port",
+		HideSecrets(c.address()))
 }
 
 // addressOf normalizes a URL, so that different spellings compare equal. It returns "" for an invalid URL, and makes no DNS lookup.
@@ -91,7 +92,7 @@ func addressOf(text string) string {
 		return ""
 	}
 	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
-	if ip, err := netip.ParseAddr(host); err == nil && (ip.IsUnspecified() || ip == netip.IPv6Loopback()) || host == "localhost" {
+	if ip, err := netip.ParseAddr(host); (err == nil && (ip.IsUnspecified() || ip == netip.IPv6Loopback())) || host == "localhost" {
 		host = "127.0.0.1"
 	}
 	return net.JoinHostPort(host, portOf(u)) + u.Path

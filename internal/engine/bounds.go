@@ -26,13 +26,15 @@ func (e *Engine) bound(s *Status) {
 	if first, listed := slices.IndexFunc(s.Models, bad), len(s.Models); first >= 0 {
 		name := plaintext.Cut(s.Models[first].Name, 60)
 		s.Models = slices.DeleteFunc(s.Models, bad)
-		s.Engine.LeftOut = fmt.Sprintf("%d of its models cannot be used, such as %q: a name must be 1 to %d bytes long, without control characters",
+		s.Engine.LeftOut = fmt.Sprintf(
+			"%d of its models cannot be used, such as %q: a name must be 1 to %d bytes long, without control characters",
 			listed-len(s.Models), name, plaintext.MaxLine)
 	}
 	s.Loaded = slices.DeleteFunc(s.Loaded, func(l cluster.Loaded) bool { return !usable(l.Name, l.Digest) })
 	if listed := len(s.Models); e.deps.Name != "" && listed > maxAddedModels {
 		keepFirstModels(s)
-		s.Engine.LeftOut = fmt.Sprintf("it lists %d models, and only %d of them are used: configure it to list fewer", listed, maxAddedModels)
+		s.Engine.LeftOut = fmt.Sprintf("it lists %d models, and only %d of them are used: configure it to list fewer",
+			listed, maxAddedModels)
 	}
 	for i := range s.Models {
 		m := &s.Models[i]

@@ -82,7 +82,8 @@ func (c Config) Validate() error {
 		return fmt.Errorf("engine.kind is %s, which has no default URL: pass the URL with --engine-url", c.Kind)
 	}
 	if c.URL != "" && c.Command != "" {
-		return errors.New("engine.url and engine.command are both set: use engine.url for an engine that is already running, or engine.command to have the node start one")
+		return errors.New(
+			"engine.url and engine.command are both set: use engine.url for an engine that is already running, or engine.command to have the node start one")
 	}
 	if c.Slots < 0 {
 		return fmt.Errorf("engine.slots is %d: use the number of requests that the engine serves concurrently, or 0 to detect it", c.Slots)
@@ -100,9 +101,10 @@ func (c Config) Validate() error {
 func validateURL(text string) error {
 	u, err := url.Parse(text)
 	// A slash in a password ends the host early: USER:PASS is then taken for HOST:PORT.
-	cutShort := err != nil || strings.Contains(u.Host, ":") && u.User == nil && !strings.Contains(u.Path, "/@")
+	cutShort := err != nil || (strings.Contains(u.Host, ":") && u.User == nil && !strings.Contains(u.Path, "/@"))
 	if strings.Contains(text, "@") && cutShort {
-		return errors.New("engine.url seems to have a password with special characters: write / as %2F, # as %23, ? as %3F, % as %25 and a space as %20")
+		return errors.New(
+			"engine.url seems to have a password with special characters: write / as %2F, # as %23, ? as %3F, % as %25 and a space as %20")
 	}
 	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return fmt.Errorf("engine.url is not a valid URL: write it like %s", DefaultURL)

@@ -133,7 +133,7 @@ func (c *contexts) learn(status *Status, shown map[string]int) *Status {
 		}
 		loaded := loadedContext(status.Loaded, held.Blob, name)
 		begun, isShown := shown[name]
-		isDefault := !status.Engine.Can().Truncates || isShown && begun == m.othersBegun // on other engines, clients cannot choose
+		isDefault := !status.Engine.Can().Truncates || (isShown && begun == m.othersBegun) // on other engines, clients cannot choose
 		if isDefault && loaded > 0 {
 			m.tokens = loaded
 		}

@@ -69,7 +69,7 @@ func FindAt(ctx context.Context, urls []string) []Found {
 		all.Go(func() {
 			status, err := Find(ctx, Config{URL: address}, Deps{})
 			var wrong *probeError
-			if err == nil || errors.As(err, &wrong) && wrong.cause == ErrKeyRefused && wrong.api {
+			if err == nil || (errors.As(err, &wrong) && wrong.cause == ErrKeyRefused && wrong.api) {
 				found[i] = Found{address, status}
 			}
 		})

@@ -138,7 +138,8 @@ func (e *Engine) startLlamaServer(addr, models string) (args, env []string, err 
 	case err != nil:
 		return nil, nil, fmt.Errorf("list models: %w", err)
 	case len(files) == 0:
-		return nil, nil, fmt.Errorf("%w in %s: put a model there, or set engine.models_dir to the folder that contains one", errNoModels, models)
+		return nil, nil, fmt.Errorf("%w in %s: put a model there, or set engine.models_dir to the folder that contains one",
+			errNoModels, models)
 	case len(files) == 1:
 		name := strings.TrimSuffix(files[0], modelSuffix) // without an alias, the model's name would be the whole path
 		return append(args, "--model", filepath.Join(models, files[0]), "--alias", name), env, nil

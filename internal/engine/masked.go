@@ -65,7 +65,7 @@ func (b *maskedBody) maskRecords() {
 		}
 		payload := bytes.TrimSpace(bytes.TrimPrefix(record, []byte("data:")))
 		b.maskRecord(payload)
-		b.hasText = b.hasText || !complete && beginsJSON(payload)
+		b.hasText = b.hasText || (!complete && beginsJSON(payload))
 		b.ready += len(record)
 	}
 }

@@ -81,7 +81,7 @@ const endSize = 768
 func (e *Engine) measure(prompt *cluster.Request, length int64, resp *http.Response) {
 	model := prompt.Key()
 	status := resp.StatusCode
-	refused := status != http.StatusOK && status < 500 || status == http.StatusServiceUnavailable || status == http.StatusNotImplemented
+	refused := (status != http.StatusOK && status < 500) || status == http.StatusServiceUnavailable || status == http.StatusNotImplemented
 	if e.deps.Answered == nil || model == "" || refused {
 		return
 	}
@@ -90,7 +90,13 @@ func (e *Engine) measure(prompt *cluster.Request, length int64, resp *http.Respo
 	}
 	now := time.Now()
 	resp.Body = &measuredBody{
-		ReadCloser: resp.Body, engine: e, response: Response{Model: model, Prompt: int(length / dialect.BytesPerToken)}, failed: resp.StatusCode != http.StatusOK, began: now, shared: e.activeResponses.change(1, now), prompt: prompt,
+		ReadCloser: resp.Body,
+		engine:     e,
+		response:   Response{Model: model, Prompt: int(length / dialect.BytesPerToken)},
+		failed:     resp.StatusCode != http.StatusOK,
+		began:      now,
+		shared:     e.activeResponses.change(1, now),
+		prompt:     prompt,
 	}
 }
 

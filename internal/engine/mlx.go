@@ -18,7 +18,7 @@ var mlxKind = &kind{
 	amend: func(e *Engine, _ context.Context, models []listedModel) error {
 		last := e.lastModel.Load()
 		for i, m := range models {
-			models[i].loaded = len(models) == 1 || last != nil && *last == cluster.CanonicalModel(m.id)
+			models[i].loaded = len(models) == 1 || (last != nil && *last == cluster.CanonicalModel(m.id))
 		}
 		return nil
 	},

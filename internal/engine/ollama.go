@@ -23,7 +23,14 @@ const DefaultURL = "http://127.0.0.1:11434"
 var ollamaKind = &kind{
 	id: cluster.Ollama, name: "Ollama", usualURL: DefaultURL, defaultURL: DefaultURL, reuse: reuseAll, hangsOnDisconnect: true,
 	can: cluster.Abilities{
-		AnyRoute: true, Stores: true, Cloud: true, TellsSizes: true, Truncates: true, CheapSeed: true, Queues: true, Continues: cluster.ByRendering,
+		AnyRoute:   true,
+		Stores:     true,
+		Cloud:      true,
+		TellsSizes: true,
+		Truncates:  true,
+		CheapSeed:  true,
+		Queues:     true,
+		Continues:  cluster.ByRendering,
 	},
 	recognize: (*Engine).isOllama, probe: (*Engine).probeOllama, probedEverySecond: true, runnerOf: (*Engine).runnerOfOllama,
 	start: func(_ *Engine, addr, models string) (args, env []string, err error) {
@@ -78,7 +85,8 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	if now.tags, err = e.get(ctx, "/api/tags"); err != nil {
 		return nil, err
 	}
-	if bytes.Equal(now.version, e.lastResponses.version) && bytes.Equal(now.tags, e.lastResponses.tags) && bytes.Equal(now.ps, e.lastResponses.ps) {
+	if bytes.Equal(now.version, e.lastResponses.version) && bytes.Equal(now.tags, e.lastResponses.tags) &&
+		bytes.Equal(now.ps, e.lastResponses.ps) {
 		return nil, nil
 	}
 	list, err := e.get(ctx, "/v1/models")
@@ -112,7 +120,7 @@ func (e *Engine) extraRoutes(ctx context.Context, version string) (have []string
 			continue
 		}
 		status, _ := e.statusOf(ctx, http.MethodGet, r.Path) // a proxy may drop the request
-		if status == http.StatusMethodNotAllowed || speaks && r.Path == "/v1/audio/speech" {
+		if status == http.StatusMethodNotAllowed || (speaks && r.Path == "/v1/audio/speech") {
 			have = append(have, r.Path)
 		}
 	}

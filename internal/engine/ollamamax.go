@@ -79,7 +79,8 @@ func (e *Engine) checkNode(header http.Header) error {
 	case name == "":
 		return nil
 	case e.deps.OtherCluster == nil:
-		advice := e.either("set --engine-url to the engine itself", "use the URL of the engine itself, or add another cluster as a fallback provider with --fallback")
+		advice := e.either("set --engine-url to the engine itself",
+			"use the URL of the engine itself, or add another cluster as a fallback provider with --fallback")
 		name = plaintext.Line(plaintext.Cut(name, 100))
 		return wrongResponse(ErrOllamaMax, "%s is an OllamaMax node (%s), not an engine: %s", e.Where(), name, advice)
 	case e.recognized && !e.kind().isCluster:

@@ -67,7 +67,7 @@ func (e *Engine) probe(ctx context.Context, full bool) (*Status, error) {
 	if e.throttled(err) {
 		return nil, nil
 	}
-	if errors.Is(err, errChanged) || known && errors.Is(err, ErrNoEngine) {
+	if errors.Is(err, errChanged) || (known && errors.Is(err, ErrNoEngine)) {
 		e.forget()
 		next, err = e.probeKind(ctx, true)
 	}
@@ -152,7 +152,8 @@ func (e *Engine) checkResponse(status int, body []byte) error {
 		setting := e.either("engine.api_key", "--api-key or api_key")
 		wrong = wrongResponse(ErrKeyRefused, "status %d: set %s to the API key that %s requires", status, setting, e.Where())
 		if e.cfg.APIKey != "" {
-			wrong = wrongResponse(ErrKeyRefused, "status %d: %s rejected the API key that it was given: check %s", status, e.Where(), setting)
+			wrong = wrongResponse(ErrKeyRefused, "status %d: %s rejected the API key that it was given: check %s",
+				status, e.Where(), setting)
 		}
 	case saysLoading(status, body):
 		return errLoading

@@ -79,7 +79,8 @@ var openRouterProfile = &compat.Profile{
 var togetherProfile = &compat.Profile{
 	Extra: features{"top_k", "min_p", "repetition_penalty", compat.ReasoningSwitch, compat.ReasoningContent, compat.ToolName},
 	Missing: features{
-		"logprobs", "top_logprobs", "parallel_tool_calls", compat.UnlimitedChat, compat.LargeLimit, compat.UnpromptedJSON, compat.FineEfforts,
+		"logprobs", "top_logprobs", "parallel_tool_calls",
+		compat.UnlimitedChat, compat.LargeLimit, compat.UnpromptedJSON, compat.FineEfforts,
 	},
 }
 

@@ -55,7 +55,7 @@ func (s *secrets) add(secret, prefix string) {
 		return
 	}
 	isWord := !strings.ContainsFunc(secret, func(r rune) bool { return !unicode.IsLetter(r) })
-	if len(secret) < 4 || len(secret) < 8 && isWord {
+	if len(secret) < 4 || (len(secret) < 8 && isWord) {
 		secret = prefix + secret
 	}
 	quoted, _ := json.Marshal(secret) // a string always marshals

@@ -137,5 +137,5 @@ func readShown(body []byte) shownModel {
 func mayHaveSeed(props gjson.Result) bool {
 	const random = math.MaxUint32 // -1
 	seed := props.Get("default_generation_settings.params.seed")
-	return !props.Exists() || seed.Exists() && uint32(seed.Int()) != random
+	return !props.Exists() || (seed.Exists() && uint32(seed.Int()) != random)
 }

@@ -78,7 +78,8 @@ func (e *Engine) findSite(ctx context.Context) {
 	}
 	ip := slices.MinFunc(ips, netip.Addr.Compare) // an IPv4 address if there is one
 	found := cluster.Site{IP: ip.String()}
-	ofContainer := dockerBridge.Contains(ip) || strings.HasPrefix(base.Hostname(), "host.") && strings.HasSuffix(base.Hostname(), ".internal")
+	ofContainer := dockerBridge.Contains(ip) ||
+		(strings.HasPrefix(base.Hostname(), "host.") && strings.HasSuffix(base.Hostname(), ".internal"))
 	if ip.IsLoopback() || ip.IsUnspecified() || ofContainer || netx.HasAddr(e.deps.Network, ip) {
 		found.Machine = machineID(e.deps.Network)
 	}

@@ -28,7 +28,7 @@ func (n *Node) newGuard() *access.Guard {
 	local, mode := n.cfg.LoopbackOnly(), n.cfg.Access.Mode
 	n.localAdminSecret = cluster.NewSecret()
 	required := mode == config.AccessRequired
-	free := mode == config.AccessOpen || local && !required
+	free := mode == config.AccessOpen || (local && !required)
 	return access.NewGuard(access.GuardConfig{
 		FreeClients: free, FreeLocal: free, TrustPrograms: mode == config.AccessTrusted, KeysRequired: required,
 	}, n.sessions, n.localAdminSecret, n.member.State, func(r *http.Request, what string, status int, refused bool) {
@@ -42,7 +42,15 @@ func (n *Node) newGuard() *access.Guard {
 		if r.URL.Path == "/api/v1/invitations/accept" && status == http.StatusCreated {
 			who.Key = "invitation" // counts as a change by a key, so that the audit log always keeps it
 		}
-		n.ledger.Record(api.AuditEntry{User: who.User, Key: who.Key, From: from, Action: access.Action(r), What: what, Status: status, Refused: refused})
+		n.ledger.Record(api.AuditEntry{
+			User:    who.User,
+			Key:     who.Key,
+			From:    from,
+			Action:  access.Action(r),
+			What:    what,
+			Status:  status,
+			Refused: refused,
+		})
 	})
 }
 
@@ -59,11 +67,13 @@ func (n *Node) logAccess() {
 	}
 	switch {
 	case n.cfg.Access.Mode == config.AccessTrusted:
-		n.log.Warn("access.mode is trusted: every client that reaches this address can change the cluster without an API key", "address", n.Addr())
+		n.log.Warn("access.mode is trusted: every client that reaches this address can change the cluster without an API key",
+			"address", n.Addr())
 	case n.cfg.LoopbackOnly() && n.cfg.Access.Mode != config.AccessRequired:
 		n.log.Info("use it: " + cluster.OllamaAt(runtime.GOOS, n.scheme()+hostaddr.Local(n.Addr()), "list"))
 	case n.cfg.Access.Mode == config.AccessOpen:
-		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without an API key", "address", n.Addr())
+		n.log.Warn("access.mode is open: whoever reaches this address can use, pull and delete models without an API key",
+			"address", n.Addr())
 	case administered || !state.Founded(): // a node that has just joined does not know the keys yet
 	case n.cfg.LoopbackOnly():
 		n.log.Warn("every client needs an API key, and no admin has one yet: run `ollamamax key create --name NAME --role admin`")

@@ -107,7 +107,7 @@ func (n *Node) checkCache(ctx context.Context, self *cluster.Node) *cacheCheck {
 // probeRunner asks a runner once whether it can save. It sends an empty file name, which llama.cpp refuses before it touches a slot,
 // and with another status if it has no folder.
 func probeRunner(ctx context.Context, last runnerProbe, find func() (promptcache.Runner, error)) runnerProbe {
-	if last.runner != nil && last.runner.Awake(ctx) || last.runner == nil && time.Since(last.at) < recheckAfter {
+	if (last.runner != nil && last.runner.Awake(ctx)) || (last.runner == nil && time.Since(last.at) < recheckAfter) {
 		return last
 	}
 	r, err := find()

@@ -23,7 +23,11 @@ func (n *Node) cancelAt(ctx context.Context, node *cluster.Node, id string) (fou
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	if n.peers.Call(ctx, node.ID, http.MethodPost, cancelPath, id, &found) != nil {
-		return false, &api.Error{Code: api.CodeConflict, Message: node.Name + " is not responding, or runs an older version", Hint: "send the request to that node"}
+		return false, &api.Error{
+			Code:    api.CodeConflict,
+			Message: node.Name + " is not responding, or runs an older version",
+			Hint:    "send the request to that node",
+		}
 	}
 	return found, nil
 }

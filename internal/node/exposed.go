@@ -18,7 +18,7 @@ import (
 func (n *Node) exposedEngines(ctx context.Context) []api.ExposedEngine {
 	self := n.View().SelfNode()
 	keyless := n.cfg.Access.Mode == config.AccessOpen || n.cfg.Access.Mode == config.AccessTrusted
-	if self == nil || keyless && !n.cfg.LoopbackOnly() {
+	if self == nil || (keyless && !n.cfg.LoopbackOnly()) {
 		return nil
 	}
 	targets := slices.Collect(self.Targets())

@@ -24,9 +24,15 @@ func (n *Node) newIncidents() *incident.Watcher {
 	var looked time.Time
 	facts := func() incident.Facts {
 		hasJustResumed := n.presence.HasJustResumed()
-		f := incident.Facts{View: n.View(), Desired: n.member.State().Models, RepairAfter: n.settings.Now().Models.RepairAfter, Relays: n.meshHost.LastRelays()}
+		f := incident.Facts{
+			View:        n.View(),
+			Desired:     n.member.State().Models,
+			RepairAfter: n.settings.Now().Models.RepairAfter,
+			Relays:      n.meshHost.LastRelays(),
+		}
 		if now := time.Now(); now.Sub(looked) >= uncopiedEvery {
-			uncopied, looked = placement.Uncopied(n.placementConfig(), placement.Input{View: f.View, State: n.member.State(), Now: now}), now
+			uncopied, looked = placement.Uncopied(n.placementConfig(),
+				placement.Input{View: f.View, State: n.member.State(), Now: now}), now
 		}
 		f.Uncopied = uncopied
 		f.HasJustResumed = hasJustResumed

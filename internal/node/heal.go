@@ -62,7 +62,13 @@ func (n *Node) remedies(treated, resting []cluster.NodeID) (due []plan.Step, ask
 	if mode == config.HealingOff {
 		return nil, false
 	}
-	for _, t := range heal.Next(heal.Input{Now: time.Now(), View: n.View(), Incidents: n.incidents.Incidents(), Treated: treated, Resting: resting}) {
+	for _, t := range heal.Next(heal.Input{
+		Now:       time.Now(),
+		View:      n.View(),
+		Incidents: n.incidents.Incidents(),
+		Treated:   treated,
+		Resting:   resting,
+	}) {
 		due = append(due, plan.Step{Remedy: t.Remedy, Action: placement.Action{Kind: plan.Treat, Node: t.Node, Why: t.What}})
 	}
 	return due, mode == config.HealingPropose

@@ -19,16 +19,24 @@ import (
 func (n *Node) newLender() *lend.Lender {
 	n.lendOffer = lend.OpenOffer(filepath.Join(n.cfg.Node.DataDir, datadir.Lent), n.log)
 	return lend.New(lend.Deps{
-		Log: n.log, Mesh: n.meshHost, DataDir: n.cfg.Node.DataDir, Environ: os.Environ(), Changed: n.touch, CheckHead: n.checkHead, Closed: n.lendsNothing,
-		Program: n.lendingProgram,
-		Memory:  func() int64 { return cmp.Or(int64(n.settings.Now().Engine.Lend), n.lendOffer.Bytes()) },
+		Log:       n.log,
+		Mesh:      n.meshHost,
+		DataDir:   n.cfg.Node.DataDir,
+		Environ:   os.Environ(),
+		Changed:   n.touch,
+		CheckHead: n.checkHead,
+		Closed:    n.lendsNothing,
+		Program:   n.lendingProgram,
+		Memory:    func() int64 { return cmp.Or(int64(n.settings.Now().Engine.Lend), n.lendOffer.Bytes()) },
 		Room: func(bytes int64) bool {
 			return n.machine.Latest().DiskFree-n.settings.Now().Models.DiskReserveBytes > bytes
 		},
 		Free: n.computer.Machine.OwnFreeMemory, // the machine's report may be half a minute old
 		VRAM: func() cluster.Memory { return n.machine.Latest().VRAM() },
 		OneDevice: func() bool { // only a node of commit 466aa22 reports its memory without Room
-			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool { return other.Room == nil && other.Memory.Total > 0 })
+			return slices.ContainsFunc(n.View().Nodes, func(other *cluster.Node) bool {
+				return other.Room == nil && other.Memory.Total > 0
+			})
 		},
 	})
 }

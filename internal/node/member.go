@@ -22,9 +22,17 @@ func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 		Secret: join.Secret(n.cfg.Cluster.Secret), Founders: n.cfg.Cluster.Founders, NameIsSet: n.cfg.ExplicitName() != "",
 	}
 	return member.Open(ctx, cfg, member.Deps{
-		Log: n.log, View: n.View, Changed: n.touch, Publish: n.rebuild, Meet: n.meet, Healthy: n.awake, Presence: n.presenceOf, Lead: n.lead,
-		Network: n.computer.Network, Waiting: n.waitingFor,
-		Around: func(ctx context.Context) ([]cluster.NodeID, error) { return n.finder.Around(ctx) },
+		Log:      n.log,
+		View:     n.View,
+		Changed:  n.touch,
+		Publish:  n.rebuild,
+		Meet:     n.meet,
+		Healthy:  n.awake,
+		Presence: n.presenceOf,
+		Lead:     n.lead,
+		Network:  n.computer.Network,
+		Waiting:  n.waitingFor,
+		Around:   func(ctx context.Context) ([]cluster.NodeID, error) { return n.finder.Around(ctx) },
 		Stamps: func() map[cluster.NodeID]view.Stamp {
 			version, _ := n.view.Entry()
 			stamps := n.view.Stamps()

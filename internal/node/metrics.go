@@ -26,8 +26,12 @@ func (n *Node) registerMetrics(r *prometheus.Registry) {
 		return gauges.Truth(n.engine.Status().Engine.Condition == cluster.EngineReady)
 	})
 	gauge("ollamamax_engine_busy", "Requests that this node's engine is serving.", func() float64 { return float64(n.engine.Busy()) })
-	gauge("ollamamax_requests_waiting", "Requests queued at this node for an engine slot.", func() float64 { return float64(n.scheduler.Length()) })
-	gauge("ollamamax_fetches", "Models that this node is fetching for its engine.", func() float64 { return float64(len(n.models.Told().Fetches)) })
+	gauge("ollamamax_requests_waiting", "Requests queued at this node for an engine slot.", func() float64 {
+		return float64(n.scheduler.Length())
+	})
+	gauge("ollamamax_fetches", "Models that this node is fetching for its engine.", func() float64 {
+		return float64(len(n.models.Told().Fetches))
+	})
 	gauge("ollamamax_blobs_damaged", "Corrupt model files in this node's engine.", func() (count float64) {
 		for _, b := range n.models.Told().Blobs {
 			if b.State == cluster.BlobDamaged {

@@ -36,29 +36,53 @@ func (n *Node) openModels() (err error) {
 		}
 	}
 	n.plan = plan.New(plan.Deps{
-		Log: n.log, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Refresh: refreshNode, Peers: n.peers, Do: n.runStep, Remedies: n.remedies,
-		Config: n.placementConfig,
+		Log:      n.log,
+		Self:     n.id,
+		View:     n.View,
+		State:    n.member.State,
+		Apply:    n.member.Apply,
+		Refresh:  refreshNode,
+		Peers:    n.peers,
+		Do:       n.runStep,
+		Remedies: n.remedies,
+		Config:   n.placementConfig,
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
-		Log: n.log, DataDir: n.cfg.Node.DataDir, Self: n.id, View: n.View, State: n.member.State, Apply: n.member.Apply, Place: n.plan.Place,
+		Log:     n.log,
+		DataDir: n.cfg.Node.DataDir,
+		Self:    n.id,
+		View:    n.View,
+		State:   n.member.State,
+		Apply:   n.member.Apply,
+		Place:   n.plan.Place,
 		Without: n.plan.Without,
 		IsAlias: func(name string) bool { return n.scheduler.Resolve(name) != nil },
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r models.FetchRequest, to func([]byte) error) error {
-			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}, Manifest: r.From}, to)
+			return n.plan.Do(ctx, plan.Step{
+				Action:   placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest},
+				Manifest: r.From,
+			}, to)
 		},
 		RemoveOn: func(ctx context.Context, id cluster.NodeID, name string) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
 		},
-		Engine: n.engines.Own(), ModelsDir: n.engine.ModelsDir(), OwnFolder: n.cfg.Engine.Command != "", Files: n.engineFiles(),
-		EngineHost: n.cfg.Engine.Host(), EngineModels: n.engine.Stored,
-		Refresh:     func(ctx context.Context) { n.engines.Refresh(ctx, ""); n.rebuild() },
-		RefreshNode: refreshNode,
-		CatchUp:     func(ctx context.Context) error { return n.member.CatchUp(ctx) },
-		Changed:     n.touch,
-		Peers:       n.peers, Mesh: n.meshHost, Links: n.linkMeter,
-		Loader:  loader{n},
-		Busy:    func() bool { return n.engines.AllBusy() > 0 },
-		Network: n.computer.Network, Upstream: n.upstreamTransport(),
+		Engine:       n.engines.Own(),
+		ModelsDir:    n.engine.ModelsDir(),
+		OwnFolder:    n.cfg.Engine.Command != "",
+		Files:        n.engineFiles(),
+		EngineHost:   n.cfg.Engine.Host(),
+		EngineModels: n.engine.Stored,
+		Refresh:      func(ctx context.Context) { n.engines.Refresh(ctx, ""); n.rebuild() },
+		RefreshNode:  refreshNode,
+		CatchUp:      func(ctx context.Context) error { return n.member.CatchUp(ctx) },
+		Changed:      n.touch,
+		Peers:        n.peers,
+		Mesh:         n.meshHost,
+		Links:        n.linkMeter,
+		Loader:       loader{n},
+		Busy:         func() bool { return n.engines.AllBusy() > 0 },
+		Network:      n.computer.Network,
+		Upstream:     n.upstreamTransport(),
 	})
 	return err
 }
@@ -97,8 +121,13 @@ func (n *Node) upstreamTransport() http.RoundTripper {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: n.computer.Network.Dial, Protocols: &protocols,
-		TLSHandshakeTimeout: 10 * time.Second, MaxIdleConns: 64, MaxIdleConnsPerHost: upstream.MaxConnections, IdleConnTimeout: 30 * time.Second,
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         n.computer.Network.Dial,
+		Protocols:           &protocols,
+		TLSHandshakeTimeout: 10 * time.Second,
+		MaxIdleConns:        64,
+		MaxIdleConnsPerHost: upstream.MaxConnections,
+		IdleConnTimeout:     30 * time.Second,
 	}
 }
 
@@ -187,7 +216,13 @@ func (n *Node) pullModel(ctx context.Context, name string, request api.Download,
 	if err := n.checkModelName(name); err != nil {
 		return err
 	}
-	req := models.Request{Name: name, Insecure: request.Insecure, Replicas: request.Replicas, Detach: !request.Stream, Stopping: n.stopping.Load}
+	req := models.Request{
+		Name:     name,
+		Insecure: request.Insecure,
+		Replicas: request.Replicas,
+		Detach:   !request.Stream,
+		Stopping: n.stopping.Load,
+	}
 	req.Here = request.Replicas == nil && len(request.Nodes) == 0 && len(request.Labels) == 0 // as `ollama pull`
 	if len(request.Nodes) > 0 {
 		nodes := nodeIDs(request.Nodes)
@@ -210,7 +245,11 @@ func (n *Node) cancelPull(ctx context.Context, name string) error {
 	n.wakeVoters(ctx)
 	err := n.models.CancelPull(ctx, name)
 	if errors.Is(err, models.ErrNoDownload) {
-		return &api.Error{Code: api.CodeNotFound, Message: name + " is not being downloaded", Hint: "`ollamamax transfers` lists the downloads"}
+		return &api.Error{
+			Code:    api.CodeNotFound,
+			Message: name + " is not being downloaded",
+			Hint:    "`ollamamax transfers` lists the downloads",
+		}
 	}
 	return n.member.SpreadAfter(ctx, err)
 }
@@ -230,7 +269,11 @@ func (n *Node) checkModelName(name string) error {
 		return &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
 	}
 	if !(clientModels{n}).Valid(name) {
-		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("%q is not a valid model name", name), Hint: "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG"}
+		return &api.Error{
+			Code:    api.CodeBadRequest,
+			Message: fmt.Sprintf("%q is not a valid model name", name),
+			Hint:    "write it like llama3.2:1b, USER/MODEL:TAG or HOST/USER/MODEL:TAG",
+		}
 	}
 	return nil
 }
@@ -252,7 +295,16 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 	if p.Remove != "" {
 		return notes, n.member.SpreadAfter(ctx, n.models.RemoveReplica(ctx, name, cluster.NodeID(p.Remove), p.Seen))
 	}
-	place := cluster.Place{Model: name, Replicas: p.Replicas, Also: nodeIDs(p.Also), Labels: p.Labels, Pin: p.Pin, Preload: p.Preload, Split: p.Split, Seen: p.Seen}
+	place := cluster.Place{
+		Model:    name,
+		Replicas: p.Replicas,
+		Also:     nodeIDs(p.Also),
+		Labels:   p.Labels,
+		Pin:      p.Pin,
+		Preload:  p.Preload,
+		Split:    p.Split,
+		Seen:     p.Seen,
+	}
 	if p.Nodes != nil {
 		nodes := nodeIDs(*p.Nodes)
 		place.Nodes = &nodes

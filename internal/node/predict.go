@@ -20,12 +20,18 @@ func (n *Node) newForecasts() *predict.Watch {
 		Read: func(ctx context.Context) predict.Reading {
 			space := n.machine.Space(ctx)
 			return predict.Reading{
-				Memory: orNaN(space.Memory.Total), MemoryFree: orNaN(space.Memory.Free), DiskFree: orNaN(space.DiskFree), ModelsFree: orNaN(space.ModelsDiskFree),
-				Cooler: n.signals.Cooler(), Speed: n.signals.Speed(),
+				Memory:     orNaN(space.Memory.Total),
+				MemoryFree: orNaN(space.Memory.Free),
+				DiskFree:   orNaN(space.DiskFree),
+				ModelsFree: orNaN(space.ModelsDiskFree),
+				Cooler:     n.signals.Cooler(),
+				Speed:      n.signals.Speed(),
 			}
 		},
 		Prevented: func(since time.Time) bool {
-			return slices.ContainsFunc(n.healWorker.Done(), func(r cluster.Remedy) bool { return r.Class == cluster.Failing && r.Error == "" && r.Did.After(since) })
+			return slices.ContainsFunc(n.healWorker.Done(), func(r cluster.Remedy) bool {
+				return r.Class == cluster.Failing && r.Error == "" && r.Did.After(since)
+			})
 		},
 	})
 }

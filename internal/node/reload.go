@@ -54,7 +54,7 @@ func (n *Node) configureOriginCheck(cfg config.Config) {
 
 // serveAPI serves a request to the API. It redirects browsers from / to the web UI. Other programs get Ollama's usual response there.
 func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
-	toPage := r.URL.Path+"/" == page.Root || r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html")
+	toPage := r.URL.Path+"/" == page.Root || (r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html"))
 	if toPage && r.Method == http.MethodGet {
 		w.Header().Set("Location", "."+page.Root) // relative, because a proxy may serve the node under a path
 		w.WriteHeader(http.StatusFound)

@@ -35,7 +35,8 @@ func (n *Node) renameAt(ctx context.Context, node *cluster.Node, name string) er
 	case errors.Is(err, peercall.ErrNoAnswer):
 		return cluster.Explained(cluster.ErrUncertain, node.Name+" did not respond, so it may not have been renamed")
 	case err != nil && cluster.ErrorCode(err) == "": // serveRename gives each of its errors a code
-		return cluster.Explained(cluster.ErrNotRenamed, node.Name+" runs an older version of OllamaMax, which cannot be renamed: upgrade it first")
+		return cluster.Explained(cluster.ErrNotRenamed,
+			node.Name+" runs an older version of OllamaMax, which cannot be renamed: upgrade it first")
 	}
 	return err
 }

@@ -18,10 +18,22 @@ import (
 func (n *Node) newView() *view.Builder {
 	n.viewChanged = make(chan struct{}, 1)
 	return view.New(view.Deps{
-		Log: n.log, Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers), Self: n.self, Load: n.load, Judge: n.health.Judge, Risk: n.risk, Mark: n.waker.Mark,
+		Log:    n.log,
+		Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers),
+		Self:   n.self,
+		Load:   n.load,
+		Judge:  n.health.Judge,
+		Risk:   n.risk,
+		Mark:   n.waker.Mark,
 		Agreed: func() (*cluster.State, view.Agreement) {
 			now := n.member.Agreed()
-			return n.member.State(), view.Agreement{Leader: now.Leader, Term: now.Term, Quorum: now.Quorum, Voters: now.Voters, Apart: now.Apart}
+			return n.member.State(), view.Agreement{
+				Leader: now.Leader,
+				Term:   now.Term,
+				Quorum: now.Quorum,
+				Voters: now.Voters,
+				Apart:  now.Apart,
+			}
 		},
 		Published: func(urgent bool) {
 			if urgent {
@@ -52,11 +64,24 @@ func (n *Node) rebuild() { n.view.Publish() }
 // self describes this machine for the View.
 func (n *Node) self() *cluster.Node {
 	self := &cluster.Node{
-		ID: n.id, Name: n.member.WantedName(), Version: n.version, APIAddr: hostaddr.OnNetwork(n.computer.Network, n.Addr()), APITLS: n.cfg.API.TLS.On(),
-		StateFormat: cluster.StateFormat, Incarnation: n.member.Incarnation(), P2PAddrs: n.member.Addrs(),
-		Boot: n.boot, Labels: n.settings.Now().Node.Labels, Machine: n.counted(n.machine.Latest()),
-		EngineState: n.engines.MainState(), OtherEngines: n.engines.Others(),
-		Symptoms: n.symptoms(), Paces: n.signals.Paces(), Forecasts: n.forecasts.Forecasts(), Unusual: n.forecasts.Unusual(), Lends: n.lender.Lends(),
+		ID:           n.id,
+		Name:         n.member.WantedName(),
+		Version:      n.version,
+		APIAddr:      hostaddr.OnNetwork(n.computer.Network, n.Addr()),
+		APITLS:       n.cfg.API.TLS.On(),
+		StateFormat:  cluster.StateFormat,
+		Incarnation:  n.member.Incarnation(),
+		P2PAddrs:     n.member.Addrs(),
+		Boot:         n.boot,
+		Labels:       n.settings.Now().Node.Labels,
+		Machine:      n.counted(n.machine.Latest()),
+		EngineState:  n.engines.MainState(),
+		OtherEngines: n.engines.Others(),
+		Symptoms:     n.symptoms(),
+		Paces:        n.signals.Paces(),
+		Forecasts:    n.forecasts.Forecasts(),
+		Unusual:      n.forecasts.Unusual(),
+		Lends:        n.lender.Lends(),
 	}
 	n.fallbacks.Describe(self.OtherEngines)
 	self.Loaded = append(n.machine.Believed(self.Loaded), n.split.Loaded()...)
@@ -94,8 +119,11 @@ func (n *Node) self() *cluster.Node {
 // load returns how busy this node is.
 func (n *Node) load() view.Load {
 	return view.Load{
-		Slots: cluster.Slots{Busy: n.engines.Busy(""), Total: n.engine.Slots()}, Others: n.engines.OthersBusy(), Queue: n.scheduler.Length(),
-		Leaving: n.stopping.Load(), Idle: n.engines.Idle() && !n.promptCache.HandsOver(),
+		Slots:   cluster.Slots{Busy: n.engines.Busy(""), Total: n.engine.Slots()},
+		Others:  n.engines.OthersBusy(),
+		Queue:   n.scheduler.Length(),
+		Leaving: n.stopping.Load(),
+		Idle:    n.engines.Idle() && !n.promptCache.HandsOver(),
 	}
 }
 

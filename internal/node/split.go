@@ -45,7 +45,9 @@ func (n *Node) newSplitPlanner() *planner.Planner {
 }
 
 // splitEngine returns an engine for a split model. It reads the main engine's models.
-func (n *Node) splitEngine(ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps) (split.Engine, error) {
+func (n *Node) splitEngine(
+	ctx context.Context, folder, loans string, environment split.Environment, observers engine.Deps,
+) (split.Engine, error) {
 	cfg := n.cfg.Engine
 	if !cfg.Can().Stores {
 		return nil, errors.New("the head node of a split model must run Ollama")
@@ -70,7 +72,13 @@ func (n *Node) splitEngine(ctx context.Context, folder, loans string, environmen
 		}
 	}
 	return engine.New(engine.Config{Command: command, ModelsDir: dir, Env: env}, engine.Deps{
-		Log: n.log, DataDir: own, Environ: os.Environ(), Changed: n.touch, Hidden: isTemporaryName, Answered: observers.Answered, Elsewhere: observers.Elsewhere,
+		Log:       n.log,
+		DataDir:   own,
+		Environ:   os.Environ(),
+		Changed:   n.touch,
+		Hidden:    isTemporaryName,
+		Answered:  observers.Answered,
+		Elsewhere: observers.Elsewhere,
 	})
 }
 

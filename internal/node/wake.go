@@ -92,7 +92,8 @@ func (n *Node) watchWork() func() bool {
 // only loaded does not count.
 func (n *Node) isResponding() bool {
 	forModel := func(r api.Request) bool { return r.Model != "" } // programs ask for the list of models all day
-	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.gateway.Requests(false), forModel) || !n.lender.Idle() && wake.HeadIsResponding(n.View())
+	return n.engines.AllBusy() > 0 || slices.ContainsFunc(n.gateway.Requests(false), forModel) ||
+		(!n.lender.Idle() && wake.HeadIsResponding(n.View()))
 }
 
 // describeSleep adds to the description of this machine whether, when and how it may be woken.

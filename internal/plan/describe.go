@@ -16,12 +16,17 @@ func (s Step) Describe(on string) string {
 		models = "the models"
 	}
 	text := map[placement.Kind]string{
-		placement.Fetch: "replicate {model} to {on}", placement.Remove: "remove the replica of {model} from {on}", placement.Load: "load {model} on {on}",
+		placement.Fetch:  "replicate {model} to {on}",
+		placement.Remove: "remove the replica of {model} from {on}",
+		placement.Load:   "load {model} on {on}",
 	}[s.Kind]
 	if s.Kind == Treat {
 		text = map[cluster.RemedyKind]string{
-			cluster.FreeMemory: "unload unused models on {on}", cluster.ReloadModel: "reload {models} on {on}", cluster.CheckModel: "verify the files of {models} on {on}",
-			cluster.Rest: "stop routing new requests to {on} for a while", cluster.RestartEngine: "restart the engine on {on}",
+			cluster.FreeMemory:    "unload unused models on {on}",
+			cluster.ReloadModel:   "reload {models} on {on}",
+			cluster.CheckModel:    "verify the files of {models} on {on}",
+			cluster.Rest:          "stop routing new requests to {on} for a while",
+			cluster.RestartEngine: "restart the engine on {on}",
 		}[s.Remedy.Kind]
 	}
 	return strings.NewReplacer("{models}", models, "{model}", s.Name, "{on}", on).Replace(text)

@@ -215,7 +215,7 @@ func (e *executor) await(ctx context.Context, s Step, to func(record []byte) err
 		if r == nil {
 			return cluster.ErrNotLeader
 		}
-		if r.step.Kind != s.Kind || s.Digest != "" && r.step.Digest != s.Digest { // another step for the model must end first
+		if r.step.Kind != s.Kind || (s.Digest != "" && r.step.Digest != s.Digest) { // another step for the model must end first
 			if err := r.progress.Follow(ctx, r.done, nil); err != nil {
 				return err
 			}
@@ -233,7 +233,8 @@ func (e *executor) do(ctx context.Context, s Step, to func(record []byte) error)
 		e.deps.Log.Info("starting a repair on a node", "remedy", s.Remedy.Kind, "node", e.deps.Peers.Name(s.Node), "why", s.Why)
 		return e.deps.Do(ctx, s, to)
 	}
-	e.deps.Log.Info("changing a node's models", "step", s.Kind, "model", s.Name, "digest", s.Digest[:min(12, len(s.Digest))], "node", e.deps.Peers.Name(s.Node), "why", s.Why)
+	e.deps.Log.Info("changing a node's models",
+		"step", s.Kind, "model", s.Name, "digest", s.Digest[:min(12, len(s.Digest))], "node", e.deps.Peers.Name(s.Node), "why", s.Why)
 	if s.Kind == placement.Fetch {
 		state := e.deps.State()
 		if !isDesired(state, s.Action) {

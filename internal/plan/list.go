@@ -96,7 +96,8 @@ func (e *executor) list() []Entry {
 	}
 	order := []State{Proposed, Running, Failed, Done, Cancelled}
 	slices.SortFunc(all, func(a, b Entry) int {
-		return cmp.Or(cmp.Compare(slices.Index(order, a.State), slices.Index(order, b.State)), b.Since.Compare(a.Since), strings.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(slices.Index(order, a.State), slices.Index(order, b.State)), b.Since.Compare(a.Since),
+			strings.Compare(a.ID, b.ID))
 	})
 	return all
 }
@@ -142,7 +143,8 @@ func (e *executor) cancel(id string) error {
 			undo.Remedy.Kind = cluster.EndRest
 			e.work.Go(func() {
 				if err := e.deps.Do(e.ctx, undo, nil); err != nil {
-					e.deps.Log.Warn("cannot resume routing to a paused node; it will resume by itself", "node", e.deps.Peers.Name(undo.Node), "err", err)
+					e.deps.Log.Warn("cannot resume routing to a paused node; it will resume by itself",
+						"node", e.deps.Peers.Name(undo.Node), "err", err)
 				}
 			})
 			return nil

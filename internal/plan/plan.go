@@ -63,7 +63,12 @@ func (p *Planner) Lead(ctx context.Context) error {
 	defer steps.work.Wait()
 	p.steps.Store(steps)
 	defer p.steps.Store(nil)
-	seen := &history{since: time.Now(), down: map[cluster.NodeID]time.Time{}, needed: map[need]time.Time{}, replicas: map[string]*replicaHistory{}}
+	seen := &history{
+		since:    time.Now(),
+		down:     map[cluster.NodeID]time.Time{},
+		needed:   map[need]time.Time{},
+		replicas: map[string]*replicaHistory{},
+	}
 	ticker := periodic.NewTicker(ctx, compareEvery)
 	defer ticker.Stop()
 	for {
@@ -116,7 +121,7 @@ func (p *Planner) compare(steps *executor, seen *history) {
 		if n.Condition != cluster.Dead && n.ID != p.deps.Self && n.Boot == 0 {
 			return // a live node has not reported its models yet
 		}
-		unknown = unknown || n.Condition == cluster.Dead && n.Boot == 0
+		unknown = unknown || (n.Condition == cluster.Dead && n.Boot == 0)
 		if n.Engine == nil || n.Engine.Condition == cluster.EngineReady || n.Engine.Condition == cluster.EngineSilent { // may only be slow
 			delete(seen.down, n.ID)
 		} else if seen.down[n.ID].IsZero() {
@@ -140,7 +145,8 @@ func (p *Planner) compare(steps *executor, seen *history) {
 		needed[key] = first
 		if a.Repairs() {
 			c := seen.replicas[cluster.CanonicalModel(a.Name)]
-			awaited := unknown && now.Sub(seen.since) < cfg.RepairAfter || c != nil && !c.lost.IsZero() && now.Sub(c.lost) < cfg.RepairAfter
+			awaited := (unknown && now.Sub(seen.since) < cfg.RepairAfter) ||
+				(c != nil && !c.lost.IsZero() && now.Sub(c.lost) < cfg.RepairAfter)
 			if awaited {
 				continue
 			}

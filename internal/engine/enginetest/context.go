@@ -25,11 +25,12 @@ func (s *Server) fit(a *response, m Model, req *request, text string) (string, b
 	if !s.cfg.Truncates || tokens(text) < context {
 		return text, true
 	}
-	if s.cfg.Kind != KindOllama || req.Truncate != nil && !*req.Truncate {
+	if s.cfg.Kind != KindOllama || (req.Truncate != nil && !*req.Truncate) {
 		if l, err := s.load(a, m, req); err == nil { // only a loaded model can count
 			s.memory.release(l, s.keepAlive(req))
 		}
-		a.fail(http.StatusBadRequest, fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens)", tokens(text), context))
+		a.fail(http.StatusBadRequest,
+			fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens)", tokens(text), context))
 		return "", false
 	}
 	s.count.truncated.Add(1)

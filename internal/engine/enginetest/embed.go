@@ -30,11 +30,18 @@ func (s *Server) embed(a *response) {
 		return
 	}
 	all := strings.TrimSpace(fmt.Sprintln(texts...))
-	s.finish(a, s.infer(a, m.Model, &request{GenerateRequest: api.GenerateRequest{KeepAlive: req.KeepAlive}}, all, func(_ *slot, took api.Metrics) error {
+	s.finish(a, s.infer(a, m.Model, &request{
+		GenerateRequest: api.GenerateRequest{KeepAlive: req.KeepAlive},
+	}, all, func(_ *slot, took api.Metrics) error {
 		if err := a.sleep(s.cfg.FirstToken); err != nil {
 			return err
 		}
-		resp := api.EmbedResponse{Model: req.Model, TotalDuration: took.TotalDuration, LoadDuration: took.LoadDuration, PromptEvalCount: took.PromptEvalCount}
+		resp := api.EmbedResponse{
+			Model:           req.Model,
+			TotalDuration:   took.TotalDuration,
+			LoadDuration:    took.LoadDuration,
+			PromptEvalCount: took.PromptEvalCount,
+		}
 		for _, text := range texts {
 			resp.Embeddings = append(resp.Embeddings, s.vector(m.Digest, text))
 		}

@@ -84,7 +84,7 @@ func (s *Server) serveFault(w http.ResponseWriter, r *http.Request) {
 // fault returns the fault that applies to this request now, or nil.
 func (a *response) fault() *activeFault {
 	f := a.s.fault.Load()
-	if f == nil || f.Path == "" && !a.infers || !strings.HasPrefix(a.r.URL.Path, f.Path) {
+	if f == nil || (f.Path == "" && !a.infers) || !strings.HasPrefix(a.r.URL.Path, f.Path) {
 		return nil
 	}
 	return f

@@ -99,7 +99,11 @@ func chatCompletionsForm(id string, kind Kind, options *openai.StreamOptions) fo
 				Timings map[string]int `json:"timings,omitempty"`
 			}{openai.FinishChunk(id, r, called), nil}
 			if kind == KindLlamaServer {
-				last.Timings = map[string]int{"prompt_n": r.PromptEvalCount, "predicted_n": r.EvalCount, "predicted_ms": int(r.EvalDuration.Milliseconds())}
+				last.Timings = map[string]int{
+					"prompt_n":     r.PromptEvalCount,
+					"predicted_n":  r.EvalCount,
+					"predicted_ms": int(r.EvalDuration.Milliseconds()),
+				}
 			}
 			b = append(b, event(last)...)
 			if options != nil && options.IncludeUsage {

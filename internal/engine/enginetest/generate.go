@@ -46,7 +46,12 @@ func (s *Server) infer(a *response, m Model, req *request, text string, response
 			return err
 		}
 	}
-	return response(sl, api.Metrics{PromptEvalCount: prompt, LoadDuration: reading.Sub(loading), PromptEvalDuration: time.Since(reading), TotalDuration: time.Since(began)})
+	return response(sl, api.Metrics{
+		PromptEvalCount:    prompt,
+		LoadDuration:       reading.Sub(loading),
+		PromptEvalDuration: time.Since(reading),
+		TotalDuration:      time.Since(began),
+	})
 }
 
 // load brings the model into memory, with the context that the request asks for, unless it is there.
@@ -97,7 +102,14 @@ func (s *Server) generate(a *response, m Model, req *request, text string) error
 		}
 		took.EvalCount, took.EvalDuration = sp.spoken, time.Since(began)
 		took.TotalDuration += took.EvalDuration
-		resp := api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), Message: message, Done: true, DoneReason: sp.reason, Metrics: took}
+		resp := api.ChatResponse{
+			Model:      req.Model,
+			CreatedAt:  time.Now().UTC(),
+			Message:    message,
+			Done:       true,
+			DoneReason: sp.reason,
+			Metrics:    took,
+		}
 		if sp.same != "" && sp.spoken == mostEqual { // an Ollama gives up: it tells neither a reason nor counts
 			if streams {
 				return nil

@@ -44,7 +44,8 @@ func newShelf(cfg Config) *shelf {
 			m.Name = shortName(m.Name)
 		}
 		m = m.withDefaults()
-		s.models = append(s.models, held{m, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), "/root/.ollama/models/blobs/sha256-" + hexDigest([]byte(m.Digest))})
+		s.models = append(s.models,
+			held{m, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), "/root/.ollama/models/blobs/sha256-" + hexDigest([]byte(m.Digest))})
 	}
 	return s
 }
@@ -112,7 +113,14 @@ func (a *response) model(name string) (held, bool) {
 func notFound(name string) string { return fmt.Sprintf("model '%s' not found", name) }
 
 func (m Model) details() api.ModelDetails {
-	return api.ModelDetails{Format: "gguf", Family: "fake", Families: []string{"fake"}, ParameterSize: "1.0B", QuantizationLevel: "F16", ContextLength: m.ContextLength}
+	return api.ModelDetails{
+		Format:            "gguf",
+		Family:            "fake",
+		Families:          []string{"fake"},
+		ParameterSize:     "1.0B",
+		QuantizationLevel: "F16",
+		ContextLength:     m.ContextLength,
+	}
 }
 
 func (m Model) capabilities() []model.Capability {
@@ -138,8 +146,15 @@ func (s *Server) tags() api.ListResponse {
 	slices.SortStableFunc(all, func(a, b held) int { return b.modified.Compare(a.modified) })
 	resp := api.ListResponse{Models: []api.ListModelResponse{}}
 	for _, m := range all {
-		resp.Models = append(resp.Models, api.ListModelResponse{Name: m.Name, Model: m.Name, ModifiedAt: m.modified, Size: m.Size, Digest: m.Digest,
-			Details: m.details(), Capabilities: m.capabilities()})
+		resp.Models = append(resp.Models, api.ListModelResponse{
+			Name:         m.Name,
+			Model:        m.Name,
+			ModifiedAt:   m.modified,
+			Size:         m.Size,
+			Digest:       m.Digest,
+			Details:      m.details(),
+			Capabilities: m.capabilities(),
+		})
 	}
 	return resp
 }
@@ -166,8 +181,13 @@ func (s *Server) show(a *response) {
 	if !ok {
 		return
 	}
-	resp := api.ShowResponse{Modelfile: "FROM " + filepath.ToSlash(m.file) + "\n", Details: m.details(), Capabilities: m.capabilities(), ModifiedAt: m.modified,
-		ModelInfo: map[string]any{"general.architecture": "fake", "fake.context_length": m.ContextLength}}
+	resp := api.ShowResponse{
+		Modelfile:    "FROM " + filepath.ToSlash(m.file) + "\n",
+		Details:      m.details(),
+		Capabilities: m.capabilities(),
+		ModifiedAt:   m.modified,
+		ModelInfo:    map[string]any{"general.architecture": "fake", "fake.context_length": m.ContextLength},
+	}
 	if s.folder != nil {
 		resp.Requires = s.folder.requires(m.Name)
 	}

@@ -93,7 +93,13 @@ func (s *Server) loadOnly(a *response, m Model, req *request) error {
 		}
 		s.memory.release(l, s.keepAlive(req))
 	}
-	return a.whole(a.form.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), Message: api.Message{Role: "assistant"}, Done: true, DoneReason: reason}))
+	return a.whole(a.form.body(api.ChatResponse{
+		Model:      req.Model,
+		CreatedAt:  time.Now().UTC(),
+		Message:    api.Message{Role: "assistant"},
+		Done:       true,
+		DoneReason: reason,
+	}))
 }
 
 // The marks of the template. What the model says follows directly on turnAssistant.

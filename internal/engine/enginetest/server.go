@@ -9,12 +9,12 @@
 //
 // Invariants:
 //
-//   - Each token follows from all text before it, the model's digest and Config.Seed. So a raw prompt that ends in a part of an
-//     answer is continued with the rest, by any server with the same model. Thinking and calls of tools are not continued so.
+//   - Each token follows from all text before it, the model's digest and Config.Seed. So a raw prompt that ends in a part of a
+//     response is continued with the rest, by any server with the same model. Thinking and calls of tools are not continued so.
 //   - A request gets the same response on every route.
 //   - All time comes from package time, and nothing is global: many servers fit into one process, and into a synctest bubble.
 //
-// Start reading at New, then Server.prompt (answers a request), speech (the model) and form (how a route writes a response).
+// Start reading at New, then Server.prompt (serves a request), speech (the model) and form (how a route writes a response).
 // For models on a disk read folder, then folder.pull and folder.push. Command fakeengine is the same as a process.
 package enginetest
 
@@ -76,7 +76,8 @@ func New(cfg Config) *Server {
 
 // ServeHTTP answers one request. No fault applies to /_fault and /_stats.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if f := s.fault.Load(); f != nil && f.Kind == FaultRefuse && strings.HasPrefix(r.URL.Path, f.Path) && !strings.HasPrefix(r.URL.Path, "/_") {
+	if f := s.fault.Load(); f != nil && f.Kind == FaultRefuse && strings.HasPrefix(r.URL.Path, f.Path) &&
+		!strings.HasPrefix(r.URL.Path, "/_") {
 		reset(w)
 		return
 	}

@@ -139,7 +139,10 @@ func (sp *speech) next() (said api.Message, text string) {
 	case n < 0:
 		said.Thinking = word
 	case sp.tool != "" && n == sp.callAt:
-		call := api.ToolCall{ID: fmt.Sprintf("call_%08x", rand.Uint32()), Function: api.ToolCallFunction{Name: sp.tool, Arguments: api.NewToolCallFunctionArguments()}}
+		call := api.ToolCall{
+			ID:       fmt.Sprintf("call_%08x", rand.Uint32()),
+			Function: api.ToolCallFunction{Name: sp.tool, Arguments: api.NewToolCallFunctionArguments()},
+		}
 		call.Function.Arguments.Set("word", word)
 		said.ToolCalls = []api.ToolCall{call}
 		sp.limit, sp.reason = sp.spoken+1, "stop"

@@ -24,8 +24,13 @@ type counters struct {
 func (s *Server) Stats() Stats {
 	c := &s.count
 	st := Stats{
-		Requests: c.requests.Load(), Cancelled: c.cancelled.Load(), Faulted: c.faulted.Load(), Loads: c.loads.Load(), Truncated: c.truncated.Load(),
-		PromptTokens: c.promptTokens.Load(), PrefilledTokens: c.prefilledTokens.Load(),
+		Requests:        c.requests.Load(),
+		Cancelled:       c.cancelled.Load(),
+		Faulted:         c.faulted.Load(),
+		Loads:           c.loads.Load(),
+		Truncated:       c.truncated.Load(),
+		PromptTokens:    c.promptTokens.Load(),
+		PrefilledTokens: c.prefilledTokens.Load(),
 	}
 	st.InFlight, st.Waiting = s.slots.load()
 	return st

@@ -105,7 +105,12 @@ func (f *folder) pull(ctx context.Context, n model.Name, say func(api.ProgressRe
 		if err := f.fetch(ctx, registryURL(n, "blobs", l.Digest), l); err != nil {
 			return err
 		}
-		if err := say(api.ProgressResponse{Status: "pulling " + l.Digest[7:19], Digest: l.Digest, Total: l.Size, Completed: l.Size}); err != nil {
+		if err := say(api.ProgressResponse{
+			Status:    "pulling " + l.Digest[7:19],
+			Digest:    l.Digest,
+			Total:     l.Size,
+			Completed: l.Size,
+		}); err != nil {
 			return err
 		}
 	}
@@ -155,7 +160,8 @@ func (f *folder) fetch(ctx context.Context, url string, l layer) error {
 		return err
 	}
 	if got := "sha256:" + hex.EncodeToString(sum.Sum(nil)); got != l.Digest {
-		return errors.Join(fmt.Errorf("digest mismatch, file must be downloaded again: want %s, got %s", l.Digest, got), os.Remove(file.Name()))
+		return errors.Join(fmt.Errorf("digest mismatch, file must be downloaded again: want %s, got %s", l.Digest, got),
+			os.Remove(file.Name()))
 	}
 	return os.Rename(file.Name(), path)
 }
@@ -172,11 +178,17 @@ func (f *folder) push(ctx context.Context, n model.Name, say func(api.ProgressRe
 		} else if err := f.upload(ctx, registryURL(n, "blobs", "uploads/"), l); err != nil {
 			return err
 		}
-		if err := say(api.ProgressResponse{Status: "pushing " + l.Digest[7:19], Digest: l.Digest, Total: l.Size, Completed: l.Size}); err != nil {
+		if err := say(api.ProgressResponse{
+			Status:    "pushing " + l.Digest[7:19],
+			Digest:    l.Digest,
+			Total:     l.Size,
+			Completed: l.Size,
+		}); err != nil {
 			return err
 		}
 	}
-	resp, err := f.ask(ctx, http.MethodPut, registryURL(n, "manifests", n.Tag), http.Header{"Content-Type": {mediaManifest}}, bytes.NewReader(marshal(m)))
+	resp, err := f.ask(ctx, http.MethodPut, registryURL(n, "manifests", n.Tag), http.Header{"Content-Type": {mediaManifest}},
+		bytes.NewReader(marshal(m)))
 	if err != nil {
 		return err
 	}

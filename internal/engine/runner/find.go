@@ -128,7 +128,7 @@ func (w Wanted) fits(args []string) bool {
 	}
 	if w.Port != "" {
 		port := settings{args: args}.port()
-		return port == w.Port || port == "" && slices.Contains(defaultPorts, w.Port)
+		return port == w.Port || (port == "" && slices.Contains(defaultPorts, w.Port))
 	}
 	return slices.Contains(args, "--port") && strings.Contains(strings.Join(args, " "), w.Path) // Windows splits a path at its spaces
 }

@@ -130,7 +130,12 @@ func (s *Server) Read(ctx context.Context, tokens []int32) (slot int, err error)
 }
 
 func (s *Server) complete(ctx context.Context, prompt []int32, generate int) (slot int, err error) {
-	result, err := s.call(ctx, "/completion", map[string]any{"prompt": prompt, "n_predict": generate, "temperature": 0, "response_fields": []string{"id_slot"}})
+	result, err := s.call(ctx, "/completion", map[string]any{
+		"prompt":          prompt,
+		"n_predict":       generate,
+		"temperature":     0,
+		"response_fields": []string{"id_slot"},
+	})
 	if err == nil && result.Get("id_slot").Type != gjson.Number {
 		err = fmt.Errorf("%w: its response names no slot", ErrRefused)
 	}
@@ -172,7 +177,8 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 	case resp.StatusCode == http.StatusBadRequest:
 		return gjson.Result{}, fmt.Errorf("%w %s: status 400: %.200q", ErrInvalid, path, gjson.GetBytes(data, "error.message").Str)
 	case resp.StatusCode != http.StatusOK:
-		return gjson.Result{}, fmt.Errorf("%w %s: status %d: %.200q", ErrRefused, path, resp.StatusCode, gjson.GetBytes(data, "error.message").Str)
+		return gjson.Result{}, fmt.Errorf("%w %s: status %d: %.200q",
+			ErrRefused, path, resp.StatusCode, gjson.GetBytes(data, "error.message").Str)
 	}
 	return gjson.ParseBytes(data), nil
 }

@@ -23,7 +23,7 @@ func Tokens(file io.Reader, count int) ([]int32, error) {
 	}
 	const before = 3
 	packed := int64(head.Words) >= int64(count)+before
-	if head.Magic != fileMagic || count <= 0 || !packed && int64(head.Words) != int64(count) {
+	if head.Magic != fileMagic || count <= 0 || (!packed && int64(head.Words) != int64(count)) {
 		return nil, errFormat
 	}
 	words := make([]int32, min(int(head.Words), count+before))

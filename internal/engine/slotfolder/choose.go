@@ -113,7 +113,8 @@ func checkEngines(engines []Engine, places []Place) error {
 		text, _ := readConfig(e.config()) // usersConfig has read it
 		known := slices.ContainsFunc(places, func(p Place) bool { return p.hasSetting(e.config()) })
 		if ourLines.Match(text) && !known {
-			return fmt.Errorf("%s has enabled the persistent KV cache for another node: run `ollamamax cache off` as that user first", e.User.Name)
+			return fmt.Errorf("%s has enabled the persistent KV cache for another node: run `ollamamax cache off` as that user first",
+				e.User.Name)
 		}
 	}
 	return nil

@@ -81,7 +81,7 @@ func starterOf(ctx context.Context, p *process.Process) string {
 		if strings.HasPrefix(name, "ollamamax") {
 			return "ollamamax"
 		}
-		if args, _ := p.CmdlineSliceWithContext(ctx); name == "llama-server" || name == "ollama" && serves(args) {
+		if args, _ := p.CmdlineSliceWithContext(ctx); name == "llama-server" || (name == "ollama" && serves(args)) {
 			return name
 		}
 	}

@@ -41,7 +41,7 @@ func configFor(folder string) []byte { return []byte(head + "\n" + setting + " =
 func checkPath(system, folder string) error {
 	breaks := func(r rune) bool {
 		// On Windows, llama.cpp reads the path in the machine's code page.
-		return r == '#' || r == ';' || r == utf8.RuneError || unicode.IsControl(r) || system == "windows" && r > unicode.MaxASCII
+		return r == '#' || r == ';' || r == utf8.RuneError || unicode.IsControl(r) || (system == "windows" && r > unicode.MaxASCII)
 	}
 	if at := strings.IndexFunc(folder, breaks); at >= 0 {
 		r, _ := utf8.DecodeRuneInString(folder[at:])

@@ -163,7 +163,7 @@ func homeOf(environ []string) string {
 func lookup(environ []string, name string) string {
 	for _, entry := range slices.Backward(environ) {
 		key, value, _ := strings.Cut(entry, "=")
-		if key == name || runtime.GOOS == "windows" && strings.EqualFold(key, name) {
+		if key == name || (runtime.GOOS == "windows" && strings.EqualFold(key, name)) {
 			return value
 		}
 	}

@@ -148,7 +148,7 @@ func (p Place) removeSetting() (kept bool, err error) {
 	if err != nil || p.config == p.Setting {
 		return kept, err
 	}
-	if text, _ = readConfig(p.config); file == p.config && text != nil || bytes.Equal(text, configFor(p.Folder)) {
+	if text, _ = readConfig(p.config); (file == p.config && text != nil) || bytes.Equal(text, configFor(p.Folder)) {
 		err = os.Remove(p.config)
 	}
 	return kept, err

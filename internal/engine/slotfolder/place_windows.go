@@ -41,7 +41,7 @@ func (p Place) make(_, engine Account) error {
 	}
 	entries, _ := os.ReadDir(p.Folder) // if it cannot be read, its rights cannot be set either
 	foreign := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !savedByNode(e) })
-	if foreign && !p.hasSetting(p.config) || !trusted(p.Folder, engineID) {
+	if (foreign && !p.hasSetting(p.config)) || !trusted(p.Folder, engineID) {
 		return fmt.Errorf("%s belongs to another user: move it elsewhere", p.Folder)
 	}
 	if err := setRights(p.Folder, forAdministrators+seeFolder+fmt.Sprintf(modify, engineID)); err != nil {

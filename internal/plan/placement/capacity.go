@@ -50,7 +50,8 @@ func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
 	case s == nil:
 		return ""
 	case s.modelsDisk:
-		return fmt.Sprintf("needs %s including headroom on the disk with the engine's models, has %s free", cluster.FormatSize(s.need), cluster.FormatSize(s.free))
+		return fmt.Sprintf("needs %s including headroom on the disk with the engine's models, has %s free",
+			cluster.FormatSize(s.need), cluster.FormatSize(s.free))
 	}
 	return fmt.Sprintf("needs %s of disk space including headroom, has %s free", cluster.FormatSize(s.need), cluster.FormatSize(s.free))
 }

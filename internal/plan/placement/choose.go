@@ -52,7 +52,9 @@ func (e *NoRoomError) Error() string {
 // describe the model. If they are 0 and nil, Choose uses the nodes' reports. The error is a *NoRoomError if fewer nodes than desired can
 // hold the model, or if a model for every node fits nowhere. It is a cluster.ErrTooLarge instead if no nodes are named and every disk is
 // too small. Choose needs neither State nor times in the Input.
-func Choose(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
+func Choose(
+	cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint,
+) (nodes []cluster.NodeID, refusals []cluster.Refusal, err error) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	chosen, all := p.choose(cluster.CanonicalModel(desired.Name), desired)
 	for _, c := range chosen {
@@ -83,7 +85,9 @@ func Choose(cfg Config, in Input, desired cluster.Desired, size int64, footprint
 
 // Warnings returns a sentence for each of the nodes that gets a model although it has too little memory, and one about the
 // Ollamas that are too old for it. The other arguments are as for Choose.
-func Warnings(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint, nodes []cluster.NodeID) (all []string) {
+func Warnings(
+	cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint, nodes []cluster.NodeID,
+) (all []string) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	for _, id := range nodes {
 		n := p.in.View.Node(id)

@@ -19,7 +19,8 @@ func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footpri
 	slices.SortFunc(all, rank.compare)
 	need, why := p.memoryNeeded(desired.Digest), []string{}
 	if err := d.footprint.CannotSpread(desired.Name); err != nil {
-		return "", cluster.Explained(cluster.ErrTooLarge, fmt.Sprintf("%s needs %s of memory. %v", desired.Name, cluster.FormatSize(need), err))
+		return "", cluster.Explained(cluster.ErrTooLarge,
+			fmt.Sprintf("%s needs %s of memory. %v", desired.Name, cluster.FormatSize(need), err))
 	}
 	kind, advice := cluster.ErrContradiction, ""
 	for _, c := range all {
@@ -55,5 +56,6 @@ func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footpri
 			kind, advice = cluster.ErrTooLarge, ". It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 		}
 	}
-	return "", cluster.Explained(kind, fmt.Sprintf("%s needs %s of memory: %s%s", desired.Name, cluster.FormatSize(need), strings.Join(why, "; "), advice))
+	return "", cluster.Explained(kind,
+		fmt.Sprintf("%s needs %s of memory: %s%s", desired.Name, cluster.FormatSize(need), strings.Join(why, "; "), advice))
 }

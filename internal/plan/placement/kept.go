@@ -29,7 +29,7 @@ func Kept(cfg Config, in Input, w cluster.Desired) (kept []Leftover) {
 			}
 			continue
 		}
-		if slices.Contains(chosen, c) || !c.excluded && !enough {
+		if slices.Contains(chosen, c) || (!c.excluded && !enough) {
 			continue
 		}
 		if why, removable := whyKept(r, w, ollamaKeepsOne); why != "" {

@@ -39,7 +39,7 @@ func (p *planner) countsWhileOut(n *cluster.Node, key, digest string) bool {
 	served := slices.ContainsFunc(p.in.View.Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.Condition != cluster.Dead && inService(r.Node) && !p.goneTooLong(r.Node) && r.Is(digest) && !r.Model.Damaged
 	})
-	waits := p.cfg.RepairAfter > 0 || n.Asleep && !p.in.Awake
+	waits := p.cfg.RepairAfter > 0 || (n.Asleep && !p.in.Awake)
 	switch {
 	case n.Condition != cluster.Dead:
 		return waits && served && n.State != cluster.Removed
@@ -76,12 +76,12 @@ func awaitsFirstModel(n *cluster.Node) bool {
 
 // isManaged reports whether a plan can create and remove such a replica.
 func isManaged(r cluster.Replica) bool {
-	return isOllama(r.Node) || takesWeights(r.Node) && r.Model.Weights != ""
+	return isOllama(r.Node) || (takesWeights(r.Node) && r.Model.Weights != "")
 }
 
 // inService reports whether no operator takes the node out of the cluster. A node that is only being stopped will be back.
 func inService(n *cluster.Node) bool {
-	return n.Leaving || n.State != cluster.Draining && n.State != cluster.Drained && n.State != cluster.Removed
+	return n.Leaving || (n.State != cluster.Draining && n.State != cluster.Drained && n.State != cluster.Removed)
 }
 
 // isReady reports whether the node's engine can fetch, remove and load models now.

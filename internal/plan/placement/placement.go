@@ -56,7 +56,7 @@ type Action struct {
 	Digest string `json:"digest"`
 	// Size is the model's size in bytes, for a Fetch that begins before any node reports the size; else 0.
 	Size int64  `json:"size,omitempty"`
-	Why  string `json:"why"` // for a user
+	Why  string `json:"why"` // human-readable
 }
 
 // Config has the limits of a plan.

@@ -15,7 +15,13 @@ func (p *planner) preload(key string, w cluster.Desired) {
 		case r.Loaded != nil && (r.Loaded.Digest == m.Digest || r.Loaded.Digest == ""):
 		case !n.Serves(), !isReady(n), p.targets[target{n.ID, key}].removing:
 		case w.Split, p.fitsBeside(n, p.memoryToLoad(m.Digest)):
-			p.addAction(Action{Kind: Load, Node: n.ID, Name: m.Name, Digest: w.Digest, Why: "the model is set to preload on every node that has it"})
+			p.addAction(Action{
+				Kind:   Load,
+				Node:   n.ID,
+				Name:   m.Name,
+				Digest: w.Digest,
+				Why:    "the model is set to preload on every node that has it",
+			})
 		}
 	}
 }

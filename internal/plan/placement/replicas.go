@@ -73,7 +73,7 @@ func (p *planner) fetchMissing(key string, w cluster.Desired, chosen, all []*can
 			have++
 			awaited = awaited || c.node.Condition == cluster.Dead
 		}
-		replacing = replacing || c.holding == fetchesModel && c.replica != nil
+		replacing = replacing || (c.holding == fetchesModel && c.replica != nil)
 	}
 	sources, suspect := p.sources(w.Digest)
 	if len(sources) == 0 && (suspect || awaited || p.isFetching(w.Digest)) {
@@ -82,7 +82,8 @@ func (p *planner) fetchMissing(key string, w cluster.Desired, chosen, all []*can
 	for _, c := range chosen {
 		n := c.node
 		switch {
-		case c.holding == holdsModel, c.holding == fetchesModel, c.postponed, n.Condition != cluster.Alive, p.node(n.ID).fetches >= maxFetches:
+		case c.holding == holdsModel, c.holding == fetchesModel, c.postponed, n.Condition != cluster.Alive,
+			p.node(n.ID).fetches >= maxFetches:
 			continue
 		case c.holding == holdsWrongReplica && replacing:
 			continue // replicas are replaced one by one, so that some node can always answer

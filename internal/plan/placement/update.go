@@ -24,7 +24,7 @@ func (p *planner) mustPostpone(key string, w cluster.Desired, n *cluster.Node) b
 	if n.Condition == cluster.Dead || !inService(n) {
 		return p.countsWhileOut(n, key, w.Digest)
 	}
-	isRestarting := n.Leaving || n.Engine.Condition != cluster.EngineReady && !p.goneTooLong(n)
+	isRestarting := n.Leaving || (n.Engine.Condition != cluster.EngineReady && !p.goneTooLong(n))
 	return isRestarting || n.Unavailable != ""
 }
 
