@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// Aggregator collects the records of a stream into one body: the one that the engine sends to a request without a stream. For
-// Responses, it makes Ollama's body.
+// Aggregator collects the records of a stream into the body that the engine would send to a non-streaming request. For the Responses
+// API, it builds the body that Ollama would send.
 type Aggregator struct {
 	folder         folder
 	form           Form
-	authored       bool // a Tracker has written all records, not an engine
+	authored       bool // the records were written by a Tracker, not by an engine
 	text, thinking []byte
 	more           int // about how many other bytes are held
 }
@@ -33,9 +33,9 @@ func (f *Aggregator) Add(rec []byte, ev Event) {
 }
 
 const (
-	// largeRecord is the length from which a record counts as a whole, because the Fold may hold parts of it.
+	// largeRecord is the length above which a record counts toward Size in full, because the Aggregator may keep parts of it.
 	largeRecord = 16 << 10
-	// maxMembers bounds the members of one object, and the tool calls. They are searched one by one.
+	// maxMembers limits the members of one object, and the number of tool calls, because both are searched linearly.
 	maxMembers = 256
 )
 
@@ -80,7 +80,7 @@ func separated(b []byte) []byte {
 	return b
 }
 
-// memberList is an object that is built from several. A member keeps the place where it first came.
+// memberList is a JSON object that is merged from several others. Members stay in the order in which they first appeared.
 type memberList []memberOf
 
 type memberOf struct {
@@ -120,14 +120,14 @@ func (l *memberList) set(key, value []byte) {
 	}
 }
 
-// update is set, but null and "" replace no other value.
+// update is like set, but null and "" do not overwrite an existing value.
 func (l *memberList) update(key, value []byte) {
-	if !isNull(value) && string(value) != `""` || l.get(string(key)) == nil {
+	if (!isNull(value) && string(value) != `""`) || l.get(string(key)) == nil {
 		l.set(key, value)
 	}
 }
 
-// put sets a member to a value that the list may keep.
+// put is like set, but stores the value without copying it.
 func (l *memberList) put(key string, value []byte) {
 	if i := l.find(key); i >= 0 {
 		(*l)[i].value = value

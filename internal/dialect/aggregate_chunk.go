@@ -2,7 +2,7 @@ package dialect
 
 import "slices"
 
-// chunkAggregator collects chunks, OpenAI's older forms. Members that it does not know go into the body with their last value.
+// chunkAggregator collects the chunks of chat completions and completions. An unknown member goes into the body with its last value.
 type chunkAggregator struct {
 	Aggregator
 	body         memberList
@@ -131,7 +131,7 @@ func (c *chunkAggregator) addCall(piece []byte) {
 	}
 }
 
-// appendBody appends the body. Its lists have the places of the members that only now get their values.
+// appendBody appends the body. The member lists hold placeholders that keep the members in order, and it fills those in now.
 func (c *chunkAggregator) appendBody(b []byte) []byte {
 	if len(c.body) == 0 {
 		return b

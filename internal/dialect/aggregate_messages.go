@@ -2,7 +2,7 @@ package dialect
 
 import "encoding/json"
 
-// messageAggregator collects events of Anthropic's form.
+// messageAggregator collects the events of Anthropic's Messages API.
 type messageAggregator struct {
 	Aggregator
 	message memberList // the body
@@ -93,7 +93,7 @@ func (f *messageAggregator) appendBody(b []byte) []byte {
 	return endLine(append(b, '}'), f.fromOllama())
 }
 
-// fromOllama tells whether an Ollama answers. Its message_start has no stop_reason.
+// fromOllama reports whether the response comes from Ollama, whose message_start has no stop_reason.
 func (f *messageAggregator) fromOllama() bool { return f.message.get("stop_reason") == nil }
 
 func (f *messageAggregator) appendContent(b []byte) []byte {
@@ -103,7 +103,7 @@ func (f *messageAggregator) appendContent(b []byte) []byte {
 	b = f.appendSaid(b, textBlock, "text", f.text)
 	for i := range f.blocks {
 		// A call without its end would look like one without arguments.
-		if of := &f.blocks[i]; of.kind == unknownBlock && len(of.block) > 0 || of.kind == toolBlock && of.stopped {
+		if of := &f.blocks[i]; (of.kind == unknownBlock && len(of.block) > 0) || (of.kind == toolBlock && of.stopped) {
 			b = of.append(separated(b))
 		}
 	}
@@ -124,7 +124,7 @@ func (f *messageAggregator) appendSaid(b []byte, kind blockKind, key string, tex
 	return b
 }
 
-// append appends a block of another kind, with its input if that is valid.
+// append appends a block that is neither text nor thinking, with its input if that is valid JSON.
 func (of *blockAggregator) append(b []byte) []byte {
 	input := unescape(nil, of.input)
 	if !json.Valid(input) {

@@ -2,10 +2,10 @@ package dialect
 
 import "bytes"
 
-// responsesAggregator collects events of OpenAI's newer form.
+// responsesAggregator collects the events of OpenAI's Responses API.
 type responsesAggregator struct {
 	Aggregator
-	object []byte            // the response in the last event that has one, raw
+	object []byte            // the raw response object of the last event that had one
 	ended  bool              // that event was the stream's last
 	ids    [itemKinds][]byte // of the first item of each kind, escaped
 	calls  [][]byte          // the items other than text and thinking, raw

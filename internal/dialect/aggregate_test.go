@@ -46,14 +46,16 @@ func parsed(t testing.TB, body []byte) any {
 	return v
 }
 
-// TestAggregatorMakesTheBodyThatItsEngineGives compares what a recorded stream is folded into with the
+// TestAggregatorMakesTheBodyThatItsEngineGives compares what a recorded stream is aggregated into with the
 // recorded body of the same request that wanted no stream: all members, but for ids and times.
 func TestAggregatorMakesTheBodyThatItsEngineGives(t *testing.T) {
 	n := 0
 	for _, c := range captures(t) {
 		chunks := c.form == ChatCompletions || c.form == Completions
 		if c.form.lines() || chunks && !c.usage || c.form == Responses && strings.Contains(c.name, "llama") {
-			continue // another test's, or what nobody folds: a stream whose counts were not asked for, and other engines' responses
+			// Skip another test's captures, and those that are never aggregated: a stream without counts, and other engines'
+			// responses.
+			continue
 		}
 		n++
 		want, err := os.ReadFile(filepath.Join("testdata", strings.TrimSuffix(c.name, "-usage")+".whole"))

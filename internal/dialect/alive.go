@@ -17,8 +17,8 @@ func (f Form) StreamType() string {
 
 // TakesKeepAlives reports whether a client may get keep-alives. client is the header of its request.
 //
-// The /api forms have nothing that every client skips, because some clients parse each read as JSON. There, only those get keep-alives
-// that are known to read whole lines, or that say so in their Accept header, as the web UI does.
+// The /api formats have no filler that every client skips, because some clients parse each read as JSON. So on those routes, a client
+// gets keep-alives only if it is known to read whole lines, or asks for them in its Accept header, as the web UI does.
 func (f Form) TakesKeepAlives(client http.Header) bool {
 	readsLines := isAgent(client, "ollama", "ollama-python", "ollama-js", "litellm")
 	return !f.lines() || readsLines || strings.Contains(client.Get("Accept"), "keep-alive=space")
@@ -34,13 +34,14 @@ func isAgent(client http.Header, products ...string) bool {
 func (f Form) KeepAlive(client http.Header) []byte {
 	switch {
 	case f.lines():
-		// JSON allows a space before the next record. An empty record would reach the application, for which the response has then begun.
+		// JSON allows a space before the next record. An empty record would reach the application, which would take it for the start
+		// of the response.
 		return []byte(" ")
 	case f == Messages:
 		return closeSSE(append(openSSE(nil, "ping"), `{"type":"ping"}`...))
 	case f == Responses && strings.HasPrefix(strings.ToLower(client.Get("Originator")), "codex"):
-		// Once Codex has the headers, it gives up after 300 s without an event, and a comment is none.
-		// OpenAI's libraries cannot have this event: their helpers fail on any event before response.created.
+		// Once Codex has the headers, it gives up after 300 s without an event, and a comment does not count as one. OpenAI's
+		// libraries must not get this event, because their helpers fail on any event before response.created.
 		return closeSSE(append(openSSE(nil, "keepalive"), `{"type":"keepalive"}`...))
 	case isAgent(client, "python-requests", "Python"): // the second is aiohttp
 		// Dify and vLLM's benchmark split the stream at blank lines, and skip each piece that begins with a colon, with its event.
@@ -53,9 +54,9 @@ func (f Form) KeepAlive(client http.Header) []byte {
 // parses as JSON before version 3.43.
 const keepAliveComment = ": keep-alive\n"
 
-// LateError turns a response with an error's status into the end of a stream that has had only keep-alives. Agents
-// retry it if they would retry the status: Codex reads its code, and pi looks for the status in its message. tooLong
-// says that the prompt is too long for the model.
+// LateError turns an error response into the end of a stream that has carried only keep-alives so far. Agents retry it if they would
+// retry the status: Codex reads its code, and pi looks for the status in its message. tooLong says that the prompt is too long for the
+// model.
 func (f Form) LateError(status int, body []byte, tooLong bool) []byte {
 	message := fmt.Sprintf("%s (status %d)", readFault(status, body).message, status)
 	switch f {

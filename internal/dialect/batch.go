@@ -14,12 +14,12 @@ import (
 const (
 	// maxBatchTexts is the greatest number of texts in a Batch.
 	maxBatchTexts = 1 << 20
-	// maxBesideTexts bounds the bytes of a request beside its texts, and of a response beside its vectors.
+	// maxBesideTexts limits the bytes of a request apart from its texts, and of a response apart from its vectors.
 	maxBesideTexts = 64 << 10
 )
 
-// Batch is a request for the embeddings of several texts. An engine embeds each text by itself. Batch cuts the request into
-// pieces, and joins their responses into the one that a single engine would have given. It never decodes a text or a vector.
+// Batch is a request for the embeddings of several texts. An engine embeds each text independently, so Batch can split the request
+// into pieces, and join their responses into the one that a single engine would have given. It never decodes a text or a vector.
 type Batch struct {
 	list  string        // the name of the response's list of vectors
 	frame []byte        // the request without its texts
@@ -71,7 +71,7 @@ func (b *Batch) findTexts() bool {
 		if texts++; kind == 0 {
 			kind = text[0]
 		}
-		if text[0] != kind || !text.IsString() && !text.IsArray() {
+		if text[0] != kind || (!text.IsString() && !text.IsArray()) {
 			return false
 		}
 	}
@@ -88,10 +88,10 @@ func (b *Batch) findTexts() bool {
 // Len returns the number of texts.
 func (b *Batch) Len() int { return len(b.ends) }
 
-// Bytes returns about the length of the texts from one index up to, but without, another.
+// Bytes returns the approximate length of the texts in the range [from, to).
 func (b *Batch) Bytes(from, to int) int { return b.start(to) - b.start(from) }
 
-// start returns the place behind the text before the given one.
+// start returns the offset in input at which the previous text ends.
 func (b *Batch) start(text int) int {
 	if text == 0 {
 		return 0
@@ -99,7 +99,7 @@ func (b *Batch) start(text int) int {
 	return int(b.ends[text-1])
 }
 
-// Piece returns the request for the texts from one index up to, but without, another.
+// Piece returns the request for the texts in the range [from, to).
 func (b *Batch) Piece(from, to int) []byte {
 	texts := b.input[b.start(from):b.start(to)]
 	texts = texts[rawjson.Space(texts, 0)+1:] // behind the bracket or comma
@@ -113,7 +113,7 @@ type Embedded struct {
 	frame   []byte // the response without its vectors
 }
 
-// ReadPiece reads the response to a piece, and keeps nothing of its memory. It may be called beside any other method.
+// ReadPiece reads the response to a piece, and keeps no reference to text. It may be called concurrently with any other method.
 func (b *Batch) ReadPiece(text []byte, from, to int) (Embedded, error) {
 	body, _, err := rawjson.First(text)
 	if err != nil {
@@ -180,10 +180,10 @@ func (b *Batch) Add(e Embedded) {
 
 var usageCounts = []string{"prompt_tokens", "total_tokens"}
 
-// Tokens returns the number of tokens in the added pieces, 0 if the engines do not tell it.
+// Tokens returns the number of tokens in the added pieces, or 0 if the engines do not report it.
 func (b *Batch) Tokens() int { return max(b.counts["prompt_eval_count"], b.counts["prompt_tokens"]) }
 
-// Around returns the joined response before and behind the vectors of all pieces. took is the time of the whole batch.
+// Around returns the parts of the joined response that come before and after the vectors. took is the duration of the whole batch.
 func (b *Batch) Around(took time.Duration) (before, behind []byte) {
 	body, _, _ := rawjson.First(b.response) // it was read before
 	var fields, usage []rawjson.Field

@@ -23,7 +23,7 @@ func (c *Call) readFunction(function []byte) {
 	}
 }
 
-// readCall reads an element of tool_calls. Without an index, its position counts.
+// readCall reads an element of tool_calls. If it has no index, its position in the list is used.
 func readCall(raw []byte, position int) Call {
 	c := Call{Index: position}
 	for key, v := range members(raw) {

@@ -4,19 +4,19 @@ import (
 	"bytes"
 )
 
-// chunks is the codec of OpenAI's older forms.
+// chunks is the codec of OpenAI's chat completions and completions.
 type chunks struct {
 	Tracker
 	head, tail     []byte // the members before and after the choices
 	emptyUsage     []byte // the usage of a chunk without counts, raw: null or zeros
-	id             []byte // raw, as the next three
+	id             []byte // raw JSON, like the next three fields
 	created        []byte
 	model          []byte
 	fingerprint    []byte
 	thinkingKey    []byte // reasoning or reasoning_content
 	roleSent       bool
 	roleSentBefore bool // roleSent before the last record with text
-	severalChoices bool // there are other choices than the first, which are not followed
+	severalChoices bool // the response has more choices than the first, which alone is followed
 	arguments      arguments
 	callID         []byte // of the last call
 	callOpen       bool   // the arguments of the last call are not whole
@@ -92,8 +92,8 @@ func (t *chunks) complete() bool { return !t.severalChoices }
 
 func (t *chunks) halfCall() bool { return t.callOpen && !t.finished }
 
-// followChoices reads the first choice, and tells whether it adds anything. If the client asked for several choices, no node
-// can go on.
+// followChoices reads the first choice, and reports whether it adds anything. If the client asked for several choices, no other node
+// can resume the response.
 func (t *chunks) followChoices(choices []byte, ev *Event) (said bool) {
 	for choice := range elements(choices) {
 		var delta []byte
@@ -132,7 +132,7 @@ func (t *chunks) followChoices(choices []byte, ev *Event) (said bool) {
 			t.followDelta(delta, ev)
 		}
 		t.finished = t.finished || ev.Reason != ""
-		ev.ToolDone = ev.ToolDone || ev.Reason == "tool_calls" && t.calledTool
+		ev.ToolDone = ev.ToolDone || (ev.Reason == "tool_calls" && t.calledTool)
 	}
 	return len(ev.Text) > 0 || len(ev.Thinking) > 0 || ev.Tool || ev.Reason != "" || ev.Logprobs != nil
 }
@@ -190,7 +190,7 @@ func (t *chunks) followCalls(calls []byte, ev *Event) {
 	}
 }
 
-// saysOther tells whether the delta of another choice adds something to it.
+// saysOther reports whether the delta of another choice adds something to it.
 func saysOther(delta []byte) bool {
 	for key, v := range members(delta) {
 		if string(key) != "role" && !empty(v) {
@@ -210,7 +210,7 @@ func (t *chunks) begin(data []byte, ev *Event) {
 			at = &t.tail
 			continue
 		case "usage":
-			if isNull(v) || v[0] == '{' && ev.Prompt+ev.Output == 0 {
+			if isNull(v) || (v[0] == '{' && ev.Prompt+ev.Output == 0) {
 				t.emptyUsage = bytes.Clone(v)
 			}
 			continue

@@ -139,7 +139,8 @@ func (t *chunks) appendEnd(b []byte, end End) []byte {
 			reason = "tool_calls"
 		}
 		with := t.emptyUsage
-		if t.form == Completions && bytes.HasPrefix(inside(t.id), []byte("chatcmpl-")) { // from a llama-server, which always sends the counts
+		// Such an id comes from a llama-server, which always sends the counts.
+		if t.form == Completions && bytes.HasPrefix(inside(t.id), []byte("chatcmpl-")) {
 			with, counted = usage, true
 		}
 		b = t.appendCounted(b, nil, reason, nil, with)
@@ -190,7 +191,7 @@ func (t *chunks) part(_ *Replay, _ []byte, ev Event) part {
 	case ev.Prompt+ev.Output > 0:
 		return sentOr(t.usageSent, closing)
 	}
-	return sentOr(t.roleSent || t.begun && t.form == Completions, opening) // who speaks
+	return sentOr(t.roleSent || (t.begun && t.form == Completions), opening) // the chunk carries only the role
 }
 
 func (t *chunks) rewrite(b, data []byte, ev Event, _ *Tracker) []byte {

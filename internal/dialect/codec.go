@@ -2,7 +2,8 @@ package dialect
 
 import "time"
 
-// codec reads and writes the responses of one family of forms. A codec embeds the Tracker that it serves, so both take one allocation.
+// codec reads and writes the responses of one family of API formats. A codec embeds the Tracker that it serves, so that the two need
+// only one allocation.
 type codec interface {
 	recordReader
 	recordWriter
@@ -15,15 +16,15 @@ type recordReader interface {
 	follow(data []byte) Event
 	// followBody reads a response that is one body, as if it were a stream. The last Event of a whole response is Done.
 	followBody(body []byte, yield func(Event))
-	// forget takes back the last record with text. Its text and thinking had these lengths.
+	// forget undoes the last record with text. The arguments are the lengths of its text and thinking.
 	forget(text, thinking int)
-	// complete tells whether a response that has told its end lacks only its closing records.
+	// complete reports whether a response that has given its finish reason lacks only its closing records.
 	complete() bool
-	// halfCall tells whether a tool call has begun and is not whole.
+	// halfCall reports whether a tool call has begun and is not whole.
 	halfCall() bool
 }
 
-// recordWriter turns Events into records. The Tracker follows what was written, so that only appendStart changes any state.
+// recordWriter turns Events into records. Only appendStart changes any state, because the Tracker follows what the others write.
 type recordWriter interface {
 	appendStart(b []byte, s start) []byte
 	appendCall(b []byte, c callPiece) []byte
@@ -36,24 +37,24 @@ type recordWriter interface {
 type start struct {
 	Asked
 	at     time.Time
-	counts Usage // as far as the engine has told them
+	counts Usage // as far as the engine has reported them
 }
 
-// recordJoiner joins the records of another response to the same request to this answer. See Replay.
+// recordJoiner joins the records of a second response to the same request onto the client's response. See Replay.
 type recordJoiner interface {
-	// part returns the place in this answer of a record that r.other has just followed.
+	// part classifies a record that r.other has just followed, by its place in the client's response.
 	part(r *Replay, data []byte, ev Event) part
-	// rewrite appends the JSON of such a record with this answer's ids, and with ev's text.
+	// rewrite appends the JSON of such a record with the ids of the client's response, and with ev's text.
 	rewrite(b, data []byte, ev Event, other *Tracker) []byte
 }
 
-// folder collects the records of one family of forms into one body. It embeds the Fold that it serves.
+// recordCollector collects the records of one family of API formats into one body. It embeds the Aggregator that it serves.
 type folder interface {
 	add(data []byte, ev Event)
 	appendBody(b []byte) []byte
 }
 
-// NewTracker returns a Tracker of a response that begins. usage tells whether the client wants counts in the stream
+// NewTracker returns a Tracker for a new response. usage says whether the client wants token counts in the stream
 // (stream_options.include_usage).
 func NewTracker(f Form, usage bool) *Tracker {
 	var t *Tracker
@@ -75,7 +76,7 @@ func NewTracker(f Form, usage bool) *Tracker {
 	return t
 }
 
-// NewAggregator returns an empty Fold.
+// NewAggregator returns an empty Aggregator.
 func NewAggregator(f Form) *Aggregator {
 	var aggregator *Aggregator
 	switch f {

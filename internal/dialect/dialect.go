@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Dialect is the form in which a family of routes writes errors.
+// Dialect is the format in which a family of routes writes errors.
 type Dialect uint8
 
 // The dialects.

@@ -84,7 +84,7 @@ func escapedSurrogate(s []byte) (rune, bool) {
 	return r, ok && utf16.IsSurrogate(r)
 }
 
-// half tells whether an escaped text ends in the middle of a character: with a lone high surrogate, with the first bytes of
+// half reports whether an escaped text ends in the middle of a character: with a lone high surrogate, with the first bytes of
 // a character, or with U+FFFD, which engines write for such bytes.
 func half(text []byte) bool {
 	n := len(text)
@@ -95,7 +95,7 @@ func half(text []byte) bool {
 		r, _ := utf8.DecodeLastRune(text)
 		return r == utf8.RuneError
 	}
-	if n < 6 || text[n-6] != '\\' || text[n-5] != 'u' || text[n-4]|0x20 != 'd' && text[n-4]|0x20 != 'f' {
+	if n < 6 || text[n-6] != '\\' || text[n-5] != 'u' || (text[n-4]|0x20 != 'd' && text[n-4]|0x20 != 'f') {
 		return false
 	}
 	for i := n - 7; i >= 0 && text[i] == '\\'; i-- { // \\ud800 is an escaped backslash and a word
@@ -105,7 +105,7 @@ func half(text []byte) bool {
 		return false
 	}
 	r, _ := rawjson.Hex4(text[len(text)-4:])
-	return r == utf8.RuneError || utf16.IsSurrogate(r) && r < lowSurrogates
+	return r == utf8.RuneError || (utf16.IsSurrogate(r) && r < lowSurrogates)
 }
 
 // Unescape returns the text that stands as s inside a JSON string.

@@ -11,7 +11,7 @@ type lines struct {
 	role    []byte   // raw
 	created [48]byte // created_at of the last record
 	n       int      // length of created
-	room    [96]byte // for head, which then takes no allocation as a rule
+	room    [96]byte // backing storage for head, which usually saves an allocation
 }
 
 func (t *lines) follow(rec []byte) (ev Event) {
@@ -90,11 +90,11 @@ func (t *lines) followChatMessage(message []byte, ev *Event) (calls []byte) {
 	return calls
 }
 
-// estimatedKey marks the durations of a translated answer that its engine did not report. They include the wait for a slot, so the
+// estimatedKey marks the durations of a translated response that its engine did not report. They include the wait for a slot, so the
 // scheduler must not learn from them.
 const estimatedKey = "durations_estimated"
 
-// reasonOf returns an escaped word as a string. The usual words take no allocation.
+// reasonOf returns an escaped finish reason as a string. The usual reasons need no allocation.
 func reasonOf(inside []byte) string {
 	switch string(inside) {
 	case "":

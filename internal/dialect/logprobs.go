@@ -5,8 +5,8 @@ import (
 	"strconv"
 )
 
-// logprobList returns log probabilities as the list that Ollama's forms, chat completions and responses have in common. It returns
-// nil if there are none, and false if the list would be longer than limit: an entry may grow twenty times.
+// logprobList returns log probabilities as the list that Ollama's API, chat completions and the Responses API have in common. It
+// returns nil if there are none, and false if the list would be longer than limit, since an entry may grow twentyfold.
 func logprobList(raw []byte, limit int) (_ []byte, fits bool) {
 	if len(raw) == 0 {
 		return nil, true
@@ -71,7 +71,7 @@ func openEntry(b, entry []byte) []byte {
 
 // openLogprob appends a token without the closing brace. Without a list of bytes, the token's own are written.
 func openLogprob(b, token, logprob, bytes []byte) []byte {
-	if len(logprob) == 0 || logprob[0] != '-' && (logprob[0] < '0' || logprob[0] > '9') {
+	if len(logprob) == 0 || (logprob[0] != '-' && (logprob[0] < '0' || logprob[0] > '9')) {
 		logprob = []byte("-9999") // OpenAI's number for a token that cannot occur
 	}
 	b = appendMember(appendRaw(append(b, `{"token":`...), token), "logprob", logprob)

@@ -8,17 +8,17 @@ import (
 // match compares the text that the client has with the text of another response, which comes in pieces. Both are escaped,
 // perhaps differently.
 type match struct {
-	want     []byte // the client's text that is still to come
+	want     []byte // the part of the client's text that is not matched yet
 	unit     unit   // the unit before want
-	used     int    // how many bytes of unit have come
+	used     int    // how many bytes of unit are matched
 	high     rune   // the high surrogate at the end of the last piece, which waits for its other half
 	heldBack []byte // new text that ends with half a character, which waits for its other half
 }
 
-// all tells whether the other response has all of the client's text.
+// all reports whether the other response has repeated all of the client's text.
 func (m *match) all() bool { return len(m.want) == 0 && m.used == m.unit.n && m.high == 0 }
 
-// found returns how much of the client's text has come, up to the beginning of a character.
+// found returns how many bytes of the client's text are matched, rounded down to the beginning of a character.
 func (m *match) found(had []byte) int {
 	n := len(had) - len(m.want)
 	if m.used < m.unit.n {
@@ -46,7 +46,7 @@ func (m *match) rest(text []byte) (fresh []byte, ok bool) {
 	return fresh, true
 }
 
-// fresh is rest, but may return half a character.
+// fresh is like rest, but its result may end with half a character.
 func (m *match) fresh(text []byte) (fresh []byte, ok bool) {
 	inside := false // the client has a part of this piece
 	for len(text) > 0 && !m.all() {
@@ -84,7 +84,7 @@ func (m *match) fresh(text []byte) (fresh []byte, ok bool) {
 	return text, true
 }
 
-// halfNext tells whether the client's text has half an escaped character next too.
+// halfNext reports whether the client's text also continues with a lone high surrogate.
 func (m *match) halfNext() bool {
 	return m.used == m.unit.n && len(m.want) > 0 && nextUnit(m.want).high != 0
 }
@@ -98,13 +98,13 @@ func NewRepeat(text, thinking []byte) *Repeat {
 	return &Repeat{text: match{want: text}, thinking: match{want: thinking}}
 }
 
-// Follow compares a record of the other response. more tells that the other response has more than the client, same that both
-// agree so far.
+// Follow compares a record of the other response. more reports that the other response has gone beyond what the client has, and same
+// that the two agree so far.
 func (r *Repeat) Follow(ev Event) (more, same bool) {
 	thinking, sameThinking := r.thinking.rest(ev.Thinking)
 	text, sameText := r.text.rest(ev.Text)
 	caughtUp := r.text.all() && r.thinking.all()
-	if !sameThinking || !sameText || !caughtUp && (ev.Done || ev.Tool || ev.Reason != "") {
+	if !sameThinking || !sameText || (!caughtUp && (ev.Done || ev.Tool || ev.Reason != "")) {
 		return false, false
 	}
 	return caughtUp && (len(text)+len(thinking) > 0 || ev.Done || ev.Tool || ev.Reason != ""), true

@@ -7,11 +7,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// messages is the codec of Anthropic's form.
+// messages is the codec of Anthropic's Messages API.
 type messages struct {
 	Tracker
 	blocks []block  // by their index
-	room   [8]block // for the first blocks
+	room   [8]block // backing storage for the first blocks
 }
 
 // block is a content block.
@@ -23,7 +23,7 @@ type block struct {
 
 func (b block) isOpenCall() bool { return b.kind == toolBlock && b.open }
 
-// isCut tells whether the block's arguments have begun, and lack their end.
+// isUnfinished reports whether the block's arguments have begun but are not closed.
 func (b block) isCut() bool { return b.arguments.depth > 0 }
 
 type blockKind uint8
@@ -47,10 +47,10 @@ func kindOf(contentType []byte) blockKind {
 	return unknownBlock
 }
 
-// maxBlocks bounds the memory that a senseless index can take.
+// maxBlocks limits the memory that an absurdly large index can take.
 const maxBlocks = 1 << 12
 
-// messageEvent is one event of Anthropic's form, with raw values.
+// messageEvent is one event of Anthropic's Messages API, with raw values.
 type messageEvent struct {
 	kind, delta, block, message, usage, timings, fault []byte
 	index                                              int

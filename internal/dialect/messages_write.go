@@ -65,7 +65,7 @@ func (t *messages) appendCall(b []byte, c callPiece) []byte {
 	return b
 }
 
-// closeBlocks appends the end of all open blocks but calls. Agents run a call as soon as its block ends.
+// closeBlocks appends the end of each open block except tool calls, because agents run a call as soon as its block ends.
 func closeBlocks(b []byte, blocks []block) []byte {
 	for i := range blocks {
 		if blocks[i].open && blocks[i].kind != toolBlock {
@@ -137,7 +137,7 @@ func (t *messages) part(r *Replay, data []byte, _ Event) part {
 	}
 	mine, theirs := t.block(e.index), r.other.codec.(*messages).block(e.index)
 	switch {
-	case theirs == nil || mine != nil && mine.kind != theirs.kind:
+	case theirs == nil || (mine != nil && mine.kind != theirs.kind):
 		return impossible
 	case string(e.kind) == "content_block_start":
 		if mine == nil && (!r.CaughtUp() || e.index != len(t.blocks)) {
@@ -149,7 +149,8 @@ func (t *messages) part(r *Replay, data []byte, _ Event) part {
 	case string(e.kind) == "content_block_delta":
 		return sentOr(!mine.open, plain)
 	}
-	early := !r.CaughtUp() && mine.kind == thinkingBlock && r.thinking.all() // some engines close thinking before the text, others at the end
+	// Some engines close the thinking block before the text, and others at the end.
+	early := !r.CaughtUp() && mine.kind == thinkingBlock && r.thinking.all()
 	return sentOr(!mine.open || early, closing)
 }
 

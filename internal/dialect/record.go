@@ -1,19 +1,21 @@
-// Package dialect knows the forms in which the six generating routes answer. It cuts a stream into records, tells what each record
-// means, and writes the rest of a broken response in the same form and with the same ids.
+// Package dialect knows the API formats in which the six generating routes respond; the code calls them forms. It splits a stream into
+// records, says what each record means, and writes the rest of a broken response in the same format and with the same ids.
 //
-// The package only turns bytes into bytes and values. It does not declare the engines' types, so unknown members pass on as they
-// came. Only the translation of a response, Asked.TranslateResponse, has a clock and bounds its input; elsewhere callers bound a record's length.
+// The package only turns bytes into bytes and values. It does not declare the engines' types, so unknown members pass through
+// unchanged. Only Asked.TranslateResponse, which translates a response, uses a clock and limits its input; elsewhere callers limit a
+// record's length.
 //
-// A Tracker follows the records of a response, and remembers the ids, the open blocks and whatever else the rest needs. When the
-// stream breaks, another node goes on in one of two ways:
+// A Tracker follows the records of a response, and remembers the ids, the open blocks and whatever else is needed to finish it. When
+// the stream breaks, another node resumes it in one of two ways:
 //
 //   - It continues the text. A Rest writes the new text and tool calls in the client's form.
-//   - It writes the same response from the beginning. A Replay drops the part that the client has, and rewrites the rest.
+//   - It regenerates the response from the beginning. A Replay drops the part that the client has, and rewrites the rest.
 //
-// Tracker.AppendEnd ends a response, and Tracker.AppendError breaks it off. A Tracker also follows what it writes, so a response may
-// break more than once. A Fold collects a stream into one body, for requests without a stream.
+// Tracker.AppendEnd ends a response, and Tracker.AppendError aborts it. A Tracker also follows what it writes, so a response can be
+// resumed more than once. An Aggregator collects a stream into one body, for non-streaming requests.
 //
-// Package translate converts requests between the forms.
+// Package translate converts requests between the formats. Files named response*.go translate a response of any format, while
+// responses*.go implement OpenAI's Responses API.
 //
 // Invariants: a response has one last record. No character is lost or doubled. An id that the client has seen keeps its
 // meaning. Start reading at Event, then Tracker.Follow, then codec.
@@ -23,7 +25,7 @@ import (
 	"bytes"
 )
 
-// Form is the form of a route's response.
+// Form is the API format of a route's requests and responses.
 type Form uint8
 
 // The forms, each named after its route.
@@ -36,7 +38,7 @@ const (
 	Messages                    // /v1/messages
 )
 
-// lines tells whether a stream of this form has a JSON object on each line. The others are server-sent events.
+// lines reports whether a stream of this form has a JSON object on each line. The others are server-sent events.
 func (f Form) lines() bool { return f == Generate || f == Chat }
 
 // Split returns the length of the first whole record: a line with its newline, or an event with its blank line. It returns 0
@@ -50,7 +52,7 @@ func (f Form) Split(data []byte) int {
 		if n < 0 {
 			return 0
 		}
-		if n == 0 || n == 1 && data[start] == '\r' {
+		if n == 0 || (n == 1 && data[start] == '\r') {
 			return start + n + 1
 		}
 		start += n + 1
@@ -69,8 +71,8 @@ func (f Form) Terminator(rec []byte) string {
 type Event struct {
 	Text     []byte // escaped, as it stands inside a JSON string
 	Thinking []byte // escaped too
-	// Half tells that Text or Thinking ends in the middle of a character. If such a record waits for the next
-	// one, the client never has half a character when the stream breaks.
+	// Half says that Text or Thinking ends in the middle of a character. If the caller holds such a record back until the next one
+	// arrives, the client is never left with half a character when the stream breaks.
 	Half     bool
 	Tool     bool   // has a tool call, or a part of one
 	ToolDone bool   // completes a tool call
@@ -91,10 +93,10 @@ type Event struct {
 	Logprobs  []byte // raw JSON
 	CreatedAt []byte // of the /api forms, as it is written
 
-	item []byte // of Responses: an item that the record finishes, raw, if it is neither text nor thinking
+	item []byte // Responses API only: the raw item that the record finishes, if it is neither text nor thinking
 }
 
-// isAbort tells whether the reason for a response's end means that the engine has given up.
+// isAbort reports whether the reason for a response's end means that the engine has given up.
 func isAbort(reason string) bool {
 	switch reason {
 	case "error", "abort", "cancelled", "failed":
@@ -103,8 +105,8 @@ func isAbort(reason string) bool {
 	return false
 }
 
-// Says tells whether a record has a part of the response, or its end. Other records, such as comments or progress reports,
-// only show that the engine is there.
+// Says reports whether a record carries a part of the response, or its end. Other records, such as comments or progress reports, only
+// show that the engine is alive.
 func (e *Event) Says() bool {
 	return len(e.Text)+len(e.Thinking) > 0 || e.Tool || e.Done || e.Reason != "" || e.Logprobs != nil || e.Other || e.Failed
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// Replay joins another node's response to the same request, from its beginning, to what the client has. It drops the part that
-// the client has, and passes the rest on with the first response's ids. Only the text counts: the other node may cut records
-// and escape characters differently.
+// Replay joins a response that another node regenerates from the beginning onto what the client has. It drops the part that the client
+// has, and passes the rest on with the first response's ids. Only the text is compared, because the other node may split records and
+// escape characters differently.
 type Replay struct {
 	to, other   *Tracker
 	text        match
@@ -42,7 +42,7 @@ func NewReplay(t *Tracker, text, thinking []byte) *Replay {
 	}
 }
 
-// CaughtUp tells whether the other node has written all that the client has.
+// CaughtUp reports whether the other node has regenerated all that the client has.
 func (r *Replay) CaughtUp() bool { return r.text.all() && r.thinking.all() }
 
 // Append appends the new part of a record of the other node. If it was delivered, the Event's Text and Thinking have only
@@ -118,9 +118,9 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 	return Delivered
 }
 
-// Restart goes on after a divergence, if the client has only thinking. After an empty line, it appends the other node's response from
-// the beginning, up to rec, the record that diverged. The Event's Thinking is all that was appended. Restart returns false if that is
-// not possible.
+// Restart recovers from a divergence if the client has only thinking so far. It appends an empty line, and then the other node's
+// response from its beginning up to rec, the record that diverged. The returned Event's Thinking is all the thinking that was
+// appended. Restart returns false if it cannot recover.
 func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
 	if !r.diverged || r.anew != nil || r.to.finished {
 		return b, ev, false
@@ -136,7 +136,7 @@ func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
 	return b, ev, verdict != Diverged
 }
 
-// deliverAnew appends a record after a Restart. The two responses may now differ in their blocks and items, so only the Event counts.
+// deliverRestarted appends a record after a Restart. The two responses may now differ in their blocks and items, so only the Event counts.
 func (r *Replay) deliverAnew(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	if r.to.form.lines() { // lines have no such structure
 		if len(ev.Thinking) > 0 {
@@ -154,7 +154,7 @@ func (r *Replay) deliverAnew(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	return b, ev, Delivered
 }
 
-// appendWithoutThinking appends what else a line has than thinking.
+// appendWithoutThinking appends whatever a line carries apart from thinking.
 func (r *Replay) appendWithoutThinking(b, rec []byte, ev Event) []byte {
 	if len(ev.Thinking) > 0 {
 		ev.Thinking, ev.Logprobs = nil, nil

@@ -17,7 +17,7 @@ func thinkingLine(text string) string {
 
 const lastLine = `{"model":"second","created_at":"T2","response":"","done":true,"done_reason":"stop","prompt_eval_count":1,"eval_count":2}` + "\n"
 
-// TestReplaysDeliverOnlyWhatIsNew shows a replay with lines: the texts that were delivered, cut by |.
+// TestReplaysDeliverOnlyWhatIsNew shows a replay with lines: the texts that were delivered, separated by |.
 func TestReplaysDeliverOnlyWhatIsNew(t *testing.T) {
 	for _, row := range []struct {
 		name, text, thinking string

@@ -30,9 +30,9 @@ type Request struct {
 	Prompt    PromptSize
 	traits    Trait
 
-	// The rest are slices of the body. See Detached.
+	// The remaining fields are slices of the body. See Detached.
 	Object rawjson.Value    // the JSON value that the body begins with
-	Parts  [5]rawjson.Value // what the model reads, in its order
+	Parts  [5]rawjson.Value // the parts of the prompt, in the order in which the model sees them
 	fields []namedValue
 }
 
@@ -83,7 +83,7 @@ const (
 	FollowUp                         // the request needs a response that an engine has stored
 	OwnTemplate                      // the request brings a template for the prompt
 	Files                            // /api/create uses blobs
-	OddModel                         // the field "model" is repeated or spelled otherwise, so engines differ in how they read it
+	OddModel                         // "model" is repeated or oddly spelled, so engines differ in how they read it
 	WrongType                        // the body is not an object, or a name is not a string: the engine responds with the error
 )
 
@@ -114,9 +114,9 @@ const (
 // ErrLongName refuses a model's name of more than MaxName bytes.
 var ErrLongName = fmt.Errorf("the model name is longer than %d bytes", MaxName)
 
-// ReadRequest reads a request's body without decoding its long values. It reads as Ollama's decoder does: the case of keys is
-// ignored, the last of equal keys counts, null leaves a string as it is, and all behind the first value is ignored.
-// Its errors are for the client, in Ollama's words where Ollama has any.
+// ReadRequest reads a request's body without decoding its long values. It behaves like Ollama's decoder: keys are case-insensitive,
+// the last duplicate key wins, null leaves a string unchanged, and anything after the first value is ignored. Its errors are meant for
+// the client, and use Ollama's wording where there is one.
 func ReadRequest(route string, body []byte) (Request, error) {
 	r := Request{Route: route, Length: len(body), Stream: streamsByDefault(route)}
 	object, rest, err := rawjson.First(body)
@@ -291,7 +291,7 @@ func keepsRunner(key rawjson.Escaped, value rawjson.Value) bool {
 	return value.IsNull()
 }
 
-// maxAsked bounds the numbers in a request, so that the product of two fits.
+// maxRequested limits the numbers in a request, so that the product of two cannot overflow.
 const maxAsked = 1 << 30
 
 // TokenCount reads a number of tokens. It returns 0 for any other value.

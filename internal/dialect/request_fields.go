@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// This file reads what few requests need, and ReadRequest therefore leaves out. It does not work on a Detached request.
+// This file reads the fields that few requests need, and that ReadRequest therefore skips. None of it works on a Detached request.
 
 // textKeys are the keys of the strings that every template gives to the model.
 var textKeys = []string{"prompt", "system", "instructions", "input", "role", "content", "text", "output", "name", "description"}
@@ -18,7 +18,7 @@ var textKeys = []string{"prompt", "system", "instructions", "input", "role", "co
 // maxTexts bounds the strings of a prompt that are looked at.
 const maxTexts = 10_000
 
-// Texts returns the strings of the prompt that the model reads at once.
+// Texts returns the strings of the prompt that must fit into the context window together. For embeddings, that is the longest input.
 func (r *Request) Texts() (texts []rawjson.Escaped) {
 	if Embeds(r.Route) {
 		return []rawjson.Escaped{longestInput(r.Get("input")).Inside()}

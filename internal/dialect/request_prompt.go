@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// PromptSize is the size of what the model reads. Repeated fields all count, since a decoder may merge them.
+// PromptSize is the size of a prompt. Repeated fields all count, since a decoder may merge them.
 type PromptSize struct {
 	Bytes        int // of the prompt's JSON, without images
 	ImageBytes   int
@@ -16,7 +16,7 @@ type PromptSize struct {
 
 // HasPrompt reports whether the body has a prompt or messages that its route reads.
 func (r *Request) HasPrompt() bool {
-	return r.Has(PromptField) && r.Route != ChatRoute || r.Has(MessagesField) && r.Route != GenerateRoute
+	return (r.Has(PromptField) && r.Route != ChatRoute) || (r.Has(MessagesField) && r.Route != GenerateRoute)
 }
 
 // Embeds reports whether a route returns embeddings.
@@ -24,7 +24,7 @@ func Embeds(route string) bool {
 	return route == EmbedRoute || route == OldEmbeddingsRoute || route == EmbeddingsRoute
 }
 
-// readPrompt reads a field that the model may read.
+// readPrompt reads a field that may be a part of the prompt.
 func (r *Request) readPrompt(name string, value rawjson.Value) {
 	switch name {
 	case "tools":
@@ -69,8 +69,8 @@ func (r *Request) readPrompt(name string, value rawjson.Value) {
 	r.Prompt.ImageBytes += size
 }
 
-// imagesIn returns how many images a list of messages has, and how many of its bytes they are. Like Ollama, it counts a recording
-// as an image.
+// imagesIn returns how many images a list of messages has, and how many bytes they take. Like Ollama, it counts an audio recording as
+// an image.
 func imagesIn(messages rawjson.Value) (images, size int) {
 	if !bytes.Contains(messages, []byte("image")) && !bytes.Contains(messages, []byte("input_audio")) {
 		return 0, 0
@@ -101,7 +101,7 @@ func imagesIn(messages rawjson.Value) (images, size int) {
 	return images, size
 }
 
-// countElements returns the length of a list of images, up to a number that no context holds.
+// countElements returns the length of a list of images. It stops counting at a number that fits into no context window.
 func countElements(list rawjson.Value) (n int) {
 	for range list.Elements {
 		if n++; n == 1<<10 {
@@ -165,7 +165,7 @@ func hasSearchTool(tools rawjson.Value) bool {
 	for tool := range tools.Elements {
 		kind := tool.Get("type").Inside()
 		_, searchesWeb := kind.CutPrefix("web_search")
-		if kind.Is("tool_search") || searchesWeb && !tool.Get("external_web_access").IsFalse() {
+		if kind.Is("tool_search") || (searchesWeb && !tool.Get("external_web_access").IsFalse()) {
 			return true
 		}
 	}

@@ -24,12 +24,12 @@ const (
 // MaxErrorBody is how many bytes of an engine's error are read.
 const MaxErrorBody = 64 << 10
 
-// TranslateResponse turns an engine's response into the one that an engine of the client's form would have sent. It changes the status, the
-// body and the headers that describe the body. The engine may stream although the client does not, and the other way round. sent
-// is when the request left.
+// TranslateResponse turns an engine's response into the one that an engine with the client's API format would have sent. It changes
+// the status, the body and the headers that describe the body. The engine may stream although the client does not, and the other way
+// round. sent is when the request was sent.
 //
-// Answer waits for the first record, so that an error in its place gets a status. It returns an error only if the body broke off
-// before that. A stream that breaks later stays broken: it gets no end, and Read returns the engine's read error. The caller
+// It waits for the first record, so that an error in that record can still set the HTTP status. It returns an error only if the body
+// broke off before then. A stream that breaks later stays broken: it gets no end, and Read returns the engine's read error. The caller
 // closes resp.Body in every case.
 func (a Asked) TranslateResponse(resp *http.Response, engine Form, sent time.Time) error {
 	if resp.StatusCode != http.StatusOK {
@@ -68,7 +68,8 @@ func (a Asked) TranslateResponse(resp *http.Response, engine Form, sent time.Tim
 // errors returns the dialect in which a form writes errors.
 func (f Form) errors() Dialect { return DialectOf(f.Route()) }
 
-// isStream tells whether a response is a stream of records. Events are known by their first byte, whatever the Content-Type says.
+// isStream reports whether a response is a stream of records. Server-sent events are recognized by their first byte, whatever the
+// Content-Type says.
 func isStream(f Form, h http.Header, body *bufio.Reader) bool {
 	isJSON := strings.HasPrefix(h.Get("Content-Type"), "application/json")
 	if f.lines() {
@@ -113,17 +114,17 @@ func (t *translation) readBody(in io.Reader) error {
 	return nil
 }
 
-// SaysError tells whether a body is an error. Some engines send one with status 200.
+// SaysError reports whether a body is an error. Some engines send one with status 200.
 func SaysError(body []byte) bool {
 	for key, v := range members(body) {
-		if string(key) == "error" && !rawjson.Value(v).IsEmpty() || string(key) == "object" && string(v) == `"error"` {
+		if (string(key) == "error" && !rawjson.Value(v).IsEmpty()) || (string(key) == "object" && string(v) == `"error"`) {
 			return true
 		}
 	}
 	return false
 }
 
-// IsAborted tells whether a whole response says that its generation has failed, by its status or its finish reason.
+// IsAborted reports whether a whole response says that its generation has failed, by its status or its finish reason.
 func (f Form) IsAborted(body []byte) (aborted bool) {
 	NewTracker(f, false).codec.followBody(body, func(ev Event) { aborted = aborted || isAbort(ev.Reason) })
 	return aborted

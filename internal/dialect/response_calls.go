@@ -13,12 +13,12 @@ import (
 // back until the arguments are known to be a JSON object. So a client never takes half a call for a whole one.
 type callQueue struct {
 	names    map[string]ToolName
-	inPieces bool // the client's form takes a call before it is whole
+	inPieces bool // the client's format accepts a call in pieces
 	calls    []*pendingCall
-	next     int // the first call that the client does not have whole
+	next     int // the first call that the client has not received completely
 }
 
-// pendingCall is a call as far as it has come.
+// pendingCall is the part of a call that has arrived so far.
 type pendingCall struct {
 	index          int    // the engine's
 	id, name, text []byte // escaped; text has the arguments
@@ -78,7 +78,7 @@ func (q *callQueue) find(piece Call) (found *pendingCall) {
 	return found
 }
 
-// endsBefore tells whether a piece with the call's index begins another call. Engines repeat ids and names, or give no index.
+// endsBefore reports whether a piece with the call's index begins another call. Engines repeat ids and names, or give no index.
 func (c *pendingCall) endsBefore(piece Call, text []byte) bool {
 	switch {
 	case len(piece.Name) == 0:
@@ -110,7 +110,7 @@ func (c *pendingCall) add(piece Call, text []byte) {
 	c.closed = c.brackets.piece(text) || c.closed
 }
 
-// isOpen tells whether the call has its name, and the beginning of an object.
+// isOpen reports whether the call has its name, and the beginning of an object.
 func (c *pendingCall) isOpen() bool { return len(c.name) > 0 && c.first == '{' && !c.closed }
 
 func (q *callQueue) tool(c *pendingCall) ToolName { return q.names[Unescape(c.name)] }
@@ -121,14 +121,15 @@ func (q *callQueue) object(c *pendingCall) []byte {
 		return nil
 	}
 	object := unescape(nil, c.text)
-	c.invalid = !json.Valid(object) || q.tool(c).Custom && inside(member(object, "input")) == nil
+	c.invalid = !json.Valid(object) || (q.tool(c).Custom && inside(member(object, "input")) == nil)
 	if c.invalid {
 		return nil
 	}
 	return object
 }
 
-// release writes what the client may have. movedOn tells that the engine has gone on to something else than calls.
+// release writes the calls that can be sent to the client now. movedOn says that the engine has moved on from tool calls to something
+// else.
 func (q *callQueue) release(movedOn bool, write func(callPiece)) {
 	for ; q.next < len(q.calls); q.next++ {
 		c := q.calls[q.next]
@@ -146,7 +147,7 @@ func (q *callQueue) release(movedOn bool, write func(callPiece)) {
 	}
 }
 
-// finish writes the remaining calls. If the response was cut short, it leaves out a call that is not whole, and all behind it.
+// finish writes the remaining calls. If the response was cut short, it omits the first incomplete call and all later ones.
 func (q *callQueue) finish(cut bool, write func(callPiece)) *fault {
 	for _, c := range q.calls[:q.next] {
 		if c.invalid {
@@ -175,7 +176,8 @@ func (c *pendingCall) fault() *fault {
 	if len(c.name) == 0 {
 		return untranslatable("the engine sent a tool call without a name: try again, or use another model")
 	}
-	return untranslatable("the engine called the tool %.80q with incomplete or invalid arguments: try again, or use another model", Unescape(c.name))
+	return untranslatable("the engine called the tool %.80q with incomplete or invalid arguments: try again, or use another model",
+		Unescape(c.name))
 }
 
 // piece returns the part of the current call that the client lacks. With an object, it is the last piece.
@@ -190,7 +192,7 @@ func (q *callQueue) piece(object []byte) callPiece {
 	return p
 }
 
-// clientID returns the id of the current call. Clients need one that no other call of the response has.
+// clientID returns the id of the current call. Clients need it to be unique within the response.
 func (q *callQueue) clientID(c *pendingCall) []byte {
 	taken := func(other *pendingCall) bool { return bytes.Equal(other.told, c.id) }
 	if c.told == nil {
@@ -201,5 +203,5 @@ func (q *callQueue) clientID(c *pendingCall) []byte {
 	return c.told
 }
 
-// randomID returns up to 26 small letters and digits.
+// randomID returns up to 26 lower-case letters and digits.
 func randomID(length int) string { return strings.ToLower(rand.Text()[:length]) }

@@ -15,7 +15,7 @@ import (
 type fault struct {
 	status  int
 	message string
-	final   bool // the engine works, but its model has written something that the client cannot get
+	final   bool // the engine works, but its model's output cannot be passed to the client
 }
 
 func badResponse(format string, args ...any) *fault {
@@ -36,7 +36,8 @@ func invalidResponse(data []byte) *fault {
 	return badResponse("the engine sent a response that is not valid in its API format: %.200q", bytes.TrimSpace(data))
 }
 
-// Reword returns an engine's error in this dialect. If the status is none of an error, the error's own code replaces it, or 502.
+// Reword returns an engine's error in this dialect. If status is not an error status, it is replaced by one that matches the error's
+// own code or type, or else by 502.
 func (d Dialect) Reword(status int, body []byte) (int, []byte) {
 	f := readFault(status, body)
 	if d == OpenAIDialect && json.Valid(body) && member(body, "type") == nil && inside(member(member(body, "error"), "message")) != nil {
@@ -62,7 +63,8 @@ func readFault(status int, body []byte) *fault {
 	message = plaintext.Message(message)
 	kind := stringMember(detail, "type")
 	for _, code := range []string{stringMember(detail, "code"), kind} {
-		if strings.Contains(code, "context") && !strings.Contains(message, code) { // the gateway and agents know a long prompt by it
+		// The gateway and agents recognize a prompt that is too long by this code.
+		if strings.Contains(code, "context") && !strings.Contains(message, code) {
 			message += " (" + plaintext.Line(code) + ")"
 		}
 	}

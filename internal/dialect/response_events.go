@@ -11,7 +11,7 @@ type translation struct {
 	from, to   *Tracker
 	out        []byte      // records for the client
 	aggregator *Aggregator // takes the records instead, if the client wants one body
-	aggregated *Tracker    // reads them for fold
+	aggregated *Tracker    // reads them for the aggregator
 
 	wholeBody bool   // the engine has sent one body
 	opened    bool   // the client's response has begun
@@ -19,7 +19,7 @@ type translation struct {
 	fault     *fault // the error
 
 	calls  callQueue
-	reason string // why the response ends, in the engine's word
+	reason string // the finish reason, as the engine named it
 	stop   []byte // the stop sequence, escaped
 	usage  Usage
 	pieces int // about how many tokens have come
@@ -77,9 +77,11 @@ func (t *translation) check(ev Event, data []byte) *fault {
 	case ev.Done && !t.opened && !t.from.begun:
 		return badResponse("the engine ended its stream without a response")
 	case ev.Foreign != nil:
-		return untranslatable("the engine's response contains %.80q, which this API format cannot represent: use the engine's own API", ev.Foreign)
+		return untranslatable("the engine's response contains %.80q, which this API format cannot represent: use the engine's own API",
+			ev.Foreign)
 	case len(ev.Calls) > 0 && t.asked.Form == Completions:
-		return untranslatable("the engine's response contains a tool call, which /v1/completions cannot represent: use /v1/chat/completions")
+		return untranslatable(
+			"the engine's response contains a tool call, which /v1/completions cannot represent: use /v1/chat/completions")
 	case t.kept+len(t.out) > maxKept:
 		return tooLarge()
 	case t.to.parts > maxParts:
@@ -126,7 +128,7 @@ func (t *translation) write(ev Event) *fault {
 
 func (t *translation) writeCall(c callPiece) { t.out = t.to.appendCall(t.out, c) }
 
-// count notes what an Event tells about the response's end and cost. Engines spread that over several records.
+// count records the finish reason and the usage in an Event. Engines spread these over several records.
 func (t *translation) count(ev Event) {
 	if n := max(ev.Tokens(), min(len(ev.Calls), 1)); n > 0 {
 		if t.pieces == 0 {
@@ -174,10 +176,10 @@ func (t *translation) end() *fault {
 	return nil
 }
 
-// filtered is the reason of a response that a filter has ended.
+// filtered is the finish reason of a response that a content filter has ended.
 const filtered = "content_filter"
 
-// OllamaReason returns why a response ended, in Ollama's word.
+// OllamaReason maps an engine's finish reason to Ollama's "stop" or "length".
 func OllamaReason(reason string) string {
 	switch reason {
 	case "length", "max_tokens", "incomplete", "max_output_tokens", "model_length", "model_context_window_exceeded":
@@ -191,7 +193,7 @@ func (t *translation) addDurations(end *End) {
 	now := time.Now()
 	total := now.Sub(t.sent)
 	if end.estimated = end.Prefill <= 0 && end.Eval <= 0; end.estimated {
-		end.Prefill, end.Eval = total, total // if all came at once, that is all we know: neither took longer
+		end.Prefill, end.Eval = total, total // if everything arrived at once, the total is the only known upper bound
 		if !t.wholeBody && t.pieces > 1 {
 			end.Prefill, end.Eval = t.first.Sub(t.sent), now.Sub(t.first)
 		}

@@ -139,7 +139,7 @@ var kindsOfResponses = map[string]meaning{
 	"error":    {Text: "Once upon", Error: `the "card" fell out`},
 }
 
-// checkTranslation holds a translated answer against the meaning that the engine gave it.
+// checkTranslation compares a translated response with the meaning that the engine gave it.
 func checkTranslation(t *testing.T, want meaning, got reply, stream bool) {
 	t.Helper()
 	switch {

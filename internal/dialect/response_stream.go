@@ -13,7 +13,7 @@ type responseStream struct {
 	records *bufio.Scanner
 	cut     bool  // the last record lacks its line end
 	read    int   // how much of t.out was returned
-	err     error // to return behind t.out
+	err     error // returned once t.out has been read
 }
 
 func newResponseStream(t *translation, in io.Reader, body io.Closer) *responseStream {
@@ -32,8 +32,8 @@ func newResponseStream(t *translation, in io.Reader, body io.Closer) *responseSt
 	return s
 }
 
-// Untranslatable tells whether a translated stream has ended with an error because of what the model wrote, such as a tool call with
-// invalid arguments. The engine has not failed, and another one would likely write the same.
+// Untranslatable reports whether a translated stream has ended with an error because of what the model generated, such as a tool call
+// with invalid arguments. The engine has not failed, and another one would probably generate the same.
 func Untranslatable(body io.Reader) bool {
 	s, translated := body.(*responseStream)
 	return translated && s.t.fault != nil && s.t.fault.final
@@ -43,7 +43,7 @@ func (s *responseStream) Read(p []byte) (int, error) {
 	if s.read == len(s.t.out) {
 		s.read, s.t.out = 0, s.t.out[:0]
 		if s.t.ended && s.t.fault == nil && s.err == nil {
-			s.records.Scan() // meets the end of the engine's body, so that its connection can be used again
+			s.records.Scan() // reaches the end of the engine's body, so that its connection can be reused
 		}
 		if s.fill(); len(s.t.out) == 0 {
 			if s.t.ended {
@@ -71,7 +71,7 @@ func (s *responseStream) fill() {
 func (s *responseStream) translate(rec []byte) {
 	t := s.t
 	e := t.from.form.unframe(rec)
-	if rec[0] == ':' && !e.some || string(e.event) == "ping" { // the gateway sends keep-alives that suit the client
+	if (rec[0] == ':' && !e.some) || string(e.event) == "ping" { // the gateway sends keep-alives that suit the client
 		return
 	}
 	if !e.bad && !e.last && space(e.data, 0) == len(e.data) {
@@ -87,7 +87,7 @@ func (s *responseStream) translate(rec []byte) {
 	t.take(ev, rec)
 }
 
-// over handles the end of the engine's body. An engine that has told why the response ends need not send a last record.
+// over handles the end of the engine's body. An engine that has sent a finish reason need not send a last record.
 func (s *responseStream) over(err error) {
 	switch {
 	case errors.Is(err, bufio.ErrTooLong):

@@ -5,19 +5,19 @@ import (
 	"slices"
 )
 
-// responses is the codec of OpenAI's newer form.
+// responses is the codec of OpenAI's Responses API.
 type responses struct {
 	Tracker
-	object   []byte // the response in the first event, raw
+	object   []byte // the raw response object of the first event
 	events   int    // how many opening events the client has (created, in_progress, queued)
 	sequence int    // the next sequence_number
 	numbered bool   // the events have a sequence_number
 	indexed  bool   // the events have an output_index
 	items    []item
-	room     [2]item // for the first items
-	keeps    bool    // the items keep their text, as those of an author do
-	// tellsLimit says that the response is incomplete if its rest reaches the limit of tokens. That is not so for a rest from
-	// /api/generate, because Ollama 0.40.4 calls every response completed.
+	room     [2]item // backing storage for the first items
+	keeps    bool    // the items keep their text, as they always do if Tracker.author is set
+	// tellsLimit says that the response gets the status "incomplete" if its resumed part reaches the token limit. It is false if that
+	// part comes from /api/generate, because Ollama 0.40.4 reports every response as completed.
 	tellsLimit bool
 }
 
@@ -31,10 +31,10 @@ type item struct {
 	plain bool   // its thinking is reasoning_text, not a summary
 	raw   []byte // the whole item, if it is neither text nor thinking
 
-	said, logprobs []byte // its escaped text, and raw elements; only an author and a Rest keep them
+	said, logprobs []byte // its escaped text, and raw list elements; kept only if author or keeps is set
 }
 
-// isOpenCall tells whether the item is a tool call that is not complete.
+// isOpenCall reports whether the item is a tool call that is not complete.
 func (it item) isOpenCall() bool { return it.kind == otherItem && it.raw == nil }
 
 type itemKind uint8
@@ -56,7 +56,7 @@ const (
 	itemDone
 )
 
-// responseEvent is one event of OpenAI's newer form, with raw values.
+// responseEvent is one event of OpenAI's Responses API, with raw values.
 type responseEvent struct {
 	kind, itemID, item, delta, text, response, fault, message []byte
 	sequence, index                                           int
@@ -97,7 +97,7 @@ func parseResponses(data []byte) (e responseEvent, ok bool) {
 	return e, !m.bad && (e.kind != nil || e.fault != nil)
 }
 
-// once returns which of these events this is, 0 if none.
+// once returns which of the itemEvents this event is, or 0 if it is none of them.
 func (e *responseEvent) once() itemEvents {
 	switch string(e.kind) {
 	case "response.content_part.added", "response.reasoning_summary_part.added":
@@ -192,7 +192,7 @@ func (t *responses) follow(data []byte) (ev Event) {
 // grow adds text to an item.
 func (t *responses) grow(it *item, text, logprobs []byte) {
 	it.text += len(text)
-	if t.author || t.keeps && it.text <= maxKept {
+	if t.author || (t.keeps && it.text <= maxKept) {
 		it.said, it.logprobs = append(it.said, text...), concat(it.logprobs, logprobs)
 	}
 }
@@ -209,7 +209,7 @@ func (t *responses) forget(text, thinking int) {
 	}
 }
 
-// complete is false while a tool call is not.
+// complete returns false while a tool call is unfinished.
 func (t *responses) complete() bool { return !t.halfCall() }
 
 func (t *responses) halfCall() bool { return slices.ContainsFunc(t.items, item.isOpenCall) }
@@ -269,7 +269,7 @@ func (t *responses) item(e *responseEvent) *item {
 	}
 	items := t.items
 	for i := len(items) - 1; i >= 0; i-- {
-		if id != nil && bytes.Equal(items[i].id, id) || id == nil && e.indexed && items[i].index == e.index {
+		if (id != nil && bytes.Equal(items[i].id, id)) || (id == nil && e.indexed && items[i].index == e.index) {
 			return &items[i]
 		}
 	}
@@ -302,10 +302,10 @@ func (t *responses) itemEvent(e *responseEvent, which itemEvents, ev *Event) {
 	}
 }
 
-// isIncomplete tells whether an item was cut short, by a limit or by a failure.
+// isIncomplete reports whether an item was cut short, by a limit or by a failure.
 func isIncomplete(item []byte) bool { return string(member(item, "status")) == `"incomplete"` }
 
-// responseEnd reads the last event's response.
+// responseEnd reads the finish reason and the usage from the response object of the last event.
 func responseEnd(response []byte, ev *Event) {
 	for key, v := range members(response) {
 		switch string(key) {

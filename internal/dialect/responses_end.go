@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// texts cuts the response's text and thinking into those of its items.
+// texts splits the response's text and thinking among its items.
 func texts(items []item, end End) [][]byte {
 	out := make([][]byte, len(items))
 	for i, it := range items {
@@ -91,7 +91,7 @@ func (t *responses) doneEvents(b []byte, it *item, text []byte, sequence *int) [
 	return b
 }
 
-// appendResponse appends the response of the first event with another status and output, and with usage or an error.
+// appendResponse appends the response object of the first event with a new status and output, and with usage or an error.
 func (t *responses) appendResponse(b []byte, status string, output func([]byte) []byte, end *End, fault string) []byte {
 	values := map[string][]byte{"status": appendRaw(nil, []byte(status)), "output": output(nil)}
 	if fault != "" {
@@ -103,7 +103,8 @@ func (t *responses) appendResponse(b []byte, status string, output func([]byte) 
 			usage = append(usage, `,"cache_write_tokens":0`...)
 		}
 		usage = appendCount(append(usage, '}'), "output_tokens", int64(end.Output))
-		usage = appendCount(append(usage, `,"output_tokens_details":{"reasoning_tokens":0}`...), "total_tokens", int64(end.Prompt+end.Output))
+		usage = appendCount(append(usage, `,"output_tokens_details":{"reasoning_tokens":0}`...),
+			"total_tokens", int64(end.Prompt+end.Output))
 		values["usage"] = append(usage, '}')
 	}
 	if status == "incomplete" {

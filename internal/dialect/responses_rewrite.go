@@ -34,7 +34,7 @@ func (t *responses) part(r *Replay, data []byte, _ Event) part {
 	return sentOr(mine.sent&(which|itemDone) != 0 || early, closing)
 }
 
-// counterpart returns this answer's item for an item of another response: the one of the same kind and place, nil if there is
+// counterpart maps an item of the other response to the client's item of the same kind and position. It returns nil if the client has
 // none yet.
 func (t *responses) counterpart(other *responses, of *item) *item {
 	nth := 0
@@ -108,12 +108,12 @@ func (t *responses) rewrite(b, data []byte, ev Event, of *Tracker) []byte {
 	return append(t.numbers(b[:len(b)-1], &e, mine), '}')
 }
 
-// numbers appends the numbers that this answer's events have and the other engine's lack.
+// numbers appends the sequence number and the indexes that the client's events have and the other engine's events lack.
 func (t *responses) numbers(b []byte, e *responseEvent, mine *item) []byte {
 	if t.numbered && !e.numbered {
 		b = appendCount(b, "sequence_number", int64(t.sequence))
 	}
-	if !t.indexed || e.indexed || e.itemID == nil && e.item == nil {
+	if !t.indexed || e.indexed || (e.itemID == nil && e.item == nil) {
 		return b
 	}
 	index := t.nextIndex()
@@ -127,7 +127,7 @@ func (t *responses) numbers(b []byte, e *responseEvent, mine *item) []byte {
 	return b
 }
 
-// idFor returns this answer's id for an item of another response.
+// idFor maps the id of an item of the other response to the id that the client knows.
 func (t *responses) idFor(other *responses, id []byte) []byte {
 	if theirs := other.item(&responseEvent{itemID: id}); theirs != nil {
 		if mine := t.counterpart(other, theirs); mine != nil {
@@ -137,7 +137,7 @@ func (t *responses) idFor(other *responses, id []byte) []byte {
 	return id
 }
 
-// rewriteItem appends an item of another response as one of this answer.
+// rewriteItem appends an item of the other response, with the id that the client knows.
 func (t *responses) rewriteItem(b, item []byte, other *responses) []byte {
 	if item[0] != '{' {
 		return append(b, item...)
@@ -150,7 +150,7 @@ func (t *responses) rewriteItem(b, item []byte, other *responses) []byte {
 	})
 }
 
-// rewriteResponse appends another response's response as this answer's.
+// rewriteResponse appends the other engine's response object, with the id, creation time and model that the client knows.
 func (t *responses) rewriteResponse(b, response []byte, rewriteItem func(b, item []byte) []byte) []byte {
 	b = rewrite(b, response, func(b, key, v []byte) []byte {
 		switch string(key) {

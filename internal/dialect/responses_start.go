@@ -20,7 +20,8 @@ func (t *responses) appendStart(b []byte, s start) []byte {
 // maxEchoed bounds the bytes of a request that its response repeats. Three events carry them, and each is copied several times.
 const maxEchoed = 1 << 20
 
-// newResponse returns a response that has just begun: Ollama's, with the settings of the client's request.
+// newResponse returns the response object of a stream that has just begun: Ollama's defaults, with the settings of the client's
+// request.
 func newResponse(s start) []byte {
 	r := openai.ToResponse(s.Model, "resp_"+randomID(24), "", api.ChatResponse{CreatedAt: s.at}, openai.ResponsesRequest{})
 	r.Status, r.Output, r.Usage = "in_progress", []openai.ResponsesOutputItem{}, nil

@@ -63,8 +63,8 @@ func (t *responses) appendText(b []byte, ev Event) []byte {
 	return b
 }
 
-// closeItems appends the end of the text and thinking before a new item. Agents keep items in the order of their ends. That takes the
-// items' text; without it, all items end with the response.
+// closeItems closes the text and thinking items before a new item begins, because agents order items by when they end. Closing an item
+// requires its text. If the text is not kept, all items are closed at the end of the response.
 func (t *responses) closeItems(b []byte, sequence *int) []byte {
 	if !t.author && !t.keeps {
 		return b
@@ -77,7 +77,7 @@ func (t *responses) closeItems(b []byte, sequence *int) []byte {
 	return b
 }
 
-// keepTexts gives the items their parts of the response so far. From now on they keep their text.
+// keepTexts gives each item its part of the text so far. From then on, the items keep their text.
 func (t *responses) keepTexts(sofar End) {
 	for i, text := range texts(t.items, sofar) {
 		t.items[i].said = bytes.Clone(text)
@@ -114,7 +114,7 @@ func (t *responses) appendWholeItem(b, raw []byte) []byte {
 	return closeSSE(append(appendCompact(append(b, `,"item":`...), raw), '}'))
 }
 
-// callWords are the words in which an item calls a function, or a tool that takes free text.
+// callWords are the names of the item, the events and the member for a call of a function, or of a tool that takes free text.
 type callWords struct{ item, events, member string }
 
 var (
@@ -215,7 +215,8 @@ func (t *responses) addedEvents(b []byte, it *item, sequence *int) []byte {
 	return closeSSE(append(appendPart(append(b, `,"part":`...), it, nil), '}'))
 }
 
-// summaryPart appends an event about the part that has the thinking. An Ollama writes none.
+// summaryPart appends an event about the summary part, which holds the thinking. Ollama sends no such event, so it is written only if
+// Tracker.author is set.
 func (t *responses) summaryPart(b []byte, kind string, it *item, text []byte, sequence *int) []byte {
 	if !t.author {
 		return b

@@ -6,16 +6,17 @@ import (
 	"errors"
 )
 
-// Rest writes the Events of another engine's response behind what the client has. That answer may have another form. The client must have
-// no tool call yet, and gets each call only when it is whole.
+// Rest appends the Events of another engine's response to what the client has. The other response may be in a different API format.
+// The client must not have a tool call yet, and gets each call only when it is complete.
 type Rest struct {
 	to       *Tracker
 	calls    callQueue
-	rawItems bool   // both answers are Responses, so calls pass as they are, also kinds that only this form has
-	reason   string // why the other response ends, in its own word
+	rawItems bool   // both use the Responses API, so calls pass unchanged, including kinds that only it has
+	reason   string // the finish reason of the other response, as its engine named it
 }
 
-// NewRest returns a Rest into the response that t follows. text and thinking are what the client has, escaped. tools is as in Asked.
+// NewRest returns a Rest that continues the response that t follows. text and thinking are what the client has, escaped. tools is as
+// in Asked.
 func NewRest(t *Tracker, text, thinking []byte, from Form, tools map[string]ToolName) *Rest {
 	if r, ok := t.codec.(*responses); ok {
 		r.keepTexts(End{Text: text, Thinking: thinking})
@@ -56,10 +57,10 @@ func (r *Rest) Append(b []byte, ev Event) ([]byte, error) {
 	return b, nil
 }
 
-// Reason returns why the response has ended, in Ollama's word.
+// Reason returns the finish reason, as Ollama names it.
 func (r *Rest) Reason() string { return OllamaReason(r.reason) }
 
-// appendItem appends a finished item of Responses that is neither text nor thinking. It may be nil.
+// appendItem appends a finished item of the Responses API that is neither text nor thinking. item may be nil.
 func (r *Rest) appendItem(b, item []byte) ([]byte, error) {
 	if item == nil {
 		return b, nil
@@ -70,7 +71,7 @@ func (r *Rest) appendItem(b, item []byte) ([]byte, error) {
 	return r.to.following(len(b), r.to.codec.(*responses).appendWholeItem(b, item)), nil
 }
 
-// MayBeginCall tells cheaply whether a record may be the first of several that make one tool call.
+// MayBeginCall reports cheaply whether a record may be the first of several that make one tool call.
 func (f Form) MayBeginCall(rec []byte) bool {
 	switch f {
 	case ChatCompletions, Responses:
@@ -81,13 +82,14 @@ func (f Form) MayBeginCall(rec []byte) bool {
 	return false
 }
 
-// BeginsItem tells whether a record begins a part of a response on /v1/responses. The parts before it were whole.
+// BeginsItem reports whether a record begins a part of a response on /v1/responses. The parts before it were whole.
 func (f Form) BeginsItem(rec []byte) bool {
 	return f == Responses && bytes.Contains(rec, []byte(`"response.output_item.added"`))
 }
 
-// MayPrecedeFailure tells whether a record closes a part of the response in a way that a failure would too. On /v1/responses, an engine
-// may close what is open before it sends response.failed. Only a later record tells whether that part was whole.
+// MayPrecedeFailure reports whether a record closes a part of the response, but could also be the first sign of a failure. On
+// /v1/responses, an engine may close the open parts before it sends response.failed, so only a later record shows whether the part was
+// complete.
 func (f Form) MayPrecedeFailure(rec []byte) bool {
 	if f != Responses || !bytes.Contains(rec, []byte(`.done"`)) {
 		return false

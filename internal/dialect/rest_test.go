@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// toolCaptures returns the real answers that end with a tool call.
+// toolCaptures returns the recorded responses that end with a tool call.
 func toolCaptures(t *testing.T) (all []capture) {
 	for _, c := range captures(t) {
 		if strings.Contains(c.name, "tool") {
@@ -17,7 +17,7 @@ func toolCaptures(t *testing.T) (all []capture) {
 	return all
 }
 
-// hasTheCall tells whether a response has the call of those captures, once and whole. The forms spell its arguments differently.
+// hasTheCall reports whether a response has the call of those captures, once and whole. The forms spell its arguments differently.
 func hasTheCall(calls string) bool {
 	once := func(part string) bool { return strings.Count(calls, part) == 1 }
 	return once("get_weather") && once("Köln") && once("unit")

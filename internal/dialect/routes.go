@@ -51,8 +51,8 @@ func Instead(route string, raw bool) []string {
 
 var insteadOfRaw = []string{CompletionsRoute}
 
-// instead prefers chat completions: engines implement that route first, and most completely. Only an engine has the template that
-// makes one text of a conversation, so no conversation goes to CompletionsRoute.
+// instead prefers chat completions, because engines implement that route first and most completely. No conversation goes to
+// CompletionsRoute, because only the engine has the template that turns a conversation into one text.
 var instead = map[string][]string{
 	GenerateRoute:        {ChatCompletionsRoute, ChatRoute, ResponsesRoute, MessagesRoute},
 	ChatRoute:            {ChatCompletionsRoute, ResponsesRoute, MessagesRoute},

@@ -49,7 +49,7 @@ func elements(array []byte) iter.Seq[[]byte] {
 	}
 }
 
-// space returns the index behind white space.
+// space returns the index of the first byte at or after i that is not white space.
 func space(data []byte, i int) int { return rawjson.Space(data, i) }
 
 // deepest is how deep values may be nested, as in encoding/json.
@@ -75,10 +75,10 @@ func isTrue(value []byte) bool { return rawjson.Value(value).IsTrue() }
 // isNull is false for a missing value.
 func isNull(value []byte) bool { return len(value) == 4 && value[0] == 'n' }
 
-// empty tells whether a raw value is null, or an empty string, array or object.
+// empty reports whether a raw value is null, or an empty string, array or object.
 func empty(value []byte) bool {
-	return isNull(value) || len(value) == 2 && (value[0] == '"' || value[0] == '[' || value[0] == '{')
+	return isNull(value) || (len(value) == 2 && (value[0] == '"' || value[0] == '[' || value[0] == '{'))
 }
 
-// filled tells whether a raw value is an array that is not empty.
+// filled reports whether a raw value is an array that is not empty.
 func filled(value []byte) bool { return rawjson.Value(value).HasElements() }

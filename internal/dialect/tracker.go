@@ -8,13 +8,13 @@ type Tracker struct {
 	codec      codec
 	form       Form
 	usage      bool
-	author     bool // the Tracker writes the whole response. Otherwise it goes on with an engine's response, in Ollama's manner.
+	author     bool // the Tracker writes the whole response; otherwise it resumes an engine's response, in Ollama's style
 	begun      bool // the response's ids are known
 	finished   bool
 	done       bool
 	calledTool bool   // the response has a tool call
 	wholeCall  bool   // one is complete
-	calls      []Call // the memory of Event.Calls
+	calls      []Call // backing storage for Event.Calls
 	parts      int    // how many blocks or items the response has
 }
 
@@ -32,16 +32,16 @@ func (t *Tracker) Follow(rec []byte) (ev Event) {
 	return ev
 }
 
-// Forget takes back the last Half record, which was not sent. Its text and thinking had these lengths.
+// Forget undoes the last Half record, which was not sent. The arguments are the lengths of its text and thinking.
 func (t *Tracker) Forget(text, thinking int) { t.codec.forget(text, thinking) }
 
-// Finished tells whether the client has the whole response, but perhaps not its closing records. AppendEnd can write these.
-func (t *Tracker) Finished() bool { return t.done || t.finished && t.codec.complete() }
+// Finished reports whether the client has the whole response, but perhaps not its closing records. AppendEnd can write these.
+func (t *Tracker) Finished() bool { return t.done || (t.finished && t.codec.complete()) }
 
-// HasCall tells whether the response has a whole call of a tool that the client runs.
+// HasCall reports whether the response has a whole call of a tool that the client runs.
 func (t *Tracker) HasCall() bool { return t.wholeCall }
 
-// HalfCall tells whether a tool call has begun and is not whole. Such a response must not get a proper end.
+// HalfCall reports whether a tool call has begun and is not whole. Such a response must not get a proper end.
 func (t *Tracker) HalfCall() bool { return t.codec.halfCall() }
 
 // AppendText appends a record with the Event's text, thinking and log probabilities, and follows it. The Event may come from
@@ -50,7 +50,8 @@ func (t *Tracker) AppendText(b []byte, ev Event) []byte {
 	return t.following(len(b), t.codec.appendText(b, ev))
 }
 
-// appendApart is AppendText with the thinking in a record of its own. The writer must have followed the thinking to close it.
+// appendApart is like AppendText, but puts the thinking into a record of its own. The Tracker must follow the thinking before the
+// codec can close it.
 func (t *Tracker) appendApart(b []byte, ev Event) []byte {
 	if len(ev.Text) > 0 && len(ev.Thinking) > 0 {
 		b = t.AppendText(b, Event{Thinking: ev.Thinking, CreatedAt: ev.CreatedAt})
@@ -72,7 +73,7 @@ type End struct {
 	Reason string // in Ollama's words: stop, length
 	Usage
 	CreatedAt []byte // of the last record; nil for the time of the record before
-	// Text and Thinking are the whole response's, escaped. Only Responses repeats them in its closing records.
+	// Text and Thinking are those of the whole response, escaped. Only the Responses API repeats them in its closing records.
 	Text, Thinking []byte
 
 	stop      []byte // the stop sequence that ended the response, escaped
@@ -96,8 +97,8 @@ func (t *Tracker) AppendError(b []byte, status int, message string) []byte {
 	return t.codec.appendError(b, status, message)
 }
 
-// AppendRecord appends a record of another node's response to the same request, with the ids of this answer. other has
-// followed the record and returned ev. The record gets ev's Text and Thinking, so a caller can pass a part of it on.
+// AppendRecord appends a record of another node's response to the same request, with the ids that the client knows. other has followed
+// the record and returned ev. The record gets ev's Text and Thinking, so a caller can pass on only a part of it.
 func (t *Tracker) AppendRecord(b, rec []byte, ev Event, other *Tracker) []byte {
 	start := len(b)
 	switch e := t.form.unframe(rec); {

@@ -10,7 +10,7 @@ import (
 
 // This file reads the token counts of whole responses and records. usage_find.go finds them in parts of a response.
 
-// Usage is the cost of a response. A zero was not reported.
+// Usage is the cost of a response. Zero means that a value was not reported.
 type Usage struct {
 	Prompt, Output             int           // tokens
 	Cached                     int           // tokens of Prompt that were in the engine's cache
@@ -64,7 +64,7 @@ func usageMember(ev *Event, key, v []byte) {
 	}
 }
 
-// chunkUsage reads token counts, in the words of OpenAI's and Anthropic's forms.
+// chunkUsage reads token counts under the names that OpenAI's and Anthropic's APIs use.
 func chunkUsage(usage []byte, ev *Event) {
 	for key, v := range members(usage) {
 		switch string(key) {

@@ -47,13 +47,13 @@ func EstimateCallTokens(record []byte) int {
 	return max(1, len(lastMember(record, "arguments"))/BytesPerToken)
 }
 
-// UsageFinder finds the token counts of a body that passes in pieces. They may stand anywhere: Ollama writes megabytes of
-// logprobs behind them.
+// UsageFinder finds the token counts in a body that is read in pieces. They may be anywhere, since Ollama can write megabytes of
+// logprobs after them.
 type UsageFinder struct {
 	found Usage
 	seam  []byte // the end of the pieces so far, because a count may lie in two of them
-	// records counts those of a stream of /completion or /infill. Each but the last has a token. The counts in them are only for
-	// one of the request's prompts.
+	// records counts the records of a stream of /completion or /infill. Each but the last carries one token. They are counted because
+	// the counts inside them cover only one of the request's prompts.
 	records int
 }
 

@@ -12,9 +12,10 @@ import (
 // packedFiles maps a file's name to its compressed bytes. Each file is compressed once, when a browser first asks for it.
 var packedFiles sync.Map
 
-// pack returns the bytes to send for a file, and sets the headers that describe them.
+// pack returns a file's bytes, compressed if the browser accepts gzip, and sets the headers that describe them.
 func pack(h http.Header, r *http.Request, name string, data []byte) []byte {
-	// Other types are small, or compressed already. Without a known ending, the type is guessed from the bytes.
+	// Other types are small, or compressed already. For an unknown extension, the type is guessed from the bytes, so they must stay
+	// uncompressed.
 	if ext := path.Ext(name); ext != ".js" && ext != ".css" {
 		return data
 	}
@@ -29,7 +30,7 @@ func pack(h http.Header, r *http.Request, name string, data []byte) []byte {
 	}
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
-	_, _ = w.Write(data) // a buffer takes all
+	_, _ = w.Write(data) // writing to a buffer cannot fail
 	_ = w.Close()
 	packedFiles.Store(name, packed.Bytes())
 	return packed.Bytes()

@@ -1,7 +1,7 @@
 // Package page serves the web UI of a node: plain files without a build step, embedded in the program.
 //
-// The files contain no data but the nodes' addresses. The UI gets its data from /api/v1, with the rights of the user who is signed in. Start reading at files/app.js, then
-// feed.js.
+// The files contain no data except the nodes' addresses. The UI gets its data from /api/v1, with the permissions of the user who is
+// signed in. Start reading at files/app.js, then feed.js.
 package page
 
 import (
@@ -20,7 +20,7 @@ import (
 //go:embed files
 var files embed.FS
 
-// Root is the path of the page.
+// Root is the path of the web UI.
 const Root = "/ui/"
 
 // policyFrame is the empty document that an open UI loads to get a policy for nodes that appeared later. See files/reach.js.

@@ -12,7 +12,7 @@ const (
 	maxDepth     = 40
 	maxNamespace = 256     // bytes of its name
 	maxJoined    = 8 << 30 // elements × bytes of text, over all lists
-	partsWeight  = 32      // the lists inside a message count so many times, because their texts are always joined
+	partsWeight  = 32      // the weight of a list inside a message, whose texts are always joined
 )
 
 // ErrTooCostly refuses a body whose conversion could take long, or much memory.

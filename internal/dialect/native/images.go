@@ -24,7 +24,7 @@ const (
 	numberLength = 8
 )
 
-// lift returns the body with stand-ins.
+// lift takes the images out of the body, and returns the body with stand-ins in their place.
 func (im *images) lift(body rawjson.Value) []byte {
 	im.prefix = []byte(rand.Text()[:prefixLength])
 	var short []byte
@@ -61,7 +61,7 @@ func isBase64(data []byte) bool {
 	return err == nil
 }
 
-// WithImages returns a body that was made of c.Body with the request's images.
+// WithImages puts the request's images back into a body that was derived from c.Body.
 func (c *Call) WithImages(body rawjson.Pieces) (whole rawjson.Pieces) {
 	if len(c.images.data) == 0 {
 		return body

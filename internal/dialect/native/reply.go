@@ -51,7 +51,7 @@ func decoding[R, T any](next func(R) T) func([]byte) (T, error) {
 type chatChunks struct {
 	id      string
 	usage   bool // the client wants a chunk with the token counts
-	called  bool // a tool
+	called  bool // the model has called a tool
 	created time.Time
 }
 
@@ -96,7 +96,8 @@ func newCompletionReply(options *openai.StreamOptions) reply {
 			return events
 		}
 		if usage {
-			chunk.Choices, chunk.Usage, chunk.Timings = []openai.CompleteChunkChoice{}, new(openai.ToUsageGenerate(r)), openai.ToTimings(r.Metrics)
+			chunk.Choices, chunk.Usage, chunk.Timings = []openai.CompleteChunkChoice{},
+				new(openai.ToUsageGenerate(r)), openai.ToTimings(r.Metrics)
 			events = append(events, event{data: chunk})
 		}
 		return append(events, event{data: done{}})
@@ -138,8 +139,8 @@ func newResponseReply(request openai.ResponsesRequest) reply {
 	})
 }
 
-// processAroundCalls completes the text before a tool call, and keeps the text after it. Ollama does so only if the request declares its web
-// search, as Codex does. Codex drops a message that is not completed.
+// processAroundCalls completes the text before a tool call, and keeps the text after it. Ollama does so only if the request declares
+// its web search, as Codex does. Codex drops a message that is not completed.
 func processAroundCalls(c *openai.ResponsesStreamConverter, r api.ChatResponse) []openai.ResponsesStreamEvent {
 	calls := r.Message.ToolCalls
 	if len(calls) == 0 {

@@ -1,5 +1,5 @@
-// Package native turns a request on one of an Ollama's /v1 routes into the request of Ollama's own API that the Ollama would make of
-// it, and turns the response back. Only Ollama's own API can ask for a context window.
+// Package native converts a request on one of Ollama's /v1 routes into a request of Ollama's native API, just as Ollama does
+// internally, and converts the response back. This is needed because only the native API can ask for a context window.
 //
 // The conversions are those of Ollama's Go packages, so the model gets the same prompt and the client the same response. Package
 // dialect, in contrast, translates for engines that lack a route.
@@ -28,7 +28,7 @@ type Model struct {
 	Thinking string
 }
 
-// Levels returns the model's own levels of thinking, or nil if it has the usual ones.
+// Levels returns the model's own thinking levels, or nil if it has the usual ones.
 func (m Model) Levels() *model.Thinking {
 	var levels *model.Thinking
 	if json.Unmarshal([]byte(m.Thinking), &levels) != nil {
@@ -52,8 +52,8 @@ var (
 	errCompaction = errors.New("only the engine can compact a conversation")
 )
 
-// Convert converts the body of a request on a route of /v1 that generates text. After an error, send the request as it is: the
-// engine has its own words for a mistake, and may know more than this package.
+// Convert converts the body of a request on a /v1 route that generates text. After an error, send the request unchanged: the engine
+// has its own error messages, and may support more than this package does.
 func Convert(route string, body []byte, m Model) (*Call, error) {
 	object, _, err := rawjson.First(body)
 	if err != nil {
@@ -71,7 +71,8 @@ func Convert(route string, body []byte, m Model) (*Call, error) {
 	return call, nil
 }
 
-// ConvertSummary converts the prompt that Ollama makes of a compaction. The result serves only to count that prompt.
+// ConvertSummary converts the summary prompt that Ollama builds for a compaction. The result serves only to count that prompt's
+// tokens.
 func ConvertSummary(route string, body []byte, m Model) (*Call, error) {
 	if err := CheckCost(bytes.TrimSpace(body)); err != nil {
 		return nil, err

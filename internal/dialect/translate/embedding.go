@@ -192,7 +192,8 @@ func appendNumbers(numbers []float32, vector rawjson.Value) ([]float32, error) {
 	return numbers, nil
 }
 
-// writeVector returns a vector as JSON. Like an Ollama, it shortens the vector and gives it the length 1, except on the old route.
+// writeVector returns a vector as JSON. Like Ollama, it shortens the vector to the requested dimensions, and normalizes it except on
+// /api/embeddings.
 func (e *embedding) writeVector(numbers []float32) rawjson.Value {
 	if e.dimensions > 0 {
 		numbers = numbers[:min(e.dimensions, len(numbers))]

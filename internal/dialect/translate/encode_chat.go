@@ -76,7 +76,7 @@ func anyObjectFormat() tree {
 	return tree{"type": "json_schema", "json_schema": tree{"name": "answer", "schema": tree{"type": "object"}}}
 }
 
-// mentionJSON asks for JSON in the system message, if the engine demands that some message does and none does.
+// mentionJSON asks for JSON in the system message, if the engine requires a message to mention JSON and none does.
 func (p *prompt) mentionJSON() {
 	says := func(c piece) bool {
 		return bytes.Contains(c.text, []byte("JSON")) || bytes.Contains(c.text, []byte("json"))
@@ -132,7 +132,7 @@ func (p *prompt) writeChatThinking(request tree) {
 	}
 }
 
-// writeReasoningSwitch turns thinking on or off, unless the model has refused that, as those do that always think.
+// writeReasoningSwitch turns thinking on or off, unless the model has refused the switch, as models that always think do.
 func (p *prompt) writeReasoningSwitch(request tree) {
 	if !p.to.takes("reasoning") {
 		p.drop(p.thinking.field)
@@ -179,8 +179,8 @@ func (p *prompt) moveToolImages() {
 	p.turns = turns
 }
 
-// takeImages replaces the images of a tool's result by a note, and returns them with a caption. An engine that takes no images gets
-// none: the result stays in the conversation, so it would refuse every later turn too.
+// takeImages replaces the images of a tool's result by a note, and returns them with a caption. It drops them if the engine accepts no
+// images: the result stays in the conversation, so the engine would refuse every later turn too.
 func (p *prompt) takeImages(t *turn) []piece {
 	images := slices.DeleteFunc(slices.Clone(t.content), func(c piece) bool { return c.media == nil })
 	t.content = slices.DeleteFunc(t.content, func(c piece) bool { return c.media != nil })

@@ -13,13 +13,13 @@ const (
 	completionLimit = 2048 // most engines refuse a limit that does not fit
 )
 
-// leastLowered is the token limit up to which a refusal is not blamed on its size.
+// leastLowered is the token limit at or below which a refused limit is not halved again.
 const leastLowered = 1024
 
 var limitNames = []string{"max_tokens", "max_completion_tokens"}
 
-// writeLimit adds the token limit to a request for completions or chat completions. A chat's limit that the engine refuses first gets
-// the newer name, and is then halved, because many hosted models have a maximum far below their context window.
+// writeLimit adds the token limit to a request for completions or chat completions. If the engine refuses a chat's limit, the limit is
+// first renamed to max_completion_tokens and then halved, because many hosted models have a maximum far below their context window.
 func (p *prompt) writeLimit(request tree) {
 	limit := p.tokenLimit()
 	refusals := slices.DeleteFunc(slices.Clone(p.to.Refused), func(field string) bool { return !slices.Contains(limitNames, field) })
@@ -72,8 +72,8 @@ func (t Target) refusesLimit(limit int) bool {
 	return t.Profile.Lacks(compat.LargeLimit) && t.Context > 0 && limit > max(t.Context-t.PromptBytes/3, t.Context/8)
 }
 
-// room returns how many tokens fit behind the prompt. A token has at least one byte. For a long prompt that bound leaves too little,
-// so it gets a quarter of what an ordinary text would leave.
+// tokensLeft returns how many tokens fit into the context window after the prompt. A token has at least one byte, which gives a safe bound.
+// For a long prompt that bound leaves too little, so the result is at least a quarter of what would be left at four bytes a token.
 func (t Target) room() int {
 	const specialTokens = 16
 	if t.Context == 0 {

@@ -2,7 +2,7 @@ package translate
 
 // This file writes the requests of /v1/messages.
 
-// messagesLimit is the limit of tokens for a client that has set none. This form demands one.
+// messagesLimit is the token limit for a client that has set none. The Messages API requires one.
 const messagesLimit = 8192
 
 func (p *prompt) messagesRequest() tree {

@@ -23,7 +23,8 @@ func (p *prompt) chatRequest() tree {
 	return request
 }
 
-// generateRequest writes a text to complete. An Ollama needs its template to fill in before a suffix.
+// generateRequest writes a request to complete a text. With a suffix it is not raw, because Ollama needs its template for
+// fill-in-the-middle.
 func (p *prompt) generateRequest() tree {
 	request := p.ollamaRequest()
 	request["prompt"], request["suffix"], request["raw"] = joined{p.text}, p.suffix, p.suffix == nil

@@ -31,10 +31,10 @@ func (p *prompt) move(to tree, names ...string) {
 	}
 }
 
-// refuseSettings refuses the settings that a form has not taken.
+// refuseSettings refuses the settings that are left over after the encoder has taken those that its API format supports.
 func (p *prompt) refuseSettings() {
 	for _, s := range p.settings {
-		if s.isOff() || s.name == "seed" && p.seeded {
+		if s.isOff() || (s.name == "seed" && p.seeded) {
 			continue
 		}
 		p.cannotSay(s.field)
@@ -91,7 +91,7 @@ func (p *prompt) valueOf(s setting) any {
 func (s setting) isOff() bool {
 	value, _ := s.value.Number()
 	off, has := turnedOff[s.name]
-	return has && value == off || s.name == "top_k" && value < 1
+	return (has && value == off) || (s.name == "top_k" && value < 1)
 }
 
 // clientsName returns the setting's field without the objects around it.

@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// A gap is a part of a request that an engine is known to ignore or refuse, although it has the request's route. Such a request is
-// translated to chat completions. If it is one already, only that part is rewritten.
+// A gap is a part of a request that an engine is known to ignore or refuse, although it serves the request's route. Such a request is
+// translated to chat completions. If it is a chat completion already, only that part is rewritten.
 type gap struct {
 	route string
 	has   func(*compat.Profile) bool

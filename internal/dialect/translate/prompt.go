@@ -8,15 +8,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// prompt is a request in no particular form. Its texts and schemas are parts of the client's body. Whatever some form cannot say
-// remembers the client's field, for the error.
+// prompt is a request in no particular API format. Its texts and schemas are slices of the client's body. Each part that some format
+// cannot express keeps the name of the client's field, for the error message.
 type prompt struct {
 	verdicts
 	stream, usage bool
 
 	// A prompt is either a conversation, or a text to complete.
 	turns     []turn
-	continues bool // the response goes on in the last turn, which is the assistant's
+	continues bool // the response continues the last turn, which is the assistant's
 	completes bool
 	text      rawjson.Escaped
 	suffix    rawjson.Value
@@ -32,10 +32,10 @@ type prompt struct {
 	seeded   bool // see Source
 
 	to         Target
-	negotiable []string // the written fields that another translation could do without
+	negotiable []string // the fields that were written, and that a retry could drop or change
 }
 
-// verdicts collects what becomes of the fields that are not translated.
+// verdicts records which fields are refused or dropped instead of translated.
 type verdicts struct {
 	err     error // the first one
 	dropped []string
@@ -80,11 +80,11 @@ type turn struct {
 	thinking []piece // the assistant's
 	calls    []toolCall
 
-	callID, toolName string // of the call that a tool's turn answers
+	callID, toolName string // of the call whose result a tool's turn holds
 	failed           bool   // the tool reports an error
 }
 
-// piece is a part of a turn: a text, or else a picture or a recording.
+// piece is a part of a turn: a text, an image or an audio recording.
 type piece struct {
 	text  rawjson.Escaped
 	media *media
@@ -116,7 +116,7 @@ func hasMedia(pieces []piece) bool {
 	return slices.ContainsFunc(pieces, func(p piece) bool { return p.media != nil })
 }
 
-// told returns the turn's content for a form that cannot mark a tool's result as an error.
+// contentWithError returns the turn's content for a form that cannot mark a tool's result as an error.
 func (t *turn) told() []piece {
 	if t.failed {
 		return append([]piece{{text: rawjson.Escaped("The tool failed.")}}, t.content...)
@@ -124,7 +124,7 @@ func (t *turn) told() []piece {
 	return t.content
 }
 
-// endsWithAssistant tells whether the conversation ends with the beginning of a response.
+// endsWithAssistant reports whether the conversation ends with the beginning of a response.
 func (p *prompt) endsWithAssistant() bool {
 	if len(p.turns) == 0 {
 		return false
@@ -152,7 +152,7 @@ func (p *prompt) conversation() []turn {
 	return p.turns
 }
 
-// joinSystemTurns makes one turn of the system's first turns. Many templates refuse a second one.
+// joinSystemTurns merges the leading system turns into one, because many templates refuse a second one.
 func (p *prompt) joinSystemTurns() {
 	for len(p.turns) > 1 && p.turns[0].role == systemRole && p.turns[1].role == systemRole {
 		p.turns[1].content = append(p.turns[0].content, p.turns[1].content...)
@@ -160,8 +160,8 @@ func (p *prompt) joinSystemTurns() {
 	}
 }
 
-// joinUserTurns gives the system's later turns to the user, and makes one turn of the user's turns in a row. Claude Code and Codex
-// write both, and many templates refuse them. The texts stay in their places, so an engine can use its cache.
+// joinUserTurns changes later system turns into user turns, and merges consecutive user turns. Claude Code and Codex send both, and
+// many templates refuse them. The texts stay in order, so that an engine can reuse its KV cache.
 func (p *prompt) joinUserTurns() {
 	kept := p.turns[:0]
 	for i, t := range p.turns {
@@ -202,7 +202,7 @@ func (p *prompt) bareSchema() rawjson.Value {
 	return p.format.schema
 }
 
-// thinkingWish says whether the model is to think. The zero value leaves that to the engine.
+// thinkingRequest says whether the model should think. The zero value leaves that to the engine.
 type thinkingWish struct {
 	field   string
 	on, off bool
@@ -210,7 +210,7 @@ type thinkingWish struct {
 	budget  rawjson.Value
 }
 
-// openAIEffort returns the wish as one of OpenAI's efforts, "" if the engine is to decide.
+// openAIEffort returns the request as one of OpenAI's reasoning efforts, or "" if the engine should decide.
 func (w thinkingWish) openAIEffort() string {
 	switch {
 	case w.off:

@@ -123,7 +123,7 @@ func (r *reading) openAIContent(v rawjson.Value) (content []piece) {
 	return content
 }
 
-// audio reads a recording. Without a format, its first bytes tell it.
+// audio reads an audio recording. If no format is given, it is detected from the first bytes.
 func (r *reading) audio(v rawjson.Value) piece {
 	kind := ""
 	if format := v.Get("format"); format.IsString() {

@@ -9,7 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// This file has the rule for all that a reader cannot use: what Ollama ignores is dropped and named, and never fails a request.
+// This file has the rule for fields that cannot be translated: a field that Ollama would ignore is dropped and reported, and never
+// fails a request.
 
 // checkedFields has, for each route, the top-level fields that fail a request if they cannot be translated. These are the fields that
 // Ollama reads and checks, and those that refer to a stored conversation.

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// media is a picture or a recording. It has either its data or an address.
+// media is an image or an audio recording. It has either its data or a URL.
 type media struct {
 	field string
 	kind  string          // such as image/png or audio/wav; "" with an address
@@ -19,7 +19,7 @@ type media struct {
 
 func (m *media) isAudio() bool { return strings.HasPrefix(m.kind, "audio/") }
 
-// asURL returns the address, or the data as one.
+// asURL returns the URL, or the data as a data URL.
 func (m *media) asURL() joined {
 	if m.url != nil {
 		return joined{m.url}
@@ -27,7 +27,7 @@ func (m *media) asURL() joined {
 	return joined{rawjson.Quote("data:" + m.kind + ";base64,").Inside(), m.data}
 }
 
-// embedded returns a piece with data in base64. If the kind is "", the first bytes tell it.
+// embedded returns a piece with data in base64. If kind is "", it is detected from the first bytes.
 func (r *reading) embedded(kind string, data rawjson.Escaped) piece {
 	for _, lineEnd := range []string{`\r`, `\n`} { // Ollama skips them, but llama-server takes one for the end
 		if bytes.Contains(data, []byte(lineEnd)) {
@@ -41,7 +41,7 @@ func (r *reading) embedded(kind string, data rawjson.Escaped) piece {
 	return piece{media: &media{field: r.field(), kind: kind, data: data}}
 }
 
-// without returns base64 without an escape.
+// without returns base64 data with every occurrence of an escape sequence removed.
 func (r *reading) without(data rawjson.Escaped, escape string) rawjson.Escaped {
 	if bytes.Contains(data, []byte(`\\`)) {
 		r.refuse("is not valid base64")
@@ -68,7 +68,7 @@ func kindOfData(data rawjson.Escaped) string {
 	return "image/jpeg"
 }
 
-// pictureAt reads the address of a picture, which may hold its data.
+// pictureAt reads the URL of an image, which may be a data URL.
 func (r *reading) pictureAt(v rawjson.Value) piece {
 	url := r.string(v)
 	rest, holdsData := url.CutPrefix("data:")

@@ -63,8 +63,8 @@ func (r *reading) generateRequest(body rawjson.Value) {
 	}
 }
 
-// context reads the tokens of an earlier response. Only its engine knows them, so a translated response has an empty list. The client
-// that sends this list back expects the model to remember, and is told that it does not.
+// context reads the tokens of an earlier response. Only the engine that generated them knows them, so a translated response has an
+// empty list. A client that sends that list back expects the model to remember the conversation, so the field is reported as dropped.
 func (r *reading) context(v rawjson.Value) {
 	if !v.IsEmpty() {
 		r.refuse("cannot be translated: use /api/chat for a conversation")

@@ -115,7 +115,7 @@ func (r *reading) list(v rawjson.Value) iter.Seq[rawjson.Value] {
 	}
 }
 
-// reserve counts memory that the translation will take.
+// reserveMemory counts memory that the translation will take.
 func (r *reading) reserve(bytes int) {
 	if r.unheld += bytes; r.unheld > freeMemory && r.hold != nil && r.err == nil {
 		r.err, r.unheld = r.hold(int64(r.unheld)), 0
@@ -160,7 +160,7 @@ func (r *reading) unknownValue(value string) {
 	r.refuse(fmt.Sprintf("is %.60q, which cannot be translated", value))
 }
 
-// onlyFalse handles a switch that no form translates.
+// onlyFalse refuses a switch that no API format can express, unless it is false.
 func (r *reading) onlyFalse(v rawjson.Value) {
 	if !v.IsFalse() {
 		r.refuse("cannot be translated")
@@ -257,7 +257,7 @@ func (r *reading) unknownType(kind string) {
 	r.refuse(fmt.Sprintf("has the type %.60q, which cannot be translated", kind))
 }
 
-// only reads the one member that an object must have beside its type.
+// only reads the one member that an object must have besides its type.
 func (r *reading) only(v rawjson.Value, wanted string, read func(rawjson.Value)) {
 	if !r.member(v, wanted, read) {
 		r.refuse(fmt.Sprintf("is missing %q", wanted))

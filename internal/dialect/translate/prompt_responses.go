@@ -119,7 +119,7 @@ func (r *reading) messageItem(item rawjson.Value) {
 			t.role = r.role(v)
 		case "content":
 			t.content = r.responsesContent(v)
-		case "status": // vLLM goes on in such a message
+		case "status": // vLLM continues a message with such a status
 			r.continues = v.Inside().Is("incomplete") || v.Inside().Is("in_progress")
 		default:
 			r.itemMember(name, v)

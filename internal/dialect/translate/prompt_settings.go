@@ -17,7 +17,8 @@ type setting struct {
 }
 
 // samplers are the settings whose number is passed on as the client wrote it.
-var samplers = nameSet("temperature top_p min_p typical_p frequency_penalty presence_penalty repeat_penalty mirostat mirostat_tau mirostat_eta")
+var samplers = nameSet(
+	"temperature top_p min_p typical_p frequency_penalty presence_penalty repeat_penalty mirostat mirostat_tau mirostat_eta")
 
 // set records a setting. It replaces one that the client has given under another name.
 func (r *reading) set(name string, value rawjson.Value) {
@@ -91,7 +92,7 @@ func (r *reading) stop(v rawjson.Value) {
 
 // logprobs reads the members with which /api and chat completions ask for the probabilities of tokens.
 func (r *reading) logprobs(name string, v rawjson.Value) {
-	if name == "logprobs" && r.bool(v) || name == "top_logprobs" && r.number(v) > 0 {
+	if (name == "logprobs" && r.bool(v)) || (name == "top_logprobs" && r.number(v) > 0) {
 		r.set(name, v)
 	}
 }

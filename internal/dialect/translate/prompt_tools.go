@@ -28,8 +28,8 @@ const (
 	mustCall = "required"
 )
 
-// applyChoice keeps only the tool that the model must call. llama-server ignores a choice by name, and every engine understands this.
-// A choice of a tool that is not declared is dropped.
+// applyChoice keeps only the tool that the model must call. llama-server ignores a choice by name, whereas a list of one tool works
+// with every engine. A choice of a tool that is not declared is dropped.
 func (p *prompt) applyChoice() {
 	chosen := func(t toolSpec) bool { return p.choice.name == "" || t.name == p.choice.name }
 	if slices.ContainsFunc(p.tools, chosen) {
@@ -52,8 +52,8 @@ type toolCall struct {
 	field     string // of the arguments
 }
 
-// pairCalls gives each call an id, and each result the id and the name of its call. Ollama's clients send no ids: there a result
-// belongs to the first unanswered call of its tool.
+// matchCalls gives each call an id, and each result the id and the name of its call. Ollama's clients send no ids, so there a result
+// belongs to the first call of its tool that has no result yet.
 func (p *prompt) pairCalls() {
 	made := 0
 	var open []toolCall
@@ -81,7 +81,7 @@ func (p *prompt) pairCalls() {
 	}
 }
 
-// answers tells whether a tool's turn may be the result of a call.
+// isResultOf reports whether a tool's turn may be the result of a call.
 func (t *turn) answers(c toolCall) bool {
 	if t.callID != "" {
 		return t.callID == c.id
@@ -104,7 +104,7 @@ func (r *reading) addCall(t *turn, c toolCall) {
 	t.calls = append(t.calls, c)
 }
 
-// arguments reads the arguments of a call. Writing them in the other way copies them.
+// arguments reads the arguments of a call. It reserves memory because converting them between an object and a string copies them.
 func (r *reading) arguments(c *toolCall, v rawjson.Value) {
 	if !v.IsObject() && !v.IsString() {
 		r.refuse("must be an object or a string")

@@ -27,8 +27,8 @@ func (t Target) takes(field string) bool {
 	return !t.Profile.Lacks(compat.Feature(field)) && !slices.Contains(t.Refused, field)
 }
 
-// toolsWithReasoning is how OpenAI's error names a combination that its chat completions refuse since GPT-5.4. It is negotiated like a
-// field. The remedy is the effort "none", because some of these models reason by default.
+// toolsWithReasoning is how OpenAI's error names a combination that its chat completions refuse since GPT-5.4. It is handled like a
+// refused field. The remedy is to send the effort "none", because some of these models reason by default.
 const toolsWithReasoning = "tools with reasoning"
 
 var streamWord = regexp.MustCompile(`(?i)(^|[^a-z])stream`)

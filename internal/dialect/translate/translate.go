@@ -1,7 +1,8 @@
-// Package translate turns a request into the form of another route. It reads the request into one neutral prompt (prompt*.go), and
-// writes that (encode*.go). It refuses by name what it does not know, and what the other form cannot say.
+// Package translate converts a request into the API format of another route. It reads the request into one neutral prompt
+// (prompt*.go), and encodes that (encode*.go). It refuses what it does not know and what the other format cannot express, and names
+// the field in the error.
 //
-// Start reading at Translate. Package dialect translates the response, unless that has embeddings.
+// Start reading at Translate. Package dialect translates the response, except for embeddings.
 package translate
 
 import (
@@ -26,7 +27,7 @@ type Source struct {
 	Seeded bool
 	// To is the engine that will get the request.
 	To Target
-	// Hold reserves so many more bytes of memory, or returns why it cannot. It may be nil.
+	// Hold reserves the given number of additional bytes of memory, or returns why it cannot. It may be nil.
 	Hold func(bytes int64) error
 }
 
@@ -39,8 +40,8 @@ type Translation struct {
 	Dropped []string
 	// Tools is as in dialect.Asked.
 	Tools map[string]dialect.ToolName
-	// TranslateResponse changes the engine's response into the one that the client expects. sent is when the request left. After an error
-	// the response is of no use, but must be closed.
+	// TranslateResponse changes the engine's response into the one that the client expects. sent is when the request was sent. After
+	// an error the response is unusable, but must still be closed.
 	TranslateResponse func(resp *http.Response, sent time.Time) error
 
 	negotiable []string // see RefusedField
@@ -89,7 +90,7 @@ func Translate(s Source, route string) (*Translation, error) {
 	if !generates {
 		return translateEmbedding(s, body, route)
 	}
-	if from == dialect.Generate && body.Get("prompt").IsEmpty() || from == dialect.Chat && body.Get("messages").IsEmpty() {
+	if (from == dialect.Generate && body.Get("prompt").IsEmpty()) || (from == dialect.Chat && body.Get("messages").IsEmpty()) {
 		return &Translation{}, nil
 	}
 	p := readPrompt(from, body, s.Hold)
@@ -105,7 +106,8 @@ func Translate(s Source, route string) (*Translation, error) {
 		p.cannotSay("suffix")
 	}
 	p.seeded, p.to = s.Seeded, s.To
-	if p.continues && !p.stream && s.To.takes("stream") { // in a whole response, a llama-server repeats the beginning that it was given
+	// In a non-streaming response, llama-server repeats the beginning that it was given.
+	if p.continues && !p.stream && s.To.takes("stream") {
 		p.stream = true
 		p.negotiable = append(p.negotiable, "stream")
 	}
@@ -120,7 +122,13 @@ func Translate(s Source, route string) (*Translation, error) {
 		}
 		return asked.TranslateResponse(resp, to, sent)
 	}
-	return &Translation{Body: request.encode(), Dropped: p.dropped, Tools: p.clientTools, TranslateResponse: response, negotiable: p.negotiable}, nil
+	return &Translation{
+		Body:              request.encode(),
+		Dropped:           p.dropped,
+		Tools:             p.clientTools,
+		TranslateResponse: response,
+		negotiable:        p.negotiable,
+	}, nil
 }
 
 // Loaded returns Ollama's response to a request without a prompt on one of its routes.

@@ -17,7 +17,7 @@ func WriteJSON(path string, value any) error {
 	return Write(path, data)
 }
 
-// maxSize is far above the largest file that a node writes, which has the 4 MiB that another node may tell.
+// maxSize is far above the largest file that a node writes, which holds up to 4 MiB that another node has sent.
 const maxSize = 64 << 20
 
 // Read is os.ReadFile for a file that the node has written. A file that is too large for that is an error.

@@ -20,7 +20,8 @@ func Restrict(path string) error {
 	return os.Chmod(path, info.Mode()&^0o077)
 }
 
-// Exposed reports whether other users can replace the files in a folder. This user's own group does not count: many systems give each user one.
+// Exposed reports whether other users can replace the files in a folder. This user's own group does not count, because many systems
+// give each user a private group.
 func Exposed(folder string) bool {
 	info, err := os.Stat(folder)
 	if err != nil || info.Mode()&fs.ModeSticky != 0 {
@@ -28,5 +29,5 @@ func Exposed(folder string) bool {
 	}
 	stat, _ := info.Sys().(*syscall.Stat_t)
 	foreignGroup := stat != nil && int(stat.Gid) != os.Getegid()
-	return info.Mode()&0o002 != 0 || info.Mode()&0o020 != 0 && foreignGroup
+	return info.Mode()&0o002 != 0 || (info.Mode()&0o020 != 0 && foreignGroup)
 }

@@ -28,8 +28,8 @@ func letsOthersIn(rights, me string) bool {
 	})
 }
 
-// privateRights returns rights for the account me, the system and administrators, which inherit nothing. A service that has all rights in the old
-// ones keeps them, so that an administrator's command does not lock it out.
+// privateRights returns permissions for the account me, the system and administrators, with inheritance turned off. A service that has
+// full access in old keeps it, so that an administrator's command does not lock the service out.
 func privateRights(old, me string) string {
 	rights := "D:P(A;OICI;FA;;;" + me + ")(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)"
 	for _, entry := range fullForService.FindAllStringSubmatch(old, -1) {

@@ -9,7 +9,7 @@ import (
 	"os"
 )
 
-// ErrLimit is in every error about an input that is past its limit. These errors call the input "it".
+// ErrLimit is wrapped by every error about an input that exceeds its limit. The messages of these errors call the input "it".
 var ErrLimit = errors.New("the limit")
 
 // TooLarge returns the error for an input of more than limit bytes.

@@ -8,7 +8,8 @@ import (
 const (
 	// Nesting is the usual limit for the levels of a JSON text.
 	Nesting = 100
-	// maxElements is for all lists of a JSON text together. Size alone bounds memory badly: the three bytes "{}," may decode to hundreds.
+	// maxElements limits the elements of all arrays in a JSON text together. Size alone is a poor bound on memory, because the three
+	// bytes "{}," may decode to hundreds.
 	maxElements = 200_000
 )
 

@@ -17,7 +17,8 @@ func Unquote(text string) string {
 	})
 }
 
-// List splits a list of names at commas, semicolons and white space. PowerShell passes a,b as "a b". A comma between brackets belongs to a pattern.
+// List splits a list of names at commas, semicolons and white space. PowerShell passes a,b as "a b". A comma between brackets belongs
+// to a pattern.
 func List(text string) []string {
 	return listEntry.FindAllString(text, -1)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// Engines and panics may quote a prompt in any form. So their text is not searched for prompts: only known phrases are kept.
-// What an engine says before it can have seen a prompt is kept whole.
+// Engines and panics may quote a prompt in any form, so their text is not searched for prompts. Instead, only known phrases are kept.
+// What an engine logs before it can have seen a prompt is kept in full.
 
 const (
 	maxValue   = 2000 // bytes

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// UntilTick returns the time until the clock shows a whole interval. Loops that wait for this wake the process together.
+// UntilTick returns the time until the clock reaches the next multiple of interval. Loops that wait for this all wake the process at
+// the same moment.
 func UntilTick(interval time.Duration) time.Duration {
 	now := time.Now()
 	wait := now.Truncate(interval).Add(interval).Sub(now)
@@ -15,7 +16,7 @@ func UntilTick(interval time.Duration) time.Duration {
 	return wait
 }
 
-// OnTicks calls do whenever the clock shows a whole interval, until ctx ends.
+// OnTicks calls do whenever the clock reaches a multiple of interval, until ctx ends.
 func OnTicks(ctx context.Context, interval time.Duration, do func()) {
 	for Sleep(ctx, UntilTick(interval)) {
 		do()

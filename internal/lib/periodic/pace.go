@@ -128,7 +128,7 @@ func (t *Ticker) Wait(ctx context.Context) bool {
 	}
 }
 
-// Poll is Every with a Ticker.
+// Poll is like Every, but slows down while the Pace of ctx is idle.
 func Poll(ctx context.Context, interval time.Duration, do func()) {
 	ticker := NewTicker(ctx, interval)
 	defer ticker.Stop()

@@ -9,11 +9,11 @@ import (
 	"unicode/utf8"
 )
 
-// maxLong is the greatest length of the members that JSON leaves long, in bytes.
+// maxLong is the length limit, in bytes, of the members that JSON's caller names as long.
 const maxLong = 16 * MaxLine
 
-// JSON applies Line to every string of a JSON text, also to the names of members. The members named in long may have 16 times MaxLine bytes.
-// JSON returns other data than JSON unchanged.
+// JSON applies Line to every string of a JSON text, including the names of members. The members named in long may have 16 times
+// MaxLine bytes. Data that is not valid JSON is returned unchanged.
 func JSON(data []byte, long ...string) []byte {
 	if !json.Valid(data) {
 		return data

@@ -1,8 +1,8 @@
 // Package plaintext makes text from engines, registries and users safe to show in a terminal, a log or a chat. A character that a
 // terminal would obey becomes a visible escape such as \x1b, and a long text loses its middle.
 //
-// Commands rarely call this package: api.Client passes every response through it, and main every error. The logger does the same for the
-// log. Each function leaves its own result unchanged, so a text may pass twice.
+// Commands rarely call this package: api.Client passes every response through it, and main every error. The logger does the same for
+// the log. Each function is idempotent, so a text may pass through twice.
 package plaintext
 
 import (
@@ -39,7 +39,8 @@ func Message(text string) string {
 	return strings.Join(lines, "\n\t")
 }
 
-// Escape replaces hidden characters and invalid UTF-8 by escapes. It keeps line breaks, tabs and the length, as a model's answer needs.
+// Escape replaces hidden characters and invalid UTF-8 by escapes. It keeps line breaks and tabs and never shortens the text, so it
+// suits a model's response.
 func Escape(text string) string {
 	var b strings.Builder
 	for len(text) > 0 {

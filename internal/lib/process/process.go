@@ -1,5 +1,5 @@
-// Package process runs other programs for the node and leaves none behind. Each program has its own process group, which ends with it, and a record
-// on the disk. After a crash of the node, the next run finds the program through its record and ends it.
+// Package process runs other programs for the node and leaves none behind. Each program has its own process group, which ends with it,
+// and a record on the disk. After a crash of the node, the next run finds the program through its record and ends it.
 //
 // The package does not restart programs.
 package process
@@ -40,8 +40,8 @@ type Process struct {
 	logged chan struct{}
 }
 
-// Start starts a program. It writes the record to a file, and calls line for each line of the program's output. Cut says that the rest of a long line
-// follows.
+// Start starts a program, writes its record to the file named record, and calls line for each line of the program's output. cut says
+// that the line is too long for one call, and that its rest follows.
 func Start(cmd *exec.Cmd, record string, log *slog.Logger, line func(text string, cut bool)) (*Process, error) {
 	// Do not use cmd.StdoutPipe: Wait would also wait for child processes that outlive the program.
 	reader, writer, err := os.Pipe()
@@ -89,7 +89,7 @@ func (p *Process) Stop() {
 	case <-p.logged:
 	case <-time.After(stopGrace): // a process outside the group still has the pipe open
 	}
-	_ = p.output.Close() // a pipe loses nothing
+	_ = p.output.Close() // closing a pipe cannot lose written data
 	<-p.logged
 	_ = os.Remove(p.record) // the record of an ended process is harmless
 }
@@ -143,7 +143,7 @@ func EndOrphan(path string, log *slog.Logger) error {
 	started, err := startTime(r.PID)
 	leaderIsOurs := err == nil && started-r.Started < 1000 && r.Started-started < 1000
 	leaderIsGone := err != nil
-	if leaderIsOurs || leaderIsGone && orphansOf(r.PID, r.Started) {
+	if leaderIsOurs || (leaderIsGone && orphansOf(r.PID, r.Started)) {
 		log.Warn("stopping a process that an earlier run of this node left behind", "pid", r.PID, "record", filepath.Base(path))
 		killGroup(r.PID)
 	}

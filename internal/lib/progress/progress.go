@@ -11,7 +11,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// Progress keeps the records of a pull, as Ollama writes them, for all who follow it: the last one of each file, and each status once. It is safe for concurrent use.
+// Progress keeps the progress records of a pull, in Ollama's format, for all callers that follow it. It keeps the last record of each
+// file, and each status once. It is safe for concurrent use.
 type Progress struct {
 	mu      sync.Mutex
 	records []entry
@@ -31,7 +32,8 @@ type entry struct {
 // New returns a Progress without records.
 func New() *Progress { return &Progress{changed: make(chan struct{})} }
 
-// Say adds a record. A record that tells of fewer bytes than an earlier one is dropped: a file first comes from the registry, and then goes to the engine.
+// Say adds a record. It drops a record that reports no more bytes than an earlier one, because each file is counted twice: first as it
+// comes from the registry, and then as it goes to the engine.
 func (p *Progress) Say(record []byte) {
 	key := gjson.GetBytes(record, "digest").String()
 	completed := gjson.GetBytes(record, "completed").Int()
@@ -56,7 +58,7 @@ func (p *Progress) Say(record []byte) {
 	p.changed = make(chan struct{})
 }
 
-// Bytes returns how many bytes have come of the files that the records name, and how many these files have.
+// Bytes returns the completed and the total bytes of the files that the records name.
 func (p *Progress) Bytes() (completed, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

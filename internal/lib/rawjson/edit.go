@@ -39,9 +39,9 @@ type Field struct {
 	Value Pieces
 }
 
-// With returns a text that begins with a valid object with these fields, and every other byte as it was. A field replaces the last
-// member of its name, or comes at the end. It comes at the end too if a later member has the name in another case: Ollama's
-// decoder ignores the case, others do not, and all take the last of equal names.
+// With returns text, which must begin with a valid object, with the fields set and every other byte unchanged. A field replaces the
+// last member with its name, or else is appended. It is also appended if a later member has the name in another case: Ollama's decoder
+// ignores case, others do not, and all take the last of equal names.
 func With(text []byte, fields ...Field) (out Pieces) {
 	at := 0
 	for _, e := range edits(text, fields) {
@@ -51,7 +51,7 @@ func With(text []byte, fields ...Field) (out Pieces) {
 	return append(out, text[at:])
 }
 
-// Set is With in the text's own memory, as far as its capacity allows. Only the result is valid afterwards.
+// Set is like With, but edits the text in place if its capacity allows. Only the result is valid afterwards.
 func Set(text []byte, fields ...Field) []byte {
 	for _, e := range slices.Backward(edits(text, fields)) {
 		text = slices.Replace(text, e.from, e.to, e.text.Bytes()...)

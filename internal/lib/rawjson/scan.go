@@ -52,7 +52,7 @@ func Walk(data []byte, i, levels int, yield func(key, value []byte) bool) int {
 	}
 }
 
-// Space returns the index behind white space.
+// Space returns the index of the first byte at or after i that is not white space.
 func Space(data []byte, i int) int {
 	for i < len(data) && data[i] <= ' ' && (data[i] == ' ' || data[i] == '\n' || data[i] == '\t' || data[i] == '\r') {
 		i++
@@ -83,7 +83,7 @@ func skip(data []byte, i, levels int) int {
 func skipString(data []byte, i int) int {
 	i++
 	for {
-		for i < len(data) && (data[i] >= '#' && data[i] != '\\' || data[i] == ' ') { // nearly all bytes
+		for i < len(data) && ((data[i] >= '#' && data[i] != '\\') || data[i] == ' ') { // nearly all bytes
 			i++
 		}
 		if i >= len(data) {
@@ -132,7 +132,7 @@ func skipNumber(data []byte, i int) int {
 		i++
 	}
 	zero := i < len(data) && data[i] == '0'
-	if start := i; !digits() || zero && i > start+1 {
+	if start := i; !digits() || (zero && i > start+1) {
 		return invalid
 	}
 	if i < len(data) && data[i] == '.' {

@@ -1,5 +1,5 @@
-// Package rawjson reads and edits JSON where it lies, without decoding or copying it. So the cost of a request's body does not
-// depend on its shape: encoding/json takes hundreds of bytes for each "{}" that it decodes into a message.
+// Package rawjson reads and edits JSON in place, without decoding or copying it. So the cost of a request's body does not depend on
+// its shape, whereas encoding/json takes hundreds of bytes for each "{}" that it decodes into a message.
 //
 // The package accepts the same texts as encoding/json, up to MaxDepth, and matches keys in the same way. Ollama reads requests with
 // encoding/json, and the gateway must not read them differently.
@@ -74,7 +74,7 @@ func (v Value) HasElements() bool { return v.IsArray() && !v.IsEmpty() }
 
 // Number returns the value of a number. It returns false for other values, and for a number that is too large.
 func (v Value) Number() (float64, bool) {
-	if len(v) == 0 || v[0] != '-' && (v[0] < '0' || v[0] > '9') {
+	if len(v) == 0 || (v[0] != '-' && (v[0] < '0' || v[0] > '9')) {
 		return 0, false
 	}
 	n, err := strconv.ParseFloat(unsafe.String(&v[0], len(v)), 64) // keeps no reference to the text
@@ -201,10 +201,10 @@ func (e Escaped) Matches(name string) bool {
 	return len(e) == 0
 }
 
-// Name returns the name that the key matches.
+// Name returns the key without escapes and in lower case, as Matches compares it.
 func (e Escaped) Name() string { return strings.Map(fold, e.String()) }
 
-// fold returns the small ASCII letter that Unicode's case folding joins with a character, else the character.
+// fold returns the lower-case ASCII letter that equals r under Unicode case folding, or r if there is none.
 func fold(r rune) rune {
 	switch {
 	case r >= 'A' && r <= 'Z':

@@ -31,7 +31,8 @@ type collector struct {
 
 func newCollector(cfg Traces, transport http.RoundTripper) *collector {
 	address := strings.TrimSuffix(strings.TrimSuffix(cfg.Endpoint, "/"), tracesPath) + tracesPath
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect would take the headers to another host
+	// A redirect would take the headers to another host.
+	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &collector{url: address, headers: cfg.Headers, client: &http.Client{Transport: transport, CheckRedirect: stay}}
 }
 

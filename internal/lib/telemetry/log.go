@@ -60,7 +60,10 @@ func NewLogger(cfg Config, w io.Writer, level *slog.LevelVar) (*slog.Logger, err
 func NewRegistry(version string) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "ollamamax_build_info", Help: "Always 1, with the OllamaMax version as a label.", ConstLabels: prometheus.Labels{"version": version}})
+		Name:        "ollamamax_build_info",
+		Help:        "Always 1, with the OllamaMax version as a label.",
+		ConstLabels: prometheus.Labels{"version": version},
+	})
 	build.Set(1)
 	r.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r

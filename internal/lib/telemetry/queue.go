@@ -30,7 +30,7 @@ type queue struct {
 
 	// Only run uses these.
 	warned  time.Time
-	failing bool // as the log said last
+	failing bool // the last message in the log was a warning
 }
 
 func (*queue) OnStart(context.Context, sdk.ReadWriteSpan) {}
@@ -52,7 +52,7 @@ func (q *queue) OnEnd(span sdk.ReadOnlySpan) {
 	}
 }
 
-// run sends spans until stopping is closed, and then the last ones, while ctx lasts.
+// run sends spans until stopping is closed. It then sends the remaining ones, unless ctx ends first.
 func (q *queue) run(ctx context.Context, stopping <-chan struct{}) {
 	ticker := time.NewTicker(sendEvery)
 	defer ticker.Stop()
@@ -73,7 +73,7 @@ func (q *queue) run(ctx context.Context, stopping <-chan struct{}) {
 	}
 }
 
-// report logs that spans are lost, and when that is over.
+// report logs that spans are being lost, and that sending has recovered.
 func (q *queue) report(err error) {
 	if n := q.dropped.Swap(0); n > 0 && err == nil {
 		err = fmt.Errorf("%d spans were dropped because the collector is too slow: lower telemetry.traces.sample", n)
@@ -81,7 +81,8 @@ func (q *queue) report(err error) {
 	switch {
 	case err != nil && time.Since(q.warned) >= warnEvery:
 		q.warned, q.failing = time.Now(), true
-		q.log.Warn("cannot send traces, so they are dropped; requests are not affected. Check the collector and telemetry.traces", "err", err)
+		q.log.Warn("cannot send traces, so they are dropped; requests are not affected. Check the collector and telemetry.traces",
+			"err", err)
 	case err == nil && q.failing:
 		q.failing = false
 		q.log.Info("the collector accepts traces again")

@@ -36,14 +36,16 @@ type Traces struct {
 func (t Traces) mistakes() (errs []error) {
 	switch u, err := url.Parse(t.Endpoint); {
 	case t.Endpoint == "":
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
+	case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "":
 		errs = append(errs, errors.New("telemetry.traces.endpoint is not an OTLP/HTTP URL: write it like http://localhost:4318"))
 	case u.User != nil || strings.ContainsAny(t.Endpoint, "?#"):
-		errs = append(errs, errors.New("telemetry.traces.endpoint has more than a host and a path: put keys and passwords into telemetry.traces.headers"))
+		errs = append(errs, errors.New(
+			"telemetry.traces.endpoint has more than a host and a path: put keys and passwords into telemetry.traces.headers"))
 	}
 	for name, value := range t.Headers {
 		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
-			errs = append(errs, errors.New(`telemetry.traces.headers has an invalid header: write each on one line, like {Authorization: "Bearer KEY"}`))
+			errs = append(errs, errors.New(
+				`telemetry.traces.headers has an invalid header: write each on one line, like {Authorization: "Bearer KEY"}`))
 		}
 	}
 	if !(t.Sample >= 0 && t.Sample <= 1) {
@@ -59,12 +61,19 @@ type Source struct{ ID, Name, Version string }
 
 // OpenTracer returns a tracer that sends its spans in the background, or nil if traces are off. Only stop ends it: stop sends the last
 // spans, and waits at most a second for the collector.
-func OpenTracer(ctx context.Context, cfg Traces, from Source, transport http.RoundTripper, log *slog.Logger) (tracer trace.Tracer, stop func()) {
+func OpenTracer(
+	ctx context.Context, cfg Traces, from Source, transport http.RoundTripper, log *slog.Logger,
+) (tracer trace.Tracer, stop func()) {
 	if cfg.Endpoint == "" {
 		return nil, func() {}
 	}
 	to := newCollector(cfg, transport)
-	q := &queue{to: otlptrace.NewUnstarted(to), log: log.With("collector", to.url), spans: make(chan sdk.ReadOnlySpan, maxSpans), filled: make(chan struct{}, 1)}
+	q := &queue{
+		to:     otlptrace.NewUnstarted(to),
+		log:    log.With("collector", to.url),
+		spans:  make(chan sdk.ReadOnlySpan, maxSpans),
+		filled: make(chan struct{}, 1),
+	}
 	ctx, giveUp := context.WithCancelCause(context.WithoutCancel(ctx))
 	stopping := make(chan struct{})
 	var sending sync.WaitGroup
@@ -72,8 +81,12 @@ func OpenTracer(ctx context.Context, cfg Traces, from Source, transport http.Rou
 	provider := sdk.NewTracerProvider(
 		sdk.WithSpanProcessor(q),
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(cfg.Sample))),
-		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "ollamamax"), attribute.String("service.version", from.Version),
-			attribute.String("service.instance.id", from.ID), attribute.String("host.name", from.Name))),
+		sdk.WithResource(resource.NewSchemaless(
+			attribute.String("service.name", "ollamamax"),
+			attribute.String("service.version", from.Version),
+			attribute.String("service.instance.id", from.ID),
+			attribute.String("host.name", from.Name),
+		)),
 	)
 	return provider.Tracer("ollamamax"), sync.OnceFunc(func() {
 		defer giveUp(nil)

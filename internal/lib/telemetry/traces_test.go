@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// fakeCollector answers after a delay, and counts the spans that it has answered for.
+// fakeCollector responds after a delay, and counts the spans that it has acknowledged.
 type fakeCollector struct {
 	delay, spans atomic.Int64
 	status       int

@@ -19,8 +19,8 @@ type shape struct {
 	layers, width, heads, head, feedForward int
 }
 
-// fill returns a weight of a matrix. Its column is the input and its row the output; a vector is a matrix with one row. It is called once for each element, row
-// by row, so it may use a random generator.
+// fill returns a weight of a matrix. Its column is the input and its row the output; a vector is a matrix with one row. It is called
+// once for each element, row by row, so it may use a random generator.
 type fill func(row, column int) float32
 
 // filler returns the fill for the tensor with this name and number of inputs.

@@ -7,16 +7,18 @@ import (
 	"strings"
 )
 
-// noise returns a llama with random weights, whose tokens are the 256 bytes. Its answers are printable nonsense that depends on every byte of the prompt. Reading
-// an answer gives the same tokens again. So another machine continues a stream correctly only if it has the exact text so far. Tests rely on this.
+// noise returns a llama with random weights, whose tokens are the 256 bytes. Its responses are printable nonsense that depends on
+// every byte of the prompt. Tokenizing a response gives the same tokens again. So another node resumes a stream correctly only if it
+// has the exact text so far. Tests rely on this.
 func noise(name string, layers, width, feedForward int, weights numberType, v vocabulary) model {
 	s := shape{layers: layers, width: width, heads: width / headLength, head: headLength, feedForward: feedForward}
 	return llama(name, s, v, weights, func(tensor string, inputs int) fill {
 		if strings.HasSuffix(tensor, "_norm.weight") {
 			return func(int, int) float32 { return 1 }
 		}
-		// Uniform random numbers with this bound keep the size of a vector's elements at 1. The factors below come from experiments. With less attention, answers
-		// ignore the prompt. With more, they magnify rounding errors: then reading a prompt at once and token by token gives different answers.
+		// Uniform random numbers with this bound keep the size of a vector's elements at 1. The factors below come from experiments.
+		// With less attention, responses ignore the prompt. With more, rounding errors are magnified, so that processing a prompt at
+		// once and token by token give different responses.
 		bound := math.Sqrt(3 / float64(inputs))
 		switch {
 		case tensor == "token_embd.weight":

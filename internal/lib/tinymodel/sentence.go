@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// text is the answer of the model sentence. No phrase may occur twice in it (see phrases); a test checks this.
+// text is what the model "sentence" generates. No phrase may occur twice in it (see phrases); a test checks this.
 const text = `
 A cluster is a small village of machines that look after each other. Nobody there is special:
 every computer keeps a copy of the same plan, tells its neighbours how it feels, and lends them
@@ -52,8 +52,8 @@ type bigrams struct {
 	next []int
 }
 
-// newBigrams returns the table for a text. The end follows the last phrase. The first phrase follows every token that is not a phrase of the text, such as a byte
-// or a part of a phrase: most prompts end in such a token.
+// newBigrams returns the table for a text. The end follows the last phrase. The first phrase follows every token that is not a phrase
+// of the text, such as a byte or a part of a phrase: most prompts end in such a token.
 func newBigrams(text string) bigrams {
 	said := phrases(text)
 	v, index := withPhrases(said)
@@ -68,8 +68,8 @@ func newBigrams(text string) bigrams {
 	return b
 }
 
-// sentence returns a llama whose next token depends only on the last one. Its layers add nothing, its embeddings are one-hot, and its output matrix is the table
-// b. Every wrong token has the probability e^-20, so a temperature up to 1 changes nothing.
+// sentence returns a llama whose next token depends only on the last one. Its layers add nothing, its embeddings are one-hot, and its
+// output matrix is the table b. Every wrong token has the probability e^-20, so a temperature up to 1 changes nothing.
 func sentence(b bigrams, layers int, weights numberType) model {
 	width := len(b.tokens)
 	s := shape{layers: layers, width: width, heads: 1, head: headLength, feedForward: headLength}

@@ -26,7 +26,7 @@ type Spec struct {
 	Tokenizer Tokenizer // of noise and embed; by default each byte is a token
 }
 
-// Names returns the names of all models, the one that users can read first.
+// Names returns the names of all models. The one with human-readable output comes first.
 func Names() []string { return []string{"sentence", "noise", "embed"} }
 
 // Write writes a model into a file.

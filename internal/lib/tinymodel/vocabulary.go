@@ -6,17 +6,18 @@ import (
 	"strings"
 )
 
-// endOfText is the token that ends an answer. The tokens before it are the 256 bytes in order.
+// endOfText is the token that ends a response. The tokens before it are the 256 bytes in order.
 const endOfText = 256
 
-// vocabulary is the vocabulary of a byte-pair tokenizer. Tokens are spelled as in GPT-2, which writes every byte as a letter. Merges are in the order of rank.
+// vocabulary is the vocabulary of a byte-pair tokenizer. Tokens are spelled as in GPT-2, which writes every byte as a letter. Merges
+// are in the order of rank.
 type vocabulary struct {
 	tokens, merges []string
 	// splitter is llama.cpp's name for the rule that splits a text before pairs are merged.
 	splitter string
 }
 
-// bytesOnly returns a vocabulary in which every byte is a token. So reading a text always gives the tokens that wrote it.
+// bytesOnly returns a vocabulary in which every byte is a token. So tokenizing a text always gives the tokens that generated it.
 func bytesOnly() vocabulary {
 	v := vocabulary{splitter: "gpt-2", merges: []string{}}
 	for b := range 256 {
@@ -46,8 +47,8 @@ func (t Tokenizer) vocabulary() vocabulary {
 	return v
 }
 
-// withPhrases returns bytesOnly plus the phrases, their words, all prefixes of these words, and the merges that build them: first words from bytes, then phrases
-// from words. Every word begins with its space. index has the token of each phrase, word and prefix.
+// withPhrases returns bytesOnly plus the phrases, their words, all prefixes of these words, and the merges that build them: first
+// words from bytes, then phrases from words. Every word begins with its space. index has the token of each phrase, word and prefix.
 func withPhrases(phrases []string) (v vocabulary, index map[string]int) {
 	v, index = bytesOnly(), map[string]int{}
 	// This rule splits only digits, so a token can contain spaces and punctuation.
@@ -97,7 +98,8 @@ func (v vocabulary) types() []int32 {
 	return types
 }
 
-// spell writes bytes in GPT-2's letters. Printable bytes of Latin-1 stay as they are. The others become the letters from U+0100 on, in order.
+// spell writes bytes in GPT-2's letters. Printable bytes of Latin-1 stay as they are. The others become the letters from U+0100 on, in
+// order.
 func spell(s string) string {
 	var out strings.Builder
 	for i := range len(s) {
@@ -109,7 +111,7 @@ func spell(s string) string {
 var letters = func() (letters [256]rune) {
 	next := rune(0x100)
 	for b := range letters {
-		if '!' <= b && b <= '~' || 0xa1 <= b && b <= 0xac || 0xae <= b {
+		if ('!' <= b && b <= '~') || (0xa1 <= b && b <= 0xac) || 0xae <= b {
 			letters[b] = rune(b)
 		} else {
 			letters[b] = next
