@@ -8,7 +8,7 @@ import (
 // Aggregator collects the records of a stream into the body that the engine would send to a non-streaming request. For the Responses
 // API, it builds the body that Ollama would send.
 type Aggregator struct {
-	folder         folder
+	collector      recordCollector
 	form           Form
 	authored       bool // the records were written by a Tracker, not by an engine
 	text, thinking []byte
@@ -28,7 +28,7 @@ func (f *Aggregator) Add(rec []byte, ev Event) {
 		f.more += len(ev.Logprobs)
 	}
 	if e := f.form.unframe(rec); e.some {
-		f.folder.add(e.data, ev)
+		f.collector.add(e.data, ev)
 	}
 }
 
@@ -43,7 +43,7 @@ const (
 func (f *Aggregator) Size() int { return len(f.text) + len(f.thinking) + f.more }
 
 // AppendBody appends the body. It may be called once, and appends nothing if nothing was added.
-func (f *Aggregator) AppendBody(b []byte) []byte { return f.folder.appendBody(b) }
+func (f *Aggregator) AppendBody(b []byte) []byte { return f.collector.appendBody(b) }
 
 // endLine appends the newline at the end of Ollama's bodies on /v1 routes.
 func endLine(b []byte, ollama bool) []byte {

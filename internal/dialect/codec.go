@@ -49,7 +49,7 @@ type recordJoiner interface {
 }
 
 // recordCollector collects the records of one family of API formats into one body. It embeds the Aggregator that it serves.
-type folder interface {
+type recordCollector interface {
 	add(data []byte, ev Event)
 	appendBody(b []byte) []byte
 }
@@ -67,10 +67,10 @@ func NewTracker(f Form, usage bool) *Tracker {
 		t, c.codec = &c.Tracker, c
 	case Messages:
 		c := &messages{}
-		t, c.codec, c.blocks = &c.Tracker, c, c.room[:0]
+		t, c.codec, c.blocks = &c.Tracker, c, c.storage[:0]
 	default:
 		c := &responses{}
-		t, c.codec, c.items = &c.Tracker, c, c.room[:0]
+		t, c.codec, c.items = &c.Tracker, c, c.storage[:0]
 	}
 	t.form, t.usage = f, usage
 	return t
@@ -82,16 +82,16 @@ func NewAggregator(f Form) *Aggregator {
 	switch f {
 	case Generate, Chat:
 		c := &lineAggregator{}
-		aggregator, c.folder = &c.Aggregator, c
+		aggregator, c.collector = &c.Aggregator, c
 	case ChatCompletions, Completions:
 		c := &chunkAggregator{}
-		aggregator, c.folder = &c.Aggregator, c
+		aggregator, c.collector = &c.Aggregator, c
 	case Messages:
 		c := &messageAggregator{}
-		aggregator, c.folder = &c.Aggregator, c
+		aggregator, c.collector = &c.Aggregator, c
 	default:
 		c := &responsesAggregator{}
-		aggregator, c.folder = &c.Aggregator, c
+		aggregator, c.collector = &c.Aggregator, c
 	}
 	aggregator.form = f
 	return aggregator

@@ -11,7 +11,7 @@ type lines struct {
 	role    []byte   // raw
 	created [48]byte // created_at of the last record
 	n       int      // length of created
-	room    [96]byte // backing storage for head, which usually saves an allocation
+	storage [96]byte // backing storage for head, which usually saves an allocation
 }
 
 func (t *lines) follow(rec []byte) (ev Event) {
@@ -131,7 +131,7 @@ func errorMessage(v []byte) string {
 
 // begin keeps the first members of the first record.
 func (t *lines) begin(rec []byte) {
-	t.begun, t.head = true, t.room[:0]
+	t.begun, t.head = true, t.storage[:0]
 	for key, v := range members(rec) {
 		switch string(key) {
 		case "model", "remote_model", "remote_host":

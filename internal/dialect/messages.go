@@ -10,8 +10,8 @@ import (
 // messages is the codec of Anthropic's Messages API.
 type messages struct {
 	Tracker
-	blocks []block  // by their index
-	room   [8]block // backing storage for the first blocks
+	blocks  []block  // by their index
+	storage [8]block // backing storage for the first blocks
 }
 
 // block is a content block.
@@ -24,7 +24,7 @@ type block struct {
 func (b block) isOpenCall() bool { return b.kind == toolBlock && b.open }
 
 // isUnfinished reports whether the block's arguments have begun but are not closed.
-func (b block) isCut() bool { return b.arguments.depth > 0 }
+func (b block) isUnfinished() bool { return b.arguments.depth > 0 }
 
 type blockKind uint8
 
@@ -98,7 +98,7 @@ func (t *messages) follow(data []byte) (ev Event) {
 		t.followDelta(e.index, e.delta, &ev)
 	case "content_block_stop":
 		if b := t.block(e.index); b != nil {
-			if ev.ToolDone = b.kind == toolBlock && !b.isCut(); ev.ToolDone {
+			if ev.ToolDone = b.kind == toolBlock && !b.isUnfinished(); ev.ToolDone {
 				t.addCall(&ev, Call{Index: e.index, Last: true})
 			}
 			b.open = false
@@ -150,7 +150,7 @@ func (*messages) forget(_, _ int) {}
 func (*messages) complete() bool { return true }
 
 func (t *messages) halfCall() bool {
-	return slices.ContainsFunc(t.blocks, block.isOpenCall) || slices.ContainsFunc(t.blocks, block.isCut)
+	return slices.ContainsFunc(t.blocks, block.isOpenCall) || slices.ContainsFunc(t.blocks, block.isUnfinished)
 }
 
 func (t *messages) startBlock(index int, content []byte, ev *Event) {

@@ -16,7 +16,7 @@ type Replay struct {
 	hadThinking []byte // likewise
 	foundBefore int    // how much of that thinking had come before the last record
 	spoke       bool   // text or a tool call was delivered
-	anew        *Rest  // writes the other response after a Restart
+	restarted   *Rest  // writes the other response after a Restart
 	calledTool  bool   // the client has a tool call
 	diverged    bool
 	usage       Usage // from the other node
@@ -62,8 +62,8 @@ func (r *Replay) deliver(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	if ev.Prompt+ev.Output > 0 {
 		r.usage = ev.Usage
 	}
-	if r.anew != nil {
-		return r.deliverAnew(b, rec, ev)
+	if r.restarted != nil {
+		return r.deliverRestarted(b, rec, ev)
 	}
 	if !r.to.begun { // the client has nothing
 		return r.to.AppendRecord(b, rec, ev, r.other), ev, Delivered
@@ -122,34 +122,34 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 // response from its beginning up to rec, the record that diverged. The returned Event's Thinking is all the thinking that was
 // appended. Restart returns false if it cannot recover.
 func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
-	if !r.diverged || r.anew != nil || r.to.finished {
+	if !r.diverged || r.restarted != nil || r.to.finished {
 		return b, ev, false
 	}
 	if r.spoke || r.calledTool || strings.TrimSpace(Unescape(r.hadText)) != "" {
 		return b, ev, false
 	}
-	r.diverged, r.anew = false, NewRest(r.to, r.hadText, r.hadThinking, r.to.form, nil)
+	r.diverged, r.restarted = false, NewRest(r.to, r.hadText, r.hadThinking, r.to.form, nil)
 	if again := r.hadThinking[:r.foundBefore]; len(r.hadThinking) > 0 && len(again)+len(ev.Thinking) > 0 {
 		ev.Thinking = slices.Concat([]byte(`\n\n`), again, ev.Thinking)
 	}
-	b, ev, verdict := r.deliverAnew(b, rec, ev)
+	b, ev, verdict := r.deliverRestarted(b, rec, ev)
 	return b, ev, verdict != Diverged
 }
 
 // deliverRestarted appends a record after a Restart. The two responses may now differ in their blocks and items, so only the Event counts.
-func (r *Replay) deliverAnew(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
+func (r *Replay) deliverRestarted(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	if r.to.form.lines() { // lines have no such structure
 		if len(ev.Thinking) > 0 {
 			b = r.to.AppendText(b, Event{Thinking: ev.Thinking, CreatedAt: ev.CreatedAt, Logprobs: ev.Logprobs})
 		}
 		return r.appendWithoutThinking(b, rec, ev), ev, Delivered
 	}
-	b, err := r.anew.Append(b, ev)
+	b, err := r.restarted.Append(b, ev)
 	if r.diverged = err != nil; r.diverged {
 		return b, ev, Diverged
 	}
 	if ev.Done {
-		b = r.to.AppendEnd(b, End{Reason: r.anew.Reason(), Usage: r.usage})
+		b = r.to.AppendEnd(b, End{Reason: r.restarted.Reason(), Usage: r.usage})
 	}
 	return b, ev, Delivered
 }

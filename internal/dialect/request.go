@@ -292,12 +292,12 @@ func keepsRunner(key rawjson.Escaped, value rawjson.Value) bool {
 }
 
 // maxRequested limits the numbers in a request, so that the product of two cannot overflow.
-const maxAsked = 1 << 30
+const maxRequested = 1 << 30
 
 // TokenCount reads a number of tokens. It returns 0 for any other value.
 func TokenCount(value rawjson.Value) int {
 	n, _ := value.Number()
-	return int(max(0, min(n, maxAsked)))
+	return int(max(0, min(n, maxRequested)))
 }
 
 // notJSON returns the error for a body that does not begin with JSON, in the words of Ollama's decoder. That decoder would copy the

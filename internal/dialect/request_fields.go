@@ -41,7 +41,7 @@ func (r *Request) Choices() int64 {
 			prompts++
 		}
 	}
-	return min(max(1, prompts)*max(1, LargestCount(r.Object, "n", "best_of", "n_cmpl")), maxAsked)
+	return min(max(1, prompts)*max(1, LargestCount(r.Object, "n", "best_of", "n_cmpl")), maxRequested)
 }
 
 // LargestCount returns the largest number among an object's members with one of the names, or 0. Engines differ in which one
@@ -56,7 +56,7 @@ func LargestCount(object rawjson.Value, names ...string) (most int64) {
 			n, _ = strconv.ParseFloat(value.Inside().String(), 64)
 		}
 		if n > 0 {
-			most = max(most, int64(min(n, maxAsked)))
+			most = max(most, int64(min(n, maxRequested)))
 		}
 	}
 	return most

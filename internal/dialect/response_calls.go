@@ -22,7 +22,7 @@ type callQueue struct {
 type pendingCall struct {
 	index          int    // the engine's
 	id, name, text []byte // escaped; text has the arguments
-	told           []byte // the id that the client has
+	clientID       []byte // the id that the client has
 	brackets       arguments
 	first          byte // of the arguments, without white space; 0 if there is none yet
 	closed         bool // the brackets have closed
@@ -194,13 +194,13 @@ func (q *callQueue) piece(object []byte) callPiece {
 
 // clientID returns the id of the current call. Clients need it to be unique within the response.
 func (q *callQueue) clientID(c *pendingCall) []byte {
-	taken := func(other *pendingCall) bool { return bytes.Equal(other.told, c.id) }
-	if c.told == nil {
-		if c.told = c.id; len(c.id) == 0 || slices.ContainsFunc(q.calls[:q.next], taken) {
-			c.told = []byte("call_" + randomID(8))
+	taken := func(other *pendingCall) bool { return bytes.Equal(other.clientID, c.id) }
+	if c.clientID == nil {
+		if c.clientID = c.id; len(c.id) == 0 || slices.ContainsFunc(q.calls[:q.next], taken) {
+			c.clientID = []byte("call_" + randomID(8))
 		}
 	}
-	return c.told
+	return c.clientID
 }
 
 // randomID returns up to 26 lower-case letters and digits.

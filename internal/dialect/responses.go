@@ -14,7 +14,7 @@ type responses struct {
 	numbered bool   // the events have a sequence_number
 	indexed  bool   // the events have an output_index
 	items    []item
-	room     [2]item // backing storage for the first items
+	storage  [2]item // backing storage for the first items
 	keeps    bool    // the items keep their text, as they always do if Tracker.author is set
 	// tellsLimit says that the response gets the status "incomplete" if its resumed part reaches the token limit. It is false if that
 	// part comes from /api/generate, because Ollama 0.40.4 reports every response as completed.

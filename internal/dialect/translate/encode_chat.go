@@ -90,45 +90,45 @@ func (p *prompt) mentionJSON() {
 
 // writeChatThinking uses the engine's own switch if it has one, and otherwise OpenAI's effort.
 func (p *prompt) writeChatThinking(request tree) {
-	wish, profile := p.thinking, p.to.Profile
+	thinking, profile := p.thinking, p.to.Profile
 	if profile.Adds(compat.ThinkingBudget) {
-		request["thinking_budget_tokens"] = wish.budget
+		request["thinking_budget_tokens"] = thinking.budget
 	} else {
 		p.dropBudget()
 	}
 	if !p.to.takes(toolsWithReasoning) {
 		request["reasoning_effort"] = "none"
-		if !wish.off {
-			p.drop(wish.field)
+		if !thinking.off {
+			p.drop(thinking.field)
 		}
 		return
 	}
 	p.negotiable = append(p.negotiable, toolsWithReasoning)
-	effort, switched := wish.effort, false
-	if wish.off {
+	effort, switched := thinking.effort, false
+	if thinking.off {
 		effort = "none"
 	}
 	switch {
-	case !wish.off && !wish.on:
-	case profile.Adds(compat.ReasoningSwitch) && (wish.off || effort == ""):
+	case !thinking.off && !thinking.on:
+	case profile.Adds(compat.ReasoningSwitch) && (thinking.off || effort == ""):
 		p.writeReasoningSwitch(request)
 		return
 	case profile.Adds(compat.TemplateArguments):
-		request["chat_template_kwargs"], switched = tree{"enable_thinking": !wish.off, "thinking": !wish.off}, true
+		request["chat_template_kwargs"], switched = tree{"enable_thinking": !thinking.off, "thinking": !thinking.off}, true
 	default:
 		effort = cmp.Or(effort, "medium")
 	}
 	if profile.Lacks(compat.FineEfforts) {
 		effort = cmp.Or(coarseEfforts[effort], effort)
 	}
-	takesEffort := p.to.takes("reasoning_effort") && !(wish.off && profile.Lacks(compat.EffortNone))
+	takesEffort := p.to.takes("reasoning_effort") && !(thinking.off && profile.Lacks(compat.EffortNone))
 	switch {
 	case effort == "":
 	case takesEffort:
 		request["reasoning_effort"] = effort
 		p.negotiable = append(p.negotiable, "reasoning_effort")
-	case !switched || !wish.off:
-		p.drop(wish.field)
+	case !switched || !thinking.off:
+		p.drop(thinking.field)
 	}
 }
 
@@ -195,9 +195,9 @@ func (p *prompt) takeImages(t *turn) []piece {
 }
 
 func (p *prompt) openAIMessage(t turn) tree {
-	message, profile := tree{"role": t.role, "content": textOf(t.told())}, p.to.Profile
+	message, profile := tree{"role": t.role, "content": textOf(t.contentWithError())}, p.to.Profile
 	if hasMedia(t.content) {
-		message["content"] = openAIParts(t.told())
+		message["content"] = openAIParts(t.contentWithError())
 	}
 	if t.thinking != nil && profile.Adds(compat.Reasoning) {
 		message["reasoning"] = textOf(t.thinking)

@@ -55,15 +55,15 @@ func (p *prompt) tokenLimit() int {
 	case given > 0 && !p.to.refusesLimit(given):
 		return given
 	case profile.Lacks(compat.UnlimitedChat) && profile.Lacks(compat.LargeLimit):
-		return min(cmp.Or(given, chatLimit), p.to.room())
+		return min(cmp.Or(given, chatLimit), p.to.tokensLeft())
 	case profile.Lacks(compat.UnlimitedChat):
 		return chatLimit
 	case !p.completes, profile.Adds(compat.UnlimitedCompletions):
 		return 0
 	case given > 0:
-		return min(given, p.to.room())
+		return min(given, p.to.tokensLeft())
 	}
-	return p.to.room()
+	return p.to.tokensLeft()
 }
 
 // refusesLimit reports whether the engine would probably refuse a limit, because the context window ends before it. A small limit is
@@ -74,7 +74,7 @@ func (t Target) refusesLimit(limit int) bool {
 
 // tokensLeft returns how many tokens fit into the context window after the prompt. A token has at least one byte, which gives a safe bound.
 // For a long prompt that bound leaves too little, so the result is at least a quarter of what would be left at four bytes a token.
-func (t Target) room() int {
+func (t Target) tokensLeft() int {
 	const specialTokens = 16
 	if t.Context == 0 {
 		return completionLimit

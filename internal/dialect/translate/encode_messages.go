@@ -26,14 +26,14 @@ func (p *prompt) messagesRequest() tree {
 	} else if p.format.field != "" {
 		config["format"] = tree{"type": "json_schema", "schema": tree{"type": "object"}}
 	}
-	switch wish := p.thinking; {
-	case wish.off:
+	switch thinking := p.thinking; {
+	case thinking.off:
 		request["thinking"] = tree{"type": "disabled"}
-	case wish.effort != "":
-		request["thinking"], config["effort"] = tree{"type": "adaptive"}, wish.effort
-	case wish.budget != nil:
-		request["thinking"] = tree{"type": "enabled", "budget_tokens": wish.budget}
-	case wish.on:
+	case thinking.effort != "":
+		request["thinking"], config["effort"] = tree{"type": "adaptive"}, thinking.effort
+	case thinking.budget != nil:
+		request["thinking"] = tree{"type": "enabled", "budget_tokens": thinking.budget}
+	case thinking.on:
 		request["thinking"] = tree{"type": "enabled", "budget_tokens": limit - 1} // the most that the form allows
 	}
 	if len(config) > 0 {

@@ -44,16 +44,16 @@ func (p *prompt) ollamaRequest() tree {
 	} else if p.format.field != "" {
 		request["format"] = "json"
 	}
-	switch wish := p.thinking; {
-	case wish.off:
+	switch thinking := p.thinking; {
+	case thinking.off:
 		request["think"] = false
-	case wish.effort == "minimal":
+	case thinking.effort == "minimal":
 		request["think"] = "low"
-	case wish.effort == "xhigh":
+	case thinking.effort == "xhigh":
 		request["think"] = "high"
-	case wish.effort != "":
-		request["think"] = wish.effort
-	case wish.on:
+	case thinking.effort != "":
+		request["think"] = thinking.effort
+	case thinking.on:
 		request["think"] = true
 	}
 	p.dropBudget()
@@ -61,7 +61,7 @@ func (p *prompt) ollamaRequest() tree {
 }
 
 func (p *prompt) ollamaMessage(t turn) tree {
-	message := tree{"role": t.role, "content": textOf(t.told())}
+	message := tree{"role": t.role, "content": textOf(t.contentWithError())}
 	var pictures []joined
 	for _, piece := range t.content {
 		if m := piece.media; m != nil && m.url != nil {

@@ -39,9 +39,9 @@ func (p *prompt) responsesRequest() tree {
 func (p *prompt) responsesItems(t turn, index int) (items []tree) {
 	switch t.role {
 	case toolRole:
-		output := tree{"type": "function_call_output", "call_id": t.callID, "output": textOf(t.told())}
+		output := tree{"type": "function_call_output", "call_id": t.callID, "output": textOf(t.contentWithError())}
 		if hasMedia(t.content) {
-			output["output"] = p.responsesParts(t.told(), "input_text")
+			output["output"] = p.responsesParts(t.contentWithError(), "input_text")
 		}
 		return []tree{output}
 	case systemRole, userRole:

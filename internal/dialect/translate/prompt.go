@@ -27,7 +27,7 @@ type prompt struct {
 	serial      string // the field that allows only one call in a response; "" if there may be several
 
 	format   responseFormat
-	thinking thinkingWish
+	thinking thinkingRequest
 	settings []setting
 	seeded   bool // see Source
 
@@ -117,7 +117,7 @@ func hasMedia(pieces []piece) bool {
 }
 
 // contentWithError returns the turn's content for a form that cannot mark a tool's result as an error.
-func (t *turn) told() []piece {
+func (t *turn) contentWithError() []piece {
 	if t.failed {
 		return append([]piece{{text: rawjson.Escaped("The tool failed.")}}, t.content...)
 	}
@@ -203,7 +203,7 @@ func (p *prompt) bareSchema() rawjson.Value {
 }
 
 // thinkingRequest says whether the model should think. The zero value leaves that to the engine.
-type thinkingWish struct {
+type thinkingRequest struct {
 	field   string
 	on, off bool
 	effort  string // such as low or high
@@ -211,7 +211,7 @@ type thinkingWish struct {
 }
 
 // openAIEffort returns the request as one of OpenAI's reasoning efforts, or "" if the engine should decide.
-func (w thinkingWish) openAIEffort() string {
+func (w thinkingRequest) openAIEffort() string {
 	switch {
 	case w.off:
 		return "none"

@@ -31,7 +31,7 @@ func (m *media) asURL() joined {
 func (r *reading) embedded(kind string, data rawjson.Escaped) piece {
 	for _, lineEnd := range []string{`\r`, `\n`} { // Ollama skips them, but llama-server takes one for the end
 		if bytes.Contains(data, []byte(lineEnd)) {
-			r.reserve(len(data))
+			r.reserveMemory(len(data))
 			data = r.without(data, lineEnd)
 		}
 	}

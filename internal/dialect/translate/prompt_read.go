@@ -51,7 +51,7 @@ func readPrompt(form dialect.Form, body rawjson.Value, hold func(int64) error) *
 		if form == dialect.Messages || form == dialect.Responses {
 			r.joinUserTurns()
 		}
-		r.pairCalls()
+		r.matchCalls()
 		r.applyChoice()
 		r.dropLoneTopLogprobs()
 	}
@@ -102,7 +102,7 @@ func (r *reading) list(v rawjson.Value) iter.Seq[rawjson.Value] {
 			if r.items++; r.items > maxPromptItems {
 				r.refuse(fmt.Sprintf("exceeds the maximum of %d messages, parts and tools in one request", maxPromptItems))
 			}
-			if r.reserve(itemMemory); r.err != nil {
+			if r.reserveMemory(itemMemory); r.err != nil {
 				return
 			}
 			r.path = append(r.path, pathStep{index: index})
@@ -116,7 +116,7 @@ func (r *reading) list(v rawjson.Value) iter.Seq[rawjson.Value] {
 }
 
 // reserveMemory counts memory that the translation will take.
-func (r *reading) reserve(bytes int) {
+func (r *reading) reserveMemory(bytes int) {
 	if r.unheld += bytes; r.unheld > freeMemory && r.hold != nil && r.err == nil {
 		r.err, r.unheld = r.hold(int64(r.unheld)), 0
 	}

@@ -224,7 +224,7 @@ func (r *reading) callItem(item rawjson.Value) {
 				continue
 			}
 			r.string(v)
-			if r.reserve(len(v)); r.err == nil {
+			if r.reserveMemory(len(v)); r.err == nil {
 				r.arguments(&c, tree{"input": v}.encode().Bytes())
 			}
 		default:
@@ -303,7 +303,7 @@ func (r *reading) responsesTool(declared rawjson.Value, namespace string, custom
 		case name == "format" && custom:
 			if grammar := v.Get("definition"); grammar.IsString() {
 				r.drop(name) // the model is only told of the grammar, and not held to it
-				r.reserve(2 * len(grammar))
+				r.reserveMemory(2 * len(grammar))
 				input["description"] = joined{rawjson.Escaped(`A text that follows this grammar:\n`), grammar.Inside()}
 			}
 		default:
@@ -314,7 +314,7 @@ func (r *reading) responsesTool(declared rawjson.Value, namespace string, custom
 		t.schema = tree{"type": "object", "properties": tree{"input": input}, "required": rawjson.Value(`["input"]`)}.encode().Bytes()
 	}
 	client := dialect.ToolName{Namespace: namespace, Name: t.name, Custom: custom}
-	r.reserve(4 * len(namespace)) // each tool has copies of it
+	r.reserveMemory(4 * len(namespace)) // each tool has copies of it
 	t.name = flatName(namespace, t.name)
 	if namespace != "" || custom {
 		if r.clientTools == nil {

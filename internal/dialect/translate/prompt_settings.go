@@ -71,10 +71,10 @@ func (r *reading) stop(v rawjson.Value) {
 	switch {
 	case v.IsEmpty():
 	case v.IsString():
-		r.reserve(len(v))
+		r.reserveMemory(len(v))
 		r.set("stop", slices.Concat([]byte("["), []byte(v), []byte("]")))
 	default:
-		r.reserve(len(v))
+		r.reserveMemory(len(v))
 		texts := append(make([]byte, 0, len(v)), '[')
 		for text := range r.list(v) {
 			if text.IsString() {

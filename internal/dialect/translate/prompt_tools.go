@@ -54,7 +54,7 @@ type toolCall struct {
 
 // matchCalls gives each call an id, and each result the id and the name of its call. Ollama's clients send no ids, so there a result
 // belongs to the first call of its tool that has no result yet.
-func (p *prompt) pairCalls() {
+func (p *prompt) matchCalls() {
 	made := 0
 	var open []toolCall
 	for i := range p.turns {
@@ -71,7 +71,7 @@ func (p *prompt) pairCalls() {
 		if t.role != toolRole {
 			continue
 		}
-		if at := slices.IndexFunc(open, t.answers); at >= 0 {
+		if at := slices.IndexFunc(open, t.isResultOf); at >= 0 {
 			t.callID, t.toolName = open[at].id, open[at].name
 			open = slices.Delete(open, at, at+1)
 		} else if t.callID == "" {
@@ -82,7 +82,7 @@ func (p *prompt) pairCalls() {
 }
 
 // isResultOf reports whether a tool's turn may be the result of a call.
-func (t *turn) answers(c toolCall) bool {
+func (t *turn) isResultOf(c toolCall) bool {
 	if t.callID != "" {
 		return t.callID == c.id
 	}
@@ -109,7 +109,7 @@ func (r *reading) arguments(c *toolCall, v rawjson.Value) {
 	if !v.IsObject() && !v.IsString() {
 		r.refuse("must be an object or a string")
 	}
-	r.reserve(2 * len(v))
+	r.reserveMemory(2 * len(v))
 	c.arguments, c.field = v, r.field()
 }
 

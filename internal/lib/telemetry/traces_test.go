@@ -103,7 +103,7 @@ func TestACollectorThatCannotKeepUpIsNamed(t *testing.T) {
 	})
 }
 
-func TestAWrongAnswerOfACollectorIsNamed(t *testing.T) {
+func TestAWrongResponseOfACollectorIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, c := range map[string]*fakeCollector{
 			"401 Unauthorized": {status: 401},
