@@ -14,7 +14,7 @@
 // Tracker.AppendEnd ends a response, and Tracker.AppendError aborts it. A Tracker also follows what it writes, so a response can be
 // resumed more than once. An Aggregator collects a stream into one body, for non-streaming requests.
 //
-// Package translate converts requests between the formats. Files named response*.go translate a response of any format, while
+// Package translate converts requests between the formats. response.go and response_*.go translate a response of any format, while
 // responses*.go implement OpenAI's Responses API.
 //
 // Invariants: a response has one last record. No character is lost or doubled. An id that the client has seen keeps its

@@ -60,7 +60,8 @@ const tempMark = ".new-"
 // DiskFull reports whether an error means that the disk is full or a quota is used up.
 func DiskFull(err error) bool {
 	const windowsDiskFull = syscall.Errno(112)
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || (runtime.GOOS == "windows" && errors.Is(err, windowsDiskFull))
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
+		(runtime.GOOS == "windows" && errors.Is(err, windowsDiskFull))
 }
 
 // SyncFolder makes new and changed names in a folder survive a power failure.
