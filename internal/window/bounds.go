@@ -7,79 +7,96 @@ import (
 )
 
 const (
-	// ramPart is the part of the memory that a model may take. Ollama evicts other models for one that needs more than
-	// sharedPart of what they leave.
-	ramPart, sharedPart = 0.75, 0.8
-	// blindGrowth is what a KV cache may take at least, if the size of the RAM is unknown.
+	// ramPart is the part of the memory that a model may take.
+	ramPart = 0.75
+	// sharedPart is the part of the remaining memory that a model may need before Ollama evicts other models for it.
+	sharedPart = 0.8
+	// blindGrowth is the number of bytes that a KV cache may always take if the size of the RAM is unknown.
 	blindGrowth = 2 << 30
-	unbounded   = largestSetting + 1
+	// unbounded is larger than any window. It stands for a limit that does not apply.
+	unbounded = largestSetting + 1
 )
 
-// bounds are the sizes between which a window is chosen.
+// bounds are the sizes between which a window is chosen. The comment of Decide shows them side by side.
 type bounds struct {
 	cost         Cost
-	alwaysSpills bool // even with the default window
+	alwaysSpills bool // the model does not fit on the GPU even with the default window
 
-	fits       int // the largest window that has stayed on the GPU
-	expected   int // the largest one that is expected to
-	tooLarge   int // the smallest one that has not
-	fails      int // the smallest one that has not even loaded
-	ceiling    int // no window beyond this is tried, not even with a partial offload
-	advertised int
+	largestFitted  int // the largest window that has stayed on the GPU, or 0
+	expected       int // the largest window that is estimated to stay on the GPU
+	smallestMissed int // the smallest window that has spilled or failed to load, or unbounded
+	smallestFailed int // the smallest window that has failed to load, or unbounded
+	ceiling        int // no window beyond this is tried, not even with a partial offload
+	advertised     int // the context length that clients are told
 }
 
+// bounds starts from the estimate and the settings, corrects them by what earlier loads have shown, and then applies the
+// limits of the memory.
 func (f *Facts) bounds() bounds {
-	b := bounds{cost: f.Cost.corrected(f.Samples), expected: unbounded, tooLarge: unbounded, fails: unbounded}
-	onGPU := 0 // by the estimate
+	b := bounds{
+		cost:           f.Cost.corrected(f.Samples),
+		expected:       unbounded,
+		smallestMissed: unbounded,
+		smallestFailed: unbounded,
+	}
+	inVRAM := 0
 	if f.Memory.VRAM > 0 {
-		onGPU = b.cost.tokensIn(float64(f.Memory.VRAM - gpuHeadroom))
-		b.expected = onGPU
+		inVRAM = b.cost.tokensIn(float64(f.Memory.VRAM - gpuHeadroom))
+		b.expected = inVRAM
 	}
 	allowed := min(f.Setting, f.Trained)
+
 	for _, s := range f.Samples {
 		switch s.Result {
 		case Fitted:
-			b.fits = s.Tokens
+			b.largestFitted = s.Tokens // the samples are sorted
 		case Spilled:
+			b.smallestMissed = min(b.smallestMissed, s.Tokens)
+			// The estimate drops by as many tokens as were on the CPU, and by at least an eighth.
 			excess := int(min(float64(s.Size-s.VRAM)/b.cost.PerToken, largestSetting))
-			b.tooLarge = min(b.tooLarge, s.Tokens)
-			b.expected = min(b.expected, (s.Tokens-max(excess, s.Tokens/8))/step*step)
+			b.expected = min(b.expected, roundDown(s.Tokens-max(excess, s.Tokens/8)))
 		case Failed:
-			b.fails = min(b.fails, s.Tokens)
+			b.smallestFailed = min(b.smallestFailed, s.Tokens)
 		case Crashed:
-			allowed = min(allowed, f.below(s.Tokens))
+			allowed = min(allowed, f.allowedAfterHarm(s.Tokens))
 		case Evicted:
-			if f.Memory.Pinned+f.Memory.Busy > 0 {
-				allowed = min(allowed, f.below(s.Tokens))
+			if f.Memory.protected() > 0 {
+				allowed = min(allowed, f.allowedAfterHarm(s.Tokens))
 			}
 		}
 	}
 	if f.Contested {
 		allowed = 0
 	}
-	b.alwaysSpills = b.fits == 0 && b.expected < f.floor()
-	if b.alwaysSpills { // a spill rules nothing out
-		b.expected, b.tooLarge = unbounded, unbounded
+	b.alwaysSpills = b.largestFitted == 0 && b.expected < f.baseline()
+	if b.alwaysSpills { // then a spill is no reason to avoid a window
+		b.expected = unbounded
+		b.smallestMissed = unbounded
 	}
-	b.tooLarge = min(b.tooLarge, b.fails)
-	b.expected = max(min(b.expected, b.fails*3/4/step*step), b.fits)
+	b.smallestMissed = min(b.smallestMissed, b.smallestFailed)
+	b.expected = min(b.expected, roundDown(b.smallestFailed*3/4))
+	b.expected = max(b.expected, b.largestFitted)
 
-	inFreeRAM := max(f.within(b.cost, f.Memory.All.Free), onGPU)
-	inAllRAM := max(f.within(b.cost, f.Memory.All.Total), onGPU)
-	besidePinned, besideBusy := f.beside(b.cost, f.Memory.Pinned), f.beside(b.cost, f.Memory.Pinned+f.Memory.Busy)
-	if f.Loaded == 0 { // two models take turns, and this one gets back what it had
-		besideBusy = max(besideBusy, b.fits)
+	inFreeRAM := max(f.largestWithin(b.cost, f.Memory.All.Free), inVRAM)
+	inAllRAM := max(f.largestWithin(b.cost, f.Memory.All.Total), inVRAM)
+	besidePinned := f.limitBeside(b.cost, f.Memory.Pinned)
+	besideBusy := f.limitBeside(b.cost, f.Memory.protected())
+	if f.Loaded == 0 { // if two models take turns in the memory, each gets back the window that it had
+		besideBusy = max(besideBusy, b.largestFitted)
 	}
 	b.ceiling = min(allowed, inFreeRAM, besidePinned, besideBusy)
-	b.advertised = max(min(allowed, inAllRAM, besidePinned, b.expected), f.floor())
-	if f.Default == 0 && f.LastDefault == 0 { // its owner may have set a default that is larger than the estimate
+
+	b.advertised = max(min(allowed, inAllRAM, besidePinned, b.expected), f.baseline())
+	defaultIsUnknown := f.Default == 0 && f.LastDefault == 0
+	if defaultIsUnknown { // Ollama may be configured with a default that is larger than the estimate
 		b.advertised = min(max(f.Setting, usualDefault(f.Memory.VRAM)), f.Trained)
 	}
 	return b
 }
 
-// below returns what is allowed after a window has done harm: half of it, or a smaller window that has worked.
-func (f *Facts) below(harmful int) int {
+// allowedAfterHarm returns the limit after a window has evicted a model or crashed the engine. That is half of the window, or
+// the largest smaller window that has worked if that is more.
+func (f *Facts) allowedAfterHarm(harmful int) int {
 	tokens := harmful / 2
 	for _, s := range f.Samples {
 		if s.Result == Fitted && s.Tokens < harmful {
@@ -89,10 +106,11 @@ func (f *Facts) below(harmful int) int {
 	return tokens
 }
 
-// floor returns the window that Ollama alone would give.
-func (f *Facts) floor() int { return cmp.Or(f.Default, f.LastDefault, cluster.UsualContext) }
+// baseline returns Ollama's default window, or the best guess at it.
+func (f *Facts) baseline() int { return cmp.Or(f.Default, f.LastDefault, cluster.UsualContext) }
 
-// usualDefault returns the window that Ollama chooses for so much VRAM. It errs upwards, because other programs take a part of it.
+// usualDefault returns the window that Ollama chooses for so much VRAM. Its thresholds are a little lower than Ollama's,
+// because other programs take a part of the VRAM.
 func usualDefault(vram int64) int {
 	switch {
 	case vram >= 44<<30:
@@ -103,28 +121,29 @@ func usualDefault(vram int64) int {
 	return cluster.UsualContext
 }
 
-// within returns the largest window that so much of Memory.All allows.
-func (f *Facts) within(c Cost, bytes int64) int {
-	unknownVRAM := f.Memory.GPU && f.Memory.VRAM == 0
+// largestWithin returns the largest window that so many bytes of Memory.All allow.
+func (f *Facts) largestWithin(c Cost, bytes int64) int {
 	switch {
-	case f.Memory.All.Total == 0:
+	case f.Memory.All.Total == 0: // the size of the RAM is unknown
 		return c.tokensIn(c.Fixed + max(c.Fixed, blindGrowth))
-	case unknownVRAM: // the GPU is taken to hold the weights
+	case f.Memory.hasUnknownVRAM(): // the GPU is assumed to hold the weights
 		return c.tokensIn(c.Fixed + ramPart*float64(bytes))
 	}
 	return c.tokensIn(ramPart * float64(bytes))
 }
 
-// beside returns the largest window that is not expected to evict other models of that size.
-func (f *Facts) beside(c Cost, others int64) int {
-	tokens := f.sharing(c, others)
-	if f.Loaded == 0 && tokens < f.floor() { // Ollama alone would evict them too
+// limitBeside is like largestBeside, but sets no limit if Ollama alone would evict the other models too.
+func (f *Facts) limitBeside(c Cost, others int64) int {
+	tokens := f.largestBeside(c, others)
+	evictsAnyway := f.Loaded == 0 && tokens < f.baseline()
+	if evictsAnyway {
 		return unbounded
 	}
 	return tokens
 }
 
-func (f *Facts) sharing(c Cost, others int64) int {
+// largestBeside returns the largest window that is not expected to evict other models, which take so many bytes.
+func (f *Facts) largestBeside(c Cost, others int64) int {
 	total := f.Memory.All.Total
 	if f.Memory.GPU {
 		total = f.Memory.VRAM
@@ -137,5 +156,6 @@ func (f *Facts) sharing(c Cost, others int64) int {
 
 // FitsBeside reports whether the model, with its default window, is expected to fit beside the pinned and busy ones.
 func (f *Facts) FitsBeside() bool {
-	return f.sharing(f.Cost.corrected(f.Samples), f.Memory.Pinned+f.Memory.Busy) >= f.floor()
+	cost := f.Cost.corrected(f.Samples)
+	return f.largestBeside(cost, f.Memory.protected()) >= f.baseline()
 }

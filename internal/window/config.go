@@ -47,7 +47,7 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// Canonical returns the configuration with each model by its CanonicalModel.
+// Canonical returns the configuration with its model names in the form of cluster.CanonicalModel.
 func (c Config) Canonical() Config {
 	models := make(map[string]int, len(c.Models))
 	for name, tokens := range c.Models {
@@ -57,7 +57,7 @@ func (c Config) Canonical() Config {
 	return c
 }
 
-// MaxFor returns the setting for a model of a canonical configuration.
+// MaxFor returns the largest window that a model may grow to. The configuration must be canonical.
 func (c Config) MaxFor(held cluster.Model) int {
 	if tokens, set := c.Models[cluster.CanonicalModel(held.Name)]; set {
 		return tokens

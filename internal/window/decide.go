@@ -9,96 +9,154 @@ import (
 )
 
 const (
-	// leastRoom is what even the smallest window leaves for a response, if the ceiling allows.
-	leastRoom = 1024
+	// responseRoom is the number of tokens that even the smallest window leaves for the response, if the ceiling allows.
+	responseRoom = 1024
 	// maxMisses is the number of misses after which a request takes only a window that has worked.
 	maxMisses = 4
 )
 
-// Decide returns the context window for a request.
+// Decide returns the context window for a request, in three steps:
+//
+//  1. best finds the window that suits the request, without regard to the cost of a reload.
+//  2. choose keeps the loaded window instead if that is good enough, because a reload loses the KV cache.
+//  3. The rest says how to carry that out: send the prompt, load the model first, or refuse the prompt.
+//
+// A load "spills" if a part of the model ends up on the CPU, and it "misses" if it spills or fails. These are the sizes that
+// the steps compare, with an example of each for a prompt of 9,000 tokens on a small GPU:
+//
+//	What the request wants
+//	  asked            4,096  what Ollama alone would give it: its num_ctx, or else the default window
+//	  smallest        10,240  the prompt and a short response
+//	  roomy           16,384  the default window, doubled until the prompt and a full response fit
+//
+//	What the node can give, usually in this order
+//	  baseline         4,096  Ollama's default window, or a guess at it; a prompt that fits it needs no growth
+//	  largestFitted    8,192  the largest window that has stayed on the GPU
+//	  expected        14,336  the largest that is estimated to stay on the GPU
+//	  smallestMissed  20,480  the smallest that has spilled or failed to load
+//	  smallestFailed  32,768  the smallest that has failed to load
+//	  ceiling         65,536  the limit from the settings, the RAM and other models; no window grows beyond it
+//
+//	What follows from these, at most the ceiling but at least the default window
+//	  proven           8,192  largestFitted: it is known to work
+//	  safe            14,336  expected: it should work. After maxMisses misses, it is the same as proven
+//
+// Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example.
 func Decide(f Facts, n Need, now time.Time) Plan {
-	d := decision{Facts: &f, Need: n, bounds: f.bounds(), asked: min(cmp.Or(n.NumCtx, f.Default), f.Trained)}
-
-	// The best window is the one that the request would get if nothing were loaded. A reload loses the KV cache, so the loaded
-	// window is used instead if it is good enough.
-	tokens, why := d.best()
-	slower := d.loadedIsSlowerThan(tokens)
-	switch {
-	case tokens > d.safe() && d.canCount():
-		tokens, why = f.Loaded, Counts
-	case !d.loadedServes(tokens, why):
-	case slower && n.Freedom != Any && now.Sub(f.NeededAt) >= f.keptFor(now):
-		if n.Misses == 0 {
-			why = cmp.Or(unfit(why), GoesBack)
-		}
-	default:
-		tokens, why = f.Loaded, cmp.Or(unfit(why), Shared)
+	d := decision{
+		Facts:  &f,
+		Need:   n,
+		bounds: f.bounds(),
+		asked:  min(cmp.Or(n.NumCtx, f.Default), f.Trained),
 	}
+	best, why := d.best()
+	loadedIsSlower := d.loadedIsSlowerThan(best)
+	tokens, why := d.choose(best, why, loadedIsSlower, now)
+	changesWindow := tokens != f.Loaded
 
-	p := Plan{Tokens: tokens, Why: why, Largest: d.advertised, NeedsLoaded: tokens != f.Loaded || !slower}
+	p := Plan{Tokens: tokens, Why: why, Largest: d.advertised}
+	p.NeedsLoaded = changesWindow || !loadedIsSlower
 	if tokens != d.asked {
 		p.NumCtx = tokens
 	}
-	// Another node may hold the prompt on its GPU. An estimate is no reason to refuse it.
-	exceeds := n.Counted && tokens > 0 && n.Prompt >= tokens
-	p.Refuse = n.MayRefuse && (exceeds || why == Promised && n.Misses > 0)
-	chosenHere := p.NumCtx > 0 || slower || n.Misses > 0
-	reloads := tokens != f.Loaded && chosenHere && n.Freedom != Fixed
-	p.Load = !p.Refuse && !f.Unlisted && (reloads || why == ShowsDefault)
+
+	// The prompt is refused if another node might hold it on its GPU. An estimated length is no reason to refuse it.
+	knownTooLong := n.Counted && tokens > 0 && n.Prompt >= tokens
+	knownToSpill := why == Promised && n.Misses > 0
+	p.Refuse = n.MayRefuse && (knownTooLong || knownToSpill)
+
+	// A window that this node has chosen is loaded before the prompt is sent, so that the node sees whether it fits.
+	chosenByNode := p.NumCtx > 0 || loadedIsSlower || n.Misses > 0
+	nodeReloads := changesWindow && chosenByNode && n.Freedom != Fixed
+	wantsLoad := nodeReloads || why == ShowsDefault
+	p.Load = wantsLoad && !p.Refuse && !f.Unlisted
 	return p
 }
 
-// keptFor returns how long a slow window stays after the last response that needed it.
-func (f *Facts) keptFor(now time.Time) time.Duration {
-	if now.Sub(f.GaveUpAt) < time.Hour { // that was too early, since it is back
-		return 5 * time.Minute
-	}
-	return time.Minute
-}
-
-// unfit returns the reason if it says that the prompt does not fit on the GPU, and otherwise "".
-func unfit(why Reason) Reason {
-	if why == TooLong || why == Promised {
-		return why
-	}
-	return ""
-}
-
+// decision holds the inputs of one call of Decide.
 type decision struct {
 	*Facts
 	Need
 	bounds
-	asked int // what Ollama alone would give the request
+	asked int // the window that Ollama alone would give the request
 }
 
-// best returns the window that suits the request best.
+// best returns the window that suits the request, without regard to the cost of a reload. 0 means Ollama's default window.
 func (d *decision) best() (int, Reason) {
-	switch {
-	case d.isRising():
-		return max(min(doubled(d.asked), d.safe()), d.asked), Rising
-	case d.Freedom != MayGrow, !cluster.Outgrows(d.Prompt, d.Output, d.floor()):
+	if d.isRising() {
+		withHeadroom := min(doubled(d.asked), d.safe())
+		return max(withHeadroom, d.asked), Rising
+	}
+	mustGrow := d.Freedom == MayGrow && cluster.Outgrows(d.Prompt, d.Output, d.baseline())
+	if !mustGrow {
 		return d.asked, AsAsked
-	case d.Default == 0, d.Loaded == 0 && d.MayBeFull: // it may be large enough, and what it evicts is not the fault of a larger one
+	}
+	// The default window is loaded first if it is unknown, because it may be large enough. The same goes if any load may evict
+	// a pinned model, so that the eviction is not blamed on a larger window.
+	anyLoadMayEvict := d.Loaded == 0 && d.MayBeFull
+	if d.Default == 0 || anyLoadMayEvict {
 		return 0, ShowsDefault
 	}
-	smallest := min(roundUp(d.Prompt+leastRoom), d.ceiling)
-	mayTry := d.Prompt < smallest && smallest < d.fails && d.Misses < maxMisses
+	return d.grown()
+}
+
+// grown returns the window for a prompt that outgrows the default window.
+func (d *decision) grown() (int, Reason) {
+	safe := d.safe()
+	careful := d.isCareful()
+	smallest := min(roundUp(d.Prompt+responseRoom), d.ceiling)
+
+	safeHoldsPrompt := d.Prompt < safe
+	safeHoldsResponse := safeHoldsPrompt && smallest <= safe
+	mayLoad := d.Prompt < smallest && smallest < d.smallestFailed && d.Misses < maxMisses
+	mayStayOnGPU := mayLoad && smallest < d.smallestMissed
+	onlyPromised := d.Prompt >= d.proven() && d.Prompt < d.Facts.Promised // no proven window holds it, but clients were told it fits
+
 	switch {
-	case d.Prompt < d.safe() && smallest <= d.safe() && !d.isCareful():
-		return min(d.roomy(), d.safe()), Grows
-	case mayTry && smallest < d.tooLarge && d.isCareful():
+	case safeHoldsResponse && !careful: // the usual case
+		return min(d.roomy(), safe), Grows
+	case mayStayOnGPU && careful:
 		return max(smallest, d.proven()), Smallest
-	case mayTry && smallest < d.tooLarge: // the estimate is against it, but the engine decides
+	case mayStayOnGPU: // the estimate says that it will spill, but only a load can tell
 		return max(smallest, d.nextStep()), Grows
-	case mayTry && d.Prompt < d.Facts.Promised && d.Prompt >= d.proven():
-		return max(smallest, min(roundUp(smallest+smallest/4), d.ceiling, (smallest+d.fails)/2/step*step)), Promised
-	case d.Prompt < d.safe():
-		return d.safe(), Grows
+	case mayLoad && onlyPromised: // it spills anyway, so it gets a quarter more for the next turns
+		quarterMore := roundUp(smallest + smallest/4)
+		halfwayToFailure := roundDown((smallest + d.smallestFailed) / 2)
+		return max(smallest, min(quarterMore, d.ceiling, halfwayToFailure)), Promised
+	case safeHoldsPrompt:
+		return safe, Grows
 	}
-	return d.safe(), TooLong
+	return safe, TooLong
+}
+
+// choose returns either the best window or the loaded one.
+func (d *decision) choose(best int, why Reason, loadedIsSlower bool, now time.Time) (int, Reason) {
+	// Before a risky load, the prompt goes to the loaded window, whose refusal tells its exact length.
+	if best > d.safe() && d.loadedCanCount() {
+		return d.Loaded, Counts
+	}
+	if !d.loadedIsGoodEnough(best, why) {
+		return best, why
+	}
+
+	// The loaded window would do. It is given up only if it is slow and no response has needed it for a while.
+	unneeded := now.Sub(d.NeededAt) >= d.keepsSlowWindowFor(now)
+	shrinks := loadedIsSlower && unneeded && d.Freedom != Any
+	exceedsGPU := why == TooLong || why == Promised // the plan keeps these reasons, whichever window it gets
+	if shrinks {
+		if d.Misses == 0 && !exceedsGPU {
+			why = GoesBack
+		}
+		return best, why
+	}
+	if !exceedsGPU {
+		why = Shared
+	}
+	return d.Loaded, why
 }
 
 // isRising reports whether num_ctx is just above the loaded window, as from a client that computes it from each prompt.
+// Such a client would cause a reload with every request.
 func (d *decision) isRising() bool {
 	if d.Freedom != MayShare || d.NumCtx == 0 || d.isCareful() {
 		return false
@@ -106,16 +164,13 @@ func (d *decision) isRising() bool {
 	return d.asked > d.Loaded && !cluster.WorthGrowing(d.Loaded, d.asked)
 }
 
-// canCount reports whether the loaded window would refuse a prompt whose length is only estimated. That costs no load.
-func (d *decision) canCount() bool {
-	return d.Freedom == MayGrow && !d.Counted && d.Loaded >= d.floor() && d.Prompt >= d.Loaded
-}
-
-// isCareful reports whether a try has to be as small as possible: one has just missed, or nobody knows whether it evicts a model.
+// isCareful reports whether the next load must be as small as possible. That is so after a miss, and if nobody can tell whether
+// it would evict another model.
 func (d *decision) isCareful() bool {
-	unknownVRAM := d.Memory.GPU && d.Memory.VRAM == 0
-	missed := d.Misses > 0 && (!d.alwaysSpills || d.fails < unbounded)
-	return missed || unknownVRAM && d.Memory.Pinned+d.Memory.Busy > 0
+	missesMatter := !d.alwaysSpills || d.smallestFailed < unbounded // if the model always spills, only a failed load matters
+	hasMissed := d.Misses > 0 && missesMatter
+	mayEvict := d.Memory.hasUnknownVRAM() && d.Memory.protected() > 0
+	return hasMissed || mayEvict
 }
 
 // safe returns the largest window that is expected to work.
@@ -127,7 +182,7 @@ func (d *decision) safe() int {
 }
 
 // proven returns the largest window that is known to work.
-func (d *decision) proven() int { return max(min(d.fits, d.ceiling), d.Default) }
+func (d *decision) proven() int { return max(min(d.largestFitted, d.ceiling), d.Default) }
 
 // roomy returns a window for the prompt and its response. It doubles, so that a growing conversation causes few loads.
 func (d *decision) roomy() int {
@@ -138,25 +193,36 @@ func (d *decision) roomy() int {
 	return tokens
 }
 
-// nextStep returns a try beyond the estimate: half as much again as has fitted, but only halfway to a window that has not.
+// nextStep returns the next window to try beyond the estimate.
 func (d *decision) nextStep() int {
-	return min(d.fits+d.fits/2, (d.fits+d.tooLarge)/2, d.ceiling) / step * step
+	halfMore := d.largestFitted + d.largestFitted/2
+	halfwayToMiss := (d.largestFitted + d.smallestMissed) / 2
+	return roundDown(min(halfMore, halfwayToMiss, d.ceiling))
 }
 
-// loadedServes reports whether the loaded window may take the place of the best one.
-func (d *decision) loadedServes(best int, why Reason) bool {
-	wish := cmp.Or(d.asked, d.LastDefault)
-	hasLoaded := d.Has(d.Loaded, Fitted) || d.loadedSpills()
+// loadedCanCount reports whether the prompt's length is only an estimate, and the loaded window would probably refuse it.
+// The refusal has the exact length, and costs no load.
+func (d *decision) loadedCanCount() bool {
+	wouldRefuse := d.Loaded >= d.baseline() && d.Prompt >= d.Loaded
+	return d.Freedom == MayGrow && !d.Counted && wouldRefuse
+}
+
+// loadedIsGoodEnough reports whether the loaded window may take the place of the best one.
+func (d *decision) loadedIsGoodEnough(best int, why Reason) bool {
+	atLeast := cmp.Or(d.asked, d.LastDefault) // no request gets less than with Ollama alone
+	isSeenLoaded := d.Has(d.Loaded, Fitted) || d.loadedSpills()
+	isStranded := d.Stranded == d.Loaded && !d.alwaysSpills
+	bestIsLargerAndFits := d.Loaded < best && best <= d.expected
 	switch {
 	case d.Loaded == 0, d.Freedom == Fixed:
 		return false
 	case d.Freedom == Any:
 		return true
-	case wish == 0, d.Loaded < wish:
+	case atLeast == 0, d.Loaded < atLeast:
 		return false
-	case d.Loaded > d.Setting && !hasLoaded: // a client's absurd num_ctx may well fail to load
+	case d.Loaded > d.Setting && !isSeenLoaded: // another client's huge num_ctx may still fail to load
 		return false
-	case d.Stranded == d.Loaded && !d.alwaysSpills && d.Loaded < best && best <= d.expected: // a reload brings it back to the GPU
+	case isStranded && bestIsLargerAndFits: // a reload brings the model back to the GPU
 		return false
 	case d.Freedom == MayShare, !cluster.Outgrows(d.Prompt, d.Output, d.Loaded):
 		return true
@@ -165,30 +231,47 @@ func (d *decision) loadedServes(best int, why Reason) bool {
 	case d.Loaded >= best:
 		return true
 	}
-	// A little more room is not worth a reload, unless the prompt needs it.
-	holds := d.Prompt+min(cmp.Or(d.Output, leastRoom), leastRoom) <= d.Loaded
-	if holds && (d.Misses > 0 || why == Promised) { // more room would cost yet another load, or more speed
+
+	// The best window is larger than the loaded one. The question is whether the difference is worth a reload.
+	shortResponse := min(cmp.Or(d.Output, responseRoom), responseRoom)
+	holdsPrompt := d.Prompt+shortResponse <= d.Loaded
+	growthIsCostly := d.Misses > 0 || why == Promised // it would take yet another load, or move more layers to the CPU
+	if holdsPrompt && growthIsCostly {
 		return true
 	}
-	return (holds || why == TooLong) && !cluster.WorthGrowing(d.Loaded, best)
+	reloadIsOptional := holdsPrompt || why == TooLong // a prompt that is too long is truncated in either window
+	return reloadIsOptional && !cluster.WorthGrowing(d.Loaded, best)
 }
 
 func (d *decision) loadedSpills() bool { return d.Stranded == d.Loaded || d.Has(d.Loaded, Spilled) }
 
-// loadedIsSlowerThan reports whether a smaller window would move a notable part of the model back to the GPU.
+// loadedIsSlowerThan reports whether the given window would move a notable part of the model back to the GPU.
 func (d *decision) loadedIsSlowerThan(tokens int) bool {
-	const notable = 0.05
-	tokens = cmp.Or(tokens, d.floor())
-	switch {
-	case tokens >= d.Loaded, !d.loadedSpills():
+	const notable = 0.05 // of the model's memory
+	tokens = cmp.Or(tokens, d.baseline())
+	if tokens >= d.Loaded || !d.loadedSpills() {
 		return false
-	case !d.alwaysSpills && tokens < d.tooLarge:
+	}
+	mayFitOnGPU := !d.alwaysSpills && tokens < d.smallestMissed
+	if mayFitOnGPU {
 		return true
 	}
-	return 2*tokens <= d.Loaded && d.cost.with(tokens) < (1-notable)*d.cost.with(d.Loaded)
+	isAtMostHalf := 2*tokens <= d.Loaded
+	savesMemory := d.cost.bytesFor(tokens) < (1-notable)*d.cost.bytesFor(d.Loaded)
+	return isAtMostHalf && savesMemory
 }
 
-// doubled returns the next power of two that is worth a reload.
+// keepsSlowWindowFor returns how long a window that spills stays loaded after the last response that needed it.
+func (f *Facts) keepsSlowWindowFor(now time.Time) time.Duration {
+	if now.Sub(f.GaveUpAt) < time.Hour { // it was given up recently and was needed again, so it now stays longer
+		return 5 * time.Minute
+	}
+	return time.Minute
+}
+
+// doubled returns the next power of two that is more than a quarter larger, and therefore worth a reload.
 func doubled(tokens int) int { return 1 << bits.Len(uint(tokens+tokens/4)) }
 
-func roundUp(tokens int) int { return (tokens + step - 1) / step * step }
+func roundUp(tokens int) int { return roundDown(tokens + step - 1) }
+
+func roundDown(tokens int) int { return tokens / step * step }

@@ -35,7 +35,7 @@ func loaded(tokens int, result Result) change {
 		s := Sample{Tokens: tokens, Result: result, At: now}
 		f.Loaded = 0
 		if result == Fitted || result == Spilled {
-			s.Size, f.Loaded = int64(dense.with(tokens)), tokens
+			s.Size, f.Loaded = int64(dense.bytesFor(tokens)), tokens
 			s.VRAM = s.Size
 		}
 		if result == Spilled {

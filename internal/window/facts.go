@@ -16,7 +16,7 @@ import (
 // Facts are what a node knows about one model in its Ollama.
 type Facts struct {
 	Setting     int // context.max for this model
-	Trained     int
+	Trained     int // the context length that the model was trained for
 	Default     int // the window of a request without num_ctx, as the running engine has shown it
 	LastDefault int // the same, but perhaps from before a restart
 	Cost        Cost
@@ -24,50 +24,58 @@ type Facts struct {
 
 	Runner
 
-	Promised  int  // the largest window that clients may have been told of lately
+	Promised  int  // the largest window that was recently advertised to clients
 	Contested bool // a program that uses Ollama directly keeps reloading the model
 	Unlisted  bool // the engine unloads the model at once, so a load shows nothing
-	// MayBeFull says that Ollama may evict a pinned model for this one in any window, because it limits their number.
+	// MayBeFull says that loading this model may evict a pinned one whatever the window, because Ollama limits the number of loaded
+	// models.
 	MayBeFull bool
 }
 
 // Runner is what is known about the process that runs a model. All models with the same weights share it.
 type Runner struct {
-	Loaded   int       // the window that is loaded, or will be for the requests that were sent
-	Stranded int       // equals Loaded if that has spilled for want of VRAM which is free again
+	Loaded int // the window that is loaded, or that the requests already sent will load
+	// Stranded equals Loaded if that window has spilled for lack of VRAM that is now free again. Otherwise it is 0.
+	Stranded int
 	NeededAt time.Time // when the last response ended whose Plan had NeedsLoaded
-	GaveUpAt time.Time // when a slow window was last given up
-	Samples  []Sample  // in the order of their windows; see Record
+	GaveUpAt time.Time // when a slow window was last replaced by a smaller one
+	Samples  []Sample  // sorted by their windows; see Record
 }
 
 // Memory is what the machine has for the model. It includes what the loaded models take, because Ollama can evict them.
 type Memory struct {
 	GPU  bool
-	VRAM int64 // that other programs leave to Ollama
+	VRAM int64 // what other programs leave to Ollama
 	// All is RAM and VRAM together, or only RAM if VRAM is unknown.
 	All cluster.Memory
-	// Pinned and Busy are what other models take that must stay loaded.
+	// Pinned and Busy are the sizes of the other models that must stay loaded: those with an unlimited keep-alive, and those
+	// that were used recently.
 	Pinned, Busy int64
 }
+
+// protected returns the size of all other models that a larger window must not evict.
+func (m Memory) protected() int64 { return m.Pinned + m.Busy }
+
+func (m Memory) hasUnknownVRAM() bool { return m.GPU && m.VRAM == 0 }
 
 // Freedom says how a request's window may be changed.
 type Freedom uint8
 
 // The freedoms.
 const (
-	Fixed    Freedom = iota // not at all
-	MayShare                // to a larger one that spares reloads
-	MayGrow                 // also to one that holds the prompt
+	Fixed    Freedom = iota // the window must not be changed
+	MayShare                // the request may get a larger window if that avoids reloads
+	MayGrow                 // the window may also grow to hold the prompt
 	Any                     // the request has no prompt, and takes whatever is loaded
 )
 
 // Need describes a request.
 type Need struct {
 	Freedom Freedom
-	NumCtx  int  // the request's own
-	Prompt  int  // its probable length
+	NumCtx  int  // the request's own num_ctx, or 0
+	Prompt  int  // the prompt's length, which is an estimate unless Counted is set
 	Counted bool // the engine has counted the prompt
-	Output  int  // the limit of the response
+	Output  int  // the most tokens that the response may have
 	// MayRefuse says that the entry node looks for another node if the prompt does not fit here.
 	MayRefuse bool
 	// Misses is the number of windows that have spilled or failed to load for this request.
@@ -76,13 +84,13 @@ type Need struct {
 
 // Plan is the window for one request.
 type Plan struct {
-	Tokens int
-	NumCtx int // that the request must carry; 0 leaves it as it is
+	Tokens int // the window; 0 stands for Ollama's default while that is unknown
+	NumCtx int // the num_ctx that the request must carry; 0 leaves the request as it is
 	// Load says that the model is loaded first, without the prompt. Then Decide runs again, with what that has shown.
 	Load bool
 	// Refuse says that the prompt goes back to the entry node.
 	Refuse bool
-	// NeedsLoaded says that no smaller window would serve the request better.
+	// NeedsLoaded says that no smaller window would serve the request better, so the request keeps a slow window from shrinking.
 	NeedsLoaded bool
 	// Largest is the window to advertise, whatever the Need.
 	Largest int

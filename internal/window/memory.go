@@ -9,43 +9,56 @@ import (
 const (
 	// gpuHeadroom is the VRAM that llama.cpp leaves free, and that the driver takes for its process.
 	gpuHeadroom = 1280 << 20
-	// computeShare is the divisor of the weights that estimates a model's compute buffers.
+	// A model's compute buffers are estimated as the size of its weights divided by computeShare.
 	computeShare = 32
 	// step is the multiple of tokens to which windows are rounded.
 	step = 1024
 )
 
-// Cost estimates the memory that a model takes.
+// Cost estimates the memory that a model takes, in bytes: a fixed part, and a part for each token of its window.
 type Cost struct{ Fixed, PerToken float64 }
 
 // CostOf estimates the cost from the model's shape, or else from its size. Each slot has a KV cache of its own.
 func CostOf(held cluster.Model, slots int) Cost {
-	const usualShare, least, most = 1 << 15, 1 << 10, 160 << 10 // a dense 8B model of 5 GB takes 128 KiB for a token
-	c := Cost{Fixed: float64(held.Size), PerToken: float64(min(max(held.Size/usualShare, least), most))}
+	const (
+		usualShare    = 1 << 15 // a dense 8B model of 5 GB takes 128 KiB for a token
+		leastPerToken = 1 << 10
+		mostPerToken  = 160 << 10
+	)
+	perToken := min(max(held.Size/usualShare, leastPerToken), mostPerToken)
+	c := Cost{Fixed: float64(held.Size), PerToken: float64(perToken)}
 	if f := held.Footprint; f != nil && f.PerToken > 0 {
-		c = Cost{Fixed: float64(cmp.Or(f.Weights, held.Size)), PerToken: float64(cmp.Or(f.PerLaterToken, f.PerToken))}
+		c.Fixed = float64(cmp.Or(f.Weights, held.Size))
+		c.PerToken = float64(cmp.Or(f.PerLaterToken, f.PerToken))
 	}
 	c.Fixed += c.Fixed / computeShare
 	c.PerToken *= float64(max(slots, 1))
 	return c
 }
 
-func (c Cost) with(tokens int) float64 { return c.Fixed + float64(tokens)*c.PerToken }
+// bytesFor returns the memory that the model takes with a window.
+func (c Cost) bytesFor(tokens int) float64 { return c.Fixed + float64(tokens)*c.PerToken }
 
 // tokensIn returns the largest window with which the model fits into so many bytes.
 func (c Cost) tokensIn(bytes float64) int {
-	return int(min(max(bytes-c.Fixed, 0)/c.PerToken, largestSetting)) / step * step
+	tokens := max(bytes-c.Fixed, 0) / c.PerToken
+	return roundDown(int(min(tokens, largestSetting)))
 }
 
 // corrected returns the cost as the samples show it, which includes a quantized KV cache and the number of slots. Ollama's sizes
 // can lack whole buffers, as for models with sliding-window attention. So a size or slope that no setting explains is ignored.
 func (c Cost) corrected(samples []Sample) Cost {
-	const leastSlope, mostSlope = 0.25, 16 // of the estimate: q4_0, and many slots
-	var first, last Sample
+	// The real cost of a token may differ from the estimate by these factors.
+	const (
+		leastSlope = 0.25 // with a KV cache in q4_0
+		mostSlope  = 16   // with many slots
+	)
+	var first, last Sample // the plausible samples with the smallest and the largest window
 	for _, s := range samples {
-		most := 2*c.Fixed + blindGrowth + mostSlope*c.PerToken*float64(s.Tokens)
-		if s.Size > 0 && float64(s.Size) <= most {
-			first, last = cmp.Or(first, s), s
+		largestPlausible := 2*c.Fixed + blindGrowth + mostSlope*c.PerToken*float64(s.Tokens)
+		if s.Size > 0 && float64(s.Size) <= largestPlausible {
+			first = cmp.Or(first, s)
+			last = s
 		}
 	}
 	if first.Size == 0 {
@@ -61,13 +74,18 @@ func (c Cost) corrected(samples []Sample) Cost {
 
 // Largest estimates the largest window of a model that a node does not have yet, whatever the settings; 0 if that is unknown.
 func Largest(t cluster.Target, held cluster.Model) int {
-	room, gpu := t.Machine().ForModels(), t.Machine().Accelerated()
-	if held.Footprint == nil || room.All.Total == 0 || gpu && room.Fast.Total == 0 {
+	room := t.Machine().ForModels()
+	hasGPU := t.Machine().Accelerated()
+	unknownVRAM := hasGPU && room.Fast.Total == 0
+	if held.Footprint == nil || room.All.Total == 0 || unknownVRAM {
 		return 0
 	}
 	f := Facts{
-		Setting: largestSetting, Trained: held.Footprint.Context, Default: min(cluster.UsualContext, held.Footprint.Context),
-		Cost: CostOf(held, t.Slots.Total), Memory: Memory{GPU: gpu, VRAM: room.Fast.Total, All: room.All},
+		Setting: largestSetting,
+		Trained: held.Footprint.Context,
+		Default: min(cluster.UsualContext, held.Footprint.Context),
+		Cost:    CostOf(held, t.Slots.Total),
+		Memory:  Memory{GPU: hasGPU, VRAM: room.Fast.Total, All: room.All},
 	}
 	return f.bounds().advertised
 }

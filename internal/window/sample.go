@@ -29,14 +29,16 @@ const (
 )
 
 const (
-	// missLasts is how long a window that spilled or failed is avoided, and harmLasts one that evicted a model or killed the engine.
-	missLasts, harmLasts = 30 * time.Minute, 6 * time.Hour
-	// freedVRAM is what other programs must give back before such a window is tried again earlier.
+	// missLasts is how long a window that spilled or failed to load is avoided.
+	missLasts = 30 * time.Minute
+	// harmLasts is how long a window that evicted a model or crashed the engine is avoided.
+	harmLasts = 6 * time.Hour
+	// freedVRAM is how much VRAM other programs must free for a missed window to be tried again before missLasts is over.
 	freedVRAM  = 1 << 30
 	maxSamples = 32
 )
 
-// Missed reports whether the window did not fit for want of memory, which other programs may give back.
+// Missed reports whether the window did not fit for lack of memory, which other programs may free later.
 func (s Sample) Missed() bool { return s.Result == Spilled || s.Result == Failed }
 
 // Holds reports whether the sample still counts when Ollama has so much VRAM.
@@ -50,14 +52,17 @@ func (s Sample) Holds(vram int64, now time.Time) bool {
 	return now.Sub(s.At) < harmLasts
 }
 
-// Age forgets the samples that no longer hold. A model that has spilled stays where it is, but that says nothing about its next load.
+// Age forgets the samples that no longer hold. If VRAM was freed since the loaded window spilled, it sets Stranded: the model stays
+// partly on the CPU, but its next load may fit.
 func (r *Runner) Age(vram int64, now time.Time) {
 	if r.Stranded != r.Loaded {
 		r.Stranded = 0
 	}
 	for i, s := range r.Samples {
 		r.Samples[i].Available = min(s.Available, vram)
-		if s.Result == Spilled && s.Tokens == r.Loaded && vram >= s.Available+freedVRAM {
+		isLoadedSpill := s.Result == Spilled && s.Tokens == r.Loaded
+		vramWasFreed := vram >= s.Available+freedVRAM
+		if isLoadedSpill && vramWasFreed {
 			r.Stranded = r.Loaded
 		}
 	}
@@ -66,15 +71,7 @@ func (r *Runner) Age(vram int64, now time.Time) {
 
 // Record adds a sample, and removes the older ones that it contradicts.
 func Record(samples []Sample, s Sample) []Sample {
-	samples = slices.DeleteFunc(samples, func(old Sample) bool {
-		switch {
-		case s.Result == Fitted && (old.Missed() || old.Result == Crashed):
-			return old.Tokens <= s.Tokens
-		case s.Missed() && old.Result == Fitted:
-			return old.Tokens >= s.Tokens
-		}
-		return old.Tokens == s.Tokens && (old.Result == s.Result || old.Missed() && s.Missed())
-	})
+	samples = slices.DeleteFunc(samples, s.supersedes)
 	if len(samples) == maxSamples {
 		oldest := slices.MinFunc(samples, func(a, b Sample) int { return a.At.Compare(b.At) })
 		samples = slices.DeleteFunc(samples, func(old Sample) bool { return old == oldest })
@@ -82,6 +79,18 @@ func Record(samples []Sample, s Sample) []Sample {
 	samples = append(samples, s)
 	slices.SortStableFunc(samples, func(a, b Sample) int { return cmp.Compare(a.Tokens, b.Tokens) })
 	return samples
+}
+
+// supersedes reports whether the sample contradicts or repeats an older one.
+func (s Sample) supersedes(old Sample) bool {
+	switch {
+	case s.Result == Fitted && (old.Missed() || old.Result == Crashed):
+		return old.Tokens <= s.Tokens
+	case s.Missed() && old.Result == Fitted:
+		return old.Tokens >= s.Tokens
+	}
+	bothMissed := old.Missed() && s.Missed()
+	return old.Tokens == s.Tokens && (old.Result == s.Result || bothMissed)
 }
 
 // Has reports whether a load with this window has had that result.
