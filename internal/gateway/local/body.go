@@ -21,7 +21,8 @@ import (
 const (
 	showRoute    = "/api/show"
 	compactRoute = dialect.ResponsesRoute + "/compact"
-	// maxConverted bounds the body of a request that is converted or counted, in bytes and without its images. No model reads as much.
+	// maxConverted bounds the body of a request that is converted or counted, in bytes and without its images. No model's context
+	// window holds that much.
 	maxConverted = 8 << 20
 )
 
@@ -37,45 +38,58 @@ type outgoing struct {
 	mustFit     bool   // the prompt is refused, and not truncated, if it is too long
 	needsCount  bool   // the route cannot refuse it, so visit.count has to
 	needsLoaded bool   // the model must have been loaded under its own name
-	manifest    string // by which it names the model, or ""
-	// response makes the engine's response that of the client's request. It may be nil.
+	manifest    string // the uploaded manifest that the request names as its model, or ""
+	// response edits the engine's response into what the client's original request would have got. It may be nil.
 	response func(*http.Response) error
 }
 
 // outgoing returns the call for a window. /v1 has neither num_ctx nor truncate, so there the request names a manifest with that
 // window. If the engine does not take manifests, the request is converted to Ollama's own API.
 func (v *visit) outgoing(plan window.Plan) (outgoing, error) {
-	out, route := outgoing{Request: v.HTTP, surelyFits: v.surelyFits(plan)}, v.Request.Path
+	route := v.Request.Path
+	out := outgoing{Request: v.HTTP, surelyFits: v.surelyFits(plan)}
 	out.mustFit = !out.surelyFits && v.mustFit(plan)
+
 	unchanged := plan.NumCtx == 0 && !out.mustFit && !v.trimmed
-	switch {
-	case unchanged && v.lacksUsage():
-		v.sendOnV1(plan, &out)
-	case unchanged && v.prompted: // the engine would wait for a body that has been read
-		out.Request = v.request(route, v.Body, plan)
-	case unchanged:
-	case v.isNative():
-		out.Request = v.request(route, inWindow(v.text(), plan, out.mustFit), plan)
-	case v.staysOnV1(plan, &out):
-		out.needsCount, out.needsLoaded = out.mustFit, true
-		v.sendOnV1(plan, &out)
-	case v.Fields.Has(dialect.WebSearch) && !cluster.Outgrows(v.need.Prompt, v.need.Output, cmp.Or(v.held.Context, cluster.UsualContext)):
-		return out, errWebSearch
-	default:
-		call, err := v.convert(native.Convert)
-		if err != nil {
-			return out, err
+	if unchanged {
+		if v.lacksUsage() {
+			v.prepareForV1(plan, &out)
+		} else if v.prompted { // the original body has been read, and the engine would wait for it
+			out.Request = v.request(route, v.Body, plan)
 		}
-		out.mustFit = v.mustFit(plan) // it costs nothing here
-		refuses := out.mustFit || v.engineRefuses()
-		out.Request = v.request(call.Route, call.WithImages(inWindow(call.Body, plan, refuses)), plan)
-		out.response = call.TranslateResponse
+		return out, nil
 	}
+	if v.isNative() {
+		out.Request = v.request(route, inWindow(v.text(), plan, out.mustFit), plan)
+		return out, nil
+	}
+	staysOnV1 := v.staysOnV1(plan, &out)
+	if staysOnV1 {
+		out.needsCount = out.mustFit
+		out.needsLoaded = true
+		v.prepareForV1(plan, &out)
+		return out, nil
+	}
+
+	// A converted request loses its web search, which is accepted only if the prompt needs a larger window.
+	usualWindow := cmp.Or(v.held.Context, cluster.UsualContext)
+	if v.Fields.Has(dialect.WebSearch) && !cluster.Outgrows(v.need.Prompt, v.need.Output, usualWindow) {
+		return out, errWebSearch
+	}
+	call, err := v.convert(native.Convert)
+	if err != nil {
+		return out, err
+	}
+	out.mustFit = v.mustFit(plan) // even if it surely fits, because Ollama's own API checks that at no cost
+	refuses := out.mustFit || v.engineRefuses()
+	out.Request = v.request(call.Route, call.WithImages(inWindow(call.Body, plan, refuses)), plan)
+	out.response = call.TranslateResponse
 	return out, nil
 }
 
-// sendOnV1 completes a call that stays on its own route. The response loses the traces of what the node has changed.
-func (v *visit) sendOnV1(plan window.Plan, out *outgoing) {
+// prepareForV1 builds the request for a call that stays on its route of /v1. It also has the response edited, so that the client
+// does not see what the node has changed.
+func (v *visit) prepareForV1(plan window.Plan, out *outgoing) {
 	var fields []rawjson.Field
 	var edits []func(string) string
 	if out.manifest != "" {
@@ -102,7 +116,7 @@ func (c *Call) text() []byte {
 	return c.Body[0]
 }
 
-// object returns the body's JSON, which was read before.
+// object returns the body as JSON. It is known to be valid.
 func (c *Call) object() rawjson.Value { return bytes.TrimSpace(c.text()) }
 
 // convert converts the request to Ollama's own API.
@@ -127,9 +141,12 @@ func (v *visit) convert(with func(string, []byte, native.Model) (*native.Call, e
 	return v.converted, err
 }
 
-// borrowToConvert takes the memory for decoding so many bytes of a body.
+// borrowToConvert borrows from the Budget the memory for decoding size bytes of a body.
 func (v *visit) borrowToConvert(body []byte, size int) (giveBack func(), err error) {
-	const copies, perValue = 6, 512 // decoding takes about so much
+	const (
+		copies   = 6   // about how often decoding has the text in memory
+		perValue = 512 // about how many bytes it takes for each JSON value
+	)
 	values := bytes.Count(body, []byte("{")) + bytes.Count(body, []byte("[")) + bytes.Count(body, []byte(","))
 	return v.Memory.Borrow(int64(copies*max(size, 0) + perValue*values))
 }
@@ -138,7 +155,8 @@ func (v *visit) dropConversion() {
 	if v.giveBack != nil {
 		v.giveBack()
 	}
-	v.converted, v.giveBack = nil, nil
+	v.converted = nil
+	v.giveBack = nil
 }
 
 // inWindow returns a body of Ollama's own API with the fields for a window.
@@ -150,7 +168,8 @@ func inWindow(body []byte, plan window.Plan, mustFit bool) rawjson.Pieces {
 	return rawjson.With(body, fields...)
 }
 
-// keepAliveFields returns the keep_alive of the requests that prepare the call: its own, or else what the model would lose.
+// keepAliveFields returns the keep_alive for the requests that prepare the call. That is the call's own, or else the one that a
+// reload would lose.
 func (v *visit) keepAliveFields() []rawjson.Field {
 	if v.setsKeepAlive() && !v.Fields.Has(dialect.NoKeepAlive) {
 		return []rawjson.Field{{Name: "keep_alive", Value: rawjson.Pieces{v.object().Get("keep_alive")}}}
@@ -179,12 +198,16 @@ func (v *visit) loading(plan window.Plan, fields ...rawjson.Field) *http.Request
 
 // request returns the call's HTTP request with another route and body.
 func (v *visit) request(route string, body rawjson.Pieces, plan window.Plan) *http.Request {
-	r, u, header := *v.Request, *v.HTTP.URL, v.HTTP.Header.Clone()
+	r := *v.Request
+	u := *v.HTTP.URL
+	header := v.HTTP.Header.Clone()
 	if plan.NumCtx > 0 {
-		r.NumCtx, r.DefaultContext = plan.NumCtx, false
+		r.NumCtx = plan.NumCtx
+		r.DefaultContext = false
 	}
 	if route != r.Path {
-		r.Path, u = route, url.URL{Scheme: u.Scheme, Host: u.Host, Path: route}
+		r.Path = route
+		u = url.URL{Scheme: u.Scheme, Host: u.Host, Path: route}
 		header.Del("Accept")
 	}
 	return post(cluster.WithRequest(v.ctx, &r), &u, header, body)

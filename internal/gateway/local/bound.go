@@ -10,9 +10,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// A prompt need not be counted if it fits even at worst: with a token for each byte, and with each byte that a template may escape
-// escaped. On /v1, where counting takes time, a conversation's last turn is known by the engine's own count, so only what is new is
-// taken at its worst. The count in each response checks that bound: see noteCount.
+// A prompt need not be counted if it fits even in the worst case: each byte is a token, and the template escapes every byte that it
+// can. Counting takes time on /v1. So there the node remembers the engine's count of a conversation's last turn, and assumes the
+// worst case only for the new messages. noteCount checks this upper bound against the count in each response.
 
 // maxCounts is the number of earlier prompts that are known for each model.
 const maxCounts = 16
@@ -20,10 +20,11 @@ const maxCounts = 16
 // worstCase returns the most tokens that a template makes of a text. Go's templates print <, > and & as \u003c and so on.
 func worstCase(text []byte) int {
 	const escapeAdds = len(`\u003c`) - 1
-	return len(text) + escapeAdds*(bytes.Count(text, []byte("<"))+bytes.Count(text, []byte(">"))+bytes.Count(text, []byte("&")))
+	escaped := bytes.Count(text, []byte("<")) + bytes.Count(text, []byte(">")) + bytes.Count(text, []byte("&"))
+	return len(text) + escapeAdds*escaped
 }
 
-// surelyFits reports whether the prompt fits the plan's window at worst.
+// surelyFits reports whether the prompt fits the plan's window even in the worst case. On /v1 it also resets v.tally.
 func (v *visit) surelyFits(plan window.Plan) bool {
 	tokens := cmp.Or(plan.Tokens, LeastWindow)
 	if v.isKnownToExceed(plan) {
@@ -56,17 +57,17 @@ func (v *visit) surelyFits(plan window.Plan) bool {
 	return true
 }
 
-// outline tells whether one prompt continues another, without their text.
+// outline is a prompt's fingerprint. It shows whether one prompt continues another, without keeping their text.
 type outline struct {
-	// frame is a hash of all that lets a template render the same messages differently, such as the level of thinking, or who
-	// has the last word.
+	// frame is a hash of everything that lets a template render the same messages differently, such as the level of thinking or the
+	// role of the last message.
 	frame  uint64
 	pieces []piece // the tools, the system prompt, and then the messages
 }
 
 type piece struct {
 	hash  uint64
-	worst int
+	worst int // see worstCase
 }
 
 // maxPieces bounds the memory of an outline. A prompt with more messages is counted each time.
@@ -91,7 +92,7 @@ func outlineOf(route string, body []byte) outline {
 			return outline{}
 		}
 		o.pieces = append(o.pieces, pieceOf(message))
-		last = cmp.Or(kindOf(message), last)
+		last = cmp.Or(authorOf(message), last)
 	}
 	o.frame = maphash.String(outlineSeed, route) + uint64(last)
 	for _, name := range []string{"think", "thinking", "reasoning", "reasoning_effort", "output_config", "tool_choice"} {
@@ -105,15 +106,17 @@ func outlineOf(route string, body []byte) outline {
 func pieceOf(value rawjson.Value) piece {
 	p := piece{worst: worstCase(value)}
 	value.Strings(func(key rawjson.Escaped, text rawjson.Value) {
-		if !key.Is("type") && !key.Is("ttl") && !bytes.HasPrefix(text, []byte(`"x-anthropic-billing-header`)) {
+		isCacheControl := key.Is("type") || key.Is("ttl")
+		isBillingHeader := bytes.HasPrefix(text, []byte(`"x-anthropic-billing-header`))
+		if !isCacheControl && !isBillingHeader {
 			p.hash = p.hash*31 + maphash.Bytes(outlineSeed, text)
 		}
 	})
 	return p
 }
 
-// addsTo returns the most tokens that a prompt has beyond an earlier one. It reports false unless it begins with all of that one:
-// a template might otherwise show what it has hidden before, such as reasoning.
+// addsTo returns the most tokens that a prompt adds to an earlier one. continues is false unless the prompt begins with the whole
+// earlier one, because a template might otherwise print what it has hidden before, such as reasoning.
 func (o outline) addsTo(earlier outline) (tokens int, continues bool) {
 	if o.frame != earlier.frame || len(o.pieces) < len(earlier.pieces) {
 		return 0, false
@@ -131,7 +134,7 @@ func (o outline) addsTo(earlier outline) (tokens int, continues bool) {
 	return tokens, true
 }
 
-// counts are a model's last prompts on /v1 that the engine has read whole.
+// counts are the lengths of a model's last prompts on /v1 that the engine has processed without truncation.
 type counts struct {
 	recent   []count // the newest first
 	exceeded bool    // a prompt had more tokens than its bound, so no bound is trusted

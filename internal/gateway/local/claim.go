@@ -13,7 +13,8 @@ import (
 const (
 	// expiryLag is how long after a response the View may take to show the model's new expiry.
 	expiryLag = 3 * time.Second
-	// ownerPause is how long a direct prompt keeps a model of the cluster. Ollama alone would keep it that long too.
+	// ownerPause is how long a model of the cluster stays loaded after another program has prompted it. Ollama alone would keep it
+	// that long too.
 	ownerPause = defaultKeepAlive
 )
 
@@ -24,31 +25,33 @@ type ClusterLoad struct {
 	PromptedAt time.Time     `json:"prompted_at,omitzero"` // when another program last used the model
 }
 
-// claim follows the calls for one runner. Engines.mu guards it.
+// claim tracks whether the cluster or the machine's owner has loaded a runner. Engines.mu guards it.
 type claim struct {
 	ClusterLoad
-	ours         bool
-	calls        int
-	endedAt      time.Time // of the last call
-	unloadedAt   time.Time // by a call; the engine may list the model a little longer
-	setKeepAlive bool      // by a call since the claim was last settled
+	ours         bool      // the cluster has loaded the model
+	calls        int       // the node's running calls for it
+	endedAt      time.Time // when the last call ended
+	unloadedAt   time.Time // when a call unloaded it; the engine may list the model a little longer
+	setKeepAlive bool      // a call has set the keep-alive since the claim was last settled
 }
 
+// isSettled reports whether the node's own calls can no longer explain a change of the model's expiry.
 func (c *claim) isSettled(now time.Time) bool { return c.calls == 0 && now.Sub(c.endedAt) > expiryLag }
 
 // isOwners reports whether the machine's owner may have loaded the model, or is using it.
 func (c *claim) isOwners(now time.Time) bool { return !c.ours || now.Sub(c.PromptedAt) < ownerPause }
 
-// follow takes a model from the engine's list. Whoever gives it another keep-alive has made it theirs.
-// usual is the server's keep-alive, to which any reload returns.
+// follow updates the claim from the model's entry in /api/ps. A program that gives the model another keep-alive makes it the
+// owner's. usual is the server's keep-alive, to which any reload returns.
 func (c *claim) follow(l cluster.Loaded, usual time.Duration, now time.Time) {
-	switch lasts := keepAliveAt(l, now); {
-	case l.ExpiresAt.Equal(c.ExpiresAt):
-	case c.isSettled(now):
+	lasts := keepAliveAt(l, now)
+	expiryMoved := !l.ExpiresAt.Equal(c.ExpiresAt)
+	switch {
+	case expiryMoved && c.isSettled(now): // another program has used the model
 		wasLoaded := !c.ExpiresAt.IsZero()
 		c.ours = c.ours && wasLoaded && lasts == c.KeepAlive
 		c.PromptedAt = now
-	default:
+	case expiryMoved: // probably by a call of the node, unless the keep-alive has grown without one asking for that
 		isLonger := c.KeepAlive > 0 && (lasts == forever || lasts > max(c.KeepAlive, usual))
 		c.ours = c.ours && (c.setKeepAlive || !isLonger)
 		c.KeepAlive = lasts
@@ -71,7 +74,9 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 	}
 	for _, l := range t.Loaded {
 		c := e.claimOf(keyIn(t, l))
-		if before, had := e.earlier.Loads[l.Name]; had && c.ExpiresAt.IsZero() && before.ExpiresAt.Equal(l.ExpiresAt) {
+		before, had := e.beforeRestart.Loads[l.Name]
+		unusedSinceRestart := had && c.ExpiresAt.IsZero() && before.ExpiresAt.Equal(l.ExpiresAt)
+		if unusedSinceRestart {
 			c.ClusterLoad = before
 			c.ours = true
 		}
@@ -87,7 +92,8 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 	})
 }
 
-// beginCall comes before a call, and endCall after it. With claims, a model that the call loads is the cluster's.
+// beginCall counts a call in its model's claim, until endCall. If claims is set and the call loads the model, the model becomes the
+// cluster's.
 func (e *Engines) beginCall(t cluster.Target, name string, claims, setsKeepAlive bool) *claim {
 	held, listed := t.Model(name)
 	if !listed || !t.IsMain() {

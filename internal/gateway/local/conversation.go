@@ -38,20 +38,23 @@ func messagesField(route string) string {
 	return "messages"
 }
 
-// block is the beginning of a conversation. Its system messages stay, and so does the user's message on which an agent is working
-// at its end: many templates refuse a conversation without it. Both numbers are offsets in the list.
-type block struct{ end, task int }
+// block is the beginning of a conversation, which is to be dropped. Its system messages stay. So does the user's message that an
+// agent is still working on, because many templates refuse a conversation without it.
+type block struct {
+	end  int // the offset in the list of the first message after the block
+	task int // the offset of the user's message that stays, or noTask
+}
 
 const noTask = -1
 
-// drops reports whether a message goes with the block.
+// drops reports whether a message is dropped with the block.
 func (c conversation) drops(b block, message rawjson.Value) bool {
 	at := rawjson.Offset(c.list, message)
-	return at < b.end && at != b.task && kindOf(message) != fromSystem
+	return at < b.end && at != b.task && authorOf(message) != fromSystem
 }
 
-// gapFor returns what must go for the rest to fit a window. It reports false if dropping messages does not help.
-func (c conversation) gapFor(window int) (gap block, helps bool) {
+// blockToDrop returns the block that must be dropped for the rest to fit a window. helps is false if no block is enough.
+func (c conversation) blockToDrop(window int) (gap block, helps bool) {
 	const responseShare = 16 // of the window
 	step := window           // in bytes
 	if c.bytesPerToken < 2 {
@@ -59,31 +62,43 @@ func (c conversation) gapFor(window int) (gap block, helps bool) {
 	}
 	excess := int(float64(c.tokens-window+window/responseShare) * c.bytesPerToken)
 	least := (excess/step + 1) * step
-	gap, dropped, before := c.border(least)
-	if dropped > least+step && int(float64(before)/c.bytesPerToken) > c.tokens-window { // the block ends in a long message that fits
-		gap, dropped, _ = c.border(before)
+	gap, dropped, before := c.firstBlock(least)
+	endsInLongMessage := dropped > least+step
+	smallerBlockIsEnough := int(float64(before)/c.bytesPerToken) > c.tokens-window
+	if endsInLongMessage && smallerBlockIsEnough {
+		gap, dropped, _ = c.firstBlock(before)
 	}
 	return gap, dropped > 0 && c.tokensWithout(gap) < window
 }
 
-// border returns the first block of at least so many bytes that ends before a user's message or an agent's step, or else the largest
-// one. It also returns its size, and that of the block before.
-func (c conversation) border(least int) (b block, dropped, before int) {
-	size, task, taskSize, previous := 0, noTask, 0, fromUser
+// firstBlock returns the smallest block that drops at least so many bytes and ends before a user's message or an agent's step. If
+// there is none, it returns the largest block. dropped is its size in bytes, and before is that of the next smaller block.
+func (c conversation) firstBlock(least int) (b block, dropped, before int) {
+	size := 0 // of the messages so far, without system messages
+	task := noTask
+	taskSize := 0
+	previous := fromUser
 	for message := range c.list.Elements {
-		kind, at := kindOf(message), rawjson.Offset(c.list, message)
+		kind := authorOf(message)
+		at := rawjson.Offset(c.list, message)
 		switch {
 		case dropped >= least:
 			return b, dropped, before
 		case kind == fromSystem:
 			continue
 		case kind == fromUser:
-			b, before, dropped = block{at, noTask}, dropped, size
-			task, taskSize = at, sizeOf(message)
+			b = block{end: at, task: noTask}
+			before = dropped
+			dropped = size
+			task = at
+			taskSize = sizeOf(message)
 		case kind == fromModel && previous == fromTool: // an agent's next step
-			b, before, dropped = block{at, task}, dropped, size-taskSize
+			b = block{end: at, task: task}
+			before = dropped
+			dropped = size - taskSize
 		}
-		size, previous = size+sizeOf(message), kind
+		size += sizeOf(message)
+		previous = kind
 	}
 	return b, dropped, before
 }
@@ -99,7 +114,7 @@ func (c conversation) lastBefore(end int) int {
 	return last
 }
 
-// tokensWithout estimates what is left.
+// tokensWithout estimates the prompt's length after a block is dropped.
 func (c conversation) tokensWithout(b block) int {
 	dropped := 0
 	for message := range c.list.Elements {
@@ -130,9 +145,10 @@ const (
 	fromTool
 )
 
-// kindOf reads a message in any of the API formats.
-func kindOf(message rawjson.Value) author {
-	role, kind := message.Get("role").Inside(), message.Get("type").Inside()
+// authorOf returns who wrote a message, in any of the API formats.
+func authorOf(message rawjson.Value) author {
+	role := message.Get("role").Inside()
+	kind := message.Get("type").Inside()
 	switch {
 	case role.Matches("system"), role.Matches("developer"), kind.Is("compaction"):
 		return fromSystem
@@ -151,7 +167,7 @@ func kindOf(message rawjson.Value) author {
 	return fromUser
 }
 
-// sizeOf returns the bytes of a message, with each image as a text of as many tokens.
+// sizeOf returns a message's size in bytes. An image counts like a text with the same number of tokens.
 func sizeOf(message rawjson.Value) int {
 	size := len(message)
 	message.Strings(func(key rawjson.Escaped, value rawjson.Value) {

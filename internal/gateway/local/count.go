@@ -20,8 +20,10 @@ import (
 
 const (
 	marker = "§7§"
-	// tokensPerImage is what Ollama counts when it truncates, and tokensPerText about what a template adds to a JSON value.
-	tokensPerImage, tokensPerText = 768, 1
+	// tokensPerImage is what Ollama counts for an image when it truncates.
+	tokensPerImage = 768
+	// tokensPerText is about what a template adds to each JSON string.
+	tokensPerText = 1
 	// templateTokens is about what a template adds once, such as its instructions for tools.
 	templateTokens = 256
 	// copiesToCount is how often a count has the prompt in memory: the text, two bodies with it, and the engine's rendering.
@@ -50,7 +52,8 @@ func (v *visit) count(plan window.Plan, out *outgoing) error {
 		defer v.dropConversion()
 	}
 	var text rawjson.Pieces
-	if call, _ := v.convert(convert); call != nil {
+	call, _ := v.convert(convert)
+	if call != nil {
 		text = v.render(plan, call.Route, call.WithImages(inWindow(forRendering(call.Body), plan, true)))
 	}
 	isExact := text != nil
@@ -58,7 +61,8 @@ func (v *visit) count(plan window.Plan, out *outgoing) error {
 		text = v.roughText()
 	}
 	out.mustFit = isExact
-	text = append(text, padding(min(v.Request.Images*tokensPerImage, 2*cmp.Or(plan.Tokens, v.held.MaxContext))))
+	imageTokens := min(v.Request.Images*tokensPerImage, 2*cmp.Or(plan.Tokens, v.held.MaxContext))
+	text = append(text, padding(imageTokens))
 	const specialTokens = 4                     // that a tokenizer may add
 	if text.Len()+specialTokens < plan.Tokens { // no token is shorter than a byte
 		return nil
@@ -67,8 +71,9 @@ func (v *visit) count(plan window.Plan, out *outgoing) error {
 	if fit == fits || err != nil {
 		return err
 	}
-	// Only a refusal has the length.
-	status, reply, err := v.ask(v.request(dialect.ChatRoute, inWindow(forOneToken(v.behindMarker(text)), plan, true), plan), maxError)
+	// Only a refusal tells the exact length, so the text is now sent as a real prompt.
+	body := inWindow(forOneToken(v.behindMarker(text)), plan, true)
+	status, reply, err := v.ask(v.request(dialect.ChatRoute, body, plan), maxError)
 	prompt, tokens := lengthsIn(status, string(reply))
 	switch {
 	case err != nil:
@@ -147,7 +152,8 @@ func (v *visit) roughText() rawjson.Pieces {
 		rest := read.Get(name) // the keys and numbers between its strings count too, because a tool call has them
 		tokens += tokensPerText * rest.Strings(func(key rawjson.Escaped, value rawjson.Value) {
 			at := rawjson.Offset(rest, value)
-			text, rest = append(text, rawjson.Quote(string(rest[:at])).Inside()...), rest[at+len(value):]
+			text = append(text, rawjson.Quote(string(rest[:at])).Inside()...)
+			rest = rest[at+len(value):]
 			if v.Request.Images == 0 || !isImage(key, value) {
 				text = append(text, value.Inside()...)
 			}
@@ -157,7 +163,7 @@ func (v *visit) roughText() rawjson.Pieces {
 	return rawjson.Pieces{text, padding(tokens)}
 }
 
-// isImage reports whether a string holds an image or a sound. Text has spaces.
+// isImage reports whether a JSON string holds an image or audio. Unlike text, their encodings have no spaces.
 func isImage(key rawjson.Escaped, value rawjson.Value) bool {
 	return slices.ContainsFunc([]string{"images", "url", "image_url", "data"}, key.Is) && bytes.IndexByte(value, ' ') < 0
 }

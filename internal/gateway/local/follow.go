@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// forgetsAfter is how long an unloaded model's default window counts. Its engine may have been restarted unnoticed.
+	// forgetsAfter is how long the default window of an unloaded model is trusted. The engine may have been restarted unnoticed.
 	forgetsAfter = time.Hour
 	// promiseLasts is how long a length is honored after it was advertised. Agents read it once, when they start.
 	promiseLasts = time.Hour
-	// meterLag is how long the machine's free VRAM may be older than a load.
+	// meterLag is how long the measured free VRAM may take to show a load.
 	meterLag = 5 * time.Second
 
-	// A program that uses the engine directly reloads a model with its own window. After maxSetbacks of those, each within
-	// setbacksWithin of the last, the model does not grow for firstPause. Each further pause is four times as long.
-	maxSetbacks                = 3
-	setbacksWithin             = 10 * time.Minute
-	firstPause, longestSilence = 30 * time.Minute, cluster.PerDay
+	// A program that uses the engine directly reloads a grown model with its own window, which is called a setback. After
+	// maxSetbacks of them, each within setbacksWithin of the last, the model does not grow for firstPause. Each further pause is
+	// four times as long, up to longestPause.
+	maxSetbacks    = 3
+	setbacksWithin = 10 * time.Minute
+	firstPause     = 30 * time.Minute
+	longestPause   = cluster.PerDay
 )
 
 // use says when a loaded model last responded. Each response moves its expiry, also one to a program that uses the engine directly.
 type use struct {
 	expiresAt, at time.Time
-	wasEarlier    bool // the model was loaded when the node started
+	loadedAtStart bool // the model was loaded when the node started
 }
 
 // lastUse returns when a loaded model last responded. The caller holds the lock.
@@ -36,7 +38,7 @@ func (e *Engines) lastUse(t cluster.Target, l cluster.Loaded, now time.Time) use
 	if last := e.uses[keyIn(t, l)]; last.expiresAt.Equal(l.ExpiresAt) && !last.at.IsZero() {
 		return last
 	}
-	return use{expiresAt: l.ExpiresAt, at: now, wasEarlier: e.uses == nil}
+	return use{expiresAt: l.ExpiresAt, at: now, loadedAtStart: e.uses == nil}
 }
 
 // vram is the VRAM that other programs leave to the engine.
@@ -46,14 +48,16 @@ type vram struct {
 	changedAt        time.Time
 }
 
-// contest counts the reloads by another program.
-type contest struct {
-	setbacks  int
-	at, until time.Time
-	pause     time.Duration
+// directReloads counts how often a program that uses the engine directly has reloaded a grown model with a smaller window.
+type directReloads struct {
+	setbacks int
+	at       time.Time     // of the last setback
+	until    time.Time     // the model does not grow before this
+	pause    time.Duration // the length of the last pause
 }
 
-// Describe follows the state of the main engine, and sets the windows of its models. It changes their lists in place.
+// Describe updates what is known of the main engine from the node's entry, and writes each model's default and advertised window
+// into that entry. It changes the entry's lists in place.
 func (e *Engines) Describe(self *cluster.Node) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -78,11 +82,13 @@ func (e *Engines) Describe(self *cluster.Node) {
 	listed := map[string]bool{}
 	for i := range self.Models {
 		held := &self.Models[i]
-		if held.Digest == "" || held.Spread != "" || held.MLX() || held.RemoteHost() != "" {
+		hasLocalRunner := held.Digest != "" && held.Spread == "" && !held.MLX() && held.RemoteHost() == ""
+		if !hasLocalRunner {
 			continue
 		}
 		m := e.modelOf(*held)
-		listed[m.digest], listed[m.key] = true, true
+		listed[m.digest] = true
+		listed[m.key] = true
 		loaded, _ := m.loadedIn(t)
 		if firstLook && !stopped {
 			e.adopt(m, loaded, *held, now)
@@ -105,17 +111,19 @@ func isStopped(t cluster.Target) bool {
 	return t.Engine.Condition == cluster.EngineDown || t.Engine.Condition == cluster.EngineStarting
 }
 
-// hasOldRunner reports whether a model is loaded just as at the last look. Then a proxy has closed a connection, and not a restart.
+// hasOldRunner reports whether some model is still loaded with the same expiry as before. If so, the engine has not restarted, and
+// it was only a proxy that closed a connection.
 func (e *Engines) hasOldRunner(t cluster.Target) bool {
 	return slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return e.uses[keyIn(t, l)].expiresAt.Equal(l.ExpiresAt) })
 }
 
-// forgetEngine comes when the engine has stopped or restarted. Its owner may have changed its settings.
+// forgetEngine drops what was learned of an engine that has stopped or restarted, because its settings may have changed.
 func (e *Engines) forgetEngine() {
-	e.keepAlive, e.capacity = serverKeepAlive{}, capacity{}
+	e.keepAlive = serverKeepAlive{}
+	e.capacity = capacity{}
 	for _, m := range e.models {
 		m.forget()
-		m.loadedAt = time.Time{} // the engine's list knows better
+		m.loadedAt = time.Time{} // trust /api/ps again at once
 	}
 }
 
@@ -134,25 +142,26 @@ func (e *Engines) followUses(t cluster.Target, now time.Time) {
 	e.capacity.follow(len(t.Loaded))
 }
 
-// noteDisplaced marks the models that have left since the last look, if a grown window may be the cause.
+// noteDisplaced marks the models that have been unloaded since the last list, if a grown window may have evicted them.
 func (e *Engines) noteDisplaced(loaded map[string]use) {
 	hasGrown := false
 	for _, r := range e.runners {
-		hasGrown = hasGrown || r.grown > 0 || r.changer != nil
+		hasGrown = hasGrown || r.grown > 0 || r.reloader != nil
 	}
 	for key, r := range e.runners {
 		_, isLoaded := loaded[key]
 		last, wasLoaded := e.uses[key]
 		switch {
 		case isLoaded:
-			r.displaced = time.Time{}
+			r.displacedUntil = time.Time{}
 		case wasLoaded && hasGrown && r.stoppedAt.Before(last.at):
-			r.displaced = last.expiresAt
+			r.displacedUntil = last.expiresAt
 		}
 	}
 }
 
-// noteNewcomer takes the models that are gone for evicted by a new one. They then lose their keep-alive with Ollama alone too.
+// noteNewcomer assumes that a newly loaded model has evicted all models that are no longer loaded. It forgets their keep-alives,
+// which they would have lost with Ollama alone too.
 func (e *Engines) noteNewcomer(t cluster.Target, newcomer string) {
 	for key, r := range e.runners {
 		if _, stays := r.loadedIn(t); !stays && key != newcomer {
@@ -161,7 +170,8 @@ func (e *Engines) noteNewcomer(t cluster.Target, newcomer string) {
 	}
 }
 
-// followMemory notes how much VRAM there is.
+// followMemory updates the VRAM that is available to the engine. It keeps the old value while models are loaded or unloaded, because
+// the measurement lags behind /api/ps.
 func (e *Engines) followMemory(t cluster.Target, now time.Time) {
 	var taken int64
 	for _, l := range t.Loaded {
@@ -173,18 +183,23 @@ func (e *Engines) followMemory(t cluster.Target, now time.Time) {
 		changing = changing || r.loads > 0
 	}
 	if changing {
-		e.vram.taken, e.vram.changedAt = taken, now
+		e.vram.taken = taken
+		e.vram.changedAt = now
 	}
-	if fast := t.Machine().ForModels().Fast; fast.Total != e.vram.total || now.Sub(e.vram.changedAt) >= meterLag {
-		e.vram.available, e.vram.total = min(fast.Free+taken, fast.Total), fast.Total
+	measured := t.Machine().ForModels().Fast
+	isSettled := now.Sub(e.vram.changedAt) >= meterLag
+	if measured.Total != e.vram.total || isSettled {
+		e.vram.available = min(measured.Free+taken, measured.Total)
+		e.vram.total = measured.Total
 	}
 }
 
-// followModel reads the engine's list of loaded models, unless a request has just made that outdated.
+// followModel updates a model from the engine's list of loaded models, unless a request has just made that list outdated.
 func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 	loaded, isLoaded := m.loadedIn(t)
-	if isStopped(t) { // its list is its last one
-		loaded, isLoaded = cluster.Loaded{}, false
+	if isStopped(t) { // the list dates from before the engine stopped
+		loaded = cluster.Loaded{}
+		isLoaded = false
 	}
 	if !isLoaded && m.open == 0 && now.Sub(m.usedAt) > forgetsAfter {
 		m.forget()
@@ -196,39 +211,42 @@ func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 	if !isLoaded && now.After(m.expiresAt) {
 		m.grown = 0
 	}
-	if loaded.ContextLength > 0 && loaded.ContextLength < m.grown {
+	shrunkByOtherProgram := loaded.ContextLength > 0 && loaded.ContextLength < m.grown
+	if shrunkByOtherProgram {
 		e.restoreKeepAlive(m, t, loaded, now)
-		e.setBack(m, loaded.Name, now)
+		e.noteSetback(m, loaded.Name, now)
 		m.loadedAt = time.Time{}
 	}
 	switch {
-	case m.isChanging(now), m.changer != nil:
+	case m.isChanging(now), m.reloader != nil:
 		if isLoaded && m.loads == 0 && loaded.ContextLength == m.Loaded {
-			e.see(m, t, loaded, now)
+			e.observe(m, t, loaded, now)
 			m.loadedAt = time.Time{} // the list has caught up
 		}
 	case isLoaded:
 		m.Loaded = loaded.ContextLength
-		e.see(m, t, loaded, now)
-	case m.open > 0: // the engine loads it again for the calls that are on their way
-	case m.Loaded > 0 && len(t.Loaded) == 0:
-		m.Loaded = 0
-		m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)
-	default: // two models that take turns must not repeat their tries
+		e.observe(m, t, loaded, now)
+	case m.open == 0: // with open calls, Loaded stays, because the engine will load that window again for them
+		// The misses are kept if another model is loaded, so that two models that take turns do not repeat them.
+		if m.Loaded > 0 && len(t.Loaded) == 0 {
+			m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)
+		}
 		m.Loaded = 0
 	}
 }
 
-// see records where the loaded model lies.
-func (e *Engines) see(m *model, t cluster.Target, loaded cluster.Loaded, now time.Time) {
-	m.usedAt, m.expiresAt = now, loaded.ExpiresAt
+// observe records a loaded model's expiry and keep-alive, and whether it fits on the GPU with its window.
+func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now time.Time) {
+	m.usedAt = now
+	m.expiresAt = loaded.ExpiresAt
 	m.absentAt = time.Time{}
 	m.keepAlive = e.ownKeepAlive(t, loaded, now)
 	if loaded.ContextLength == m.LastDefault {
 		m.Default = m.LastDefault
 	}
 	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now}
-	if loaded.VRAM < loaded.Size && (loaded.VRAM > 0 || t.Machine().Accelerated()) {
+	hasGPU := loaded.VRAM > 0 || t.Machine().Accelerated()
+	if hasGPU && loaded.VRAM < loaded.Size {
 		s.Result = window.Spilled
 	} else {
 		m.Stranded = 0
@@ -243,32 +261,38 @@ func (e *Engines) record(m *model, s window.Sample) {
 	m.Samples = window.Record(m.Samples, s)
 }
 
-// noteDefault takes the default window that the engine's status has for a name. If that changes, the engine has just shown it.
-// That of a Modelfile needs no proof.
+// noteDefault adopts the default window that the engine's status reports for a name, if it can be trusted. A value that has changed
+// was just shown by the engine, and one from a Modelfile is always right.
 func (m *model) noteDefault(held cluster.Model) {
 	name := cluster.CanonicalModel(held.Name)
-	if held.Context > 0 && (held.Context != m.told[name] || held.Context == held.OwnContext) {
-		m.Default, m.LastDefault = held.Context, held.Context
+	hasChanged := held.Context != m.reportedDefaults[name]
+	isFromModelfile := held.Context == held.OwnContext
+	if held.Context > 0 && (hasChanged || isFromModelfile) {
+		m.Default = held.Context
+		m.LastDefault = held.Context
 	}
-	m.told[name] = held.Context
+	m.reportedDefaults[name] = held.Context
 }
 
 func (e *Engines) setDefault(m *model, tokens int) {
 	if tokens > 0 && tokens != m.Default {
-		m.Default, m.LastDefault = tokens, tokens
+		m.Default = tokens
+		m.LastDefault = tokens
 		e.deps.Changed()
 	}
 }
 
-// promise notes a window that clients are told of.
+// promise records a window that is advertised to clients. A smaller one replaces it only after promiseLasts.
 func (m *model) promise(tokens int, now time.Time) {
 	if tokens >= m.promised || now.Sub(m.promisedAt) > promiseLasts {
-		m.promised, m.promisedAt = tokens, now
+		m.promised = tokens
+		m.promisedAt = now
 	}
 }
 
-// restoreKeepAlive comes after another program has reloaded a grown model. With Ollama alone, the model would have kept its
-// keep-alive, unless that program has asked for another one. It may have asked for the usual one, so none is ever shortened.
+// restoreKeepAlive gives a grown model its keep-alive back after another program has reloaded it. With Ollama alone there would have
+// been no reload, so the model would have kept it, unless that program asked for another one. The program may have asked for exactly
+// the server's default, so a keep-alive is never shortened.
 func (e *Engines) restoreKeepAlive(m *model, t cluster.Target, loaded cluster.Loaded, now time.Time) {
 	lasts := keepAliveAt(loaded, e.lastUse(t, loaded, now).at)
 	isUsual := lasts == e.usualKeepAlive()
@@ -279,17 +303,19 @@ func (e *Engines) restoreKeepAlive(m *model, t cluster.Target, loaded cluster.Lo
 	}
 }
 
-// setBack counts a reload by another program, and stops the growth if the two would take turns.
-func (e *Engines) setBack(m *model, name string, now time.Time) {
-	c := &m.contest
+// noteSetback counts a reload by another program. It pauses the growth if that program and the node keep undoing each other's loads.
+func (e *Engines) noteSetback(m *model, name string, now time.Time) {
+	c := &m.directReloads
 	if now.Sub(c.at) > setbacksWithin+c.pause {
-		*c = contest{}
+		*c = directReloads{}
 	}
-	m.grown, c.setbacks, c.at = 0, c.setbacks+1, now
+	m.grown = 0
+	c.setbacks++
+	c.at = now
 	if c.setbacks < maxSetbacks {
 		return
 	}
-	c.pause = min(max(4*c.pause, firstPause), longestSilence)
+	c.pause = min(max(4*c.pause, firstPause), longestPause)
 	c.until = now.Add(c.pause)
 	e.deps.Log.Warn("a program that uses Ollama directly keeps reloading a model, so its context window will not grow for a while: "+
 		"point that program at OllamaMax", "model", name, "for", c.pause)

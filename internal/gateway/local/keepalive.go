@@ -15,7 +15,7 @@ const (
 	forever time.Duration = -1
 	// defaultKeepAlive is that of an Ollama without settings.
 	defaultKeepAlive = 5 * time.Minute
-	// keptForever is how far away the expiry of such a model is at least.
+	// A model whose expiry is further away than keptForever is taken to have an unlimited keep-alive.
 	keptForever = 30 * cluster.PerDay
 )
 
@@ -25,7 +25,8 @@ type serverKeepAlive struct {
 	seenAt time.Time // zero while it is unknown
 }
 
-// isKnown doubts a keep-alive of 0 after a while, because a model that another program has evicted looks the same.
+// isKnown reports whether the value can be trusted. A keep-alive of 0 is trusted only for a while, because a model that another
+// program has evicted looks the same.
 func (k serverKeepAlive) isKnown(now time.Time) bool {
 	return !k.seenAt.IsZero() && (k.lasts != 0 || now.Sub(k.seenAt) < forgetsAfter)
 }
@@ -35,7 +36,8 @@ func (e *Engines) isPinned(l cluster.Loaded, now time.Time) bool {
 	return keepAliveAt(l, now) == forever && e.keepAlive.lasts != forever
 }
 
-// keepAliveAt returns the keep-alive of a model that responded at a time. The node sees that time late, so it rounds.
+// keepAliveAt returns a model's keep-alive, given the time of its last response. The node learns of that time with a delay, so the
+// result is rounded.
 func keepAliveAt(l cluster.Loaded, responded time.Time) time.Duration {
 	switch lasts := l.ExpiresAt.Sub(responded); {
 	case lasts > keptForever:
@@ -57,15 +59,17 @@ func (e *Engines) usualKeepAlive() time.Duration {
 	return e.keepAlive.lasts
 }
 
-// ownKeepAlive returns what a model may lose with a reload, or 0 if it has the server's keep-alive. For ever always counts, because
-// a pin that came during a load looks like the server's. The caller holds the lock.
+// ownKeepAlive returns the keep-alive that a model would lose with a reload, or 0 if it has the server's. An unlimited one is always
+// returned, because a pin that arrived during a load looks like the server's keep-alive. The caller holds the lock.
 func (e *Engines) ownKeepAlive(t cluster.Target, l cluster.Loaded, now time.Time) time.Duration {
-	last, usual := e.lastUse(t, l, now), e.usualKeepAlive()
+	last := e.lastUse(t, l, now)
+	usual := e.usualKeepAlive()
 	lasts := keepAliveAt(l, last.at)
-	mayBeRestOfUsual := last.wasEarlier && lasts < usual
-	switch {
-	case lasts == forever:
-	case lasts == usual, mayBeRestOfUsual:
+	if lasts == forever {
+		return forever
+	}
+	mayBeRestOfUsual := last.loadedAtStart && lasts < usual // it had begun to run out before the node started
+	if lasts == usual || mayBeRestOfUsual {
 		return 0
 	}
 	return lasts
@@ -87,18 +91,20 @@ func (c *Call) setsKeepAlive() bool {
 	return c.Fields.Has(dialect.OwnKeepAlive) && (c.isNative() || c.Request.Path == dialect.ChatCompletionsRoute)
 }
 
-// lookIfCold reads the engine's lists before a call that will load its model. The owner may have loaded that model a moment ago, or
-// pinned one that a larger window would evict.
-func (v *visit) lookIfCold() {
+// refreshIfNotLoaded reads the engine's lists again before a call that will load its model. The owner may have loaded that model a
+// moment ago, or pinned one that a larger window would evict.
+func (v *visit) refreshIfNotLoaded() {
 	held, listed := v.to.Model(v.Request.Key())
 	_, loaded := loadedIn(v.to, keyOf(held))
-	runsHere := listed && v.to.IsMain() && v.to.Engine.Can().Stores && held.Spread == "" && held.RemoteHost() == ""
+	inMainOllama := listed && v.to.IsMain() && v.to.Engine.Can().Stores
+	runsHere := inMainOllama && held.Spread == "" && held.RemoteHost() == ""
 	if runsHere && !loaded && !v.SpeedProbe && !v.unloads() {
 		v.refresh()
 	}
 }
 
-// staysUnloaded reports whether the engine would unload the model after each request that prepares the call. The caller holds the lock.
+// staysUnloaded reports whether the engine would unload the model after each request that prepares the call. The caller holds the
+// lock.
 func (v *visit) staysUnloaded(now time.Time) bool {
 	loaded, _ := v.model.loadedIn(v.to)
 	asksToKeep := v.setsKeepAlive() && !v.Fields.Has(dialect.NoKeepAlive)
@@ -110,26 +116,30 @@ func (v *visit) staysUnloaded(now time.Time) bool {
 // The caller holds the lock.
 func (v *visit) carryKeepAlive(plan *window.Plan) {
 	m := v.model
-	goesBack := plan.NumCtx == 0 && m.Loaded > 0 && plan.Tokens != m.Loaded
-	clientReloads := v.need.NumCtx > 0 && !v.prompted // as it would with Ollama alone
-	if plan.Load || plan.Refuse || !goesBack || clientReloads || m.keepAlive == 0 || v.carried {
+	sendsPrompt := !plan.Load && !plan.Refuse
+	promptReloads := plan.NumCtx == 0 && m.Loaded > 0 && plan.Tokens != m.Loaded
+	clientReloads := v.need.NumCtx > 0 && !v.prompted // then Ollama alone would lose the keep-alive too
+	losesKeepAlive := promptReloads && !clientReloads && m.keepAlive != 0
+	if !sendsPrompt || !losesKeepAlive || v.carriedKeepAlive {
 		return
 	}
-	v.carried = true
+	v.carriedKeepAlive = true
 	plan.Load = true
 	if plan.Tokens == 0 {
 		plan.Why = window.ShowsDefault
 	}
 }
 
-// knowsKeepAlive has each load confirm a keep-alive of for ever, because no model counts as pinned with it.
+// knowsKeepAlive reports whether the server's keep-alive is known. An unlimited one counts as unknown, so that each load checks it
+// again: while the node believes in it, no model is protected as pinned.
 func (v *visit) knowsKeepAlive() bool {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	return v.e.keepAlive.isKnown(time.Now()) && v.e.keepAlive.lasts != forever
 }
 
-// learnKeepAlive comes after a request without keep_alive. If that has loaded the model, the model has the server's.
+// learnKeepAlive learns the server's keep-alive from a request without keep_alive, if that request has loaded the model. before is
+// the engine's state before the request.
 func (v *visit) learnKeepAlive(before cluster.Target) {
 	v.refresh()
 	v.e.mu.Lock()
@@ -137,14 +147,19 @@ func (v *visit) learnKeepAlive(before cluster.Target) {
 	was, wasLoaded := v.model.loadedIn(before)
 	loaded, listed := v.model.loadedIn(v.to)
 	switch {
-	case wasLoaded && was.ContextLength == loaded.ContextLength:
-	case v.claim.calls > 1: // another call may have set it
+	case wasLoaded && was.ContextLength == loaded.ContextLength: // the request has not loaded the model
+		return
+	case v.claim.calls > 1: // another call may have set the keep-alive
+		return
 	case !listed && v.e.deps.Busy() > 1: // another call may have evicted the model
-	case v.ctx.Err() == nil:
-		now := time.Now()
-		v.e.keepAlive = serverKeepAlive{keepAliveAt(loaded, now), now}
-		if v.isRest && v.keepAlive > 0 && v.keepAlive < v.e.keepAlive.lasts {
-			v.keepAlive = 0
-		}
+		return
+	case v.ctx.Err() != nil:
+		return
+	}
+	now := time.Now()
+	v.e.keepAlive = serverKeepAlive{lasts: keepAliveAt(loaded, now), seenAt: now}
+	wasRestOfServers := v.isRemainder && v.keepAlive > 0 && v.keepAlive < v.e.keepAlive.lasts
+	if wasRestOfServers {
+		v.keepAlive = 0
 	}
 }

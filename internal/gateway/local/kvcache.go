@@ -14,9 +14,9 @@ import (
 type Prompts interface {
 	// Around sends a long prompt to an engine, and says what it has restored before.
 	Around(context.Context, cluster.Target, cluster.Sending) (*http.Response, *cluster.Restored, error)
-	// MakeWay comes before a request that has an engine load or unload a model.
+	// MakeWay saves the KV caches that would be lost, before a request has an engine load or unload a model.
 	MakeWay(ctx context.Context, engine, model string, unloads bool)
-	// Enter comes before a prompt, and leave after its response.
+	// Enter waits for a prompt's turn. Call leave after its response.
 	Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func())
 	// EnterBeside is Enter for a request that must not take turns with the others for its model.
 	EnterBeside(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func())
@@ -26,18 +26,22 @@ func (v *visit) savesCaches() bool {
 	return v.e.deps.Prompts != nil && v.to.Node.PromptCache != nil && !v.to.IsFallback()
 }
 
-// enterLine lets the engine save its conversations before the call loads or unloads a model, or takes their slot. leave may be nil.
-func (v *visit) enterLine() (leave func()) {
+// enterCacheQueue lets the prompt cache save the engine's conversations before the call loads or unloads a model, or takes their
+// slot. leave may be nil.
+func (v *visit) enterCacheQueue() (leave func()) {
 	if !v.savesCaches() {
 		return nil
 	}
-	prompts, engine, name := v.e.deps.Prompts, v.to.ID().Name, v.Request.Key()
+	prompts := v.e.deps.Prompts
+	engine := v.to.ID().Name
+	name := v.Request.Key()
 	held, _ := v.to.Model(name)
 	_, loaded := v.to.RunnerOf(name)
 	switch {
 	case v.unloads():
 		v.saveCaches()
-	case cluster.CloudModel(name), held.RemoteHost() != "", held.Spread != "": // it runs elsewhere
+	case cluster.CloudModel(name), held.RemoteHost() != "", held.Spread != "": // the model does not run in this engine
+		return nil
 	case v.lacksPrompt() && !loaded, v.Fields.Has(dialect.NoKeepAlive):
 		return prompts.EnterBeside(v.ctx, engine, name, v.Turn)
 	case !v.lacksPrompt() && (v.generates() || dialect.Embeds(v.Request.Path)):
@@ -61,10 +65,11 @@ func (v *visit) sendRestored(out *http.Request, plan window.Plan) (resp *http.Re
 		return v.sendPrompt(out)
 	}
 	resp, v.report.Restored, err = v.e.deps.Prompts.Around(v.ctx, v.to, cluster.Sending{
-		Turn: v.Turn, Options: v.Request.Runner ^ uint64(cluster.RequestOf(out.Context()).NumCtx),
-		Prompt: func() (*http.Response, error) { return v.sendPrompt(out) },
+		Turn:    v.Turn,
+		Options: v.Request.Runner ^ uint64(cluster.RequestOf(out.Context()).NumCtx),
+		Prompt:  func() (*http.Response, error) { return v.sendPrompt(out) },
 		Load: func() error {
-			if !v.to.Engine.Can().Stores { // it takes no such request
+			if !v.to.Engine.Can().Stores { // only an Ollama loads a model on request
 				return nil
 			}
 			status, text, err := v.ask(v.loading(plan, v.keepAliveFields()...), maxError)

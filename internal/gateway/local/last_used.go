@@ -27,7 +27,7 @@ func (e *Engines) ResumeLastUsed(uses []cluster.Use) {
 	e.lastUsed = uses[:min(len(uses), cluster.MaxUses)]
 }
 
-// noteUse comes when the engine has begun a successful response.
+// noteUse records a use of the call's model, once the engine has begun a successful response.
 func (v *visit) noteUse() {
 	_, listed := v.to.Model(v.Request.Key())
 	isClients := !v.own && !v.SpeedProbe && !v.SelfTest
@@ -42,7 +42,8 @@ func (v *visit) noteUse() {
 	}
 }
 
-// recordUse reports whether it has changed the list. It makes a new one, because Views hold the old one. The caller holds the lock.
+// recordUse moves a model to the front of lastUsed, and reports whether the list has changed. It builds a new list, because Views
+// hold the old one. The caller holds the lock.
 func (e *Engines) recordUse(model string, now time.Time) (changed bool) {
 	isSame := func(u cluster.Use) bool { return u.Name == model }
 	if i := slices.IndexFunc(e.lastUsed, isSame); i >= 0 && now.Sub(e.lastUsed[i].At).Abs() < useResolution {

@@ -30,14 +30,15 @@ func (v *visit) load(plan window.Plan) error {
 	if err := v.awaitOtherModels(true); err != nil {
 		return err
 	}
-	before, began := v.to, time.Now()
+	before := v.to
+	began := time.Now()
 	own, neighbors := v.beginLoad(plan)
 	status, text, err := v.askToLoad(plan)
-	if err != nil && v.clientLeft() { // the load may yet end, and the next call must know that
+	if err != nil && v.clientLeft() { // the load may still finish, and the next call must see its result
 		periodic.Sleep(context.WithoutCancel(v.ctx), cancelsWithin)
 	}
 	v.e.deps.Refresh(context.WithoutCancel(v.ctx), v.to)
-	v.current()
+	v.updateTarget()
 	v.report.Fit.Loading += time.Since(began)
 	v.loads++
 
@@ -66,7 +67,8 @@ func (v *visit) load(plan window.Plan) error {
 	return errAgain
 }
 
-// askToLoad sends the request that loads the model. The first one goes without a keep-alive, to show the server's.
+// askToLoad sends the request that loads the model. If the server's keep-alive is unknown, it first sends one without keep_alive,
+// which reveals it.
 func (v *visit) askToLoad(plan window.Plan) (status int, text []byte, err error) {
 	keepAlive := v.keepAliveFields()
 	if v.knowsKeepAlive() {
@@ -86,43 +88,54 @@ func (v *visit) askToLoad(plan window.Plan) (status int, text []byte, err error)
 	return v.ask(v.loading(plan, keepAlive...), maxError)
 }
 
-// awaitUnload waits while the engine is unloading the model. A request that came before the end would not keep it.
+// awaitUnload waits while the engine is unloading the model. A request that arrived during the unload would not keep it loaded.
 func (v *visit) awaitUnload() {
-	const pause, most = 100 * time.Millisecond, 50
-	for range most {
+	const (
+		pause     = 100 * time.Millisecond
+		maxPauses = 50
+	)
+	for range maxPauses {
 		loaded, listed := v.model.loadedIn(v.to)
-		if !listed || keepAliveAt(loaded, time.Now()) != 0 || !periodic.Sleep(v.ctx, pause) {
+		isUnloading := listed && keepAliveAt(loaded, time.Now()) == 0
+		if !isUnloading {
+			return
+		}
+		slept := periodic.Sleep(v.ctx, pause)
+		if !slept {
 			return
 		}
 		v.refresh()
 	}
 }
 
-// hasDied reports whether an engine has ended between two looks. An error alone does not show that: it may be the node's own.
+// hasDied reports whether an engine has stopped or restarted between two of its states. A request's error alone does not show that,
+// because it may come from the node itself.
 func hasDied(before, after cluster.Target) bool {
 	return before.Engine.Condition == cluster.EngineReady && (isStopped(after) || after.Engine.Restarts != before.Engine.Restarts)
 }
 
-// mustLoad reports whether the model has to be loaded before a request that needs it loaded.
+// mustLoad reports whether the model still has to be loaded with the plan's window, for a step that needs it loaded.
 func (v *visit) mustLoad(plan window.Plan) bool {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	loaded, listed := v.model.loadedIn(v.to)
 	isIdle := v.claim.calls == 1 // a running response keeps the model beyond its expiry
 	expires := listed && isIdle && keepAliveAt(loaded, time.Now()) == 0
-	return v.loads == 0 && (plan.Tokens == 0 || plan.Tokens != v.model.Loaded || expires)
+	hasWindow := plan.Tokens != 0 && plan.Tokens == v.model.Loaded
+	return v.loads == 0 && (!hasWindow || expires)
 }
 
-// beginLoad returns what a load may cost: the model as it is now, and the other models that must stay.
+// beginLoad notes that a load begins, and returns what may have to be restored afterwards: the model as it is now, and the other
+// models that must stay loaded.
 func (v *visit) beginLoad(plan window.Plan) (own loss, neighbors []loss) {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	if loaded, is := v.model.loadedIn(v.to); is {
+	if loaded, isLoaded := v.model.loadedIn(v.to); isLoaded {
 		own = v.e.lossOf(v.to, loaded, lostToOther)
 	}
 	if v.keepAlive == 0 {
 		v.keepAlive = own.keepAlive
-		v.isRest = own.isRest
+		v.isRemainder = own.isRemainder
 	}
 	v.claim.setKeepAlive = v.claim.setKeepAlive || v.keepAlive != 0
 	neighbors = v.neighbors(time.Now())
@@ -130,11 +143,14 @@ func (v *visit) beginLoad(plan window.Plan) (own loss, neighbors []loss) {
 	return own, neighbors
 }
 
-// measure reads /api/ps after a load. The caller holds the lock.
+// measure records what /api/ps shows after a successful load, and counts a new spill as a miss. The caller holds the lock.
 func (v *visit) measure(plan window.Plan) {
-	m, now := v.model, time.Now()
+	m := v.model
+	now := time.Now()
 	loaded, listed := m.loadedIn(v.to)
-	usedDefault := listed && plan.NumCtx == 0 && v.need.NumCtx == 0 && m.open == 1 // what the node took for it may be outdated
+	// A load without num_ctx shows the current default window, which may differ from the one that the node remembers.
+	withoutNumCtx := plan.NumCtx == 0 && v.need.NumCtx == 0
+	usedDefault := listed && withoutNumCtx && m.open == 1
 	if (plan.Tokens == 0 || usedDefault) && m.loads == 0 {
 		v.e.setDefault(m, loaded.ContextLength)
 		m.Loaded = loaded.ContextLength
@@ -146,22 +162,26 @@ func (v *visit) measure(plan window.Plan) {
 		m.grown = plan.Tokens
 	}
 	wasKnown := m.Has(plan.Tokens, window.Spilled)
-	v.e.see(m, v.to, loaded, now)
-	if plan.NumCtx > 0 && m.Has(plan.Tokens, window.Spilled) && !wasKnown && plan.Why != window.Promised {
+	v.e.observe(m, v.to, loaded, now)
+	isNewSpill := !wasKnown && m.Has(plan.Tokens, window.Spilled)
+	spillIsAccepted := plan.Why == window.Promised
+	if plan.NumCtx > 0 && isNewSpill && !spillIsAccepted {
 		v.need.Misses++
 	}
 }
 
 // missed records a window that must not be tried again for a while. The caller holds the lock.
 func (v *visit) missed(plan window.Plan, result window.Result, why string) {
-	v.e.deps.Log.Warn("a model does not fit into memory with a larger context window", "model", v.held.Name, "tokens", plan.Tokens, "why", why)
+	v.e.deps.Log.Warn("a model does not fit into memory with a larger context window",
+		"model", v.held.Name, "tokens", plan.Tokens, "why", why)
 	v.e.record(v.model, window.Sample{Tokens: plan.Tokens, Result: result, At: time.Now()})
 	v.e.deps.Changed()
 	v.need.Misses++
 }
 
-// failedUnseen reports whether a prompt's error comes from a window that the engine has never been seen to load, and records that.
-func (v *visit) failedUnseen(plan window.Plan) bool {
+// blameUntriedWindow records the plan's window as failed after a prompt's error, unless the engine has ever been seen to load that
+// window. It reports whether it did.
+func (v *visit) blameUntriedWindow(plan window.Plan) bool {
 	v.refresh()
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
@@ -175,8 +195,9 @@ func (v *visit) failedUnseen(plan window.Plan) bool {
 	return true
 }
 
-// showed takes the window in which the engine has refused a prompt, or 0 if it has not said that. It returns the window.
-func (v *visit) showed(plan window.Plan, tokens int) int {
+// learnFromRefusal records the window in which the engine has refused a prompt, and returns it. If tokens is 0, the refusal did not
+// name the window, and it is taken from /api/ps.
+func (v *visit) learnFromRefusal(plan window.Plan, tokens int) int {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	m := v.model
@@ -187,19 +208,20 @@ func (v *visit) showed(plan window.Plan, tokens int) int {
 		m.Loaded = tokens
 	}
 	if listed {
-		v.e.see(m, v.to, loaded, time.Now())
+		v.e.observe(m, v.to, loaded, time.Now())
 	}
 	return tokens
 }
 
-// announce comes before the prompt, which may make the engine reload the model. Call responded with whether the model is loaded.
-func (v *visit) announce(plan window.Plan) (responded func(loaded bool)) {
+// beginPrompt notes that the prompt is about to be sent, which may make the engine reload the model. Once the engine has responded,
+// call responded with whether the model is loaded.
+func (v *visit) beginPrompt(plan window.Plan) (responded func(loaded bool)) {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	m := v.model
-	if plan.NeedsLoaded && !v.needs && !v.own {
-		v.needs = true
-		m.needers++
+	if plan.NeedsLoaded && !v.isDependent && !v.own {
+		v.isDependent = true
+		m.dependents++
 	}
 	if plan.Why == window.Promised {
 		m.promisedAt = time.Now()
@@ -215,8 +237,12 @@ func (v *visit) announce(plan window.Plan) (responded func(loaded bool)) {
 	}
 }
 
-// clientLeft also reports a deadline that a dial has noticed before the context.
+// clientLeft reports whether the call was cancelled or its deadline has passed. A dial may notice the deadline before the context
+// does.
 func (v *visit) clientLeft() bool {
 	deadline, limited := v.ctx.Deadline()
-	return v.ctx.Err() != nil || limited && !time.Now().Before(deadline)
+	if v.ctx.Err() != nil {
+		return true
+	}
+	return limited && !time.Now().Before(deadline)
 }

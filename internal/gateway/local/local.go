@@ -8,12 +8,12 @@
 // Start reading at Engines.Send, and then at visit.run:
 //
 //   - kvcache.go: a request waits for its turn, and KV caches are saved and restored around it.
-//   - visit.go, load.go: it gets its window. order.go keeps other requests from getting between a load and its prompt.
-//   - model.go, runner.go, follow.go, keepalive.go: what is known of each model, and how that follows /api/ps.
+//   - visit.go, load.go: the request gets its window. order.go keeps other requests from getting between a load and its prompt.
+//   - model.go, runner.go, follow.go, keepalive.go: what is known of each model, and how /api/ps updates that.
 //   - body.go, manifest.go: how a request asks for a window, also on /v1.
 //   - bound.go, count.go, tally.go: whether a prompt fits its window.
 //   - trim.go, conversation.go: a conversation that fits nowhere loses its oldest messages.
-//   - restore.go: a model gets back what a large window has cost it.
+//   - restore.go: a model that a large window has evicted is loaded again, and a lost keep-alive is restored.
 //   - own.go: the node's own loads and unloads.
 //   - claim.go tells the cluster's models from the owner's, for release.go, which frees the memory, and for speed_probe.go.
 //   - last_used.go: when each model was last used.
@@ -62,29 +62,35 @@ type Deps struct {
 // Engines sends requests to this node's engines. It is safe for concurrent use.
 type Engines struct {
 	deps   Deps
-	losses chan loss // for Run
+	losses chan loss // models for Run to restore
 
-	mu        sync.Mutex
-	config    window.Config
-	models    map[string]*model  // by digest
-	runners   map[string]*runner // by keyOf
-	uses      map[string]use     // of the loaded models, by keyIn; nil before the engine has listed them
-	claims    map[string]*claim  // by keyOf
-	earlier   Snapshot           // see Resume
-	lastUsed  []cluster.Use      // the latest first
-	restarts  int64              // see cluster.Engine
-	keepAlive serverKeepAlive
-	capacity  capacity
-	vram      vram
-	preparing map[chan struct{}]*runner // see awaitOtherModels
+	mu            sync.Mutex
+	config        window.Config
+	models        map[string]*model  // by digest
+	runners       map[string]*runner // by keyOf
+	uses          map[string]use     // of the loaded models, by keyIn; nil before the engine has listed them
+	claims        map[string]*claim  // by keyOf
+	beforeRestart Snapshot           // from before the node's restart
+	lastUsed      []cluster.Use      // the latest first
+	restarts      int64              // the last value of cluster.Engine.Restarts
+	keepAlive     serverKeepAlive
+	capacity      capacity
+	vram          vram
+	// preparing has a channel for each call that has begun to load its model or to count its prompt. The channel is closed once
+	// the prompt has had time to reach the engine; see awaitOtherModels.
+	preparing map[chan struct{}]*runner
 }
 
 // New returns the Engines. cfg must be valid.
 func New(cfg window.Config, deps Deps) *Engines {
 	return &Engines{
-		deps: deps, config: cfg.Canonical(), losses: make(chan loss, maxLosses),
-		models: map[string]*model{}, runners: map[string]*runner{}, preparing: map[chan struct{}]*runner{},
-		claims: map[string]*claim{},
+		deps:      deps,
+		config:    cfg.Canonical(),
+		losses:    make(chan loss, maxLosses),
+		models:    map[string]*model{},
+		runners:   map[string]*runner{},
+		preparing: map[chan struct{}]*runner{},
+		claims:    map[string]*claim{},
 	}
 }
 
@@ -105,12 +111,12 @@ type Call struct {
 	Length  Length
 	Turn    *cluster.Turn // nil unless the prompt's KV cache may be saved
 	Memory  Budget
-	// SpeedProbe marks a speed probe or a background load, which fails unless the engine is plainly free.
+	// SpeedProbe marks a speed probe or a background load, which fails unless the engine is idle and nothing would be evicted.
 	SpeedProbe bool
 	// SelfTest marks a request of the self-test, which does not count as a use of its model.
 	SelfTest bool
 
-	own bool // see Engines.Load
+	own bool // the node itself makes the call, as in Engines.Load
 }
 
 // Budget bounds the memory of all request bodies.
@@ -118,7 +124,7 @@ type Budget interface {
 	Borrow(bytes int64) (giveBack func(), err error)
 }
 
-// Length is what the entry node knows about a prompt, in tokens. The zero value means that it has said nothing.
+// Length is what the entry node knows about a prompt, in tokens. The zero value means that it has sent no length.
 type Length struct {
 	Most, Likely int
 	IfTooLong    Overflow
@@ -156,7 +162,8 @@ const LeastWindow = 512
 // Send sends a call to an engine of this node. The call's turn lasts until its response's body is read or closed.
 func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error) {
 	c.HTTP.URL.Host = to.ID().Name
-	if c.Request == nil || !c.Request.Infers || c.Request.Path == showRoute {
+	runsModel := c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
+	if !runsModel {
 		resp, err := e.deps.Engines.RoundTrip(c.HTTP)
 		return resp, Report{}, err
 	}
@@ -166,7 +173,7 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 			return nil, Report{}, err
 		}
 	}
-	v.leave = v.enterLine()
+	v.leave = v.enterCacheQueue()
 	resp, err := v.run()
 	if err != nil || resp.StatusCode != http.StatusOK {
 		v.end()
@@ -183,7 +190,7 @@ func ChoosesWindows(t cluster.Target, model string) bool {
 	return t.IsMain() && held.MaxContext > 0
 }
 
-// visitBody ends a visit with its response.
+// visitBody is a response's body that ends its visit when it has been read or closed.
 type visitBody struct {
 	io.ReadCloser
 	visit *visit

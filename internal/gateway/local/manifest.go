@@ -47,7 +47,7 @@ func (v *visit) staysOnV1(plan window.Plan, out *outgoing) bool {
 	hasMost := len(v.model.manifests) >= maxManifests
 	v.e.mu.Unlock()
 	switch {
-	case original == nil, v.unkept: // each count would load the model
+	case original == nil, v.unloadsAtOnce: // each count would load the model
 		return false
 	case plan.NumCtx == 0:
 		return true
@@ -67,16 +67,17 @@ func (v *visit) staysOnV1(plan window.Plan, out *outgoing) bool {
 	return name != ""
 }
 
-// forgetManifests has them uploaded again, because the engine has pruned them. It does so when it starts, so the model is
-// no longer loaded either.
+// forgetManifests makes later calls upload the manifests again, because the engine has pruned them. It prunes when it starts, so the
+// model is no longer loaded either.
 func (v *visit) forgetManifests() {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	clear(v.model.manifests)
-	v.model.gone(time.Now())
+	v.model.markGone(time.Now())
 }
 
-// sizeInName matches what Ollama takes for a size in a model's name, to choose Gemma's prompt format. A digest must match alike.
+// sizeInName matches the sizes that Ollama looks for in a model's name to choose Gemma's prompt format. A digest that stands in for
+// the name must match in the same way.
 var sizeInName = regexp.MustCompile(`e[24]b|12b|26b|31b`)
 
 // uploadManifest returns the name of the model with a window, or "" if the engine does not show it with the right parameters.
@@ -91,7 +92,7 @@ func (v *visit) uploadManifest(original []byte, tokens int) (string, error) {
 		digestOf(parameters), len(parameters))
 	manifest := rawjson.With(original, rawjson.Field{Name: "layers", Value: rawjson.Pieces{layers[:len(layers)-1], layer}}).Bytes()
 	size := sizeInName.FindAllString(strings.ToLower(v.held.Name), 1)
-	for !slices.Equal(sizeInName.FindAllString(digestOf(manifest), -1), size) {
+	for !slices.Equal(sizeInName.FindAllString(digestOf(manifest), -1), size) { // each space gives another digest
 		manifest = append(manifest, ' ')
 	}
 	for _, blob := range [][]byte{parameters, manifest} {
@@ -121,7 +122,7 @@ func (v *visit) show() *shown {
 	if s == nil {
 		s, _ = v.askToShow(v.Request.Model)
 	}
-	if s == nil { // the usual levels of thinking do less harm than a truncation
+	if s == nil { // assuming the usual levels of thinking does less harm than a truncated prompt
 		return &shown{Model: native.Model{Thinks: v.held.Thinks}}
 	}
 	v.e.mu.Lock()
@@ -150,8 +151,8 @@ func (v *visit) askToShow(name string) (*shown, error) {
 	return s, nil
 }
 
-// renameManifests gives a loaded model its real name back. It has a manifest's if it was unloaded just before a request arrived.
-// The caller holds the lock.
+// renameManifests replaces the name of an uploaded manifest in the list of loaded models by the model's real name. Ollama lists a
+// manifest's name if the model was unloaded just before a request for that manifest arrived. The caller holds the lock.
 func (e *Engines) renameManifests(self *cluster.Node) {
 	for i, l := range self.Loaded {
 		if !strings.HasPrefix(l.Name, digestPrefix) {
@@ -161,7 +162,9 @@ func (e *Engines) renameManifests(self *cluster.Node) {
 			if m := e.models[held.Digest]; m != nil && m.manifests[l.ContextLength] == strings.TrimSuffix(l.Name, ":latest") {
 				name := field("name", string(rawjson.Quote(held.Name)))
 				ps := rawjson.With(l.PS, name, modelField(held.Name), field("digest", string(rawjson.Quote(held.Digest))))
-				self.Loaded[i].Name, self.Loaded[i].Digest, self.Loaded[i].PS = held.Name, held.Digest, ps.Bytes()
+				self.Loaded[i].Name = held.Name
+				self.Loaded[i].Digest = held.Digest
+				self.Loaded[i].PS = ps.Bytes()
 				self.Loaded[i].Blob = held.Blob
 			}
 		}
@@ -171,5 +174,7 @@ func (e *Engines) renameManifests(self *cluster.Node) {
 // renaming returns a function that replaces a manifest's name in a response by the model's. Errors have the full names.
 func renaming(manifest, model string) func(string) string {
 	escaped := func(name string) string { return string(rawjson.Quote(name).Inside()) }
-	return strings.NewReplacer(ollama.ParseName(manifest).String(), escaped(ollama.ParseName(model).String()), manifest, escaped(model)).Replace
+	fullManifest := ollama.ParseName(manifest).String()
+	fullModel := ollama.ParseName(model).String()
+	return strings.NewReplacer(fullManifest, escaped(fullModel), manifest, escaped(model)).Replace
 }

@@ -15,15 +15,15 @@ const busyFor = time.Minute
 type model struct {
 	*runner
 	*defaultWindow
-	digest  string
-	trained int
-	told    map[string]int // the default window of each name, as the engine's status last had it
+	digest           string
+	trained          int
+	reportedDefaults map[string]int // the default window that the engine's status last reported for each name
 
-	promised   int       // see window.Facts
-	promisedAt time.Time // when that was last advertised or relied on
+	promised   int       // see window.Facts.Promised
+	promisedAt time.Time // when that window was last advertised, or a prompt last relied on it
 
-	shown     *shown
-	manifests map[int]string // the name for each window; "" if the engine does not take it
+	shown     *shown         // nil until /api/show has responded
+	manifests map[int]string // the name of the uploaded manifest for each window; "" if the engine does not accept it
 	counts    counts
 }
 
@@ -34,31 +34,45 @@ type defaultWindow struct{ Default, LastDefault int }
 // modelOf returns what is known of a replica. The caller holds the lock.
 func (e *Engines) modelOf(held cluster.Model) *model {
 	m := e.models[held.Digest]
-	if m == nil || m.key != keyOf(held) { // the engine may have been slow to name the weights
-		r := e.runners[keyOf(held)]
-		if r == nil {
-			r = &runner{key: keyOf(held), defaults: map[int]*defaultWindow{}}
-			e.runners[r.key] = r
-		}
-		if r.defaults[held.OwnContext] == nil {
-			r.defaults[held.OwnContext] = &defaultWindow{}
-		}
-		m = &model{runner: r, defaultWindow: r.defaults[held.OwnContext], digest: held.Digest}
-		m.told, m.manifests = map[string]int{}, map[int]string{}
-		m.LastDefault = cmp.Or(m.LastDefault, held.Context)
+	if m == nil || m.key != keyOf(held) { // the key changes if the engine reports the model's weights only later
+		m = e.newModel(held)
 		e.models[held.Digest] = m
 	}
 	name := cluster.CanonicalModel(held.Name)
-	if _, known := m.told[name]; !known {
-		m.told[name] = held.Context
+	if _, known := m.reportedDefaults[name]; !known {
+		m.reportedDefaults[name] = held.Context
 	}
 	m.trained = cmp.Or(m.trained, held.Trained())
 	return m
 }
 
+// newModel returns a model that shares its runner with all others that have the same weights. The caller holds the lock.
+func (e *Engines) newModel(held cluster.Model) *model {
+	r := e.runners[keyOf(held)]
+	if r == nil {
+		r = &runner{key: keyOf(held), defaults: map[int]*defaultWindow{}}
+		e.runners[r.key] = r
+	}
+	if r.defaults[held.OwnContext] == nil {
+		r.defaults[held.OwnContext] = &defaultWindow{}
+	}
+	m := &model{
+		runner:           r,
+		defaultWindow:    r.defaults[held.OwnContext],
+		digest:           held.Digest,
+		reportedDefaults: map[string]int{},
+		manifests:        map[int]string{},
+	}
+	m.LastDefault = cmp.Or(m.LastDefault, held.Context)
+	return m
+}
+
 // forget drops what may differ after a restart of the engine with other settings.
 func (m *model) forget() {
-	m.Default, m.grown, m.shown, m.counts = 0, 0, nil, counts{}
+	m.Default = 0
+	m.grown = 0
+	m.shown = nil
+	m.counts = counts{}
 	m.forgetSamples()
 	clear(m.manifests)
 }
@@ -66,10 +80,16 @@ func (m *model) forget() {
 // factsOf returns all that window.Decide needs to know of a model. The caller holds the lock.
 func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now time.Time) window.Facts {
 	f := window.Facts{
-		Setting: e.config.MaxFor(held), Trained: m.trained, Default: m.Default, LastDefault: m.LastDefault,
-		Cost: window.CostOf(held, t.Slots.Total), Runner: m.Runner, Promised: m.promised, Contested: now.Before(m.contest.until),
+		Setting:     e.config.MaxFor(held),
+		Trained:     m.trained,
+		Default:     m.Default,
+		LastDefault: m.LastDefault,
+		Cost:        window.CostOf(held, t.Slots.Total),
+		Runner:      m.Runner,
+		Promised:    m.promised,
+		Contested:   now.Before(m.directReloads.until),
 	}
-	if m.needers > 0 {
+	if m.dependents > 0 {
 		f.NeededAt = now
 	}
 	machine := t.Machine()
@@ -82,18 +102,20 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 		if f.Memory.GPU && l.Size > 0 {
 			size = l.VRAM
 		}
+		isOther := keyIn(t, l) != m.key
 		switch {
-		case keyIn(t, l) == m.key:
-		case e.isPinned(l, now):
+		case isOther && e.isPinned(l, now):
 			f.Memory.Pinned += size
-		case e.isBusy(t, l, now):
+		case isOther && e.isBusy(t, l, now):
 			f.Memory.Busy += size
 		}
+		// Ollama can evict a loaded model, so its memory counts as free.
 		f.Memory.All.Free = min(f.Memory.All.Free+l.Size, f.Memory.All.Total)
 	}
 	return f
 }
 
+// isBusy reports whether a loaded model was used recently, or may be in use now. The caller holds the lock.
 func (e *Engines) isBusy(t cluster.Target, l cluster.Loaded, now time.Time) bool {
 	return e.deps.Busy() > 0 || now.Sub(e.lastUse(t, l, now).at) < busyFor
 }

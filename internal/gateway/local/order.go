@@ -17,33 +17,37 @@ const arrivesWithin = 250 * time.Millisecond
 
 // decide returns the call's window, as soon as no other call is changing it. closeRound must follow.
 func (v *visit) decide() (window.Plan, error) {
-	e, m := v.e, v.model
+	e := v.e
+	m := v.model
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err := v.await(func() bool { return m.changer == nil || m.changer == v }); err != nil {
+	noOtherReload := func() bool { return m.reloader == nil || m.reloader == v }
+	err := v.await(noOtherReload)
+	if err != nil {
 		return window.Plan{}, err
 	}
 	now := time.Now()
-	v.current()
+	v.updateTarget()
 	e.followModel(m, v.to, now)
 	m.usedAt = now
 	if !v.own {
 		m.useOptions(v.Request.Runner + v.held.OwnOptions)
 	}
-	v.unkept = v.staysUnloaded(now)
+	v.unloadsAtOnce = v.staysUnloaded(now)
 	facts := e.factsOf(m, v.to, v.held, now)
-	facts.Unlisted = v.unkept
+	facts.Unlisted = v.unloadsAtOnce
 	facts.MayBeFull = v.loads == 0 && e.fullness(v.to, now) == mayBeFull && v.fitsBesidePinned(now)
 	plan := window.Decide(facts, v.need, now)
-	if plan.Why == window.ShowsDefault && v.loads > 0 { // /api/ps has not shown it, so a refusal must
+	if plan.Why == window.ShowsDefault && v.loads > 0 { // a load has not revealed the default window, so only a refusal can
 		plan.Load = false
 	}
 	v.carryKeepAlive(&plan)
 	if plan.Load {
-		m.changer = v
+		m.reloader = v
 	}
 	m.open++
-	v.report.Fit.Window, v.report.Fit.Default = plan.Tokens, m.Default
+	v.report.Fit.Window = plan.Tokens
+	v.report.Fit.Default = m.Default
 	return plan, nil
 }
 
@@ -62,7 +66,7 @@ func (v *visit) awaitEarlier() error {
 	return v.await(func() bool { return v.model.open == 1 })
 }
 
-// await waits for a state of the model. The caller holds the lock.
+// await waits until reached returns true. The caller holds the lock, which is released during the wait.
 func (v *visit) await(reached func() bool) (err error) {
 	for err == nil && !reached() {
 		v.releaseOtherModels(0) // or two models could wait for each other
@@ -84,7 +88,7 @@ func (r *runner) notify() {
 	}
 }
 
-// waitFor counts its time as loading, as the engine would.
+// waitFor waits until a channel is closed. The wait is reported as loading time, as it would be inside the engine.
 func (v *visit) waitFor(closed <-chan struct{}) error {
 	began := time.Now()
 	select {
@@ -97,7 +101,8 @@ func (v *visit) waitFor(closed <-chan struct{}) error {
 }
 
 // awaitOtherModels holds back a call that would load its model while another model is loaded for a prompt that is yet to be sent.
-// The engine could evict that model in between, and would have to load it twice. With prepares, the call holds back others in turn.
+// The engine could evict that model in between, and would have to load it twice. If prepares is set, this call then holds back
+// the calls for other models in the same way.
 func (v *visit) awaitOtherModels(prepares bool) error {
 	for loaded := false; v.sent == nil; {
 		sent := v.nextOtherModel(prepares, loaded)
@@ -116,7 +121,8 @@ func (v *visit) awaitOtherModels(prepares bool) error {
 	return nil
 }
 
-// nextOtherModel returns what the call may have to wait for, or nil if it goes on.
+// nextOtherModel returns the channel of a call for another model that this call may have to wait for, or nil if it can go on. In
+// that case, and if prepares is set, it enters the call into Engines.preparing.
 func (v *visit) nextOtherModel(prepares, loaded bool) <-chan struct{} {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
@@ -147,22 +153,25 @@ func (v *visit) sendPrompt(out *http.Request) (*http.Response, error) {
 func (v *visit) releaseOthers(after time.Duration) {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	if v.model.changer == v {
-		v.model.changer = nil
+	if v.model.reloader == v {
+		v.model.reloader = nil
 		v.model.notify()
 	}
 	v.releaseOtherModels(after)
 }
 
-// releaseOtherModels ends what awaitOtherModels has begun. The caller holds the lock.
+// releaseOtherModels lets the calls that wait for this one in awaitOtherModels go on, after a delay. The caller holds the lock.
 func (v *visit) releaseOtherModels(after time.Duration) {
-	if e, sent := v.e, v.sent; sent != nil {
-		v.sent = nil
-		time.AfterFunc(after, func() {
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			delete(e.preparing, sent)
-			close(sent)
-		})
+	e := v.e
+	sent := v.sent
+	if sent == nil {
+		return
 	}
+	v.sent = nil
+	time.AfterFunc(after, func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.preparing, sent)
+		close(sent)
+	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// expiresSoon is the time within which a model is left to expire, because a call might load it again.
+	// A model that expires within expiresSoon is left to expire, because the node's call to it might load it again.
 	expiresSoon = 5 * time.Second
 	// idleLag is how long after a response Ollama may take to move the model's expiry.
 	idleLag = 250 * time.Millisecond
@@ -45,7 +45,8 @@ func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 	isReplaced := keyIn(t, l) != keyOf(held) // a call for its name would load the new version
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	switch c := e.claimOf(keyIn(t, l)); {
+	c := e.claimOf(keyIn(t, l))
+	switch {
 	case isReplaced:
 		return "stays loaded until its keep-alive ends, because Ollama cannot unload a version that was replaced or deleted"
 	case !c.ours:
@@ -60,7 +61,7 @@ func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 	return ""
 }
 
-// release unloads a runner after a fresh look at it, or says why it stays.
+// release unloads a runner after checking /api/ps again, or says why it stays loaded.
 func (e *Engines) release(ctx context.Context, key string) (whyKept string) {
 	l, why := e.lookAt(ctx, key)
 	if why != "" || l.Name == "" {
@@ -68,7 +69,8 @@ func (e *Engines) release(ctx context.Context, key string) (whyKept string) {
 	}
 	err := e.noteRunningResponse(ctx, key, l)
 	if err == nil {
-		if l, why = e.lookAt(ctx, key); why != "" || l.Name == "" {
+		l, why = e.lookAt(ctx, key)
+		if why != "" || l.Name == "" {
 			return why
 		}
 		err = e.Unload(ctx, l.Name)
@@ -81,7 +83,7 @@ func (e *Engines) release(ctx context.Context, key string) (whyKept string) {
 	return ""
 }
 
-// lookAt reads the engine's list again. The model is zero if it has left.
+// lookAt reads /api/ps again, and returns a runner's entry and the reason to keep it. l is zero if it is no longer loaded.
 func (e *Engines) lookAt(ctx context.Context, key string) (l cluster.Loaded, whyKept string) {
 	e.deps.Refresh(ctx, e.main())
 	t := e.main()
@@ -92,13 +94,15 @@ func (e *Engines) lookAt(ctx context.Context, key string) (l cluster.Loaded, why
 	return l, e.whyKept(t, l)
 }
 
-// noteRunningResponse finds out whether the model is responding to another program, which no route tells. It sends a call without
-// a prompt. Unless the expiry moves after that, the model has not become idle.
+// noteRunningResponse finds out whether the model is responding to another program, which no route tells. It sends a call without a
+// prompt. If the expiry does not move after that, the model has not become idle, so a response is still running.
 func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster.Loaded) error {
 	held, _ := e.main().Model(cluster.CanonicalModel(l.Name))
 	e.mu.Lock()
 	r := e.runners[key]
-	reloads := r != nil && r.options != held.OwnOptions // as another program's prompt would have, so there is none
+	// If the runner has other options than the model's own, the call would reload it. Another program's prompt would have
+	// reloaded it too, so none is running.
+	reloads := r != nil && r.options != held.OwnOptions
 	e.mu.Unlock()
 	if reloads {
 		return nil
@@ -107,7 +111,8 @@ func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster
 		return err
 	}
 	periodic.Sleep(ctx, idleLag)
-	if after, _ := e.lookAt(ctx, key); after.ExpiresAt.Equal(l.ExpiresAt) {
+	after, _ := e.lookAt(ctx, key)
+	if after.ExpiresAt.Equal(l.ExpiresAt) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.claimOf(key).PromptedAt = time.Now()

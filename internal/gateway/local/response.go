@@ -81,7 +81,8 @@ func editingLines(edits []func(string) string) func(*http.Response) error {
 		lines.Buffer(nil, maxRecord)
 		lines.Split(arrivedLines)
 		resp.Header.Del("Content-Length")
-		resp.Body, resp.ContentLength = readCloser{&editor{lines: lines, edits: edits}, resp.Body}, -1
+		resp.Body = readCloser{&editor{lines: lines, edits: edits}, resp.Body}
+		resp.ContentLength = -1
 		return nil
 	}
 }

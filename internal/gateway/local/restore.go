@@ -9,7 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// A large window can cost a model its place or its keep-alive, which it would have kept with Ollama alone. The node gives that back.
+// A large window can get a model evicted, or make it lose its keep-alive, where Ollama alone would not. The node then loads the
+// model again, or restores the keep-alive.
 
 const (
 	maxLosses = 16
@@ -17,22 +18,22 @@ const (
 	returnsWithin = time.Second
 )
 
-// loss is a model that a large window may have cost its place or its keep-alive.
+// loss is a model that may have to be restored, because a large window may have evicted it or reset its keep-alive.
 type loss struct {
 	cluster.Loaded
-	key       string
-	keepAlive time.Duration
-	isRest    bool // keepAlive is only what was left when the node started, and may be a part of the server's
-	wasBusy   bool
-	wasOurs   bool // the cluster had loaded it, and the owner was not using it
-	hadRoom   bool // it was loaded together with the model that evicts it
-	kind      lossKind
+	key         string
+	keepAlive   time.Duration
+	isRemainder bool // keepAlive is only what was left when the node started, and may be the rest of the server's default
+	wasBusy     bool
+	wasOurs     bool // the cluster had loaded it, and the owner was not using it
+	hadRoom     bool // it was loaded together with the model that evicts it
+	kind        lossKind
 }
 
 type lossKind uint8
 
 const (
-	lostToOther   lossKind = iota // another model's window has evicted it, or its own reload has not ended
+	lostToOther   lossKind = iota // another model's window has evicted it, or its own reload has failed or was cancelled
 	lostToOwn                     // its own window left no room; it returns with its default, if that fits beside the other models
 	lostKeepAlive                 // a program that uses the engine directly has reloaded it with a smaller window
 )
@@ -41,8 +42,12 @@ const (
 func (e *Engines) lossOf(t cluster.Target, l cluster.Loaded, kind lossKind) loss {
 	now := time.Now()
 	return loss{
-		Loaded: l, key: keyIn(t, l), kind: kind, wasOurs: !e.claimOf(keyIn(t, l)).isOwners(now),
-		keepAlive: e.ownKeepAlive(t, l, now), isRest: e.lastUse(t, l, now).wasEarlier,
+		Loaded:      l,
+		key:         keyIn(t, l),
+		kind:        kind,
+		wasOurs:     !e.claimOf(keyIn(t, l)).isOwners(now),
+		keepAlive:   e.ownKeepAlive(t, l, now),
+		isRemainder: e.lastUse(t, l, now).loadedAtStart,
 	}
 }
 
@@ -56,7 +61,7 @@ func (c *capacity) follow(loaded int) {
 	}
 }
 
-// fullness says whether the engine would evict a pinned model for the mere number of models.
+// fullness says whether the engine would evict a pinned model only because it limits the number of loaded models.
 type fullness uint8
 
 const (
@@ -65,7 +70,8 @@ const (
 	full
 )
 
-// fullness is for one more model. Ollama evicts pinned models last. The caller holds the lock.
+// fullness returns whether loading one more model would evict a pinned one. Ollama evicts pinned models last. The caller holds the
+// lock.
 func (e *Engines) fullness(t cluster.Target, now time.Time) fullness {
 	isUnpinned := func(l cluster.Loaded) bool { return !e.isPinned(l, now) }
 	switch loaded := len(t.Loaded); {
@@ -81,11 +87,11 @@ func (e *Engines) fullness(t cluster.Target, now time.Time) fullness {
 func (v *visit) neighbors(now time.Time) (others []loss) {
 	_, wasLoaded := v.model.loadedIn(v.to)
 	// Unless both were loaded together, Ollama alone may evict a busy model too, and a pinned one that leaves no room.
-	hasRoom := wasLoaded || v.fitsBesidePinned(now) && v.e.fullness(v.to, now) != full
+	hasRoom := wasLoaded || (v.fitsBesidePinned(now) && v.e.fullness(v.to, now) != full)
 	for _, l := range v.to.Loaded {
 		other := v.e.lossOf(v.to, l, lostToOther)
 		other.wasBusy = wasLoaded && v.e.isBusy(v.to, l, now)
-		mayBePinned := hasRoom && other.keepAlive == forever // the load may yet show the server's keep-alive
+		mayBePinned := hasRoom && other.keepAlive == forever // unless the load shows that this is the server's keep-alive
 		if other.key != v.model.key && (other.wasBusy || mayBePinned) {
 			others = append(others, other)
 		}
@@ -93,7 +99,8 @@ func (v *visit) neighbors(now time.Time) (others []loss) {
 	return others
 }
 
-// fitsBesidePinned reports whether the model is expected to fit there with its default window. The caller holds the lock.
+// fitsBesidePinned reports whether the model, with its default window, is expected to fit beside the pinned models. The caller holds
+// the lock.
 func (v *visit) fitsBesidePinned(now time.Time) bool {
 	facts := v.e.factsOf(v.model, v.to, v.held, now)
 	facts.Memory.Busy = 0
@@ -106,36 +113,45 @@ func (v *visit) noteEvictions(plan window.Plan, neighbors []loss, began time.Tim
 		_, stays := loadedIn(v.to, l.key)
 		r := v.e.runners[l.key]
 		stopped := r != nil && r.stoppedAt.After(began)
-		switch {
-		case stays, stopped, !time.Now().Before(l.ExpiresAt):
-		case !l.wasBusy && !v.e.isPinned(l.Loaded, time.Now()):
-		case plan.NumCtx == 0: // Ollama alone does the same
+		wasEvicted := !stays && !stopped && time.Now().Before(l.ExpiresAt)
+		if !wasEvicted {
+			continue
+		}
+		wasProtected := l.wasBusy || v.e.isPinned(l.Loaded, time.Now())
+		if !wasProtected {
+			continue
+		}
+		if plan.NumCtx == 0 { // Ollama alone would have evicted it too, so this is the most models that it keeps loaded
 			v.e.capacity.atMost = len(v.to.Loaded)
-		default:
+		} else {
 			v.losses = slices.Insert(v.losses, 0, l)
 			v.missed(plan, window.Evicted, "it evicted "+l.Name)
 		}
 	}
 }
 
-// notePinned comes before a call that may load its model, and so evict a pinned one that Ollama alone would keep. Either that one's
-// window has grown, or a grown window has displaced the call's model: models that fit in one order may not fit in another.
-// The caller holds the lock.
+// notePinned remembers the pinned models that the call's load may evict although Ollama alone would keep them, so that they can be
+// restored. That happens in two ways. The pinned model's own window may have grown. Or a grown window may have evicted the call's
+// model earlier, and models that fit when loaded in one order may not fit in another. The caller holds the lock.
 func (v *visit) notePinned() {
 	now := time.Now()
 	if _, loaded := v.to.RunnerOf(v.Request.Key()); loaded || !v.to.IsMain() || v.unloads() {
 		return
 	}
 	fullness := v.e.fullness(v.to, now)
-	if fullness == full || fullness == mayBeFull && v.hasMemoryToSpare(now) {
+	evictsForNumber := fullness == full || (fullness == mayBeFull && v.hasMemoryToSpare(now))
+	if evictsForNumber { // the limit on the number of models would be the cause, as with Ollama alone
 		return
 	}
 	held, _ := v.to.Model(v.Request.Key())
 	own := v.e.runners[keyOf(held)]
-	wasDisplaced := own != nil && now.Before(own.displaced) && !v.own
+	wasDisplaced := own != nil && now.Before(own.displacedUntil) && !v.own
 	for _, l := range v.to.Loaded {
-		switch r := v.e.runners[keyIn(v.to, l)]; {
-		case r == nil, !v.e.isPinned(l, now):
+		r := v.e.runners[keyIn(v.to, l)]
+		if r == nil || !v.e.isPinned(l, now) {
+			continue
+		}
+		switch {
 		case r.grown > 0:
 			lost := v.e.lossOf(v.to, l, lostToOwn)
 			lost.hadRoom = wasDisplaced
@@ -162,20 +178,22 @@ func (e *Engines) restoreLater(losses ...loss) {
 	for _, l := range losses {
 		select {
 		case e.losses <- l:
-		default: // it is loaded with its next request
+		default: // the queue is full, so the model has to wait for its next request
 		}
 	}
 }
 
-// Run gives back to models what a large window has cost them, until ctx ends.
+// Run restores the models that a large window has evicted or whose keep-alive it has reset, until ctx ends.
 func (e *Engines) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case l := <-e.losses:
-			if err := e.restore(ctx, l); err != nil && ctx.Err() == nil {
-				e.deps.Log.Warn("cannot restore a model that a large context window has evicted or unpinned", "model", l.Name, "err", err)
+			err := e.restore(ctx, l)
+			if err != nil && ctx.Err() == nil {
+				e.deps.Log.Warn("cannot restore a model that a large context window has evicted or unpinned",
+					"model", l.Name, "err", err)
 			}
 		}
 	}
@@ -191,11 +209,11 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	e.mu.Lock()
 	m := e.modelOf(held)
 	facts := e.factsOf(m, t, held, time.Now())
-	if e.hasGrownModel(t) { // it can make room
+	if e.hasGrownModel(t) { // a grown model may be evicted to make room, even if it is busy
 		facts.Memory.Busy = 0
 	}
 	_, loaded := m.loadedIn(t)
-	keepsNone := e.usualKeepAlive() == 0                          // the model has left with the end of the direct response
+	keepsNone := e.usualKeepAlive() == 0                          // the model was unloaded when the direct response ended
 	mayShrink := m.grown > 0 && (l.hadRoom || facts.FitsBeside()) // an unload has reset grown
 	endangersPin := l.keepAlive != forever && facts.Memory.Pinned > 0
 	e.mu.Unlock()
@@ -226,7 +244,8 @@ func (e *Engines) hasGrownModel(t cluster.Target) bool {
 	})
 }
 
-// restoreWithDefault also finds out whether the model had to go for the number of models after all.
+// restoreWithDefault loads an evicted model with its default window. If the number of loaded models does not rise, it was the
+// engine's limit on that number that evicted the model, and the limit is recorded.
 func (e *Engines) restoreWithDefault(ctx context.Context, l loss, others int) error {
 	if err := e.loadAgain(ctx, l, 0); err != nil {
 		return err

@@ -17,25 +17,25 @@ const viewLag = 2 * time.Second
 type runner struct {
 	window.Runner
 	key      string
-	options  uint64 // of the last request and its model; see cluster.Request.Runner
+	options  uint64 // a hash of the last request's options and its model's; see cluster.Request.Runner
 	usedAt   time.Time
 	defaults map[int]*defaultWindow // by Model.OwnContext
 
-	loads     int // requests that load the model, and have no response yet
-	loadedAt  time.Time
-	stoppedAt time.Time // when a request last unloaded it
-	expiresAt time.Time
-	keepAlive time.Duration // as last seen; see Engines.ownKeepAlive
-	loadTook  time.Duration // at most, of the node's own loads
-	absentAt  time.Time     // when the engine's list first lacked it; zero while it has it
-	grown     int           // the window that the node has loaded; only another program replaces it unannounced
-	displaced time.Time     // until when it would have stayed, if it has left beside a grown window
-	contest   contest
+	loads          int       // the requests that load the model and have no response yet
+	loadedAt       time.Time // when a request last loaded or unloaded it; see isChanging
+	stoppedAt      time.Time // when a request last unloaded it
+	expiresAt      time.Time
+	keepAlive      time.Duration // as last seen; see Engines.ownKeepAlive
+	loadTook       time.Duration // the longest that one of the node's loads has taken
+	absentAt       time.Time     // when /api/ps stopped listing it; zero while it is listed
+	grown          int           // the window that the node has loaded, or 0; a smaller one in /api/ps is another program's
+	displacedUntil time.Time     // the expiry that it had, if a grown window may have evicted it
+	directReloads  directReloads
 
-	open    int           // calls between decide and closeRound
-	needers int           // running responses that need the loaded window
-	changer *visit        // for which later calls wait
-	changed chan struct{} // closed when open or changer changes; nil if nobody waits
+	open       int           // the calls between decide and closeRound
+	dependents int           // the running responses that need the loaded window, which keep it from shrinking
+	reloader   *visit        // the call that is changing the window, or nil; later calls wait for it
+	changed    chan struct{} // closed when a round ends or the reloader is done; nil if nobody waits
 }
 
 // keyOf identifies a model's runner: by its weights, or by its manifest if the engine does not name them.
@@ -62,35 +62,44 @@ func loadedIn(t cluster.Target, key string) (cluster.Loaded, bool) {
 
 func (r *runner) loadedIn(t cluster.Target) (cluster.Loaded, bool) { return loadedIn(t, r.key) }
 
-// useOptions notes the options of a request. With other ones the engine reloads the model, which may then lie elsewhere.
+// useOptions records a request's options. If they differ from the last ones, the engine reloads the model, and its layers may be
+// divided differently between GPU and CPU. So what has fitted or missed so far no longer counts.
 func (r *runner) useOptions(options uint64) {
 	if options != r.options {
-		r.options, r.Loaded = options, 0
+		r.options = options
+		r.Loaded = 0
 		r.unload(time.Now())
 		r.forgetSamples()
 	}
 }
 
-// forgetSamples keeps only the windows that have done harm.
+// forgetSamples drops all samples except those of windows that have evicted a model or crashed the engine.
 func (r *runner) forgetSamples() {
 	r.Samples = slices.DeleteFunc(r.Samples, func(s window.Sample) bool { return s.Result == window.Fitted || s.Missed() })
 }
 
-// unload notes that the model leaves the engine's memory. What did not fit may do so at its next load.
+// unload records that a request unloads the model. It forgets the misses, because those windows may fit at the next load.
 func (r *runner) unload(now time.Time) {
 	if r.open == 0 { // otherwise a call that is on its way may load it again
 		r.Loaded = 0
 	}
-	r.grown, r.loadedAt, r.stoppedAt = 0, now, now
+	r.grown = 0
+	r.loadedAt = now
+	r.stoppedAt = now
 	r.Samples = slices.DeleteFunc(r.Samples, window.Sample.Missed)
 }
 
-// gone notes that the model has left the engine's memory, before the View shows that.
-func (r *runner) gone(now time.Time) { r.Loaded, r.grown, r.loadedAt = 0, 0, now }
+// markGone records that the engine has unloaded the model, before the View shows that.
+func (r *runner) markGone(now time.Time) {
+	r.Loaded = 0
+	r.grown = 0
+	r.loadedAt = now
+}
 
 func (r *runner) beginLoad(plan window.Plan) {
 	r.loads++
-	r.Loaded, r.NeededAt = plan.Tokens, time.Time{}
+	r.Loaded = plan.Tokens
+	r.NeededAt = time.Time{}
 	if plan.Why == window.GoesBack {
 		r.GaveUpAt = time.Now()
 	}
@@ -102,8 +111,9 @@ func (r *runner) beginLoad(plan window.Plan) {
 func (r *runner) endLoad(loaded bool, now time.Time) {
 	r.loads--
 	r.loadedAt = now
-	if !loaded { // the engine's list knows better
-		r.Loaded, r.loadedAt = 0, time.Time{}
+	if !loaded { // the window is unknown, so trust /api/ps again at once
+		r.Loaded = 0
+		r.loadedAt = time.Time{}
 	}
 }
 

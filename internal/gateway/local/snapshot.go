@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Snapshot is what the node keeps across its restart, because the engine goes on running and does not tell it.
+// Snapshot is what the node keeps across its own restart. The engine keeps running meanwhile, but cannot be asked for these facts.
 type Snapshot struct {
 	// Loads has the loaded models that are the cluster's, by name. Each counts only if nobody has used its model since.
 	Loads map[string]ClusterLoad `json:"loads,omitempty"`
@@ -41,15 +41,16 @@ func (e *Engines) Snapshot() (s Snapshot, known bool) {
 func (e *Engines) Resume(s Snapshot) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.earlier = s
+	e.beforeRestart = s
 }
 
-// adopt takes a model that is loaded when the node starts. If it still has the window that the node has grown, the engine has kept
-// running, and so has the same defaults. The caller holds the lock.
+// adopt restores what was known of a model that is already loaded when the node starts. If it still has the window that the node has
+// grown, the engine has kept running, and so has the same defaults. The caller holds the lock.
 func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model, now time.Time) {
-	if grown := e.earlier.Grown[loaded.Name]; grown > 0 && grown == loaded.ContextLength {
-		m.Default, m.grown = m.LastDefault, grown
-		if lasts := e.earlier.ServerKeepAlive; lasts != nil {
+	if grown := e.beforeRestart.Grown[loaded.Name]; grown > 0 && grown == loaded.ContextLength {
+		m.Default = m.LastDefault
+		m.grown = grown
+		if lasts := e.beforeRestart.ServerKeepAlive; lasts != nil {
 			e.keepAlive = serverKeepAlive{lasts: *lasts, seenAt: now}
 		}
 	}

@@ -10,8 +10,8 @@ import (
 // ErrNotSpare is the refusal of a speed probe or a background load. Nothing was sent to the engine.
 var ErrNotSpare = errors.New("the engine is not free for background work")
 
-// admitSpeedProbe returns an error unless a speed probe or a background load takes only what is plainly free at this moment.
-// No route tells how many models Ollama may hold, so only a load into an empty engine is sure to evict nothing.
+// admitSpeedProbe returns an error unless the engine is idle and the speed probe or background load would evict nothing. No route
+// tells how many models Ollama may hold, so only a load into an empty engine is sure to evict nothing.
 func (v *visit) admitSpeedProbe() error {
 	if !v.to.IsMain() || v.unloads() { // a node of 0.5.0 unloads after its probe
 		return ErrNotSpare
@@ -23,7 +23,8 @@ func (v *visit) admitSpeedProbe() error {
 	if !v.e.deps.IsIdle(v.ctx, afterOwnCall) {
 		return ErrNotSpare
 	}
-	// Ollama lists a model only once it is loaded. Until then, only the connection of whoever waits for it shows that load.
+	// Ollama lists a model only once it is loaded. Until then, the only sign of a load is the connection of the client that waits
+	// for it.
 	if v.lacksPrompt() && v.e.deps.HasOtherClients(v.ctx) {
 		return ErrNotSpare
 	}

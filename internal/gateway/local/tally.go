@@ -13,18 +13,19 @@ import (
 // tallyEnd is the number of bytes at the end of a response in which its count is looked for.
 const tallyEnd = 2 << 10
 
-// tally is a prompt on its way to becoming a count.
+// tally collects what noteCount needs to record a prompt's length: the prompt's outline, and the end of the response, which has the
+// engine's count.
 type tally struct {
 	outline outline
-	bound   int // on which the node has relied, or 0
-	least   int // the count of the turn that the bound rests on, or 0
-	isWhole bool
+	bound   int  // the upper bound of the prompt's length on which the node has relied, or 0
+	least   int  // the count of the earlier turn that the bound is based on, or 0
+	isWhole bool // the request has succeeded, and its prompt was not truncated
 
 	mu  sync.Mutex // the body may be closed while it is read
 	end []byte     // of the response
 }
 
-// watch returns a response's body that leaves its end in the tally, because that has the engine's count.
+// watch wraps a response's body so that the tally keeps its last bytes, which have the engine's count.
 func (t *tally) watch(body io.ReadCloser) io.ReadCloser {
 	if t.bound == 0 && t.outline.pieces == nil {
 		return body
@@ -65,7 +66,7 @@ func withoutUsage(lines string) string {
 	return usageChunk.ReplaceAllString(lines, "")
 }
 
-// noteCount comes after the response. If the engine's count contradicts the bound, the next turn is counted.
+// noteCount records the prompt's length from the response. If that contradicts the bound, the next turn is counted.
 func (v *visit) noteCount() {
 	tokens := v.tally.tokens()
 	if tokens == 0 || !v.tally.isWhole {
@@ -76,12 +77,14 @@ func (v *visit) noteCount() {
 	c := &v.model.counts
 	// A picture that is larger than expected is refused, and a web search adds its results.
 	hasOnlyItsText := v.Request.Images == 0 && !v.Fields.Has(dialect.WebSearch)
-	if v.tally.bound > 0 && tokens > v.tally.bound && hasOnlyItsText && !c.exceeded {
+	exceedsBound := v.tally.bound > 0 && tokens > v.tally.bound
+	if exceedsBound && hasOnlyItsText && !c.exceeded {
 		c.exceeded = true
 		v.e.deps.Log.Info("a model's template adds much to its prompts, so each one on /v1 is counted first", "model", v.held.Name)
 	}
 	switch {
-	case v.tally.bound > 0 && tokens < v.tally.least: // mostly the template has dropped reasoning, but only a count can tell
+	case v.tally.bound > 0 && tokens < v.tally.least:
+		// The prompt has shrunk. Usually the template has dropped reasoning, but only a count can rule out a truncation.
 		c.recent = nil
 	case v.tally.outline.pieces != nil:
 		c.recent = slices.Insert(c.recent[:min(len(c.recent), maxCounts-1)], 0, count{v.tally.outline, tokens})

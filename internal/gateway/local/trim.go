@@ -13,7 +13,7 @@ import (
 // whole prompt is processed again. The node drops blocks of about a quarter of the window instead. Their borders are counted from
 // the conversation's start, so every turn and every node finds the same ones.
 
-// maxKeptBack is the number of messages that a block may give back, because Ollama alone would keep them.
+// maxKeptBack is the most messages by which a block is shortened, because Ollama alone would keep them.
 const maxKeptBack = 4
 
 // trim drops the oldest messages of a prompt that is too long for the plan's window. If it cannot keep all that Ollama alone would,
@@ -23,11 +23,12 @@ func (v *visit) trim(plan window.Plan) error {
 	usual := v.model.Default
 	v.e.mu.Unlock()
 	gainsRoom := usual > 0 && plan.Tokens > usual
-	if !gainsRoom || v.unkept || v.need.Freedom != window.MayGrow || v.forbidsTruncation() {
+	mayTrim := gainsRoom && !v.unloadsAtOnce && v.need.Freedom == window.MayGrow
+	if !mayTrim || v.forbidsTruncation() {
 		return nil
 	}
 	c := readConversation(v.Request.Path, v.text(), v.tokens)
-	gap, helps := c.gapFor(plan.Tokens)
+	gap, helps := c.blockToDrop(plan.Tokens)
 	if !helps {
 		return nil
 	}
@@ -37,6 +38,7 @@ func (v *visit) trim(plan window.Plan) error {
 	if err := v.awaitOtherModels(true); err != nil {
 		return err
 	}
+	// Shorten the block until Ollama alone, in its default window, would drop the block's last message too.
 	for keptBack := 0; ; keptBack++ {
 		last := c.lastBefore(gap.end)
 		if last < 0 || keptBack > maxKeptBack {
@@ -55,10 +57,15 @@ func (v *visit) trim(plan window.Plan) error {
 	if left >= plan.Tokens {
 		return nil
 	}
-	v.Body, v.tokens, v.counted, v.trimmed = c.without(gap), left, false, true
+	v.Body = c.without(gap)
+	v.tokens = left
+	v.counted = false
+	v.trimmed = true
 	read, _ := dialect.ReadRequest(v.Request.Path, v.text()) // it was valid before
 	shorter := *v.Request
-	shorter.PromptBytes, shorter.Images, shorter.ImageBytes = read.Prompt.Bytes, read.Prompt.Images, read.Prompt.ImageBytes
+	shorter.PromptBytes = read.Prompt.Bytes
+	shorter.Images = read.Prompt.Images
+	shorter.ImageBytes = read.Prompt.ImageBytes
 	v.Request = &shorter
 	v.dropConversion()
 	return nil
@@ -80,7 +87,7 @@ func (v *visit) engineRefuses() bool {
 	return !v.object().Get("truncation").Inside().Is("auto")
 }
 
-// fitsWithin reports whether a body of the call's route would fit a smaller window than the loaded one. In doubt it does.
+// fitsWithin reports whether a body of the call's route would fit a smaller window than the loaded one. In doubt, it returns true.
 func (v *visit) fitsWithin(plan window.Plan, tokens int, body []byte) (bool, error) {
 	const markerTokens = 64 // at most, with the template around it
 	giveBack, err := v.borrowToConvert(body, len(body))
@@ -94,8 +101,8 @@ func (v *visit) fitsWithin(plan window.Plan, tokens int, body []byte) (bool, err
 	}
 	text := rawjson.Pieces{rawjson.Quote(string(body)).Inside()}
 	if err == nil {
-		// If a template refuses the messages, Ollama alone cannot keep them either.
-		if text = v.render(plan, call.Route, call.WithImages(inWindow(forRendering(call.Body), plan, true))); text == nil {
+		text = v.render(plan, call.Route, call.WithImages(inWindow(forRendering(call.Body), plan, true)))
+		if text == nil { // if a template refuses the messages, Ollama alone cannot keep them either
 			return false, v.ctx.Err()
 		}
 	}

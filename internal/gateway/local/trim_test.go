@@ -30,7 +30,7 @@ var agentFormats = map[string]struct{ begin, step string }{
 // trimmed returns a body without the block that does not fit a window, or nil.
 func trimmed(route string, body []byte, prompt, window int) rawjson.Pieces {
 	c := readConversation(route, body, prompt)
-	if gap, helps := c.gapFor(window); helps {
+	if gap, helps := c.blockToDrop(window); helps {
 		return c.without(gap)
 	}
 	return nil

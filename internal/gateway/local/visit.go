@@ -14,36 +14,36 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// visit is one call on its way into an engine.
+// visit is the state of one call, from Engines.Send until the end of its response.
 type visit struct {
 	Call
 	e      *Engines
 	ctx    context.Context
 	to     cluster.Target
 	report Report
-	leave  func() // the engine's line; may be nil
+	leave  func() // leaves the prompt cache's queue; may be nil
 	claim  *claim // see Engines.beginCall
 
-	// The rest is only for a model whose windows the node chooses.
-	model     *model
-	held      cluster.Model
-	need      window.Need
-	needs     bool          // it counts in model.needers
-	sent      chan struct{} // its key in Engines.preparing, or nil
-	loads     int           // that it has made before its prompt
-	keepAlive time.Duration // that the model would lose with a reload; negative for ever
-	isRest    bool          // see loss
-	tokens    int           // of Body
-	counted   bool          // by the engine
-	ownTokens int           // that the model adds to each prompt, such as its own system prompt
-	trimmed   bool          // Body has lost messages
-	converted *native.Call  // of Body; nil until it is needed
-	giveBack  func()        // the memory of that
-	prompted  bool          // an earlier round has sent the call itself
-	carried   bool          // see carryKeepAlive
-	unkept    bool          // see staysUnloaded
-	tally     tally
-	losses    []loss
+	// The remaining fields are set only if the node chooses the model's windows.
+	model            *model
+	held             cluster.Model
+	need             window.Need
+	isDependent      bool          // the call is counted in runner.dependents
+	sent             chan struct{} // the call's key in Engines.preparing, or nil
+	loads            int           // how often the call has loaded the model before its prompt
+	keepAlive        time.Duration // the keep-alive that a reload would lose; negative means for ever
+	isRemainder      bool          // see loss.isRemainder
+	tokens           int           // the length of the prompt in Body
+	counted          bool          // the engine has counted tokens; otherwise it is an estimate
+	ownTokens        int           // what the model adds to each prompt, such as its own system prompt
+	trimmed          bool          // trim has dropped messages from Body
+	converted        *native.Call  // Body in Ollama's own API; nil until it is needed
+	giveBack         func()        // returns the memory of converted to the Budget
+	prompted         bool          // an earlier round has already sent the prompt
+	carriedKeepAlive bool          // carryKeepAlive has already asked for a load
+	unloadsAtOnce    bool          // the engine unloads the model after each request; see staysUnloaded
+	tally            tally
+	losses           []loss // the models to restore after the response
 }
 
 // maxRounds bounds the loads and refusals of one call.
@@ -52,13 +52,15 @@ const maxRounds = 12
 // errAgain says that a round has added a fact, so that the window is decided again.
 var errAgain = errors.New("the model is reloaded too often for this prompt: try again")
 
-// run sends the call with the context window that it needs.
+// run sends the call with the context window that it needs. Each round decides on a window and takes one step: it loads the model,
+// counts the prompt or sends it. A step that has learned something new returns errAgain, and the next round begins.
 func (v *visit) run() (*http.Response, error) {
-	v.current() // the engine may have changed while the call waited
-	v.lookIfCold()
-	// The node's own calls may load one of the owner's models again.
-	v.claim = v.e.beginCall(v.to, v.Request.Key(), !v.own, v.setsKeepAlive())
-	if !v.begin() {
+	v.updateTarget() // the engine may have changed while the call waited
+	v.refreshIfNotLoaded()
+	claimsModel := !v.own // the node's own calls may reload one of the owner's models
+	v.claim = v.e.beginCall(v.to, v.Request.Key(), claimsModel, v.setsKeepAlive())
+	choosesWindow := v.begin()
+	if !choosesWindow {
 		return v.sendRestored(v.HTTP, window.Plan{})
 	}
 	defer v.releaseOthers(0)
@@ -78,7 +80,7 @@ func (v *visit) run() (*http.Response, error) {
 	}
 }
 
-// begin describes the call's need. It returns false if the call has no window to choose.
+// begin sets v.model and v.need. It returns false if there is no window to choose for the call.
 func (v *visit) begin() bool {
 	r := v.Request
 	v.e.mu.Lock()
@@ -94,22 +96,31 @@ func (v *visit) begin() bool {
 		return false
 	}
 	if v.Length.Most == 0 {
-		v.Length.Most, v.Length.Likely = r.Tokens(1), r.Tokens(dialect.BytesPerToken)
+		v.Length.Most = r.Tokens(1)
+		v.Length.Likely = r.Tokens(dialect.BytesPerToken)
 	}
 	v.need = window.Need{
-		Freedom: v.freedom(), NumCtx: r.NumCtx, Output: r.MaxTokens,
-		Prompt: v.Length.Likely, Counted: v.Length.IfTooLong == Truncate,
+		Freedom:   v.freedom(),
+		NumCtx:    r.NumCtx,
+		Output:    r.MaxTokens,
+		Prompt:    v.Length.Likely,
+		Counted:   v.Length.IfTooLong == Truncate,
 		MayRefuse: v.Length.IfTooLong == Refuse || v.Length.IfTooLong == GrowOrPass,
 	}
-	v.tokens, v.counted = v.need.Prompt, v.need.Counted
+	v.tokens = v.need.Prompt
+	v.counted = v.need.Counted
 	v.ownTokens = max(v.Length.Most-r.Tokens(1), v.held.OwnText)
-	if v.Fields.Has(dialect.OwnContext) && r.NumCtx == 0 { // the engine makes what it will of such a value
-		v.need.Freedom, v.need.NumCtx = window.Fixed, 1
+	hasUnusableNumCtx := v.Fields.Has(dialect.OwnContext) && r.NumCtx == 0
+	if hasUnusableNumCtx { // it is passed on unchanged, for the engine to interpret
+		v.need.Freedom = window.Fixed
+		v.need.NumCtx = 1
 	}
-	// A node of 0.3.0 measures a prompt by having its model embed it.
-	return !dialect.Embeds(r.Path) || r.Path == dialect.EmbedRoute && v.model.grown > 0
+	// A node of 0.3.0 measures a prompt by having its model embed it, and that must not shrink a grown window.
+	embedsWithGrownModel := r.Path == dialect.EmbedRoute && v.model.grown > 0
+	return !dialect.Embeds(r.Path) || embedsWithGrownModel
 }
 
+// freedom returns how far the node may change the call's window.
 func (v *visit) freedom() window.Freedom {
 	switch {
 	case v.own && v.held.OwnContext == 0:
@@ -141,7 +152,8 @@ func (v *visit) carryOut(plan window.Plan) (*http.Response, error) {
 		v.need.Freedom = window.Fixed
 		return nil, errAgain
 	}
-	if plan.Load || out.needsLoaded && v.mustLoad(plan) {
+	loadsFirst := plan.Load || (out.needsLoaded && v.mustLoad(plan))
+	if loadsFirst {
 		return nil, v.load(plan)
 	}
 	if out.needsCount {
@@ -155,7 +167,8 @@ func (v *visit) carryOut(plan window.Plan) (*http.Response, error) {
 // prompt sends the call itself.
 func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	v.prompted = true
-	before, responded := v.to, v.announce(plan)
+	before := v.to
+	responded := v.beginPrompt(plan)
 	resp, err := v.sendRestored(out.Request, plan)
 	if err != nil {
 		responded(false)
@@ -166,7 +179,9 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	v.tally.isWhole = isWhole && resp.StatusCode == http.StatusOK
 	if resp.StatusCode < http.StatusBadRequest {
 		responded(true)
-		if _, wasLoaded := v.model.loadedIn(before); !wasLoaded && !v.setsKeepAlive() && !v.knowsKeepAlive() {
+		_, wasLoaded := v.model.loadedIn(before)
+		hasServersKeepAlive := !wasLoaded && !v.setsKeepAlive()
+		if hasServersKeepAlive && !v.knowsKeepAlive() {
 			v.learnKeepAlive(before)
 		}
 	} else {
@@ -194,15 +209,19 @@ func (v *visit) learnFromError(plan window.Plan, out outgoing, status int, text 
 			return errAgain
 		}
 		prompt, tokens := lengthsIn(status, text)
-		if !out.mustFit && (prompt == 0 || v.isKnownToExceed(plan) || v.need.Freedom == window.Fixed) {
+		canRetry := out.mustFit || (prompt != 0 && !v.isKnownToExceed(plan) && v.need.Freedom != window.Fixed)
+		if !canRetry {
 			return nil
 		}
 		return v.exceeded(plan, prompt, tokens)
 	case status == http.StatusNotFound && out.manifest != "":
 		v.forgetManifests()
 		return errAgain
-	case plan.NumCtx > 0 && v.blamesEngine(status, text) && v.failedUnseen(plan):
-		return errAgain
+	case plan.NumCtx > 0 && v.blamesEngine(status, text):
+		windowFailed := v.blameUntriedWindow(plan)
+		if windowFailed {
+			return errAgain
+		}
 	}
 	return nil
 }
@@ -214,21 +233,24 @@ func (v *visit) mayDropPictures(plan window.Plan) bool {
 	return truncates && v.Request.Images > 0 && plan.NumCtx > 0 && v.need.Freedom != window.Fixed
 }
 
-// exceeded notes that the prompt is too long for a window. The engine may have left either length unsaid.
+// exceeded records that the prompt is too long for a window of so many tokens, and returns errAgain. Either length is 0 if the
+// engine has not reported it.
 func (v *visit) exceeded(plan window.Plan, prompt, tokens int) error {
 	tokens = cmp.Or(tokens, plan.Tokens)
 	if plan.Tokens == 0 || tokens != plan.Tokens {
 		v.refresh()
-		tokens = v.showed(plan, tokens)
+		tokens = v.learnFromRefusal(plan, tokens)
 	}
 	if prompt == 0 {
 		prompt = v.tokens
 	}
-	v.tokens, v.counted = max(prompt, tokens), true
+	v.tokens = max(prompt, tokens)
+	v.counted = true
 	if !v.trimmed {
-		v.need.Prompt, v.need.Counted = v.tokens, true
+		v.need.Prompt = v.tokens
+		v.need.Counted = true
 	}
-	if tokens == 0 { // the engine tells nothing on which a choice could rest
+	if tokens == 0 { // the window is unknown, so the node cannot choose a better one
 		v.need.Freedom = window.Fixed
 	}
 	return errAgain
@@ -250,29 +272,31 @@ func (v *visit) mustFit(plan window.Plan) bool {
 	return v.need.Freedom == window.MayGrow || v.need.MayRefuse
 }
 
-// end comes after the response.
+// end does the bookkeeping after the response, or after the call has failed.
 func (v *visit) end() {
 	v.e.endCall(v.claim, v.Fields.Has(dialect.NoKeepAlive))
 	if v.leave != nil {
 		v.leave()
 	}
-	if v.needs {
+	if v.isDependent {
 		v.e.mu.Lock()
-		v.model.needers--
+		v.model.dependents--
 		v.model.NeededAt = time.Now()
 		v.e.mu.Unlock()
 	}
-	if v.model != nil && (v.Fields.Has(dialect.NoKeepAlive) || v.unkept) && !v.unloads() {
-		v.current()
+	engineUnloadsModel := v.Fields.Has(dialect.NoKeepAlive) || v.unloadsAtOnce
+	if v.model != nil && engineUnloadsModel && !v.unloads() {
+		v.updateTarget()
 		v.e.mu.Lock()
 		if v.model.open == 0 {
-			v.model.gone(time.Now())
+			v.model.markGone(time.Now())
 		}
-		v.e.noteNewcomer(v.to, v.model.key) // no list may have shown it
+		v.e.noteNewcomer(v.to, v.model.key) // it may have come and gone without appearing in /api/ps
 		v.e.mu.Unlock()
 	}
 	v.noteCount()
-	if v.report.Fit.Refused > 0 && v.losses != nil { // the prompt may come back, and must not find its model evicted
+	if v.report.Fit.Refused > 0 && v.losses != nil {
+		// The entry node may send the refused prompt again, and restoring other models now could evict its model.
 		time.AfterFunc(returnsWithin, func() { v.e.restoreLater(v.losses...) })
 		return
 	}
@@ -282,11 +306,11 @@ func (v *visit) end() {
 // refresh reads the engine's lists again.
 func (v *visit) refresh() {
 	v.e.deps.Refresh(v.ctx, v.to)
-	v.current()
+	v.updateTarget()
 }
 
-// current takes the engine as the node sees it now.
-func (v *visit) current() {
+// updateTarget sets v.to to the engine's state in the latest View.
+func (v *visit) updateTarget() {
 	if now, there := v.e.deps.View().Target(v.to.ID()); there {
 		v.to = now
 	}
@@ -302,7 +326,10 @@ func (c *Call) generates() bool {
 // compacts reports whether the call may ask for a summary of its conversation.
 func (c *Call) compacts() bool {
 	route := c.Request.Path
-	return route == compactRoute || route == dialect.ResponsesRoute && bytes.Contains(c.text(), []byte(`"compaction_trigger"`))
+	if route == dialect.ResponsesRoute {
+		return bytes.Contains(c.text(), []byte(`"compaction_trigger"`))
+	}
+	return route == compactRoute
 }
 
 // lacksPrompt reports whether the call only loads or unloads its model.
