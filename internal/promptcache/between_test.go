@@ -33,7 +33,7 @@ func TestAConversationFollowsItsTurnToAnotherMachine(t *testing.T) {
 func TestASlowLinkCostsLittleAndIsNotTriedAgain(t *testing.T) {
 	inWorld(t, func(w *world, m ...*machine) {
 		a, b := m[0], m[1]
-		w.rate.Store(messageSize / 30) // three times as slow as reading
+		w.rate.Store(messageSize / 30) // three times as slow as prefill
 		a.reads(8, chat(1, 8))
 		a.reads(8, chat(2, 8))
 		if got := b.reads(9, chat(1, 9)); got.took > 9*readMessage*102/100 {

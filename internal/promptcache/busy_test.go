@@ -78,7 +78,7 @@ func TestARestoreDoesNotWaitForPromptsAfterIt(t *testing.T) {
 	})
 }
 
-func TestTheSpeedOfReadingIsTheEnginesOwnFigure(t *testing.T) {
+func TestThePrefillSpeedIsTheEnginesOwnFigure(t *testing.T) {
 	for end, want := range map[string]float64{
 		`"prompt_eval_count":1500,"prompt_eval_cached_count":500,"prompt_eval_duration":27000000000,"eval_count":3}`:  0.027,
 		`"prompt_eval_count":1500,"prompt_eval_cached_count":1490,"prompt_eval_duration":27000000000,"eval_count":3}`: 0,

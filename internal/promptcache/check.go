@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// check compares a file of the own disk with its checksum, and deletes it if it is damaged.
+// check compares a file on this node's disk with its checksum, and deletes it if it is damaged.
 func (k *Keeper) check(f *File) *progress {
 	p := newProgress(f.Size)
 	k.start(p, func(ctx context.Context) error {
@@ -17,7 +17,7 @@ func (k *Keeper) check(f *File) *progress {
 		switch {
 		case err == nil: // the runner reads the file once more
 			k.measured(k.deps.Self, f.Size, 2*time.Since(began), measuredFor)
-		case errors.Is(context.Cause(ctx), errTooSlow) && p.done.Load() >= leastMeasured: // else the disk may only have slept
+		case errors.Is(context.Cause(ctx), errTooSlow) && p.done.Load() >= leastMeasured: // with fewer bytes, the disk may just be waking
 			k.measured(k.deps.Self, p.done.Load(), time.Since(began), slowFor)
 		case ctx.Err() == nil:
 			k.store.remove(f)

@@ -19,7 +19,7 @@ func alone(t *testing.T, cfg Config, test func(a *machine)) {
 	inWorld(t, func(_ *world, m ...*machine) { test(m[0]) }, cfg)
 }
 
-func TestAfterAnUnloadOnlyTheNewTurnIsRead(t *testing.T) {
+func TestAfterAnUnloadOnlyTheNewTurnIsPrefilled(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
 		a.reads(4, chat(1, 4))
 		if got := a.reads(1, chat(1, 5)); got.restored != nil || a.restores > 0 {
@@ -114,7 +114,7 @@ func TestAnotherUsersPromptIsNeverSaved(t *testing.T) {
 	})
 }
 
-func TestAfterEachSurpriseThePromptIsRead(t *testing.T) {
+func TestAfterEachSurpriseThePromptIsPrefilled(t *testing.T) {
 	note := func(a *machine) string { return strings.TrimSuffix(a.onDisk()[0], cacheSuffix) + noteSuffix }
 	for name, surprise := range map[string]func(a *machine){
 		"a wrong bit": func(a *machine) { rewrite(a.t, a.onDisk()[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b }) },
@@ -190,7 +190,7 @@ func TestAFailedSaveLeavesNothing(t *testing.T) {
 
 func TestASaveWaitsForAnIdleEngineAndMustPay(t *testing.T) {
 	alone(t, Default(), func(a *machine) {
-		a.with(func() { a.saveTakes = 8 * time.Second }) // as long as reading 0.8 messages
+		a.with(func() { a.saveTakes = 8 * time.Second }) // as long as prefilling 0.8 messages
 		a.requests.Add(1)
 		a.reads(4, chat(1, 4))
 		a.has(0)

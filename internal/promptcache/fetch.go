@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// protocol carries files. Its connections leave room on a link, as those for models do.
+	// protocol carries files. Its connections yield to other traffic on a link, as those for models do.
 	protocol = "prompts/1"
 	filePath = "/file"
 	// maxSending is the number of files that a node sends at a time.
@@ -26,7 +26,7 @@ const (
 	stall = 30 * time.Second
 	// fetchTimeout bounds a transfer.
 	fetchTimeout = 15 * time.Minute
-	// leastMeasured is the number of bytes from which a whole transfer shows the speed of its link.
+	// leastMeasured is the fewest bytes that a complete transfer must have to show the speed of its link.
 	leastMeasured = 4 << 20
 )
 
@@ -47,7 +47,11 @@ func (k *Keeper) newPacedCaller() peercall.Caller {
 func (k *Keeper) serveFiles(ctx context.Context, l net.Listener) {
 	var sending sync.WaitGroup
 	places := make(chan struct{}, maxSending)
-	server := &http.Server{ReadTimeout: stall, ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx }}
+	server := &http.Server{
+		ReadTimeout: stall,
+		ErrorLog:    log.New(io.Discard, "", 0),
+		BaseContext: func(net.Listener) context.Context { return ctx },
+	}
 	server.ConnState = func(_ net.Conn, state http.ConnState) {
 		switch state {
 		case http.StateNew:
@@ -90,7 +94,7 @@ func (k *Keeper) serveFile(w http.ResponseWriter, r *http.Request) {
 	_ = delta.Send(throttled{w, r.Context(), control, k.deps.Throttle}, file, asked.Has) // the peer notices what is missing
 }
 
-// throttled writes a response within the limit of all copies.
+// throttled writes a response within the bandwidth limit of replication.
 type throttled struct {
 	to       io.Writer
 	ctx      context.Context
@@ -110,8 +114,9 @@ func (t throttled) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// fetch gets a file from another node, unless that is under way. It returns whether it has begun the transfer. a is the file's
-// conversation: an older file of it gives the blocks that have not changed, and is replaced.
+// fetch gets a file from another node, unless that is already under way. begun says whether this call has started the transfer. a is
+// the file's conversation: if this node has an older file of it, the unchanged blocks are taken from that file, which is then
+// replaced.
 func (k *Keeper) fetch(from cluster.NodeID, f *File, a asked) (_ *progress, begun bool) {
 	k.mu.Lock()
 	p := k.fetches[f.ID]
@@ -163,7 +168,8 @@ func (k *Keeper) bring(ctx context.Context, from cluster.NodeID, f *File, a aske
 	if err != nil {
 		return errors.Join(err, k.store.end(f.ID, p.done.Load(), nil, nil))
 	}
-	k.deps.Log.Debug("fetched a KV cache from another node", "from", k.deps.Peers.Name(from), "bytes", f.Size, "sent", received, "took", time.Since(began))
+	k.deps.Log.Debug("fetched a KV cache from another node",
+		"from", k.deps.Peers.Name(from), "bytes", f.Size, "sent", received, "took", time.Since(began))
 	copied := *f
 	if now := time.Now(); copied.SavedAt.After(now) { // the other node's clock is ahead
 		copied.SavedAt = now
@@ -198,7 +204,7 @@ func (k *Keeper) receive(ctx context.Context, from cluster.NodeID, f *File, olde
 	return link.bytes, file.Close()
 }
 
-// watched counts what is read, and puts off a timer meanwhile.
+// watched counts the bytes that are read, and resets a timer with each read.
 type watched struct {
 	io.Reader
 	bytes   int64

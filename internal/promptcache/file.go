@@ -33,9 +33,9 @@ type File struct {
 	Shared bool `json:"shared,omitempty"`
 
 	SavedAt      time.Time `json:"saved_at"`
-	StateVersion uint64    `json:"state_version"` // that knew the owner
+	StateVersion uint64    `json:"state_version"` // a version of the State that had the owner's API key
 	Runner       string    `json:"runner"`        // the id of the runner that has written it
-	Reading      float64   `json:"reading"`       // seconds in which that one reads a token
+	Reading      float64   `json:"reading"`       // that runner's prefill time in seconds per token
 }
 
 const (
@@ -56,7 +56,8 @@ func (f *File) valid() bool {
 	return sizes && len(f.Prompt.Marks) <= maxMarks && len(f.Prompt.Marks) > 0 && !slices.ContainsFunc(f.Prompt.Marks, beyond)
 }
 
-// sum is the checksum of a file, which also covers whose it is and what it is for. It finds damage. It is no guard against members.
+// sum is the checksum of a file, which also covers its owner and the model that it is for. It detects damage, but does not protect
+// against a malicious member.
 type sum struct{ *xxh3.Hasher }
 
 func newSum(f *File) sum {
@@ -161,7 +162,7 @@ func (a asked) mayUse(f *File, origin string) bool { return f.Owner == a.Owner &
 func (a asked) best(files []*File, origin, binding string) (best *File) {
 	most := 0
 	for _, f := range files {
-		if !a.mayUse(f, origin) || binding != "" && f.Binding != binding {
+		if !a.mayUse(f, origin) || (binding != "" && f.Binding != binding) {
 			continue
 		}
 		if f.ForwardOnly && !a.reaches(f.Prompt) {

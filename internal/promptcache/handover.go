@@ -13,7 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// A node gives a file to a second one ahead of need: each new file with prompt_cache.standby, and all recent files when it is drained.
+// A node copies a file to a second node before it is needed there: each new file with prompt_cache.standby, and all recent files
+// when it is drained.
 
 const (
 	takePath = "/internal/prompts/take"
@@ -21,7 +22,7 @@ const (
 	standbyWithin, handOverWithin = 10 * time.Minute, 5 * time.Minute
 	// recent is the age up to which a drain hands a file over.
 	recent = time.Hour
-	// takeTrial is the time after which a copy is given up if it would not end in time.
+	// After takeTrial, a copy is cancelled if its speed shows that it would not finish in time.
 	takeTrial = 3 * time.Second
 )
 
@@ -38,8 +39,8 @@ type take struct {
 	Within time.Duration `json:"within"`
 }
 
-// wantCopy has a new file copied, if the settings say so.
-func (k *Keeper) wantCopy(f *File) {
+// queueStandbyCopy queues a new file for its standby copy, if the settings ask for that.
+func (k *Keeper) queueStandbyCopy(f *File) {
 	if !k.config.Load().Standby {
 		return
 	}
@@ -107,7 +108,7 @@ func (k *Keeper) noteDrain() {
 	}
 }
 
-// handOver waits for the last answers, and gives the recent files to other nodes, the newest first.
+// handOver waits for the last responses, and gives the recent files to other nodes, the newest first.
 func (k *Keeper) handOver(ctx context.Context) {
 	isBusy := func(engine string) bool { return k.deps.Busy(engine) > 0 }
 	for slices.ContainsFunc(k.place.Load().Engines, isBusy) && periodic.Sleep(ctx, settle) {
@@ -132,8 +133,8 @@ func (k *Keeper) handOver(ctx context.Context) {
 func (k *Keeper) give(ctx context.Context, f *File, within time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	heirs := k.heirsOf(f)
-	for _, n := range heirs[:min(len(heirs), 2)] {
+	recipients := k.recipientsOf(f)
+	for _, n := range recipients[:min(len(recipients), 2)] {
 		err := k.deps.Peers.Call(ctx, n.ID, http.MethodPost, takePath, take{File: f, Within: within}, new(struct{}))
 		if err == nil || ctx.Err() != nil {
 			return
@@ -142,8 +143,8 @@ func (k *Keeper) give(ctx context.Context, f *File, within time.Duration) {
 	}
 }
 
-// heirsOf returns the nodes that could use a file, the best first. It returns none if one of them has the file.
-func (k *Keeper) heirsOf(f *File) (heirs []*cluster.Node) {
+// recipientsOf returns the nodes that could use a file, the best first. It returns none if one of them has the file.
+func (k *Keeper) recipientsOf(f *File) (recipients []*cluster.Node) {
 	a, ranks := askedAgain(f), map[cluster.NodeID]float64{}
 	for _, replica := range k.deps.View().Holders(f.Model) {
 		l := k.listOf(replica.Node)
@@ -162,11 +163,11 @@ func (k *Keeper) heirsOf(f *File) (heirs []*cluster.Node) {
 			rank *= 4
 		}
 		if _, listed := ranks[replica.Node.ID]; !listed {
-			heirs, ranks[replica.Node.ID] = append(heirs, replica.Node), rank
+			recipients, ranks[replica.Node.ID] = append(recipients, replica.Node), rank
 		}
 	}
-	slices.SortStableFunc(heirs, func(a, b *cluster.Node) int { return cmp.Compare(ranks[b.ID], ranks[a.ID]) })
-	return heirs
+	slices.SortStableFunc(recipients, func(a, b *cluster.Node) int { return cmp.Compare(ranks[b.ID], ranks[a.ID]) })
+	return recipients
 }
 
 func (k *Keeper) serveTake(w http.ResponseWriter, r *http.Request) {

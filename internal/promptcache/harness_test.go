@@ -29,7 +29,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// In these tests a message has 1,000 tokens, and an engine reads it in 10 s.
+// In these tests a message has 1,000 tokens, and an engine prefills it in 10 s.
 const (
 	messageTokens = 1000
 	messageSize   = 256 << 10 // in a file
@@ -417,7 +417,7 @@ func turnOf(owner string, messages []uint64) *cluster.Turn {
 	return turn
 }
 
-// read has the engine read a prompt, and returns how many messages it has read.
+// read has the engine process a prompt, and returns how many messages it has prefilled.
 func (m *machine) read(messages []uint64) (read int) {
 	l := m.load()
 	m.with(func() { l.cached, l.busy = l.take(messages), true; read = len(messages) - l.cached })
@@ -461,7 +461,7 @@ func (m *machine) sendTurn(turn *cluster.Turn, messages []uint64) (a response) {
 	return a
 }
 
-// reads sends a turn of ann, checks how many messages the engine has read, and lets the world settle.
+// reads sends a turn of ann, checks how many messages the engine has prefilled, and lets the world settle.
 func (m *machine) reads(want int, messages []uint64) response {
 	m.t.Helper()
 	a := m.send("ann", messages)

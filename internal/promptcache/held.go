@@ -10,7 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 )
 
-// cachedTurn is the last turn of a conversation that a runner has read. The runner keeps it in a slot, and later in its memory.
+// cachedTurn is the last turn of a conversation that a runner has processed. The runner keeps its KV cache in a slot, and later in
+// RAM.
 type cachedTurn struct {
 	asked
 	prompt  prompt
@@ -24,7 +25,7 @@ type cachedTurn struct {
 	restored bool // its prefix was restored from a file
 	shared   bool // this is the shared prefix of several conversations, and not a turn
 
-	unsaved    bool // and still in its slot, as far as known
+	unsaved    bool // it is not saved yet, and is believed to be still in its slot
 	slot, task int
 }
 
@@ -35,7 +36,7 @@ func (k *Keeper) lastRunner(ctx context.Context, s *modelCache) Runner {
 	k.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if r == nil || r.Awake(ctx) || ctx.Err() != nil { // slow is not gone
+	if r == nil || r.Awake(ctx) || ctx.Err() != nil { // a runner that responds slowly is not gone
 		return r
 	}
 	k.mu.Lock()
@@ -49,7 +50,7 @@ func (k *Keeper) lastRunner(ctx context.Context, s *modelCache) Runner {
 	return nil
 }
 
-// findRunner returns the seat's runner. The caller holds the seat's lock.
+// findRunner returns the model's runner. The caller holds the lock of s.
 func (k *Keeper) findRunner(ctx context.Context, s *modelCache, load bool) (Runner, error) {
 	if r := k.lastRunner(ctx, s); r != nil {
 		k.mu.Lock()
@@ -57,8 +58,8 @@ func (k *Keeper) findRunner(ctx context.Context, s *modelCache, load bool) (Runn
 		return r, s.unable
 	}
 	r, err := k.deps.Runner(ctx, s.engine, s.model, load)
-	if err == nil || errors.Is(err, runner.ErrUnsafe) || errors.Is(err, runner.ErrNotFound) && k.isLoaded(s) {
-		k.cannot(s, err)
+	if err == nil || errors.Is(err, runner.ErrUnsafe) || (errors.Is(err, runner.ErrNotFound) && k.isLoaded(s)) {
+		k.setUnable(s, err)
 	}
 	if err != nil {
 		return nil, err
@@ -83,7 +84,7 @@ func (k *Keeper) findRunner(ctx context.Context, s *modelCache, load bool) (Runn
 	return r, nil
 }
 
-// isLoaded reports whether the View shows the seat's model in memory, and not about to leave it.
+// isLoaded reports whether the View shows the model as loaded, and not about to expire.
 func (k *Keeper) isLoaded(s *modelCache) bool {
 	t, there := k.deps.View().SelfNode().Target(s.engine)
 	if !there {
@@ -122,7 +123,7 @@ func (s *modelCache) holds(a asked) (best *cachedTurn, common int) {
 
 // isForwardOnly reports whether the model is known to be unable to roll its KV cache back far. The caller holds Keeper.mu.
 func (s *modelCache) isForwardOnly() bool {
-	return s.runner != nil && s.runner.Facts().ForwardOnly || time.Now().Before(s.goesBackAt)
+	return (s.runner != nil && s.runner.Facts().ForwardOnly) || time.Now().Before(s.forwardOnlyUntil)
 }
 
 // overwrite forgets the conversation whose cache the runner reuses for a prompt that begins like it, such as another session of the
@@ -134,7 +135,7 @@ func (s *modelCache) overwrite(a asked) {
 	}
 }
 
-// remember puts a turn first, instead of the one that it continues. The caller holds Keeper.mu.
+// remember puts a turn first in s.held, and removes the turn that it continues. The caller holds Keeper.mu.
 func (s *modelCache) remember(t *cachedTurn) {
 	if old, _ := s.holds(t.asked); old != nil && !t.restored && !t.continues(old.prompt) {
 		s.overwrite(t.asked)
@@ -165,8 +166,9 @@ func (s *modelCache) chance(t *cachedTurn) float64 {
 	return min(1, (s.continued+benefit)/s.opened)
 }
 
-// findSlot finds the slot of a turn that has just ended. A runner does not tell it. So it must be the only idle slot that has had a
-// request of such a length since the last look. Otherwise the turn is not saved: it might be another user's. The caller holds Keeper.mu.
+// findSlot finds the slot of a turn that has just ended, which the runner does not report. It accepts a slot only if that is the
+// only idle one that has had a long enough request since the slots were last read. Otherwise the turn is not saved, because the slot
+// might hold another user's conversation. The caller holds Keeper.mu.
 func (s *modelCache) findSlot(t *cachedTurn, slots []runner.Slot) {
 	const mostBytesPerToken = 16
 	var found []runner.Slot

@@ -9,16 +9,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A request that waits inside an Ollama takes the slot, or evicts the model, at the moment when the one before it ends. Nothing could be
-// saved or restored in between. So a request that would wait there before or behind a long prompt waits here instead, in the same order.
+// A request that waits inside Ollama takes the slot, or evicts the model, the moment the request before it ends. Nothing could be
+// saved or restored in between. So a request that would wait there before or behind a long prompt waits here instead, in the same
+// order.
 
-// stalledFor is how long no client may have read from an engine before the waiting requests go in. Its slot may be free by then.
+// If no client has read from an engine for stalledFor, the waiting requests are let in, because its slot may be free by then.
 const stalledFor = time.Second
 
-// listLag is how long after a request has gone in the engine's list of loaded models may still be older than that.
+// listLag is how long the engine's list of loaded models may take to show the effect of a request.
 const listLag = 5 * time.Second
 
-// line has the requests for one engine. Keeper.mu guards it.
+// line is the queue of the requests for one engine, including those that the engine is serving. Keeper.mu guards it.
 type line struct {
 	visits  []*visit           // in the order of their arrival
 	last    string             // the model of the last request that the engine has finished
@@ -26,11 +27,11 @@ type line struct {
 	oneSlot map[string]bool    // models whose runner serves one request at a time
 	rivals  map[[2]string]bool // models that have evicted each other, in both orders
 
-	// loading is the model of a request that went in while the engine had only the model before.
+	// loading is the model of a request that was let in while the engine had exactly one other model loaded, which is before.
 	loading string
 	before  cluster.Loaded
 
-	interrupt context.CancelFunc // ends the work that is done while the engine is idle; nil if there is none
+	interrupt context.CancelFunc // stops the background work on the idle engine; nil if there is none
 }
 
 // visit is a request inside an engine, or on its way there.
@@ -44,14 +45,15 @@ type visit struct {
 	admitted chan struct{} // closed when it is inside
 }
 
-// Enter comes before each prompt for an engine of this node. It returns when the engine can begin with it, and has saved what the
-// prompt would displace. turn is nil for a short prompt. Call leave when the engine is done with it.
+// Enter must be called before each prompt for an engine of this node. It returns when the engine can start on the prompt, and has
+// saved the KV caches that the prompt would overwrite. turn is nil for a short prompt. Call leave when the engine is done with the
+// prompt.
 func (k *Keeper) Enter(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func()) {
 	return k.enter(ctx, engine, &visit{model: model}, turn)
 }
 
-// EnterBeside is Enter for a request that waits only for other models, and that only other models wait for. That is one which just
-// loads its model and needs no slot, or one after which the engine unloads the model unless it has a further request.
+// EnterBeside is like Enter, but the request queues only with those for other models. It is for a request that only loads its model
+// and needs no slot, and for one after which the engine unloads the model unless another request is already inside.
 func (k *Keeper) EnterBeside(ctx context.Context, engine, model string, turn *cluster.Turn) (leave func()) {
 	return k.enter(ctx, engine, &visit{model: model, beside: true}, turn)
 }
@@ -95,7 +97,7 @@ func (k *Keeper) maySave(engine, model string) bool {
 	return s != nil && s.unable == nil
 }
 
-// awaitAdmission returns false if ctx ends first.
+// awaitAdmission waits until the request is let in, or the engine has stalled. It returns false if ctx ends first.
 func (k *Keeper) awaitAdmission(ctx context.Context, engine string, v *visit) bool {
 	const looks = 10
 	for stalls := 0; stalls < looks; {
@@ -122,7 +124,8 @@ func (k *Keeper) changeLine(engine string, change func(*line)) {
 	l := k.lineOf(engine)
 	l.learnRivals(loaded)
 	change(l)
-	// In an Ollama too, requests for the loaded model overtake the others. A request for another model may end their wait.
+	// As in Ollama, requests for the loaded model overtake the others, so they get the first pass. The last pass is needed because
+	// letting in a request for another model may end their wait.
 	for _, anyModel := range []bool{false, true, true} {
 		for i, v := range l.visits {
 			if (anyModel || v.model == l.last) && !v.inside && !l.holdsBack(i, loaded) {
@@ -140,7 +143,7 @@ func (k *Keeper) lineOf(engine string) *line {
 	return k.lines[engine]
 }
 
-// lookAtLines follows the models that the engines have loaded.
+// lookAtLines updates each line from the models that its engine has loaded.
 func (k *Keeper) lookAtLines() {
 	for _, engine := range k.place.Load().Engines {
 		k.changeLine(engine, func(*line) {})
@@ -195,8 +198,8 @@ func (l *line) letIn(v *visit, loaded []cluster.Loaded) {
 	close(v.admitted)
 }
 
-// remove ends a visit. A model that the engine has served without listing it has evicted nothing: it has not been loaded, or
-// shares the runner of a listed model with the same weights.
+// remove ends a visit. If the engine has served a model without listing it, that model has evicted nothing: either it was not
+// loaded, or it shares the runner of a listed model with the same weights.
 func (l *line) remove(v *visit, loaded []cluster.Loaded) {
 	l.visits, l.leftAt = slices.DeleteFunc(l.visits, func(other *visit) bool { return other == v }), time.Now()
 	if !v.inside {
@@ -216,7 +219,8 @@ func (l *line) remove(v *visit, loaded []cluster.Loaded) {
 	}
 }
 
-// learnRivals notes that a model has replaced the only other one before its expiry, and forgets that of models that are loaded together.
+// learnRivals records two models as rivals if one has replaced the other before its expiry. It forgets that for models that are
+// loaded together.
 func (l *line) learnRivals(loaded []cluster.Loaded) {
 	const most = 1024
 	if l.loading != "" && isAmong(l.loading, loaded) {

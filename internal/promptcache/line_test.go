@@ -185,7 +185,7 @@ func TestModelsThatDoNotEvictEachOtherDoNotWaitForEachOther(t *testing.T) {
 func TestNoRequestWaitsForAModelWhoseCacheIsNotSaved(t *testing.T) {
 	for name, stop := range map[string]func(*machine, *modelCache){
 		"paused": func(a *machine, s *modelCache) { a.giveUp(s, errors.New("no gain")) },
-		"unable": func(a *machine, s *modelCache) { a.cannot(s, errors.New("no folder")) },
+		"unable": func(a *machine, s *modelCache) { a.setUnable(s, errors.New("no folder")) },
 	} {
 		withRival(t, func(a *machine, long *cluster.Turn) {
 			stop(a, a.allModelCaches()[0])

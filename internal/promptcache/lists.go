@@ -11,7 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// The digests of prompts are not in a node's entry, which the API shows. The entry only has a version, and members ask for the list.
+// The digests of prompts are not in a node's entry, because the API shows that. The entry only has a version, and members fetch the
+// list when that changes.
 
 const (
 	listPath    = "/internal/prompts"
@@ -22,7 +23,8 @@ const (
 type list struct {
 	Files   []*File  `json:"files"`
 	Engines []string `json:"engines"` // that save and restore
-	// Bindings has the File.Binding of each model that has been loaded, by its origin. Closed has the origins that gain nothing now.
+	// Bindings has the File.Binding of each model that has been loaded, by its origin. Closed has the origins for which the node
+	// saves and restores nothing now.
 	Bindings map[string]string `json:"bindings"`
 	Closed   []string          `json:"closed"`
 	// Rates are the bytes a second at which files have come from other nodes, and from the node's own disk.
@@ -108,7 +110,7 @@ func (k *Keeper) askForList(ctx context.Context, n *cluster.Node) {
 	}
 }
 
-// listOf returns the list of a node that answers, or nil.
+// listOf returns the list of a node that is alive, or nil.
 func (k *Keeper) listOf(n *cluster.Node) *list {
 	if n == nil || n.PromptCache == nil || n.Condition != cluster.Alive {
 		return nil

@@ -13,50 +13,51 @@ import (
 )
 
 const (
-	// maxHeld is the number of conversations that are known of a runner.
+	// maxHeld is the most conversations that are remembered for a runner.
 	maxHeld = 64
 	// guessPerToken is the size of a token in a file, in bytes, until one has been saved: that of a dense 8B model.
 	guessPerToken = 128 << 10
-	// guessReading is the seconds in which an engine reads a token, until that is measured.
-	guessReading = 1.0 / 250
-	// slowestReading bounds what an engine reports of that.
-	slowestReading = 10.0
-	// askTimeout bounds a question that a healthy engine answers at once.
+	// guessPrefill is the prefill time in seconds per token, until that is measured.
+	guessPrefill = 1.0 / 250
+	// slowestPrefill bounds the prefill time per token that an engine reports.
+	slowestPrefill = 10.0
+	// askTimeout bounds a request to which a healthy engine responds at once.
 	askTimeout = 5 * time.Second
-	// firstPause is how long a model is left alone after a restore has not helped. Each further one makes it four times as long.
+	// firstPause is how long nothing is saved or restored for a model whose restores have not helped. Each further pause is four
+	// times as long, up to longestPause.
 	firstPause, longestPause = time.Hour, 7 * cluster.PerDay
 )
 
-// modelCacheKey names a model in an engine of this node. With another digest or another version of the engine, it is another seat.
+// modelCacheKey identifies a model in an engine of this node. Another digest or another version of the engine gives another key.
 type modelCacheKey struct{ engine, origin string }
 
 // modelCache is what is known of a model in an engine. Keeper.mu guards the fields that change.
 type modelCache struct {
 	modelCacheKey
 	model cluster.Model
-	// using is a lock whose wait a context can end. It is held to find the runner, and to save or restore a slot.
+	// using is a lock that a context can stop waiting for. It is held to find the runner, and to save or restore a slot.
 	using chan struct{}
 
-	runner  Runner // the last one seen; nil if none is known
-	binding string // see File; it outlasts the runner
-	unable  error  // why this runner cannot save
-	held    []*cachedTurn
-	tasks   map[int]int // the last request of each slot, at the last look
-	filled  int         // slots that had a prompt then. Slots that share one cache are emptied when they are idle.
-	arrives int         // prompts for which the model is being loaded and restored
-	ending  int         // answers that have ended, and whose slots have not been looked for yet
+	runner   Runner // the last one seen; nil if none is known
+	binding  string // see File; it outlasts the runner
+	unable   error  // why this runner cannot save
+	held     []*cachedTurn
+	tasks    map[int]int // the last request of each slot, when the slots were last read
+	filled   int         // the slots that had a prompt then; slots that share one cache are emptied when they are idle
+	arriving int         // the prompts for which the model is being loaded and restored
+	ending   int         // the responses that have ended, and whose slots have not been identified yet
 
 	perToken          float64   // bytes of a token in a file
-	reading           float64   // seconds for reading a token, or a bound of them; 0 if none is known
+	prefillTime       float64   // the prefill time in seconds per token, or an upper bound of it; 0 if unknown
 	opened, continued float64   // decaying counts of first and second turns
-	misses            int       // restores in a row that were in vain
-	goesBackAt        time.Time // until then, a turn does not borrow the beginning of another conversation's file
-	sharesAt          time.Time // until then, no further shared file is planned
+	misses            int       // restores in a row that have not helped
+	forwardOnlyUntil  time.Time // until then, a turn does not reuse the beginning of another conversation's file
+	nextSharedAt      time.Time // until then, no further shared file is planned
 	pause             time.Duration
 	pausedAt          time.Time
 }
 
-// modelCacheOf returns the seat of a model, or nil if its engine saves nothing of it.
+// modelCacheOf returns what is known of a model's KV cache, or nil if its engine does not save it or it is paused.
 func (k *Keeper) modelCacheOf(t cluster.Target, model string) *modelCache {
 	place := k.place.Load()
 	if place.Folder == "" || !slices.Contains(place.Engines, t.ID().Name) {
@@ -83,7 +84,7 @@ func (k *Keeper) modelCacheOf(t cluster.Target, model string) *modelCache {
 	return s
 }
 
-// allModelCaches returns the seats, in a fixed order.
+// allModelCaches returns the modelCaches in a fixed order.
 func (k *Keeper) allModelCaches() []*modelCache {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -92,7 +93,7 @@ func (k *Keeper) allModelCaches() []*modelCache {
 	})
 }
 
-// tidyModelCaches forgets the seats of models that are gone, and ends pauses.
+// tidyModelCaches forgets the models that are gone, and ends the pauses that are over.
 func (k *Keeper) tidyModelCaches() {
 	self := k.deps.View().SelfNode()
 	k.mu.Lock()
@@ -157,8 +158,8 @@ func (k *Keeper) trouble() string {
 	return ""
 }
 
-// cannot notes why the present runner saves nothing, or that it does.
-func (k *Keeper) cannot(s *modelCache, why error) {
+// setUnable records why the current runner cannot save, or with nil that it can.
+func (k *Keeper) setUnable(s *modelCache, why error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if fmt.Sprint(why) != fmt.Sprint(s.unable) {
@@ -167,12 +168,12 @@ func (k *Keeper) cannot(s *modelCache, why error) {
 	s.unable = why
 }
 
-// secondsPerToken returns how long the engine needs to read a token. otherwise is used if it has not shown that; it may be 0.
+// secondsPerToken returns the engine's prefill time per token. If that is unknown, it returns otherwise, or a guess if that is 0.
 func (k *Keeper) secondsPerToken(s *modelCache, otherwise float64) float64 {
 	measured := k.deps.Reading(cluster.EngineID{Node: k.deps.Self, Name: s.engine}, cluster.CanonicalModel(s.model.Name))
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return cmp.Or(measured, s.reading, otherwise, guessReading)
+	return cmp.Or(measured, s.prefillTime, otherwise, guessPrefill)
 }
 
 func duration(seconds float64) time.Duration {

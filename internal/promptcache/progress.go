@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// leastTrial is the shortest time after which a speed says something.
+// leastTrial is the shortest time over which a speed can be measured.
 const leastTrial = 100 * time.Millisecond
 
 // progress is a file that is being checked or fetched in the background. It counts the bytes that are written to it.
 type progress struct {
 	size  int64
 	done  atomic.Int64
-	began atomic.Pointer[time.Time] // nil until the speed can show
+	began atomic.Pointer[time.Time] // nil until the first bytes can flow
 
 	cancelled chan error
 	ended     chan struct{}
@@ -71,8 +71,8 @@ func (p *progress) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// await waits for the work's end. It returns errTooSlow as soon as the rest should take longer than limit, but not before the work has
-// had a trial. It never waits longer than limit.
+// await waits until the work ends, but no longer than limit. Once the work has run for trial, it returns errTooSlow as soon as the
+// rest is expected to take longer than limit.
 func (p *progress) await(ctx context.Context, limit, trial time.Duration) error {
 	trial = max(trial, leastTrial)
 	ticker := time.NewTicker(trial / 4)

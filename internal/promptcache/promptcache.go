@@ -1,17 +1,18 @@
-// Package promptcache keeps the caches of long prompts on the disk, so that an engine need not read a conversation twice.
+// Package promptcache keeps the KV caches of long prompts on disk, so that an engine need not prefill a conversation twice.
 //
-// The engine's own node does the work, around the request that it sends to the engine. A mistake may cost time, and never changes an
-// answer: llama.cpp compares the restored tokens with the prompt, so only a damaged file or one of another model could. A file is
-// therefore bound to its runner's kind, and checked before each restore. After any error, the engine reads the prompt.
+// The engine's own node does the work, around the request that it sends to the engine. A mistake may cost time, but never changes
+// a response: llama.cpp compares the restored tokens with the prompt, so only a damaged file or another model's file could do
+// that. A file is therefore bound to its runner's weights, build and settings, and checked before each restore. After any error,
+// the engine processes the prompt as usual.
 //
-//   - line.go: where requests wait, so that a cache can be saved and restored between two of them.
+//   - line.go: the queue in which requests wait, so that a cache can be saved and restored between two of them.
 //   - turn.go: what happens around a long prompt.
 //   - model_cache.go: what is known of a model in an engine. held.go: which conversations its runner holds.
 //   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. judge.go finds out whether it has helped.
-//   - shared.go: the file of a system prompt, for models that cannot borrow it from a conversation.
+//   - shared.go: the file of a system prompt, for models that cannot reuse it from another conversation's file.
 //   - file.go, store.go, check.go: the files, their limits and their checksums.
 //   - lists.go: which files the other nodes have. ways.go, rates.go: what it costs to use them.
-//   - fetch.go, handover.go: files between nodes. progress.go gives up what turns out too slow.
+//   - fetch.go, handover.go: files between nodes. progress.go cancels a transfer that turns out too slow.
 //
 // Start reading at Keeper.Around.
 package promptcache
@@ -44,13 +45,13 @@ type Runner interface {
 	Read(ctx context.Context, tokens []int32) (slot int, err error)
 }
 
-// Place says where the engines of this node save.
+// Place says where the engines of this node save their KV caches.
 type Place struct {
-	Folder  string // "" if they do not
+	Folder  string // "" if they save nothing
 	Engines []string
 	// Attached says that a user has started the engines. Foreign says that the folder may have a user's files too.
 	Attached, Foreign bool
-	Why               string // an engine has no folder although it should have one
+	Why               string // why an engine has no folder although it should have one
 	Former            string // a folder of this node alone, where earlier runs may have saved
 }
 
@@ -82,15 +83,15 @@ type Deps struct {
 	Runner func(ctx context.Context, engine string, m cluster.Model, load bool) (Runner, error)
 	// Busy returns the number of requests that an engine serves.
 	Busy func(engine string) int
-	// Stalled reports whether all of them wait for their clients.
+	// Stalled reports whether all of an engine's requests are waiting for their clients to read.
 	Stalled func(engine string) bool
-	// Reading returns the measured seconds in which an engine reads a token, or 0.
+	// Reading returns an engine's measured prefill time in seconds per token, or 0.
 	Reading func(engine cluster.EngineID, model string) float64
 
 	Peers peercall.Caller
 	Mesh  Mesh
 	Links Links
-	// Throttle waits until copies may send so many more bytes.
+	// Throttle waits until the bandwidth limit of replication allows so many more bytes.
 	Throttle func(ctx context.Context, bytes int) error
 }
 
@@ -119,8 +120,14 @@ type Keeper struct {
 // New returns a Keeper. It does nothing until Run is called. cfg must be valid.
 func New(cfg Config, deps Deps) *Keeper {
 	k := &Keeper{
-		deps: deps, news: make(chan struct{}, 1), toCopy: make(chan struct{}, 1), modelCaches: map[modelCacheKey]*modelCache{}, lines: map[string]*line{},
-		lists: map[cluster.NodeID]*peerList{}, fetches: map[string]*progress{}, rates: map[cluster.NodeID]rate{},
+		deps:        deps,
+		news:        make(chan struct{}, 1),
+		toCopy:      make(chan struct{}, 1),
+		modelCaches: map[modelCacheKey]*modelCache{},
+		lines:       map[string]*line{},
+		lists:       map[cluster.NodeID]*peerList{},
+		fetches:     map[string]*progress{},
+		rates:       map[cluster.NodeID]rate{},
 	}
 	k.config.Store(&cfg)
 	k.place.Store(&Place{})
@@ -151,13 +158,13 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// changed has the other nodes ask for this one's list again.
+// changed raises the version of this node's list of files, so that the other nodes fetch it again.
 func (k *Keeper) changed() {
 	k.version.Add(1)
 	k.deps.Changed()
 }
 
-// tidyEvery is the time between two looks at the folder.
+// tidyEvery is how often the folder is checked.
 const tidyEvery = 10 * time.Second
 
 // Run keeps the folder in order, and serves other nodes, until ctx ends.
@@ -199,7 +206,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// spawn runs a function in the background until Run ends. It returns false if Run does not run. The caller must not hold mu.
+// spawn runs a function in the background until Run ends. It returns false if Run is not running. The caller must not hold mu.
 func (k *Keeper) spawn(do func(context.Context)) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -210,7 +217,7 @@ func (k *Keeper) spawn(do func(context.Context)) bool {
 	return life != nil
 }
 
-// readyEngines returns the number of this node's engines that answer.
+// readyEngines returns the number of this node's engines that are ready.
 func (k *Keeper) readyEngines() (ready int) {
 	if self := k.deps.View().SelfNode(); self != nil {
 		for t := range self.Targets() {
@@ -222,11 +229,12 @@ func (k *Keeper) readyEngines() (ready int) {
 	return ready
 }
 
-// tidy follows the engines' folder, and deletes what must not stay there.
+// tidy switches to the engines' current folder, and deletes the files that must not stay there.
 func (k *Keeper) tidy(ctx context.Context) {
 	place, before := k.deps.Place(), k.place.Load()
 	err := k.store.use(place)
-	for _, folder := range []string{place.Folder, place.Former} { // no list has the files of an earlier identity, or of another folder
+	// The store does not list the files of the node's earlier identities or of the former folder, so these are deleted by age.
+	for _, folder := range []string{place.Folder, place.Former} {
 		slotfolder.DeleteOlder(folder, time.Now().Add(-k.config.Load().Age))
 	}
 	if !k.config.Load().Enabled {
@@ -247,19 +255,20 @@ func (k *Keeper) tidy(ctx context.Context) {
 	k.forgetRefusals(ctx)
 }
 
-// forgetRefusals clears the trouble of runners that had no folder, and have ended. The next ones may have it.
+// forgetRefusals clears the error of each runner that had no folder to save in and has ended since, because the next runner may have
+// one.
 func (k *Keeper) forgetRefusals(ctx context.Context) {
 	for _, s := range k.allModelCaches() {
 		k.mu.Lock()
 		refuses := errors.Is(s.unable, runner.ErrNoFolder)
 		k.mu.Unlock()
 		if refuses && k.lastRunner(ctx, s) == nil {
-			k.cannot(s, nil)
+			k.setUnable(s, nil)
 		}
 	}
 }
 
-// dropUnwanted deletes the files that are too old, and those of keys that are gone.
+// dropUnwanted deletes the files that are too old, and those of API keys that are no longer valid.
 func (k *Keeper) dropUnwanted() {
 	age := k.config.Load().Age
 	for _, f := range k.store.all() {
@@ -272,14 +281,15 @@ func (k *Keeper) dropUnwanted() {
 // wallTime returns a time whose differences include the hours in which the machine has slept.
 func wallTime() time.Time { return time.Now().Round(0) }
 
-// ownerIsGone reports whether the key of a file has been revoked, or has expired. After a start, the State may be older than the file.
+// ownerIsGone reports whether a file's API key has been revoked or has expired. Right after a start, the State may be older than the
+// file, and then a missing key proves nothing.
 func (k *Keeper) ownerIsGone(f *File) bool {
 	state := k.deps.State()
 	_, err := state.Key(f.Owner, time.Now())
 	return f.Owner != "" && f.Owner != cluster.MachineKey && err != nil && state.Version >= f.StateVersion
 }
 
-// Describe returns what the node tells of its files, or nil if it has no part in this.
+// Describe returns what the node reports about its files, or nil if its engines save no KV caches.
 func (k *Keeper) Describe() *cluster.PromptCache {
 	place := k.place.Load()
 	if place.Folder == "" && place.Why == "" {

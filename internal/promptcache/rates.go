@@ -7,11 +7,13 @@ import (
 )
 
 const (
-	// measuredFor is how long a measured rate counts, and slowFor one that made a request give up. The cause may soon be gone.
+	// measuredFor is how long a measured rate is used. A rate so slow that a request gave up is used only for slowFor, because the
+	// cause may soon be gone.
 	measuredFor, slowFor = time.Hour, 10 * time.Minute
 	// writingRate stands for the rate of saves in Keeper.rates.
 	writingRate cluster.NodeID = "writing"
-	// Guesses in bytes a second: a disk that is read twice, a link in the local network, and the upload of an ordinary home.
+	// The guesses are in bytes a second: for a disk from which a file is read twice, for a link in the local network, and for the
+	// upload of a typical home connection.
 	guessDisk, guessNear, guessFar = 500e6, 50e6, 2.5e6
 )
 

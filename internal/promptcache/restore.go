@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// leastSpared is the least time for which a file is restored.
+	// leastSpared is the least time that a restore must save.
 	leastSpared = 200 * time.Millisecond
-	// A link or a disk may turn out too slow. That may cost this share of the reading: blindTrial for a link of unknown speed.
+	// A link or a disk may turn out too slow. Finding that out may take this share of the prefill time: blindTrial for a link of
+	// unknown speed, and knownTrial otherwise.
 	blindTrial, knownTrial = 0.015, 0.25
-	// leastBlind is the least reading for which a link of unknown speed is tried. leastTrial is then a small part of it.
+	// leastBlind is the shortest prefill for which a link of unknown speed is tried. leastTrial is then a small part of it.
 	leastBlind = 40 * leastTrial
-	// lookEvery is the time between two looks at the slots, while a request waits for that.
+	// lookEvery is how often the slots are polled while a request waits for them.
 	lookEvery = 20 * time.Millisecond
 )
 
@@ -30,15 +31,16 @@ var (
 // plan is a file that is worth restoring.
 type plan struct {
 	way
-	tokens   int           // that the engine need not read
-	perToken float64       // seconds of reading
-	gain     time.Duration // to read these tokens
+	tokens   int           // the tokens that the engine need not prefill
+	perToken float64       // the prefill time in seconds per token
+	gain     time.Duration // the prefill time of these tokens
 }
 
-// planFor returns the way that spares most time, or nil if reading is soonest. cached are the bytes that the runner holds.
+// planFor returns the way that saves the most time, or nil if prefill is faster. cached is the number of the prompt's bytes that the
+// runner already holds.
 func (k *Keeper) planFor(s *modelCache, a asked, binding string, cached int) (best *plan) {
 	k.mu.Lock()
-	mayBorrow := time.Now().After(s.goesBackAt)
+	mayBorrow := time.Now().After(s.forwardOnlyUntil)
 	k.mu.Unlock()
 	for _, w := range k.waysFor(a, k.ownList(), k.deps.Self, s.origin, binding) {
 		if !mayBorrow && !a.follows(w.file.Prompt) {
@@ -47,7 +49,7 @@ func (k *Keeper) planFor(s *modelCache, a asked, binding string, cached int) (be
 		p := &plan{way: w, perToken: k.secondsPerToken(s, w.file.Reading)}
 		p.tokens = a.tokensIn(w.file) - int(float64(cached)*float64(w.file.Tokens)/float64(w.file.Prompt.Bytes))
 		p.gain = duration(float64(p.tokens) * p.perToken)
-		if p.gain-p.takes < max(leastSpared, p.gain/10) || k.isBlind(w) && p.gain < leastBlind {
+		if p.gain-p.takes < max(leastSpared, p.gain/10) || (k.isBlind(w) && p.gain < leastBlind) {
 			continue
 		}
 		if best == nil || p.gain-p.takes > best.gain-best.takes {
@@ -68,7 +70,7 @@ func (k *Keeper) trialFor(p *plan) time.Duration {
 	return duration(knownTrial * p.gain.Seconds())
 }
 
-// restore puts the beginning of a turn into a slot, if that is sooner than reading it. It returns nil if it has not.
+// restore puts the beginning of a turn into a slot, if that is faster than prefill. It returns nil if it has restored nothing.
 func (k *Keeper) restore(ctx context.Context, s *modelCache, a asked, send cluster.Sending) *restored {
 	k.mu.Lock()
 	binding := s.binding
@@ -96,25 +98,27 @@ func (k *Keeper) restore(ctx context.Context, s *modelCache, a asked, send clust
 	}
 	r, err := k.carryOut(ctx, s, a, p, send)
 	if err != nil && ctx.Err() == nil {
-		k.deps.Log.Info("a KV cache was not restored; processing the prompt instead", "model", s.model.Name, "from", k.deps.View().NameOrID(p.from), "why", err)
+		k.deps.Log.Info("a KV cache was not restored; processing the prompt instead",
+			"model", s.model.Name, "from", k.deps.View().NameOrID(p.from), "why", err)
 	}
 	return r
 }
 
-// keepLoaded has MakeWay wait until a moment after done is called, by when the prompt is in the engine. Before that, no request uses the
-// model, and an Ollama would unload it for another one.
+// keepLoaded makes MakeWay wait until a moment after done is called, by when the prompt has reached the engine. Until then no
+// request uses the model, so Ollama would unload it for another one.
 func (k *Keeper) keepLoaded(s *modelCache) (done func()) {
 	const moment = 250 * time.Millisecond
 	add := func(n int) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		s.arrives += n
+		s.arriving += n
 	}
 	add(1)
 	return func() { time.AfterFunc(moment, func() { add(-1) }) }
 }
 
-// carryOut gets the file while the engine loads the model, and then restores it. It returns nil without an error if there is no need.
+// carryOut gets the file while the engine loads the model, and then restores it. It returns nil without an error if the runner turns
+// out to hold the prompt already.
 func (k *Keeper) carryOut(ctx context.Context, s *modelCache, a asked, p *plan, send cluster.Sending) (*restored, error) {
 	trial := k.trialFor(p)
 	getting, stop := k.get(p, a)
@@ -138,7 +142,7 @@ func (k *Keeper) carryOut(ctx context.Context, s *modelCache, a asked, p *plan, 
 	if err := k.awaitSlot(ctx, s, r); err != nil {
 		return nil, err
 	}
-	waited := time.Since(checked) // as the request would have
+	waited := time.Since(checked) // this is no cost of the restore, because the request would have waited too
 	placing, cancel := context.WithTimeout(ctx, p.gain)
 	defer cancel()
 	slot, err := k.fill(placing, s, r, p.file)
@@ -162,7 +166,8 @@ func (k *Keeper) get(p *plan, a asked) (getting *progress, stop func(why error))
 	return getting, getting.cancel
 }
 
-// lockSoon takes a seat's lock, unless that keeps an idle engine waiting for so long. Behind a busy one the prompt would wait anyway.
+// lockSoon takes a modelCache's lock, but gives up after patience if the engine is idle. While the engine is busy, the prompt would
+// have to wait anyway.
 func (k *Keeper) lockSoon(ctx context.Context, s *modelCache, patience time.Duration) error {
 	for {
 		waiting, cancel := context.WithTimeout(ctx, patience)
@@ -207,7 +212,7 @@ func (k *Keeper) fill(ctx context.Context, s *modelCache, r Runner, f *File) (sl
 	if slot, err = r.Vacate(ctx); err != nil {
 		return 0, err
 	}
-	if k.lastRunner(ctx, s) != r { // another one may have its port, and other weights
+	if k.lastRunner(ctx, s) != r { // another runner with other weights may have taken its port
 		return 0, errRestarted
 	}
 	tokens, err := r.Restore(ctx, slot, k.store.name(f.ID))
@@ -243,12 +248,12 @@ func (k *Keeper) awaitSlot(ctx context.Context, s *modelCache, r Runner) error {
 	}
 }
 
-// noteRefusal sees to it that the next turn does not fail in the same way.
+// noteRefusal handles a failed restore, so that the next turn does not fail in the same way.
 func (k *Keeper) noteRefusal(ctx context.Context, s *modelCache, p *plan, err error) {
 	switch {
 	case ctx.Err() != nil, errors.Is(err, errRestarted):
 	case errors.Is(err, runner.ErrNoFolder):
-		k.cannot(s, err)
+		k.setUnable(s, err)
 	case errors.Is(err, runner.ErrRefused):
 		if f := k.store.find(p.file.ID); f != nil {
 			k.store.remove(f)
@@ -257,7 +262,7 @@ func (k *Keeper) noteRefusal(ctx context.Context, s *modelCache, p *plan, err er
 			k.measured(p.from, 0, time.Second, measuredFor)
 		}
 	case k.mayBePushedOut(ctx, s):
-	default: // the runner may have died of the file
+	default: // the file may have crashed the runner
 		k.giveUp(s, err)
 	}
 }

@@ -9,21 +9,23 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// A runner does nothing else while it saves, and cannot be stopped. So no save begins that takes longer than the reading which it is
-// expected to spare. If it takes more than a small part of that, it waits until a request has become unlikely.
+// A runner does nothing else while it saves, and cannot be interrupted. So a save never begins if it would take longer than the
+// prefill that it is expected to avoid. If it takes more than a small part of that, it waits until a new request has become
+// unlikely.
 
 const (
-	// settle is how long an engine must be idle at least. Requests that wait elsewhere arrive sooner.
+	// settle is the least time that an engine must have been idle before a save. A request that is queued elsewhere arrives within
+	// it.
 	settle = 100 * time.Millisecond
-	// cheap is the share of its gain that a save may take without waiting.
+	// A save that takes at most the share cheap of its gain does not wait for a longer pause.
 	cheap = 0.1
-	// beforeALoss is how many times its cost a save must spare if a request waits for it, and would destroy the cache.
-	beforeALoss = 2
-	// idleTimes is how many times as long as a dearer save the engine must have been idle.
+	// If a waiting request would destroy the cache, it is saved first only if the gain is gainBeforeLoss times the cost.
+	gainBeforeLoss = 2
+	// Before a save that is not cheap, the engine must have been idle for idleTimes as long as the save takes.
 	idleTimes = 4
-	// sparingWait is added when the daily limit is nearly reached. It is shorter than Ollama keeps a model loaded.
+	// Up to sparingWait is added to that as the daily limit is used up. It is shorter than Ollama's default keep-alive.
 	sparingWait = 2 * time.Minute
-	// leastGain is the least time in seconds that is worth a write. A standby copy takes each turn.
+	// leastGain is the least gain in seconds that is worth a write. With standby copies, smaller gains are saved too.
 	leastGain = 1.0
 	// followFor is how long a turn waits for an idle engine.
 	followFor = 10 * time.Minute
@@ -33,13 +35,13 @@ const (
 	guessWriting = 500e6
 )
 
-// worth is what a save should take and spare, in seconds.
+// worth is how long a save is expected to take, and how much prefill time it is expected to avoid, in seconds.
 type worth struct {
 	cost, gain float64
 	size       int64
 }
 
-// worthOf estimates how long a save takes, and how much reading it spares. Tokens that are already in a file spare nothing.
+// worthOf estimates the cost and the gain of saving a turn. Tokens that are already in a file gain nothing.
 func (k *Keeper) worthOf(s *modelCache, t *cachedTurn) worth {
 	perToken, files, writing := k.secondsPerToken(s, 0), k.store.all(), k.rateOf(writingRate, guessWriting)
 	k.mu.Lock()
@@ -73,7 +75,7 @@ func (k *Keeper) saveWhenIdle(ctx context.Context, s *modelCache, t *cachedTurn)
 		idle, pays := w.idleNeeded(k.config.Load().Standby)
 		idle += duration(used * used * sparingWait.Seconds())
 		switch {
-		case !pays && time.Since(t.endedAt) > askTimeout: // until then, another node may tell how fast the engine reads
+		case !pays && time.Since(t.endedAt) > askTimeout: // until then, another node may report the prefill speed
 			return
 		case k.deps.Busy(s.engine) > 0:
 			idleSince = time.Now()
@@ -90,9 +92,9 @@ func (k *Keeper) isUnsaved(t *cachedTurn) bool {
 	return t.unsaved
 }
 
-// MakeWay comes before a request that may push models out of an engine of this node: one that loads a model, or unloads it. It saves
-// the conversations that could be lost, if the request waits at most half as long as that should spare. It also waits for a restore
-// for which a model has been loaded.
+// MakeWay must be called before a request that loads or unloads a model in an engine of this node. It saves the conversations that
+// could be lost, if a save takes at most half of the time that it is expected to gain. It also waits for any restore for which a
+// model has just been loaded.
 func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool) {
 	mayGo := func(s *modelCache) bool {
 		return s.engine == engine && (cluster.CanonicalModel(s.model.Name) == model) == unloads
@@ -100,15 +102,15 @@ func (k *Keeper) MakeWay(ctx context.Context, engine, model string, unloads bool
 	awaitsPrompt := func(s *modelCache) bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		return mayGo(s) && s.arrives > 0
+		return mayGo(s) && s.arriving > 0
 	}
 	for slices.ContainsFunc(k.allModelCaches(), awaitsPrompt) && periodic.Sleep(ctx, lookEvery) {
 	}
-	k.saveNow(ctx, beforeALoss, mayGo)
+	k.saveNow(ctx, gainBeforeLoss, mayGo)
 }
 
-// displace comes before a prompt for a loaded model, which may take the slot of a conversation. It saves that one first, if that
-// is worth the prompt's wait. The turn is nil for a short prompt.
+// displace saves the conversations whose slot a prompt for a loaded model may take, if that is worth the prompt's wait. turn is nil
+// for a short prompt.
 func (k *Keeper) displace(ctx context.Context, engine, model string, turn *cluster.Turn) {
 	var at *modelCache
 	k.mu.Lock()
@@ -131,7 +133,7 @@ func (k *Keeper) displace(ctx context.Context, engine, model string, turn *clust
 		switch {
 		case continues && a.reaches(t.prompt): // it is the next turn
 		case !continues && a.overwrites(t.prompt):
-			k.saveIfWorth(ctx, at, t, beforeALoss)
+			k.saveIfWorth(ctx, at, t, gainBeforeLoss)
 		default: // the runner keeps most of the conversation, in the slot or in its RAM
 			k.saveIfWorth(ctx, at, t, 1/cheap)
 		}
@@ -143,7 +145,8 @@ func (k *Keeper) SaveAll(ctx context.Context) {
 	k.saveNow(ctx, 1, func(*modelCache) bool { return true })
 }
 
-// saveNow saves the turns of some seats, if they spare so many times their cost. It returns early if ctx ends; a save then goes on.
+// saveNow saves the turns of the selected models whose gain is at least times their cost. If ctx ends, it returns early, but a
+// running save continues.
 func (k *Keeper) saveNow(ctx context.Context, times float64, which func(*modelCache) bool) {
 	for _, s := range k.allModelCaches() {
 		if !which(s) {

@@ -19,7 +19,8 @@ const (
 	shareAfter = 20 * time.Second
 	// shareEvery is the least time between two shared files of a model.
 	shareEvery = 10 * time.Minute
-	// The tokens are processed in steps of shareStep, or of leastStep tokens. A program that uses the engine directly waits for one step.
+	// The tokens are processed in steps that take shareStep, but have at least leastStep tokens. A program that uses the engine
+	// directly waits for at most one step.
 	shareStep = 5 * time.Second
 	leastStep = 512
 )
@@ -39,9 +40,9 @@ func (k *Keeper) planShared(s *modelCache, t *cachedTurn, f *File) {
 		return
 	}
 	k.mu.Lock()
-	due := time.Now().After(s.sharesAt)
+	due := time.Now().After(s.nextSharedAt)
 	if due {
-		s.sharesAt = time.Now().Add(shareEvery)
+		s.nextSharedAt = time.Now().Add(shareEvery)
 	}
 	k.mu.Unlock()
 	if !due {
@@ -106,7 +107,7 @@ func (k *Keeper) shareWhenIdle(ctx context.Context, s *modelCache, t *cachedTurn
 		}
 		k.saveNow(ctx, 1, func(other *modelCache) bool { return other == s }) // the tokens will take the slot of a conversation
 		r := k.lastRunner(ctx, s)
-		if r == nil || k.overwritesUnsaved(s, t) { // no model is loaded for this, and no conversation lost
+		if r == nil || k.overwritesUnsaved(s, t) { // this is never worth a load, or an unsaved conversation
 			idleSince = time.Now()
 			continue
 		}

@@ -8,7 +8,7 @@ import (
 // session returns a conversation that begins with the four messages of an agent's system prompt.
 func session(name uint64, length int) []uint64 { return append(chat(1, 4), chat(name, length)...) }
 
-// afterTwoSessions runs a test when a model that cannot go back has answered two sessions.
+// afterTwoSessions runs a test when a model that cannot roll back has served two sessions.
 func afterTwoSessions(t *testing.T, test func(a *machine)) {
 	t.Helper()
 	alone(t, Default(), func(a *machine) {

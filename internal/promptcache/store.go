@@ -26,7 +26,7 @@ const (
 	leftFree = 2e9
 
 	cacheSuffix, noteSuffix, writesName = ".cache", ".json", "writes"
-	// tagText is the standard's sign of a folder that backup programs skip.
+	// tagText is the standard signature of a cache folder, which backup programs skip.
 	tagText = "Signature: 8a477f597d28d172789f06886806bc55\n"
 )
 
@@ -49,10 +49,10 @@ type store struct {
 	files   []*File          // the newest first; replaced, never changed
 	writing map[string]int64 // the expected sizes of the files that are being written, by id
 	writes  writes
-	refusal error // the last one of begin; nil if a file has been begun since
+	refusal error // why begin has last refused a file; nil if it has accepted one since
 }
 
-// shown is the state of a store for readers. Requests and heartbeats must not wait for the disk.
+// shown is a snapshot of a store that is read without its lock, because requests and heartbeats must not wait for the disk.
 type shown struct {
 	folder  string
 	files   []*File
@@ -60,7 +60,7 @@ type shown struct {
 	refusal error
 }
 
-// publish must follow each change.
+// publish updates the snapshot. It must be called after each change.
 func (s *store) publish() {
 	s.shown.Store(&shown{s.folder, s.files, s.writes, s.refusal})
 	s.changed()
@@ -105,7 +105,7 @@ func (s *store) find(id string) *File {
 	return nil
 }
 
-// use makes a folder the store's, or none for "". It deletes its files in the former one.
+// use switches the store to the place's folder, or to none if that is "". It deletes the store's files in the former folder.
 func (s *store) use(place Place) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +145,7 @@ func checkFolder(place Place) error {
 	return nil
 }
 
-// read finds the files of an earlier run. tidy deletes what it cannot read.
+// read lists the files of an earlier run. Those that it cannot read are deleted later by tidy.
 func (s *store) read() {
 	if s.folder == "" {
 		return
@@ -172,7 +172,7 @@ func (s *store) idOf(name string) (id string, ours bool) {
 	return id, ours && validID.MatchString(id)
 }
 
-// tidy forgets the files that somebody has deleted, keeps the limits, and deletes what failed writes have left.
+// tidy forgets the files that somebody has deleted, enforces the limits, and deletes what failed writes have left behind.
 func (s *store) tidy(ctx context.Context) {
 	for _, f := range s.all() {
 		if info, err := os.Stat(s.path(f.ID)); err != nil || info.Size() != f.Size {
@@ -225,7 +225,7 @@ func (s *store) drop(f *File) {
 	}
 }
 
-// unlink leaves a file that it cannot delete to removeStrays.
+// unlink deletes a file and its note. If that fails, removeStrays tries again later.
 func (s *store) unlink(id string) {
 	_ = os.Remove(s.notePath(id))
 	_ = os.Remove(filepath.Join(s.folder, s.name(id)))
@@ -247,7 +247,7 @@ func (w writes) today() writes {
 	return w
 }
 
-// trouble returns why the last file of today could not be begun, or nil.
+// trouble returns why today's last file was refused, or nil.
 func (s *store) trouble() error {
 	if now := s.shown.Load(); time.Since(now.writes.Since) < cluster.PerDay {
 		return now.refusal
@@ -303,7 +303,7 @@ func (s *store) makeRoom(ctx context.Context, bytes int64, files int) error {
 	return nil
 }
 
-// create opens a file that has been begun.
+// create opens a new file for writing, after begin.
 func (s *store) create(id string) (*os.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -321,7 +321,7 @@ func (s *store) end(id string, written int64, f *File, replaces func(*File) bool
 	if s.folder == "" {
 		return errors.New("the KV cache folder no longer exists")
 	}
-	_ = s.writeNote(writesName, s.writes) // then the count is lost at a restart
+	_ = s.writeNote(writesName, s.writes) // if this fails, the count is only lost at a restart
 	if f != nil {
 		err = s.writeNote(id, f)
 	}

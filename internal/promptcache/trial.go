@@ -29,8 +29,8 @@ type trialResult struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// Trial has an engine of any node save a KV cache of a loaded model and restore it, whether or not that saves time. It leaves no file.
-// It returns the number of restored tokens, or why nothing was tried.
+// Trial has an engine of any node save a KV cache of a loaded model and restore it, whether or not that saves time. It leaves no
+// file behind. It returns the number of restored tokens, or why nothing was tried.
 func (k *Keeper) Trial(ctx context.Context, id cluster.EngineID, model string) (tokens int, skipped string, err error) {
 	order := trialOrder{id.Name, model}
 	var result trialResult
@@ -117,7 +117,7 @@ func (k *Keeper) saveTrial(ctx context.Context, s *modelCache, f *File) (Runner,
 	if err != nil {
 		return nil, err
 	}
-	const firstToken = 32 // every vocabulary has the following ones
+	const firstToken = 32 // every vocabulary has the tokens from here on
 	tokens := make([]int32, trialTokens)
 	for i := range tokens {
 		tokens[i] = int32(firstToken + i)

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Around sends a long prompt to an engine of this node. It first restores the prompt's beginning, if that is sooner than reading it.
+// Around sends a long prompt to an engine of this node. It first restores the prompt's beginning, if that is faster than prefill.
 // After the response it saves the cache, if that pays. The caller holds a lease of the engine.
 func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sending) (*http.Response, *cluster.Restored, error) {
 	s := k.modelCacheOf(to, send.Turn.Model)
@@ -34,7 +34,7 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 	resp, err := send.Prompt()
 	if err != nil || resp.StatusCode != http.StatusOK {
 		if restored != nil {
-			k.unanswered(s, restored, send.Options)
+			k.noteFailedRequest(s, restored, send.Options)
 		}
 		return resp, nil, err
 	}
@@ -54,7 +54,7 @@ func (k *Keeper) Around(ctx context.Context, to cluster.Target, send cluster.Sen
 // guessBytes is the usual number of bytes in a token.
 const guessBytes = 4
 
-// responseBody tells of the end of a response.
+// responseBody calls ended at the end of a response, and keeps the response's last bytes.
 type responseBody struct {
 	io.ReadCloser
 	ended func()
@@ -77,10 +77,10 @@ func (b *responseBody) keep(data []byte) {
 
 var prefillFigures = regexp.MustCompile(`"prompt_eval_count":(\d+),(?:"prompt_eval_cached_count":(\d+),)?"prompt_eval_duration":(\d+)`)
 
-// leastRead is the number of tokens from which their reading says something about the engine's speed.
-const leastRead = 256
+// leastPrefilled is the fewest tokens whose prefill says something about the engine's speed.
+const leastPrefilled = 256
 
-// secondsPerToken returns the speed of reading that an Ollama has reported at the end of the response, or 0.
+// secondsPerToken returns the prefill time per token that Ollama has reported at the end of the response, or 0.
 func (b *responseBody) secondsPerToken() float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,8 +92,8 @@ func (b *responseBody) secondsPerToken() float64 {
 		n, _ := strconv.ParseFloat(string(found[i]), 64) // they are digits
 		return n
 	}
-	if read := number(1) - number(2); read >= leastRead {
-		return min(number(3)/float64(time.Second)/read, slowestReading)
+	if read := number(1) - number(2); read >= leastPrefilled {
+		return min(number(3)/float64(time.Second)/read, slowestPrefill)
 	}
 	return 0
 }
@@ -112,15 +112,15 @@ func (b *responseBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// ended has a turn followed in the background. took is the time until its response began; 0 if that says nothing about reading.
-// reported is the engine's own figure for the seconds in which it reads a token, or 0.
+// ended records a finished turn in the background, and saves it if that pays. took is the time until its response began, or 0 if
+// that says nothing about the prefill. reported is the engine's own prefill time in seconds per token, or 0.
 func (k *Keeper) ended(s *modelCache, t *cachedTurn, took time.Duration, reported float64) {
 	k.mu.Lock()
 	if reported > 0 {
-		s.reading, took = reported, 0
+		s.prefillTime, took = reported, 0
 	}
 	t.endedAt = time.Now()
-	follows := !s.isPaused() && s.ending < maxHeld // the runner may be slow to answer
+	follows := !s.isPaused() && s.ending < maxHeld // the runner may be slow to respond
 	if follows {
 		s.ending++
 	}
@@ -160,13 +160,14 @@ func (k *Keeper) note(ctx context.Context, s *modelCache, t *cachedTurn, took ti
 	if err == nil && time.Since(t.endedAt) < askTimeout { // later, the slot may have another prompt
 		s.findSlot(t, slots)
 	}
-	if read := float64(t.tokens) * (1 - float64(cached)/float64(t.Bytes)); took > 0 && read >= leastRead {
-		s.reading = min(took.Seconds()/read, guessReading) // the time may include a load, a wait and the response
+	if read := float64(t.tokens) * (1 - float64(cached)/float64(t.Bytes)); took > 0 && read >= leastPrefilled {
+		s.prefillTime = min(took.Seconds()/read, guessPrefill) // the time may include a load, a wait and the response
 	}
 }
 
-// noteSlots tells the line how many slots the runner has after a turn. Without any, the model may have been unloaded at once, as with
-// OLLAMA_KEEP_ALIVE=0. Only a request that waits inside the engine prevents that.
+// noteSlots tells the line whether the runner has exactly one slot. slots is 0 if the model was unloaded right after the turn, as
+// with OLLAMA_KEEP_ALIVE=0. Requests must then not be held back, because only one that waits inside the engine keeps the model
+// loaded.
 func (k *Keeper) noteSlots(s *modelCache, t *cachedTurn, slots int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -38,10 +38,10 @@ func (k *Keeper) waysFor(a asked, l *list, at cluster.NodeID, origin, binding st
 	return ways
 }
 
-// leastShare says that a file must have an eighth of a prompt. Below a tenth, llama.cpp takes another slot.
+// A file must cover 1/leastShare of a prompt. If it covers less than a tenth, llama.cpp takes another slot.
 const leastShare = 8
 
-// Saved returns the ways in which the holders of a turn's model can get its beginning without reading it.
+// Saved returns the ways in which each engine with a turn's model can restore the turn's beginning instead of prefilling it.
 func (k *Keeper) Saved(turn *cluster.Turn) (all []cluster.Saved) {
 	v := k.deps.View()
 	if !slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool { return n.PromptCache != nil && n.PromptCache.Files > 0 }) {

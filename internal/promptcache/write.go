@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 )
 
-// errInUse says that a runner works for somebody who does not use this node.
+// errInUse says that the runner is serving another request, perhaps from a program that uses the engine directly.
 var errInUse = errors.New("the engine is in use")
 
 // save writes a turn's cache into a new file. It tries once, unless the runner is in use.
@@ -41,11 +41,11 @@ func (k *Keeper) save(ctx context.Context, s *modelCache, t *cachedTurn, w worth
 	k.mu.Unlock()
 	switch {
 	case err == nil:
-		k.measured(writingRate, f.Size, time.Since(began), cluster.PerDay) // a wrong guess stops the engine
+		k.measured(writingRate, f.Size, time.Since(began), cluster.PerDay) // kept long, because a slow save blocks the engine
 		k.deps.Log.Debug("saved a KV cache", "model", s.model.Name, "tokens", f.Tokens, "bytes", f.Size, "took", time.Since(began))
-		k.wantCopy(f)
+		k.queueStandbyCopy(f)
 	case errors.Is(err, runner.ErrNoFolder):
-		k.cannot(s, err)
+		k.setUnable(s, err)
 	default:
 		k.deps.Log.Debug("a KV cache was not saved", "model", s.model.Name, "why", err)
 	}
@@ -94,7 +94,7 @@ func (t *cachedTurn) isIn(slot runner.Slot) bool {
 	return slot.ID == t.slot && slot.Task != nil && *slot.Task == t.task && slot.Tokens == t.tokens
 }
 
-// seal gives a file that the runner has written its checksum.
+// seal checks a file that the runner has written, and sets its checksum.
 func (k *Keeper) seal(f *File, t *cachedTurn) error {
 	if f.Tokens != t.tokens || !f.valid() { // a request may have taken the slot before the save
 		return fmt.Errorf("the engine saved %d tokens in %d bytes, but %d tokens were expected", f.Tokens, f.Size, t.tokens)

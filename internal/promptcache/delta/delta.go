@@ -1,8 +1,8 @@
-// Package delta sends a file to somebody who has an older version of it. Only the blocks that have changed travel.
+// Package delta sends a file to a receiver that has an older version of it. Only the blocks that have changed are sent.
 //
-// A cache's file has the tokens layer by layer, so new tokens move all later layers. Blocks therefore end where the content says,
-// and not at fixed places. The receiver names its blocks by their sums. The sender answers with a series of steps. A step is a
-// number of 4 bytes: the number of such a block with reuseBit, or the length of the bytes that follow.
+// A KV cache file stores the tokens layer by layer, so new tokens shift all later layers. The boundaries of blocks therefore depend
+// on the content, and not on fixed offsets. The receiver sends the checksums of its blocks. The sender responds with a series of
+// steps. A step is a number of 4 bytes: either the index of such a block with reuseBit set, or the length of the bytes that follow.
 package delta
 
 import (
@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// MaxBlocks bounds an Index. The rest of a file is not reused. That is from about 16 GB on.
+	// MaxBlocks bounds an Index. It covers about 16 GB, and the rest of a larger file is not reused.
 	MaxBlocks = 1 << 19
 	// SumSize is the number of bytes of a block's sum.
 	SumSize = 16
@@ -50,7 +50,8 @@ func NewIndex(ctx context.Context, file io.ReaderAt, size int64) (Index, error) 
 }
 
 func split(file io.Reader, each func(block []byte) error) error {
-	c, err := chunkers.NewChunker("fastcdc-v1.0.0", file, &chunkers.ChunkerOpts{MinSize: minBlock, NormalSize: usualBlock, MaxSize: maxBlock})
+	c, err := chunkers.NewChunker("fastcdc-v1.0.0", file,
+		&chunkers.ChunkerOpts{MinSize: minBlock, NormalSize: usualBlock, MaxSize: maxBlock})
 	if err != nil {
 		return err
 	}
