@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// releaseLag is how long a lender needs to end a server, and to tell that its memory is free.
+// releaseLag is how long a lender needs to end a server, and to report that its memory is free.
 const releaseLag = 3 * time.Second
 
 // hold is the memory of a plan that runs.
@@ -27,7 +27,7 @@ func (h *hold) addTo(bytes map[cluster.NodeID]int64, head cluster.NodeID) {
 	}
 }
 
-// Held returns the bytes that this lead's models take on each machine. Another model can have them in its turn.
+// Held returns the bytes that this head node's models take on each machine. Another model can get them by evicting those.
 func (r *Runner) Held() map[cluster.NodeID]int64 {
 	bytes := map[cluster.NodeID]int64{}
 	for _, g := range r.all() {
@@ -38,7 +38,7 @@ func (r *Runner) Held() map[cluster.NodeID]int64 {
 	return bytes
 }
 
-// planEvicting plans with the memory of this lead's other split models. It returns no victims if their memory would not help.
+// planEvicting plans with the memory of this head node's other split models. It returns no victims if their memory would not help.
 func (g *group) planEvicting(without []cluster.NodeID) (plan Plan, victims []*hold) {
 	freed := map[cluster.NodeID]int64{}
 	for _, other := range g.all() {
@@ -48,7 +48,8 @@ func (g *group) planEvicting(without []cluster.NodeID) (plan Plan, victims []*ho
 		}
 		victims = append(victims, h)
 		h.addTo(freed, g.deps.View().Self)
-		without = slices.DeleteFunc(slices.Clone(without), func(id cluster.NodeID) bool { return freed[id] > 0 }) // they may only have been full
+		// These lenders may have failed only because they were full.
+		without = slices.DeleteFunc(slices.Clone(without), func(id cluster.NodeID) bool { return freed[id] > 0 })
 		if plan, err := g.deps.Plan(g.ctx, g.model, freed, without); err == nil {
 			return plan, victims
 		}

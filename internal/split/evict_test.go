@@ -13,7 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 )
 
-// newCrowdedHead leads three models. The only lender has room for "big" or "other", and never for "huge".
+// newCrowdedHead is the head node of three models. The only lender has room for "big" or "other", and never for "huge".
 func newCrowdedHead(t *testing.T) *head {
 	l := &head{t: t, nodes: map[cluster.NodeID]cluster.Node{}, lost: map[cluster.NodeID]chan struct{}{}}
 	for _, id := range []cluster.NodeID{"lead", "a"} {

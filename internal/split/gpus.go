@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// llama.cpp computes on 16 devices at most. Two of them may be the head node's processor and its library for matrices.
+// llama.cpp computes on 16 devices at most. Two of them may be the head node's CPU and its BLAS library.
 const (
 	maxDevices     = 14
 	maxLentDevices = 12
@@ -31,8 +31,8 @@ func MachineOf(n *cluster.Node) Machine {
 	return m
 }
 
-// LenderOf is like MachineOf, but counts only the GPUs that the node's ggml-rpc-server can use. The node has just got back had bytes, which
-// its report may not show yet.
+// LenderOf is like MachineOf, but counts only the GPUs that the node's ggml-rpc-server can use. had is the number of bytes that were
+// just released on the node, which its report may not show yet.
 func LenderOf(n *cluster.Node, had int64) Machine {
 	m := MachineOf(n)
 	if n.Lends == nil || n.Unavailable != "" {
@@ -58,11 +58,12 @@ func (s *search) alone(reason string) Plan {
 
 // askFor returns what to ask of the lender of a part.
 func (p Plan) askFor(part Part) cluster.LoanRequest {
-	return cluster.LoanRequest{Bytes: part.Bytes, Layers: part.Sizes, GPUs: maxLentDevices/len(p.Parts) - 1} // and its processor
+	return cluster.LoanRequest{Bytes: part.Bytes, Layers: part.Sizes, GPUs: maxLentDevices/len(p.Parts) - 1} // one device is its CPU
 }
 
-// tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The head node's processor is no such
-// device: it gets the first layers, as far as the head node's GPUs have no room for them. llama.cpp numbers the devices of all loans in one row.
+// tensorSplit returns the devices of a plan in the order of their layers, and the number of layers on each. The head node's CPU is
+// not among them: it gets those of the first layers for which the head node's GPUs have no room. llama.cpp numbers the devices of
+// all loans consecutively.
 func tensorSplit(plan Plan, loans []Loan, gpus []cluster.GPU) (devices []string, layers []int) {
 	var lent []int
 	for i, p := range plan.Parts {

@@ -8,7 +8,7 @@ import (
 	pretend "github.com/ollamamax/ollamamax/internal/machine/machinetest"
 )
 
-// withGPUs returns a node with 32 GB of main memory and so many GPUs of 24 GB. It lends 60 GB.
+// withGPUs returns a node with 32 GB of RAM and so many GPUs of 24 GB. It lends 60 GB.
 func withGPUs(id cluster.NodeID, gpus int) *cluster.Node {
 	fast := int64(gpus) * 24 * gb
 	n := &cluster.Node{ID: id, Name: string(id), Lends: &cluster.Lends{Total: 60 * gb, Free: 60 * gb, GPUs: gpus, VRAM: fast}}
@@ -48,7 +48,7 @@ func TestAModelThatLlamaCppCannotReadStaysWhole(t *testing.T) {
 	}
 }
 
-// All main memory of a DGX Spark counts as its GPU's, but the system needs a part of it.
+// All RAM of a DGX Spark counts as its GPU's, but the system needs a part of it.
 func TestAModelThatFillsUnifiedMemoryIsSpread(t *testing.T) {
 	for gib, whole := range map[int64]bool{44: false, 64: true} {
 		spark := pretend.New("spark", "linux", "arm64", gib).Install("nvidia-smi", pretend.Prints("GPU-1, NVIDIA GB10, [N/A], [N/A], 0, 38", nil))

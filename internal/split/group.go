@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	borrowTimeout = 75 * time.Second // of one lender that is alive: a slow disk or a graphics card may have to wake up
+	borrowTimeout = 75 * time.Second // for one lender that is alive, whose slow disk or GPU may have to wake up
 	unloadTimeout = 10 * time.Second
-	planFresh     = 10 * time.Second // how long a plan is good for a start
+	planFresh     = 10 * time.Second // how old a plan may be when an engine is started with it
 	failureFresh  = 2 * time.Second  // how long requests get the last error without a new plan
-	planEvery     = time.Minute      // without requests, so that lists are right
-	restAfter     = time.Minute      // without the model in memory; then the lenders get theirs back
-	maxSilence    = 50 * time.Second // of a lender that nobody can replace; it keeps its part for a minute
-	maxCrashes    = 3                // of an engine; then requests do not wait for it
+	planEvery     = time.Minute      // how often an unused model is planned again, so that its description stays right
+	restAfter     = time.Minute      // how long after the model was unloaded the lenders get their memory back
+	maxSilence    = 50 * time.Second // how long to wait for a silent lender that no other can replace; it keeps its part for a minute
+	maxCrashes    = 3                // after so many crashes of an engine, requests stop waiting for it
 )
 
 // group is one split model and its engine.
@@ -39,16 +39,16 @@ type group struct {
 	done  chan struct{}
 
 	asked chan struct{}        // signalled when a request comes
-	all   func() []*group      // of this lead
+	all   func() []*group      // returns all groups of this head node
 	hold  atomic.Pointer[hold] // nil while no plan runs
 
 	mu      sync.Mutex
 	now     state
 	changed chan struct{} // closed when now has changed
-	waiting int           // requests that the engine has not begun to answer
+	waiting int           // requests whose response has not begun
 }
 
-// state is an engine that runs, or why there is none. Neither means that a request starts one.
+// state has the running engine, or the error that explains why there is none. If it has neither, the next request starts an engine.
 type state struct {
 	engine Engine
 	window int    // tokens of context for each response
@@ -61,7 +61,10 @@ type state struct {
 }
 
 func newGroup(ctx context.Context, deps Deps, key string, m cluster.Model, all func() []*group) *group {
-	g := &group{deps: deps, key: key, model: m, all: all, done: make(chan struct{}), changed: make(chan struct{}), asked: make(chan struct{}, 1)}
+	g := &group{
+		deps: deps, key: key, model: m, all: all,
+		done: make(chan struct{}), changed: make(chan struct{}), asked: make(chan struct{}, 1),
+	}
 	g.ctx, g.end = context.WithCancel(ctx)
 	return g
 }
@@ -95,7 +98,8 @@ func (g *group) engine() Engine {
 	return now.engine
 }
 
-// await waits a while for a request. It returns false if none has come, or as soon as the lenders differ from those that the last plan knew.
+// await waits a while for a request. It returns false if none has come, or as soon as the lenders differ from those that the last
+// plan knew.
 func (g *group) await(known []lender, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(g.ctx, limit)
 	defer cancel()
@@ -133,8 +137,9 @@ func (g *group) expect(more int) {
 	}
 }
 
-// rest takes the engine away from later requests. It returns false if one has just come.
-func (g *group) rest() bool {
+// retireEngine keeps later requests from using the engine, so that it can be stopped. It returns false if a request has just
+// arrived.
+func (g *group) retireEngine() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.waiting > 0 {
@@ -151,7 +156,7 @@ func (g *group) run() {
 	g.unload()
 	began := time.Now()
 	var without []cluster.NodeID // lenders that have failed since the last plan that worked
-	var failure error            // the last one's
+	var failure error            // the error of the last of them
 	problem := ""                // of the last start, for users
 	had := map[cluster.NodeID]int64{}
 	for g.ctx.Err() == nil {
@@ -162,11 +167,11 @@ func (g *group) run() {
 			g.set(state{whole: true, text: plan.Text})
 			select {
 			case <-g.ctx.Done():
-			case <-time.After(planEvery): // a GPU may get lost
+			case <-time.After(planEvery): // plan again, because a GPU may fail
 			}
 			continue
 		}
-		if now, _ := g.state(); now.whole { // until now
+		if now, _ := g.state(); now.whole { // the main engine has run the model until now
 			g.set(state{})
 			g.unload()
 			continue
@@ -224,7 +229,7 @@ func (g *group) unload() {
 	if _, loaded := g.deps.View().SelfNode().LoadedModel(g.key); !loaded {
 		return
 	}
-	if plan, _ := g.deps.Plan(g.ctx, g.model, nil, nil); plan.Whole { // other errors come again
+	if plan, _ := g.deps.Plan(g.ctx, g.model, nil, nil); plan.Whole { // an error can be ignored, because run gets it too
 		return
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, unloadTimeout)
@@ -234,17 +239,18 @@ func (g *group) unload() {
 	}
 }
 
-// load loads the model, and then lets the requests go to the engine. If the first request loaded it, the load would end with its client's patience, and the
-// next request would begin it again.
+// load loads the model, and then lets the requests go to the engine. If the first request loaded it instead, the load would be
+// cancelled when that client gives up, and the next request would start it again.
 func (g *group) load(ctx context.Context, e Engine, text string) {
-	for !responses(e) && e.Crashes() < maxCrashes {
+	for !isResponding(e) && e.Crashes() < maxCrashes {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(lookEvery):
 		}
 	}
-	if err := g.tell(ctx, e, map[string]any{"model": g.model.Name}); err != nil && ctx.Err() == nil { // the next request tries it, too, and gets the reason
+	// A failure is only logged: the next request tries the load too, and gets the reason.
+	if err := g.tell(ctx, e, map[string]any{"model": g.model.Name}); err != nil && ctx.Err() == nil {
 		g.deps.Log.Warn("cannot load a split model", "model", g.model.Name, "err", err)
 	}
 	if now, _ := g.state(); ctx.Err() == nil && now.engine == e {
@@ -253,7 +259,7 @@ func (g *group) load(ctx context.Context, e Engine, text string) {
 	}
 }
 
-func responses(e Engine) bool {
+func isResponding(e Engine) bool {
 	return slices.Contains([]cluster.EngineCondition{cluster.EngineReady, cluster.EngineSilent}, e.Status().Engine.Condition)
 }
 
@@ -302,7 +308,7 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return refusal(r, why), nil
 	}
-	var woken time.Time // the lenders, for this request
+	var woken time.Time // when this request has woken the lenders
 	for {
 		now, changed := g.state()
 		switch {
@@ -314,7 +320,7 @@ func (g *group) roundTrip(r *http.Request) (*http.Response, error) {
 				return refuse(now.err.Error())
 			}
 			woken = time.Now()
-		case now.engine != nil && now.loaded && responses(now.engine):
+		case now.engine != nil && now.loaded && isResponding(now.engine):
 			if err := keepPlan(r, now.window); err != nil {
 				return nil, err
 			}
@@ -341,11 +347,12 @@ func (g *group) orWhole() bool {
 	return w.OrWhole
 }
 
-// refusal answers in the engine's place. The status says that another attempt would give the same now.
+// refusal returns an error response in place of the engine's. Its status says that another attempt would fail in the same way now.
 func refusal(r *http.Request, why string) *http.Response {
 	body, _ := json.Marshal(map[string]string{"error": why}) // strings always marshal
 	return &http.Response{
-		StatusCode: http.StatusInsufficientStorage, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Request: r, ContentLength: int64(len(body)),
+		StatusCode: http.StatusInsufficientStorage, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		Request: r, ContentLength: int64(len(body)),
 		Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(body)),
 	}
 }

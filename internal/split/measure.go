@@ -32,28 +32,28 @@ func (m *Meter) askSpeed(ctx context.Context, id cluster.NodeID) (speed float64,
 	return speed, nil
 }
 
-// tellSpeed answers askSpeed, and closes the stream.
+// tellSpeed responds to askSpeed, and closes the stream.
 func tellSpeed(conn net.Conn) {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(measureTimeout))
 	_ = binary.Write(conn, binary.BigEndian, ReadSpeed()) // without it, the other node assumes what is usual
 }
 
-// ReadSpeed estimates how many bytes of weights a second an engine reads now if it computes on this machine's processor. An engine needs all of its weights for
-// each token, so this is what limits it. The measurement takes about 100 ms on all cores, and 64 MB.
+// ReadSpeed estimates how many bytes of weights a second an engine reads now if it computes on this machine's CPU. An engine needs
+// all of its weights for each token, so this is what limits it. The measurement takes about 100 ms on all cores, and 64 MB.
 func ReadSpeed() float64 {
 	const (
 		passes = 12 // the fastest one counts: other programs delay some
 		share  = .8 // of a loop that only reads; llama.cpp reached .95 with 16 bits a weight, and .75 with 4
 	)
-	data := make([]uint64, 8<<20) // more than fits into most processors' caches
+	data := make([]uint64, 8<<20) // more than fits into most CPU caches
 	for i := 0; i < len(data); i += 512 {
 		data[i] = 1 // a page that nobody has written to takes no memory
 	}
 	cores := runtime.GOMAXPROCS(0)
 	part := len(data) / cores
 	fastest, end := time.Hour, time.Now().Add(300*time.Millisecond)
-	for pass := 0; pass == 0 || pass < passes && time.Now().Before(end); pass++ {
+	for pass := 0; pass == 0 || (pass < passes && time.Now().Before(end)); pass++ {
 		began := time.Now()
 		var reading sync.WaitGroup
 		for core := range cores {

@@ -42,7 +42,7 @@ type Links interface {
 }
 
 type measurement struct {
-	silent bool // it did not answer in time
+	silent bool // it did not respond in time
 	speed  float64
 	at     time.Time
 }
@@ -52,28 +52,28 @@ func NewMeter(host Host, links Links) *Meter {
 	return &Meter{host: host, links: links, found: map[cluster.NodeID]measurement{}}
 }
 
-// Run answers the Meters of other nodes until ctx ends.
+// Run responds to the Meters of other nodes until ctx ends.
 func (m *Meter) Run(ctx context.Context) error {
 	l, err := m.host.Listen(meterProtocol)
 	if err != nil {
 		return fmt.Errorf("serve network measurements: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { l.Close() })()
-	var answering sync.WaitGroup
-	defer answering.Wait()
+	var responding sync.WaitGroup
+	defer responding.Wait()
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			return nil
 		}
-		answering.Go(func() { tellSpeed(conn) })
+		responding.Go(func() { tellSpeed(conn) })
 	}
 }
 
-// Fill sets the speeds of machines, and the links from this node, the head node, to those that lend. It measures what it does not know yet. A machine that
-// cannot tell keeps the zero value, for which Choose assumes what is usual.
+// Fill sets the speeds of machines, and the links from this node, the head node, to those that lend. It measures what it does not
+// know yet. A machine that cannot tell keeps the zero value, for which Choose assumes what is usual.
 func (m *Meter) Fill(ctx context.Context, view *cluster.View, machines []Machine) {
-	m.measure(ctx, m.host.ID()) // first, because it keeps the processor busy
+	m.measure(ctx, m.host.ID()) // first, because it keeps the CPU busy
 	var measuring sync.WaitGroup
 	defer measuring.Wait()
 	for i := range machines {
@@ -128,8 +128,8 @@ func (m *Meter) measure(ctx context.Context, id cluster.NodeID) measurement {
 	return found
 }
 
-// gpuSpeed returns how many bytes of weights a second a node's GPU reads, as its Ollama's responses show; 0 if it has none, or nothing is known.
-// A lender's program uses the GPU, too.
+// gpuSpeed returns how many bytes of weights a second a node's GPU reads, as its Ollama's responses show; 0 if it has none, or
+// nothing is known. A lender's program uses the GPU, too.
 func gpuSpeed(n *cluster.Node) (speed float64) {
 	if !n.Accelerated() {
 		return 0

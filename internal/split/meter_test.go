@@ -15,7 +15,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// fakeHost is a node whose other nodes are as far away as links says. A node without a link refuses, and one with an infinite round trip never answers.
+// fakeHost is a node whose other nodes are as far away as links says. A node without a link refuses, and one with an infinite round
+// trip never responds.
 type fakeHost struct {
 	links    map[cluster.NodeID]Link
 	dials    atomic.Int32

@@ -12,11 +12,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// planned are the options for which an Ollama loads a model again. That would take long, and could undo the plan: where layers go, and how much memory they need.
+// planned are the options for which Ollama reloads a model. A reload would take long, and could undo the plan, because these options
+// decide where layers go and how much memory they need.
 var planned = []string{"num_ctx", "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict"}
 
-// keepPlan removes these options from a prompt. The engine then uses the planned ones. If the client wants a context of more than window tokens, the engine
-// must refuse a prompt that does not fit. Otherwise it would drop a part of the prompt in silence.
+// keepPlan removes these options from a prompt. The engine then uses the planned ones. If the client wants a context of more than
+// window tokens, the engine must refuse a prompt that does not fit. Otherwise it would drop a part of the prompt silently.
 func keepPlan(r *http.Request, window int) error {
 	body, err := readBody(r)
 	if err != nil {

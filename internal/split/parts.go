@@ -22,8 +22,8 @@ type lostError struct {
 
 func (e *lostError) Error() string { return e.text }
 
-// runPlan runs the engine with the parts of a plan. It returns when the engine has ended: because of an error, which is a *lostError if a part was lost, or
-// because the group's context has ended.
+// runPlan runs the engine with the parts of a plan. It returns when the engine has ended: because of an error, which is a *lostError
+// if a part was lost, or because the group's context has ended.
 func (g *group) runPlan(plan Plan) error {
 	h := &hold{plan: plan, evict: make(chan struct{}), released: make(chan struct{})}
 	g.hold.Store(h)
@@ -49,11 +49,12 @@ func (g *group) runPlan(plan Plan) error {
 	lent := strings.Join(addrs, ",")
 	work := &progress{group: g, plan: plan, loans: loans, waited: make([]time.Duration, len(loans))}
 	env := func(gpus []cluster.GPU) map[string]string { return environment(plan, lent, loans, gpus) }
-	e, err := g.deps.Start(g.ctx, g.folder(), lent, env, engine.Deps{Answered: work.answered, Elsewhere: work.elsewhere})
+	e, err := g.deps.Start(g.ctx, g.folder(), lent, env, engine.Deps{Answered: work.noteResponse, Elsewhere: work.elsewhere})
 	if err != nil {
 		for i, p := range plan.Parts {
 			if strings.Contains(err.Error(), "handshake failed for "+addrs[i]) { // as llama-server says it
-				return &lostError{lender: p.Lender, text: fmt.Sprintf("%s and %s have incompatible versions of llama.cpp: install the same release on both",
+				return &lostError{lender: p.Lender, text: fmt.Sprintf(
+					"%s and %s have incompatible versions of llama.cpp: install the same release on both",
 					g.nameOf(g.deps.View().Self), g.nameOf(p.Lender))}
 			}
 		}
@@ -96,8 +97,8 @@ func (g *group) borrow(lender cluster.NodeID, asked cluster.LoanRequest) (Loan, 
 	return g.deps.Borrow(ctx, lender, g.key, asked)
 }
 
-// environment returns what makes an Ollama, and the llama-server that it starts, use the loans at these addresses. Both take each device of a
-// loan for a GPU.
+// environment returns the variables that make an Ollama, and the llama-server that it starts, use the loans at these addresses. Both
+// treat each device of a loan as a GPU.
 func environment(plan Plan, addrs string, loans []Loan, gpus []cluster.GPU) map[string]string {
 	devices, counts := tensorSplit(plan, loans, gpus)
 	var layers []string
@@ -110,22 +111,23 @@ func environment(plan Plan, addrs string, loans []Loan, gpus []cluster.GPU) map[
 		"LLAMA_ARG_DEVICE":             strings.Join(devices, ","), // no other GPU of this machine, which would shift the split
 		"LLAMA_ARG_N_GPU_LAYERS":       strconv.Itoa(sum),
 		"LLAMA_ARG_TENSOR_SPLIT":       strings.Join(layers, ","),
-		"LLAMA_ARG_OVERRIDE_TENSOR":    "^(output|token_embd)=CPU",                         // else 500 kB cross the network for each token
-		"LLAMA_ARG_FIT":                "off",                                              // the plan fits already
-		"LLAMA_ARG_MMPROJ_OFFLOAD":     "0",                                                // a projector stays here
-		"LLAMA_ARG_N_GPU_LAYERS_DRAFT": "0",                                                // and a draft model
-		"OLLAMA_SCHED_SPREAD":          "1",                                                // else it uses one part only
-		"OLLAMA_FLASH_ATTENTION":       "1",                                                // as it does for a whole model; else the text differs
-		"OLLAMA_CONTEXT_LENGTH":        strconv.Itoa(cmp.Or(plan.Context, DefaultContext)), // else it grows with the memory of all parts
-		"OLLAMA_LOAD_TIMEOUT":          "1h",                                               // the layers go over a network
-		"OLLAMA_NOPRUNE":               "1",                                                // another Ollama uses the same folder
-		"GGML_NO_BACKTRACE":            "1",                                                // a debugger would delay the end of llama-server
-		"OMP_WAIT_POLICY":              "passive",                                          // while other machines compute
+		"LLAMA_ARG_OVERRIDE_TENSOR":    "^(output|token_embd)=CPU", // otherwise 500 kB cross the network for each token
+		"LLAMA_ARG_FIT":                "off",                      // the plan fits already
+		"LLAMA_ARG_MMPROJ_OFFLOAD":     "0",                        // a projector stays on the head node
+		"LLAMA_ARG_N_GPU_LAYERS_DRAFT": "0",                        // so does a draft model
+		"OLLAMA_SCHED_SPREAD":          "1",                        // otherwise Ollama uses only one part
+		"OLLAMA_FLASH_ATTENTION":       "1",                        // as for a model that is not split; otherwise the text differs
+		// Without this, the default window grows with the memory of all parts.
+		"OLLAMA_CONTEXT_LENGTH": strconv.Itoa(cmp.Or(plan.Context, DefaultContext)),
+		"OLLAMA_LOAD_TIMEOUT":   "1h",      // the layers go over a network
+		"OLLAMA_NOPRUNE":        "1",       // another Ollama uses the same folder
+		"GGML_NO_BACKTRACE":     "1",       // a debugger would delay the end of llama-server
+		"OMP_WAIT_POLICY":       "passive", // no busy waiting while other machines compute
 	}
 }
 
-// watch returns the first part that is lost, or nil when the context ends, the model is evicted, or nobody has used it for a while. A lender that is being drained or stopped, or that its owner
-// wants back, may first finish the running responses.
+// watch returns the first part that is lost, or nil when the context ends, the model is evicted, or nobody has used it for a while.
+// A lender that is being drained or stopped, or that its owner wants back, may first finish the running responses.
 func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *lostError {
 	losses := make(chan *lostError, len(loans))
 	lost := func(p Part, why string) *lostError {
@@ -172,19 +174,19 @@ func (g *group) watch(ctx context.Context, plan Plan, loans []Loan, e Engine) *l
 			return &lostError{text: "the llama-server on " + g.nameOf(g.deps.View().Self) + " has frozen"}
 		}
 		now, _ := g.state()
-		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.rest() {
+		if now.loaded && !g.awaited() && e.Idle() && g.hold.Load().evicted() && g.retireEngine() {
 			return nil
 		}
-		if !now.loaded || !e.Idle() || responses(e) && len(e.Status().Loaded) > 0 {
+		if !now.loaded || !e.Idle() || (isResponding(e) && len(e.Status().Loaded) > 0) {
 			used = time.Now()
-		} else if time.Since(used) >= restAfter && g.rest() {
+		} else if time.Since(used) >= restAfter && g.retireEngine() {
 			return nil
 		}
 	}
 }
 
-// othersLend reports whether a living machine has memory left to lend. If none has, a new plan would fail, so it is better to wait for a silent lender.
-// A lender whose process has ended is lost at once, with its loan.
+// othersLend reports whether a living machine has memory left to lend. If none has, a new plan would fail, so it is better to wait
+// for a silent lender. A lender whose process has ended is lost at once, with its loan.
 func (g *group) othersLend() bool {
 	v := g.deps.View()
 	return slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool {

@@ -27,7 +27,7 @@ const (
 	programSize = 64 << 20 // bytes that a program needs without any model
 )
 
-// Assumed for machines and networks that nobody has measured: an ordinary desktop, and a cable.
+// Assumed for machines and networks that nobody has measured: an ordinary desktop, and a wired network.
 const (
 	usualSpeed     = 10e9
 	usualGPUSpeed  = 100e9 // a small GPU
@@ -49,13 +49,14 @@ type Input struct {
 	Unreadable error
 }
 
-// Machine is a machine that may lead or lend.
+// Machine is a machine that may be the head node or a lender.
 type Machine struct {
 	ID   cluster.NodeID
 	Name string
 	Free int64 // bytes that it can use as the head node
 	Lent int64 // bytes that it can lend now
-	// Speed is how many bytes of weights its engine reads in a second while it writes a response; 0 when unknown. This limits the speed of every response.
+	// Speed is how many bytes of weights its engine reads in a second while it generates a response; 0 when unknown. This limits the
+	// speed of every response.
 	Speed float64
 	// GPUs is the bytes of the GPUs that its usual engine has, and OnGPUs the bytes of layers that fit on its GPUs now.
 	GPUs, OnGPUs int64
@@ -91,13 +92,14 @@ type Part struct {
 	Sizes  []int64        `json:"-"`     // bytes of memory for each layer
 }
 
-// Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more machines only if fewer are
-// slower than users read. The error says in numbers why no plan is possible. With an ErrSlow there is a plan.
+// Choose spreads a model over as few machines as possible, at least two, and over the fastest ones of that number. It takes more
+// machines only if fewer are slower than users read. The error says in numbers why no plan is possible. With an ErrSlow there is a
+// plan.
 //
 // A model that fits on the GPUs of the head node stays whole. So does one that a split cannot load; then the error is Input.Unreadable.
 //
-// For each token, the machines compute one after the other. So a token takes the sum of their times, and a round trip from the head node to each lender. A machine
-// needs the time in which it reads the weights of its layers from its memory.
+// For each token, the machines compute one after the other. So a token takes the sum of their times, and a round trip from the head
+// node to each lender. A machine needs the time in which it reads the weights of its layers from its memory.
 func Choose(in Input) (Plan, error) {
 	s := newSearch(in)
 	switch {
@@ -135,7 +137,8 @@ type search struct {
 type stage struct {
 	*Machine
 	before *stage // nil for the head node
-	// seconds[n] is the least time for a token in which the machines so far compute the first n layers. It is infinite if they cannot hold them.
+	// seconds[n] is the least time for a token in which the machines so far compute the first n layers. It is infinite if they
+	// cannot hold them.
 	seconds []float64
 	begin   []int // begin[n] is the first of these n layers that this machine has
 }
@@ -229,7 +232,8 @@ func (s *search) add(before *stage, m *Machine) *stage {
 	for end := range next.seconds {
 		next.seconds[end] = math.Inf(1)
 		for begin := end - 1; begin >= 0 && s.lenderOverhead()+s.memory[end]-s.memory[begin] <= m.Lent; begin-- {
-			if t := before.seconds[begin] + m.seconds(s.read[end]-s.read[begin], s.memory[end]-s.memory[begin]) + exchange; t < next.seconds[end] {
+			if t := before.seconds[begin] +
+				m.seconds(s.read[end]-s.read[begin], s.memory[end]-s.memory[begin]) + exchange; t < next.seconds[end] {
 				next.seconds[end], next.begin[end] = t, begin
 			}
 		}
@@ -237,8 +241,8 @@ func (s *search) add(before *stage, m *Machine) *stage {
 	return next
 }
 
-// seconds returns how long a machine computes if it reads so many bytes of weights. They are in layers that need so much memory, and fill its
-// GPUs first. Weights outside the layers stay on the processor.
+// seconds returns how long a machine computes if it reads so many bytes of weights. They are in layers that need so much memory, and
+// fill its GPUs first. Weights outside the layers stay on the CPU.
 func (m *Machine) seconds(read, layers int64) float64 {
 	speed := cmp.Or(m.Speed, usualSpeed)
 	if layers == 0 || m.OnGPUs <= 0 {
@@ -248,8 +252,8 @@ func (m *Machine) seconds(read, layers int64) float64 {
 	return float64(read) * (onGPUs/max(speed, cmp.Or(m.GPUSpeed, usualGPUSpeed)) + (1-onGPUs)/speed)
 }
 
-// exchange returns the seconds that the network needs for each token between the head node and a lender. The head node sends the state behind the last layer twice, with
-// some small tables, and gets the new state.
+// exchange returns the seconds that the network needs for each token between the head node and a lender. The head node sends the
+// state behind the last layer twice, with some small tables, and gets the new state.
 func (s *search) exchange(lender *Machine) float64 {
 	return cmp.Or(lender.Link.RoundTrip, usualRoundTrip).Seconds() + float64(3*4*s.Layout.Width+4096)/lender.bandwidth()
 }

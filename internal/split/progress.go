@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// slowShare is the share of the planned speed below which a response is worth a word.
+	// slowShare is the share of the planned speed below which a response is reported as slow.
 	slowShare = 1. / 3
-	// enoughTokens is the length of a response whose speed counts.
+	// enoughTokens is the fewest tokens that a response must have for its speed to count.
 	enoughTokens = 16
 )
 
@@ -32,13 +32,14 @@ func (p *progress) elsewhere() (work float64, gpus bool) {
 	gpus = v.SelfNode().Accelerated()
 	for i, l := range p.loans {
 		n := v.Node(p.plan.Parts[i].Lender)
-		work, gpus = work+float64(l.Work()), gpus || n != nil && n.Accelerated()
+		work, gpus = work+float64(l.Work()), gpus || (n != nil && n.Accelerated())
 	}
 	return work, gpus
 }
 
-// answered says in the model's description if a response was far slower than planned, and which machine took the time. It changes nothing else.
-func (p *progress) answered(a engine.Response) {
+// noteResponse adds a note to the model's description if a response was far slower than planned, and names the machine that took the
+// time. It changes nothing else.
+func (p *progress) noteResponse(a engine.Response) {
 	waited := p.waitedSince()
 	if a.Tokens < enoughTokens || a.Took <= 0 {
 		return

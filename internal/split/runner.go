@@ -1,12 +1,14 @@
-// Package split runs models that are larger than any machine of the cluster. One machine, the head node, has a model's files and computes its first layers. Other
-// machines lend memory for the rest.
+// Package split runs models that are larger than any machine of the cluster. One machine, the head node, has a model's files and
+// computes its first layers. Worker nodes (lenders) lend their memory for the rest, and compute those layers.
 //
-// The Runner works on the head node. For each split model it plans who computes which layers. When somebody asks for the model, it borrows the memory, and starts an
-// Ollama for this model alone. When that Ollama has unloaded the model, it ends, and the lenders get their memory back. If a part
-// is lost, the whole engine is useless: llama-server aborts, or waits for ever. So the Runner ends it, plans without that part, and starts another one. Requests
-// wait meanwhile, and the gateway continues the broken responses.
+// The Runner works on the head node. For each split model it plans who computes which layers. When a request for the model arrives,
+// it borrows the memory, and starts an Ollama for this model alone. When that Ollama has unloaded the model, it is stopped, and the
+// lenders get their memory back. If a part is lost, the whole engine is useless: llama-server aborts, or waits for ever. So the
+// Runner stops it, plans without that part, and starts another one. Requests wait meanwhile, and the gateway resumes the broken
+// responses.
 //
-// The package copies no files. A slow part is not lost. A part is lost if its server or its node dies, or if nothing computes or moves while somebody waits for a token.
+// The package copies no files. A part that is only slow does not count as lost. It is lost if its server or its node dies, or if
+// nothing is computed or transferred while a request waits for a token.
 //
 // Start reading at Runner, then group.run.
 package split
@@ -30,18 +32,20 @@ type Deps struct {
 	Log   *slog.Logger
 	View  func() *cluster.View
 	State func() *cluster.State
-	// Plan spreads a model that this node leads. The nodes of without are not asked to lend. Those of had have just got back so many bytes from this model, which
-	// the View may not show yet, or would get them from evicted models.
+	// Plan divides a model of which this node is the head node. The nodes in without are not asked to lend. had is the memory that
+	// counts as free on each node although the View may not show that: this model has just released it, or evicting other models
+	// would.
 	Plan func(ctx context.Context, model cluster.Model, had map[cluster.NodeID]int64, without []cluster.NodeID) (Plan, error)
 	// Borrow has another node lend memory for a model of this node.
 	Borrow func(ctx context.Context, lender cluster.NodeID, model string, asked cluster.LoanRequest) (Loan, error)
-	// Start returns an Ollama that can use the loans with these addresses, separated by commas. Its own data is in a folder of this name. Environment returns more
-	// variables for it, and needs this machine's GPUs. The Engine uses Answered and Elsewhere of
-	// observers. Its Run starts it.
+	// Start returns an Ollama that can use the loans at the given addresses, which are separated by commas. It keeps its own data in
+	// the named folder. environment returns more variables for it, given this machine's GPUs. The Engine calls the functions of
+	// observers that follow its responses and the lenders' work. It does not start before its Run is called.
 	Start func(ctx context.Context, folder, loans string, environment Environment, observers engine.Deps) (Engine, error)
 	// WakeLenders wakes the lenders that sleep, and waits for them. It returns false if there are none. It may be nil.
 	WakeLenders func(context.Context) bool
-	// Spread makes this node the head node of a model that a client asks for and that fits nowhere whole, if there is a good plan.
+	// Spread makes this node the head node of a model that a client asks for and that fits on no single machine, if there is a good
+	// plan.
 	Spread func(ctx context.Context, model string)
 	// Unload has the main engine unload a model that is about to be spread.
 	Unload func(ctx context.Context, model string) error
@@ -78,7 +82,7 @@ type Loan struct {
 // lookEvery is how often the Runner looks for changes.
 const lookEvery = 250 * time.Millisecond
 
-// Runner runs the split models that this node leads.
+// Runner runs the split models of which this node is the head node.
 type Runner struct {
 	deps Deps
 
@@ -124,7 +128,7 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// desired returns the split models that this node leads and whose files are here, by their canonical names.
+// desired returns the split models of which this node is the head node and has the files, by their canonical names.
 func (r *Runner) desired() map[string]cluster.Model {
 	models := map[string]cluster.Model{}
 	for key := range r.deps.State().Models {
@@ -135,7 +139,7 @@ func (r *Runner) desired() map[string]cluster.Model {
 	return models
 }
 
-// headedModel returns the model if this node leads it and has its files.
+// headedModel returns the model if this node is its head node and has its files.
 func (r *Runner) headedModel(key string) (m cluster.Model, isHead bool) {
 	w, ok := r.deps.State().DesiredModel(key)
 	v := r.deps.View()
@@ -201,7 +205,8 @@ func (r *Runner) Idle() bool {
 	return !slices.ContainsFunc(r.all(), func(g *group) bool { e := g.engine(); return e != nil && !e.Idle() })
 }
 
-// Prepare spreads the model of a client's request if it fits on no machine whole. The request's context names the model (cluster.RequestOf).
+// Prepare splits the model of a client's request if it fits on no single machine. The request's context names the model
+// (cluster.RequestOf).
 func (r *Runner) Prepare(req *http.Request) {
 	prompt := cluster.RequestOf(req.Context())
 	if prompt != nil && Needed(r.deps.View(), r.deps.State(), prompt.Key()) && req.URL.Path != "/api/show" && !unloads(req) {
@@ -220,7 +225,7 @@ func (r *Runner) Serve(req *http.Request) (*http.Response, error) {
 		r.mu.Lock()
 		g := r.groups[prompt.Key()]
 		r.mu.Unlock()
-		if g != nil && g.engine() == nil && unloads(req) { // the main engine answers it without loading the model
+		if g != nil && g.engine() == nil && unloads(req) { // the main engine handles it without loading the model
 			return nil, engine.ErrNotSplit
 		}
 		if g != nil {

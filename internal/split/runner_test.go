@@ -23,7 +23,7 @@ import (
 
 const digest = "d1"
 
-// fakeEngine is an Ollama that answers each request with its lenders.
+// fakeEngine is an Ollama that responds to each request with its lenders.
 type fakeEngine struct {
 	lenders   string
 	env       map[string]string
@@ -87,7 +87,7 @@ type usual struct{}
 
 func (usual) RoundTrip(*http.Request) (*http.Response, error) { return respond("usual"), nil }
 
-// head is a machine that leads the split model "big", of which each lender can take half.
+// head is the head node of the split model "big", of which each lender can take half.
 type head struct {
 	*split.Runner
 	t *testing.T
@@ -223,7 +223,7 @@ func (l *head) started() []*fakeEngine {
 	return slices.Clone(l.engines)
 }
 
-// ask returns what answers a prompt, and the status.
+// ask returns the response to a prompt, and the status.
 func (l *head) ask(model string) (string, int) {
 	l.t.Helper()
 	ctx := cluster.WithRequest(l.t.Context(), &cluster.Request{Model: model})
@@ -651,13 +651,13 @@ func TestASlowResponseNamesTheMachineThatTookTheTimeAndChangesNothing(t *testing
 		l := newHead(t)
 		l.expect("a,b")
 		time.Sleep(time.Minute)
-		answered := l.started()[0].observers.Answered
-		answered(engine.Response{Tokens: 120, Took: time.Minute})
+		noteResponse := l.started()[0].observers.Answered
+		noteResponse(engine.Response{Tokens: 120, Took: time.Minute})
 		if got, _ := l.Spread("big:latest"); !strings.HasSuffix(got, "only 2.0 tokens/s, probably because a is busy, swapping or on a slow network") {
 			t.Error(got)
 		}
 		l.expect("a,b")
-		answered(engine.Response{Tokens: 1000, Took: time.Minute})
+		noteResponse(engine.Response{Tokens: 1000, Took: time.Minute})
 		if got, _ := l.Spread("big:latest"); got != "" {
 			t.Error(got)
 		}

@@ -32,7 +32,7 @@ type Loan struct {
 // agreementLag is how long all nodes may need to hear of a change.
 const agreementLag = 3 * time.Second
 
-// BorrowAsNewHead is Borrow with retries: a lender may hear a moment late that this node leads the group.
+// BorrowAsNewHead is Borrow with retries, because a lender may learn a moment late that this node is the group's head node.
 func BorrowAsNewHead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
 	l, err := Borrow(ctx, mesh, lender, group, asked)
 	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
@@ -45,8 +45,8 @@ func BorrowAsNewHead(ctx context.Context, mesh Mesh, lender cluster.NodeID, grou
 	return l, err
 }
 
-// Borrow has another node start a server with so much memory for a group that this node leads. It ends the group's earlier loan from that node. Ctx
-// limits only the wait for the server.
+// Borrow has another node start a server with the requested memory, for a group of which this node is the head node. It ends the
+// group's earlier loan from that node. ctx limits only the wait for the server.
 func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
 	if asked.Bytes <= 0 {
 		return nil, fmt.Errorf("borrow %d bytes for %s: the amount must be greater than 0", asked.Bytes, group)
@@ -59,13 +59,13 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	if err != nil {
 		return nil, err
 	}
-	responses := bufio.NewScanner(control)
+	replies := bufio.NewScanner(control)
 	stop := context.AfterFunc(ctx, func() { control.Close() })
-	layers, err := next(responses)
+	layers, err := next(replies)
 	if err == nil && !fitsRequest(layers, asked) {
 		err = errors.New("it assigned different layers to its devices than were requested")
 	}
-	if cause := responses.Err(); cause != nil { // such as a refusal, because this node is no member
+	if cause := replies.Err(); cause != nil { // such as a refusal, because this node is no member
 		err = cause
 	}
 	if !stop() {
@@ -85,8 +85,8 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 	l.Lost = l.ctx.Done()
 	context.AfterFunc(l.ctx, func() { control.Close(); local.Close() })
 	l.work.Go(func() {
-		_, err := next(responses)
-		for ; err == nil; _, err = next(responses) { // the server computes
+		_, err := next(replies)
+		for ; err == nil; _, err = next(replies) { // the server computes
 			l.count(0, 0)
 		}
 		l.end(err)
@@ -105,7 +105,7 @@ func fitsRequest(layers []int, asked cluster.LoanRequest) bool {
 		}
 		left -= n
 	}
-	return len(layers) == 0 || left == 0 && len(layers) <= asked.GPUs+1
+	return len(layers) == 0 || (left == 0 && len(layers) <= asked.GPUs+1)
 }
 
 // Err returns why the loan has ended, or nil while it lasts.
@@ -135,12 +135,12 @@ func open(ctx context.Context, mesh Mesh, lender cluster.NodeID, r request) (net
 }
 
 // next reads a response of the lender. The error is nil if the loan begins, or goes on.
-func next(responses *bufio.Scanner) (layers []int, err error) {
-	if !responses.Scan() {
-		return nil, disconnected(responses.Err())
+func next(replies *bufio.Scanner) (layers []int, err error) {
+	if !replies.Scan() {
+		return nil, disconnected(replies.Err())
 	}
 	var f reply
-	if err := json.Unmarshal(responses.Bytes(), &f); err != nil {
+	if err := json.Unmarshal(replies.Bytes(), &f); err != nil {
 		return nil, fmt.Errorf("read the worker node's response: %w", err)
 	}
 	return f.Layers, f.Err()

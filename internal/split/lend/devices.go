@@ -13,21 +13,21 @@ import (
 	"github.com/ollamamax/ollamamax/internal/machine"
 )
 
-// processor is the name of the device that is no GPU.
-const processor = "CPU"
+// cpuDevice is the name by which ggml-rpc-server lists the CPU.
+const cpuDevice = "CPU"
 
 // listAgain is how long a list without GPUs counts. The owner may have installed another build of llama.cpp since.
 const listAgain = time.Minute
 
 // devices is what a ggml-rpc-server can compute on.
 type devices struct {
-	gpus      []machine.Device
-	processor bool // false: the program has listed nothing
-	at        time.Time
+	gpus   []machine.Device
+	hasCPU bool // false: the program has listed nothing
+	at     time.Time
 }
 
-// GPUs returns the graphics cards of this machine's ggml-rpc-server. Known is false if the program has listed no devices. A new list wakes
-// the GPUs, so GPUs makes one only if it knows no GPU.
+// GPUs returns the GPUs of this machine's ggml-rpc-server. known is false if the program has listed no devices. Listing them wakes
+// the GPUs, so it is done again only while no GPU is known.
 func (l *Lender) GPUs(ctx context.Context) (gpus []cluster.GPU, known bool) {
 	l.mu.Lock()
 	found := l.devices
@@ -35,7 +35,7 @@ func (l *Lender) GPUs(ctx context.Context) (gpus []cluster.GPU, known bool) {
 	if len(found.gpus) == 0 && time.Since(found.at) >= listAgain {
 		found = l.list(ctx)
 	}
-	return asGPUs(found.gpus), found.processor
+	return asGPUs(found.gpus), found.hasCPU
 }
 
 // list asks the program for its devices, and remembers them.
@@ -52,7 +52,7 @@ func (l *Lender) list(ctx context.Context) devices {
 	if ctx.Err() != nil {
 		return devices{}
 	}
-	found := devices{gpus: usable(string(said)), processor: strings.Contains(string(said), "  "+processor+": "), at: time.Now()}
+	found := devices{gpus: usable(string(said)), hasCPU: strings.Contains(string(said), "  "+cpuDevice+": "), at: time.Now()}
 	l.mu.Lock()
 	changed := len(l.devices.gpus) != len(found.gpus)
 	l.devices = found
@@ -63,15 +63,15 @@ func (l *Lender) list(ctx context.Context) devices {
 	return found
 }
 
-// usable returns the GPUs that should compute, from a list that a program of llama.cpp has written. Built-in graphics count only without a
-// GPU. Vulkan lists GPUs that have a library of their maker a second time.
+// usable returns the GPUs that should compute, from a list that a program of llama.cpp has written. Integrated graphics count only
+// if there is no other GPU. A GPU that its maker's own backend lists is listed again by Vulkan, and that duplicate is dropped.
 func usable(list string) []machine.Device {
 	all := machine.ParseDevices(list)
 	vulkan := func(d machine.Device) bool { return strings.HasPrefix(d.Name, "Vulkan") }
 	hasGPU := slices.ContainsFunc(all, func(d machine.Device) bool { return !d.BuiltIn })
 	return slices.DeleteFunc(slices.Clone(all), func(d machine.Device) bool {
 		native := func(other machine.Device) bool { return !vulkan(other) && (other.Maker == d.Maker || d.Maker == "") }
-		return d.BuiltIn && hasGPU || vulkan(d) && slices.ContainsFunc(all, native)
+		return (d.BuiltIn && hasGPU) || (vulkan(d) && slices.ContainsFunc(all, native))
 	})
 }
 
@@ -91,18 +91,18 @@ type share struct {
 	bytes  int64
 }
 
-// divide chooses the devices for a loan. The layers fill as few GPUs as possible, and the processor gets the rest. It returns nothing if the
+// divide chooses the devices for a loan. The layers fill as few GPUs as possible, and the CPU gets the rest. It returns nothing if the
 // program has listed no devices.
 func (d devices) divide(r request) (shares []share) {
 	gpus := asGPUs(d.gpus)
-	if len(gpus) == 0 && !d.processor {
+	if len(gpus) == 0 && !d.hasCPU {
 		return nil
 	}
 	if len(r.LayerMiB) == 0 { // a borrower of 466aa22 would take a second device for another machine
 		if len(gpus) > 0 && gpus[0].Free >= max(r.Bytes, 1) {
 			return []share{{device: gpus[0].Name, bytes: r.Bytes}}
 		}
-		return []share{{device: processor, bytes: r.Bytes}}
+		return []share{{device: cpuDevice, bytes: r.Bytes}}
 	}
 	var layers []int64
 	for _, mib := range r.LayerMiB {
@@ -120,7 +120,7 @@ func (d devices) divide(r request) (shares []share) {
 		shares, layers, left = append(shares, s), layers[n:], left-s.bytes
 	}
 	if len(layers) > 0 {
-		return append(shares, share{device: processor, layers: len(layers), bytes: left})
+		return append(shares, share{device: cpuDevice, layers: len(layers), bytes: left})
 	}
 	shares[0].bytes += left // the buffers
 	return shares

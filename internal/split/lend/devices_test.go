@@ -14,12 +14,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-// layersOf returns a wish for layers of 1 GiB.
+// layersOf returns a request for layers of 1 GiB.
 func layersOf(n, gpus int) cluster.LoanRequest {
 	return cluster.LoanRequest{Bytes: int64(n)<<30 + 200e6, Layers: slices.Repeat([]int64{1 << 30}, n), GPUs: gpus}
 }
 
-func TestALoanFillsTheGPUsAndThenTheProcessor(t *testing.T) {
+func TestALoanFillsTheGPUsAndThenTheCPU(t *testing.T) {
 	const (
 		small   = "  CUDA0: NVIDIA GeForce RTX 3060 (12288 MiB, 11264 MiB free)\r\n"
 		large   = "  CUDA1: NVIDIA GeForce RTX 4090 (24564 MiB, 23552 MiB free)\r\n"
@@ -49,7 +49,7 @@ func TestALoanFillsTheGPUsAndThenTheProcessor(t *testing.T) {
 		}
 		var got []string
 		var bytes int64
-		for _, s := range (devices{gpus: usable(tc.list), processor: true}).divide(r) {
+		for _, s := range (devices{gpus: usable(tc.list), hasCPU: true}).divide(r) {
 			got, bytes = append(got, fmt.Sprintf("%s:%d", s.device, s.layers)), bytes+s.bytes
 		}
 		if strings.Join(got, " ") != tc.want || bytes != r.Bytes {
@@ -81,7 +81,7 @@ func TestTheMemoryOfGPUsIsLentOnce(t *testing.T) {
 	if _, err := Borrow(t.Context(), studio, "mini", "second", layersOf(4, 3)); err == nil || !strings.Contains(err.Error(), "of free memory") {
 		t.Errorf("a second loan: %v", err)
 	}
-	mini.memory.Store(1e9) // more than the server has of the main memory
+	mini.memory.Store(1e9) // more than the server has in RAM
 	<-loan.Lost
 }
 

@@ -16,9 +16,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
-// HeadOllama returns the path of an Ollama whose llama-server can use the loans with these addresses, separated by commas, and the GPUs that it can use, too. Ollama's own llama-server cannot, but
-// that of llama.cpp's releases can. An Ollama looks for it only beside its own binary. So Leader puts a copy of the Ollama into the folder, with a link to the
-// other llama-server's folder, if necessary.
+// HeadOllama returns the path of an Ollama whose llama-server can use the loans at the given addresses, which are separated by
+// commas. It also returns that server's GPUs. Ollama's own llama-server cannot use loans, but that of llama.cpp's releases can.
+// Ollama looks for llama-server only beside its own binary. So if necessary, HeadOllama copies Ollama into the folder, with a link
+// to the other llama-server's folder.
 func HeadOllama(ctx context.Context, ollama, folder, loans string) (command string, gpus []cluster.GPU, err error) {
 	binary, err := realPath(ollama)
 	if err != nil {
@@ -44,11 +45,13 @@ func HeadOllama(ctx context.Context, ollama, folder, loans string) (command stri
 			return command, gpus, err
 		}
 	}
-	return "", nil, fmt.Errorf("no llama-server here can use the memory of other nodes (%w): install the same llama.cpp release as on the worker nodes, in a folder on OllamaMax's PATH", failure)
+	return "", nil, fmt.Errorf(
+		"no llama-server here can use the memory of other nodes (%w): install the same llama.cpp release as on the worker nodes, in a folder on OllamaMax's PATH",
+		failure)
 }
 
-// CanHeadWithPatches reports whether an Ollama's own llama-server has both Ollama's patches and the library for loans. The published one lacks
-// the library. With both, a split can use the files that only Ollama reads.
+// CanHeadWithPatches reports whether an Ollama's own llama-server has both Ollama's patches and the library for loans. The published
+// one lacks the library. With both, a split can use the files that only Ollama reads.
 func CanHeadWithPatches(ollama string) bool {
 	binary, err := realPath(ollama)
 	if err != nil {
@@ -59,7 +62,8 @@ func CanHeadWithPatches(ollama string) bool {
 			found, _ := filepath.Glob(filepath.Join(filepath.Dir(server), pattern)) // a strange name finds nothing
 			return found
 		}
-		if len(files("*ggml-rpc.*")) > 0 && slices.ContainsFunc(slices.Concat(files("libllama.*"), files("llama.dll"), []string{server}), patched) {
+		if len(files("*ggml-rpc.*")) > 0 &&
+			slices.ContainsFunc(slices.Concat(files("libllama.*"), files("llama.dll"), []string{server}), patched) {
 			return true
 		}
 	}
@@ -73,7 +77,8 @@ func patched(path string) bool {
 	return err == nil && bytes.Contains(data, []byte("OLLAMA_LLAMA_CPP_COMPAT"))
 }
 
-// realPath returns the file that a command runs. A service on Windows may be unable to follow links above a user's Ollama; that is no error.
+// realPath returns the file that a command runs. A service on Windows may be unable to follow links above a user's Ollama; that is
+// no error.
 func realPath(command string) (string, error) {
 	path, err := exec.LookPath(command)
 	if err != nil {
@@ -95,8 +100,8 @@ func besideOllama(binary, program string) (paths []string) {
 	return paths
 }
 
-// canBorrow returns why a llama-server cannot use loans: it lacks the library for that, or another version of llama.cpp is at the other end. It also returns its
-// GPUs, the one with the most free memory first.
+// canBorrow returns why a llama-server cannot use loans: it lacks the library for that, or another version of llama.cpp is at the
+// other end. It also returns its GPUs, the one with the most free memory first.
 func canBorrow(ctx context.Context, server, loans string) ([]cluster.GPU, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWaiting)
 	defer cancel()

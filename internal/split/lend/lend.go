@@ -1,16 +1,18 @@
-// Package lend lets a machine compute a part of a large model for another machine, in memory that its owner lends.
+// Package lend lets a worker node compute a part of a split model for its head node, in memory that the worker's owner lends.
 //
-// The lender runs one ggml-rpc-server of llama.cpp for each group. A group is a model that several machines run together, and one of them leads. The server
-// listens on loopback only. The leading machine borrows: it gets an address on its own loopback, whose connections go through the mesh to the server.
+// The worker node, or lender, runs one ggml-rpc-server of llama.cpp for each group. A group is a model that several machines run
+// together. The server listens on loopback only. The group's head node is the borrower: it gets an address on its own loopback,
+// whose connections go through the mesh to the server.
 //
-// A loan fills as few GPUs as possible, and the processor computes the rest. The borrower sees one device for each of them.
+// A loan fills as few GPUs as possible, and the CPU computes the rest. The borrower sees one device for each of them.
 //
-// The package does not decide who lends how much to whom, and changes nothing that goes through.
+// The package does not decide who lends how much to whom, and forwards all traffic unchanged.
 //
 // Invariants:
-//   - Only the node that leads a group reaches the group's server. The lender checks that for each connection.
+//   - Only a group's head node reaches the group's server. The lender checks that for each connection.
 //   - All loans together are at most Deps.Memory. If the servers use clearly more, one is ended.
-//   - A server ends with its loan. A loan ends when the borrower releases it, dies, is silent for leaseTime, or leads the group no more.
+//   - A server ends with its loan. A loan ends when the borrower releases it, dies, is silent for leaseTime, or is no longer
+//     the group's head node.
 //
 // Start reading at Borrow, then Lender.serve.
 package lend
@@ -59,7 +61,7 @@ const (
 	requestTime = 10 * time.Second
 	checkEvery  = time.Second
 	maxLoans    = 16
-	maxWaiting  = time.Minute // until a server listens; it may have to wake a graphics card
+	maxWaiting  = time.Minute // until a server listens; it may have to wake a GPU
 	lookAgain   = 20 * time.Millisecond
 	lookEvery   = 30 * time.Second // for a program that is missing, and for old weights
 	keepWeights = 24 * time.Hour   // after the last loan of their group
@@ -83,15 +85,15 @@ type Deps struct {
 	Program func() string
 	// Memory returns how many bytes the owner lends; 0 means none.
 	Memory func() int64
-	// Free returns how many bytes of main memory are free on this machine; 0 means unknown.
+	// Free returns how many bytes of RAM are free on this machine; 0 means unknown.
 	Free func(context.Context) int64
-	// VRAM returns the memory that the machine's GPUs have besides the main memory, as last measured.
+	// VRAM returns the memory that the machine's GPUs have besides the RAM, as last measured.
 	VRAM func() cluster.Memory
-	// OneDevice reports whether a member may borrow that uses only one device of a lender. The lender then offers only main memory.
+	// OneDevice reports whether the cluster has a member that can use only one device of a lender. The lender then offers only RAM.
 	OneDevice func() bool
 	// Room reports whether the disk of DataDir has room for so many bytes. If so, the server keeps the weights there for its next start.
 	Room func(bytes int64) bool
-	// CheckHead returns nil if a node leads a group.
+	// CheckHead returns nil if a node is the head node of a group.
 	CheckHead func(id cluster.NodeID, group string) error
 	// Closed returns why there are no new loans now, or "".
 	Closed func() string
@@ -116,19 +118,19 @@ type loan struct {
 	group string
 	head  cluster.NodeID
 	bytes int64
-	// shares say which devices compute, and onGPUs how many of the bytes need no main memory. Reserve sets both.
+	// shares say which devices compute, and onGPUs how many of the bytes need no RAM. Lender.reserve sets both.
 	shares []share
 	onGPUs int64
 	end    context.CancelCauseFunc
 	ended  chan struct{}
-	// computes has a value if the server has used the processor since the borrower last heard so.
+	// computes has a value if the server has used the CPU since the borrower was last told so.
 	computes chan struct{}
 
 	// Guarded by Lender.mu.
 	addr     string // of the server; "" until it listens
 	pid      int
-	resident int64   // bytes of main memory, as last measured
-	time     float64 // seconds of processor time, as last measured
+	resident int64   // bytes of RAM, as last measured
+	cpuTime  float64 // seconds of CPU time, as last measured
 }
 
 // New returns a Lender. It lends nothing until Run.
@@ -171,7 +173,7 @@ func (l *Lender) Lends() *cluster.Lends {
 		free -= loan.bytes
 	}
 	if l.room > 0 {
-		free = min(free, l.room) // the owner's programs may have taken what he lends
+		free = min(free, l.room) // the owner's programs may be using the memory that is lent
 	}
 	if l.version == "" || l.deps.Closed() != "" {
 		free = 0
@@ -190,17 +192,17 @@ func (l *Lender) Idle() bool {
 	return len(l.loans) == 0
 }
 
-// serve answers the request at the beginning of a stream.
+// serve handles the request at the beginning of a stream.
 func (l *Lender) serve(ctx context.Context, conn net.Conn) {
 	head, in := cluster.NodeID(conn.RemoteAddr().String()), bufio.NewReader(conn)
-	_ = conn.SetReadDeadline(time.Now().Add(requestTime)) // an error is that of the next Read, here and below
+	_ = conn.SetReadDeadline(time.Now().Add(requestTime)) // here and below, the next Read reports any error
 	var r request
 	line, err := in.ReadSlice('\n')
 	if err == nil {
 		err = json.Unmarshal(line, &r)
 	}
 	if err != nil {
-		return // the borrower has left, or is none
+		return // the peer has left, or does not speak this protocol
 	}
 	_ = conn.SetReadDeadline(time.Time{})
 	if r.Bytes == 0 {
@@ -209,7 +211,7 @@ func (l *Lender) serve(ctx context.Context, conn net.Conn) {
 	}
 	if err := l.lend(ctx, head, r, conn); err != nil {
 		l.deps.Log.Info("refused to lend memory", "group", r.Group, "to", head, "why", err)
-		_ = response(conn, err) // a borrower that has left does not need it
+		_ = sendReply(conn, err) // a borrower that has left does not need it
 	}
 }
 
@@ -238,10 +240,11 @@ func (l *Lender) lend(ctx context.Context, head cluster.NodeID, r request, conn 
 			layers = append(layers, s.layers)
 		}
 	}
-	if err := response(conn, nil, layers...); err != nil {
+	if err := sendReply(conn, nil, layers...); err != nil {
 		return err
 	}
-	l.deps.Log.Info("lending memory to a split model", "group", r.Group, "to", head, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
+	l.deps.Log.Info("lending memory to a split model",
+		"group", r.Group, "to", head, "bytes", r.Bytes, "devices", loan.deviceList(), "pid", server.PID)
 	var why error
 	for why == nil {
 		select {
@@ -250,11 +253,11 @@ func (l *Lender) lend(ctx context.Context, head cluster.NodeID, r request, conn 
 		case <-ctx.Done():
 			why = context.Cause(ctx)
 		case <-loan.computes:
-			_ = response(conn, nil) // the loan ends if the borrower is gone
+			_ = sendReply(conn, nil) // the loan ends if the borrower is gone
 		}
 	}
 	l.deps.Log.Info("stopped lending memory", "group", r.Group, "to", head, "why", why)
-	_ = response(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
+	_ = sendReply(conn, why) // before the server stops, which may take seconds; a borrower that has left does not need it
 	return nil
 }
 
@@ -274,8 +277,9 @@ func renewed(conn net.Conn) error {
 	}
 }
 
-// response writes nil for a loan that begins or whose server computes, or the reason why there is none any more.
-func response(conn net.Conn, err error, layers ...int) error {
+// sendReply writes a reply to the borrower. A nil error says that the loan begins, or that its server is computing. Any other says
+// why the loan was refused or has ended.
+func sendReply(conn net.Conn, err error, layers ...int) error {
 	if errors.Is(err, context.Canceled) {
 		err = peercall.ErrStopping
 	}
@@ -288,7 +292,8 @@ func response(conn net.Conn, err error, layers ...int) error {
 	return err
 }
 
-// reserve adds a loan, if there is memory for it. It ends an earlier loan of the same group: its borrower has started anew, or leads no more.
+// reserve adds a loan, if there is memory for it. It first ends any earlier loan of the same group, whose borrower has restarted the
+// model or is no longer its head node.
 func (l *Lender) reserve(ctx context.Context, loan *loan, r request) error {
 	for {
 		var found devices
@@ -301,7 +306,7 @@ func (l *Lender) reserve(ctx context.Context, loan *loan, r request) error {
 		if old == nil {
 			loan.shares = l.unpromised(found).divide(r)
 			for _, s := range loan.shares {
-				if ownMemory && s.device != processor {
+				if ownMemory && s.device != cpuDevice {
 					loan.onGPUs += s.bytes
 				}
 			}
@@ -338,13 +343,14 @@ func (l *Lender) refusal(ctx context.Context, loan *loan) error {
 	known := free != 0
 	for _, other := range l.loans {
 		left -= other.bytes
-		free -= other.toCome()
+		free -= other.pendingRAM()
 	}
 	switch {
 	case len(l.loans) >= maxLoans:
 		return fmt.Errorf("this node already lends memory to %d models", maxLoans)
 	case bytes < 0 || bytes > left:
-		return fmt.Errorf("this node lends %s, of which %s is left, but %s was requested", cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
+		return fmt.Errorf("this node lends %s, of which %s is left, but %s was requested",
+			cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(bytes))
 	case known && bytes-loan.onGPUs > max(free, 0):
 		has := cluster.FormatSize(max(free, 0) + loan.onGPUs)
 		return fmt.Errorf("this node has %s of free memory right now, but %s was requested", has, cluster.FormatSize(bytes))

@@ -21,7 +21,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
-// TestMain lets the test's program be a ggml-rpc-server, which answers with what it hears.
+// TestMain lets the test's program be a ggml-rpc-server, which echoes what it receives.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == "--device" {
 		fmt.Println("error: unknown device: ?\navailable devices:\n  BLAS: OpenBLAS (0 MiB, 0 MiB free)\n  CUDA0: NVIDIA GeForce RTX 3060 (Ti) (8192 MiB, 2000 MiB free)")
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// owner has a lender, and can change his mind.
+// owner has a lender, and can change its settings.
 type owner struct {
 	*Lender
 	dir       string
@@ -54,12 +54,12 @@ type owner struct {
 	free      atomic.Int64
 	onGPUs    atomic.Int64 // free bytes; 0: the GPUs have no memory of their own
 	oneDevice atomic.Bool
-	heads     atomic.Value // the id of the node that leads each group
+	heads     atomic.Value // the id of the head node of each group
 	closed    atomic.Value
 	stop      func()
 }
 
-// lender starts a lender "mini" of 10 GB on a mesh, for groups that "studio" leads.
+// lender starts a lender "mini" of 10 GB on a mesh, for groups whose head node is "studio".
 func lender(t *testing.T, m *mesh.Memory) *owner {
 	t.Helper()
 	l := &owner{dir: t.TempDir()}
@@ -136,7 +136,7 @@ func echo(t *testing.T, loan *Loan, text string) string {
 		return err.Error()
 	}
 	defer conn.Close()
-	go func() { // the server answers while it reads
+	go func() { // the server responds while it reads
 		_, _ = io.WriteString(conn, text)
 		_ = conn.(*net.TCPConn).CloseWrite()
 	}()

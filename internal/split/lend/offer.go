@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
 
-// Offer is the memory that the owner has lent on the page. It survives restarts.
+// Offer is the memory that the owner has lent in the web UI. It survives restarts.
 type Offer struct {
 	file    string
 	writing sync.Mutex
@@ -53,10 +53,15 @@ func CheckOffer(to api.Lend, byOwner bool, configured cluster.Size, m cluster.Ma
 		}
 	case configured != 0:
 		return &api.Error{
-			Code: api.CodeConflict, Message: "this node's configuration sets how much memory it lends", Hint: "change or remove engine.lend in its configuration",
+			Code: api.CodeConflict, Message: "this node's configuration sets how much memory it lends",
+			Hint: "change or remove engine.lend in its configuration",
 		}
 	case known && to.Bytes > total:
-		return &api.Error{Code: api.CodeBadRequest, Message: "this machine has only " + cluster.FormatSize(total) + " of memory", Hint: "choose a smaller amount"}
+		return &api.Error{
+			Code:    api.CodeBadRequest,
+			Message: "this machine has only " + cluster.FormatSize(total) + " of memory",
+			Hint:    "choose a smaller amount",
+		}
 	}
 	return nil
 }

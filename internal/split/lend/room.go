@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// roomUnit keeps small changes from being told to all nodes.
+	// Free memory is rounded down to roomUnit, so that small changes are not sent to all nodes.
 	roomUnit = 256 << 20
-	// driverSize is the main memory that a server may use for the libraries and buffers of its GPUs, besides its loan.
+	// driverSize is the RAM that a server may use for the libraries and buffers of its GPUs, besides its loan.
 	driverSize = 2 << 30
 )
 
@@ -31,9 +31,9 @@ func (l *Lender) measure(ctx context.Context) {
 		listed += gpu.Memory.Total
 	}
 	for _, loan := range l.loans {
-		room, listed = room-loan.toCome(), listed-loan.onGPUs
+		room, listed = room-loan.pendingRAM(), listed-loan.onGPUs
 	}
-	spare := int64(len(l.devices.gpus)) * 2 * cluster.GPUHeadroom // the reserve, and a gap that is too small for a layer
+	spare := int64(len(l.devices.gpus)) * 2 * cluster.GPUHeadroom // the headroom, and a gap that is too small for a layer
 	room = max(room, 0) + max(min(onGPUs, listed)-spare, 0)
 	room = max(room/roomUnit*roomUnit, 1)
 	changed := l.room != room
@@ -44,10 +44,11 @@ func (l *Lender) measure(ctx context.Context) {
 	}
 }
 
-// toCome returns the bytes of main memory that the loan's server will still take.
-func (l *loan) toCome() int64 { return max(l.bytes-l.onGPUs-l.resident, 0) }
+// pendingRAM returns the bytes of RAM that the loan's server is still going to take.
+func (l *loan) pendingRAM() int64 { return max(l.bytes-l.onGPUs-l.resident, 0) }
 
-// used returns the bytes that count against what the owner lends. The system does not tell a program's memory on a GPU, so the promise counts.
+// used returns the bytes that count against what the owner lends. The system does not report a program's VRAM, so the promised
+// amount is counted for that.
 func (l *loan) used() int64 {
 	if l.onGPUs == 0 {
 		return l.resident

@@ -36,7 +36,8 @@ func EndOrphans(dataDir string, log *slog.Logger) error {
 	return err
 }
 
-// Find returns the path of ggml-rpc-server, or "" if this machine has none. It looks beside an Ollama's other programs, on the PATH, and where Debian puts it.
+// Find returns the path of ggml-rpc-server, or "" if this machine has none. It looks beside Ollama's other programs, on the PATH,
+// and where Debian puts it.
 func Find(ollama string) string {
 	const name = "ggml-rpc-server"
 	if path, err := realPath(ollama); err == nil {
@@ -51,7 +52,7 @@ func Find(ollama string) string {
 	return strings.Join(found[:min(1, len(found))], "")
 }
 
-// errEnded: the server has ended before it listened, perhaps because another program took its port.
+// errEnded says that the server has ended before it listened, perhaps because another program took its port.
 var errEnded = errors.New("ggml-rpc-server failed to start")
 
 // start starts a server for a loan and waits until it listens.
@@ -88,13 +89,13 @@ func (l *Lender) startOnce(ctx context.Context, loan *loan) (*process.Process, e
 	// Without this, threads wait in busy loops. Beside an engine that also computes, that is many times slower.
 	cmd.Env = append(slices.Clone(l.deps.Environ), "OMP_WAIT_POLICY=passive")
 	if loan.bytes > 0 && l.deps.Room(loan.bytes) && os.MkdirAll(weights, 0o700) == nil &&
-		deleteDamagedWeights(ctx, weights) == nil { // without a folder, it only takes longer
+		deleteDamagedWeights(ctx, weights) == nil { // without the cache, the next load only takes longer
 		cmd.Args, cmd.Env = append(cmd.Args, "--cache"), append(cmd.Env, "LLAMA_CACHE="+weights)
 	}
 	server, err := process.Start(cmd, filepath.Join(folder, port+".json"), l.deps.Log, func(text string, _ bool) {
 		l.deps.Log.Debug("ggml-rpc-server output", "group", loan.group, "line", text)
 		if _, version, found := strings.Cut(text, "Starting RPC server v"); found {
-			l.found(version)
+			l.noteVersion(version)
 		}
 	})
 	if err != nil {
@@ -149,7 +150,7 @@ func (l *Lender) deleteOldWeights(now time.Time) error {
 	return err
 }
 
-// threads returns the number of threads for a server: as for this machine's llama-server if the owner has set that, or else one for each core.
+// threads returns the number of threads for a server: the owner's LLAMA_ARG_THREADS if that is set, or else one for each core.
 func (l *Lender) threads(ctx context.Context) string {
 	for _, setting := range slices.Backward(l.deps.Environ) { // the last one counts
 		if n, found := strings.CutPrefix(setting, "LLAMA_ARG_THREADS="); found {
@@ -182,8 +183,8 @@ func listening(ctx context.Context, server *process.Process, addr string) error 
 	}
 }
 
-// found notes the version of the program.
-func (l *Lender) found(version string) {
+// noteVersion records the version of ggml-rpc-server.
+func (l *Lender) noteVersion(version string) {
 	l.mu.Lock()
 	changed := l.version != version
 	l.version = version
@@ -201,9 +202,10 @@ func (l *Lender) watch(ctx context.Context) {
 	defer ticker.Stop()
 	for {
 		lends := l.deps.Memory() > 0
-		if now := time.Now(); now.Sub(looked) >= lookEvery || lends && !lent { // the owner has just decided to lend, and looks for an effect
+		// An owner who has just begun to lend expects to see the effect at once.
+		if now := time.Now(); now.Sub(looked) >= lookEvery || (lends && !lent) {
 			looked = now
-			if err := errors.Join(l.try(ctx), l.deleteOldWeights(now)); err != nil && err.Error() != failure && ctx.Err() == nil {
+			if err := errors.Join(l.detectProgram(ctx), l.deleteOldWeights(now)); err != nil && err.Error() != failure && ctx.Err() == nil {
 				failure = err.Error()
 				l.deps.Log.Warn("this node cannot lend memory", "why", err)
 			}
@@ -219,8 +221,8 @@ func (l *Lender) watch(ctx context.Context) {
 	}
 }
 
-// try finds out the GPUs and the version of the program if they are not known, and there is memory to lend.
-func (l *Lender) try(ctx context.Context) error {
+// detectProgram finds out the GPUs and the version of ggml-rpc-server, if they are unknown and there is memory to lend.
+func (l *Lender) detectProgram(ctx context.Context) error {
 	if l.deps.Memory() == 0 {
 		return nil
 	}
@@ -241,8 +243,8 @@ func (l *Lender) try(ctx context.Context) error {
 // tolerance is how far servers may exceed the lent memory: a borrower only estimates what its model needs.
 const tolerance = 1.1
 
-// check ends the loans of nodes that lead no more, and of servers that somebody has stopped. If the servers use more than the owner lends, it ends the one
-// that is furthest above its loan.
+// check ends each loan whose borrower is no longer the head node of its model, or whose server somebody has suspended. If the
+// servers together use more than the owner lends, it also ends the one that exceeds its loan the most.
 func (l *Lender) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -261,11 +263,13 @@ func (l *Lender) check() {
 		}
 	}
 	if total := l.deps.Memory(); float64(used) > tolerance*float64(total) {
-		worst.end(fmt.Errorf("it uses %s and requested %s, but this node lends %s in total", cluster.FormatSize(worst.used()), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
+		worst.end(fmt.Errorf("it uses %s and requested %s, but this node lends %s in total",
+			cluster.FormatSize(worst.used()), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
 	}
 }
 
-// measure notes how much memory the server uses. It reports whether somebody has stopped the server, which then does not go on by itself.
+// measure records the server's RAM and CPU time. It reports whether somebody has suspended the server, which then does not resume by
+// itself.
 func (l *loan) measure() (stopped bool) {
 	p, err := gopsutil.NewProcess(int32(l.pid))
 	if err != nil {
@@ -274,12 +278,12 @@ func (l *loan) measure() (stopped bool) {
 	if m, err := p.MemoryInfo(); err == nil {
 		l.resident = int64(m.RSS)
 	}
-	before := l.time
-	l.time = math.NaN() // a server whose time is not known must not count as one that hangs
+	before := l.cpuTime
+	l.cpuTime = math.NaN() // a server whose time is not known must not count as one that hangs
 	if t, err := p.Times(); err == nil && t.User+t.System > 0 {
-		l.time = t.User + t.System
+		l.cpuTime = t.User + t.System
 	}
-	if l.time != before {
+	if l.cpuTime != before {
 		select {
 		case l.computes <- struct{}{}:
 		default:

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// join copies between a stream of the mesh and a connection on this machine until both directions or ctx have ended, and closes both. In reads from the
-// stream.
+// join copies in both directions between a stream of the mesh and a connection on this machine, until both directions or ctx have
+// ended. It then closes both. The stream is read through in.
 func join(ctx context.Context, stream net.Conn, in io.Reader, local net.Conn) {
 	closeBoth := func() { stream.Close(); local.Close() }
 	defer closeBoth()
@@ -86,7 +86,7 @@ func (c counted) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// maxGathering is all that a wrong guess of moreFollows costs.
+// maxGathering is the longest that Read waits for more pieces, and so the most that a wrong guess of moreFollows can cost.
 const maxGathering = 2 * time.Millisecond
 
 // moreFollows guesses whether b has inputs of a computation, but not yet the whole command that starts it.

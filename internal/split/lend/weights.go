@@ -19,9 +19,11 @@ const (
 	verifiedAt = 1_000_000_000
 )
 
-// deleteDamagedWeights deletes the files in a server's folder that are damaged, or that it cannot verify in time. The head node then sends them again.
+// deleteDamagedWeights deletes the files in a server's folder that are damaged, or that it cannot verify in time. The head node then
+// sends them again.
 //
-// A server leaves half a file if it is ended during a load, or if the disk is full. The next server would use that file, and the model would write wrong text.
+// A server leaves half a file if it is ended during a load, or if the disk is full. The next server would use that file, and the
+// model would generate wrong text.
 func deleteDamagedWeights(ctx context.Context, folder string) error {
 	began := time.Now()
 	return filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {

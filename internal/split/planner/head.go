@@ -15,9 +15,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 )
 
-const splitPath = "/internal/split" // POST a model's name to a node that has it: the split.Plan with that node as the head node
+// splitPath takes a POST of a model's name on a node that has the model. It returns the split.Plan with that node as the head node.
+const splitPath = "/internal/split"
 
-// trySplit returns the plan for a model if this node led it. It changes nothing.
+// trySplit returns the plan for a model with this node as its head node. It changes nothing.
 func (p *Planner) trySplit(ctx context.Context, model string) (split.Plan, error) {
 	m, ok := p.deps.View().SelfNode().Model(cluster.CanonicalModel(model))
 	if !ok {
@@ -34,9 +35,9 @@ func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ChooseHead asks the machines that have a model for their plans, before anything changes, and names the one with the fastest plan as the head node. It refuses a
-// plan that is slower than users read. It also refuses if none of them has a plan, because the model would stop working.
-// A machine on whose GPUs the model fits comes first, and will run it alone.
+// ChooseHead asks the nodes that have a model for their plans, before anything changes, and makes the one with the fastest plan the
+// head node. It refuses a plan that is slower than reading speed. It also refuses if none of them has a plan, because the model
+// would stop working. A node on whose GPUs the model fits comes first, and will run it alone.
 func (p *Planner) ChooseHead(ctx context.Context, place *cluster.Place, force bool) error {
 	if w, _ := p.deps.State().DesiredModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
@@ -58,18 +59,27 @@ func (p *Planner) ChooseHead(ctx context.Context, place *cluster.Place, force bo
 			err = p.deps.Peers.Call(ctx, r.Node.ID, http.MethodPost, splitPath, place.Model, &plan)
 		}
 		failure = cmp.Or(failure, err)
-		if err == nil && (plan.Whole && !best.Whole || plan.Whole == best.Whole && plan.Speed > best.Speed) {
+		if err == nil && ((plan.Whole && !best.Whole) || (plan.Whole == best.Whole && plan.Speed > best.Speed)) {
 			best, head = plan, r.Node.ID
 		}
 	}
-	if err := unreadable(p.deps.View().Replicas(place.Model), chosen.Digest); err != nil && head == "" { // also with force: waiting does not help
+	// This refuses even with force, because waiting does not help.
+	if err := unreadable(p.deps.View().Replicas(place.Model), chosen.Digest); err != nil && head == "" {
 		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "nothing was changed"}
 	}
 	if head == "" && failure != nil && !force {
-		return &api.Error{Code: api.CodeConflict, Message: failure.Error(), Hint: "nothing was changed; check the worker nodes with `ollamamax doctor`, or choose another head node with --nodes"}
+		return &api.Error{
+			Code:    api.CodeConflict,
+			Message: failure.Error(),
+			Hint:    "nothing was changed; check the worker nodes with `ollamamax doctor`, or choose another head node with --nodes",
+		}
 	}
 	if best.Slow && !force {
-		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("%s would generate only %s", place.Model, best.Text), Hint: "nothing was changed; use --force to split it anyway"}
+		return &api.Error{
+			Code:    api.CodeConflict,
+			Message: fmt.Sprintf("%s would generate only %s", place.Model, best.Text),
+			Hint:    "nothing was changed; use --force to split it anyway",
+		}
 	}
 	if head != "" && place.Nodes == nil {
 		place.Nodes = &[]cluster.NodeID{head}
@@ -87,7 +97,7 @@ func unreadable(replicas []cluster.Replica, digest string) error {
 	return nil
 }
 
-// Spread makes this node the head node of a model that somebody asks for and that fits nowhere whole.
+// Spread makes this node the head node of a model that a client asks for and that fits on no single machine.
 func (p *Planner) Spread(ctx context.Context, model string) {
 	plan, err := p.trySplit(ctx, model)
 	if err == nil && (plan.Slow || plan.Whole) {
@@ -101,14 +111,16 @@ func (p *Planner) Spread(ctx context.Context, model string) {
 	}
 }
 
-// Await waits until the head node of a split model has told how it runs the model, but not while it still fetches the files.
+// Await waits until the head node of a split model has reported how it runs the model, but for no longer than planTimeout, because
+// it may still be fetching the files.
 func (p *Planner) Await(ctx context.Context, model string) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		if w, ok := p.deps.State().DesiredModel(model); !ok || !w.Split || slices.ContainsFunc(p.deps.View().Replicas(model), func(r cluster.Replica) bool {
-			return r.Model.Spread != "" && slices.Contains(w.Nodes, r.Node.ID)
-		}) {
+		if w, ok := p.deps.State().DesiredModel(model); !ok || !w.Split ||
+			slices.ContainsFunc(p.deps.View().Replicas(model), func(r cluster.Replica) bool {
+				return r.Model.Spread != "" && slices.Contains(w.Nodes, r.Node.ID)
+			}) {
 			return
 		}
 		select {

@@ -1,5 +1,5 @@
-// Package planner gathers what split.Choose needs for the plan of a model that this node would lead, and chooses the head node of a model
-// among the nodes that have it.
+// Package planner gathers what split.Choose needs for the plan of a model with this node as its head node, and chooses the head node
+// of a model among the nodes that have it.
 //
 // It runs no engine and borrows no memory: split.Runner does that. Start reading at Plan, then ChooseHead.
 package planner
@@ -20,7 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split"
 )
 
-// planTimeout is the patience of somebody who waits to hear of a plan.
+// planTimeout is how long a caller waits for a plan.
 const planTimeout = 10 * time.Second
 
 // Deps is what a Planner needs of its node.
@@ -35,17 +35,17 @@ type Deps struct {
 	Layout func(digest string) (cluster.Layout, error)
 	// Held returns how many bytes the split models of this node use now on each machine.
 	Held func() map[cluster.NodeID]int64
-	// Place has it agreed where a model is to be.
+	// Place commits a model's placement to the cluster's State.
 	Place func(context.Context, cluster.Place) error
 	// Variable returns a variable from the environment of this node's Ollama.
 	Variable func(name string) string
-	// Patched reports whether this node leads with a llama.cpp that has Ollama's patches.
+	// Patched reports whether the llama.cpp that this node uses as a head node has Ollama's patches.
 	Patched func() bool
 
 	// Latest returns the last report of this machine, and Measure makes a new one.
 	Latest  func() cluster.Machine
 	Measure func(context.Context) cluster.Machine
-	// MainMemory returns this machine's main memory as it is now.
+	// MainMemory returns this machine's RAM as it is now.
 	MainMemory func(context.Context) cluster.Memory
 	// Counted applies the setting engine.memory to a report of this machine.
 	Counted func(cluster.Machine) cluster.Machine
@@ -71,8 +71,8 @@ func (p *Planner) Plan(ctx context.Context, m cluster.Model, had map[cluster.Nod
 	machines := p.machines(ctx, had, without)
 	p.deps.Meter.Fill(ctx, p.deps.View(), machines)
 	window := cmp.Or(layout.Context, p.engineNumber("OLLAMA_CONTEXT_LENGTH"), split.DefaultContext)
-	responses := max(1, p.engineNumber("OLLAMA_NUM_PARALLEL"))
-	in := split.Input{Model: m.Name, Layout: layout, Context: window * responses, Head: p.deps.Self, Machines: machines}
+	slots := max(1, p.engineNumber("OLLAMA_NUM_PARALLEL"))
+	in := split.Input{Model: m.Name, Layout: layout, Context: window * slots, Head: p.deps.Self, Machines: machines}
 	if err := m.Footprint.CannotSpread(m.Name); err != nil && !p.deps.Patched() {
 		in.Unreadable = err
 	}
@@ -118,7 +118,7 @@ func (p *Planner) machines(ctx context.Context, had map[cluster.NodeID]int64, wi
 func (p *Planner) asHead(ctx context.Context, self *cluster.Node, had map[cluster.NodeID]int64) split.Machine {
 	node := *self
 	now := p.deps.Latest()
-	if len(had) > 0 { // else the GPUs may sleep on
+	if len(had) > 0 { // otherwise avoid a measurement, which wakes the GPUs
 		now = p.deps.Measure(ctx)
 	}
 	node.Machine = p.deps.Counted(now)
