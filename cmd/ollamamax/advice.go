@@ -28,7 +28,7 @@ var advised = regexp.MustCompile("(there )?`(sudo )?ollamamax ([^`\n]+)`( there|
 type adviser struct {
 	finding *sync.Mutex // guards root: a search changes its commands, and many goroutines write the log
 	root    *cobra.Command
-	flags   map[string]string // say which node the user means, by their names
+	flags   map[string]string // the user's flags that choose a node, by flag name
 	remote  bool              // that node is on another machine
 }
 
@@ -61,7 +61,7 @@ func (a adviser) complete(text string) string {
 			return match
 		}
 		if !slices.Contains(words, "--help") {
-			if a.remote && cmd.Flags().Lookup("api") == nil { // such as install, which is for the asked machine
+			if a.remote && cmd.Flags().Lookup("api") == nil { // such as install, which would have to run on the remote node's machine
 				return match
 			}
 			for _, name := range nodeFlags() {

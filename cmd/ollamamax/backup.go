@@ -25,30 +25,31 @@ import (
 
 func backupCommand() *cobra.Command {
 	var cmd *cobra.Command
-	cmd = actionCommand("backup FILE", "Back up the cluster's model list, placements, users and settings", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		text, err := c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
-		if err != nil {
-			return "", explainNoBackups(err)
-		}
-		b, err := backup.Read(bytes.NewReader(text))
-		if err != nil {
-			return "", fmt.Errorf("check the new backup: %w: run this command on the node itself", err)
-		}
-		where := args[0]
-		if where == "-" {
-			where, err = "to standard output", printBackup(cmd, text)
-		} else {
-			err = saveBackup(cmd.OutOrStdout(), where, b, text)
-		}
-		if err != nil {
-			return "", err
-		}
-		if b.Unconfirmed {
-			fmt.Fprintln(cmd.ErrOrStderr(), "This node cannot reach a quorum, so the backup may be missing the latest changes.")
-		}
-		counts := backup.Counts(len(b.Models), len(b.Users), len(b.Settings))
-		return fmt.Sprintf("saved %s (%s). It contains no API keys, model files or configuration files", where, counts), nil
-	})
+	cmd = actionCommand("backup FILE", "Back up the cluster's model list, placements, users and settings", 1, "one FILE",
+		func(ctx context.Context, c *api.Client, args []string) (string, error) {
+			text, err := c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
+			if err != nil {
+				return "", explainNoBackups(err)
+			}
+			b, err := backup.Read(bytes.NewReader(text))
+			if err != nil {
+				return "", fmt.Errorf("check the new backup: %w: run this command on the node itself", err)
+			}
+			where := args[0]
+			if where == "-" {
+				where, err = "to standard output", printBackup(cmd, text)
+			} else {
+				err = saveBackup(cmd.OutOrStdout(), where, b, text)
+			}
+			if err != nil {
+				return "", err
+			}
+			if b.Unconfirmed {
+				fmt.Fprintln(cmd.ErrOrStderr(), "This node cannot reach a quorum, so the backup may be missing the latest changes.")
+			}
+			counts := backup.Counts(len(b.Models), len(b.Users), len(b.Settings))
+			return fmt.Sprintf("saved %s (%s). It contains no API keys, model files or configuration files", where, counts), nil
+		})
 	cmd.Long = cmd.Short + ". The cluster keeps running.\n" +
 		"The model list covers the models that were pulled, created or placed through the cluster.\n" +
 		"A backup contains no API keys, model files or configuration files.\n" +
@@ -59,7 +60,7 @@ func backupCommand() *cobra.Command {
 
 // printBackup writes a backup to standard output, and moves the command's messages to standard error.
 func printBackup(cmd *cobra.Command, text []byte) error {
-	out := cmd.Root().OutOrStdout() // the command's own output rewrites advice
+	out := cmd.Root().OutOrStdout() // cmd.OutOrStdout would rewrite any advice inside the backup
 	// The terminal of `docker exec -t` would mix the messages into the backup.
 	if isTerminal(out) {
 		return usageError{errors.New("standard output is a terminal: redirect it to a file, and pass -T to `docker compose exec`")}
@@ -69,7 +70,7 @@ func printBackup(cmd *cobra.Command, text []byte) error {
 	return err
 }
 
-// saveBackup writes the text of the backup b to a file, without losing what the file holds.
+// saveBackup writes the text of the backup b to a file. It refuses, or keeps a copy, if that would lose what the file holds.
 func saveBackup(out io.Writer, name string, b api.Backup, text []byte) error {
 	file := input.Path(name)
 	if target, err := filepath.EvalSymlinks(file); err == nil { // else there is no file yet, or checkReplace refuses it
@@ -101,17 +102,18 @@ func checkReplace(file string, b api.Backup) error {
 		return err
 	case old.ClusterID != b.ClusterID: // a nightly job on a machine that was set up again
 		return errors.New("it is the backup of another cluster")
-	case cluster.Position{Incarnation: old.Incarnation, Version: old.Version}.After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
+	case cluster.Position{Incarnation: old.Incarnation,
+		Version: old.Version}.After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
 		return errors.New("it contains changes that this node has not seen")
 	}
 	return nil
 }
 
-// keepEarlier copies the backup in a file to another name, if the new backup lacks a part of it. A nightly job must not overwrite the only record
-// of what a mistake, a recovery or an old disk image took from the cluster.
+// keepEarlier copies the backup in a file to another name, if the new backup lacks a part of it. A nightly job must not overwrite the only
+// record of what the cluster has lost through a mistake, a recovery or an old disk image.
 func keepEarlier(out io.Writer, file string, b api.Backup) error {
 	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(text) == 0) {
 		return nil
 	} else if err != nil {
 		return err
@@ -148,50 +150,53 @@ func explainNoBackups(err error) error {
 func restoreCommand() *cobra.Command {
 	var dryRun, force, yes bool
 	var cmd *cobra.Command
-	cmd = actionCommand("restore FILE", "Restore missing models, placements, users and settings from a backup", 1, "one FILE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		b, err := backupToRestore(args[0], cmd.InOrStdin())
-		if err != nil {
-			return "", err
-		}
-		var plan api.Restored
-		path := fmt.Sprint("/api/v1/restore?force=", force)
-		if err := c.Call(ctx, http.MethodPost, path+"&dry_run=true", b, &plan); err != nil {
-			return "", explainNoBackups(err)
-		}
-		w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-		fmt.Fprintf(w, "The backup is from %s. Restoring only adds what is missing; nothing is deleted or replaced.\n", b.MadeAt.Local().Format("2006-01-02 15:04"))
-		models, users := printRestored(w, "model", plan.Models), printRestored(w, "user", plan.Users)
-		settings := printRestored(w, "setting", plan.Settings)
-		switch err := w.Flush(); {
-		case err != nil:
-			return "", err
-		case models[api.RestoreAdd]+users[api.RestoreAdd]+settings[api.RestoreAdd] == 0:
-			return "nothing to restore", nil
-		case dryRun:
-			return "nothing was changed (--dry-run)", nil
-		case !yes && isTerminal(cmd.InOrStdin()) && !agreesToRestore(cmd):
-			return "", errors.New("nothing was restored")
-		}
-		if _, err := c.Do(ctx, http.MethodPost, path+"&plan="+plan.Plan, b); errors.As(err, new(*api.Error)) {
-			return "", err
-		} else if err != nil {
-			return "", fmt.Errorf("%w. Either everything was restored or nothing was, so it is safe to run the command again", err)
-		}
-		counts := backup.Counts(models[api.RestoreAdd], users[api.RestoreAdd], settings[api.RestoreAdd])
-		done := fmt.Sprintf("restored (%s, skipped: %d)", counts, models[api.RestoreSkip]+users[api.RestoreSkip]+settings[api.RestoreSkip])
-		if users[api.RestoreAdd] > 0 {
-			done += "\nThese users have no API keys yet. " +
-				"`ollamamax invite NAME` or `ollamamax key create NAME` creates one with the permissions listed above"
-		}
-		return done, nil
-	})
+	cmd = actionCommand("restore FILE", "Restore missing models, placements, users and settings from a backup", 1, "one FILE",
+		func(ctx context.Context, c *api.Client, args []string) (string, error) {
+			b, err := backupToRestore(args[0], cmd.InOrStdin())
+			if err != nil {
+				return "", err
+			}
+			var plan api.Restored
+			path := fmt.Sprint("/api/v1/restore?force=", force)
+			if err := c.Call(ctx, http.MethodPost, path+"&dry_run=true", b, &plan); err != nil {
+				return "", explainNoBackups(err)
+			}
+			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+			fmt.Fprintf(w, "The backup is from %s. Restoring only adds what is missing; nothing is deleted or replaced.\n",
+				b.MadeAt.Local().Format("2006-01-02 15:04"))
+			models, users := printRestored(w, "model", plan.Models), printRestored(w, "user", plan.Users)
+			settings := printRestored(w, "setting", plan.Settings)
+			switch err := w.Flush(); {
+			case err != nil:
+				return "", err
+			case models[api.RestoreAdd]+users[api.RestoreAdd]+settings[api.RestoreAdd] == 0:
+				return "nothing to restore", nil
+			case dryRun:
+				return "nothing was changed (--dry-run)", nil
+			case !yes && isTerminal(cmd.InOrStdin()) && !agreesToRestore(cmd):
+				return "", errors.New("nothing was restored")
+			}
+			if _, err := c.Do(ctx, http.MethodPost, path+"&plan="+plan.Plan, b); errors.As(err, new(*api.Error)) {
+				return "", err
+			} else if err != nil {
+				return "", fmt.Errorf("%w. Either everything was restored or nothing was, so it is safe to run the command again", err)
+			}
+			counts := backup.Counts(models[api.RestoreAdd], users[api.RestoreAdd], settings[api.RestoreAdd])
+			done := fmt.Sprintf("restored (%s, skipped: %d)", counts, models[api.RestoreSkip]+users[api.RestoreSkip]+settings[api.RestoreSkip])
+			if users[api.RestoreAdd] > 0 {
+				done += "\nThese users have no API keys yet. " +
+					"`ollamamax invite NAME` or `ollamamax key create NAME` creates one with the permissions listed above"
+			}
+			return done, nil
+		})
 	cmd.Long = cmd.Short + ".\n" +
 		"The command lists the changes first and, at a terminal, asks for confirmation. Nothing is deleted or replaced.\n" +
 		"Nodes and API keys are not restored. In a new cluster, first add the nodes under their old names,\n" +
 		"then restore the backup, and then invite the users again.\n" +
 		"If FILE is -, the backup is read from standard input, and the command does not ask for confirmation."
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only check the backup and list the changes")
-	cmd.Flags().BoolVar(&force, "force", false, "continue even if the backup is from another cluster, and this cluster already has models or users")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"continue even if the backup is from another cluster, and this cluster already has models or users")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

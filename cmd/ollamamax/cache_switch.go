@@ -43,7 +43,8 @@ func cacheOffCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			places := existingPlaces()
 			if len(places) == 0 {
-				fmt.Fprintln(cmd.OutOrStdout(), "The persistent KV cache is not enabled for your own engines on this machine. Nothing was changed.")
+				fmt.Fprintln(cmd.OutOrStdout(),
+					"The persistent KV cache is not enabled for your own engines on this machine. Nothing was changed.")
 			}
 			return turnOff(cmd.OutOrStdout(), places)
 		},
@@ -70,7 +71,8 @@ func chooseCachePlace(ctx context.Context, user string) (choice slotfolder.Choic
 	}
 	choice, err = slotfolder.Choose(ctx, cachePlaces(), node, engines)
 	if supervised {
-		choice.Notes = append(choice.Notes, "OllamaMax also starts an engine of its own on this machine. While it does, yours will not save its KV cache.")
+		choice.Notes = append(choice.Notes,
+			"OllamaMax also starts an engine of its own on this machine. While it does, yours will not save its KV cache.")
 	}
 	return choice, node, err
 }
@@ -84,7 +86,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	if err != nil {
 		return withRightsAdvice(err)
 	}
-	// llama.cpp prefers a user's own place to that of the machine.
+	// llama.cpp prefers a user's own setting to the machine-wide one, so an old one of the user must be removed.
 	replaced := slices.DeleteFunc(existingPlaces(), func(p slotfolder.Place) bool { return p.NeedsRoot || p == choice.Place })
 	printCachePlan(out, choice, node, replaced)
 	if dryRun {
@@ -108,7 +110,7 @@ func cacheOn(ctx context.Context, out io.Writer, user string, dryRun bool) error
 	return nil
 }
 
-// nodeAccount returns the user of this machine's node: that of the service, or else the user who types.
+// nodeAccount returns the account that runs this machine's node: the service's, or else that of the user who runs the command.
 func nodeAccount() (slotfolder.Account, error) {
 	who, err := service.Installer()
 	if s := service.Here(who.Home); err == nil && s.Installed() {
@@ -147,7 +149,7 @@ func printCachePlan(out io.Writer, c slotfolder.Choice, node slotfolder.Account,
 	}
 }
 
-// cachePlaces returns the places for the engines of the user who types, also with sudo.
+// cachePlaces returns where the KV cache can be set up for the user who runs the command. Under sudo, that user is not root.
 func cachePlaces() []slotfolder.Place {
 	home, _ := os.UserHomeDir() // without one, there is only the machine's place
 	if who, err := service.Installer(); err == nil && who.UID != os.Geteuid() {
@@ -178,7 +180,7 @@ func turnOff(out io.Writer, places []slotfolder.Place) error {
 	return nil
 }
 
-// withRightsAdvice says how to get the rights that an error misses.
+// withRightsAdvice adds to a permission error how to run the command with administrator rights.
 func withRightsAdvice(err error) error {
 	switch {
 	case !errors.Is(err, slotfolder.ErrNeedsRoot) && !errors.Is(err, fs.ErrPermission), os.Geteuid() == 0:

@@ -67,10 +67,11 @@ func (f *clientFlags) client(ctx context.Context) (*api.Client, error) {
 		return f.savedClient(ctx, dir)
 	}
 	if f.api == "" && service.Installed() {
-		// The user may read the folder of the service, but the service has written no address: it does not run. Do not try the
-		// default port: another user's program may listen there now.
+		// If the user can read the service's folder and finds no address there, the service is not running. The default port is not tried,
+		// because another user's program may listen there now.
 		if _, err := os.ReadDir(service.RunDir); !errors.Is(err, fs.ErrPermission) {
-			return nil, fmt.Errorf("the OllamaMax service is not running: run `ollamamax doctor` to find the cause, or `%s` to see its log", service.Log)
+			return nil, fmt.Errorf("the OllamaMax service is not running: run `ollamamax doctor` to find the cause, or `%s` to see its log",
+				service.Log)
 		}
 	}
 	f.api = cmp.Or(f.api, "http://127.0.0.1:11435")
@@ -96,17 +97,19 @@ func (f *clientFlags) client(ctx context.Context) (*api.Client, error) {
 // onThisMachine reports whether the node that client has chosen is on this machine.
 func (f *clientFlags) onThisMachine() bool {
 	u, err := api.Base(f.api)
-	return !f.remote || err == nil && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
+	return !f.remote || (err == nil && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()))
 }
 
 // listCommand returns a command that gets one path of the operators' API and prints the response as a table.
 func listCommand[T any](use, short, path string, print func(*tabwriter.Writer, T)) *cobra.Command {
-	return showCommand(use, short, listArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) { return f.get(ctx, path) }, print)
+	return showCommand(use, short, listArgs,
+		func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) { return f.get(ctx, path) }, print)
 }
 
 // showCommand returns a command that prints one response of the operators' API: unchanged with --json, else through print, which
 // writes lines of tab-separated cells.
-func showCommand[T any](use, short string, args cobra.PositionalArgs, ask func(context.Context, *clientFlags, []string) ([]byte, error), print func(*tabwriter.Writer, T)) *cobra.Command {
+func showCommand[T any](use, short string, args cobra.PositionalArgs,
+	ask func(context.Context, *clientFlags, []string) ([]byte, error), print func(*tabwriter.Writer, T)) *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   use,
@@ -145,7 +148,8 @@ func (f *clientFlags) get(ctx context.Context, path string) ([]byte, error) {
 
 // actionCommand returns a command that changes something and then prints the text that act returns. The command takes as many arguments as
 // args says; description names them in errors.
-func actionCommand(use, short string, args int, description string, act func(context.Context, *api.Client, []string) (string, error)) *cobra.Command {
+func actionCommand(use, short string, args int, description string,
+	act func(context.Context, *api.Client, []string) (string, error)) *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   use,

@@ -58,7 +58,8 @@ func meansThisNode(cmd *cobra.Command) bool {
 	return false
 }
 
-// deletesOwnCopy reports whether a command is rm without --everywhere, which deletes the entry node's own copy without a confirmation.
+// deletesOwnReplica reports whether a command is rm without --everywhere, which deletes the entry node's own replica without a
+// confirmation.
 func deletesOwnCopy(cmd *cobra.Command) bool {
 	everywhere, err := cmd.Flags().GetBool("everywhere")
 	return err == nil && !everywhere

@@ -46,7 +46,7 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 		}
 		wantExactly(b.Ask("POST", "/api/copy", `{"source":"m","destination":"m2"}`), 200, "")
 		wantHeld(b, "m2", "b")
-		// The asked node does not hold the model. Another node makes the copy, but not the node that has a model of the new name.
+		// The entry node does not hold the model. Another node makes the copy, but not the node that has a model of the new name.
 		wantExactly(empty.Ask("POST", "/api/copy", `{"source":"m","destination":"taken"}`), 200, "")
 		wantHeld(empty, "taken", "a b")
 		// The client may delete the copy that it made, and no other.

@@ -14,13 +14,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// completionTimeout is how long a Tab waits for the node.
+// completionTimeout is how long tab completion waits for the node.
 const completionTimeout = time.Second
 
 // choices returns the values that an argument or a flag may have.
 type choices func(*cobra.Command) []string
 
-// completable matches the names that are offered. Engines choose the names of their models, and a shell would obey some characters.
+// completable matches the names that are safe to offer. Engines choose the names of their models, and a shell would interpret some
+// characters.
 var completable = regexp.MustCompile(`^\w[\w.:/@+-]*$`)
 
 // addCompletion tells the shells what the arguments and flags of a command, and of the commands below it, can be.
@@ -43,7 +44,7 @@ func isPath(word string) bool {
 	return strings.HasPrefix(word, "FILE") || word == "DIR" || word == "PATH"
 }
 
-// completeArgument chooses by the argument's word in the help, such as MODEL in "rm MODEL".
+// completeArgument completes an argument according to its placeholder in the usage line, such as MODEL in "rm MODEL".
 func completeArgument(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	words := strings.Fields(cmd.Use)[1:]
 	if len(args) >= len(words) {
@@ -122,8 +123,8 @@ func nodeNames(cmd *cobra.Command) []string { return listed("/api/v1/nodes", "no
 
 func modelNames(cmd *cobra.Command) []string { return listed("/api/v1/models", "models.#.name")(cmd) }
 
-// listed returns the choices that a route of the node lists, at a path of gjson. If the node does not answer, there are none:
-// an error would land in the middle of the user's line.
+// listed returns the choices that a route of the node lists at a gjson path. If the node does not respond, there are none, because an error
+// message would appear in the middle of the user's command line.
 func listed(route, path string) choices {
 	return func(cmd *cobra.Command) (names []string) {
 		var f clientFlags

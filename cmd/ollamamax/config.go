@@ -33,17 +33,18 @@ func configCommand() *cobra.Command {
 }
 
 func reloadConfigCommand() *cobra.Command {
-	return actionCommand("reload", "Reload the configuration file without a restart", 0, "no arguments", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
-		var done api.Reloaded
-		if err := c.Call(ctx, http.MethodPost, "/api/v1/config/reload", nil, &done); err != nil {
-			return "", err
-		}
-		text := "nothing has changed"
-		if len(done.Changed) > 0 {
-			text = "changed: " + strings.Join(done.Changed, ", ")
-		}
-		return text + restartNote(done.Waiting), nil
-	})
+	return actionCommand("reload", "Reload the configuration file without a restart", 0, "no arguments",
+		func(ctx context.Context, c *api.Client, _ []string) (string, error) {
+			var done api.Reloaded
+			if err := c.Call(ctx, http.MethodPost, "/api/v1/config/reload", nil, &done); err != nil {
+				return "", err
+			}
+			text := "nothing has changed"
+			if len(done.Changed) > 0 {
+				text = "changed: " + strings.Join(done.Changed, ", ")
+			}
+			return text + restartNote(done.Waiting), nil
+		})
 }
 
 func checkConfigCommand() *cobra.Command {
@@ -74,7 +75,8 @@ func optionalFile(file *string) cobra.PositionalArgs {
 func checkConfig(cmd *cobra.Command, file, ofService string) error {
 	if file == "" {
 		if _, err := os.Stat(ofService); errors.Is(err, fs.ErrNotExist) {
-			return usageError{fmt.Errorf("the service's configuration file %s does not exist: run `ollamamax config check FILE`", ofService)}
+			return usageError{fmt.Errorf("the service's configuration file %s does not exist: run `ollamamax config check FILE`",
+				ofService)}
 		}
 		file = ofService
 		fmt.Fprintln(cmd.ErrOrStderr(), "Checking", file)

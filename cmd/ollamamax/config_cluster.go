@@ -70,7 +70,7 @@ func settingValue(arg string, stdin io.Reader) (string, error) {
 	if arg != "-" {
 		return arg, nil
 	}
-	text, err := io.ReadAll(io.LimitReader(input.NewReader(stdin), 8<<10)) // the node refuses far less
+	text, err := io.ReadAll(io.LimitReader(input.NewReader(stdin), 8<<10)) // the node's own limit is far lower
 	if err == nil && strings.TrimSpace(string(text)) == "" {
 		err = errors.New("standard input is empty: pipe the value into this command")
 	}
@@ -110,7 +110,7 @@ func getConfigCommand() *cobra.Command {
 	return cmd
 }
 
-// inSection reports whether a setting has a name, or is below it. All are below "".
+// inSection reports whether a setting has the given name, or is in the section of that name. Every setting is in the section "".
 func inSection(setting, name string) bool {
 	return name == "" || strings.HasPrefix(setting+".", name+".")
 }
@@ -121,7 +121,7 @@ func selectSettings(all api.ClusterConfig, name, node string) api.ClusterConfig 
 		return !inSection(s.Name, name) && !(s.Entries && inSection(name, s.Name))
 	})
 	all.Values = slices.DeleteFunc(all.Values, func(v api.SettingValue) bool {
-		return !inSection(v.Name, name) || node != "" && v.Node != "" && v.Node != node
+		return !inSection(v.Name, name) || (node != "" && v.Node != "" && v.Node != node)
 	})
 	all.Conflicts = slices.DeleteFunc(all.Conflicts, func(c api.SettingConflict) bool { return !inSection(c.Name, name) })
 	return all

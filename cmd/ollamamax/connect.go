@@ -39,7 +39,7 @@ func connectCommand() *cobra.Command {
 			return exactArgs(min(len(args), 1), "one URL, and the API key after --token")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 { // the variable may be meant for another cluster than the saved one
+			if len(args) > 0 { // without a URL, $OLLAMAMAX_TOKEN may be meant for another cluster than the saved one
 				cfg.URL, cfg.Key = args[0], cmp.Or(cfg.Key, os.Getenv("OLLAMAMAX_TOKEN"))
 			}
 			cfg.Key, cfg.Network = pastedKey(cfg.Key), networkOf(cmd.Context())
@@ -56,7 +56,8 @@ func connectCommand() *cobra.Command {
 	f.BoolVar(&asService, "service", false, "run as the service that `ollamamax install --connect URL` made")
 	_ = f.MarkHidden("service") // fails only for an unknown flag
 	f.StringVar(&cfg.Key, "token", "", "your API `KEY`; - reads it from standard input (default: $OLLAMAMAX_TOKEN)")
-	f.StringVar(&listen, "listen", "", "`HOST:PORT` for clients; whoever reaches it uses your API key (default: 127.0.0.1:11434, or 11435 if that is taken)")
+	f.StringVar(&listen, "listen", "",
+		"`HOST:PORT` for clients; whoever reaches it uses your API key (default: 127.0.0.1:11434, or 11435 if that is taken)")
 	f.StringVar(&cfg.DataDir, "data-dir", "", "`DIR` for the saved key and list of nodes (default: ~/.ollamamax-connect)")
 	f.StringVar(&cfg.Fingerprint, "fingerprint", "", "`SHA256` of the node's self-signed certificate (default: trust the first one)")
 	return cmd
@@ -64,7 +65,7 @@ func connectCommand() *cobra.Command {
 
 func defaultConnectDir() string { return config.Default().Node.DataDir + "-connect" }
 
-// onlyConnects returns the data directory of connect, if this machine has run that and no node.
+// onlyConnects reports whether this machine has run connect but no node, and returns connect's data directory.
 func onlyConnects() (dir string, only bool) {
 	if hasConnectService() {
 		return connectService().Data, true
@@ -134,7 +135,8 @@ func listenAsOllama(ctx context.Context, cfg connect.Config, given string) (net.
 	return listenIfUnused(ctx, cfg.Network, besideOllama)
 }
 
-// listenIfUnused does not take loopback away from a program that listens on all addresses, which macOS and Windows would allow.
+// listenIfUnused listens on an address unless a program already accepts connections there. macOS and Windows would otherwise let it take
+// the loopback address from a program that listens on all addresses.
 func listenIfUnused(ctx context.Context, network netx.Network, addr string) (net.Listener, error) {
 	if conn, err := netx.DialWithin(network, time.Second)(ctx, "tcp", addr); err == nil {
 		_ = conn.Close()

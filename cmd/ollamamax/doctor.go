@@ -79,12 +79,12 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	_ = c.Get(ctx, clusterConfigPath, &settings) // only admins may ask, and an older node cannot tell
 	findings = append(findings, doctor.WarnOfSettings(settings.Conflicts)...)
 	var list api.Models
-	_ = c.Get(ctx, "/api/v1/models", &list) // a warning is not worth an error
+	_ = c.Get(ctx, "/api/v1/models", &list) // without the list, only some warnings are missing
 	findings = append(findings, doctor.WarnOfOldOllamas(status.Nodes, list.Models)...)
 	return append(findings, doctor.WarnOfOnlyCopies(list.Models)...)
 }
 
-// diagnoseStopped finds out why asking this machine's node has failed.
+// diagnoseStopped finds out why a request to this machine's node has failed.
 func diagnoseStopped(asking error) []doctor.Finding {
 	finding := examineStopped(asking).Diagnose()
 	if _, only := onlyConnects(); only {
@@ -103,7 +103,8 @@ func diagnoseStopped(asking error) []doctor.Finding {
 // engineSearch is "off" in tests, which must not contact the developer's own engines. It is a string so that the linker can set it.
 var engineSearch = "on"
 
-// examineEngines finds the engines that the asked node does not use. Only on its own machine can the command look at the usual ports.
+// examineEngines finds the engines that the entry node does not use. It probes the usual ports only if the command runs on that node's
+// machine.
 func examineEngines(ctx context.Context, c *api.Client, status api.Status, here bool) []doctor.Finding {
 	var list api.Engines
 	if c.Get(ctx, enginesPath, &list) != nil {
@@ -128,7 +129,7 @@ func printFindings(out io.Writer, findings []doctor.Finding) {
 	}
 }
 
-// examineStopped looks at the service, its settings and its ports, after asking this machine's node has failed.
+// examineStopped checks the service, its settings and its ports, after a request to this machine's node has failed.
 func examineStopped(asking error) doctor.Stopped {
 	s, cfg := thisService(), config.Default()
 	found := doctor.Stopped{OS: runtime.GOOS, Installed: s.Installed(), Config: s.Config, Log: s.Log, Asking: asking}

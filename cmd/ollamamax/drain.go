@@ -35,7 +35,8 @@ func drainCommand() *cobra.Command {
 		return oneNode(cmd, args)
 	}
 	addRemovalFlags(cmd, &copies, &force)
-	cmd.Flags().StringVar(&period, "for", "", "drain for a `duration` such as 3h, and unload the cluster's models; NODE defaults to this node")
+	cmd.Flags().StringVar(&period, "for", "",
+		"drain for a `duration` such as 3h, and unload the cluster's models; NODE defaults to this node")
 	return cmd
 }
 

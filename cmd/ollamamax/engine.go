@@ -63,7 +63,8 @@ func engineAddCommand() *cobra.Command {
 	cmd.Flags().StringVar(&request.APIKey, "api-key", "", "the engine's API `KEY` (default: $OLLAMAMAX_ENGINE_KEY)")
 	cmd.Flags().StringVar(&keyFile, "api-key-file", "",
 		"read the API key from a `FILE` (- for standard input), which keeps it out of the process list and the shell history")
-	cmd.Flags().Var((*intFlag)(&request.Slots), "slots", "concurrency: the `NUMBER` of requests that the engine serves at once (default: detected)")
+	cmd.Flags().Var((*intFlag)(&request.Slots), "slots",
+		"concurrency: the `NUMBER` of requests that the engine serves at once (default: detected)")
 	fallbackFlags(cmd, &request)
 	return cmd
 }
@@ -94,7 +95,8 @@ func printEngines(w *tabwriter.Writer, list api.Engines) {
 	for _, e := range list.Engines {
 		t := targetOf(e)
 		described := doctor.DescribeTarget(t)
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", e.Node, e.Name, described.Short, cmp.Or(e.Address, "-"), slotsText(e.Slots), someModels(e.Models))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
+			e.Node, e.Name, described.Short, cmp.Or(e.Address, "-"), slotsText(e.Slots), someModels(e.Models))
 		if t.IsFallback() {
 			printFallbackUse(&notes, t)
 		}
@@ -108,7 +110,7 @@ func printEngines(w *tabwriter.Writer, list api.Engines) {
 	}
 }
 
-// printEngineNotes prints what a table has no room for.
+// printEngineNotes prints the notes on an engine that are too long for the table.
 func printEngineNotes(w io.Writer, e api.Engine) {
 	t := targetOf(e)
 	for _, note := range []string{doctor.DescribeTarget(t).Note(), t.Engine.LeftOut, aliasNote(e)} {

@@ -51,8 +51,8 @@ func readKeyFile(cmd *cobra.Command, file string) (string, error) {
 	return string(text), err
 }
 
-// keyName matches the NAME= of a .env file, with the first character of the value. A key may have a = too, so a name must look like one:
-// it has only capitals and no padding of base64 after it, or it ends in _key or _token.
+// keyName matches the NAME= of a .env file, with the first character of the value. A key may contain a = too, so the text before it counts
+// as a name only if it is in capitals and the = is not base64 padding, or if it ends in _key or _token.
 var keyName = regexp.MustCompile(`^(?:export +)?(?:[A-Z][A-Z0-9_]* *=([^=])|(?i:\w*_(?:key|token)) *=)`)
 
 // keyLines returns the lines of a key file, without blank lines and comments. A lone word that begins with # is a key.

@@ -18,11 +18,12 @@ func fallbackFlags(cmd *cobra.Command, request *api.NewEngine) {
 	flags.BoolVar(&request.Fallback, "fallback", false,
 		"add it as a fallback provider, used only if no node has the model, all that have it are down, or the wait would exceed --max-wait")
 	flags.BoolVar(&request.Fallback, "reserve", false, "same as --fallback")
-	flags.Func("daily-tokens", "a fallback provider's daily quota: a `NUMBER` of tokens such as 200k (default: 1M)", func(text string) error {
-		tokens, err := cluster.ParseTokens(text)
-		request.DailyTokens = int64(tokens)
-		return err
-	})
+	flags.Func("daily-tokens", "a fallback provider's daily quota: a `NUMBER` of tokens such as 200k (default: 1M)",
+		func(text string) error {
+			tokens, err := cluster.ParseTokens(text)
+			request.DailyTokens = int64(tokens)
+			return err
+		})
 	flags.Func("max-wait", "the `duration` that a request may wait in the queue before it goes to the fallback provider (default: 30s)",
 		positiveDuration(&request.MaxWait))
 	flags.Func("timeout",
@@ -51,5 +52,6 @@ func printFallbackRules(w io.Writer, r *cluster.Fallback) {
 // printFallbackUse prints a fallback provider's line below the list of engines.
 func printFallbackUse(w io.Writer, t cluster.Target) {
 	r := t.Engine.Fallback
-	fmt.Fprintf(w, "%s: fallback provider after a wait of %v; %d of %d tokens used today\n", t.Name(), r.MaxWait(), r.UsedTokens, r.DailyTokens)
+	fmt.Fprintf(w, "%s: fallback provider after a wait of %v; %d of %d tokens used today\n",
+		t.Name(), r.MaxWait(), r.UsedTokens, r.DailyTokens)
 }

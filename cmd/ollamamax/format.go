@@ -7,7 +7,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// seconds formats a duration for users. Below a millisecond it returns "-".
+// seconds formats a duration in human-readable form. Below a millisecond it returns "-".
 func seconds(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:

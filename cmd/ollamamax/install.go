@@ -40,7 +40,7 @@ func installersHome() string {
 	return who.Home
 }
 
-// asAdministrator says how to type a command with all rights on this machine.
+// asAdministrator says how to run a command with administrator rights on this machine.
 func asAdministrator(command string) string { return cluster.AsAdministrator(runtime.GOOS, command) }
 
 func installCommand() *cobra.Command {
@@ -67,8 +67,10 @@ func installCommand() *cobra.Command {
 			return install(cmd, token, flags)
 		},
 	}
-	cmd.Flags().StringVar(&token, "join", "", "join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
-	cmd.Flags().StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
+	cmd.Flags().StringVar(&token, "join", "",
+		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
+	cmd.Flags().StringVar(&flags.API.Listen, "listen", "",
+		"`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
 	engineFlags(cmd, &flags)
 	installConnectFlags(cmd, &connection)
 	return cmd
@@ -109,7 +111,8 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	}
 	if dir := dataDir(s, cfg); dir != s.Data {
 		if theirs := datadir.Foreign(dir); theirs != "" {
-			return fmt.Errorf("node.data_dir is %s, but %s there does not belong to OllamaMax: choose a dedicated folder, such as %s", dir, theirs, filepath.Join(dir, "ollamamax"))
+			return fmt.Errorf("node.data_dir is %s, but %s there does not belong to OllamaMax: choose a dedicated folder, such as %s",
+				dir, theirs, filepath.Join(dir, "ollamamax"))
 		}
 		s.Data = dir
 	}
@@ -153,7 +156,7 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		printMembership(cmd.OutOrStdout(), status, joined)
 	}
 	printNextSteps(cmd, s, cfg, status, at, who)
-	if token == "" && !cfg.LoopbackOnly() && isTerminal(cmd.OutOrStdout()) { // a cluster that one joins has users already
+	if token == "" && !cfg.LoopbackOnly() && isTerminal(cmd.OutOrStdout()) { // a cluster that the node joins has users already
 		if err := inviteInstaller(cmd, c, who); err != nil {
 			return err
 		}
@@ -202,7 +205,7 @@ func port(cfg config.Config) string {
 	return port
 }
 
-// waitUntilIdle waits until the service has no running responses, because a restart would cut them.
+// waitUntilIdle waits until the service has no running responses, because a restart would interrupt them.
 func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error {
 	at := datadir.LocalAPI(s.RunDir)
 	c, err := api.NewClient(at, datadir.LocalSecret(at, s.RunDir), clientTimeout)
@@ -216,12 +219,14 @@ func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error 
 		if c.Get(ctx, "/api/v1/requests", &running) != nil || c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
 			return ctx.Err()
 		}
-		busy := slices.ContainsFunc(status.Nodes, func(n *cluster.Node) bool { return n.ID == status.Self && n.Slots.Busy > 0 }) // also with requests of other machines
+		// This includes requests from other nodes.
+		busy := slices.ContainsFunc(status.Nodes, func(n *cluster.Node) bool { return n.ID == status.Self && n.Slots.Busy > 0 })
 		if len(running.Requests) == 0 && !busy {
 			return nil
 		}
 		if !announced {
-			fmt.Fprintf(out, "Waiting up to %s for running requests to finish. Nothing has changed yet; press Ctrl-C to cancel.\n", idleTimeout)
+			fmt.Fprintf(out, "Waiting up to %s for running requests to finish. Nothing has changed yet; press Ctrl-C to cancel.\n",
+				idleTimeout)
 			announced = true
 		}
 		select {
@@ -233,7 +238,7 @@ func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error 
 	return nil
 }
 
-// answers reports whether a node answers at a URL.
+// responds reports whether a node responds at a URL.
 func answers(ctx context.Context, at string) bool {
 	c, err := api.NewClient(at, "", time.Second)
 	if err != nil {
@@ -243,7 +248,7 @@ func answers(ctx context.Context, at string) bool {
 	return err == nil
 }
 
-// serviceClient waits until the service has written down its address and answers there. It tries no other address, because another
+// serviceClient waits until the service has written its address to RunDir and responds there. It tries no other address, because another
 // program may listen there.
 func serviceClient(ctx context.Context, s service.Service) (*api.Client, string, error) {
 	for end := time.Now().Add(startTimeout); time.Now().Before(end); {
@@ -272,7 +277,8 @@ func join(ctx context.Context, c *api.Client, token string) (joined bool, err er
 	}
 	switch {
 	case status.Removed():
-		return false, fmt.Errorf("this node was removed from a cluster: run %s, and then this command again", asAdministrator("ollamamax uninstall"))
+		return false,
+			fmt.Errorf("this node was removed from a cluster: run %s, and then this command again", asAdministrator("ollamamax uninstall"))
 	case status.ClusterID == t.ClusterID:
 		return false, nil
 	}
@@ -280,7 +286,8 @@ func join(ctx context.Context, c *api.Client, token string) (joined bool, err er
 	return err == nil, err
 }
 
-// joinFailure explains why the installed service has not joined. A refusal has a code of its own, and shows that the network works.
+// joinFailure explains why the installed service has not joined. On macOS it also mentions the Local Network permission, unless the error
+// has a specific code: a refusal shows that the network works.
 func joinFailure(system string, err error) error {
 	err = fmt.Errorf("OllamaMax is installed and running, but could not join that cluster: %w", err)
 	var reply *api.Error

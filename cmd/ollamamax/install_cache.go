@@ -30,5 +30,6 @@ func offerCache(cmd *cobra.Command, status api.Status, ask *questions) {
 		}
 		return
 	}
-	fmt.Fprintf(out, "\nTo keep the KV cache of long conversations when a model is unloaded, run %s.\n", asAdministrator("ollamamax cache on"))
+	fmt.Fprintf(out, "\nTo keep the KV cache of long conversations when a model is unloaded, run %s.\n",
+		asAdministrator("ollamamax cache on"))
 }

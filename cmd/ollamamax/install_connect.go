@@ -25,8 +25,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
-// listenFile has the connect service's address. Install chooses it once: a service that chose at each start could take port 11434
-// at boot, before the local Ollama does.
+// listenFile stores the connect service's address. Install chooses it once, because a service that chose at each start could take port
+// 11434 at boot, before the local Ollama does.
 const listenFile = "listen"
 
 // connectService returns the service that runs connect on this machine, installed or not.
@@ -36,7 +36,8 @@ func installConnectFlags(cmd *cobra.Command, cfg *connect.Config) {
 	f := cmd.Flags()
 	f.StringVar(&cfg.URL, "connect", "", "run 'ollamamax connect' with this `URL` or invitation link, instead of a node")
 	f.StringVar(&cfg.Key, "token", "", "API `KEY` for --connect; - reads it from standard input (default: $OLLAMAMAX_TOKEN)")
-	f.StringVar(&cfg.Fingerprint, "fingerprint", "", "`SHA256` of the node's self-signed certificate, for --connect (default: trust the first one)")
+	f.StringVar(&cfg.Fingerprint, "fingerprint", "",
+		"`SHA256` of the node's self-signed certificate, for --connect (default: trust the first one)")
 }
 
 // installsConnect reports whether install is meant for the connect service. installed says whether that exists already.
@@ -58,8 +59,9 @@ func installsConnect(cmd *cobra.Command, installed bool) (bool, error) {
 		case given("connect"):
 			return false, usageError{fmt.Errorf("use either --connect or --%s: the first installs a client, the second a node", flag)}
 		default:
-			return false, fmt.Errorf("this machine runs the connect service: to change it, add --connect URL; to make it a node, first run %s",
-				asAdministrator("ollamamax uninstall"))
+			return false,
+				fmt.Errorf("this machine runs the connect service: to change it, add --connect URL; to make it a node, first run %s",
+					asAdministrator("ollamamax uninstall"))
 		}
 	}
 	return true, nil
@@ -118,7 +120,7 @@ func chooseListen(cmd *cobra.Command, s service.Service, given string) (string, 
 	}
 	trial := net.JoinHostPort(host, port)
 	ownPort := strings.HasSuffix(old, ":"+port)
-	if ownPort { // the service has the port, so only the host can be tried
+	if ownPort { // the service holds the port, so only the host can be tested
 		trial = net.JoinHostPort(host, "0")
 	}
 	listener, err := listenIfUnused(cmd.Context(), netx.System{}, trial)
@@ -146,7 +148,8 @@ func savedListen(s service.Service) string {
 	return strings.TrimSpace(string(text))
 }
 
-// saveConnection checks the URL and the key, and saves them in the service's folder. An upgrade does not need the cluster.
+// saveConnection checks the URL and the key, and saves them in the service's folder. A plain upgrade keeps the saved ones, and so does not
+// contact the cluster.
 func saveConnection(cmd *cobra.Command, s service.Service, cfg connect.Config) error {
 	if cmp.Or(cfg.URL, cfg.Key, cfg.Fingerprint) == "" && s.Installed() {
 		return nil
@@ -161,7 +164,8 @@ func saveConnection(cmd *cobra.Command, s service.Service, cfg connect.Config) e
 	}
 	defer c.Close()
 	if names := c.Reachable(cmd.Context()); len(names) == 1 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Only %s responds, so there is no failover yet. Expose another node with --listen :11435.\n", names[0])
+		fmt.Fprintf(cmd.ErrOrStderr(), "Only %s responds, so there is no failover yet. Expose another node with --listen :11435.\n",
+			names[0])
 	}
 	return nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
-// offerExposure asks whether other devices should connect, and adds a yes to the wanted settings. It does not ask if --listen or
-// a configuration file has decided already.
+// offerExposure asks whether other devices should connect, and if so adds api.listen to the desired settings. It does not ask if --listen
+// or a configuration file has decided already.
 func offerExposure(ctx context.Context, ask *questions, s service.Service, desired map[string]string) error {
 	_, err := os.Stat(s.Config)
 	if desired["api.listen"] != "" || !errors.Is(err, fs.ErrNotExist) {
@@ -36,7 +36,8 @@ func needsKeys(cfg config.Config) bool {
 	return mode == config.AccessRequired || (mode == config.AccessAuto && !cfg.LoopbackOnly())
 }
 
-// printKeyAdvice says how the user's own clients go on working with a node that needs API keys. It refers to printNextSteps' lines.
+// printKeyAdvice says how the user's own clients can keep working with a node that needs API keys. It refers to the lines that
+// printNextSteps prints.
 func printKeyAdvice(out io.Writer) {
 	fmt.Fprint(out, "\nEvery client needs an API key, even on this machine:\n"+
 		"  - For your ollama command, paste the line \"Use it\". It creates a key, so reuse its OLLAMA_HOST in other terminals.\n"+

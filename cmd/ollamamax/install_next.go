@@ -31,7 +31,7 @@ func printMembership(out io.Writer, status api.Status, joined bool) {
 	fmt.Fprintf(out, "This node %s.\n%s", what, note)
 }
 
-// printNextSteps says what the user can do next, with the service that answers at a URL.
+// printNextSteps says what the user can do next with the service, whose URL is at.
 func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, status api.Status, at string, who service.InstallingUser) {
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, `OllamaMax is running and will start at boot.
@@ -92,7 +92,8 @@ func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.InstallingUs
 	}
 	fmt.Fprintln(out, "\nThis invitation signs you in to the web UI as an admin, on any device. "+
 		"To invite other users, run `ollamamax invite NAME`.")
-	link, err := invite(ctx, cmd, c, api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.RoleAdministrator)})
+	link, err := invite(ctx, cmd, c,
+		api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.RoleAdministrator)})
 	if err == nil {
 		fmt.Fprintln(out, link)
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// responseTimeout is how long install waits for a response, because a script may run it at a terminal that nobody watches.
+// answerTimeout is how long install waits for the user to answer, because a script may run it at a terminal that nobody watches.
 const responseTimeout = 30 * time.Second
 
-// questions asks the user at a terminal. The zero value asks nothing, and its response is always no.
+// questions asks the user at a terminal. The zero value asks nothing, and always answers no.
 type questions struct {
 	in       io.Reader
 	out      io.Writer
@@ -26,7 +26,7 @@ func questionsAt(cmd *cobra.Command) questions {
 	return questions{in: in, out: out, attended: isTerminal(in) && isTerminal(out) && inForeground()}
 }
 
-// agrees prints an explanation and a question, and reports whether the response is yes.
+// agrees prints an explanation and a question, and reports whether the user answers yes.
 // It does not ask if input is waiting already, because that is meant for the next command of a script.
 func (q *questions) agrees(ctx context.Context, explanation, question string) bool {
 	if !q.attended {
@@ -39,7 +39,7 @@ func (q *questions) agrees(ctx context.Context, explanation, question string) bo
 	defer cancel()
 	answer := askUser(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, responseTimeout))
 	if ctx.Err() != nil {
-		q.attended = false // this question's read goes on, and would take the next response
+		q.attended = false // this question's read is still pending, and would consume the next answer
 		fmt.Fprintln(q.out)
 	}
 	return answer == "y" || answer == "yes"

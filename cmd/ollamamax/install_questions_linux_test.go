@@ -32,7 +32,7 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	return keyboard, terminal
 }
 
-// answering types its response when the question is printed.
+// answering types the user's reply when the question is printed.
 type answering struct {
 	keyboard *os.File
 	answer   string

@@ -51,7 +51,7 @@ func desiredSettings(flags config.Config) (map[string]string, error) {
 	return desired, nil
 }
 
-// serviceSettings returns the text of the service's configuration file with the wanted settings. All other lines stay.
+// serviceSettings returns the text of the service's configuration file with the desired settings. All other lines stay.
 func serviceSettings(s service.Service, desired map[string]string) ([]byte, config.Config, error) {
 	text, err := os.ReadFile(s.Config)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +65,7 @@ func serviceSettings(s service.Service, desired map[string]string) ([]byte, conf
 			continue
 		}
 		text = setSetting(input.Text(text), path, desired[path])
-		before := err // the new line may mend a mistake of the file
+		before := err // the new line may fix an error in the file
 		if cfg, err = config.Parse(s.Config, text); err != nil || flagSettings(cfg)[path] != desired[path] {
 			const cannot = "%s sets %s in a way that this command cannot change: edit the file yourself, and then run `%s`"
 			return nil, cfg, cmp.Or(before, fmt.Errorf(cannot, s.Config, path, s.Restart))
@@ -95,7 +95,7 @@ func setSetting(text []byte, path, value string) []byte {
 	return slices.Concat(bytes.TrimSuffix(text, []byte("\n")), []byte("\n"+section+":\n"+line+"\n"))
 }
 
-// isFirstSettings reports whether a file has nothing that a user has added, except the address.
+// isFirstSettings reports whether a file is still as install first wrote it, apart from the listen address.
 func isFirstSettings(s service.Service, text []byte) bool {
 	return bytes.Equal(setSetting(text, "api.listen", ""), setSetting(firstSettings(s), "api.listen", ""))
 }

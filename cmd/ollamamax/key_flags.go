@@ -16,23 +16,30 @@ import (
 
 // keyFlags adds the flags that all commands for new keys have.
 func keyFlags(cmd *cobra.Command, request *api.KeyRequest) {
-	cmd.Flags().Var((*patterns)(&request.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
-	cmd.Flags().Var((*limits)(&request.Limits), "limit", "set a rate `LIMIT` or a daily quota, such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
-	cmd.Flags().BoolVar(&request.NoFallback, "no-fallback", false, "never send this key's requests to a fallback provider or to Ollama's cloud")
+	cmd.Flags().Var((*patterns)(&request.Models), "models",
+		"allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated (default: all models)")
+	cmd.Flags().Var((*limits)(&request.Limits), "limit",
+		"set a rate `LIMIT` or a daily quota, such as 600/m, 5000/d, '100k tokens/m' or '4 streams'; may be repeated")
+	cmd.Flags().BoolVar(&request.NoFallback, "no-fallback", false,
+		"never send this key's requests to a fallback provider or to Ollama's cloud")
 	cmd.Flags().BoolVar(&request.NoFallback, "no-reserve", false, "same as --no-fallback")
 	cmd.Flags().BoolVar(&request.NoInherit, "no-inherit", false, "do not default to the restrictions that the user already has")
-	cmd.Flags().Var((*wordFlag)(&request.Priority), "priority", "queue `PRIORITY` of this key's requests: high, normal, or low, which is paused for others (default: normal)")
-	cmd.Flags().Var((*role)(&request.Role), "role", "the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
+	cmd.Flags().Var((*wordFlag)(&request.Priority), "priority",
+		"queue `PRIORITY` of this key's requests: high, normal, or low, which is paused for others (default: normal)")
+	cmd.Flags().Var((*role)(&request.Role), "role",
+		"the key's `ROLE`: viewer, user, operator or admin (default: user; a user restored from a backup keeps their role)")
 }
 
 func sayInheritedRights(cmd *cobra.Command, user, rights string) {
 	if rights != "" {
-		fmt.Fprintf(cmd.ErrOrStderr(), "The new key inherits the restrictions of %s: %s. Use --no-inherit for a key without them.\n", user, rights)
+		fmt.Fprintf(cmd.ErrOrStderr(), "The new key inherits the restrictions of %s: %s. Use --no-inherit for a key without them.\n",
+			user, rights)
 	}
 }
 
 func expiresFlag(cmd *cobra.Command, request *api.KeyRequest) {
-	cmd.Flags().StringVar(&request.Expires, "expires", "", "how long the key is valid: a `duration` such as 90d (default: until you revoke it)")
+	cmd.Flags().StringVar(&request.Expires, "expires", "",
+		"how long the key is valid: a `duration` such as 90d (default: until you revoke it)")
 }
 
 // role is the value of --role. It accepts admin for administrator, which older nodes do not.
@@ -62,7 +69,7 @@ func warnOfRestrictedAdmin(cmd *cobra.Command, user string, role cluster.UserRol
 // warnOfUnmatched warns about each pattern of --models that matches no model. That is no error: the model may be pulled later.
 func warnOfUnmatched(ctx context.Context, cmd *cobra.Command, c *api.Client, patterns []string) {
 	var l api.Models
-	if len(patterns) == 0 || c.Get(ctx, "/api/v1/models", &l) != nil { // a warning is not worth an error
+	if len(patterns) == 0 || c.Get(ctx, "/api/v1/models", &l) != nil { // a missing warning must not fail the command
 		return
 	}
 	names := slices.Concat(providersModels(ctx, c), aliasNames(ctx, c))
@@ -72,7 +79,8 @@ func warnOfUnmatched(ctx context.Context, cmd *cobra.Command, c *api.Client, pat
 	for _, pattern := range patterns {
 		key := cluster.Caller{Models: []string{pattern}}
 		if !slices.ContainsFunc(names, key.MayUse) && !cluster.CloudModel(pattern) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: --models %q matches no model that the cluster has now: see `ollamamax models`\n", pattern)
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: --models %q matches no model that the cluster has now: see `ollamamax models`\n",
+				pattern)
 		}
 	}
 }
@@ -98,7 +106,7 @@ func aliasNames(ctx context.Context, c *api.Client) []string {
 			} `json:"schedule"`
 		} `json:"config"`
 	}
-	_ = c.Get(ctx, "/api/v1/config", &settings) // a warning is not worth an error
+	_ = c.Get(ctx, "/api/v1/config", &settings) // a missing warning must not fail the command
 	return slices.Collect(maps.Keys(settings.Config.Schedule.Aliases))
 }
 

@@ -23,7 +23,7 @@ func logsCommand() *cobra.Command {
 		Use:   "logs [NODE]",
 		Short: "Show the log of this node or another one",
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 1 || len(args) == 1 && args[0] == "" {
+			if len(args) > 1 || (len(args) == 1 && args[0] == "") {
 				return usageError{errors.New("expected one NODE or none: see `ollamamax logs --help`")}
 			}
 			if lines < 1 || lines > api.MaxLogEntries {
@@ -91,7 +91,7 @@ func (r *logReader) next(ctx context.Context, limit int) (log api.Log, err error
 		r.node = string(status.Self)
 	}
 	path := fmt.Sprintf("/api/v1/nodes/%s/logs?limit=%d&after=%s", url.PathEscape(r.node), limit, url.QueryEscape(r.cursor))
-	err = r.client.Exact().Get(ctx, path, &log) // print escapes the texts without cutting them
+	err = r.client.Exact().Get(ctx, path, &log) // print escapes the texts itself, without truncating them
 	if err != nil {
 		r.client = nil // a node that restarts may get another address and local secret
 		return log, err
@@ -100,7 +100,7 @@ func (r *logReader) next(ctx context.Context, limit int) (log api.Log, err error
 	return log, nil
 }
 
-// follow prints new entries until ctx ends. It waits for a node that is away, but gives up if it is refused twice in a row.
+// follow prints new entries until ctx ends. It waits for a node that is offline, but gives up if it is refused twice in a row.
 func (r *logReader) follow(ctx context.Context) error {
 	var previous error
 	for {
@@ -129,7 +129,7 @@ func logRefused(err error) bool {
 	return errors.As(err, &refusal) && refusal.Code != api.CodeConflict && refusal.Code != api.CodeStarting
 }
 
-// print indents an entry's further lines, so that they cannot pass for entries.
+// print prints log entries. It indents their continuation lines, so that these cannot be mistaken for entries.
 func (r *logReader) print(log api.Log) error {
 	if log.Skipped && len(log.Entries) > 0 {
 		fmt.Fprintln(r.notes, "Some entries may be missing here, because the log was rotated.")

@@ -16,8 +16,8 @@ import (
 
 const leavePath = "/api/v1/cluster/leave"
 
-// removeNode is requestRemoval for a node that leaves the cluster. It names the models whose desired replicas that lowers,
-// and the node that wants its name.
+// removeNode is requestRemoval for a node that leaves the cluster. It also warns of the models whose desired replicas the removal lowers,
+// and names the node that is waiting for the removed node's name.
 func removeNode(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, copies, force bool) error {
 	name := leavingNode(ctx, c, path)
 	warnings := loweredReplicas(ctx, c, name) // afterwards, no placement names the node
@@ -48,7 +48,8 @@ func leavingNode(ctx context.Context, c *api.Client, path string) string {
 	return n.Name
 }
 
-// loweredReplicas returns a sentence for each model that loses a replica with a node, because its placement allows no other node.
+// loweredReplicas returns a warning for each model whose desired replicas drop when the named node is removed, because its placement allows
+// no other node.
 func loweredReplicas(ctx context.Context, c *api.Client, name string) (warnings []string) {
 	var list api.Models
 	if name == "" || c.Get(ctx, "/api/v1/models", &list) != nil {

@@ -64,7 +64,7 @@ func execute(ctx context.Context, program *cobra.Command) int {
 func errorText(cmd *cobra.Command, err error) string {
 	a, text := newAdviser(cmd), err.Error()
 	if address := cmd.Flags().Lookup("api"); address != nil && errors.As(err, new(*net.OpError)) {
-		delete(a.flags, "api") // nothing answers there
+		delete(a.flags, "api") // no node responds there, so advice must not repeat the address
 		if note := readOllamaHost().notAsked(); note != "" && !address.Changed && address.DefValue == "" {
 			text += "\n" + note
 		}
@@ -93,7 +93,8 @@ func root() *cobra.Command {
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
 	addGroup(cmd, "Install and run", demoCommand(), serveCommand(), connectCommand(), installCommand(), uninstallCommand(), configCommand())
-	addGroup(cmd, "Monitoring", statusCommand(), uiCommand(), topCommand(), requestsCommand(), historyCommand(), explainCommand(), networkCommand())
+	addGroup(cmd, "Monitoring", statusCommand(), uiCommand(), topCommand(), requestsCommand(), historyCommand(), explainCommand(),
+		networkCommand())
 	addGroup(cmd, "Nodes and engines", append(memberCommands(), nodesCommand(), engineCommand(), cacheCommand(), dnsCommand())...)
 	addGroup(cmd, "Models", modelCommands()...)
 	addGroup(cmd, "Users and API keys", inviteCommand(), keyCommand(), userCommand(), usageCommand(), auditCommand())

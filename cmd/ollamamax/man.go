@@ -82,9 +82,10 @@ func manFlag(page io.Writer, f *pflag.Flag) {
 	fmt.Fprintf(page, ".TP\n\\fB%s\\fR \\fI%s\\fR\n%s\n", roff("--"+f.Name), roff(value), roff(usage))
 }
 
-// roff returns a text with its line breaks, in which roff changes no character. So users can copy commands from the page.
+// roff escapes a text so that roff keeps its line breaks and changes no character. Users can then copy commands from the man page.
 func roff(text string) string {
-	escaped := strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`, "^", `\(ha`, "\n", "\n.br\n\\&")
+	escaped := strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`, "^", `\(ha`, "\n",
+		"\n.br\n\\&")
 	return `\&` + escaped.Replace(text)
 }
 

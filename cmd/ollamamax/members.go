@@ -24,11 +24,12 @@ func memberCommands() []*cobra.Command {
 	return []*cobra.Command{
 		tokenCommand(),
 		drainCommand(),
-		actionCommand("undrain NODE", "Route requests to a drained node again", 1, "one NODE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			var n cluster.Node
-			err := c.Call(ctx, http.MethodPost, node(args[0], "/undrain"), nil, &n)
-			return undrainedText(n), err
-		}),
+		actionCommand("undrain NODE", "Route requests to a drained node again", 1, "one NODE",
+			func(ctx context.Context, c *api.Client, args []string) (string, error) {
+				var n cluster.Node
+				err := c.Call(ctx, http.MethodPost, node(args[0], "/undrain"), nil, &n)
+				return undrainedText(n), err
+			}),
 		renameCommand(),
 		removalCommand("remove NODE", "Remove a node from the cluster", 1, "one NODE", func(args []string) (string, string, string) {
 			return http.MethodDelete, node(args[0], ""), "removed " + args[0] + "; to see how it can rejoin, run `ollamamax doctor` there"
@@ -36,10 +37,11 @@ func memberCommands() []*cobra.Command {
 		removalCommand("leave", "Remove this node from the cluster", 0, "no arguments", func([]string) (string, string, string) {
 			return http.MethodPost, leavePath, "left the cluster"
 		}),
-		actionCommand("leader NODE", "Make another node the leader", 1, "one NODE", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			_, err := c.Do(ctx, http.MethodPost, "/api/v1/cluster/leader", api.NodeName{Node: args[0]})
-			return args[0] + " is now the leader", err
-		}),
+		actionCommand("leader NODE", "Make another node the leader", 1, "one NODE",
+			func(ctx context.Context, c *api.Client, args []string) (string, error) {
+				_, err := c.Do(ctx, http.MethodPost, "/api/v1/cluster/leader", api.NodeName{Node: args[0]})
+				return args[0] + " is now the leader", err
+			}),
 	}
 }
 
@@ -55,8 +57,8 @@ func undrainedText(n cluster.Node) string {
 	return n.Name + " accepts requests again"
 }
 
-// removalCommand returns a command after which the cluster can no longer use a node's models. If the node has the only copy of a model,
-// the command first copies the model, continues without a copy, or stops. The flags decide this, or else the user at the terminal.
+// removalCommand returns a command after which the cluster can no longer use a node's models. If the node has the only replica of a model,
+// the command first replicates the model, continues without it, or stops. The flags decide this, or else the user at the terminal.
 // request returns the HTTP method, the path and the text for success.
 func removalCommand(use, short string, args int, description string, request func([]string) (method, path, done string)) *cobra.Command {
 	var copies, force bool
@@ -74,8 +76,8 @@ func addRemovalFlags(cmd *cobra.Command, copies, force *bool) {
 	cmd.Flags().BoolVar(force, "force", false, "continue even if models become unavailable to the cluster")
 }
 
-// requestRemoval sends the request of a removalCommand. If the node has the only copy of a model, and neither copies nor force is set, the user at the
-// terminal decides.
+// requestRemoval sends the request of a removalCommand. If the node has the only replica of a model, and neither copies nor force is set,
+// the user at the terminal decides.
 func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, copies, force bool) error {
 	if copies && force {
 		return usageError{errors.New("--copy replicates models first, and --force continues without them: use only one of the two")}
@@ -110,7 +112,8 @@ func requestRemoval(ctx context.Context, cmd *cobra.Command, c *api.Client, meth
 
 // askAboutCopies asks the user what to do about models that only one node has. Both results are false if the command is to stop.
 func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string) (copies, force bool) {
-	switch askUser(ctx, in, out, why+".\nCopy these models to other nodes first (c), continue without them (f, like --force), or stop (s)? ") {
+	switch askUser(ctx, in, out,
+		why+".\nCopy these models to other nodes first (c), continue without them (f, like --force), or stop (s)? ") {
 	case "c", "copy":
 		return true, false
 	case "f", "force", "g", "go": // versions before 0.4.0 offered g
@@ -119,12 +122,12 @@ func askAboutCopies(ctx context.Context, in io.Reader, out io.Writer, why string
 	return false, false
 }
 
-// askUser prints a question, and returns the response in lower case. After Ctrl-C it returns "".
+// askUser prints a question, and returns what the user types, in lower case. After Ctrl-C it returns "".
 func askUser(ctx context.Context, in io.Reader, out io.Writer, question string) string {
 	fmt.Fprint(out, question)
 	answer := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(in).ReadString('\n') // an error is no response
+		line, _ := bufio.NewReader(in).ReadString('\n') // a read error only leaves the line empty or incomplete
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {

@@ -23,7 +23,7 @@ const (
 type metricFile struct {
 	rows        *csv.Reader
 	source      *rowLimit
-	above       int      // lines before the first one of rows
+	above       int      // the number of lines in the file before rows begins
 	header      []string // nil if the file has none
 	columns     int
 	time, value int  // columns
@@ -108,13 +108,13 @@ func (m *metricFile) findColumns(cells []string) (bool, error) {
 	case len(cells) == 2 && dataTime.MatchString(cells[0]) && dataValue.MatchString(cells[1]):
 		m.time, m.value = 0, 1
 		return true, nil
-	case len(named) < 2 || times == nil && values == nil:
+	case len(named) < 2 || (times == nil && values == nil):
 		return false, nil
 	case len(named) == 2 && dataTime.MatchString(cells[named[1]]): // a title, such as Date,2026-01-01
 		return false, nil
 	case len(named) == 2:
 		m.time, m.value = named[0], named[1]
-		if slices.Contains(values, m.time) || values == nil && !slices.Contains(times, m.time) {
+		if slices.Contains(values, m.time) || (values == nil && !slices.Contains(times, m.time)) {
 			m.time, m.value = m.value, m.time
 		}
 	case len(values) != 1 || times == nil:
@@ -158,7 +158,7 @@ func (m *metricFile) next() (metricRow, error) {
 type rowLimit struct {
 	from    io.Reader
 	waiting func()
-	read    int // since the row began; its buffer may have 4 KiB more
+	read    int // bytes since the row began; the buffer may hold 4 KiB more
 	afterCR bool
 }
 

@@ -14,11 +14,11 @@ import (
 type decimalMark string
 
 var (
-	// eitherMark matches a number whose mark may stand before a fraction or before thousands.
+	// eitherMark matches an ambiguous number such as 1,234, whose mark may be a decimal mark or a thousands separator.
 	eitherMark = regexp.MustCompile(`^[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}$`)
 	withPoint  = regexp.MustCompile(`^[+-]?([0-9]{1,3}(,[0-9]{3})+|[0-9]*)(\.[0-9]*)?([eE][+-]?[0-9]+)?$`)
 	withComma  = regexp.MustCompile(`^[+-]?([0-9]{1,3}(\.[0-9]{3})+|[0-9]*)(,[0-9]*)?([eE][+-]?[0-9]+)?$`)
-	// thousands matches the other marks between thousands.
+	// thousands matches the other thousands separators: spaces and apostrophes.
 	thousands = regexp.MustCompile(`[ '’\x{a0}\x{202f}]([0-9]{3})`)
 )
 
@@ -34,7 +34,8 @@ func plainValue(cell string) string {
 	return strings.Replace(thousands.ReplaceAllString(cell, "$1"), "−", "-", 1)
 }
 
-// markOf returns the decimal mark that a value proves, or "". Between commas, 1.234 is the usual form and has a decimal point.
+// markOf returns the decimal mark that a value must have, or "" if it is unclear. In a comma-separated file, 1.234 is taken to have a
+// decimal point.
 func markOf(value string, separator rune) decimalMark {
 	switch {
 	case !strings.ContainsAny(value, ".,"):
@@ -60,7 +61,8 @@ func (mark decimalMark) parse(value string) (float64, string, error) {
 	case mark != "," && withPoint.MatchString(value):
 		clean = strings.ReplaceAll(value, ",", "")
 	case withPoint.MatchString(value) || withComma.MatchString(value):
-		return 0, "", fmt.Errorf("%.40q does not have the decimal mark %q of the other values: use the same format for all numbers", value, mark)
+		return 0, "",
+			fmt.Errorf("%.40q does not have the decimal mark %q of the other values: use the same format for all numbers", value, mark)
 	}
 	n, err := strconv.ParseFloat(clean, 64)
 	if err != nil && !errors.Is(err, strconv.ErrRange) { // a number out of range is an infinite value

@@ -18,7 +18,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// modelCommands returns the commands about models and their copies.
+// modelCommands returns the commands about models and their replicas.
 func modelCommands() []*cobra.Command {
 	return []*cobra.Command{
 		modelsCommand(),
@@ -42,7 +42,8 @@ func modelsCommand() *cobra.Command {
 		printModels(w, l, all || !isTerminal(cmd.OutOrStdout()))
 	})
 	cmd.Flags().BoolVar(&all, "all", false, "name the node of every replica, also if a model has many")
-	cmd.Long = cmd.Short + ".\nDESIRED is the placement that the cluster maintains. In REPLICAS, a * marks the nodes on which the model is loaded." +
+	cmd.Long = cmd.Short +
+		".\nDESIRED is the placement that the cluster maintains. In REPLICAS, a * marks the nodes on which the model is loaded." +
 		"\nUNIQUE SIZE is the disk space that deleting the model frees on each node. LAST USED is unknown until a node has seen a use."
 	return cmd
 }
@@ -115,7 +116,7 @@ func replicasText(m api.Model) string {
 	return cmp.Or(strings.Join(on, " "), "none")
 }
 
-// engineText returns "pc" for the main engine of that machine, and "pc/vllm" for another one.
+// engineText returns "pc" for the main engine of the node pc, and "pc/vllm" for another of its engines.
 func engineText(node, engine string) string {
 	if engine == "" {
 		return node
@@ -135,7 +136,8 @@ func desiredText(w *api.Desired) string {
 	if len(w.Nodes) > 0 {
 		text += " on " + strings.Join(w.Nodes, ",")
 	}
-	if len(w.Also) > 0 && (len(w.Nodes) == 0 || w.Replicas.Of(len(w.Nodes)) < len(w.Nodes)) { // else Nodes says it all
+	// Otherwise every listed node has a replica anyway.
+	if len(w.Also) > 0 && (len(w.Nodes) == 0 || w.Replicas.Of(len(w.Nodes)) < len(w.Nodes)) {
 		text += " always on " + strings.Join(w.Also, ",")
 	}
 	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
@@ -155,34 +157,36 @@ func pullCommand() *cobra.Command {
 	var nodes []string
 	var insecure, cancel bool
 	var cmd *cobra.Command
-	cmd = actionCommand("pull MODEL", "Pull a model once and replicate it to other nodes", 1, "one MODEL", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		if cancel {
-			if err := checkCanCancel(ctx, c); err != nil {
+	cmd = actionCommand("pull MODEL", "Pull a model once and replicate it to other nodes", 1, "one MODEL",
+		func(ctx context.Context, c *api.Client, args []string) (string, error) {
+			if cancel {
+				if err := checkCanCancel(ctx, c); err != nil {
+					return "", err
+				}
+				_, err := c.Do(ctx, http.MethodDelete, modelPath(args[0], "/download"), nil)
+				return "cancelled the pull of " + args[0], err
+			}
+			request := api.Download{Nodes: nodes, Stream: true, Insecure: insecure}
+			var err error
+			if request.Replicas, err = replicasFlag(cmd, replicas); err != nil {
 				return "", err
 			}
-			_, err := c.Do(ctx, http.MethodDelete, modelPath(args[0], "/download"), nil)
-			return "cancelled the pull of " + args[0], err
-		}
-		request := api.Download{Nodes: nodes, Stream: true, Insecure: insecure}
-		var err error
-		if request.Replicas, err = replicasFlag(cmd, replicas); err != nil {
-			return "", err
-		}
-		bar := newProgress(cmd.ErrOrStderr())
-		err = c.Stream(ctx, http.MethodPost, modelPath(args[0], "/download"), request, bar.record)
-		bar.end()
-		switch {
-		case ctx.Err() != nil:
-			err = fmt.Errorf("pull %s: interrupted; the next pull continues it. If `ollamamax transfers` still lists it, add --cancel to stop it", args[0])
-		case err == nil && !bar.success:
-			err = fmt.Errorf("pull %s: the connection closed before the pull finished. The download may continue: see `ollamamax transfers`, or pull the model again", args[0])
-		case err == nil && (len(nodes) > 0 || replicas != ""):
-			return "pulled " + args[0] + keptByPull(ctx, c, args[0]), nil
-		}
-		return "pulled " + args[0], err
-	})
+			bar := newProgress(cmd.ErrOrStderr())
+			err = c.Stream(ctx, http.MethodPost, modelPath(args[0], "/download"), request, bar.record)
+			bar.end()
+			switch {
+			case ctx.Err() != nil:
+				err = fmt.Errorf("pull %s: interrupted; the next pull continues it. If `ollamamax transfers` still lists it, add --cancel to stop it", args[0])
+			case err == nil && !bar.success:
+				err = fmt.Errorf("pull %s: the connection closed before the pull finished. The download may continue: see `ollamamax transfers`, or pull the model again", args[0])
+			case err == nil && (len(nodes) > 0 || replicas != ""):
+				return "pulled " + args[0] + keptByPull(ctx, c, args[0]), nil
+			}
+			return "pulled " + args[0], err
+		})
 	cmd.Flags().StringVar(&replicas, "replicas", "", "desired number of replicas: `N` or all")
-	cmd.Flags().Var((*listFlag)(&nodes), "nodes", "place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says")
+	cmd.Flags().Var((*listFlag)(&nodes), "nodes",
+		"place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says")
 	cmd.Flags().BoolVar(&insecure, "insecure", false, "allow a registry without TLS")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "stop a running pull or update of the model, and keep the old version")
 	cmd.MarkFlagsMutuallyExclusive("cancel", "replicas")
@@ -203,20 +207,21 @@ func replicasFlag(cmd *cobra.Command, text string) (*cluster.Replicas, error) {
 }
 
 func transfersCommand() *cobra.Command {
-	return listCommand("transfers", "List the models that are being pulled or replicated", "/api/v1/transfers", func(w *tabwriter.Writer, l api.Transfers) {
-		fmt.Fprintln(w, "ID\tMODEL\tNODE\tDONE\tRATE\tETA\tSOURCES")
-		for _, t := range l.Transfers {
-			rate, eta := t.State, "-"
-			if t.State == api.TransferRunning {
-				rate = cluster.FormatSize(t.Rate) + "/s"
+	return listCommand("transfers", "List the models that are being pulled or replicated", "/api/v1/transfers",
+		func(w *tabwriter.Writer, l api.Transfers) {
+			fmt.Fprintln(w, "ID\tMODEL\tNODE\tDONE\tRATE\tETA\tSOURCES")
+			for _, t := range l.Transfers {
+				rate, eta := t.State, "-"
+				if t.State == api.TransferRunning {
+					rate = cluster.FormatSize(t.Rate) + "/s"
+				}
+				if t.ETA != "" {
+					eta = t.ETA
+				}
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", t.ID, t.Model, t.Node, share(t.Have, t.Size), rate, eta, sourcesText(t))
 			}
-			if t.ETA != "" {
-				eta = t.ETA
-			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", t.ID, t.Model, t.Node, share(t.Have, t.Size), rate, eta, sourcesText(t))
-		}
-		printMissing(w, l.Missing)
-	})
+			printMissing(w, l.Missing)
+		})
 }
 
 // sourcesText names the nodes from which a transfer gets its data. After a node that sends nothing, it says why.

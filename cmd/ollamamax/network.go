@@ -15,17 +15,19 @@ import (
 func networkCommand() *cobra.Command {
 	var measure, all bool
 	var cmd *cobra.Command
-	cmd = showCommand("network", "Show the path, latency, packet loss and bandwidth between nodes", noArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
-		return f.get(ctx, fmt.Sprintf("/api/v1/network?measure=%t", measure))
-	}, func(w *tabwriter.Writer, n api.Network) {
-		if hasManyLinks(n) && !all && isTerminal(cmd.OutOrStdout()) {
-			printLinkSummary(w, n)
-		} else {
-			printLinks(w, n)
-		}
-	})
+	cmd = showCommand("network", "Show the path, latency, packet loss and bandwidth between nodes", noArgs,
+		func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+			return f.get(ctx, fmt.Sprintf("/api/v1/network?measure=%t", measure))
+		}, func(w *tabwriter.Writer, n api.Network) {
+			if hasManyLinks(n) && !all && isTerminal(cmd.OutOrStdout()) {
+				printLinkSummary(w, n)
+			} else {
+				printLinks(w, n)
+			}
+		})
 	cmd.Flags().BoolVar(&all, "all", false, "list every link, also in a large cluster")
-	cmd.Flags().BoolVar(&measure, "measure", false, "first measure the bandwidth between this node and every other node; sends up to 1.1 MB each way")
+	cmd.Flags().BoolVar(&measure, "measure", false,
+		"first measure the bandwidth between this node and every other node; sends up to 1.1 MB each way")
 	return cmd
 }
 

@@ -18,10 +18,10 @@ func explainNoRoute(err error, action string) error {
 	return olderNodeError(e.Origin, action)
 }
 
-// checkCanCancel returns an error if the node is too old to cancel a pull. The request itself must not find that out: 0.5.0 takes
+// checkCanCancel returns an error if the node is too old to cancel a pull. It is not safe to just send the request, because 0.5.0 takes
 // DELETE /api/v1/models/m/download for the deletion of a model named "m/download".
 func checkCanCancel(ctx context.Context, c *api.Client) error {
-	const firstFormat = 12 // of the version that brought the route
+	const firstFormat = 12 // the State format of the first version with this route
 	var status api.Status
 	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
 		return err

@@ -20,11 +20,11 @@ import (
 
 const usualPort = "11435"
 
-// ollamaHost is the value of OLLAMA_HOST, without its path, which may have a key. Its methods return "" if the variable is
-// not set, or misleads nobody.
+// ollamaHost is the value of OLLAMA_HOST without its path, which may contain an API key. Its notes are "" if the variable is not set, or is
+// unlikely to confuse the user.
 //
-// The variable says both where an Ollama listens and whom the ollama command asks. So it cannot choose the engine or the
-// asked node, and commands only name it. They send nothing to that address.
+// The variable says both where an Ollama listens and where the ollama command connects. It is therefore too ambiguous to choose the engine
+// or the entry node. Commands only mention it, and send nothing to that address.
 type ollamaHost struct{ *url.URL }
 
 func readOllamaHost() ollamaHost {
@@ -37,20 +37,21 @@ func readOllamaHost() ollamaHost {
 
 // is reports whether the variable names this host and port. All names of loopback are the same.
 func (h ollamaHost) is(address string) bool {
-	host, port, _ := net.SplitHostPort(address) // else nothing is equal
-	return port == h.Port() && (strings.EqualFold(host, h.Hostname()) || isLocal(host) && isLocal(h.Hostname()))
+	host, port, _ := net.SplitHostPort(address) // after an error the port is "", which matches nothing
+	return port == h.Port() && (strings.EqualFold(host, h.Hostname()) || (isLocal(host) && isLocal(h.Hostname())))
 }
 
 func isLocal(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "" || strings.EqualFold(host, "localhost") || err == nil && (ip.IsLoopback() || ip.IsUnspecified())
+	return host == "" || strings.EqualFold(host, "localhost") || (err == nil && (ip.IsLoopback() || ip.IsUnspecified()))
 }
 
 func (h ollamaHost) flag(name string) string {
 	return name + " " + cluster.Quote(runtime.GOOS, h.String())
 }
 
-// besideEngine is for a node that starts with these settings. If they name no engine, the node uses Ollama's default address.
+// engineNote returns a note for a starting node whose settings name no engine, if the variable points to another Ollama. Such a node uses
+// Ollama's default address.
 func (h ollamaHost) besideEngine(cfg config.Config) string {
 	e := cfg.Engine
 	named := e.URL != "" || e.Command != "" || !e.Can().Stores
@@ -65,7 +66,7 @@ func (h ollamaHost) besideEngine(cfg config.Config) string {
 		h.Host, engine.DefaultURL, h.flag("--engine-url"))
 }
 
-// onOwnPort is for a node that cannot start because a port is in use.
+// portConflictNote returns a note if the variable names the node's own API address, because an Ollama may then have taken that port.
 func (h ollamaHost) onOwnPort(cfg config.Config) string {
 	if h.URL == nil || !h.is(cfg.API.Listen) {
 		return ""
@@ -74,7 +75,7 @@ func (h ollamaHost) onOwnPort(cfg config.Config) string {
 		"start Ollama without it, and set it only for clients", h.Host)
 }
 
-// withOllamaHost adds a line to the error of a start, if the variable may be why a port is in use.
+// withOllamaHost adds a line to a startup error, if the variable may be why a port is in use.
 func withOllamaHost(err error, cfg config.Config) error {
 	if note := readOllamaHost().onOwnPort(cfg); err != nil && note != "" && cfg.PortsFree() != nil {
 		return fmt.Errorf("%w\n%s", err, note)
@@ -82,16 +83,17 @@ func withOllamaHost(err error, cfg config.Config) error {
 	return err
 }
 
-// notAsked is for a command that found no node on this machine.
+// noNodeNote returns a note for a command that found no node on this machine, if the user may have expected it to use the variable.
 func (h ollamaHost) notAsked() string {
-	if h.URL == nil || isLocal(h.Hostname()) && h.Port() == usualPort || h.Port() == "11434" {
+	if h.URL == nil || (isLocal(h.Hostname()) && h.Port() == usualPort) || h.Port() == "11434" {
 		return ""
 	}
 	return fmt.Sprintf("OLLAMA_HOST points to %s, but this command does not use that variable. To connect to a node at that address, add %s",
 		h.Host, h.flag("--api"))
 }
 
-// diagnose is for the doctor on the machine of a running node. Its findings are no problems: the user may want it so.
+// diagnose returns doctor's finding on where the variable points, on the machine of a running node. It is never reported as a problem,
+// because the user may have set it on purpose.
 func (h ollamaHost) diagnose(s api.Status, at string) []doctor.Finding {
 	i := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })
 	own, err := api.Base(at)

@@ -31,7 +31,7 @@ func readPipedSecret(cmd *cobra.Command, args []string) error {
 	default:
 		return nil
 	}
-	if isPiped("api-key-file") || cmd.Name() == "restore" && slices.Contains(args, "-") {
+	if isPiped("api-key-file") || (cmd.Name() == "restore" && slices.Contains(args, "-")) {
 		return usageError{errors.New("only one value can come from standard input: set OLLAMAMAX_TOKEN instead of --token -")}
 	}
 	secret, err := pipedSecret(cmd, name, what)

@@ -33,14 +33,20 @@ func placeCommand() *cobra.Command {
 	}
 	cmd = actionCommand("place MODEL", "Set how many replicas a model has, and on which nodes", 1, "one MODEL", place)
 	cmd.Flags().StringVar(&f.replicas, "replicas", "", "desired number of replicas: `N` or all")
-	cmd.Flags().Var((*listFlag)(&f.nodes), "nodes", "place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says; \"\" allows all nodes")
+	cmd.Flags().Var((*listFlag)(&f.nodes), "nodes",
+		"place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says; \"\" allows all nodes")
 	cmd.Flags().Var((*listFlag)(&f.also), "also", "add a replica on this `NODE`, and keep the existing ones")
-	cmd.Flags().Var((*listFlag)(&f.remove), "remove", "delete the replica on this `NODE` now, even if a user added it; lowers the desired replicas")
-	cmd.Flags().StringArrayVar(&f.labels, "label", nil, "place replicas only on nodes with the label `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
+	cmd.Flags().Var((*listFlag)(&f.remove), "remove",
+		"delete the replica on this `NODE` now, even if a user added it; lowers the desired replicas")
+	cmd.Flags().StringArrayVar(&f.labels, "label", nil,
+		"place replicas only on nodes with the label `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
 	cmd.Flags().BoolVar(&f.pin, "pin", false, "never remove replicas, even if there are more than --replicas")
-	cmd.Flags().BoolVar(&f.split, "split", false, "split a model that is too large for one node across several; --nodes may name the head node; --split=false undoes it")
-	cmd.Flags().BoolVar(&f.force, "force", false, "with --split: continue even if the model would generate below reading speed, or cannot run now")
-	cmd.Flags().BoolVar(&f.preload, "preload", false, "keep the model loaded on every node that has a replica; --preload=false turns that off")
+	cmd.Flags().BoolVar(&f.split, "split", false,
+		"split a model that is too large for one node across several; --nodes may name the head node; --split=false undoes it")
+	cmd.Flags().BoolVar(&f.force, "force", false,
+		"with --split: continue even if the model would generate below reading speed, or cannot run now")
+	cmd.Flags().BoolVar(&f.preload, "preload", false,
+		"keep the model loaded on every node that has a replica; --preload=false turns that off")
 	return cmd
 }
 
@@ -48,7 +54,7 @@ func placeCommand() *cobra.Command {
 func (f *placeFlags) placement(cmd *cobra.Command) (p api.Placement, err error) {
 	given := cmd.Flags().Changed
 	changes := slices.ContainsFunc([]string{"replicas", "nodes", "also", "label", "pin", "preload", "split"}, given)
-	several := len(f.nodes) > 1 || len(f.also) > 0 || f.replicas != "" && f.replicas != "1"
+	several := len(f.nodes) > 1 || len(f.also) > 0 || (f.replicas != "" && f.replicas != "1")
 	switch {
 	case given("remove") && (changes || len(f.remove) != 1):
 		return p, usageError{errors.New("--remove takes one NODE, and cannot be combined with other changes")}

@@ -17,14 +17,16 @@ import (
 func plansCommand() *cobra.Command {
 	cmd := listCommand("plans", "Show the repairs and replica changes that the cluster runs or proposes", "/api/v1/plans", printPlans)
 	decide := func(use, short, verb, done string) *cobra.Command {
-		return actionCommand(use, short, 1, "one ID from `ollamamax plans`", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			_, err := c.Do(ctx, http.MethodPost, "/api/v1/plans/"+url.PathEscape(args[0])+"/"+verb, nil)
-			return done, err
-		})
+		return actionCommand(use, short, 1, "one ID from `ollamamax plans`",
+			func(ctx context.Context, c *api.Client, args []string) (string, error) {
+				_, err := c.Do(ctx, http.MethodPost, "/api/v1/plans/"+url.PathEscape(args[0])+"/"+verb, nil)
+				return done, err
+			})
 	}
 	cmd.AddCommand(
 		decide("approve ID", "Approve a proposed plan", "approve", "approved; `ollamamax plans` shows its progress"),
-		decide("cancel ID", "Reject a proposed plan, stop a replication, or resume routing to a node that self-healing has paused; a restart or reload in progress still completes", "cancel", "cancelled; the cluster will not try this again for an hour"),
+		decide("cancel ID",
+			"Reject a proposed plan, stop a replication, or resume routing to a node that self-healing has paused; a restart or reload in progress still completes", "cancel", "cancelled; the cluster will not try this again for an hour"),
 	)
 	return cmd
 }
@@ -39,7 +41,7 @@ func printPlans(w *tabwriter.Writer, l api.Plans) {
 	for _, p := range l.Plans {
 		if p.Error != "" {
 			notes += "\n" + p.ID + ": " + strings.Join(strings.Fields(p.Error), " ") // on one line
-			retried = retried || p.Fault == ""                                       // after a remedy comes the next one
+			retried = retried || p.Fault == ""                                       // a failed repair is not retried: the next repair follows
 		}
 		if p.Size > 0 {
 			p.State += ", " + share(p.Have, p.Size)

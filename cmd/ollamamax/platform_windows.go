@@ -4,11 +4,13 @@ import (
 	"os"
 )
 
-// ownedBy always returns true. It is asked about a folder in the installer's profile, and on Windows the installer acts as himself.
+// ownedBy always returns true. It is only called for a folder in the installing user's profile, and on Windows install runs under that
+// user's own account.
 func ownedBy(string, int) bool { return true }
 
 // inForeground always returns true, because Windows has no background jobs that share a console.
 func inForeground() bool { return true }
 
-// hasInput always returns false. A console's input also has events of the mouse and the window, so its length says nothing.
+// hasInput always returns false. A console's input queue also holds mouse and window events, so its length does not show whether the user
+// has typed.
 func hasInput(*os.File) bool { return false }

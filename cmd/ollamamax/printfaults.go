@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// printFaults prints the open incidents in full, and a line for each of the last closed ones. It also names the nodes that are down
-// without an incident, on purpose or only for a moment so far.
+// printFaults prints the open incidents in full, and a line for each of the last closed ones. It also names the nodes that are down without
+// an incident, either because they were stopped on purpose or because they have only just gone down.
 func printFaults(w *tabwriter.Writer, l api.Faults) {
 	open, over := 0, 0
 	for _, f := range l.Faults {
@@ -53,20 +53,21 @@ func printFaults(w *tabwriter.Writer, l api.Faults) {
 // printEvidence prints the newest signs of a fault, such as the engine's own error.
 func printEvidence(w *tabwriter.Writer, f cluster.Incident) {
 	const most = 3
-	signs := slices.DeleteFunc(slices.Clone(f.Timeline), func(e cluster.IncidentEvent) bool { return e.Text == cluster.FaultOver || e.Text == cluster.FaultAgain })
+	signs := slices.DeleteFunc(slices.Clone(f.Timeline),
+		func(e cluster.IncidentEvent) bool { return e.Text == cluster.FaultOver || e.Text == cluster.FaultAgain })
 	for _, sign := range signs[max(0, len(signs)-most):] {
 		fmt.Fprintf(w, "  Evidence:       %s.\n", strings.TrimSuffix(sign.Text, "."))
 	}
 }
 
-// printRemedies prints what the cluster tries against a fault, or would try if somebody agreed.
+// printRemedies prints the repairs that the cluster has tried or is running for a fault, and those that need approval.
 func printRemedies(w *tabwriter.Writer, f cluster.Incident, plans []api.Plan) {
 	for _, p := range plans {
 		switch {
 		case p.Fault != f.ID:
 		case p.State == "proposed":
 			fmt.Fprintf(w, "  Needs approval: To let the cluster %s, run `ollamamax plans approve %s`.\n", p.What, p.ID)
-		case p.Since.Before(f.Began()): // it was for an earlier time
+		case p.Since.Before(f.Began()): // the plan was for an earlier occurrence of the fault
 		case p.State == "running":
 			fmt.Fprintf(w, "  Repair running: %s.\n", p.What)
 		case p.State == "failed":
@@ -77,7 +78,7 @@ func printRemedies(w *tabwriter.Writer, f cluster.Incident, plans []api.Plan) {
 	}
 }
 
-// printPredictions prints what will probably go wrong, and how good such forecasts were.
+// printPredictions prints the predicted faults, and how accurate recent predictions were.
 func printPredictions(w *tabwriter.Writer, p api.Predictions) {
 	if len(p.Predictions) == 0 {
 		return
@@ -88,7 +89,8 @@ func printPredictions(w *tabwriter.Writer, p api.Predictions) {
 		if !f.Likely.IsZero() {
 			when = fmt.Sprintf(" around %s (between %s and %s)", moment(f.Likely), moment(f.Earliest), moment(f.Latest))
 		}
-		fmt.Fprintf(w, "%s%s\n  Evidence:       %s.\n  Self-healing:   %s.\n  What to do:     %s.\n\n", f.What, when, f.Evidence, f.Cluster, f.Advice)
+		fmt.Fprintf(w, "%s%s\n  Evidence:       %s.\n  Self-healing:   %s.\n  What to do:     %s.\n\n",
+			f.What, when, f.Evidence, f.Cluster, f.Advice)
 	}
 	if p.Scored > 0 {
 		fmt.Fprintf(w, "Of the last %d predictions, %d came true.\n\n", p.Scored, p.CameTrue)
@@ -103,7 +105,7 @@ func since(f cluster.Incident) string {
 	return "again since " + moment(f.Began())
 }
 
-// moment returns a time of this machine, with the day if it was not today.
+// moment formats a time in the local time zone, with the day if it is not today.
 func moment(t time.Time) string {
 	form := "15:04"
 	if t = t.Local(); t.Format(time.DateOnly) != time.Now().Format(time.DateOnly) {

@@ -21,7 +21,8 @@ func replayCommand() *cobra.Command {
 		Use:   "replay FILE.csv",
 		Short: "Run the anomaly detector on a recorded metric",
 		Long: "Reads a CSV file with the columns timestamp and value, and compares each value with the values before it.\n" +
-			"Prints timestamp,value,score,alert. The score is between 0 (normal) and 1 (anomalous). The alert is 1 if the score is " + fmt.Sprint(anomaly.Alert) + " or higher.\n" +
+			"Prints timestamp,value,score,alert. The score is between 0 (normal) and 1 (anomalous). The alert is 1 if the score is " +
+			fmt.Sprint(anomaly.Alert) + " or higher.\n" +
 			"The file may come from a spreadsheet: with a title, semicolons or tabs, and decimal commas. A missing value gets the score 0.\n" +
 			"Timestamps are copied to the output unchanged. To read from a pipe, use /dev/stdin.",
 		Args: exactArgs(1, "one FILE.csv"),
@@ -45,14 +46,14 @@ func replayCommand() *cobra.Command {
 	return cmd
 }
 
-// maxUnclear is the most rows that wait for a value that shows the decimal mark.
+// maxUnclear is how many rows may be held back until a value shows which decimal mark the file uses.
 const maxUnclear = 1000
 
 // replay scores the rows of a recorded metric one by one. If a row is malformed, the rows before it are still written.
 func replay(from io.Reader, to io.Writer, mark decimalMark) error {
 	out := csv.NewWriter(to)
 	defer out.Flush()
-	in, err := openMetric(from, out.Flush) // whoever waits for the next row of a pipe sees the last score
+	in, err := openMetric(from, out.Flush) // flushing before each read shows the last score while a pipe is idle
 	if err != nil {
 		return err
 	}

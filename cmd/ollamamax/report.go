@@ -58,7 +58,8 @@ func reportCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data `DIR` to read if this machine's node is down (default: the service's, or ~/.ollamamax)")
+	cmd.Flags().StringVar(&dataDir, "data-dir", "",
+		"data `DIR` to read if this machine's node is down (default: the service's, or ~/.ollamamax)")
 	return cmd
 }
 
@@ -89,7 +90,7 @@ func collectReport(cmd *cobra.Command, f *clientFlags, dataDir string) (*report.
 	return r, nil
 }
 
-// askEntryNode gets the cluster's status, and the list of API keys, whose users' names must be masked. Only an admin gets that.
+// askEntryNode gets the cluster's status, and the list of API keys, whose users' names must be masked. Only an admin may list the keys.
 func askEntryNode(ctx context.Context, f *clientFlags) (c *api.Client, status api.Status, keys api.Keys, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reportEntryTimeout)
 	defer cancel()
@@ -111,7 +112,7 @@ func isRefusal(err error) bool {
 	return errors.As(err, new(usageError))
 }
 
-// addCluster reports whether the entry node has sent its own diagnostics.
+// addCluster adds the parts of all nodes and doctor's findings. It reports whether the entry node has sent its own diagnostics.
 func addCluster(ctx context.Context, r *report.Report, f *clientFlags, c *api.Client, status api.Status) bool {
 	collecting, cancel := context.WithTimeout(ctx, reportNodesTimeout)
 	defer cancel()
@@ -172,7 +173,7 @@ func writeReport(cmd *cobra.Command, r *report.Report, file string) error {
 		return fmt.Errorf("write report: %w", err)
 	}
 	if file == "-" {
-		out := cmd.Root().OutOrStdout() // the command's own output rewrites advice
+		out := cmd.Root().OutOrStdout() // cmd.OutOrStdout would rewrite any advice inside the archive
 		if isTerminal(out) {
 			return usageError{errors.New("standard output is a terminal: redirect it to a file")}
 		}

@@ -18,23 +18,24 @@ import (
 
 func requestsCommand() *cobra.Command {
 	var recent, all bool
-	cmd := showCommand("requests", "List the running and queued requests of this node", listArgs, func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
-		return f.get(ctx, fmt.Sprintf("/api/v1/requests?recent=%t&all=%t", recent, all))
-	}, func(w *tabwriter.Writer, l api.Requests) {
-		if len(l.Requests) == 0 {
-			text := "No requests"
-			if !recent {
-				text += "; --recent lists finished ones"
+	cmd := showCommand("requests", "List the running and queued requests of this node", listArgs,
+		func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+			return f.get(ctx, fmt.Sprintf("/api/v1/requests?recent=%t&all=%t", recent, all))
+		}, func(w *tabwriter.Writer, l api.Requests) {
+			if len(l.Requests) == 0 {
+				text := "No requests"
+				if !recent {
+					text += "; --recent lists finished ones"
+				}
+				if !all {
+					text += "; --all includes all nodes"
+				}
+				fmt.Fprintln(w, text)
+			} else {
+				printRequests(w, l.Requests)
 			}
-			if !all {
-				text += "; --all includes all nodes"
-			}
-			fmt.Fprintln(w, text)
-		} else {
-			printRequests(w, l.Requests)
-		}
-		printMissing(w, l.Missing)
-	})
+			printMissing(w, l.Missing)
+		})
 	cmd.Flags().BoolVar(&recent, "recent", false, "also list recently finished requests")
 	cmd.Flags().BoolVar(&all, "all", false, "list the requests of all nodes")
 	return cmd
@@ -65,43 +66,45 @@ func totalTime(r api.Request) time.Duration {
 }
 
 func explainCommand() *cobra.Command {
-	return showCommand("explain MODEL", "Show which node a request would be routed to now, and why", exactArgs(1, "one MODEL"), func(ctx context.Context, f *clientFlags, args []string) ([]byte, error) {
-		c, err := f.client(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return c.Do(ctx, http.MethodPost, "/api/v1/schedule/explain", map[string]any{"model": args[0], "messages": []map[string]string{{"role": "user", "content": "Hello"}}})
-	}, func(w *tabwriter.Writer, e cluster.Explanation) {
-		leaves := slices.ContainsFunc(e.Fallbacks, func(r cluster.FallbackVerdict) bool { return r.Used })
-		if e.Chosen == "" || len(e.Candidates) == 0 && !leaves {
-			fmt.Fprintf(w, "%s: %s\n", e.Model, e.Reason)
-		} else {
-			fmt.Fprintf(w, "%s would serve %s now: %s\n", e.Chosen, e.Model, e.Reason)
-		}
-		for _, r := range e.Fallbacks {
-			if r.Used {
-				fmt.Fprintf(w, "%s is a fallback provider: the prompt would leave this cluster\n", r.Name)
+	return showCommand("explain MODEL", "Show which node a request would be routed to now, and why", exactArgs(1, "one MODEL"),
+		func(ctx context.Context, f *clientFlags, args []string) ([]byte, error) {
+			c, err := f.client(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return c.Do(ctx, http.MethodPost, "/api/v1/schedule/explain",
+				map[string]any{"model": args[0], "messages": []map[string]string{{"role": "user", "content": "Hello"}}})
+		}, func(w *tabwriter.Writer, e cluster.Explanation) {
+			leaves := slices.ContainsFunc(e.Fallbacks, func(r cluster.FallbackVerdict) bool { return r.Used })
+			if e.Chosen == "" || (len(e.Candidates) == 0 && !leaves) {
+				fmt.Fprintf(w, "%s: %s\n", e.Model, e.Reason)
 			} else {
-				fmt.Fprintf(w, "The fallback provider %s is not used: %s\n", r.Name, r.Why)
+				fmt.Fprintf(w, "%s would serve %s now: %s\n", e.Chosen, e.Model, e.Reason)
 			}
-		}
-		if len(e.Candidates) == 0 {
-			return
-		}
-		fmt.Fprintln(w, "\nNODE\tMODEL\tBUSY\tCONTEXT\tESTIMATED TIME\tWHY NOT")
-		for _, c := range e.Candidates {
-			model, takes := "on disk", "-"
-			if c.Loaded {
-				model = "loaded"
+			for _, r := range e.Fallbacks {
+				if r.Used {
+					fmt.Fprintf(w, "%s is a fallback provider: the prompt would leave this cluster\n", r.Name)
+				} else {
+					fmt.Fprintf(w, "The fallback provider %s is not used: %s\n", r.Name, r.Why)
+				}
 			}
-			if d, err := time.ParseDuration(c.Score); err == nil && c.Why == "" {
-				takes = seconds(d)
+			if len(e.Candidates) == 0 {
+				return
 			}
-			fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\t%s\n", engineText(c.Node, c.Engine), model, c.Busy, c.Slots,
-				contextText(c.Context, c.MaxContext), takes, c.Why)
-		}
-		printConversations(w, e.Conversations)
-	})
+			fmt.Fprintln(w, "\nNODE\tMODEL\tBUSY\tCONTEXT\tESTIMATED TIME\tWHY NOT")
+			for _, c := range e.Candidates {
+				model, takes := "on disk", "-"
+				if c.Loaded {
+					model = "loaded"
+				}
+				if d, err := time.ParseDuration(c.Score); err == nil && c.Why == "" {
+					takes = seconds(d)
+				}
+				fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\t%s\n", engineText(c.Node, c.Engine), model, c.Busy, c.Slots,
+					contextText(c.Context, c.MaxContext), takes, c.Why)
+			}
+			printConversations(w, e.Conversations)
+		})
 }
 
 // contextText describes a context window, and how far it can grow. A 0 stands for an unknown number of tokens.

@@ -40,7 +40,7 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 	var cmd *cobra.Command
 	change := func(ctx context.Context, c *api.Client, args []string) (string, error) {
 		has := cmd.Flags().Changed
-		if noLimits && has("limit") || allModels && has("models") {
+		if (noLimits && has("limit")) || (allModels && has("models")) {
 			return "", usageError{errors.New("use either --limit or --no-limits, and either --models or --all-models")}
 		}
 		request := api.Rights{
@@ -77,12 +77,14 @@ func changeCommand(use, short, description string, pathOf func(context.Context, 
 	cmd.Long = short + ".\nClients keep using the same key. Only the settings that you pass are changed."
 	flags := cmd.Flags()
 	flags.Var((*role)(&given.Role), "role", "the new `ROLE`: viewer, user, operator or admin")
-	flags.Var((*limits)(&given.Limits), "limit", "replace all rate limits and quotas with a `LIMIT` such as 600/m or '2M tokens/d'; may be repeated")
+	flags.Var((*limits)(&given.Limits), "limit",
+		"replace all rate limits and quotas with a `LIMIT` such as 600/m or '2M tokens/d'; may be repeated")
 	flags.BoolVar(&noLimits, "no-limits", false, "remove all rate limits and quotas")
 	flags.Var((*patterns)(&given.Models), "models", "allow only models that match a `PATTERN`, such as 'llama*,qwen3'; may be repeated")
 	flags.BoolVar(&allModels, "all-models", false, "allow all models")
 	flags.Var((*wordFlag)(&given.Priority), "priority", "queue `PRIORITY`: high, normal, or low, which is paused for others")
-	flags.BoolVar(&given.NoFallback, "no-fallback", false, "never send requests to a fallback provider; --no-fallback=false allows it again")
+	flags.BoolVar(&given.NoFallback, "no-fallback", false,
+		"never send requests to a fallback provider; --no-fallback=false allows it again")
 	flags.BoolVar(&given.NoFallback, "no-reserve", false, "same as --no-fallback")
 	return cmd
 }

@@ -32,7 +32,8 @@ func rotateKeyCommand() *cobra.Command {
 	cmd.Example = "  ollamamax key rotate open-webui --grace 24h"
 	flags := cmd.Flags()
 	flags.StringVar(&request.Grace, "grace", "", "how long the old key keeps working: a `duration` such as 24h (default: revoke it now)")
-	flags.StringVar(&request.Expires, "expires", "", "how long the new key is valid: a `duration` such as 90d (default: the old expiry date)")
+	flags.StringVar(&request.Expires, "expires", "",
+		"how long the new key is valid: a `duration` such as 90d (default: the old expiry date)")
 	return cmd
 }
 

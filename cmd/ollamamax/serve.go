@@ -97,7 +97,7 @@ func serveCommand() *cobra.Command {
 				return n.Run(ctx)
 			}
 			if asService {
-				return svc.Run(cmd.Context(), serve) // serve loads the settings itself, so that Windows logs their mistakes
+				return svc.Run(cmd.Context(), serve) // serve loads the settings itself, so that their errors reach the Windows event log
 			}
 			return serve(cmd.Context())
 		},
@@ -108,8 +108,10 @@ func serveCommand() *cobra.Command {
 	f.StringVar(&file, "config", "", "configuration `FILE` (YAML)")
 	f.StringVar(&flags.Node.Name, "name", "", "`NAME` of this node (default: the host name)")
 	f.StringVar(&flags.Node.DataDir, "data-dir", "", "`DIR` where OllamaMax keeps its data (default: ~/.ollamamax)")
-	f.StringVar(&flags.API.Listen, "listen", "", "`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
-	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen", "`MULTIADDR` on which to listen for other nodes; may be repeated (default: port 11436, TCP and QUIC)")
+	f.StringVar(&flags.API.Listen, "listen", "",
+		"`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
+	f.Var((*listFlag)(&flags.P2P.Listen), "p2p-listen",
+		"`MULTIADDR` on which to listen for other nodes; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&flags.Cluster.Join, "join", "",
 		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
 	engineFlags(cmd, &flags)
@@ -130,9 +132,12 @@ func defaultConfigFile() string {
 // engineFlags adds the flags that name the machine's main engine.
 func engineFlags(cmd *cobra.Command, flags *config.Config) {
 	f := cmd.Flags()
-	f.StringVar((*string)(&flags.Engine.Kind), "engine", "", "`KIND` of engine: ollama, llama-server or openai; or none, for a node that only forwards requests (default: ollama)")
-	f.StringVar(&flags.Engine.URL, "engine-url", "", "`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: port 8080 or 9931)")
-	f.StringVar(&flags.Engine.Command, "engine-command", "", "`PATH` of an ollama or llama-server program that OllamaMax starts and stops itself")
+	f.StringVar((*string)(&flags.Engine.Kind), "engine", "",
+		"`KIND` of engine: ollama, llama-server or openai; or none, for a node that only forwards requests (default: ollama)")
+	f.StringVar(&flags.Engine.URL, "engine-url", "",
+		"`URL` of a running engine (default: http://127.0.0.1:11434; llama-server: port 8080 or 9931)")
+	f.StringVar(&flags.Engine.Command, "engine-command", "",
+		"`PATH` of an ollama or llama-server program that OllamaMax starts and stops itself")
 }
 
 // oneEngine refuses flags that name two engines.
@@ -178,8 +183,8 @@ func setFlags(cmd *cobra.Command, cfg *config.Config, flags config.Config) {
 	cfg.Tidy()
 }
 
-// hurryOnSecondSignal handles repeated Ctrl-C and SIGTERM. The first one starts a normal stop, the second cuts running responses, and the third ends
-// the program.
+// hurryOnSecondSignal handles repeated Ctrl-C and SIGTERM. The first one starts a graceful stop, the second aborts running responses, and
+// the third ends the program.
 func hurryOnSecondSignal(n *node.Node) (stop func()) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
@@ -223,8 +228,8 @@ func reloadOnHangUp(n *node.Node, log *slog.Logger) (stop func()) {
 	return func() { signal.Stop(signals); close(signals) }
 }
 
-// useHalfTheCores leaves half of the cores to the engine, unless GOMAXPROCS is set. A gateway wakes thousands of times a second. With
-// half of the cores, that costs a third less processor time.
+// useHalfTheCores leaves half of the cores to the engine, unless GOMAXPROCS is set. A gateway wakes thousands of times a second. With half
+// of the cores, that costs a third less CPU time.
 func useHalfTheCores() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))

@@ -26,9 +26,9 @@ func nodesCommand() *cobra.Command {
 	})
 }
 
-// printSummary prints how many machines are up, and whether the cluster can be changed.
+// printSummary prints how many nodes are up, and whether configuration changes are possible.
 func printSummary(w *tabwriter.Writer, s api.Status) {
-	if s.Removed() { // such a machine lists only itself
+	if s.Removed() { // a removed node lists only itself
 		fmt.Fprintln(w, "This node is no longer in the cluster.")
 		return
 	}
@@ -48,7 +48,7 @@ func printSummary(w *tabwriter.Writer, s api.Status) {
 	if asleep > 0 {
 		fmt.Fprintf(w, ", %d asleep", asleep)
 	}
-	if slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == s.Leader }) { // false while the leader's name is not known yet
+	if slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == s.Leader }) { // false while the leader's name is unknown
 		fmt.Fprintf(w, ", leader: %s", s.Leader)
 	}
 	fmt.Fprintln(w)
@@ -83,7 +83,7 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 	}
 }
 
-// printNodes prints a table with a line for each machine, and longer explanations below it.
+// printNodes prints a table with a line for each node, and longer explanations below it.
 func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 	var notes []string
 	fmt.Fprintln(w, "NAME\tSTATE\tENGINE\tMODELS\tDISK FREE\tVERSION\tADDRESS")
@@ -122,7 +122,8 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 		if free := n.LeastDiskFree(); free > 0 {
 			disk = cluster.FormatSize(free)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", n.Name, doctor.StateText(n, time.Now()), engine, len(n.Models), disk, cmp.Or(n.Version, "-"), cmp.Or(cluster.HostOf(n.P2PAddrs), n.APIAddr, "-"))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", n.Name, doctor.StateText(n, time.Now()), engine, len(n.Models), disk,
+			cmp.Or(n.Version, "-"), cmp.Or(cluster.HostOf(n.P2PAddrs), n.APIAddr, "-"))
 		for t := range n.Targets() {
 			if t.IsMain() {
 				continue
@@ -145,23 +146,24 @@ func printNodes(w *tabwriter.Writer, nodes []*cluster.Node) {
 // dnsCommand prints DNS records for networks with a DNS server of their own. On other networks, the nodes themselves answer for
 // ollamamax.local.
 func dnsCommand() *cobra.Command {
-	return listCommand("dns", "Print DNS records that point one host name at all nodes", "/api/v1/nodes", func(w *tabwriter.Writer, l api.Nodes) {
-		found := false
-		for _, n := range l.Nodes {
-			addr, ok := n.OnNetwork()
-			if !ok {
-				continue
+	return listCommand("dns", "Print DNS records that point one host name at all nodes", "/api/v1/nodes",
+		func(w *tabwriter.Writer, l api.Nodes) {
+			found := false
+			for _, n := range l.Nodes {
+				addr, ok := n.OnNetwork()
+				if !ok {
+					continue
+				}
+				kind := "A"
+				if addr.Addr().Unmap().Is6() {
+					kind = "AAAA"
+				}
+				fmt.Fprintf(w, "ollamamax\t60\tIN\t%s\t%s\t; %s, port %d\n", kind, addr.Addr().Unmap(), n.Name, addr.Port())
+				found = true
 			}
-			kind := "A"
-			if addr.Addr().Unmap().Is6() {
-				kind = "AAAA"
+			if !found {
+				fmt.Fprintln(w, "; no node is exposed on the network: expose one with "+
+					cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")+" or `ollamamax serve --listen :11435`")
 			}
-			fmt.Fprintf(w, "ollamamax\t60\tIN\t%s\t%s\t; %s, port %d\n", kind, addr.Addr().Unmap(), n.Name, addr.Port())
-			found = true
-		}
-		if !found {
-			fmt.Fprintln(w, "; no node is exposed on the network: expose one with "+
-				cluster.AsAdministrator(runtime.GOOS, "ollamamax install --listen :11435")+" or `ollamamax serve --listen :11435`")
-		}
-	})
+		})
 }

@@ -20,8 +20,8 @@ import (
 
 const (
 	pollInterval = time.Second
-	hintAfter    = 30 * time.Second // if no machine has joined
-	maxSilence   = 30 * time.Second // of the node that made the token
+	hintAfter    = 30 * time.Second // if no node has joined
+	maxSilence   = 30 * time.Second // how long the node that made the token may fail to respond
 )
 
 func tokenCommand() *cobra.Command {
@@ -43,7 +43,8 @@ func tokenCommand() *cobra.Command {
 				return err
 			}
 			var t api.Token
-			if err := c.Call(cmd.Context(), http.MethodPost, "/api/v1/tokens", api.TokenRequest{TTL: ttl.String(), Uses: uses, At: at}, &t); err != nil {
+			if err := c.Call(cmd.Context(), http.MethodPost, "/api/v1/tokens", api.TokenRequest{TTL: ttl.String(), Uses: uses, At: at},
+				&t); err != nil {
 				return err
 			}
 			if isTerminal(cmd.OutOrStdout()) {
@@ -56,7 +57,8 @@ func tokenCommand() *cobra.Command {
 	f.add(create)
 	create.Flags().TextVar(&ttl, "ttl", ttl, "how long the token is valid: a `duration` such as 90m or 7d")
 	create.Flags().Var((*intFlag)(&uses), "uses", "how many nodes can join with the token")
-	create.Flags().StringVar(&at, "at", "", "public `HOST[:PORT]` of a new node that cannot reach this network, such as a cloud server; this node then connects to it")
+	create.Flags().StringVar(&at, "at", "",
+		"public `HOST[:PORT]` of a new node that cannot reach this network, such as a cloud server; this node then connects to it")
 	return groupCommand("token", "Create, list and revoke join tokens", create,
 		listCommand("list", "List the join tokens", "/api/v1/tokens", func(w *tabwriter.Writer, l api.Tokens) {
 			fmt.Fprintln(w, "ID\tEXPIRES\tUSED")
@@ -68,18 +70,19 @@ func tokenCommand() *cobra.Command {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", t.ID, t.ExpiresAt.Format(time.RFC3339), joined)
 			}
 		}),
-		actionCommand("revoke ID", "Revoke a join token, given its id or the token itself; nodes that have joined stay", 1, "one ID", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			id, err := tokenID(args[0])
-			if err != nil {
-				return "", err
-			}
-			_, err = c.Do(ctx, http.MethodDelete, "/api/v1/tokens/"+url.PathEscape(id), nil)
-			return "revoked " + id, err
-		}))
+		actionCommand("revoke ID", "Revoke a join token, given its id or the token itself; nodes that have joined stay", 1, "one ID",
+			func(ctx context.Context, c *api.Client, args []string) (string, error) {
+				id, err := tokenID(args[0])
+				if err != nil {
+					return "", err
+				}
+				_, err = c.Do(ctx, http.MethodDelete, "/api/v1/tokens/"+url.PathEscape(id), nil)
+				return "revoked " + id, err
+			}))
 }
 
 // printJoinCommands prints the commands for the new machine. Only the first has the token, which fills several lines of a terminal.
-// If asked is exposed on the network, so is the new node.
+// If the entry node is exposed on the network, the commands expose the new node too.
 func printJoinCommands(out io.Writer, t api.Token, asked *cluster.Node) {
 	const placeholder = "TOKEN"
 	fmt.Fprintln(out, "Put OllamaMax on the new machine: the package for its system, or a copy of this binary.")
@@ -98,7 +101,7 @@ func printJoinCommands(out io.Writer, t api.Token, asked *cluster.Node) {
 	fmt.Fprintln(out, "Waiting for the node to join. Ctrl-C stops waiting, and the token stays valid.")
 }
 
-// waitForNodes prints the command to paste on a new machine, and waits until as many machines have joined as the token admits.
+// waitForNodes prints the command to paste on a new machine, and waits until as many nodes have joined as the token admits.
 func waitForNodes(ctx context.Context, out io.Writer, c *api.Client, t api.Token, at string) error {
 	token, err := cluster.ParseToken(t.Token)
 	if err != nil {
@@ -152,10 +155,13 @@ func waitForNodes(ctx context.Context, out io.Writer, c *api.Client, t api.Token
 		case joined == 0 && !hint.IsZero() && time.Now().After(hint):
 			hint = time.Time{}
 			if at != "" {
-				fmt.Fprintf(out, "No node has joined yet. This node must be able to reach %s over TCP, by default at port 11436: check the firewall there.\n", at)
+				fmt.Fprintf(out,
+					"No node has joined yet. This node must be able to reach %s over TCP, by default at port 11436: check the firewall there.\n", at)
 				continue
 			}
-			fmt.Fprintf(out, "No node has joined yet. The new node must be able to reach %s over TCP or UDP: check the firewall of this machine.\n", net.JoinHostPort(cluster.HostOf(token.Addrs), cluster.PortOf(token.Addrs)))
+			fmt.Fprintf(out,
+				"No node has joined yet. The new node must be able to reach %s over TCP or UDP: check the firewall of this machine.\n",
+				net.JoinHostPort(cluster.HostOf(token.Addrs), cluster.PortOf(token.Addrs)))
 		}
 	}
 	return nil

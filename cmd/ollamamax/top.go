@@ -36,7 +36,8 @@ func topCommand() *cobra.Command {
 				return err
 			}
 			given, runDir := cmp.Or(f.token, os.Getenv("OLLAMAMAX_TOKEN")), thisService().RunDir
-			t := &top{ctx: cmd.Context(), address: f.api, client: c, key: func() string { return cmp.Or(given, datadir.LocalSecret(f.api, runDir)) }}
+			t := &top{ctx: cmd.Context(), address: f.api, client: c,
+				key: func() string { return cmp.Or(given, datadir.LocalSecret(f.api, runDir)) }}
 			return runTop(cmd, t)
 		},
 	}
@@ -82,12 +83,12 @@ type top struct {
 	width, height int
 	page          int            // 0 is the overview; the others show one section
 	down, right   int            // how far the page is scrolled
-	chosen        cluster.NodeID // not a row: machines come and go
-	confirm       *cluster.Node  // the machine that y would drain
-	notice        string         // the response to the last key
+	chosen        cluster.NodeID // the selected node; not a row number, because nodes come and go
+	confirm       *cluster.Node  // the node that pressing y would drain
+	notice        string         // the message about the last key press
 }
 
-// polled is the last response of one route. Each route is asked by itself, because some wait for machines that hang.
+// polled is the last response of one route. Each route is polled separately, because some wait for nodes that hang.
 type polled[T any] struct {
 	value    T
 	at       time.Time // when value came; zero before
@@ -103,7 +104,7 @@ type (
 	topChange func() // stores a response
 )
 
-// ask returns a command that renews the value, or nil while the last one runs.
+// ask returns a command that refreshes the value, or nil while the previous request is still running.
 func (p *polled[T]) ask(t *top, path string) tea.Cmd {
 	if p.asking {
 		return nil
@@ -143,7 +144,7 @@ func (t *top) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		return t, tea.Batch(append(t.askLists(), t.askStatus(), tea.Tick(topEvery, func(time.Time) tea.Msg { return topTick{} }))...)
 	case topChange:
 		msg()
-		t.move(0) // the chosen machine may be gone, or the page shorter
+		t.move(0) // the selected node may be gone, or the page shorter
 	case tea.WindowSizeMsg:
 		t.width, t.height = msg.Width, msg.Height
 		t.move(0)
@@ -153,7 +154,7 @@ func (t *top) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	return t, nil
 }
 
-// press does what a key means.
+// press handles a key press.
 func (t *top) press(key string) tea.Cmd {
 	const sideways = 20 // columns
 	confirm := t.confirm
@@ -196,12 +197,12 @@ func (t *top) press(key string) tea.Cmd {
 	return nil
 }
 
-// cursor returns the row of the chosen machine, or -1.
+// cursor returns the row of the selected node, or -1.
 func (t *top) cursor() int {
 	return slices.IndexFunc(t.status.value.Nodes, func(n *cluster.Node) bool { return n.ID == t.chosen })
 }
 
-// move chooses another machine in the overview, and scrolls the other pages.
+// move selects another node in the overview, or scrolls on the other pages.
 func (t *top) move(rows int) {
 	if nodes := t.status.value.Nodes; t.page != 0 {
 		t.down = max(0, min(t.down+rows, len(t.sections()[t.page].rows)-1))
@@ -210,7 +211,7 @@ func (t *top) move(rows int) {
 	}
 }
 
-// change returns a command that drains or undrains a machine. It never takes the last copy of a model from the cluster.
+// change returns a command that drains or undrains a node. It never drains a node that has the only replica of a model.
 func (t *top) change(n *cluster.Node, verb, done string) tea.Cmd {
 	t.notice = "Asking the cluster to " + verb + " " + n.Name
 	return func() tea.Msg {
@@ -222,7 +223,7 @@ func (t *top) change(n *cluster.Node, verb, done string) tea.Cmd {
 			done = fmt.Sprintf("Cannot %s %s: %v", verb, n.Name, err)
 		}
 		return topChange(func() {
-			if t.confirm == nil || err != nil { // only an error interrupts the next question
+			if t.confirm == nil || err != nil { // only an error may replace a confirmation that is already on the screen
 				t.confirm, t.notice = nil, done
 			}
 		})

@@ -73,7 +73,7 @@ func (t *top) wrapped(text string) []string {
 	return lines[:min(len(lines), max(1, t.height/4))]
 }
 
-// summary says how the cluster is, or that this is not known.
+// summary returns the cluster's status in one line, or says that the data is stale.
 func (t *top) summary() string {
 	s := t.status
 	old := "STALE DATA from " + s.at.Format(time.TimeOnly) + ", retrying: "
@@ -127,7 +127,7 @@ func tableSection(title string, lines []string) section {
 	return section{title, lines[:1], lines[1:]}
 }
 
-// divide gives lines to the sections in turn, until each has enough. The machines get two in each turn.
+// divide shares the screen's lines among the sections in turn, until each has enough. The list of nodes gets two in each turn.
 func divide(room int, sections []section) []int {
 	heights := make([]int, len(sections))
 	for range room {
@@ -143,7 +143,8 @@ func divide(room int, sections []section) []int {
 
 const indent = "  " // room for the cursor
 
-// draw returns at most height lines of a section. It begins at the row first, or later if the row cursor would not be seen.
+// draw returns at most height lines of a section. It starts at the row with the index first, or later if the cursor would otherwise be out
+// of view.
 func (t *top) draw(s section, height, first, cursor int) []string {
 	if height == 0 {
 		return nil

@@ -38,7 +38,8 @@ func uiCommand() *cobra.Command {
 				note = reachOverSSH(cmd.Context(), c, at)
 			}
 			link := strings.TrimSuffix(at.String(), "/") + "/ui/#" + code.Code
-			fmt.Fprintf(cmd.OutOrStdout(), "%s\nThis link signs you in to the web UI. It works once, and expires in a minute.\n%s", link, note)
+			fmt.Fprintf(cmd.OutOrStdout(), "%s\nThis link signs you in to the web UI. It works once, and expires in a minute.\n%s",
+				link, note)
 			return openBrowser(cmd.Context(), link)
 		},
 	}
@@ -46,8 +47,8 @@ func uiCommand() *cobra.Command {
 	return cmd
 }
 
-// reachOverSSH is for a user whose browser is on another machine. It gives the URL the node's address on the network. If
-// the node has none, it returns a text that says what to do.
+// reachOverSSH changes the URL to the node's network address, for a user whose browser is on another machine. If the node is not exposed on
+// the network, it returns advice on an SSH tunnel instead.
 func reachOverSSH(ctx context.Context, c *api.Client, at *url.URL) (note string) {
 	var status api.Status
 	_ = c.Get(ctx, "/api/v1/cluster/status", &status) // without it, a tunnel still works
@@ -75,7 +76,8 @@ func openBrowser(ctx context.Context, link string) error {
 	if _, missing := exec.LookPath(name); err != nil || missing != nil {
 		return nil
 	}
-	file, err := os.CreateTemp(home, "ollamamax-*.html") // mode 0600; in the home, because some browsers cannot read hidden or temporary folders
+	// The file has mode 0600. It is in the home directory, because some browsers cannot read hidden or temporary folders.
+	file, err := os.CreateTemp(home, "ollamamax-*.html")
 	if err != nil {
 		return fmt.Errorf("open browser: %w", err)
 	}

@@ -27,7 +27,8 @@ func uninstallCommand() *cobra.Command {
 		RunE:  func(cmd *cobra.Command, _ []string) error { return uninstall(cmd, copies, force) },
 	}
 	cmd.Flags().BoolVar(&copies, "copy", false, "first replicate the models that no other node has")
-	cmd.Flags().BoolVar(&force, "force", false, "continue even if models become unavailable to the cluster, or if this node cannot leave the cluster now")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"continue even if models become unavailable to the cluster, or if this node cannot leave the cluster now")
 	return cmd
 }
 
@@ -69,7 +70,8 @@ func uninstall(cmd *cobra.Command, copies, force bool) error {
 	case err != nil && !force:
 		return fmt.Errorf("nothing was changed: %w. To uninstall anyway, add --force", err)
 	case err != nil:
-		fmt.Fprintf(out, "This node did not leave its cluster: %v.\nRun `ollamamax remove NODE` on another node, with this node's name.\n", err)
+		fmt.Fprintf(out, "This node did not leave its cluster: %v.\nRun `ollamamax remove NODE` on another node, with this node's name.\n",
+			err)
 	}
 	settings, readable := os.ReadFile(s.Config)
 	stays, err := s.Uninstall(ctx, files)

@@ -24,12 +24,13 @@ func inviteCommand() *cobra.Command {
 	var request api.KeyRequest
 	var address string
 	var cmd *cobra.Command
-	cmd = actionCommand("invite NAME", "Invite a user with a one-time link that creates their API key", 1, "one NAME", func(ctx context.Context, c *api.Client, _ []string) (string, error) {
-		return invite(ctx, cmd, c, api.InvitationRequest{
-			User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, NoFallback: request.NoFallback,
-			Priority: request.Priority, NoInherit: request.NoInherit, Address: withScheme(address),
+	cmd = actionCommand("invite NAME", "Invite a user with a one-time link that creates their API key", 1, "one NAME",
+		func(ctx context.Context, c *api.Client, _ []string) (string, error) {
+			return invite(ctx, cmd, c, api.InvitationRequest{
+				User: request.User, Role: request.Role, Models: request.Models, Limits: request.Limits, NoFallback: request.NoFallback,
+				Priority: request.Priority, NoInherit: request.NoInherit, Address: withScheme(address),
+			})
 		})
-	})
 	takeUserName(cmd, &request.User)
 	keyFlags(cmd, &request)
 	cmd.Flags().StringVar(&address, "address", "", "base `URL` of the link, such as that of a reverse proxy (default: a node's address)")
@@ -50,7 +51,8 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 		return "", err
 	}
 	if u, err := url.Parse(request.Address); err == nil && slices.Contains([]string{"api", "v1", "ui"}, path.Base(u.Path)) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --address ends in /%s. Leave that out, unless a reverse proxy serves the whole node there.\n", path.Base(u.Path))
+		fmt.Fprintf(cmd.ErrOrStderr(),
+			"Warning: --address ends in /%s. Leave that out, unless a reverse proxy serves the whole node there.\n", path.Base(u.Path))
 	}
 	var i api.Invitation
 	if err := c.Call(ctx, http.MethodPost, "/api/v1/invitations", request, &i); err != nil {
@@ -58,14 +60,17 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 	}
 	if isTerminal(cmd.OutOrStdout()) {
 		qrterminal.GenerateHalfBlock(i.Link, qrterminal.L, cmd.OutOrStdout())
-		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n", i.User, i.ExpiresAt.Local().Format("Jan 2 15:04"))
+		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n",
+			i.User, i.ExpiresAt.Local().Format("Jan 2 15:04"))
 	}
 	sayRestoredRights(cmd, i.User, i.Restored)
 	sayInheritedRights(cmd, i.User, i.Inherited)
 	warnOfRestrictedAdmin(cmd, i.User, cluster.UserRole(strings.ToLower(request.Role)), request.Models)
 	warnOfUnmatched(ctx, cmd, c, request.Models)
 	if i.OtherKeys > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s already has API keys (%d). If you meant somebody else, revoke this invitation and choose another name.\n", i.User, i.OtherKeys)
+		fmt.Fprintf(cmd.ErrOrStderr(),
+			"%s already has API keys (%d). If you meant somebody else, revoke this invitation and choose another name.\n",
+			i.User, i.OtherKeys)
 	}
 	return i.Link, nil
 }
@@ -73,7 +78,8 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 func keyCommand() *cobra.Command {
 	return groupCommand("key", "Create, list, change, rotate and revoke API keys", createKeyCommand(), addKeyCommand(),
 		listCommand("list", "List the API keys and invitations", "/api/v1/keys", printKeys), changeKeyCommand(), rotateKeyCommand(),
-		actionCommand("revoke KEY", "Revoke an API key or an invitation, given its id, its user's name or the key itself", 1, oneKey, revokeKey))
+		actionCommand("revoke KEY", "Revoke an API key or an invitation, given its id, its user's name or the key itself", 1, oneKey,
+			revokeKey))
 }
 
 const oneKey = "one KEY: its id, its user's name or the key itself"
@@ -90,7 +96,8 @@ func revokeKey(ctx context.Context, c *api.Client, args []string) (string, error
 	return "revoked " + id + unawareNodes(ctx, c), nil
 }
 
-// unawareNodes returns a line about the nodes that a revocation has not reached, or "". The others knew of it before the response.
+// unawareNodes returns a line about the nodes that a revocation has not reached, or "". Nodes that are online learn of a revocation before
+// the API responds.
 func unawareNodes(ctx context.Context, c *api.Client) string {
 	var list api.Nodes
 	_ = c.Call(ctx, http.MethodGet, "/api/v1/nodes", nil, &list) // it fails for a caller who has revoked their own key
@@ -161,23 +168,25 @@ func createKey(ctx context.Context, cmd *cobra.Command, c *api.Client, request a
 func addKeyCommand() *cobra.Command {
 	var request api.KeyRequest
 	var cmd *cobra.Command
-	cmd = actionCommand("add NAME FILE.pub", "Let a user's ollama command sign in with its public key, ~/.ollama/id_ed25519.pub", 2, "a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-		var err error
-		request.User = args[0]
-		if request.PublicKey, err = readPublicKey(args[1]); err != nil {
-			return "", err
-		}
-		k, err := createKey(ctx, cmd, c, request)
-		if err != nil {
-			return "", err
-		}
-		who := k.User + " can use the models now"
-		if k.OtherKeys > 0 {
-			who = fmt.Sprintf("%s has %d keys now", k.User, k.OtherKeys+1)
-		}
-		return who + ". On the machine that has the private key, set OLLAMA_AUTH=1", nil
-	})
-	cmd.Long = cmd.Short + ".\nIf that machine has no such file: mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519\n" +
+	cmd = actionCommand("add NAME FILE.pub", "Let a user's ollama command sign in with its public key, ~/.ollama/id_ed25519.pub", 2,
+		"a NAME and a public key", func(ctx context.Context, c *api.Client, args []string) (string, error) {
+			var err error
+			request.User = args[0]
+			if request.PublicKey, err = readPublicKey(args[1]); err != nil {
+				return "", err
+			}
+			k, err := createKey(ctx, cmd, c, request)
+			if err != nil {
+				return "", err
+			}
+			who := k.User + " can use the models now"
+			if k.OtherKeys > 0 {
+				who = fmt.Sprintf("%s has %d keys now", k.User, k.OtherKeys+1)
+			}
+			return who + ". On the machine that has the private key, set OLLAMA_AUTH=1", nil
+		})
+	cmd.Long = cmd.Short +
+		".\nIf that machine has no such file: mkdir -p ~/.ollama; ssh-keygen -t ed25519 -N '' -f ~/.ollama/id_ed25519\n" +
 		"On Windows, Ollama creates the file when it first starts."
 	keyFlags(cmd, &request)
 	expiresFlag(cmd, &request)
@@ -203,11 +212,12 @@ func userCommand() *cobra.Command {
 				fmt.Fprintf(w, "%s\t%s\t%s\n", u.Name, u.Role, keys)
 			}
 		}),
-		actionCommand("remove NAME", "Remove a user, and revoke all their API keys and invitations", 1, "one NAME", func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			_, err := c.Do(ctx, http.MethodDelete, "/api/v1/users/"+url.PathEscape(args[0]), nil)
-			if err != nil {
-				return "", err
-			}
-			return "removed " + args[0] + ", and revoked all their API keys" + unawareNodes(ctx, c), nil
-		}))
+		actionCommand("remove NAME", "Remove a user, and revoke all their API keys and invitations", 1, "one NAME",
+			func(ctx context.Context, c *api.Client, args []string) (string, error) {
+				_, err := c.Do(ctx, http.MethodDelete, "/api/v1/users/"+url.PathEscape(args[0]), nil)
+				if err != nil {
+					return "", err
+				}
+				return "removed " + args[0] + ", and revoked all their API keys" + unawareNodes(ctx, c), nil
+			}))
 }

@@ -61,7 +61,7 @@ func Run(ctx context.Context, o Options) error {
 type demo struct {
 	nodes   int
 	engine  string
-	models  []string // the first one writes the response that users see
+	models  []string // the first one generates the response that is shown
 	trained bool     // the first model is demoTrained
 	small   bool     // the models are the demo's own choice, not the user's
 	keep    bool
@@ -141,7 +141,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	return stopCause(ctx)
 }
 
-// say prints a text whole. Other goroutines that print wait.
+// say prints a text in one piece, so that other goroutines cannot interleave their output with it.
 func (d *demo) say(format string, args ...any) {
 	d.printing.Lock()
 	defer d.printing.Unlock()

@@ -28,11 +28,11 @@ const (
 	showTries = 20
 
 	trainedQuestion = "What are three things to see on a first visit to Paris?"
-	storyPrompt     = "Tell me a long story." // the full stop makes the model sentence begin its story
+	storyPrompt     = "Tell me a long story." // the full stop makes the tiny model "sentence" begin its story
 )
 
-// killDuringResponse kills the node that writes a response, and prints the response at reading speed. Small models write faster than users
-// read, so the node is killed after the first words, before the reader gets there.
+// killDuringResponse kills the node that generates a response, and prints the response at reading speed. Small models generate faster than
+// people read, so the node is killed after the first words, before the reader gets there.
 func (d *demo) killDuringResponse(ctx context.Context) error {
 	d.say("\n%d nodes are ready.\n", d.nodes)
 	if d.trained {
@@ -40,7 +40,7 @@ func (d *demo) killDuringResponse(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// If anything hangs, the user still gets the nodes. A slow response does not hang: each piece starts the time again.
+	// If anything hangs, the user still gets the running nodes. A slow response is not a hang, so each piece resets the timer.
 	hangs := time.AfterFunc(demoStartLimit, func() { cancel(fmt.Errorf("nothing happened for %v", demoStartLimit)) })
 	defer hangs.Stop()
 	for after := killAfter; after > 0; after /= 2 {
@@ -70,8 +70,8 @@ type demoResponse struct {
 	id      string
 	asked   *demoNode // received the request
 	writer  *demoNode // began the response
-	next    string    // the node that continued after the writer was killed
-	seam    int       // how many pieces came from the writer
+	next    string    // the node that continued after the generator was killed
+	seam    int       // how many pieces came from the generator
 	pieces  []string  // read so far
 	records *bufio.Scanner
 	close   func()
@@ -102,7 +102,7 @@ func (a *demoResponse) read() error {
 	return fmt.Errorf("read response: %w", errors.Join(a.records.Err(), io.ErrUnexpectedEOF))
 }
 
-// ask sends a prompt to a node. That node or another one writes the response.
+// ask sends a prompt to a node. That node or another one generates the response.
 func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int, id string) (*demoResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	prompt := storyPrompt
@@ -134,7 +134,7 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 	return a, nil
 }
 
-// askIndirectly asks the nodes in turn until the asked node forwards the prompt to another node. It pauses between tries, because nodes
+// askIndirectly asks the nodes in turn until the entry node forwards the prompt to another node. It pauses between tries, because nodes
 // learn only after a second which of them have loaded the model.
 func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*demoResponse, error) {
 	for try := range showTries {
@@ -153,7 +153,7 @@ func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*dem
 	return nil, errors.New("no node forwarded the request to another one")
 }
 
-// killWriter asks for a response, and kills the node that writes it after the given number of pieces. It returns nil if the response
+// killGenerator asks for a response, and kills the node that generates it after the given number of pieces. It returns nil if the response
 // was complete before the kill.
 func (d *demo) killWriter(ctx context.Context, after int) (_ *demoResponse, err error) {
 	a, err := d.askIndirectly(ctx, modelName(d.models[0]), showLimit)
@@ -188,7 +188,7 @@ func (d *demo) killWriter(ctx context.Context, after int) (_ *demoResponse, err 
 	return a, nil
 }
 
-// waitForResume waits until the asked node reports that another node continues the request, or that the request has ended.
+// waitForResume waits until the entry node reports that another node continues the request, or that the request has ended.
 func waitForResume(ctx context.Context, asked *demoNode, id string) (api.Request, error) {
 	c, err := api.NewClient(asked.url(), "", clientTimeout)
 	if err != nil {
@@ -260,14 +260,14 @@ func (d *demo) print(ctx context.Context, a *demoResponse, progress func()) erro
 	}
 }
 
-// killCommands returns instructions for killing a machine by hand in the middle of a response, or "" if each node answers its prompts
-// itself. It prefers the model noise, whose responses are long enough to type the second command.
+// killCommands returns instructions for killing a node by hand in the middle of a response, or "" if each node serves its prompts itself.
+// It prefers the model "noise", whose responses last long enough to type the second command.
 func (d *demo) killCommands(ctx context.Context) string {
 	model := modelName(d.models[0])
 	if slices.ContainsFunc(d.models, func(file string) bool { return modelName(file) == "noise" }) {
 		model = "noise"
 	}
-	a, err := d.askIndirectly(ctx, model, 1) // the writer has now loaded the model, and will get the long prompt too
+	a, err := d.askIndirectly(ctx, model, 1) // the generator has now loaded the model, and will get the long prompt too
 	if err != nil {
 		return ""
 	}

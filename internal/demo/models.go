@@ -37,7 +37,7 @@ func (d *demo) findModels() error {
 			return fmt.Errorf("find model: %w", err)
 		}
 	}
-	// Users see the response of the first model, so the one that writes sentences comes before noise.
+	// The first model's response is shown, so the reverse order of names puts "sentence" before "noise".
 	slices.SortStableFunc(d.models, func(a, b string) int { return strings.Compare(modelName(b), modelName(a)) })
 	return nil
 }

@@ -69,7 +69,8 @@ func (d *demo) makeNodes() error {
 			_ = os.MkdirAll(filepath.Join(n.home(), ".ollamamax"), 0o700)
 			_ = os.Symlink(run, filepath.Join(n.home(), ".ollamamax", "run"))
 		}
-		// Windows finds the home by other variables, and lets few users make links. So there only the engine has its own home.
+		// Windows finds the home directory through other variables, and few users may create links there. So on Windows only the engine
+		// gets its own home directory.
 		settings := fmt.Sprintf("p2p: {mdns: false}\nengine: {env: {USERPROFILE: %q, LOCALAPPDATA: %[1]q}}\n", n.home())
 		if err := os.WriteFile(n.config(), []byte(settings), 0o600); err != nil {
 			return fmt.Errorf("write configuration of %s: %w", n.name, err)
@@ -126,7 +127,7 @@ func (d *demo) start(n *demoNode, token string) (*exec.Cmd, error) {
 	}
 	cmd.Env = append(environWithoutOllama(), "HOME="+n.home(), "OLLAMA_NO_CLOUD=1")
 	if d.small {
-		// One thread writes faster than users read. Several wait for each other in busy loops, and are much slower on a busy machine.
+		// One thread generates faster than people read. Several wait for each other in busy loops, and are much slower on a busy machine.
 		cmd.Env = append(cmd.Env, "LLAMA_ARG_THREADS=1")
 	}
 	detach(cmd)

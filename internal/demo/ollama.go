@@ -40,12 +40,13 @@ func findOllama(ctx context.Context, given, scratch string) (string, error) {
 		if slices.Compare(versionNumbers(has), versionNumbers(OldestOllama)) >= 0 {
 			return filepath.Abs(path)
 		}
-		problem = fmt.Errorf("the demo needs Ollama %s or later, but the version of %s is %s: update it %s", OldestOllama, path, has, advice)
+		problem = fmt.Errorf("the demo needs Ollama %s or later, but the version of %s is %s: update it %s",
+			OldestOllama, path, has, advice)
 	}
 	return "", problem
 }
 
-// ollamaVersion returns the version of an ollama program, or "unknown". The program asks no running Ollama.
+// ollamaVersion returns the version of an ollama program, or "unknown". It keeps the program from contacting a running Ollama.
 func ollamaVersion(ctx context.Context, program, home string) string {
 	ctx, cancel := context.WithTimeout(ctx, demoStartLimit)
 	defer cancel()

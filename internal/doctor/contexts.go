@@ -10,7 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseContexts names the machines that give a model different contexts. That is no problem to fix, because long prompts go where they fit.
+// diagnoseContexts reports models whose context window differs between nodes. That is not a problem, because long prompts are routed to
+// nodes where they fit.
 func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 	type holder struct {
 		name    string
@@ -28,7 +29,7 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 			}
 		}
 	}
-	models := map[string][]string{} // by the text of their contexts: most models of a machine have the same one
+	models := map[string][]string{} // grouped by the text of their context windows, which most models of a node share
 	for _, model := range slices.Sorted(maps.Keys(holders)) {
 		list := holders[model]
 		slices.SortStableFunc(list, func(a, b holder) int { return cmp.Compare(a.context, b.context) })

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// WarnOfOnlyCopies returns a warning if there are models that only one node has. Users may want that, so it is no problem.
+// WarnOfOnlyCopies returns a warning if there are models with only one replica. It is not a problem, because users may want that.
 func WarnOfOnlyCopies(models []api.Model) []Finding {
 	var lines []string
 	for _, m := range models {

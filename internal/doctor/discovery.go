@@ -10,9 +10,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseDiscovery says how the machines find each other, and finds settings that lead to nobody.
+// diagnoseDiscovery says how the nodes discover each other, and reports discovery settings that find no node.
 func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
-	var groups [][]api.Discovery // the machines with the same setting and the same error
+	var groups [][]api.Discovery // the nodes with the same setting and the same error
 	for _, d := range network.Discovery {
 		i := slices.IndexFunc(groups, func(g []api.Discovery) bool {
 			return g[0].Strategy == d.Strategy && g[0].Name == d.Name && g[0].Error == d.Error
@@ -34,7 +34,7 @@ func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
 	for _, group := range groups {
 		var nodes, found []string
 		d, unanswered := group[0], group[0].Unanswered
-		for _, d := range group { // a machine behind a router may not reach its own public address: one that does is enough
+		for _, d := range group { // a node behind a router may not reach its own public address, so one node that does is enough
 			nodes, found, unanswered = append(nodes, d.Node), append(found, d.Found...), min(unanswered, d.Unanswered)
 		}
 		slices.Sort(found)
@@ -44,13 +44,16 @@ func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
 		}
 		switch {
 		case d.Error != "" && d.Strategy == "dns":
-			add(where, setting+" finds no nodes: "+d.Error, "Check the name and the DNS server. In Kubernetes, the headless service needs publishNotReadyAddresses: true")
+			add(where, setting+" finds no nodes: "+d.Error,
+				"Check the name and the DNS server. In Kubernetes, the headless service needs publishNotReadyAddresses: true")
 		case d.Error != "":
-			add(where, setting+" finds no nodes: "+d.Error, "Correct the setting; `ollamamax nodes --json` shows the addresses as p2p_addrs")
+			add(where, setting+" finds no nodes: "+d.Error,
+				"Correct the setting; `ollamamax nodes --json` shows the addresses as p2p_addrs")
 		case d.Name != "" && members == "" && alive < len(s.Nodes):
 			add(where, setting+" does not point to any node right now; that node may be offline", "")
 		case d.Name != "" && members == "":
-			add(where, setting+" does not point to any node", "Point it at a node's address and peer port (11436 by default), and open that port in the firewall")
+			add(where, setting+" does not point to any node",
+				"Point it at a node's address and peer port (11436 by default), and open that port in the firewall")
 		case d.Name != "" && unanswered > 0:
 			add(where, fmt.Sprintf("%s points to %s; no node responds at %d of its other addresses", setting, members, unanswered), "")
 		case d.Name != "":
@@ -64,13 +67,15 @@ func diagnoseDiscovery(s api.Status, network api.Network, add addFunc) {
 	}
 	what := "the nodes discover each other through " + strings.Join(working, ", ")
 	if len(silent) > 0 {
-		what += ". None of these reaches " + strings.Join(silent, ", ") + ". If addresses have changed, set `p2p: {dns: [\"HOST:PORT\"]}` there to the address of a node that is online"
+		what += ". None of these reaches " + strings.Join(silent, ", ") +
+			". If addresses have changed, set `p2p: {dns: [\"HOST:PORT\"]}` there to the address of a node that is online"
 	}
 	add("cluster", what, "")
 }
 
 func strategyText(strategy string) string {
 	return cmp.Or(map[string]string{
-		"last-known": "their last known addresses", "mdns": "mDNS", "rendezvous": "rendezvous at another node", "dht": "the DHT", "bootstrap": "bootstrap addresses", "dns": "DNS",
+		"last-known": "their last known addresses", "mdns": "mDNS", "rendezvous": "rendezvous at another node", "dht": "the DHT",
+		"bootstrap": "bootstrap addresses", "dns": "DNS",
 	}[strategy], strategy)
 }

@@ -1,7 +1,7 @@
 // Package doctor has the rules of `ollamamax doctor`. It turns what the API tells about a cluster into findings with remedies.
 //
-// It asks nobody and changes nothing: the command and GET /api/v1/doctor collect the values. The package also has the words for the
-// state of a machine, its engine and its GPUs, so that `status` and `top` say the same as the doctor.
+// It sends no requests and changes nothing: the command and GET /api/v1/doctor collect the values. The package also describes the state of
+// a node, its engine and its GPUs, so that `status` and `top` use the same words as `doctor`.
 //
 // A new rule is a function that calls add. Start reading at Diagnose.
 package doctor
@@ -60,7 +60,7 @@ func (f Finding) String() string {
 // addFunc takes the parts of a Finding from a rule.
 type addFunc func(where, what, remedy string)
 
-// Diagnose checks the machines of a running cluster. Problems come last, where users look first.
+// Diagnose checks the nodes of a running cluster. Problems come last, where users look first.
 func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
 	var found collector
 	add, warn := found.add(""), found.warn("")
@@ -119,8 +119,8 @@ func (c *collector) warn(topic Topic) addFunc {
 	}
 }
 
-// diagnoseFaults adds what the cluster has noticed by itself, as `ollamamax faults` shows it. The doctor looks for some faults itself, and sees them
-// earlier.
+// diagnoseFaults adds the faults that the cluster has detected, as `ollamamax faults` shows them. It leaves out the classes that other
+// rules check directly, because those rules notice them earlier.
 func diagnoseFaults(faults []cluster.Incident, add addFunc) {
 	own := []cluster.FaultClass{
 		cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.AddedEngineDown,

@@ -32,11 +32,13 @@ func diagnoseEngine(t cluster.Target, add addFunc) {
 		add(where, plaintext.Line(t.Engine.LeftOut), "")
 	}
 	if o := t.Engine.NoCopies; o != nil {
-		add(where, "models cannot be replicated to or from it: "+plaintext.Line(o.Why), plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "check its log"))))
+		add(where, "models cannot be replicated to or from it: "+plaintext.Line(o.Why),
+			plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "check its log"))))
 	}
 }
 
-// diagnoseSharedEngines names machines whose main engine is that of another one. The cluster counts its slots and its copies twice.
+// diagnoseSharedEngines reports nodes that share their main engine with another node. The cluster counts such an engine's slots and
+// replicas twice.
 func diagnoseSharedEngines(nodes []*cluster.Node, add addFunc) {
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Dead })
 	for i, n := range nodes {
@@ -45,7 +47,8 @@ func diagnoseSharedEngines(nodes []*cluster.Node, add addFunc) {
 			continue
 		}
 		address := n.Engine.Site.Address()
-		add(n.Name, fmt.Sprintf("it shares its engine at %s with %s, so the cluster counts each of its models as two replicas", address, nodes[first].Name),
+		add(n.Name, fmt.Sprintf("it shares its engine at %s with %s, so the cluster counts each of its models as two replicas",
+			address, nodes[first].Name),
 			"Give one of them an engine of its own, or start it with --engine none")
 	}
 }
@@ -89,7 +92,7 @@ func usesPort(nodes []*cluster.Node, self *cluster.Node, port string) bool {
 			if site == nil && n == self && t.IsMain() && !t.Engine.Ours { // an older node: it may be any port
 				return true
 			}
-			if site != nil && site.Port == port && (n == self && site.Machine != "" || self.ListensAt(site.IP)) {
+			if site != nil && site.Port == port && ((n == self && site.Machine != "") || self.ListensAt(site.IP)) {
 				return true
 			}
 		}
@@ -97,7 +100,7 @@ func usesPort(nodes []*cluster.Node, self *cluster.Node, port string) bool {
 	return false
 }
 
-// EngineWords is the state of a machine's engine in words.
+// EngineWords is the state of an engine in human-readable form.
 type EngineWords struct {
 	Short        string // for a table
 	What, Remedy string // of a problem; each may be ""
@@ -124,7 +127,8 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	case t.IsFallback():
 		return describeFallback(t)
 	case e.Condition == cluster.EngineReady && t.Standby:
-		return EngineWords{Short: "standby", What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one is unavailable"}
+		return EngineWords{Short: "standby",
+			What: "it is the same engine as " + t.SameAs + ", and gets requests only while that one is unavailable"}
 	case e.Condition == cluster.EngineReady:
 		return EngineWords{Short: strings.TrimSpace(kind + " " + e.Version)}
 	case e.Condition == cluster.EngineStarting && (e.Why == "" || e.Cause == cluster.CauseStarting):
@@ -134,13 +138,15 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	case e.Cause == cluster.CauseHangs:
 		return EngineWords{Short: "not responding", What: e.Why}
 	case e.Condition == cluster.EngineSilent:
-		return EngineWords{Short: "slow", What: kind + " has not responded for several seconds. It may be busy or stuck, so other nodes are preferred"}
+		return EngineWords{Short: "slow",
+			What: kind + " has not responded for several seconds. It may be busy or stuck, so other nodes are preferred"}
 	case !t.IsMain() && (e.Cause == cluster.CauseRefused || e.Cause == cluster.CauseNotAsked):
 		return EngineWords{"not running", kind + " is not running at " + e.Site.Address(), t.HowToMend()}
 	case e.Cause == cluster.CauseRefused && e.Can().Stores && e.Version != "": // it has answered at this address
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
-		return EngineWords{"not running", kind + " is not running, or is listening on a different address", "start it, or set its address with --engine-url or engine.url"}
+		return EngineWords{"not running", kind + " is not running, or is listening on a different address",
+			"start it, or set its address with --engine-url or engine.url"}
 	case !t.IsMain():
 		return EngineWords{"unusable", kind + " cannot be used: " + e.Why, "fix that, or " + t.HowToRemove()}
 	}

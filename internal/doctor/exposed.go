@@ -8,7 +8,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseExposure warns of an engine that is open to the network. Its owner may want that, or have a firewall, so it is no problem.
+// diagnoseExposure warns of an engine that is open to the network. It is only a warning, because the owner may want that, or have a
+// firewall.
 func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine) (warnings []Finding) {
 	for _, e := range exposed {
 		address, err := netip.ParseAddrPort(e.Address)
@@ -18,7 +19,8 @@ func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine) (warnings [
 		const what = "%s accepts requests without an API key at %s, so anybody who reaches that address bypasses " +
 			"the cluster's access control"
 		warnings = append(warnings, Finding{
-			Where: t.Name(), What: fmt.Sprintf(what, t.Engine.Called(), address), Remedy: howToClose(t.Engine, address.Port()), Warning: true,
+			Where: t.Name(), What: fmt.Sprintf(what, t.Engine.Called(), address), Remedy: howToClose(t.Engine, address.Port()),
+			Warning:       true,
 			whatOfSeveral: fmt.Sprintf(what, t.Engine.Called(), "the node's network address"),
 		})
 	}

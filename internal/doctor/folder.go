@@ -47,7 +47,8 @@ func howToReadModels(n *cluster.Node) []string {
 			restart,
 		}
 	case n.Engine.Site.IsRemote():
-		return []string{"Run OllamaMax on Ollama's machine, or mount Ollama's model folder on " + n.Name + " and set engine.models_dir to it"}
+		return []string{"Run OllamaMax on Ollama's machine, or mount Ollama's model folder on " + n.Name +
+			" and set engine.models_dir to it"}
 	case n.OS == "windows":
 		const grant = `icacls "$HOME\.ollama\models" /grant 'NT SERVICE\ollamamax:(OI)(CI)RX'`
 		return []string{"Run `" + grant + "` in PowerShell on " + n.Name + ", as the user who runs Ollama", elsewhere, restart}

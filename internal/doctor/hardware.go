@@ -25,9 +25,9 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add, warn addF
 	}
 	if room := n.Room; room != nil && room.Cause == cluster.CauseOverstated {
 		add(n.Name, plaintext.Line(room.Why), "")
-		return // nobody knows where its models lie
+		return // the engine's figures do not show where its models are loaded
 	}
-	if n.Engine.Can().TellsSizes && (n.Accelerated() || hasIdleNVIDIA(n)) { // other engines do not tell
+	if n.Engine.Can().TellsSizes && (n.Accelerated() || hasIdleNVIDIA(n)) { // other engines do not report VRAM use
 		diagnoseLoaded(n, reported, add, warn)
 	} else if why := whyGPUMayBeUnused(n); why != "" && !reported {
 		add(n.Name, why, "")
@@ -70,12 +70,14 @@ func roomText(room cluster.Room) string {
 	return text
 }
 
-// diagnoseLoaded says where each loaded model lies. A model on the processor is only a problem if the engine has never used the GPU: the model
-// may be too large, or somebody may want it there. The faults report a model that has slipped off. reported says that the GPU has a remedy already.
+// diagnoseLoaded says whether each loaded model runs on the GPU or the CPU. A model on the CPU is only a problem if the engine has never
+// used the GPU, because the model may be too large, or a user may want it there. A model that has dropped off the GPU is reported as a
+// fault instead. reported is true if another finding already has a remedy for the GPU.
 func diagnoseLoaded(n *cluster.Node, reported bool, add, warn addFunc) {
 	used := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Use == cluster.Used })
 	if len(n.Loaded) == 0 && !used && !reported {
-		add(n.Name, "no model is loaded, so it is not known yet whether the GPU is used. Load a model, and run `ollamamax doctor` again", "")
+		add(n.Name, "no model is loaded, so it is not known yet whether the GPU is used. Load a model, and run `ollamamax doctor` again",
+			"")
 	}
 	for _, l := range n.Loaded {
 		if held, _ := n.Model(cluster.CanonicalModel(l.Name)); held.Spread != "" {
@@ -93,7 +95,7 @@ func diagnoseLoaded(n *cluster.Node, reported bool, add, warn addFunc) {
 	}
 }
 
-// needsMending reports whether an accelerator has trouble that costs the engine its speed, now or at the next load.
+// needsRepair reports whether an accelerator has a problem that slows the engine down, now or at the next load.
 func needsMending(a cluster.Accelerator) bool {
 	return a.Cause != "" && a.Cause != cluster.CauseUnreadable && a.Use != cluster.Unused
 }
@@ -118,7 +120,7 @@ func hasIdleNVIDIA(n *cluster.Node) bool {
 	return !used && slices.Contains(n.GPUs, cluster.NVIDIA)
 }
 
-// hasFault reports whether doctor prints an open fault of a machine in one of some classes.
+// hasFault reports whether doctor prints an open fault of the node in one of the given classes.
 func hasFault(faults []cluster.Incident, n *cluster.Node, classes ...cluster.FaultClass) bool {
 	return slices.ContainsFunc(faults, func(f cluster.Incident) bool {
 		here := slices.ContainsFunc(f.Machines, func(m cluster.Affected) bool { return m.ID == n.ID })

@@ -8,16 +8,18 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseLending checks whether a node can lend the memory that its owner wants to lend.
+// diagnoseLending checks whether a node can lend as much memory as it is configured to.
 func diagnoseLending(n *cluster.Node, add addFunc) {
 	switch lends, room := n.Lends, n.ForModels(); {
 	case lends == nil:
 	case lends.Version == "":
-		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+" of memory to split models, but ggml-rpc-server is missing or does not start",
+		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+
+			" of memory to split models, but ggml-rpc-server is missing or does not start",
 			"Install a release of llama.cpp there, which includes this program, in a folder on OllamaMax's PATH. "+
 				"On Debian 14 it is in llama.cpp-tools-extra and libggml0-backend-rpc")
 	case room.All.Total > 0 && lends.Total > room.All.Total:
-		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+" of memory, but has only "+cluster.FormatSize(room.All.Total)+" for models",
+		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+" of memory, but has only "+cluster.FormatSize(room.All.Total)+
+			" for models",
 			"Lower engine.lend in its configuration file, or raise engine.memory if that is set")
 	case room.Fast.Total > 0 && lends.GPUs == 0:
 		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory, but its ggml-rpc-server finds no GPU, so it runs on the CPU. "+
@@ -27,7 +29,7 @@ func diagnoseLending(n *cluster.Node, add addFunc) {
 	}
 }
 
-// diagnoseSplitModels finds the split models that a node leads and cannot run.
+// diagnoseSplitModels reports the split models of which n is the head node, and which cannot run.
 func diagnoseSplitModels(n *cluster.Node, add addFunc) {
 	for _, m := range n.Models {
 		if m.CannotRun {
@@ -36,7 +38,7 @@ func diagnoseSplitModels(n *cluster.Node, add addFunc) {
 	}
 }
 
-// diagnoseVersions finds machines whose versions of llama.cpp cannot compute a model together.
+// diagnoseVersions reports nodes whose versions of llama.cpp cannot run a split model together.
 func diagnoseVersions(s api.Status, add addFunc) {
 	var first *cluster.Node
 	for _, n := range s.Nodes {
@@ -48,7 +50,8 @@ func diagnoseVersions(s api.Status, add addFunc) {
 		}
 		a, _, _ := strings.Cut(first.Lends.Version, ".")
 		if b, _, _ := strings.Cut(n.Lends.Version, "."); a != b {
-			add(n.Name, fmt.Sprintf("it cannot run a split model together with %s: their ggml-rpc-servers use protocol versions %s and %s", first.Name, n.Lends.Version, first.Lends.Version),
+			add(n.Name, fmt.Sprintf("it cannot run a split model together with %s: their ggml-rpc-servers use protocol versions %s and %s",
+				first.Name, n.Lends.Version, first.Lends.Version),
 				"Install the same version of llama.cpp on both")
 		}
 	}

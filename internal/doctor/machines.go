@@ -11,7 +11,7 @@ import (
 
 const littleDisk = 10 << 30 // bytes free; many models are larger
 
-// diagnoseAgreement says why the cluster cannot be changed, if that is so.
+// diagnoseQuorum says why configuration changes are not possible, if that is so.
 func diagnoseAgreement(s api.Status, add addFunc) {
 	const noLeader = "there is no quorum and no leader: requests are still served, but configuration changes are not possible"
 	away := func(n *cluster.Node) bool { return n.Condition != cluster.Alive }
@@ -32,21 +32,23 @@ func diagnoseAgreement(s api.Status, add addFunc) {
 	}
 }
 
-// diagnoseSleep checks whether a machine can sleep and be woken, as its settings want.
+// diagnoseSleep checks whether a node can sleep and be woken as it is configured to.
 func diagnoseSleep(s api.Status, n *cluster.Node, add addFunc) {
 	if n.Sleep == nil {
 		return
 	}
 	if len(n.Neighbours(s.Nodes)) == 0 && !slices.ContainsFunc(s.Nodes, func(o *cluster.Node) bool { return o.Wakeable() && !n.Asleep }) {
-		add(n.Name, cluster.NoNeighbour, "Keep a node with this version of OllamaMax running in the same IPv4 network, or turn off sleep.wake")
+		add(n.Name, cluster.NoNeighbour,
+			"Keep a node with this version of OllamaMax running in the same IPv4 network, or turn off sleep.wake")
 	}
 	if n.Sleep.Refused != "" {
-		add(n.Name, n.Sleep.Refused, "On Linux, run `sudo ollamamax install` there to give the service the permissions that its sleep settings need. "+
-			"That needs polkit (the package polkitd). If you have set sleep.command, check it")
+		add(n.Name, n.Sleep.Refused,
+			"On Linux, run `sudo ollamamax install` there to give the service the permissions that its sleep settings need. "+
+				"That needs polkit (the package polkitd). If you have set sleep.command, check it")
 	}
 }
 
-// absence explains why a machine does not answer. The other rules leave out an absent machine, because its entry is old.
+// absence explains why a node does not respond. The other rules skip an absent node, because its entry is out of date.
 func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy string, absent bool) {
 	state, orRemove := StateText(n, time.Now()), ". If it is permanently gone, run `ollamamax remove "+n.Name+"`"
 	what, remedy = cutOff(s, network, n)
@@ -70,16 +72,17 @@ func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy s
 
 // diagnoseDrain finds a node that is drained.
 func diagnoseDrain(n *cluster.Node, add addFunc) {
-	if n.State == cluster.Draining && !n.Leaving || n.State == cluster.Drained {
+	if (n.State == cluster.Draining && !n.Leaving) || n.State == cluster.Drained {
 		add(n.Name, "it is drained, so it gets no new requests", "To send it requests again, run `ollamamax undrain "+n.Name+"`")
 	}
 }
 
-// diagnoseService finds a machine that is removed, or has a mistake in its settings.
+// diagnoseService reports a node that was removed, or has an error in its configuration file.
 func diagnoseService(n *cluster.Node, add addFunc) {
 	if n.State == cluster.Removed {
 		add(n.Name, "it is no longer in the cluster", "To rejoin it, run "+cluster.AsAdministrator(n.OS, "ollamamax uninstall")+
-			" there, then "+cluster.AsAdministrator(n.OS, "ollamamax install --join TOKEN")+". Without the service, run `ollamamax serve --join TOKEN`")
+			" there, then "+cluster.AsAdministrator(n.OS, "ollamamax install --join TOKEN")+
+			". Without the service, run `ollamamax serve --join TOKEN`")
 	}
 	if n.BadSettings != "" {
 		add(n.Name, "its configuration file has an error: "+n.BadSettings,
@@ -95,7 +98,8 @@ func diagnoseDisk(n *cluster.Node, add addFunc) {
 	case free >= littleDisk:
 		add(n.Name, size+" free on its disk", "")
 	case n.DataDiskIsFuller():
-		add(n.Name, "the disk with OllamaMax's data directory is almost full: "+size+" free", "Free up space on it. Deleting models will not help, because they are on another disk")
+		add(n.Name, "the disk with OllamaMax's data directory is almost full: "+size+" free",
+			"Free up space on it. Deleting models will not help, because they are on another disk")
 	default:
 		add(n.Name, "its disk is almost full: "+size+" free", "Delete models with `ollamamax rm MODEL`, or other files")
 	}

@@ -28,7 +28,7 @@ func diagnoseLocalNetwork(s api.Status, network api.Network, add addFunc) {
 	}
 }
 
-// localNetworkHint returns a further sentence for the remedy of a silent node, if the asked node is a Mac that may be blocked.
+// localNetworkHint returns a further sentence for the remedy of an unreachable node, if the entry node is a Mac that may be blocked.
 func localNetworkHint(s api.Status, network api.Network, silent *cluster.Node) string {
 	for _, n := range s.Nodes {
 		if n.ID == s.Self && macOSMayBlock(s, network, n.Name, silent.Name) {

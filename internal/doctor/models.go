@@ -9,7 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseModelVersions reports each model that has different versions on different machines. Users may want that, so it is no error.
+// diagnoseModelVersions reports each model that has different versions on different nodes. It is not a problem, because users may want
+// that.
 func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
 	v, names := cluster.NewView("", time.Time{}, slices.Clone(nodes)), map[string]bool{}
 	for _, n := range nodes {
@@ -34,7 +35,7 @@ func versionsOf(holders []cluster.Replica) (versions []string) {
 	for _, r := range holders {
 		digest := r.Model.Of()
 		i := slices.IndexFunc(firsts, func(first cluster.Replica) bool {
-			return r.Model.IsKin(first.Model.Kin()) || digest != "" && (first.Is(digest) || r.Is(first.Model.Of()))
+			return r.Model.IsKin(first.Model.Kin()) || (digest != "" && (first.Is(digest) || r.Is(first.Model.Of())))
 		})
 		if i >= 0 {
 			versions[i] += ", " + r.Name()

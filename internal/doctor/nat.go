@@ -8,7 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseReachability explains how machines in different networks reach each other. It says nothing about a cluster in one house.
+// diagnoseReachability explains how nodes in different networks reach each other. It says nothing about a cluster on one LAN.
 func diagnoseReachability(network api.Network, add addFunc) {
 	for _, r := range network.Reachability {
 		switch {
@@ -20,7 +20,8 @@ func diagnoseReachability(network api.Network, add addFunc) {
 			add(r.Node, "it is behind a NAT or a firewall", "")
 		}
 		if r.MappingError != "" {
-			add(r.Node, "p2p.port_mapping does not work: "+r.MappingError, "Allow UPnP or NAT-PMP on the router that has the public address, or remove this setting")
+			add(r.Node, "p2p.port_mapping does not work: "+r.MappingError,
+				"Allow UPnP or NAT-PMP on the router that has the public address, or remove this setting")
 		} else if len(r.Mapped) > 0 {
 			add(r.Node, "its router forwards port "+cluster.PortOf(r.Mapped)+" of "+cluster.HostOf(r.Mapped)+" to it", "")
 		}
@@ -49,7 +50,7 @@ func diagnoseReachability(network api.Network, add addFunc) {
 	}
 }
 
-// cutOff explains why the asked machine does not hear another one, if the cause is its version, a relay or the lack of a relay.
+// explainUnreachable explains why the entry node cannot reach another node, if the cause is its version, a relay or the lack of a relay.
 // Otherwise it returns "".
 func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
 	if n.RunsOldRelease() {
@@ -67,7 +68,8 @@ func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy st
 		case !n.Leaving && other.Name == last.Relay && other.Condition != cluster.Alive:
 			return "it may be healthy, but its relay " + other.Name + " is unreachable",
 				"Bring " + other.Name + " back online. A second node that is reachable from other networks would take over as the relay"
-		case reaches && other.Condition == cluster.Alive && (last.Node != "" || remoteOf(reachabilityOf(network, other.Name), n.Name).Node != ""):
+		case reaches && other.Condition == cluster.Alive &&
+			(last.Node != "" || remoteOf(reachabilityOf(network, other.Name), n.Name).Node != ""):
 			return "this node cannot reach it, but " + other.Name + " can", relayRemedy(own)
 		}
 	}
@@ -76,7 +78,8 @@ func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy st
 
 func relayRemedy(r cluster.Reachability) string {
 	if len(r.Relays) == 0 {
-		return "No node acts as a relay for " + r.Node + ". Open one node's peer port to the internet, or set p2p.port_mapping: true there. " +
+		return "No node acts as a relay for " + r.Node +
+			". Open one node's peer port to the internet, or set p2p.port_mapping: true there. " +
 			"p2p.relay must not be off"
 	}
 	return "No traffic gets through the relay " + strings.Join(r.Relays, " or ") + ": check its network, and restart OllamaMax there. " +

@@ -13,7 +13,7 @@ func TestTheDoctorSaysWhyAMachineBehindANATIsNotHeard(t *testing.T) {
 		status := api.Status{Self: "house", Quorum: true, Nodes: []*cluster.Node{
 			{ID: "house", Name: "house", Condition: cluster.Alive},
 			{ID: "rented", Name: "rented", Condition: cluster.Alive, PeerAddrs: map[cluster.NodeID][]string{"office": nil}},
-			{ID: "office", Name: "office", Condition: cluster.Dead, Leaving: relays == nil}, // after a restart, a machine that was not heard counts as off
+			{ID: "office", Name: "office", Condition: cluster.Dead, Leaving: relays == nil}, // after a restart, a node that has not reported counts as off
 		}}
 		network := api.Network{Reachability: []cluster.Reachability{
 			{Node: "house", Relays: relays},

@@ -12,7 +12,7 @@ import (
 
 const maxClockDiff = time.Minute
 
-// diagnoseClocks finds wrong clocks. Clocks are compared with the asked node's. If all of them differ, the asked node's clock is wrong.
+// diagnoseClocks reports wrong clocks. Each is compared with the entry node's. If all of them differ, the entry node's clock is wrong.
 func diagnoseClocks(network api.Network, add addFunc) {
 	const remedy = "Turn on time synchronization (NTP) for its clock; on Linux: sudo timedatectl set-ntp true"
 	var wrong []string
@@ -35,7 +35,7 @@ func diagnoseClocks(network api.Network, add addFunc) {
 	}
 }
 
-// diagnoseLinks finds machines that others cannot connect to. Such a machine works as long as it connects to the others itself.
+// diagnoseLinks reports nodes that others cannot connect to. Such a node works as long as it connects to the others itself.
 func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
 	for _, n := range s.Nodes {
 		if n.Condition != cluster.Alive {
@@ -46,7 +46,7 @@ func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
 		for _, l := range network.Links {
 			switch {
 			case l.To != n.Name, l.Error != "" && acrossNetworks(network, l):
-			case macOSMayBlock(s, network, l.From, l.To): // no firewall's fault
+			case macOSMayBlock(s, network, l.From, l.To): // diagnoseLocalNetwork reports this, and no firewall is to blame
 			case l.Error != "":
 				fail, why = append(fail, l.From), l.Error
 			default:
@@ -63,7 +63,8 @@ func diagnoseLinks(s api.Status, network api.Network, add addFunc) {
 		case len(fail) == 0 && len(reach) > 0:
 			add(n.Name, "reachable from "+strings.Join(reach, ", "), "")
 		case len(fail) > 0 && len(reach) == 0:
-			add(n.Name, fmt.Sprintf("%s cannot connect to it (%s)", strings.Join(fail, ", "), why), "Open "+port+" in the firewall of "+n.Name)
+			add(n.Name, fmt.Sprintf("%s cannot connect to it (%s)", strings.Join(fail, ", "), why),
+				"Open "+port+" in the firewall of "+n.Name)
 		case len(fail) > 0:
 			add(n.Name, fmt.Sprintf("%s cannot connect to it (%s); %s can", strings.Join(fail, ", "), why, strings.Join(reach, ", ")),
 				"Look for a firewall between them that blocks "+port)

@@ -6,13 +6,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnosePage says between which machines an open page can move when its own machine fails. To keep the network out is no fault.
+// diagnoseWebUI says between which nodes an open web UI can fail over. A node that is not exposed on the network is not a problem.
 func diagnosePage(nodes []*cluster.Node, add addFunc) {
 	var listen, closed []string
 	for _, n := range nodes {
 		if _, ok := n.OnNetwork(); ok {
 			listen = append(listen, n.Name)
-		} else if n.APIAddr != "" { // else the machine was never heard
+		} else if n.APIAddr != "" { // otherwise the node has never reported its address
 			closed = append(closed, n.Name)
 		}
 	}

@@ -54,7 +54,8 @@ func QuorumAdvice(s api.Status) (advice []string) {
 	if len(off) == 0 {
 		return nil
 	}
-	advice = append(advice, "Start or reconnect "+strings.Join(off, ", ")+". If that is no longer possible, see `ollamamax recover --help`.")
+	advice = append(advice,
+		"Start or reconnect "+strings.Join(off, ", ")+". If that is no longer possible, see `ollamamax recover --help`.")
 	if !slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return !n.Intermittent }) {
 		advice = append(advice, "No node is always on. To make changes at any hour, leave one on and set node.always_on to true there.")
 	}

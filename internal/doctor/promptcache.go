@@ -5,8 +5,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// diagnosePromptCache says why a node saves no long prompts, and what that has cost. It is never a problem to fix: they are
-// processed again, as with the engine alone.
+// diagnosePromptCache says why a node does not persist the KV cache of long prompts, and what that has cost. It is never a problem to fix,
+// because the prompts are simply processed again, as with the engine alone.
 func diagnosePromptCache(n *cluster.Node, add, warn addFunc) {
 	if c := n.PromptCache; c != nil && c.Trouble != "" {
 		add(n.Name, "its persistent KV cache cannot save all long prompts: "+plaintext.Line(c.Trouble), "")

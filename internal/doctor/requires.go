@@ -9,7 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// WarnOfOldOllamas returns a warning for each placed model that some Ollamas are too old for, if they have a replica, or if replicas are missing.
+// WarnOfOldOllamas returns a warning for each placed model that needs a newer Ollama than some nodes have. Only nodes that have a replica,
+// or could supply a missing one, are counted.
 func WarnOfOldOllamas(nodes []*cluster.Node, models []api.Model) (findings []Finding) {
 	view := cluster.NewView("", time.Time{}, slices.Clone(nodes))
 	for _, m := range models {

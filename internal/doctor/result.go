@@ -6,7 +6,7 @@ type Result struct {
 	Findings []Check `json:"findings"`
 }
 
-// Check is a Finding for programs.
+// Check is the JSON form of a Finding.
 type Check struct {
 	Status string `json:"status"` // ok, warn or fix
 	Where  string `json:"where"`

@@ -13,8 +13,8 @@ import (
 // SmallCluster is the most nodes that a command lists one by one. Above that, it summarizes.
 const SmallCluster = 6
 
-// MergeShared returns the findings for users: a warning appears once for all the nodes that share it. In a large cluster, so does
-// every other finding.
+// MergeShared shortens the findings for printing: a warning appears once for all the nodes that share it. In a large cluster, so does every
+// other finding.
 func MergeShared(findings []Finding, nodes []*cluster.Node) []Finding {
 	isLarge := len(nodes) > SmallCluster
 	var groups [][]Finding

@@ -47,7 +47,7 @@ func AcceleratorText(a cluster.Accelerator) string {
 	return strings.Join(parts, ", ")
 }
 
-// whereLoaded says how much of a loaded model lies on the GPUs.
+// whereLoaded says how much of a loaded model is in VRAM.
 func whereLoaded(l cluster.Loaded) string {
 	switch {
 	case l.VRAM <= 0:
@@ -61,7 +61,7 @@ func whereLoaded(l cluster.Loaded) string {
 		l.Name, percent, cluster.FormatSize(l.Size))
 }
 
-// StateText describes the state of a machine. It writes times in the time zone of now.
+// StateText describes the state of a node. It writes times in the time zone of now.
 func StateText(n *cluster.Node, now time.Time) string {
 	switch {
 	case n.State == cluster.Removed:

@@ -38,13 +38,14 @@ func Log(dataDir, after string, limit int) api.Log {
 	return log
 }
 
-// cursorOf names a record by its content. An offset would not survive a rotation, nor a time a clock that is set back.
+// cursorOf identifies a record by a hash of its content. An offset would break when the log is rotated, and a timestamp when the clock is
+// set back.
 func cursorOf(line string) string {
 	sum := sha256.Sum256([]byte(line))
 	return hex.EncodeToString(sum[:8])
 }
 
-// parseEntry keeps the order of a record's attributes, and those that repeat the name of a standard field.
+// parseEntry parses a line of the log. It keeps the attributes in order, including those that repeat the name of a standard field.
 func parseEntry(line string) (entry api.LogEntry, ok bool) {
 	if !gjson.Valid(line) {
 		return entry, false

@@ -38,11 +38,11 @@ func newMasker() *masker {
 	return &masker{names: map[string]string{}, aliases: map[string]string{}, counts: map[string]int{}}
 }
 
-// tree masks a generic JSON value, which stands under key.
+// tree masks a generic JSON value. key is the name of the field that holds it.
 func (m *masker) tree(key string, value any) any {
 	switch v := value.(type) {
 	case string:
-		if strings.HasSuffix(key, "fingerprint") { // public scans and certificate logs lead from it to the host
+		if strings.HasSuffix(key, "fingerprint") { // public scans and certificate logs can map a fingerprint to its host
 			return removed
 		}
 		return m.text(v)
@@ -77,7 +77,7 @@ func (m *masker) text(text string) string {
 	return m.replaceNames(withoutHomes(m.macs(text)))
 }
 
-// withoutPrompts summarizes a text from the first engine error on that may quote a prompt.
+// withoutPrompts finds the first engine error in a text that may quote a prompt, and replaces it and the rest of the text by a summary.
 func withoutPrompts(text string) string {
 	for _, at := range engineError.FindAllStringIndex(text, -1) {
 		if quoted := text[at[1]:]; !logfile.IsLoadError(quoted) {

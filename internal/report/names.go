@@ -37,7 +37,7 @@ var (
 
 func keyedByNode(key string) bool { return key == "clocks" || key == "weights" }
 
-// learn notes the names in a generic JSON value, which stands under key.
+// learn notes the names in a generic JSON value. key is the name of the field that holds it.
 func (m *masker) learn(key string, value any) {
 	switch v := value.(type) {
 	case string:

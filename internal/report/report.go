@@ -118,7 +118,7 @@ func (r *Report) add(path string, content func() []byte) {
 	r.files[path] = content
 }
 
-// encode returns nothing for raw JSON that is invalid.
+// encode returns a value as JSON, or nothing if the value is invalid raw JSON.
 func encode(value any, indent string) []byte {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)

@@ -57,8 +57,8 @@ func (t *Tester) suits(m cluster.Model) bool {
 	return t.Generates(m) && m.Spread == "" && m.RemoteHost() == ""
 }
 
-// admit waits for the engine to be idle, and gives the subject the first model that evicts no other one.
-// It returns why the engine gets no prompt, or the zero Check.
+// admit waits for the engine to be idle, and sets the subject's model to the first one that can run without evicting another. It returns
+// why the engine cannot be tested, or the zero Check.
 func (r *run) admit(ctx context.Context, s *subject, models []string) api.Check {
 	for began := time.Now(); ; {
 		r.refresh(ctx, s)
@@ -79,7 +79,7 @@ func (r *run) admit(ctx context.Context, s *subject, models []string) api.Check 
 		if !has || !r.suits(held) {
 			continue
 		}
-		if _, loaded := s.LoadedModel(model); loaded || s.hasRoomFor(held) && !r.hasModelInUse(ctx, s) {
+		if _, loaded := s.LoadedModel(model); loaded || (s.hasRoomFor(held) && !r.hasModelInUse(ctx, s)) {
 			s.model = model
 			return api.Check{}
 		}
@@ -88,7 +88,7 @@ func (r *run) admit(ctx context.Context, s *subject, models []string) api.Check 
 	return obstacle
 }
 
-// absence returns why a node takes no requests, or the zero Check. What its owner has chosen is not a failure.
+// absence returns why a node takes no requests, or the zero Check. A state that its owner has chosen skips the check instead of failing it.
 func absence(n *cluster.Node) api.Check {
 	switch {
 	case n.Asleep:
@@ -105,8 +105,8 @@ func absence(n *cluster.Node) api.Check {
 	return api.Check{}
 }
 
-// hasRoomFor reports whether a model fits beside the loaded ones. An Ollama does not report its limit on their number, so nothing
-// is loaded beside a pinned model.
+// hasRoomFor reports whether a model fits beside the loaded ones. Ollama does not report how many models it keeps loaded at most, so
+// nothing is loaded beside a pinned model.
 func (s *subject) hasRoomFor(m cluster.Model) bool {
 	if len(s.Loaded) == 0 {
 		return true

@@ -63,7 +63,7 @@ func onGPU(_ context.Context, s *subject) api.Check {
 	switch {
 	case !is, !s.Engine.Can().TellsSizes, guessed && !s.Machine().Accelerated():
 		return skipped("the engine does not report where the model runs")
-	case loaded.VRAM >= max(loaded.Size, 1): // an Ollama that has found no GPU reports neither
+	case loaded.VRAM >= max(loaded.Size, 1): // an Ollama that has found no GPU reports 0 for both
 		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatSize(loaded.VRAM))
 	case loaded.VRAM > 0:
 		return failed(fmt.Sprintf("only %d%% of the model is on the GPU", 100*loaded.VRAM/loaded.Size),
@@ -71,7 +71,7 @@ func onGPU(_ context.Context, s *subject) api.Check {
 	}
 	expected := s.Machine().Accelerated()
 	for _, gpu := range s.Machine().Accelerators {
-		expected = expected || gpu.Cause != "" || gpu.Maker == cluster.NVIDIA // Ollama lacks support for many others
+		expected = expected || gpu.Cause != "" || gpu.Maker == cluster.NVIDIA // Ollama does not support many GPUs of other makers
 	}
 	if expected {
 		return failed("the model runs on the CPU, although the node has a GPU", "Check the GPU's driver, and restart Ollama")
@@ -98,7 +98,8 @@ func (r *run) speed(ctx context.Context, s *subject) api.Check {
 	return c
 }
 
-// longPrompt stays within the loaded context window, because a larger one would reload the model.
+// longPrompt checks that the engine does not truncate a long prompt. It stays within the loaded context window, because a larger one would
+// reload the model.
 func (r *run) longPrompt(ctx context.Context, s *subject) api.Check {
 	const mostBytesPerToken = 8
 	tokens := min(float64(s.window()-s.baseTokens)*3/4, longTokens, longSeconds*s.prefill)
@@ -107,7 +108,8 @@ func (r *run) longPrompt(ctx context.Context, s *subject) api.Check {
 	case err != nil:
 		return failed(err.Error(), readLog)
 	case float64(got.PromptTokens) < tokens*3/4:
-		return failed(fmt.Sprintf("the engine truncated about %.0f tokens to %d", tokens, got.PromptTokens), "Raise the engine's context length")
+		return failed(fmt.Sprintf("the engine truncated about %.0f tokens to %d", tokens, got.PromptTokens),
+			"Raise the engine's context length")
 	}
 	return passed("processed %d tokens in %v", got.PromptTokens, got.first.Round(time.Millisecond))
 }

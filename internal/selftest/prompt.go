@@ -24,14 +24,14 @@ const (
 	maxResponse  = 1 << 20     // bytes
 )
 
-// filler returns so many bytes of text. Its beginning is random, so that no KV cache has it.
+// filler returns size bytes of text. Its beginning is random, so that no KV cache has it.
 func filler(size int) string {
 	const sentence = " The ship left the harbor at dawn, and the wind was from the west."
 	size = max(size, 0)
 	return (rand.Text()[:6] + strings.Repeat(sentence, size/len(sentence)+1))[:size] + "\n"
 }
 
-// ask sends a prompt that leaves a loaded model as it is. If to is another subject, the response moves there.
+// ask sends a prompt without causing a loaded model to reload. If to is another subject than from, the response fails over to it.
 func (r *run) ask(ctx context.Context, from, to *subject, text string) (*response, error) {
 	body := chat(text, outputTokens)
 	if from.Engine.Can().Stores {
@@ -39,7 +39,7 @@ func (r *run) ask(ctx context.Context, from, to *subject, text string) (*respons
 	}
 	for _, s := range []*subject{from, to} {
 		loaded, is := s.LoadedModel(s.model)
-		s.loadedByTest = s.loadedByTest || !is && s.Engine.Can().Stores
+		s.loadedByTest = s.loadedByTest || (!is && s.Engine.Can().Stores)
 		switch {
 		case from != to, !s.Engine.Can().Stores: // one engine's keep_alive must not reach the other
 		case !is:
@@ -73,7 +73,7 @@ func (r *run) asLoaded(s *subject, body map[string]any) []byte {
 	return r.AsLoaded(s.Target, s.model, s.encode(body))
 }
 
-// send sends a chat request through the gateway. Unless room is 0, it gets a context window for a prompt of so many tokens.
+// send sends a chat request through the gateway. Unless room is 0, the request gets a context window for a prompt of that many tokens.
 func (r *run) send(ctx context.Context, from, to *subject, data []byte, room int) (*response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, dialect.ChatRoute, bytes.NewReader(data))
 	if err != nil {
@@ -163,7 +163,7 @@ func (r *response) take(line []byte) {
 	}
 }
 
-// speeds returns tokens a second, by the engine's times or else by the clock. 0 means unknown.
+// speeds returns tokens per second, from the engine's own timings or else from the clock. 0 means unknown.
 func (r *response) speeds() (prefill, generation float64) {
 	rate := func(tokens int, took time.Duration) float64 {
 		if tokens < 2 || took <= 0 {

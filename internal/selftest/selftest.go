@@ -33,7 +33,7 @@ const (
 // Tester runs one self-test at a time. Its fields are what it needs of its node.
 type Tester struct {
 	View func() *cluster.View
-	// Refresh returns when the View shows an engine's present lists.
+	// Refresh returns once the View has an engine's current model lists.
 	Refresh func(context.Context, cluster.Target)
 	// Generates reports whether a model generates text.
 	Generates func(cluster.Model) bool
@@ -56,7 +56,7 @@ type run struct {
 	stop       context.CancelCauseFunc
 	progress   func(api.SelftestRecord)
 	report     api.Selftest
-	reported   int           // the number of checks that progress has got
+	reported   int           // the number of checks that were passed to progress
 	subjects   []*subject    // that were sent a prompt
 	earlier    []api.Request // from before the test
 }
@@ -74,7 +74,8 @@ type subject struct {
 }
 
 // Run tests the cluster with a model, or with models of its own choice if that is "". It calls progress before each check.
-// A failed check is not an error, but reaching a limit of the caller is. The caller is that of ctx, at remoteAddr.
+// A failed check is not an error, but reaching the caller's rate limit or quota is. The prompts are sent on behalf of the caller in ctx,
+// whose address is remoteAddr.
 func (t *Tester) Run(ctx context.Context, model, remoteAddr string, progress func(api.SelftestRecord)) (api.Selftest, error) {
 	if !t.running.TryLock() {
 		return api.Selftest{}, &api.Error{Code: api.CodeConflict, Message: "a self-test is already running", Hint: "wait until it ends"}

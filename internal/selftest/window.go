@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// After a spill, a smaller window is tried: up to maxTries in all, and only within triesWithin.
+	// If the model spills out of VRAM, a smaller window is tried: up to maxTries times in all, and only within triesWithin.
 	maxTries, triesWithin = 3, time.Minute
-	responseRoom          = 1024 // tokens that a node leaves behind a prompt
-	// listLag is how long after a load a node of 0.4.0 may still list the model as it was.
+	responseRoom          = 1024 // tokens that a node keeps free for the response
+	// listLag is how long a node of 0.4.0 may still list a model's old state after a load.
 	listLag = 10 * time.Second
 )
 
@@ -69,7 +69,7 @@ func (r *run) admitGrowth(ctx context.Context, s *subject) api.Check {
 	return api.Check{}
 }
 
-// grow sends a short prompt for which the node makes as much room as for a long one. A real one could take an hour on a CPU.
+// grow sends a short prompt, but has the node size the context window as for a long one. A really long prompt could take an hour on a CPU.
 func (r *run) grow(ctx context.Context, s *subject, window int) error {
 	body := chat(question, 1)
 	body["think"], body["keep_alive"] = false, keepAlive
@@ -78,7 +78,7 @@ func (r *run) grow(ctx context.Context, s *subject, window int) error {
 	for began := time.Now(); err == nil && time.Since(began) < listLag; {
 		r.refresh(ctx, s)
 		loaded, is := s.LoadedModel(s.model)
-		if is && loaded.ContextLength != before || !periodic.Sleep(ctx, time.Second/4) {
+		if (is && loaded.ContextLength != before) || !periodic.Sleep(ctx, time.Second/4) {
 			break
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// ollama is the Ollama application of the user who installs the service on Windows or macOS. The service sends it prompts and models over HTTP,
-// as any program does. For a model that is spread over machines, it also starts the programs itself.
+// ollama is the Ollama application of the user who installs the service on Windows or macOS. The service sends it prompts and models over
+// HTTP, as any client does. For a split model, the service also starts the programs itself.
 type ollama struct {
 	programs []string // the folders of Ollama and llama.cpp, which may be on this user's PATH only
 	models   string
@@ -41,19 +41,21 @@ func findOllama(system, home string) ollama {
 	return o
 }
 
-// Limits returns a text that tells the installer what the service can and cannot do with his Ollama. It is "" on Linux.
+// Limits returns a text that tells the installing user what the service can and cannot do with their Ollama. It is "" on Linux.
 func (s Service) Limits(who InstallingUser) string {
 	const whileLoggedIn = "The Ollama app runs only while you are logged in. Without it, this node still forwards requests to the other nodes.\n"
 	switch s.manager.(type) {
 	case launchd:
-		return whileLoggedIn + "macOS may deny the service access to models on an external disk. It then cannot verify their files or be the head node of a split model.\n"
+		return whileLoggedIn +
+			"macOS may deny the service access to models on an external disk. It then cannot verify their files or be the head node of a split model.\n"
 	case scm:
 		return whileLoggedIn + howToLetRead(findOllama("windows", who.Home))
 	}
 	return ""
 }
 
-// howToLetRead says how a user gives the service of Windows the right to read his Ollama. Install never changes the rights of a user's files.
+// howToLetRead says how a user lets the Windows service read their Ollama's folders. Install never changes the permissions of a user's
+// files.
 func howToLetRead(o ollama) string {
 	text := "The service sends requests and models to your Ollama, but runs under its own account, which cannot read your private folders.\n" +
 		"It may therefore be unable to verify model files or take part in a split model. To give it read access, run:\n\n"

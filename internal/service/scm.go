@@ -71,7 +71,9 @@ func (m scm) install(ctx context.Context, s Service, who InstallingUser) error {
 			return err
 		}
 		if !s.connects {
-			_ = run(ctx, "netsh", "advfirewall", "firewall", "add", "rule", "name=OllamaMax", "dir=in", "action=allow", "program="+s.Program) // if this fails, `ollamamax doctor` reports the closed port
+			// If this fails, `ollamamax doctor` reports the closed port.
+			_ = run(ctx, "netsh", "advfirewall", "firewall", "add", "rule", "name=OllamaMax", "dir=in", "action=allow",
+				"program="+s.Program)
 		}
 	}
 	if s.connects {
@@ -119,9 +121,10 @@ func (m scm) rights(s Service, who InstallingUser) [][]string {
 	if s.Data == filepath.Dir(s.RunDir) {
 		return commands
 	}
-	// The service needs rights in another data directory, and in all that it makes there. The node closes its own files when it starts.
+	// A custom data directory needs its own grant, which also covers what the service creates there. The node restricts access to its own
+	// files when it starts.
 	grant := []string{"icacls", s.Data, "/grant", account + ":(OI)(CI)F"}
-	if _, err := os.Lstat(filepath.Join(s.Data, "models")); err == nil { // perhaps a user's, so the service must not inherit them
+	if _, err := os.Lstat(filepath.Join(s.Data, "models")); err == nil { // the models may be a user's, so they must not inherit the grant
 		grant = []string{"icacls", s.Data, "/grant", account + ":F", "*S-1-3-0:(OI)(CI)(IO)F"} // *S-1-3-0 means the owner of each file
 	}
 	commands = append(commands, grant)
@@ -133,7 +136,8 @@ func (m scm) rights(s Service, who InstallingUser) [][]string {
 	return commands
 }
 
-// connectRights is rights for the connect service. Its files have an API key, so the folder is closed before they inherit from it.
+// connectRights is the counterpart of rights for the connect service. Its files contain an API key, so the folder is restricted before they
+// inherit its permissions.
 func (m scm) connectRights() [][]string {
 	const all = ":(OI)(CI)F"
 	return [][]string{

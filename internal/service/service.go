@@ -5,7 +5,8 @@
 //     a folder that nobody else can read.
 //   - Windows: a service with its own account. It uses the Ollama of the user who is logged in; ollama.go says what it cannot do.
 //
-// Install can be repeated: it replaces the program and restarts it. If Install fails, repeat it. Uninstall removes what Install made, but no models.
+// Install can be repeated: it replaces the program and restarts it. If Install fails, repeat it. Uninstall removes what Install made, but
+// no models.
 //
 // systemd.go, launchd.go and scm.go have the code for each system. All three are built on every system, so that their tests run everywhere.
 // connect.go has the service of a machine that is only a client. Start reading at Here.
@@ -129,8 +130,8 @@ func (s Service) Install(ctx context.Context, who InstallingUser) error {
 	return s.manager.install(ctx, s, who)
 }
 
-// Uninstall stops the service and removes it. From the data directory, it removes only the files with these names. It reports whether other files remain
-// there.
+// Uninstall stops the service and removes it. From the data directory, it removes only the files with these names. It reports whether other
+// files remain there.
 func (s Service) Uninstall(ctx context.Context, names []string) (stays bool, err error) {
 	if err := s.manager.uninstall(ctx, s); err != nil {
 		return false, err

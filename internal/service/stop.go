@@ -14,7 +14,7 @@ const (
 	stopTimeout = 70 * time.Minute
 )
 
-// ExtendStop tells systemd that the stop that has begun may take so long from now, whatever the unit's TimeoutStopSec says.
+// ExtendStop tells systemd that the current stop may take d from now, whatever the unit's TimeoutStopSec says.
 // It does nothing in a process that systemd does not listen to. See sd_notify(3).
 func ExtendStop(d time.Duration) error {
 	socket := os.Getenv("NOTIFY_SOCKET")

@@ -62,7 +62,8 @@ func (systemd) installed(s Service) bool {
 
 func (m systemd) install(ctx context.Context, s Service, who InstallingUser) error {
 	if exec.Command("id", s.name()).Run() != nil {
-		if err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", s.Data, "--no-create-home", "--shell", "/usr/sbin/nologin", "--comment", madeHere, s.name()); err != nil {
+		if err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", s.Data, "--no-create-home", "--shell", "/usr/sbin/nologin",
+			"--comment", madeHere, s.name()); err != nil {
 			return err
 		}
 	}
@@ -163,7 +164,8 @@ func (m systemd) uninstall(ctx context.Context, s Service) error {
 			return err
 		}
 	}
-	if account, _ := exec.Command("getent", "passwd", s.name()).Output(); strings.Contains(string(account), madeHere) { // else a user or a package made the account
+	// Otherwise a user or a package made the account.
+	if account, _ := exec.Command("getent", "passwd", s.name()).Output(); strings.Contains(string(account), madeHere) {
 		return run(ctx, "userdel", s.name())
 	}
 	return nil
