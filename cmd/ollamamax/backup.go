@@ -102,8 +102,8 @@ func checkReplace(file string, b api.Backup) error {
 		return err
 	case old.ClusterID != b.ClusterID: // a nightly job on a machine that was set up again
 		return errors.New("it is the backup of another cluster")
-	case cluster.Position{Incarnation: old.Incarnation,
-		Version: old.Version}.After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
+	case cluster.Position{Incarnation: old.Incarnation, Version: old.Version}.
+		After(cluster.Position{Incarnation: b.Incarnation, Version: b.Version}):
 		return errors.New("it contains changes that this node has not seen")
 	}
 	return nil

@@ -22,7 +22,7 @@ func (f *clientFlags) savedClient(ctx context.Context, dir string) (*api.Client,
 	if f.cmd != nil && meansThisNode(f.cmd) {
 		return nil, fmt.Errorf("%w: run this command on a node, or name one with --api and --token", errOnlyConnects)
 	}
-	if f.cmd != nil && deletesOwnCopy(f.cmd) {
+	if f.cmd != nil && deletesOwnReplica(f.cmd) {
 		return nil, fmt.Errorf("%w: add --everywhere to delete the model on all nodes, or name one with --api and --token", errOnlyConnects)
 	}
 	entry, err := connect.FindSavedEntry(ctx, networkOf(ctx), dir)
@@ -60,7 +60,7 @@ func meansThisNode(cmd *cobra.Command) bool {
 
 // deletesOwnReplica reports whether a command is rm without --everywhere, which deletes the entry node's own replica without a
 // confirmation.
-func deletesOwnCopy(cmd *cobra.Command) bool {
+func deletesOwnReplica(cmd *cobra.Command) bool {
 	everywhere, err := cmd.Flags().GetBool("everywhere")
 	return err == nil && !everywhere
 }

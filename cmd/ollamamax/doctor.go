@@ -94,7 +94,7 @@ func diagnoseStopped(asking error) []doctor.Finding {
 		}
 		finding.Remedy = "Run this command on a node, or name one with --api and --token"
 	}
-	if note := readOllamaHost().notAsked(); note != "" {
+	if note := readOllamaHost().noNodeNote(); note != "" {
 		finding.Remedy += ". " + note
 	}
 	return []doctor.Finding{finding}

@@ -98,7 +98,7 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		ask = questionsAt(cmd)
 	}
 	own := filepath.Join(who.Home, ".ollamamax")
-	if at := datadir.LocalAPI(own); !s.Installed() && at != "" && answers(ctx, at) {
+	if at := datadir.LocalAPI(own); !s.Installed() && at != "" && responds(ctx, at) {
 		return fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. "+
 			"The service then takes its place in the cluster", at)
 	}
@@ -219,7 +219,7 @@ func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error 
 		if c.Get(ctx, "/api/v1/requests", &running) != nil || c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
 			return ctx.Err()
 		}
-		// This includes requests from other nodes.
+		// Busy slots also count the requests that other nodes have forwarded here.
 		busy := slices.ContainsFunc(status.Nodes, func(n *cluster.Node) bool { return n.ID == status.Self && n.Slots.Busy > 0 })
 		if len(running.Requests) == 0 && !busy {
 			return nil
@@ -239,7 +239,7 @@ func waitUntilIdle(ctx context.Context, out io.Writer, s service.Service) error 
 }
 
 // responds reports whether a node responds at a URL.
-func answers(ctx context.Context, at string) bool {
+func responds(ctx context.Context, at string) bool {
 	c, err := api.NewClient(at, "", time.Second)
 	if err != nil {
 		return false
@@ -252,7 +252,7 @@ func answers(ctx context.Context, at string) bool {
 // program may listen there.
 func serviceClient(ctx context.Context, s service.Service) (*api.Client, string, error) {
 	for end := time.Now().Add(startTimeout); time.Now().Before(end); {
-		if at := datadir.LocalAPI(s.RunDir); at != "" && answers(ctx, at) {
+		if at := datadir.LocalAPI(s.RunDir); at != "" && responds(ctx, at) {
 			c, err := api.NewClient(at, datadir.LocalSecret(at, s.RunDir), clientTimeout)
 			return c, at, err
 		}

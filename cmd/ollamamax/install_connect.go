@@ -182,7 +182,7 @@ func serviceAdvice(text string) string {
 func waitForConnect(ctx context.Context, s service.Service, at string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	for !answers(ctx, at) {
+	for !responds(ctx, at) {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the service is installed, but is not responding yet: run `%s` to see its log", s.Log)

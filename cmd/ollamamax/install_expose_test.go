@@ -55,7 +55,7 @@ func TestAnUnansweredQuestionIsTheLastAndCtrlCEndsTheInstallation(t *testing.T) 
 		desired := map[string]string{}
 		began := time.Now()
 		err := offerExposure(t.Context(), &ask, s, desired)
-		if err != nil || len(desired) > 0 || time.Since(began) != responseTimeout {
+		if err != nil || len(desired) > 0 || time.Since(began) != answerTimeout {
 			t.Errorf("without an answer, after %v: %v, %v", time.Since(began), err, desired)
 		}
 		if ask.agrees(t.Context(), "", "Another?") || strings.Contains(out.String(), "Another?") {

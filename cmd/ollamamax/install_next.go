@@ -50,7 +50,7 @@ func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, st
 	if limits := s.Limits(who); limits != "" {
 		fmt.Fprint(out, "\n"+limits)
 	}
-	if note := readOllamaHost().besideEngine(cfg); note != "" {
+	if note := readOllamaHost().engineNote(cfg); note != "" {
 		fmt.Fprintf(out, "\n%s.\n", note)
 	}
 	for _, n := range status.Nodes {

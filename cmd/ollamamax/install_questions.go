@@ -11,7 +11,7 @@ import (
 )
 
 // answerTimeout is how long install waits for the user to answer, because a script may run it at a terminal that nobody watches.
-const responseTimeout = 30 * time.Second
+const answerTimeout = 30 * time.Second
 
 // questions asks the user at a terminal. The zero value asks nothing, and always answers no.
 type questions struct {
@@ -35,9 +35,9 @@ func (q *questions) agrees(ctx context.Context, explanation, question string) bo
 	if terminal, is := q.in.(*os.File); is && hasInput(terminal) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	answer := askUser(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, responseTimeout))
+	answer := askUser(ctx, q.in, q.out, fmt.Sprintf("%s\n%s After %v, the answer is no. [y/N] ", explanation, question, answerTimeout))
 	if ctx.Err() != nil {
 		q.attended = false // this question's read is still pending, and would consume the next answer
 		fmt.Fprintln(q.out)

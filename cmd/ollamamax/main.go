@@ -65,7 +65,7 @@ func errorText(cmd *cobra.Command, err error) string {
 	a, text := newAdviser(cmd), err.Error()
 	if address := cmd.Flags().Lookup("api"); address != nil && errors.As(err, new(*net.OpError)) {
 		delete(a.flags, "api") // no node responds there, so advice must not repeat the address
-		if note := readOllamaHost().notAsked(); note != "" && !address.Changed && address.DefValue == "" {
+		if note := readOllamaHost().noNodeNote(); note != "" && !address.Changed && address.DefValue == "" {
 			text += "\n" + note
 		}
 	}

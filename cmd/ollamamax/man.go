@@ -84,8 +84,8 @@ func manFlag(page io.Writer, f *pflag.Flag) {
 
 // roff escapes a text so that roff keeps its line breaks and changes no character. Users can then copy commands from the man page.
 func roff(text string) string {
-	escaped := strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`, "^", `\(ha`, "\n",
-		"\n.br\n\\&")
+	escaped := strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, `"`, `\(dq`, "~", `\(ti`, "^", `\(ha`,
+		"\n", "\n.br\n\\&")
 	return `\&` + escaped.Replace(text)
 }
 

@@ -136,7 +136,7 @@ func desiredText(w *api.Desired) string {
 	if len(w.Nodes) > 0 {
 		text += " on " + strings.Join(w.Nodes, ",")
 	}
-	// Otherwise every listed node has a replica anyway.
+	// Also is not shown if every node in Nodes has a replica anyway.
 	if len(w.Also) > 0 && (len(w.Nodes) == 0 || w.Replicas.Of(len(w.Nodes)) < len(w.Nodes)) {
 		text += " always on " + strings.Join(w.Also, ",")
 	}

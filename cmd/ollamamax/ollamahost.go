@@ -52,7 +52,7 @@ func (h ollamaHost) flag(name string) string {
 
 // engineNote returns a note for a starting node whose settings name no engine, if the variable points to another Ollama. Such a node uses
 // Ollama's default address.
-func (h ollamaHost) besideEngine(cfg config.Config) string {
+func (h ollamaHost) engineNote(cfg config.Config) string {
 	e := cfg.Engine
 	named := e.URL != "" || e.Command != "" || !e.Can().Stores
 	if h.URL == nil || named {
@@ -67,7 +67,7 @@ func (h ollamaHost) besideEngine(cfg config.Config) string {
 }
 
 // portConflictNote returns a note if the variable names the node's own API address, because an Ollama may then have taken that port.
-func (h ollamaHost) onOwnPort(cfg config.Config) string {
+func (h ollamaHost) portConflictNote(cfg config.Config) string {
 	if h.URL == nil || !h.is(cfg.API.Listen) {
 		return ""
 	}
@@ -77,14 +77,14 @@ func (h ollamaHost) onOwnPort(cfg config.Config) string {
 
 // withOllamaHost adds a line to a startup error, if the variable may be why a port is in use.
 func withOllamaHost(err error, cfg config.Config) error {
-	if note := readOllamaHost().onOwnPort(cfg); err != nil && note != "" && cfg.PortsFree() != nil {
+	if note := readOllamaHost().portConflictNote(cfg); err != nil && note != "" && cfg.PortsFree() != nil {
 		return fmt.Errorf("%w\n%s", err, note)
 	}
 	return err
 }
 
 // noNodeNote returns a note for a command that found no node on this machine, if the user may have expected it to use the variable.
-func (h ollamaHost) notAsked() string {
+func (h ollamaHost) noNodeNote() string {
 	if h.URL == nil || (isLocal(h.Hostname()) && h.Port() == usualPort) || h.Port() == "11434" {
 		return ""
 	}

@@ -33,7 +33,7 @@ func TestOllamaHostIsNamedWhenItMisleads(t *testing.T) {
 		t.Setenv("OLLAMA_HOST", value)
 		h, cfg := readOllamaHost(), config.Default()
 		for _, text := range [][2]string{
-			{h.besideEngine(cfg), want.start}, {h.onOwnPort(cfg), want.portInUse}, {h.notAsked(), want.noNode},
+			{h.engineNote(cfg), want.start}, {h.portConflictNote(cfg), want.portInUse}, {h.noNodeNote(), want.noNode},
 			{doctorSays(h, ""), want.doctor}, {doctorSays(h, cluster.CauseRefused), want.noEngine},
 		} {
 			got, want := text[0], text[1]
@@ -41,7 +41,7 @@ func TestOllamaHostIsNamedWhenItMisleads(t *testing.T) {
 				t.Errorf("%s: %q, want %q", value, got, want)
 			}
 		}
-		if cfg.Engine.URL = "http://box:1"; h.besideEngine(cfg) != "" {
+		if cfg.Engine.URL = "http://box:1"; h.engineNote(cfg) != "" {
 			t.Errorf("%s: a warning, although the settings name the engine", value)
 		}
 	}

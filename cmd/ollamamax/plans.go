@@ -41,7 +41,7 @@ func printPlans(w *tabwriter.Writer, l api.Plans) {
 	for _, p := range l.Plans {
 		if p.Error != "" {
 			notes += "\n" + p.ID + ": " + strings.Join(strings.Fields(p.Error), " ") // on one line
-			retried = retried || p.Fault == ""                                       // a failed repair is not retried: the next repair follows
+			retried = retried || p.Fault == ""                                       // a failed repair is not retried
 		}
 		if p.Size > 0 {
 			p.State += ", " + share(p.Have, p.Size)

@@ -75,8 +75,8 @@ func explainCommand() *cobra.Command {
 			return c.Do(ctx, http.MethodPost, "/api/v1/schedule/explain",
 				map[string]any{"model": args[0], "messages": []map[string]string{{"role": "user", "content": "Hello"}}})
 		}, func(w *tabwriter.Writer, e cluster.Explanation) {
-			leaves := slices.ContainsFunc(e.Fallbacks, func(r cluster.FallbackVerdict) bool { return r.Used })
-			if e.Chosen == "" || (len(e.Candidates) == 0 && !leaves) {
+			usesFallback := slices.ContainsFunc(e.Fallbacks, func(r cluster.FallbackVerdict) bool { return r.Used })
+			if e.Chosen == "" || (len(e.Candidates) == 0 && !usesFallback) {
 				fmt.Fprintf(w, "%s: %s\n", e.Model, e.Reason)
 			} else {
 				fmt.Fprintf(w, "%s would serve %s now: %s\n", e.Chosen, e.Model, e.Reason)

@@ -78,7 +78,7 @@ func serveCommand() *cobra.Command {
 				for _, warning := range cfg.Warnings {
 					log.Warn("check the configuration file", "warning", warning)
 				}
-				if note := readOllamaHost().besideEngine(cfg); note != "" {
+				if note := readOllamaHost().engineNote(cfg); note != "" {
 					log.Warn(note)
 				}
 				useHalfTheCores()

@@ -83,16 +83,16 @@ func tokenCommand() *cobra.Command {
 
 // printJoinCommands prints the commands for the new machine. Only the first has the token, which fills several lines of a terminal.
 // If the entry node is exposed on the network, the commands expose the new node too.
-func printJoinCommands(out io.Writer, t api.Token, asked *cluster.Node) {
+func printJoinCommands(out io.Writer, t api.Token, entry *cluster.Node) {
 	const placeholder = "TOKEN"
 	fmt.Fprintln(out, "Put OllamaMax on the new machine: the package for its system, or a copy of this binary.")
 	fmt.Fprintf(out, "On Linux or macOS, paste this command there before %s:\n\n", t.ExpiresAt.Local().Format("15:04 on Jan 2"))
 	fmt.Fprintf(out, "%s\n\n", t.Command)
-	if _, exposed := asked.OnNetwork(); exposed {
+	if _, exposed := entry.OnNetwork(); exposed {
 		fmt.Fprintln(out, "Its --listen exposes the new node on the network too, so that clients can fail over to it.")
 	}
 	fmt.Fprintf(out, "That command contains the join token. In the commands below, replace %s with it.\n", placeholder)
-	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder, asked))
+	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder, entry))
 	if t.WindowsCommand != "" { // an older node has none
 		windows := strings.Replace(t.WindowsCommand, t.Token, placeholder, 1)
 		fmt.Fprintf(out, "On Windows, in an administrator's PowerShell, in the folder of the unpacked .zip:\n  %s\n", windows)
@@ -115,14 +115,14 @@ func waitForNodes(ctx context.Context, out io.Writer, c *api.Client, t api.Token
 		return err
 	}
 	known := map[cluster.NodeID]bool{}
-	var asked *cluster.Node
+	var entry *cluster.Node
 	for _, n := range before.Nodes {
 		known[n.ID] = true
 		if n.ID == before.Self && at == "" { // a node on the internet is never exposed by default
-			asked = n
+			entry = n
 		}
 	}
-	printJoinCommands(out, t, asked)
+	printJoinCommands(out, t, entry)
 
 	hint, heard, joined := time.Now().Add(hintAfter), time.Now(), 0
 	for joined < t.Uses {

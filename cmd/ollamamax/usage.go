@@ -20,9 +20,9 @@ func usageCommand() *cobra.Command {
 		func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
 			return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d", days))
 		}, func(w *tabwriter.Writer, l api.UsageList) {
-			anyLeft := slices.ContainsFunc(l.Usage, func(u api.Usage) bool { return u.ToFallback > 0 })
+			anyFallback := slices.ContainsFunc(l.Usage, func(u api.Usage) bool { return u.ToFallback > 0 })
 			endLine := func(toFallback any) {
-				if anyLeft {
+				if anyFallback {
 					fmt.Fprint(w, "\t", toFallback)
 				}
 				fmt.Fprintln(w)

@@ -44,7 +44,7 @@ func (d *demo) killDuringResponse(ctx context.Context) error {
 	hangs := time.AfterFunc(demoStartLimit, func() { cancel(fmt.Errorf("nothing happened for %v", demoStartLimit)) })
 	defer hangs.Stop()
 	for after := killAfter; after > 0; after /= 2 {
-		a, err := d.killWriter(ctx, after)
+		a, err := d.killGenerator(ctx, after)
 		if err != nil {
 			return err
 		}
@@ -55,11 +55,11 @@ func (d *demo) killDuringResponse(ctx context.Context) error {
 		if err := d.print(ctx, a, func() { hangs.Reset(demoStartLimit) }); err != nil {
 			return err
 		}
-		if err := a.writer.waitForEngine(ctx); err != nil {
+		if err := a.generator.waitForEngine(ctx); err != nil {
 			return err
 		}
-		a.writer.killedByDemo.Store(false)
-		d.say("%s has been restarted.\n", a.writer.name)
+		a.generator.killedByDemo.Store(false)
+		d.say("%s has been restarted.\n", a.generator.name)
 		return nil
 	}
 	return errors.New("every response finished before its node could be killed")
@@ -67,14 +67,14 @@ func (d *demo) killDuringResponse(ctx context.Context) error {
 
 // demoResponse is a streamed response.
 type demoResponse struct {
-	id      string
-	asked   *demoNode // received the request
-	writer  *demoNode // began the response
-	next    string    // the node that continued after the generator was killed
-	seam    int       // how many pieces came from the generator
-	pieces  []string  // read so far
-	records *bufio.Scanner
-	close   func()
+	id        string
+	entry     *demoNode // received the request
+	generator *demoNode // began the response
+	next      string    // the node that continued after the generator was killed
+	seam      int       // how many pieces came from the generator
+	pieces    []string  // read so far
+	records   *bufio.Scanner
+	close     func()
 }
 
 // read appends the next piece to pieces. It returns io.EOF at the end of the response.
@@ -103,14 +103,14 @@ func (a *demoResponse) read() error {
 }
 
 // ask sends a prompt to a node. That node or another one generates the response.
-func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int, id string) (*demoResponse, error) {
+func (d *demo) ask(ctx context.Context, entry *demoNode, model string, limit int, id string) (*demoResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	prompt := storyPrompt
 	if d.trained {
 		prompt = trainedQuestion
 	}
 	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"options":{"num_predict":%d,"temperature":0}}`, model, prompt, limit)
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, asked.url()+dialect.GenerateRoute, strings.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, entry.url()+dialect.GenerateRoute, strings.NewReader(body))
 	if err != nil {
 		cancel()
 		return nil, err
@@ -121,16 +121,16 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 		cancel()
 		return nil, err
 	}
-	a := &demoResponse{id: id, asked: asked, records: bufio.NewScanner(resp.Body), close: func() { cancel(); resp.Body.Close() }}
+	a := &demoResponse{id: id, entry: entry, records: bufio.NewScanner(resp.Body), close: func() { cancel(); resp.Body.Close() }}
 	a.records.Buffer(nil, 1<<20)
 	name := resp.Header.Get("X-Ollamamax-Node")
 	i := slices.IndexFunc(d.members, func(n *demoNode) bool { return n.name == name })
 	if i < 0 {
 		defer a.close()
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a part is enough for the message
-		return nil, fmt.Errorf("%s returned status %d: %s", asked.name, resp.StatusCode, text)
+		return nil, fmt.Errorf("%s returned status %d: %s", entry.name, resp.StatusCode, text)
 	}
-	a.writer = d.members[i]
+	a.generator = d.members[i]
 	return a, nil
 }
 
@@ -138,9 +138,9 @@ func (d *demo) ask(ctx context.Context, asked *demoNode, model string, limit int
 // learn only after a second which of them have loaded the model.
 func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*demoResponse, error) {
 	for try := range showTries {
-		asked := d.members[(try+1)%d.nodes]
-		a, err := d.ask(ctx, asked, model, limit, fmt.Sprintf("demo-%s-%d-%d", model, limit, time.Now().UnixNano()))
-		if err != nil || a.writer != asked {
+		entry := d.members[(try+1)%d.nodes]
+		a, err := d.ask(ctx, entry, model, limit, fmt.Sprintf("demo-%s-%d-%d", model, limit, time.Now().UnixNano()))
+		if err != nil || a.generator != entry {
 			return a, err
 		}
 		a.close()
@@ -155,7 +155,7 @@ func (d *demo) askIndirectly(ctx context.Context, model string, limit int) (*dem
 
 // killGenerator asks for a response, and kills the node that generates it after the given number of pieces. It returns nil if the response
 // was complete before the kill.
-func (d *demo) killWriter(ctx context.Context, after int) (_ *demoResponse, err error) {
+func (d *demo) killGenerator(ctx context.Context, after int) (_ *demoResponse, err error) {
 	a, err := d.askIndirectly(ctx, modelName(d.models[0]), showLimit)
 	if err != nil {
 		return nil, err
@@ -173,24 +173,24 @@ func (d *demo) killWriter(ctx context.Context, after int) (_ *demoResponse, err 
 			return nil, err
 		}
 	}
-	a.writer.killedByDemo.Store(true)
-	if err := a.writer.process.Load().Kill(); err != nil {
-		return nil, fmt.Errorf("kill %s: %w", a.writer.name, err)
+	a.generator.killedByDemo.Store(true)
+	if err := a.generator.process.Load().Kill(); err != nil {
+		return nil, fmt.Errorf("kill %s: %w", a.generator.name, err)
 	}
-	r, err := waitForResume(ctx, a.asked, a.id)
+	r, err := waitForResume(ctx, a.entry, a.id)
 	if err != nil {
 		return nil, err
 	}
 	if r.Resumes == 0 { // the response was complete
-		return nil, a.writer.waitForEngine(ctx)
+		return nil, a.generator.waitForEngine(ctx)
 	}
 	resumed, a.next, a.seam = true, r.Node, int(r.Resumed)
 	return a, nil
 }
 
 // waitForResume waits until the entry node reports that another node continues the request, or that the request has ended.
-func waitForResume(ctx context.Context, asked *demoNode, id string) (api.Request, error) {
-	c, err := api.NewClient(asked.url(), "", clientTimeout)
+func waitForResume(ctx context.Context, entry *demoNode, id string) (api.Request, error) {
+	c, err := api.NewClient(entry.url(), "", clientTimeout)
 	if err != nil {
 		return api.Request{}, err
 	}
@@ -239,12 +239,12 @@ func (d *demo) print(ctx context.Context, a *demoResponse, progress func()) erro
 			if d.terminal {
 				before, after = "\x1b[1;33m", "\x1b[0m"
 			}
-			put(fmt.Sprintf(" ⟨%s died; %s takes over⟩", a.writer.name, a.next), before, after)
+			put(fmt.Sprintf(" ⟨%s died; %s takes over⟩", a.generator.name, a.next), before, after)
 		}
 		if i == len(a.pieces) {
 			if err := a.read(); err == io.EOF {
 				const ending = "\n\n%s was killed (SIGKILL) mid-stream. %s resumed the response at the next word.\n"
-				fmt.Fprintf(d.out, ending, a.writer.name, a.next)
+				fmt.Fprintf(d.out, ending, a.generator.name, a.next)
 				return nil
 			} else if err != nil {
 				return err
@@ -279,5 +279,5 @@ To try a failover yourself, start a long response. Then, in another terminal, ki
   curl -sN %s/api/generate -d %s
   kill -9 $(cat %s/$(curl -s %s/api/v1/requests | sed 's/.*"node":"\([^"]*\).*/\1/')/pid)
 
-`, a.asked.url(), cluster.Quote(runtime.GOOS, body), cluster.Quote(runtime.GOOS, d.dir), a.asked.url())
+`, a.entry.url(), cluster.Quote(runtime.GOOS, body), cluster.Quote(runtime.GOOS, d.dir), a.entry.url())
 }

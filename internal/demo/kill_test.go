@@ -12,7 +12,7 @@ func TestTheDemoPrintsAResponseWithItsSeamAndReportsEachPiece(t *testing.T) {
 		var said strings.Builder
 		d := demo{out: &said}
 		rest := `{"response":" visit\u001b[2J"}` + "\n" + `{"done":true}`
-		a := &demoResponse{pieces: []string{"On", " a"}, seam: 2, writer: &demoNode{name: "one"}, next: "two"}
+		a := &demoResponse{pieces: []string{"On", " a"}, seam: 2, generator: &demoNode{name: "one"}, next: "two"}
 		a.records = bufio.NewScanner(strings.NewReader(rest))
 		pieces := 0
 		if err := d.print(t.Context(), a, func() { pieces++ }); err != nil {

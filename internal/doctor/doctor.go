@@ -64,7 +64,7 @@ type addFunc func(where, what, remedy string)
 func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
 	var found collector
 	add, warn := found.add(""), found.warn("")
-	diagnoseAgreement(s, found.add(TopicQuorum))
+	diagnoseQuorum(s, found.add(TopicQuorum))
 	for _, n := range s.Nodes {
 		diagnoseSleep(s, n, add)
 		if what, remedy, absent := absence(s, network, n); absent {
@@ -90,7 +90,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	diagnoseModelVersions(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
-	diagnosePage(s.Nodes, add)
+	diagnoseWebUI(s.Nodes, add)
 	diagnoseClocks(network, add)
 	diagnoseReachability(network, add)
 	diagnoseLocalNetwork(s, network, add)

@@ -15,13 +15,13 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add, warn addF
 	reported := hasFault(faults, n, cluster.GPULost, cluster.OffGPU) // one remedy is enough
 	for _, a := range n.Accelerators {
 		remedy := ""
-		if needsMending(a) && !reported {
+		if needsRepair(a) && !reported {
 			remedy, reported = plaintext.Capital(n.HowToRepairTheGPU(a)), true
 		}
 		add(n.Name, AcceleratorText(a), remedy)
 	}
 	if room := n.Room; room != nil && room.All.Total > 0 {
-		add(n.Name, roomText(*room), "")
+		add(n.Name, memoryText(*room), "")
 	}
 	if room := n.Room; room != nil && room.Cause == cluster.CauseOverstated {
 		add(n.Name, plaintext.Line(room.Why), "")
@@ -59,7 +59,7 @@ func whyGPUMayBeUnused(n *cluster.Node) string {
 		"For an AMD or Intel GPU, see \"Hardware support\" in Ollama's documentation (ROCm, Vulkan)"
 }
 
-func roomText(room cluster.Room) string {
+func memoryText(room cluster.Room) string {
 	text := cluster.FormatMemory(room.All.Total) + " of memory for models"
 	if room.Fast.Total > 0 {
 		text += ", of which " + cluster.FormatMemory(room.Fast.Total) + " is GPU memory (VRAM)"
@@ -96,7 +96,7 @@ func diagnoseLoaded(n *cluster.Node, reported bool, add, warn addFunc) {
 }
 
 // needsRepair reports whether an accelerator has a problem that slows the engine down, now or at the next load.
-func needsMending(a cluster.Accelerator) bool {
+func needsRepair(a cluster.Accelerator) bool {
 	return a.Cause != "" && a.Cause != cluster.CauseUnreadable && a.Use != cluster.Unused
 }
 

@@ -12,7 +12,7 @@ import (
 const littleDisk = 10 << 30 // bytes free; many models are larger
 
 // diagnoseQuorum says why configuration changes are not possible, if that is so.
-func diagnoseAgreement(s api.Status, add addFunc) {
+func diagnoseQuorum(s api.Status, add addFunc) {
 	const noLeader = "there is no quorum and no leader: requests are still served, but configuration changes are not possible"
 	away := func(n *cluster.Node) bool { return n.Condition != cluster.Alive }
 	switch {
@@ -51,7 +51,7 @@ func diagnoseSleep(s api.Status, n *cluster.Node, add addFunc) {
 // absence explains why a node does not respond. The other rules skip an absent node, because its entry is out of date.
 func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy string, absent bool) {
 	state, orRemove := StateText(n, time.Now()), ". If it is permanently gone, run `ollamamax remove "+n.Name+"`"
-	what, remedy = cutOff(s, network, n)
+	what, remedy = explainUnreachable(s, network, n)
 	switch {
 	case n.Lost() && n.NoWake != "":
 		return n.Why, "Check its power and network. Enable Wake-on-LAN in its firmware and operating system, " +

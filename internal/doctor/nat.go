@@ -33,7 +33,7 @@ func diagnoseReachability(network api.Network, add addFunc) {
 		var ways []string
 		for _, to := range r.Remote {
 			switch {
-			case to.Lost && answered(network, to.Node):
+			case to.Lost && responded(network, to.Node):
 				add(r.Node, "it cannot reach "+to.Node+", although that node is online", relayRemedy(r))
 			case to.Lost:
 			case to.Path == cluster.Relayed:
@@ -52,7 +52,7 @@ func diagnoseReachability(network api.Network, add addFunc) {
 
 // explainUnreachable explains why the entry node cannot reach another node, if the cause is its version, a relay or the lack of a relay.
 // Otherwise it returns "".
-func cutOff(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
+func explainUnreachable(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
 	if n.RunsOldRelease() {
 		return cluster.OldRelease, "Upgrade it to this node's version, as described in docs/upgrade.md"
 	}
@@ -91,7 +91,9 @@ func acrossNetworks(network api.Network, l api.Link) bool {
 	return remoteOf(reachabilityOf(network, l.From), l.To).Node != "" || remoteOf(reachabilityOf(network, l.To), l.From).Node != ""
 }
 
-func answered(network api.Network, name string) bool { return reachabilityOf(network, name).Node != "" }
+func responded(network api.Network, name string) bool {
+	return reachabilityOf(network, name).Node != ""
+}
 
 func reachabilityOf(network api.Network, name string) cluster.Reachability {
 	for _, r := range network.Reachability {

@@ -7,7 +7,7 @@ import (
 )
 
 // diagnoseWebUI says between which nodes an open web UI can fail over. A node that is not exposed on the network is not a problem.
-func diagnosePage(nodes []*cluster.Node, add addFunc) {
+func diagnoseWebUI(nodes []*cluster.Node, add addFunc) {
 	var listen, closed []string
 	for _, n := range nodes {
 		if _, ok := n.OnNetwork(); ok {

@@ -30,17 +30,17 @@ func (r *run) largestWindow(ctx context.Context, s *subject) api.Check {
 	case s.spills():
 		return skipped("the model does not fit on the GPU even with %d tokens", usual)
 	}
-	began, wanted := time.Now(), advertised
+	began, desired := time.Now(), advertised
 	for try := 1; ; try++ {
-		if err := r.grow(ctx, s, wanted); err != nil {
-			return failed(fmt.Sprintf("with a window for %d tokens: %v", wanted, err),
+		if err := r.grow(ctx, s, desired); err != nil {
+			return failed(fmt.Sprintf("with a window for %d tokens: %v", desired, err),
 				"Look for the cause in the engine's log; if it ran out of memory, lower context.max")
 		}
 		if !s.spills() {
 			return s.grownFrom(usual, advertised)
 		}
-		wanted = min(s.advertised(), s.window()*7/8)
-		if try == maxTries || time.Since(began) > triesWithin || !cluster.WorthGrowing(usual, wanted) {
+		desired = min(s.advertised(), s.window()*7/8)
+		if try == maxTries || time.Since(began) > triesWithin || !cluster.WorthGrowing(usual, desired) {
 			return skipped("the model fits on the GPU with %d tokens, but not with %d", usual, s.window())
 		}
 		if obstacle := r.admitGrowth(ctx, s); obstacle.Result != "" {

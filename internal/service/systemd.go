@@ -164,7 +164,7 @@ func (m systemd) uninstall(ctx context.Context, s Service) error {
 			return err
 		}
 	}
-	// Otherwise a user or a package made the account.
+	// An account that a user or a package has made is kept.
 	if account, _ := exec.Command("getent", "passwd", s.name()).Output(); strings.Contains(string(account), madeHere) {
 		return run(ctx, "userdel", s.name())
 	}
