@@ -181,7 +181,7 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	return g, nil
 }
 
-// cluster starts a node for each engine. The nodes have default settings. With unlimited they are told of many slots, because more clients
+// cluster starts a node for each engine. The nodes have default settings. With unlimited they are configured with many slots, because more clients
 // arrive at once than the default queue holds.
 func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 	for i, engine := range engines {
@@ -217,7 +217,8 @@ func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 // waitUntilReady waits until the gateway answers a prompt.
 func (g *gateway) waitUntilReady(ctx context.Context, model string) error {
 	for range 300 {
-		resp, err := http.Post("http://"+g.addr+"/api/generate", "application/json", strings.NewReader(`{"model":"`+model+`","options":{"num_predict":1}}`))
+		resp, err := http.Post("http://"+g.addr+"/api/generate", "application/json",
+			strings.NewReader(`{"model":"`+model+`","options":{"num_predict":1}}`))
 		if err == nil {
 			_, err = io.Copy(io.Discard, resp.Body) // a gateway may count a disconnect as a failure
 			resp.Body.Close()
@@ -234,11 +235,11 @@ func (g *gateway) waitUntilReady(ctx context.Context, model string) error {
 	return fmt.Errorf("the gateway does not serve model %s", model)
 }
 
-// usage is the processor time in seconds and the memory in bytes that a gateway's processes have used.
+// usage is the CPU time in seconds and the memory in bytes that a gateway's processes have used.
 type usage struct{ cpu, memory float64 }
 
 func (g *gateway) usage() (u usage) {
-	const ticks = 100 // a second, in /proc/PID/stat
+	const ticks = 100 // per second, the unit of /proc/PID/stat
 	for _, id := range g.processes {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", id)) // empty if the process has ended; then its clients report errors
 		if fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])); len(fields) > 12 {

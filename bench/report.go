@@ -27,7 +27,7 @@ var manualTables = []table{
 	{"Memory per stream", memoryMethod, func(f figures) float64 { return f.memory / 1024 }, slow, false},
 }
 
-// detailTables are for users who work on the gateway. They are only printed.
+// detailTables are for developers of the gateway. They are only printed.
 var detailTables = []table{
 	{"Responses per second, for all numbers of clients", "Higher is better.", perSecond, busy, true},
 	{"Microseconds of CPU time per request", "Lower is better.", func(f figures) float64 { return f.cpu * 1e6 }, busy, true},
@@ -124,7 +124,9 @@ func render(all results, tables []table) string {
 				continue
 			}
 			rows.WriteString("| " + w.name + " |")
-			columns = slices.DeleteFunc(columns, func(name string) bool { return rounds[name] == nil || name == direct && t.of(rounds[name][0]) == 0 })
+			columns = slices.DeleteFunc(columns, func(name string) bool {
+				return rounds[name] == nil || (name == direct && t.of(rounds[name][0]) == 0)
+			})
 			for _, name := range columns {
 				var values, ratios []float64
 				for i, f := range rounds[name] {
@@ -140,7 +142,8 @@ func render(all results, tables []table) string {
 			rows.WriteString("\n")
 		}
 		if rows.Len() > 0 {
-			fmt.Fprintf(&s, "\n## %s\n\n%s\n\n| | %s |\n|---|%s\n%s", t.title, t.text, strings.Join(columns, " | "), strings.Repeat("---:|", len(columns)), &rows)
+			fmt.Fprintf(&s, "\n## %s\n\n%s\n\n| | %s |\n|---|%s\n%s",
+				t.title, t.text, strings.Join(columns, " | "), strings.Repeat("---:|", len(columns)), &rows)
 		}
 	}
 	return s.String()

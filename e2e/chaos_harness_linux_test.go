@@ -79,7 +79,7 @@ type chaos struct {
 	members testCluster
 	load    *load
 	fakes   string        // a folder of a machine's sensors, GPUs and programs for each member
-	slowest time.Duration // in which an engine that is well writes 20 tokens
+	slowest time.Duration // the longest that a healthy engine takes to generate 20 tokens
 
 	mu   sync.Mutex
 	busy map[*member]bool       // has a fault, or had one a moment ago
@@ -196,7 +196,7 @@ func (c *chaos) askEngineFor(m *member, patience time.Duration, path, body strin
 	return string(text), err
 }
 
-// look reads what a member tells, and returns false if it does not answer soon.
+// look reads what a member reports, and returns false if it does not answer soon.
 func look(m *member, path string, v any) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -276,7 +276,7 @@ type injection struct {
 	seen   map[string]cluster.FaultClass        // by the machine that noticed it; "" if it did not
 	first  map[cluster.FaultClass]time.Duration // until the first machine had an incident of a class
 	mended time.Duration                        // since the fault was taken back, or since it began if only the cluster could end it
-	failed string                               // why it does not count as mended
+	failed string                               // why it does not count as repaired
 }
 
 func (i *injection) String() string {

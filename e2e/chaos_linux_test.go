@@ -188,7 +188,7 @@ func TestChaosKillsHalfOfTheMachines(t *testing.T) {
 	lasts, random := chaosFor(t)
 	for _, size := range []int{2, 4, 10, 15} {
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
-			// An engine writes ten answers at a time, and each takes a second.
+			// An engine generates ten responses at a time, and each takes a second.
 			c := newChaos(t, size, "-slots 10 -first-token 50ms -token-gap 50ms", "--config", configured(t, "engine: {slots: 10}\n"))
 			stay := size - size/2
 			sent, lost, cut, rounds := 0, 0, 0, 0
@@ -232,7 +232,7 @@ func TestChaosKillsHalfOfTheMachines(t *testing.T) {
 func TestChaosOfASlowEngine(t *testing.T) {
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine, "--config", configured(t, "fault: {healing: off}\n"))
-	// The engines have had busy moments. If one has never written two responses at once, nobody can know whether half the speed is usual for that.
+	// The engines have had busy moments. If one has never generated two responses at once, nobody can know whether half the speed is usual for that.
 	for _, rate := range []int{18, 12, 9} {
 		c.begin(rate, 24)
 		time.Sleep(15 * time.Second)
@@ -257,7 +257,7 @@ func TestChaosOfASlowEngine(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		c.engineFault(m, `{"kind":"none"}`)
-		// Prompts avoid the machine until the others are busy, and only its responses can show that it is well again.
+		// Prompts avoid the machine until the others are busy, and only its responses can show that it is healthy again.
 		busy := &load{rate: 20, model: "m", tokens: 24, targets: c.load.targets}
 		busy.begin()
 		eventually(t, 3*time.Minute, "nobody is slow", func() bool { return len(c.slow()) == 0 })
@@ -292,7 +292,7 @@ func (c *chaos) slow() (names []string) {
 	return names
 }
 
-// TestChaosAtRestCostsNothing measures the processor time of the nodes, without requests and for each request.
+// TestChaosAtRestCostsNothing measures the CPU time of the nodes, without requests and for each request.
 func TestChaosAtRestCostsNothing(t *testing.T) {
 	lasts, _ := chaosFor(t)
 	c := newChaos(t, 4, "-slots 8")

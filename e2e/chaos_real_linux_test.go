@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TestChaosWithRealOllamas injects one fault after another into four machines with real Ollamas, which all hold the model m. An Ollama mends some
+// TestChaosWithRealOllamas injects one fault after another into four machines with real Ollamas, which all hold the model m. An Ollama repairs some
 // of these faults by itself, and slow is not broken: then nobody should notice a fault.
 func TestChaosWithRealOllamas(t *testing.T) {
 	lasts, random := chaosFor(t)
@@ -72,7 +72,7 @@ func TestChaosWithRealOllamas(t *testing.T) {
 	if len(among) == 0 {
 		t.Skip("FAULT matches none of these faults")
 	}
-	c.begin(2, 15) // Nodes learn no speeds from such short responses. Here, four engines share the processors, and one or another is always slow.
+	c.begin(2, 15) // Nodes learn no speeds from such short responses. Here, four engines share the CPU, and one or another is always slow.
 	time.Sleep(10 * time.Second)
 	for began := time.Now(); time.Since(began) < lasts; {
 		for _, i := range random.Perm(len(among)) {
@@ -82,7 +82,7 @@ func TestChaosWithRealOllamas(t *testing.T) {
 			m := c.members[random.IntN(len(c.members))]
 			for _, from := range c.members {
 				if from != m {
-					c.load.running.Go(func() { // a response that is being written when the fault begins
+					c.load.running.Go(func() { // a response that is being generated when the fault begins
 						if _, err := complete(from.url+"/api/generate", `{"model":"m","prompt":"x","options":{"num_predict":400}}`); err != nil {
 							t.Errorf("%s lost a long answer during %q on %s: %v", from.name, among[i].name, m.name, err)
 						}

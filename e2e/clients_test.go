@@ -102,7 +102,7 @@ func TestUnmodifiedClientsWorkThroughTheCluster(t *testing.T) {
 		return strings.Contains(text, "noise") && strings.Contains(text, "embed")
 	})
 
-	// The nodes that hold the models give the expected answers.
+	// The nodes that hold the models give the expected responses.
 	var chat struct{ Message struct{ Content string } }
 	askJSON(t, holder.url+"/api/chat", `{"model":"noise","messages":[{"role":"user","content":"Hello"}],"stream":false,"options":{"temperature":0,"num_predict":24}}`, &chat)
 	var prompt struct{ Response string }
@@ -181,8 +181,8 @@ func metric(t *testing.T, m *member, name string) float64 {
 	return 0
 }
 
-// badDoor is a proxy before a node that does what a gateway must not do. It changes the status of errors, and names and the format in
-// answers. When a client leaves, the engine goes on until the next request.
+// badDoor is a proxy in front of a node that does what a gateway must not do. It changes the status of errors, and names and the format in
+// responses. When a client leaves, the engine goes on until the next request.
 type badDoor struct {
 	node string
 	ctx  context.Context

@@ -27,7 +27,7 @@ type delivered struct {
 
 func (d delivered) text() string { return strings.Join(d.pieces, "") }
 
-// streamed asks an engine for a streamed response and reads it in the dialect of the route.
+// streamed asks an engine for a streamed response and reads it in the API format of the route.
 func streamed(t *testing.T, url, path, body string) delivered {
 	t.Helper()
 	status, text := ask(t, "POST", url+path, body, "Content-Type", "application/json", "Connection", "close") // which a llama-server does anyway

@@ -56,7 +56,7 @@ func (k talks) run(t *testing.T, c testCluster, gateway *member, seed uint64) (s
 	return sum
 }
 
-// prefilled returns how many tokens the engines had to read, and how many all prompts had.
+// prefilled returns how many tokens the engines had to prefill, and how many all prompts had.
 func prefilled(t *testing.T, c testCluster) (fresh, all int) {
 	t.Helper()
 	for _, m := range c {

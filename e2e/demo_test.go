@@ -102,7 +102,7 @@ func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testin
 		t.Errorf("answered %q", whole)
 	}
 
-	// The printed answer is complete, and no word is there twice.
+	// The printed response is complete, and no word is there twice.
 	show := said(`(?s)reading speed:\n(.*) ?⟨(node-\d) died; (node-\d) takes over⟩(.*)\n\n(node-\d) was killed`)
 	if got := strings.Fields(show[1] + show[4]); !slices.Equal(got, strings.Fields(whole)) || show[2] == show[3] || show[2] != show[5] {
 		t.Errorf("want %q in:\n%s", whole, p.output)

@@ -104,7 +104,7 @@ func checkTranslated(t *testing.T, request string, want, got outcome) {
 	}
 }
 
-// createForDifferential creates a model that takes tools and writes two tokens, and one that embeds.
+// createForDifferential creates a model that takes tools and generates two tokens, and one that embeds.
 func createForDifferential(t *testing.T, engine string) {
 	createWith(t, engine, "vectors", filepath.Join(engineDir(t), "embed.gguf"), map[string]any{"num_thread": 1})
 	createWith(t, engine, "base", filepath.Join(engineDir(t), "sentence.gguf"), map[string]any{"num_thread": 1, "num_predict": 2})

@@ -96,7 +96,7 @@ func (p *tap) hasHeard(text string) bool {
 }
 
 // twoHouses are two clusters with real Ollamas of one slot. Both have the model noise, and the office also has the model sentence.
-// At home, pc has the Ollama and door has the fallback provider.
+// At home, pc has the Ollama and entry has the fallback provider.
 type twoHouses struct {
 	pc, door, office   *member
 	homeTap, officeTap *tap
@@ -145,7 +145,7 @@ func expectIn(t *testing.T, text string, parts ...string) {
 // tale returns a prompt for noise whose text is its id.
 func tale(id string) prompt { return clienttest.NewPrompt(id, "/api/chat", "noise", id, 40, true) }
 
-// tell sends a tale, and returns when its request is as wanted.
+// tell sends a tale, and returns when its request meets the condition.
 func tell(t *testing.T, m *member, id string, desired func(api.Request) bool) (wait func() reply) {
 	t.Helper()
 	all := askAll(t.Context(), m.url, []prompt{tale(id)})
@@ -200,7 +200,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 	}
 	expectIn(t, typed(t, h.pc, "explain", "sentence"), "door/work would serve", "no node has the model")
 
-	// Both are busy. A request crosses once, and a barred one waits at home.
+	// Both are busy. A request falls back only once, and one that may not fall back waits in its own cluster.
 	freeHome, freeOffice := h.homeTap.hold("first"), h.officeTap.hold("second")
 	first := tell(t, h.pc, "first", heldAtHome)
 	second := tell(t, h.pc, "second", heldInReserve)

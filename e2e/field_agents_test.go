@@ -71,7 +71,7 @@ const (
 
 var machineLetters = regexp.MustCompile(`(\d)[abc]\b`)
 
-// taskTokens returns what a qwen3.5 on this machine writes after a prompt, and in which turn. Each call adds a line to made.txt.
+// taskTokens returns what a qwen3.5 on this machine generates after a prompt, and in which turn. Each call adds a line to made.txt.
 func taskTokens(prompt, machine string) (turn int, tokens []string) {
 	results := strings.Count(prompt, "<tool_response>")
 	for i, next := range taskTurns {
@@ -235,7 +235,7 @@ func (s *workshop) runner(at *worker) http.HandlerFunc {
 	}
 }
 
-// diesNow kills a machine that has written so many tokens, if the planned moment comes before its next one.
+// diesNow kills a machine that has generated so many tokens, if the planned moment comes before its next one.
 func (s *workshop) diesNow(at *worker, turn int, tokens []string, written int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

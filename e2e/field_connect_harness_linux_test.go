@@ -114,7 +114,7 @@ func (s *sabotage) String() string {
 		s.failed.Load().name, s.fault.name, s.where, s.hitStream, s.resumed.Load(), s.pause())
 }
 
-// sabotagingModel writes the tokens of a script on all nodes, and starts the current fault at its moment.
+// sabotagingModel generates the tokens of a script on all nodes, and starts the current fault at its moment.
 type sabotagingModel struct {
 	script  taskScript
 	current atomic.Pointer[sabotage]
@@ -174,7 +174,7 @@ func (m *sabotagingModel) claim(node, prompt string, turn int) *sabotage {
 	return nil
 }
 
-// strikeIfDue starts the fault if its moment comes before the next token. The model goes on writing, so tokens can be in flight.
+// strikeIfDue starts the fault if its moment comes before the next token. The model keeps generating, so tokens can be in flight.
 func (s *sabotage) strikeIfDue(writer string, written, tokens int) {
 	due, fraction := math.Modf(s.moment.part * float64(tokens+1))
 	if written == int(due) {

@@ -14,7 +14,7 @@ import (
 // savedRuns is the number of runs of each row.
 const savedRuns = 3
 
-// savingHome is a door and two machines with the trained model, on a network of their own.
+// savingHome is an entry node and two machines with the trained model, on a network of their own.
 type savingHome struct {
 	*chaos
 	door, studio, tower *member
@@ -90,7 +90,7 @@ var savedRows = []struct {
 	{name: "after a drain", restores: true, gate: 0.3, measure: func(h *savingHome) longReply {
 		h.begin(false)
 		h.door.command(h.t, "drain studio")
-		defer patiently(h.t, "studio gets work again", func() bool { // it may lead, and has just been plugged in again
+		defer patiently(h.t, "studio gets work again", func() bool { // it may be the leader, and has just been plugged in again
 			ask(h.t, "POST", h.door.url+"/api/v1/nodes/studio/undrain", "")
 			n := nodeOf(h.t, h.door, "studio")
 			return n.Condition == cluster.Alive && n.Serves()

@@ -82,7 +82,7 @@ func wholeResponse(t *testing.T, text string) any {
 	return v
 }
 
-// compareWhole sends requests directly to an engine and through a node. Both answers must have the same status and the same JSON.
+// compareWhole sends requests directly to an engine and through a node. Both responses must have the same status and the same JSON.
 func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []struct{ name, path, model, body string }, stop string) {
 	aggregated := 0
 	for i, tc := range requests {

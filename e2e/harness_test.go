@@ -40,7 +40,7 @@ func besideOthers(t *testing.T) {
 	}
 }
 
-// fromTheStart is t.Parallel for a long test that needs little of the processor. Parallel tests get their turns in no fixed order, and
+// fromTheStart is t.Parallel for a long test that needs little CPU time. Parallel tests get their turns in no fixed order, and
 // this one must not be the last to begin.
 func fromTheStart(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
@@ -75,7 +75,7 @@ func TestMain(m *testing.M) {
 		defer os.RemoveAll(dir)
 		binary, fakeBinary = filepath.Join(dir, "ollamamax"), filepath.Join(dir, "fakeengine")
 		for out, pkg := range map[string]string{binary: "../cmd/ollamamax", fakeBinary: "../internal/engine/enginetest/fakeengine"} {
-			// As `make package`, whose packages are compiled already.
+			// The flags are those of `make package`, so that its compiled packages are reused.
 			build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w -X main.engineSearch=off", "-o", out, pkg)
 			if text, err := build.CombinedOutput(); err != nil {
 				fmt.Fprintf(os.Stderr, "build %s: %v\n%s", pkg, err, text)
@@ -216,13 +216,13 @@ func (p *program) stop(t *testing.T) {
 	}
 }
 
-// kill ends the program as a crash would: at once, its children left behind.
+// kill ends the program as a crash would: it exits at once, and its children keep running.
 func (p *program) kill() {
 	_ = p.Process.Kill()
 	<-p.exited
 }
 
-// freeze stops the program, and waits until all its threads stand still: on a busy machine, it can serve a request after the signal was sent.
+// freeze stops the program, and waits until all its threads have stopped. On a busy machine, it could otherwise still serve a request after the signal was sent.
 func (p *program) freeze(t *testing.T) {
 	t.Helper()
 	if err := p.Process.Signal(syscall.SIGSTOP); err != nil {
@@ -276,7 +276,7 @@ func freeAddr(t *testing.T) string {
 	return ""
 }
 
-// eventually waits until ok says so, and fails the test after limit.
+// eventually waits until ok returns true, and fails the test after limit.
 func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) {
 	t.Helper()
 	for began := time.Now(); !ok(); {
@@ -284,7 +284,7 @@ func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) 
 		if waited > limit {
 			t.Fatalf("not within %v: %s", limit, what)
 		}
-		if !quiet { // each question takes the processor from other tests, so a long wait asks less often
+		if !quiet { // each check takes CPU time from other tests, so a long wait checks less often
 			pause = min(max(pause, waited/20), 200*time.Millisecond)
 		}
 		time.Sleep(pause)
@@ -331,7 +331,7 @@ func askHeader(t *testing.T, method, url, body string, header ...string) (int, h
 	return resp.StatusCode, resp.Header, string(text)
 }
 
-// responses tells whether a GET of the URL gives 200.
+// responses reports whether a GET of the URL returns status 200.
 func responses(url string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()

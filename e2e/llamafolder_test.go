@@ -109,7 +109,7 @@ func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
 	b.up(t)
 	eventually(t, 20*time.Second, "b holds it still", func() bool { return len(heldBy(t, a, "team%2Fwords:v1")) == 2 })
 
-	// Deleting the model leaves other users' files.
+	// Deleting the model leaves files that others have put there.
 	if err := os.WriteFile(filepath.Join(dir, "mine.gguf"), want, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 	create(t, a.url, "words", filepath.Join(engineDir(t), "sentence.gguf"))
 	create(t, a.url, "third", filepath.Join(engineDir(t), "sentence.gguf"))
 
-	// pulled gives b a model while b writes a long response. It returns whether the engine's process stayed the same.
+	// pulled gives b a model while b generates a long response. It returns whether the engine's process stayed the same.
 	pulled := func(model, other string) bool {
 		t.Helper()
 		before := enginePID(t, b.dataDir)

@@ -124,7 +124,7 @@ func (l *load) avoid(target string, now bool) {
 
 var errCut = errors.New("the answer ended without its last record")
 
-// complete sends a request and reads the response to its end. got is how many bytes of a good answer came.
+// complete sends a request and reads the response to its end. got is how many bytes of a good response came.
 func complete(url, body string) (got int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()

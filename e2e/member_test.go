@@ -28,13 +28,13 @@ type member struct {
 	engine             string   // the engine's URL; "" if the node supervises it
 	api, p2p           string   // HOST:PORT
 	quic               bool     // peers over QUIC instead of TCP
-	executable         string   // the program that the node runs; "": the one under test
+	executable         string   // the program that the node runs; "" means the one under test
 	args, env          []string
-	models             string // what is configured of models; "": quietModels
-	again              bool   // a node with a disk of its own is started again when it ends
-	disk               string // the size of a disk of its own for the data directory, as mount takes it; "": none
-	machine            string // a process whose network and mounts the node has; "": those of the test
-	edge               string // a process in the network with its public address: its router or its machine; "": it has none
+	models             string // the settings of the models section; "" means quietModels
+	again              bool   // restarts the node when it exits; only with disk
+	disk               string // the size of a separate disk for the data directory, in mount's syntax; "" means none
+	machine            string // a process whose network and mount namespaces the node shares; "" means those of the test
+	edge               string // a process of the router or machine that has the node's public address; "" means none
 }
 
 // testCluster is a cluster whose nodes are processes.
@@ -69,7 +69,7 @@ func memberOf(t *testing.T, name, ollama string) *member {
 // start runs the member's node, at the addresses it had or, the first time, at free ones.
 func (m *member) start(t *testing.T, extra ...string) {
 	t.Helper()
-	t.Cleanup(func() { // of a node that the test killed
+	t.Cleanup(func() { // ends the engine of a node that the test has killed
 		if err := node.EndOrphan(m.dataDir, slog.New(slog.DiscardHandler)); err != nil {
 			t.Error(err)
 		}
@@ -113,7 +113,7 @@ func (m *member) up(t *testing.T) {
 	})
 }
 
-// form makes a cluster of the members: the first founds it, the others join with its token.
+// form makes a cluster of the members. The first founds it, and the others join with its token.
 func form(t *testing.T, members ...*member) testCluster {
 	t.Helper()
 	members[0].start(t)
@@ -153,7 +153,7 @@ func (c testCluster) settled(t *testing.T) {
 	}
 }
 
-// status asks a member for its picture of the cluster; false if it does not answer.
+// status asks a member for its view of the cluster. It returns false if the member does not respond.
 func status(t *testing.T, m *member) (s api.Status, ok bool) {
 	t.Helper()
 	resp, err := client.Get(m.url + "/api/v1/cluster/status")
@@ -164,7 +164,7 @@ func status(t *testing.T, m *member) (s api.Status, ok bool) {
 	return s, json.NewDecoder(resp.Body).Decode(&s) == nil
 }
 
-// nodeOf returns what a member knows of a node; nothing if there is no such node.
+// nodeOf returns what a member knows of a node, or the zero value if there is no such node.
 func nodeOf(t *testing.T, m *member, name string) cluster.Node {
 	t.Helper()
 	s, _ := status(t, m)
@@ -190,7 +190,7 @@ func engineOf(t *testing.T, m *member, node string) cluster.Engine {
 	return cluster.Engine{}
 }
 
-// leader returns the member that leads and the others.
+// leader returns the Raft leader and the other members.
 func (c testCluster) leader(t *testing.T) (leads *member, others testCluster) {
 	t.Helper()
 	eventually(t, 20*time.Second, "there is a leader", func() bool {
@@ -224,7 +224,7 @@ func generate(t *testing.T, m *member, model, prompt string) (int, string, strin
 	return code, header.Get("X-Ollamamax-Node"), text
 }
 
-// fault makes a member's fake engine fail as the body says.
+// fault makes a member's fake engine fail in the way that the JSON body describes.
 func fault(t *testing.T, m *member, body string) {
 	t.Helper()
 	if code, text := ask(t, "POST", m.engine+"/_fault", body); code != 200 && code != 204 {

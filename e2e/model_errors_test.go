@@ -86,7 +86,7 @@ func TestWhatCannotBeDoneIsOneClearErrorAndNothingIsLost(t *testing.T) {
 		}
 	}
 
-	// A node that was away during a deletion deletes its copy when it is back.
+	// A node that was away during a deletion deletes its replica when it is back.
 	c[2].kill()
 	if text, code := run(t, "rm", "m", "--api", c[0].url); code != 0 {
 		t.Errorf("rm: %d %s", code, text)

@@ -293,7 +293,7 @@ func TestARestartCopiesNothing(t *testing.T) {
 			}
 		}
 	}
-	gone := func() { // in the eyes of whoever leads
+	gone := func() { // as the current leader sees it
 		t.Helper()
 		eventually(t, 20*time.Second, stops.name+" is dead", func() bool {
 			return condition(t, c[0], stops.name) == cluster.Dead && condition(t, other, stops.name) == cluster.Dead

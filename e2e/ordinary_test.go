@@ -80,7 +80,7 @@ func short(url, model string, more ...string) error {
 	return nil
 }
 
-// talkDirectly is talk with an Ollama, which can hang for ever after a plain disconnect. See internal/engine/disconnect.go.
+// talkDirectly is streamAndLeave with an Ollama, which can hang for ever after a plain disconnect. See internal/engine/disconnect.go.
 func talkDirectly(url string, lasts time.Duration) error {
 	var conn net.Conn
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
@@ -90,7 +90,7 @@ func talkDirectly(url string, lasts time.Duration) error {
 	})
 }
 
-// talk asks for an endless answer, and leaves the given time after the first word.
+// talk asks for an endless response, and leaves the given time after the first word.
 func talk(ctx context.Context, url string, lasts time.Duration, beforeLeaving func()) error {
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()

@@ -31,13 +31,13 @@ func browser(t *testing.T) string {
 	return path
 }
 
-// readableStory returns a GGUF file with a slow model whose text users can read.
+// readableStory returns a GGUF file with a slow model whose text is human-readable.
 func readableStory(t *testing.T) string {
 	t.Helper()
 	return testModel(t, "-model", "sentence", "-layers", "60")
 }
 
-// TestThePage uses the page of three real nodes in a real browser.
+// TestThePage uses the web UI of three real nodes in a real browser.
 func TestThePage(t *testing.T) {
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
@@ -90,8 +90,8 @@ func asJSON(t *testing.T, v any) string {
 	return string(text)
 }
 
-// TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower uses the page on a phone. With OLLAMAMAX_PICTURES=DIR it records the
-// phone's screen, with a model whose text users can read.
+// TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower uses the web UI on a phone. With OLLAMAMAX_PICTURES=DIR it records the
+// phone's screen, with a model whose text is human-readable.
 func TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
@@ -126,7 +126,7 @@ func TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower(t *testing.
 	page := h.background(phone, "sh -c 'cd "+npm.dir+" && exec node goeson.mjs'")
 	eventually(t, 60*time.Second, "the first answer is being written", func() bool { return strings.Contains(page.output.String(), "away\n") })
 	h.within(h.network, "ip link set phone down")
-	time.Sleep(6 * time.Second) // longer than the page waits for news
+	time.Sleep(6 * time.Second) // longer than the web UI waits for news
 	h.within(h.network, "ip link set phone up")
 	var serves []string
 	eventually(t, 60*time.Second, "the answer is being written", func() bool {
@@ -152,7 +152,7 @@ func record(t *testing.T, frames, file string) {
 	if err != nil || len(names) == 0 {
 		t.Fatal("no pictures", err)
 	}
-	grey := make(color.Palette, 0, 64) // of the page's ground, its text, and its one colour
+	grey := make(color.Palette, 0, 64) // of the web UI's background, its text, and its one colour
 	for i := range 40 {
 		grey = append(grey, color.RGBA{uint8(20 + i*6), uint8(32 + i*57/10), uint8(36 + i*56/10), 255})
 	}
@@ -206,7 +206,7 @@ func difference(a, b *image.Paletted) (r image.Rectangle) {
 	return r
 }
 
-// TestThePageStandsAHundredMachinesAndNamesThatMeanHarm sends the page the data of an invented cluster.
+// TestThePageStandsAHundredMachinesAndNamesThatMeanHarm sends the web UI the data of an invented cluster.
 func TestThePageStandsAHundredMachinesAndNamesThatMeanHarm(t *testing.T) {
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)

@@ -103,7 +103,7 @@ func registryWithAGiant(t *testing.T) (url string) {
 	return server.URL
 }
 
-// typeTheDoctorsCommandForOneModel has the doctor warn of three only copies, and gives "third" another one with the command that it prints.
+// typeTheDoctorsCommandForOneModel has the doctor warn of three models with a single replica, and gives "third" another one with the command that it prints.
 func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 	t.Helper()
 	warns := func(of string) (out string) {
@@ -130,7 +130,7 @@ func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 	eventually(t, 2*time.Minute, "the copy is there", func() bool { return len(nodeOf(t, m, m.name).Models) == 1 })
 }
 
-// TestModelsAndRequestsOnAPageBehindAProxy uses the page under another name and a path, in a real browser behind a real nginx. One of its
+// TestModelsAndRequestsOnAPageBehindAProxy uses the web UI under another name and a path, in a real browser behind a real nginx. One of its
 // two machines had models before it had OllamaMax. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 	t.Parallel()

@@ -17,7 +17,7 @@ import (
 	"testing"
 )
 
-// TestScreenshots takes the manual's screenshots with OLLAMAMAX_PICTURES=DIR. The nodes and the page are real. The GPUs are simulated,
+// TestScreenshots takes the manual's screenshots with OLLAMAMAX_PICTURES=DIR. The nodes and the web UI are real. The GPUs are simulated,
 // and the engines are fakes with the names and sizes of popular models, because the real test models are too small to be seen.
 func TestScreenshots(t *testing.T) {
 	dir := os.Getenv("OLLAMAMAX_PICTURES")

@@ -170,7 +170,7 @@ func answersIn(s step) (responses []string) {
 	return responses
 }
 
-// answering runs a command of alice, which may have sudo, in a pseudo-terminal, and returns what that shows. It types each response
+// answering runs a command of alice, which may have sudo, in a pseudo-terminal, and returns what that shows. It types each answer
 // once its question is on the screen, and Enter at any further question.
 func (c *computer) answering(command string, responses ...string) (string, error) {
 	c.t.Helper()
@@ -240,7 +240,7 @@ func TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed(t *testing.T) {
 		return c.answering(exported + s.command)
 	}}
 	guide := steps(t, "network.md", "Expose a node on the network")
-	user.follow(guide[1:]) // README's lines, which must work whatever the response was
+	user.follow(guide[1:]) // README's lines, which must work whatever the answer was
 	before := exported
 	user.follow(guide)
 	if strings.Contains(text, endOfQuestion) || !strings.Contains(text, guide[1].command) {

@@ -33,7 +33,7 @@ fault: {webhook: "%[1]s/zq9xhook?token=zq9xquery"}
 telemetry: {log_requests: true, traces: {endpoint: "%[1]s/zq9xpath", headers: {authorization: zq9xheader}}}
 `
 
-// checkReport asks a member for a report. It must have no secret, and each of the wanted files must have its text.
+// checkReport asks a member for a report. It must have no secret, and each of the expected files must have its text.
 func checkReport(t *testing.T, m *member, secrets []string, want map[string]string) {
 	t.Helper()
 	file, began := filepath.Join(t.ArtifactDir(), fmt.Sprint(time.Now().UnixMilli(), ".zip")), time.Now()

@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
 
-// firstToken is how long the fake engines of teller take before the first token, as if they read the prompt.
+// firstToken is how long the fake engines of teller take before the first token, to simulate the prefill.
 const firstToken = 20 * time.Millisecond
 
 // unfrozen makes a gateway patient, so that a pause of a busy machine does not look like a frozen engine.
@@ -34,7 +34,7 @@ func evenly(t *testing.T, config string) *member {
 	return m
 }
 
-// teller is a node that supervises a fake Ollama, which writes a hundred tokens a second.
+// teller is a node that supervises a fake Ollama, which generates a hundred tokens a second.
 func teller(t *testing.T, name string) *member {
 	t.Helper()
 	m := supervisedFake(t, name)
@@ -53,7 +53,7 @@ func underWay(t *testing.T, m *member) map[string]api.Request {
 	return all
 }
 
-// begun waits until each prompt's response has the given number of pieces. It returns which node writes each response.
+// begun waits until each prompt's response has the given number of pieces. It returns which node generates each response.
 func begun(t *testing.T, door *member, prompts []prompt, pieces int64) (first map[string]string) {
 	t.Helper()
 	first, ready := map[string]string{}, map[string]bool{}
@@ -127,7 +127,7 @@ func killing(t *testing.T, door *member, prompts []prompt, pieces int64, victims
 	}, names...)
 }
 
-// resumes returns how often a member's gateway continued answers on another node: in all, and by the labels of the metric.
+// resumes returns how often a member's gateway resumed responses on another node: in all, and by the labels of the metric.
 func resumes(t *testing.T, m *member) (by map[string]int, n int) {
 	t.Helper()
 	by = map[string]int{}
@@ -148,7 +148,7 @@ func resumes(t *testing.T, m *member) (by map[string]int, n int) {
 
 var engineStarted = regexp.MustCompile(`msg="engine started".* addr=(\S+)`)
 
-// loadEverywhere loads a model in the members' own engines, and waits until the door knows.
+// loadEverywhere loads a model in the members' own engines, and waits until the entry node knows.
 func loadEverywhere(t *testing.T, door *member, model string, members ...*member) {
 	t.Helper()
 	for _, m := range members {

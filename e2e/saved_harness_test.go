@@ -147,7 +147,7 @@ func savedFiles(t *testing.T, m *member) (files []string) {
 	return files
 }
 
-// awaitSaved waits until a member has a file with at least so many tokens, and the door knows of a file there.
+// awaitSaved waits until a member has a file with at least so many tokens, and the entry node knows of a file there.
 func awaitSaved(t *testing.T, door, m *member, tokens int) (file string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, fmt.Sprint(m.name, " has saved ", tokens, " tokens"), func() bool {

@@ -12,7 +12,7 @@ import (
 func TestALongConversationIsNotReadTwice(t *testing.T) {
 	t.Parallel()
 	a, b := saver(t, "a", "prompt_cache: {standby: true}\n"), saver(t, "b", "")
-	c := form(t, b, a) // b leads, so a may die
+	c := form(t, b, a) // b is the leader, so a may die
 	c.share(t, filepath.Join(engineDir(t), "noise.gguf"))
 	key, code := run(t, "key", "create", "--name", "ann", "--api", b.url)
 	if code != 0 {

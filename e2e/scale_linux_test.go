@@ -38,7 +38,7 @@ var scaleLoads = []scaleLoad{
 	{"all nodes and models, 4 at a time", 4, true},
 }
 
-// cost is processor time of the nodes, in milliseconds. It has nothing of the engines or the clients.
+// cost is the CPU time of the nodes, in milliseconds. It has nothing of the engines or the clients.
 type cost struct {
 	whole float64
 	net   float64 // without the time that the same nodes would have used at rest

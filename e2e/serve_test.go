@@ -182,7 +182,7 @@ func TestAStreamThatOutlivesTheGraceIsCut(t *testing.T) {
 	})
 }
 
-// cutByStop stops a node during an endless answer, with one signal or two.
+// cutByStop stops a node during an endless response, with one signal or two.
 func cutByStop(t *testing.T, twice bool) {
 	dataDir := filepath.Join(t.TempDir(), "data")
 	node, _ := supervised(t, dataDir)

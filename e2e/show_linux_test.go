@@ -14,7 +14,7 @@ import (
 )
 
 // TestTheShow begins with three Debians that have an Ollama and the .deb, and nothing of the checkout. They join, the owner invites a user
-// on the page, and the user chats from a phone while each machine loses its power in turn.
+// in the web UI, and the user chats from a phone while each machine loses its power in turn.
 func TestTheShow(t *testing.T) {
 	if os.Getenv("OLLAMAMAX_SHOW") == "" {
 		t.Skip("takes minutes: run `make field` as root")

@@ -12,7 +12,7 @@ import (
 )
 
 // twoGPUs is a ggml-rpc-server with two GPUs, which have room for two layers and for one. The real program computes for each of them, with
-// one device on the processor. The arguments are the file for the names of the used devices, and the real program.
+// one device on the CPU. The arguments are the file for the names of the used devices, and the real program.
 const twoGPUs = `#!/bin/sh
 if [ "$2" = "?" ]; then
 	echo "  CUDA0: NVIDIA GeForce RTX 3060 (8192 MiB, 1032 MiB free)"

@@ -100,7 +100,7 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 	}
 }
 
-// tokensPerSecond returns how fast a llama-server writes a response.
+// tokensPerSecond returns how fast a llama-server generates a response.
 func tokensPerSecond(t *testing.T, url string) float64 {
 	t.Helper()
 	_, text := ask(t, "POST", url+"/completion", `{"prompt":"Hello","n_predict":40,"temperature":0,"ignore_eos":true}`)

@@ -38,8 +38,8 @@ const (
 	nineLayers  cluster.Size = 260e6
 )
 
-// smallBatches keeps rounding from deciding a response that goes on after a late cut. A split model always has flash attention, which
-// rounds in another way if it reads 64 tokens or more at once.
+// smallBatches keeps rounding from deciding a response that is resumed near its end. A split model always has flash attention, which
+// rounds in another way if it prefills 64 tokens or more at once.
 var smallBatches = map[string]any{"num_batch": 32}
 
 // newSplitCluster gives the first machine bigModel. Each machine has room for three layers, and lends room for seven.

@@ -157,7 +157,7 @@ func (h *home) accepts(m *machine, link string) string {
 	return key
 }
 
-// acceptsInBrowser opens an invitation in a real browser, if there is one, and returns the key that the page gives.
+// acceptsInBrowser opens an invitation in a real browser, if there is one, and returns the key that the web UI shows.
 func (h *home) acceptsInBrowser(m *machine, link string) string {
 	h.t.Helper()
 	chromium, npm := browser(h.t), newNPMClients(h.t)
@@ -168,7 +168,7 @@ func (h *home) acceptsInBrowser(m *machine, link string) string {
 	return strings.TrimSpace(text)
 }
 
-// losesTheWriter runs a command with a long response, and unplugs the machine that writes the response. It returns the output.
+// losesTheWriter runs a command with a long response, and unplugs the machine that generates the response. It returns the output.
 func (h *home) losesTheWriter(m *machine, command string) string {
 	h.t.Helper()
 	entry := h.machines["mini"]
@@ -263,7 +263,7 @@ func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
 		t.Errorf("%.1f s after studio is unplugged the phone has %s %v", time.Since(at).Seconds(), text, err)
 	}
 	t.Logf("%.1f s after studio is unplugged the phone reaches the cluster", time.Since(at).Seconds())
-	text, err := asks("10.11.43.1") // the cluster may have to notice first that studio does not write the response
+	text, err := asks("10.11.43.1") // the cluster may have to notice first that studio does not generate the response
 	if err != nil || quiet && time.Since(at) > 20*time.Second {
 		t.Errorf("%.1f s after studio is unplugged: %s %v", time.Since(at).Seconds(), text, err)
 	}

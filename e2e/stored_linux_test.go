@@ -47,7 +47,7 @@ func TestWhatAReleaseStoredOpensWhole(t *testing.T) {
 		if facts.Engines {
 			r.useEngines()
 		}
-		r.checkWhoseCopies(filepath.Base(folder) != "56f18c2") // that release did not note which copies it had made
+		r.checkWhoseCopies(filepath.Base(folder) != "56f18c2") // that release did not note which replicas it had made
 		r.checkBackup()
 	})
 }
@@ -127,7 +127,7 @@ func (r *room) hasAgain(what string, then gjson.Result, now func() gjson.Result)
 	})
 }
 
-// checkWhoseCopies deletes two models. A copy that the cluster made on another machine must go, and a user's copy must stay.
+// checkWhoseCopies deletes two models. A replica that the cluster made on another node must go, and a user's replica must stay.
 func (r *room) checkWhoseCopies(noted bool) {
 	r.t.Helper()
 	_, _ = r.try(roomCommand("studio", "rm personal")...) // may be refused, because a user made this model

@@ -88,7 +88,7 @@ func TestRecordWhatIsStored(t *testing.T) {
 	r.stop()
 	r.readState(func(s *cluster.State) { facts.LeastFormat = s.LeastFormat })
 
-	// The archive keeps the exact time of each file. The cluster knows its own copies of models by that.
+	// The archive keeps the exact time of each file. The cluster knows its own replicas by that.
 	r.must(append(strings.Fields("tar -C /mnt --format=posix --numeric-owner -czf /mnt/data.tar.gz"), roomNodes...)...)
 	for _, name := range []string{"data.tar.gz", "settings.yaml", "backup.json"} {
 		if content, err := os.ReadFile(filepath.Join(r.dir, name)); err == nil {
@@ -126,7 +126,7 @@ func (r *room) addMachines(facts *storedFacts) {
 	r.at("studio", "drain mini")
 }
 
-// addModels leaves a copy of "shared" on tower that is the cluster's, and a copy of "personal" that is a user's.
+// addModels leaves a replica of "shared" on tower that is the cluster's, and a replica of "personal" that is a user's.
 func (r *room) addModels() {
 	r.at("studio", "pull shared --replicas 2 --nodes studio,tower")
 	r.at("studio", "pull pinned --nodes studio")

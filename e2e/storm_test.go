@@ -26,7 +26,7 @@ type storm struct {
 type weather struct {
 	sent, seen int           // by clients, by engines
 	whole      []float64     // share of the requests sent in each second that were answered whole
-	good       []int         // answers in each second
+	good       []int         // responses in each second
 	recovered  time.Duration // from the end of the overload on; -1: never
 	calmed     bool          // enough was answered in three seconds of the calm in a row
 	lasted     time.Duration // until the last response

@@ -136,7 +136,7 @@ func (s surface) addExitStatuses(t *testing.T, url string) {
 	}
 }
 
-// addRoutes adds all routes, and what the OpenAPI document says of them. Tests of internal/node hold real answers against that document.
+// addRoutes adds all routes, and what the OpenAPI document says of them. Tests of internal/node compare real responses with that document.
 func (s surface) addRoutes(t *testing.T, url string) {
 	t.Helper()
 	for pattern := range access.Permissions {

@@ -47,7 +47,7 @@ type family struct {
 	text  [2]string // around the text
 	call  [2]string // around the argument of a call of the tool "run"
 
-	closes bool   // Ollama cannot go on in a message of this family
+	closes bool   // Ollama cannot continue a message of this family
 	seam   string // what its renderer adds to a begun text
 
 	alwaysThinks bool
@@ -68,7 +68,7 @@ type accident struct {
 	seen          string // the last token that the client gets before the death; "" for none
 }
 
-// tokens returns what a machine writes after a prompt. Every word has the machine's name, so no two machines agree.
+// tokens returns what a machine generates after a prompt. Every word has the machine's name, so no two machines agree.
 func (f family) tokens(a accident, machine, prompt string, grammar bool) (all []string) {
 	from := 0
 	if last := begunWord.FindStringSubmatch(prompt); last != nil {
@@ -135,7 +135,7 @@ func numbered(letter string, from, to int, machine string, lines bool) (words []
 	return words
 }
 
-// scriptedMachine is a node with a real Ollama that writes scripted tokens.
+// scriptedMachine is a node with a real Ollama that generates scripted tokens.
 type scriptedMachine struct {
 	*member
 	ollama    *program

@@ -118,7 +118,7 @@ func TestTopInATerminal(t *testing.T) {
 	viewer.stop(t)
 	viewer.ended()
 
-	// The asked node dies, and returns with a new secret.
+	// The entry node dies, and returns with a new secret.
 	alpha.kill()
 	top.sees("", `STALE DATA.* no response from.* > beta drained`)
 	alpha.start(t)

@@ -37,7 +37,7 @@ var questions = []struct{ kind, text string }{
 	{"code", "Write a SQL query that counts the orders of each customer. Only code."},
 }
 
-// TestFieldTrainedResponsesSurviveFiftyKills holds each response against what the two engines really wrote. docs/reference/tested.md describes the method.
+// TestFieldTrainedResponsesSurviveFiftyKills compares each response with what the two engines really generated. docs/reference/tested.md describes the method.
 func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap
@@ -143,7 +143,7 @@ func responseOf(t *testing.T, engine, question string, limit int) written {
 	return writtenIn(undisturbed(t, engine, []prompt{chatPrompt("direct", "/api/chat", question, limit)})[0].Lines)
 }
 
-// usable reports whether the door sees all members alive, with the model loaded.
+// usable reports whether the entry node sees all members alive, with the model loaded.
 func (c testCluster) usable(t *testing.T, door *member, model string) bool {
 	t.Helper()
 	for _, m := range c {
@@ -164,7 +164,7 @@ func (c testCluster) named(name string) *member {
 	panic("no member " + name)
 }
 
-// haltedWriter waits until the response has halted at its place, and the door has the pieces before it. It returns the node that writes.
+// haltedWriter waits until the response has halted at its place, and the entry node has the pieces before it. It returns the node that generates it.
 func haltedWriter(t *testing.T, tap *wiretap, door *member, p prompt, at place) string {
 	t.Helper()
 	eventually(t, time.Minute, "an engine has the request", func() bool { return len(tap.recorded()) > 0 })
@@ -178,7 +178,7 @@ func haltedWriter(t *testing.T, tap *wiretap, door *member, p prompt, at place) 
 	return first.node
 }
 
-// faultsOf compares what the client got with what the engines read and wrote, and with the undisturbed answer.
+// faultsOf compares what the client got with what the engines prefilled and generated, and with the undisturbed response.
 func faultsOf(r reply, streams []*tapped, question string, want written) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	if why := r.Incomplete(); why != "" {
@@ -210,7 +210,7 @@ func faultsOf(r reply, streams []*tapped, question string, want written) (faults
 	return faults
 }
 
-// miscounted returns by how many tokens the client's count of a response differs from the tokens that the two engines wrote.
+// miscounted returns by how many tokens the client's count of a response differs from the tokens that the two engines generated.
 func miscounted(t *testing.T, got written, streams []*tapped, question string, want written) int {
 	t.Helper()
 	if got.text == want.text {

@@ -3,14 +3,14 @@
 //
 // After each step, these rules hold:
 //
-//  1. What Ollama alone answers, the node answers, with the same sampling parameters and fields.
+//  1. The node serves every request that Ollama alone serves, with the same sampling parameters and fields.
 //  2. The model reads at least what it reads with Ollama alone.
 //  3. If it reads less than the whole prompt, the response says so. That happens only beyond the advertised length, or for a limit
 //     that docs/reference/context.md names.
 //  4. A prompt that was read whole is read whole again under the same conditions.
 //  5. The keep-alive, the model list and the owner's pinned models are as with Ollama alone.
 //  6. Beyond Ollama's own loads, there are only those that a larger window needs, and those of a pause if Ollama keeps no model.
-//  7. A background job gives way to a question, and its response is still that of Ollama alone, but for the fields in lostByPause.
+//  7. A background job gives way to a question, and its response still equals that of Ollama alone, except for the fields in lostByPause.
 //
 // Run it with `make parity`. Start reading at draw_test.go, and then at rules_test.go.
 package parity

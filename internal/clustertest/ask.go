@@ -21,7 +21,7 @@ type Response struct {
 	Status int // 0 if no response came
 	Header http.Header
 	Body   string
-	Node   string        // that served it
+	Node   string        // the node that served it
 	Took   time.Duration // until its end
 	Err    error         // of sending or reading
 }
@@ -35,7 +35,7 @@ func (r Response) String() string {
 }
 
 // Ask sends a request from the node's own host, and reads the response to its end. header has names and values in turn.
-// On the operators' routes it is an administrator, unless header says otherwise.
+// On the management API it authenticates as an administrator, unless header says otherwise.
 func (n *Node) Ask(method, path, body string, header ...string) Response {
 	return n.AskContext(n.c.t.Context(), method, path, body, header...)
 }

@@ -80,7 +80,7 @@ func (c *Cluster) unsettled() string {
 	return ""
 }
 
-// difference returns what a View has wrong about the owner of another View, or "".
+// difference returns how one node's View of another node differs from that node's own, or "".
 func difference(v, theirs *cluster.View) string {
 	seen, is := v.Node(theirs.Self), theirs.SelfNode()
 	switch {

@@ -13,7 +13,7 @@
 //		c.AwaitSettled()
 //	})
 //
-// All methods may be called from any goroutine of the bubble, except that those which can fail the test belong in its own.
+// All methods may be called from any goroutine of the bubble, but those that can fail the test must be called from the test's goroutine.
 // A test that fails prints the end of the nodes' log. OLLAMAMAX_TEST_LOG=info or debug prints all of it as it is written.
 //
 // Signals, real engines, UDP and NAT need real processes: see e2e.
@@ -111,7 +111,7 @@ func (c *Cluster) Node(name string) *Node {
 	return nil
 }
 
-// Leader waits until a running node leads with a quorum, and returns it. A leader that is cut off takes a moment to notice.
+// Leader waits until a running node is the leader and has a quorum, and returns it. A leader that is cut off takes a moment to notice.
 func (c *Cluster) Leader() *Node {
 	c.t.Helper()
 	var leader *Node

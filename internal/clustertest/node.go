@@ -48,7 +48,7 @@ type Node struct {
 	node        *node.Node
 	url, secret string
 	stopEngine  func() // nil while the engine is stopped
-	off         bool   // the power is
+	off         bool   // the host is powered off
 }
 
 // Start starts the node, and waits until its API answers. After PowerOff it first turns on the host and its engine.
@@ -187,17 +187,17 @@ func (n *Node) URLFromOutside() string {
 	return u.String()
 }
 
-// Secret returns the token that makes commands on the node's host an administrator's. It is new at each start.
+// Secret returns the token that gives commands on the node's host an administrator's rights. It is new at each start.
 func (n *Node) Secret() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.secret
 }
 
-// HTTP returns a client on the node's own host, which no partition keeps from the node.
+// HTTP returns a client on the node's own host, which reaches the node even during a partition.
 func (n *Node) HTTP() *http.Client { return n.c.HTTPFrom(n.Host) }
 
-// API returns an administrator's client on the node's own host. It is good until the node restarts.
+// API returns an administrator's client on the node's own host. It is valid until the node restarts.
 func (n *Node) API() *api.Client { return n.apiClient(n.Host, n.URL(), n.Secret()) }
 
 // APIFrom returns a client on another host. The token may be empty.

@@ -30,7 +30,7 @@ type Setup struct {
 	WrapEngine func(http.Handler) http.Handler
 	// Machine is the hardware. By default it runs Linux with 64 GiB, 500 GiB of free disk space and no accelerator.
 	Machine machine.System
-	// Version is what the node calls its version.
+	// Version is the version that the node reports.
 	Version string
 	// Alone makes the node found a cluster of its own. Otherwise it joins the running nodes, unless Config has a token or a secret.
 	Alone bool

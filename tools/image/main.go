@@ -5,7 +5,7 @@
 // For each platform linux/ARCH it reads bin/ollamamax-linux-ARCH, and writes dist/ollamamax-linux-ARCH.image.tar for `docker load` and
 // `podman load`. The same program always gives the same image.
 //
-// This is a module of its own, because a change to tools/go.mod builds an Ollama again.
+// This is a module of its own, because a change to tools/go.mod would cause Ollama to be rebuilt.
 package main
 
 import (
@@ -29,7 +29,7 @@ import (
 )
 
 const (
-	// tag names no public registry, so no engine ever pulls a stranger's image in its place.
+	// tag names no public registry, so no container engine ever pulls a stranger's image in its place.
 	tag  = "localhost/ollamamax:latest"
 	user = 65532
 )

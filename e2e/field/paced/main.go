@@ -37,7 +37,7 @@ func main() {
 		return nil
 	}
 	serve := func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).EnableFullDuplex() // else a quick response could close the request's body, and be cut
+		_ = http.NewResponseController(w).EnableFullDuplex() // otherwise a quick response could close the request's body, and be aborted
 		proxy.ServeHTTP(w, r)
 	}
 	go func() { log.Fatal(http.ListenAndServe(os.Getenv("OLLAMA_HOST"), http.HandlerFunc(serve))) }()

@@ -23,7 +23,7 @@ func countOn(text string) []string {
 	return numbers
 }
 
-// holdBefore sends what the response has so far, and waits until it may go on with a word.
+// holdBefore sends what the response has so far, and waits until the next word may be sent.
 func holdBefore(w http.ResponseWriter, word string) {
 	if word != heldNumber {
 		return

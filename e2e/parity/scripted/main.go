@@ -4,7 +4,7 @@
 // refuses a prompt that does not fit its context window.
 //
 // With SCRIPTED_REAL, it first starts that llama-server with the same arguments. The real one only takes memory, and tells Ollama
-// where the model lies. Models for embeddings stay without one.
+// where the model is loaded. Embedding models get no real server.
 package main
 
 import (

@@ -30,7 +30,7 @@ func load(program string, args []string) error {
 	_, port, _ := net.SplitHostPort(address) // it comes from the listener
 	args = slices.Clone(args)
 	args[slices.Index(args, "--port")+1] = port
-	if at := slices.Index(args, "--mmproj"); at >= 0 { // the projectors of the test are no real ones
+	if at := slices.Index(args, "--mmproj"); at >= 0 { // the projectors of the test are fakes
 		args = slices.Delete(args, at, at+2)
 	}
 

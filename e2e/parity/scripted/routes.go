@@ -78,7 +78,7 @@ func (p *prompt) addImage(base64 string) {
 	}
 }
 
-// render plays a Jinja template.
+// render imitates a Jinja template.
 func render(q gjson.Result) (p prompt) {
 	var text strings.Builder
 	text.WriteString(q.Get("tools").Raw)
@@ -134,7 +134,7 @@ func (s *server) embed(w http.ResponseWriter, q gjson.Result) {
 }
 
 func (s *server) complete(w http.ResponseWriter, q gjson.Result) {
-	if q.Get("response_fields").Exists() { // Ollama has a schema converted
+	if q.Get("response_fields").Exists() { // Ollama asks for the conversion of a schema
 		send(w, object{"generation_settings/grammar": `root ::= "x"`})
 		return
 	}

@@ -18,7 +18,7 @@ import (
 // Routes are the routes that generate, in the order in which tests go through them.
 var Routes = []string{"/api/generate", "/api/chat", "/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"}
 
-// ErrorStart has for each of the Routes how the body of an error begins.
+// ErrorStart has the beginning of an error's body for each of the Routes.
 var ErrorStart = map[string]string{
 	"/api/generate":        `{"error":"`,
 	"/api/chat":            `{"error":"`,

@@ -11,21 +11,21 @@ import (
 
 // Reply is the response to a prompt.
 type Reply struct {
-	Node   string // that began it
+	Node   string // the node that began the response
 	Status int
 	Err    error // of asking or reading
 	Lines  []Line
 
 	Text     string
 	Reason   string // why it ended
-	Tokens   int    // of prompt and answer, as the end says; 0: not told
+	Tokens   int    // of the prompt and the response, as the last record reports them; 0 if it does not
 	shape    string // what the records are, besides pieces of text
 	ends     int    // terminal records
 	Failures []string
 	ids      map[string]bool
 
 	Gap           time.Duration // the longest between two pieces of text
-	Load, Prefill time.Duration // as the end says
+	Load, Prefill time.Duration // as the last record reports them
 }
 
 // Line is a line of a response, and when it arrived.
@@ -55,7 +55,7 @@ func (p Prompt) read(r *Reply) {
 		}
 		rec := gjson.Parse(text)
 		kind := rec.Get("type").Str
-		if e := rec.Get("error"); e.Exists() && e.Type != gjson.Null || kind == "error" || kind == "response.failed" {
+		if e := rec.Get("error"); (e.Exists() && e.Type != gjson.Null) || kind == "error" || kind == "response.failed" {
 			r.Failures = append(r.Failures, text)
 		}
 		piece := PieceOf(rec)
@@ -82,7 +82,8 @@ func (p Prompt) read(r *Reply) {
 				r.ids[id] = true
 			}
 		}
-		r.Reason = firstOf(rec, r.Reason, "done_reason", "choices.0.finish_reason", "delta.stop_reason", "stop_reason", "response.status", "status")
+		r.Reason = firstOf(rec, r.Reason, "done_reason", "choices.0.finish_reason",
+			"delta.stop_reason", "stop_reason", "response.status", "status")
 		for _, place := range []string{"prompt_eval_count", "usage.prompt_tokens", "usage.input_tokens", "response.usage.input_tokens"} {
 			prompt = max(prompt, int(rec.Get(place).Int()+rec.Get("usage.cache_read_input_tokens").Int()))
 		}
@@ -92,7 +93,8 @@ func (p Prompt) read(r *Reply) {
 		if d := rec.Get("load_duration"); d.Exists() {
 			r.Load, r.Prefill = time.Duration(d.Int()), time.Duration(rec.Get("prompt_eval_duration").Int())
 		}
-		if rec.Get("done").Bool() || kind == "message_stop" || kind == "response.completed" || kind == "response.incomplete" || !p.Stream && r.Reason != "" && !rec.Get("done").Exists() {
+		if rec.Get("done").Bool() || kind == "message_stop" || kind == "response.completed" || kind == "response.incomplete" ||
+			(!p.Stream && r.Reason != "" && !rec.Get("done").Exists()) {
 			r.ends++
 		}
 	}
@@ -112,7 +114,7 @@ func PieceOf(rec gjson.Result) string {
 		"delta.text", "output.0.content.0.text", "content.0.text")
 }
 
-// firstOf returns the first string that is not empty, or otherwise.
+// firstOf returns the first string that is not empty, or the value of otherwise if all are empty.
 func firstOf(rec gjson.Result, otherwise string, places ...string) string {
 	for _, place := range places {
 		if v := rec.Get(place); v.Type == gjson.String && v.Str != "" {

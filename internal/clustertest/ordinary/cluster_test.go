@@ -125,7 +125,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	}
 }
 
-// watch returns a Watch that fails the test if it finds anything wrong with the engine: nothing is. The engine may only be as slow as the day's
+// watch returns a Watch that fails the test if it finds anything wrong with the engine, which is healthy. The engine may only be as slow as the day's
 // slowest request has it.
 func (m *machine) watch(t *testing.T) (w *signals.Watch) {
 	slowest := time.Second

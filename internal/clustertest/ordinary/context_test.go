@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// contextCluster has machines whose engines differ in their contexts, and cut or refuse long prompts. No context grows.
+// contextCluster has machines whose engines differ in their contexts, and truncate or refuse long prompts. No context grows.
 type contextCluster struct {
 	t        *testing.T
 	machines []*machine

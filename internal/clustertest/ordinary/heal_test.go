@@ -22,7 +22,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
 )
 
-// patient is a machine that starts its own engine and leads its cluster. It watches itself and heals itself like a node of internal/node.
+// patient is a machine that starts its own engine and is the leader of its cluster. It watches itself and heals itself like a node of internal/node.
 type patient struct {
 	t        *testing.T
 	node     cluster.Node // without what it tells of itself
@@ -124,7 +124,7 @@ func (p *patient) live(d time.Duration, each func()) {
 	}
 }
 
-// writes has the engine write a response at a speed.
+// writes has the engine generate a response at a speed.
 func (p *patient) writes(perSecond int) func() {
 	return func() {
 		if time.Now().Second()%5 == 0 {

@@ -77,7 +77,7 @@ func viewOf(nodes ...*cluster.Node) *cluster.View {
 	return v
 }
 
-// pulled returns what the leader decides when a user at the first node pulls one copy of a model.
+// pulled returns what the leader decides when a user at the first node pulls one replica of a model.
 func pulled(t *testing.T, size int64, nodes ...*cluster.Node) cluster.Placed {
 	t.Helper()
 	view, state := viewOf(nodes...), cluster.NewState()
@@ -173,7 +173,7 @@ func startOn(t *testing.T, kind kindOfMachine) onComputer {
 	return p
 }
 
-// runs lets time pass while the engine writes answers, with so many bytes of the model on the accelerators.
+// runs lets time pass while the engine generates responses, with so many bytes of the model on the accelerators.
 func (p onComputer) runs(d time.Duration, onGPU int64, context int) {
 	e := *p.engine.Load()
 	e.Loaded = []cluster.Loaded{{Name: "m", Digest: "d", Size: 4e9, VRAM: onGPU, ContextLength: context}}
@@ -225,7 +225,7 @@ func loseGPU(t *testing.T, kind kindOfMachine) {
 		p.onGPU = 0
 	}
 	p.runs(3*time.Minute, p.onGPU, 4096)
-	if p.machine().Portable { // laptops switch their GPU off by themselves, so only the model on the processor is a fault
+	if p.machine().Portable { // laptops switch their GPU off by themselves, so only the model on the CPU is a fault
 		p.hasOnly(cluster.OffGPU, kind.lost)
 	} else {
 		p.hasOnly(cluster.GPULost, kind.lost)

@@ -1,6 +1,6 @@
 // Package ordinary tests ordinary days: everything is slow, and nothing is broken. It sends the requests of each day to
 // an engine alone, then to a cluster. Every client that gets a response from the engine must get the same complete
-// answer from the cluster, and not much later.
+// response from the cluster, and not much later.
 //
 // The gateways, schedulers and engine probes are the real ones. The engines are fakes that are as slow as a real Ollama
 // (ollama_test.go). The time is virtual: an hour takes a second.
@@ -166,7 +166,7 @@ var days = []day{
 		requests: slices.Concat([]request{short.of("other").later(10 * second).answeredWithin(minute)}, every(5*second, 24, request{words: 10, every: 400 * ms}))},
 	{promise: "two programs want different contexts", load: 10 * second, requests: []request{short, short.in(8192), short, short.in(8192), short, short.in(8192), short, short.in(8192)}},
 
-	// Reading the prompt or writing the response takes long.
+	// The prefill or the generation takes long.
 	{promise: "an embedding batch takes four minutes", known: []string{"embed"},
 		requests: []request{{path: "/api/embed", model: "embed", first: 4 * minute}, {path: "/api/embed", model: "embed", first: 200 * ms, at: 2 * second}}},
 	{promise: "a picture is encoded for 25 s", maxMachines: 2, requests: []request{{words: 40, every: 100 * ms, first: 25 * second}}},
@@ -297,7 +297,7 @@ func compare(t *testing.T, alone, through outcome, machines int) {
 // signsOfLife matches the records that keep a silent stream open.
 var signsOfLife = regexp.MustCompile(`(?m)^(: keep-alive\n|event: ping\ndata: \{"type":"ping"\}\n\n)`)
 
-// comparable removes signs of life, and the parts of a response that differ each time. It also removes the length of the prompt, which the
+// comparable removes keep-alives, and the parts of a response that differ each time. It also removes the length of the prompt, which the
 // gateway does not know when it writes the last record itself. It sorts the members of a JSON object.
 func comparable(body string) string {
 	body = signsOfLife.ReplaceAllString(body, "")

@@ -101,7 +101,7 @@ func endlessLine(t *testing.T, w http.ResponseWriter) {
 type spoiled struct {
 	name, path string
 	records    []string // before they were spoiled
-	logged     string   // by the asked node, meanwhile
+	logged     string   // by the entry node, meanwhile
 	clustertest.Response
 }
 
@@ -188,7 +188,7 @@ func TestGarbageBeforeTheFirstRecordIsABadGateway(t *testing.T) {
 
 func TestGarbageInMidStreamBreaksTheResponseClearly(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		// Without this setting, the same engine would be asked to go on, and do it again.
+		// Without this setting, the same engine would be asked to resume the response, and would spoil it again.
 		b := startBadCluster(t, c, func(s *clustertest.Setup) { s.Config.Gateway.Resume.Attempts = 0 })
 		for name, then := range map[string]func(http.ResponseWriter){
 			"garbage":         func(w http.ResponseWriter) { flush(w, garbage) },

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
 
-// steadyLoad sends ten requests a second to the doors in turn, until stop is called. Each must be answered whole.
+// steadyLoad sends ten requests a second to the entry nodes in turn, until stop is called. Each must be answered whole.
 func steadyLoad(t *testing.T, doors []*clustertest.Node) (stop func()) {
 	done := make(chan struct{})
 	var clients sync.WaitGroup

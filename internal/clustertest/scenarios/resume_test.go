@@ -68,7 +68,7 @@ func (s *streams) on(t *testing.T, node string) (n int) {
 	return n
 }
 
-// moved reports whether the door lists all responses that began on a node as resumed on another one.
+// moved reports whether the entry node lists all responses that began on a node as resumed on another one.
 func (s *streams) moved(t *testing.T, node string) bool {
 	t.Helper()
 	listed := requests(t, s.door)

@@ -67,7 +67,7 @@ func TestReplicasThatDifferInDigestAreShown(t *testing.T) {
 			if len(list) != 1 || !list[0].Conflict || len(list[0].Replicas) != 2 {
 				t.Errorf("%s: %+v", n.Name, list)
 			}
-			// The asked node lists and uses its own model.
+			// The entry node lists and uses its own model.
 			tags := n.Ask("GET", "/api/tags", "").Body
 			if !strings.Contains(tags, strings.Repeat(n.Name, 64)) || strings.Count(tags, `"name"`) != 1 {
 				t.Errorf("%s lists %s", n.Name, tags)

@@ -9,7 +9,7 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// response is what a client has understood of a response, in any API format.
+// response is what a client has parsed from the bytes that it received, in any API format.
 type response struct {
 	text, thinking string
 	calls          []call

@@ -223,7 +223,7 @@ func (s *storm) countsAreEstimates(x *exchange, got response) bool {
 	return x.tools && s.disturbed(x) && (len(x.visits) > 1 || len(got.calls) > 0 && got.prompt == 0)
 }
 
-// sameVector tells whether a vector is the wanted one, perhaps scaled to length 1. Translation does that for /api/embed, as Ollama does.
+// sameVector tells whether a vector is the expected one, perhaps scaled to length 1. Translation does that for /api/embed, as Ollama does.
 func sameVector(got, want string) bool {
 	if got == want {
 		return true
