@@ -24,24 +24,24 @@ func onNode(t *testing.T, m *member, command string, status int, texts ...string
 	return output
 }
 
-func TestAResponseGoesOnInAnotherEngineOfItsNode(t *testing.T) {
+func TestAResponseIsResumedOnAnotherEngineOfItsNode(t *testing.T) {
 	t.Parallel()
 	folder, ollamas, addrs := t.TempDir(), map[string]*program{}, map[string]string{}
 	for _, name := range []string{"one", "two"} { // as for two GPUs
 		addrs[name] = freeAddr(t)
 		env := []string{"HOME=" + t.TempDir(), "OLLAMA_MODELS=" + folder, "OLLAMA_HOST=" + addrs[name], "OLLAMA_NO_CLOUD=1", "OLLAMA_NOPRUNE=1"}
 		ollamas[name] = start(t, slices.Concat(exact, env), newest(t), "serve")
-		eventually(t, time.Minute, "Ollama answers", func() bool { return responses("http://" + addrs[name] + "/api/version") })
+		eventually(t, time.Minute, "Ollama answers", func() bool { return responds("http://" + addrs[name] + "/api/version") })
 	}
 	create(t, "http://"+addrs["one"], "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	a := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), args: []string{"--engine", "none", "--config", configured(t, unfrozen)}}
 	a.start(t)
-	eventually(t, time.Minute, "the node serves", func() bool { return responses(a.url + "/healthz") })
+	eventually(t, time.Minute, "the node serves", func() bool { return responds(a.url + "/healthz") })
 	for name, addr := range addrs {
 		ask(t, "POST", "http://"+addr+"/api/generate", `{"model":"noise"}`) // loads it
 		onNode(t, a, fmt.Sprintf("engine add %s/v1/ --name %s --slots %d", addr, name, realSlots), 0, "added a/"+name+": ollama", "noise")
 	}
-	if !responses(a.url + "/readyz") {
+	if !responds(a.url + "/readyz") {
 		t.Error("the node is not ready")
 	}
 
@@ -92,10 +92,10 @@ func TestAnAddedEngineServesTheClusterBesideAnOlderLeader(t *testing.T) {
 	if err := os.WriteFile(keyFile, []byte(key+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	serves := func(door *member, model string) {
+	serves := func(entry *member, model string) {
 		t.Helper()
-		if status, text := ask(t, "POST", door.url+"/api/generate", `{"model":"`+model+`","prompt":"x"}`); status != http.StatusOK {
-			t.Fatalf("%s through %s: %d %s", model, door.name, status, text)
+		if status, text := ask(t, "POST", entry.url+"/api/generate", `{"model":"`+model+`","prompt":"x"}`); status != http.StatusOK {
+			t.Fatalf("%s through %s: %d %s", model, entry.name, status, text)
 		}
 	}
 	onNode(t, b, "engine add "+box+" --name box --api-key-file "+keyFile, 0, "added b/box")

@@ -48,8 +48,8 @@ const (
 	steadyEngine = "-slots 8 -first-token 100ms -token-gap 50ms"
 )
 
-// TestChaosIsNoticedAndMended injects faults of all kinds.
-func TestChaosIsNoticedAndMended(t *testing.T) {
+// TestChaosIsDetectedAndRepaired injects faults of all kinds.
+func TestChaosIsDetectedAndRepaired(t *testing.T) {
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 16, quickEngine)
 	c.begin(12, 24)
@@ -68,8 +68,8 @@ func TestChaosIsNoticedAndMended(t *testing.T) {
 	c.score()
 }
 
-// TestACrashIsNoticedAndMended is the short form of the test above.
-func TestACrashIsNoticedAndMended(t *testing.T) {
+// TestACrashIsDetectedAndRepaired is the short form of the test above.
+func TestACrashIsDetectedAndRepaired(t *testing.T) {
 	t.Parallel()
 	random := chaosSeed(t)
 	c := newChaos(t, 4, quickEngine)

@@ -116,7 +116,7 @@ func TestUnmodifiedClientsWorkThroughTheCluster(t *testing.T) {
 	// The control: the same checks at a bad node, where each must fail.
 	wrong := maps.Clone(expected)
 	maps.Copy(wrong, map[string]string{
-		"NODE_URL": newBadDoor(t, asked.url), "PATIENCE_MS": "500",
+		"NODE_URL": newBadProxy(t, asked.url), "PATIENCE_MS": "500",
 		"CHAT_TEXT": chat.Message.Content + "!", "PROMPT_TEXT": prompt.Response + "!", "EMBEDDINGS": "[[1],[1]]",
 	})
 	scripts := []string{"ollama.mjs", "openai.mjs", "anthropic.mjs"}
@@ -181,20 +181,20 @@ func metric(t *testing.T, m *member, name string) float64 {
 	return 0
 }
 
-// badDoor is a proxy in front of a node that does what a gateway must not do. It changes the status of errors, and names and the format in
+// badProxy is a proxy in front of a node that does what a gateway must not do. It changes the status of errors, and names and the format in
 // responses. When a client leaves, the engine goes on until the next request.
-type badDoor struct {
+type badProxy struct {
 	node string
 	ctx  context.Context
 	mu   sync.Mutex
 	last context.CancelFunc
 }
 
-func newBadDoor(t *testing.T, node string) string {
+func newBadProxy(t *testing.T, node string) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	door := &badDoor{node: node, ctx: ctx, last: func() {}}
-	server := httptest.NewServer(door)
+	bad := &badProxy{node: node, ctx: ctx, last: func() {}}
+	server := httptest.NewServer(bad)
 	t.Cleanup(func() {
 		cancel()
 		server.Close()
@@ -202,7 +202,7 @@ func newBadDoor(t *testing.T, node string) string {
 	return server.URL
 }
 
-func (d *badDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *badProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(d.ctx)
 	defer cancel()
 	d.mu.Lock()

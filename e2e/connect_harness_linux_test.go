@@ -88,7 +88,7 @@ func (c *exposedCluster) startScriptedOllamas(slots, window int, runner func(nod
 		m.engine = "http://" + addr
 	}
 	for _, m := range c.nodes {
-		eventually(c.t, time.Minute, "Ollama answers", func() bool { return responses(m.engine + "/api/version") })
+		eventually(c.t, time.Minute, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
 		createAgentModel(c.t, m.engine)
 	}
 }

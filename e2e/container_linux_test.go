@@ -37,7 +37,7 @@ func (h *containerHost) ollama(program, pid, addr string) (url string) {
 	h.t.Cleanup(func() { machines.Delete(addr) })
 	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + dir + "/models", "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1", "HTTP_PROXY=", "http_proxy="}
 	start(h.t, env, "nsenter", "-t", pid, "-n", "unshare", "-m", "sh", "-c", `mount -t tmpfs none "$HOME" && exec "$0" serve`, program)
-	eventually(h.t, time.Minute, "Ollama answers", func() bool { return responses("http://" + addr + "/api/version") })
+	eventually(h.t, time.Minute, "Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
 	return "http://" + addr
 }
 

@@ -38,7 +38,7 @@ func startLogging(t *testing.T, ollama string, env ...string) loggingOllama {
 	home, addr := t.TempDir(), freeAddr(t)
 	env = append(env, "HOME="+home, "OLLAMA_MODELS="+filepath.Join(home, "models"), "OLLAMA_HOST="+addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1")
 	o := loggingOllama{start(t, env, ollama, "serve"), "http://" + addr}
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(o.url + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
 	return o
 }
 

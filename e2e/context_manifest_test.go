@@ -139,7 +139,7 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 		}
 	}
 	o.program = start(t, o.Env, o.Path, "serve")
-	eventually(t, time.Minute, "Ollama is back", func() bool { return responses(o.url+"/api/version") && responses(node+"/readyz") })
+	eventually(t, time.Minute, "Ollama is back", func() bool { return responds(o.url+"/api/version") && responds(node+"/readyz") })
 	if left := o.blobsWith("num_ctx"); len(left) > 0 || len(o.blobsWith("GGUF")) == 0 {
 		t.Fatalf("Ollama has pruned the weights, or kept %q", left)
 	}

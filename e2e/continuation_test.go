@@ -29,8 +29,8 @@ func continuationModels(t *testing.T, url string) {
 	create(t, url, "jinja", withBOS(t, noise, "<s>", `{{ bos_token }}{% for m in messages %}[{{ m.role }}]{{ m.content }}{{ eos_token }}{% endfor %}{% if add_generation_prompt %}[assistant]{% endif %}`))
 }
 
-// TestAnotherOllamaGoesOn asks one Ollama for responses, and another one for the rest of them.
-func TestAnotherOllamaGoesOn(t *testing.T) {
+// TestAnotherOllamaResumesAResponse asks one Ollama for responses, and another one for the rest of them.
+func TestAnotherOllamaResumesAResponse(t *testing.T) {
 	fromTheStart(t, anotherOllamaGoesOn)
 }
 

@@ -76,11 +76,11 @@ func startLlamaServer(t *testing.T) string {
 	host, port, _ := strings.Cut(addr, ":")
 	start(t, nil, llamaServer(t), "--host", host, "--port", port, "--model", filepath.Join(engineDir(t), "noise.gguf"), "--alias", "noise", "--ctx-size", "2048", "--parallel", "1")
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responses(url + "/health") })
+	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responds(url + "/health") })
 	return url
 }
 
-func TestALlamaServerGoesOnInTheTextOfAnother(t *testing.T) {
+func TestALlamaServerResumesTheResponseOfAnother(t *testing.T) {
 	t.Parallel()
 	first, second := startLlamaServer(t), startLlamaServer(t)
 	const turns = `"messages":[{"role":"user","content":"Hé \"x\""},{"role":"assistant","content":"Ho"},{"role":"user","content":"%s now?"}]`

@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// talks describes conversations that run at the same time. Each request has the whole history of its conversation.
-type talks struct {
-	talks, turns int
-	rounds       int           // one after the other in each of the places, so that nodes see some that have ended
-	response     int           // tokens
-	pause        time.Duration // at most, before a turn
+// conversationLoad describes conversations that run at the same time. Each request has the whole history of its conversation.
+type conversationLoad struct {
+	parallel, turns int
+	rounds          int           // one after the other in each of the places, so that nodes see some that have ended
+	response        int           // tokens
+	pause           time.Duration // at most, before a turn
 }
 
-// talked counts what the engines did for the conversations.
-type talked struct {
+// prefillCounts counts what the engines did for the conversations.
+type prefillCounts struct {
 	tokens int // of all texts, each counted once
 	again  int // prefilled beyond that
 	prompt int // of all prompts
@@ -29,13 +29,13 @@ type talked struct {
 }
 
 // run sends the conversations to one gateway and returns what the engines counted.
-func (k talks) run(t *testing.T, c testCluster, gateway *member, seed uint64) (sum talked) {
+func (k conversationLoad) run(t *testing.T, c testCluster, gateway *member, seed uint64) (sum prefillCounts) {
 	t.Helper()
 	before, prompts := prefilled(t, c)
 	var mu sync.Mutex
-	var talking sync.WaitGroup
-	for place := range k.talks {
-		talking.Go(func() {
+	var conversing sync.WaitGroup
+	for place := range k.parallel {
+		conversing.Go(func() {
 			for round := range k.rounds {
 				tokens, first, err := k.one(gateway.url, seed+uint64(place*1000+round))
 				mu.Lock()
@@ -48,11 +48,11 @@ func (k talks) run(t *testing.T, c testCluster, gateway *member, seed uint64) (s
 			}
 		})
 	}
-	talking.Wait()
+	conversing.Wait()
 	sum.again, sum.prompt = prefilled(t, c)
 	sum.again = max(0, sum.again-before-sum.tokens) // a few tokens of the template are everyone's
 	sum.prompt -= prompts
-	sum.first /= time.Duration(k.talks * k.rounds * k.turns)
+	sum.first /= time.Duration(k.parallel * k.rounds * k.turns)
 	return sum
 }
 
@@ -68,7 +68,7 @@ func prefilled(t *testing.T, c testCluster) (fresh, all int) {
 
 // one runs one conversation. It returns how many tokens an engine with a perfect cache must read, and the sum of the times to the first
 // token.
-func (k talks) one(url string, seed uint64) (tokens int, first time.Duration, err error) {
+func (k conversationLoad) one(url string, seed uint64) (tokens int, first time.Duration, err error) {
 	type message struct {
 		Role    string `json:"role"`
 		Content string `json:"content"`
@@ -126,7 +126,7 @@ func (k talks) one(url string, seed uint64) (tokens int, first time.Duration, er
 }
 
 // compare runs conversations through a gateway with cache affinity, then others through a gateway without it, on the same three nodes.
-func (k talks) compare(t *testing.T, most float64) {
+func (k conversationLoad) compare(t *testing.T, most float64) {
 	t.Helper()
 	flags := []string{"-model", "m", "-slots", "4", "-prefill", "2000", "-token-gap", "5ms", "-context", "16384"}
 	const known = "engine: {slots: 4}\n" // what is found out in some minutes
@@ -138,10 +138,10 @@ func (k talks) compare(t *testing.T, most float64) {
 		a, b := k.run(t, c, ours, 2*seed<<20), k.run(t, c, control, (2*seed+1)<<20)
 		for _, r := range []struct {
 			policy string
-			talked
+			prefillCounts
 		}{{"affinity", a}, {"none", b}} {
 			t.Logf("%-12s %d conversations of %d turns, %d at once: %d tokens of text, %d in all prompts, %d prefilled again; %v on the mean to the first token",
-				r.policy, k.talks*k.rounds, k.turns, k.talks, r.tokens, r.prompt, r.again, r.first.Round(100*time.Microsecond))
+				r.policy, k.parallel*k.rounds, k.turns, k.parallel, r.tokens, r.prompt, r.again, r.first.Round(100*time.Microsecond))
 		}
 		share := float64(a.again) / float64(b.again)
 		t.Logf("prefilled again with affinity: %.1f %% of what is without", 100*share)
@@ -160,7 +160,7 @@ func TestFiguresOfConversations(t *testing.T) {
 	figures(t)
 	for n, rounds := range map[int]int{9: 1, 12: 2} { // of twelve caches
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			talks{talks: n, turns: 8, rounds: rounds, response: 32, pause: 200 * time.Millisecond}.compare(t, 0.5)
+			conversationLoad{parallel: n, turns: 8, rounds: rounds, response: 32, pause: 200 * time.Millisecond}.compare(t, 0.5)
 		})
 	}
 }

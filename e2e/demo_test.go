@@ -65,10 +65,10 @@ func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testin
 	takeUsualPorts(t)
 	// The user's own node already uses the default ports.
 	const own = "http://127.0.0.1:11435"
-	if !responses(own + "/healthz") {
+	if !responds(own + "/healthz") {
 		start(t, nil, binary, "serve", "--config", quietConfig(t), "--data-dir", filepath.Join(t.TempDir(), "data"), "--name", "mine",
 			"--listen", "127.0.0.1:11435", "--p2p-listen", "/ip4/0.0.0.0/tcp/11436", "--engine-url", startFake(t))
-		eventually(t, 20*time.Second, "the user's own node answers", func() bool { return responses(own + "/healthz") })
+		eventually(t, 20*time.Second, "the user's own node answers", func() bool { return responds(own + "/healthz") })
 	}
 	_, before := ask(t, "GET", own+"/api/v1/nodes", "")
 	tmp := t.TempDir()
@@ -130,7 +130,7 @@ func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testin
 	reader.stop(t) // else the demo waits for the response's end when it stops
 	eventually(t, 30*time.Second, "the killed machine's engine has ended", func() bool { return len(group(t, engines[victim])) == 0 })
 	eventually(t, 30*time.Second, "the killed machine is back", func() bool {
-		return responses(said(regexp.QuoteMeta(victim) + ` (http://[^, \n]*)`)[1] + "/readyz")
+		return responds(said(regexp.QuoteMeta(victim) + ` (http://[^, \n]*)`)[1] + "/readyz")
 	})
 
 	if err := p.Process.Signal(syscall.SIGINT); err != nil {
@@ -148,7 +148,7 @@ func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testin
 	if rest, err := os.ReadDir(tmp); err != nil || len(rest) > 0 {
 		t.Errorf("the demo left %v behind: %v", rest, err)
 	}
-	if responses(long[2] + "/healthz") {
+	if responds(long[2] + "/healthz") {
 		t.Error("a node is still there")
 	}
 }

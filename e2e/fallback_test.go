@@ -95,17 +95,17 @@ func (p *tap) hasHeard(text string) bool {
 	return bytes.Contains(p.heard, []byte(text))
 }
 
-// twoHouses are two clusters with real Ollamas of one slot. Both have the model noise, and the office also has the model sentence.
+// twoClusters are two clusters with real Ollamas of one slot. Both have the model noise, and the office also has the model sentence.
 // At home, pc has the Ollama and entry has the fallback provider.
-type twoHouses struct {
-	pc, door, office   *member
+type twoClusters struct {
+	pc, entry, office  *member
 	homeTap, officeTap *tap
 }
 
-func newTwoHouses(t *testing.T) *twoHouses {
+func newTwoClusters(t *testing.T) *twoClusters {
 	homeModels, officeModels := t.TempDir(), t.TempDir()
 	environment := func(models string) []string { return append(slices.Clip(exact), "OLLAMA_MODELS="+models) }
-	h := &twoHouses{door: fakeMember(t, "door")}
+	h := &twoClusters{entry: fakeMember(t, "door")}
 	h.homeTap = newTap(t, startOllamaWith(t, environment(homeModels), "noise"))
 	if err := os.CopyFS(officeModels, os.DirFS(homeModels)); err != nil { // made by each, it would be two models
 		t.Fatal(err)
@@ -117,7 +117,7 @@ func newTwoHouses(t *testing.T) *twoHouses {
 	}
 	h.pc, h.office = behind("pc", h.homeTap), behind("office", h.officeTap)
 	atOnce(t, map[string]func(*testing.T){
-		"home":   func(*testing.T) { form(t, h.pc, h.door) },
+		"home":   func(*testing.T) { form(t, h.pc, h.entry) },
 		"office": func(*testing.T) { form(t, h.office) },
 	})
 	return h
@@ -160,8 +160,8 @@ func tell(t *testing.T, m *member, id string, desired func(api.Request) bool) (w
 	}
 }
 
-func heldAtHome(r api.Request) bool    { return r.Pieces > 5 && r.Fallback == "" }
-func heldInReserve(r api.Request) bool { return r.Pieces > 5 && r.Fallback != "" }
+func heldLocally(r api.Request) bool    { return r.Pieces > 5 && r.Fallback == "" }
+func heldAtFallback(r api.Request) bool { return r.Pieces > 5 && r.Fallback != "" }
 
 // waitsBeyondTheLimit is for fallback providers with a max-wait of one second.
 func waitsBeyondTheLimit(r api.Request) bool {
@@ -170,15 +170,15 @@ func waitsBeyondTheLimit(r api.Request) bool {
 
 func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 	besideOthers(t)
-	h := newTwoHouses(t)
+	h := newTwoClusters(t)
 	want := undisturbed(t, h.pc.url, []prompt{tale("cut-at-home"), tale("cut-at-work")})
 
 	// Each adds the other.
-	if text, code := run(t, "engine", "add", h.pc.url, "--reserve", "--api", h.door.url); code == 0 || !strings.Contains(text, "a node of this cluster") {
+	if text, code := run(t, "engine", "add", h.pc.url, "--reserve", "--api", h.entry.url); code == 0 || !strings.Contains(text, "a node of this cluster") {
 		t.Errorf("the own cluster as a reserve: %d %s", code, text)
 	}
 	key := typed(t, h.office, "key", "create", "--name", "home")
-	expectIn(t, typed(t, h.door, "engine", "add", h.office.url, "--reserve", "--name", "work", "--api-key", key, "--max-wait", "1s"),
+	expectIn(t, typed(t, h.entry, "engine", "add", h.office.url, "--reserve", "--name", "work", "--api-key", key, "--max-wait", "1s"),
 		"1000000 tokens per day", "sentence")
 	if text := typed(t, h.office, "engine", "add", h.pc.url, "--reserve", "--max-wait", "1s"); strings.Contains(text, "sentence") {
 		t.Errorf("the office's own model comes back: %s", text)
@@ -202,8 +202,8 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 
 	// Both are busy. A request falls back only once, and one that may not fall back waits in its own cluster.
 	freeHome, freeOffice := h.homeTap.hold("first"), h.officeTap.hold("second")
-	first := tell(t, h.pc, "first", heldAtHome)
-	second := tell(t, h.pc, "second", heldInReserve)
+	first := tell(t, h.pc, "first", heldLocally)
+	second := tell(t, h.pc, "second", heldAtFallback)
 	private := make(chan int, 1)
 	go func() {
 		code, _ := ask(t, "POST", h.pc.url+"/api/chat", tale("private").Body, append(barred, "X-Request-Id", "private")...)
@@ -225,13 +225,13 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 	// The engine at home breaks off in the middle of a response.
 	eventually(t, time.Minute, "the slot at home is free", func() bool { return len(serving(t, h.pc)) == 0 })
 	freeHome = h.homeTap.hold("cut-at-home")
-	cut := tell(t, h.pc, "cut-at-home", heldAtHome)
+	cut := tell(t, h.pc, "cut-at-home", heldLocally)
 	h.homeTap.down.Store(true)
 	freeHome()
 	if got := cut(); got.Differs(&want[0]) != "" {
 		t.Errorf("continued at the office: %s", got.Differs(&want[0]))
 	}
-	if code, text := ask(t, "POST", h.door.url+"/api/chat", tale("private").Body, barred...); code == http.StatusOK {
+	if code, text := ask(t, "POST", h.entry.url+"/api/chat", tale("private").Body, barred...); code == http.StatusOK {
 		t.Errorf("a barred key without a machine: %s", text)
 	}
 	expectIn(t, typed(t, h.office, "usage"), "home")
@@ -241,7 +241,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 
 	// The office is cut off in the middle of a response.
 	h.officeTap.hold("cut-at-work")
-	cut = tell(t, h.pc, "cut-at-work", heldInReserve)
+	cut = tell(t, h.pc, "cut-at-work", heldAtFallback)
 	h.homeTap.down.Store(false)
 	eventually(t, time.Minute, "the engine at home is back", func() bool {
 		code, _ := ask(t, "POST", h.pc.url+"/api/chat", tale("private").Body, barred...)
@@ -257,7 +257,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 	}
 	const left = 10 // six for sentence, the second, the third, and two that were cut
 	sum := int64(0)
-	for _, line := range gjson.Get(typed(t, h.door, "usage", "--json"), "usage.#.to_reserve").Array() {
+	for _, line := range gjson.Get(typed(t, h.entry, "usage", "--json"), "usage.#.to_reserve").Array() {
 		sum += line.Int()
 	}
 	if sum != left || strings.Count(typed(t, h.pc, "requests", "--recent"), "sent to the fallback provider work") != left {

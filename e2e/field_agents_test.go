@@ -36,7 +36,7 @@ func TestFieldAgentsFinishTheirTaskWhileMachinesDie(t *testing.T) {
 			random := rand.New(rand.NewPCG(*agentSeed, uint64(i)))
 			for run := range runs {
 				shop.plan(death{turn: random.IntN(len(taskTurns)), part: random.Float64()})
-				got := agent.work(t, shop.door.url, "m", "Do the steps.")
+				got := agent.work(t, shop.entry.url, "m", "Do the steps.")
 				dead, where := shop.outcome()
 				made, _ := os.ReadFile(filepath.Join(got.folder, "made.txt")) // empty if it is missing
 				steps := strings.Fields(string(made))
@@ -53,7 +53,7 @@ func TestFieldAgentsFinishTheirTaskWhileMachinesDie(t *testing.T) {
 				dead.revive(t, shop)
 			}
 			// Agents also finish if they get an error and ask again. That is not meant here.
-			if cut := metric(t, shop.door, "ollamamax_answers_cut_total"); cut > 0 {
+			if cut := metric(t, shop.entry, "ollamamax_answers_cut_total"); cut > 0 {
 				t.Errorf("%v answers ended with an error", cut)
 			}
 		})
@@ -109,7 +109,7 @@ type death struct {
 // workshop is a cluster in which one machine dies during each task.
 type workshop struct {
 	testCluster
-	door *member
+	entry *member
 
 	mu    sync.Mutex
 	next  *death // nil when it has happened
@@ -125,8 +125,8 @@ type worker struct {
 }
 
 func newWorkshop(t *testing.T) *workshop {
-	shop := &workshop{door: fakeMember(t, "door")}
-	members, ollama := []*member{shop.door}, scriptedOllama(t, newest(t))
+	shop := &workshop{entry: fakeMember(t, "door")}
+	members, ollama := []*member{shop.entry}, scriptedOllama(t, newest(t))
 	for _, name := range []string{"a", "b"} {
 		members = append(members, newWorker(t, name, ollama, shop.runner).member)
 	}
@@ -146,7 +146,7 @@ func newWorker(t *testing.T, name, ollama string, runner func(*worker) http.Hand
 	w.startOllama = func() *program {
 		p := start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr,
 			"OLLAMA_NO_CLOUD=1", "OLLAMA_CONTEXT_LENGTH=65536", "SCRIPTED_TOKENS=" + tokens.URL}, ollama, "serve")
-		eventually(t, time.Minute, "Ollama answers", func() bool { return responses(w.engine + "/api/version") })
+		eventually(t, time.Minute, "Ollama answers", func() bool { return responds(w.engine + "/api/version") })
 		return p
 	}
 	w.ollama = w.startOllama()
@@ -183,7 +183,7 @@ func withLongContext(t *testing.T, file string) string {
 
 func (s *workshop) waitForModel(t *testing.T) {
 	t.Helper()
-	eventually(t, time.Minute, "both machines have the model", func() bool { return len(heldBy(t, s.door, "m")) == 2 })
+	eventually(t, time.Minute, "both machines have the model", func() bool { return len(heldBy(t, s.entry, "m")) == 2 })
 }
 
 func (w *worker) revive(t *testing.T, shop *workshop) {

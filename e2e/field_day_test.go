@@ -31,7 +31,7 @@ type workingDay struct {
 // speaker is one conversation of the day.
 type speaker struct {
 	name, model string
-	door        *member
+	entry       *member
 	messages    []map[string]string
 	known       int // tokens of its next prompt that an engine has processed
 	random      *rand.Rand
@@ -76,7 +76,7 @@ func playDay(t *testing.T, family tinymodel.Family, cache bool) *workingDay {
 	})
 	var all []*speaker
 	for i := range uint64(4) {
-		s := &speaker{name: fmt.Sprint("agent ", i), model: "m", door: d.cluster[i%2], random: rand.New(rand.NewPCG(i, 1))}
+		s := &speaker{name: fmt.Sprint("agent ", i), model: "m", entry: d.cluster[i%2], random: rand.New(rand.NewPCG(i, 1))}
 		if s.messages = newSession(t, i+1).messages; i == 3 {
 			s.name, s.model, s.messages = "chat", "chat", newLongChat(t, 9, 3000).messages
 		}
@@ -139,7 +139,7 @@ func (d *workingDay) turn(s *speaker) {
 func (d *workingDay) chat(s *speaker, messages []map[string]string) gjson.Result {
 	options := map[string]any{"temperature": 0, "num_predict": 8}
 	body, _ := json.Marshal(map[string]any{"model": s.model, "messages": messages, "stream": false, "options": options})
-	resp, err := (&http.Client{Timeout: 5 * time.Minute}).Post(s.door.url+"/api/chat", "application/json", bytes.NewReader(body))
+	resp, err := (&http.Client{Timeout: 5 * time.Minute}).Post(s.entry.url+"/api/chat", "application/json", bytes.NewReader(body))
 	if err != nil {
 		d.t.Error(err)
 		return gjson.Result{}

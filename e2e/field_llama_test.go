@@ -55,7 +55,7 @@ func fieldLlamaServer(t *testing.T, name, file string, args ...string) string {
 	host, port, _ := net.SplitHostPort(addr)
 	start(t, nil, llamaServer(t), append(args, "--host", host, "--port", port, "--threads", "1", "--ctx-size", "2048",
 		"--model", filepath.Join(trainedDir(t), file), "--alias", name+":latest")...)
-	eventually(t, time.Minute, "llama-server answers", func() bool { return responses("http://" + addr + "/health") })
+	eventually(t, time.Minute, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
 	return "http://" + addr
 }
 

@@ -162,6 +162,6 @@ func fieldMLX(t *testing.T) (url, noise string) {
 	start(t, nil, "env", append(emptyEnvironment(t, home), "HF_HUB_OFFLINE=1", "OPENBLAS_NUM_THREADS=1",
 		"MLX_DISABLE_COMPILE=1", // it would need a C++ compiler
 		python, "-m", "mlx_lm", "server", "--host", host, "--port", port, "--model", noise)...)
-	eventually(t, 5*time.Minute, "mlx_lm.server answers", func() bool { return responses("http://" + addr + "/health") })
+	eventually(t, 5*time.Minute, "mlx_lm.server answers", func() bool { return responds("http://" + addr + "/health") })
 	return "http://" + addr, noise
 }

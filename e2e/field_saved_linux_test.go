@@ -17,21 +17,21 @@ const savedRuns = 3
 // savingHome is an entry node and two machines with the trained model, on a network of their own.
 type savingHome struct {
 	*chaos
-	door, studio, tower *member
-	chat                *longChat
+	entry, studio, tower *member
+	chat                 *longChat
 }
 
 func newSavingHome(t *testing.T, settings string) *savingHome {
 	h := &savingHome{chaos: &chaos{home: newHome(t, "tower", "studio", "door")}}
 	h.studio, h.tower = saver(t, "studio", settings), saver(t, "tower", settings)
-	h.door = &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
-	for i, m := range []*member{h.tower, h.studio, h.door} {
+	h.entry = &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
+	for i, m := range []*member{h.tower, h.studio, h.entry} {
 		m.env = []string{"OLLAMA_CONTEXT_LENGTH=8192", "OLLAMA_KEEP_ALIVE=1h"}
 		h.settle(m, i+1)
 	}
 	form(t, h.tower, h.studio).share(t, filepath.Join(trainedDir(t), "chat.gguf"))
-	h.door.start(t, "--join", newToken(t, h.tower))
-	h.door.up(t)
+	h.entry.start(t, "--join", newToken(t, h.tower))
+	h.entry.up(t)
 	h.chat = newLongChat(t, 1, 10_000)
 	return h
 }
@@ -40,13 +40,13 @@ func newSavingHome(t *testing.T, settings string) *savingHome {
 func (h *savingHome) begin(standby bool) {
 	h.t.Helper()
 	h.forget(h.tower)
-	r := h.chat.turn(h.door, "studio")
-	if nodeOf(h.t, h.door, "studio").PromptCache == nil {
+	r := h.chat.turn(h.entry, "studio")
+	if nodeOf(h.t, h.entry, "studio").PromptCache == nil {
 		return
 	}
 	most := r.tokens * 85 / 100 // a short turn is not worth a save
-	if awaitSaved(h.t, h.door, h.studio, most); standby {
-		awaitSaved(h.t, h.door, h.tower, most)
+	if awaitSaved(h.t, h.entry, h.studio, most); standby {
+		awaitSaved(h.t, h.entry, h.tower, most)
 	}
 }
 
@@ -62,13 +62,13 @@ func (h *savingHome) forget(m *member) {
 
 func (h *savingHome) restart(m *member) {
 	h.t.Helper()
-	boot := nodeOf(h.t, h.door, m.name).Boot
+	boot := nodeOf(h.t, h.entry, m.name).Boot
 	m.start(h.t)
 	eventually(h.t, time.Minute, m.name+" is back", func() bool {
-		n := nodeOf(h.t, h.door, m.name)
+		n := nodeOf(h.t, h.entry, m.name)
 		return n.Boot > boot && n.Condition == cluster.Alive && n.Engine.Condition == cluster.EngineReady && n.Serves()
 	})
-	newLongChat(h.t, 0, 20).ask(h.door, m.name)
+	newLongChat(h.t, 0, 20).ask(h.entry, m.name)
 }
 
 // savedRows measure the time to the first token after something has happened. restores says whether the feature should restore then.
@@ -82,40 +82,40 @@ var savedRows = []struct {
 	{name: "after an unload, without the load", restores: true, gate: 0.2, measure: func(h *savingHome) longReply {
 		h.begin(false)
 		testCluster{h.studio, h.tower}.unload(h.t)
-		if code, text := ask(h.t, "POST", h.door.url+"/api/generate", `{"model":"m"}`, "X-Require-Label", "is=studio"); code != 200 {
+		if code, text := ask(h.t, "POST", h.entry.url+"/api/generate", `{"model":"m"}`, "X-Require-Label", "is=studio"); code != 200 {
 			h.t.Fatal(text)
 		}
-		return h.chat.turn(h.door, "studio")
+		return h.chat.turn(h.entry, "studio")
 	}},
 	{name: "after a drain", restores: true, gate: 0.3, measure: func(h *savingHome) longReply {
 		h.begin(false)
-		h.door.command(h.t, "drain studio")
+		h.entry.command(h.t, "drain studio")
 		defer patiently(h.t, "studio gets work again", func() bool { // it may be the leader, and has just been plugged in again
-			ask(h.t, "POST", h.door.url+"/api/v1/nodes/studio/undrain", "")
-			n := nodeOf(h.t, h.door, "studio")
+			ask(h.t, "POST", h.entry.url+"/api/v1/nodes/studio/undrain", "")
+			n := nodeOf(h.t, h.entry, "studio")
 			return n.Condition == cluster.Alive && n.Serves()
 		})
-		eventually(h.t, time.Minute, "studio is drained", func() bool { return nodeOf(h.t, h.door, "studio").State == cluster.Drained })
+		eventually(h.t, time.Minute, "studio is drained", func() bool { return nodeOf(h.t, h.entry, "studio").State == cluster.Drained })
 		h.within(h.network, "ip link set studio down") // so tower must have the file
 		defer h.within(h.network, "ip link set studio up")
-		return h.chat.ask(h.door, "")
+		return h.chat.ask(h.entry, "")
 	}},
 	{name: "after kill -9, with a standby", standby: true, restores: true, gate: 0.3, measure: func(h *savingHome) longReply {
 		h.begin(true)
 		h.studio.crash(h.t)
 		defer h.restart(h.studio)
-		return h.chat.ask(h.door, "")
+		return h.chat.ask(h.entry, "")
 	}},
 	{name: "on another machine, over 1 GbE", restores: true, gate: 0.3, measure: func(h *savingHome) longReply {
 		h.begin(false)
 		h.within(h.network, "tc qdisc replace dev tower root tbf rate 1000mbit burst 256k latency 100ms")
-		return h.chat.ask(h.door, "tower")
+		return h.chat.ask(h.entry, "tower")
 	}},
 	{name: "on another machine, over 5 Mbit/s", gate: 1.03, measure: func(h *savingHome) longReply {
 		h.begin(false)
 		h.within(h.network, "tc qdisc replace dev tower root tbf rate 5mbit burst 16k latency 1s")
 		defer h.within(h.network, "tc qdisc del dev tower root")
-		return h.chat.ask(h.door, "tower")
+		return h.chat.ask(h.entry, "tower")
 	}},
 }
 
@@ -152,8 +152,8 @@ func TestFieldSavedPromptsBesideReading(t *testing.T) {
 	}
 	var with, without []time.Duration
 	for i := range uint64(100) {
-		with = append(with, newLongChat(t, 100+i, 40).ask(on.door, "studio").first)
-		without = append(without, newLongChat(t, 100+i, 40).ask(off.door, "studio").first)
+		with = append(with, newLongChat(t, 100+i, 40).ask(on.entry, "studio").first)
+		without = append(without, newLongChat(t, 100+i, 40).ask(off.entry, "studio").first)
 	}
 	compare("a short prompt", 1.03, with, without)
 }

@@ -73,17 +73,17 @@ func TestFieldClientsGetTheSameFromAClusterAsFromOllama(t *testing.T) {
 
 	// Ollama has no keys, so there is nothing to compare. This comes last, because it changes what only one of the two engines has cached.
 	t.Run("keys", func(t *testing.T) {
-		door := realMember(t, "door")
-		door.api, door.p2p = freeAddr(t), freeAddr(t)
-		_, port, _ := net.SplitHostPort(door.api)
-		door.start(t, "--join", newToken(t, asked), "--listen", ":"+port) // on all addresses, so it requires keys
-		door.up(t)
-		waitForFieldModels(t, door)
-		key, code := run(t, "key", "create", "--name", "python", "--models", "chat", "--models", "embed", "--api", door.url)
+		entry := realMember(t, "door")
+		entry.api, entry.p2p = freeAddr(t), freeAddr(t)
+		_, port, _ := net.SplitHostPort(entry.api)
+		entry.start(t, "--join", newToken(t, asked), "--listen", ":"+port) // on all addresses, so it requires keys
+		entry.up(t)
+		waitForFieldModels(t, entry)
+		key, code := run(t, "key", "create", "--name", "python", "--models", "chat", "--models", "embed", "--api", entry.url)
 		if code != 0 {
 			t.Fatalf("key create: %s", key)
 		}
-		passed := pythonClient("with_keys.py")(t, fieldServer{url: door.url, key: strings.TrimSpace(key)})
+		passed := pythonClient("with_keys.py")(t, fieldServer{url: entry.url, key: strings.TrimSpace(key)})
 		t.Logf("%d checks passed", len(passed))
 	})
 }
@@ -139,7 +139,7 @@ func startOpenWebUIAt(t *testing.T, at fieldServer, addr string, launcher []stri
 			t.Fatalf("Open WebUI ended: %v", webui.err)
 		default:
 		}
-		return responses(at.url + "/health")
+		return responds(at.url + "/health")
 	})
 	return at
 }

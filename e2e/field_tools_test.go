@@ -54,7 +54,7 @@ func TestFieldProgramsCallToolsDirectlyAndTranslated(t *testing.T) {
 				{"directly", "m"}, {"only chat completions", "chatty"}, {"only messages", "wordy"}, {"fallback to OpenAI", "hosted"},
 			} {
 				t.Run(way.name, func(t *testing.T) {
-					if diff := cmp.Diff(want, use(t, bench.door.url, way.model)); diff != "" {
+					if diff := cmp.Diff(want, use(t, bench.entry.url, way.model)); diff != "" {
 						t.Errorf("the user sees (-Ollama +cluster):\n%s", diff)
 					}
 					prompts := bench.model.takePrompts()
@@ -122,17 +122,17 @@ func runScript(t *testing.T, script, packages string, variables ...string) strin
 type toolBench struct {
 	model toolModel
 	alone string  // the Ollama's URL
-	door  *member // has no engine
+	entry *member // has no engine
 }
 
 func newToolBench(t *testing.T) *toolBench {
-	b := &toolBench{door: &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}}
+	b := &toolBench{entry: &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}}
 	ollama, runner := scriptedOllama(t, newest(t)), func(*worker) http.HandlerFunc { return b.model.ServeHTTP }
 	b.alone = newWorker(t, "alone", ollama, runner).engine
 	holder := newWorker(t, "holder", ollama, runner).member
 	form(t, holder)
-	b.door.start(t, "--join", newToken(t, holder))
-	b.door.up(t)
+	b.entry.start(t, "--join", newToken(t, holder))
+	b.entry.up(t)
 	for _, name := range []string{"chatty", "wordy", "hosted"} {
 		createFrom(t, b.alone, name, "m", map[string]any{})
 	}
@@ -143,7 +143,7 @@ func newToolBench(t *testing.T) *toolBench {
 	typed(t, holder, "engine", "add", guarded(t, b.alone, openAI), "--name", "openai", "--fallback", "--daily-tokens", "100M")
 	for _, name := range []string{"m", "chatty", "wordy", "hosted"} {
 		eventually(t, time.Minute, "the door knows "+name, func() bool {
-			_, text := ask(t, "GET", b.door.url+"/api/tags", "")
+			_, text := ask(t, "GET", b.entry.url+"/api/tags", "")
 			return strings.Contains(text, `"`+name+`:latest"`)
 		})
 	}

@@ -36,7 +36,7 @@ func TestFieldWaitingClientsStay(t *testing.T) {
 	form(t, roomy, busy)
 	eventually(t, time.Minute, "both models are known", func() bool { return len(heldBy(t, roomy, "busy")) == 1 })
 	webui := startOpenWebUI(t, fieldServer{url: roomy.url, key: "ollama"})
-	door := impatientProxy(t, roomy.url)
+	entry := impatientProxy(t, roomy.url)
 	npm := newNPMClients(t)
 
 	free := takeSlot(t, roomy, busyEngine)
@@ -60,21 +60,21 @@ func TestFieldWaitingClientsStay(t *testing.T) {
 			}
 		},
 		"npm": func(t *testing.T) {
-			passed, _, text := npm.run(t, "waiting.mjs", map[string]string{"NODE_URL": door})
+			passed, _, text := npm.run(t, "waiting.mjs", map[string]string{"NODE_URL": entry})
 			if passed != countChecks(t, "waiting.mjs") {
 				t.Error(text)
 			}
 		},
-		"python":     func(t *testing.T) { runChecks(t, "clients", "with_waiting.py", fieldServer{url: door, key: "ollama"}) },
+		"python":     func(t *testing.T) { runChecks(t, "clients", "with_waiting.py", fieldServer{url: entry, key: "ollama"}) },
 		"open-webui": func(t *testing.T) { runChecks(t, "webui", "with_webui_waiting.py", webui) },
-		"ollama":     func(t *testing.T) { ollamaCommandWaits(t, newest(t), door) },
-		"older":      func(t *testing.T) { ollamaCommandWaits(t, older(t), door) },
+		"ollama":     func(t *testing.T) { ollamaCommandWaits(t, newest(t), entry) },
+		"older":      func(t *testing.T) { ollamaCommandWaits(t, older(t), entry) },
 		"codex": func(t *testing.T) {
 			hasty := codex
 			hasty.moreSettings = "stream_idle_timeout_ms = 36000\n" // instead of 300 s
-			agentWaits(t, hasty, door, engine)
+			agentWaits(t, hasty, entry, engine)
 		},
-		"pi": func(t *testing.T) { agentWaits(t, pi, door, engine) },
+		"pi": func(t *testing.T) { agentWaits(t, pi, entry, engine) },
 	})
 }
 

@@ -11,13 +11,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TestANodeThatStandsStillForSomeSecondsKeepsItsResponses stops a node's process, as if the machine swapped or was suspended. Its kernel still
+// TestANodeThatFreezesForSomeSecondsKeepsItsResponses stops a node's process, as if the machine swapped or was suspended. Its kernel still
 // accepts data.
-func TestANodeThatStandsStillForSomeSecondsKeepsItsResponses(t *testing.T) {
+func TestANodeThatFreezesForSomeSecondsKeepsItsResponses(t *testing.T) {
 	t.Parallel()
 	const still = 5 * time.Second
 	patient := configured(t, "gateway: {stall: {floor: 1m, ceiling: 2m}}\n") // so that only the nodes judge each other
-	a, b := fakeMember(t, "a"), talker(t, "b", "m", "-token-gap", "50ms")
+	a, b := fakeMember(t, "a"), fakeWithModel(t, "b", "m", "-token-gap", "50ms")
 	for _, m := range []*member{a, b} {
 		m.args = append(m.args, "--config", patient)
 	}

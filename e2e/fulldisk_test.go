@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestAFullDiskInMidTransferIsOneErrorAndWhatCameIsKept(t *testing.T) {
+func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	a, b := realMember(t, "a"), realMember(t, "b")
@@ -75,8 +75,8 @@ func TestAFullDiskInMidTransferIsOneErrorAndWhatCameIsKept(t *testing.T) {
 	}
 }
 
-// TestAFullDiskEndsNoResponseAtAnElectionAndNoStart fills the disk of a node's data directory, has the others elect, and starts the node again.
-func TestAFullDiskEndsNoResponseAtAnElectionAndNoStart(t *testing.T) {
+// TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart fills the disk of a node's data directory, has the others elect, and starts the node again.
+func TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)
 	a, b, c := fakeMember(t, "a", "m"), fakeMember(t, "b", "m"), fakeMember(t, "c", "m")
@@ -92,7 +92,7 @@ func TestAFullDiskEndsNoResponseAtAnElectionAndNoStart(t *testing.T) {
 		}
 	}
 	quorum := func(m *member) bool { s, ok := status(t, m); return ok && s.Quorum }
-	answersWell := func(when string) {
+	expectResponse := func(when string) {
 		t.Helper()
 		if code, _, text := generate(t, b, "m", "Hello"); code != 200 {
 			t.Errorf("%s: %d %s", when, code, text)
@@ -106,7 +106,7 @@ func TestAFullDiskEndsNoResponseAtAnElectionAndNoStart(t *testing.T) {
 		if _, code := run(t, "leader", others[0].name, "--api", leads.url); code != 0 {
 			run(t, "leader", others[1].name, "--api", leads.url)
 		}
-		answersWell("after an election")
+		expectResponse("after an election")
 	}
 	if now := serve(); now != was {
 		t.Fatalf("b has ended:\n%s", b.output)
@@ -118,8 +118,8 @@ func TestAFullDiskEndsNoResponseAtAnElectionAndNoStart(t *testing.T) {
 	if err := exec.Command("kill", was).Run(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 60*time.Second, "b starts on a full disk", func() bool { return serve() != was && responses(b.url+"/readyz") })
-	answersWell("after a start on a full disk")
+	eventually(t, 60*time.Second, "b starts on a full disk", func() bool { return serve() != was && responds(b.url+"/readyz") })
+	expectResponse("after a start on a full disk")
 
 	inside(`rm "$1"`)
 	eventually(t, 30*time.Second, "b takes part again", func() bool { return quorum(b) })

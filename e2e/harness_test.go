@@ -331,8 +331,8 @@ func askHeader(t *testing.T, method, url, body string, header ...string) (int, h
 	return resp.StatusCode, resp.Header, string(text)
 }
 
-// responses reports whether a GET of the URL returns status 200.
-func responses(url string) bool {
+// responds reports whether a GET of the URL returns status 200.
+func responds(url string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -365,7 +365,7 @@ func startOllamaOf(t *testing.T, ollama string, env []string, models ...string) 
 	home, addr := t.TempDir(), freeAddr(t)
 	start(t, append([]string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, env...), ollama, "serve")
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(url + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(url + "/api/version") })
 	for _, m := range models {
 		create(t, url, m, filepath.Join(engineDir(t), m+".gguf"))
 	}
@@ -413,7 +413,7 @@ func startNode(t *testing.T, args ...string) (*program, string) {
 			t.Fatalf("the node ended: %v\n%s", p.err, p.output)
 		default:
 		}
-		return responses(url + "/healthz")
+		return responds(url + "/healthz")
 	})
 	return p, url
 }
@@ -422,7 +422,7 @@ func startNode(t *testing.T, args ...string) (*program, string) {
 func startReadyNode(t *testing.T, args ...string) (*program, string) {
 	t.Helper()
 	p, url := startNode(t, args...)
-	eventually(t, 30*time.Second, "the node is ready", func() bool { return responses(url + "/readyz") })
+	eventually(t, 30*time.Second, "the node is ready", func() bool { return responds(url + "/readyz") })
 	return p, url
 }
 
@@ -432,7 +432,7 @@ func startFake(t *testing.T, args ...string) string {
 	addr := freeAddr(t)
 	start(t, nil, fakeBinary, append([]string{"-listen", addr, "-model", "m"}, args...)...)
 	url := "http://" + addr
-	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responses(url + "/api/version") })
+	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responds(url + "/api/version") })
 	return url
 }
 

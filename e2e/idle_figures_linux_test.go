@@ -23,7 +23,7 @@ func TestFiguresOfIdleNodes(t *testing.T) {
 		addr := c.addrOn(m.name)
 		m.engine, ollamas[m] = "http://"+addr, c.startOn(m.name, "OLLAMA_HOST="+addr, newest(t), "serve")
 		m.env = []string{"OLLAMA_MODELS=" + filepath.Join(c.machines[m.name].home, ".ollama", "models")}
-		eventually(t, time.Minute, "Ollama answers", func() bool { return responses(m.engine + "/api/version") })
+		eventually(t, time.Minute, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
 		create(t, m.engine, "m", filepath.Join(engineDir(t), "sentence.gguf"))
 	}
 	c.form("")
@@ -34,7 +34,7 @@ func TestFiguresOfIdleNodes(t *testing.T) {
 		name string
 		read func(*member) float64 // its growth per second is the figure
 	}{
-		{"CPU seconds per day", func(m *member) float64 { return day * processorTime(t, testCluster{m}) / 1e3 }},
+		{"CPU seconds per day", func(m *member) float64 { return day * cpuTime(t, testCluster{m}) / 1e3 }},
 		{"wake-ups per second", func(m *member) float64 { return sumInProc(t, m, "task/*/status", `\nvoluntary_\w+:\s+(\d+)`) }},
 		{"MB sent and received per day", func(m *member) float64 {
 			return day * sumInProc(t, m, "net/dev", `eth0: *(\d+)(?: +\d+){7} +(\d+)`) / 1e6

@@ -179,5 +179,5 @@ func (k *kubernetes) probe(name, kind string) bool {
 	spec := k.set().Get("template.spec.containers.0")
 	get := spec.Get(kind + "Probe.httpGet")
 	port := spec.Get(`ports.#(name=="` + get.Get("port").Str + `").containerPort`).Raw
-	return responses("http://" + k.pods[name].ip + ":" + port + get.Get("path").Str)
+	return responds("http://" + k.pods[name].ip + ":" + port + get.Get("path").Str)
 }

@@ -91,7 +91,7 @@ func keys(m map[string]string) func(func(string) bool) {
 
 func quietly([]byte) error { return nil }
 
-func TestNewVersionTakesTheNameAndTheOldOneLeavesNoBlob(t *testing.T) {
+func TestANewVersionReplacesTheOldOneAndItsBlobs(t *testing.T) {
 	t.Parallel()
 	source := newHeld()
 	a, b := startBeside(t, source), startBeside(t, source)
@@ -126,7 +126,7 @@ func TestNewVersionTakesTheNameAndTheOldOneLeavesNoBlob(t *testing.T) {
 	}
 }
 
-func TestNamesThatACrashLeftAreDeletedAndTheirModelsStay(t *testing.T) {
+func TestTemporaryNamesAreDeletedAfterACrashAndTheirModelsStay(t *testing.T) {
 	t.Parallel()
 	source := newHeld()
 	b := startBeside(t, source)
@@ -148,7 +148,7 @@ func TestNamesThatACrashLeftAreDeletedAndTheirModelsStay(t *testing.T) {
 	b.says(t, "m")
 }
 
-func TestPullThatBrokeOffGoesOnWhereItWas(t *testing.T) {
+func TestAnInterruptedPullResumesWhereItStopped(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"the caller leaves", "Ollama is killed"} {
 		t.Run(how, func(t *testing.T) {

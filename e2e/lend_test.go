@@ -68,7 +68,7 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) string 
 		t.Fatal(err)
 	}
 	start(t, []string{"OMP_WAIT_POLICY=passive"}, llamaServer(t), append([]string{"--host", host, "--port", port, "--model", model, "--ctx-size", "2048", "--parallel", "1", "--no-ui"}, args...)...)
-	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responses("http://" + addr + "/health") })
+	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
 	return func(tokens int) string {
 		t.Helper()
 		_, body := ask(t, "POST", "http://"+addr+"/completion", fmt.Sprintf(`{"prompt":"The sea","n_predict":%d,"temperature":0,"ignore_eos":true,"stream":true}`, tokens))
@@ -83,7 +83,7 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) string 
 	}
 }
 
-func TestAModelInLentMemorySaysTheSameAsWhole(t *testing.T) {
+func TestAModelInLentMemoryGeneratesTheSameTextAsOnOneMachine(t *testing.T) {
 	t.Parallel()
 	model := filepath.Join(engineDir(t), "noise.gguf")
 	whole := writer(t, model)(40)

@@ -150,7 +150,7 @@ func measuredLinks(t *testing.T, m *member) []api.Link {
 	return n.Links
 }
 
-func TestPromptsGoBeforeACopyOnAThinLink(t *testing.T) {
+func TestPromptsHavePriorityOverACopyOnASlowLink(t *testing.T) {
 	t.Parallel()
 	here, _ := copyOver(t, longLine{mbit: 2, trip: 40 * time.Millisecond}, 30e6)
 	if took := promptTimes(t, here, 5*time.Second); took[len(took)/2] > time.Second {

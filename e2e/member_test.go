@@ -109,7 +109,7 @@ func (m *member) up(t *testing.T) {
 			t.Fatalf("%s ended: %v\n%s", m.name, m.err, m.output)
 		default:
 		}
-		return responses(m.url + "/readyz")
+		return responds(m.url + "/readyz")
 	})
 }
 
@@ -117,7 +117,7 @@ func (m *member) up(t *testing.T) {
 func form(t *testing.T, members ...*member) testCluster {
 	t.Helper()
 	members[0].start(t)
-	eventually(t, 20*time.Second, "the first node serves", func() bool { return responses(members[0].url + "/healthz") })
+	eventually(t, 20*time.Second, "the first node serves", func() bool { return responds(members[0].url + "/healthz") })
 	if len(members) > 1 {
 		token := newToken(t, members[0])
 		for _, m := range members[1:] {

@@ -30,7 +30,7 @@ func manifestOnly(t *testing.T, dir, name string, size int64) {
 	}
 }
 
-func TestWhatCannotBeDoneIsOneClearErrorAndNothingIsLost(t *testing.T) {
+func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	far := t.TempDir()
 	manifestOnly(t, far, "huge", 7e12)

@@ -214,7 +214,7 @@ func TestTheLastOfTwoMachinesPullsCreatesAndCopies(t *testing.T) {
 	}
 }
 
-func TestTheDesiredNumberIsRestoredAndASurplusTrimmed(t *testing.T) {
+func TestDesiredReplicasAreRestoredAndSurplusOnesRemoved(t *testing.T) {
 	t.Parallel()
 	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))
 	create(t, c[0].url, "m", filepath.Join(engineDir(t), "noise.gguf"))

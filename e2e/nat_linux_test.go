@@ -15,8 +15,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TestAHouseAnOfficeAndARentedMachine begins at home, and has no setting for NAT.
-func TestAHouseAnOfficeAndARentedMachine(t *testing.T) {
+// TestAHomeAnOfficeAndARentedMachineFormOneCluster begins at home, and has no setting for NAT.
+func TestAHomeAnOfficeAndARentedMachineFormOneCluster(t *testing.T) {
 	t.Parallel()
 	c := newInternet(t, site{"house", portRestricted}, site{"rented", noNAT}, site{"office", symmetric}, site{"cottage", portRestricted})
 	house, rented, office, cottage := c.members[0], c.members[1], c.members[2], c.members[3]

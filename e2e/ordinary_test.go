@@ -23,29 +23,29 @@ import (
 func TestARealOllamaThatIsOnlySlowAnswersEverybody(t *testing.T) {
 	t.Parallel()
 	tests := map[string]func(t *testing.T){}
-	for promise, live := range map[string]func(engine *slowDisk, door string) error{
-		"five people wait for long answers": func(_ *slowDisk, door string) error {
+	for promise, live := range map[string]func(engine *slowDisk, entry string) error{
+		"five people wait for long answers": func(_ *slowDisk, entry string) error {
 			var users errgroup.Group
 			for range 5 {
-				users.Go(func() error { return talk(context.Background(), door, 4500*time.Millisecond, func() {}) })
+				users.Go(func() error { return streamAndLeave(context.Background(), entry, 4500*time.Millisecond, func() {}) })
 			}
 			return users.Wait()
 		},
-		"somebody uses the engine directly": func(engine *slowDisk, door string) error {
+		"somebody uses the engine directly": func(engine *slowDisk, entry string) error {
 			var users errgroup.Group
-			users.Go(func() error { return talkDirectly(engine.url, 13*time.Second) })
+			users.Go(func() error { return streamDirectlyAndLeave(engine.url, 13*time.Second) })
 			time.Sleep(time.Second)
-			users.Go(func() error { return short(door, "noise") })
+			users.Go(func() error { return short(entry, "noise") })
 			return users.Wait()
 		},
-		"another model is loaded first": func(engine *slowDisk, door string) error {
+		"another model is loaded first": func(engine *slowDisk, entry string) error {
 			if err := errors.Join(short(engine.url, "noise", `"keep_alive":0`), engine.slow()); err != nil { // the model is to be loaded again, behind the other
 				return err
 			}
 			var users errgroup.Group
 			users.Go(func() error { return short(engine.url, "sentence") })
 			time.Sleep(time.Second)
-			users.Go(func() error { return short(door, "noise") })
+			users.Go(func() error { return short(entry, "noise") })
 			return users.Wait()
 		},
 	} {
@@ -80,18 +80,18 @@ func short(url, model string, more ...string) error {
 	return nil
 }
 
-// talkDirectly is streamAndLeave with an Ollama, which can hang for ever after a plain disconnect. See internal/engine/disconnect.go.
-func talkDirectly(url string, lasts time.Duration) error {
+// streamDirectlyAndLeave is streamAndLeave with an Ollama, which can hang for ever after a plain disconnect. See internal/engine/disconnect.go.
+func streamDirectlyAndLeave(url string, lasts time.Duration) error {
 	var conn net.Conn
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
-	return talk(httptrace.WithClientTrace(context.Background(), trace), url, lasts, func() {
+	return streamAndLeave(httptrace.WithClientTrace(context.Background(), trace), url, lasts, func() {
 		_, _ = conn.Write([]byte("\r\n")) // a broken connection has ended the response anyway
 		time.Sleep(500 * time.Millisecond)
 	})
 }
 
-// talk asks for an endless response, and leaves the given time after the first word.
-func talk(ctx context.Context, url string, lasts time.Duration, beforeLeaving func()) error {
+// streamAndLeave asks for an endless response, and leaves the given time after the first word.
+func streamAndLeave(ctx context.Context, url string, lasts time.Duration, beforeLeaving func()) error {
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/generate",
@@ -132,7 +132,7 @@ func startSlowDisk(t *testing.T) *slowDisk {
 	dir, addr := t.TempDir(), freeAddr(t)
 	d := &slowDisk{url: "http://" + addr, marker: marker}
 	start(t, []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, program, "serve")
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(d.url + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(d.url + "/api/version") })
 	for _, model := range []string{"noise", "sentence"} {
 		create(t, d.url, model, filepath.Join(engineDir(t), model+".gguf"))
 	}

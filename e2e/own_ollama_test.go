@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// This file has the steps by which TestThePackageInstallsUpgradesAndGoesAsDebiansDo tries `ollamamax cache on` and `off`.
+// This file has the steps by which TestTheDebianPackageInstallsUpgradesAndUninstalls tries `ollamamax cache on` and `off`.
 
 const sharedPrompts = "/var/cache/ollamamax/prompts"
 

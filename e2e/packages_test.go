@@ -137,7 +137,7 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	})
 
 	theirs := start(t, env, newest(t), "serve")
-	eventually(t, 2*time.Minute, "the person's Ollama answers", func() bool { return responses("http://" + addr + "/api/version") })
+	eventually(t, 2*time.Minute, "the person's Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
 	create(t, "http://"+addr, "sentence", filepath.Join(engineDir(t), "noise.gguf")) // the demo has another model of this name
 	eventually(t, time.Minute, "its log has the last request", func() bool { return strings.Contains(theirs.output.String(), `"/api/create"`) })
 	requests, before := strings.Count(theirs.output.String(), "[GIN]"), stateOf(t, home)
@@ -183,7 +183,7 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 	if left := stateOf(t, tmp); len(left) > 0 {
 		t.Errorf("the demo has left %v behind", left)
 	}
-	if strings.Count(theirs.output.String(), "[GIN]") != requests || !responses("http://"+addr+"/api/version") {
+	if strings.Count(theirs.output.String(), "[GIN]") != requests || !responds("http://"+addr+"/api/version") {
 		t.Errorf("the demo has asked or ended the person's Ollama:\n%s", theirs.output)
 	}
 }

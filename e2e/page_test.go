@@ -90,9 +90,9 @@ func asJSON(t *testing.T, v any) string {
 	return string(text)
 }
 
-// TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower uses the web UI on a phone. With OLLAMAMAX_PICTURES=DIR it records the
+// TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower uses the web UI on a phone. With OLLAMAMAX_PICTURES=DIR it records the
 // phone's screen, with a model whose text is human-readable.
-func TestASentenceGoesOnWhenTheMachineThatServesThePageLosesItsPower(t *testing.T) {
+func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	h := newHome(t, "mini", "studio", "tower", "phone")
@@ -206,8 +206,8 @@ func difference(a, b *image.Paletted) (r image.Rectangle) {
 	return r
 }
 
-// TestThePageStandsAHundredMachinesAndNamesThatMeanHarm sends the web UI the data of an invented cluster.
-func TestThePageStandsAHundredMachinesAndNamesThatMeanHarm(t *testing.T) {
+// TestThePageHandlesAHundredNodesAndHostileNames sends the web UI the data of an invented cluster.
+func TestThePageHandlesAHundredNodesAndHostileNames(t *testing.T) {
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	m := fakeMember(t, "a", "m")

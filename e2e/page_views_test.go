@@ -61,7 +61,7 @@ func startProxy(t *testing.T, node string) string {
 	}
 	nginx := debianProgram(t, "nginx")
 	start(t, nil, "env", "-i", "PATH=/usr/bin:/bin", nginx, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	eventually(t, 30*time.Second, "nginx passes requests on", func() bool { return responses("http://" + addr + "/ai/healthz") })
+	eventually(t, 30*time.Second, "nginx passes requests on", func() bool { return responds("http://" + addr + "/ai/healthz") })
 	return addr
 }
 
@@ -156,7 +156,7 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 
 	llama := freeAddr(t)
 	start(t, nil, fakeBinary, "-listen", llama, "-kind", "llama-server", "-model", "fixed,size=4000000000")
-	eventually(t, 20*time.Second, "the llama-server responds", func() bool { return responses("http://" + llama + "/health") })
+	eventually(t, 20*time.Second, "the llama-server responds", func() bool { return responds("http://" + llama + "/health") })
 	if out, code := run(t, "engine", "add", llama, "--name", "llama", "--api", studio.url); code != 0 {
 		t.Fatal(out)
 	}

@@ -21,7 +21,7 @@ func (m *member) engineHas(t *testing.T, model string) (is bool, pid int) {
 	}
 	data, err := os.ReadFile(filepath.Join(m.dataDir, "engine.json"))
 	var record struct{ PID int }
-	if err != nil || json.Unmarshal(data, &record) != nil || !responses("http://"+addr+"/api/version") {
+	if err != nil || json.Unmarshal(data, &record) != nil || !responds("http://"+addr+"/api/version") {
 		return false, 0
 	}
 	var wire struct {
@@ -40,7 +40,7 @@ func (m *member) engineHas(t *testing.T, model string) (is bool, pid int) {
 	return is, record.PID
 }
 
-func TestWhatIsToBeKeptLoadedIsLoadedAgainWhenItsEngineDied(t *testing.T) {
+func TestAPreloadedModelIsLoadedAgainAfterItsEngineDies(t *testing.T) {
 	t.Parallel()
 	a := realMember(t, "a")
 	a.models = quietModels + ", preload: [M, sentence]"

@@ -52,7 +52,7 @@ func startPrometheus(t *testing.T, c testCluster, key string) func(query string)
 		}
 	}
 	start(t, nil, debianProgram(t, "prometheus"), "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr)
-	eventually(t, time.Minute, "Prometheus is ready", func() bool { return responses("http://" + addr + "/-/ready") })
+	eventually(t, time.Minute, "Prometheus is ready", func() bool { return responds("http://" + addr + "/-/ready") })
 	return func(query string) []gjson.Result {
 		t.Helper()
 		code, text := ask(t, "GET", "http://"+addr+"/api/v1/query?query="+url.QueryEscape(query), "")

@@ -161,18 +161,18 @@ func (p *newcomer) phoneReaches(step string) {
 const endOfQuestion = "[y/N] "
 
 // answersIn returns what a guide shows behind each question of a step.
-func answersIn(s step) (responses []string) {
+func answersIn(s step) (answers []string) {
 	for _, line := range s.shows {
-		if _, response, is := strings.Cut(line, endOfQuestion); is {
-			responses = append(responses, response)
+		if _, answer, is := strings.Cut(line, endOfQuestion); is {
+			answers = append(answers, answer)
 		}
 	}
-	return responses
+	return answers
 }
 
 // answering runs a command of alice, which may have sudo, in a pseudo-terminal, and returns what that shows. It types each answer
 // once its question is on the screen, and Enter at any further question.
-func (c *computer) answering(command string, responses ...string) (string, error) {
+func (c *computer) answering(command string, answers ...string) (string, error) {
 	c.t.Helper()
 	user := "alice"
 	if strings.Contains(command, "sudo ") { // the computers have no sudo
@@ -201,19 +201,19 @@ func (c *computer) answering(command string, responses ...string) (string, error
 		if strings.Count(screen.String(), endOfQuestion) == answered {
 			continue
 		}
-		response := ""
-		if answered < len(responses) {
-			response = responses[answered]
+		answer := ""
+		if answered < len(answers) {
+			answer = answers[answered]
 		}
 		answered++
-		if _, err := keyboard.Write([]byte(response + "\n")); err != nil {
+		if _, err := keyboard.Write([]byte(answer + "\n")); err != nil {
 			return onScreen(screen.String()), err
 		}
 	}
 }
 
-// TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed begins with a no to install's question.
-func TestWhoeverExposesANodeLaterIsToldWhatTheirOwnClientsNeed(t *testing.T) {
+// TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed begins with a no to install's question.
+func TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed(t *testing.T) {
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("studio", 1)

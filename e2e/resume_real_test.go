@@ -95,7 +95,7 @@ func losingRealNodes(t *testing.T, rounds int) {
 	}
 }
 
-func TestStreamsOfARealEngineWhoseRunnerDiesGoOn(t *testing.T) {
+func TestStreamsOfARealEngineAreResumedWhenItsRunnerDies(t *testing.T) {
 	t.Parallel()
 	c := form(t, realTeller(t, "a"))
 	create(t, c[0].url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
@@ -118,8 +118,8 @@ func TestStreamsOfARealEngineWhoseRunnerDiesGoOn(t *testing.T) {
 	all.report(t, "a real Ollama's runner killed")
 	by, n := resumes(t, c[0])
 	t.Logf("resumes: %v", by)
-	if n < r.goneOn() || by[`broke="error",method="raw"`] == 0 || by[`broke="truncated",method="raw"`] == 0 {
-		t.Errorf("of %d streams of all dialects %d went on", r.goneOn(), n)
+	if n < r.mustBeResumed() || by[`broke="error",method="raw"`] == 0 || by[`broke="truncated",method="raw"`] == 0 {
+		t.Errorf("of %d streams of all dialects %d went on", r.mustBeResumed(), n)
 	}
 }
 
@@ -161,24 +161,24 @@ func newAlteringProxy(t *testing.T, engine, before, after string) *alteringProxy
 	return p
 }
 
-func TestAByteOfThePromptAlteredOnTheSecondNodeIsSeen(t *testing.T) {
+func TestAnAlteredPromptOnTheResumingNodeIsDetected(t *testing.T) {
 	t.Parallel()
 	proxy := newAlteringProxy(t, startOllamaWith(t, exact, "noise"), "sing me", "sinh me")
-	door, first := fakeMember(t, "a"), realTeller(t, "b")
-	door.args = append(door.args, "--config", configured(t, "schedule: {policy: weighted, weights: {c: 0}}\n"+unfrozen))
+	entry, first := fakeMember(t, "a"), realTeller(t, "b")
+	entry.args = append(entry.args, "--config", configured(t, "schedule: {policy: weighted, weights: {c: 0}}\n"+unfrozen))
 	first.args = append(first.args, "--config", configured(t, "engine: {slots: 16}\n")) // all responses begin there
 	second := &member{name: "c", dataDir: filepath.Join(t.TempDir(), "c"), args: []string{"--engine-url", proxy.URL}}
-	form(t, door, first, second)
+	form(t, entry, first, second)
 	create(t, first.url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
-	loadEverywhere(t, door, "noise", first)
+	loadEverywhere(t, entry, "noise", first)
 	var prompts []prompt
 	for i, path := range clienttest.Routes {
 		for _, verb := range []string{"tell", "sing"} { // the one goes on as it is, the other is altered
 			prompts = append(prompts, clienttest.NewPrompt(fmt.Sprint(verb, i), path, "noise", fmt.Sprintf("%s me tale %d", verb, i), 200, true))
 		}
 	}
-	want := undisturbed(t, door.url, prompts)
-	r := killing(t, door, prompts, 20, first)
+	want := undisturbed(t, entry.url, prompts)
+	r := killing(t, entry, prompts, 20, first)
 	equal := map[bool]int{}
 	for i, got := range r.wait() {
 		if why := got.Incomplete(); why != "" {
@@ -190,8 +190,8 @@ func TestAByteOfThePromptAlteredOnTheSecondNodeIsSeen(t *testing.T) {
 	}
 	raw, altered, n := int(proxy.raw.Load()), int(proxy.altered.Load()), len(clienttest.Routes)
 	t.Logf("%d of %d streams went on elsewhere; behind their prompt %d, of which %d are equal; behind an altered one %d, of which %d are equal",
-		r.goneOn(), 2*n, raw-altered, equal[false], altered, equal[true])
-	if r.goneOn() != 2*n || raw != 2*n || altered != n {
+		r.mustBeResumed(), 2*n, raw-altered, equal[false], altered, equal[true])
+	if r.mustBeResumed() != 2*n || raw != 2*n || altered != n {
 		t.Errorf("want all to go on, half of them behind an altered prompt")
 	}
 	if equal[false] != n || equal[true] != 0 {
@@ -199,13 +199,13 @@ func TestAByteOfThePromptAlteredOnTheSecondNodeIsSeen(t *testing.T) {
 	}
 }
 
-func TestStreamsOfARealLlamaServerGoOnElsewhere(t *testing.T) {
+func TestStreamsOfARealLlamaServerAreResumedElsewhere(t *testing.T) {
 	t.Parallel()
 	file, err := filepath.Abs(filepath.Join(engineDir(t), "noise.gguf"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := testCluster{evenDoor(t)}
+	c := testCluster{evenEntryNode(t)}
 	for _, name := range []string{"b", "c"} {
 		m := &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: []string{"--engine", "llama-server", "--engine-command", llamaServer(t)}, env: exact}
 		models := filepath.Join(m.dataDir, "models")
@@ -229,7 +229,7 @@ func TestStreamsOfARealLlamaServerGoOnElsewhere(t *testing.T) {
 	all.add(r, want, 0)
 	all.report(t, "one of two llama-servers killed")
 	by, n := resumes(t, c[0])
-	if by[`broke="reset",method="prefill"`] != r.goneOn() || n != r.goneOn() || n == 0 {
+	if by[`broke="reset",method="prefill"`] != r.mustBeResumed() || n != r.mustBeResumed() || n == 0 {
 		t.Errorf("how streams went on is counted as %v", by)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
 
-// talker is a node with a fake Ollama that holds a model, and the flags given.
-func talker(t *testing.T, name, model string, flags ...string) *member {
+// fakeWithModel is a node with a fake Ollama that holds a model, and the flags given.
+func fakeWithModel(t *testing.T, name, model string, flags ...string) *member {
 	t.Helper()
 	return tuned(t, name, "engine: {slots: 128}\n", append([]string{"-slots", "128", "-model", model}, flags...)...)
 }
@@ -23,17 +23,17 @@ func told(t *testing.T, prompts []prompt) []reply {
 
 func TestFiguresOfFrozenEngines(t *testing.T) {
 	figures(t)
-	c := form(t, evenly(t, ""), talker(t, "b", "m", "-token-gap", "20ms"), talker(t, "c", "m", "-token-gap", "20ms"))
-	door, prompts := c[0], clienttest.Mixed(18, "m", 100)
+	c := form(t, evenly(t, ""), fakeWithModel(t, "b", "m", "-token-gap", "20ms"), fakeWithModel(t, "c", "m", "-token-gap", "20ms"))
+	entry, prompts := c[0], clienttest.Mixed(18, "m", 100)
 	c.warm(t, "m", c[1:]...)
-	want := undisturbed(t, door.url, prompts) // shows what gaps are usual
+	want := undisturbed(t, entry.url, prompts) // shows what gaps are usual
 	var all tally
 	for round := range 2 {
 		for _, victim := range c[1:] {
-			r := interrupt(t, door, prompts, 20, func() { fault(t, victim, `{"kind":"freeze"}`) }, victim.name)
+			r := interrupt(t, entry, prompts, 20, func() { fault(t, victim, `{"kind":"freeze"}`) }, victim.name)
 			all.add(r, want, 0)
 			fault(t, victim, `{"kind":"none"}`)
-			if n := r.goneOn(); n == 0 && round == 0 {
+			if n := r.mustBeResumed(); n == 0 && round == 0 {
 				t.Errorf("%s served nothing when it froze", victim.name)
 			}
 		}
@@ -42,18 +42,18 @@ func TestFiguresOfFrozenEngines(t *testing.T) {
 	if longest := quantile(all.pauses, 1); longest > 5*time.Second {
 		t.Errorf("a stream went on only after %v", longest)
 	}
-	by, n := resumes(t, door)
+	by, n := resumes(t, entry)
 	if by[`broke="frozen",method="raw"`] != n || n == 0 {
 		t.Errorf("how streams went on is counted as %v", by)
 	}
 }
 
-func TestFiguresOfStreamsThatGoOnWhereTheirModelMustBeLoaded(t *testing.T) {
+func TestFiguresOfStreamsThatAreResumedWhereTheirModelMustBeLoaded(t *testing.T) {
 	figures(t)
 	const load = 3 * time.Second
-	door := fakeMember(t, "a")
-	door.args = append(door.args, "--config", configured(t, "schedule: {policy: weighted, weights: {c: 0}}\n"))
-	c := form(t, door, talker(t, "b", "m", "-token-gap", "10ms"), talker(t, "c", "m", "-token-gap", "10ms", "-load-time", load.String()))
+	entry := fakeMember(t, "a")
+	entry.args = append(entry.args, "--config", configured(t, "schedule: {policy: weighted, weights: {c: 0}}\n"))
+	c := form(t, entry, fakeWithModel(t, "b", "m", "-token-gap", "10ms"), fakeWithModel(t, "c", "m", "-token-gap", "10ms", "-load-time", load.String()))
 	c.warm(t, "m", c[1])
 	prompts := clienttest.Mixed(6, "m", 200)
 	want := told(t, prompts)
@@ -68,7 +68,7 @@ func TestFiguresOfStreamsThatGoOnWhereTheirModelMustBeLoaded(t *testing.T) {
 
 func TestFiguresOfStreamsThatOutliveTheGraceOfTheirNode(t *testing.T) {
 	figures(t)
-	c := form(t, evenDoor(t), talker(t, "b", "m", "-token-gap", "100ms"), talker(t, "c", "m", "-token-gap", "100ms"))
+	c := form(t, evenEntryNode(t), fakeWithModel(t, "b", "m", "-token-gap", "100ms"), fakeWithModel(t, "c", "m", "-token-gap", "100ms"))
 	c.warm(t, "m", c[1:]...)
 	prompts := clienttest.Mixed(24, "m", 400) // 40 s, and the grace is 30 s
 	want := told(t, prompts)
@@ -87,8 +87,8 @@ func TestFiguresOfStreamsThatOutliveTheGraceOfTheirNode(t *testing.T) {
 	if stopped < 29*time.Second || stopped > 40*time.Second || c[1].err != nil {
 		t.Errorf("the node stopped after %v: %v", stopped, c[1].err)
 	}
-	if _, n := resumes(t, c[0]); n != round.goneOn() || n == 0 {
-		t.Errorf("%d streams went on, want %d", n, round.goneOn())
+	if _, n := resumes(t, c[0]); n != round.mustBeResumed() || n == 0 {
+		t.Errorf("%d streams went on, want %d", n, round.mustBeResumed())
 	}
 }
 

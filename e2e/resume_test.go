@@ -20,13 +20,13 @@ const firstToken = 20 * time.Millisecond
 // unfrozen makes a gateway patient, so that a pause of a busy machine does not look like a frozen engine.
 const unfrozen = "gateway: {stall: {floor: 20s, ceiling: 20s}}\n"
 
-// evenDoor is a node without models that sends the other nodes equal shares of the requests, whatever their speed.
-func evenDoor(t *testing.T) *member {
+// evenEntryNode is a node without models that sends the other nodes equal shares of the requests, whatever their speed.
+func evenEntryNode(t *testing.T) *member {
 	t.Helper()
 	return evenly(t, unfrozen)
 }
 
-// evenly is like evenDoor, with other settings.
+// evenly is like evenEntryNode, with other settings.
 func evenly(t *testing.T, config string) *member {
 	t.Helper()
 	m := fakeMember(t, "a")
@@ -54,11 +54,11 @@ func underWay(t *testing.T, m *member) map[string]api.Request {
 }
 
 // begun waits until each prompt's response has the given number of pieces. It returns which node generates each response.
-func begun(t *testing.T, door *member, prompts []prompt, pieces int64) (first map[string]string) {
+func begun(t *testing.T, entry *member, prompts []prompt, pieces int64) (first map[string]string) {
 	t.Helper()
 	first, ready := map[string]string{}, map[string]bool{}
 	eventually(t, 20*time.Second, "all answers have begun", func() bool {
-		for id, r := range underWay(t, door) {
+		for id, r := range underWay(t, entry) {
 			if r.Node != "" {
 				first[id] = r.Node
 			}
@@ -79,14 +79,14 @@ type interrupted struct {
 }
 
 // interrupt sends all prompts, calls fail in the middle of the responses, and waits until other nodes continue the broken responses.
-func interrupt(t *testing.T, door *member, prompts []prompt, pieces int64, fail func(), failed ...string) *interrupted {
+func interrupt(t *testing.T, entry *member, prompts []prompt, pieces int64, fail func(), failed ...string) *interrupted {
 	t.Helper()
-	s := &interrupted{prompts: prompts, wait: askAll(t.Context(), door.url, prompts), failed: failed}
-	s.first = begun(t, door, prompts, pieces)
+	s := &interrupted{prompts: prompts, wait: askAll(t.Context(), entry.url, prompts), failed: failed}
+	s.first = begun(t, entry, prompts, pieces)
 	s.at = time.Now()
 	fail()
 	eventually(t, 20*time.Second, "the requests that are listed go on elsewhere", func() bool {
-		all := underWay(t, door)
+		all := underWay(t, entry)
 		return !slices.ContainsFunc(prompts, func(p prompt) bool {
 			r, listed := all[p.ID]
 			return listed && slices.Contains(failed, s.first[p.ID]) && (r.Resumes == 0 || slices.Contains(failed, r.Node))
@@ -101,8 +101,8 @@ func (s *interrupted) broken(i int) bool {
 	return slices.Contains(s.failed, s.first[s.prompts[i].ID]) && (len(lines) == 0 || lines[len(lines)-1].At.After(s.at))
 }
 
-// goneOn returns how many responses another node must have continued.
-func (s *interrupted) goneOn() (n int) {
+// mustBeResumed returns how many responses another node must have continued.
+func (s *interrupted) mustBeResumed() (n int) {
 	for i := range s.prompts {
 		if s.broken(i) {
 			n++
@@ -112,13 +112,13 @@ func (s *interrupted) goneOn() (n int) {
 }
 
 // killing is interrupt, with nodes and their engines killed.
-func killing(t *testing.T, door *member, prompts []prompt, pieces int64, victims ...*member) *interrupted {
+func killing(t *testing.T, entry *member, prompts []prompt, pieces int64, victims ...*member) *interrupted {
 	t.Helper()
 	var names []string
 	for _, m := range victims {
 		names = append(names, m.name)
 	}
-	return interrupt(t, door, prompts, pieces, func() {
+	return interrupt(t, entry, prompts, pieces, func() {
 		var dying sync.WaitGroup
 		for _, m := range victims {
 			dying.Go(func() { m.crash(t) })
@@ -149,7 +149,7 @@ func resumes(t *testing.T, m *member) (by map[string]int, n int) {
 var engineStarted = regexp.MustCompile(`msg="engine started".* addr=(\S+)`)
 
 // loadEverywhere loads a model in the members' own engines, and waits until the entry node knows.
-func loadEverywhere(t *testing.T, door *member, model string, members ...*member) {
+func loadEverywhere(t *testing.T, entry *member, model string, members ...*member) {
 	t.Helper()
 	for _, m := range members {
 		started := engineStarted.FindAllStringSubmatch(m.output.String(), -1)
@@ -158,7 +158,7 @@ func loadEverywhere(t *testing.T, door *member, model string, members ...*member
 		}
 	}
 	eventually(t, 30*time.Second, "all have it loaded", func() bool {
-		_, text := ask(t, "GET", door.url+"/api/v1/models/"+model, "")
+		_, text := ask(t, "GET", entry.url+"/api/v1/models/"+model, "")
 		return strings.Count(text, `"loaded":true`) >= len(members)
 	})
 }
@@ -184,21 +184,21 @@ func TestFiguresOfStreamsWhoseNodesDie(t *testing.T) {
 		die     int
 	}{{"one of three nodes", 20, []string{"b", "c"}, 1}, {"two of four nodes", 4, []string{"b", "c", "d"}, 2}} {
 		t.Run(tc.name, func(t *testing.T) {
-			c := testCluster{evenDoor(t)}
+			c := testCluster{evenEntryNode(t)}
 			for _, name := range tc.tellers {
 				c = append(c, teller(t, name))
 			}
 			form(t, c...)
 			loadEverywhere(t, c[0], "m", c[1:]...)
-			door, prompts := c[0], clienttest.Mixed(64, "m", 200)
-			want := undisturbed(t, door.url, prompts)
+			entry, prompts := c[0], clienttest.Mixed(64, "m", 200)
+			want := undisturbed(t, entry.url, prompts)
 			var all tally
 			for round := range tc.rounds {
 				var victims []*member
 				for i := range tc.die {
 					victims = append(victims, c[1+(round+i)%len(tc.tellers)])
 				}
-				r := killing(t, door, prompts, int64(10+10*(round%7)), victims...)
+				r := killing(t, entry, prompts, int64(10+10*(round%7)), victims...)
 				back(t, c, victims...) // while the responses go on
 				all.add(r, want, firstToken)
 			}
@@ -206,7 +206,7 @@ func TestFiguresOfStreamsWhoseNodesDie(t *testing.T) {
 			if p99 := quantile(all.pauses, .99); p99 > 3*time.Second {
 				t.Errorf("the pause is %v at p99", p99)
 			}
-			by, _ := resumes(t, door)
+			by, _ := resumes(t, entry)
 			t.Logf("resumes: %v", by)
 		})
 	}

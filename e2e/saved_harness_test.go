@@ -77,10 +77,10 @@ type longReply struct {
 }
 
 // ask sends the conversation as it is. on is the machine that must answer, or "".
-func (c *longChat) ask(door *member, on string) (r longReply) {
+func (c *longChat) ask(entry *member, on string) (r longReply) {
 	c.t.Helper()
 	body, _ := json.Marshal(map[string]any{"model": "m", "messages": c.messages, "options": map[string]any{"temperature": 0, "num_predict": 12}})
-	request, err := http.NewRequestWithContext(c.t.Context(), "POST", door.url+"/api/chat", strings.NewReader(string(body)))
+	request, err := http.NewRequestWithContext(c.t.Context(), "POST", entry.url+"/api/chat", strings.NewReader(string(body)))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func (c *longChat) ask(door *member, on string) (r longReply) {
 	r.load, r.reading = time.Duration(last.Get("load_duration").Int()), time.Duration(last.Get("prompt_eval_duration").Int())
 	r.tokens, r.cached = int(last.Get("prompt_eval_count").Int()), int(last.Get("prompt_eval_cached_count").Int())
 	eventually(c.t, time.Minute, "the request is listed as done", func() bool {
-		_, text := ask(c.t, "GET", door.url+"/api/v1/requests?recent=true", "")
+		_, text := ask(c.t, "GET", entry.url+"/api/v1/requests?recent=true", "")
 		return json.Unmarshal([]byte(gjson.Get(text, `requests.#(id=="`+id+`")`).Raw), &r.listed) == nil && r.listed.State == api.RequestDone
 	})
 	r.node = r.listed.Node
@@ -119,9 +119,9 @@ func (c *longChat) ask(door *member, on string) (r longReply) {
 }
 
 // turn asks, and prepares the next turn.
-func (c *longChat) turn(door *member, on string) longReply {
+func (c *longChat) turn(entry *member, on string) longReply {
 	c.t.Helper()
-	r := c.ask(door, on)
+	r := c.ask(entry, on)
 	c.asked++
 	c.messages = append(c.messages, map[string]string{"role": "assistant", "content": r.text},
 		map[string]string{"role": "user", "content": fmt.Sprint("Name thing number ", c.asked, ".")})
@@ -148,12 +148,12 @@ func savedFiles(t *testing.T, m *member) (files []string) {
 }
 
 // awaitSaved waits until a member has a file with at least so many tokens, and the entry node knows of a file there.
-func awaitSaved(t *testing.T, door, m *member, tokens int) (file string) {
+func awaitSaved(t *testing.T, entry, m *member, tokens int) (file string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, fmt.Sprint(m.name, " has saved ", tokens, " tokens"), func() bool {
 		for _, file = range savedFiles(t, m) {
 			note, _ := os.ReadFile(strings.TrimSuffix(file, ".cache") + ".json")
-			if told := nodeOf(t, door, m.name).PromptCache; told != nil && told.Files > 0 && int(gjson.GetBytes(note, "tokens").Int()) >= tokens {
+			if told := nodeOf(t, entry, m.name).PromptCache; told != nil && told.Files > 0 && int(gjson.GetBytes(note, "tokens").Int()) >= tokens {
 				return true
 			}
 		}

@@ -157,7 +157,7 @@ func scaleMember(t *testing.T, lab *exposedCluster, number int) *member {
 	}
 	m.fake, m.engine = lab.startOn(m.name, args...), "http://"+addr
 	m.args = []string{"--engine-url", m.engine, "--config", config, "--listen", "0.0.0.0:11435", "--log-level", "info"}
-	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responses(m.engine + "/api/version") })
+	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responds(m.engine + "/api/version") })
 	return m
 }
 
@@ -173,7 +173,7 @@ func scaleToken(t *testing.T, m *member) string {
 // costOfJoin measures from the start of the newcomer's process until the cluster is quiet again. It returns the cost for each node.
 func costOfJoin(t *testing.T, c testCluster, newcomer *member, token string) cost {
 	idle := costAtRest(t, c)
-	before, began := processorTime(t, c), time.Now()
+	before, began := cpuTime(t, c), time.Now()
 	newcomer.start(t, "--join", token)
 	newcomer.up(t)
 	all := append(slices.Clone(c), newcomer)
@@ -184,7 +184,7 @@ func costOfJoin(t *testing.T, c testCluster, newcomer *member, token string) cos
 			break
 		}
 	}
-	whole := processorTime(t, all) - before
+	whole := cpuTime(t, all) - before
 	net := whole - idle*time.Since(began).Seconds()
 	all.settled(t)
 	return cost{whole / size, net / size}
@@ -192,15 +192,15 @@ func costOfJoin(t *testing.T, c testCluster, newcomer *member, token string) cos
 
 // costAtRest returns the milliseconds that all nodes use in a second.
 func costAtRest(t *testing.T, c testCluster) float64 {
-	before, began := processorTime(t, c), time.Now()
+	before, began := cpuTime(t, c), time.Now()
 	time.Sleep(scaleWindow)
-	return (processorTime(t, c) - before) / time.Since(began).Seconds()
+	return (cpuTime(t, c) - before) / time.Since(began).Seconds()
 }
 
 func costOfRequest(t *testing.T, c testCluster, load scaleLoad, idle float64) cost {
 	var answered atomic.Int64
 	var clients sync.WaitGroup
-	before, began := processorTime(t, c), time.Now()
+	before, began := cpuTime(t, c), time.Now()
 	for range load.clients {
 		clients.Go(func() {
 			for time.Since(began) < scaleWindow {
@@ -217,7 +217,7 @@ func costOfRequest(t *testing.T, c testCluster, load scaleLoad, idle float64) co
 		})
 	}
 	clients.Wait()
-	whole, count := processorTime(t, c)-before, float64(answered.Load())
+	whole, count := cpuTime(t, c)-before, float64(answered.Load())
 	return cost{whole / count, (whole - idle*time.Since(began).Seconds()) / count}
 }
 
@@ -235,8 +235,8 @@ func streamFrom(m *member, model int) error {
 	return err
 }
 
-// processorTime returns the milliseconds that the nodes have used. The figures in /proc/PID/stat are too coarse: they count in steps of 10 ms.
-func processorTime(t *testing.T, c testCluster) (ms float64) {
+// cpuTime returns the milliseconds that the nodes have used. The figures in /proc/PID/stat are too coarse: they count in steps of 10 ms.
+func cpuTime(t *testing.T, c testCluster) (ms float64) {
 	for _, m := range c {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", m.Process.Pid))
 		if len(threads) == 0 {

@@ -17,7 +17,7 @@ func tuned(t *testing.T, name, config string, flags ...string) *member {
 	m := &member{name: name, dataDir: filepath.Join(t.TempDir(), name)}
 	addr := freeAddr(t)
 	m.fake, m.engine = start(t, nil, fakeBinary, append([]string{"-listen", addr}, flags...)...), "http://"+addr
-	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responses(m.engine + "/api/version") })
+	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responds(m.engine + "/api/version") })
 	m.args = []string{"--engine-url", m.engine, "--config", configured(t, config)}
 	return m
 }

@@ -66,7 +66,7 @@ func supervised(t *testing.T, dataDir string, extra ...string) (*servedNode, int
 	args := append([]string{"serve", "--config", quietConfig(t), "--p2p-listen", "/ip4/127.0.0.1/tcp/0", "--name", "node", "--data-dir", dataDir, "--listen", addr, "--engine-command", fakeBinary, "--log-level", "debug"}, extra...)
 	p := start(t, []string{"HOME=" + homeDir(t), "FAKEENGINE_CHILD=1", "FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=-token-gap 50ms -length 60"}, binary, args...)
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "the node is ready", func() bool { return responses(url + "/readyz") })
+	eventually(t, 30*time.Second, "the node is ready", func() bool { return responds(url + "/readyz") })
 	pid := enginePID(t, dataDir)
 	t.Cleanup(func() { _ = syscall.Kill(-pid, syscall.SIGKILL) })
 	return &servedNode{p, url}, pid
@@ -120,7 +120,7 @@ func TestANodeThatWasKilledEndsTheRunnerOfADeadEngine(t *testing.T) {
 	}
 }
 
-func TestAStrangerWithTheSameProcessNumberIsSpared(t *testing.T) {
+func TestAnUnrelatedProcessWithTheSamePIDIsNotKilled(t *testing.T) {
 	t.Parallel()
 	dataDir := filepath.Join(t.TempDir(), "data")
 	stranger := start(t, nil, "sleep", "60")
@@ -155,7 +155,7 @@ func TestStoppingANodeLetsStreamsEndAndLeavesNoProcess(t *testing.T) {
 	if err := node.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, "readiness falls", func() bool { return !responses(node.url + "/readyz") })
+	eventually(t, 30*time.Second, "readiness falls", func() bool { return !responds(node.url + "/readyz") })
 	last := ""
 	n := 1
 	for lines.Scan() {
@@ -174,7 +174,7 @@ func TestStoppingANodeLetsStreamsEndAndLeavesNoProcess(t *testing.T) {
 	}
 }
 
-func TestAStreamThatOutlivesTheGraceIsCut(t *testing.T) {
+func TestAStreamThatOutlivesTheStopGraceIsAborted(t *testing.T) {
 	t.Parallel()
 	atOnce(t, map[string]func(t *testing.T){
 		"after the grace":    func(t *testing.T) { cutByStop(t, false) },
@@ -219,7 +219,7 @@ func cutByStop(t *testing.T, twice bool) {
 	}
 }
 
-func TestTheEnginesLinesArePassedOn(t *testing.T) {
+func TestTheEnginesLogLinesArePassedOn(t *testing.T) {
 	t.Parallel()
 	node, _ := supervised(t, filepath.Join(t.TempDir(), "data"))
 	if !strings.Contains(node.output.String(), `msg="engine output"`) || !strings.Contains(node.output.String(), "listening on 127.0.0.1:") {
@@ -282,7 +282,7 @@ func TestAnOperatorsMistakeIsOneLineThatSaysWhatToDo(t *testing.T) {
 	}
 }
 
-func TestTheNodeTellsOfItself(t *testing.T) {
+func TestTheNodeReportsItsOwnStatus(t *testing.T) {
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-url", startFake(t))
 	if text, status := run(t, "status", "--api", node, "--json"); status != 0 || !strings.Contains(text, `"cluster_id":"`) || !strings.HasSuffix(text, "}\n") {

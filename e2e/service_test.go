@@ -217,8 +217,8 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	}
 }
 
-// TestThePackageInstallsUpgradesAndGoesAsDebiansDo installs the .deb for a user who has run `ollamamax serve` before.
-func TestThePackageInstallsUpgradesAndGoesAsDebiansDo(t *testing.T) {
+// TestTheDebianPackageInstallsUpgradesAndUninstalls installs the .deb for a user who has run `ollamamax serve` before.
+func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("mini", 1)

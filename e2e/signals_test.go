@@ -34,14 +34,14 @@ func symptoms(t *testing.T, url string) string {
 	return fmt.Sprint(classes)
 }
 
-func TestANodeTellsThatItsOllamaCrashed(t *testing.T) {
+func TestANodeReportsThatItsOllamaCrashed(t *testing.T) {
 	t.Parallel()
 	t.Run("an Ollama that it did not start", func(t *testing.T) {
 		t.Parallel()
 		home, addr := t.TempDir(), freeAddr(t)
 		ollama := func() *program {
 			p := start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, newest(t), "serve")
-			eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses("http://" + addr + "/api/version") })
+			eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
 			return p
 		}
 		running := ollama()

@@ -24,7 +24,7 @@ echo "$8" >%q
 exec %q "$1" "$2" "$3" "$4" --threads 1 --device "$(echo "$8" | sed 's/CUDA./CPU/g')"
 `
 
-func TestAModelOverTwoGPUsAndTheProcessorOfALenderSaysTheSameAsWhole(t *testing.T) {
+func TestAModelSplitOverALendersTwoGPUsAndCPUGeneratesTheSameText(t *testing.T) {
 	t.Parallel()
 	needsLending(t)
 	dir := t.TempDir()

@@ -163,7 +163,7 @@ func names(members []*member) (all string) {
 	return all
 }
 
-func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
+func TestASplitModelResumesAfterTheLossOfAPart(t *testing.T) {
 	t.Parallel()
 	c := newSplitCluster(t, 3)
 	c.split(t)
@@ -186,7 +186,7 @@ func TestAModelThatFitsOnNoMachineGoesOnWithoutALostPart(t *testing.T) {
 	}
 }
 
-func TestASplitResponseThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
+func TestASplitResponseThatCannotBeResumedEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
 	t.Parallel()
 	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]
@@ -201,15 +201,15 @@ func TestASplitResponseThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *te
 	c.split(t)
 	long := strings.Replace(splitPrompt, ":120,", ":3000,", 1) // it must not end before its machine does
 	for _, tc := range []struct {
-		name         string
-		victim, door *member
-		says         string
+		name          string
+		victim, entry *member
+		says          string
 	}{
 		{"the only lender is gone", b, a, "big:latest needs"},
 		{"the lead is gone", a, b, "node a failed in the middle of the response"},
 	} {
 		var died time.Time
-		text, problem, _ := readSplit(t, tc.door, long, func() { tc.victim.crash(t); died = time.Now() })
+		text, problem, _ := readSplit(t, tc.entry, long, func() { tc.victim.crash(t); died = time.Now() })
 		took := time.Since(died)
 		t.Logf("%s: after %v: %s", tc.name, took.Round(10*time.Millisecond), problem)
 		late := took > 30*time.Second || quiet && took > 10*time.Second
@@ -220,7 +220,7 @@ func TestASplitResponseThatCannotGoOnEndsWithAClearErrorAndTheNextOneWorks(t *te
 		tc.victim.up(t)
 		c.settled(t)
 		eventually(t, time.Minute, "the model answers again", func() bool {
-			text, problem, _ = c.read(t, tc.door, nil)
+			text, problem, _ = c.read(t, tc.entry, nil)
 			return problem == ""
 		})
 		if text != c.whole {
@@ -299,19 +299,19 @@ func TestFiguresOfASplitModel(t *testing.T) {
 	figures(t)
 	model := []string{"-model", "noise", "-layers", "10", "-width", "768"}
 	c := splitClusterOf(t, model, nil, 2, smallMachine(300e6, 500e6, quietModels))
-	door := c.testCluster[0]
-	if text, problem, _ := c.read(t, door, nil); text != c.whole || len(c.parts(t)) != 1 {
+	entry := c.testCluster[0]
+	if text, problem, _ := c.read(t, entry, nil); text != c.whole || len(c.parts(t)) != 1 {
 		t.Fatalf("over the lenders %q: %q %s", names(c.parts(t)), text, problem)
 	}
 	var predicted float64
-	if _, err := fmt.Sscanf(nodeOf(t, door, door.name).Models[0].Spread, "about %g", &predicted); err != nil {
+	if _, err := fmt.Sscanf(nodeOf(t, entry, entry.name).Models[0].Spread, "about %g", &predicted); err != nil {
 		t.Fatal(err)
 	}
 	addr := freeAddr(t)
 	_, port, _ := strings.Cut(addr, ":")
 	start(t, []string{"OMP_WAIT_POLICY=passive"}, lend.Find(newest(t)), "--port", port, "--threads", "1", "--device", "CPU")
 	time.Sleep(2 * time.Second)
-	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", processes(t, door, "split/*/engine.json")[0]))
+	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", processes(t, entry, "split/*/engine.json")[0]))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -324,7 +324,7 @@ func TestFiguresOfASplitModel(t *testing.T) {
 		began := time.Now()
 		bare(tokens)
 		alone, began := time.Since(began), time.Now()
-		if _, err := complete(door.url+"/api/generate", fmt.Sprintf(`{"model":"big","prompt":"The sea","raw":true,"options":{"num_predict":%d,"temperature":0}}`, tokens)); err != nil {
+		if _, err := complete(entry.url+"/api/generate", fmt.Sprintf(`{"model":"big","prompt":"The sea","raw":true,"options":{"num_predict":%d,"temperature":0}}`, tokens)); err != nil {
 			t.Fatal(err)
 		}
 		ours := time.Since(began)

@@ -168,8 +168,8 @@ func (h *home) acceptsInBrowser(m *machine, link string) string {
 	return strings.TrimSpace(text)
 }
 
-// losesTheWriter runs a command with a long response, and unplugs the machine that generates the response. It returns the output.
-func (h *home) losesTheWriter(m *machine, command string) string {
+// losesTheGeneratingNode runs a command with a long response, and unplugs the machine that generates the response. It returns the output.
+func (h *home) losesTheGeneratingNode(m *machine, command string) string {
 	h.t.Helper()
 	entry := h.machines["mini"]
 	whole, err := h.types(m, command)

@@ -20,8 +20,8 @@ import (
 	membership "github.com/ollamamax/ollamamax/internal/member"
 )
 
-// TestWhatAReleaseStoredOpensWhole starts today's program with the settings and the data directories of each release's cluster.
-func TestWhatAReleaseStoredOpensWhole(t *testing.T) {
+// TestTheDataOfAnEarlierReleaseIsReadCompletely starts today's program with the settings and the data directories of each release's cluster.
+func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, folder string) {
 		r := newRoom(t, http.NotFoundHandler())
@@ -47,7 +47,7 @@ func TestWhatAReleaseStoredOpensWhole(t *testing.T) {
 		if facts.Engines {
 			r.useEngines()
 		}
-		r.checkWhoseCopies(filepath.Base(folder) != "56f18c2") // that release did not note which replicas it had made
+		r.checkReplicaOwners(filepath.Base(folder) != "56f18c2") // that release did not note which replicas it had made
 		r.checkBackup()
 	})
 }
@@ -127,8 +127,8 @@ func (r *room) hasAgain(what string, then gjson.Result, now func() gjson.Result)
 	})
 }
 
-// checkWhoseCopies deletes two models. A replica that the cluster made on another node must go, and a user's replica must stay.
-func (r *room) checkWhoseCopies(noted bool) {
+// checkReplicaOwners deletes two models. A replica that the cluster made on another node must go, and a user's replica must stay.
+func (r *room) checkReplicaOwners(noted bool) {
 	r.t.Helper()
 	_, _ = r.try(roomCommand("studio", "rm personal")...) // may be refused, because a user made this model
 	r.at("studio", "rm shared")

@@ -41,8 +41,8 @@ var questions = []struct{ kind, text string }{
 func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap
-	door := &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
-	door.args = append(door.args, "--config", configured(t, "schedule: {policy: weighted}\n"+unfrozen))
+	entry := &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
+	entry.args = append(entry.args, "--config", configured(t, "schedule: {policy: weighted}\n"+unfrozen))
 	c, engines := testCluster{}, map[string]string{}
 	for _, e := range []struct{ name, ollama string }{{"older", older(t)}, {"newest", newest(t)}} {
 		engines[e.name] = startOllamaOf(t, e.ollama, []string{"OLLAMA_CONTEXT_LENGTH=512", "OLLAMA_KEEP_ALIVE=1h"})
@@ -54,8 +54,8 @@ func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	if text, code := run(t, "pull", "chat", "--replicas", "all", "--api", c[0].url); code != 0 { // made by each, it would be two models
 		t.Fatalf("pull: %d %s", code, text)
 	}
-	door.start(t, "--join", newToken(t, c[0]))
-	door.up(t)
+	entry.start(t, "--join", newToken(t, c[0]))
+	entry.up(t)
 
 	whole := undisturbedResponses(t, engines)
 
@@ -66,11 +66,11 @@ func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 		q, path := questions[i%len(questions)], chatRoutes[i%len(chatRoutes)]
 		shorter := min(whole["older"][q.text].pieces, whole["newest"][q.text].pieces)
 		at := place{pieces: 1 + random.IntN(shorter-1), share: random.Float64()}
-		eventually(t, time.Minute, "the door can use both machines", func() bool { return c.usable(t, door, "chat") })
+		eventually(t, time.Minute, "the door can use both machines", func() bool { return c.usable(t, entry, "chat") })
 		tap.next(at)
 		p := chatPrompt(fmt.Sprint("kill-", i), path, q.text, trainedLimit)
-		wait := askAll(t.Context(), door.url, []prompt{p})
-		victim := c.named(haltedWriter(t, &tap, door, p, at))
+		wait := askAll(t.Context(), entry.url, []prompt{p})
+		victim := c.named(haltedWriter(t, &tap, entry, p, at))
 		victim.kill()
 		r, streams := wait()[0], tap.recorded()
 		victim.start(t)
@@ -144,11 +144,11 @@ func responseOf(t *testing.T, engine, question string, limit int) written {
 }
 
 // usable reports whether the entry node sees all members alive, with the model loaded.
-func (c testCluster) usable(t *testing.T, door *member, model string) bool {
+func (c testCluster) usable(t *testing.T, entry *member, model string) bool {
 	t.Helper()
 	for _, m := range c {
-		n := nodeOf(t, door, m.name)
-		if _, loaded := n.LoadedModel(model + ":latest"); !loaded || n.Condition != cluster.Alive || !n.Serves() || !responses(m.url+"/readyz") {
+		n := nodeOf(t, entry, m.name)
+		if _, loaded := n.LoadedModel(model + ":latest"); !loaded || n.Condition != cluster.Alive || !n.Serves() || !responds(m.url+"/readyz") {
 			return false
 		}
 	}
@@ -165,7 +165,7 @@ func (c testCluster) named(name string) *member {
 }
 
 // haltedWriter waits until the response has halted at its place, and the entry node has the pieces before it. It returns the node that generates it.
-func haltedWriter(t *testing.T, tap *wiretap, door *member, p prompt, at place) string {
+func haltedWriter(t *testing.T, tap *wiretap, entry *member, p prompt, at place) string {
 	t.Helper()
 	eventually(t, time.Minute, "an engine has the request", func() bool { return len(tap.recorded()) > 0 })
 	first := tap.recorded()[0]
@@ -174,7 +174,7 @@ func haltedWriter(t *testing.T, tap *wiretap, door *member, p prompt, at place) 
 	case <-time.After(time.Minute):
 		t.Fatalf("%s did not reach piece %d: %+v", p.ID, at.pieces, first.written())
 	}
-	eventually(t, time.Minute, "the door has the pieces", func() bool { return underWay(t, door)[p.ID].Pieces >= int64(at.pieces) })
+	eventually(t, time.Minute, "the door has the pieces", func() bool { return underWay(t, entry)[p.ID].Pieces >= int64(at.pieces) })
 	return first.node
 }
 

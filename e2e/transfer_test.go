@@ -152,7 +152,7 @@ func TestFiguresOfATransferBesidePrompts(t *testing.T) {
 	bandwidth := bare / 4
 	models := fmt.Sprintf("%s, bandwidth: %.0f", quietModels, bandwidth)
 	flags := []string{"-slots", "64", "-first-token", "100ms", "-token-gap", "2ms"}
-	door, _ := folderMember(t, "a", models)
+	entry, _ := folderMember(t, "a", models)
 	source, folder := folderMember(t, "b", models, flags...)
 	target, other := folderMember(t, "c", models, flags...)
 	for _, m := range []*member{source, target} { // both have prompts all the time
@@ -162,11 +162,11 @@ func TestFiguresOfATransferBesidePrompts(t *testing.T) {
 	write(t, other, "m", 1e6, 2)
 	// The transfer lasts some seconds longer than all measurements.
 	write(t, folder, "big", int64(bandwidth/4*(with*window+4*time.Second).Seconds()), 1)
-	c := form(t, door, source, target)
+	c := form(t, entry, source, target)
 	c.warm(t, "m", source, target)
 	measure := func(windows int) (p50, p99 []float64) { // of each window, ms
 		for range windows {
-			took := firstTokens(t, door.url, perSecond, window)
+			took := firstTokens(t, entry.url, perSecond, window)
 			at := func(q float64) float64 {
 				return float64(took[int(math.Ceil(q*float64(len(took))))-1]) / float64(time.Millisecond)
 			}
@@ -174,11 +174,11 @@ func TestFiguresOfATransferBesidePrompts(t *testing.T) {
 		}
 		return p50, p99
 	}
-	firstTokens(t, door.url, perSecond, time.Second) // all connections are there
-	syscall.Sync()                                   // writing the model is no part of it
+	firstTokens(t, entry.url, perSecond, time.Second) // all connections are there
+	syscall.Sync()                                    // writing the model is no part of it
 	before50, before99 := measure(without)
 
-	ended := running(t, "pull", "big", "--replicas", "2", "--nodes", "b,c", "--api", door.url)
+	ended := running(t, "pull", "big", "--replicas", "2", "--nodes", "b,c", "--api", entry.url)
 	have := func() (n int64) {
 		for _, one := range transfers(t, target) {
 			n += one.Have
@@ -186,7 +186,7 @@ func TestFiguresOfATransferBesidePrompts(t *testing.T) {
 		return n
 	}
 	eventually(t, 60*time.Second, "the transfer runs", func() bool { return have() > 0 })
-	firstTokens(t, door.url, perSecond, time.Second) // it has made way
+	firstTokens(t, entry.url, perSecond, time.Second) // it has made way
 	began, first := time.Now(), have()
 	with50, with99 := measure(with)
 	rate := float64(have()-first) / time.Since(began).Seconds()

@@ -18,7 +18,7 @@ func lockedOllama(t *testing.T) (url, models string) {
 	start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + models, "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"},
 		"unshare", "-m", "sh", "-c", `mount -t tmpfs none "$HOME" && exec "$0" serve`, newest(t))
 	url = "http://" + addr
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responses(url + "/api/version") })
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(url + "/api/version") })
 	return url, models
 }
 

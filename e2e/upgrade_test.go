@@ -115,13 +115,13 @@ func (u *upgrade) underLoad(m *member, asked ...*member) {
 }
 
 // breakResponses kills a node in the middle of its streams, which the other node must continue.
-func (u *upgrade) breakResponses(door, from, to *member) {
+func (u *upgrade) breakResponses(entry, from, to *member) {
 	streams := u.prompts[:len(clienttest.Routes)]
-	_, before := resumes(u.t, door)
+	_, before := resumes(u.t, entry)
 	u.drain(to)
 	fault(u.t, from, `{"kind":"freeze","after":15}`) // so that no response ends before the kill
-	wait := askAll(u.t.Context(), door.url, streams)
-	begun(u.t, door, streams, 5)
+	wait := askAll(u.t.Context(), entry.url, streams)
+	begun(u.t, entry, streams, 5)
 	u.undrain(to)
 	from.kill()
 	for i, got := range wait() {
@@ -130,7 +130,7 @@ func (u *upgrade) breakResponses(door, from, to *member) {
 			u.t.Errorf("%s began on %q, not on %s", streams[i].Path, got.Node, from.name)
 		}
 	}
-	if _, now := resumes(u.t, door); now-before != len(streams) {
+	if _, now := resumes(u.t, entry); now-before != len(streams) {
 		u.t.Errorf("%s continued %d of %d answers of %s", to.name, now-before, len(streams), from.name)
 	}
 	fault(u.t, from, `{"kind":"none"}`)

@@ -60,7 +60,7 @@ func (c *chaos) maySleep(m *member, settings string) *sleeper {
 	m.env = append(m.env, "PATH="+s.dir+":"+os.Getenv("PATH"))
 	m.models = quietModels + "}\nsleep: {wake: true, " + settings
 	listens := make(chan error)
-	go s.playCard(listens)
+	go s.playNetworkCard(listens)
 	if err := <-listens; err != nil {
 		c.t.Fatal(err)
 	}
@@ -78,8 +78,8 @@ func (s *sleeper) has(file string) bool {
 	return err == nil
 }
 
-// playCard listens for broadcasts only, because a machine that sleeps does not tell anybody its hardware address.
-func (s *sleeper) playCard(listens chan<- error) {
+// playNetworkCard listens for broadcasts only, because a machine that sleeps does not tell anybody its hardware address.
+func (s *sleeper) playNetworkCard(listens chan<- error) {
 	runtime.LockOSThread() // for ever: the thread ends with this function
 	var conn *net.UDPConn
 	var card *net.Interface
@@ -246,7 +246,7 @@ func TestANeighbourWakesAMachineThatItsSystemPutToSleep(t *testing.T) {
 	}
 }
 
-func TestTwoMachinesThatEachThinkTheOtherAsleepGoOn(t *testing.T) {
+func TestTwoMachinesThatEachThinkTheOtherAsleepKeepServing(t *testing.T) {
 	besideOthers(t)
 	c := newHouse(t, "one", "two")
 	one, two := c.maySleep(c.members[0], "wake_timeout: 5s"), c.maySleep(c.members[1], "wake_timeout: 5s")

@@ -13,22 +13,22 @@ import (
 
 // The ways to break a rule, with its number from the package's comment.
 const (
-	otherStatus       = "1 (status)"
-	otherResponse     = "1 (response)"
-	otherSampling     = "1 (sampling)"
-	otherPrompt       = "1 (prompt)"
-	readsLess         = "2 (reads less)"
-	truncatedSilently = "3 (truncated silently)"
-	truncatedEarly    = "3 (truncated early)"
-	truncatedFalsely  = "3 (false header)"
-	truncatedUnwanted = "3 (truncated against the client's wish)"
-	offersLess        = "3 (advertises less)"
-	truncatedNow      = "4 (was read whole)"
-	otherLoaded       = "5 (loaded models)"
-	otherList         = "5 (model list)"
-	moreLoads         = "6 (loads)"
-	moreWork          = "6 (prompts)"
-	notPaused         = "7 (the question waits)"
+	otherStatus              = "1 (status)"
+	otherResponse            = "1 (response)"
+	otherSampling            = "1 (sampling)"
+	otherPrompt              = "1 (prompt)"
+	readsLess                = "2 (reads less)"
+	truncatedSilently        = "3 (truncated silently)"
+	truncatedEarly           = "3 (truncated early)"
+	truncatedFalsely         = "3 (false header)"
+	truncatedThoughForbidden = "3 (truncated against the client's wish)"
+	offersLess               = "3 (advertises less)"
+	truncatedNow             = "4 (was read whole)"
+	otherLoaded              = "5 (loaded models)"
+	otherList                = "5 (model list)"
+	moreLoads                = "6 (loads)"
+	moreWork                 = "6 (prompts)"
+	notPaused                = "7 (the question waits)"
 )
 
 const truncationHeader = "X-Ollamamax-Cut"
@@ -78,7 +78,7 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 		d.readWhole[c.model] = max(d.readWhole[c.model], ours.read().Tokens)
 	case whole:
 	case c.truncate == false:
-		d.broke(truncatedUnwanted, "%s", &ours)
+		d.broke(truncatedThoughForbidden, "%s", &ours)
 	case !saysTruncated:
 		d.broke(truncatedSilently, "of %d tokens: %s", length, &ours)
 	case d.choseWindow(c), d.isLimited(c.model):
@@ -133,8 +133,8 @@ func (d *day) checkSampling(alone, ours record) {
 
 var (
 	varying = regexp.MustCompile(`^((.*_)?id|created|.*_at|.*_duration|.*_ms|.*_per_second)$`)
-	// signsOfWaiting removes the keep-alives that the node sends before a slow response.
-	signsOfWaiting = strings.NewReplacer(": keep-alive\n", "", "event: ping\ndata: {\"type\":\"ping\"}\n\n", "")
+	// withoutKeepAlives removes the keep-alives that the node sends before a slow response.
+	withoutKeepAlives = strings.NewReplacer(": keep-alive\n", "", "event: ping\ndata: {\"type\":\"ping\"}\n\n", "")
 	// newFields are what a converted response may have beyond that of Ollama 0.33, or lack although it is null there.
 	newFields = []string{"timings", "prompt_tokens_details", "cache_read_input_tokens", "description", "strict"}
 	counts    = regexp.MustCompile(`^((prompt|input|total)_tokens|prompt_eval_count|prompt_n|context)$`)
@@ -159,7 +159,7 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	}
 	describe := func(o outcome) string {
 		lines := []string{o.header.Get("Content-Type")}
-		for line := range strings.Lines(signsOfWaiting.Replace(o.text)) {
+		for line := range strings.Lines(withoutKeepAlives.Replace(o.text)) {
 			var value any
 			if json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &value) == nil {
 				line = encode(mask(value, ignored, masked))

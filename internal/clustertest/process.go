@@ -40,7 +40,7 @@ func (n *Node) newProcess(cfg config.Config) *process {
 func (p *process) start() (*node.Node, error) {
 	n := p.of
 	host := node.Host{Network: p.sockets, Machine: n.Machine, Runner: n.findRunner, Wall: n.Wall.now}
-	host.Cards, host.SendWake = n.gpus(), n.sendWake
+	host.Cards, host.SendWake = n.networkCards(), n.sendWake
 	opened, err := node.OpenOn(p.ctx, host, p.cfg, n.Version, slog.New(n.c.log.handler(n, &p.killed)))
 	if err != nil {
 		p.exit(nil)

@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// gpus returns the host's network cards for Wake-on-LAN. All are in one LAN.
-func (n *Node) gpus() []cluster.NetworkCard {
+// networkCards returns the host's network cards for Wake-on-LAN. All are in one LAN.
+func (n *Node) networkCards() []cluster.NetworkCard {
 	if n.OnWakePacket == nil {
 		return nil
 	}
@@ -19,7 +19,7 @@ func (n *Node) gpus() []cluster.NetworkCard {
 
 func (n *Node) sendWake(to []cluster.NetworkCard) {
 	for _, other := range n.c.Nodes() {
-		if len(to) > 0 && slices.Equal(other.gpus(), to) {
+		if len(to) > 0 && slices.Equal(other.networkCards(), to) {
 			other.OnWakePacket(n)
 		}
 	}

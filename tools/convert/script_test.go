@@ -68,7 +68,7 @@ func TestADownloadThatFailsEndsAndSaysWhy(t *testing.T) {
 	}
 }
 
-func TestACutDownloadIsContinuedAndAWrongOneIsDeleted(t *testing.T) {
+func TestAnInterruptedDownloadIsResumedAndAWrongOneIsDeleted(t *testing.T) {
 	var continued atomic.Bool
 	endpoint := hub(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Range") == "bytes=4-" {

@@ -26,7 +26,7 @@ var hour = day{
 	),
 }
 
-func TestAnHourOfOrdinaryDaysTakesNobodyForDeadAndCutsNoResponse(t *testing.T) {
+func TestAnHourOfOrdinaryDaysMarksNoNodeDeadAndAbortsNoResponse(t *testing.T) {
 	t.Parallel()
 	const machines = 3
 	alone := hour.run(t, 0)

@@ -137,18 +137,18 @@ func chooseBeside(t *testing.T, kind kindOfMachine) {
 }
 
 func splitFrom(t *testing.T, kind kindOfMachine) {
-	lead, lender := nodeOn(t, kind.computer()), nodeOn(t, machinetest.New("lender", "linux", "amd64", 64))
+	head, lender := nodeOn(t, kind.computer()), nodeOn(t, machinetest.New("lender", "linux", "amd64", 64))
 	lender.Lends = &cluster.Lends{Total: 50e9, Free: 50e9, Version: "7.0.0"}
 	layout := cluster.Layout{Rest: cluster.Layer{Weights: 1.2e9, Read: 0.9e9}, Width: 8192, Vocabulary: 128256}
 	for range 80 {
 		layout.Layers = append(layout.Layers, cluster.Layer{Weights: 0.5e9, Read: 0.5e9, PerToken: 4096})
 	}
-	lead.Models = []cluster.Model{{Name: "big:latest", Digest: "d", Size: 41.2e9, Footprint: &cluster.Footprint{Weights: 41.2e9, PerToken: 80 * 4096}}}
-	if got := split.Needed(viewOf(lead, lender), cluster.NewState(), "big:latest"); got != kind.spread {
+	head.Models = []cluster.Model{{Name: "big:latest", Digest: "d", Size: 41.2e9, Footprint: &cluster.Footprint{Weights: 41.2e9, PerToken: 80 * 4096}}}
+	if got := split.Needed(viewOf(head, lender), cluster.NewState(), "big:latest"); got != kind.spread {
 		t.Errorf("spread without being asked: %v", got)
 	}
-	machines := []split.Machine{split.MachineOf(lead), split.LenderOf(lender, 0)}
-	got, err := split.Choose(split.Input{Model: "big", Layout: layout, Head: lead.ID, Machines: machines})
+	machines := []split.Machine{split.MachineOf(head), split.LenderOf(lender, 0)}
+	got, err := split.Choose(split.Input{Model: "big", Layout: layout, Head: head.ID, Machines: machines})
 	if err != nil && !errors.Is(err, split.ErrSlow) || got.Whole != kind.whole || !got.Whole && len(got.Parts) == 0 {
 		t.Errorf("asked to spread it: whole %v, %s: %v", got.Whole, got.Text, err)
 	}

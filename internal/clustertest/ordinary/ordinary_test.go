@@ -328,25 +328,25 @@ func (d day) run(t *testing.T, machines int) (o outcome) {
 		}
 		d.begins = time.Now().Add(minute)
 		var fakes []*ollama
-		var doors, engines []*memoryListener
+		var entries, engines []*memoryListener
 		var all []*machine
 		for i := range max(machines, 1) {
 			if i > 0 && d.shared {
 				engines = append(engines, engines[0])
 				continue
 			}
-			fake, door := newOllama(&d, d.onlyLast && i < machines-1, i == 0), newMemoryListener()
-			defer door.serve(fake)()
-			fakes, engines = append(fakes, fake), append(engines, door)
+			fake, entry := newOllama(&d, d.onlyLast && i < machines-1, i == 0), newMemoryListener()
+			defer entry.serve(fake)()
+			fakes, engines = append(fakes, fake), append(engines, entry)
 		}
-		doors = engines
+		entries = engines
 		if machines > 0 {
 			var stop func()
 			all, stop = openCluster(t, &d, engines)
 			defer stop()
-			doors = nil
+			entries = nil
 			for _, m := range all {
-				doors = append(doors, m.api)
+				entries = append(entries, m.api)
 			}
 		}
 		time.Sleep(10 * second) // the nodes find their engines
@@ -354,13 +354,13 @@ func (d day) run(t *testing.T, machines int) (o outcome) {
 			d.known = []string{"m"}
 		}
 		for _, model := range d.known {
-			for i := range 4 * len(doors) {
+			for i := range 4 * len(entries) {
 				a := earlier
 				a.id = fmt.Sprint("before-", i+1)
 				if a.model = model; model == "embed" {
 					a.path = "/api/embed"
 				}
-				if got := a.send(t.Context(), doors[i%len(doors)]); got.status != http.StatusOK {
+				if got := a.send(t.Context(), entries[i%len(entries)]); got.status != http.StatusOK {
 					t.Fatalf("before the day: %+v", got)
 				}
 			}
@@ -384,7 +384,7 @@ func (d day) run(t *testing.T, machines int) (o outcome) {
 		var asking sync.WaitGroup
 		for i := range d.requests {
 			asking.Go(func() {
-				a, to := &d.requests[i], doors[i%len(doors)]
+				a, to := &d.requests[i], entries[i%len(entries)]
 				if a.direct {
 					to = engines[0]
 				}

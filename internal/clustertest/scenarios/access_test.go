@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-func TestALimitHoldsWhicheverMachineIsAsked(t *testing.T) {
+func TestARateLimitHoldsOnEveryEntryNode(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const refusal = `"message":"this API key of batch has reached the rate limit of 600/m`
 		nodes := c.Start(3, tokenGap(time.Millisecond))

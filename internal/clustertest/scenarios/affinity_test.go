@@ -56,11 +56,11 @@ func TestFollowUpTurnsReturnToTheirCache(t *testing.T) {
 		readAgain := func(n *clustertest.Node, seed uint64) float64 {
 			before := total(nodes...).PrefilledTokens
 			var tokens atomic.Int64
-			var talking sync.WaitGroup
+			var conversing sync.WaitGroup
 			for i := range uint64(6) {
-				talking.Go(func() { tokens.Add(converse(t, n, seed+i)) })
+				conversing.Go(func() { tokens.Add(converse(t, n, seed+i)) })
 			}
-			talking.Wait()
+			conversing.Wait()
 			return float64(total(nodes...).PrefilledTokens-before)/float64(tokens.Load()) - 1
 		}
 		with, without := readAgain(nodes[0], 100), readAgain(nodes[1], 200)

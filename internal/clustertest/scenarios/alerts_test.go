@@ -83,7 +83,7 @@ func TestADeadNASStaysUnresolvedOverMornings(t *testing.T) {
 	}
 }
 
-func TestADeathIsSentIfTheFirstPCHasJustBooted(t *testing.T) {
+func TestADeadNodeAlertIsSentIfTheFirstPCHasJustBooted(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := startHome(c, 3)
 		h := serveWebhook(c, nodes[1:]...)
@@ -97,7 +97,7 @@ func TestADeathIsSentIfTheFirstPCHasJustBooted(t *testing.T) {
 	})
 }
 
-func TestADeathIsSentAfterAWeekend(t *testing.T) {
+func TestADeadNodeAlertIsSentAfterAWeekend(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := startHome(c, 3, staysOn)
 		h := serveWebhook(c, nodes[1:]...)
@@ -117,7 +117,7 @@ func TestADeathIsSentAfterAWeekend(t *testing.T) {
 	})
 }
 
-func TestADeathIsSentByThePCThatStaysAwake(t *testing.T) {
+func TestADeadNodeAlertIsSentByThePCThatStaysAwake(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := startHome(c, 3, staysOn)
 		h := serveWebhook(c, nodes[1:]...)
@@ -152,7 +152,7 @@ func TestASlowNetworkAtBootIsNoAlert(t *testing.T) {
 	})
 }
 
-func TestClockJumpsTeachNoHabit(t *testing.T) {
+func TestClockJumpsDoNotMarkANodeAsIntermittent(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := startHome(c, 2, shortNights)
 		for i := range 2 {

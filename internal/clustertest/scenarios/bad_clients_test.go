@@ -177,10 +177,10 @@ func TestTheEngineStopsForAClientThatVanishes(t *testing.T) {
 			clustertest.Only("a", clustertest.Models("at-a"), func(s *clustertest.Setup) { s.Engine.FirstToken = 5 * time.Minute }),
 			clustertest.Only("b", clustertest.Models("at-b"), tokenGap(20*time.Millisecond)))
 		before := goroutines()
-		vanish := func(door, holder *clustertest.Node, p clienttest.Prompt, linger int) {
-			what := fmt.Sprintf("%s at %s, served by %s, stream %v, linger %d", p.Path, door.Name, holder.Name, p.Stream, linger)
+		vanish := func(entry, holder *clustertest.Node, p clienttest.Prompt, linger int) {
+			what := fmt.Sprintf("%s at %s, served by %s, stream %v, linger %d", p.Path, entry.Name, holder.Name, p.Stream, linger)
 			cancelled := holder.Engine.Stats().Cancelled
-			conn := dial(t, door, post(p.Path, len(p.Body), p.Body))
+			conn := dial(t, entry, post(p.Path, len(p.Body), p.Body))
 			if holder.Name == "b" && p.Stream {
 				if _, err := io.ReadFull(conn, make([]byte, 1000)); err != nil {
 					t.Fatal(what, err)
@@ -194,13 +194,13 @@ func TestTheEngineStopsForAClientThatVanishes(t *testing.T) {
 				return s.InFlight == 0 && s.Waiting == 0 && s.Cancelled == cancelled+1
 			})
 		}
-		for _, door := range nodes {
+		for _, entry := range nodes {
 			for _, holder := range nodes {
 				for _, path := range clienttest.Routes {
 					for _, stream := range []bool{true, false} {
 						p := clienttest.NewPrompt("", path, "at-"+holder.Name, "x", 100_000, stream)
-						vanish(door, holder, p, -1) // closes
-						vanish(door, holder, p, 0)  // resets
+						vanish(entry, holder, p, -1) // closes
+						vanish(entry, holder, p, 0)  // resets
 					}
 				}
 			}
@@ -260,7 +260,7 @@ func TestInternalHeadersOfAClientAreDropped(t *testing.T) {
 	})
 }
 
-func TestConnectionsThatSendNothingDoNotTakeEveryPlace(t *testing.T) {
+func TestSilentConnectionsDoNotExhaustTheConnectionLimit(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const places = 20
 		n := c.Start(1, func(s *clustertest.Setup) { s.Config.API.MaxConnections = places })[0]

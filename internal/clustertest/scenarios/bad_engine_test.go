@@ -125,10 +125,10 @@ func (b *badCluster) try(name string, stream bool, spoil spoiler, check func(spo
 	b.engine.spoil = spoil
 	b.engine.mu.Unlock()
 	before := goroutines()
-	for _, door := range b.Nodes() {
+	for _, entry := range b.Nodes() {
 		for _, path := range clienttest.Routes {
-			s, logged := spoiled{name: fmt.Sprintf("%s: %s%s", name, door.Name, path), path: path}, len(door.Log())
-			s.Response = door.Ask("POST", path, clienttest.NewPrompt("", path, "m", "x", 9, stream).Body)
+			s, logged := spoiled{name: fmt.Sprintf("%s: %s%s", name, entry.Name, path), path: path}, len(entry.Log())
+			s.Response = entry.Ask("POST", path, clienttest.NewPrompt("", path, "m", "x", 9, stream).Body)
 			b.AwaitWithin(politeStop, "the engine's stop in "+s.name, func() bool {
 				b.engine.mu.Lock()
 				defer b.engine.mu.Unlock()
@@ -136,7 +136,7 @@ func (b *badCluster) try(name string, stream bool, spoil spoiler, check func(spo
 				return b.engine.writing == 0
 			})
 			time.Sleep(time.Millisecond) // the log's line may come after the response
-			s.logged = door.Log()[logged:]
+			s.logged = entry.Log()[logged:]
 			check(s)
 		}
 	}

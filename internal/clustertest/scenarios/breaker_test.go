@@ -74,63 +74,63 @@ func TestNodesAreChosenByTheirWeights(t *testing.T) {
 func TestAnEngineThatFailsIsLeftOutUntilItIsBack(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := threeAlike(c, weighted(nil))
-		door, victim := nodes[1], nodes[2]
-		untilAsked(t, door, victim)
+		entry, victim := nodes[1], nodes[2]
+		untilAsked(t, entry, victim)
 		victim.Engine.SetFault(failing)
 		// The circuit breaker opens after three failures. Then it lets one request through after 1 s, 2 s, 4 s, and every 5 s.
 		for i, open := range []time.Duration{0, 0, time.Second, 2 * time.Second, 4 * time.Second, 5 * time.Second, 5 * time.Second} {
-			if served := untilAsked(t, door, victim); served["a"]+served["b"] != 1 {
+			if served := untilAsked(t, entry, victim); served["a"]+served["b"] != 1 {
 				t.Fatalf("failure %d: the client was answered %v", i+1, served)
 			}
-			if left := ejected(t, door, "c"); left < open-atOnce || left > open+open/4 {
+			if left := ejected(t, entry, "c"); left < open-atOnce || left > open+open/4 {
 				t.Fatalf("after failure %d it is left out for %v, want %v", i+1, left, open)
 			}
 			if open > 0 {
-				if served := shares(door, 10, 1); served["a"]+served["b"] != 10 {
+				if served := shares(entry, 10, 1); served["a"]+served["b"] != 10 {
 					t.Errorf("after failure %d clients were answered %v", i+1, served)
 				}
 			}
 			if asked := victim.Engine.Stats().Faulted; asked != int64(i+1) {
 				t.Fatalf("after failure %d it has been asked %d times", i+1, asked)
 			}
-			time.Sleep(ejected(t, door, "c"))
+			time.Sleep(ejected(t, entry, "c"))
 		}
 		victim.Engine.SetFault(enginetest.Fault{})
-		untilAsked(t, door, victim)
-		if served := shares(door, 120, 1); served["c"] < 15 { // five standard deviations below 40
+		untilAsked(t, entry, victim)
+		if served := shares(entry, 120, 1); served["c"] < 15 { // five standard deviations below 40
 			t.Errorf("it does not serve its share again: %v", served)
 		}
 	})
 }
 
-func TestAnEngineThatAsksToBeLeftAloneIs(t *testing.T) {
+func TestAnEngineThatAsksForABackoffGetsNoRequestsMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const rest = 3 * time.Second
 		nodes := threeAlike(c, weighted(nil))
-		door, victim := nodes[1], nodes[2]
+		entry, victim := nodes[1], nodes[2]
 		victim.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultBusy, Delay: rest})
-		if served := untilAsked(t, door, victim); served["a"]+served["b"] != 1 {
+		if served := untilAsked(t, entry, victim); served["a"]+served["b"] != 1 {
 			t.Errorf("the client was answered %v", served)
 		}
 		back, before := time.Now().Add(rest), victim.Engine.Stats().Requests
 		victim.Engine.SetFault(enginetest.Fault{})
-		if left := ejected(t, door, "c"); (left - rest).Abs() > atOnce {
+		if left := ejected(t, entry, "c"); (left - rest).Abs() > atOnce {
 			t.Errorf("it asked for %v, and is left alone for %v", rest, left)
 		}
 		for ; time.Until(back) > 2*atOnce; time.Sleep(50 * time.Millisecond) {
-			served := shares(door, 1, 1)
+			served := shares(entry, 1, 1)
 			if victim.Engine.Stats().Requests > before || served["a"]+served["b"] != 1 {
 				t.Fatalf("%v before its time, the client was answered %v", time.Until(back), served)
 			}
 		}
 		time.Sleep(time.Until(back))
-		if served := untilAsked(t, door, victim); served["c"] != 1 {
+		if served := untilAsked(t, entry, victim); served["c"] != 1 {
 			t.Errorf("after its time, the client was answered %v", served)
 		}
 	})
 }
 
-func TestAnEngineThatFailsIsAskedIfItIsTheLast(t *testing.T) {
+func TestAFailingEngineStillGetsRequestsIfItIsTheLast(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := threeAlike(c)
 		a := nodes[0]

@@ -14,7 +14,7 @@ func drainGrace(grace time.Duration) clustertest.Option {
 	return func(s *clustertest.Setup) { s.Config.Gateway.Resume.DrainGrace = grace }
 }
 
-func TestStreamsOfADrainedNodeGoOnElsewhere(t *testing.T) {
+func TestStreamsOfADrainedNodeAreResumedElsewhere(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const grace = time.Second
 		nodes := c.Start(3, teller, drainGrace(grace), weighted(map[string]float64{"a": 1e-9, "c": 1e-9})) // b is asked first
@@ -32,17 +32,17 @@ func TestStreamsOfADrainedNodeGoOnElsewhere(t *testing.T) {
 			return a.Sees("b").State == cluster.Drained && b.Sees("b").State == cluster.Drained && b.Engine.Stats().InFlight == 0
 		})
 		for _, s := range all {
-			listed := requests(t, s.door)
+			listed := requests(t, s.entry)
 			for _, p := range s.prompts {
 				if r := listed[p.ID]; r.Node == "b" || r.Resumes != 1 || r.Broke != "drained" {
-					t.Errorf("listed at %s: %+v", s.door.Name, r)
+					t.Errorf("listed at %s: %+v", s.entry.Name, r)
 				}
 			}
 		}
 		for _, s := range all {
 			s.check(t, resumePause)
-			if left := resumes(t, s.door, "drained"); left != len(s.prompts) {
-				t.Errorf("%d streams of %s were on b, and %d have left", len(s.prompts), s.door.Name, left)
+			if left := resumes(t, s.entry, "drained"); left != len(s.prompts) {
+				t.Errorf("%d streams of %s were on b, and %d have left", len(s.prompts), s.entry.Name, left)
 			}
 		}
 	})

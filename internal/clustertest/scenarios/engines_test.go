@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-func TestHowManyRequestsAnEngineTakesIsFoundOut(t *testing.T) {
+func TestAnEnginesConcurrencyIsDetected(t *testing.T) {
 	t.Parallel()
 	for engine, path := range map[enginetest.Kind]string{
 		enginetest.KindOllama:      "/api/generate",

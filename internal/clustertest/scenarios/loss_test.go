@@ -13,7 +13,7 @@ import (
 )
 
 // steadyLoad sends ten requests a second to the entry nodes in turn, until stop is called. Each must be answered whole.
-func steadyLoad(t *testing.T, doors []*clustertest.Node) (stop func()) {
+func steadyLoad(t *testing.T, entries []*clustertest.Node) (stop func()) {
 	done := make(chan struct{})
 	var clients sync.WaitGroup
 	clients.Go(func() {
@@ -23,11 +23,11 @@ func steadyLoad(t *testing.T, doors []*clustertest.Node) (stop func()) {
 				return
 			case <-time.After(100 * time.Millisecond):
 			}
-			door, stream := doors[i/2%len(doors)], i%2 == 0
+			entry, stream := entries[i/2%len(entries)], i%2 == 0
 			p := clienttest.NewPrompt(fmt.Sprint(i), "/api/generate", "m", fmt.Sprint("request ", i), 6, stream)
 			clients.Go(func() {
-				if r := p.Ask(t.Context(), door.HTTP(), door.URL()); r.Incomplete() != "" {
-					t.Errorf("request %s at %s: %s", p.ID, door.Name, r.Incomplete())
+				if r := p.Ask(t.Context(), entry.HTTP(), entry.URL()); r.Incomplete() != "" {
+					t.Errorf("request %s at %s: %s", p.ID, entry.Name, r.Incomplete())
 				}
 			})
 		}

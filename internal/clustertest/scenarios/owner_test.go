@@ -96,16 +96,16 @@ func TestOwnersOrdinaryUseUnloadsNothing(t *testing.T) {
 func TestOwnersGameUnloadsOnlyTheClustersModels(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		pc := startPC(c)
-		door := c.Add(clustertest.Models())
+		entry := c.Add(clustertest.Models())
 		c.AwaitSettled()
 		c.Load("other", pc.Node)
 		for _, model := range []string{"m", "other", "m"} {
-			expect(t, 200, door.Generate(model, "x"))
+			expect(t, 200, entry.Generate(model, "x"))
 			time.Sleep(10 * time.Second)
 		}
 		pc.runAt(97, 22*time.Second)
 		expectInMemory(t, pc.Node, "m", false)
-		for _, entry := range []*clustertest.Node{door, pc.Node} {
+		for _, entry := range []*clustertest.Node{entry, pc.Node} {
 			time.Sleep(30 * time.Second)
 			expectInMemory(t, pc.Node, "other", true)
 			expect(t, 200, entry.Ask("POST", "/api/generate", `{"model":"other","keep_alive":0}`))

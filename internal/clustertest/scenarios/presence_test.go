@@ -53,7 +53,7 @@ func TestTheThirdNightLeavesAQuorumAndNoFault(t *testing.T) {
 	})
 }
 
-func TestWhatIsNoNightMovesNoVote(t *testing.T) {
+func TestAnOutageOrAClockJumpMovesNoVote(t *testing.T) {
 	for name, happen := range map[string]func(*clustertest.Cluster, *clustertest.Node){
 		"a pulled cable": func(_ *clustertest.Cluster, n *clustertest.Node) {
 			n.Isolate()

@@ -88,7 +88,7 @@ func TestOneClientBesideFiftyOfAnotherCallerHardlyWaits(t *testing.T) {
 	})
 }
 
-func TestAFullQueueRefusesAtOnceInTheClientsDialect(t *testing.T) {
+func TestAFullQueueRefusesAtOnceInTheClientsAPIFormat(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := oneSlot(c, func(s *clustertest.Setup) { s.Config.Gateway.Queue.Max = 20 })
 		short := orderMany(t, n, "short", 3, 16) // 1.5 s each, which makes the pace known

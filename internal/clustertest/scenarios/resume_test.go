@@ -33,18 +33,18 @@ func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // streams are responses under way.
 type streams struct {
-	door    *clustertest.Node
+	entry   *clustertest.Node
 	prompts []clienttest.Prompt
 	wait    func() []clienttest.Reply
 	first   map[string]string // the node on which each has begun, by its ID
 }
 
 // begin sends all prompts at once, and returns after the time of ten tokens.
-func begin(t *testing.T, door *clustertest.Node, prompts []clienttest.Prompt) *streams {
+func begin(t *testing.T, entry *clustertest.Node, prompts []clienttest.Prompt) *streams {
 	t.Helper()
-	s := &streams{door, prompts, clienttest.AskAll(t.Context(), door.HTTP(), door.URL(), prompts), map[string]string{}}
+	s := &streams{entry, prompts, clienttest.AskAll(t.Context(), entry.HTTP(), entry.URL(), prompts), map[string]string{}}
 	time.Sleep(10*tokenTime + tokenTime/2)
-	listed := requests(t, door)
+	listed := requests(t, entry)
 	for _, p := range prompts {
 		if listed[p.ID].Node == "" {
 			t.Fatalf("%s has not begun: %+v", p.ID, listed[p.ID])
@@ -71,7 +71,7 @@ func (s *streams) on(t *testing.T, node string) (n int) {
 // moved reports whether the entry node lists all responses that began on a node as resumed on another one.
 func (s *streams) moved(t *testing.T, node string) bool {
 	t.Helper()
-	listed := requests(t, s.door)
+	listed := requests(t, s.entry)
 	for id, first := range s.first {
 		if first == node && (listed[id].Resumes == 0 || listed[id].Node == node) {
 			return false
@@ -123,19 +123,19 @@ func logLines(log string, parts ...string) (n int) {
 func TestStreamsSurviveTheDeathOfTheirNode(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(3, teller, weighted(nil), clustertest.Only("a", clustertest.Models()))
-		door, resumed := nodes[0], 0
+		entry, resumed := nodes[0], 0
 		for _, victim := range nodes[1:] {
 			c.Load("m", nodes[1:]...)
-			s := begin(t, door, clienttest.Mixed(24, "m", 40))
+			s := begin(t, entry, clienttest.Mixed(24, "m", 40))
 			n := s.on(t, victim.Name)
 			victim.Kill()
 			c.AwaitWithin(resumePause, "the requests are listed as resumed elsewhere", func() bool { return s.moved(t, victim.Name) })
 			s.check(t, resumePause)
 			resumed += n
-			if counted, pauses := resumes(t, door, "reset"), door.Metric("ollamamax_resume_pause_seconds_count"); counted != resumed || int(pauses) != resumed {
+			if counted, pauses := resumes(t, entry, "reset"), entry.Metric("ollamamax_resume_pause_seconds_count"); counted != resumed || int(pauses) != resumed {
 				t.Errorf("%d streams went on, and the metrics count %d with %v pauses", resumed, counted, pauses)
 			}
-			if said := logLines(door.Log(), "resumed an interrupted stream", "broke=reset", "failed="+victim.Name, "pause="); said != n {
+			if said := logLines(entry.Log(), "resumed an interrupted stream", "broke=reset", "failed="+victim.Name, "pause="); said != n {
 				t.Errorf("%d streams went on, and the log says it of %d", n, said)
 			}
 			victim.Start()
@@ -144,7 +144,7 @@ func TestStreamsSurviveTheDeathOfTheirNode(t *testing.T) {
 	})
 }
 
-func TestStreamsOfAnEngineThatDiesBesideItsNodeGoOnElsewhere(t *testing.T) {
+func TestStreamsAreResumedElsewhereIfOnlyTheEngineDies(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(2, teller, weighted(nil))
 		for _, victim := range nodes {
@@ -164,7 +164,7 @@ func TestStreamsOfAnEngineThatDiesBesideItsNodeGoOnElsewhere(t *testing.T) {
 // firstTokenPatience is how long an engine that need not load its model has for the first token.
 const firstTokenPatience = 10 * time.Second
 
-func TestAnEngineThatFreezesBeforeItsFirstTokenIsLeft(t *testing.T) {
+func TestARequestFailsOverIfItsEngineFreezesBeforeTheFirstToken(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(3, teller, tokenGap(time.Millisecond), weighted(map[string]float64{"c": 1e-9}), clustertest.Only("a", clustertest.Models()))
 		c.Load("m", nodes[1:]...)
@@ -186,12 +186,12 @@ func TestAnEngineThatFreezesBeforeItsFirstTokenIsLeft(t *testing.T) {
 	})
 }
 
-func TestAnEngineThatLoadsItsModelIsNotLeft(t *testing.T) {
+func TestARequestDoesNotFailOverWhileItsEngineLoadsTheModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const load = firstTokenPatience + 3*time.Second
 		nodes := c.Start(3, weighted(nil), clustertest.Only("a", clustertest.Models()), func(s *clustertest.Setup) { s.Engine.LoadTime = load })
-		door, began := nodes[0], time.Now()
-		r := clienttest.NewPrompt("load", "/api/chat", "m", "hello", 20, true).Ask(t.Context(), door.HTTP(), door.URL())
+		entry, began := nodes[0], time.Now()
+		r := clienttest.NewPrompt("load", "/api/chat", "m", "hello", 20, true).Ask(t.Context(), entry.HTTP(), entry.URL())
 		if why := r.Incomplete(); why != "" {
 			t.Error(why)
 		}

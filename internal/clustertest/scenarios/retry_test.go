@@ -14,16 +14,16 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-func TestAFailureBeforeTheFirstByteIsMadeUpElsewhere(t *testing.T) {
+func TestAFailureBeforeTheFirstByteIsRetriedElsewhere(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(3, weighted(nil), clustertest.Only("a", clustertest.Models()))
-		door, victim := nodes[0], nodes[1]
+		entry, victim := nodes[0], nodes[1]
 		c.Load("m", nodes[1:]...)
 		for _, kind := range []enginetest.FaultKind{enginetest.FaultError500, enginetest.FaultReset, enginetest.FaultRefuse} {
 			before := victim.Engine.Stats().Faulted
 			victim.Engine.SetFault(enginetest.Fault{Kind: kind, Path: "/api/generate"})
 			for i := range 40 {
-				servedBy(t, "c", door.Generate("m", fmt.Sprint(kind, i)))
+				servedBy(t, "c", entry.Generate("m", fmt.Sprint(kind, i)))
 			}
 			if victim.Engine.Stats().Faulted == before && kind != enginetest.FaultRefuse { // the fake does not count whom it refuses
 				t.Errorf("%s: the node with the fault was not asked", kind)
@@ -31,7 +31,7 @@ func TestAFailureBeforeTheFirstByteIsMadeUpElsewhere(t *testing.T) {
 			// The control: without a fault both answer.
 			victim.Engine.SetFault(enginetest.Fault{})
 			time.Sleep(longestEjection)
-			if served := shares(door, 40, 1); served["b"] == 0 || served["c"] == 0 || len(served) != 2 {
+			if served := shares(entry, 40, 1); served["b"] == 0 || served["c"] == 0 || len(served) != 2 {
 				t.Errorf("after %s: served by %v", kind, served)
 			}
 		}
@@ -39,7 +39,7 @@ func TestAFailureBeforeTheFirstByteIsMadeUpElsewhere(t *testing.T) {
 		for _, n := range nodes[1:] {
 			n.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultRefuse})
 		}
-		r := door.Ask("POST", "/v1/chat/completions", anyRoute)
+		r := entry.Ask("POST", "/v1/chat/completions", anyRoute)
 		if r.Status != 502 && r.Status != 503 || !strings.HasPrefix(r.Body, clienttest.ErrorStart["/v1/chat/completions"]) {
 			t.Errorf("all failed: %v", r)
 		}
@@ -102,7 +102,7 @@ func TestAnOverloadIsNotMadeWorseByRetries(t *testing.T) {
 	})
 }
 
-func TestAnIdleEngineIsAskedBesidesASilentOne(t *testing.T) {
+func TestARequestToASilentEngineIsHedgedOnAnIdleOne(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const patience = 200 * time.Millisecond
 		nodes := c.Start(2, weighted(map[string]float64{"b": 1e-9}), func(s *clustertest.Setup) { // a is asked first

@@ -186,7 +186,7 @@ func TestShortPromptsGoWhereTheModelIsLoaded(t *testing.T) {
 	})
 }
 
-func TestAModelThatIsBeingLoadedKeepsItsWaiters(t *testing.T) {
+func TestRequestsKeepWaitingForAModelThatIsBeingLoaded(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const load = 3 * time.Second
 		nodes := c.Start(3, tokenGap(5*time.Millisecond), func(s *clustertest.Setup) { s.Engine.Slots, s.Engine.LoadTime = 4, load })

@@ -48,7 +48,7 @@ func hasLoadedModel(n *clustertest.Node) bool {
 	return strings.Contains(askEngine(n, "GET", "/api/ps", ""), "expires_at")
 }
 
-func TestASpeedProbeIsListedAndCountsForNobody(t *testing.T) {
+func TestASpeedProbeIsListedButCountsAsNobodysUsage(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		fast, slow := fastAndSlow(c)
 		counts := func() (usage, metric int) {

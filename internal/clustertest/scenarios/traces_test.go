@@ -63,14 +63,14 @@ func TestOneTraceFollowsAPromptPastAKilledNode(t *testing.T) {
 			}
 		}))
 		nodes := c.Start(3, traced, tokenGap(time.Millisecond), weighted(map[string]float64{"c": 1e-9}), clustertest.Only("a", clustertest.Models()))
-		door, first := nodes[0], nodes[1]
+		entry, first := nodes[0], nodes[1]
 		c.Load("m", nodes[1:]...)
 		first.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultFreeze, After: 5}) // so that the response cannot end before its node does
 
 		const trace, parent = "0123456789abcdef0123456789abcdef", "0123456789abcdef"
 		p := clienttest.NewPrompt("traced", "/api/chat", "m", "hush", 20, true)
-		asked := send(t, door, p.ID, p.Path, p.Body, "Traceparent", "00-"+trace+"-"+parent+"-01")
-		c.AwaitWithin(atOnce, "five tokens", func() bool { return requests(t, door)[p.ID].Pieces == 5 })
+		asked := send(t, entry, p.ID, p.Path, p.Body, "Traceparent", "00-"+trace+"-"+parent+"-01")
+		c.AwaitWithin(atOnce, "five tokens", func() bool { return requests(t, entry)[p.ID].Pieces == 5 })
 		first.Kill()
 		if r := expect(t, 200, asked.wait()); !strings.Contains(r.Body, `"done":true`) {
 			t.Fatal(r)
@@ -95,8 +95,8 @@ $`)
 		if tree := spanTree(&data, trace, parent, ""); !want.MatchString(tree) {
 			t.Errorf("the trace is\n%s", tree)
 		}
-		settings := door.Ask("GET", "/api/v1/config", "").Body
-		if strings.Contains(string(spans)+settings+door.Log(), "hush") || !strings.Contains(settings, "X-Key") {
+		settings := entry.Ask("GET", "/api/v1/config", "").Body
+		if strings.Contains(string(spans)+settings+entry.Log(), "hush") || !strings.Contains(settings, "X-Key") {
 			t.Errorf("the prompt or the collector's key is in the spans, the log or the settings: %s", settings)
 		}
 	})

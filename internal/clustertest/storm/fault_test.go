@@ -69,7 +69,7 @@ var (
 		{"kill", 8, losesEverything, (*storm).kill},
 		{"power off", 5, losesEverything, (*storm).powerOff},
 		{"stop", 4, losesEverything, (*storm).stop},
-		{"lead", 2, harmless, (*storm).lead},
+		{"lead", 2, harmless, (*storm).transferLeadership},
 	}
 )
 
@@ -278,8 +278,8 @@ func (s *storm) remove(f fault) func() {
 	}
 }
 
-// lead asks for another leader. A node that does not vote is refused, which is as harmless.
-func (s *storm) lead(f fault) func() {
+// transferLeadership asks for another leader. A node that does not vote is refused, which is as harmless.
+func (s *storm) transferLeadership(f fault) func() {
 	m := s.victim(f)
 	_ = s.operate(m.index, http.MethodPost, "/api/v1/cluster/leader", api.NodeName{Node: m.name}, nil)
 	return func() {}

@@ -94,8 +94,8 @@ func (o *operator) modelConverged(name string, record *modelRecord) error {
 			managed++
 		}
 	}
-	wanted := min(desired.Of(ollamas), ollamas)
-	if holders < wanted || managed > wanted {
+	replicas := min(desired.Of(ollamas), ollamas)
+	if holders < replicas || managed > replicas {
 		return fmt.Errorf("%s has %d replicas, %d of them managed, and the cluster wants %v", name, holders, managed, desired)
 	}
 	return nil

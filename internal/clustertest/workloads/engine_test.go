@@ -23,7 +23,7 @@ type engine struct {
 	machine
 	crowding float64
 	ideal    bool          // it loads at once, and has unlimited memory
-	door     chan struct{} // a lock: loads take turns
+	entry    chan struct{} // a lock: loads take turns
 
 	mu       sync.Mutex
 	noise    dice
@@ -48,7 +48,7 @@ type runner struct {
 
 func newEngine(d *draw, i int) *engine {
 	e := &engine{machine: d.machines[i], crowding: d.crowding, noise: newDice(uint64(i), 1), hindered: 1}
-	e.door, e.changed, e.left = make(chan struct{}, 1), make(chan struct{}), map[*request]float64{}
+	e.entry, e.changed, e.left = make(chan struct{}, 1), make(chan struct{}), map[*request]float64{}
 	e.setPower(true)
 	return e
 }
@@ -158,10 +158,10 @@ func (e *engine) work(ctx context.Context, r *request, alone float64) time.Durat
 
 // use returns the model's runner, or nil if ctx ends. A request for a loaded model passes those that wait for memory.
 func (e *engine) use(ctx context.Context, m *model) *runner {
-	if run := e.hold(m); run != nil || !take(ctx, e.door) {
+	if run := e.hold(m); run != nil || !take(ctx, e.entry) {
 		return run
 	}
-	defer func() { <-e.door }()
+	defer func() { <-e.entry }()
 	if run := e.hold(m); run != nil {
 		return run
 	}
