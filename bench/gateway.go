@@ -33,8 +33,8 @@ const (
 
 var gateways = []string{direct, ollamamax, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
 
-// All configurations use one worker or thread where possible, buffer and log nothing, keep enough connections open, and choose the engine with the fewest
-// connections.
+// All configurations use one worker or thread where possible, buffer and log nothing, keep enough connections open, and choose the engine
+// with the fewest connections.
 //
 //go:embed configs
 var configs embed.FS
@@ -181,8 +181,8 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	return g, nil
 }
 
-// cluster starts a node for each engine. The nodes have default settings. With unlimited they are configured with many slots, because more clients
-// arrive at once than the default queue holds.
+// cluster starts a node for each engine. The nodes have default settings. With unlimited they are configured with many slots, because more
+// clients arrive at once than the default queue holds.
 func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 	for i, engine := range engines {
 		addr := freeAddr()

@@ -3,8 +3,8 @@
 // Command bench compares OllamaMax with ollama-herd, nginx, HAProxy and Caddy, all in front of the same fake engines, and writes
 // docs/reference/benchmarks.md. `make bench` builds what it needs and runs it.
 //
-// Each round measures every gateway, in a rotating order, so that other load on the machine affects all of them alike. The library vegeta sends the
-// requests. Start reading at measure.
+// Each round measures every gateway, in a rotating order, so that other load on the machine affects all of them alike. The library vegeta
+// sends the requests. Start reading at measure.
 package main
 
 import (
@@ -34,7 +34,8 @@ type workload struct {
 	models  []string   // requested in turn
 	engines [][]string // arguments of each fake engine
 	window  time.Duration
-	// choice marks workloads that measure how well a gateway chooses the engine. Their engines only sleep, so all gateways are measured at the same time.
+	// choice marks workloads that measure how well a gateway chooses the engine. Their engines only sleep, so all
+	// gateways are measured at the same time.
 	choice bool
 	// fastest is the index of the fastest engine.
 	fastest int

@@ -18,9 +18,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// These tests need several minutes each, and `make chaos` runs them. CHAOS says for how long each injects faults, and SEED chooses the faults, of
-// those whose name matches FAULT.
-// With OLLAMAMAX_BINARY they test another build, to compare with.
+// These tests need several minutes each, and `make chaos` runs them. CHAOS says for how long each injects faults, and SEED chooses the
+// faults, of those whose name matches FAULT. With OLLAMAMAX_BINARY they test another build, to compare with.
 
 // chaosFor returns how long a test of `make chaos` lasts, and its random numbers. It skips the test otherwise.
 func chaosFor(t *testing.T) (time.Duration, *rand.Rand) {
@@ -232,7 +231,8 @@ func TestChaosKillsHalfOfTheMachines(t *testing.T) {
 func TestChaosOfASlowEngine(t *testing.T) {
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine, "--config", configured(t, "fault: {healing: off}\n"))
-	// The engines have had busy moments. If one has never generated two responses at once, nobody can know whether half the speed is usual for that.
+	// The engines have had busy moments. If one has never generated two responses at once, nobody can know whether half
+	// the speed is usual for that.
 	for _, rate := range []int{18, 12, 9} {
 		c.begin(rate, 24)
 		time.Sleep(15 * time.Second)

@@ -15,8 +15,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// TestChaosWithRealOllamas injects one fault after another into four machines with real Ollamas, which all hold the model m. An Ollama repairs some
-// of these faults by itself, and slow is not broken: then nobody should notice a fault.
+// TestChaosWithRealOllamas injects one fault after another into four machines with real Ollamas, which all hold the model m. An Ollama
+// repairs some of these faults by itself, and slow is not broken: then nobody should notice a fault.
 func TestChaosWithRealOllamas(t *testing.T) {
 	lasts, random := chaosFor(t)
 	names := []string{"m1", "m2", "m3", "m4"}

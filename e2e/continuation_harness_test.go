@@ -259,8 +259,8 @@ func (c *cutResponse) check(t *testing.T, records int) bool {
 	if method != c.method {
 		t.Errorf("it goes on by %s, want %s", method, c.method)
 	}
-	// The gateway counts a record of several tokens as one token, and does not count the tokens between thinking and text. So the response may be
-	// longer by this number.
+	// The gateway counts a record of several tokens as one token, and does not count the tokens between thinking and text. So the response
+	// may be longer by this number.
 	uncounted := len(c.before) + len(a.Text) - a.Pieces
 	got, want := a.Text+rest.text(), whole.text()
 	if got != want {

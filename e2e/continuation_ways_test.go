@@ -177,7 +177,8 @@ func rounds(t *testing.T, url string, a resume.Response, text string) bool {
 	return len(top.Array()) > 1 && margin < tie
 }
 
-// cutWithinThinking uses a model whose own template opens the thinking. /api/generate leaves the thinking in the text, so the cut is within it.
+// cutWithinThinking uses a model whose own template opens the thinking. /api/generate leaves the thinking in the text,
+// so the cut is within it.
 func cutWithinThinking(t *testing.T, first, second string) {
 	file := withBOS(t, filepath.Join(engineDir(t), "noise.gguf"), "<s>", `{% for m in messages %}[{{ m.role }}]{{ m.content }}{% endfor %}{% if add_generation_prompt %}[assistant]{% if enable_thinking is defined and enable_thinking is false %}<think></think>{% else %}<think>{% endif %}{% endif %}`)
 	create(t, first, "opens", file)

@@ -24,7 +24,8 @@ func takeUsualPorts(t *testing.T) {
 	t.Cleanup(usualPorts.Unlock)
 }
 
-// startDemo runs the demo in a folder like the project's, with this file as the trained model. It waits until the demo has shown its response.
+// startDemo runs the demo in a folder like the project's, with this file as the trained model. It waits until the demo
+// has shown its response.
 func startDemo(t *testing.T, trained string, env ...string) *program {
 	t.Helper()
 	project := t.TempDir()

@@ -141,8 +141,8 @@ func TestResponsesAreTheBytesOfTheirEngine(t *testing.T) {
 	}
 }
 
-// compareResponses sends every kind of request through a node. The client must get exactly the bytes that the engine sent, and the same response
-// as directly from the engine.
+// compareResponses sends every kind of request through a node. The client must get exactly the bytes that the engine sent, and the same
+// response as directly from the engine.
 func compareResponses(t *testing.T, rec *recorder, engine, node string) {
 	for _, tc := range inference {
 		for _, stream := range []string{"", `,"stream":true`, `,"stream":false`} {

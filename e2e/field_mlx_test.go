@@ -13,7 +13,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// The cluster's only engine is a real mlx_lm.server, which speaks only OpenAI's chats and completions. field/mlx_models.py describes its models.
+// The cluster's only engine is a real mlx_lm.server, which speaks only OpenAI's chats and completions.
+// field/mlx_models.py describes its models.
 func TestFieldMLXServesAllChatRoutes(t *testing.T) {
 	engine, noise := fieldMLX(t)
 	const script = "field/script"

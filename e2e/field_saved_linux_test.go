@@ -119,7 +119,8 @@ var savedRows = []struct {
 	}},
 }
 
-// TestFieldSavedPromptsBesideReading measures each row with the feature on and off, by turns. Only with OLLAMAMAX_FIGURES are the times judged.
+// TestFieldSavedPromptsBesideReading measures each row with the feature on and off, by turns. Only with
+// OLLAMAMAX_FIGURES are the times judged.
 func TestFieldSavedPromptsBesideReading(t *testing.T) {
 	trainedDir(t)
 	on, standby := newSavingHome(t, ""), newSavingHome(t, "prompt_cache: {standby: true}\n")

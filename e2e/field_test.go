@@ -14,8 +14,8 @@ import (
 
 // fieldClients are the programs that must work through a cluster as they do with an Ollama.
 //
-// To add a Python program, name its packages in field/packages/NAME.in, run `tools/field.sh --lock`, and write a script like field/with_openai.py.
-// Any other program needs a function that runs it and returns what it saw.
+// To add a Python program, name its packages in field/packages/NAME.in, run `tools/field.sh --lock`, and write a script like
+// field/with_openai.py. Any other program needs a function that runs it and returns what it saw.
 var fieldClients = []struct {
 	name string
 	use  func(t *testing.T, at fieldServer) outcomes

@@ -11,7 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// wholeRequests ask for responses in one piece. The gateway asks the engine for a stream instead, except where the name ends in "as it came".
+// wholeRequests ask for responses in one piece. The gateway asks the engine for a stream instead, except where the name
+// ends in "as it came".
 var wholeRequests = []struct{ name, path, model, body string }{
 	{"chat", "/v1/chat/completions", "noise", `"max_tokens":60`},
 	{"chat without a limit, with a stop", "/v1/chat/completions", "noise", `"stop":["%s"]`},

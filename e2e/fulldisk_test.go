@@ -75,7 +75,8 @@ func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testin
 	}
 }
 
-// TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart fills the disk of a node's data directory, has the others elect, and starts the node again.
+// TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart fills the disk of a node's data directory, has the others
+// elect, and starts the node again.
 func TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart(t *testing.T) {
 	t.Parallel()
 	needsRoot(t)

@@ -222,7 +222,8 @@ func (p *program) kill() {
 	<-p.exited
 }
 
-// freeze stops the program, and waits until all its threads have stopped. On a busy machine, it could otherwise still serve a request after the signal was sent.
+// freeze stops the program, and waits until all its threads have stopped. On a busy machine, it could otherwise still
+// serve a request after the signal was sent.
 func (p *program) freeze(t *testing.T) {
 	t.Helper()
 	if err := p.Process.Signal(syscall.SIGSTOP); err != nil {

@@ -219,8 +219,8 @@ func (k *kubernetes) logs(name, text string) {
 	patiently(k.t, name+" logs "+text, func() bool { return strings.Contains(k.pods[name].output.String(), text) })
 }
 
-// formed waits until these pods pass their probes and are all members of one cluster, with engines and three voters. It returns the cluster's id, which must be
-// id unless that is "".
+// formed waits until these pods pass their probes and are all members of one cluster, with engines and three voters. It returns the
+// cluster's id, which must be id unless that is "".
 func (k *kubernetes) formed(id string, names ...string) string {
 	k.t.Helper()
 	for _, name := range names {

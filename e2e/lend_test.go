@@ -22,7 +22,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
 
-// lentMemory starts a lender with the real ggml-rpc-server, and borrows from it over a real mesh. It returns the address for llama-server's --rpc.
+// lentMemory starts a lender with the real ggml-rpc-server, and borrows from it over a real mesh. It returns the
+// address for llama-server's --rpc.
 func lentMemory(t *testing.T) string {
 	t.Helper()
 	needsLending(t)

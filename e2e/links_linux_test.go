@@ -85,7 +85,8 @@ func (l longLine) carry(from, to *os.File) {
 	}
 }
 
-// copyOver forms a cluster of two machines, and starts to copy a model from there to here. The modems buffer 3 s. Only there has the model m.
+// copyOver forms a cluster of two machines, and starts to copy a model from there to here. The modems buffer 3 s. Only
+// there has the model m.
 func copyOver(t *testing.T, l longLine, size int64) (here *member, copied func() int64) {
 	t.Helper()
 	c := &chaos{home: newHome(t, "there", "here")}

@@ -13,7 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// natKind has the nftables rules of a router, for packets that come in and go out. HOST is the machine behind it. The zero value means no router.
+// natKind has the nftables rules of a router, for packets that come in and go out. HOST is the machine behind it. The
+// zero value means no router.
 type natKind struct{ in, out string }
 
 // The kinds of RFC 3489, for UDP. None lets a TCP connection in.
@@ -38,7 +39,8 @@ const routerRules = `table inet filter {
 }
 `
 
-// publicIP returns the address of a network. It exists only in the test's namespaces. libp2p does not take those for documentation as public.
+// publicIP returns the address of a network. It exists only in the test's namespaces. libp2p does not take those for
+// documentation as public.
 func publicIP(number int) string { return fmt.Sprintf("11.0.%d.1", number) }
 
 // moveOut gives a member a network of its own, for which the switch is the internet.

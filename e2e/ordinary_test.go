@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// TestARealOllamaThatIsOnlySlowAnswersEverybody repeats tests of internal/clustertest/ordinary with a real Ollama and the built program. The engine alone would
-// answer all these requests, so the node must too.
+// TestARealOllamaThatIsOnlySlowAnswersEverybody repeats tests of internal/clustertest/ordinary with a real Ollama and the built program.
+// The engine alone would answer all these requests, so the node must too.
 func TestARealOllamaThatIsOnlySlowAnswersEverybody(t *testing.T) {
 	t.Parallel()
 	tests := map[string]func(t *testing.T){}
@@ -80,7 +80,8 @@ func short(url, model string, more ...string) error {
 	return nil
 }
 
-// streamDirectlyAndLeave is streamAndLeave with an Ollama, which can hang for ever after a plain disconnect. See internal/engine/disconnect.go.
+// streamDirectlyAndLeave is streamAndLeave with an Ollama, which can hang for ever after a plain disconnect. See
+// internal/engine/disconnect.go.
 func streamDirectlyAndLeave(url string, lasts time.Duration) error {
 	var conn net.Conn
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}

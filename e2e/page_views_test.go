@@ -103,7 +103,8 @@ func registryWithAGiant(t *testing.T) (url string) {
 	return server.URL
 }
 
-// typeTheDoctorsCommandForOneModel has the doctor warn of three models with a single replica, and gives "third" another one with the command that it prints.
+// typeTheDoctorsCommandForOneModel has the doctor warn of three models with a single replica, and gives "third" another
+// one with the command that it prints.
 func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 	t.Helper()
 	warns := func(of string) (out string) {

@@ -32,8 +32,8 @@ func deployed(t *testing.T, name string) string {
 	return string(text)
 }
 
-// startPrometheus runs Prometheus with the files of deploy/prometheus, and returns a function that runs a query. Only the addresses differ, and
-// the times, unless OLLAMAMAX_FIGURES is set.
+// startPrometheus runs Prometheus with the files of deploy/prometheus, and returns a function that runs a query. Only the addresses differ,
+// and the times, unless OLLAMAMAX_FIGURES is set.
 func startPrometheus(t *testing.T, c testCluster, key string) func(query string) []gjson.Result {
 	t.Helper()
 	dir, addr := t.TempDir(), freeAddr(t)

@@ -20,8 +20,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// TestFiguresOfALargePull pulls a model from a mock registry, by turns with a real Ollama alone and through a node. The time runs until the pull
-// reports success. Ollama opens 5 connections for 500 MB, and all of its 16 for 1,600 MB.
+// TestFiguresOfALargePull pulls a model from a mock registry, by turns with a real Ollama alone and through a node. The time runs until the
+// pull reports success. Ollama opens 5 connections for 500 MB, and all of its 16 for 1,600 MB.
 func TestFiguresOfALargePull(t *testing.T) {
 	figures(t)
 	t.Run("1600MB unlimited", func(t *testing.T) { measureLargePull(t, newCDN(t, 1600e6, 0), 5) })

@@ -21,8 +21,9 @@ import (
 	planner "github.com/ollamamax/ollamamax/internal/split"
 )
 
-// TestFiguresOfPlannedSplits compares the speed that split.Choose expects with that of a real llama.cpp over several processes, with slow networks between them.
-// Each process uses one core, and only one computes at a time. So all have the speed of a llama.cpp that runs the whole model, which answers in turn with them.
+// TestFiguresOfPlannedSplits compares the speed that split.Choose expects with that of a real llama.cpp over several processes, with slow
+// networks between them. Each process uses one core, and only one computes at a time. So all have the speed of a llama.cpp that runs the
+// whole model, which answers in turn with them.
 func TestFiguresOfPlannedSplits(t *testing.T) {
 	figures(t)
 	helpers := filepath.Join(engineDir(t), "lib", "ollama")

@@ -293,8 +293,8 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 	}
 }
 
-// TestFiguresOfASplitModel asks for a model that fits nowhere, which spreads it. It compares its speed with the predicted one, and with that of a bare
-// llama-server --rpc that has the same layers and context, and streams too.
+// TestFiguresOfASplitModel asks for a model that fits nowhere, which spreads it. It compares its speed with the predicted one, and with
+// that of a bare llama-server --rpc that has the same layers and context, and streams too.
 func TestFiguresOfASplitModel(t *testing.T) {
 	figures(t)
 	model := []string{"-model", "noise", "-layers", "10", "-width", "768"}

@@ -62,7 +62,8 @@ func TestRecordTheKVCache(t *testing.T) {
 // storedChat returns the conversation whose KV cache is recorded. It must never change.
 func storedChat(t *testing.T) *longChat { return newLongChat(t, 1, 3900) }
 
-// startCacheNode starts a node with a real Ollama and the model m. Its data directory begins with the files of an archive, unless that is "".
+// startCacheNode starts a node with a real Ollama and the model m. Its data directory begins with the files of an
+// archive, unless that is "".
 func startCacheNode(t *testing.T, archive string) *member {
 	t.Helper()
 	m := saver(t, "desk", "prompt_cache: {age: 50y, standby: true}\n") // with standby, a quick prefill is saved too

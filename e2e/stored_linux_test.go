@@ -20,7 +20,8 @@ import (
 	membership "github.com/ollamamax/ollamamax/internal/member"
 )
 
-// TestTheDataOfAnEarlierReleaseIsReadCompletely starts today's program with the settings and the data directories of each release's cluster.
+// TestTheDataOfAnEarlierReleaseIsReadCompletely starts today's program with the settings and the data directories of
+// each release's cluster.
 func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, folder string) {

@@ -218,7 +218,8 @@ func (f fields) walk(path string, schema gjson.Result, required bool, found func
 	}
 }
 
-// addMetrics adds the metrics of the reference, which also has those without a series yet. A test of internal/node holds it against the code.
+// addMetrics adds the metrics of the reference, which also has those without a series yet. A test of internal/node
+// holds it against the code.
 func (s surface) addMetrics(t *testing.T) {
 	t.Helper()
 	text, err := os.ReadFile("../docs/reference/metrics.md")

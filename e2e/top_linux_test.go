@@ -51,7 +51,8 @@ func startTop(t *testing.T, width, height uint16, args ...string) *topTerminal {
 	return &topTerminal{p, t, keyboard, width, height}
 }
 
-// sees types keys, and waits for a text that is drawn after that. A new width makes top draw the whole screen, not only the changed letters.
+// sees types keys, and waits for a text that is drawn after that. A new width makes top draw the whole screen, not only
+// the changed letters.
 func (s *topTerminal) sees(keys, pattern string) {
 	s.t.Helper()
 	want, blanks := regexp.MustCompile(pattern), regexp.MustCompile(`(\x1b\[[ -?]*[@-~]|\s)+`)

@@ -37,7 +37,8 @@ var questions = []struct{ kind, text string }{
 	{"code", "Write a SQL query that counts the orders of each customer. Only code."},
 }
 
-// TestFieldTrainedResponsesSurviveFiftyKills compares each response with what the two engines really generated. docs/reference/tested.md describes the method.
+// TestFieldTrainedResponsesSurviveFiftyKills compares each response with what the two engines really generated.
+// docs/reference/tested.md describes the method.
 func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap
@@ -164,7 +165,8 @@ func (c testCluster) named(name string) *member {
 	panic("no member " + name)
 }
 
-// haltedWriter waits until the response has halted at its place, and the entry node has the pieces before it. It returns the node that generates it.
+// haltedWriter waits until the response has halted at its place, and the entry node has the pieces before it. It
+// returns the node that generates it.
 func haltedWriter(t *testing.T, tap *wiretap, entry *member, p prompt, at place) string {
 	t.Helper()
 	eventually(t, time.Minute, "an engine has the request", func() bool { return len(tap.recorded()) > 0 })

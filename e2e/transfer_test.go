@@ -142,9 +142,9 @@ func bareStream(t *testing.T) float64 {
 	return middle(rates[1:])
 }
 
-// TestFiguresOfATransferBesidePrompts sends prompts to two nodes through a third one: before, while and after one of the two fetches a model
-// from the other. The bandwidth limit is a quarter of a bare stream's. While the nodes answer prompts, the transfer may use a quarter of the
-// limit.
+// TestFiguresOfATransferBesidePrompts sends prompts to two nodes through a third one: before, while and after one of
+// the two fetches a model from the other. The bandwidth limit is a quarter of a bare stream's. While the nodes answer
+// prompts, the transfer may use a quarter of the limit.
 func TestFiguresOfATransferBesidePrompts(t *testing.T) {
 	figures(t)
 	const perSecond, without, with, window = 100, 3, 5, 4 * time.Second

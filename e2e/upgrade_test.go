@@ -13,7 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
 
-// TestARollingUpgradeLosesNoResponse upgrades three nodes of oldestPeer one by one. Meanwhile both releases continue each other's responses.
+// TestARollingUpgradeLosesNoResponse upgrades three nodes of oldestPeer one by one. Meanwhile both releases continue
+// each other's responses.
 func TestARollingUpgradeLosesNoResponse(t *testing.T) {
 	t.Parallel()
 	u, a, b, c := newUpgrade(t, oldestPeer, oldProgram(t))

@@ -23,7 +23,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// sleeper is a member whose machine can sleep. Then its processes stand still, it sends nothing, and its network card waits for the magic packet.
+// sleeper is a member whose machine can sleep. Then its processes stand still, it sends nothing, and its network card
+// waits for the magic packet.
 type sleeper struct {
 	*member
 	c       *chaos
@@ -368,7 +369,8 @@ func TestASlowMachineAnswersWhileAQuickOneWakes(t *testing.T) {
 	wakesFor(t, mini, "m", "tower")
 }
 
-// watchHold gives a member a system that never sleeps. It returns the member's sleep settings, and a check of whether the member forbids sleep.
+// watchHold gives a member a system that never sleeps. It returns the member's sleep settings, and a check of whether
+// the member forbids sleep.
 func watchHold(t *testing.T, m *member) (settings string, holds func(bool)) {
 	s := &sleeper{c: &chaos{home: &home{t: t}}, dir: t.TempDir()}
 	s.write("loginctl", "#!/bin/sh\necho IdleHint=no")

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// WallClock is a node's simulated wall clock (node.Host.Wall). A simulated process cannot be paused, but whoever reads a stopped WallClock waits.
+// WallClock is a node's simulated wall clock (node.Host.Wall). A simulated process cannot be paused, but whoever reads
+// a stopped WallClock waits.
 type WallClock struct {
 	mu      sync.Mutex
 	offset  time.Duration

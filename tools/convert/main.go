@@ -17,7 +17,8 @@ import (
 
 // changes are applied to the result of Ollama's converter.
 type changes struct {
-	// splitter is llama.cpp's name for the tokenizer's pre_tokenizer. Ollama's converter knows only a few, and writes "default" for the others.
+	// splitter is llama.cpp's name for the tokenizer's pre_tokenizer. Ollama's converter knows only a few, and writes
+	// "default" for the others.
 	splitter string
 	quantize bool
 }

@@ -125,8 +125,8 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	}
 }
 
-// watch returns a Watch that fails the test if it finds anything wrong with the engine, which is healthy. The engine may only be as slow as the day's
-// slowest request has it.
+// watch returns a Watch that fails the test if it finds anything wrong with the engine, which is healthy. The engine may only be as slow as
+// the day's slowest request has it.
 func (m *machine) watch(t *testing.T) (w *signals.Watch) {
 	slowest := time.Second
 	for _, a := range m.day.requests {

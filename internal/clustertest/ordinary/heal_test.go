@@ -22,7 +22,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
 )
 
-// patient is a machine that starts its own engine and is the leader of its cluster. It watches itself and heals itself like a node of internal/node.
+// patient is a machine that starts its own engine and is the leader of its cluster. It watches itself and heals itself
+// like a node of internal/node.
 type patient struct {
 	t        *testing.T
 	node     cluster.Node // without what it tells of itself
