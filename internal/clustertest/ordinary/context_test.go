@@ -109,7 +109,7 @@ func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
 	}
 }
 
-func TestATruncationIsReportedOnEveryRoute(t *testing.T) {
+func TestEveryRouteReportsATruncation(t *testing.T) {
 	withContexts(t, enginetest.Config{}, []int{1024, 2048}, func(c *contextCluster) {
 		for _, form := range promptForms {
 			for tokens, want := range map[int]int{2000: 0, 2100: 2048} {
