@@ -48,6 +48,9 @@ const nextLine = "\n      "
 
 // String returns the finding as the command prints it, without the last line break.
 func (f Finding) String() string {
+	if f.Warning && f.Remedy == "" {
+		return fmt.Sprintf("WARN  %s: %s.", f.Where, plaintext.Message(f.What))
+	}
 	if f.Warning {
 		return fmt.Sprintf("WARN  %s: %s.%s%s.", f.Where, plaintext.Message(f.What), nextLine, f.Remedy)
 	}

@@ -151,3 +151,10 @@ func TestTheStateOfAMachineIsInWords(t *testing.T) {
 		}
 	}
 }
+
+func TestAWarningWithoutARemedyHasOneLine(t *testing.T) {
+	got := Finding{Where: "cluster", What: "upgrade Ollama on b", Warning: true}.String()
+	if want := "WARN  cluster: upgrade Ollama on b."; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
