@@ -176,3 +176,13 @@ func inflate(t *testing.T, path string) *os.File {
 	fmt.Fprintln(f, "\n"+`{"msg":"the last line"}`)
 	return f
 }
+
+func TestAReportIncludesANodeWithoutAnEngine(t *testing.T) {
+	t.Parallel()
+	a := fakeMember(t, "a", "m")
+	bare := &member{name: "bare", dataDir: filepath.Join(t.TempDir(), "bare"), args: []string{"--engine", "none"}}
+	form(t, a)
+	bare.start(t, "--join", newToken(t, a))
+	bare.up(t)
+	checkReport(t, a, nil, map[string]string{"versions.json": "no engine"})
+}

@@ -73,7 +73,11 @@ func collectReport(cmd *cobra.Command, f *clientFlags, dataDir string) (*report.
 		fmt.Fprintln(cmd.ErrOrStderr(), "Collecting from all nodes. The archive has these names for them:")
 		for i, n := range status.Nodes {
 			fmt.Fprintf(cmd.ErrOrStderr(), "  %s  %s\n", report.Folder(i), plaintext.Line(n.Name))
-			versions[report.Folder(i)] = fmt.Sprintf("%s on %s/%s, %s %s", n.Version, n.OS, n.Arch, n.Engine.Kind, n.Engine.Version)
+			engine := "no engine"
+			if n.Engine != nil {
+				engine = fmt.Sprintf("%s %s", n.Engine.Kind, n.Engine.Version)
+			}
+			versions[report.Folder(i)] = fmt.Sprintf("%s on %s/%s, %s", n.Version, n.OS, n.Arch, engine)
 		}
 		hasSelf = addCluster(ctx, r, f, c, status)
 		r.Learn(keys)
