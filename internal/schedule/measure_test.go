@@ -9,7 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// respondAsOllama has a node serve a prompt of 100 tokens. Ollama counts the first token of the response, but its time is part of the prefill.
+// respondAsOllama has a node serve a prompt of 100 tokens. Ollama counts the first token of the response, but its time is part
+// of the prefill.
 func respondAsOllama(s *Scheduler, avoid cluster.NodeID, tokens int, gap time.Duration) {
 	lease := s.Try(prompt(400), mains(avoid))
 	prefill := 10 * gap

@@ -27,12 +27,12 @@ type ollama struct {
 	load       time.Duration // of a model
 	first, gap time.Duration // time to the first token, and between two tokens
 	read       time.Duration // additional time for each uncached token of the prompt
-	slows      float64       // n concurrent answers take n^slows times as long
+	slows      float64       // n concurrent responses take n^slows times as long
 	terse      bool          // half of the responses are not streams, and there are no times in them
 	keeps      int           // tokens of prompts that its cache holds; 0: eight prompts of any size
 	// tells changes the figures of a response, as a route or a faulty engine does. It may be nil.
 	tells  func(*cluster.Outcome)
-	silent bool // answers are tool calls, which come whole
+	silent bool // responses are tool calls, which come whole
 
 	noise   *rand.Rand    // guarded by mu
 	door    chan struct{} // a mutex for acquireRunner, so that requests enter in order
@@ -93,14 +93,14 @@ func (e *ollama) acquireRunner(model string) *runner {
 	}
 }
 
-// addWriting changes the number of responses that are being written. The caller holds mu.
+// addWriting changes the number of responses that are being generated. The caller holds mu.
 func (e *ollama) addWriting(more int) {
 	e.writing += more
 	close(e.changed)
 	e.changed = make(chan struct{})
 }
 
-// work sleeps for the given time, or longer if other answers are being written.
+// work sleeps for the given time, or longer if other responses are being generated.
 func (e *ollama) work(alone time.Duration) {
 	for {
 		e.mu.Lock()

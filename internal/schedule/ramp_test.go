@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// responses describes equal answers of an engine that does not tell its slots.
+// responses describes equal responses of an engine that does not report its concurrency limit.
 type responses struct {
 	name         string
 	read, write  time.Duration

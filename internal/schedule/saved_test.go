@@ -49,7 +49,7 @@ func TestARestoreTeachesNoSpeedAndIsExplained(t *testing.T) {
 	})
 }
 
-// An engine writes more slowly the longer a prompt is. So the machine that has just answered always seems the slower one.
+// An engine generates more slowly the longer a prompt is. So the machine that has just responded always seems the slower one.
 func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
 	for slower, wantMoves := range map[time.Duration]int{1: 0, 2: 1} {
 		synctest.Test(t, func(t *testing.T) {

@@ -136,7 +136,7 @@ func TestAnAliasSkipsMissingModels(t *testing.T) {
 		{[]string{"huge", "big", "m"}, []string{"m"}},
 		{[]string{"huge", "M:latest", "big"}, []string{"M:latest"}},
 		{[]string{"kimi:1t-cloud", "huge", "m"}, []string{"kimi:1t-cloud", "m"}}, // which every Ollama reaches
-		{[]string{"huge", "big"}, []string{"big"}},                               // it is said not to be there
+		{[]string{"huge", "big"}, []string{"big"}},                               // so the client is told that this model is missing
 	} {
 		s := scheduler(t, Config{Policy: Soonest, Aliases: map[string][]string{"gpt-4o": tc.chain}}, ready("a", "m"))
 		if got := s.Resolve("gpt-4o"); !slices.Equal(got, tc.want) {
@@ -333,7 +333,7 @@ func TestAmongEqualNodesTheOneThatMayFailGetsFewerRequests(t *testing.T) {
 		}
 		lease.Done(cluster.Outcome{})
 	}
-	s.mu.Lock() // the risky node writes 1.5 times as fast
+	s.mu.Lock() // the risky node generates 1.5 times as fast
 	for id, gap := range map[cluster.NodeID]float64{"a": 0.02, "b": 0.03} {
 		p := s.engineState(cluster.EngineID{Node: id}).statsOf("m:latest")
 		p.gap = gap

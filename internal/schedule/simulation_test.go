@@ -39,13 +39,13 @@ type workload struct {
 	refused atomic.Int64
 }
 
-// office returns three unequal machines. Their concurrent answers do not slow each other, as with mock engines.
+// office returns three unequal machines. Their concurrent responses do not slow each other, as with mock engines.
 func office() []*ollama {
 	return []*ollama{newOllama("a", 1, 50*time.Millisecond, 10*time.Millisecond), newOllama("b", 1, 100*time.Millisecond, 20*time.Millisecond),
 		newOllama("c", 2, 200*time.Millisecond, 60*time.Millisecond)}
 }
 
-// machine returns an engine whose concurrent answers slow each other, as on real machines.
+// machine returns an engine whose concurrent responses slow each other, as on real machines.
 func machine(id cluster.NodeID, slots int, gap time.Duration, keep int) *ollama {
 	e := newOllama(id, slots, time.Millisecond, gap)
 	e.read, e.slows, e.keep, e.load = gap/20, 0.6, keep, 3*time.Second
@@ -286,7 +286,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 				time.Sleep(ms)
 				other := *r
 				other.Gateway = engines[gateway].id
-				other.Prefix, other.Conversation = nil, 0 // only the asked gateway has them
+				other.Prefix, other.Conversation = nil, 0 // only the entry node has them
 				if lease.Stays && !lease.Try {
 					other.Since = time.Time{}
 				}

@@ -50,7 +50,7 @@ func TestWaitingStreamsStopTheTrialsIfOnlyAWholeResponseWasTimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
 		p := s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
-		p.extra = 19 // as after a rush
+		p.extra = 19 // as after growConcurrency
 		var inside []*cluster.Lease
 		for range 20 {
 			inside = append(inside, s.Try(prompt(1), nil))
@@ -102,7 +102,7 @@ func TestSlotsAreLearnedFromShortResponsesOfWhichHalfAreNoStreams(t *testing.T) 
 	}
 }
 
-// Three answers begin and end at the same time. One of them is not a stream, so its beginning is unknown.
+// Three responses begin and end at the same time. One of them is not a stream, so its beginning is unknown.
 func TestSlotsAreLearnedFromResponsesThatBeginTogether(t *testing.T) {
 	const response = 200 * time.Millisecond
 	for _, timed := range []bool{true, false} { // whether the engine reports times

@@ -58,7 +58,7 @@ func TestTwoModelsDoNotTakeTurnsWhileAThirdIsLoadedTwice(t *testing.T) {
 	})
 }
 
-func TestASpareCopyGoesBeforeTheLastOneWhateverTheOrderOfRequests(t *testing.T) {
+func TestASpareReplicaGoesBeforeTheLastOneWhateverTheOrderOfRequests(t *testing.T) {
 	for seed := range uint64(40) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
@@ -71,7 +71,7 @@ func TestASpareCopyGoesBeforeTheLastOneWhateverTheOrderOfRequests(t *testing.T) 
 			c := loadedTwiceOn(t, ctx, engines, "w", "w", "z")
 			random := rand.New(rand.NewPCG(seed, 1))
 			model := func(int) string { return c.models[random.IntN(3)] }
-			c.runClients(ctx, 3, 10*time.Second, 30, func(int) string { return "x" }) // both copies earn credit
+			c.runClients(ctx, 3, 10*time.Second, 30, func(int) string { return "x" }) // both replicas earn credit
 			loads := func() int { return len(engines[0].loads) + len(engines[1].loads) + len(engines[2].loads) }
 			before := loads()
 			c.runClients(ctx, 5, 20*time.Second, 30, model)
