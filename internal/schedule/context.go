@@ -8,18 +8,18 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// An Ollama truncates a prompt that is longer than its context, and says nothing. So a prompt goes only to nodes with room for it, and else to
-// those with the largest context. A node whose context is not sure is no exception: the gateway finds it out. Room is also what a node can
-// gain by loading the model again with a larger context, at the cost of that load.
+// Ollama silently truncates a prompt that is longer than its context window. So a prompt goes only to nodes whose window is large
+// enough, or else to those with the largest one. If a node's window is uncertain, the gateway finds it out before it sends the
+// prompt. A larger window that a node can get by reloading the model counts too, at the cost of that load.
 
-// window is the context that a request would have on a node.
+// window is the context window that a request would get on a node.
 type window struct {
-	tokens int  // at most; 0 means unknown
-	stays  int  // without growing
-	unsure bool // the gateway must find it out before it sends a long prompt
+	tokens int  // the largest size, which may need a reload; 0 means unknown
+	stays  int  // the size if the window does not grow
+	unsure bool // the gateway must find out the size before it sends a long prompt
 }
 
-// windowOf returns the context that a request would have on the node of an offer.
+// windowOf returns the context window that a request would get on the node of an offer.
 func windowOf(o *offer, r *cluster.Claim, now time.Time) window {
 	w := givenWindow(o, r)
 	w.stays = w.tokens
@@ -32,8 +32,9 @@ func windowOf(o *offer, r *cluster.Claim, now time.Time) window {
 	if p.loaded != nil && w.stays > 0 {
 		loaded = cluster.BoundedTokens(p.loaded.ContextLength)
 	}
-	if now.Before(p.stunted.until) { // a larger loaded window has spilled
-		most, loaded = min(most, p.stunted.tokens), min(loaded, p.stunted.tokens)
+	if now.Before(p.stunted.until) { // the node has failed to grow the window, so a larger loaded one has spilled to the CPU
+		most = min(most, p.stunted.tokens)
+		loaded = min(loaded, p.stunted.tokens)
 	}
 	w.stays = max(w.stays, loaded)
 	if w.stays > 0 || most > cluster.UsualContext { // otherwise the unknown default may well be larger
@@ -48,20 +49,24 @@ func (o *offer) replica() cluster.Replica { return cluster.Replica{Target: o.Tar
 // isSized reports whether the offer's node chooses the model's context windows.
 func (o *offer) isSized() bool { return o.model.MaxContext > 0 }
 
-// reloadsFor reports whether the engine would load the model again for the request's options, although it has it.
+// reloadsFor reports whether the request's options would make the engine reload the model, although it is loaded.
 func (o *offer) reloadsFor(r *cluster.Claim) bool {
-	p, context := o.stats, o.stats.loadedContext()
+	p := o.stats
+	context := p.loadedContext()
 	defaultContext, _ := p.defaultContext(o.model)
-	if o.isSized() && r.LongestInput == 0 { // a larger context is shared
-		return p.runnerKnown && p.runner != r.Runner || context > 0 && context < cmp.Or(r.NumCtx, defaultContext)
+	if o.isSized() && r.LongestInput == 0 { // the node lets a request use a larger window than it asks for
+		needsOtherRunner := p.runnerKnown && p.runner != r.Runner
+		windowTooSmall := context > 0 && context < cmp.Or(r.NumCtx, defaultContext)
+		return needsOtherRunner || windowTooSmall
 	}
-	return o.Engine.Can().Stores && !p.sameRunner(context, defaultContext, r) // other engines get no such options
+	return o.Engine.Can().Stores && !p.sameRunner(context, defaultContext, r) // only an Ollama gets such options
 }
 
 // growsFor reports whether the node would load the model again to give the prompt a larger context.
 func (m *model) growsFor(o *offer, r *cluster.Claim) bool {
 	context := o.stats.loadedContext()
-	if !o.isSized() || !r.Grows || context == 0 || !cluster.WorthGrowing(context, o.window.tokens) {
+	mayGrow := o.isSized() && r.Grows && context != 0
+	if !mayGrow || !cluster.WorthGrowing(context, o.window.tokens) {
 		return false
 	}
 	return cluster.Outgrows(m.likelyTokens(r), r.MaxTokens, context)
@@ -83,9 +88,10 @@ func (p *modelStats) loadedContext() int {
 	return p.numCtx
 }
 
-// givenWindow returns the context that the engine gives a request by itself.
+// givenWindow returns the context window that the engine gives a request if its node does not enlarge it.
 func givenWindow(o *offer, r *cluster.Claim) window {
-	p, loaded := o.stats, 0
+	p := o.stats
+	loaded := 0
 	if p.loaded != nil {
 		loaded = cluster.BoundedTokens(p.loaded.ContextLength)
 	}
@@ -103,14 +109,17 @@ func givenWindow(o *offer, r *cluster.Claim) window {
 	if known == 0 {
 		return window{unsure: !looked || !p.found.confirmed}
 	}
-	if p.found.unloads && p.found.confirmed && p.found.digest == o.model.Digest {
+	foundIsCurrent := p.found.confirmed && p.found.digest == o.model.Digest
+	if p.found.unloads && foundIsCurrent {
 		return window{tokens: known}
 	}
-	p.found.confirmed = p.found.confirmed || known == loaded
+	if known == loaded {
+		p.found.confirmed = true
+	}
 	return window{tokens: known, unsure: known != loaded || !o.warm}
 }
 
-// mostTokens returns a length that the prompt does not exceed.
+// mostTokens returns an upper bound of the prompt's length.
 func (m *model) mostTokens(r *cluster.Claim) int { return r.Tokens(1) + m.ownTokens }
 
 // likelyTokens returns the probable length of the prompt.
@@ -118,48 +127,63 @@ func (m *model) likelyTokens(r *cluster.Claim) int {
 	return max(r.Tokens(cmp.Or(m.longBytesPerToken, guessBytes)), m.ownTokens)
 }
 
-// fits reports whether the prompt and the response fit into a context. If the engine would truncate the prompt, that must be sure. If it would
-// refuse the prompt, it must be likely. Clients often set the response's limit far too high, so at most half
-// of the context counts for it.
+// fits reports whether the prompt and the response fit into a context window. If the engine would truncate the prompt, it must
+// fit for certain. If the engine would refuse it, a likely fit is enough. Clients often set the response's limit far too high, so
+// that limit counts as at most half of the window.
 func (m *model) fits(o *offer, r *cluster.Claim, context int) bool {
 	if r.Grows && r.Waits() && o.isSized() { // a node with more memory would leave the response no more room
 		return !cluster.Outgrows(m.likelyTokens(r), max(r.MaxTokens, 1), context)
 	}
 	tokens := m.mostTokens(r)
-	if r.Refusable || o.model.MLX() || o.Engine != nil && !o.Engine.Can().Truncates {
+	neverTruncates := r.Refusable || o.model.MLX() || (o.Engine != nil && !o.Engine.Can().Truncates)
+	if neverTruncates {
 		tokens = m.likelyTokens(r)
 	}
 	return tokens+min(r.MaxTokens, context/2) <= context
 }
 
-// mayFit is fits for an offer. A context that the gateway is yet to find out gets the chance, unless the model was seen with too small a
-// one. Otherwise the first node whose context is known would get all long prompts.
+// mayFit reports whether the request may fit into the offer's context window. A window that the gateway has yet to find out gets
+// the benefit of the doubt, unless the model was seen with too small a one. Otherwise the first node whose window is known would
+// get all long prompts.
 func (m *model) mayFit(o *offer, r *cluster.Claim) bool {
 	context := cmp.Or(o.window.tokens, o.stats.defaultCtx)
-	willTell := o.window.unsure || o.Engine.Can().TellsContext && o.stats.loaded == nil
-	return context == 0 && willTell || m.fits(o, r, cmp.Or(context, cluster.UsualContext))
+	willBeFoundOut := o.window.unsure || (o.Engine.Can().TellsContext && o.stats.loaded == nil)
+	if context == 0 && willBeFoundOut {
+		return true
+	}
+	return m.fits(o, r, cmp.Or(context, cluster.UsualContext))
 }
 
-// roomiest returns the offers with room for the request. Without any, it returns those that may have more than is known, and else those with
-// the largest context. It returns none if the request should wait for a sleeping node, and leaves only such nodes in round.sleepers.
+// roomiest narrows the offers down by their context windows. It returns the first of these that applies:
+//
+//  1. the offers whose window may fit the request;
+//  2. the offers whose window may be larger than is known;
+//  3. no offer, if the request should wait for a sleeping node with a larger window (only those stay in round.sleepers);
+//  4. the offers with the largest window.
 func (s *Scheduler) roomiest(round *round, offers []offer, r *cluster.Claim) []offer {
 	if !r.Infers || r.Loads || len(offers) == 0 {
 		return offers
 	}
-	m, largest := s.model(r.Key()), 0
-	if fitting := keepOffers(offers, func(o *offer) bool { return m.mayFit(o, r) }); fitting != nil {
+	m := s.model(r.Key())
+	fitting := keepOffers(offers, func(o *offer) bool { return m.mayFit(o, r) })
+	if fitting != nil {
 		return fitting
 	}
+
+	largest := 0
 	for i := range offers {
 		largest = max(largest, offers[i].window.tokens)
 	}
 	tooLong := m.likelyTokens(r) > largest
-	mayHaveMore := func(o *offer) bool {
-		return o.window.tokens == 0 || tooLong && o.window.unsure && !o.stats.found.confirmed
+	mayBeLarger := func(o *offer) bool {
+		unconfirmed := o.window.unsure && !o.stats.found.confirmed
+		return o.window.tokens == 0 || (tooLong && unconfirmed)
 	}
-	if doubted := keepOffers(offers, mayHaveMore); doubted != nil {
-		return doubted
+	uncertain := keepOffers(offers, mayBeLarger)
+	if uncertain != nil {
+		return uncertain
 	}
+
 	noHelp := func(sleeper cluster.Replica) bool {
 		tokens, grown := sleeper.Window()
 		if r.Grows {
@@ -184,19 +208,29 @@ func (m *model) followVersion(digest string) {
 	m.digest = cmp.Or(digest, m.digest)
 }
 
-// learnLength learns from a response how many tokens the model makes of a prompt.
+// learnLength learns from a response how many bytes of a prompt make a token, and how many tokens the model adds to each prompt.
 func (m *model) learnLength(r *cluster.Claim, o cluster.Outcome) {
+	const (
+		maxBytesPerToken = 16
+		longFromBytes    = 4 * leastContext
+		longSmoothing    = 0.5
+	)
 	if o.PromptTokens <= 0 || r.PromptBytes <= 0 || o.MayBeTruncated {
 		return
 	}
-	updateMean(&m.bytesPerToken, min(max(1, float64(r.PromptBytes)/float64(o.PromptTokens)), 16), 0.2)
-	if r.PromptBytes >= 4*leastContext && r.Images == 0 { // in a short prompt, the template's tokens would count too much
-		updateMean(&m.longBytesPerToken, min(max(1, float64(r.PromptBytes)/float64(o.PromptTokens)), 16), 0.5)
+	bytesPerToken := min(max(1, float64(r.PromptBytes)/float64(o.PromptTokens)), maxBytesPerToken)
+	updateMean(&m.bytesPerToken, bytesPerToken, smoothing)
+	isLong := r.PromptBytes >= longFromBytes
+	if isLong && r.Images == 0 { // in a short prompt, the template's tokens would count too much
+		updateMean(&m.longBytesPerToken, bytesPerToken, longSmoothing)
 	}
-	if r.Images > 0 || r.PromptBytes >= 4*leastContext { // a template may make more tokens than bytes of a long prompt's own text
+	if r.Images > 0 || isLong { // a template may turn a long prompt's own text into more tokens than it has bytes
 		return
 	}
-	if own := min(o.PromptTokens-r.PromptBytes, maxTokens); own > m.ownTokens || r.PromptBytes < leastContext {
-		m.ownTokens = max(own, 0)
+	// A byte makes at most one token, so the model has added the rest. Only a very short prompt may lower the estimate.
+	added := min(o.PromptTokens-r.PromptBytes, maxTokens)
+	isVeryShort := r.PromptBytes < leastContext
+	if added > m.ownTokens || isVeryShort {
+		m.ownTokens = max(added, 0)
 	}
 }

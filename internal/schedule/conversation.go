@@ -10,20 +10,21 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A conversation is a series of long prompts. Each prompt continues the last one. Clients do not name their conversations, so
-// this file recognizes them by the digests of their prompts. A mistake costs time at worst: it never changes a response.
+// This file recognizes conversations, for session affinity. A conversation is a series of long prompts, each of which continues
+// the last one. Clients do not name their conversations, so they are recognized by the digests of their prompts. A mistake costs
+// time at worst: it never changes a response.
 
 const (
-	// longPrompt is the size in bytes from which a prompt may begin a conversation. Any engine soon reads a shorter one again.
+	// longPrompt is the size in bytes from which a prompt may begin a conversation. A shorter one is quickly processed again.
 	longPrompt = 8 << 10
-	// maxConversations is the number of conversations that a gateway knows. The one that has been idle longest goes first.
+	// maxConversations is the number of conversations that a gateway tracks. The one that has been idle longest is dropped first.
 	maxConversations = 1024
-	// forgetAfter is how long an idle conversation is known.
+	// forgetAfter is how long an idle conversation is tracked.
 	forgetAfter = time.Hour
 
 	guessPause  = 3.0  // seconds between a response and the next prompt
 	guessGrowth = 6000 // bytes that a turn adds to the prompt
-	// longPause is the pause in seconds from which a conversation counts less, because it asks so seldom.
+	// longPause is the pause in seconds from which a conversation counts less, because its requests are so rare.
 	longPause = 20.0
 	// fadeAfter is the number of usual pauses after which a conversation may have ended.
 	fadeAfter = 2
@@ -36,21 +37,21 @@ type conversation struct {
 	forks  bool   // its first prompt was a variant of another conversation's last one
 	family uint32 // common to a conversation and the forks that began while it was busy; usually 0
 	marks
-	head uint32 // the first stem, usually a system prompt; other conversations often begin so too
+	head uint32 // the first stem, usually a system prompt, which other conversations often share
 
 	bytes  int     // of the newest prompt
-	common int     // bytes that it has in common with the one before
+	common int     // bytes that the newest prompt has in common with the one before
 	growth float64 // mean bytes that a turn adds
 	shared int     // bytes at the beginning that other conversations have too
 	pause  float64 // mean seconds between a response and the next prompt
 
-	home   *home // nil until an engine gets the first prompt
-	cached int   // bytes of the newest prompt that the home has read
+	home   *home // where the conversation has affinity; nil until an engine gets the first prompt
+	cached int   // bytes of the newest prompt that are in the home's KV cache
 
-	processedBy *home // has answered last; see reprocessed.go
-	processed   int   // bytes of the newest prompt that it has processed, even if it has lost them since
+	processedBy *home // where the last response came from; see reprocessed.go
+	processed   int   // bytes of the newest prompt that were processed there, even if the cache has lost them since
 
-	requests  int       // of this gateway, which wait or run
+	requests  int       // this gateway's requests that wait or run
 	busyUntil time.Time // until then, another gateway probably has a request
 	idleSince time.Time
 
@@ -58,25 +59,25 @@ type conversation struct {
 	own       bool
 	caller    string
 	response  int               // bytes of the last response
-	why       string            // the last decision, for users
-	restored  *cluster.Restored // the last time that an engine got the prompt from a file
+	why       string            // the human-readable reason for the last routing decision
+	restored  *cluster.Restored // the last restore from the persistent KV cache
 	changedAt time.Time
 }
 
-// marks recognize the prompt that continues another one. 0 stands for no mark.
+// marks are digests by which a prompt is recognized as the continuation of another. 0 stands for no mark.
 type marks struct {
 	tip uint32 // the whole prompt
-	// stem is the prompt without its last two messages, or without the last one in a first turn. Some clients change these messages
-	// in the next turn: they move a hint for the cache, or take out the documents that they had added.
+	// stem is the prompt without its last two messages, or without the last one in a first turn. Some clients change these
+	// messages in the next turn: they move a cache hint, or remove the documents that they had added.
 	stem uint32
 }
 
-// conversations are all that a gateway knows.
+// conversations holds all conversations that a gateway tracks.
 type conversations struct {
 	byID        map[uint32]*conversation
 	homes       map[uint32]*home // by place; see placeOf
-	fresh       []*conversation  // own ones that the other gateways should hear of, the last change first
-	measured    []*home          // recently, by this gateway
+	fresh       []*conversation  // this gateway's own that the other gateways should hear of, the last change first
+	measured    []*home          // those whose speed this gateway has measured recently
 	measuredAt  time.Time
 	continuedAt time.Time // when any of them last had a further turn
 }
@@ -88,8 +89,8 @@ func newConversations() conversations {
 // chain is the Prefix of a request, in the form of marks.
 type chain struct {
 	pieces []cluster.Prefix
-	salt   uint32 // for the model
-	index  map[uint32]int
+	salt   uint32         // depends on the model, so that equal prompts for different models have different marks
+	index  map[uint32]int // the piece for each mark
 }
 
 func chainOf(r *cluster.Claim) chain {
@@ -105,13 +106,14 @@ func (p chain) mark(piece int) uint32 {
 	return max(uint32(digest)^uint32(digest>>32)^p.salt, 1)
 }
 
-// without returns the mark of the prompt without so many messages at its end, 0 if nothing remains.
+// without returns the mark of the prompt without the given number of messages at its end, 0 if nothing remains.
 func (p chain) without(messages int) uint32 {
 	for i := len(p.pieces) - 2; i >= 0; i-- {
 		if p.pieces[i].Inside {
 			continue
 		}
-		if messages--; messages == 0 {
+		messages--
+		if messages == 0 {
 			return p.mark(i)
 		}
 	}
@@ -131,21 +133,33 @@ func (p chain) messagesAfter(piece int) (n int) {
 // continues returns how many bytes the prompt has in common with the last one of a conversation, 0 if it is not the next turn.
 func (p chain) continues(c *conversation, now time.Time) (bytes int) {
 	if i, found := p.index[c.tip]; found {
-		if i == len(p.pieces)-1 && c.isBusy(now) { // the same prompt twice at a time is a fork
+		isSamePrompt := i == len(p.pieces)-1
+		if isSamePrompt && c.isBusy(now) { // the same prompt twice at a time is a fork
 			return 0
 		}
 		return c.bytes
 	}
-	if i, found := p.index[c.stem]; found && c.requests == 0 && p.messagesAfter(i) > min(c.turns, 2) {
+	i, hasStem := p.index[c.stem]
+	if !hasStem || c.requests != 0 {
+		return 0
+	}
+	addsMessages := p.messagesAfter(i) > c.messagesAfterStem()
+	if addsMessages {
 		return p.pieces[i].Bytes
 	}
 	return 0
 }
 
+// messagesAfterStem returns the number of messages that the stem leaves out of the newest prompt; see marks.
+func (c *conversation) messagesAfterStem() int {
+	return min(c.turns, 2)
+}
+
 // find returns the conversation that the prompt continues, and their common bytes.
 // If counts is not nil, it chooses the conversations that are searched.
 func (all *conversations) find(p chain, now time.Time, counts func(*conversation) bool) (found *conversation, common int) {
-	foundWhole, longestStem := false, 0
+	foundWhole := false // the prompt contains the whole last prompt of found
+	longestStem := 0
 	for _, c := range all.byID {
 		if counts != nil && !counts(c) {
 			continue
@@ -154,20 +168,27 @@ func (all *conversations) find(p chain, now time.Time, counts func(*conversation
 			longestStem = max(longestStem, p.pieces[i].Bytes)
 		}
 		bytes := p.continues(c, now)
-		whole, better := bytes == c.bytes, false
+		if bytes == 0 {
+			continue
+		}
+		whole := bytes == c.bytes
+		var better bool
 		switch {
-		case bytes == 0:
 		case found == nil:
 			better = true
 		case whole != foundWhole:
 			better = whole
-		case whole: // a client may repeat an earlier conversation
+		case whole: // a client may repeat an earlier conversation, so the more recent one wins
 			better = c.idleSince.After(found.idleSince)
+		case bytes != common:
+			better = bytes > common
 		default:
-			better = bytes > common || bytes == common && c.idleSince.Before(found.idleSince)
+			better = c.idleSince.Before(found.idleSince)
 		}
 		if better {
-			found, common, foundWhole = c, bytes, whole
+			found = c
+			common = bytes
+			foundWhole = whole
 		}
 	}
 	if !foundWhole && longestStem > common { // it forks from a later prompt than the one that it seems to continue
@@ -186,20 +207,22 @@ func (s *Scheduler) isLong(r *cluster.Claim) bool {
 }
 
 // beginTurn finds or begins the conversation of a request that asks for a slot. It returns nil if the request has none.
-// Otherwise endWait must follow.
+// Otherwise the caller must call endWait.
 func (s *Scheduler) beginTurn(r *cluster.Claim) *conversation {
 	if !s.isLong(r) {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all, now := &s.conversations, time.Now()
-	c := all.byID[r.Conversation] // the request has had a slot before
+	all := &s.conversations
+	now := time.Now()
+	c := all.byID[r.Conversation] // found if the request has asked for a slot before
 	if c == nil {
 		p := chainOf(r)
 		var common int
-		if c, common = all.find(p, now, nil); c == nil {
-			c = all.add(rand.Uint32()|1, now)
+		c, common = all.find(p, now, nil)
+		if c == nil {
+			c = all.add(rand.Uint32()|1, now) // an id is never 0
 		}
 		if c == nil {
 			return nil
@@ -226,30 +249,50 @@ func (s *Scheduler) endWait(c *conversation) {
 
 // advance makes a prompt the newest one of the conversation.
 func (c *conversation) advance(r *cluster.Claim, p chain, common int, now time.Time) {
+	const (
+		// The least weight of the newest turn in the moving averages.
+		growthSmoothing = 0.2
+		pauseSmoothing  = 0.3
+	)
 	c.turns++
 	if c.turns > 1 {
-		share := max(1/float64(c.turns), 0.2)
-		c.growth += (float64(max(r.PromptBytes-common, 0)) - c.growth) * share
+		weight := max(1/float64(c.turns), growthSmoothing)
+		added := float64(max(r.PromptBytes-common, 0))
+		c.growth += (added - c.growth) * weight
 		if !c.isBusy(now) {
-			c.pause += (now.Sub(c.idleSince).Seconds() - c.pause) * max(share, 0.3)
+			pause := now.Sub(c.idleSince).Seconds()
+			c.pause += (pause - c.pause) * max(weight, pauseSmoothing)
 		}
 	}
-	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(min(c.turns, 2))}
+	c.marks = marks{tip: p.mark(len(p.pieces) - 1), stem: p.without(c.messagesAfterStem())}
 	c.head = cmp.Or(c.head, c.stem)
-	c.bytes, c.cached = r.PromptBytes, min(c.cached, common, r.PromptBytes)
-	c.common, c.shared, c.processed = common, min(c.shared, common), min(c.processed, common)
-	c.own, c.caller, c.busyUntil = true, r.Caller, time.Time{}
+	c.bytes = r.PromptBytes
+	c.common = common
+
+	// What was known of the previous prompt holds only for the part that the new one has kept.
+	c.cached = min(c.cached, common, r.PromptBytes)
+	c.shared = min(c.shared, common)
+	c.processed = min(c.processed, common)
+
+	c.own = true
+	c.caller = r.Caller
+	c.busyUntil = time.Time{}
 }
 
-// goesOn reports whether a conversation will probably have another turn. Many long prompts are never continued.
+// goesOn reports whether a conversation will probably have another turn. Many long prompts are never continued, so a first turn
+// counts only if it is no fork, and some conversation has recently been continued.
 func (all *conversations) goesOn(c *conversation, now time.Time) bool {
 	const recently = 10 * time.Minute
-	return c.turns > 1 || !c.forks && now.Sub(all.continuedAt) <= recently
+	if c.turns > 1 {
+		return true
+	}
+	return !c.forks && now.Sub(all.continuedAt) <= recently
 }
 
 // release notes that a request of a conversation no longer waits, or no longer runs.
 func (all *conversations) release(c *conversation, now time.Time) {
-	if c.requests--; c.requests == 0 {
+	c.requests--
+	if c.requests == 0 {
 		c.idleSince = now
 		all.noteChange(c, now)
 	}
@@ -259,8 +302,10 @@ func (all *conversations) release(c *conversation, now time.Time) {
 func (all *conversations) add(id uint32, now time.Time) *conversation {
 	var oldest *conversation
 	for _, c := range all.byID {
+		if c.isBusy(now) {
+			continue
+		}
 		switch {
-		case c.isBusy(now):
 		case now.Sub(c.idleSince) > forgetAfter:
 			all.forget(c)
 		case oldest == nil || c.idleSince.Before(oldest.idleSince):
@@ -290,17 +335,21 @@ func (c *conversation) moveTo(h *home) {
 	if c.home != nil {
 		c.home.residents = slices.DeleteFunc(c.home.residents, func(other *conversation) bool { return other == c })
 	}
-	if c.home = h; h != nil {
+	c.home = h
+	if h != nil {
 		h.residents = append(h.residents, c)
 	}
 }
 
 func (c *conversation) isBusy(now time.Time) bool { return c.requests > 0 || now.Before(c.busyUntil) }
 
-// presence returns how much a conversation counts at its home, from 0 to 1. Nobody tells that a conversation has ended, so it fades
-// when its pause is much longer than usual.
+// activity returns how much a conversation counts for the rate of its turns: 1 if its pauses are short, and less if they are long.
+func (c *conversation) activity() float64 { return min(1, longPause/max(c.pause, 1)) }
+
+// presence returns how much a conversation counts at its home, from 0 to 1. Clients do not announce the end of a conversation, so
+// its presence fades when its pause is much longer than usual.
 func (all *conversations) presence(c *conversation, now time.Time) float64 {
-	weight := min(1, longPause/max(c.pause, 1))
+	weight := c.activity()
 	if c.isBusy(now) {
 		return weight
 	}
@@ -308,7 +357,7 @@ func (all *conversations) presence(c *conversation, now time.Time) float64 {
 		return 0
 	}
 	usual := fadeAfter * cmp.Or(c.pause, guessPause)
-	if !c.own { // its next turn may have begun, and no note has told that yet
+	if !c.own { // its next turn may have begun at another gateway, whose note has not arrived yet
 		usual += toldWithin.Seconds()
 	}
 	if idle := now.Sub(c.idleSince).Seconds(); idle > usual {

@@ -7,24 +7,24 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// riskCosts is how much longer a response may take elsewhere to avoid a machine that will surely fail soon.
+// riskCosts is the share by which a response may take longer elsewhere, to avoid a node that is sure to fail soon.
 const riskCosts = 0.1
 
-// guessBandwidth is assumed for a far link that nobody has measured, in bytes a second: the upload of an ordinary home.
+// guessBandwidth is assumed for a far link that has not been measured, in bytes a second. It is a typical residential uplink.
 const guessBandwidth = 2.5e6
 
-// round is one decision: which waiting requests go where now. All its estimates use the same View and time.
+// round is one scheduling decision: which waiting requests go where now. All its estimates use the same View and time.
 type round struct {
 	view      *cluster.View
 	now       time.Time
-	heldSlots map[*modelStats]int // slots for requests that wait for this node although another one is free
+	heldSlots map[*modelStats]int // slots held for requests that wait for this engine although another one is free
 	waited    map[variant]float64 // see waitedByVariant
 	variants  map[string]int      // number of variants of each model that waiting requests need
-	able      []offer             // for the last request: the nodes that can serve it
-	sleepers  []cluster.Replica   // for the last request: on silent nodes that could serve it if they woke
-	supposed  *conversation       // of the request that Explain was asked about
-	standsFor int                 // number of waiting requests for which the current one stands
-	peers     peers               // of able
+	able      []offer             // the offers of the engines that can serve the current request
+	sleepers  []cluster.Replica   // the replicas on sleeping nodes that could serve the current request if they woke
+	supposed  *conversation       // the conversation of the request that Explain was asked about
+	standsFor int                 // number of waiting requests that the current one represents
+	peers     peers               // the summary of able
 	recheckIn time.Duration       // time until the next round, if nothing happens before
 }
 
@@ -44,39 +44,39 @@ type offer struct {
 	model      cluster.Model
 	state      *engineState // nil if no node holds the model; then the other fields do not matter
 	stats      *modelStats
-	rank       int           // a lower rank is used only if no node has a higher one
+	rank       int           // an offer is used only if no other has a higher rank
 	ejectedFor time.Duration // how long the circuit breaker stays open
-	window     window        // the context that the request would have
+	window     window        // the context window that the request would get
 
 	warm    bool // the model is loaded with the options that the request needs
 	grows   bool // it would be warm, but its node will reload it with a larger window
 	free    bool // the node has a free slot
 	trial   bool // the request may be sent as a trial; see slots.go
 	crowded bool // the engine would refuse the request; see crowded.go
-	yields  bool // the request stands back for higher priorities; see pause.go
-	busy    int
-	limit   int
+	yields  bool // the request gives way to higher priorities; see pause.go
+	busy    int  // requests that occupy or wait for the engine's slots
+	limit   int  // the engine's concurrency limit
 
-	synthetic bool // for a speed probe
+	synthetic bool // the request is a speed probe
 
 	// See invest.go.
-	repaid   float64 // seconds that the load should save the next requests, less what its victims lose
-	disturbs bool    // one of the victims is in use or pinned
-	invests  string  // why it is taken although another offer is quicker
+	repaid   float64 // seconds that the load should save the next requests, less what the evicted models lose
+	disturbs bool    // the load would evict a model that is in use or pinned
+	invests  string  // why the offer is taken although another one is quicker
 
 	// The parts of total.
-	wait     float64 // for a slot
+	wait     float64 // waiting for a slot
 	load     float64 // loading the model
 	eviction float64 // the time that other requests lose because their models are evicted
-	blocked  float64 // waiting until they may be evicted; 0 if they may be now
-	prefill  float64 // reading the prompt
-	write    float64 // writing the response
-	network  float64 // the way to a far node and back
+	blocked  float64 // waiting until those models may be evicted; 0 if they may be now
+	prefill  float64 // processing the prompt
+	write    float64 // generating the response
+	network  float64 // the round trip to a far node
 	penalty  float64 // for a node that may be dead, or whose owner uses its engine directly
 
 	victims        []*modelStats  // the models that the load evicts
-	cachedBytes    int            // of the prompt
-	restores       *cluster.Saved // nil if the engine would read all that it has not cached
+	cachedBytes    int            // the part of the prompt that is in the engine's KV cache
+	restores       *cluster.Saved // the persistent KV cache file that the engine would restore; nil if none
 	promptTokens   int
 	responseTokens float64
 	idlePrefill    float64 // prefill on an otherwise idle node
@@ -90,13 +90,17 @@ func (o *offer) total() float64 {
 	return o.wait + o.load + o.eviction + o.blocked + o.prefill + o.write + o.network + o.penalty
 }
 
-// offers returns an offer from each node that can serve the request now. later says that another node may be able to
-// soon. The offers are valid until the next call.
+// offers returns an offer from each engine that can serve the request now. later reports that another engine may be able to
+// serve it soon. The offers are valid until the next call.
 func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.EngineID) (_ []offer, later bool) {
-	v, all := round.view, s.offerBuffer[:0]
+	v := round.view
+	all := s.offerBuffer[:0]
 	defer func() { s.offerBuffer = all[:0] }()
-	round.sleepers, round.able = round.sleepers[:0], nil
-	if cloud := inCloud(v, r); cloud || len(v.Holders(r.Key())) == 0 {
+	round.sleepers = round.sleepers[:0]
+	round.able = nil
+
+	cloud := inCloud(v, r)
+	if cloud || len(v.Holders(r.Key())) == 0 {
 		if t, found := engineFor(v, r, tried, cloud); found {
 			all = append(all, offer{Target: t, free: true})
 		}
@@ -107,67 +111,97 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 	if !r.Infers && !r.Loads {
 		return fit, later
 	}
-	round.able, round.peers = fit, peersOf(fit)
+
+	round.able = fit
+	round.peers = peersOf(fit)
 	for i := range fit {
 		s.estimate(round, &fit[i], r)
 	}
-	if len(fit) > 1 && round.peers.busy == 0 && !s.needsHome(s.conversationOf(round, r), round.now) {
+	hasIdleChoice := len(fit) > 1 && round.peers.busy == 0
+	if hasIdleChoice && !s.needsHome(s.conversationOf(round, r), round.now) {
 		amortizePrefix(fit, r)
 	}
 	round.able = withoutYielding(fit, round.now)
-	return round.able, later || len(round.able) < len(fit)
+	someYield := len(round.able) < len(fit)
+	return round.able, later || someYield
 }
 
 // estimate computes the times of an offer.
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
-	p, m := o.stats, s.model(r.Key())
+	stats := o.stats
+	m := s.model(r.Key())
+
+	// The engine's speed.
 	if s.showsGPU {
 		o.onCPU = o.cpuShare()
-		p.followOffload(o.onCPU, round.now)
+		stats.followOffload(o.onCPU, round.now)
 	}
 	o.speed = o.expectedSpeed(m, &round.peers, s.loadsInBackground(r), round.now)
 	if s.showsGPU {
 		o.expectSpill(m.neededWindow(o, r))
 	}
-	gap, prefill, c := o.speed.gap, o.speed.prefill, s.conversationOf(round, r)
+
+	// The tokens to process and to generate.
+	c := s.conversationOf(round, r)
 	o.responseTokens = m.expectedTokens(r)
 	bytesPerToken := cmp.Or(m.bytesPerToken, guessBytes)
 	o.promptTokens = int(float64(r.PromptBytes) / bytesPerToken)
 	if s.settings.Load().Affinity && o.warm {
-		o.cachedBytes = p.cachedBytes(r, max(o.Slots.Total, o.model.Slots, p.limit, minKeptPrompts))
+		keptPrompts := max(o.Slots.Total, o.model.Slots, stats.limit, minKeptPrompts)
+		o.cachedBytes = stats.cachedBytes(r, keptPrompts)
 		if c != nil {
 			o.findCached(c, round.now)
 		}
 	}
-	fresh := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
-	// The requests ahead are probably like this one.
-	earlier := work{read: fresh, written: cmp.Or(m.responseTokens, o.responseTokens)}
-	delay := p.delay.expected(round.now)
+	uncachedTokens := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
+
+	// The wait for a slot. The requests ahead are probably like this one.
+	earlier := work{read: uncachedTokens, written: cmp.Or(m.responseTokens, o.responseTokens)}
+	delay := stats.delay.expected(round.now)
 	o.yields = s.queue.yields(r, o.state, round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
-	o.idlePrefill = fresh * prefill
-	o.takeSaved(r, prefill/bytesPerToken)
+
+	// Prefill, generation and the network.
+	prefillPerByte := o.speed.prefill / bytesPerToken
+	idleGeneration := o.responseTokens * o.speed.gap
+	o.idlePrefill = uncachedTokens * o.speed.prefill
+	o.takeSaved(r, prefillPerByte)
 	o.prefill = o.idlePrefill * slowdown
-	o.write = o.responseTokens * gap * slowdown
+	o.write = idleGeneration * slowdown
 	o.penalty += delay + riskCosts*o.Node.Risk*(o.prefill+o.write)
-	load := s.expectedLoad(p, &round.peers, o.model.Size)
 	o.network = s.networkTime(o.Node.ID, r)
+
 	if c != nil {
-		s.estimateStay(round, o, c, pace{read: prefill / bytesPerToken, response: o.responseTokens * gap, slots: o.limit})
+		s.estimateStay(round, o, c, pace{prefill: prefillPerByte, response: idleGeneration, slots: o.limit})
 	}
+	s.estimateLoad(round, o, r)
+}
+
+// estimateLoad adds to an offer the time for loading the model, and for the evictions that the load causes.
+func (s *Scheduler) estimateLoad(round *round, o *offer, r *cluster.Claim) {
+	stats := o.stats
+	load := s.expectedLoad(stats, &round.peers, o.model.Size)
 	if o.warm {
-		if !p.loadingSince.IsZero() {
-			o.load = max(0, load-round.now.Sub(p.loadingSince).Seconds())
+		isLoading := !stats.loadingSince.IsZero()
+		if isLoading {
+			o.load = max(0, load-round.now.Sub(stats.loadingSince).Seconds())
 		}
 		return
 	}
-	if p.size == 0 {
-		p.size = memoryOf(o.model, r.NumCtx)
+	if stats.size == 0 {
+		stats.size = memoryOf(o.model, r.NumCtx)
 	}
 	o.load = load
-	if !s.mayLoad(round, o, r) { // the longer its victims have been in use, the longer they will be
-		o.blocked, o.free, o.trial = o.load+o.eviction+2*round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds(), false, false
+	allowed := s.mayLoad(round, o, r)
+	if allowed {
+		return
 	}
+	// The longer the victims have kept this request waiting, the longer they will probably stay in use.
+	const stillInUseFactor = 2
+	queuedFor := round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds()
+	o.blocked = o.load + o.eviction + stillInUseFactor*queuedFor
+	o.free = false
+	o.trial = false
 }
 
 // expectedTokens returns the probable length of the response to a request.
@@ -179,13 +213,15 @@ func (m *model) expectedTokens(r *cluster.Claim) float64 {
 	return tokens
 }
 
-// networkTime returns the seconds that the link to a node adds to a response. On the local network it is 0, so that noise decides nothing.
+// networkTime returns the seconds that the link to a node adds to a response. It is 0 on the local network, so that noise in
+// the measurements does not decide between nodes.
 func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
 	link := s.deps.Link(id)
 	if !link.Far {
 		return 0
 	}
-	trips, bytes := 1.0, float64(r.PromptBytes+r.ImageBytes)
+	trips := 1.0
+	bytes := float64(r.PromptBytes + r.ImageBytes)
 	if link.Loss != nil { // if any packet is lost, it takes one more round trip
 		const packet = 1400 // bytes
 		trips += min(1, *link.Loss*(1+bytes/packet))
@@ -193,55 +229,87 @@ func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
 	return trips*link.RoundTrip.Seconds() + bytes/cmp.Or(link.Bandwidth, guessBandwidth)
 }
 
-// findSlot decides whether the node has a free slot, or how long the request would wait for one. answer is the time of a mean
-// answer on an otherwise idle node. findSlot returns how many times as long as there the request would take; see speeds.go.
-func (o *offer) findSlot(round *round, r *cluster.Claim, response float64) (slowdown float64) {
-	p, n := o.stats, o.state
-	o.limit, o.busy = p.slots(round.now), p.busy+n.foreign // foreign requests may be for other models, but nobody reports that
-	if p.reported {
-		o.busy = p.busy + p.others
-	}
-	p.told = o.model.Slots
-	told := o.Slots.Total > 0 || p.told > 0
-	if o.Slots.Total > 0 { // all models share them
-		o.limit, o.busy = o.Slots.Total, n.requests()
-	} else if told {
-		o.limit = p.told
-	}
-	accepts := p.accepts(round.now)
-	o.crowded = p.busy >= accepts
-	if o.crowded {
-		round.recheckIn = min(round.recheckIn, p.relaxEvery)
-	}
-	o.limit = min(o.limit, max(accepts, 1))
-	busy := o.busy + round.heldSlots[p]
+// findSlot decides whether the engine has a free slot, or else how long the request would wait for one. meanResponse is the
+// seconds of an average response on an otherwise idle engine. findSlot returns the factor by which concurrent requests would
+// slow this one down; see speeds.go.
+func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (slowdown float64) {
+	stats := o.stats
+	engine := o.state
+	engineReportsLimit := o.countSlots(round)
+	held := round.heldSlots[stats]
+	busy := o.busy + held
 	o.free = busy < o.limit && !o.crowded && !o.awaitsHeartbeat(round)
 	if o.free {
-		return n.slowdown(float64(n.requests() + 1))
+		return engine.slowdown(float64(engine.requests() + 1))
 	}
-	slowdown = n.slowdown(float64(n.requests()))
-	if gained := o.slotsByPausing(r); gained > 0 && busy-gained < o.limit && !o.crowded {
-		o.free, o.wait = true, pausePenalty
+
+	slowdown = engine.slowdown(float64(engine.requests()))
+	pausable := o.slotsByPausing(r)
+	pausingFreesSlot := pausable > 0 && busy-pausable < o.limit
+	if pausingFreesSlot && !o.crowded {
+		o.free = true
+		o.wait = pausePenalty
 		return slowdown
 	}
-	o.wait = response * slowdown * float64(max(busy-o.limit, 0)+1) / float64(o.limit)
-	if p.busy+n.foreign > 0 { // a response that has taken long will probably go on for as long again
-		o.wait = max(o.wait, min(round.now.Sub(p.usedAt), round.now.Sub(n.foreignSince)).Seconds())
+
+	placeInQueue := max(busy-o.limit, 0) + 1
+	o.wait = meanResponse * slowdown * float64(placeInQueue) / float64(o.limit)
+	if stats.busy+engine.foreign > 0 { // a response that has taken long will probably go on for as long again
+		unchangedFor := min(round.now.Sub(stats.usedAt), round.now.Sub(engine.foreignSince))
+		o.wait = max(o.wait, unchangedFor.Seconds())
 	}
 	if o.crowded || o.yields {
 		return slowdown
 	}
+
 	// Each gateway may always have one request on a node, because the engine's own queue is fair between gateways.
 	// Heartbeats can be a second old. If the node is still full, it refuses the request, and reports its next free slot.
-	o.free = len(n.running) == 0 && round.heldSlots[p] == 0 && (!p.full || round.now.Sub(r.Since) >= refusableFor)
+	isOnlyOwnRequest := len(engine.running) == 0 && held == 0
+	nodeMayAccept := !stats.full || round.now.Sub(r.Since) >= refusableFor
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
-	o.free = o.free || r.Unloads && busy == o.limit
-	o.trial = !o.free && !told && o.busy >= o.limit && o.busy < p.maxInFlight() && n.mayTrial(p, round.now)
+	isNextAndUnloads := r.Unloads && busy == o.limit
+	o.free = (isOnlyOwnRequest && nodeMayAccept) || isNextAndUnloads
+
+	needsTrial := !o.free && !engineReportsLimit && o.busy >= o.limit
+	o.trial = needsTrial && o.busy < stats.maxInFlight() && engine.mayTrial(stats, round.now)
 	return slowdown
 }
 
-// backlog returns the seconds by which a request that waits for this engine delays those behind it. That goes on until the engine has a
-// slot to spare again, which takes the longer, the longer it has had none.
+// countSlots sets the offer's busy, limit and crowded. It returns whether the engine reports its concurrency limit, which
+// otherwise has to be learned by trials.
+func (o *offer) countSlots(round *round) (engineReportsLimit bool) {
+	stats := o.stats
+	o.limit = stats.slots(round.now)
+	if stats.reported {
+		o.busy = stats.busy + stats.others
+	} else { // other gateways' requests may be for other models, but nothing reports that
+		o.busy = stats.busy + o.state.foreign
+	}
+
+	stats.told = o.model.Slots
+	modelsShareSlots := o.Slots.Total > 0
+	modelHasOwnSlots := stats.told > 0
+	switch {
+	case modelsShareSlots:
+		o.limit = o.Slots.Total
+		o.busy = o.state.requests()
+	case modelHasOwnSlots:
+		o.limit = stats.told
+	}
+
+	accepts := stats.accepts(round.now)
+	o.crowded = stats.busy >= accepts
+	if o.crowded {
+		round.recheckIn = min(round.recheckIn, stats.relaxEvery)
+	}
+	o.limit = min(o.limit, max(accepts, 1))
+	return modelsShareSlots || modelHasOwnSlots
+}
+
+// backlog returns the seconds by which a request that waits for this engine delays the requests behind it. That delay lasts
+// until the engine has a spare slot again. The longer it has had none, the longer that is expected to take.
 func (o *offer) backlog(now time.Time) float64 {
-	return o.blocked + min(max(now.Sub(o.stats.sparedAt).Seconds()/2, o.wait), 8*o.wait)
+	const maxWaits = 8 // bounds the delay, as a multiple of the request's own wait
+	saturatedFor := now.Sub(o.stats.sparedAt).Seconds()
+	return o.blocked + min(max(saturatedFor/2, o.wait), maxWaits*o.wait)
 }

@@ -17,11 +17,18 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 	round := s.newRound(now)
 	r, round.supposed = s.suppose(r, now)
 	offers, _ := s.offers(round, r, nil)
-	e := cluster.Explanation{Model: r.Model, Policy: string(s.settings.Load().Policy), Candidates: []cluster.Candidate{}, Waiting: len(s.queue.waiters)}
-	if o := s.choose(round, r, now, offers); o != nil {
-		why := s.reasonsFor(round, o, r)
-		e.Chosen, e.Reason = o.Name(), why.Text(o.Name(), 0)
-		if m, _ := o.Model(r.Key()); m.Spread != "" {
+	e := cluster.Explanation{
+		Model:      r.Model,
+		Policy:     string(s.settings.Load().Policy),
+		Candidates: []cluster.Candidate{},
+		Waiting:    len(s.queue.waiters),
+	}
+	chosen := s.choose(round, r, now, offers)
+	if chosen != nil {
+		why := s.reasonsFor(round, chosen, r)
+		e.Chosen = chosen.Name()
+		e.Reason = why.Text(chosen.Name(), 0)
+		if m, _ := chosen.Model(r.Key()); m.Spread != "" {
 			e.Reason = m.Spread
 			if m.CannotRun {
 				e.Chosen = ""
@@ -31,6 +38,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 	if e.Reason == "" {
 		e.Reason = whyNone(round, r, offers)
 	}
+
 	round.heldSlots = nil
 	meant := round.view.Meaning(&r.Request)
 	for _, replica := range round.view.Holders(r.Key()) {
@@ -41,35 +49,70 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 		switch {
 		case why == notServing:
 			why = whyNotServing(o.Target)
-		case why != "" || o.Name() == e.Chosen:
-		case meant.Fit(replica, &r.Request) == cluster.StandsIn:
-			why = standsIn
-		case o.Engine.Condition == cluster.EngineSilent:
-			why = "its engine is not responding, so it is used only as a last resort"
-		case o.Node.Condition != cluster.Alive:
-			why = "it has missed recent heartbeats"
-		case o.ejectedFor > 0:
-			why = "it recently failed or rejected requests, so it is skipped for " + o.ejectedFor.Round(time.Second).String()
-		case !s.model(r.Key()).mayFit(&o, r):
-			why = "its context window may be too small for the prompt"
+		case why == "" && o.Name() != e.Chosen:
+			why = s.whyPassedOver(&o, r, meant.Fit(replica, &r.Request))
 		}
-		if s.estimate(round, &o, r); o.blocked > 0 && why == "" {
+		s.estimate(round, &o, r)
+		if o.blocked > 0 && why == "" {
 			why = "loading the model here would evict models that are in use"
 		}
-		e.Candidates = append(e.Candidates, cluster.Candidate{
-			Node: o.Node.Name, Engine: o.ID().Name, Why: why, Loaded: replica.Loaded != nil, Fits: fits,
-			Context: o.window.stays, MaxContext: o.window.tokens,
-			Busy: o.busy, Slots: o.limit, Ejected: o.ejectedFor.String(),
-			Score: durationText(o.total()), Wait: durationText(o.wait + o.blocked), Load: durationText(o.load), Evicts: durationText(o.eviction),
-			Prefill: durationText(o.prefill), Write: durationText(o.write), Network: durationText(o.network),
-			Link: s.deps.Link(o.Node.ID).RoundTrip.Round(time.Microsecond).String(), Risk: o.risk(),
-			PromptTokens: o.promptTokens, CachedTokens: int(float64(o.cachedBytes) / float64(max(r.PromptBytes, 1)) * float64(o.promptTokens)),
-			Learned: cluster.Learned{Load: durationText(o.stats.loadTime), Prefill: perSecond(o.stats.prefill), Gap: durationText(o.stats.gap), Output: s.model(r.Key()).responseTokens},
-		})
+		candidate := s.candidateOf(&o, r)
+		candidate.Why = why
+		candidate.Loaded = replica.Loaded != nil
+		candidate.Fits = fits
+		e.Candidates = append(e.Candidates, candidate)
 		s.explainHome(&e, &o, r, now)
 	}
 	s.explainFallbacks(&e, r, now)
 	return e
+}
+
+// whyPassedOver returns why a replica that could serve the request is avoided whatever its times, or "" if it is not.
+func (s *Scheduler) whyPassedOver(o *offer, r *cluster.Claim, fit cluster.Fit) string {
+	switch {
+	case fit == cluster.StandsIn:
+		return standsIn
+	case o.Engine.Condition == cluster.EngineSilent:
+		return "its engine is not responding, so it is used only as a last resort"
+	case o.Node.Condition != cluster.Alive:
+		return "it has missed recent heartbeats"
+	case o.ejectedFor > 0:
+		return "it recently failed or rejected requests, so it is skipped for " + o.ejectedFor.Round(time.Second).String()
+	case !s.model(r.Key()).mayFit(o, r):
+		return "its context window may be too small for the prompt"
+	}
+	return ""
+}
+
+// candidateOf returns the figures of an estimated offer, as an explanation shows them.
+func (s *Scheduler) candidateOf(o *offer, r *cluster.Claim) cluster.Candidate {
+	cachedShare := float64(o.cachedBytes) / float64(max(r.PromptBytes, 1))
+	return cluster.Candidate{
+		Node:         o.Node.Name,
+		Engine:       o.ID().Name,
+		Context:      o.window.stays,
+		MaxContext:   o.window.tokens,
+		Busy:         o.busy,
+		Slots:        o.limit,
+		Ejected:      o.ejectedFor.String(),
+		Score:        durationText(o.total()),
+		Wait:         durationText(o.wait + o.blocked),
+		Load:         durationText(o.load),
+		Evicts:       durationText(o.eviction),
+		Prefill:      durationText(o.prefill),
+		Write:        durationText(o.write),
+		Network:      durationText(o.network),
+		Link:         s.deps.Link(o.Node.ID).RoundTrip.Round(time.Microsecond).String(),
+		Risk:         o.risk(),
+		PromptTokens: o.promptTokens,
+		CachedTokens: int(cachedShare * float64(o.promptTokens)),
+		Learned: cluster.Learned{
+			Load:    durationText(o.stats.loadTime),
+			Prefill: perSecond(o.stats.prefill),
+			Gap:     durationText(o.stats.gap),
+			Output:  s.model(r.Key()).responseTokens,
+		},
+	}
 }
 
 // risk returns the share by which the penalty raises the other parts of an offer's time.
@@ -81,21 +124,23 @@ func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Claim) clu
 	if taken.state == nil {
 		c.Holders = 0 // the request needs no holder of the model
 	}
-	if talk := s.conversationOf(round, r); talk != nil && taken.state != nil {
-		c.Home = whyHome(round, talk, taken)
+	if session := s.conversationOf(round, r); session != nil && taken.state != nil {
+		c.Home = whyHome(round, session, taken)
 	}
 	c.Home = cmp.Or(taken.invests, c.Home)
 	free := quickest(round.able, func(o *offer) bool { return o.Target != taken.Target && o.free })
 	if free != nil && taken.prefill+taken.write > 0 {
 		c.Faster = (free.load + free.prefill + free.write) / (taken.load + taken.prefill + taken.write)
-		if taken.stats.gap == 0 && free.stats.gap > 0 && free.warm && free.busy == 0 {
+		otherIsReady := free.warm && free.busy == 0
+		onlyOtherIsMeasured := taken.stats.gap == 0 && free.stats.gap > 0
+		if otherIsReady && onlyOtherIsMeasured {
 			c.Home = cmp.Or(c.Home, "its speed is not measured yet, and it may be the fastest node")
 		}
 	}
 	return c
 }
 
-// whyNone returns the reason why choose has taken no offer, or one without reasons.
+// whyNone explains a request for which choose has taken no offer, or has taken one for which reasonsFor has no reason.
 func whyNone(round *round, r *cluster.Claim, offers []offer) string {
 	switch {
 	case inCloud(round.view, r):
@@ -105,7 +150,8 @@ func whyNone(round *round, r *cluster.Claim, offers []offer) string {
 	case len(offers) == 0:
 		return "no node with the model is available now"
 	}
-	best, because := quickest(offers, nil), ""
+	best := quickest(offers, nil)
+	because := ""
 	if c := round.supposed; c != nil {
 		best = cheapest(offers, round.now)
 		because = ": " + whyHome(round, c, best)
@@ -134,9 +180,13 @@ func whyNotServing(t cluster.Target) string {
 	return "its engine is " + string(t.Engine.Condition)
 }
 
-func duration(seconds float64) time.Duration { return time.Duration(min(seconds, 1e9) * 1e9) }
+// duration converts seconds to a Duration, which it bounds so that it cannot overflow.
+func duration(seconds float64) time.Duration {
+	const maxSeconds = 1e9
+	return time.Duration(min(seconds, maxSeconds) * float64(time.Second))
+}
 
-// roughly returns a time for users.
+// roughly rounds seconds to a human-readable duration.
 func roughly(seconds float64) time.Duration { return duration(seconds).Round(100 * time.Millisecond) }
 
 func durationText(seconds float64) string { return duration(seconds).Round(time.Microsecond).String() }

@@ -12,8 +12,8 @@ import (
 // maxExplained is the number of conversations of each engine that an explanation lists.
 const maxExplained = 16
 
-// suppose returns the request that Explain was asked about, and a copy of its conversation after this turn. Only what the caller has sent
-// before counts as cached. Otherwise an explanation would show what others wrote.
+// suppose returns the request that Explain was asked about, and a copy of its conversation after this turn. Only what the same
+// caller has sent before counts as cached. Otherwise an explanation would reveal what other users have sent.
 func (s *Scheduler) suppose(asked *cluster.Claim, now time.Time) (*cluster.Claim, *conversation) {
 	r := *asked
 	r.Prefix = nil
@@ -35,10 +35,11 @@ func (s *Scheduler) suppose(asked *cluster.Claim, now time.Time) (*cluster.Claim
 	return &r, &next
 }
 
-// explainHome adds to an explanation which conversations live in the engine of its last candidate.
+// explainHome adds to an explanation the conversations that have affinity to the engine of its last candidate.
 func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Claim, now time.Time) {
-	h, perToken := o.stats.home, cmp.Or(s.model(r.Key()).bytesPerToken, guessBytes)
-	candidate, listed := &e.Candidates[len(e.Candidates)-1], 0
+	h := o.stats.home
+	perToken := cmp.Or(s.model(r.Key()).bytesPerToken, guessBytes)
+	candidate := &e.Candidates[len(e.Candidates)-1]
 	candidate.Learned.Keeps = int(h.size(now) / perToken)
 	if o.later != 0 {
 		candidate.Later = durationText(o.later)
@@ -47,18 +48,27 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Cla
 		candidate.Restores = fmt.Sprintf("about %d tokens from the persistent KV cache on %s, in %v",
 			int(float64(saved.Bytes)/perToken), s.view.NameOrID(saved.From), saved.Takes.Round(time.Millisecond))
 	}
+	listed := 0
 	for _, c := range slices.Backward(h.residents) {
-		if ended := c.turns == 1 || now.Sub(c.idleSince) > keepAlive; ended && !c.isBusy(now) {
+		mayHaveEnded := c.turns == 1 || now.Sub(c.idleSince) > keepAlive
+		if mayHaveEnded && !c.isBusy(now) {
 			continue
 		}
-		if listed++; listed > maxExplained {
+		listed++
+		if listed > maxExplained {
 			break
 		}
 		why := cmp.Or(c.why, "the session's first request was routed there")
 		if !c.own {
 			why = "the session's last request was routed by another entry node, which knows the reason"
 		}
-		shown := cluster.Conversation{Node: candidate.Node, Engine: candidate.Engine, Turns: c.turns, Tokens: int(float64(c.bytes) / perToken), Why: why}
+		shown := cluster.Conversation{
+			Node:   candidate.Node,
+			Engine: candidate.Engine,
+			Turns:  c.turns,
+			Tokens: int(float64(c.bytes) / perToken),
+			Why:    why,
+		}
 		if c.restored != nil {
 			shown.Restored = c.restored.Text()
 		}

@@ -21,44 +21,58 @@ const (
 	noWeight    = "its weight is 0"
 )
 
-// holderOffers appends an offer without times for each holder that can serve the request now, and sets round.sleepers. later says that
-// another holder may be able to soon. Other versions of the model make offers only if the chosen one cannot answer.
+// holderOffers appends an offer without times for each holder that can serve the request now, and sets round.sleepers. later
+// reports that another holder may be able to serve it soon. Other versions of the model make offers only if the chosen version
+// cannot serve it.
 func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tried []cluster.EngineID) (_ []offer, later bool) {
-	holders, meant, coming := round.view.Holders(r.Key()), round.view.Meaning(&r.Request), false
-	for _, wanted := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
+	const failingPenalty = 8 // outweighs all that newOffer adds to a rank
+	holders := round.view.Holders(r.Key())
+	meant := round.view.Meaning(&r.Request)
+	isRetry := len(tried) > 0
+	holderIsComing := false
+	for _, fit := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
 		for i := range holders {
-			if meant.Fit(holders[i], &r.Request) != wanted {
+			if meant.Fit(holders[i], &r.Request) != fit {
 				continue
 			}
-			switch replica := holders[i]; s.whyUnfit(replica, r, tried, meant) {
+			replica := holders[i]
+			switch s.whyUnfit(replica, r, tried, meant) {
 			case "":
 				o := s.newOffer(round, replica, r)
-				if len(tried) > 0 && saysItFails(replica.Target, r.Key()) { // only first attempts find out whether the model works there again
-					o.rank -= 8
+				if isRetry && saysItFails(replica.Target, r.Key()) { // only first attempts find out whether the model works there again
+					o.rank -= failingPenalty
 				}
 				all = append(all, o)
 			case notServing:
-				later, coming = later || servesSoon(replica.Target), coming || isComing(replica.Target)
-				if n := replica.Node; n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active {
+				later = later || servesSoon(replica.Target)
+				holderIsComing = holderIsComing || isComing(replica.Target)
+				n := replica.Node
+				maySleep := n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active
+				if maySleep {
 					round.sleepers = append(round.sleepers, replica)
 				}
 			}
 		}
-		// A hedge runs beside an attempt that may only be slow.
-		if len(all) > 0 || r.Purpose == cluster.ForHedge || coming && r.Infers && r.Purpose != cluster.ForTakeover {
+		// A hedge uses no other version, because it runs beside an attempt that may only be slow.
+		isHedge := r.Purpose == cluster.ForHedge
+		waitsForHolder := holderIsComing && r.Infers && r.Purpose != cluster.ForTakeover
+		if len(all) > 0 || isHedge || waitsForHolder {
 			break
 		}
 	}
 	return all, later
 }
 
-// isComing reports whether an engine that does not serve is on its way, and nothing is wrong with it: its machine can be woken, or it
-// starts and has not crashed.
+// isComing reports whether an engine that does not serve yet is healthy and on its way: its machine can be woken, or it is
+// starting and has not crashed.
 func isComing(t cluster.Target) bool {
 	if t.Node.State != cluster.Active {
 		return false
 	}
-	return t.Node.Wakeable() || servesSoon(t) && (t.Engine.Cause == cluster.CauseStarting || t.Engine.Cause == cluster.CauseNotAsked)
+	if t.Node.Wakeable() {
+		return true
+	}
+	return servesSoon(t) && (t.Engine.Cause == cluster.CauseStarting || t.Engine.Cause == cluster.CauseNotAsked)
 }
 
 // whyUnfit returns the reason why a replica cannot serve the request, or "". A replica that only stands in is fit.
@@ -77,15 +91,21 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Claim, tried []
 		return otherLabels
 	case r.MinContext > 0 && s.hasLessContext(replica, r):
 		return lessContext
-	case r.Infers && r.Purpose != cluster.ForTakeover && s.settings.Load().Policy == Weighted && s.nodeWeight(n) == 0:
+	case s.isExcludedByWeight(n, r):
 		return noWeight
-	case !replica.Serves(): // the last case, because offers waits for a node for which this is the only reason
+	case !replica.Serves(): // this must come last, because a request waits for a node that is unfit for this reason alone
 		return notServing
 	}
 	return ""
 }
 
-// hasLessContext reports whether the request would have less than its MinContext on the node.
+// isExcludedByWeight reports whether the weighted policy keeps the request off a node. A node with weight 0 may still resume a response.
+func (s *Scheduler) isExcludedByWeight(n *cluster.Node, r *cluster.Claim) bool {
+	isNewInference := r.Infers && r.Purpose != cluster.ForTakeover
+	return isNewInference && s.settings.Load().Policy == Weighted && s.nodeWeight(n) == 0
+}
+
+// hasLessContext reports whether the request would get a smaller context window than its MinContext on the node.
 func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bool {
 	o := offer{Target: replica.Target, model: replica.Model, stats: s.engineState(replica.ID()).statsOf(r.Key())}
 	context := cmp.Or(windowOf(&o, r, time.Now()).tokens, o.stats.defaultCtx)
@@ -115,5 +135,6 @@ func (p *modelStats) sameRunner(context, defaultContext int, r *cluster.Claim) b
 	case r.NumCtx > 0:
 		return context == 0 || r.NumCtx == context
 	}
-	return !p.runnerKnown || p.numCtx == 0 || context == cmp.Or(defaultContext, p.defaultCtx)
+	loadedWithDefault := !p.runnerKnown || p.numCtx == 0
+	return loadedWithDefault || context == cmp.Or(defaultContext, p.defaultCtx)
 }

@@ -12,15 +12,22 @@ import (
 // keepAlive is how long Ollama keeps an idle model loaded by default.
 const keepAlive = 5 * time.Minute
 
-// withOnCPU returns how many times as long a model takes with that share of it on the CPU. These are rough guesses: generation depends
-// on the memory's bandwidth, and prefill on the power to compute.
-func withOnCPU(share float64) speed { return speed{1 + 7*share, 1 + 29*share} }
+// withOnCPU returns the factors by which a model is slower with the given share of it on the CPU. These are rough guesses:
+// generation is bound by memory bandwidth, and prefill by compute.
+func withOnCPU(share float64) speed {
+	const (
+		// The extra time on the CPU alone, as a multiple of the time on the GPU.
+		extraGeneration = 7
+		extraPrefill    = 29
+	)
+	return speed{gap: 1 + extraGeneration*share, prefill: 1 + extraPrefill*share}
+}
 
 // CPUSlowdown is the part of withOnCPU that applies to generation.
 func CPUSlowdown(share float64) float64 { return withOnCPU(share).gap }
 
-// showsGPU reports whether the node's system shows an accelerator that the engine uses. If only an engine has shown one,
-// the other nodes' systems may hide theirs too.
+// showsGPU reports whether the node's operating system shows an accelerator that the engine uses. An accelerator that only the
+// engine has reported does not count, because the other nodes' systems may then hide theirs too.
 func showsGPU(n *cluster.Machine) bool {
 	named := func(a cluster.Accelerator) bool { return a.Maker != "" }
 	return n.Accelerated() && (n.Room == nil || slices.ContainsFunc(n.Accelerators, named))
@@ -29,46 +36,62 @@ func showsGPU(n *cluster.Machine) bool {
 // cpuShare returns how much of the model runs on the CPU, or would. An unknown machine counts as a GPU.
 func (o *offer) cpuShare() float64 {
 	if l := o.stats.loaded; l != nil && l.Size > 0 {
-		return 1 - min(1, max(0, float64(l.VRAM)/float64(l.Size)))
+		onGPU := float64(l.VRAM) / float64(l.Size)
+		return 1 - min(1, max(0, onGPU))
 	}
 	return o.cpuShareOf(memoryOf(o.model, o.model.Context))
 }
 
+// cpuShareOf returns the share of a model of the given size that would not fit into VRAM, or 0 if that is unknown.
 func (o *offer) cpuShareOf(bytes int64) float64 {
-	if n := o.Machine(); n.Room != nil && o.Engine.Can().TellsSizes && o.model.Spread == "" {
-		if share, known := n.FastShare(bytes); known {
-			return 1 - share
-		}
+	machine := o.Machine()
+	canEstimate := machine.Room != nil && o.Engine.Can().TellsSizes && o.model.Spread == ""
+	if !canEstimate {
+		return 0
 	}
-	return 0
+	onGPU, known := machine.FastShare(bytes)
+	if !known {
+		return 0
+	}
+	return 1 - onGPU
 }
 
-// expectSpill lowers the offer's speed if a window of so many tokens would move more of the model to the CPU.
+// expectSpill lowers the offer's speed if a context window of the given size would move more of the model to the CPU.
 func (o *offer) expectSpill(tokens int) {
-	p, f := o.stats, o.model.Footprint
+	p := o.stats
+	footprint := o.model.Footprint
 	usual, largest := o.replica().Window()
 	if usual == 0 { // the node has measured nothing yet
-		usual, largest = cluster.UsualContext, cluster.UsualContext
+		usual = cluster.UsualContext
+		largest = cluster.UsualContext
 	}
-	if f == nil || tokens <= largest || p.loaded != nil && tokens <= p.loaded.ContextLength {
+	fitsLoadedWindow := p.loaded != nil && tokens <= p.loaded.ContextLength
+	if footprint == nil || tokens <= largest || fitsLoadedWindow {
 		return
 	}
-	grown := cluster.Footprint{Weights: memoryOf(o.model, usual), PerToken: cmp.Or(f.PerLaterToken, f.PerToken)}
-	share, before := o.cpuShareOf(grown.Memory(tokens-usual)), o.onCPU
+	grown := cluster.Footprint{Weights: memoryOf(o.model, usual), PerToken: cmp.Or(footprint.PerLaterToken, footprint.PerToken)}
+	shareAfter := o.cpuShareOf(grown.Memory(tokens - usual))
+	shareBefore := o.onCPU
 	if p.speed.isKnown() {
-		before = p.onCPU
+		shareBefore = p.onCPU
 	}
-	if share > before {
-		from, to := withOnCPU(before), withOnCPU(share)
-		o.speed, o.onCPU = o.speed.times(speed{to.gap / from.gap, to.prefill / from.prefill}), share
+	if shareAfter > shareBefore {
+		from := withOnCPU(shareBefore)
+		to := withOnCPU(shareAfter)
+		o.speed = o.speed.times(speed{gap: to.gap / from.gap, prefill: to.prefill / from.prefill})
+		o.onCPU = shareAfter
 	}
 }
 
 // followOffload forgets the speed if the model has moved between GPU and CPU, or will at its next load. A model that did not fit into
 // VRAM is expected not to fit for some minutes.
 func (p *modelStats) followOffload(onCPU float64, now time.Time) {
-	sure := p.loaded != nil || onCPU == 1 || onCPU == 0 && now.Sub(p.usedAt) > keepAlive
-	if sure && p.speed.isKnown() && math.Abs(onCPU-p.onCPU) >= 0.05 {
-		p.speed, p.onCPU = speed{}, onCPU
+	const leastChange = 0.05 // of the share on the CPU
+	fitsAgain := onCPU == 0 && now.Sub(p.usedAt) > keepAlive
+	isCertain := p.loaded != nil || onCPU == 1 || fitsAgain
+	hasMoved := math.Abs(onCPU-p.onCPU) >= leastChange
+	if isCertain && p.speed.isKnown() && hasMoved {
+		p.speed = speed{}
+		p.onCPU = onCPU
 	}
 }

@@ -7,16 +7,19 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A turn of a conversation does not go where its own response would come first. That engine may have to read the whole prompt, keep
-// others waiting meanwhile, and push their prompts out of its cache. So an offer also counts what the conversation costs all of
-// the engine's conversations in their next turns.
+// This file implements session affinity. A conversation's home is the engine that holds its KV cache.
+//
+// A turn does not simply go where its own response would be complete first. That engine may have to process the whole prompt,
+// keep others waiting meanwhile, and evict their prompts from its cache. So an offer also counts what the conversation costs all
+// of the engine's conversations in their next turns.
 
 const (
 	// horizon is the number of turns for which a conversation is expected to go on.
 	horizon = 8
 	// ahead is the number of turns by which prompts will have grown, on average, within the horizon.
 	ahead = horizon / 2
-	// patience is the number of responses that a reading may take until its time counts double. A long wait is worse than several short ones.
+	// patience is the length of a prefill, in responses, at which its time counts double. One long wait is worse than several
+	// short ones.
 	patience = 12
 	// blur is the share by which the size of a cache may differ from the learned one.
 	blur = 0.15
@@ -26,10 +29,10 @@ const (
 	swampedAbove = 64
 )
 
-// home is a model in an engine, as the place of conversations.
+// home is one model on one engine, as the target of session affinity.
 type home struct {
 	place     uint32
-	residents []*conversation
+	residents []*conversation // those that have affinity to it
 	keeping
 
 	stats *modelStats // nil if the home is only known from notes
@@ -50,7 +53,7 @@ func (all *conversations) homeAt(place uint32) *home {
 	return h
 }
 
-// tenant is a conversation in the estimate for one engine.
+// tenant is a conversation, as it counts in the estimate for one engine.
 type tenant struct {
 	*conversation
 	weight float64 // see presence
@@ -60,79 +63,92 @@ type tenant struct {
 
 // pace is how fast an otherwise idle engine serves turns.
 type pace struct {
-	read     float64 // seconds for a byte of a prompt
-	response float64 // seconds to write a mean answer
+	prefill  float64 // seconds to process a byte of a prompt
+	response float64 // seconds to generate an average response
 	slots    int
-	keeps    float64 // bytes; 0 means unknown
+	keeps    float64 // the size of the KV cache, in bytes of prompts; 0 means unknown
 }
 
 // stay is the part of an offer that only turns of conversations have.
 type stay struct {
-	isHome    bool
-	settles   bool    // chosen as a home, so the node must not refuse the request for want of a slot
-	lostBytes int     // of the prompt, which the engine has read, but probably dropped
-	overfull  bool    // the engine cannot keep the prompts of all of them and this one
-	later     float64 // seconds that this stay adds to the next turns of all of them, this one included
+	isHome    bool    // the conversation has affinity to this engine
+	settles   bool    // it is chosen as the home, so the node must not refuse the request for lack of a slot
+	lostBytes int     // the part of the prompt that the engine has processed, but probably dropped
+	overfull  bool    // the KV cache cannot hold the prompts of the engine's conversations and this one
+	later     float64 // seconds that this conversation adds to the next turns of all conversations there, its own included
 }
 
-// cost is the time that an offer costs everybody.
+// cost is the time that an offer costs this request and the next turns of all conversations.
 func (o *offer) cost() float64 { return o.total() + o.later }
 
-// estimateStay adds to an offer what it costs if the conversation lives there.
+// estimateStay adds to an offer what the next turns will cost if its engine is the conversation's home.
 func (s *Scheduler) estimateStay(round *round, o *offer, c *conversation, at pace) {
-	all, h := &s.conversations, o.stats.home
+	const (
+		overfullAbove = 0.5  // share of turns that miss the cache
+		leastResponse = 1e-3 // seconds; avoids a division by zero
+	)
+	h := o.stats.home
 	o.isHome = c.home == h
 	if !s.needsHome(c, round.now) {
 		return
 	}
 	at.keeps = h.size(round.now)
-	tenants, company := make([]tenant, 0, 16), 0.0
+	tenants := make([]tenant, 0, 16)
+	othersWeight := 0.0
 	for _, other := range h.residents {
+		// The same caller has moved on from that prompt after a single turn.
 		leftBehind := other.turns == 1 && other.caller == c.caller && !other.isBusy(round.now)
-		if weight := all.presence(other, round.now); other.id != c.id && !leftBehind && weight > leastPresence {
+		if other.id == c.id || leftBehind {
+			continue
+		}
+		weight := s.conversations.presence(other, round.now)
+		if weight > leastPresence {
 			tenants = append(tenants, tenant{conversation: other, weight: weight})
-			company += weight
+			othersWeight += weight
 		}
 	}
 	without, _ := at.turnTimes(tenants)
 	tenants = append(tenants, tenant{conversation: c, weight: 1})
 	with, misses := at.turnTimes(tenants)
 
-	turns := horizon * min(1, longPause/max(c.pause, 1))
-	o.overfull = misses > 0.5
-	delay := o.idlePrefill * company // the others wait while the engine reads
+	turns := horizon * c.activity()
+	o.overfull = misses > overfullAbove
+	delay := o.idlePrefill * othersWeight // the others wait during the prefill
 	if c.turns > 1 {
-		delay += o.idlePrefill * o.idlePrefill / (patience * max(at.response, 1e-3))
+		delay += o.idlePrefill * o.idlePrefill / (patience * max(at.response, leastResponse))
 	}
 	o.later = turns*(with-without) + delay
 }
 
-// turnTimes returns the sum of the seconds that one turn of each tenant takes, with the waits for each other. misses is the share of
-// turns that find their prompt gone from the cache. The method is mean value analysis (Schweitzer, 1979).
+// turnTimes returns the sum of the seconds that one turn of each tenant takes, including their waits for each other. misses is the
+// share of turns that find their prompt gone from the cache. The method is mean value analysis (Schweitzer, 1979).
 func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
-	bytes := 0.0
+	const iterations = 3
+	promptBytes := 0.0
 	for _, t := range tenants {
-		bytes += t.weight * (float64(t.bytes) + ahead*t.growth)
+		promptBytes += t.weight * (float64(t.bytes) + ahead*t.growth)
 	}
-	if at.keeps > 0 {
-		misses = min(1, max(0, (bytes/at.keeps-1+blur)/(2*blur)))
+	if at.keeps > 0 { // misses rises from 0 to 1 while the prompts grow from 1-blur to 1+blur times the cache's size
+		misses = min(1, max(0, (promptBytes/at.keeps-1+blur)/(2*blur)))
 	}
 	for i := range tenants {
 		t := &tenants[i]
-		t.work = at.response + at.read*(t.growth+misses*float64(max(t.bytes-t.shared, 0)))
+		uncachedBytes := t.growth + misses*float64(max(t.bytes-t.shared, 0))
+		t.work = at.response + at.prefill*uncachedBytes
 		t.inside = t.work / (t.work + t.pause)
 	}
-	for range 3 {
-		var work, count float64
+	for range iterations {
+		var workInside, turnsInside float64 // what the engine holds on average
 		for _, t := range tenants {
-			work, count = work+t.weight*t.inside*t.work, count+t.weight*t.inside
+			workInside += t.weight * t.inside * t.work
+			turnsInside += t.weight * t.inside
 		}
 		sum = 0
 		for i := range tenants {
 			t := &tenants[i]
-			own := t.weight * t.inside
-			together := min(1+count-own, float64(at.slots))
-			took := (t.work + work - own*t.work) / math.Sqrt(together) // see guessContention
+			ownInside := t.weight * t.inside
+			concurrent := min(1+turnsInside-ownInside, float64(at.slots))
+			took := (t.work + workInside - ownInside*t.work) / math.Sqrt(concurrent) // see guessContention
 			t.inside = took / (took + t.pause)
 			sum += t.weight * took
 		}
@@ -140,8 +156,8 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 	return sum, misses
 }
 
-// chooseHome returns the offer that a turn of a conversation should take now, or nil if it should wait. decided is false if the turn
-// should go as a single request does.
+// chooseHome returns the offer that a turn of a conversation should take now, or nil if it should wait. decided is false if
+// session affinity does not apply, and the turn should be routed like a single request.
 func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (taken *offer, decided bool) {
 	c := s.conversationOf(round, r)
 	if !r.Waits() || !s.needsHome(c, round.now) {
@@ -159,7 +175,7 @@ func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (
 	return nil, true
 }
 
-// needsHome reports whether a request's next turns count in its placement. c is nil for a single request.
+// needsHome reports whether a request's next turns count in its routing. c is nil for a single request.
 func (s *Scheduler) needsHome(c *conversation, now time.Time) bool {
 	return c != nil && len(s.queue.waiters) <= swampedAbove && s.conversations.goesOn(c, now)
 }
@@ -169,20 +185,24 @@ func (s *Scheduler) needsHome(c *conversation, now time.Time) bool {
 func (o *offer) mayQueue(round *round) bool {
 	shared := o.state.foreign > 0
 	for _, a := range o.state.running {
-		if !a.foreign && a.beganAt.IsZero() {
+		ownIsWaiting := !a.foreign && a.beganAt.IsZero()
+		if ownIsWaiting {
 			return false
 		}
 		shared = shared || a.foreign
 	}
-	return shared && o.warm && !o.crowded && !o.yields && round.heldSlots[o.stats] == 0
+	acceptsMore := !o.crowded && !o.yields
+	return shared && o.warm && acceptsMore && round.heldSlots[o.stats] == 0
 }
 
-// cheapest returns the offer that costs everybody least. A conversation that can stay at home does not move to an engine on trial.
+// cheapest returns the offer with the lowest cost. If the conversation's home has made an offer, the conversation moves neither
+// to a busy engine of unknown speed, nor for a small gain that depends on a KV cache file.
 func cheapest(offers []offer, now time.Time) (best *offer) {
 	home := quickest(offers, func(o *offer) bool { return o.isHome })
 	for i := range offers {
 		o := &offers[i]
-		if home != nil && !o.isHome && (o.isOnTrial(now) || o.isNeedlessMove(home)) {
+		leavesHome := home != nil && !o.isHome
+		if leavesHome && (o.isBusyAndUnmeasured(now) || o.isNeedlessMove(home)) {
 			continue
 		}
 		if best == nil || o.cost() < best.cost() {
@@ -192,15 +212,16 @@ func cheapest(offers []offer, now time.Time) (best *offer) {
 	return best
 }
 
-// isNeedlessMove reports whether an offer would fetch a file for a small gain, although the home could answer at once. A file makes a
-// move seem nearly free, and the measured speeds of equal machines always differ a little.
+// isNeedlessMove reports whether an offer would restore a KV cache file for a small gain, although the home could respond at once.
+// Such a file makes a move seem nearly free, and the measured speeds of equal machines always differ a little.
 func (o *offer) isNeedlessMove(home *offer) bool {
 	const leastGain = 0.25
-	return o.restores != nil && home.free && home.warm && o.cost() > (1-leastGain)*home.cost()
+	homeIsReady := home.free && home.warm
+	return o.restores != nil && homeIsReady && o.cost() > (1-leastGain)*home.cost()
 }
 
-// isOnTrial reports whether an engine is busy, and no gateway knows yet how fast it reads. It may need minutes for a prompt.
-func (o *offer) isOnTrial(now time.Time) bool {
+// isBusyAndUnmeasured reports whether an engine is busy, and no gateway knows its prefill speed yet. It may need minutes for a prompt.
+func (o *offer) isBusyAndUnmeasured(now time.Time) bool {
 	return o.busy > 0 && o.stats.measured(now).prefill == 0
 }
 
@@ -225,11 +246,12 @@ func (s *Scheduler) settle(round *round, a *attempt, o *offer) {
 		return
 	}
 	if c.turns == 1 {
-		for i := range round.able { // such as the prompt from which this one forks
+		for i := range round.able { // what any engine has cached is shared, such as the prompt from which this one forks
 			c.shared = max(c.shared, round.able[i].cachedBytes)
 		}
 	}
-	c.why, h.name = whyHome(round, c, o), o.Name()
+	c.why = whyHome(round, c, o)
+	h.name = o.Name()
 	c.cached = o.cachedBytes
 	c.moveTo(h)
 	s.conversations.noteChange(c, round.now)

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The best engine for one request is not always the best for those that follow. So an engine that is passed over earns credit, in seconds,
-// and loads the model once that repays the load. This is the ski rental rule (Karlin et al., 1988).
+// The best engine for one request is not always the best for those that follow. So an engine that is passed over earns credit,
+// in seconds, and loads the model once that credit repays the load. This is the ski rental rule (Karlin et al., 1988).
 
 // followers is the number of requests that are expected to follow one that finds its model loaded nowhere.
 const followers = 4
@@ -25,69 +25,91 @@ func (c *credit) worthNow(now time.Time) float64 { return fade(c.worth, c.worthA
 
 func (c *credit) earn(seconds float64, now time.Time) {
 	if seconds > 0 {
-		c.worth, c.worthAt = c.worthNow(now)+seconds, now
+		c.worth = c.worthNow(now) + seconds
+		c.worthAt = now
 	}
 }
 
-// earnCredit credits all engines for a request that has taken an offer.
+// earnCredit updates the credit of all engines after a request has taken an offer. An engine without the model loaded earns the
+// time that it would have saved. The chosen engine earns the time that it saves over the next best one.
 func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
 	now := round.now
-	if round.peers.measured == 0 { // guesses earn nothing
+	if round.peers.measured == 0 { // all speeds are guesses, which justify no load
 		return
 	}
-	took, nextBest := taken.recurring()+now.Sub(cmp.Or(r.Queued, now)).Seconds(), math.Inf(1)
+	took := taken.recurring() + now.Sub(cmp.Or(r.Queued, now)).Seconds()
+	// Such a load serves the demand for which the other engines have collected their credit.
+	loadMeetsDemand := !taken.warm && (taken.invests != "" || taken.eviction == 0)
+	nextBest := math.Inf(1)
 	for i := range round.able {
 		o := &round.able[i]
 		if o.stats == taken.stats {
 			continue
 		}
 		nextBest = min(nextBest, o.recurring())
-		switch {
-		case o.warm:
-		case !taken.warm && (taken.invests != "" || taken.eviction == 0): // this load takes the demand that the others have counted too
+		if o.warm {
+			continue
+		}
+		if loadMeetsDemand {
 			o.stats.worth = 0
-		default:
+		} else {
 			o.stats.earn(took-o.onceLoaded(), now)
 		}
 	}
-	taken.stats.earn(min(nextBest-taken.onceLoaded(), taken.onceLoaded()+cmp.Or(taken.stats.loadTime, guessLoad)), now)
+	saved := nextBest - taken.onceLoaded()
+	coldResponse := taken.onceLoaded() + cmp.Or(taken.stats.loadTime, guessLoad)
+	taken.stats.earn(min(saved, coldResponse), now)
 }
 
-// invest returns the offer whose credit exceeds by most what it costs beyond the best one, or else the best one.
+// invest looks for an offer that costs more than best now, but saves the next requests more than that difference. It returns
+// the one with the largest gain, or best if there is none.
 func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best *offer) *offer {
-	if r.Purpose != cluster.ForFirstAttempt || r.Loads || r.Unloads || r.Piece || r.Priority > cluster.Normal {
+	isOrdinary := !r.Loads && !r.Unloads && !r.Piece
+	if r.Purpose != cluster.ForFirstAttempt || !isOrdinary || r.Priority > cluster.Normal {
 		return best
 	}
-	canWait := best.warm && best.free && s.loadsInBackground(r)
-	taken, most := best, 0.0
+	prefersBackgroundLoad := best.warm && best.free && s.loadsInBackground(r)
+	taken := best
+	largestGain := 0.0
 	for i := range offers {
 		o := &offers[i]
-		if o == best || !o.free || o.wait > 0 || o.disturbs && !best.disturbs {
+		mustWait := !o.free || o.wait > 0
+		disturbsMore := o.disturbs && !best.disturbs
+		if o == best || mustWait || disturbsMore {
 			continue
 		}
-		if canWait && (o.warm || o.takesBackgroundWork(round.now) && !o.state.refusedLoad()) { // no client need wait for this load
-			continue
+		if prefersBackgroundLoad {
+			needsNoClient := o.warm || (o.takesBackgroundWork(round.now) && !o.state.refusedLoad())
+			if needsNoClient { // the model is loaded, or a background load can bring it in
+				continue
+			}
 		}
 		saves := min(o.repaid, o.load+o.eviction)
-		if round.peers.loaded == 0 && o.later == 0 {
+		loadedNowhere := round.peers.loaded == 0
+		if loadedNowhere && o.later == 0 {
 			saves = followers * (best.recurring() - o.recurring())
 		}
 		gain := best.cost() - o.cost() + saves
-		if saves > 0 && gain > most {
-			most, taken, o.invests = gain, o, "loading the model here will speed up the next requests"
+		if saves > 0 && gain > largestGain {
+			largestGain = gain
+			taken = o
+			o.invests = "loading the model here will speed up the next requests"
 		}
 	}
 	return taken
 }
 
-// amortizePrefix charges a faster engine only a share of what another one has cached, because the next requests will begin with
-// it too. Otherwise a long system prompt would tie them all to the engine that got it first.
+// amortizePrefix charges a faster engine only a share of the prefill for a prefix that another engine has cached, because the next
+// requests will begin with that prefix too. Otherwise a long system prompt would tie them all to the engine that got it first.
 func amortizePrefix(offers []offer, r *cluster.Claim) {
-	cached := slices.MaxFunc(offers, func(a, b offer) int { return a.cachedBytes - b.cachedBytes })
+	const followersShare = 1 - 1.0/horizon // of the prefix's prefill, which the next requests are charged
+	mostCached := slices.MaxFunc(offers, func(a, b offer) int { return a.cachedBytes - b.cachedBytes })
 	for i := range offers {
-		if o := &offers[i]; o.write < clearlyFaster*cached.write {
-			missing := float64(cached.cachedBytes-o.cachedBytes) / float64(max(r.PromptBytes-o.cachedBytes, 1))
-			o.prefill *= 1 - min(missing, 1)*(1-1.0/horizon)
+		o := &offers[i]
+		generatesFaster := o.write < clearlyFaster*mostCached.write
+		if generatesFaster {
+			prefixShare := float64(mostCached.cachedBytes-o.cachedBytes) / float64(max(r.PromptBytes-o.cachedBytes, 1))
+			o.prefill *= 1 - min(prefixShare, 1)*followersShare
 		}
 	}
 }
@@ -95,18 +117,25 @@ func amortizePrefix(offers []offer, r *cluster.Claim) {
 // onceLoaded is total without the load and its evictions.
 func (o *offer) onceLoaded() float64 { return o.total() - o.load - o.eviction - o.blocked }
 
-// recurring is the part of total that the next requests will pay too. A load recurs as far as its victims come back.
+// recurring is the part of total that the next requests will pay too. It includes the load up to the cost of its evictions,
+// because evicted models that come back evict this one in turn.
 func (o *offer) recurring() float64 { return o.onceLoaded() + min(o.load, o.eviction) }
 
 // noteDemand records a request for the model.
 func (m *model) noteDemand(now time.Time) {
+	const (
+		decay      = 0.9 // of the longest pause, with each request
+		leastPause = 0.5 // seconds
+	)
 	if !m.usedAt.IsZero() {
-		m.pause = max(min(now.Sub(m.usedAt), keepAlive).Seconds(), m.pause*0.9, 0.5)
+		lastPause := min(now.Sub(m.usedAt), keepAlive).Seconds()
+		m.pause = max(lastPause, m.pause*decay, leastPause)
 	}
 	m.usedAt = now
 }
 
-// inDemand returns how likely the model is still in use, from 0 to 1. It fades once its pause is longer than the recent ones.
+// inDemand returns how likely it is that the model is still in use, from 0 to 1. It falls once the model has been idle for
+// twice its longest recent pause.
 func (m *model) inDemand(now time.Time) float64 {
 	if m.pause == 0 {
 		return 1

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// No engine tells how many prompts its cache keeps. This file learns that from turns that return to their home. It assumes that the
-// engine drops the prompt that it has not used for the longest time.
+// No engine reports how many prompts its KV cache keeps. This file learns that from turns that return to the engine of the
+// previous turn. It assumes that the engine evicts the least recently used prompt.
 
 const (
 	// maxUses is the number of conversations whose order is known for each home.
@@ -21,10 +21,10 @@ const (
 
 // keeping is what is known of the size of an engine's cache for one model, in bytes of prompts.
 type keeping struct {
-	uses    []use   // by the ends of their responses, the last one first
-	keeps   float64 // 0 until the engine has lost a prompt
+	uses    []use   // ordered by the ends of their responses, the newest first
+	keeps   float64 // the learned size; 0 until the engine has lost a prompt
 	keepsAt time.Time
-	doubts  int // grows with each count of cached tokens that cannot be right; -1 after right ones
+	doubts  int // grows with each implausible count of cached tokens, and falls to -1 with plausible ones
 }
 
 // use is the last prompt of a conversation in an engine.
@@ -42,7 +42,8 @@ func (k *keeping) use(c *conversation) {
 // bytesSince returns how much the cache must hold to have a conversation's last prompt: that prompt, and all later ones.
 func (k *keeping) bytesSince(id uint32) (bytes int) {
 	for _, u := range k.uses {
-		if bytes += u.bytes; u.id == id {
+		bytes += u.bytes
+		if u.id == id {
 			break
 		}
 	}
@@ -54,39 +55,49 @@ func (k *keeping) size(now time.Time) float64 {
 	return k.keeps * (1 + now.Sub(k.keepsAt).Seconds()/regrowsIn.Seconds())
 }
 
-// believes takes whether a count of cached tokens can be right. It returns true if that count and most earlier ones can.
+// believes records whether the engine's latest count of cached tokens is plausible. It returns true if that count and most
+// earlier ones are.
 func (k *keeping) believes(plausible bool) bool {
+	const (
+		doubtsPerError = 2
+		doubtsCeiling  = 4 * maxDoubts
+	)
 	if plausible {
 		k.doubts = max(k.doubts-1, -1)
 	} else {
-		k.doubts = min(max(k.doubts, 0)+2, 4*maxDoubts)
+		k.doubts = min(max(k.doubts, 0)+doubtsPerError, doubtsCeiling)
 	}
 	return plausible && k.doubts <= maxDoubts
 }
 
-// learnHit takes a number of bytes that the cache has held. It undoes a miss that had another cause, step by step.
+// learnHit records that the cache has held the given number of bytes. Step by step, that undoes a miss that had another cause.
 func (k *keeping) learnHit(bytes float64, now time.Time) {
 	if size := k.size(now); size > 0 && bytes > size {
-		k.keeps, k.keepsAt = min(bytes, size*keepsStep), now
+		k.keeps = min(bytes, size*keepsStep)
+		k.keepsAt = now
 	}
 }
 
-// learnMiss takes a number of bytes that the cache has not held.
+// learnMiss records that the cache has failed to hold the given number of bytes. A known size shrinks by at most two steps.
 func (k *keeping) learnMiss(bytes float64, now time.Time) {
-	switch size := k.size(now); {
+	size := k.size(now)
+	switch {
 	case size == 0:
 		k.keeps = bytes / keepsStep
 	case bytes < size*keepsStep:
-		k.keeps = max(min(size, bytes/math.Sqrt(keepsStep)), size/keepsStep/keepsStep)
-	default:
+		belowMiss := min(size, bytes/math.Sqrt(keepsStep))
+		k.keeps = max(belowMiss, size/keepsStep/keepsStep)
+	default: // the learned size already explains the miss
 		return
 	}
 	k.keepsAt = now
 }
 
-// hearSize takes the size that another gateway has learned, 0 if it knows none. Each gateway sees only its own turns, so they meet halfway.
+// hearSize takes the size that another gateway has learned, 0 if it knows none. Each gateway sees only its own turns, so the
+// new size is the geometric mean of both.
 func (k *keeping) hearSize(bytes float64, now time.Time) {
 	if bytes > 0 {
-		k.keeps, k.keepsAt = math.Sqrt(bytes*cmp.Or(k.size(now), bytes)), now
+		k.keeps = math.Sqrt(bytes * cmp.Or(k.size(now), bytes))
+		k.keepsAt = now
 	}
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// memory says whether a node has a model in its memory.
+// memory records whether an engine has a model loaded.
 type memory struct {
 	loaded *cluster.Loaded // according to the last View; nil if the model is not loaded
 	size   int64           // bytes that the model takes when loaded
 	usedAt time.Time       // last use by this gateway
 
-	renewedAt        time.Time // when its expiry last changed, which shows anybody's use
-	pinned           bool      // it was to stay loaded for ever when a View last showed it
+	renewedAt        time.Time // when its expiry last changed, which shows that any client has used it
+	pinned           bool      // the last View that showed it had it loaded with no expiry
 	everLoaded       bool      // see noteLoaded
 	defaultKeepAlive bool      // this gateway has loaded it, and no request has named a keep_alive since
 
-	// The View shows loads and evictions late. For those that this gateway causes or hears of, assumedLoaded counts until
-	// assumedUntil, and not loaded. Otherwise the next request would load an evicted model again.
+	// The View shows loads and evictions late. When this gateway causes or hears of one, assumedLoaded overrides loaded until
+	// assumedUntil. Otherwise the next request would load an evicted model again.
 	assumedUntil  time.Time
 	assumedLoaded bool
 	loadingSince  time.Time // the zero time if the model is not being loaded
@@ -29,7 +29,7 @@ type memory struct {
 const (
 	longestLoad = 24 * time.Hour      // longer than any load
 	viewLag     = 5 * time.Second     // from the end of a load until the View shows it
-	keptForever = 30 * 24 * time.Hour // if a model expires later than this, somebody wants it to stay loaded
+	keptForever = 30 * 24 * time.Hour // a model that expires later than this counts as pinned
 )
 
 // isLoaded reports whether the model is in memory or being loaded.
@@ -44,13 +44,15 @@ func (m *memory) isLoaded(now time.Time) bool {
 func (a *attempt) assumeLoad(now time.Time, o *offer) {
 	a.assumedModels = append(o.victims, a.stats)
 	for _, p := range a.assumedModels {
-		p.assumedLoaded, p.assumedUntil = p == a.stats, now.Add(longestLoad)
+		p.assumedLoaded = p == a.stats
+		p.assumedUntil = now.Add(longestLoad)
 	}
 	a.stats.loadingSince = now
 	a.stats.noteLoaded()
 }
 
-// noteLoaded adds a pair to the lists of those that may be in memory. A large cluster has many pairs, and most are never loaded.
+// noteLoaded adds the model to the lists of those that may be in memory. The lists keep searches short: a large cluster has
+// many combinations of engine and model, and most are never loaded.
 func (p *modelStats) noteLoaded() {
 	if p.everLoaded {
 		return
@@ -63,16 +65,19 @@ func (p *modelStats) noteLoaded() {
 
 // endLoad records that the load is over. lag is the time until the View shows it.
 func (a *attempt) endLoad(now time.Time, lag time.Duration) {
-	overtook := func(other *attempt) bool { return other != a && other.stats == a.stats && other.assumedModels == nil }
-	if a.refused && slices.ContainsFunc(a.engine.running, overtook) { // the load goes on for the request that took the slot
-		heir := a.engine.running[slices.IndexFunc(a.engine.running, overtook)]
-		heir.assumedModels, a.assumedModels = a.assumedModels, nil
+	if a.refused { // the load goes on for the request that took the slot
+		tookSlot := func(other *attempt) bool { return other != a && other.stats == a.stats && other.assumedModels == nil }
+		if i := slices.IndexFunc(a.engine.running, tookSlot); i >= 0 {
+			a.engine.running[i].assumedModels = a.assumedModels
+			a.assumedModels = nil
+		}
 	}
 	for _, p := range a.assumedModels {
 		p.assumedUntil = now.Add(lag)
 	}
 	if a.assumedModels != nil {
-		a.stats.loadingSince, a.assumedModels = time.Time{}, nil
+		a.stats.loadingSince = time.Time{}
+		a.assumedModels = nil
 	}
 }
 
@@ -82,7 +87,9 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 	if v == s.view {
 		return v
 	}
-	s.view, s.showsGPU, s.otherQueues = v, false, 0
+	s.view = v
+	s.showsGPU = false
+	s.otherQueues = 0
 	for _, n := range v.Nodes {
 		if s.hasQueue(n) {
 			s.otherQueues++
@@ -97,63 +104,86 @@ func (s *Scheduler) refreshView(now time.Time) *cluster.View {
 	return v
 }
 
+// applyView takes the engine's loaded models from a new View. An eviction shows how much memory the engine has for models.
 func (n *engineState) applyView(shown cluster.Target, now time.Time) {
-	was := map[*modelStats]*cluster.Loaded{} // the loaded models of the last View
+	previous := map[*modelStats]*cluster.Loaded{} // the loaded models of the last View
 	for _, p := range n.everLoaded {
 		if p.loaded != nil {
-			was[p], p.loaded = p.loaded, nil
+			previous[p] = p.loaded
+			p.loaded = nil
 		}
 	}
-	var before, after, added int64 // bytes of the models in the last View, in this one, and only in this one
+
+	var bytesNow int64
 	for i := range shown.Loaded {
-		l := &shown.Loaded[i]
-		key := cluster.CanonicalModel(l.Name)
+		loaded := &shown.Loaded[i]
+		key := cluster.CanonicalModel(loaded.Name)
 		p := n.statsOf(key)
 		p.noteLoaded()
-		p.loaded, p.pinned = l, l.ExpiresAt.Sub(now) > keptForever
+		p.loaded = loaded
+		p.pinned = loaded.ExpiresAt.Sub(now) > keptForever
 		p.defaultKeepAlive = p.defaultKeepAlive && p.pinned
-		if was[p] == nil || !was[p].ExpiresAt.Equal(l.ExpiresAt) {
+		expiryChanged := previous[p] == nil || !previous[p].ExpiresAt.Equal(loaded.ExpiresAt)
+		if expiryChanged {
 			p.renewedAt = now
 		}
-		if p.size = l.VRAM; p.size == 0 { // an Ollama without a GPU
+		p.size = loaded.VRAM
+		if p.size == 0 { // an Ollama without a GPU
 			if m, listed := shown.Model(key); listed {
-				p.size = memoryOf(m, l.ContextLength)
+				p.size = memoryOf(m, loaded.ContextLength)
 			}
 		}
-		if p.runner == 0 && p.numCtx == 0 {
-			p.defaultCtx = l.ContextLength
+		hasDefaultOptions := p.runner == 0 && p.numCtx == 0
+		if hasDefaultOptions {
+			p.defaultCtx = loaded.ContextLength
 		}
-		after += p.size
+		bytesNow += p.size
 	}
+
+	var bytesBefore, bytesAdded int64 // of the models in the last View, and of those that were loaded since
 	evicted := false
 	for _, p := range n.everLoaded {
-		old := was[p]
-		if old != nil {
-			before += p.size
-			evicted = evicted || p.loaded == nil && old.ExpiresAt.After(now)
-		} else if p.isLoaded(now) || !p.loadingSince.IsZero() { // while two models take turns, it is already assumed to be gone again
-			added += p.size
+		old := previous[p]
+		if old == nil {
+			// While two models take turns, one that is still loading may already be assumed to be evicted again.
+			if p.isLoaded(now) || !p.loadingSince.IsZero() {
+				bytesAdded += p.size
+			}
+			continue
 		}
-		if old != nil && !p.isLoaded(now) {
-			p.runnerKnown, p.runner, p.numCtx, p.defaultKeepAlive = false, 0, 0, false
+		bytesBefore += p.size
+		goneBeforeExpiry := p.loaded == nil && old.ExpiresAt.After(now)
+		evicted = evicted || goneBeforeExpiry
+		if !p.isLoaded(now) {
+			p.runnerKnown = false
+			p.runner = 0
+			p.numCtx = 0
+			p.defaultKeepAlive = false
 			p.forgetPrompts()
 		}
 	}
-	if evicted && added > 0 && (n.memoryLimit == 0 || before+added <= n.memoryLimit) {
-		n.memoryLimit = before + added - 1
+
+	// If a load has evicted a model, the old and the new models did not fit together.
+	together := bytesBefore + bytesAdded
+	loadEvicted := evicted && bytesAdded > 0
+	lowersLimit := n.memoryLimit == 0 || together <= n.memoryLimit
+	if loadEvicted && lowersLimit {
+		n.memoryLimit = together - 1
 	}
-	n.mostLoaded = max(n.mostLoaded, after)
+	n.mostLoaded = max(n.mostLoaded, bytesNow)
 	if n.memoryLimit > 0 {
-		n.memoryLimit = max(n.memoryLimit, after)
+		n.memoryLimit = max(n.memoryLimit, bytesNow)
 	}
 }
 
-// memoryOf estimates the bytes that a model takes in memory. A model that several machines run together has an engine of its own, which evicts no other model.
+// memoryOf estimates the bytes that a model takes in memory. It returns 0 for a split model, which has an engine of its own
+// and so evicts no other model.
 func memoryOf(m cluster.Model, context int) int64 {
 	if m.Spread != "" {
 		return 0
 	}
-	return cmp.Or(m.Footprint.Memory(cmp.Or(context, 4096)), m.Size)
+	const assumedContext = 4096 // tokens
+	return cmp.Or(m.Footprint.Memory(cmp.Or(context, assumedContext)), m.Size)
 }
 
 // victims guesses which models the engine will evict to load another: the least recently used ones, until the rest fits. Only
@@ -163,16 +193,20 @@ func (n *engineState) victims(p *modelStats, machine *cluster.Machine, now time.
 		return []*modelStats{p}, true
 	}
 	// An Ollama loads a second model if it takes at most four fifths of the GPU's free memory.
-	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, machine.ForModels().Fast.Total/5*4)) - p.size
+	usableVRAM := machine.ForModels().Fast.Total / 5 * 4
+	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, usableVRAM)) - p.size
 	var loaded []*modelStats
 	for _, other := range n.everLoaded {
-		if (other.isLoaded(now) || other.busy > 0 && other != p) && other.size > 0 { // a request inside the engine will load it
+		willBeLoaded := other.busy > 0 && other != p // a request inside the engine will load it
+		inMemory := other.isLoaded(now) || willBeLoaded
+		if inMemory && other.size > 0 {
 			loaded = append(loaded, other)
 			free -= other.size
 		}
 	}
 	slices.SortFunc(loaded, func(a, b *modelStats) int {
-		return cmp.Or(cmp.Compare(min(a.busy, 1), min(b.busy, 1)), a.usedAt.Compare(b.usedAt), cmp.Compare(a.name, b.name))
+		idleFirst := cmp.Compare(min(a.busy, 1), min(b.busy, 1))
+		return cmp.Or(idleFirst, a.usedAt.Compare(b.usedAt), cmp.Compare(a.name, b.name))
 	})
 	for _, other := range loaded {
 		if free >= 0 {
@@ -194,35 +228,40 @@ type variant struct {
 // waitedByVariant returns, for each variant, the sum of the seconds for which its requests have waited.
 func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 	if round.waited == nil {
-		round.waited, round.variants = map[variant]float64{}, map[string]int{}
+		const leastWait = 1e-3 // seconds; 0 would mean that no request for the variant has been counted
+		round.waited = map[variant]float64{}
+		round.variants = map[string]int{}
 		for _, w := range q.waiters {
 			v := variant{w.r.Key(), w.r.Runner, w.r.NumCtx}
 			if round.waited[v] == 0 {
 				round.variants[v.model]++
 			}
-			round.waited[v] += max(round.now.Sub(w.since).Seconds(), 1e-3)
+			round.waited[v] += max(round.now.Sub(w.since).Seconds(), leastWait)
 		}
 	}
 	return round.waited
 }
 
-// mustKeep reports whether a victim of the offer's load should stay loaded even while it is idle.
-func (o *offer) mustKeep(v *modelStats, isSpare bool, all *peers) bool {
+// mustKeep reports whether a victim of the offer's load should stay loaded even while it is idle. isSpare says that another
+// engine has the victim loaded too.
+func (o *offer) mustKeep(victim *modelStats, isSpare bool, all *peers) bool {
 	if o.grows { // the victim is the model itself, and its node carries the keep-alive over the reload
 		return false
 	}
-	// As with OLLAMA_KEEP_ALIVE=-1. A second model must confirm that, unless a spare copy is in the way of a first one.
+	// A pin means nothing if the engine pins every model, as with OLLAMA_KEEP_ALIVE=-1. A second pinned model must confirm
+	// that, unless a spare replica is in the way of a model that is loaded nowhere.
 	isConfirmed := o.stats.pinned || (isSpare && all.loaded == 0)
-	pinsAll := v.defaultKeepAlive && isConfirmed && v != o.stats
-	mayBePinned := v.loaded == nil && all.loaded > 0 // no View shows it yet
-	return v.pinned && !pinsAll || mayBePinned || slices.Contains(o.Node.Preload, v.name)
+	enginePinsAll := victim.defaultKeepAlive && isConfirmed && victim != o.stats
+	pinnedByUser := victim.pinned && !enginePinsAll
+	mayBePinned := victim.loaded == nil && all.loaded > 0 // no View shows it yet
+	return pinnedByUser || mayBePinned || slices.Contains(o.Node.Preload, victim.name)
 }
 
-// spareShare is what the eviction of a spare copy costs at most, as a share of that of the last copy. Without a difference, two models
-// could take turns on the fastest engine for ever, while a third one stays loaded twice.
+// spareShare is the most that evicting a spare replica costs, as a share of the cost of evicting the last loaded one. Without
+// this discount, two models could take turns on the fastest engine for ever, while a third one stays loaded twice.
 const spareShare = 0.6
 
-// isLoadedElsewhere reports whether another engine has the pair's model in memory too.
+// isLoadedElsewhere reports whether another serving engine has the same model loaded.
 func (s *Scheduler) isLoadedElsewhere(p *modelStats, now time.Time) bool {
 	return slices.ContainsFunc(s.everLoadedOf[p.name], func(other *modelStats) bool {
 		if other == p || !other.isLoaded(now) {
@@ -234,7 +273,7 @@ func (s *Scheduler) isLoadedElsewhere(p *modelStats, now time.Time) bool {
 }
 
 // isBetweenTurns reports whether an idle victim expects the next turn of a session with short pauses, such as an agent's.
-// After an eviction that session would need a load and its whole prompt again, and would evict another session's model for it.
+// After an eviction, that session would need a load and a full prefill, and would evict another session's model in turn.
 func (s *Scheduler) isBetweenTurns(round *round, o *offer, v *modelStats) bool {
 	// While requests run, keepsRunning decides, because a background job gives way.
 	isIdle := v.busy == 0 && o.state.foreign == 0
@@ -247,55 +286,86 @@ func (s *Scheduler) isBetweenTurns(round *round, o *offer, v *modelStats) bool {
 	return slices.ContainsFunc(v.home.residents, isPresent)
 }
 
-// mayLoad decides whether the request may load its model on a node now, and adds to the offer what the load costs and repays. It must
-// not evict a model in use if another node has its own one loaded.
+// mayLoad decides whether the request may load its model on the offer's engine now, and adds to the offer what the load costs
+// and repays. A request must not evict a model in use if its own model is loaded on another engine.
 func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	victims, sure := o.state.victims(o.stats, o.Machine(), round.now)
 	if r.Purpose == cluster.ForHedge {
 		return r.Idle && o.state.requests() == 0 && len(victims) == 0
 	}
-	o.victims, o.repaid = victims, o.stats.worthNow(round.now)
+	o.victims = victims
+	o.repaid = o.stats.worthNow(round.now)
 	if o.interruptsConversation(victims, round.now) {
 		return false
 	}
 	if len(victims) == 0 {
 		return true
 	}
-	waitedBy, own := round.waitedByVariant(&s.queue), variant{r.Key(), r.Runner, r.NumCtx}
-	inUse, running := false, false
-	// If loads dwarf the responses in a busy cluster, a model that was just used is kept for the requests that are on their way.
-	batches := round.peers.busy > 0 && o.load > 4*(o.prefill+o.write)
-	for _, v := range victims {
-		load, worth, demand := cmp.Or(v.loadTime, o.load), v.worthNow(round.now), s.model(v.name).inDemand(round.now)
-		most := load
-		isSpare := s.isLoadedElsewhere(v, round.now)
-		if isSpare { // its requests need not wait for a load
-			most = spareShare * load
-		}
-		o.eviction += max(demand*min(worth+load/2, most), fade(0.3*load, v.usedAt, round.now, keepAlive))
-		o.repaid -= demand * (worth + load)
-		wanted := round.variants[v.name]
-		if _, waits := waitedBy[own]; waits && v == o.stats { // the victim is this model with other options
-			wanted--
-		}
-		running = running || o.keepsRunning(v, r)
-		awaitedElsewhere := demand >= 1 && waitedBy[own] < 3*float64(s.otherQueues)*load // other gateways' queues may want it
-		justUsed := batches && round.now.Sub(v.usedAt).Seconds() < min(2*o.load, 4)
-		awaited := wanted > 0 || awaitedElsewhere || s.isBetweenTurns(round, o, v)
-		inUse = inUse || running || justUsed || awaited || o.mustKeep(v, isSpare, &round.peers)
-		usedByOthers := round.now.Sub(v.renewedAt) < keepAlive && round.now.Sub(v.usedAt) > keepAlive
-		o.disturbs = o.disturbs || inUse || v.pinned || usedByOthers
-	}
-	o.repaid = max(o.repaid, 0)
-	// If there are more wanted models than memory, they take turns. Each stays for at least the time that a change costs.
-	switch loadedElsewhere, isDue := round.peers.loaded > 0, waitedBy[own] > 2*(o.load+o.eviction); {
+
+	waited, isQueued := round.waitedByVariant(&s.queue)[variant{r.Key(), r.Runner, r.NumCtx}]
+	inUse, running := s.weighVictims(round, o, r, waited, isQueued)
+
+	// If more models are requested than fit into memory, they take turns. Each stays for at least the time that a swap costs.
+	const swapsUntilDue = 2
+	isDue := waited > swapsUntilDue*(o.load+o.eviction)
+	loadedElsewhere := round.peers.loaded > 0
+	hasNoAlternative := len(round.able) <= 1
+	switch {
 	case r.Piece && loadedElsewhere:
 		return false
 	case r.Loads, r.Purpose == cluster.ForTakeover, !sure:
 		return true
-	case len(round.able) <= 1:
+	case hasNoAlternative:
 		return !running || isDue
 	default:
-		return !inUse || isDue && !loadedElsewhere
+		return !inUse || (isDue && !loadedElsewhere)
 	}
+}
+
+// weighVictims adds the cost of evicting the offer's victims to the offer. It reports whether any of them is in use, and
+// whether any is even running a request. isQueued says that the queue has requests for the same variant as r, and waited is
+// the sum of their waits in seconds.
+func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waited float64, isQueued bool) (inUse, running bool) {
+	const (
+		recentUseShare = 0.3 // of its load time, which is the least that evicting a model costs right after its use
+		slowLoadFactor = 4   // a load is slow if it takes this many times as long as the response
+		lingerLoads    = 2   // with slow loads, a model counts as just used for this many load times,
+		maxLinger      = 4   // but for at most this many seconds
+		loadsPerQueue  = 3   // load times that a request waits for each other gateway with a queue
+	)
+	// If loads are slow in a busy cluster, a model that was just used is kept for the requests that are on their way.
+	keepsJustUsed := round.peers.busy > 0 && o.load > slowLoadFactor*(o.prefill+o.write)
+	for _, victim := range o.victims {
+		reload := cmp.Or(victim.loadTime, o.load)
+		worth := victim.worthNow(round.now)
+		demand := s.model(victim.name).inDemand(round.now)
+		maxCost := reload
+		isSpare := s.isLoadedElsewhere(victim, round.now)
+		if isSpare { // its requests need not wait for a load
+			maxCost = spareShare * reload
+		}
+		costByDemand := demand * min(worth+reload/2, maxCost)
+		costByRecency := fade(recentUseShare*reload, victim.usedAt, round.now, keepAlive)
+		o.eviction += max(costByDemand, costByRecency)
+		o.repaid -= demand * (worth + reload)
+
+		queuedVariants := round.variants[victim.name]
+		if isQueued && victim == o.stats { // the victim is this model with other options, so the request's own variant does not count
+			queuedVariants--
+		}
+		idleFor := round.now.Sub(victim.usedAt)
+		running = running || o.keepsRunning(victim, r)
+		justUsed := keepsJustUsed && idleFor.Seconds() < min(lingerLoads*o.load, maxLinger)
+		mayBeQueuedElsewhere := demand >= 1 && waited < loadsPerQueue*float64(s.otherQueues)*reload
+		awaited := queuedVariants > 0 || mayBeQueuedElsewhere || s.isBetweenTurns(round, o, victim)
+		isActive := running || justUsed || awaited
+		inUse = inUse || isActive || o.mustKeep(victim, isSpare, &round.peers)
+
+		usedByOthers := round.now.Sub(victim.renewedAt) < keepAlive && idleFor > keepAlive
+		if inUse || victim.pinned || usedByOthers {
+			o.disturbs = true
+		}
+	}
+	o.repaid = max(o.repaid, 0)
+	return inUse, running
 }

@@ -14,7 +14,8 @@ const (
 	minKeptPrompts = 8
 )
 
-// rememberPrompt puts a prompt first. It replaces the prompt that it continues, or the oldest one.
+// rememberPrompt records a prompt as the newest one in the engine's KV cache. It replaces the prompt that it continues, or the
+// oldest one if the list is full.
 func (p *modelStats) rememberPrompt(prompt []cluster.Prefix) {
 	i := slices.IndexFunc(p.prompts, func(old []cluster.Prefix) bool { return commonPrefix(prompt, old) == len(old) })
 	if i >= 0 {
@@ -33,31 +34,37 @@ func (p *modelStats) cachedBytes(r *cluster.Claim, keeps int) (bytes int) {
 	return bytes
 }
 
-// findCached corrects the cached bytes of an offer by what is known of the conversation and of the size of the cache.
+// findCached corrects the cached bytes of an offer by what is known of the conversation and of the size of the KV cache.
 func (o *offer) findCached(c *conversation, now time.Time) {
 	h := o.stats.home
 	if c.home == h {
 		o.cachedBytes = max(o.cachedBytes, c.cached)
 	}
-	if size := h.size(now); size > 0 && c.turns > 1 && float64(h.bytesSince(c.id)) > size {
+	size := h.size(now)
+	wasEvicted := size > 0 && c.turns > 1 && float64(h.bytesSince(c.id)) > size
+	if wasEvicted {
 		o.lostBytes = max(o.cachedBytes-c.shared, 0)
 		o.cachedBytes -= o.lostBytes
 	}
 }
 
-// takeSaved lowers the time of reading to that with the best file. The engine's node decides by itself whether it uses one.
+// takeSaved lowers the offer's prefill time if restoring a file of the persistent KV cache would be quicker. The engine's node
+// decides by itself whether it uses one.
 func (o *offer) takeSaved(r *cluster.Claim, secondsPerByte float64) {
 	for i, saved := range r.Saved {
-		takes := saved.Takes.Seconds() + float64(max(r.PromptBytes-saved.Bytes, 0))*secondsPerByte
+		remainingBytes := float64(max(r.PromptBytes-saved.Bytes, 0))
+		takes := saved.Takes.Seconds() + remainingBytes*secondsPerByte
 		if saved.For == o.state.id && takes < o.idlePrefill {
-			o.idlePrefill, o.restores = takes, &r.Saved[i]
+			o.idlePrefill = takes
+			o.restores = &r.Saved[i]
 		}
 	}
 }
 
 // forgetPrompts records that the engine has unloaded the model.
 func (p *modelStats) forgetPrompts() {
-	p.prompts, p.home.uses = nil, nil
+	p.prompts = nil
+	p.home.uses = nil
 	for _, c := range p.home.residents {
 		c.cached = 0
 	}
@@ -72,7 +79,7 @@ func commonPrefix(a, b []cluster.Prefix) int {
 	return n
 }
 
-// forgetPrompt undoes rememberPrompt for a prompt that the engine has not read.
+// forgetPrompt undoes rememberPrompt for a prompt that the engine has not processed.
 func (p *modelStats) forgetPrompt(prefix []cluster.Prefix) {
 	p.prompts = slices.DeleteFunc(p.prompts, func(kept []cluster.Prefix) bool { return slices.Equal(kept, prefix) })
 }

@@ -19,24 +19,31 @@ func (s *Scheduler) Reprocessed() (seconds map[cluster.NodeID]uint32) {
 	return seconds
 }
 
-// countReprocessed counts the time that an engine has spent on the part of a turn that it had processed before. It has processed read of the
-// prompt's whole tokens, in took seconds. In doubt, nothing is counted.
-func (a *attempt) countReprocessed(o cluster.Outcome, whole, read, took float64, now time.Time) {
-	t, p := a.turn, a.stats
-	if t.processedBy != p.home || t.turns != t.number || a.r.ImageBytes > 0 || o.MayBeTruncated {
+// countReprocessed counts the prefill time that an engine has spent on the part of a turn that it had processed before. whole is
+// the prompt's length in tokens, of which the engine has processed the given number in took seconds. In doubt, nothing is counted.
+func (a *attempt) countReprocessed(o cluster.Outcome, whole, processed, took float64, now time.Time) {
+	t := a.turn
+	p := a.stats
+	continuesHere := t.processedBy == p.home && t.turns == t.number
+	lengthIsMisleading := a.r.ImageBytes > 0 || o.MayBeTruncated
+	if !continuesHere || lengthIsMisleading {
 		return
 	}
 	// New text has at most one token for each byte. Above that, or without any cache, old tokens were certainly processed too.
 	newBytes := float64(a.r.PromptBytes - t.processed)
-	if read < min(newBytes+leastReadBeside, 0.95*whole) || took == 0 && o.CachedTokens <= 0 {
+	mayBeOnlyNewText := processed < min(newBytes+leastReadBeside, nearlyWholePrompt*whole)
+	isGuess := took == 0 && o.CachedTokens <= 0
+	if mayBeOnlyNewText || isGuess {
 		return
 	}
 	perToken := p.measured(now).prefill
 	switch {
 	case o.Prefill > 0 && (perToken > 0 || a.cold):
-		perToken = took / read
-	case a.cold && (perToken == 0 || o.PromptTokens <= 0): // on /v1, only the clock is left, and it includes the load
-		perToken = max(took-guessLoad-float64(p.size)*guessPerByte, 0) / read
+		perToken = took / processed
+	case a.cold && (perToken == 0 || o.PromptTokens <= 0): // on /v1, only the elapsed time is known, and it includes the load
+		withoutLoad := max(took-guessLoad-float64(p.size)*guessPerByte, 0)
+		perToken = withoutLoad / processed
 	}
-	a.engine.reprocessed += max(read-whole*newBytes/float64(a.r.PromptBytes), 0) * perToken
+	newTokens := whole * newBytes / float64(a.r.PromptBytes)
+	a.engine.reprocessed += max(processed-newTokens, 0) * perToken
 }

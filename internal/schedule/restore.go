@@ -7,8 +7,8 @@ type Speed struct {
 	Node    cluster.NodeID `json:"node"`
 	Engine  string         `json:"engine,omitempty"`
 	Model   string         `json:"model"`
-	Token   float64        `json:"token"`   // of a response
-	Prefill float64        `json:"prefill"` // for a token of a prompt
+	Token   float64        `json:"token"`   // to generate a token
+	Prefill float64        `json:"prefill"` // to process a prompt token
 	Load    float64        `json:"load"`
 	OnCPU   float64        `json:"on_cpu"` // share of the model
 }
@@ -29,14 +29,17 @@ func (s *Scheduler) Speeds() (speeds []Speed) {
 
 // Restore takes the result of Speeds and skips impossible figures. It must be called before all other methods.
 func (s *Scheduler) Restore(speeds []Speed) {
+	const maxLoad = 3600 // seconds
 	for _, old := range speeds {
-		saved := speed{old.Token, old.Prefill}
-		outOfRange := min(old.Prefill, old.Load, old.OnCPU) < 0 || old.Load > 3600 || old.OnCPU > 1
+		saved := speed{gap: old.Token, prefill: old.Prefill}
+		outOfRange := min(old.Prefill, old.Load, old.OnCPU) < 0 || old.Load > maxLoad || old.OnCPU > 1
 		if outOfRange || saved.gap < fastestToken || !saved.plausible() {
 			continue
 		}
 		p := s.engineState(cluster.EngineID{Node: old.Node, Name: old.Engine}).statsOf(old.Model)
-		p.speed, p.loadTime, p.onCPU = saved, old.Load, old.OnCPU
+		p.speed = saved
+		p.loadTime = old.Load
+		p.onCPU = old.OnCPU
 		p.relate(s.model(old.Model))
 	}
 }

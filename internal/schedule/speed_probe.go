@@ -11,28 +11,34 @@ import (
 )
 
 // So that clients rarely wait for a measurement, an idle engine that is passed over gets a speed probe: it loads the model, and
-// responds to a synthetic prompt. The same load lets a faster engine take over while the warm one answers.
+// responds to a synthetic prompt. A background load, which is a probe without the prompt, lets a faster engine take over while
+// the warm one keeps serving.
 //
-// Nobody has asked for this work, so it takes only what is plainly free, and evicts nothing. The engine's node says what is free, and
-// checks that again when the work arrives. Afterwards the model expires like any other.
+// No client has asked for this work, so it uses only what is plainly free, and evicts nothing. The engine's node reports what is
+// free, and checks that again when the work arrives. Afterwards the model expires like any other.
 
 const (
-	probePromptBytes, probeTokens = 2048, 24
-	maxSpeedProbes                = 3 // at a time
-	speedProbeTimeout             = 5 * time.Minute
+	probePromptBytes  = 2048
+	probeTokens       = 24
+	maxSpeedProbes    = 3 // at a time
+	speedProbeTimeout = 5 * time.Minute
 
-	// The intervals are seconds of responses on other engines, so an unused cluster has no probes. Each is three times the last one.
-	unknownInterval, firstInterval, longestInterval = 2, 30, 4 * 3600
+	// The intervals between probes count the seconds of responses on other engines, so an unused cluster has no probes.
+	unknownInterval = 2 // for an engine that has never been measured
+	firstInterval   = 30
+	longestInterval = 4 * 3600
+	intervalGrowth  = 3 // each interval is this many times the last one
+
 	// clearlyFaster is the share of a response's time below which a move is worth it. Measured speeds always differ a little.
 	clearlyFaster = 0.9
 )
 
-// probing is an engine's part in speed probes.
+// probing is the state of an engine's speed probes.
 type probing struct {
 	passedOver float64 // seconds of responses on other engines since this one was measured
-	interval   float64 // 0 before the first measurement
+	interval   float64 // the passedOver at which the next probe is due; 0 before the first measurement
 	hadProbe   bool    // the last probe ran to its end
-	loadFailed bool    // in the last probe, so the next load waits for the interval too
+	loadFailed bool    // the last probe's load failed, so the next background load waits for the interval too
 	speedProbe *speedProbe
 }
 
@@ -40,7 +46,7 @@ type speedProbe struct {
 	engine  *engineState
 	request cluster.Request
 	cancel  func()
-	needed  bool // a client's request for the model has followed it
+	needed  bool // a client's request for the same model has arrived since
 }
 
 // planSpeedProbes starts the probes that are due, now that a request has taken an offer.
@@ -48,19 +54,26 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 	if !s.loadsInBackground(r) {
 		return
 	}
-	var successor *offer
+	var successor *offer // the quickest engine that should take over
 	for i := range round.able {
 		o := &round.able[i]
-		switch {
-		case o.stats == taken.stats, !o.takesBackgroundWork(round.now), !o.isIdle():
-		case o.isDueForProbe() && o.mayBeProbed(taken, round.now):
+		isCandidate := o.stats != taken.stats && o.takesBackgroundWork(round.now) && o.isIdle()
+		if !isCandidate {
+			continue
+		}
+		if o.isDueForProbe() && o.mayBeProbed(taken, round.now) {
 			s.startSpeedProbe(o, r, true)
-		case o.shouldTakeOver(taken) && (successor == nil || o.onceLoaded() < successor.onceLoaded()):
+			continue
+		}
+		if !o.shouldTakeOver(taken) {
+			continue
+		}
+		if successor == nil || o.onceLoaded() < successor.onceLoaded() {
 			successor = o
 		}
 	}
-	loading := func(o offer) bool { return o.stats != taken.stats && !o.stats.loadingSince.IsZero() }
-	if successor != nil && !slices.ContainsFunc(round.able, loading) {
+	loadsElsewhere := func(o offer) bool { return o.stats != taken.stats && !o.stats.loadingSince.IsZero() }
+	if successor != nil && !slices.ContainsFunc(round.able, loadsElsewhere) {
 		s.startSpeedProbe(successor, r, false)
 	}
 }
@@ -69,19 +82,26 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 func (s *Scheduler) loadsInBackground(r *cluster.Claim) bool {
 	unusual := r.Runner != 0 || r.LongestInput > 0 || r.Unloads
 	settings := s.settings.Load()
-	return s.deps.Measure != nil && !unusual && settings.Policy == Soonest && settings.BackgroundWork
+	enabled := s.deps.Measure != nil && settings.Policy == Soonest && settings.BackgroundWork
+	return enabled && !unusual
 }
 
-// isIdle also requires what no probe may do without: an engine of the cluster's own that is awake, and that runs the model alone.
+// isIdle reports whether the engine is free for a probe. It must have no work, its node must be alive, and it must run the
+// model itself: not as a fallback provider, on a remote host, or split over several nodes.
 func (o *offer) isIdle() bool {
-	own := !o.IsFallback() && o.model.RemoteHost() == "" && o.model.Spread == ""
-	return own && o.Node.Condition == cluster.Alive && o.free && o.state.requests() == 0 && o.state.speedProbe == nil
+	runsModelItself := !o.IsFallback() && o.model.RemoteHost() == "" && o.model.Spread == ""
+	hasNoWork := o.free && o.state.requests() == 0 && o.state.speedProbe == nil
+	return runsModelItself && o.Node.Condition == cluster.Alive && hasNoWork
 }
 
-// takesBackgroundWork reports whether the engine is spare, and the model evicts nothing there. Ollama may be limited to one model.
+// takesBackgroundWork reports whether the engine is spare, and the model would evict nothing there. Any loaded model counts as
+// a possible victim, because Ollama may be limited to one model.
 func (o *offer) takesBackgroundWork(now time.Time) bool {
-	if o.Spare != cluster.IsSpare || o.warm {
-		return o.Spare == cluster.IsSpare
+	if o.Spare != cluster.IsSpare {
+		return false
+	}
+	if o.warm {
+		return true
 	}
 	for _, p := range o.state.everLoaded {
 		if p.isLoaded(now) {
@@ -95,7 +115,8 @@ func (o *offer) isDueForProbe() bool {
 	return o.state.passedOver >= max(o.state.interval, unknownInterval)
 }
 
-// eludesProbes reports whether an unknown engine has had its probe, or should long have had it.
+// eludesProbes reports whether probes are unlikely to measure an engine that is still unknown: it has had its probe, or that
+// probe is long overdue.
 func (n *probing) eludesProbes() bool {
 	return n.speedProbe == nil && (n.hadProbe || n.passedOver > keepAlive.Seconds())
 }
@@ -121,7 +142,8 @@ func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
 func (o *offer) fitsInFreeMemory() bool {
 	room := o.Machine().ForModels()
 	memory := cmp.Or(room.Fast, room.All)
-	return memory.Free >= min(o.stats.size, memory.Total*3/4)
+	mostOfMemory := memory.Total * 3 / 4 // enough for a model that would not fit entirely anyway
+	return memory.Free >= min(o.stats.size, mostOfMemory)
 }
 
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
@@ -131,10 +153,12 @@ func (o *offer) shouldTakeOver(taken *offer) bool {
 	}
 	faster := o.onceLoaded() < clearlyFaster*taken.onceLoaded()
 	untried := o.state.factor.gap == 0 && o.state.eludesProbes()
-	return (faster || untried) && !o.warm && o.fitsInFreeMemory() && o.repaid > o.load/4
+	mayBeBetter := faster || untried
+	repaysLoad := o.repaid > o.load/4 // no client waits for a background load, so it counts a quarter
+	return mayBeBetter && !o.warm && o.fitsInFreeMemory() && repaysLoad
 }
 
-// startSpeedProbe only loads the model, unless it measures.
+// startSpeedProbe loads the model in the background, if it is not loaded. If measures is true, the synthetic prompt follows.
 func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
 	if s.speedProbes >= maxSpeedProbes {
 		return
@@ -145,9 +169,11 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
 	p := &speedProbe{engine: n, cancel: cancel, request: cluster.Request{
 		Path: r.Path, Instead: r.Instead, Model: r.Model, Canonical: r.Key(), NumCtx: r.NumCtx, Infers: true,
 	}}
-	n.speedProbe, o.stats.worth = p, 0
+	n.speedProbe = p
+	o.stats.worth = 0
 	if measures || n.loadFailed {
-		n.passedOver, n.interval = 0, min(max(3*n.interval, firstInterval), longestInterval)
+		n.passedOver = 0
+		n.interval = min(max(intervalGrowth*n.interval, firstInterval), longestInterval)
 	}
 	s.speedProbes++
 	go func() {
@@ -169,14 +195,16 @@ func (s *Scheduler) sendSpeedProbe(ctx context.Context, p *speedProbe, loads boo
 	r := &cluster.Claim{Request: p.request, Yield: p.cancel}
 	r.Loads = loads
 	if !loads {
-		r.PromptBytes, r.MaxTokens = probePromptBytes, probeTokens
+		r.PromptBytes = probePromptBytes
+		r.MaxTokens = probeTokens
 	}
 	lease := s.leaseForSpeedProbe(p, r)
 	if lease == nil {
 		return cluster.Abandoned
 	}
 	outcome := s.deps.Measure(ctx, lease.Target, &r.Request)
-	if outcome.Result == cluster.Answered && (loads || outcome.OutputTokens >= sureTokens) {
+	isUsableSample := loads || outcome.OutputTokens >= sureTokens
+	if outcome.Result == cluster.Answered && isUsableSample {
 		lease.Done(outcome)
 	} else { // a failure is no reason to avoid the engine, and a model may have little to say to this prompt
 		lease.Done(cluster.Outcome{})
@@ -193,7 +221,8 @@ func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster
 	if o == nil || p.needed || p.engine.requests() > 0 {
 		return nil
 	}
-	o.synthetic, o.trial = true, false
+	o.synthetic = true
+	o.trial = false
 	return s.startAttempt(round, o, r, false)
 }
 
@@ -201,14 +230,16 @@ func (s *Scheduler) endSpeedProbe(p *speedProbe, last cluster.Result, loadFailed
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.speedProbes--
-	p.engine.speedProbe, p.engine.hadProbe = nil, last != cluster.Abandoned
+	p.engine.speedProbe = nil
+	p.engine.hadProbe = last != cluster.Abandoned
 	p.engine.loadFailed = loadFailed
 }
 
 // giveWay ends the probe for a client's request. A load goes on if the request needs it too, with the same options.
 func (p *speedProbe) giveWay(a *attempt) {
 	p.needed = p.needed || a.stats.name == p.request.Key()
-	if !p.needed || !a.loading || a.cold {
+	sharesLoad := p.needed && a.loading && !a.cold
+	if !sharesLoad {
 		p.cancel()
 	}
 }
@@ -223,5 +254,6 @@ func (s *Scheduler) passOver(a *attempt, took time.Duration) {
 	for _, n := range s.engines {
 		n.passedOver += took.Seconds()
 	}
-	a.engine.passedOver, a.engine.interval = 0, firstInterval
+	a.engine.passedOver = 0
+	a.engine.interval = firstInterval
 }

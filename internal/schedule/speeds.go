@@ -9,21 +9,23 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// The speed model. A token takes the model's cost × the engine's factor × what the CPU adds (gpu.go), until that model has been measured
-// on that engine. Concurrent requests and a setback, such as a game, multiply this time. measure.go supplies the samples.
+// This file is the speed model. Until a model has been measured on an engine, the time of a token is the model's cost × the
+// engine's factor × the slowdown by CPU offload (gpu.go). Concurrent requests and a setback, such as a game, multiply this
+// time. measure.go supplies the samples.
 
 // Guesses for a small model on a modest machine, until there are measurements.
 const (
-	guessGap        = 0.04      // seconds for a token of a response
-	guessReading    = 1.0 / 250 // seconds for a token of a prompt
-	guessOutput     = 200.0     // tokens
-	guessBytes      = 4.0       // for a token
+	guessGap        = 0.04      // seconds to generate a token
+	guessReading    = 1.0 / 250 // seconds to process a prompt token
+	guessOutput     = 200.0     // tokens in a response
+	guessBytes      = 4.0       // bytes in a token
 	guessContention = 0.5
 	guessLoad       = 0.5               // seconds, plus guessPerByte for each byte
 	guessPerByte    = 1.0 / (500 << 20) // seconds
 )
 
-// speed is the seconds that an otherwise idle engine needs for a token of a response and of a prompt, or a factor of these. 0 is unknown.
+// speed is the seconds that an otherwise idle engine needs to generate a token (gap) and to process a prompt token (prefill).
+// The type also holds factors for these two times. 0 means unknown.
 type speed struct{ gap, prefill float64 }
 
 func (a speed) times(b speed) speed    { return speed{a.gap * b.gap, a.prefill * b.prefill} }
@@ -33,10 +35,10 @@ func (a speed) or(b speed) speed       { return speed{cmp.Or(a.gap, b.gap), cmp.
 // isKnown reports whether at least one of the two is known.
 func (a speed) isKnown() bool { return a != speed{} }
 
-// peers is what the holders of a model have shown together.
+// peers summarizes the engines that can serve a request.
 type peers struct {
-	factor   speed   // the best one
-	load     float64 // the shortest one
+	factor   speed   // the best speed factor among them
+	load     float64 // the shortest load time of the model among them
 	measured int     // number of engines on which the model was measured
 	busy     int     // number of this gateway's requests there, for any model
 	working  bool    // one of them has a request of any gateway
@@ -44,14 +46,15 @@ type peers struct {
 }
 
 func peersOf(offers []offer) (all peers) {
-	least := func(a, b float64) float64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+	leastKnown := func(a, b float64) float64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 	for i := range offers {
 		o := &offers[i]
-		all.factor = speed{least(all.factor.gap, o.state.factor.gap), least(all.factor.prefill, o.state.factor.prefill)}
+		all.factor.gap = leastKnown(all.factor.gap, o.state.factor.gap)
+		all.factor.prefill = leastKnown(all.factor.prefill, o.state.factor.prefill)
 		if o.stats.speed.isKnown() {
 			all.measured++
 		}
-		all.load = least(all.load, o.stats.loadTime)
+		all.load = leastKnown(all.load, o.stats.loadTime)
 		all.busy += len(o.state.running)
 		all.working = all.working || o.state.requests() > 0
 		if o.warm {
@@ -61,25 +64,36 @@ func peersOf(offers []offer) (all peers) {
 	return all
 }
 
-// expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little worse than the best one.
-// If no speed probe will measure it, it counts as a little better, so that a request does, unless that would be in its owner's way.
-func (o *offer) expectedSpeed(m *model, all *peers, probed bool, now time.Time) speed {
-	known, n := o.stats.measured(now), o.state
+// expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little slower than the best one if a
+// speed probe will measure it. Otherwise it counts as a little faster, so that a client's request measures it, unless that would
+// disturb the machine's owner. probesAllowed says that a speed probe can stand in for this request.
+func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time.Time) speed {
+	const (
+		// The time that an unknown engine is assumed to need, as a multiple of the best engine's.
+		slower     = 1.2
+		faster     = 0.9
+		muchFaster = 0.8
+
+		prefillSpeedup = 50 // assumed, over generation
+	)
+	n := o.state
+	known := o.stats.measured(now)
 	if known.gap > 0 && known.prefill > 0 {
 		return known
 	}
-	unknown := 0.9
-	probed = probed && o.Spare != ""
+	getsProbes := probesAllowed && o.Spare != ""
+	disturbsOwner := o.Spare == cluster.NeededByOwner && !o.warm
+	relativeTime := faster
 	switch {
-	case o.Spare == cluster.NeededByOwner && !o.warm:
-		unknown = 1.2
-	case probed && n.eludesProbes(): // by now it must also beat another engine's prompt cache
-		unknown = 0.8
-	case probed:
-		unknown = 1.2
+	case disturbsOwner:
+		relativeTime = slower
+	case getsProbes && n.eludesProbes(): // by now it must also beat another engine's KV cache
+		relativeTime = muchFaster
+	case getsProbes:
+		relativeTime = slower
 	}
-	factor := cmp.Or(n.factor, all.factor.scaled(unknown), speed{1, 1})
-	cost := m.cost.or(speed{guessGap, cmp.Or(m.cost.gap, guessGap) / 50})
+	factor := cmp.Or(n.factor, all.factor.scaled(relativeTime), speed{1, 1})
+	cost := m.cost.or(speed{gap: guessGap, prefill: cmp.Or(m.cost.gap, guessGap) / prefillSpeedup})
 	factor.prefill = cmp.Or(factor.prefill, factor.gap)
 	factor.gap = cmp.Or(factor.gap, factor.prefill) // responses of one token show only the prefill
 	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(1 + n.slowed.expected(now))
@@ -94,18 +108,18 @@ func (p *modelStats) measured(now time.Time) speed {
 	return p.speed.scaled(1 + p.engine.slowed.expected(now))
 }
 
-// expectedLoad returns the seconds in which an engine probably loads a model of so many bytes.
+// expectedLoad returns the seconds that an engine probably needs to load a model of the given size in bytes.
 func (s *Scheduler) expectedLoad(p *modelStats, all *peers, size int64) float64 {
 	return cmp.Or(p.loadTime, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
 }
 
-// slowdown returns how many times as long each of so many concurrent requests takes.
+// slowdown returns the factor by which each request takes longer if the engine runs the given number at once.
 func (n *engineState) slowdown(requests float64) float64 {
 	return math.Pow(max(requests, 1), n.contention)
 }
 
-// relate adjusts the engine's factor and the model's cost, so that their product approaches the pair's speed. On a logarithmic scale, the
-// engine absorbs half of the error, and the model a quarter.
+// relate adjusts the engine's factor and the model's cost, so that their product approaches the speed measured for this model on
+// this engine. On a logarithmic scale, the engine absorbs half of the error, and the model a quarter.
 func (p *modelStats) relate(m *model) {
 	fit := func(factor, cost *float64, product, firstFactor float64) {
 		if product == 0 {
@@ -113,16 +127,18 @@ func (p *modelStats) relate(m *model) {
 		}
 		*cost = cmp.Or(*cost, product/cmp.Or(*factor, firstFactor, 1))
 		*factor = cmp.Or(*factor, product / *cost)
-		half := math.Sqrt(product / *factor / *cost)
-		*factor, *cost = *factor*half, *cost*math.Sqrt(half)
+		halfError := math.Sqrt(product / *factor / *cost)
+		*factor *= halfError
+		*cost *= math.Sqrt(halfError)
 	}
-	factor, cpu := &p.engine.factor, withOnCPU(p.onCPU)
+	factor := &p.engine.factor
+	cpu := withOnCPU(p.onCPU)
 	fit(&factor.gap, &m.cost.gap, p.gap/cpu.gap, 1)
 	fit(&factor.prefill, &m.cost.prefill, p.prefill/cpu.prefill, factor.gap)
 }
 
-// guessCost derives the cost of a new model on a new engine from its size in memory. The pair's speed cannot tell a slow engine from a
-// costly model, so two engines that were each measured with another model would seem equally fast.
+// guessCost derives the cost of a new model on a new engine from its size in memory. One measured speed cannot tell a slow engine
+// from a costly model, so two engines that were each measured with a different model would otherwise seem equally fast.
 func (s *Scheduler) guessCost(p *modelStats, size int64) {
 	m := s.model(p.name)
 	bothNew := m.cost.gap == 0 && p.engine.factor.gap == 0
@@ -134,12 +150,14 @@ func (s *Scheduler) guessCost(p *modelStats, size int64) {
 }
 
 // hearSpeed takes the speeds that another gateway has measured. This gateway's own measurements take precedence.
-func (s *Scheduler) hearSpeed(p *modelStats, told speed) {
-	if slices.Contains(s.conversations.measured, p.home) {
-		told = p.speed.or(told)
+func (s *Scheduler) hearSpeed(p *modelStats, reported speed) {
+	measuredHere := slices.Contains(s.conversations.measured, p.home)
+	if measuredHere {
+		reported = p.speed.or(reported)
 	}
 	target, known := s.view.Target(p.engine.id)
-	if !known || !told.plausible() || told.or(p.speed) == p.speed {
+	merged := reported.or(p.speed)
+	if !known || !reported.plausible() || merged == p.speed {
 		return
 	}
 	held, _ := target.Model(p.name)
@@ -147,27 +165,32 @@ func (s *Scheduler) hearSpeed(p *modelStats, told speed) {
 		o := offer{Target: target, stats: p, model: held}
 		p.onCPU = o.cpuShare()
 	}
-	p.speed, p.engine.interval = told.or(p.speed), max(p.engine.interval, firstInterval)
-	if !held.IsEmbedding() { // which generates no tokens
+	p.speed = merged
+	p.engine.interval = max(p.engine.interval, firstInterval)
+	if !held.IsEmbedding() { // an embedding model generates no tokens
 		s.guessCost(p, cmp.Or(p.size, memoryOf(held, 0)))
 	}
 	p.relate(s.model(p.name))
 }
 
-// setback is a time in which an engine is worse than usual. The longer it has lasted, the longer it is expected to go on. So the engine
-// is tried again after about a minute, and then at growing intervals.
+// setback is a period in which an engine is slower than usual. The longer it has lasted, the longer it is expected to go on.
+// So the engine is tried again after about a minute, and then at growing intervals.
 type setback struct {
 	size   float64
 	seenAt time.Time
 	lasted time.Duration
 }
 
-// note records the size that a request has met, 0 if the setback is over.
+// note records the size of the setback that a request has met, which is 0 if the setback is over.
 func (s *setback) note(size float64, sentAt, now time.Time) {
-	if s.lasted += now.Sub(s.seenAt); size >= 4*s.size { // it is a new one
+	const newSetbackFactor = 4 // a setback that has grown this much counts as a new one
+	if size >= newSetbackFactor*s.size {
 		s.lasted = now.Sub(sentAt)
+	} else {
+		s.lasted += now.Sub(s.seenAt)
 	}
-	s.size, s.seenAt = size, now
+	s.size = size
+	s.seenAt = now
 }
 
 // expected returns the size, weighted by the chance that the setback still lasts.
@@ -180,21 +203,29 @@ func fade(value float64, from, until time.Time, lifetime time.Duration) float64 
 	return value * math.Exp(-float64(max(until.Sub(from), 0))/float64(lifetime))
 }
 
-// Reading returns the seconds in which an engine reads a token, as this gateway or another one has measured. It returns 0 if none has.
+// Reading returns the seconds that an engine needs to process a prompt token, as this gateway or another one has measured.
+// It returns 0 if none has.
 func (s *Scheduler) Reading(id cluster.EngineID, model string) float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.engineState(id).statsOf(model).measured(time.Now()).prefill
 }
 
-// reading returns cluster.Lease.Reading. The engine may have lost the prompt's beginning from its cache.
+// reading returns cluster.Lease.Reading. It counts the prefill of the whole prompt, because the engine may have lost the
+// prompt's beginning from its KV cache.
 func (o *offer) reading(r *cluster.Claim, now time.Time) time.Duration {
-	const tokensPerImage = 1024
+	const (
+		tokensPerImage = 1024
+		unmeasuredLoad = 30 // seconds that an investment's load gets at least, if its time is unknown
+	)
 	tokens := float64(o.promptTokens + tokensPerImage*r.Images)
-	seconds := tokens * cmp.Or(o.stats.measured(now).prefill, guessReading) * o.state.slowdown(float64(o.state.requests()))
-	load := o.load // a hedge that wins would abort it
-	if o.invests != "" && !o.warm && o.stats.loadTime == 0 {
-		load = max(load, 30)
+	perToken := cmp.Or(o.stats.measured(now).prefill, guessReading)
+	prefill := tokens * perToken * o.state.slowdown(float64(o.state.requests()))
+	load := o.load // it counts too, because a hedge that wins would abort the load
+	investsInLoad := o.invests != "" && !o.warm
+	if investsInLoad && o.stats.loadTime == 0 {
+		load = max(load, unmeasuredLoad)
 	}
-	return min(duration(seconds+load*2/3), time.Hour) // the gateway waits three times as long
+	// The gateway waits three times as long as the result, so the load gets twice its time.
+	return min(duration(prefill+load*2/3), time.Hour)
 }
