@@ -154,13 +154,13 @@ func (m *model) mayFit(o *offer, r *cluster.Claim) bool {
 	return m.fits(o, r, cmp.Or(context, cluster.UsualContext))
 }
 
-// roomiest narrows the offers down by their context windows. It returns the first of these that applies:
+// narrowByWindow narrows the offers down by their context windows. It returns the first of these that applies:
 //
 //  1. the offers whose window may fit the request;
 //  2. the offers whose window may be larger than is known;
 //  3. no offer, if the request should wait for a sleeping node with a larger window (only those stay in round.sleepers);
 //  4. the offers with the largest window.
-func (s *Scheduler) roomiest(round *round, offers []offer, r *cluster.Claim) []offer {
+func (s *Scheduler) narrowByWindow(round *round, offers []offer, r *cluster.Claim) []offer {
 	if !r.Infers || r.Loads || len(offers) == 0 {
 		return offers
 	}

@@ -107,7 +107,7 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 		return all, false
 	}
 	all, later = s.holderOffers(all, round, r, tried)
-	fit := s.roomiest(round, bestRank(all), r)
+	fit := s.narrowByWindow(round, bestRank(all), r)
 	if !r.Infers && !r.Loads {
 		return fit, later
 	}
@@ -165,7 +165,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	prefillPerByte := o.speed.prefill / bytesPerToken
 	idleGeneration := o.responseTokens * o.speed.gap
 	o.idlePrefill = uncachedTokens * o.speed.prefill
-	o.takeSaved(r, prefillPerByte)
+	o.considerRestore(r, prefillPerByte)
 	o.prefill = o.idlePrefill * slowdown
 	o.write = idleGeneration * slowdown
 	o.penalty += delay + riskCosts*o.Node.Risk*(o.prefill+o.write)

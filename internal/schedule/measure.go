@@ -51,7 +51,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 		return
 	}
 
-	first := work{read: a.tokensRead(o, now), took: o.First.Seconds()} // the work before the first byte of the response
+	first := work{read: a.processedTokens(o, now), took: o.First.Seconds()} // the work before the first byte of the response
 	didNotWait := a.startedAtOnce(now) && !a.loading
 	engineReportsTimes := o.Prefill > 0 || o.Eval > 0
 	isNonStreaming := output.took == 0
@@ -173,7 +173,7 @@ func (p *modelStats) learnContention(surprise, busier float64) float64 {
 
 // learnPrefill learns from the seconds that the engine took to process the given number of prompt tokens.
 func (a *attempt) learnPrefill(tokens, took float64) {
-	leastTokens := max(leastRead, min(a.promptTokens/2, leastReadBeside))
+	leastTokens := max(minPrefillSample, min(a.promptTokens/2, minPartialPrefill))
 	if took > 0 && tokens >= leastTokens {
 		idlePerToken := took / tokens / a.slowdown() / (1 + a.engine.slowed.size)
 		updateMean(&a.stats.prefill, idlePerToken, smoothing)
@@ -206,7 +206,7 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 	}
 	w := p.coldStart
 	lacksGenerationSpeed := w.written > 0 && p.gap == 0
-	lacksPrefillSpeed := w.read > leastReadBeside && p.prefill == 0
+	lacksPrefillSpeed := w.read > minPartialPrefill && p.prefill == 0
 	if w.took == 0 || lacksGenerationSpeed || lacksPrefillSpeed {
 		return
 	}

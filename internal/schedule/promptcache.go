@@ -48,9 +48,9 @@ func (o *offer) findCached(c *conversation, now time.Time) {
 	}
 }
 
-// takeSaved lowers the offer's prefill time if restoring a file of the persistent KV cache would be quicker. The engine's node
+// considerRestore lowers the offer's prefill time if restoring a file of the persistent KV cache would be quicker. The engine's node
 // decides by itself whether it uses one.
-func (o *offer) takeSaved(r *cluster.Claim, secondsPerByte float64) {
+func (o *offer) considerRestore(r *cluster.Claim, secondsPerByte float64) {
 	for i, saved := range r.Saved {
 		remainingBytes := float64(max(r.PromptBytes-saved.Bytes, 0))
 		takes := saved.Takes.Seconds() + remainingBytes*secondsPerByte

@@ -14,10 +14,10 @@ import (
 // report is inferred from the elapsed time.
 
 const (
-	// leastRead is the smallest number of prompt tokens whose prefill time is a useful sample.
-	leastRead = 16
-	// leastReadBeside is leastRead for a partly cached prompt. It is larger, because fetching the cached part takes time too.
-	leastReadBeside = 256
+	// minPrefillSample is the smallest number of prompt tokens whose prefill time is a useful sample.
+	minPrefillSample = 16
+	// minPartialPrefill is that number for a partly cached prompt. It is larger, because fetching the cached part takes time too.
+	minPartialPrefill = 256
 	// maxDoubts is the number of doubts above which an engine's count of cached tokens is ignored.
 	maxDoubts = 2
 	// nearlyWholePrompt is the share of a prompt whose prefill shows that the engine had nothing cached.
@@ -33,8 +33,8 @@ type turn struct {
 	slots         int // the engine's concurrency limit
 }
 
-// tokensRead returns how many tokens of the prompt the engine has processed, 0 if that is unknown.
-func (a *attempt) tokensRead(o cluster.Outcome, now time.Time) float64 {
+// processedTokens returns how many tokens of the prompt the engine has processed, 0 if that is unknown.
+func (a *attempt) processedTokens(o cluster.Outcome, now time.Time) float64 {
 	if o.PromptTokens > 0 {
 		a.promptTokens = float64(o.PromptTokens)
 	}
@@ -116,7 +116,7 @@ func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Ti
 	// The engine's count of cached tokens is plausible if it matches a hit, a miss, or the time.
 	processed = whole - float64(o.CachedTokens)
 	leastOnHit := (onHit - tokens(t.response)) / 2 // the engine may have kept its own response too
-	likeHit := processed >= leastOnHit && processed <= onHit*hitTolerance+leastReadBeside
+	likeHit := processed >= leastOnHit && processed <= onHit*hitTolerance+minPartialPrefill
 	likeMiss := math.Abs(processed-onMiss) < missTolerance*whole || processed > nearlyWholePrompt*whole
 	beatsHit := processed >= 0 && processed < onHit // possible if an older prompt had the same continuation
 	timeAgrees := took > 0 && beatsHit && a.likeliest(took, now, onHit, onMiss, processed) == processed
@@ -132,7 +132,7 @@ func (a *attempt) learnCache(o cluster.Outcome, whole, took float64, now time.Ti
 		}
 	}
 
-	missHardlyShows := onMiss < 2*onHit+leastReadBeside
+	missHardlyShows := onMiss < 2*onHit+minPartialPrefill
 	if a.loading || missHardlyShows { // a model that had to be loaded had no cache
 		return processed
 	}

@@ -31,7 +31,7 @@ func (a *attempt) countReprocessed(o cluster.Outcome, whole, processed, took flo
 	}
 	// New text has at most one token for each byte. Above that, or without any cache, old tokens were certainly processed too.
 	newBytes := float64(a.r.PromptBytes - t.processed)
-	mayBeOnlyNewText := processed < min(newBytes+leastReadBeside, nearlyWholePrompt*whole)
+	mayBeOnlyNewText := processed < min(newBytes+minPartialPrefill, nearlyWholePrompt*whole)
 	isGuess := took == 0 && o.CachedTokens <= 0
 	if mayBeOnlyNewText || isGuess {
 		return

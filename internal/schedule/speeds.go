@@ -16,7 +16,7 @@ import (
 // Guesses for a small model on a modest machine, until there are measurements.
 const (
 	guessGap        = 0.04      // seconds to generate a token
-	guessReading    = 1.0 / 250 // seconds to process a prompt token
+	guessPrefill    = 1.0 / 250 // seconds to process a prompt token
 	guessOutput     = 200.0     // tokens in a response
 	guessBytes      = 4.0       // bytes in a token
 	guessContention = 0.5
@@ -219,7 +219,7 @@ func (o *offer) reading(r *cluster.Claim, now time.Time) time.Duration {
 		unmeasuredLoad = 30 // seconds that an investment's load gets at least, if its time is unknown
 	)
 	tokens := float64(o.promptTokens + tokensPerImage*r.Images)
-	perToken := cmp.Or(o.stats.measured(now).prefill, guessReading)
+	perToken := cmp.Or(o.stats.measured(now).prefill, guessPrefill)
 	prefill := tokens * perToken * o.state.slowdown(float64(o.state.requests()))
 	load := o.load // it counts too, because a hedge that wins would abort the load
 	investsInLoad := o.invests != "" && !o.warm
