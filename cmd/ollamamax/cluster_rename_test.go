@@ -208,7 +208,7 @@ func TestANewPCTakesOverTheNameOfTheDeadOneInEitherOrder(t *testing.T) {
 				pc := c.New(gaming)
 				pc.Start()
 				if joinsFirst {
-					c.Await("gaming-2 to report", func() bool { return a.Sees("gaming-2").WantedName == "gaming" })
+					c.Await("gaming-2 to report", func() bool { return a.Sees("gaming-2").DesiredName == "gaming" })
 					const advice = "If gaming-2 replaces gaming, run `ollamamax remove gaming"
 					command(t, a, "doctor", 1, "WARN  gaming-2", advice)
 					var installed strings.Builder
@@ -234,7 +234,7 @@ func TestRenamingOneOfTwoNamesakesLeavesTheOtherItsName(t *testing.T) {
 		a := c.Add()
 		second := c.New(func(s *clustertest.Setup) { s.Config.Node.Name = "a" })
 		second.Start()
-		c.Await("a-2 to report", func() bool { return a.Sees("a-2").WantedName == "a" })
+		c.Await("a-2 to report", func() bool { return a.Sees("a-2").DesiredName == "a" })
 		command(t, a, "rename a studio", 0)
 		time.Sleep(time.Minute)
 		command(t, a, "rename a-2 tower", 0)

@@ -44,7 +44,7 @@ func requestsCommand() *cobra.Command {
 func printRequests(w *tabwriter.Writer, requests []api.Request) {
 	fmt.Fprintln(w, "STARTED\tCLIENT\tENTRY NODE\tMODEL\tSTATE\tNODE\tCONTEXT\tQUEUED\tFIRST TOKEN\tTOTAL\tROUTING REASON")
 	for _, r := range requests {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.Asked, r.Model,
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", r.Since.Local().Format(time.TimeOnly), r.Caller, r.EntryNode, r.Model,
 			progressText(r), cmp.Or(engineText(r.Node, r.Engine), "-"), contextText(r.Context, 0),
 			seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), seconds(totalTime(r)), r.Why)
 	}

@@ -90,7 +90,7 @@ func (t *top) printRequests(w *tabwriter.Writer, requests []api.Request) {
 	fmt.Fprintln(w, "NODE\tSTATE\tTOKENS/S\tTIME\tMODEL\tCLIENT\tENTRY NODE\tQUEUED\tFIRST TOKEN\tROUTING REASON")
 	for _, r := range requests {
 		fmt.Fprintf(w, "%s\t%s\t%s\t", cmp.Or(engineText(r.Node, r.Engine), "-"), progressText(r), rateText(t.tokenRate(r)))
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", seconds(totalTime(r)), r.Model, r.Caller, r.Asked)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", seconds(totalTime(r)), r.Model, r.Caller, r.EntryNode)
 		fmt.Fprintf(w, "%s\t%s\t%s\n", seconds(time.Duration(r.Waited)), seconds(time.Duration(r.First)), r.Why)
 	}
 }

@@ -37,7 +37,7 @@ func (p *users) visit(v visitor, loopback bool, pattern string) (served bool, te
 	}
 	w := httptest.NewRecorder()
 	p.served = nil
-	Door(netx.System{}, Config{}, loopback, func() []string { return nil }, p.guard).ServeHTTP(w, r)
+	OriginFilter(netx.System{}, Config{}, loopback, func() []string { return nil }, p.guard).ServeHTTP(w, r)
 	return p.served != nil, w.Body.String()
 }
 

@@ -32,7 +32,7 @@ func TestSloppyPathsThatOllamaForgivesAreCleanedBeforeAllChecks(t *testing.T) {
 		"/ui/":                        "/ui/",
 	} {
 		got := ""
-		filter := Door(netx.System{}, Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.RequestURI() }))
+		filter := OriginFilter(netx.System{}, Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.RequestURI() }))
 		filter.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, path, nil))
 		if got != want {
 			t.Errorf("%s goes on as %q, want %q", path, got, want)

@@ -21,7 +21,7 @@ func (p *users) through(pattern, host string, header map[string]string) (bool, *
 	}
 	w := httptest.NewRecorder()
 	p.served = nil
-	Door(netx.System{}, Config{}, true, nil, p.guard).ServeHTTP(w, r)
+	OriginFilter(netx.System{}, Config{}, true, nil, p.guard).ServeHTTP(w, r)
 	return p.served != nil, w
 }
 

@@ -27,7 +27,7 @@ type Config struct {
 
 // KeylessOriginFilter is OriginFilter for a server that has no keys of its own, and adds one to every request that it forwards. It
 // refuses the requests that OriginFilter would only mark.
-func KeylessDoor(n netx.Network, cfg Config, loopback bool, next http.Handler) http.Handler {
+func KeylessOriginFilter(n netx.Network, cfg Config, loopback bool, next http.Handler) http.Handler {
 	refuse := func(w http.ResponseWriter, _ string, status int) {
 		http.Error(w, "this host name or origin is not allowed: use localhost, or add the origin to OLLAMA_ORIGINS", status)
 	}
@@ -71,7 +71,7 @@ const exposedHeaders = "X-Ollamamax-Node,X-Request-Id,Retry-After,X-RateLimit-Li
 //
 // members returns the APIs of the members as HOST:PORT. If the network can reach this node, pages of other members may call it too: a page
 // continues here when its own machine fails.
-func Door(n netx.Network, cfg Config, loopback bool, members func() []string, next http.Handler) http.Handler {
+func OriginFilter(n netx.Network, cfg Config, loopback bool, members func() []string, next http.Handler) http.Handler {
 	return originFilter(n, cfg, loopback, members, http.Error, next)
 }
 

@@ -51,7 +51,7 @@ func TestTheOriginFilterRefusesForeignPagesAndHosts(t *testing.T) {
 			}
 			reached := false
 			w := httptest.NewRecorder()
-			Door(netx.System{}, Config{AllowedOrigins: tc.origins}, tc.loopback, func() []string { return []string{"192.0.2.7:11435"} }, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			OriginFilter(netx.System{}, Config{AllowedOrigins: tc.origins}, tc.loopback, func() []string { return []string{"192.0.2.7:11435"} }, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				reached = true
 				if r.Header.Get("X-Ollamamax-Refused") != "" {
 					t.Error("an internal header passed")
@@ -69,7 +69,7 @@ func TestPagesMaySendAllHeadersOfTheAPI(t *testing.T) {
 	r.Host = "localhost"
 	r.Header.Set("Origin", "http://localhost:3000")
 	w := httptest.NewRecorder()
-	Door(netx.System{}, Config{}, true, func() []string { return []string{"192.0.2.7:11435"} }, http.NotFoundHandler()).ServeHTTP(w, r)
+	OriginFilter(netx.System{}, Config{}, true, func() []string { return []string{"192.0.2.7:11435"} }, http.NotFoundHandler()).ServeHTTP(w, r)
 	allowed := strings.Split(w.Header().Get("Access-Control-Allow-Headers"), ",")
 	for _, header := range []string{"Authorization", "X-Api-Key", "X-Request-Id", "X-Priority", "X-Deadline", "X-Require-Label", "X-Fallback",
 		"Anthropic-Version", "Anthropic-Beta", "Anthropic-Dangerous-Direct-Browser-Access"} { // browsers with Anthropic's client always send the last
@@ -112,7 +112,7 @@ func TestNoForeignPageReachesOurRoutesOnLoopback(t *testing.T) {
 			}
 			w := httptest.NewRecorder()
 			served := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-			Door(netx.System{}, Config{AllowedOrigins: []string{"https://named.example"}}, true, func() []string { return []string{"192.0.2.7:11435"} }, served).ServeHTTP(w, r)
+			OriginFilter(netx.System{}, Config{AllowedOrigins: []string{"https://named.example"}}, true, func() []string { return []string{"192.0.2.7:11435"} }, served).ServeHTTP(w, r)
 			if w.Code != tc.status {
 				t.Errorf("%d %s", w.Code, w.Body)
 			}
@@ -127,7 +127,7 @@ func TestAllowedPagesUseModelsButOnlyNamedOnesUseOurRoutes(t *testing.T) {
 			r.Host = "localhost"
 			r.Header.Set("Origin", "https://page.example")
 			w := httptest.NewRecorder()
-			Door(netx.System{}, Config{AllowedOrigins: []string{origins}}, true, func() []string { return []string{"192.0.2.7:11435"} }, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
+			OriginFilter(netx.System{}, Config{AllowedOrigins: []string{origins}}, true, func() []string { return []string{"192.0.2.7:11435"} }, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
 			if w.Code != want && !named || w.Code != 200 && named {
 				t.Errorf("%s from a page, allowed %s: %d", path, origins, w.Code)
 			}

@@ -36,7 +36,7 @@ func TestAKeyInThePathGoesNoFurtherThanTheOriginFilter(t *testing.T) {
 		r := httptest.NewRequest(http.MethodPost, tc.path, nil)
 		r.Header = http.Header{"Authorization": {"Bearer ollama"}, "X-Api-Key": {"of another service"}, "Referer": {tc.path}}
 		route, w := "", httptest.NewRecorder()
-		Door(netx.System{}, Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		OriginFilter(netx.System{}, Config{}, false, nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			route = r.RequestURI
 			if got := fmt.Sprint(r.Header); got != "map[Authorization:[Bearer "+key+"]]" || r.URL.String() != route {
 				t.Errorf("%s goes on as %s with %s", tc.path, r.URL, got)

@@ -156,22 +156,22 @@ const (
 
 // Request is a client's request that the entry node's gateway is serving, or has served.
 type Request struct {
-	ID       string     `json:"id"`
-	Path     string     `json:"path"`
-	Model    string     `json:"model"`
-	Caller   string     `json:"caller"`           // the user, the client's address and its program, as far as known
-	Asked    string     `json:"asked"`            // the node that got the request from the client
-	State    string     `json:"state"`            // one of the constants above
-	Place    int        `json:"place,omitempty"`  // in the queue, from 1
-	Node     string     `json:"node"`             // the node that generates or generated the response; "" while the request waits
-	Engine   string     `json:"engine,omitempty"` // of that node; "" for its main engine
-	Why      string     `json:"why"`              // human-readable reason why that node was chosen
-	Priority string     `json:"priority"`         // high, normal or low
-	Since    time.Time  `json:"since"`
-	Deadline *time.Time `json:"deadline,omitempty"`
-	Pieces   int64      `json:"pieces"`                  // records of a stream that the client has so far
-	Resumes  int        `json:"resumes"`                 // how often another node continued the response
-	Resumed  int64      `json:"resumed_after,omitempty"` // Pieces when the response was last resumed
+	ID        string     `json:"id"`
+	Path      string     `json:"path"`
+	Model     string     `json:"model"`
+	Caller    string     `json:"caller"`           // the user, the client's address and its program, as far as known
+	EntryNode string     `json:"asked"`            // the node that got the request from the client
+	State     string     `json:"state"`            // one of the constants above
+	Place     int        `json:"place,omitempty"`  // in the queue, from 1
+	Node      string     `json:"node"`             // the node that generates or generated the response; "" while the request waits
+	Engine    string     `json:"engine,omitempty"` // of that node; "" for its main engine
+	Why       string     `json:"why"`              // human-readable reason why that node was chosen
+	Priority  string     `json:"priority"`         // high, normal or low
+	Since     time.Time  `json:"since"`
+	Deadline  *time.Time `json:"deadline,omitempty"`
+	Pieces    int64      `json:"pieces"`                  // records of a stream that the client has so far
+	Resumes   int        `json:"resumes"`                 // how often another node continued the response
+	Resumed   int64      `json:"resumed_after,omitempty"` // Pieces when the response was last resumed
 	// Broke says why the response was last resumed: reset, error, truncated, frozen, garbage or drained.
 	Broke     string `json:"broke,omitempty"`
 	Context   int    `json:"context,omitempty"` // the request's context window in tokens, if its node has chosen one

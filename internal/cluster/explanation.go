@@ -7,14 +7,14 @@ import (
 
 // Choice holds the reasons why the scheduler chose a node for a request.
 type Choice struct {
-	Holders int     // number of nodes with the model
-	Able    int     // number of holders that could serve the request
-	Loaded  bool    // the node had the model loaded
-	Busy    bool    // the node was generating other responses
-	Faster  float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
-	Silent  string  // the node that got the request first and sent nothing
-	Home    string  // why the request's conversation stays or moves, or why the scheduler passes over a quicker node; may be ""
-	Left    string  // why the request goes to a fallback provider; "" if it does not
+	Holders        int     // number of nodes with the model
+	Able           int     // number of holders that could serve the request
+	Loaded         bool    // the node had the model loaded
+	Busy           bool    // the node was generating other responses
+	Faster         float64 // the node's expected speed divided by the best free node's; 0 if no other node was free
+	Silent         string  // the node that got the request first and sent nothing
+	AffinityReason string  // why the request's conversation stays or moves, or why the scheduler passes over a quicker node; may be ""
+	FallbackReason string  // why the request goes to a fallback provider; "" if it does not
 
 	// Asleep is how long the request saw the node asleep while it was being woken. The scheduler looks about once a second.
 	Asleep time.Duration
@@ -25,8 +25,8 @@ type Choice struct {
 func (c *Choice) Text(node string, waited time.Duration) string {
 	why := "model loaded"
 	switch {
-	case c.Left != "":
-		return c.Left
+	case c.FallbackReason != "":
+		return c.FallbackReason
 	case c.Silent != "":
 		return c.Silent + " did not respond"
 	case c.Holders == 0:
@@ -35,8 +35,8 @@ func (c *Choice) Text(node string, waited time.Duration) string {
 		why = "only node with the model"
 	case c.Asleep > 0:
 		why = "it was woken to serve the request"
-	case c.Home != "":
-		why = c.Home
+	case c.AffinityReason != "":
+		why = c.AffinityReason
 	case c.Able == 1:
 		why = "only available node with the model"
 	case waited >= shortestWait && c.Faster > 1:

@@ -23,9 +23,9 @@ type Fallback struct {
 	Cause  Cause  `json:"cause,omitempty"`
 	Why    string `json:"why,omitempty"`
 	Closed bool   `json:"closed,omitempty"`
-	// PausedModels has the models that get no requests now although the provider is not Closed. The key is the CanonicalModel of the
+	// ModelsInBackoff has the models that get no requests now although the provider is not Closed. The key is the CanonicalModel of the
 	// provider's name for the model.
-	PausedModels map[string]Cause `json:"paused_models,omitempty"`
+	ModelsInBackoff map[string]Cause `json:"paused_models,omitempty"`
 }
 
 // The causes of a Fallback. CauseHangs and CauseOther occur too.

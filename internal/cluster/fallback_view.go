@@ -62,10 +62,10 @@ func (v *View) WhyNotFallback(fallback Replica, r *Request) string {
 
 // paused returns why a fallback provider's model gets no requests now although its other models do, or "".
 func (r Replica) paused() Cause {
-	if len(r.Engine.Fallback.PausedModels) == 0 {
+	if len(r.Engine.Fallback.ModelsInBackoff) == 0 {
 		return ""
 	}
-	return r.Engine.Fallback.PausedModels[CanonicalModel(cmp.Or(r.Model.Called, r.Model.Name))]
+	return r.Engine.Fallback.ModelsInBackoff[CanonicalModel(cmp.Or(r.Model.Called, r.Model.Name))]
 }
 
 // Limited reports whether a quota or a rate limit keeps requests from a fallback provider's model.

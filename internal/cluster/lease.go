@@ -71,11 +71,11 @@ type Lease struct {
 	Target
 	Why     Choice
 	Context LeaseContext
-	// Reading is how long the engine should take to process the whole prompt. It includes most of an expected load of the model.
-	Reading time.Duration
-	// Try marks a trial, which is a request beyond the known number of slots. It tests whether the engine serves more at a time, and may
+	// PrefillTime is how long the engine should take to process the whole prompt. It includes most of an expected load of the model.
+	PrefillTime time.Duration
+	// Trial marks a trial, which is a request beyond the known number of slots. It tests whether the engine serves more at a time, and may
 	// have to wait in the engine.
-	Try bool
+	Trial bool
 	// Returns says that the node may refuse the request if it has no slot. The request then goes back to its place in
 	// the queue.
 	Returns bool

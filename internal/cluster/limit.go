@@ -154,7 +154,7 @@ type Quota struct {
 type Spent struct {
 	PromptTokens, OutputTokens int64
 	Took                       time.Duration
-	Left                       bool // the prompt was sent to a fallback provider
+	SentToFallback             bool // the prompt was sent to a fallback provider
 }
 
 // Neighbours returns the address by which a client without a valid key is limited. For IPv6 it is the /64 network,

@@ -106,9 +106,9 @@ type Node struct {
 	Name    string `json:"name"`
 	Version string `json:"version"`
 	APIAddr string `json:"api_addr"`
-	// WantedName is the name that the node asks for, if it was given another one. It takes that name at a later start, if it is free
+	// DesiredName is the name that the node asks for, if it was given another one. It takes that name at a later start, if it is free
 	// then.
-	WantedName string `json:"wanted_name,omitempty"`
+	DesiredName string `json:"wanted_name,omitempty"`
 	// StateFormat is the newest format of the State that the node reads; 0 when unknown.
 	StateFormat int `json:"state_format,omitempty"`
 	// Apart is the node's own View.Apart: why it follows no configuration changes. Versions up to 0.5.0 do not report it.

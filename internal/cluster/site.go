@@ -114,8 +114,8 @@ func isLoopback(ip string) bool {
 	return err == nil && (addr.IsLoopback() || addr.IsUnspecified())
 }
 
-// HowToMend says what a user can do about an engine beside the main one that does not run.
-func (t Target) HowToMend() string {
+// HowToRepair says what a user can do about an engine beside the main one that does not run.
+func (t Target) HowToRepair() string {
 	if t.Engine.Ours {
 		return "check the OllamaMax log on " + t.Node.Name + ", the node that starts this engine"
 	}

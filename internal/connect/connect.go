@@ -113,7 +113,7 @@ func (c *Connection) handler(ctx context.Context, loopback bool) (http.Handler, 
 			relay.ServeHTTP(w, r)
 		}
 	}
-	return access.KeylessDoor(c.cfg.Network, access.Config{AllowedOrigins: c.cfg.Origins}, loopback, http.HandlerFunc(serve)), nil
+	return access.KeylessOriginFilter(c.cfg.Network, access.Config{AllowedOrigins: c.cfg.Origins}, loopback, http.HandlerFunc(serve)), nil
 }
 
 // serveReady responds with the entry node and the number of nodes that respond.

@@ -13,9 +13,9 @@ import (
 func TestAKeyForSomeModelsCancelsOnlyTheirRequestsAtAnotherNode(t *testing.T) {
 	n := newTalkative()
 	n.control.deps.Requests = func(_ context.Context, _, all bool) ([]api.Request, []string) {
-		list := []api.Request{{ID: "1", Asked: "x", Model: "llama3"}}
+		list := []api.Request{{ID: "1", EntryNode: "x", Model: "llama3"}}
 		if all {
-			list = append(list, api.Request{ID: "1", Asked: "y", Model: hidden}, api.Request{ID: "2", Asked: "y", Model: "llama3"})
+			list = append(list, api.Request{ID: "1", EntryNode: "y", Model: hidden}, api.Request{ID: "2", EntryNode: "y", Model: "llama3"})
 		}
 		return list, nil
 	}

@@ -343,7 +343,7 @@ func (c *Control) mayCancelRequest(r *http.Request, id, node string) bool {
 		return true
 	}
 	list, _ := c.deps.Requests(r.Context(), false, node != "")
-	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id || (node != "" && q.Asked != node) })
+	list = slices.DeleteFunc(list, func(q api.Request) bool { return q.ID != id || (node != "" && q.EntryNode != node) })
 	return len(list) > 0 && len(requestsFor(who, list)) == len(list)
 }
 

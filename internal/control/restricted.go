@@ -225,7 +225,7 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 			r.Timings = nil
 		}
 		return api.Request{
-			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, Asked: r.Asked,
+			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, EntryNode: r.EntryNode,
 			State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
 			Truncated: r.Truncated, Fallback: r.Fallback,
 			Why:      r.Why, // from cluster.Choice, which knows no models

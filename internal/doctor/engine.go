@@ -141,7 +141,7 @@ func DescribeTarget(t cluster.Target) EngineWords {
 		return EngineWords{Short: "slow",
 			What: kind + " has not responded for several seconds. It may be busy or stuck, so other nodes are preferred"}
 	case !t.IsMain() && (e.Cause == cluster.CauseRefused || e.Cause == cluster.CauseNotAsked):
-		return EngineWords{"not running", kind + " is not running at " + e.Site.Address(), t.HowToMend()}
+		return EngineWords{"not running", kind + " is not running at " + e.Site.Address(), t.HowToRepair()}
 	case e.Cause == cluster.CauseRefused && e.Can().Stores && e.Version != "": // it has answered at this address
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
 	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:

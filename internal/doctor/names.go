@@ -19,7 +19,7 @@ func diagnoseNames(nodes []*cluster.Node, warn addFunc) {
 // Namesake returns the other node that has n's desired name, or nil.
 func Namesake(n *cluster.Node, nodes []*cluster.Node) *cluster.Node {
 	for _, other := range nodes {
-		if other.ID != n.ID && strings.EqualFold(other.Name, n.WantedName) {
+		if other.ID != n.ID && strings.EqualFold(other.Name, n.DesiredName) {
 			return other
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// WarnOfOnlyCopies returns a warning if there are models with only one replica. It is not a problem, because users may want that.
-func WarnOfOnlyCopies(models []api.Model) []Finding {
+// WarnOfSingleReplicas returns a warning if there are models with only one replica. It is not a problem, because users may want that.
+func WarnOfSingleReplicas(models []api.Model) []Finding {
 	var lines []string
 	for _, m := range models {
 		if m.OnlyCopy && len(m.Replicas) > 0 {

@@ -51,7 +51,7 @@ type kind struct {
 	// node cannot start the server.
 	start func(e *Engine, addr, models string) (args, env []string, err error)
 	// runnerOf describes the llama-server that runs a model. It is nil if the kind cannot save its KV cache. See Set.Runner.
-	runnerOf func(e *Engine, ctx context.Context, m cluster.Model, load bool) (runner.Wanted, error)
+	runnerOf func(e *Engine, ctx context.Context, m cluster.Model, load bool) (runner.Query, error)
 	// servesFiles says that a server which the node has started serves the files in its model folder.
 	servesFiles bool
 }

@@ -101,35 +101,35 @@ var forwardOnlyKeys = regexp.MustCompile(`"[^".]+\.(attention\.sliding_window":\
 
 var fromLine = regexp.MustCompile(`(?m)^FROM (.+?)\r?$`)
 
-func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (runner.Wanted, error) {
+func (e *Engine) runnerOfOllama(ctx context.Context, m cluster.Model, _ bool) (runner.Query, error) {
 	body, _ := json.Marshal(map[string]string{"model": m.Name}) // texts always marshal
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine/api/show", bytes.NewReader(body))
 	if err != nil {
-		return runner.Wanted{}, err
+		return runner.Query{}, err
 	}
 	resp, err := e.send(r)
 	if err != nil {
-		return runner.Wanted{}, fmt.Errorf("query the engine's /api/show: %w", err)
+		return runner.Query{}, fmt.Errorf("query the engine's /api/show: %w", err)
 	}
 	defer resp.Body.Close()
 	shown, err := bounded.ReadAll(resp.Body, maxShown)
 	if err != nil {
-		return runner.Wanted{}, fmt.Errorf("read the engine's /api/show: %w", err)
+		return runner.Query{}, fmt.Errorf("read the engine's /api/show: %w", err)
 	}
 	from := fromLine.FindStringSubmatch(gjson.GetBytes(shown, "modelfile").Str)
 	if from == nil || !strings.HasPrefix(filepath.Base(from[1]), "sha256-") {
-		return runner.Wanted{}, fmt.Errorf("%w: the engine does not report the model's file", runner.ErrNotFound)
+		return runner.Query{}, fmt.Errorf("%w: the engine does not report the model's file", runner.ErrNotFound)
 	}
 	info := gjson.GetBytes(shown, "model_info")
-	return runner.Wanted{
+	return runner.Query{
 		Path: from[1], AnyContext: info.Exists() && !strings.Contains(info.Raw, "original_context_length"),
 		ForwardOnly: forwardOnlyKeys.MatchString(info.Raw),
 		Weights:     func(time.Time) (string, error) { return m.Digest + " " + filepath.Base(from[1]), nil },
 	}, nil
 }
 
-func (e *Engine) runnerOfLlamaServer(ctx context.Context, m cluster.Model, load bool) (runner.Wanted, error) {
-	query, path := runner.Wanted{Key: string(e.cfg.APIKey)}, "/props"
+func (e *Engine) runnerOfLlamaServer(ctx context.Context, m cluster.Model, load bool) (runner.Query, error) {
+	query, path := runner.Query{Key: string(e.cfg.APIKey)}, "/props"
 	if isRouter := gjson.GetBytes(m.V1, "status").Exists(); isRouter {
 		path = fmt.Sprintf("/props?autoload=%t&model=%s", load, url.QueryEscape(cmp.Or(m.Called, m.Name)))
 	} else if base := e.baseURL.Load(); base != nil {

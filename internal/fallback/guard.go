@@ -122,7 +122,7 @@ func (g *Guard) Describe(engines []cluster.EngineState) {
 		a := g.account(e.Name, now)
 		told := a.report(now)
 		r.UsedTokens, r.Cause, r.Why, r.Closed = told.used, told.trouble.Cause, told.trouble.Text, told.inBackoff
-		r.PausedModels = told.models
+		r.ModelsInBackoff = told.models
 		if told.used >= r.DailyTokens {
 			r.Cause, r.Why, r.Closed = cluster.CauseUsedUp, usedUp(r.DailyTokens), true
 		}

@@ -290,7 +290,7 @@ func TestAFallbackProviderThatRefusesIsNamedAndLeftAloneForAWhile(t *testing.T) 
 				t.Errorf("after %d: %v, %+v", tc.code, err, h.state())
 			}
 			ofModel := tc.code == 403 || tc.code == 429
-			if got := h.state(); got.Closed == ofModel || (got.PausedModels["m:latest"] == tc.cause) != ofModel {
+			if got := h.state(); got.Closed == ofModel || (got.ModelsInBackoff["m:latest"] == tc.cause) != ofModel {
 				t.Errorf("after %d: %+v", tc.code, got)
 			}
 			if _, _, err := h.ask(h.request("/api/chat", `{"model":"other"}`)); (err == nil) != ofModel {

@@ -237,7 +237,7 @@ func (x *exchange) tellFallback() {
 // limits. A provider may report any number.
 func (x *exchange) plausibleCost(s cluster.Spent) cluster.Spent {
 	const unseen = 1 << 20 // tokens of a file behind a URL or of hidden reasoning, as for the daily quota
-	if s.Left = x.progress.usedFallback() != ""; !s.Left {
+	if s.SentToFallback = x.progress.usedFallback() != ""; !s.SentToFallback {
 		return s
 	}
 	if bytes := x.spent.bytes.Load(); s.PromptTokens > bytes+unseen {

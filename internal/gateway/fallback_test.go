@@ -361,7 +361,7 @@ func TestAWaitBeyondTheLimitEndsAtTheFallbackProvider(t *testing.T) {
 				if listed := h.a.Requests(true); listed[0].Fallback != "" || listed[1].Fallback != "office" || !strings.Contains(listed[1].Why, "30s") {
 					t.Errorf("%+v", listed)
 				}
-				if !h.booked[0].Left || h.booked[1].Left {
+				if !h.booked[0].SentToFallback || h.booked[1].SentToFallback {
 					t.Errorf("%+v", h.booked)
 				}
 			})
@@ -513,7 +513,7 @@ func TestWhatAFallbackProviderRefusesIsServedInTheCluster(t *testing.T) {
 			first := h.begin(clientRequest{})
 			h.expect(h.begin(clientRequest{}), answered{"home", 10 * time.Minute, "office"})
 			<-first
-			if got := <-h.begin(clientRequest{model: "far"}); !strings.Contains(got.by, alone) || got.left != "office" || !h.booked[2].Left {
+			if got := <-h.begin(clientRequest{model: "far"}); !strings.Contains(got.by, alone) || got.left != "office" || !h.booked[2].SentToFallback {
 				t.Errorf("status %d, without a home: %+v", status, got)
 			}
 		})

@@ -18,7 +18,7 @@ type runner struct {
 // noteStall records that a hedge has overtaken the attempt. A concurrency trial without a token does not count, because
 // it may have been queued in the engine.
 func (g *Gateway) noteStall(a *attempt) {
-	if !a.lease.Try || a.x.progress.said.Load() > 0 {
+	if !a.lease.Trial || a.x.progress.said.Load() > 0 {
 		g.stalls.Store(runner{a.target.ID(), a.claim.Key()}, time.Now())
 	}
 }

@@ -90,7 +90,7 @@ func (j *job) attempt(granted grant) (*attempt, *failure) {
 		return nil, &failure{kind: failover.Ended, err: over}
 	}
 	if a != nil && a.lease != granted.Lease {
-		x.progress.why.Store(&cluster.Choice{Silent: granted.Name(), Loaded: a.lease.Why.Loaded, Left: a.lease.Why.Left})
+		x.progress.why.Store(&cluster.Choice{Silent: granted.Name(), Loaded: a.lease.Why.Loaded, FallbackReason: a.lease.Why.FallbackReason})
 		x.progress.at(a.target)
 	}
 	return a, failed

@@ -82,7 +82,7 @@ func (g *Gateway) book(x *exchange) {
 	}
 	x.spent.open = false
 	model, spent := "", x.plausibleCost(x.spent.total(time.Since(x.began)))
-	if x.spent.worked.Load() || spent.Left {
+	if x.spent.worked.Load() || spent.SentToFallback {
 		model, _ = g.deps.View().Lookup(cluster.HideKeys(x.model))
 	}
 	x.spent.ledger.End(cluster.CallerOf(x.r.Context()), machine(x.r), model, spent)

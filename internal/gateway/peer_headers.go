@@ -38,7 +38,7 @@ func (a *attempt) askForSlot(out *http.Request) {
 	switch {
 	case !a.lease.Returns:
 		return
-	case a.lease.Try:
+	case a.lease.Trial:
 		asks = slotTry
 	case a.lease.Stays:
 		asks = slotStay

@@ -83,7 +83,7 @@ func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	if a.lease.Overflow != nil { // the request may be waiting inside the engine, and the fallback provider has its own time
 		return 0
 	}
-	prefill := prefillMargin * a.lease.Reading
+	prefill := prefillMargin * a.lease.PrefillTime
 	if req.has(dialect.Tools) && req.holdsCallsOn(a.target.Engine) {
 		return prefill + silenceMargin*g.cfg().Stall.Ceiling
 	}

@@ -24,7 +24,7 @@ func (c Cluster) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+searchPath, func(w http.ResponseWriter, r *http.Request) {
 		var q Query
 		if peercall.Read(w, r, peercall.Small, &q) {
-			peercall.Answer(w, c.Own.Search(r.Context(), q), nil)
+			peercall.Respond(w, c.Own.Search(r.Context(), q), nil)
 		}
 	})
 }
@@ -43,7 +43,7 @@ func (c Cluster) Search(ctx context.Context, q Query) api.History {
 		} else {
 			err = c.Peers.Call(ctx, node.ID, http.MethodPost, searchPath, q, &part)
 		}
-		if errors.Is(err, peercall.ErrNoAnswer) {
+		if errors.Is(err, peercall.ErrNoResponse) {
 			return nil, err
 		}
 		if err != nil {

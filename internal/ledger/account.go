@@ -249,8 +249,8 @@ func (l *Ledger) totals(now time.Time) map[string]Counts {
 	return all
 }
 
-// Hear adds the counts that another node has sent.
-func (l *Ledger) Hear(from cluster.NodeID, counts map[string]Counts) {
+// Receive adds the counts that another node has sent.
+func (l *Ledger) Receive(from cluster.NodeID, counts map[string]Counts) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()

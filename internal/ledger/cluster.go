@@ -99,14 +99,14 @@ func (c Cluster) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+usedPath, func(w http.ResponseWriter, r *http.Request) {
 		var used map[string]Counts
 		if peercall.Read(w, r, peercall.Large, &used) {
-			c.Own.Hear(cluster.NodeID(r.RemoteAddr), used)
-			peercall.Answer(w, struct{}{}, nil)
+			c.Own.Receive(cluster.NodeID(r.RemoteAddr), used)
+			peercall.Respond(w, struct{}{}, nil)
 		}
 	})
 	serve := func(path string, list func(r *http.Request) (any, error)) {
 		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
 			all, err := list(r)
-			peercall.Answer(w, all, err)
+			peercall.Respond(w, all, err)
 		})
 	}
 	serve(usagePath, func(r *http.Request) (any, error) {

@@ -9,7 +9,7 @@ import (
 func TestUsageCountsPromptsSentToAFallbackProvider(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, Config{})
-	l.End(cluster.Caller{}, "", "m", cluster.Spent{Left: true})
+	l.End(cluster.Caller{}, "", "m", cluster.Spent{SentToFallback: true})
 	l.End(cluster.Caller{}, "", "m", cluster.Spent{})
 	l.saveAll()
 	saved := open(t, dir, Config{}).Usage(1)

@@ -35,7 +35,7 @@ func generates(r *Response, c cluster.Caller, tokens int64) bool {
 func tell(name cluster.NodeID, from *Ledger, to ...*Ledger) {
 	news := from.changes(time.Now())
 	for _, l := range to {
-		l.Hear(name, news)
+		l.Receive(name, news)
 	}
 }
 

@@ -41,7 +41,7 @@ func threeLedgers(ctx context.Context, t *testing.T, cfg Config) (all [3]*Ledger
 			l.Run(ctx, func(used map[string]Counts) {
 				for j, other := range all {
 					if j != i {
-						other.Hear(cluster.NodeID(fmt.Sprint(i)), used)
+						other.Receive(cluster.NodeID(fmt.Sprint(i)), used)
 					}
 				}
 			})
@@ -255,7 +255,7 @@ func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
 		for i, l := range all {
 			go func() {
 				time.Sleep(2 * time.Minute)
-				restarted.Hear(cluster.NodeID(fmt.Sprint(i)), l.changes(time.Now().Add(resendTotalsEvery)))
+				restarted.Receive(cluster.NodeID(fmt.Sprint(i)), l.changes(time.Now().Add(resendTotalsEvery)))
 			}()
 		}
 		time.Sleep(3 * time.Minute)

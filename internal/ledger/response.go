@@ -61,7 +61,7 @@ func (r *Response) Check(c cluster.Caller, address string) (wait time.Duration, 
 // End is Ledger.End. In a handover, a prompt that has only rendered a template or counted tokens costs nothing.
 func (r *Response) End(c cluster.Caller, address, model string, spent cluster.Spent) {
 	if h := r.handover; h != nil {
-		generated := spent.OutputTokens > 1 || spent.Left
+		generated := spent.OutputTokens > 1 || spent.SentToFallback
 		defer h.leave(model != "", generated)
 		if !generated {
 			model, spent = "", cluster.Spent{}

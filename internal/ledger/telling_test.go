@@ -21,7 +21,7 @@ func TestAQuotaUsedThroughAnyNodeSurvivesACrash(t *testing.T) {
 		dir, alice := t.TempDir(), limited("3/d")
 		l := open(t, dir, Config{})
 		go l.Run(t.Context(), func(map[string]Counts) {})
-		l.Hear("other", map[string]Counts{"key k": {Day: dayOf(time.Now()), Requests: 2, Running: 1}})
+		l.Receive("other", map[string]Counts{"key k": {Day: dayOf(time.Now()), Requests: 2, Running: 1}})
 		if _, err := l.Begin(t.Context(), alice, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +32,7 @@ func TestAQuotaUsedThroughAnyNodeSurvivesACrash(t *testing.T) {
 		if _, err := again.Begin(t.Context(), alice, ""); err == nil {
 			t.Error("a crash has freed the quota")
 		}
-		again.Hear("other", map[string]Counts{"key k": {Day: dayOf(time.Now()), Requests: 2}})
+		again.Receive("other", map[string]Counts{"key k": {Day: dayOf(time.Now()), Requests: 2}})
 		if _, err := again.Begin(t.Context(), limited("4/d", "1 streams"), ""); err != nil {
 			t.Errorf("something counts twice: %v", err)
 		}

@@ -68,7 +68,7 @@ func (l *Ledger) addUsage(c cluster.Caller, model string, spent cluster.Spent, n
 		d.lines[at] = t
 	}
 	t.requests++
-	if spent.Left {
+	if spent.SentToFallback {
 		t.toFallback++
 	}
 	t.PromptTokens += spent.PromptTokens

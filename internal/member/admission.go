@@ -57,10 +57,10 @@ func (m *Member) askWhoBelongs(ctx context.Context, ids []cluster.NodeID) [][]cl
 func (m *Member) serveMembers(w http.ResponseWriter, r *http.Request) {
 	asked, _ := strconv.ParseUint(r.URL.Query().Get("incarnation"), 10, 64) // earlier versions do not send it
 	if s := m.State(); asked <= s.Incarnation {
-		peercall.Answer(w, slices.Collect(maps.Keys(s.Members)), nil)
+		peercall.Respond(w, slices.Collect(maps.Keys(s.Members)), nil)
 		return
 	}
-	peercall.Answer(w, nil, cluster.ErrOutdated)
+	peercall.Respond(w, nil, cluster.ErrOutdated)
 }
 
 // askByToken asks the nodes named in this node's --join token for the ids of all members, if the token is for this node's cluster.

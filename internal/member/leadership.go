@@ -151,7 +151,7 @@ func (m *Member) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	if c := m.consensus.Load(); c != nil {
 		err = c.Transfer(r.Context(), cluster.NodeID(to.Node))
 	}
-	peercall.Answer(w, applied{}, err)
+	peercall.Respond(w, applied{}, err)
 }
 
 // Transfer hands the leadership over, through the leader. It waits a while for one to be elected.

@@ -30,7 +30,7 @@ func (m *Member) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+comparePath, m.serveCompare)
 	mux.HandleFunc("GET "+positionPath, m.servePosition)
 	mux.HandleFunc("POST "+learnPath, m.serveLearn)
-	mux.HandleFunc("GET "+learnPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Answer(w, m.known(), nil) })
+	mux.HandleFunc("GET "+learnPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Respond(w, m.known(), nil) })
 	mux.HandleFunc("POST "+transferPath, m.serveTransfer)
 	mux.HandleFunc("GET "+membersPath, m.serveMembers)
 	mux.HandleFunc("POST "+supportedPath, m.serveSupported)
@@ -66,7 +66,7 @@ func (m *Member) serveApply(w http.ResponseWriter, r *http.Request) {
 	if err == nil && command.Remove != nil && command.Remove.ID == command.By { // the others no longer listen to a node that has left
 		m.Spread(r.Context())
 	}
-	peercall.Answer(w, applied{version}, err)
+	peercall.Respond(w, applied{version}, err)
 }
 
 // neededFormat is the request of supportedPath.
@@ -77,7 +77,7 @@ type neededFormat struct {
 func (m *Member) serveSupported(w http.ResponseWriter, r *http.Request) {
 	var needed neededFormat
 	if peercall.Read(w, r, peercall.Small, &needed) {
-		peercall.Answer(w, struct{}{}, m.supportedHere(r.Context(), needed.Format))
+		peercall.Respond(w, struct{}{}, m.supportedHere(r.Context(), needed.Format))
 	}
 }
 
@@ -88,22 +88,22 @@ func (m *Member) serveCompare(w http.ResponseWriter, r *http.Request) {
 	}
 	c := m.consensus.Load()
 	if c == nil {
-		peercall.Answer(w, nil, cluster.ErrNotLeader)
+		peercall.Respond(w, nil, cluster.ErrNotLeader)
 		return
 	}
 	comparison, err := c.CompareAsLeader(r.Context(), p)
 	if now := c.Status().Leader; errors.Is(err, cluster.ErrNotLeader) && (now == "" || now == cluster.NodeID(r.RemoteAddr)) {
 		err = cluster.ErrNoQuorum // askOthers needs to know
 	}
-	peercall.Answer(w, comparison, err)
+	peercall.Respond(w, comparison, err)
 }
 
 func (m *Member) servePosition(w http.ResponseWriter, _ *http.Request) {
 	if c := m.consensus.Load(); c != nil {
-		peercall.Answer(w, c.State().Position(), nil)
+		peercall.Respond(w, c.State().Position(), nil)
 		return
 	}
-	peercall.Answer(w, nil, cluster.ErrNotMember)
+	peercall.Respond(w, nil, cluster.ErrNotMember)
 }
 
 // compareWithLeader has the leader compare its State with one at a position.

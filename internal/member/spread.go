@@ -95,12 +95,12 @@ func (m *Member) serveLearn(w http.ResponseWriter, r *http.Request) {
 	behind := m.State().Version < theirs.Version || now.Term < theirs.Term || (theirs.Term > 0 && now.Leader == "")
 	if behind && now.Apart == "" {
 		if err := m.CatchUp(r.Context()); err != nil && !errors.Is(err, cluster.ErrNotMember) {
-			peercall.Answer(w, nil, err)
+			peercall.Respond(w, nil, err)
 			return
 		}
 	}
 	m.fetchNewer(r.Context(), theirs.Entries)
-	peercall.Answer(w, struct{}{}, nil)
+	peercall.Respond(w, struct{}{}, nil)
 }
 
 // fetchNewer fetches each entry whose stamp in theirs is newer than this node's.

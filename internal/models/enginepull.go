@@ -121,7 +121,7 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 	j.started = true
 	m.mu.Unlock()
 	if held, there := m.heldHere(j.name); there && !j.own.here {
-		if c, placed := m.owners.CopyOf(held); !placed || c.Made {
+		if c, placed := m.owners.ReplicaOf(held); !placed || c.Made {
 			return errors.New("it was not tried, because a user added its replica: to update that replica, run `ollama pull` on this node")
 		}
 	}

@@ -52,7 +52,7 @@ func TestAReplicaInAFolderThatNodesShareIsTheLastOne(t *testing.T) {
 		if held := g.view("a").Replicas("m"); len(held) != 2 {
 			t.Fatalf("%v", held)
 		}
-		if _, err := nodes[0].mayRemove("m:latest", owner.Copy{Model: "m", Digest: m.Model}); err == nil {
+		if _, err := nodes[0].mayRemove("m:latest", owner.Replica{Model: "m", Digest: m.Model}); err == nil {
 			t.Error("one machine's copy is removed since the other has it too")
 		}
 	})

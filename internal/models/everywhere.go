@@ -122,7 +122,7 @@ func (m *Models) discardOn(ctx context.Context, id cluster.NodeID, d discarding)
 func (m *Models) serveDiscard(w http.ResponseWriter, r *http.Request) {
 	var d discarding
 	if peercall.Read(w, r, peercall.Small, &d) {
-		peercall.Answer(w, struct{}{}, m.discardUnlessChanged(r.Context(), d))
+		peercall.Respond(w, struct{}{}, m.discardUnlessChanged(r.Context(), d))
 	}
 }
 

@@ -193,7 +193,7 @@ func (m *Models) removeIfDeleted(ctx context.Context, j *job) error {
 	}
 	if m.deps.Files == nil {
 		held, _ := m.heldHere(j.name)
-		if _, placed := m.owners.CopyOf(held); !placed {
+		if _, placed := m.owners.ReplicaOf(held); !placed {
 			return nil // a user wants it here
 		}
 	}
@@ -316,7 +316,7 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 		if m.hasConsent(ctx, j, held) {
 			m.claim(j.request.Name, j.digest)
 			defer m.owners.Unclaim(j.request.Name, j.digest)
-			_, isManaged := m.owners.CopyOf(held)
+			_, isManaged := m.owners.ReplicaOf(held)
 			m.mu.Lock()
 			j.staysManaged = isManaged
 			m.mu.Unlock()

@@ -115,7 +115,7 @@ func (m *Models) fetchFile(ctx context.Context, j *job, name manifest.Name, of m
 		return context.Cause(ctx)
 	}
 	name.Plain = false
-	c := owner.Copy{
+	c := owner.Replica{
 		Cluster: m.deps.State().ClusterID, Version: version, Model: name.String(), Digest: j.digest, Blob: b.Digest, Size: b.Size,
 		Passing: true, Checked: time.Now(),
 	}
@@ -139,7 +139,7 @@ func (m *Models) dropPlaced(key, digest string) {
 
 // putFile gives the engine a file, and returns when the engine can serve it. If whole is nil, the file is already
 // there. The caller holds filing.
-func (m *Models) putFile(ctx context.Context, j *job, c owner.Copy, whole *blob.Partial) error {
+func (m *Models) putFile(ctx context.Context, j *job, c owner.Replica, whole *blob.Partial) error {
 	was, replaces := m.owners.Get(j.name)
 	if whole == nil {
 		c = was
@@ -201,7 +201,7 @@ func (m *Models) isPlaced(file string) bool {
 }
 
 // show has the engine pick up a file, which may mean waiting until it is idle. It removes the file again if the engine fails with it.
-func (m *Models) show(ctx context.Context, j *job, c owner.Copy, anew bool) error {
+func (m *Models) show(ctx context.Context, j *job, c owner.Replica, anew bool) error {
 	m.tell()
 	j.progress.Say(status("registering the model with the engine"))
 	waiting, cancel := context.WithTimeout(ctx, loadTimeout)
@@ -234,12 +234,12 @@ func (m *Models) show(ctx context.Context, j *job, c owner.Copy, anew bool) erro
 }
 
 // isListed reports whether the engine can serve a file.
-func (m *Models) isListed(c owner.Copy) bool {
+func (m *Models) isListed(c owner.Replica) bool {
 	return slices.ContainsFunc(m.deps.Files.Lists(), func(of cluster.Model) bool { return of.Name+modelFile == c.File })
 }
 
 // removeOurs removes a file, unless somebody else has put another in its place.
-func (m *Models) removeOurs(c owner.Copy) error {
+func (m *Models) removeOurs(c owner.Replica) error {
 	if !m.isOurs(c) {
 		return nil
 	}
@@ -284,7 +284,7 @@ func (m *Models) removeFile(ctx context.Context, key, model string) error {
 }
 
 // isOurs reports whether a file is there and still the one that this node put there.
-func (m *Models) isOurs(c owner.Copy) bool {
+func (m *Models) isOurs(c owner.Replica) bool {
 	if c.File == "" || m.deps.Files == nil {
 		return false
 	}
@@ -339,7 +339,7 @@ func (m *Models) checks() []check.Item {
 }
 
 // noteChecked notes the outcome of a file's check.
-func (m *Models) noteChecked(ctx context.Context, key string, c owner.Copy, damage error) {
+func (m *Models) noteChecked(ctx context.Context, key string, c owner.Replica, damage error) {
 	select {
 	case m.filing <- struct{}{}:
 		defer func() { <-m.filing }()

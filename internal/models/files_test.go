@@ -89,7 +89,7 @@ func filing(t *testing.T) (m *Models, dir string, reloads *int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.owners.Set("m:latest", &owner.Copy{Model: "M:latest", Digest: strings.Repeat("1", 64), Blob: manifest.DigestOf([]byte("weights")), Size: 7, File: "m_latest.gguf", Modified: info.ModTime()}); err != nil {
+	if err := m.owners.Set("m:latest", &owner.Replica{Model: "M:latest", Digest: strings.Repeat("1", 64), Blob: manifest.DigestOf([]byte("weights")), Size: 7, File: "m_latest.gguf", Modified: info.ModTime()}); err != nil {
 		t.Fatal(err)
 	}
 	return m, dir, reloads

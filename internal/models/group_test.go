@@ -272,7 +272,7 @@ func (n *member) do(ctx context.Context, s plan.Step, to func([]byte) error) err
 
 // Placed reports whether the cluster manages a replica that the engine has.
 func (n *member) Placed(of cluster.Model) bool {
-	_, is := n.owners.CopyOf(of)
+	_, is := n.owners.ReplicaOf(of)
 	return is
 }
 
@@ -389,7 +389,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 			node.Condition, node.Asleep = cluster.Dead, n.sleeps
 		}
 		for i, of := range node.Models {
-			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // CopyOf would ask for what is agreed
+			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // ReplicaOf would ask for what is agreed
 			node.Models[i].Placed = there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt)
 			node.Models[i].Made = node.Models[i].Placed && p.Made
 		}

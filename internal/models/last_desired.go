@@ -133,6 +133,6 @@ func (m *Models) exchangeLastDesired(ctx context.Context, news lastDesired) last
 func (m *Models) serveLastDesired(w http.ResponseWriter, r *http.Request) {
 	var news lastDesired
 	if peercall.Read(w, r, peercall.Small, &news) {
-		peercall.Answer(w, m.lastDesired.merge(news), nil)
+		peercall.Respond(w, m.lastDesired.merge(news), nil)
 	}
 }

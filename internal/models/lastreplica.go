@@ -37,7 +37,7 @@ func (m *Models) confirms(ctx context.Context, r cluster.Replica) bool {
 	defer cancel()
 	var keeps bool
 	err := m.deps.Peers.Call(ctx, r.Node.ID, http.MethodPost, keepsPath, removal{Name: r.Model.Name, Digest: r.Model.Of()}, &keeps)
-	if err != nil && !errors.Is(err, peercall.ErrNoAnswer) { // nodes before 0.4.0 lack the route
+	if err != nil && !errors.Is(err, peercall.ErrNoResponse) { // nodes before 0.4.0 lack the route
 		return m.olderNodeHas(ctx, r)
 	}
 	return keeps

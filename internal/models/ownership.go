@@ -25,7 +25,7 @@ func (m *Models) heldHere(key string) (cluster.Model, bool) {
 // hasUsersReplica reports whether the local Ollama has a model under a canonical name that the cluster does not manage.
 func (m *Models) hasUsersReplica(key string) bool {
 	held, there := m.heldHere(key)
-	c, placed := m.owners.CopyOf(held)
+	c, placed := m.owners.ReplicaOf(held)
 	return there && (!placed || c.Made)
 }
 
@@ -80,7 +80,7 @@ func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 func (m *Models) openOwners(dir string) (*owner.Owners, error) {
 	return owner.Open(owner.Deps{
 		Log: m.deps.Log, Dir: dir, ClusterID: func() string { return m.deps.State().ClusterID }, Folder: m.EngineFolder, Held: m.heldHere,
-	}, func(c owner.Copy) bool { return (m.deps.Files == nil && c.File == "") || m.isOurs(c) })
+	}, func(c owner.Replica) bool { return (m.deps.Files == nil && c.File == "") || m.isOurs(c) })
 }
 
 // EngineFolder is the folder of the engine's models; "": not known.
@@ -93,7 +93,7 @@ func (m *Models) EngineFolder() string {
 
 // Mark records in a model of the local Ollama whether the cluster manages the replica.
 func (m *Models) Mark(of *cluster.Model) {
-	if c, is := m.owners.CopyOf(*of); is {
+	if c, is := m.owners.ReplicaOf(*of); is {
 		of.Placed, of.Made = true, c.Made
 	}
 }

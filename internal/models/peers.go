@@ -48,7 +48,7 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+fetchPath, func(w http.ResponseWriter, r *http.Request) {
 		var req FetchRequest
 		if peercall.Read(w, r, peercall.Small, &req) {
-			peercall.AnswerStream(w, func(to func([]byte) error) error { return m.Fetch(r.Context(), req, to) })
+			peercall.RespondWithStream(w, func(to func([]byte) error) error { return m.Fetch(r.Context(), req, to) })
 		}
 	})
 	mux.HandleFunc("POST "+removePath, func(w http.ResponseWriter, r *http.Request) {
@@ -59,13 +59,13 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 			if of.Explicit {
 				remove = m.discardReplica
 			}
-			peercall.Answer(w, struct{}{}, remove(r.Context(), of.Name, of.Digest))
+			peercall.Respond(w, struct{}{}, remove(r.Context(), of.Name, of.Digest))
 		}
 	})
 	mux.HandleFunc("POST "+keepsPath, func(w http.ResponseWriter, r *http.Request) {
 		var of removal
 		if peercall.Read(w, r, peercall.Small, &of) {
-			peercall.Answer(w, m.keeps(r.Context(), of.Name, of.Digest), nil)
+			peercall.Respond(w, m.keeps(r.Context(), of.Name, of.Digest), nil)
 		}
 	})
 	mux.HandleFunc("GET "+manifestPath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
@@ -84,10 +84,10 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 		_, _ = w.Write(model.Data) // a peer that is gone asks another
 	})
 	mux.HandleFunc("POST "+supply.PushPath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
-		peercall.Answer(w, struct{}{}, m.push(r.Context(), r.PathValue("digest")))
+		peercall.Respond(w, struct{}{}, m.push(r.Context(), r.PathValue("digest")))
 	})
 	mux.HandleFunc("GET "+transfersPath, func(w http.ResponseWriter, r *http.Request) {
-		peercall.Answer(w, m.Transfers(), nil)
+		peercall.Respond(w, m.Transfers(), nil)
 	})
 	mux.HandleFunc("DELETE "+transfersPath+"/{id}", func(w http.ResponseWriter, r *http.Request) {
 		req, ok := m.Cancel(r.PathValue("id"))
@@ -95,7 +95,7 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 			http.Error(w, "no such transfer", http.StatusNotFound)
 			return
 		}
-		peercall.Answer(w, req, nil)
+		peercall.Respond(w, req, nil)
 	})
 }
 
@@ -109,7 +109,7 @@ func (m *Models) FetchOn(ctx context.Context, id cluster.NodeID, req FetchReques
 	alive, cancel := peercall.WhileAlive(ctx, m.deps.View, id)
 	defer cancel()
 	err := m.deps.Peers.Stream(alive, id, fetchPath, req, to)
-	if !errors.Is(err, peercall.ErrNoAnswer) && ctx.Err() == nil {
+	if !errors.Is(err, peercall.ErrNoResponse) && ctx.Err() == nil {
 		m.deps.RefreshNode(ctx, id)
 	}
 	return err

@@ -91,10 +91,10 @@ func TestAPullThatWaitedInSilenceLooksAMinuteForALostNode(t *testing.T) {
 					FetchOn: func(context.Context, cluster.NodeID, FetchRequest, func([]byte) error) error {
 						if asked++; asked == 1 {
 							time.Sleep(silence)
-							return peercall.ErrNoAnswer // it broke off
+							return peercall.ErrNoResponse // it broke off
 						}
 						if time.Since(begun) < silence+c.comesBack {
-							return peercall.ErrNoAnswer
+							return peercall.ErrNoResponse
 						}
 						return nil
 					}}}

@@ -37,7 +37,7 @@ func (m *Models) removeManaged(ctx context.Context, name, digest string) error {
 	c, ours := m.owners.Get(key)
 	if m.deps.Files == nil {
 		held, there = m.heldHere(key)
-		if c, ours = m.owners.CopyOf(held); there && !ours {
+		if c, ours = m.owners.ReplicaOf(held); there && !ours {
 			return fmt.Errorf("remove %s: %w", parsed, owner.ErrNotOurs)
 		}
 	}
@@ -86,7 +86,7 @@ func (m *Models) removeFromOllama(ctx context.Context, name manifest.Name, held 
 // mayRemove returns an error unless the cluster agreed that the model is deleted, or another node can serve the model.
 // A desired state that is older than the replica is ignored, because it comes from a backup. others are the replicas
 // that the removal relies on; none if the model is deleted.
-func (m *Models) mayRemove(key string, c owner.Copy) (others []cluster.Replica, err error) {
+func (m *Models) mayRemove(key string, c owner.Replica) (others []cluster.Replica, err error) {
 	w := m.deps.State().Models[key]
 	if (w.Deleted != nil || w.Digest != c.Digest) && w.Version <= c.Version {
 		return nil, errors.New("the replica is newer than the cluster's placement, so it is kept")

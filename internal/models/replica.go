@@ -117,7 +117,7 @@ func (m *Models) deleteReplica(ctx context.Context, r cluster.Replica) error {
 		return err
 	}
 	message := fmt.Sprintf("remove the replica on %s: %v", r.Node.Name, err)
-	if errors.Is(err, peercall.ErrNoAnswer) || cluster.ErrorCode(err) != "" {
+	if errors.Is(err, peercall.ErrNoResponse) || cluster.ErrorCode(err) != "" {
 		return conflict(message, "check with `ollamamax models` whether the replica is still there, then try again")
 	}
 	return conflict(message, "nodes before version 0.4.0 cannot remove a replica that a user added; if this is one, upgrade it")

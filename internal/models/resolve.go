@@ -120,7 +120,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 		return stock.Model{}, why
 	}
 	if own, here := m.heldHere(p.key); here && own.Digest != held {
-		if _, placed := m.owners.CopyOf(own); !placed {
+		if _, placed := m.owners.ReplicaOf(own); !placed {
 			return stock.Model{}, fmt.Errorf(
 				"pull %s: this node has a different model with that name, which the cluster's version would replace, "+
 					"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)

@@ -40,7 +40,7 @@ func (m *Models) setDeleted(names []FetchRequest) error {
 	var list []deletedName
 	for _, name := range names {
 		held, _ := m.heldHere(cluster.CanonicalModel(name.Name))
-		c, placed := m.owners.CopyOf(held)
+		c, placed := m.owners.ReplicaOf(held)
 		if placed {
 			name.Version = c.Version
 		}

@@ -180,7 +180,7 @@ func (m *Models) othersMade(req Request, digest string) (bool, error) {
 		return false, nil
 	}
 	held, _ := m.heldHere(key)
-	_, placed := m.owners.CopyOf(held)
+	_, placed := m.owners.ReplicaOf(held)
 	if placed && !slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.ID != m.deps.Self && r.Node.Condition != cluster.Dead && r.Model.Digest == held.Digest
 	}) {

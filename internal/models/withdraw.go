@@ -80,7 +80,7 @@ func (m *Models) handOver(ctx context.Context, u undo) bool {
 		}
 		var taken bool
 		err := m.deps.Peers.Call(ctx, n.ID, http.MethodPost, handOverPath, u, &taken)
-		cannotTell := err != nil && !errors.Is(err, peercall.ErrNoAnswer) // it runs 0.5.0 or older
+		cannotTell := err != nil && !errors.Is(err, peercall.ErrNoResponse) // it runs 0.5.0 or older
 		if cannotTell {
 			m.deps.Log.Info("a download goes on without its client, because a node of an older version may wait for it; "+
 				"`ollamamax pull MODEL --cancel` stops it", "model", u.Name, "node", n.Name)
@@ -157,13 +157,13 @@ func (m *Models) registerWithdrawals(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+handOverPath, func(w http.ResponseWriter, r *http.Request) {
 		var u undo
 		if peercall.Read(w, r, peercall.Small, &u) {
-			peercall.Answer(w, m.takeOver(u), nil)
+			peercall.Respond(w, m.takeOver(u), nil)
 		}
 	})
 	mux.HandleFunc("POST "+stopPullsPath, func(w http.ResponseWriter, r *http.Request) {
 		var key string
 		if peercall.Read(w, r, peercall.Small, &key) {
-			peercall.Answer(w, m.stopPulls(key), nil)
+			peercall.Respond(w, m.stopPulls(key), nil)
 		}
 	})
 }

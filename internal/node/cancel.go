@@ -14,7 +14,7 @@ const cancelPath = "/internal/requests/cancel" // POST the id of a request; the 
 func (n *Node) serveCancel(w http.ResponseWriter, r *http.Request) {
 	var id string
 	if peercall.Read(w, r, peercall.Small, &id) {
-		peercall.Answer(w, n.gateway.Cancel(id), nil)
+		peercall.Respond(w, n.gateway.Cancel(id), nil)
 	}
 }
 

@@ -18,7 +18,7 @@ func (n *Node) diagnostics(ctx context.Context) api.Diagnostics {
 }
 
 func (n *Node) serveDiagnostics(w http.ResponseWriter, r *http.Request) {
-	peercall.Answer(w, n.diagnostics(r.Context()), nil)
+	peercall.Respond(w, n.diagnostics(r.Context()), nil)
 }
 
 // diagnosticsOf returns any member's part of a bug report.
@@ -28,12 +28,12 @@ func (n *Node) diagnosticsOf(ctx context.Context, node *cluster.Node) (d api.Dia
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	err = peercall.ErrNoAnswer
+	err = peercall.ErrNoResponse
 	if node.Condition != cluster.Dead {
 		err = n.peers.Call(ctx, node.ID, http.MethodGet, diagnosticsPath, nil, &d)
 	}
 	switch {
-	case errors.Is(err, peercall.ErrNoAnswer):
+	case errors.Is(err, peercall.ErrNoResponse):
 		return d, &api.Error{Code: api.CodeConflict, Message: node.Name + " is not responding", Hint: "run `ollamamax report` there too"}
 	case err != nil:
 		return d, &api.Error{Code: api.CodeConflict, Message: node.Name + " may run an older version", Hint: "upgrade it"}

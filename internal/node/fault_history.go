@@ -12,7 +12,7 @@ import (
 const faultsPath = "/internal/faults" // GET the closed incidents that the node has seen itself
 
 func (n *Node) serveFaults(w http.ResponseWriter, _ *http.Request) {
-	peercall.Answer(w, incident.Closed(n.faults()), nil)
+	peercall.Respond(w, incident.Closed(n.faults()), nil)
 }
 
 // peerFaults returns the closed incidents of the other nodes that respond.

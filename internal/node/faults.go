@@ -31,7 +31,7 @@ func (n *Node) newIncidents() *incident.Watcher {
 			Relays:      n.meshHost.LastRelays(),
 		}
 		if now := time.Now(); now.Sub(looked) >= uncopiedEvery {
-			uncopied, looked = placement.Uncopied(n.placementConfig(),
+			uncopied, looked = placement.UnderReplicated(n.placementConfig(),
 				placement.Input{View: f.View, State: n.member.State(), Now: now}), now
 		}
 		f.Uncopied = uncopied

@@ -14,7 +14,7 @@ import (
 const measuredSpeedsPath = "/internal/model-speeds" // GET what a node's scheduler has measured
 
 func (n *Node) serveMeasuredSpeeds(w http.ResponseWriter, _ *http.Request) {
-	peercall.Answer(w, n.scheduler.Speeds(), nil)
+	peercall.Respond(w, n.scheduler.Speeds(), nil)
 }
 
 // measuredSpeeds returns what all entry nodes have measured. Older nodes do not report it.

@@ -38,7 +38,7 @@ func (n *Node) newWorker() *heal.Worker {
 				if err := n.models.TryLoad(ctx, model); err != nil {
 					return err
 				}
-				n.signals.Answered(signals.Response{Model: model})
+				n.signals.NoteResponse(signals.Response{Model: model})
 			}
 			return nil
 		},
@@ -102,5 +102,5 @@ func (n *Node) serveHeal(w http.ResponseWriter, r *http.Request) {
 	default:
 		err = n.healWorker.Do(r.Context(), remedy)
 	}
-	peercall.Answer(w, struct{}{}, err)
+	peercall.Respond(w, struct{}{}, err)
 }

@@ -63,7 +63,7 @@ func TestAUserApprovesWhatTheClusterProposesAndTheWebhookHearsOfFaults(t *testin
 		var proposed api.Plan
 		const toPropose = 4*time.Second + toSpread // until the fault counts again, and the leader's next look
 		c.AwaitWithin(toPropose, "a proposal", func() bool {
-			a.Process().Signals().Answered(signals.Response{Model: "m:latest", Error: "cuda error: out of memory"}) // it still fails
+			a.Process().Signals().NoteResponse(signals.Response{Model: "m:latest", Error: "cuda error: out of memory"}) // it still fails
 			list, err := a.Process().Planner().Described(t.Context())
 			if err != nil || len(list) == 0 {
 				return false

@@ -15,7 +15,7 @@ const holdPath = "/internal/hold" // POST a duration: reserve the machine for it
 func (n *Node) serveHold(w http.ResponseWriter, r *http.Request) {
 	var d time.Duration
 	if peercall.Read(w, r, peercall.Small, &d) {
-		peercall.Answer(w, struct{}{}, n.holdFor(r.Context(), d))
+		peercall.Respond(w, struct{}{}, n.holdFor(r.Context(), d))
 	}
 }
 

@@ -17,7 +17,7 @@ const logPath = "/internal/log" // GET the last ?limit entries of the node's log
 
 func (n *Node) serveLog(w http.ResponseWriter, r *http.Request) {
 	limit, err := strconv.Atoi(r.URL.Query().Get("limit"))
-	peercall.Answer(w, report.Log(n.cfg.Node.DataDir, r.URL.Query().Get("after"), limit), err)
+	peercall.Respond(w, report.Log(n.cfg.Node.DataDir, r.URL.Query().Get("after"), limit), err)
 }
 
 // logOf returns the end of any member's log.
@@ -27,13 +27,13 @@ func (n *Node) logOf(ctx context.Context, node *cluster.Node, after string, limi
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	err = peercall.ErrNoAnswer
+	err = peercall.ErrNoResponse
 	if node.Condition != cluster.Dead {
 		query := url.Values{"after": {after}, "limit": {strconv.Itoa(limit)}}
 		err = n.peers.Call(ctx, node.ID, http.MethodGet, logPath+"?"+query.Encode(), nil, &log)
 	}
 	switch {
-	case errors.Is(err, peercall.ErrNoAnswer):
+	case errors.Is(err, peercall.ErrNoResponse):
 		const hint = "its log is stored only there, so try again when it is back"
 		return log, &api.Error{Code: api.CodeConflict, Message: node.Name + " is not responding", Hint: hint}
 	case err != nil:

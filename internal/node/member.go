@@ -68,7 +68,7 @@ func RecoverOn(ctx context.Context, network netx.Network, dataDir string, log *s
 // meet fetches a node's entry. It fails until the node's first heartbeat has come, because the node is suspect until then.
 func (n *Node) meet(ctx context.Context, id cluster.NodeID) error {
 	if _, _, heard := n.health.Judge(id); heard.IsZero() {
-		return peercall.ErrNoAnswer
+		return peercall.ErrNoResponse
 	}
 	return n.fetchEntry(ctx, id)
 }

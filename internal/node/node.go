@@ -273,7 +273,7 @@ func (n *Node) openEngines() (err error) {
 		Changed:      n.engineChanged,
 		Hidden:       isTemporaryName,
 		SavesIn:      n.savesIn(),
-		Answered:     func(r engine.Response) { n.signals.Answered(signals.Response(r)) },
+		Answered:     func(r engine.Response) { n.signals.NoteResponse(signals.Response(r)) },
 		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },
 	})
 	if err != nil {

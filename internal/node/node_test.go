@@ -94,7 +94,7 @@ func TestRequestsAreListedOfAllNodesAndThoseThatAreAwayAreNamed(t *testing.T) {
 		if len(missing) != 0 || len(list) != 1 {
 			t.Fatalf("the requests are %+v, and %v are missing", list, missing)
 		}
-		if r := list[0]; r.Asked != "b" || r.Node != "a" || r.Why != "only node with the model" {
+		if r := list[0]; r.EntryNode != "b" || r.Node != "a" || r.Why != "only node with the model" {
 			t.Errorf("the request that b was asked is %+v", r)
 		}
 		if list, _ := survey.Requests(t.Context(), true, false); len(list) != 0 {

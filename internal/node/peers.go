@@ -64,7 +64,7 @@ func (n *Node) serveEntry(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery == knownQuery(view.Stamp{Boot: n.boot, Version: version}) {
 		entry = nil
 	}
-	peercall.Answer(w, entryNow{n.boot, version, entry}, nil)
+	peercall.Respond(w, entryNow{n.boot, version, entry}, nil)
 }
 
 // knownQuery names the entry that the caller of entryPath has, so that it is not sent again.

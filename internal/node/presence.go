@@ -39,7 +39,7 @@ func (n *Node) serveAbsence(w http.ResponseWriter, r *http.Request) {
 	var a absence
 	if peercall.Read(w, r, peercall.Small, &a) {
 		n.presence.Missed(a.For)
-		peercall.Answer(w, struct{}{}, nil)
+		peercall.Respond(w, struct{}{}, nil)
 	}
 }
 

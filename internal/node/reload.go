@@ -48,7 +48,7 @@ func (n *Node) warnOfUnknownModels(cfg window.Config) {
 
 // configureOriginCheck applies a configuration's rules for the origins of web pages (CORS) to the API.
 func (n *Node) configureOriginCheck(cfg config.Config) {
-	handler := access.Door(n.computer.Network, cfg.API.CORS, n.cfg.LoopbackOnly(), n.memberAPIs, n.accessGuard)
+	handler := access.OriginFilter(n.computer.Network, cfg.API.CORS, n.cfg.LoopbackOnly(), n.memberAPIs, n.accessGuard)
 	n.originCheck.Store(&handler)
 }
 

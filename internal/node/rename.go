@@ -32,7 +32,7 @@ func (n *Node) renameAt(ctx context.Context, node *cluster.Node, name string) er
 	defer cancel()
 	err := n.peers.Call(ctx, node.ID, http.MethodPost, renamePath, name, &struct{}{})
 	switch {
-	case errors.Is(err, peercall.ErrNoAnswer):
+	case errors.Is(err, peercall.ErrNoResponse):
 		return cluster.Explained(cluster.ErrUncertain, node.Name+" did not respond, so it may not have been renamed")
 	case err != nil && cluster.ErrorCode(err) == "": // serveRename gives each of its errors a code
 		return cluster.Explained(cluster.ErrNotRenamed,
@@ -50,7 +50,7 @@ func (n *Node) serveRename(w http.ResponseWriter, r *http.Request) {
 	if err != nil && cluster.ErrorCode(err) == "" {
 		err = cluster.Explained(cluster.ErrNotRenamed, err.Error())
 	}
-	peercall.Answer(w, struct{}{}, err)
+	peercall.Respond(w, struct{}{}, err)
 }
 
 // rename renames this node, and returns when all nodes know the name.

@@ -17,7 +17,7 @@ const (
 
 func (n *Node) serveSettings(w http.ResponseWriter, _ *http.Request) {
 	shown, err := n.settings.Show()
-	peercall.Answer(w, shown, err)
+	peercall.Respond(w, shown, err)
 }
 
 // settingsOf returns the settings of any member.
@@ -27,18 +27,18 @@ func (n *Node) settingsOf(ctx context.Context, node *cluster.Node) (shown api.Se
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	err = peercall.ErrNoAnswer
+	err = peercall.ErrNoResponse
 	if node.Condition != cluster.Dead {
 		err = n.peers.Call(ctx, node.ID, http.MethodGet, settingsPath, nil, &shown)
 	}
-	if err != nil && !errors.Is(err, peercall.ErrNoAnswer) {
+	if err != nil && !errors.Is(err, peercall.ErrNoResponse) {
 		err = n.peers.Call(ctx, node.ID, http.MethodGet, settingsPath040, nil, &shown)
 	}
 	if err == nil {
 		return shown, nil
 	}
 	why := node.Name + " does not report its configuration, and may run an older version"
-	if errors.Is(err, peercall.ErrNoAnswer) {
+	if errors.Is(err, peercall.ErrNoResponse) {
 		why = node.Name + " is not responding"
 	}
 	return shown, &api.Error{Code: api.CodeConflict, Message: why, Hint: "run `ollamamax config show` on that node"}

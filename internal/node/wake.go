@@ -38,7 +38,7 @@ func (n *Node) newWaker() *wake.Waker {
 func (n *Node) serveWake(w http.ResponseWriter, r *http.Request) {
 	var sleeper api.NodeName
 	if peercall.Read(w, r, peercall.Small, &sleeper) {
-		peercall.Answer(w, struct{}{}, n.sendWake(cluster.NodeID(sleeper.Node)))
+		peercall.Respond(w, struct{}{}, n.sendWake(cluster.NodeID(sleeper.Node)))
 	}
 }
 
@@ -84,7 +84,7 @@ func (n *Node) watchWork() func() bool {
 		count, loaded = n.engines.Served()+n.accessGuard.Posts(), n.engine.Status().Loaded
 		renewed := wake.Renewed(loadedBefore, loaded)
 		return count != countBefore || renewed || !n.engines.Idle() || n.engine.Working() || len(n.gateway.Requests(false)) > 0 ||
-			len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.Copies(n.View()) || n.stopping.Load()
+			len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.IsTransferring(n.View()) || n.stopping.Load()
 	}
 }
 

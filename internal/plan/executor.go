@@ -177,7 +177,7 @@ func (e *executor) begin(s Step) *run {
 		case err != nil && errors.Is(context.Cause(ctx), errCancelled):
 			r.err = errCancelled
 		case err != nil && e.ctx.Err() != nil:
-			r.err = peercall.ErrNoAnswer // the next leader continues
+			r.err = peercall.ErrNoResponse // the next leader continues
 		default:
 			r.err = err
 		}

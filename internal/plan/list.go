@@ -158,9 +158,9 @@ func (e *executor) cancel(id string) error {
 func (p *Planner) registerList(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+listPath, func(w http.ResponseWriter, _ *http.Request) {
 		if steps := p.steps.Load(); steps != nil {
-			peercall.Answer(w, steps.list(), nil)
+			peercall.Respond(w, steps.list(), nil)
 		} else {
-			peercall.Answer(w, nil, cluster.ErrNotLeader)
+			peercall.Respond(w, nil, cluster.ErrNotLeader)
 		}
 	})
 	for path, do := range map[string]func(*executor, string) error{approvePath: (*executor).approve, cancelPath: (*executor).cancel} {
@@ -173,7 +173,7 @@ func (p *Planner) registerList(mux *http.ServeMux) {
 			if steps := p.steps.Load(); steps != nil {
 				err = do(steps, id)
 			}
-			peercall.Answer(w, struct{}{}, err)
+			peercall.Respond(w, struct{}{}, err)
 		})
 	}
 }

@@ -27,14 +27,14 @@ func (p *Planner) RegisterPeers(mux *http.ServeMux) {
 		var request cluster.PlaceRequest
 		if peercall.Read(w, r, peercall.Small, &request) {
 			placed, err := p.place(r.Context(), request)
-			peercall.Answer(w, placed, err)
+			peercall.Respond(w, placed, err)
 		}
 	})
 	p.registerList(mux)
 	mux.HandleFunc("POST "+stepPath, func(w http.ResponseWriter, r *http.Request) {
 		var s Step
 		if peercall.Read(w, r, peercall.Small, &s) {
-			peercall.AnswerStream(w, func(to func([]byte) error) error { return p.await(r.Context(), s, to) })
+			peercall.RespondWithStream(w, func(to func([]byte) error) error { return p.await(r.Context(), s, to) })
 		}
 	})
 }
@@ -51,7 +51,7 @@ func (p *Planner) Do(ctx context.Context, s Step, to func(record []byte) error) 
 		alive, cancel := peercall.WhileAlive(ctx, p.deps.View, leader)
 		defer cancel()
 		err := p.deps.Peers.Stream(alive, leader, stepPath, s, to)
-		if !errors.Is(err, peercall.ErrNoAnswer) {
+		if !errors.Is(err, peercall.ErrNoResponse) {
 			p.deps.Refresh(ctx, s.Node) // so that the caller's View shows the result of the step
 		}
 		return err

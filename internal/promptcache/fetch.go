@@ -186,7 +186,7 @@ func (k *Keeper) receive(ctx context.Context, from cluster.NodeID, f *File, olde
 	defer file.Close() // after an error
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	link := &watched{silence: time.AfterFunc(stall, func() { cancel(peercall.ErrNoAnswer) })}
+	link := &watched{silence: time.AfterFunc(stall, func() { cancel(peercall.ErrNoResponse) })}
 	defer link.silence.Stop()
 	resp, err := k.paced.Open(ctx, from, http.MethodPost, filePath, fileRequest{f.ID, older.Sums})
 	if err != nil {

@@ -176,7 +176,7 @@ func (k *Keeper) serveTake(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !asked.File.valid() || k.place.Load().Folder == "" || k.ownerIsGone(asked.File) {
-		peercall.Answer(w, nil, errors.New("this node cannot store the file"))
+		peercall.Respond(w, nil, errors.New("this node cannot store the file"))
 		return
 	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the response takes as long as the copy
@@ -185,5 +185,5 @@ func (k *Keeper) serveTake(w http.ResponseWriter, r *http.Request) {
 	if err != nil && begun {
 		p.cancel(err)
 	}
-	peercall.Answer(w, struct{}{}, err)
+	peercall.Respond(w, struct{}{}, err)
 }

@@ -42,7 +42,7 @@ type peerList struct {
 
 // RegisterPeers adds the routes for other nodes.
 func (k *Keeper) RegisterPeers(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+listPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Answer(w, k.ownList(), nil) })
+	mux.HandleFunc("GET "+listPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Respond(w, k.ownList(), nil) })
 	mux.HandleFunc("POST "+takePath, k.serveTake)
 	mux.HandleFunc("POST "+trialPath, k.serveTrial)
 }

@@ -40,7 +40,7 @@ func (k *Keeper) Trial(ctx context.Context, id cluster.EngineID, model string) (
 		err = k.deps.Peers.Call(ctx, id.Node, http.MethodPost, trialPath, order, &result)
 	}
 	switch {
-	case errors.Is(err, peercall.ErrNoAnswer):
+	case errors.Is(err, peercall.ErrNoResponse):
 		return 0, "", err
 	case err != nil: // a node that has the route responds with a result
 		return 0, "the node's version of OllamaMax lacks this check; upgrade it", nil
@@ -53,7 +53,7 @@ func (k *Keeper) Trial(ctx context.Context, id cluster.EngineID, model string) (
 func (k *Keeper) serveTrial(w http.ResponseWriter, r *http.Request) {
 	var order trialOrder
 	if peercall.Read(w, r, peercall.Small, &order) {
-		peercall.Answer(w, k.ownTrial(r.Context(), order), nil)
+		peercall.Respond(w, k.ownTrial(r.Context(), order), nil)
 	}
 }
 

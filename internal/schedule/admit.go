@@ -73,7 +73,7 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 		return
 	}
 	busy := a.stats.busy
-	limit := cmp.Or(a.stats.told, a.stats.limit+a.stats.extra)
+	limit := cmp.Or(a.stats.engineSlots, a.stats.limit+a.stats.extra)
 	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 { // all models share the slots
 		busy = len(a.engine.running)
 		limit = own.Slots.Total

@@ -41,21 +41,21 @@ type team struct {
 type agent struct {
 	*rand.Rand
 	number, turn int
-	talk         []cluster.Prefix
+	messages     []cluster.Prefix
 	forks        int  // further prompts that are sent at the same time, and have different endings
 	marksLast    bool // the last message differs from what the next prompt has in its place
 }
 
 func (a *agent) say(tokens int) {
-	a.talk = append(slices.Clip(a.talk), cluster.Prefix{Digest: a.Uint64(), Bytes: a.talk[len(a.talk)-1].Bytes + 4*tokens})
+	a.messages = append(slices.Clip(a.messages), cluster.Prefix{Digest: a.Uint64(), Bytes: a.messages[len(a.messages)-1].Bytes + 4*tokens})
 }
 
 func (a *agent) request() *cluster.Claim {
-	talk := slices.Clone(a.talk)
+	messages := slices.Clone(a.messages)
 	if a.marksLast {
-		talk[len(talk)-1].Digest++
+		messages[len(messages)-1].Digest++
 	}
-	return &cluster.Claim{Request: cluster.Request{Path: "/api/chat", Infers: true, Model: "0", Canonical: "0:latest", Prefix: talk, PromptBytes: talk[len(talk)-1].Bytes}}
+	return &cluster.Claim{Request: cluster.Request{Path: "/api/chat", Infers: true, Model: "0", Canonical: "0:latest", Prefix: messages, PromptBytes: messages[len(messages)-1].Bytes}}
 }
 
 func (tm *team) scaled(d time.Duration) time.Duration {
@@ -127,7 +127,7 @@ func (tm *team) work(seed uint64, choose balancer, gateway func(*agent) int) (ti
 		all.Go(func() {
 			time.Sleep(time.Duration(i) * tm.scaled(cmp.Or(tm.apart, 10*time.Second)))
 			a := &agent{Rand: rand.New(rand.NewPCG(seed, uint64(i))), number: i}
-			a.talk = []cluster.Prefix{{Digest: seed, Bytes: 4 * cmp.Or(tm.system, 12_000)}}
+			a.messages = []cluster.Prefix{{Digest: seed, Bytes: 4 * cmp.Or(tm.system, 12_000)}}
 			converse(a)
 		})
 	}
@@ -229,13 +229,13 @@ var badTeams = []*team{
 		change: func(a *agent) { a.forks = 9 * (a.turn % 4 / 3) }},
 	{name: "shrinks", machines: equal, keeps: 100_000, agents: 6, least: 1.1, change: func(a *agent) {
 		if a.turn%4 == 3 {
-			a.talk = a.talk[:1+2*a.IntN(2)]
+			a.messages = a.messages[:1+2*a.IntN(2)]
 		}
 	}},
 	{name: "changes its first lines", machines: equal, keeps: 100_000, agents: 6, least: 1.1, change: func(a *agent) {
-		a.talk = slices.Clone(a.talk)
-		for i := range a.talk {
-			a.talk[i].Digest = a.Uint64()
+		a.messages = slices.Clone(a.messages)
+		for i := range a.messages {
+			a.messages[i].Digest = a.Uint64()
 		}
 	}},
 	{name: "more forks than the cache keeps", machines: unequal[:1], keeps: 100_000, agents: 1, branches: 6, least: 0.96, runs: 8},

@@ -121,7 +121,7 @@ func (a *attempt) returnSlot(now time.Time) {
 // startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
 	a := newAttempt(o, r, foreign)
-	lease := &cluster.Lease{Target: o.Target, Try: a.trial}
+	lease := &cluster.Lease{Target: o.Target, Trial: a.trial}
 	leavesFreeSlot := o.busy+1 < o.limit
 	takesIdleSlot := a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag
 	if leavesFreeSlot || takesIdleSlot {

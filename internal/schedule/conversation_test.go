@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// talk returns a prompt with a message of 4,000 bytes for each digest.
-func talk(digests ...uint64) *cluster.Claim {
+// promptOf returns a prompt with a message of 4,000 bytes for each digest.
+func promptOf(digests ...uint64) *cluster.Claim {
 	r := prompt(4000 * len(digests))
 	r.Prefix, r.Caller = prefixes(digests...), "ann"
 	return r
@@ -53,8 +53,8 @@ func TestWhichPromptContinuesAConversation(t *testing.T) {
 		"its first lines change":       {[]uint64{11, 12, 13, 14, 15, 16, 17}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, second, next := twoHomes(t), talk(1, 2, 3, 4, 5), talk(tc.next...)
-			takeTurn(t, s, talk(1, 2, 3), 0)
+			s, second, next := twoHomes(t), promptOf(1, 2, 3, 4, 5), promptOf(tc.next...)
+			takeTurn(t, s, promptOf(1, 2, 3), 0)
 			takeTurn(t, s, second, 3000)
 			if takeTurn(t, s, next, 0); next.Conversation == 0 || next.Conversation == second.Conversation != tc.same {
 				t.Errorf("%s: conversation %d after %d", name, next.Conversation, second.Conversation)
@@ -67,7 +67,7 @@ func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := twoHomes(t), twoHomes(t)
 		quiet := first.Slots()
-		takeTurn(t, first, talk(1, 2, 3), 0, "a")
+		takeTurn(t, first, promptOf(1, 2, 3), 0, "a")
 		report := first.Slots()
 		second.Heard("a", 0, report)
 		if len(report) > maxEntries*entrySize || len(report)%entrySize != 0 {
@@ -76,8 +76,8 @@ func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
 		if speed := statsOn(second, "b", "m:latest").speed; math.Abs(speed.prefill/0.001-1) > 0.05 {
 			t.Errorf("it has heard %v s a token, want 0.001", speed.prefill)
 		}
-		if lease := takeTurn(t, second, talk(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.Stays {
-			t.Errorf("the second turn went to %s: %s", lease.Node.ID, lease.Why.Home)
+		if lease := takeTurn(t, second, promptOf(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.Stays {
+			t.Errorf("the second turn went to %s: %s", lease.Node.ID, lease.Why.AffinityReason)
 		}
 		if later, _ := splitReport(first.Slots()); later != first.Slots() || len(later) > len(quiet)+entrySize {
 			t.Errorf("heartbeats still have notes: %q", first.Slots())
@@ -90,7 +90,7 @@ func TestNotesCountMoreTurnsThanTheirBitsHold(t *testing.T) {
 		gateways, digests := []*Scheduler{twoHomes(t), twoHomes(t)}, []uint64{1, 2}
 		for turn := 1; turn <= 3*maxTurns; turn++ {
 			digests = append(digests, uint64(2+turn))
-			r, teller, hearer := talk(digests...), gateways[turn/5%2], gateways[1-turn/5%2]
+			r, teller, hearer := promptOf(digests...), gateways[turn/5%2], gateways[1-turn/5%2]
 			takeTurn(t, teller, r, 1000*(len(digests)-1))
 			hearer.Heard("a", 0, teller.Slots())
 			if c := hearer.conversations.byID[r.Conversation]; c == nil || c.turns != turn || c.family != 0 {
@@ -130,7 +130,7 @@ func TestARepeatedConversationIsANewOneAndShrinksNoCache(t *testing.T) {
 		for range 2 {
 			ids, cached := map[uint32]bool{}, 0
 			for n := 3; n <= len(digests); n += 2 {
-				r := talk(digests[:n]...)
+				r := promptOf(digests[:n]...)
 				takeTurn(t, s, r, cached, "a")
 				ids[r.Conversation], cached = true, 1000*n
 			}
@@ -144,8 +144,8 @@ func TestARepeatedConversationIsANewOneAndShrinksNoCache(t *testing.T) {
 func TestExplainSaysWhyAConversationStaysOrMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := twoHomes(t)
-		takeTurn(t, s, talk(1, 2, 3), 0, "a")
-		next := talk(1, 2, 3, 4)
+		takeTurn(t, s, promptOf(1, 2, 3), 0, "a")
+		next := promptOf(1, 2, 3, 4)
 		if e := s.Explain(next); e.Chosen != "b" || e.Reason != "the session stays: 75% of its prompt is cached there" {
 			t.Errorf("%s: %s", e.Chosen, e.Reason)
 		}
@@ -167,7 +167,7 @@ func TestConversationsAndNotesTakeBoundedMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, random := twoHomes(t), rand.NewChaCha8([32]byte{})
 		for i := range uint64(2 * maxUses) {
-			takeTurn(t, s, talk(1, 2, 3+i), 0)
+			takeTurn(t, s, promptOf(1, 2, 3+i), 0)
 		}
 		for range maxHomes / 8 {
 			notes := make([]byte, maxEntries*entrySize-len(notesBegin))
@@ -183,7 +183,7 @@ func TestConversationsAndNotesTakeBoundedMemory(t *testing.T) {
 		if len(all.byID) > maxConversations || residents > len(all.byID) || len(all.homes) > maxHomes {
 			t.Errorf("%d conversations, %d residents, %d homes", len(all.byID), residents, len(all.homes))
 		}
-		takeTurn(t, s, talk(1, 2, 3), 0)
+		takeTurn(t, s, promptOf(1, 2, 3), 0)
 	})
 }
 

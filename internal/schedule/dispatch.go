@@ -253,7 +253,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	lease.Stays = o.settles
 	lease.Why = why
 	lease.Context = s.leaseContext(o, r)
-	lease.Reading = o.reading(r, round.now)
+	lease.PrefillTime = o.leasePrefill(r, round.now)
 	loadsOrUnloads := r.Loads || r.Unloads
 	lease.Returns = r.Piece || (r.Waits() && !loadsOrUnloads)
 	s.allowOverflow(round, lease, o, r)

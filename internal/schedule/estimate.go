@@ -65,14 +65,14 @@ type offer struct {
 	invests  string  // why the offer is taken although another one is quicker
 
 	// The parts of total.
-	wait     float64 // waiting for a slot
-	load     float64 // loading the model
-	eviction float64 // the time that other requests lose because their models are evicted
-	blocked  float64 // waiting until those models may be evicted; 0 if they may be now
-	prefill  float64 // processing the prompt
-	write    float64 // generating the response
-	network  float64 // the round trip to a far node
-	penalty  float64 // for a node that may be dead, or whose owner uses its engine directly
+	wait       float64 // waiting for a slot
+	load       float64 // loading the model
+	eviction   float64 // the time that other requests lose because their models are evicted
+	blocked    float64 // waiting until those models may be evicted; 0 if they may be now
+	prefill    float64 // processing the prompt
+	generation float64 // generating the response
+	network    float64 // the round trip to a far node
+	penalty    float64 // for a node that may be dead, or whose owner uses its engine directly
 
 	victims        []*modelStats  // the models that the load evicts
 	cachedBytes    int            // the part of the prompt that is in the engine's KV cache
@@ -87,7 +87,7 @@ type offer struct {
 
 // total is the expected time until the response is complete.
 func (o *offer) total() float64 {
-	return o.wait + o.load + o.eviction + o.blocked + o.prefill + o.write + o.network + o.penalty
+	return o.wait + o.load + o.eviction + o.blocked + o.prefill + o.generation + o.network + o.penalty
 }
 
 // offers returns an offer from each engine that can serve the request now. later reports that another engine may be able to
@@ -156,7 +156,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	uncachedTokens := float64(max(r.PromptBytes-o.cachedBytes, 0)) / bytesPerToken
 
 	// The wait for a slot. The requests ahead are probably like this one.
-	earlier := work{read: uncachedTokens, written: cmp.Or(m.responseTokens, o.responseTokens)}
+	earlier := work{processed: uncachedTokens, generated: cmp.Or(m.responseTokens, o.responseTokens)}
 	delay := stats.delay.expected(round.now)
 	o.yields = s.queue.yields(r, o.state, round.now)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
@@ -167,8 +167,8 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	o.idlePrefill = uncachedTokens * o.speed.prefill
 	o.considerRestore(r, prefillPerByte)
 	o.prefill = o.idlePrefill * slowdown
-	o.write = idleGeneration * slowdown
-	o.penalty += delay + riskCosts*o.Node.Risk*(o.prefill+o.write)
+	o.generation = idleGeneration * slowdown
+	o.penalty += delay + riskCosts*o.Node.Risk*(o.prefill+o.generation)
 	o.network = s.networkTime(o.Node.ID, r)
 
 	if c != nil {
@@ -286,15 +286,15 @@ func (o *offer) countSlots(round *round) (engineReportsLimit bool) {
 		o.busy = stats.busy + o.state.foreign
 	}
 
-	stats.told = o.model.Slots
+	stats.engineSlots = o.model.Slots
 	modelsShareSlots := o.Slots.Total > 0
-	modelHasOwnSlots := stats.told > 0
+	modelHasOwnSlots := stats.engineSlots > 0
 	switch {
 	case modelsShareSlots:
 		o.limit = o.Slots.Total
 		o.busy = o.state.requests()
 	case modelHasOwnSlots:
-		o.limit = stats.told
+		o.limit = stats.engineSlots
 	}
 
 	accepts := stats.accepts(round.now)

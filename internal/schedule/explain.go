@@ -100,7 +100,7 @@ func (s *Scheduler) candidateOf(o *offer, r *cluster.Claim) cluster.Candidate {
 		Load:         durationText(o.load),
 		Evicts:       durationText(o.eviction),
 		Prefill:      durationText(o.prefill),
-		Write:        durationText(o.write),
+		Write:        durationText(o.generation),
 		Network:      durationText(o.network),
 		Link:         s.deps.Link(o.Node.ID).RoundTrip.Round(time.Microsecond).String(),
 		Risk:         o.risk(),
@@ -125,16 +125,16 @@ func (s *Scheduler) reasonsFor(round *round, taken *offer, r *cluster.Claim) clu
 		c.Holders = 0 // the request needs no holder of the model
 	}
 	if session := s.conversationOf(round, r); session != nil && taken.state != nil {
-		c.Home = whyHome(round, session, taken)
+		c.AffinityReason = whyHome(round, session, taken)
 	}
-	c.Home = cmp.Or(taken.invests, c.Home)
+	c.AffinityReason = cmp.Or(taken.invests, c.AffinityReason)
 	free := quickest(round.able, func(o *offer) bool { return o.Target != taken.Target && o.free })
-	if free != nil && taken.prefill+taken.write > 0 {
-		c.Faster = (free.load + free.prefill + free.write) / (taken.load + taken.prefill + taken.write)
+	if free != nil && taken.prefill+taken.generation > 0 {
+		c.Faster = (free.load + free.prefill + free.generation) / (taken.load + taken.prefill + taken.generation)
 		otherIsReady := free.warm && free.busy == 0
 		onlyOtherIsMeasured := taken.stats.gap == 0 && free.stats.gap > 0
 		if otherIsReady && onlyOtherIsMeasured {
-			c.Home = cmp.Or(c.Home, "its speed is not measured yet, and it may be the fastest node")
+			c.AffinityReason = cmp.Or(c.AffinityReason, "its speed is not measured yet, and it may be the fastest node")
 		}
 	}
 	return c

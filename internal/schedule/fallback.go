@@ -87,7 +87,7 @@ func (s *Scheduler) leaseFallback(t cluster.Target, why string) *cluster.Lease {
 		}
 		s.dispatch(now)
 	}
-	return &cluster.Lease{Target: t, Why: cluster.Choice{Left: why}, Done: done}
+	return &cluster.Lease{Target: t, Why: cluster.Choice{FallbackReason: why}, Done: done}
 }
 
 // grantFallback ends a wait with the lease of a fallback provider.

@@ -42,7 +42,7 @@ func (s *Scheduler) letsForkPass(c *conversation, o *offer, now time.Time) bool 
 	if c.family == 0 || o.lostBytes == 0 {
 		return false
 	}
-	hasWaitedEnough := now.Sub(c.changedAt).Seconds() > yieldsFor*o.write
+	hasWaitedEnough := now.Sub(c.changedAt).Seconds() > yieldsFor*o.generation
 	if hasWaitedEnough {
 		return false
 	}

@@ -106,7 +106,7 @@ func amortizePrefix(offers []offer, r *cluster.Claim) {
 	mostCached := slices.MaxFunc(offers, func(a, b offer) int { return a.cachedBytes - b.cachedBytes })
 	for i := range offers {
 		o := &offers[i]
-		generatesFaster := o.write < clearlyFaster*mostCached.write
+		generatesFaster := o.generation < clearlyFaster*mostCached.generation
 		if generatesFaster {
 			prefixShare := float64(mostCached.cachedBytes-o.cachedBytes) / float64(max(r.PromptBytes-o.cachedBytes, 1))
 			o.prefill *= 1 - min(prefixShare, 1)*followersShare

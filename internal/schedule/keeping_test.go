@@ -14,12 +14,12 @@ func TestHitsUndoAStrayCacheMiss(t *testing.T) {
 			switch {
 			case message < 20:
 			case message <= 21: // the engine's owner has evicted the first prompt from the cache
-				takeTurn(t, s, talk(digests...), 0, "a")
+				takeTurn(t, s, promptOf(digests...), 0, "a")
 			default:
-				takeTurn(t, s, talk(digests...), 1000*message, "a")
+				takeTurn(t, s, promptOf(digests...), 1000*message, "a")
 			}
 		}
-		if size, held := statsOn(s, "b", "m:latest").home.size(time.Now()), talk(digests[:39]...).PromptBytes; size < float64(held) {
+		if size, held := statsOn(s, "b", "m:latest").home.size(time.Now()), promptOf(digests[:39]...).PromptBytes; size < float64(held) {
 			t.Errorf("the cache has held %d bytes, but its size is taken for %.0f", held, size)
 		}
 	})

@@ -19,13 +19,13 @@ const (
 
 // work is what an engine has done for a request.
 type work struct {
-	read    float64 // prompt tokens that it has processed
-	written float64 // tokens that it has generated
-	took    float64 // seconds for both together
+	processed float64 // prompt tokens that it has processed
+	generated float64 // tokens that it has generated
+	took      float64 // seconds for both together
 }
 
 // at returns the seconds that the work takes at a speed.
-func (w work) at(s speed) float64 { return w.read*s.prefill + w.written*s.gap }
+func (w work) at(s speed) float64 { return w.processed*s.prefill + w.generated*s.gap }
 
 // learn updates speeds and lengths from a complete response.
 func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
@@ -41,7 +41,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 		const maxAveraged = 100 // responses
 		m.learnLength(a.r, o)
 		m.responses = min(m.responses+1, maxAveraged)
-		m.responseTokens += (output.written - m.responseTokens) / m.responses
+		m.responseTokens += (output.generated - m.responseTokens) / m.responses
 		s.passOver(a, elapsed)
 	}
 	if output.took > 0 {
@@ -51,16 +51,16 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 		return
 	}
 
-	first := work{read: a.processedTokens(o, now), took: o.First.Seconds()} // the work before the first byte of the response
+	first := work{processed: a.processedTokens(o, now), took: o.First.Seconds()} // the work before the first byte of the response
 	didNotWait := a.startedAtOnce(now) && !a.loading
 	engineReportsTimes := o.Prefill > 0 || o.Eval > 0
 	isNonStreaming := output.took == 0
 	switch {
 	case engineReportsTimes:
 		a.learnDelay((elapsed - o.Prefill - o.Eval).Seconds(), now)
-		a.learnPrefill(first.read, o.Prefill.Seconds())
+		a.learnPrefill(first.processed, o.Prefill.Seconds())
 	case isNonStreaming:
-		first.written = output.written
+		first.generated = output.generated
 		first.took = elapsed.Seconds()
 		if didNotWait {
 			a.learnSpeed(first, a.meanRequests(now), now)
@@ -71,7 +71,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 
 	s.learnLoad(a, o, first)
 	p.onCPU = a.onCPU
-	if output.written >= sureTokens {
+	if output.generated >= sureTokens {
 		s.guessCost(p, p.size)
 	}
 	p.relate(m)
@@ -87,7 +87,7 @@ func (a *attempt) learnFromFirstToken(first work, now time.Time) {
 		a.learnDelay(took-longestPrefill, now)
 		took = min(took, longestPrefill)
 	}
-	a.learnPrefill(first.read, took)
+	a.learnPrefill(first.processed, took)
 }
 
 // generation returns the length of a response, and the time of its generation if that is known. An embedding counts as one token.
@@ -95,16 +95,16 @@ func (a *attempt) generation(o cluster.Outcome, now time.Time) work {
 	tokens := float64(o.OutputTokens)
 	switch {
 	case o.Eval > 0 && tokens == 1: // the first token comes with the prefill, so nothing was timed
-		return work{written: 1}
+		return work{generated: 1}
 	case o.Eval > 0 && tokens > 1:
-		return work{written: tokens, took: o.Eval.Seconds()}
+		return work{generated: tokens, took: o.Eval.Seconds()}
 	}
 	if gap := o.MeanGap.Seconds(); gap > 0 {
 		streamedFor := now.Sub(cmp.Or(a.beganAt, a.sentAt)).Seconds()
 		tokens = cmp.Or(tokens, min(streamedFor/gap, maxTokens))
-		return work{written: tokens, took: tokens * gap}
+		return work{generated: tokens, took: tokens * gap}
 	}
-	return work{written: max(tokens, 1)}
+	return work{generated: max(tokens, 1)}
 }
 
 // learnSpeed learns from work that the engine did while it ran the given number of concurrent requests.
@@ -126,14 +126,14 @@ func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
 	setbackFactor := 1 + n.slowed.size
 	isFirstSample := p.gap == 0
 	p.gap = cmp.Or(p.gap, a.expected.gap)
-	if w.read > 0 {
+	if w.processed > 0 {
 		p.prefill = cmp.Or(p.prefill, a.expected.prefill)
 	}
 	expected := w.at(p.speed) * n.slowdown(requests) * setbackFactor
 	surprise := math.Log(w.took / expected)
 	if isFirstSample {
 		p.gap *= math.Exp(surprise)
-		if w.read > 0 { // otherwise keep the prefill speed, which may be known from responses of one token
+		if w.processed > 0 { // otherwise keep the prefill speed, which may be known from responses of one token
 			p.prefill *= math.Exp(surprise)
 		}
 		p.logRequests = math.Log(requests)
@@ -142,13 +142,13 @@ func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
 	busier := math.Log(requests) - p.logRequests
 	surprise -= p.learnContention(surprise, busier)
 
-	prefillShare := w.read * p.prefill / w.at(p.speed)
+	prefillShare := w.processed * p.prefill / w.at(p.speed)
 	boundedSurprise := min(max(surprise, -maxSurprise), maxSurprise)
 	step := smoothing * boundedSurprise * (1 + 2*prefillShare) // larger with prefill, because two speeds share it
 	p.speed = p.speed.times(speed{gap: math.Exp(step * (1 - prefillShare)), prefill: math.Exp(step * prefillShare)})
 
 	noise := baseNoise + math.Abs(busier)/2 + prefillShare // contention and cache hits are uncertain
-	machineChanged := math.Abs(surprise) > noise && w.written >= sureTokens
+	machineChanged := math.Abs(surprise) > noise && w.generated >= sureTokens
 	if machineChanged {
 		setbackFactor *= math.Exp(surprise - step)
 	}
@@ -205,8 +205,8 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 		p.coldStart = first
 	}
 	w := p.coldStart
-	lacksGenerationSpeed := w.written > 0 && p.gap == 0
-	lacksPrefillSpeed := w.read > minPartialPrefill && p.prefill == 0
+	lacksGenerationSpeed := w.generated > 0 && p.gap == 0
+	lacksPrefillSpeed := w.processed > minPartialPrefill && p.prefill == 0
 	if w.took == 0 || lacksGenerationSpeed || lacksPrefillSpeed {
 		return
 	}
@@ -260,7 +260,7 @@ func (a *attempt) slowdown() float64 { return a.engine.slowdown(a.atWork(float64
 
 // atWork reduces a number of concurrent requests by those that probably waited inside the engine, and so slowed no other.
 func (a *attempt) atWork(requests float64) float64 {
-	mayHaveQueued := a.turn.number > 1 || !a.stats.waitedAt.IsZero()
+	mayHaveQueued := a.turn.number > 1 || !a.stats.trialsStoppedAt.IsZero()
 	if mayHaveQueued {
 		slots := max(a.turn.slots, a.stats.limit)
 		forOtherModels := a.nodeRequests - a.modelRequests

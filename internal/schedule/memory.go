@@ -334,7 +334,7 @@ func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waite
 		loadsPerQueue  = 3   // load times that a request waits for each other gateway with a queue
 	)
 	// If loads are slow in a busy cluster, a model that was just used is kept for the requests that are on their way.
-	keepsJustUsed := round.peers.busy > 0 && o.load > slowLoadFactor*(o.prefill+o.write)
+	keepsJustUsed := round.peers.busy > 0 && o.load > slowLoadFactor*(o.prefill+o.generation)
 	for _, victim := range o.victims {
 		reload := cmp.Or(victim.loadTime, o.load)
 		worth := victim.worthNow(round.now)

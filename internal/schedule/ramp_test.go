@@ -122,7 +122,7 @@ func (e *pool) run(gateway *Scheduler, clients int, lasting time.Duration) (shar
 				}
 				leases := []*cluster.Lease{lease}
 				if gateway != e.own {
-					own, _ := admit(e.own, prompt(100), lease.Try)
+					own, _ := admit(e.own, prompt(100), lease.Trial)
 					leases = append(leases, own)
 				}
 				if e.serve(leases...) {

@@ -33,8 +33,8 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := twoHomes(t)
-			takeTurn(t, s, talk(11, 12, 13), 0, "a") // both speeds become known
-			takeTurn(t, s, talk(21, 22, 23), 0, "b")
+			takeTurn(t, s, promptOf(11, 12, 13), 0, "a") // both speeds become known
+			takeTurn(t, s, promptOf(21, 22, 23), 0, "b")
 			response := func(r *cluster.Claim, o cluster.Outcome, not cluster.NodeID) {
 				lease, err := s.Acquire(t.Context(), r, mains(not))
 				if err != nil {
@@ -44,8 +44,8 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 				lease.Done(o)
 				time.Sleep(time.Second)
 			}
-			response(talk(1, 2, 3), tc.first, "b")
-			response(talk(1, 2, 3, 4, 5), tc.second, map[bool]cluster.NodeID{false: "b", true: "a"}[tc.moves])
+			response(promptOf(1, 2, 3), tc.first, "b")
+			response(promptOf(1, 2, 3, 4, 5), tc.second, map[bool]cluster.NodeID{false: "b", true: "a"}[tc.moves])
 			if got := s.Reprocessed(); got["a"] != tc.want || got["b"] != 0 {
 				t.Errorf("%s: %v, want %d s on a", name, got, tc.want)
 			}
@@ -58,7 +58,7 @@ func TestWithoutTokenCountsTheClockShowsWhatAnUnloadHasCost(t *testing.T) {
 	h := &home{}
 	p := &modelStats{home: h, engine: &engineState{}, speed: speed{prefill: 0.001}}
 	c := &conversation{turns: 2, processedBy: h, processed: 16000}
-	a := &attempt{r: talk(1, 2, 3, 4, 5), engine: &engineState{}, stats: p, cold: true, turn: turn{conversation: c, number: 2}}
+	a := &attempt{r: promptOf(1, 2, 3, 4, 5), engine: &engineState{}, stats: p, cold: true, turn: turn{conversation: c, number: 2}}
 	a.countReprocessed(cluster.Outcome{}, 5000, 5000, 20+guessLoad, time.Now())
 	if got := a.engine.reprocessed; got < 15.9 || got > 16.1 {
 		t.Errorf("%v s, want four fifths of 20 s", got)

@@ -16,7 +16,7 @@ func TestATurnGoesWhereItsFileIsSoonest(t *testing.T) {
 		restores bool
 	}{{ms, time.Second, "a", true}, {time.Second, ms, "b", true}, {time.Hour, time.Second, "b", true}, {time.Hour, time.Hour, "", false}} {
 		synctest.Test(t, func(t *testing.T) {
-			s, r := twoHomes(t), talk(1, 2, 3, 4, 5)
+			s, r := twoHomes(t), promptOf(1, 2, 3, 4, 5)
 			r.Saved = []cluster.Saved{
 				{For: cluster.EngineID{Node: "a"}, From: "a", Bytes: 16000, Takes: c.a}, {For: cluster.EngineID{Node: "b"}, From: "a", Bytes: 16000, Takes: c.b},
 			}
@@ -33,8 +33,8 @@ func TestATurnGoesWhereItsFileIsSoonest(t *testing.T) {
 func TestARestoreTeachesNoSpeedAndIsExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := twoHomes(t)
-		id := takeTurn(t, s, talk(1, 2, 3), 0).ID()
-		before, r := s.Reading(id, "m:latest"), talk(1, 2, 3, 4, 5)
+		id := takeTurn(t, s, promptOf(1, 2, 3), 0).ID()
+		before, r := s.Reading(id, "m:latest"), promptOf(1, 2, 3, 4, 5)
 		lease, err := s.Acquire(t.Context(), r, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -71,14 +71,14 @@ func TestAFileMovesAConversationOnlyToAClearlyFasterMachine(t *testing.T) {
 					PromptTokens: tokens, CachedTokens: cached, OutputTokens: 400})
 				return lease.Node.ID
 			}
-			response(talk(91, 92, 93), 0, "a")
+			response(promptOf(91, 92, 93), 0, "a")
 			time.Sleep(keepAlive)
 			messages := []uint64{1, 2, 3}
-			response(talk(messages...), 0, "b")
+			response(promptOf(messages...), 0, "b")
 			for next := uint64(4); next < 30; next++ {
 				saved := 4000 * len(messages)
 				messages = append(messages, next)
-				r := talk(messages...)
+				r := promptOf(messages...)
 				for _, id := range mains("a", "b") {
 					r.Saved = append(r.Saved, cluster.Saved{For: id, From: home, Bytes: saved, Takes: time.Second})
 				}

@@ -287,11 +287,11 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 				other := *r
 				other.Gateway = engines[gateway].id
 				other.Prefix, other.Conversation = nil, 0 // only the entry node has them
-				if lease.Stays && !lease.Try {
+				if lease.Stays && !lease.Trial {
 					other.Since = time.Time{}
 				}
 				var slots cluster.Slots
-				if theirs, slots = admit(all[i], &other, lease.Try); theirs == nil {
+				if theirs, slots = admit(all[i], &other, lease.Trial); theirs == nil {
 					w.refused.Add(1)
 					lease.Done(cluster.Outcome{Result: cluster.Full, Slots: slots})
 					continue

@@ -67,15 +67,15 @@ const (
 
 // capacity is what is known about the number of requests for one model that an engine takes at once.
 type capacity struct {
-	limit    int // number of requests that the engine is proven to serve at once
-	extra    int // number of trials that may run at once; 0 also allows one
-	told     int // number of slots for the model, if the engine itself reports it
-	unproven int // consecutive responses of the full engine that have proven at most half of the limit
+	limit       int // number of requests that the engine is proven to serve at once
+	extra       int // number of trials that may run at once; 0 also allows one
+	engineSlots int // number of slots for the model, if the engine itself reports it
+	unproven    int // consecutive responses of the full engine that have proven at most half of the limit
 
-	fruitless    float64       // number of trials that have proven nothing, each weighted by how much it could have proven
-	trialAt      time.Time     // end of the pause of the trials
-	trialBackoff time.Duration // length of the next pause
-	waitedAt     time.Time     // when trials were last stopped; the zero time if the limit has risen since
+	fruitless       float64       // number of trials that have proven nothing, each weighted by how much it could have proven
+	trialAt         time.Time     // end of the pause of the trials
+	trialBackoff    time.Duration // length of the next pause
+	trialsStoppedAt time.Time     // when trials were last stopped; the zero time if the limit has risen since
 
 	timers        []*time.Timer // pending calls of Scheduler.after
 	growthPlanned bool          // a timer of planGrowth is pending
@@ -102,7 +102,7 @@ func (c *capacity) isQuick(now time.Time) bool { return now.Sub(c.quickAt) < qui
 func (c *capacity) maxInFlight() int { return c.limit + max(c.extra, 1) }
 
 // trialsWereStopped reports whether trials have been stopped since the limit last rose.
-func (c *capacity) trialsWereStopped() bool { return !c.waitedAt.IsZero() }
+func (c *capacity) trialsWereStopped() bool { return !c.trialsStoppedAt.IsZero() }
 
 // mayTrial reports whether the engine may get a trial now.
 func (n *engineState) mayTrial(p *modelStats, now time.Time) bool {
@@ -141,7 +141,7 @@ func (s *Scheduler) raiseLimit(n *engineState, p *modelStats, served int, now ti
 	p.fruitless = 0
 	p.trialBackoff = firstBackoff
 	p.trialAt = now
-	p.waitedAt = time.Time{}
+	p.trialsStoppedAt = time.Time{}
 	s.announceMoreSlots(n)
 }
 
@@ -384,7 +384,7 @@ func (a *attempt) judgeTrial(o cluster.Outcome, limit int, now time.Time) {
 }
 
 // predatesStop reports whether the request was sent before trials were last stopped.
-func (a *attempt) predatesStop() bool { return a.sentAt.Before(a.stats.waitedAt) }
+func (a *attempt) predatesStop() bool { return a.sentAt.Before(a.stats.trialsStoppedAt) }
 
 // waitedByEngineTimes reports whether the times that the engine gives in its response show that the request waited for a slot.
 func (a *attempt) waitedByEngineTimes(o cluster.Outcome, now time.Time) bool {
@@ -410,7 +410,7 @@ func (a *attempt) stopTrials(nextTrials int, now time.Time) {
 	}
 	p.extra = nextTrials
 	p.fruitless = 0
-	p.waitedAt = now
+	p.trialsStoppedAt = now
 	p.trialAt = now.Add(p.trialBackoff)
 	p.trialBackoff = min(2*p.trialBackoff, maxBackoff)
 }

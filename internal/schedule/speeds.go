@@ -97,8 +97,8 @@ func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time
 	factor.prefill = cmp.Or(factor.prefill, factor.gap)
 	factor.gap = cmp.Or(factor.gap, factor.prefill) // responses of one token show only the prefill
 	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(1 + n.slowed.expected(now))
-	if cold := o.stats.coldStart; cold.read > 0 { // its time includes a load, so it is an upper bound
-		guess.prefill = min(guess.prefill, cold.took/cold.read)
+	if cold := o.stats.coldStart; cold.processed > 0 { // its time includes a load, so it is an upper bound
+		guess.prefill = min(guess.prefill, cold.took/cold.processed)
 	}
 	return known.or(guess)
 }
@@ -211,9 +211,9 @@ func (s *Scheduler) Reading(id cluster.EngineID, model string) float64 {
 	return s.engineState(id).statsOf(model).measured(time.Now()).prefill
 }
 
-// reading returns cluster.Lease.Reading. It counts the prefill of the whole prompt, because the engine may have lost the
+// leasePrefill returns cluster.Lease.PrefillTime. It counts the prefill of the whole prompt, because the engine may have lost the
 // prompt's beginning from its KV cache.
-func (o *offer) reading(r *cluster.Claim, now time.Time) time.Duration {
+func (o *offer) leasePrefill(r *cluster.Claim, now time.Time) time.Duration {
 	const (
 		tokensPerImage = 1024
 		unmeasuredLoad = 30 // seconds that an investment's load gets at least, if its time is unknown

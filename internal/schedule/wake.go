@@ -98,7 +98,7 @@ func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluste
 		o.onCPU = round.able[0].onCPU
 	}
 	promptTokens := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes)
-	needs := work{read: promptTokens, written: m.expectedTokens(r)}
+	needs := work{processed: promptTokens, generated: m.expectedTokens(r)}
 	loadSeconds := s.expectedLoad(o.stats, &round.peers, replica.Model.Size)
 	expected := o.expectedSpeed(m, &round.peers, false, round.now)
 	return guessWake + loadSeconds + needs.at(expected)

@@ -233,7 +233,7 @@ func (b *Builder) describeSelf(state *cluster.State) *cluster.Node {
 	self.Condition, self.LastSeen = cluster.Alive, time.Now().UTC()
 	m, member := state.Members[self.ID]
 	if member && m.Name != self.Name {
-		self.WantedName = self.Name
+		self.DesiredName = self.Name
 		self.Name = m.Name
 	}
 	switch {

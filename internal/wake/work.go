@@ -15,8 +15,8 @@ func HeadIsResponding(v *cluster.View) bool {
 	})
 }
 
-// Copies reports whether this node fetches a model, or has one that another node fetches.
-func Copies(v *cluster.View) bool {
+// IsTransferring reports whether this node fetches a model, or has one that another node fetches.
+func IsTransferring(v *cluster.View) bool {
 	self := v.SelfNode()
 	holds := func(f cluster.Fetch) bool {
 		return slices.ContainsFunc(self.Models, func(m cluster.Model) bool { return m.Of() == f.Digest })

@@ -100,7 +100,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 		log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", m.id)
 	}
 	var err error
-	m.engine, err = engine.New(cfg.Engine, engine.Deps{Log: log, DataDir: t.TempDir(), Changed: m.notifyChange, Answered: func(a engine.Response) { m.signals.Answered(signals.Response(a)) }})
+	m.engine, err = engine.New(cfg.Engine, engine.Deps{Log: log, DataDir: t.TempDir(), Changed: m.notifyChange, Answered: func(a engine.Response) { m.signals.NoteResponse(signals.Response(a)) }})
 	if err != nil {
 		t.Fatal(err)
 	}

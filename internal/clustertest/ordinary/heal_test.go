@@ -129,7 +129,7 @@ func (p *patient) live(d time.Duration, each func()) {
 func (p *patient) writes(perSecond int) func() {
 	return func() {
 		if time.Now().Second()%5 == 0 {
-			p.signals.Answered(signals.Response{Model: "m:latest", Prompt: 100, Tokens: 4 * perSecond, Took: 4 * time.Second, Together: 1})
+			p.signals.NoteResponse(signals.Response{Model: "m:latest", Prompt: 100, Tokens: 4 * perSecond, Took: 4 * time.Second, Together: 1})
 		}
 	}
 }
@@ -150,7 +150,7 @@ func TestNobodyHealsWhatIsNotBroken(t *testing.T) {
 		}},
 		"somebody tries a model that is too large, three times": {live: func(p *patient) {
 			for range 3 {
-				p.signals.Answered(signals.Response{Model: "large:latest", Error: "model requires more system memory (40 GiB) than is available (12 GiB)"})
+				p.signals.NoteResponse(signals.Response{Model: "large:latest", Error: "model requires more system memory (40 GiB) than is available (12 GiB)"})
 				p.live(10*time.Second, nil)
 			}
 			p.live(time.Hour, nil)

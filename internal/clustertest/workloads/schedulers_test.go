@@ -145,10 +145,10 @@ func (s *schedulers) ask(r *request) bool {
 		time.Sleep(time.Millisecond)
 		forwarded := *claim
 		forwarded.Gateway, forwarded.Prefix, forwarded.Conversation = entry.node.ID, nil, 0
-		if lease.Stays && !lease.Try {
+		if lease.Stays && !lease.Trial {
 			forwarded.Since = time.Time{}
 		}
-		theirs, slots := to.Admit(&forwarded, lease.Target, lease.Try)
+		theirs, slots := to.Admit(&forwarded, lease.Target, lease.Trial)
 		if theirs != nil {
 			s.tap(claim, theirs)
 			return s.serve(to, r, theirs, lease)

@@ -29,7 +29,7 @@ func (s *Survey) Requests(ctx context.Context, recent, all bool) (list []api.Req
 			err = s.deps.Peers.Call(ctx, node.ID, http.MethodGet, path, nil, &result)
 		}
 		for i := range result.Requests {
-			result.Requests[i].Asked = node.Name
+			result.Requests[i].EntryNode = node.Name
 		}
 		return result.Requests, err
 	})
@@ -38,5 +38,5 @@ func (s *Survey) Requests(ctx context.Context, recent, all bool) (list []api.Req
 }
 
 func (s *Survey) serveRequests(w http.ResponseWriter, r *http.Request) {
-	peercall.Answer(w, api.Requests{Requests: s.deps.Requests(r.URL.Query().Has("recent"))}, nil)
+	peercall.Respond(w, api.Requests{Requests: s.deps.Requests(r.URL.Query().Has("recent"))}, nil)
 }

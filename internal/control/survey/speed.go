@@ -44,7 +44,7 @@ func (s *Survey) Speed(ctx context.Context) []float64 {
 }
 
 func (s *Survey) serveSpeed(w http.ResponseWriter, _ *http.Request) {
-	peercall.Answer(w, [][]float64{s.ownSpeed()}, nil)
+	peercall.Respond(w, [][]float64{s.ownSpeed()}, nil)
 }
 
 func (s *Survey) ownSpeed() []float64 {

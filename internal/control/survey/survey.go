@@ -62,9 +62,9 @@ func (s *Survey) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+linksPath, s.serveLinks)
 	mux.HandleFunc("GET "+requestsPath, s.serveRequests)
 	mux.HandleFunc("GET "+speedPath, s.serveSpeed)
-	mux.HandleFunc("GET "+measuredPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Answer(w, s.ownMeasured(), nil) })
+	mux.HandleFunc("GET "+measuredPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Respond(w, s.ownMeasured(), nil) })
 	mux.HandleFunc("POST "+measurePath, func(w http.ResponseWriter, r *http.Request) {
-		peercall.Answer(w, struct{}{}, s.deps.Meter.Measure(r.Context(), cluster.NodeID(r.RemoteAddr)))
+		peercall.Respond(w, struct{}{}, s.deps.Meter.Measure(r.Context(), cluster.NodeID(r.RemoteAddr)))
 	})
 }
 

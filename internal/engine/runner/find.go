@@ -23,8 +23,8 @@ var (
 	ErrUnsafe = errors.New("a saved KV cache may be incompatible")
 )
 
-// Wanted describes the runner to find.
-type Wanted struct {
+// Query describes the runner to find.
+type Query struct {
 	// Path is that of the model's file, as the engine reports it.
 	Path string
 	// Port is set if the engine itself is the runner. Otherwise the engine has started it, with Path in its command line.
@@ -51,7 +51,7 @@ type Folders struct {
 }
 
 // Find returns the runner of a loaded model.
-func Find(ctx context.Context, w Wanted) (*Server, error) {
+func Find(ctx context.Context, w Query) (*Server, error) {
 	p, args, err := findProcess(ctx, w)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func Find(ctx context.Context, w Wanted) (*Server, error) {
 }
 
 // findProcess returns the only llama-server that fits.
-func findProcess(ctx context.Context, w Wanted) (found *process.Process, foundArgs []string, err error) {
+func findProcess(ctx context.Context, w Query) (found *process.Process, foundArgs []string, err error) {
 	pids, err := process.PidsWithContext(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrNotFound, err)
@@ -119,7 +119,7 @@ func findProcess(ctx context.Context, w Wanted) (found *process.Process, foundAr
 }
 
 // fits reports whether a command line is that of the runner to find.
-func (w Wanted) fits(args []string) bool {
+func (w Query) fits(args []string) bool {
 	if !runsLlamaServer(args) {
 		return false
 	}
@@ -168,7 +168,7 @@ func loadedProgram(args []string) string {
 func baseName(path string) string { return path[strings.LastIndexAny(path, `/\`)+1:] }
 
 // isOwn reports whether a process is the engine or one of its descendants. It also returns true if the engine's process is unknown.
-func (w Wanted) isOwn(ctx context.Context, p *process.Process) bool {
+func (w Query) isOwn(ctx context.Context, p *process.Process) bool {
 	const generations = 5
 	if w.Parent == 0 {
 		return true

@@ -17,9 +17,9 @@ import (
 )
 
 func TestWhichCommandLineIsTheRunner(t *testing.T) {
-	child, itself := Wanted{Path: `C:\Users\Ann Lee\blobs\sha256-1`}, Wanted{Path: "/m.gguf", Port: "8080"}
+	child, itself := Query{Path: `C:\Users\Ann Lee\blobs\sha256-1`}, Query{Path: "/m.gguf", Port: "8080"}
 	for _, c := range []struct {
-		wanted Wanted
+		wanted Query
 		line   string
 		fits   bool
 	}{

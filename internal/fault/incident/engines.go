@@ -54,7 +54,7 @@ func (w *words) ofEngine(v *cluster.View, t cluster.Target) {
 			plaintext.Capital(remedy)
 		return
 	}
-	w.what, w.advice = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToMend())
+	w.what, w.advice = "The engine "+t.Name()+" is not running", plaintext.Capital(t.HowToRepair())
 	if t.Engine.Cause != cluster.CauseRefused {
 		w.what, w.cause = "The engine "+t.Name()+" cannot be used", plaintext.Capital(Clean(t.Engine.Why))
 		w.advice = "Fix that, or " + t.HowToRemove()

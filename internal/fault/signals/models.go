@@ -79,8 +79,8 @@ type speed struct {
 	value float64 // tokens a second
 }
 
-// Answered learns from a response. It is cheap, and never blocks for long.
-func (w *Watch) Answered(a Response) { w.models.noteResponse(a, time.Now()) }
+// NoteResponse learns from a response. It is cheap, and never blocks for long.
+func (w *Watch) NoteResponse(a Response) { w.models.noteResponse(a, time.Now()) }
 
 func (m *models) noteResponse(a Response, now time.Time) {
 	if cluster.CloudModel(a.Model) {

@@ -22,7 +22,7 @@ func WhileAlive(ctx context.Context, view func() *cluster.View, id cluster.NodeI
 			case <-time.After(checkAliveEvery):
 			}
 			if n := view().Node(id); n != nil && n.Condition == cluster.Dead {
-				abort(fmt.Errorf("node %s is offline: %w", n.Name, ErrNoAnswer))
+				abort(fmt.Errorf("node %s is offline: %w", n.Name, ErrNoResponse))
 			}
 		}
 	}()

@@ -19,16 +19,16 @@ import (
 )
 
 var (
-	// ErrNoAnswer is returned if the other node cannot be reached, or is lost before it has responded. Nobody knows whether the call took
+	// ErrNoResponse is returned if the other node cannot be reached, or is lost before it has responded. Nobody knows whether the call took
 	// effect.
-	ErrNoAnswer = errors.New("no response")
+	ErrNoResponse = errors.New("no response")
 	// ErrStopping is the error of a node that is stopping. The caller gets the same error as for a node that does not respond.
 	ErrStopping = errors.New("node is stopping")
 )
 
 // LeaderLost tells whether an error says only that no leader was reached. The caller may ask again.
 func LeaderLost(err error) bool {
-	return errors.Is(err, ErrNoAnswer) || errors.Is(err, cluster.ErrNotLeader) || errors.Is(err, cluster.ErrNoQuorum)
+	return errors.Is(err, ErrNoResponse) || errors.Is(err, cluster.ErrNotLeader) || errors.Is(err, cluster.ErrNoQuorum)
 }
 
 // Failure is the part of a response that says why a call failed.
@@ -44,7 +44,7 @@ func Failed(err error) Failure {
 	switch {
 	case err == nil:
 		return Failure{}
-	case errors.Is(err, ErrStopping), errors.Is(err, ErrNoAnswer): // this node's caller treats a lost node like one that is stopping
+	case errors.Is(err, ErrStopping), errors.Is(err, ErrNoResponse): // this node's caller treats a lost node like one that is stopping
 		return Failure{codeStopping, err.Error()}
 	}
 	return Failure{cluster.ErrorCode(err), err.Error()}
@@ -56,7 +56,7 @@ func (f Failure) Err() error {
 	case f.Error == "":
 		return nil
 	case f.Code == codeStopping:
-		return fmt.Errorf("%s: %w", f.Error, ErrNoAnswer)
+		return fmt.Errorf("%s: %w", f.Error, ErrNoResponse)
 	}
 	return cluster.ErrorFromCode(f.Code, f.Error)
 }
@@ -92,7 +92,7 @@ func (c Caller) Open(ctx context.Context, id cluster.NodeID, method, path string
 	}
 	resp, err := c.Transport.RoundTrip(r)
 	if err != nil {
-		return nil, fmt.Errorf("ask node %s: %w: %w", c.Name(id), ErrNoAnswer, err)
+		return nil, fmt.Errorf("ask node %s: %w: %w", c.Name(id), ErrNoResponse, err)
 	}
 	if resp.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // the text is only for the error message
@@ -114,7 +114,7 @@ func (c Caller) Call(ctx context.Context, id cluster.NodeID, method, path string
 		return fmt.Errorf("read response of node %s to %s: %w", c.Name(id), path, err)
 	}
 	if err != nil {
-		return fmt.Errorf("ask node %s for %s: %w: %w", c.Name(id), path, ErrNoAnswer, err)
+		return fmt.Errorf("ask node %s for %s: %w: %w", c.Name(id), path, ErrNoResponse, err)
 	}
 	var failure Failure
 	if json.Unmarshal(data, &failure) == nil && failure.Error != "" {
@@ -135,8 +135,8 @@ func Read(w http.ResponseWriter, r *http.Request, max int64, body any) bool {
 	return true
 }
 
-// Answer writes the result of a call, or why it failed.
-func Answer(w http.ResponseWriter, result any, err error) {
+// Respond writes the result of a call, or why it failed.
+func Respond(w http.ResponseWriter, result any, err error) {
 	if err != nil {
 		result = Failed(err)
 	}
@@ -170,11 +170,11 @@ func (c Caller) Stream(ctx context.Context, id cluster.NodeID, path string, body
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return fmt.Errorf("node %s aborted its response: %w: %w", c.Name(id), ErrNoAnswer, cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
+	return fmt.Errorf("node %s aborted its response: %w: %w", c.Name(id), ErrNoResponse, cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
 }
 
-// AnswerStream streams the records of some work to the caller, and then its error.
-func AnswerStream(w http.ResponseWriter, work func(to func(record []byte) error) error) {
+// RespondWithStream streams the records of some work to the caller, and then its error.
+func RespondWithStream(w http.ResponseWriter, work func(to func(record []byte) error) error) {
 	control := http.NewResponseController(w)
 	failure := Failed(work(func(record []byte) error {
 		if _, err := w.Write(append(bytes.Clone(record), '\n')); err != nil {
@@ -182,7 +182,7 @@ func AnswerStream(w http.ResponseWriter, work func(to func(record []byte) error)
 		}
 		return control.Flush()
 	}))
-	Answer(w, ended{&failure}, nil)
+	Respond(w, ended{&failure}, nil)
 }
 
 // CatchUp waits until this node's State has reached a version that its caller knows. It gives up after two seconds, because a node that

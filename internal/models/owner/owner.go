@@ -4,7 +4,7 @@
 // Each managed replica has an entry in a file. As soon as a user pulls, creates or copies a model of the same name, the digest or the time
 // differs from the entry, and the replica is that user's. If the file is lost, every replica is kept.
 //
-// Package models asks it before it removes or replaces anything (remove.go, Models.mayReplace). Start reading at Owners.CopyOf.
+// Package models asks it before it removes or replaces anything (remove.go, Models.mayReplace). Start reading at Owners.ReplicaOf.
 package owner
 
 import (
@@ -35,8 +35,8 @@ const (
 	madeFile     = "made.json"
 )
 
-// Copy is the entry for a replica that the cluster put here.
-type Copy struct {
+// Replica is the entry for a replica that the cluster put here.
+type Replica struct {
 	Cluster string `json:"cluster,omitempty"` // the id of the cluster; another one has no right to the replica
 	Model   string `json:"model"`             // the name that the cluster calls the model by
 	Digest  string `json:"digest"`            // the model's
@@ -79,7 +79,7 @@ type Owners struct {
 	deps Deps
 
 	mu       sync.Mutex
-	replicas map[string]Copy
+	replicas map[string]Replica
 	claims   map[string]claim
 	made     map[string]string
 }
@@ -93,8 +93,8 @@ type claim struct {
 }
 
 // Open loads the entries, and drops those for which keep returns false.
-func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
-	o := &Owners{deps: deps, replicas: map[string]Copy{}, claims: map[string]claim{}}
+func Open(deps Deps, keep func(Replica) bool) (*Owners, error) {
+	o := &Owners{deps: deps, replicas: map[string]Replica{}, claims: map[string]claim{}}
 	if atomicfile.ReadJSON(o.file(madeFile), &o.made) != nil || o.made == nil {
 		o.made = map[string]string{} // what is made again stays where it is made
 	}
@@ -105,7 +105,7 @@ func Open(deps Deps, keep func(Copy) bool) (*Owners, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the list of replicas managed by the cluster: %w", err)
 	}
-	var all []Copy
+	var all []Replica
 	if json.Unmarshal(data, &all) != nil {
 		deps.Log.Warn(
 			"the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them",
@@ -135,12 +135,12 @@ func Disown(dir string) error {
 func (o *Owners) Disown() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.replicas, o.made = map[string]Copy{}, map[string]string{}
+	o.replicas, o.made = map[string]Replica{}, map[string]string{}
 	return Disown(o.deps.Dir)
 }
 
 // Set changes the entry of a model; nil: there is none any more.
-func (o *Owners) Set(key string, c *Copy) error {
+func (o *Owners) Set(key string, c *Replica) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if _, there := o.replicas[key]; c == nil && !there {
@@ -169,7 +169,7 @@ func (o *Owners) Release(key, digest string) error {
 
 // save needs the lock.
 func (o *Owners) save() error {
-	all := slices.SortedFunc(maps.Values(o.replicas), func(a, b Copy) int { return strings.Compare(a.Model, b.Model) })
+	all := slices.SortedFunc(maps.Values(o.replicas), func(a, b Replica) int { return strings.Compare(a.Model, b.Model) })
 	if err := atomicfile.WriteJSON(o.file(replicasFile), all); err != nil {
 		// A stale entry could give the cluster a replica that is now a user's, so delete the file. That works on a full disk too.
 		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(replicasFile)))
@@ -177,8 +177,8 @@ func (o *Owners) save() error {
 	return nil
 }
 
-// Get returns the entry of a model. The replica may be a user's by now: see CopyOf.
-func (o *Owners) Get(key string) (Copy, bool) {
+// Get returns the entry of a model. The replica may be a user's by now: see ReplicaOf.
+func (o *Owners) Get(key string) (Replica, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	c, ok := o.replicas[key]
@@ -186,14 +186,14 @@ func (o *Owners) Get(key string) (Copy, bool) {
 }
 
 // All returns all entries.
-func (o *Owners) All() map[string]Copy {
+func (o *Owners) All() map[string]Replica {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return maps.Clone(o.replicas)
 }
 
-// CopyOf returns the entry of a model that the engine has, if the cluster manages the replica and nobody has touched it since.
-func (o *Owners) CopyOf(m cluster.Model) (Copy, bool) {
+// ReplicaOf returns the entry of a model that the engine has, if the cluster manages the replica and nobody has touched it since.
+func (o *Owners) ReplicaOf(m cluster.Model) (Replica, bool) {
 	c, there := o.Get(cluster.CanonicalModel(m.Name))
 	ours := there && c.File == "" && c.Digest == m.Digest && !c.Modified.IsZero() && c.Cluster == o.deps.ClusterID() &&
 		c.Modified.Equal(o.modified(m))
@@ -216,7 +216,7 @@ func (o *Owners) modified(m cluster.Model) time.Time {
 // Placed records that the cluster has put a model into the engine. If this node dies before the call, there is no
 // entry, and the replica is kept as a user's.
 func (o *Owners) Placed(m cluster.Model, version uint64, made bool) error {
-	c := Copy{Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Made: made, Modified: o.modified(m)}
+	c := Replica{Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Made: made, Modified: o.modified(m)}
 	return o.Set(cluster.CanonicalModel(m.Name), &c)
 }
 
@@ -282,7 +282,7 @@ func (o *Owners) MayReplace(held cluster.Model, by string, version uint64) error
 	if c.digest == by && c.replaces.Digest == held.Digest && c.replaces.ModifiedAt.Equal(held.ModifiedAt) {
 		return nil
 	}
-	if ours, is := o.CopyOf(held); is && !ours.Made && version > ours.Version {
+	if ours, is := o.ReplicaOf(held); is && !ours.Made && version > ours.Version {
 		return nil
 	}
 	return fmt.Errorf("assign the name %s to model %.12s: %w", held.Name, by, ErrNotOurs)

@@ -55,12 +55,12 @@ func (x *Supplier) RegisterPeers(mux *http.ServeMux) {
 		var req leaseRequest
 		if peercall.Read(w, r, peercall.Small, &req) {
 			granted, err := x.grant(r.PathValue("digest"), cluster.NodeID(r.RemoteAddr), req)
-			peercall.Answer(w, leaseResponse{granted}, err)
+			peercall.Respond(w, leaseResponse{granted}, err)
 		}
 	})
 	mux.HandleFunc("DELETE "+leasePath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
 		x.release(r.PathValue("digest"), cluster.NodeID(r.RemoteAddr))
-		peercall.Answer(w, leaseResponse{}, nil)
+		peercall.Respond(w, leaseResponse{}, nil)
 	})
 }
 

@@ -92,7 +92,7 @@ func TestAModelCanBeUsedAtNight(t *testing.T) {
 func TestAReplicaForTheNightIsNoRepair(t *testing.T) {
 	in := input(want(2), node("nas", upgraded(2*time.Hour)), node("a", with(right), intermittent), node("b", with(right), intermittent))
 	expect(t, in, "fetch nas M")
-	if got := placement.Uncopied(placement.Config{}, in); got != nil {
+	if got := placement.UnderReplicated(placement.Config{}, in); got != nil {
 		t.Errorf("%v count as missing", got)
 	}
 }

@@ -2,8 +2,8 @@ package placement
 
 import "slices"
 
-// Uncopied returns the models that need another replica, although the leader is not making one. Usually there are none.
-func Uncopied(cfg Config, in Input) (models []string) {
+// UnderReplicated returns the models that need another replica, although the leader is not making one. Usually there are none.
+func UnderReplicated(cfg Config, in Input) (models []string) {
 	for _, a := range Plan(cfg, in) {
 		if a.Repairs() && !slices.Contains(models, a.Name) {
 			models = append(models, a.Name)

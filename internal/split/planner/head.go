@@ -31,7 +31,7 @@ func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 	var model string
 	if peercall.Read(w, r, peercall.Small, &model) {
 		plan, err := p.trySplit(r.Context(), model)
-		peercall.Answer(w, plan, err)
+		peercall.Respond(w, plan, err)
 	}
 }
 
