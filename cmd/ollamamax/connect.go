@@ -36,13 +36,15 @@ func connectCommand() *cobra.Command {
 			"If a node fails, running responses continue through another exposed node.\n" +
 			"URL is the address of any exposed node, or an invitation link. It is saved with the key, so you can leave both out next time.",
 		Args: func(cmd *cobra.Command, args []string) error {
-			return exactArgs(min(len(args), 1), "one URL, and the API key after --token")(cmd, args)
+			expected := min(len(args), 1) // the URL is optional, so only a second argument is an error
+			return exactArgs(expected, "one URL, and the API key after --token")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 { // without a URL, $OLLAMAMAX_TOKEN may be meant for another cluster than the saved one
 				cfg.URL, cfg.Key = args[0], cmp.Or(cfg.Key, os.Getenv("OLLAMAMAX_TOKEN"))
 			}
-			cfg.Key, cfg.Network = pastedKey(cfg.Key), networkOf(cmd.Context())
+			cfg.Key = pastedKey(cfg.Key) // without the quotes or the "Bearer" that were pasted with it
+			cfg.Network = networkOf(cmd.Context())
 			cfg.DataDir = cmp.Or(input.Path(cfg.DataDir), defaultConnectDir())
 			cfg.Origins = strings.FieldsFunc(input.Unquote(os.Getenv("OLLAMA_ORIGINS")), func(c rune) bool { return c == ',' || c == ' ' })
 			if asService {
@@ -70,9 +72,11 @@ func onlyConnects() (dir string, only bool) {
 	if hasConnectService() {
 		return connectService().Data, true
 	}
-	_, noNode := os.Stat(config.Default().Node.DataDir)
-	_, err := os.Stat(filepath.Join(defaultConnectDir(), connect.File))
-	return defaultConnectDir(), err == nil && noNode != nil && !thisService().Installed()
+	_, err := os.Stat(config.Default().Node.DataDir)
+	hasNodeData := err == nil
+	_, err = os.Stat(filepath.Join(defaultConnectDir(), connect.File))
+	hasConnected := err == nil
+	return defaultConnectDir(), hasConnected && !hasNodeData && !thisService().Installed()
 }
 
 func connectLog(cmd *cobra.Command, out io.Writer) *slog.Logger {
@@ -84,7 +88,7 @@ func connectLog(cmd *cobra.Command, out io.Writer) *slog.Logger {
 
 // runConnect serves the cluster to this machine's programs until ctx ends.
 func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
-	useHalfTheCores()
+	useHalfTheCores() // connect runs a gateway, as a node does, and a gateway needs less CPU time on fewer cores
 	c, err := connect.Open(ctx, cfg)
 	if errors.Is(err, connect.ErrNoURL) {
 		return usageError{err}
@@ -109,11 +113,12 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 	if !connect.IsLoopback(listener) {
 		cfg.Log.Warn("whoever reaches " + listener.Addr().String() + " uses the cluster with your API key")
 	}
-	at, try := hostaddr.Local(listener.Addr().String()), "ollama list"
-	if at != ollamaAddress {
-		try = cluster.OllamaAt(runtime.GOOS, "http://"+at, "list")
+	address := hostaddr.Local(listener.Addr().String())
+	example := "ollama list"
+	if address != ollamaAddress { // the ollama command then needs OLLAMA_HOST
+		example = cluster.OllamaAt(runtime.GOOS, "http://"+address, "list")
 	}
-	cfg.Log.Info("the cluster is at http://" + at + "; try it: " + try)
+	cfg.Log.Info("the cluster is at http://" + address + "; try it: " + example)
 	return c.Serve(ctx, listener)
 }
 

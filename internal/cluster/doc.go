@@ -1,8 +1,8 @@
 // Package cluster defines the values that the other packages share: the State that the nodes agree on, the Commands that change it, and
 // the View, a snapshot of all nodes that every decision reads.
 //
-// The package does no I/O, starts no goroutine, reads no clock and imports no other package of this module. Only the
-// New… functions draw random values. The proposer of a change calls them, and the values travel in the command.
+// The package does no I/O, starts no goroutine and reads no clock. Of this module, it imports only dialect, dialect/compat and
+// lib/plaintext. Only the New… functions draw random values. The proposer of a change calls them, and the values travel in the command.
 //
 // Invariants:
 //

@@ -15,8 +15,10 @@ import (
 // diagnoseEngine checks an engine.
 func diagnoseEngine(t cluster.Target, add addFunc) {
 	engine, where := DescribeTarget(t), t.Name()
+	mayOnlyBeBusy := t.Engine.Condition == cluster.EngineSilent && !t.IsFallback()
+	isHealthyStandby := t.Standby && t.Engine.Condition == cluster.EngineReady
 	switch {
-	case t.Engine.Condition == cluster.EngineSilent && !t.IsFallback(), t.Standby && t.Engine.Condition == cluster.EngineReady:
+	case mayOnlyBeBusy, isHealthyStandby: // worth a note, but there is nothing to repair
 		add(where, engine.What, "")
 		return
 	case engine.What != "":
@@ -28,12 +30,12 @@ func diagnoseEngine(t cluster.Target, add addFunc) {
 	} else {
 		add(where, engine.Short+" is healthy", "")
 	}
-	if t.Engine.LeftOut != "" {
+	if t.Engine.LeftOut != "" { // a sentence on which of its models the node does not use, and why
 		add(where, plaintext.Line(t.Engine.LeftOut), "")
 	}
-	if o := t.Engine.NoCopies; o != nil {
-		add(where, "models cannot be replicated to or from it: "+plaintext.Line(o.Why),
-			plaintext.Capital(plaintext.Line(cmp.Or(o.Remedy, "check its log"))))
+	if obstacle := t.Engine.NoCopies; obstacle != nil {
+		add(where, "models cannot be replicated to or from it: "+plaintext.Line(obstacle.Why),
+			plaintext.Capital(plaintext.Line(cmp.Or(obstacle.Remedy, "check its log"))))
 	}
 }
 
@@ -67,7 +69,12 @@ func DiagnoseAdded(s api.Status, running []Running, problems []string) (findings
 	}
 	self := s.Nodes[i]
 	for _, r := range running {
-		if u, err := url.Parse(r.URL); err != nil || strings.HasSuffix(self.APIAddr, ":"+u.Port()) || usesPort(s.Nodes, self, u.Port()) {
+		u, err := url.Parse(r.URL)
+		if err != nil {
+			continue
+		}
+		isNodeItself := strings.HasSuffix(self.APIAddr, ":"+u.Port()) // the node's own API looks like an Ollama
+		if isNodeItself || usesPort(s.Nodes, self, u.Port()) {
 			continue
 		}
 		line := "ollamamax engine add " + r.URL
@@ -84,15 +91,21 @@ func DiagnoseAdded(s api.Status, running []Running, problems []string) (findings
 	return findings
 }
 
-// usesPort reports whether the cluster has an engine at a port of a node's machine.
+// usesPort reports whether the cluster has an engine at a port of self's machine. The engine may belong to any node.
 func usesPort(nodes []*cluster.Node, self *cluster.Node, port string) bool {
 	for _, n := range nodes {
 		for t := range n.Targets() {
 			site := t.Engine.Site
-			if site == nil && n == self && t.IsMain() && !t.Engine.Ours { // an older node: it may be any port
-				return true
+			if site == nil {
+				// Either the node starts this engine itself (Ours) and it is not running, or the node is too old to report an address.
+				// In the second case, the engine may be at any port.
+				if n == self && t.IsMain() && !t.Engine.Ours {
+					return true
+				}
+				continue
 			}
-			if site != nil && site.Port == port && ((n == self && site.Machine != "") || self.ListensAt(site.IP)) {
+			isLocalToSelf := n == self && site.Machine != "" // Machine is set only for an engine on its own node's machine
+			if site.Port == port && (isLocalToSelf || self.ListensAt(site.IP)) {
 				return true
 			}
 		}
@@ -121,6 +134,8 @@ func DescribeTarget(t cluster.Target) EngineWords {
 		return EngineWords{Short: "none"}
 	}
 	kind := e.Called()
+	// An engine that its node has not contacted yet (CauseNotAsked) is described like one that refuses connections.
+	notRunning := e.Cause == cluster.CauseRefused || e.Cause == cluster.CauseNotAsked
 	switch {
 	case n.Condition == cluster.Dead:
 		return EngineWords{Short: "-"}
@@ -140,11 +155,11 @@ func DescribeTarget(t cluster.Target) EngineWords {
 	case e.Condition == cluster.EngineSilent:
 		return EngineWords{Short: "slow",
 			What: kind + " has not responded for several seconds. It may be busy or stuck, so other nodes are preferred"}
-	case !t.IsMain() && (e.Cause == cluster.CauseRefused || e.Cause == cluster.CauseNotAsked):
+	case !t.IsMain() && notRunning:
 		return EngineWords{"not running", kind + " is not running at " + e.Site.Address(), t.HowToRepair()}
 	case e.Cause == cluster.CauseRefused && e.Can().Stores && e.Version != "": // it has answered at this address
 		return EngineWords{"not running", "ollama is not running", n.HowToRestartEngine()}
-	case e.Cause == cluster.CauseRefused, e.Cause == cluster.CauseNotAsked:
+	case notRunning:
 		return EngineWords{"not running", kind + " is not running, or is listening on a different address",
 			"start it, or set its address with --engine-url or engine.url"}
 	case !t.IsMain():

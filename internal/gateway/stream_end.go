@@ -14,13 +14,17 @@ import (
 // end sends the last record, and reads the engine's body to its end, so that the connection can be used again.
 func (s *stream) end() {
 	a := s.from
-	a.outcome.OutputTokens = cmp.Or(a.outcome.OutputTokens, s.pieces)
+	a.outcome.OutputTokens = cmp.Or(a.outcome.OutputTokens, s.pieces) // pieces estimates the tokens if the engine reported none
 	a.outcome.MeanGap = s.gaps.mean()
+	// The lists of models are updated before the client sees the end, so that its next request finds the model loaded or unloaded.
 	s.g.refresh(s.x.ctx, s.req, a.target)
 	if s.sink.finish(s.used.Prompt) != nil {
 		s.abandon()
 		return
 	}
+
+	// The client has the whole response. Read on until the body ends, which sets a.err, or until the engine sends unexpected data:
+	// unfollowed returns the bytes that were read but not parsed. The timer cancels an engine that does neither.
 	a.watch.stop()
 	if a.err == nil {
 		stop := a.cancel
@@ -51,7 +55,10 @@ func (s *stream) missingEnd(count tokenCount) dialect.End {
 	}
 	switch {
 	case s.tracker.Finished():
-	case s.calls.whole: // each form has its own word for an end after a call
+		// The engine has finished the response itself, and only the closing records are missing. No reason is made up for it.
+	case s.calls.whole:
+		// The response has a complete tool call. Tracker.AppendEnd translates "stop" for the API formats that have a special reason
+		// for that, such as "tool_calls".
 		end.Reason = "stop"
 	default:
 		end.Reason = "length"

@@ -67,9 +67,9 @@ func (n *nvidia) run(ctx context.Context) {
 	}
 	if !errors.Is(err, context.Canceled) {
 		n.output = outputOf(text, err)
-		listed := parseSMI(string(text))
-		n.trouble = smiTrouble(string(text), err, len(listed))
-		n.gpus = withMissing(listed, n.gpus, cmp.Or(n.trouble, gone))
+		fromSMI := parseSMI(string(text))
+		n.trouble = smiTrouble(string(text), err, len(fromSMI))
+		n.gpus = withMissing(fromSMI, n.gpus, cmp.Or(n.trouble, gone))
 	}
 	n.kill()
 	close(n.running)
@@ -104,55 +104,65 @@ func (n *nvidia) describe(all []gpu) []gpu {
 	if stuck {
 		trouble = hangs
 	}
-	listed := slices.DeleteFunc(slices.Clone(all), func(g gpu) bool { return !isNVIDIA(g) })
+	fromSystem := slices.DeleteFunc(slices.Clone(all), func(g gpu) bool { return !isNVIDIA(g) })
 	if len(gpus) == 0 {
-		gpus = gpusWithoutSMI(listed, trouble)
+		gpus = gpusWithoutSMI(fromSystem, trouble)
 	} else {
-		updateSinceSMI(gpus, listed, stuck)
+		updateSinceSMI(gpus, fromSystem, stuck)
 	}
 	return append(gpus, slices.DeleteFunc(slices.Clone(all), isNVIDIA)...)
 }
 
 // gpusWithoutSMI returns the NVIDIA GPUs from the system's list, marked with any trouble. It is used while nvidia-smi has never listed one.
-func gpusWithoutSMI(listed []gpu, trouble cluster.Reason) []gpu {
-	if len(listed) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a GPU's driver can hang
-		listed = []gpu{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
+func gpusWithoutSMI(fromSystem []gpu, trouble cluster.Reason) []gpu {
+	if len(fromSystem) == 0 && trouble.Cause == cluster.CauseDriverHangs { // only a GPU's driver can hang
+		fromSystem = []gpu{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
 	}
-	for i := range listed {
-		g := &listed[i]
-		switch {
-		case g.Cause != "", trouble.Cause == "", trouble.Cause == cluster.CauseOther, g.BuiltIn:
-		case trouble.Cause == cluster.CauseDriverFails:
+	smiFailed := trouble.Cause != "" && trouble.Cause != cluster.CauseOther // CauseOther only means that it is not installed
+	for i := range fromSystem {
+		g := &fromSystem[i]
+		// A fault that the system has reported stays, and a built-in GPU is not judged by nvidia-smi.
+		if !smiFailed || g.Cause != "" || g.BuiltIn {
+			continue
+		}
+		if trouble.Cause == cluster.CauseDriverFails {
+			// The driver has never listed a GPU, so it counts as missing rather than broken, and no engine can use this one.
 			g.Use = cluster.Unused
 			g.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: trouble.Text})
-		default:
+		} else {
 			g.fail(trouble)
 		}
 	}
-	return listed
+	return fromSystem
 }
 
 // updateSinceSMI updates the GPUs that nvidia-smi listed with what has happened since its last run.
-func updateSinceSMI(gpus, listed []gpu, stuck bool) {
-	lost := count(listed, isGone)
-	allAsleep := len(listed) > 0 && count(listed, func(g gpu) bool { return g.Asleep }) == len(listed)
+func updateSinceSMI(gpus, fromSystem []gpu, stuck bool) {
+	// As many GPUs as the system has lost are marked as gone. They are taken from the end, where withMissing puts those that
+	// nvidia-smi no longer lists.
+	firstGone := len(gpus) - count(fromSystem, isGone)
+	allAsleep := len(fromSystem) > 0 && count(fromSystem, func(g gpu) bool { return g.Asleep }) == len(fromSystem)
 	for i := range gpus {
 		g := &gpus[i]
 		switch {
-		case i >= len(gpus)-lost: // those that the program misses come last
+		case i >= firstGone:
 			g.fail(gone)
 		case stuck:
 			g.fail(hangs)
-		case g.Cause == cluster.CauseOther:
+		case g.Cause == cluster.CauseOther: // nvidia-smi has been uninstalled since it listed this GPU
 			g.Cause = cluster.CauseUnreadable
-		case allAsleep && g.Cause == "": // so no program uses it
-			g.Asleep, g.Memory.Free, g.Busy, g.Heat = true, g.Memory.Total, new(0), nil
+		case allAsleep && g.Cause == "": // no program uses a sleeping GPU, so the figures of the last run are out of date
+			g.Asleep = true
+			g.Memory.Free = g.Memory.Total
+			g.Busy = new(0)
+			g.Heat = nil
 		}
 	}
 }
 
 // smiTrouble returns the problem that a run of nvidia-smi shows, if any. CauseOther means that nvidia-smi is not installed.
-func smiTrouble(text string, err error, listed int) cluster.Reason {
+func smiTrouble(text string, err error, parsedGPUs int) cluster.Reason {
+	lines := strings.Count(strings.TrimSpace(text), "\n") + 1
 	said := plaintext.Cut(plaintext.Line(strings.Join(strings.Fields(text), " ")), 160)
 	var failed interface{ ExitCode() int }
 	switch {
@@ -168,7 +178,7 @@ func smiTrouble(text string, err error, listed int) cluster.Reason {
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot run nvidia-smi: " + err.Error()}
 	case said == "":
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "nvidia-smi printed nothing"}
-	case listed <= strings.Count(strings.TrimSpace(text), "\n"): // a line that is not understood may be a GPU's
+	case parsedGPUs < lines: // each GPU has one line, so a line that was not understood may be a GPU's
 		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "cannot parse the output of nvidia-smi: " + said}
 	}
 	return cluster.Reason{}
@@ -181,7 +191,8 @@ func parseSMI(text string) (gpus []gpu) {
 		if len(fields) < 6 || len(gpus) == cluster.MaxAccelerators {
 			continue
 		}
-		figures := fields[len(fields)-4:] // a name may have commas
+		figures := fields[len(fields)-4:] // counted from the end, because a name may have commas
+		totalText, freeText, busyText, heatText := figures[0], figures[1], figures[2], figures[3]
 		g := gpu{id: fields[0]}
 		g.Maker, g.Use = cluster.NVIDIA, cluster.Expected
 		g.Name = strings.TrimSpace(strings.Join(fields[1:len(fields)-4], ","))
@@ -190,9 +201,12 @@ func parseSMI(text string) (gpus []gpu) {
 		if !strings.HasPrefix(g.id, "GPU-") && !g.BuiltIn { // a Jetson's id has another form
 			continue
 		}
-		g.Busy, g.Heat = figure(numberUpTo(figures[2], 100), 100), figure(numberUpTo(figures[3], maxHeat), maxHeat)
-		total, free := numberUpTo(figures[0], maxVRAM>>20), int64(unreported)
-		if n := numberUpTo(figures[1], total); n >= 0 {
+		// For a note or an impossible number, numberUpTo returns -1, which figure turns into nil. The sizes are in MiB.
+		g.Busy = figure(numberUpTo(busyText, 100), 100)
+		g.Heat = figure(numberUpTo(heatText, maxHeat), maxHeat)
+		total := numberUpTo(totalText, maxVRAM>>20)
+		free := int64(unreported)
+		if n := numberUpTo(freeText, total); n >= 0 {
 			free = n << 20
 		}
 		if total > 0 {
@@ -201,7 +215,7 @@ func parseSMI(text string) (gpus []gpu) {
 		switch {
 		case strings.Contains(line, "[GPU requires reset]"), strings.Contains(line, "[GPU is lost]"):
 			g.fail(cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the GPU driver reports that the GPU needs a reset"})
-		case total < 0 && !strings.ContainsAny(figures[0], "[/"): // neither a size nor [N/A]
+		case total < 0 && !strings.ContainsAny(totalText, "[/"): // neither a size nor [N/A]
 			g.Cause, g.Why = cluster.CauseUnreadable, "nvidia-smi reports an impossible VRAM size"
 		}
 		gpus = append(gpus, g)

@@ -31,7 +31,7 @@ func placeOf(dataDir string) string {
 	return name + ":" + dataDir
 }
 
-// lookTimeout is how long a starting node, or `ollamamax recover`, looks for others.
+// lookTimeout is how long a node waits for other members when it asks them, such as at its start or in `ollamamax recover`.
 const lookTimeout = 3 * time.Second
 
 // checkCopy refuses to run a copy of a data directory while the original runs, because both would be the same member. A data directory

@@ -45,6 +45,7 @@ type membership struct {
 	Home *home `json:"home,omitempty"`
 }
 
+// openKept reads membership.json. If the file does not exist, the membership is empty.
 func openKept(dir string) (*kept, error) {
 	k := &kept{path: filepath.Join(dir, File)}
 	data, err := atomicfile.Read(k.path)

@@ -18,8 +18,10 @@ import (
 )
 
 // Recover makes the node of a data directory the only voter of its cluster, after the quorum is lost for good. The node must not be
-// running. Recover returns an error if the others still have a quorum, or if one of them has a newer State. It calls disown before it
-// changes anything: see Deps.Disown.
+// running. Recover returns an error if the others still have a quorum, or if one of them has a newer State.
+//
+// Before it changes anything, it calls disown, which must mark the replicas that the cluster has placed here as added by a user. The
+// recovered State may lack committed changes, and the cluster would otherwise remove replicas that only those changes asked for.
 func Recover(ctx context.Context, n netx.Network, dataDir string, disown func(dataDir string) error, log *slog.Logger) error {
 	known, err := openKept(dataDir)
 	if err != nil {
@@ -35,14 +37,19 @@ func Recover(ctx context.Context, n netx.Network, dataDir string, disown func(da
 	if err != nil {
 		return err
 	}
-	incarnation, err := consensus.Recover(consensus.Config{
-		Dir: filepath.Join(dataDir, RaftFolder), ClusterID: known.read().ClusterID, Incarnation: known.read().Incarnation,
-	}, id, func(state *cluster.State) error {
+	cfg := consensus.Config{
+		Dir:         filepath.Join(dataDir, RaftFolder),
+		ClusterID:   known.read().ClusterID,
+		Incarnation: known.read().Incarnation,
+	}
+	// beforeChange gets the State with which the cluster would continue. Its error cancels the recovery.
+	beforeChange := func(state *cluster.State) error {
 		if err := askOthers(ctx, n, dataDir, known.read().Addrs, state); err != nil {
 			return err
 		}
-		return disown(dataDir) // the recovered State may lack changes that were committed before
-	}, log)
+		return disown(dataDir)
+	}
+	incarnation, err := consensus.Recover(cfg, id, beforeChange, log)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ type attempt struct {
 	// What was known when the request was sent.
 	sentAt          time.Time
 	nodeRequests    int     // requests at the engine, including this one
-	modelRequests   int     // requests for the model, including this one
+	modelRequests   int     // requests for the model at the engine, including this one and all those of other gateways
 	onlyOwn         bool    // the engine had no requests of other gateways
 	expectedPrefill float64 // seconds of prefill on an otherwise idle node
 	expected        speed   // the speed by which the engine was chosen

@@ -13,7 +13,7 @@ import (
 
 const (
 	maxTokens  = 256 << 10 // an engine that reports a longer response is not believed
-	sureTokens = 10        // a response of at least this length is enough to show that the engine's speed has changed
+	sureTokens = 10        // a response of at least this many tokens is long enough for its time to show the engine's speed
 	smoothing  = 0.2       // the weight of a new sample in a moving average
 )
 

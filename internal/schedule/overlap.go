@@ -141,6 +141,9 @@ func (a *attempt) classOf(tokens int) sizeClass {
 
 // provenWork returns how long the engine must have worked on the request before its first sign, or 0 if that is unknown.
 // best is the fastest similar response, and took is the silence of this one.
+//
+// best did not wait for a slot, so its silence was all work. A similar response needs at least as much work, and only the rest of its
+// silence can have been a wait. How much of that counts as proven depends on how far best can be trusted.
 func (a *attempt) provenWork(class sizeClass, best sample, tokens int, took time.Duration) time.Duration {
 	least := best.scaledTo(a.freshBytes, tokens)
 	provenParallel := a.stats.limit > 1
@@ -153,9 +156,11 @@ func (a *attempt) provenWork(class sizeClass, best sample, tokens int, took time
 	asFastAsBest := reliable && (took-least).Abs() <= min(maxJitter, least/2)
 	bestIsTrusted := provenParallel && best.among >= trustedSamples
 	switch {
-	case asFastAsBest, bestIsTrusted && took > least:
+	case asFastAsBest: // two responses agree on the time, so this one has not waited either
 		return min(least, took)
-	case reliable && tokens >= sureTokens: // the evidence is weaker, so only a part counts
+	case bestIsTrusted && took > least: // it may have waited, but many samples show that the work takes this long
+		return least
+	case reliable && tokens >= sureTokens: // the length of the output is the only evidence, so only a part counts
 		return min(least, took) * 3 / 4
 	}
 	return 0
@@ -181,8 +186,10 @@ func (p *modelStats) addSample(class sizeClass, latest sample) {
 	best := p.fastest[class]
 	if latest.tokens >= sureTokens {
 		// The best time creeps up, so that it follows an engine that has become busier. A larger step would count waits as work.
+		// The step is 1/32 of the time, or 1/limit² if that is less.
 		const leastDivisor = 32
-		best.took += best.took / time.Duration(max(leastDivisor, p.limit*p.limit))
+		divisor := max(leastDivisor, p.limit*p.limit)
+		best.took += best.took / time.Duration(divisor)
 	}
 	if best.among == 0 || latest.took < best.took {
 		best.took = latest.took
@@ -232,7 +239,9 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (
 // overlapMargin returns how long an overlap with a span of the given length must last to count. With many slots, responses end often.
 // The margin then shrinks, so that it makes the count miss at most one slot.
 func (c *capacity) overlapMargin(length time.Duration) time.Duration {
-	return max(reorderTime, length/4) / time.Duration(max(c.limit/4, 1))
+	margin := max(reorderTime, length/4)
+	divisor := max(c.limit/4, 1) // with many slots, this gives about length/limit, which is the mean time between two ends
+	return margin / time.Duration(divisor)
 }
 
 // keepSpan keeps the span of a complete response for later counts, and forgets those that no running request can overlap.

@@ -116,13 +116,15 @@ func (n *engineState) mayTrial(p *modelStats, now time.Time) bool {
 	return !hasForeignRequests && !paused && !loadEnds && !n.needsSample(p)
 }
 
-// needsSample reports whether an engine with a limit of 1 should become empty before its next trial. Only a request that finds
-// the engine empty shows how long a response takes without a wait.
+// needsSample reports whether the next trial must wait, so that an engine with a limit of 1 can become empty. Only a request that finds
+// the engine empty gives a sample of how long a response takes without a wait, and back-to-back trials would keep the engine full.
 func (n *engineState) needsSample(p *modelStats) bool {
-	if p.limit != 1 || p.extra > 1 {
+	triesSecondSlot := p.limit == 1 && p.extra <= 1
+	if !triesSecondSlot {
 		return false
 	}
 	noSamples := len(p.fastest) == 0
+	// A running trial is undecided until its first token, and also after it if there is no sample to compare it with.
 	isUndecidedTrial := func(a *attempt) bool {
 		isTrial := a.stats == p && a.trial
 		return isTrial && (a.beganAt.IsZero() || noSamples)
@@ -314,7 +316,9 @@ func (a *attempt) beganLate(usual time.Duration) bool {
 	}
 	// No similar response can be timed while trials keep the engine full. So after many fruitless trials, the comparison is with
 	// the last response that did not wait, whatever its size.
-	seemsFull := p.limit <= fewSlots && p.fruitless > 2*fewSlots
+	hasFewSlots := p.limit <= fewSlots
+	manyFruitlessTrials := p.fruitless > 2*fewSlots
+	seemsFull := hasFewSlots && manyFruitlessTrials
 	if !seemsFull || p.silence <= 0 {
 		return false
 	}
@@ -373,12 +377,15 @@ func (a *attempt) judgeTrial(o cluster.Outcome, limit int, now time.Time) {
 		a.stopTrials(0, now)
 		return
 	}
+
+	// Nothing shows that the trial has waited, so it only counts as fruitless. One that was just above a high limit counts little.
 	couldHaveProven := float64(a.modelRequests-limit) / float64(limit)
 	p.fruitless += min(1, couldHaveProven)
 	if p.fruitless > float64(p.maxInFlight()+fruitlessAllowance) {
-		a.stopTrials(limit, now) // several trials follow the pause, because a single one could prove even less
+		// Stopping ends the growth without a proof, and allows as many trials as the limit, because a single one could prove even less.
+		a.stopTrials(limit, now)
 		if limit > fewSlots {
-			p.trialAt = now // no pause
+			p.trialAt = now // only the pause is cancelled, because such an engine probably has more slots than it can prove
 		}
 	}
 }

@@ -58,11 +58,13 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 // needsModel reports whether a request that runs no inference still justifies waking a node. `ollama run` begins with a load,
 // and agents count tokens before they send a prompt.
 func needsModel(r *cluster.Claim) bool {
-	return r.Loads || cluster.ModelRouteAt(r.Path).Extra
+	isExtraRoute := cluster.ModelRouteAt(r.Path).Extra // one that not every Ollama has, such as those that count tokens
+	return r.Loads || isExtraRoute
 }
 
-// wakeUnreliable tries to wake the sleepers that are not Wakeable, and so are not expected to come back. It may work this time,
-// but no request waits for them.
+// wakeUnreliable makes another attempt at the sleepers that are not Wakeable, such as those that have failed to wake before. Wakeable
+// means that a request may count on the node and wait for it. No request waits for these nodes, but an attempt may still succeed.
+// Deps.Wake skips a node whose owner does not allow it.
 func (s *Scheduler) wakeUnreliable(round *round) {
 	for _, replica := range round.sleepers {
 		if !replica.Node.Wakeable() {
@@ -95,12 +97,14 @@ func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluste
 	o := offer{Target: replica.Target, state: engine, stats: engine.statsOf(r.Key())}
 	if len(round.able) > 0 {
 		// Assume that it runs as much of the model on the CPU as a node that is awake, so that it is not woken for a GPU that it may lack.
+		// This is only a rough guess, so the first offer serves as well as any other.
 		o.onCPU = round.able[0].onCPU
 	}
 	promptTokens := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes)
 	needs := work{processed: promptTokens, generated: m.expectedTokens(r)}
 	loadSeconds := s.expectedLoad(o.stats, &round.peers, replica.Model.Size)
-	expected := o.expectedSpeed(m, &round.peers, false, round.now)
+	const probesAllowed = false // no speed probe can measure a node that is asleep
+	expected := o.expectedSpeed(m, &round.peers, probesAllowed, round.now)
 	return guessWake + loadSeconds + needs.at(expected)
 }
 
@@ -109,7 +113,9 @@ func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluste
 func allTakeLonger(offers []offer, seconds float64) bool {
 	for i := range offers {
 		o := &offers[i]
-		known := o.stats.gap > 0 || o.blocked > 0
+		isMeasured := o.stats.gap > 0 // the time per generated token is 0 until it has been measured
+		awaitsEviction := o.blocked > 0
+		known := isMeasured || awaitsEviction
 		takesLonger := known && o.total()-o.penalty > seconds
 		if !takesLonger {
 			return false

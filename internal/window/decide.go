@@ -21,6 +21,9 @@ const (
 //  2. choose keeps the loaded window instead if that is good enough, because a reload loses the KV cache.
 //  3. The rest says how to carry that out: send the prompt, load the model first, or refuse the prompt.
 //
+// Need.Freedom limits these steps. A Fixed request keeps the window that it asked for. MayShare also allows a larger window that
+// avoids a reload, and MayGrow also one that the prompt needs. Any takes whatever is loaded.
+//
 // A load "spills" if a part of the model ends up on the CPU, and it "misses" if it spills or fails. These are the sizes that
 // the steps compare, with an example of each for a prompt of 9,000 tokens on a small GPU:
 //
@@ -36,6 +39,7 @@ const (
 //	  smallestMissed  20,480  the smallest that has spilled or failed to load
 //	  smallestFailed  32,768  the smallest that has failed to load
 //	  ceiling         65,536  the limit from the settings, the RAM and other models; no window grows beyond it
+//	  advertised      14,336  the context length that clients are told; Facts.Promised is the largest recent one
 //
 //	What follows from these, at most the ceiling but at least the default window
 //	  proven           8,192  largestFitted: it is known to work
@@ -55,6 +59,8 @@ func Decide(f Facts, n Need, now time.Time) Plan {
 	changesWindow := tokens != f.Loaded
 
 	p := Plan{Tokens: tokens, Why: why, Largest: d.advertised}
+	// NeedsLoaded is about the window that is loaded while the request runs, so a new window is always needed. The only request that
+	// does not need its window is one that shares a slow window, although a smaller one would serve it better.
 	p.NeedsLoaded = changesWindow || !loadedIsSlower
 	if tokens != d.asked {
 		p.NumCtx = tokens
@@ -66,6 +72,8 @@ func Decide(f Facts, n Need, now time.Time) Plan {
 	p.Refuse = n.MayRefuse && (knownTooLong || knownToSpill)
 
 	// A window that this node has chosen is loaded before the prompt is sent, so that the node sees whether it fits.
+	// So is the default window while it has yet to be seen (ShowsDefault). Neither helps if the engine unloads the model at once,
+	// and therefore never lists it as loaded (Unlisted).
 	chosenByNode := p.NumCtx > 0 || loadedIsSlower || n.Misses > 0
 	nodeReloads := changesWindow && chosenByNode && n.Freedom != Fixed
 	wantsLoad := nodeReloads || why == ShowsDefault
@@ -91,8 +99,8 @@ func (d *decision) best() (int, Reason) {
 	if !mustGrow {
 		return d.asked, AsAsked
 	}
-	// The default window is loaded first if it is unknown, because it may be large enough. The same goes if any load may evict
-	// a pinned model, so that the eviction is not blamed on a larger window.
+	// ShowsDefault asks for a load that shows what Ollama does by default. That is needed if the default window is unknown, because
+	// it may be large enough. It is also needed if any load may evict a pinned model, so that a larger window is not blamed for that.
 	anyLoadMayEvict := d.Loaded == 0 && d.MayBeFull
 	if d.Default == 0 || anyLoadMayEvict {
 		return 0, ShowsDefault
@@ -112,10 +120,12 @@ func (d *decision) grown() (int, Reason) {
 	mayStayOnGPU := mayLoad && smallest < d.smallestMissed
 	onlyPromised := d.Prompt >= d.proven() && d.Prompt < d.Facts.Promised // no proven window holds it, but clients were told it fits
 
+	// The cases go from the best outcome to the worst. The first three try to keep the prompt and its response on the GPU. The fourth
+	// holds both with a partial offload. After that, the window has little room for the response, and finally none for the prompt.
 	switch {
 	case safeHoldsResponse && !careful: // the usual case
 		return min(d.roomy(), safe), Grows
-	case mayStayOnGPU && careful:
+	case mayStayOnGPU && careful: // no headroom beyond what is known to work
 		return max(smallest, d.proven()), Smallest
 	case mayStayOnGPU: // the estimate says that it will spill, but only a load can tell
 		return max(smallest, d.nextStep()), Grows
@@ -211,22 +221,27 @@ func (d *decision) loadedCanCount() bool {
 func (d *decision) loadedIsGoodEnough(best int, why Reason) bool {
 	atLeast := cmp.Or(d.asked, d.LastDefault) // no request gets less than with Ollama alone
 	isSeenLoaded := d.Has(d.Loaded, Fitted) || d.loadedSpills()
-	isStranded := d.Stranded == d.Loaded && !d.alwaysSpills
+	isStranded := d.Stranded == d.Loaded && !d.alwaysSpills // it spilled for lack of VRAM that is free again
 	bestIsLargerAndFits := d.Loaded < best && best <= d.expected
 	switch {
+	// In these cases, the sizes do not matter.
 	case d.Loaded == 0, d.Freedom == Fixed:
 		return false
 	case d.Freedom == Any:
 		return true
+
+	// These rule the loaded window out even if the prompt fits it, so they come before the cases that accept it.
 	case atLeast == 0, d.Loaded < atLeast:
 		return false
 	case d.Loaded > d.Setting && !isSeenLoaded: // another client's huge num_ctx may still fail to load
 		return false
 	case isStranded && bestIsLargerAndFits: // a reload brings the model back to the GPU
 		return false
-	case d.Freedom == MayShare, !cluster.Outgrows(d.Prompt, d.Output, d.Loaded):
+
+	// What remains is whether the prompt needs a larger window.
+	case d.Freedom == MayShare, !cluster.Outgrows(d.Prompt, d.Output, d.Loaded): // the window may not grow, or need not
 		return true
-	case why == ShowsDefault:
+	case why == ShowsDefault: // best is 0 then, which the next case would take for a small window
 		return false
 	case d.Loaded >= best:
 		return true

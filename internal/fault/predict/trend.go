@@ -14,19 +14,22 @@ const (
 	coarser = 6
 	points  = 60
 
-	// The history is divided into parts, and a drop is the fall from one part to the next. A drop is like the median drop if their ratio
-	// is at least alike, and a trend needs agreeing such drops. A single step, such as a model load or a download that ends, is thus not
-	// a trend.
+	// The history is divided into parts, and a drop is the fall from one part to the next. A drop is similar to the median drop if the
+	// smaller of the two is at least similarRatio of the larger. A trend needs minSimilarDrops such drops, so a single step, such as a
+	// model load or a download that ends, is not a trend.
 	parts    = 6
 	drops    = parts - 1
 	alike    = 0.65
 	agreeing = drops - 1
-	// reach is the maximum distance to the limit, as a fraction of how far the value has fallen during the history.
+	// maxRemaining is how far from 0 the value may still be, as a fraction of how far it has fallen during the history.
 	reach = 0.4
-	// sure is the number of consecutive points at which a level must show a trend.
+	// minStreak is the number of consecutive points at which a level must show a trend.
 	sure = 2
-	// gaps is the maximum duration of a history, as a multiple of the duration of one without gaps.
+	// maxStretch is the maximum duration of a history, as a multiple of the duration of one without gaps.
 	gaps = 5
+	// A prediction is a range around the likely remaining time. These margins are fixed, and not computed from the points.
+	earliestFactor = 0.5
+	latestFactor   = 2.5
 )
 
 // trend predicts when a value reaches 0. It needs constant memory, and reads no clock.
@@ -61,7 +64,11 @@ func (t *trend) add(at time.Time, value float64) (next estimate, ok bool) {
 	}
 	t.note(p)
 	for i := range t.levels {
-		if l := &t.levels[i]; l.seen >= sure && l.latest > p.at && (!ok || l.likely < next.likely) {
+		l := &t.levels[i]
+		isSteady := l.seen >= sure
+		isCurrent := l.latest > p.at // a coarse level keeps its estimate until its next point, so it may have expired
+		isSoonest := !ok || l.likely < next.likely
+		if isSteady && isCurrent && isSoonest {
 			next, ok = l.estimate, true
 		}
 	}
@@ -102,9 +109,10 @@ func (t *trend) note(p point) {
 // foresee looks for a trend in the points. every is their expected interval in seconds.
 func foresee(past []point, every float64) (f estimate, ok bool) {
 	end := past[len(past)-1].at
-	long := (end - past[0].at) * float64(len(past)) / float64(len(past)-1) / parts // a part, in seconds
-	if long*parts > gaps*float64(len(past))*every {                                // the machine slept, or most values were missing
-		return f, false
+	count := float64(len(past))
+	partSeconds := (end - past[0].at) * count / (count - 1) / parts // the first and the last point are only count-1 intervals apart
+	if partSeconds*parts > gaps*count*every {
+		return f, false // the machine slept, or most values were missing
 	}
 	var fallen [drops]float64
 	size := len(past) / parts
@@ -116,7 +124,8 @@ func foresee(past []point, every float64) (f estimate, ok bool) {
 	sorted := fallen
 	slices.Sort(sorted[:])
 	usual, left := sorted[drops/2], max(last, 0)
-	if usual <= 0 || left > reach*drops*usual {
+	isFarFromZero := left > reach*drops*usual // drops*usual is the whole fall, without any single steps
+	if usual <= 0 || isFarFromZero {
 		return f, false
 	}
 	agree := 0
@@ -134,11 +143,18 @@ func foresee(past []point, every float64) (f estimate, ok bool) {
 	early, late := fallen[0]+fallen[1], fallen[drops-2]+fallen[drops-1]
 	quotient := math.Pow(late/early, 1./(drops-2))
 	likely := dropsUntil(left, late/2, quotient)
-	if !(likely <= parts) {
-		return f, false
+	if math.IsNaN(likely) || likely > parts {
+		return f, false // it never reaches 0, or further ahead than the history is long
 	}
-	now := end - long*float64(size-1)/float64(2*size) // the time of the last part's mean
-	return estimate{now + likely/2*long, now + likely*long, now + 2.5*likely*long, late / 2 / long}, true
+
+	// left is the mean of the last part, so the prediction counts from the middle of that part. Each drop takes partSeconds.
+	from := end - partSeconds*float64(size-1)/float64(2*size)
+	return estimate{
+		earliest: from + earliestFactor*likely*partSeconds,
+		likely:   from + likely*partSeconds,
+		latest:   from + latestFactor*likely*partSeconds,
+		rate:     late / 2 / partSeconds,
+	}, true
 }
 
 // mean returns the mean value without the highest and the lowest one.
@@ -150,10 +166,12 @@ func mean(part []point) float64 {
 	return (sum - low - high) / float64(len(part)-2)
 }
 
-// dropsUntil returns after how many more drops the value has fallen by left. It returns NaN or infinity for never.
+// dropsUntil returns after how many more drops the value has fallen by left. last is the latest drop, and each further one is quotient
+// times the one before. It returns NaN or infinity for never.
 func dropsUntil(left, last, quotient float64) float64 {
 	if math.Abs(quotient-1) < 0.01 {
 		return left / last
 	}
+	// The drops are a geometric series. With q for quotient, this solves left = last*q * (1-q^n) / (1-q) for n.
 	return math.Log(1-left*(1-quotient)/(last*quotient)) / math.Log(quotient)
 }

@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	// The paths to a member are checked after firstCheck, and then at intervals of checkEvery: see chooser.check.
 	firstLook = 2 * time.Second
 	lookEvery = 20 * time.Second
 
@@ -33,11 +34,11 @@ const (
 	compareBurst     = 3
 	compareGap       = 10 * time.Minute
 	// A small ping does not show that only the bandwidth has changed, so paths are also compared every inUseGap while more than
-	// inUsePackets are sent to the member between two looks.
+	// inUsePackets are sent to the member between two checks.
 	inUsePackets = 2000
 	inUseGap     = 2 * time.Minute
 
-	// busyBytes between two looks mean that this node's own traffic may be what slows a path down.
+	// busyBytes between two checks mean that this node's own traffic may be what slows a path down.
 	busyBytes = 4 << 20
 	// tunnelWeight makes a VPN lose against a network that measures about the same. It costs CPU, and may be metered.
 	tunnelWeight = 2
@@ -56,7 +57,7 @@ type chooser struct {
 	comparing     chan struct{} // shared by a Meter's choosers, whose test data would slow each other down
 	atRest, inUse *rate.Limiter // of comparisons
 	records       map[mesh.Ends]*record
-	bytes         int64  // Host.Transferred at the end of the last look
+	bytes         int64  // Host.Transferred at the end of the last check
 	packets       uint64 // Host.Packets at that time
 }
 
@@ -68,15 +69,18 @@ type record struct {
 	comparedAt  time.Time
 }
 
-// candidate is a path that has responded in this look.
+// candidate is a path that has responded in this check.
 type candidate struct {
 	mesh.DirectPath
 	*record
-	weight   time.Duration
+	weight   int // the factor for its times in a comparison: 1, or tunnelWeight
 	tripNow  time.Duration
 	samples  []time.Duration
 	unloaded time.Duration // the shortest sample, less the share of this node's other traffic
 }
+
+// weighted returns a time of the path as it counts in a comparison.
+func (p *candidate) weighted(d time.Duration) time.Duration { return time.Duration(p.weight) * d }
 
 // choosePaths runs a chooser for each member until ctx ends.
 func (m *Meter) choosePaths(ctx context.Context) {
@@ -119,7 +123,7 @@ func (c *chooser) run(ctx context.Context) {
 	}
 }
 
-// look pings all paths, compares them if that is due, and changes to a better one. With one path it sends nothing.
+// check pings all paths, compares them if that is due, and changes to a better one. With one path it sends nothing.
 func (c *chooser) look(ctx context.Context) {
 	paths := c.host.DirectPaths(ctx, c.id)
 	if len(paths) < 2 {
@@ -134,7 +138,8 @@ func (c *chooser) look(ctx context.Context) {
 		c.compare(ctx, alive, busy)
 	}
 	chosen := choose(alive)
-	if chosen.Ends() != paths[0].Ends() {
+	current := paths[0] // DirectPaths lists the path that new streams take first
+	if chosen.Ends() != current.Ends() {
 		chosen.Prefer()
 	}
 	for _, path := range silent {
@@ -142,7 +147,7 @@ func (c *chooser) look(ctx context.Context) {
 	}
 }
 
-// pingAll measures the round trips, and keeps the order of the paths.
+// pingAll measures the round trips, and keeps the order of the paths. So alive begins with the current path, if that has responded.
 func (c *chooser) pingAll(ctx context.Context, paths []mesh.DirectPath) (alive []*candidate, silent []mesh.DirectPath) {
 	if len(c.records) >= maxRemembered {
 		maps.DeleteFunc(c.records, func(ends mesh.Ends, _ *record) bool {
@@ -177,7 +182,7 @@ func (c *chooser) comparisonDue(paths []*candidate) bool {
 	return slices.ContainsFunc(paths, outdated) && c.atRest.Allow()
 }
 
-// compare takes samples of all paths in turn. It stops as soon as the first path is the fastest.
+// compare takes samples of all paths in turn. It stops as soon as the first path, normally the current one, is the fastest.
 func (c *chooser) compare(ctx context.Context, paths []*candidate, busy bool) {
 	select {
 	case c.comparing <- struct{}{}:
@@ -185,7 +190,7 @@ func (c *chooser) compare(ctx context.Context, paths []*candidate, busy bool) {
 	case <-ctx.Done():
 		return
 	}
-	shortest := func(p *candidate) time.Duration { return p.weight * slices.Min(p.samples) }
+	shortest := func(p *candidate) time.Duration { return p.weighted(slices.Min(p.samples)) }
 	for range samples {
 		for _, p := range paths {
 			c.sample(ctx, p)
@@ -199,12 +204,12 @@ func (c *chooser) compare(ctx context.Context, paths []*candidate, busy bool) {
 	}
 }
 
-// choose returns the first path, unless another one is clearly better.
+// choose returns the first path, which is normally the current one, unless another one is clearly better.
 func choose(paths []*candidate) *candidate {
 	chosen := paths[0]
-	toBeat := chosen.weight * chosen.best * 2 / 3
+	toBeat := chosen.weighted(chosen.best) * 2 / 3
 	for _, p := range paths[1:] {
-		if usual := p.weight * p.usual; p.comparisons > 0 && usual < toBeat {
+		if usual := p.weighted(p.usual); p.comparisons > 0 && usual < toBeat {
 			chosen, toBeat = p, usual
 		}
 	}
@@ -236,7 +241,8 @@ func muchLonger(a, b, noise time.Duration) bool { return a > 3*b+noise }
 
 // sample adds a sample to a path. One that fails counts as very long.
 func (c *chooser) sample(ctx context.Context, p *candidate) {
-	var took, pings time.Duration
+	var took time.Duration
+	var pings int
 	before := c.host.Transferred()
 	err := onPath(ctx, p, func(conn net.Conn) error {
 		for ; pings < samplePings && took < sampleTime; pings++ {
@@ -251,9 +257,15 @@ func (c *chooser) sample(ctx context.Context, p *candidate) {
 	if err != nil {
 		took, pings = pingTimeout, 1
 	}
-	sample := max(took*samplePings/pings, time.Microsecond) // some clocks are coarse
-	share := min(1, float64(pings*sampleSize)/float64(c.host.Transferred()-before))
-	if unloaded := time.Duration(share * float64(sample)); len(p.samples) == 0 || unloaded < p.unloaded {
+	extrapolated := took * samplePings / time.Duration(pings) // a slow path has had fewer than samplePings pings
+	sample := max(extrapolated, time.Microsecond)             // some clocks are coarse
+
+	// This node's other traffic may have slowed the pings down. Without it, they would have taken only their share of the time.
+	pingBytes := pings * sampleSize
+	allBytes := c.host.Transferred() - before
+	share := min(1, float64(pingBytes)/float64(allBytes))
+	unloaded := time.Duration(share * float64(sample))
+	if len(p.samples) == 0 || unloaded < p.unloaded {
 		p.unloaded = unloaded
 	}
 	p.samples = append(p.samples, sample)
@@ -284,6 +296,8 @@ func onPath(ctx context.Context, path mesh.DirectPath, measure func(net.Conn) er
 		return err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
+	// When ctx ends, a deadline in the past interrupts the read or write in which measure is blocked.
+	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
+	defer stop()
 	return measure(conn)
 }

@@ -104,8 +104,8 @@ func (n Name) Equal(o Name) bool {
 }
 
 // ByDigest returns the name by which Ollama 0.40 finds a model by its digest.
-func ByDigest(model string) Name {
-	return Name{Host: DefaultHost, Namespace: defaultNamespace, Model: "sha256-" + model, Tag: defaultTag}
+func ByDigest(digest string) Name {
+	return Name{Host: DefaultHost, Namespace: defaultNamespace, Model: "sha256-" + digest, Tag: defaultTag}
 }
 
 // A model has a temporary name while its engine pulls it from the node's registry, or pushes it there. Clients never see such
@@ -122,15 +122,15 @@ const (
 	secretSize = 16
 )
 
-// Incoming returns the temporary name under which an engine pulls a model from the registry at host. The model is the
-// digest of its manifest.
-func Incoming(host, model string) Name {
-	return Name{Host: host, Namespace: PassingNamespace, Model: model, Tag: passingTag}
+// Incoming returns the temporary name under which an engine pulls a model from the registry at host. digest is that of the
+// model's manifest.
+func Incoming(host, digest string) Name {
+	return Name{Host: host, Namespace: PassingNamespace, Model: digest, Tag: passingTag}
 }
 
 // Outgoing returns the temporary name under which an engine pushes a model to the registry at host.
-func Outgoing(host, model string) Name {
-	return Name{Host: host, Namespace: PassingNamespace, Model: outgoing + model, Tag: passingTag}
+func Outgoing(host, digest string) Name {
+	return Name{Host: host, Namespace: PassingNamespace, Model: outgoing + digest, Tag: passingTag}
 }
 
 // NewSecret returns a secret for WithSecret.
@@ -155,11 +155,13 @@ func (n Name) WithSecret(secret string) Name {
 	return n
 }
 
-// IsPassing reports whether Incoming or Outgoing made the name, with any secret and port: an earlier run had others.
-// Earlier releases had no secret.
+// IsPassing reports whether Incoming or Outgoing made the name. It accepts any secret and any port, so that it also recognizes the
+// names that an earlier run of the node has left behind.
 func (n Name) IsPassing() bool {
-	secret, marked := strings.CutPrefix(n.Namespace, PassingNamespace+"-")
-	withSecret := marked && len(secret) == 2*secretSize && strings.Trim(secret, "0123456789abcdef") == ""
-	without := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, PassingNamespace)
-	return (withSecret || without) && IsDigest(strings.TrimPrefix(n.Model, outgoing))
+	secret, hasPrefix := strings.CutPrefix(n.Namespace, PassingNamespace+"-")
+	isHex := strings.Trim(secret, "0123456789abcdef") == ""
+	hasSecret := hasPrefix && len(secret) == 2*secretSize && isHex
+	// Earlier releases had no secret. A real registry may have the bare namespace too, so it counts only on a loopback address.
+	isOldForm := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, PassingNamespace)
+	return (hasSecret || isOldForm) && IsDigest(strings.TrimPrefix(n.Model, outgoing))
 }

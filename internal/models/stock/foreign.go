@@ -12,7 +12,8 @@ import (
 // isForeign reports whether a folder has the path that the engine reports, but is not the engine's. An engine in a container reports a path
 // inside the container, and this machine may have another Ollama's folder at that path.
 func (s *Stock) isForeign(ctx context.Context, dir *folder.Folder, listed []cluster.Model) bool {
-	if s.deps.Apart == nil || !s.looksForeign(dir, listed) {
+	trustsEnginePath := s.deps.Apart == nil // a caller turns this check off by leaving Apart out; a node always sets it
+	if trustsEnginePath || !s.looksForeign(dir, listed) {
 		return false
 	}
 	s.deps.Refresh(ctx) // the list may be older than the folder
@@ -20,6 +21,9 @@ func (s *Stock) isForeign(ctx context.Context, dir *folder.Folder, listed []clus
 	return ready && s.looksForeign(dir, listed)
 }
 
+// looksForeign compares the folder with one list of the engine's models. An empty list shows nothing, and a model with exactly the listed
+// time proves that the folder is the engine's. Without that proof, the folder is foreign if the engine runs in a container or on another
+// machine (Deps.Apart), or if the folder lacks a listed model.
 func (s *Stock) looksForeign(dir *folder.Folder, listed []cluster.Model) bool {
 	if len(listed) == 0 || wroteAny(dir, listed) {
 		return false

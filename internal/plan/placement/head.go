@@ -10,6 +10,9 @@ import (
 
 // HeadNode chooses the head node of a split model: it holds the files, and other nodes lend it memory (cluster.Node.Lends). Size and
 // footprint are as for Choose. HeadNode only compares total memory. The head node itself plans layer by layer once it has the files.
+//
+// It applies when a model is placed that fits on no single node, and when a request for a split names no head node. If a user asks to
+// split a model that some nodes already have, ChooseHead in package split/planner runs first, and names one by the nodes' own plans.
 func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (cluster.NodeID, error) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	d := p.digest(desired.Digest)

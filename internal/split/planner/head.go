@@ -38,6 +38,9 @@ func (p *Planner) serveSplit(w http.ResponseWriter, r *http.Request) {
 // ChooseHead asks the nodes that have a model for their plans, before anything changes, and makes the one with the fastest plan the
 // head node. It refuses a plan that is slower than reading speed. It also refuses if none of them has a plan, because the model
 // would stop working. A node on whose GPUs the model fits comes first, and will run it alone.
+//
+// It applies when a user asks for a split, and can choose only among nodes that already have the files. If it leaves place.Nodes nil,
+// as when no node has the model yet, placement.HeadNode chooses by total memory instead.
 func (p *Planner) ChooseHead(ctx context.Context, place *cluster.Place, force bool) error {
 	if w, _ := p.deps.State().DesiredModel(place.Model); w.Split {
 		return nil // the memory that it uses now would count against it
