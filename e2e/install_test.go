@@ -33,7 +33,7 @@ func TestModelReachesAnotherOllamaWholeAndLeavesNothingElse(t *testing.T) {
 			for _, name := range []string{"noise:latest", "Some-One/NoIsE.v2:Q4_K_M", "example.com:5000/Team_x/Model:1.5B"} {
 				model := a.createOf(t, name, "noise.gguf", "You are "+name)
 				tc.take(source, t, a, name, model)
-				if names := a.tags(t); slices.ContainsFunc(slices.Collect(keys(names)), func(n string) bool { return strings.Contains(n, manifest.PassingNamespace) }) {
+				if names := a.tags(t); slices.ContainsFunc(slices.Collect(keys(names)), func(n string) bool { return strings.Contains(n, manifest.TemporaryNamespace) }) {
 					t.Errorf("A lists %v", names)
 				}
 

@@ -37,7 +37,7 @@ func (m *Member) findRecovered(ctx context.Context, c *consensus.Consensus) {
 		ids = slices.Collect(maps.Keys(m.kept.read().Addrs))
 	}
 	for _, id := range ids {
-		asked, cancel := context.WithTimeout(ctx, lookTimeout)
+		asked, cancel := context.WithTimeout(ctx, askMembersTimeout)
 		leader, err := m.compareWithLeader(asked, id, c.State().Position())
 		cancel()
 		if err == nil { // otherwise that node is not the leader, or not yet

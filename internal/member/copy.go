@@ -31,8 +31,8 @@ func placeOf(dataDir string) string {
 	return name + ":" + dataDir
 }
 
-// lookTimeout is how long a node waits for other members when it asks them, such as at its start or in `ollamamax recover`.
-const lookTimeout = 3 * time.Second
+// askMembersTimeout is how long a node waits for other members when it asks them, such as at its start or in `ollamamax recover`.
+const askMembersTimeout = 3 * time.Second
 
 // checkCopy refuses to run a copy of a data directory while the original runs, because both would be the same member. A data directory
 // that was moved, or restored from a backup, may run. The check dials the original, since a cloned machine has the same name and folder.
@@ -50,12 +50,12 @@ func (m *Member) checkCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	host, err := openVisitor(m.deps.Network, stranger)
+	host, err := openDialOnlyHost(m.deps.Network, stranger)
 	if err != nil {
 		return err
 	}
 	defer host.Close()
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, askMembersTimeout)
 	defer cancel()
 	if reached, _ := host.Connect(ctx, addrs); len(reached) == 0 { // an error means the same
 		return nil
@@ -68,7 +68,7 @@ func (m *Member) checkCopy(ctx context.Context) error {
 		m.cfg.DataDir, last.Place)
 }
 
-// openVisitor opens a host that no other machine can dial.
-func openVisitor(n netx.Network, key crypto.PrivKey) (*mesh.Host, error) {
+// openDialOnlyHost opens a host that no other machine can dial.
+func openDialOnlyHost(n netx.Network, key crypto.PrivKey) (*mesh.Host, error) {
 	return mesh.Open(mesh.Config{Listen: []string{"/ip4/127.0.0.1/tcp/0"}}, key, nil, mesh.Deps{Network: n})
 }

@@ -45,8 +45,8 @@ type membership struct {
 	Home *home `json:"home,omitempty"`
 }
 
-// openKept reads membership.json. If the file does not exist, the membership is empty.
-func openKept(dir string) (*kept, error) {
+// loadMembership reads membership.json. If the file does not exist, the membership is empty.
+func loadMembership(dir string) (*kept, error) {
 	k := &kept{path: filepath.Join(dir, File)}
 	data, err := atomicfile.Read(k.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -69,7 +69,7 @@ func openKept(dir string) (*kept, error) {
 
 // IsMember reports whether the node of a data directory belongs to a cluster, even a single-node one.
 func IsMember(dataDir string) bool {
-	k, err := openKept(dataDir)
+	k, err := loadMembership(dataDir)
 	return err == nil && k.ClusterID != "" && k.Removed == ""
 }
 

@@ -10,7 +10,7 @@ import (
 
 func TestWhatIsKeptIsReadAgain(t *testing.T) {
 	dir := t.TempDir()
-	k, err := openKept(dir)
+	k, err := loadMembership(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -18,14 +18,14 @@ func TestWhatIsKeptIsReadAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := openKept(dir)
+	again, err := loadMembership(dir)
 	if err != nil || again.read().ClusterID != "c" || again.read().Removed != "why" {
 		t.Errorf("%+v %v", again, err)
 	}
 	if err := atomicfile.Write(filepath.Join(dir, "membership.json"), []byte("{")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openKept(dir); err == nil || !strings.Contains(err.Error(), "backup") {
+	if _, err := loadMembership(dir); err == nil || !strings.Contains(err.Error(), "backup") {
 		t.Errorf("half a file: %v", err)
 	}
 }
@@ -39,7 +39,7 @@ func TestAddressesOfNoUseDoNotReplaceGoodOnes(t *testing.T) {
 		t.Errorf("kept %q", kept)
 	}
 	until(t, "the address in the file", func() bool {
-		file, err := openKept(a.cfg.DataDir)
+		file, err := loadMembership(a.cfg.DataDir)
 		return err == nil && len(file.Addrs["peer"]) == 1
 	})
 }

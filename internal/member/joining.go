@@ -57,7 +57,7 @@ func (m *Member) joinAgain(ctx context.Context) error {
 		return err
 	}
 	defer os.Remove(next) // unless it is the identity by then
-	host, err := openVisitor(m.deps.Network, key)
+	host, err := openDialOnlyHost(m.deps.Network, key)
 	if err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ type Member struct {
 // Open reads the membership of a data directory. It refuses a copy of a node that is running. A removed node that has a new token joins
 // again here, and gets another identity. So load the identity after Open.
 func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
-	kept, err := openKept(cfg.DataDir)
+	kept, err := loadMembership(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ import (
 // Before it changes anything, it calls disown, which must mark the replicas that the cluster has placed here as added by a user. The
 // recovered State may lack committed changes, and the cluster would otherwise remove replicas that only those changes asked for.
 func Recover(ctx context.Context, n netx.Network, dataDir string, disown func(dataDir string) error, log *slog.Logger) error {
-	known, err := openKept(dataDir)
+	known, err := loadMembership(dataDir)
 	if err != nil {
 		return err
 	}
@@ -63,12 +63,12 @@ func askOthers(ctx context.Context, n netx.Network, dataDir string, members map[
 	if err != nil {
 		return err
 	}
-	host, err := openVisitor(n, key)
+	host, err := openDialOnlyHost(n, key)
 	if err != nil {
 		return err
 	}
 	defer host.Close()
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, askMembersTimeout)
 	defer cancel()
 	transport := peercall.NewTransport(host.Dial)
 	defer transport.CloseIdleConnections()

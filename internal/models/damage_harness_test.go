@@ -108,7 +108,7 @@ func (s *shelf) blob(digest string) string { return filepath.Join(s.dir, "blobs"
 // models are those that the engine lists.
 func (s *shelf) models() (models []cluster.Model) {
 	for name, digest := range s.names() {
-		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsPassing() {
+		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsTemporary() {
 			continue
 		}
 		models = append(models, cluster.Model{Name: name, Digest: digest})
@@ -136,7 +136,7 @@ func (s *shelf) RoundTrip(r *http.Request) (*http.Response, error) {
 	case "/api/copy":
 		ask = "copy to " + body.Destination
 	}
-	if from, err := manifest.ParseName(cmp.Or(body.Model, body.Destination)); err != nil || from.IsPassing() {
+	if from, err := manifest.ParseName(cmp.Or(body.Model, body.Destination)); err != nil || from.IsTemporary() {
 		ask = ""
 	}
 	s.mu.Lock()

@@ -82,7 +82,7 @@ func (m *Models) Fetch(ctx context.Context, req FetchRequest, to func(record []b
 	if !manifest.IsDigest(req.Digest) {
 		return fmt.Errorf("fetch %s: %q is not a valid model digest", req.Name, req.Digest)
 	}
-	if name.IsPassing() {
+	if name.IsTemporary() {
 		return fmt.Errorf("fetch %s: this name is reserved for temporary use during transfers", name)
 	}
 	if req.Version == 0 {

@@ -432,7 +432,7 @@ func (n *member) refresh(ctx context.Context) {
 	}
 	held = slices.DeleteFunc(held, func(m cluster.Model) bool {
 		name, err := manifest.ParseName(m.Name)
-		return err != nil || name.IsPassing()
+		return err != nil || name.IsTemporary()
 	})
 	n.g.mu.Lock()
 	defer n.g.mu.Unlock()
@@ -508,7 +508,7 @@ func (n *member) has(name string, m manifest.Manifest) error {
 	}
 	found := false
 	for _, is := range models {
-		if parsed, err := manifest.ParseName(is.Name); err != nil || parsed.IsPassing() {
+		if parsed, err := manifest.ParseName(is.Name); err != nil || parsed.IsTemporary() {
 			return fmt.Errorf("%s: name %s is left", n.id, is.Name)
 		}
 		found = found || cluster.CanonicalModel(is.Name) == cluster.CanonicalModel(name) && is.Digest == m.Model

@@ -122,7 +122,7 @@ func (c Config) Validate() error {
 
 func checkNames(setting string, names []string) error {
 	for _, name := range names {
-		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsPassing() {
+		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsTemporary() {
 			return fmt.Errorf("%s contains %q, which is not a valid model name: use a name such as llama3.2:1b", setting, name)
 		}
 	}

@@ -58,7 +58,7 @@ func (m *Models) newPull(req Request, to func(record []byte) error) (*pull, erro
 	if err != nil {
 		return nil, err
 	}
-	if name.IsPassing() {
+	if name.IsTemporary() {
 		return nil, fmt.Errorf("pull %s: this name is reserved for temporary use during transfers", name)
 	}
 	name.Plain = name.Plain || req.Insecure

@@ -25,7 +25,7 @@ import (
 // isTemporaryName reports whether a name is one that a model has only while it is being transferred.
 func isTemporaryName(name string) bool {
 	parsed, err := manifest.ParseName(name)
-	return err == nil && parsed.IsPassing()
+	return err == nil && parsed.IsTemporary()
 }
 
 // openModels creates the planner and the model store, which opens the spool and binds the port of the engine's registry.
@@ -165,7 +165,7 @@ type clientModels struct{ n *Node }
 // Valid reports whether a model can be pulled by this name.
 func (c clientModels) Valid(name string) bool {
 	parsed, err := manifest.ParseName(name)
-	return err == nil && !parsed.IsPassing()
+	return err == nil && !parsed.IsTemporary()
 }
 
 // Pull brings a model into the cluster.

@@ -14,36 +14,36 @@ type attempt struct {
 	stats  *modelStats
 
 	// What was known when the request was sent.
-	sentAt          time.Time
-	nodeRequests    int     // requests at the engine, including this one
-	modelRequests   int     // requests for the model at the engine, including this one and all those of other gateways
-	onlyOwn         bool    // the engine had no requests of other gateways
-	expectedPrefill float64 // seconds of prefill on an otherwise idle node
-	expected        speed   // the speed by which the engine was chosen
-	onCPU           float64 // as in the offer
-	network         float64 // as in the offer
-	promptTokens    float64 // as in the offer
-	synthetic       bool    // the request is a speed probe; see speed_probe.go
-	turn            turn
-	freshBytes      int           // size of the prompt and its images, without the cached part
-	hasSlot         bool          // one of the known slots was free
-	racesTrials     int           // modelRequests, plus the trials that may have overtaken this request
-	trial           bool          // see slots.go
-	cold            bool          // the request makes the engine load the model
-	loading         bool          // the request waits for a load of the model, its own or another request's
-	foreign         bool          // another gateway sent the request to this node, and learns speeds from it
-	yielded         bool          // the hedge was told to give its slot back
-	pausing         bool          // the job was told to pause
-	assumedModels   []*modelStats // the models that this load brings or evicts; nil after the load
+	sentAt              time.Time
+	nodeRequestsAtSend  int     // requests at the engine, including this one
+	modelRequestsAtSend int     // requests for the model at the engine, including this one and all those of other gateways
+	soleGateway         bool    // the engine had no requests of other gateways
+	expectedPrefill     float64 // seconds of prefill on an otherwise idle node
+	expected            speed   // the speed by which the engine was chosen
+	onCPU               float64 // as in the offer
+	network             float64 // as in the offer
+	promptTokens        float64 // as in the offer
+	synthetic           bool    // the request is a speed probe; see speed_probe.go
+	turn                turn
+	freshBytes          int           // size of the prompt and its images, without the cached part
+	hasSlot             bool          // one of the known slots was free
+	racesTrials         int           // modelRequestsAtSend, plus the trials that may have overtaken this request
+	trial               bool          // see slots.go
+	cold                bool          // the request makes the engine load the model
+	loading             bool          // the request waits for a load of the model, its own or another request's
+	foreign             bool          // another gateway sent the request to this node, and learns speeds from it
+	yielded             bool          // the hedge was told to give its slot back
+	pausing             bool          // the job was told to pause
+	assumedModels       []*modelStats // the models that this load brings or evicts; nil after the load
 
-	beganAt        time.Time // time of the first token; the zero time if there was none yet, or the response is not a stream
-	secondsAtBegin float64   // the engine's requestSeconds at that time
-	firstEndAt     time.Time // the first end of another request at the engine after this one was sent
-	servedFrom     time.Time // since when the request has certainly had a slot; the zero time before the first sign of its response
-	punctual       bool      // its first sign came as soon as that of the fastest similar response
-	refused        bool      // the engine or its node had no slot for the request
-	slotReturned   bool      // the slot was returned before the attempt ended; see cluster.Lease.Slow
-	done           bool
+	beganAt         time.Time // time of the first token; the zero time if there was none yet, or the response is not a stream
+	secondsAtBegin  float64   // the engine's requestSeconds at that time
+	firstEndAt      time.Time // the first end of another request at the engine after this one was sent
+	servedFrom      time.Time // since when the request has certainly had a slot; the zero time before the first sign of its response
+	firstSignOnTime bool      // its first sign came as soon as that of the fastest similar response
+	refused         bool      // the engine or its node had no slot for the request
+	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.Lease.Slow
+	done            bool
 }
 
 // start records that the request is sent.
@@ -70,11 +70,11 @@ func (a *attempt) start(now time.Time) {
 	p.busy++
 	p.noteLoaded() // the engine loads the model if it must
 	a.secondsAtBegin = n.requestSeconds
-	a.nodeRequests = n.requests()
-	a.modelRequests = p.busy + n.foreign
-	a.onlyOwn = n.foreign == 0
+	a.nodeRequestsAtSend = n.requests()
+	a.modelRequestsAtSend = p.busy + n.foreign
+	a.soleGateway = n.foreign == 0
 	if a.trial {
-		p.trialDue = false
+		p.reportAllowsTrial = false
 		a.markOvertakable(now)
 	}
 	if len(r.Prefix) > 0 {
@@ -87,7 +87,7 @@ func (a *attempt) markOvertakable(now time.Time) {
 	for _, other := range a.engine.running {
 		if other.stats == a.stats && now.Sub(other.sentAt) <= reorderTime {
 			other.hasSlot = false
-			other.racesTrials = a.modelRequests
+			other.racesTrials = a.modelRequestsAtSend
 		}
 	}
 }

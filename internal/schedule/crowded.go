@@ -78,7 +78,7 @@ func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others
 	pause := min(max(retryAfter, time.Second), longestRetryAfter)
 	cannotWaitForSlot := a.r.Loads || a.slotReturned
 	othersAreRunning := p.busy > 1
-	othersJustEnded := a.modelRequests > 1 || a.sentAt.Sub(p.servedAt) < releaseLag
+	othersJustEnded := a.modelRequestsAtSend > 1 || a.sentAt.Sub(p.servedAt) < releaseLag
 	switch {
 	case cannotWaitForSlot:
 		prolong(&p.avoidUntil, retryAfter, now)

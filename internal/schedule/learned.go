@@ -61,10 +61,10 @@ type modelStats struct {
 	crowding
 
 	// Another node knows its own engine best. If reported is true, limit and extra come from that node's report.
-	reported bool
-	full     bool // the node refused a request and has not reported a free slot since
-	others   int  // other gateways' requests for the model, if reported
-	trialDue bool // the node's report allows a trial
+	reported          bool
+	full              bool // the node refused a request and has not reported a free slot since
+	others            int  // other gateways' requests for the model, if reported
+	reportAllowsTrial bool // the node's report allows a trial
 
 	prompts [][]cluster.Prefix // the last prompts, the newest first
 	home    *home

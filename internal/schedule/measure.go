@@ -12,9 +12,9 @@ import (
 // On other routes, a stream shows when generation began, and a non-streaming response shows only the sum.
 
 const (
-	maxTokens  = 256 << 10 // an engine that reports a longer response is not believed
-	sureTokens = 10        // a response of at least this many tokens is long enough for its time to show the engine's speed
-	smoothing  = 0.2       // the weight of a new sample in a moving average
+	maxTokens      = 256 << 10 // an engine that reports a longer response is not believed
+	minTimedTokens = 10        // a response of at least this many tokens is long enough for its time to show the engine's speed
+	smoothing      = 0.2       // the weight of a new sample in a moving average
 )
 
 // work is what an engine has done for a request.
@@ -71,7 +71,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 
 	s.learnLoad(a, o, first)
 	p.onCPU = a.onCPU
-	if output.generated >= sureTokens {
+	if output.generated >= minTimedTokens {
 		s.guessCost(p, p.size)
 	}
 	p.relate(m)
@@ -148,7 +148,7 @@ func (a *attempt) learnSpeed(w work, requests float64, now time.Time) {
 	p.speed = p.speed.times(speed{gap: math.Exp(step * (1 - prefillShare)), prefill: math.Exp(step * prefillShare)})
 
 	noise := baseNoise + math.Abs(busier)/2 + prefillShare // contention and cache hits are uncertain
-	machineChanged := math.Abs(surprise) > noise && w.generated >= sureTokens
+	machineChanged := math.Abs(surprise) > noise && w.generated >= minTimedTokens
 	if machineChanged {
 		setbackFactor *= math.Exp(surprise - step)
 	}
@@ -183,7 +183,7 @@ func (a *attempt) learnPrefill(tokens, took float64) {
 // learnDelay learns from seconds that prefill and generation do not explain. If the cluster's own requests cannot have caused
 // them, somebody uses the engine directly.
 func (a *attempt) learnDelay(seconds float64, now time.Time) {
-	if !a.hadSlot() || a.loading || !a.onlyOwn {
+	if !a.hadSlot() || a.loading || !a.soleGateway {
 		return
 	}
 	seconds -= a.network
@@ -201,7 +201,7 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 	if o.Total > 0 {
 		first = work{took: o.Load.Seconds()}
 	}
-	if a.cold && a.nodeRequests <= 1 { // otherwise it may have waited for another model to finish
+	if a.cold && a.nodeRequestsAtSend <= 1 { // otherwise it may have waited for another model to finish
 		p.coldStart = first
 	}
 	w := p.coldStart
@@ -241,7 +241,7 @@ func (a *attempt) learnFromAbandoned(o cluster.Outcome, now time.Time) {
 		p.delay = setback{}
 	case stalled && a.cold:
 		p.loadTime = max(p.loadTime, elapsed)
-	case !hasBegun && a.nodeRequests == 1: // with more requests, this one may have waited for a slot
+	case !hasBegun && a.nodeRequestsAtSend == 1: // with more requests, this one may have waited for a slot
 		p.delay.note(elapsed, a.sentAt, now)
 	}
 }
@@ -252,18 +252,20 @@ func (a *attempt) meanRequests(now time.Time) float64 {
 	if took := now.Sub(cmp.Or(a.beganAt, a.sentAt)).Seconds(); took > 0 {
 		return a.atWork((a.engine.requestSeconds - a.secondsAtBegin) / took)
 	}
-	return a.atWork(float64(a.nodeRequests))
+	return a.atWork(float64(a.nodeRequestsAtSend))
 }
 
 // slowdown returns how many times as long the prefill took because of other requests.
-func (a *attempt) slowdown() float64 { return a.engine.slowdown(a.atWork(float64(a.nodeRequests))) }
+func (a *attempt) slowdown() float64 {
+	return a.engine.slowdown(a.atWork(float64(a.nodeRequestsAtSend)))
+}
 
 // atWork reduces a number of concurrent requests by those that probably waited inside the engine, and so slowed no other.
 func (a *attempt) atWork(requests float64) float64 {
 	mayHaveQueued := a.turn.number > 1 || !a.stats.trialsStoppedAt.IsZero()
 	if mayHaveQueued {
 		slots := max(a.turn.slots, a.stats.limit)
-		forOtherModels := a.nodeRequests - a.modelRequests
+		forOtherModels := a.nodeRequestsAtSend - a.modelRequestsAtSend
 		requests = min(requests, float64(slots+forOtherModels))
 	}
 	return max(requests, 1)
@@ -271,7 +273,7 @@ func (a *attempt) atWork(requests float64) float64 {
 
 // hadSlot reports whether the request surely found a free slot, as far as the cluster's own requests are concerned.
 func (a *attempt) hadSlot() bool {
-	return a.hasSlot || max(a.modelRequests, a.racesTrials) <= a.stats.limit
+	return a.hasSlot || max(a.modelRequestsAtSend, a.racesTrials) <= a.stats.limit
 }
 
 // updateMean adds a value to an exponential moving average, in which it has the given share.

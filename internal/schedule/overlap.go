@@ -117,7 +117,7 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 	if best.among > 0 {
 		a.servedFrom = now.Add(-a.provenWork(class, best, tokens, took))
 	}
-	a.punctual = (took - best.took).Abs() <= maxJitter
+	a.firstSignOnTime = (took - best.took).Abs() <= maxJitter
 	if !a.mayHaveWaited() {
 		p.addSample(class, sample{took: took, bytes: a.freshBytes, tokens: tokens})
 	}
@@ -125,17 +125,17 @@ func (a *attempt) learnSilence(tokens int, now time.Time) (usual time.Duration) 
 }
 
 // classOf returns the sizeClass of the response. The lengths in a class differ by at most a factor of two. For outputs of
-// sureTokens or more, the classes are wider: a factor of four for the prompt, counted in KiB, and of eight for the output.
+// minTimedTokens or more, the classes are wider: a factor of four for the prompt, counted in KiB, and of eight for the output.
 func (a *attempt) classOf(tokens int) sizeClass {
 	stream := !a.beganAt.IsZero()
-	if tokens < sureTokens {
+	if tokens < minTimedTokens {
 		return sizeClass{stream: stream, bytes: bits.Len(uint(a.freshBytes)), tokens: bits.Len(uint(tokens))}
 	}
 	kibibytes := a.freshBytes >> 10
 	return sizeClass{
 		stream: stream,
 		bytes:  bits.Len(uint(kibibytes)) / 2,
-		tokens: sureTokens + bits.Len(uint(tokens))/3, // the offset keeps these classes apart from the narrow ones
+		tokens: minTimedTokens + bits.Len(uint(tokens))/3, // the offset keeps these classes apart from the narrow ones
 	}
 }
 
@@ -160,7 +160,7 @@ func (a *attempt) provenWork(class sizeClass, best sample, tokens int, took time
 		return min(least, took)
 	case bestIsTrusted && took > least: // it may have waited, but many samples show that the work takes this long
 		return least
-	case reliable && tokens >= sureTokens: // the length of the output is the only evidence, so only a part counts
+	case reliable && tokens >= minTimedTokens: // the length of the output is the only evidence, so only a part counts
 		return min(least, took) * 3 / 4
 	}
 	return 0
@@ -184,7 +184,7 @@ func (best sample) scaledTo(bytes, tokens int) time.Duration {
 // addSample records the silence of a response that did not wait for a slot.
 func (p *modelStats) addSample(class sizeClass, latest sample) {
 	best := p.fastest[class]
-	if latest.tokens >= sureTokens {
+	if latest.tokens >= minTimedTokens {
 		// The best time creeps up, so that it follows an engine that has become busier. A larger step would count waits as work.
 		// The step is 1/32 of the time, or 1/limit² if that is less.
 		const leastDivisor = 32
@@ -207,7 +207,7 @@ func (a *attempt) mayHaveWaited() bool {
 		return false
 	}
 	// The first token of a stream may arrive before the end of the response for which it has waited.
-	secondAtOneSlot := a.stats.limit == 1 && a.modelRequests == 2
+	secondAtOneSlot := a.stats.limit == 1 && a.modelRequestsAtSend == 2
 	endMayBeInTransit := secondAtOneSlot && !a.beganAt.IsZero()
 	return a.sawAnotherEnd() || endMayBeInTransit
 }

@@ -94,7 +94,7 @@ func (a *attempt) prefillTime(o cluster.Outcome, now time.Time) float64 {
 func (a *attempt) startedAtOnce(now time.Time) bool {
 	// If another request ended before this response began, this one may have waited for that slot.
 	followsAnEnd := !a.firstEndAt.IsZero() && a.firstEndAt.Before(cmp.Or(a.beganAt, now))
-	return a.hadSlot() || (a.onlyOwn && !followsAnEnd)
+	return a.hadSlot() || (a.soleGateway && !followsAnEnd)
 }
 
 // learnCache finds out whether the engine still had the last prompt of a conversation, and learns the size of its KV cache from

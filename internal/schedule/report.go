@@ -174,8 +174,8 @@ func (n *engineState) reportModel(report string, p *modelStats, now time.Time) {
 		limit = max(limit, additional(limitSuffix))
 	}
 	p.setReportedSlots(busy, limit)
-	p.trialDue = value&trialDueBit != 0
-	if p.trialDue {
+	p.reportAllowsTrial = value&trialDueBit != 0
+	if p.reportAllowsTrial {
 		p.extra = additional(extraSuffix)
 	}
 }
@@ -187,7 +187,7 @@ func (p *modelStats) setReportedSlots(busy, limit int) {
 	p.limit = max(limit, 1)
 	p.others = max(0, busy-p.busy)
 	p.extra = 0
-	p.trialDue = false
+	p.reportAllowsTrial = false
 }
 
 // nameDigest returns the 4 bytes that identify an entry of an engine. A main engine has an empty name, so its digests are those of

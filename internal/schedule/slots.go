@@ -107,7 +107,7 @@ func (c *capacity) trialsWereStopped() bool { return !c.trialsStoppedAt.IsZero()
 // mayTrial reports whether the engine may get a trial now.
 func (n *engineState) mayTrial(p *modelStats, now time.Time) bool {
 	if p.reported {
-		return p.trialDue || p.extra > 0
+		return p.reportAllowsTrial || p.extra > 0
 	}
 	hasForeignRequests := n.foreign != 0
 	paused := now.Before(p.trialAt)
@@ -230,7 +230,7 @@ func (n *engineState) trialIsOverdue(p *modelStats, now time.Time) bool {
 }
 
 // isBeyondLimit reports whether the request was a trial, and the limit has not risen to cover it since.
-func (a *attempt) isBeyondLimit() bool { return a.modelRequests > a.stats.limit }
+func (a *attempt) isBeyondLimit() bool { return a.modelRequestsAtSend > a.stats.limit }
 
 // after calls f after the delay d, with the lock held, and then dispatches the waiting requests.
 // The call is cancelled when the engine's last request for the model ends.
@@ -279,7 +279,7 @@ func (a *attempt) learnQuick(now time.Time) {
 	}
 	p.quick = p.slots(now)
 	p.quickAt = now
-	if p.quick < 2*a.modelRequests { // it grows to at most twice the number that is in use
+	if p.quick < 2*a.modelRequestsAtSend { // it grows to at most twice the number that is in use
 		p.quick++
 	}
 }
@@ -311,7 +311,7 @@ func (a *attempt) beganLate(usual time.Duration) bool {
 	took := a.beganAt.Sub(a.sentAt).Seconds()
 	if usual > 0 {
 		alone := max(a.expectedPrefill, usual.Seconds())
-		slowdown := math.Sqrt(float64(a.modelRequests)) // concurrent requests slow each other down
+		slowdown := math.Sqrt(float64(a.modelRequestsAtSend)) // concurrent requests slow each other down
 		return took > 2*alone*slowdown+lateAfter
 	}
 	// No similar response can be timed while trials keep the engine full. So after many fruitless trials, the comparison is with
@@ -342,10 +342,10 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	served := s.learnOverlap(a, o, now) // this may raise p.limit
 
-	tookLastSlot := a.modelRequests == oldLimit && a.onlyOwn
+	tookLastSlot := a.modelRequestsAtSend == oldLimit && a.soleGateway
 	if served > oldLimit/2 {
 		p.unproven = 0
-	} else if tookLastSlot && !a.punctual {
+	} else if tookLastSlot && !a.firstSignOnTime {
 		p.unproven++
 	}
 	if p.unproven > unprovenAllowance+2*oldLimit {
@@ -358,7 +358,7 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 
 	provedNothing := a.isBeyondLimit() && served <= oldLimit
 	// A request that was on time has not waited, and one that waited for a load says nothing about the slots.
-	if provedNothing && !a.punctual && !a.loading {
+	if provedNothing && !a.firstSignOnTime && !a.loading {
 		a.judgeTrial(o, oldLimit, now)
 	}
 }
@@ -379,7 +379,7 @@ func (a *attempt) judgeTrial(o cluster.Outcome, limit int, now time.Time) {
 	}
 
 	// Nothing shows that the trial has waited, so it only counts as fruitless. One that was just above a high limit counts little.
-	couldHaveProven := float64(a.modelRequests-limit) / float64(limit)
+	couldHaveProven := float64(a.modelRequestsAtSend-limit) / float64(limit)
 	p.fruitless += min(1, couldHaveProven)
 	if p.fruitless > float64(p.maxInFlight()+fruitlessAllowance) {
 		// Stopping ends the growth without a proof, and allows as many trials as the limit, because a single one could prove even less.
@@ -409,7 +409,7 @@ func (a *attempt) stopTrials(nextTrials int, now time.Time) {
 	if p.reported || !a.isBeyondLimit() {
 		return
 	}
-	if !a.onlyOwn { // it may have waited for a request of another gateway
+	if !a.soleGateway { // it may have waited for a request of another gateway
 		return
 	}
 	if a.predatesStop() { // trials that waited together cause only one pause

@@ -203,7 +203,7 @@ func (s *Scheduler) sendSpeedProbe(ctx context.Context, p *speedProbe, loads boo
 		return cluster.Abandoned
 	}
 	outcome := s.deps.Measure(ctx, lease.Target, &r.Request)
-	isUsableSample := loads || outcome.OutputTokens >= sureTokens
+	isUsableSample := loads || outcome.OutputTokens >= minTimedTokens
 	if outcome.Result == cluster.Answered && isUsableSample {
 		lease.Done(outcome)
 	} else { // a failure is no reason to avoid the engine, and a model may have little to say to this prompt

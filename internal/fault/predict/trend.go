@@ -17,16 +17,16 @@ const (
 	// The history is divided into parts, and a drop is the fall from one part to the next. A drop is similar to the median drop if the
 	// smaller of the two is at least similarRatio of the larger. A trend needs minSimilarDrops such drops, so a single step, such as a
 	// model load or a download that ends, is not a trend.
-	parts    = 6
-	drops    = parts - 1
-	alike    = 0.65
-	agreeing = drops - 1
+	parts           = 6
+	drops           = parts - 1
+	similarRatio    = 0.65
+	minSimilarDrops = drops - 1
 	// maxRemaining is how far from 0 the value may still be, as a fraction of how far it has fallen during the history.
-	reach = 0.4
+	maxRemaining = 0.4
 	// minStreak is the number of consecutive points at which a level must show a trend.
-	sure = 2
+	minStreak = 2
 	// maxStretch is the maximum duration of a history, as a multiple of the duration of one without gaps.
-	gaps = 5
+	maxStretch = 5
 	// A prediction is a range around the likely remaining time. These margins are fixed, and not computed from the points.
 	earliestFactor = 0.5
 	latestFactor   = 2.5
@@ -65,7 +65,7 @@ func (t *trend) add(at time.Time, value float64) (next estimate, ok bool) {
 	t.note(p)
 	for i := range t.levels {
 		l := &t.levels[i]
-		isSteady := l.seen >= sure
+		isSteady := l.seen >= minStreak
 		isCurrent := l.latest > p.at // a coarse level keeps its estimate until its next point, so it may have expired
 		isSoonest := !ok || l.likely < next.likely
 		if isSteady && isCurrent && isSoonest {
@@ -111,7 +111,7 @@ func foresee(past []point, every float64) (f estimate, ok bool) {
 	end := past[len(past)-1].at
 	count := float64(len(past))
 	partSeconds := (end - past[0].at) * count / (count - 1) / parts // the first and the last point are only count-1 intervals apart
-	if partSeconds*parts > gaps*count*every {
+	if partSeconds*parts > maxStretch*count*every {
 		return f, false // the machine slept, or most values were missing
 	}
 	var fallen [drops]float64
@@ -124,19 +124,19 @@ func foresee(past []point, every float64) (f estimate, ok bool) {
 	sorted := fallen
 	slices.Sort(sorted[:])
 	usual, left := sorted[drops/2], max(last, 0)
-	isFarFromZero := left > reach*drops*usual // drops*usual is the whole fall, without any single steps
+	isFarFromZero := left > maxRemaining*drops*usual // drops*usual is the whole fall, without any single steps
 	if usual <= 0 || isFarFromZero {
 		return f, false
 	}
 	agree := 0
 	for i, drop := range fallen {
-		if drop >= alike*usual && drop <= usual/alike {
+		if drop >= similarRatio*usual && drop <= usual/similarRatio {
 			agree++
 		} else {
 			fallen[i] = usual
 		}
 	}
-	if agree < agreeing {
+	if agree < minSimilarDrops {
 		return f, false
 	}
 	// The fall may get slower, as that of a machine that warms up, or faster. Each drop is quotient times as large as the one before.

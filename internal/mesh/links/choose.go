@@ -17,8 +17,8 @@ import (
 
 const (
 	// The paths to a member are checked after firstCheck, and then at intervals of checkEvery: see chooser.check.
-	firstLook = 2 * time.Second
-	lookEvery = 20 * time.Second
+	firstCheck = 2 * time.Second
+	checkEvery = 20 * time.Second
 
 	// A sample is the time for samplePings pings of sampleSize bytes, one after the other. It grows with the round trip and
 	// shrinks with the bandwidth, and it never puts more than one ping into a slow link's queue.
@@ -88,7 +88,7 @@ func (m *Meter) choosePaths(ctx context.Context) {
 	defer work.Wait()
 	comparing := make(chan struct{}, 1)
 	running := map[cluster.NodeID]context.CancelFunc{}
-	for periodic.Sleep(ctx, periodic.UntilTick(firstLook)) {
+	for periodic.Sleep(ctx, periodic.UntilTick(firstCheck)) {
 		members := m.members()
 		for id, stop := range running {
 			if !slices.Contains(members, id) {
@@ -116,15 +116,15 @@ func newChooser(host Host, id cluster.NodeID, comparing chan struct{}) *chooser 
 }
 
 func (c *chooser) run(ctx context.Context) {
-	for wait := firstLook; periodic.Sleep(ctx, wait); wait = lookEvery {
-		c.look(ctx)
+	for wait := firstCheck; periodic.Sleep(ctx, wait); wait = checkEvery {
+		c.check(ctx)
 		c.bytes = c.host.Transferred()
 		c.packets, _ = c.host.Packets(c.id)
 	}
 }
 
 // check pings all paths, compares them if that is due, and changes to a better one. With one path it sends nothing.
-func (c *chooser) look(ctx context.Context) {
+func (c *chooser) check(ctx context.Context) {
 	paths := c.host.DirectPaths(ctx, c.id)
 	if len(paths) < 2 {
 		return

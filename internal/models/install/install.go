@@ -94,7 +94,7 @@ func (i *Installer) Install(ctx context.Context, name manifest.Name, model strin
 	if !manifest.IsDigest(model) {
 		return fmt.Errorf("install %s: %q is not the digest of a model", name, model)
 	}
-	if name.IsPassing() {
+	if name.IsTemporary() {
 		return fmt.Errorf("install %s: this is a temporary name", name)
 	}
 	var success []byte
@@ -310,7 +310,7 @@ func (i *Installer) unusedNames(ctx context.Context, all bool) (names []manifest
 	defer i.mu.Unlock()
 	for _, m := range models {
 		name, err := manifest.ParseName(m.Name)
-		if err == nil && name.IsPassing() && i.users[name] == 0 && (all || name.Namespace == manifest.SecretNamespace(i.deps.Secret)) {
+		if err == nil && name.IsTemporary() && i.users[name] == 0 && (all || name.Namespace == manifest.SecretNamespace(i.deps.Secret)) {
 			names = append(names, name)
 		}
 	}

@@ -12,7 +12,7 @@ func (i *Installer) incoming(host, model string) manifest.Name {
 
 // hide returns a text without the registry's secret. The engine quotes temporary names and URLs, and clients see what it says.
 func (i *Installer) hide(text string) string {
-	return strings.ReplaceAll(text, manifest.SecretNamespace(i.deps.Secret), manifest.PassingNamespace)
+	return strings.ReplaceAll(text, manifest.SecretNamespace(i.deps.Secret), manifest.TemporaryNamespace)
 }
 
 // shown returns a name for errors and the log.

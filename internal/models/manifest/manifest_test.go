@@ -103,8 +103,8 @@ func TestOnlyIncomingAndOutgoingNamesAreTemporary(t *testing.T) {
 		"127.0.0.1:5/omx/" + strings.ToUpper(d2) + ":a": false,
 	} {
 		n, err := manifest.ParseName(name)
-		if err != nil || n.IsPassing() != want {
-			t.Errorf("%s: %v %v", name, n.IsPassing(), err)
+		if err != nil || n.IsTemporary() != want {
+			t.Errorf("%s: %v %v", name, n.IsTemporary(), err)
 		}
 	}
 }

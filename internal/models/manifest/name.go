@@ -111,11 +111,11 @@ func ByDigest(digest string) Name {
 // A model has a temporary name while its engine pulls it from the node's registry, or pushes it there. Clients never see such
 // names, and only the node may use them.
 const (
-	// PassingNamespace is the namespace of temporary names.
-	PassingNamespace = "omx"
-	// passingTag is a fixed tag: Ollama changes the case of a tag to that of an existing one, and gives the tags "local" and "cloud" a
+	// TemporaryNamespace is the namespace of temporary names.
+	TemporaryNamespace = "omx"
+	// temporaryTag is a fixed tag: Ollama changes the case of a tag to that of an existing one, and gives the tags "local" and "cloud" a
 	// special meaning.
-	passingTag = "omx"
+	temporaryTag = "omx"
 	// outgoing is the prefix of the digest in a name for a push.
 	outgoing = "out-"
 	// secretSize is in bytes.
@@ -125,12 +125,12 @@ const (
 // Incoming returns the temporary name under which an engine pulls a model from the registry at host. digest is that of the
 // model's manifest.
 func Incoming(host, digest string) Name {
-	return Name{Host: host, Namespace: PassingNamespace, Model: digest, Tag: passingTag}
+	return Name{Host: host, Namespace: TemporaryNamespace, Model: digest, Tag: temporaryTag}
 }
 
 // Outgoing returns the temporary name under which an engine pushes a model to the registry at host.
 func Outgoing(host, digest string) Name {
-	return Name{Host: host, Namespace: PassingNamespace, Model: outgoing + digest, Tag: passingTag}
+	return Name{Host: host, Namespace: TemporaryNamespace, Model: outgoing + digest, Tag: temporaryTag}
 }
 
 // NewSecret returns a secret for WithSecret.
@@ -144,9 +144,9 @@ func NewSecret() string {
 // but each of its requests has the namespace.
 func SecretNamespace(secret string) string {
 	if secret == "" {
-		return PassingNamespace
+		return TemporaryNamespace
 	}
-	return PassingNamespace + "-" + secret
+	return TemporaryNamespace + "-" + secret
 }
 
 // WithSecret returns a temporary name with the secret of its registry.
@@ -155,13 +155,13 @@ func (n Name) WithSecret(secret string) Name {
 	return n
 }
 
-// IsPassing reports whether Incoming or Outgoing made the name. It accepts any secret and any port, so that it also recognizes the
+// IsTemporary reports whether Incoming or Outgoing made the name. It accepts any secret and any port, so that it also recognizes the
 // names that an earlier run of the node has left behind.
-func (n Name) IsPassing() bool {
-	secret, hasPrefix := strings.CutPrefix(n.Namespace, PassingNamespace+"-")
+func (n Name) IsTemporary() bool {
+	secret, hasPrefix := strings.CutPrefix(n.Namespace, TemporaryNamespace+"-")
 	isHex := strings.Trim(secret, "0123456789abcdef") == ""
 	hasSecret := hasPrefix && len(secret) == 2*secretSize && isHex
 	// Earlier releases had no secret. A real registry may have the bare namespace too, so it counts only on a loopback address.
-	isOldForm := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, PassingNamespace)
+	isOldForm := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, TemporaryNamespace)
 	return (hasSecret || isOldForm) && IsDigest(strings.TrimPrefix(n.Model, outgoing))
 }

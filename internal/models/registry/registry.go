@@ -183,7 +183,7 @@ func (r *Registry) fail(repository string, err error) {
 // repositoryOf returns the repository in the request's path: MODEL or out-MODEL.
 func repositoryOf(req *http.Request) (string, bool) {
 	name := manifest.Incoming("127.", req.PathValue("repository"))
-	return name.Model, name.IsPassing()
+	return name.Model, name.IsTemporary()
 }
 
 // writeError writes an error in the format of the registry protocol. The response to a range request has no body: Ollama ignores

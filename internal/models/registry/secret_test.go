@@ -42,7 +42,7 @@ func TestOnlyRequestsWithTheSecretAreServed(t *testing.T) {
 		}
 	}
 	probe := r.Probe(host, func(name manifest.Name) {
-		if w := serve(r, at(name.Namespace), ""); w.Code != 403 || strings.Contains(name.String(), secret) || !name.IsPassing() {
+		if w := serve(r, at(name.Namespace), ""); w.Code != 403 || strings.Contains(name.String(), secret) || !name.IsTemporary() {
 			t.Errorf("the probe %s gets %d", name, w.Code)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 func sharedBytes(listed []cluster.Model, models map[string]Model) map[string]int64 {
 	users := map[string]int{}
 	for _, l := range listed {
-		if name, err := manifest.ParseName(l.Name); err == nil && name.IsPassing() {
+		if name, err := manifest.ParseName(l.Name); err == nil && name.IsTemporary() {
 			continue
 		}
 		for _, b := range models[l.Digest].Blobs {
