@@ -97,7 +97,7 @@ type Engine struct {
 
 	// How to reach it.
 	connections
-	baseURL        atomic.Pointer[url.URL]      // nil while a supervised engine is not running
+	baseURL        atomic.Pointer[url.URL]      // nil without an engine, and while a supervised one is not running
 	omitsV1        atomic.Bool                  // baseURL takes the place of the prefix /v1 in routes; see findList
 	atAlternateURL atomic.Bool                  // the engine was found at alternateURL
 	onInternet     atomic.Bool                  // it has an https address outside the local network; see detectInternet

@@ -20,7 +20,7 @@ func TestANewMemberIsAuditedOnceHoweverItJoined(t *testing.T) {
 		r := join.Request{Name: "new", TokenID: token.ID, Secret: token.Secret, StateFormat: m.State().LeastFormat,
 			Addrs: []string{"/ip4/127.0.0.1/tcp/1/p2p/newcomer"}}
 		if way == "cluster.secret" {
-			r.Proof = []byte("answerBySecret has checked it, and made the token")
+			r.Proof = []byte("admitBySecret has checked it, and made the token")
 		}
 		for range 2 { // the first response is lost
 			_, err := m.admitByToken(t.Context(), "newcomer", r)

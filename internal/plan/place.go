@@ -217,7 +217,7 @@ func inputFor(request cluster.PlaceRequest, view *cluster.View) placement.Input 
 
 // puller returns the node through which a user pulls the model, or "" if the request is not a pull.
 func puller(request cluster.PlaceRequest) cluster.NodeID {
-	isHandover := request.Awake // set by a node that leaves the cluster and hands its models over
+	isHandover := request.Awake // set when the models of a node that leaves the cluster are handed over
 	if request.Place.Made || isHandover || request.Update {
 		return ""
 	}

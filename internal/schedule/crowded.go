@@ -8,11 +8,12 @@ import (
 // Some engines have no queue, and refuse a request while all their slots are taken. Such an engine is called crowded, and its refusal
 // is not a failure. The refused request goes to another engine, or waits in this gateway's queue.
 //
-// A refusal sets a cap: the engine gets only as many requests at once as it had at that moment, whatever slots.go would allow.
+// A refusal usually sets a cap: the engine gets only as many requests at once as it had at that moment, whatever slots.go would allow.
 // The cap rises with time and is finally dropped, because other programs may have held some of the slots.
 //
 // A refusal may also ask for a pause, with Retry-After. If the engine is serving other requests of this gateway, it only yields during
-// that time: it is passed over if another engine has a free slot. Otherwise it is avoided, as if its circuit breaker were open.
+// that time: it is passed over if another engine has a free slot. Otherwise, or if the refused request held no slot, it is avoided,
+// as if its circuit breaker were open.
 
 // releaseLag is how long after the end of a response an engine may still count its slot as taken.
 const releaseLag = 100 * time.Millisecond

@@ -10,7 +10,7 @@ import (
 var (
 	kindNames = strings.Fields(`- Full MayNotFit TooLong Refused Unreachable Broke EngineError Crashed ServerError Unsuited Rejected
 		BadOutput HiddenError Untranslatable Silent Hung Overtaken Drained Paused MethodFailed CannotResume NoEngine NoSlot Ended`)
-	actionNames = strings.Fields(`Begin Requeue Retry RetryInBudget RetryAfterPause Fallback StartOver StartOverUnstreamed
+	actionNames = strings.Fields(`Begin Requeue Retry RetryInBudget RetryAfterBackoff Fallback StartOver StartOverUnstreamed
 		Relay RelayToEnd Hedge Switch Resume Unpause Move EndTurn GiveUp`)
 )
 

@@ -179,8 +179,8 @@ func (v *visit) missed(plan window.Plan, result window.Result, why string) {
 	v.need.Misses++
 }
 
-// blameUntriedWindow records the plan's window as failed after a prompt's error, unless the engine has ever been seen to load that
-// window. It reports whether it did.
+// blameUntriedWindow records the plan's window as failed after a prompt's error, unless that window is loaded or a sample
+// shows that it has loaded. It reports whether it did.
 func (v *visit) blameUntriedWindow(plan window.Plan) bool {
 	v.refresh()
 	v.e.mu.Lock()

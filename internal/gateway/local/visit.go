@@ -24,7 +24,7 @@ type visit struct {
 	leave  func() // leaves the prompt cache's queue; may be nil
 	claim  *claim // see Engines.beginCall
 
-	// The remaining fields are set only if the node chooses the model's windows.
+	// Except for losses, the remaining fields are set only if the node chooses the model's windows.
 	model            *model
 	held             cluster.Model
 	need             window.Need
