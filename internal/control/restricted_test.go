@@ -32,7 +32,7 @@ var harmless = strings.Fields(`
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest
 	HistoryEntry.EntryNode HistoryEntry.Engine HistoryEntry.Why HistoryEntry.FailedNode HistoryEntry.TimedBy Request.Result Timings.TimedBy
 	Request.FailedNode Node.APIFingerprint
-	Request.ID Request.Path Request.Caller Request.Asked Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Reserve
+	Request.ID Request.Path Request.Caller Request.EntryNode Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Fallback
 	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node NodeFit.Node
 	Incident.Class Incident.Severity Affected.ID Affected.Name Usage.Day Usage.User Usage.Key Link.From Link.To Link.Path Link.Relay
 	Explanation.Policy Explanation.Chosen Candidate.Node Candidate.Ejected Candidate.Score Candidate.Wait Candidate.Load Candidate.Evicts

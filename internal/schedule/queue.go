@@ -277,8 +277,11 @@ func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *wai
 	round, offers, later := s.evaluate(r, tried, time.Now())
 	m := s.model(r.Key())
 	measured := keepOffers(offers, func(o *offer) bool {
+		if !o.warm { // an engine that lacks the model has no stats
+			return false
+		}
 		speedIsMeasured := o.stats.gap > 0 && !o.stats.servedAt.IsZero()
-		return o.warm && speedIsMeasured && m.responseTokens > 0
+		return speedIsMeasured && m.responseTokens > 0
 	})
 	if len(measured) == 0 {
 		return 0, false
