@@ -332,7 +332,7 @@ func (x *Supplier) cameWrong(s *Supply) error {
 		short(s.Blob.Digest), at.Format(time.TimeOnly), at.Add(wrongFor).Format(time.TimeOnly), blob.ErrWrong)
 }
 
-// PushPath, followed by a blob's digest, is the route that asks a node to have its engine push the blob into its spool.
+// PushPath is the route that asks a node to have its engine push a blob into its spool. The blob's digest follows it.
 const PushPath = "/internal/models/push/"
 
 const (
