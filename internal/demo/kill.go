@@ -267,17 +267,24 @@ func (d *demo) killCommands(ctx context.Context) string {
 	if slices.ContainsFunc(d.models, func(file string) bool { return modelName(file) == "noise" }) {
 		model = "noise"
 	}
-	a, err := d.askIndirectly(ctx, model, 1) // the generator has now loaded the model, and will get the long prompt too
-	if err != nil {
-		return ""
+	// The label keeps the response off the entry node, whose death would end the stream.
+	entry := d.members[entryIndex]
+	header := " -H 'X-Require-Label: role=worker'"
+	if d.nodes == 2 { // the entry node must resume the response, so the other one can only be made the likely choice
+		a, err := d.askIndirectly(ctx, model, 1) // the generator has now loaded the model
+		if err != nil {
+			return ""
+		}
+		a.close()
+		entry = a.entry
+		header = ""
 	}
-	a.close()
 	body := fmt.Sprintf(`{"model":%q,"prompt":%q,"options":{"num_predict":100000}}`, model, storyPrompt)
 	return fmt.Sprintf(`
 To try a failover yourself, start a long response. Then, in another terminal, kill the node that generates it:
 
-  curl -sN %s/api/generate -d %s
+  curl -sN %s/api/generate%s -d %s
   kill -9 $(cat %s/$(curl -s %s/api/v1/requests | sed 's/.*"node":"\([^"]*\).*/\1/')/pid)
 
-`, a.entry.url(), cluster.Quote(runtime.GOOS, body), cluster.Quote(runtime.GOOS, d.dir), a.entry.url())
+`, entry.url(), header, cluster.Quote(runtime.GOOS, body), cluster.Quote(runtime.GOOS, d.dir), entry.url())
 }

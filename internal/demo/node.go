@@ -45,6 +45,9 @@ func (n *demoNode) pidFile() string { return filepath.Join(n.dir, "pid") }
 
 func (n *demoNode) config() string { return filepath.Join(n.dir, "config.yaml") }
 
+// entryIndex is the node through which the user tries a failover. Only this one lacks the label role=worker.
+const entryIndex = 1
+
 // makeNodes gives each node a folder, an identity and two free ports.
 func (d *demo) makeNodes() error {
 	port := demoFirstPort
@@ -72,6 +75,9 @@ func (d *demo) makeNodes() error {
 		// Windows finds the home directory through other variables, and few users may create links there. So on Windows only the engine
 		// gets its own home directory.
 		settings := fmt.Sprintf("p2p: {mdns: false}\nengine: {env: {USERPROFILE: %q, LOCALAPPDATA: %[1]q}}\n", n.home())
+		if i != entryIndex {
+			settings += "node: {labels: {role: worker}}\n"
+		}
 		if err := os.WriteFile(n.config(), []byte(settings), 0o600); err != nil {
 			return fmt.Errorf("write configuration of %s: %w", n.name, err)
 		}
