@@ -225,7 +225,7 @@ func (s *State) place(p *Place) (*State, error) {
 	return n, nil
 }
 
-// checkDesired returns an error if w names a node that is no member, or contradicts itself.
+// checkDesired returns an error if w names a node that is not a member, or contradicts itself.
 func (s *State) checkDesired(name string, w Desired) error {
 	for _, id := range slices.Concat(w.Nodes, w.Also) {
 		if _, ok := s.Members[id]; !ok {

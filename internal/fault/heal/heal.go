@@ -94,9 +94,9 @@ func Next(in Input) (next []Treatment) {
 	treated := slices.Clone(in.Treated)
 	learned := sync.OnceValue(func() []api.Lesson { return Learn(in.View, in.Incidents) }) // usually there is nothing to do
 	for _, i := range in.Incidents {
-		foreseen := i.Class == cluster.Failing // only a Notice, since nothing is wrong yet
+		predicted := i.Class == cluster.Failing // only a Notice, since nothing is wrong yet
 		recent := in.Now.Sub(i.Confirmed) < confirmedLately
-		if i.Ended != nil || (i.Severity == cluster.Notice && !foreseen) || in.Now.Sub(i.Noticed) < waitFirst ||
+		if i.Ended != nil || (i.Severity == cluster.Notice && !predicted) || in.Now.Sub(i.Noticed) < waitFirst ||
 			!recent || !Treats(i.Class) || Suspended(in.View, in.Incidents, &i) {
 			continue
 		}
@@ -237,7 +237,7 @@ func Spared(v *cluster.View, n *cluster.Node, faulty map[cluster.NodeID]bool) bo
 	leads := func(other *cluster.Node) bool {
 		return slices.ContainsFunc(other.Models, func(m cluster.Model) bool { return m.Spread != "" })
 	}
-	if n.Lends != nil && slices.ContainsFunc(v.Nodes, leads) { // a resting node is no worker, and a split model may need its memory
+	if n.Lends != nil && slices.ContainsFunc(v.Nodes, leads) { // a resting node cannot be a worker, and a split model may need its memory
 		return false
 	}
 	return !slices.ContainsFunc(n.Models, func(m cluster.Model) bool {

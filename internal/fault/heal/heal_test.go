@@ -182,10 +182,10 @@ func TestOnlyAGPUThatTheEngineUsesReplacesAnotherOne(t *testing.T) {
 
 func TestAMachineThatIsAboutToFailRestsFirst(t *testing.T) {
 	nodes := machines(4)
-	foreseen := fault(cluster.Failing, nodes[0], start.Add(time.Minute))
-	foreseen.Severity = cluster.Notice
+	predicted := fault(cluster.Failing, nodes[0], start.Add(time.Minute))
+	predicted.Severity = cluster.Notice
 	next := func() []Treatment {
-		return Next(Input{Now: start.Add(time.Minute), View: cluster.NewView("node1", start, nodes), Incidents: []cluster.Incident{foreseen}})
+		return Next(Input{Now: start.Add(time.Minute), View: cluster.NewView("node1", start, nodes), Incidents: []cluster.Incident{predicted}})
 	}
 	if got := next(); len(got) != 1 || got[0].Kind != cluster.Rest {
 		t.Errorf("%+v", got)
@@ -202,9 +202,9 @@ func TestAMachineThatIsAboutToFailRestsFirst(t *testing.T) {
 func TestALenderDoesNotRestWhileAModelIsSplit(t *testing.T) {
 	nodes := machines(4)
 	nodes[0].Lends = &cluster.Lends{Total: 12e9}
-	foreseen := fault(cluster.Failing, nodes[0], start.Add(time.Minute))
+	predicted := fault(cluster.Failing, nodes[0], start.Add(time.Minute))
 	next := func() []Treatment {
-		return Next(Input{Now: start.Add(time.Minute), View: cluster.NewView("node1", start, nodes), Incidents: []cluster.Incident{foreseen}})
+		return Next(Input{Now: start.Add(time.Minute), View: cluster.NewView("node1", start, nodes), Incidents: []cluster.Incident{predicted}})
 	}
 	if got := next(); len(got) != 1 {
 		t.Errorf("without a split model: %+v", got)

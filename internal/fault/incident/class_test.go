@@ -203,7 +203,7 @@ func TestEachFaultIsOneIncidentOfItsClass(t *testing.T) {
 	}
 }
 
-func TestAFaultThatIsForeseenIsOnlyANotice(t *testing.T) {
+func TestAFaultThatIsPredictedIsOnlyANotice(t *testing.T) {
 	w := newWorld("self", "b", "c")
 	symptom(w.node("b"), cluster.Failing, "")
 	w.pass(time.Minute)

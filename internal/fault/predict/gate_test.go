@@ -95,8 +95,8 @@ var shapes = []struct {
 	}},
 }
 
-// TestFaultsAreForeseen is the gate: 600 faults that take from ten minutes to a day, and 600 ordinary days.
-func TestFaultsAreForeseen(t *testing.T) {
+// TestFaultsArePredicted is the gate: 600 faults that take from ten minutes to a day, and 600 ordinary days.
+func TestFaultsArePredicted(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	var all []story

@@ -7,7 +7,7 @@
 //
 // The package repairs nothing. A step is not a trend: a model that is loaded takes much memory and then no more, a download ends, and a
 // machine that works stays warm. So a forecast needs a steady fall over at least ten minutes, most of the way to the limit.
-// TestFaultsAreForeseen says how good such forecasts are.
+// TestFaultsArePredicted says how good such forecasts are.
 //
 // Start reading at trend, which is a pure function of the past values, then outlook.
 package predict

@@ -34,7 +34,7 @@ func watch(t *testing.T, file string) (*Watch, func(hours float64, read func(hou
 	}
 }
 
-func TestNothingIsForeseenInAnHourOfOrdinaryDays(t *testing.T) {
+func TestNothingIsPredictedInAnHourOfOrdinaryDays(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 3))
 		memory, disk, heat, speed := memory(random, 1, healthy), disk(random, 1, healthy), heat(random, 1, healthy), speed(random, 1, healthy)

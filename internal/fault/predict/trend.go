@@ -84,10 +84,10 @@ func (t *trend) note(p point) {
 		l.points[points-1] = p
 		l.count = min(l.count+1, points)
 		if l.count == points {
-			l.estimate, ok = foresee(l.points[:], every)
+			l.estimate, ok = extrapolate(l.points[:], every)
 		}
 		if !ok && i > 0 && l.count >= points/2 { // half of the finest level is too short: a model may take five minutes to load
-			l.estimate, ok = foresee(l.points[points/2:], every)
+			l.estimate, ok = extrapolate(l.points[points/2:], every)
 		}
 		if l.seen++; !ok {
 			l.seen = 0
@@ -106,8 +106,8 @@ func (t *trend) note(p point) {
 	}
 }
 
-// foresee looks for a trend in the points. every is their expected interval in seconds.
-func foresee(past []point, every float64) (f estimate, ok bool) {
+// extrapolate looks for a trend in the points. every is their expected interval in seconds.
+func extrapolate(past []point, every float64) (f estimate, ok bool) {
 	end := past[len(past)-1].at
 	count := float64(len(past))
 	partSeconds := (end - past[0].at) * count / (count - 1) / parts // the first and the last point are only count-1 intervals apart

@@ -29,7 +29,7 @@ type score struct {
 func (s *score) precision() float64 { return float64(s.came) / float64(max(1, s.told)) }
 func (s *score) recall() float64    { return float64(s.noticed) / float64(max(1, s.faults)) }
 
-// forecaster is a method to foresee when the value reaches 0.
+// forecaster is a method to predict when the value reaches 0.
 type forecaster interface {
 	add(at time.Time, value float64) (estimate, bool)
 }
@@ -270,8 +270,8 @@ func (s *score) check(t *testing.T, precision, recall float64) {
 	}
 }
 
-// TestSteadyFaultsAreForeseen has the stories with which the constants of trend were chosen. All faults grow in a straight line.
-func TestSteadyFaultsAreForeseen(t *testing.T) {
+// TestSteadyFaultsArePredicted has the stories with which the constants of trend were chosen. All faults grow in a straight line.
+func TestSteadyFaultsArePredicted(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 1))
 	var all []story

@@ -82,7 +82,7 @@ var (
 	errLost = errors.New("no response") // of a member that was reached
 )
 
-// Redeem joins the token's cluster. If there is no quorum, or a reply is lost, it retries for 15 seconds. That is safe, because joining
+// Redeem uses a join token to join its cluster. If there is no quorum, or a reply is lost, it retries for 15 seconds. That is safe, because joining
 // is idempotent.
 func (n Newcomer) Redeem(ctx context.Context, token cluster.JoinToken) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
