@@ -96,6 +96,11 @@ func drawDay(seed int, gpu bool) (setup, []step) {
 		number := stepsInADay + 1 + i
 		steps = slices.Insert(steps, r.between(1, len(steps)), step{number, w.backgroundJob(number)})
 	}
+	const overlapsInADay = 3
+	for i := range overlapsInADay {
+		number := stepsInADay + jobsInADay + 1 + i
+		steps = slices.Insert(steps, r.between(1, len(steps)), step{number, w.overlap(number)})
+	}
 	return s, steps
 }
 

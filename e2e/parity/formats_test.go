@@ -54,11 +54,13 @@ type client struct {
 	stream, limit, temperature, seed, stop any
 	numCtx, truncate, format, keepAlive    any
 	truncation                             any
+	numGPU, think, context                 any
 }
 
 func (c *client) String() string {
 	unusual := given(object{
 		"num_ctx": c.numCtx, "truncate": c.truncate, "truncation": c.truncation, "keep_alive": c.keepAlive, "limit": c.limit, "stream": c.stream,
+		"num_gpu": c.numGPU, "think": c.think, "context": c.context, "format": when(c.format != nil, true),
 	})
 	return fmt.Sprintf("%s (%s, %s, %s)", c.name, c.model, c.route, encode(unusual))
 }
@@ -91,9 +93,10 @@ func (c *client) body(history []message) string {
 
 	body := object{"model": c.model, "stream": c.stream, "keep_alive": c.keepAlive, "truncate": c.truncate, "format": c.format}
 	options := given(object{"temperature": c.temperature, "seed": c.seed, "stop": c.stop, "num_predict": c.limit, "num_ctx": c.numCtx})
+	maps.Copy(options, given(object{"num_gpu": c.numGPU}))
 	maps.Copy(body, map[string]object{
-		chatRoute:     {"messages": messages, "tools": functions, "options": options},
-		generateRoute: {"prompt": prompt, "system": system, "options": options},
+		chatRoute:     {"messages": messages, "tools": functions, "options": options, "think": c.think},
+		generateRoute: {"prompt": prompt, "system": system, "options": options, "think": c.think, "context": c.context},
 		chatCompletionsRoute: {
 			"messages": messages, "tools": functions, "max_tokens": c.limit, "temperature": c.temperature, "seed": c.seed, "stop": c.stop,
 			"stream_options": when(c.stream == true && c.system, object{"include_usage": true}),

@@ -1,6 +1,7 @@
 package parity
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -101,7 +102,11 @@ type response struct {
 var web = &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
 
 func call(method, url, body string, header ...string) response {
-	r, err := http.NewRequest(method, url, strings.NewReader(body))
+	return callUntil(context.Background(), method, url, body, header...)
+}
+
+func callUntil(ctx context.Context, method, url, body string, header ...string) response {
+	r, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
 		return response{text: err.Error()}
 	}
@@ -132,6 +137,7 @@ type ollama struct {
 	*process
 	setup   setup
 	records *os.File
+	loads   []record // all that newRecords has returned
 }
 
 func newOllamaOf(t *testing.T, s setup) *ollama {
@@ -151,16 +157,21 @@ func (o *ollama) serve(s settings) {
 		models = "/proc/self/cwd/models"
 	}
 	env := []string{"OLLAMA_HOST=" + o.address(), "OLLAMA_MODELS=" + models, "SCRIPTED_LOG=" + o.records.Name()}
-	env = append(env, "SCRIPTED_HOLD="+o.holdFile())
+	env = append(env, "SCRIPTED_HOLD="+o.holdFile(), "SCRIPTED_GATE="+o.gateFile())
 	o.start("/api/version", slices.Concat(env, s, o.gpuSettings()), filepath.Join(programs, "bin", o.setup.ollama), "serve")
 }
 
 // holdFile stops the runner in the middle of a response that counts, for as long as it exists.
 func (o *ollama) holdFile() string { return filepath.Join(o.folder, "hold") }
 
+// gateFile holds the first request of an overlap, for as long as it exists. See scripted/gate.go.
+func (o *ollama) gateFile() string { return filepath.Join(o.folder, "gate") }
+
 // record is a line of the scripted runner's log.
 type record struct {
 	Event, Weights, Text string
+	GPULayers            string
+	At                   time.Time
 	Window, Tokens       int
 	Sampling             object
 }
@@ -173,6 +184,9 @@ func (o *ollama) newRecords() (records []record) {
 			o.t.Fatal(err)
 		}
 		records = append(records, r)
+		if r.Event == "load" {
+			o.loads = append(o.loads, r)
+		}
 	}
 	return records
 }

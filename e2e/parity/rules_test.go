@@ -29,6 +29,11 @@ const (
 	moreLoads                = "6 (loads)"
 	moreWork                 = "6 (prompts)"
 	notPaused                = "7 (the question waits)"
+	neverEnds                = "8 (a request hangs)"
+	waitsNewly               = "9 (somebody new waits)"
+	leavesTrace              = "10 (keep-alive or options)"
+	idlesBesideWaiter        = "11 (the GPU idles)"
+	leaks                    = "12 (leak)"
 )
 
 const truncationHeader = "X-Ollamamax-Cut"

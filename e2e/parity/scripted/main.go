@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 )
 
 func main() {
@@ -39,12 +40,14 @@ func main() {
 	total, _ := strconv.Atoi(argument(args, "-c")) // Ollama writes numbers here
 	slots, _ := strconv.Atoi(argument(args, "-np"))
 	s := &server{window: total / max(slots, 1), log: json.NewEncoder(file), pieces: map[int]string{}}
-	s.record(entry{Event: "load", Weights: argument(args, "--model")})
+	s.record(entry{Event: "load", Weights: argument(args, "--model"), GPULayers: argument(args, "-ngl")})
+	s.holdLoad()
 	if realServer == "" || slices.Contains(args, "--embedding") {
 		log.Print("load_tensors: CPU model buffer size = 20.00 MiB")
 	} else if err := load(realServer, args); err != nil {
 		log.Fatal(err)
 	}
+	s.record(entry{Event: "ready"})
 	log.Fatal(http.Serve(listener, s.routes()))
 }
 
@@ -66,17 +69,20 @@ type server struct {
 
 // entry is a line of the log.
 type entry struct {
-	Event    string // load, tokenize or prompt
-	Weights  string
-	Window   int
-	Tokens   int
-	Text     string
-	Sampling map[string]any // all fields of the request except its prompt
+	Event     string // load, ready, tokenize, prompt or held
+	At        time.Time
+	Weights   string
+	GPULayers string // of a load; "" leaves them to llama.cpp
+	Window    int
+	Tokens    int
+	Text      string         // a prompt, or the end of a tokenized text
+	Sampling  map[string]any // all fields of the request except its prompt
 }
 
 func (s *server) record(e entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	e.At = time.Now()
 	e.Window = s.window
 	if err := s.log.Encode(e); err != nil {
 		log.Fatal(err)

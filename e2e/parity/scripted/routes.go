@@ -27,8 +27,9 @@ func (s *server) routes() http.Handler {
 	}
 	handle("GET /health", func(w http.ResponseWriter, _ gjson.Result) { send(w, object{"status": "ok"}) })
 	handle("POST /tokenize", func(w http.ResponseWriter, q gjson.Result) {
-		ids := s.encode(q.Get("content").Str)
-		s.record(entry{Event: "tokenize", Tokens: len(ids)})
+		text := q.Get("content").Str
+		ids := s.encode(text)
+		s.record(entry{Event: "tokenize", Tokens: len(ids), Text: text[max(len(text)-300, 0):]})
 		send(w, object{"tokens": ids})
 	})
 	handle("POST /detokenize", func(w http.ResponseWriter, q gjson.Result) {
@@ -154,7 +155,8 @@ func (s *server) complete(w http.ResponseWriter, q gjson.Result) {
 		return
 	}
 	words, limited := respond(q, p.text)
-	for _, word := range words {
+	for sent, word := range words {
+		s.holdResponse(w, p.text, sent)
 		holdBefore(w, word)
 		sendEvent(w, object{"content": word, "stop": false})
 	}
@@ -172,7 +174,8 @@ func (s *server) chat(w http.ResponseWriter, q gjson.Result) {
 		return
 	}
 	words, limited := respond(q, p.text)
-	for _, word := range words {
+	for sent, word := range words {
+		s.holdResponse(w, p.text, sent)
 		holdBefore(w, word)
 		sendEvent(w, object{"choices": []object{{"delta": object{"content": word}}}})
 	}

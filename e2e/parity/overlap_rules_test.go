@@ -1,0 +1,264 @@
+package parity
+
+import (
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidwall/gjson"
+)
+
+// longestIdle is by how much a gap in the runner's log may exceed the longest one with Ollama alone.
+const longestIdle = 6 * time.Second
+
+// checkWaiting checks rule 9, while the first request is still held.
+func (m *meeting) checkWaiting() {
+	first := m.pairs[0]
+	if first.alone.hasEnded() { // Ollama alone has refused it as too long, and so holds nothing
+		return
+	}
+	for _, p := range m.pairs[1:] {
+		needsGrowth := p.model == first.model && p.mayOutgrow()
+		if p.leaves || needsGrowth || !p.alone.hasEnded() {
+			continue
+		}
+		if !within(patience, p.ours.hasEnded) {
+			m.broke(waitsNewly, "%s has ended with Ollama alone. The node lists %s", p.name, m.listed(p.id))
+		}
+	}
+}
+
+// checkEnd checks all other rules, after the first request was released and Ollama alone has served all.
+func (m *meeting) checkEnd() {
+	allEnd := m.awaitAll(func(p *pair) *flight { return p.ours })
+	m.readLogs()
+	if m.isSpoiled() {
+		m.t.SkipNow()
+	}
+	if !allEnd {
+		m.broke(neverEnds, "Ollama has %v, and the node lists %s", m.runners(m.behind.process), m.running())
+		return
+	}
+
+	for _, p := range m.pairs {
+		if !p.leaves {
+			m.checkPair(p)
+		}
+	}
+	m.checkIdling()
+	m.checkLeaks()
+	m.checkKeepAlives()
+	m.checkLoads()
+}
+
+// checkPair checks rules 1 to 3 for one request.
+func (m *meeting) checkPair(p *pair) {
+	tags := slices.DeleteFunc(markers.FindAllString(p.sent.body, -1), func(tag string) bool { return strings.Contains(systemPrompt, tag) })
+	own := func(log []record) []record {
+		return slices.DeleteFunc(slices.Clone(log), func(r record) bool {
+			return !slices.ContainsFunc(tags, func(tag string) bool { return strings.Contains(r.Text, tag) })
+		})
+	}
+	alone, ours := p.alone.outcome, p.ours.outcome
+	alone.add(own(m.logOfAlone))
+	ours.add(own(m.log))
+	ours.wasPaused = m.listed(p.id).Get("pauses").Int() > 0
+	m.skew = max(m.skew, alone.ended.Sub(ours.ended).Abs())
+	m.usedAt[p.model] = time.Now()
+	if *verbose {
+		m.t.Logf("%s\nalone: %s: %.200s\nnode:  %s", p.name, &alone, alone.text, &ours)
+	}
+
+	m.checkStatus(alone, ours)
+	switch {
+	case ours.status != http.StatusOK:
+	case ours.wasPaused, p.directly, p.model == embedder:
+		m.checkResponse(alone, ours, true)
+	default:
+		m.checkReading(p.client, p.sent, alone, ours)
+	}
+}
+
+// checkIdling checks rule 11.
+func (m *meeting) checkIdling() {
+	longestGap := func(log []record, on func(*pair) *flight) (longest time.Duration) {
+		times := []time.Time{m.releasedAt}
+		for _, r := range log {
+			times = append(times, r.At)
+		}
+		for _, p := range m.pairs {
+			times = append(times, on(p).ended)
+		}
+		times = slices.DeleteFunc(times, func(at time.Time) bool { return at.Before(m.releasedAt) })
+		slices.SortFunc(times, time.Time.Compare)
+		for i := 1; i < len(times); i++ {
+			longest = max(longest, times[i].Sub(times[i-1]))
+		}
+		return longest
+	}
+	alone := longestGap(m.logOfAlone, func(p *pair) *flight { return p.alone })
+	ours := longestGap(m.log, func(p *pair) *flight { return p.ours })
+	if ours > alone+longestIdle {
+		m.broke(idlesBesideWaiter, "for %s, and for %s with Ollama alone", ours, alone)
+	}
+}
+
+var outputCount = regexp.MustCompile(`"(?:eval_count|completion_tokens|output_tokens)":(\d+)`)
+
+// checkLeaks checks rule 12. A client that has left may be booked for tokens that it did not get.
+func (m *meeting) checkLeaks() {
+	var sum int64
+	somebodyLeft := false
+	for _, p := range m.pairs {
+		somebodyLeft = somebodyLeft || p.leaves
+		if counts := outputCount.FindAllStringSubmatch(p.ours.text, -1); counts != nil && !p.directly {
+			tokens, _ := strconv.ParseInt(counts[len(counts)-1][1], 10, 64) // it has only digits
+			sum += tokens
+		}
+	}
+	booked := m.usageAtRest() - m.usageBefore
+	if booked < sum || booked > sum && !somebodyLeft {
+		m.broke(leaks, "%d output tokens are booked, but the responses have %d", booked, sum)
+	}
+}
+
+// usageAtRest returns the output tokens that the cluster has booked, as soon as it lists no request.
+func (d *day) usageAtRest() (tokens int64) {
+	if !within(patience, func() bool { return len(d.running()) == 0 }) {
+		d.broke(leaks, "the node still lists %s", d.running())
+	}
+	usage := d.entry.callAsAdmin(http.MethodGet, "/api/v1/usage", "")
+	for _, count := range gjson.Get(usage.text, "usage.#.output_tokens").Array() {
+		tokens += count.Int()
+	}
+	return tokens
+}
+
+func (d *day) running() []gjson.Result {
+	return gjson.Get(d.entry.callAsAdmin(http.MethodGet, "/api/v1/requests", "").text, "requests").Array()
+}
+
+// requestsFor returns the overlap's requests by their models.
+func (m *meeting) requestsFor() map[string][]*pair {
+	byModel := map[string][]*pair{}
+	for _, p := range m.pairs {
+		byModel[p.model] = append(byModel[p.model], p)
+	}
+	return byModel
+}
+
+// mayEvict reports whether the overlap's models may not all fit beside those that were loaded.
+func (m *meeting) mayEvict() bool {
+	most, err := strconv.Atoi(m.settings.get("OLLAMA_MAX_LOADED_MODELS"))
+	if err != nil {
+		most = 3
+	}
+	models := m.requestsFor()
+	for weights := range m.wasLoaded {
+		models[weights] = nil
+	}
+	return len(models) > most || m.setup.vram > 0
+}
+
+// sharesRunner reports whether Ollama alone serves a model's requests without a reload between them, in any order.
+func (m *meeting) sharesRunner(requests []*pair) bool {
+	differs := func(p *pair) bool { return p.numCtx != requests[0].numCtx || p.numGPU != requests[0].numGPU }
+	return !m.mayEvict() && !slices.ContainsFunc(requests, differs)
+}
+
+// checkKeepAlives checks rule 10 for each model whose state does not depend on the order of the requests.
+func (m *meeting) checkKeepAlives() {
+	for model, requests := range m.requestsFor() {
+		asked := map[any]bool{}
+		mayNotArrive := false
+		for _, p := range requests {
+			if p.keepAlive != nil {
+				asked[p.keepAlive] = true
+				mayNotArrive = mayNotArrive || p.leaves
+			}
+		}
+		onlyLeavers := !slices.ContainsFunc(requests, func(p *pair) bool { return !p.leaves })
+		// The node spares some of the reloads with which Ollama alone loses a keep-alive.
+		before, wasLoaded := m.wasLoaded[model]
+		alone := m.runners(m.alone.process)[model]
+		mayKeepLonger := wasLoaded && (before.window != alone.window || m.wasLoadedAlone[model].window != alone.window)
+		if !m.sharesRunner(requests) || len(asked) > 1 || mayNotArrive || onlyLeavers {
+			continue
+		}
+
+		var ours runner
+		agree := within(patience, func() bool {
+			ours = m.runners(m.behind.process)[model]
+			keptItsOwn := mayKeepLonger && len(asked) == 0 && ours.name != "" && ours.isPinned() == before.isPinned()
+			return m.sameExpiry(alone, ours) || keptItsOwn
+		})
+		if !agree {
+			m.broke(leavesTrace, "alone %v; through the node %v, after %v", alone, ours, before)
+		}
+		m.readLogs()
+		if layers, want := m.behind.gpuLayersOf(model), m.alone.gpuLayersOf(model); alone.isPinned() && layers != want {
+			m.broke(leavesTrace, "%s has num_gpu %q through the node, and %q alone", model, layers, want)
+		}
+	}
+}
+
+// gpuLayersOf returns the num_gpu with which a model of the library was loaded last.
+func (o *ollama) gpuLayersOf(model string) string {
+	modelfile := gjson.Get(call(http.MethodPost, o.url+"/api/show", encode(object{"model": model})).text, "modelfile").Str
+	for _, r := range slices.Backward(o.loads) {
+		if strings.Contains(modelfile, "FROM "+r.Weights) {
+			return r.GPULayers
+		}
+	}
+	return "unknown"
+}
+
+// checkLoads checks rule 6: there are no more loads than in the worst order with Ollama alone, apart from those for larger windows.
+func (m *meeting) checkLoads() {
+	keepsNone := m.settings.get("OLLAMA_KEEP_ALIVE") == "0"
+	allowed := 0
+	for _, requests := range m.requestsFor() {
+		if m.sharesRunner(requests) && !keepsNone {
+			allowed++
+		} else {
+			allowed += len(requests)
+		}
+		for _, p := range requests {
+			allowed += m.loadsForPause(outcome{wasPaused: m.listed(p.id).Get("pauses").Int() > 0})
+			allowed += m.loadsBeyondOwn(p)
+		}
+	}
+	var ours outcome
+	ours.add(m.log)
+	if len(ours.loads) > allowed {
+		m.broke(moreLoads, "%v, of which %d are allowed", windowsOf(ours.loads), allowed)
+	}
+}
+
+// loadsBeyondOwn returns how many loads a request may cost in addition to the one that it may need with Ollama alone.
+func (m *meeting) loadsBeyondOwn(p *pair) (loads int) {
+	const (
+		byDefaultEstimateAndCount = 3
+		ofPinnedNeighbors         = 2
+	)
+	if p.mayOutgrow() {
+		loads += byDefaultEstimateAndCount
+	}
+	if m.setup.vram > 0 {
+		loads += ofPinnedNeighbors
+	}
+	if m.mayEvict() { // a paused job needs its model again
+		loads += int(m.listed(p.id).Get("pauses").Int())
+	}
+	return loads
+}
+
+// checkNextLoad checks the second half of rule 8.
+func (m *meeting) checkNextLoad() {
+	if m.findings == nil && !m.behind.canLoad() {
+		m.broke(neverEnds, "Ollama loads no model any more. It has %v", m.runners(m.behind.process))
+	}
+}

@@ -1,0 +1,263 @@
+package parity
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"time"
+)
+
+const (
+	// arrivalTime is how long a request gets to reach the place where it waits, before the next one is sent.
+	arrivalTime = time.Second
+	// queuePatience is longer than the node's queue keeps a request that needs another model's memory.
+	queuePatience = 13 * time.Second
+)
+
+// flight is a request on its way through one machine.
+type flight struct {
+	outcome
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+func launch(url string, r request, header ...string) *flight {
+	ctx, cancel := context.WithCancel(context.Background())
+	f := &flight{cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer close(f.done)
+		f.response = callUntil(ctx, r.method, url+r.route, r.body, header...)
+	}()
+	return f
+}
+
+func (f *flight) hasEnded() bool {
+	select {
+	case <-f.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// pair is a visitor's request on both machines.
+type pair struct {
+	visitor
+	sent        request
+	id          string
+	alone, ours *flight
+}
+
+// meeting is an overlap while it is played.
+type meeting struct {
+	*day
+	overlap
+	pen   *pen
+	pairs []*pair
+
+	// These are from before the first request, by the model's weights.
+	wasLoaded, wasLoadedAlone map[string]runner
+	usageBefore               int64
+
+	releasedAt      time.Time
+	log, logOfAlone []record
+}
+
+func (o overlap) play(d *day) {
+	m := &meeting{day: d, overlap: o, pen: &pen{step: o.number}}
+	defer m.cancelAll()
+	m.prepare()
+	if d.findings != nil {
+		return
+	}
+
+	m.holdFirst()
+	for _, v := range o.visitors[1:] {
+		m.sendMeanwhile(v)
+	}
+	m.checkWaiting()
+	m.release()
+
+	aloneEnds := m.awaitAll(func(p *pair) *flight { return p.alone })
+	if aloneEnds {
+		m.checkEnd()
+	}
+
+	// Ollama alone can hang too (ollama/ollama#17408), and then nothing can be compared.
+	if !aloneEnds || !d.alone.canLoad() {
+		d.t.Logf("Ollama alone hangs: %s", o)
+		m.cancelAll()
+		d.findings = nil
+		restartOllama{d.settings}.play(d)
+		m.readLogs()
+		return
+	}
+	m.checkNextLoad()
+	if d.findings == nil {
+		m.unloadAll()
+	}
+}
+
+// prepare brings both machines into the state in which the first request finds them.
+func (m *meeting) prepare() {
+	if m.holdIn == inLoad {
+		m.unloadAll()
+	}
+	if m.before != nil {
+		p := m.send(*m.before, "")
+		<-p.alone.done
+		<-p.ours.done
+		m.checkStatus(p.alone.outcome, p.ours.outcome)
+		m.pairs = nil
+	}
+
+	m.awaitLoaded()
+	m.wasLoaded = m.runners(m.behind.process)
+	m.wasLoadedAlone = m.runners(m.alone.process)
+	m.usageBefore = m.usageAtRest()
+	m.readLogs()
+	m.log = nil
+	m.logOfAlone = nil
+}
+
+func (m *meeting) readLogs() {
+	m.log = append(m.log, m.behind.newRecords()...)
+	m.logOfAlone = append(m.logOfAlone, m.alone.newRecords()...)
+}
+
+// send sends a visitor's request to both machines.
+func (m *meeting) send(v visitor, word string) *pair {
+	c := *v.client
+	v.client = &c
+	if v.echoes {
+		c.numCtx = m.advertisedNow()[v.model]
+	}
+
+	// A direct request reloads a model that the node has grown, which the manual lists as a difference.
+	url := m.entry.url
+	v.directly = v.directly && !m.mayDiffer(v.model)
+	if v.directly {
+		url = m.behind.url
+	}
+
+	p := &pair{visitor: v, sent: v.request(m.pen, word), id: fmt.Sprintf("overlap-%d-%d", m.number, m.pen.marked)}
+	header := []string{"X-Request-Id", p.id}
+	if v.isJob {
+		header = append(header, "X-Priority", "low")
+	}
+	p.alone = launch(m.alone.url, p.sent)
+	p.ours = launch(url, p.sent, header...)
+	m.pairs = append(m.pairs, p)
+	return p
+}
+
+// mayDiffer reports whether a model has another window on the node's machine, or may be getting one.
+func (m *meeting) mayDiffer(model string) bool {
+	windowOn := func(o *ollama) int64 {
+		for _, loaded := range o.list("/api/ps") {
+			if m.weights[loaded.Get("digest").Str] == model {
+				return loaded.Get("context_length").Int()
+			}
+		}
+		return 0
+	}
+	isGrowing := len(m.pairs) > 0 && m.pairs[0].model == model && m.pairs[0].mayOutgrow()
+	if m.holdIn == inLoad && len(m.pairs) > 0 { // Ollama lists nothing during a load
+		return isGrowing
+	}
+	return isGrowing || windowOn(m.behind) != windowOn(m.alone)
+}
+
+// holdFirst sends the first request, and returns when both runners hold it.
+func (m *meeting) holdFirst() {
+	for _, o := range []*ollama{m.alone, m.behind} {
+		writeFile(m.t, o.gateFile(), "")
+		if m.holdIn == inLoad {
+			writeFile(m.t, o.gateFile()+".load", "")
+		}
+	}
+	p := m.send(m.visitors[0], map[phase]string{inPrefill: "HOLDPREFILL", inResponse: "HOLDTOKENS"}[m.holdIn])
+
+	isHeld := func(r record) bool { return r.Event == "held" }
+	bothHold := func() bool {
+		m.readLogs()
+		aloneHolds := p.alone.hasEnded() || slices.ContainsFunc(m.logOfAlone, isHeld)
+		return aloneHolds && (p.ours.hasEnded() || slices.ContainsFunc(m.log, isHeld))
+	}
+	if !within(time.Minute, bothHold) {
+		m.t.Fatalf("the runner does not get %s", p.visitor)
+	}
+}
+
+// sendMeanwhile sends a request, and returns when it has ended or waits.
+func (m *meeting) sendMeanwhile(v visitor) {
+	p := m.send(v, "")
+	within(arrivalTime, func() bool { return p.alone.hasEnded() && p.ours.hasEnded() })
+	isQueued := func() bool { return m.listed(p.id).Get("state").Str == "waiting" }
+	if m.outwaits && isQueued() {
+		within(queuePatience, func() bool { time.Sleep(arrivalTime / 4); return !isQueued() })
+		time.Sleep(arrivalTime)
+		m.outwaits = false
+	}
+
+	if v.leaves {
+		p.alone.cancel()
+		p.ours.cancel()
+		time.Sleep(arrivalTime)
+	}
+}
+
+func (m *meeting) release() {
+	m.releasedAt = time.Now()
+	for _, o := range []*ollama{m.alone, m.behind} {
+		_ = os.Remove(o.gateFile() + ".load") // the held load has usually taken it
+		if err := os.Remove(o.gateFile()); err != nil {
+			m.t.Fatal(err)
+		}
+	}
+}
+
+// awaitAll reports whether the requests on one machine end.
+func (m *meeting) awaitAll(on func(*pair) *flight) bool {
+	return within(patience, func() bool {
+		return !slices.ContainsFunc(m.pairs, func(p *pair) bool { return !on(p).hasEnded() })
+	})
+}
+
+// canLoad reports whether Ollama's one queue for loads still moves. No other request has these options, so they need a load.
+func (o *ollama) canLoad() bool {
+	body := object{"model": embedder, "input": "a", "options": object{"num_batch": 100}}
+	f := launch(o.url, request{method: http.MethodPost, route: "/api/embed", body: encode(body)})
+	defer f.cancel()
+	return within(patience, f.hasEnded)
+}
+
+func (m *meeting) cancelAll() {
+	for _, p := range m.pairs {
+		p.alone.cancel()
+		p.ours.cancel()
+	}
+}
+
+// unloadAll unloads all models, so that the rules for single requests find both machines in the same state.
+func (m *meeting) unloadAll() {
+	for url, o := range map[string]*ollama{m.alone.url: m.alone, m.node.url: m.behind} {
+		isEmpty := within(patience, func() bool {
+			loaded := m.runners(o.process)
+			for weights := range loaded {
+				call(http.MethodPost, url+generateRoute, encode(object{"model": weights, "keep_alive": 0}))
+			}
+			return len(loaded) == 0
+		})
+		if !isEmpty {
+			m.t.Fatalf("%s does not unload its models", o.url)
+		}
+	}
+	m.awaitLoaded()
+	m.readLogs()
+	m.loaded = nil
+	m.loadedAlone = nil
+	clear(m.sparedLoad)
+}
