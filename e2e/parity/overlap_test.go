@@ -155,19 +155,21 @@ func (m *meeting) send(v visitor, word string) *pair {
 
 // mayDiffer reports whether a model has another window on the node's machine, or may be getting one.
 func (m *meeting) mayDiffer(model string) bool {
-	windowOn := func(o *ollama) int64 {
-		for _, loaded := range o.list("/api/ps") {
-			if m.weights[loaded.Get("digest").Str] == model {
-				return loaded.Get("context_length").Int()
-			}
-		}
-		return 0
-	}
 	isGrowing := len(m.pairs) > 0 && m.pairs[0].model == model && m.pairs[0].mayOutgrow()
 	if m.holdIn == inLoad && len(m.pairs) > 0 { // Ollama lists nothing during a load
 		return isGrowing
 	}
-	return isGrowing || windowOn(m.behind) != windowOn(m.alone)
+	return isGrowing || m.windowOn(m.behind.process, model) != m.windowOn(m.alone.process, model)
+}
+
+// windowOn returns the window with which a program lists a model as loaded, or 0.
+func (d *day) windowOn(p *process, model string) int64 {
+	for _, loaded := range p.list("/api/ps") {
+		if d.weights[loaded.Get("digest").Str] == model {
+			return loaded.Get("context_length").Int()
+		}
+	}
+	return 0
 }
 
 // holdFirst sends the first request, and returns when both runners hold it.
@@ -188,6 +190,9 @@ func (m *meeting) holdFirst() {
 	}
 	if !within(time.Minute, bothHold) {
 		m.t.Fatalf("the runner does not get %s", p.visitor)
+	}
+	if p.directly { // see awaitLoaded
+		within(patience, func() bool { return m.windowOn(m.node.process, p.model) == m.windowOn(m.behind.process, p.model) })
 	}
 }
 

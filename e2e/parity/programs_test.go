@@ -1,6 +1,7 @@
 package parity
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -135,9 +136,10 @@ func (p *process) list(route string) []gjson.Result {
 // ollama is a real Ollama with the scripted runner.
 type ollama struct {
 	*process
-	setup   setup
-	records *os.File
-	loads   []record // all that newRecords has returned
+	setup    setup
+	records  *os.File
+	halfLine []byte   // of a record that the runner is writing
+	loads    []record // all that newRecords has returned
 }
 
 func newOllamaOf(t *testing.T, s setup) *ollama {
@@ -178,9 +180,17 @@ type record struct {
 
 // newRecords returns what has reached the runner since the last call.
 func (o *ollama) newRecords() (records []record) {
-	for lines := json.NewDecoder(o.records); lines.More(); {
+	text, err := io.ReadAll(o.records)
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	text = append(o.halfLine, text...)
+	whole := bytes.LastIndexByte(text, '\n') + 1
+	o.halfLine = text[whole:]
+
+	for line := range bytes.Lines(text[:whole]) {
 		var r record
-		if err := lines.Decode(&r); err != nil {
+		if err := json.Unmarshal(line, &r); err != nil {
 			o.t.Fatal(err)
 		}
 		records = append(records, r)

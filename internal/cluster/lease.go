@@ -86,6 +86,9 @@ type Lease struct {
 	Began func()
 	// Slow reports that the client reads so slowly that the engine has stopped generating. The slot counts as free then. Slow may be nil.
 	Slow func()
+	// Parked reports that the request waits in the engine's node until its model can be reloaded. The slot counts as free until Began.
+	// Parked may be nil.
+	Parked func()
 	// Crowded reports that the engine has refused the request for lack of a slot; Done must follow. It returns how many other
 	// requests fill the engine. If there are any, the request should wait for their end. Crowded may be nil.
 	Crowded func(retryAfter time.Duration) (others int)

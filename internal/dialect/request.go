@@ -27,6 +27,7 @@ type Request struct {
 	MaxTokens int    // 0 means no limit
 	NumCtx    int    // 0 means the engine's default
 	Runner    uint64 // a digest of the options for which Ollama reloads the model; 0 if there are none
+	NumGPU    uint64 // the part of that sum that stands for num_gpu
 	Prompt    PromptSize
 	traits    Trait
 
@@ -271,9 +272,14 @@ func (r *Request) readOptions(options rawjson.Value) {
 				r.NumCtx = TokenCount(value)
 				r.add(OwnContext, true)
 			}
-		case "num_batch", "num_gpu", "main_gpu", "use_mmap", "num_thread", "draft_num_predict":
-			if !keepsRunner(key, value) {
-				r.Runner += uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value)) // a sum does not depend on the order
+		default:
+			if keepsRunner(key, value) {
+				continue
+			}
+			digest := uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value))
+			r.Runner += digest // a sum does not depend on the order
+			if string(key) == "num_gpu" {
+				r.NumGPU += digest
 			}
 		}
 	}
@@ -287,8 +293,24 @@ func keepsRunner(key rawjson.Escaped, value rawjson.Value) bool {
 		return false
 	case "num_gpu":
 		return value.IsNull() || string(value) == "-1"
+	case "main_gpu", "use_mmap", "num_thread":
+		return value.IsNull()
 	}
-	return value.IsNull()
+	return true
+}
+
+// RunnerOptions returns a copy of the options that Request.Runner is a digest of, or nil if there are none.
+func RunnerOptions(options rawjson.Value) rawjson.Value {
+	var fields []rawjson.Field
+	for key, value := range options.Members {
+		if !keepsRunner(key, value) && len(value) <= MaxName {
+			fields = append(fields, rawjson.Field{Name: string(key), Value: rawjson.Pieces{value}})
+		}
+	}
+	if fields == nil {
+		return nil
+	}
+	return rawjson.With([]byte("{}"), fields...).Bytes()
 }
 
 // maxRequested limits the numbers in a request, so that the product of two cannot overflow.

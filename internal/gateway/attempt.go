@@ -108,6 +108,7 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 		return g.sendTranslated(ctx, a.x, req, a, route)
 	}
 	c := g.call(ctx, a.x, g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine))
+	c.Parked = a.park
 	if !a.admitted && a.target.Node.ID != g.deps.View().Self {
 		a.askForSlot(c.HTTP)
 		a.markBackground(c.HTTP)
@@ -117,6 +118,16 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 	a.x.noteRestored(report.Restored)
 	a.outcome.Restored = cmp.Or(report.Restored, a.outcome.Restored)
 	return resp, err
+}
+
+// park frees the attempt's slot while its request waits for a reload. A node that serves another gateway tells that one too.
+func (a *attempt) park() {
+	if a.lease.Parked != nil {
+		a.lease.Parked()
+	}
+	if a.x.local {
+		a.x.w.WriteHeader(parkedStatus)
+	}
 }
 
 // close ends the exchange and frees the engine's slot. It may be called twice, and on nil.

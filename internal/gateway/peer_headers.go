@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
 	"strconv"
 	"time"
 )
@@ -31,6 +33,20 @@ const (
 
 // fullHeader comes with such a refusal. Its value is the number of used slots and of all slots, such as 4/4.
 const fullHeader = "X-Ollamamax-Full"
+
+// parkedStatus comes before the response, and tells the entry node that the request waits for a reload. Older nodes skip it.
+const parkedStatus = http.StatusProcessing
+
+// onParked returns a request to another node that calls parked if that node sends parkedStatus.
+func onParked(r *http.Request, parked func()) *http.Request {
+	trace := &httptrace.ClientTrace{Got1xxResponse: func(status int, _ textproto.MIMEHeader) error {
+		if status == parkedStatus {
+			parked()
+		}
+		return nil
+	}}
+	return r.WithContext(httptrace.WithClientTrace(r.Context(), trace))
+}
 
 // askForSlot lets another node refuse a request if its engine has no free slot, and the lease allows that.
 func (a *attempt) askForSlot(out *http.Request) {

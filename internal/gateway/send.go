@@ -72,6 +72,9 @@ func (g *Gateway) carry(to cluster.Target, c local.Call) (*http.Response, local.
 	if c.Turn != nil && to.Node.PromptCache != nil {
 		header[turnHeader] = []string{turnText(c.Turn)}
 	}
+	if c.Parked != nil {
+		c.HTTP = onParked(c.HTTP, c.Parked)
+	}
 	resp, err := g.deps.Peers.RoundTrip(c.HTTP)
 	if err != nil {
 		return nil, local.Report{}, err

@@ -60,10 +60,13 @@ func (n *Node) isIdle(ctx context.Context, afterOwnCall bool) bool {
 	return ctx.Err() == nil
 }
 
-// hasOtherClients implements local.Deps.HasOtherClients. If the check fails, it assumes that there are some.
+// hasOtherClients implements local.Deps.HasOtherClients. If it cannot check that, it assumes that there are some.
 func (n *Node) hasOtherClients(ctx context.Context) bool {
 	if n.computer.simulated() {
 		return false
+	}
+	if n.engineElsewhere {
+		return true
 	}
 	connected, err := n.engine.UsedDirectly(ctx)
 	return connected || err != nil

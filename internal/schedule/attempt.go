@@ -43,6 +43,7 @@ type attempt struct {
 	firstSignOnTime bool      // its first sign came as soon as that of the fastest similar response
 	refused         bool      // the engine or its node had no slot for the request
 	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.Lease.Slow
+	parked          bool      // the request has waited for a reload without a slot, so its times say nothing about the engine
 	done            bool
 }
 
@@ -180,6 +181,9 @@ func (s *Scheduler) connectLease(lease *cluster.Lease, a *attempt) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		now := time.Now()
+		if a.parked {
+			a.takeSlotAgain(now)
+		}
 		s.firstToken(a, now)
 		a.endLoad(now, viewLag)
 		s.dispatch(now)
@@ -187,19 +191,44 @@ func (s *Scheduler) connectLease(lease *cluster.Lease, a *attempt) {
 	lease.Slow = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if a.done || a.slotReturned {
-			return
-		}
-		now := time.Now()
-		a.slotReturned = true
-		a.returnSlot(now)
-		s.dispatch(now)
+		s.returnSlotEarly(a)
+	}
+	lease.Parked = func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		a.parked = true
+		a.trial = false
+		a.loading = true
+		a.modelRequestsAtSend = 0
+		s.returnSlotEarly(a)
 	}
 	lease.Done = func(o cluster.Outcome) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.finishAttempt(a, o)
 	}
+}
+
+// returnSlotEarly gives the slot of a request that has not ended to the next one.
+func (s *Scheduler) returnSlotEarly(a *attempt) {
+	if a.done || a.slotReturned {
+		return
+	}
+	now := time.Now()
+	a.slotReturned = true
+	a.returnSlot(now)
+	s.dispatch(now)
+}
+
+// takeSlotAgain undoes returnSlotEarly.
+func (a *attempt) takeSlotAgain(now time.Time) {
+	if a.done || a.r.Loads {
+		return
+	}
+	a.slotReturned = false
+	a.engine.addRequestSeconds(now)
+	a.engine.running = append(a.engine.running, a)
+	a.stats.busy++
 }
 
 // finishAttempt learns from the outcome, returns the slot and gives it to the next request.
@@ -245,7 +274,7 @@ func (s *Scheduler) learnOutcome(a *attempt, o cluster.Outcome, now time.Time) {
 		a.stats.forgetPrompt(a.r.Prefix)
 	case cluster.Answered:
 		// Without a first token, the engine has refused the request. The pace of a slow client or of a replay is not the engine's speed.
-		worked := o.First > 0 && !a.r.Piece && !a.slotReturned
+		worked := o.First > 0 && !a.r.Piece && !a.slotReturned && !a.parked
 		resumed := a.r.Purpose == cluster.ForTakeover || a.r.WasPaused()
 		if worked && !a.foreign && !resumed {
 			s.learn(a, o, now)

@@ -56,7 +56,8 @@ func (o *offer) reloadsFor(r *cluster.Claim) bool {
 	defaultContext, _ := p.defaultContext(o.model)
 	if o.isSized() && r.LongestInput == 0 { // the node lets a request use a larger window than it asks for
 		needsOtherRunner := p.runnerKnown && p.runner != r.Runner
-		windowTooSmall := context > 0 && context < cmp.Or(r.NumCtx, defaultContext)
+		asked := cmp.Or(r.NumCtx, defaultContext)
+		windowTooSmall := context > 0 && context < min(asked, cmp.Or(o.model.Trained(), asked))
 		return needsOtherRunner || windowTooSmall
 	}
 	return o.Engine.Can().Stores && !p.sameRunner(context, defaultContext, r) // only an Ollama gets such options

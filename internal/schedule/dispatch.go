@@ -195,7 +195,12 @@ func (s *Scheduler) chooseSoonest(round *round, r *cluster.Claim, since time.Tim
 		}
 		round.recheckIn = min(round.recheckIn, slotGrace-freeFor)
 	}
-	round.holdSlot(best.stats)
+
+	// A request that waits for a reload of its own model cannot use a slot of the present runner.
+	awaitsReload := best.blocked > 0 && slices.Contains(best.victims, best.stats)
+	if !awaitsReload {
+		round.holdSlot(best.stats)
+	}
 	return nil
 }
 

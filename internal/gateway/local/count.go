@@ -71,7 +71,11 @@ func (v *visit) count(plan window.Plan, out *outgoing) error {
 	if fit == fits || err != nil {
 		return err
 	}
-	// Only a refusal tells the exact length, so the text is now sent as a real prompt.
+
+	// Only a refusal tells the exact length, so the text is now sent as a real prompt. That may wait long for a slot.
+	v.e.mu.Lock()
+	v.releaseOtherModels(arrivesWithin)
+	v.e.mu.Unlock()
 	body := inWindow(forOneToken(v.behindMarker(text)), plan, true)
 	status, reply, err := v.ask(v.request(dialect.ChatRoute, body, plan), maxError)
 	prompt, tokens := lengthsIn(status, string(reply))

@@ -102,8 +102,8 @@ func (e *Engines) Describe(self *cluster.Node) {
 		}
 	}
 	if t.Engine.Condition == cluster.EngineReady {
-		maps.DeleteFunc(e.models, func(digest string, m *model) bool { return !listed[digest] && m.open == 0 })
-		maps.DeleteFunc(e.runners, func(key string, r *runner) bool { return !listed[key] && r.open == 0 })
+		maps.DeleteFunc(e.models, func(digest string, m *model) bool { return !listed[digest] && !m.hasCalls() })
+		maps.DeleteFunc(e.runners, func(key string, r *runner) bool { return !listed[key] && !r.hasCalls() })
 	}
 }
 
@@ -201,7 +201,7 @@ func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 		loaded = cluster.Loaded{}
 		isLoaded = false
 	}
-	if !isLoaded && m.open == 0 && now.Sub(m.usedAt) > forgetsAfter {
+	if !isLoaded && len(m.inside) == 0 && now.Sub(m.usedAt) > forgetsAfter {
 		m.forget()
 	}
 	if !isLoaded && m.absentAt.IsZero() {
@@ -226,7 +226,7 @@ func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 	case isLoaded:
 		m.Loaded = loaded.ContextLength
 		e.observe(m, t, loaded, now)
-	case m.open == 0: // with open calls, Loaded stays, because the engine will load that window again for them
+	case len(m.inside) == 0: // with calls inside, Loaded stays, because the engine will load that window again for them
 		// The misses are kept if another model is loaded, so that two models that take turns do not repeat them.
 		if m.Loaded > 0 && len(t.Loaded) == 0 {
 			m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)

@@ -19,9 +19,6 @@ const cancelsWithin = 600 * time.Millisecond
 // engine or the client is gone.
 func (v *visit) load(plan window.Plan) error {
 	if plan.Load && plan.Why != window.ShowsDefault {
-		if err := v.awaitEarlier(); err != nil {
-			return err
-		}
 		v.saveCaches()
 		v.e.deps.Log.Info("loading a model with another context window",
 			"id", v.Request.ID, "model", v.held.Name, "tokens", plan.Tokens, "prompt", v.need.Prompt, "why", plan.Why)
@@ -133,7 +130,9 @@ func (v *visit) beginLoad(plan window.Plan) (own loss, neighbors []loss) {
 	if loaded, isLoaded := v.model.loadedIn(v.to); isLoaded {
 		own = v.e.lossOf(v.to, loaded, lostToOther)
 	}
-	if v.keepAlive == 0 {
+
+	// While other calls use the runner, this load does not replace it, and must not overwrite a keep-alive that they have set.
+	if v.keepAlive == 0 && len(v.model.inside) == 1 {
 		v.keepAlive = own.keepAlive
 		v.isRemainder = own.isRemainder
 	}
@@ -150,7 +149,7 @@ func (v *visit) measure(plan window.Plan) {
 	loaded, listed := m.loadedIn(v.to)
 	// A load without num_ctx shows the current default window, which may differ from the one that the node remembers.
 	withoutNumCtx := plan.NumCtx == 0 && v.need.NumCtx == 0
-	usedDefault := listed && withoutNumCtx && m.open == 1
+	usedDefault := listed && withoutNumCtx && len(m.inside) == 1
 	if (plan.Tokens == 0 || usedDefault) && m.loads == 0 {
 		v.e.setDefault(m, loaded.ContextLength)
 		m.Loaded = loaded.ContextLength
@@ -219,10 +218,7 @@ func (v *visit) beginPrompt(plan window.Plan) (responded func(loaded bool)) {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	m := v.model
-	if plan.NeedsLoaded && !v.isDependent && !v.own {
-		v.isDependent = true
-		m.dependents++
-	}
+	v.needsWindow = plan.NeedsLoaded && !v.own
 	if plan.Why == window.Promised {
 		m.promisedAt = time.Now()
 	}

@@ -8,7 +8,8 @@
 // Start reading at Engines.Send, and then at visit.run:
 //
 //   - kvcache.go: a request waits for its turn, and KV caches are saved and restored around it.
-//   - visit.go, load.go: the request gets its window. order.go keeps other requests from getting between a load and its prompt.
+//   - visit.go, load.go: the request gets its window.
+//   - order.go, idle.go: a reload waits until the model's responses have ended. other_models.go keeps a load and its prompt together.
 //   - model.go, runner.go, follow.go, keepalive.go: what is known of each model, and how /api/ps updates that.
 //   - body.go, manifest.go: how a request asks for a window, also on /v1.
 //   - bound.go, count.go, tally.go: whether a prompt fits its window.
@@ -73,6 +74,7 @@ type Engines struct {
 	beforeRestart Snapshot           // from before the node's restart
 	lastUsed      []cluster.Use      // the latest first
 	restarts      int64              // the last value of cluster.Engine.Restarts
+	arrivals      int                // the calls so far; see visit.number
 	keepAlive     serverKeepAlive
 	capacity      capacity
 	vram          vram
@@ -115,6 +117,8 @@ type Call struct {
 	SpeedProbe bool
 	// SelfTest marks a request of the self-test, which does not count as a use of its model.
 	SelfTest bool
+	// Parked is called at most once, when the call begins to wait for a reload. It may be nil. See cluster.Lease.Parked.
+	Parked func()
 
 	own bool // the node itself makes the call, as in Engines.Load
 }

@@ -1,84 +1,216 @@
 package local
 
 import (
+	"cmp"
 	"context"
-	"net/http"
+	"slices"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// An engine reloads a model whenever two successive requests differ in their windows, and requests may overtake each other on their
-// way to it. So a reload waits until the engine has responded to the earlier requests, as it would inside the engine. Later requests
-// wait until its prompt is sent, and so never get a window that turns out not to fit.
+// A reload never waits inside Ollama. There it cannot be withdrawn, it blocks every other load, and a request with keep_alive can make
+// it wait for ever (ollama/ollama#17408). So a call that needs another runner waits here until the model's responses have ended.
+//
+// Later calls that can use the loaded runner overtake it, as they would in Ollama, but only while an earlier response is running.
+// So they do not wait for a reload that cannot begin yet, and they cannot starve it.
 
-// arrivesWithin is the time that a prompt takes from here to the engine's scheduler.
-const arrivesWithin = 250 * time.Millisecond
+// maxParked is the number of waiting calls for one model that give their slots back. Without a limit, all long prompts would leave
+// the scheduler's queue, which is fair and can send them to other nodes.
+const maxParked = 3
 
-// decide returns the call's window, as soon as no other call is changing it. closeRound must follow.
+// decide returns the call's window, as soon as the call may use the runner or replace it. The call is then inside, until leaveRunner.
 func (v *visit) decide() (window.Plan, error) {
-	e := v.e
 	m := v.model
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	noOtherReload := func() bool { return m.reloader == nil || m.reloader == v }
-	err := v.await(noOtherReload)
-	if err != nil {
-		return window.Plan{}, err
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	defer v.stopWaiting()
+
+	for {
+		plan, reloads := v.plan()
+		if reloads {
+			v.beginWaiting()
+		}
+
+		// A reload that the client has asked for would meet the same direct requests with Ollama alone.
+		isOurReload := reloads && (plan.NumCtx > 0 || plan.Load)
+		var err error
+		switch {
+		case !m.admits(v, reloads):
+			err = v.awaitChange(reloads)
+		case isOurReload && !v.sawIdle:
+			err = v.awaitIdle()
+		default:
+			v.enterRunner(&plan)
+			return plan, nil
+		}
+		if err != nil {
+			return window.Plan{}, err
+		}
 	}
+}
+
+// plan chooses the call's window, and reports whether that needs another runner. The caller holds the lock.
+func (v *visit) plan() (plan window.Plan, reloads bool) {
+	m := v.model
 	now := time.Now()
 	v.updateTarget()
-	e.followModel(m, v.to, now)
+	v.e.followModel(m, v.to, now)
 	m.usedAt = now
-	if !v.own {
-		m.useOptions(v.Request.Runner + v.held.OwnOptions)
+
+	plan, reloads = v.planWindow(now)
+	options := v.Request.Runner + v.held.OwnOptions
+	if v.own || options == m.options {
+		return plan, reloads
 	}
+
+	// A request without num_gpu takes a runner with any number of layers on the GPU.
+	onlyLacksNumGPU := options == m.optionsWithoutNumGPU
+	hasRunner := len(m.inside) > 0 || m.Loaded > 0
+	if onlyLacksNumGPU && hasRunner && !reloads {
+		return plan, false
+	}
+
+	// What is known of the runner holds for its present options, so it is dropped only when nobody uses them any more.
+	if !m.admits(v, true) {
+		return window.Plan{}, true
+	}
+	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
+	v.sawIdle = v.sawIdle || !onlyLacksNumGPU // Ollama alone would reload the model too
+	return v.planWindow(now)
+}
+
+// planWindow is plan without regard to the call's other options.
+func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 	v.unloadsAtOnce = v.staysUnloaded(now)
-	facts := e.factsOf(m, v.to, v.held, now)
+	facts := v.e.factsOf(v.model, v.to, v.held, now)
 	facts.Unlisted = v.unloadsAtOnce
-	facts.MayBeFull = v.loads == 0 && e.fullness(v.to, now) == mayBeFull && v.fitsBesidePinned(now)
-	plan := window.Decide(facts, v.need, now)
+	facts.MayBeFull = v.loads == 0 && v.e.fullness(v.to, now) == mayBeFull && v.fitsBesidePinned(now)
+	plan = window.Decide(facts, v.need, now)
 	if plan.Why == window.ShowsDefault && v.loads > 0 { // a load has not revealed the default window, so only a refusal can
 		plan.Load = false
 	}
-	v.carryKeepAlive(&plan)
+
+	// If either window is Ollama's unknown default, the call does as it would with Ollama alone.
+	wanted := cmp.Or(plan.Tokens, v.model.LastDefault)
+	present := v.presentWindow()
+	return plan, wanted > 0 && present > 0 && wanted != present
+}
+
+// presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.
+func (v *visit) presentWindow() int {
+	m := v.model
+	if len(m.inside) > 0 {
+		last := m.inside[len(m.inside)-1]
+		return cmp.Or(last.report.Fit.Window, last.model.LastDefault)
+	}
+	listed, _ := m.loadedIn(v.to)
+	return cmp.Or(m.Loaded, listed.ContextLength)
+}
+
+// admits reports whether a call may go to the engine now.
+func (r *runner) admits(v *visit, reloads bool) bool {
+	if reloads && len(r.inside) > 0 {
+		return false
+	}
+	if r.reloader != nil {
+		return r.reloader == v
+	}
+	if len(r.waiting) == 0 || r.waiting[0].number >= v.number {
+		return true
+	}
+
+	first := r.waiting[0]
+	isEarlier := func(other *visit) bool { return other.number < first.number }
+	firstMustWait := slices.ContainsFunc(r.inside, isEarlier) || time.Now().Before(first.yieldsUntil)
+	return !reloads && firstMustWait
+}
+
+// beginWaiting adds the call to those that need another runner. The caller holds the lock.
+func (v *visit) beginWaiting() {
+	m := v.model
+	if !slices.Contains(m.waiting, v) {
+		m.waiting = append(m.waiting, v)
+		slices.SortFunc(m.waiting, func(a, b *visit) int { return cmp.Compare(a.number, b.number) })
+	}
+}
+
+// stopWaiting undoes beginWaiting. The caller holds the lock.
+func (v *visit) stopWaiting() {
+	m := v.model
+	if at := slices.Index(m.waiting, v); at >= 0 {
+		m.waiting = slices.Delete(m.waiting, at, at+1)
+		m.notify()
+	}
+}
+
+// enterRunner counts the call among those that use the runner. The caller holds the lock.
+func (v *visit) enterRunner(plan *window.Plan) {
+	m := v.model
+	v.carryKeepAlive(plan)
+
+	// Later calls wait until the prompt is sent, and so never get a window that turns out not to fit.
 	if plan.Load {
 		m.reloader = v
 	}
-	m.open++
+	m.inside = append(m.inside, v)
 	v.report.Fit.Window = plan.Tokens
 	v.report.Fit.Default = m.Default
-	return plan, nil
 }
 
-// closeRound notes that the engine has responded to all that was sent since decide.
-func (v *visit) closeRound() {
+// leaveRunner notes that the call's round or its response is over.
+func (v *visit) leaveRunner() {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	v.model.open--
+	v.model.inside = slices.DeleteFunc(v.model.inside, func(other *visit) bool { return other == v })
 	v.model.notify()
 }
 
-// awaitEarlier waits until the engine has responded to all other calls for the model.
-func (v *visit) awaitEarlier() error {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	return v.await(func() bool { return v.model.open == 1 })
+// stopReloading lets the calls go on that have waited for this one's load. The caller holds the lock.
+func (v *visit) stopReloading() {
+	if v.model.reloader == v {
+		v.model.reloader = nil
+		v.model.notify()
+	}
 }
 
-// await waits until reached returns true. The caller holds the lock, which is released during the wait.
-func (v *visit) await(reached func() bool) (err error) {
-	for err == nil && !reached() {
-		v.releaseOtherModels(0) // or two models could wait for each other
-		if v.model.changed == nil {
-			v.model.changed = make(chan struct{})
-		}
-		changed := v.model.changed
-		v.e.mu.Unlock()
-		err = v.waitFor(changed)
-		v.e.mu.Lock()
+// awaitChange waits until another call has left the runner, or has stopped waiting for it. The caller holds the lock, which is
+// released meanwhile.
+func (v *visit) awaitChange(reloads bool) error {
+	m := v.model
+	v.standAside()
+	v.sawIdle = false
+	if m.changed == nil {
+		m.changed = make(chan struct{})
 	}
-	return err
+	changed := m.changed
+	waitsForResponse := reloads && len(m.inside) > 0 && m.reloader == nil
+
+	v.e.mu.Unlock()
+	defer v.e.mu.Lock()
+	if waitsForResponse {
+		v.park()
+	}
+	return v.waitFor(changed)
+}
+
+// standAside stops holding back other calls before a wait, or two calls could wait for each other. The caller holds the lock.
+func (v *visit) standAside() {
+	v.stopReloading()
+	v.releaseOtherModels(0)
+	v.keepAlive = 0 // those calls may change it, so the next load reads it again
+}
+
+// park gives the call's slot back to the scheduler, so that other requests can use the runner meanwhile.
+func (v *visit) park() {
+	v.e.mu.Lock()
+	mayPark := v.Parked != nil && slices.Index(v.model.waiting, v) < maxParked
+	v.e.mu.Unlock()
+	if mayPark {
+		v.Parked()
+		v.Parked = nil
+	}
 }
 
 func (r *runner) notify() {
@@ -98,80 +230,4 @@ func (v *visit) waitFor(closed <-chan struct{}) error {
 	case <-v.ctx.Done():
 		return context.Cause(v.ctx)
 	}
-}
-
-// awaitOtherModels holds back a call that would load its model while another model is loaded for a prompt that is yet to be sent.
-// The engine could evict that model in between, and would have to load it twice. If prepares is set, this call then holds back
-// the calls for other models in the same way.
-func (v *visit) awaitOtherModels(prepares bool) error {
-	for loaded := false; v.sent == nil; {
-		sent := v.nextOtherModel(prepares, loaded)
-		if sent == nil {
-			break
-		}
-		v.refresh()
-		_, loaded = v.to.RunnerOf(v.Request.Key())
-		if loaded {
-			continue
-		}
-		if err := v.waitFor(sent); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// nextOtherModel returns the channel of a call for another model that this call may have to wait for, or nil if it can go on. In
-// that case, and if prepares is set, it enters the call into Engines.preparing.
-func (v *visit) nextOtherModel(prepares, loaded bool) <-chan struct{} {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	for sent, r := range v.e.preparing {
-		if r != v.model.runner && !loaded {
-			return sent
-		}
-	}
-	if prepares {
-		v.sent = make(chan struct{})
-		v.e.preparing[v.sent] = v.model.runner
-	}
-	return nil
-}
-
-// sendPrompt sends the call itself, and lets the calls go on that have waited for it.
-func (v *visit) sendPrompt(out *http.Request) (*http.Response, error) {
-	if v.model != nil && !v.unloads() {
-		if err := v.awaitOtherModels(false); err != nil {
-			return nil, err
-		}
-		v.releaseOthers(arrivesWithin)
-	}
-	return v.roundTrip(out)
-}
-
-// releaseOthers lets the calls for the same model go on at once, and those for other models after a time.
-func (v *visit) releaseOthers(after time.Duration) {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	if v.model.reloader == v {
-		v.model.reloader = nil
-		v.model.notify()
-	}
-	v.releaseOtherModels(after)
-}
-
-// releaseOtherModels lets the calls that wait for this one in awaitOtherModels go on, after a delay. The caller holds the lock.
-func (v *visit) releaseOtherModels(after time.Duration) {
-	e := v.e
-	sent := v.sent
-	if sent == nil {
-		return
-	}
-	v.sent = nil
-	time.AfterFunc(after, func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		delete(e.preparing, sent)
-		close(sent)
-	})
 }

@@ -24,7 +24,7 @@ func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duratio
 	loaded, _ := e.main().LoadedModel(cluster.CanonicalModel(model))
 	c := e.beginCall(e.main(), cluster.CanonicalModel(model), true, keepAlive != 0)
 	defer e.endCall(c, false)
-	return e.load(ctx, model, loaded.ContextLength, keepAlive)
+	return e.load(ctx, model, loaded.ContextLength, keepAlive, nil)
 }
 
 // Unload has the main engine unload a model.
@@ -38,16 +38,21 @@ func (e *Engines) Reload(ctx context.Context, l cluster.Loaded) error {
 	if err := e.Unload(ctx, l.Name); err != nil {
 		return err
 	}
-	return e.load(ctx, l.Name, l.ContextLength, keepAlive)
+	return e.load(ctx, l.Name, l.ContextLength, keepAlive, nil)
 }
 
 func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main() }
 
-func (e *Engines) load(ctx context.Context, model string, tokens int, keepAlive time.Duration) error {
+// load loads a model with a window of so many tokens, or with its default if that is 0. options may be nil.
+func (e *Engines) load(ctx context.Context, model string, tokens int, keepAlive time.Duration, options rawjson.Value) error {
 	fields := keepAliveField(keepAlive)
-	if held, _ := e.main().Model(cluster.CanonicalModel(model)); tokens != held.Context {
-		fields = append(fields, optionsField(nil, tokens)...)
+	held, _ := e.main().Model(cluster.CanonicalModel(model))
+	if tokens != 0 && tokens != held.Context {
+		fields = append(fields, optionsField(options, tokens)...)
+	} else if options != nil {
+		fields = append(fields, field("options", string(options)))
 	}
+
 	err := e.sendOwn(ctx, dialect.GenerateRoute, model, fields...)
 	if err != nil && ctx.Err() == nil { // a model for embeddings does not generate
 		err = e.sendOwn(ctx, dialect.EmbedRoute, model, append(fields, field("input", "[]"))...)

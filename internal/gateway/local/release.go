@@ -107,7 +107,7 @@ func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster
 	if reloads {
 		return nil
 	}
-	if err := e.load(ctx, l.Name, l.ContextLength, 0); err != nil {
+	if err := e.load(ctx, l.Name, l.ContextLength, 0, nil); err != nil {
 		return err
 	}
 	periodic.Sleep(ctx, idleLag)

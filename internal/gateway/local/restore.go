@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -22,6 +23,7 @@ const (
 type loss struct {
 	cluster.Loaded
 	key         string
+	options     rawjson.Value // see optionsOf
 	keepAlive   time.Duration
 	isRemainder bool // keepAlive is only what was left when the node started, and may be the rest of the server's default
 	wasBusy     bool
@@ -45,10 +47,25 @@ func (e *Engines) lossOf(t cluster.Target, l cluster.Loaded, kind lossKind) loss
 		Loaded:      l,
 		key:         keyIn(t, l),
 		kind:        kind,
+		options:     e.optionsOf(t, l),
 		wasOurs:     !e.claimOf(keyIn(t, l)).isOwners(now),
 		keepAlive:   e.ownKeepAlive(t, l, now),
 		isRemainder: e.lastUse(t, l, now).loadedAtStart,
 	}
+}
+
+// optionsOf returns the options, apart from num_ctx, with which a loaded model would be loaded as it is now. The caller holds the lock.
+func (e *Engines) optionsOf(t cluster.Target, l cluster.Loaded) rawjson.Value {
+	if r := e.runners[keyIn(t, l)]; r != nil && r.askedOptions != nil {
+		return r.askedOptions
+	}
+
+	// Of a direct request's options, /api/ps shows only this one.
+	keptOffGPU := t.Machine().Accelerated() && l.Size > 0 && l.VRAM == 0
+	if keptOffGPU {
+		return rawjson.Value(`{"num_gpu":0}`)
+	}
+	return nil
 }
 
 // capacity is what is known about the number of models that the engine keeps loaded, OLLAMA_MAX_LOADED_MODELS. 0 means unknown.
@@ -220,7 +237,7 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	switch {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
 		e.deps.Log.Info("restoring a model's keep-alive, which a direct request has reset with its context window", "model", l.Name)
-		return e.load(ctx, l.Name, l.ContextLength, l.keepAlive)
+		return e.load(ctx, l.Name, l.ContextLength, l.keepAlive, nil)
 	case l.kind == lostToOther && !loaded && !endangersPin:
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToOwn && !loaded && mayShrink:
@@ -233,7 +250,7 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 func (e *Engines) loadAgain(ctx context.Context, l loss, tokens int) error {
 	c := e.beginCall(e.main(), cluster.CanonicalModel(l.Name), l.wasOurs, l.keepAlive != 0)
 	defer e.endCall(c, false)
-	return e.load(ctx, l.Name, tokens, l.keepAlive)
+	return e.load(ctx, l.Name, tokens, l.keepAlive, l.options)
 }
 
 // hasGrownModel reports whether a loaded model has a window that the node has grown. The caller holds the lock.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -16,10 +17,12 @@ const viewLag = 2 * time.Second
 // under the name that has loaded it. Engines.mu guards it.
 type runner struct {
 	window.Runner
-	key      string
-	options  uint64 // a hash of the last request's options and its model's; see cluster.Request.Runner
-	usedAt   time.Time
-	defaults map[int]*defaultWindow // by Model.OwnContext
+	key                  string
+	options              uint64 // a hash of the last request's options and its model's; see cluster.Request.Runner
+	optionsWithoutNumGPU uint64
+	askedOptions         rawjson.Value // the request's part of those options, as a JSON object; nil if it had none
+	usedAt               time.Time
+	defaults             map[int]*defaultWindow // by Model.OwnContext
 
 	loads          int       // the requests that load the model and have no response yet
 	loadedAt       time.Time // when a request last loaded or unloaded it; see isChanging
@@ -32,10 +35,11 @@ type runner struct {
 	displacedUntil time.Time     // the expiry that it had, if a grown window may have evicted it
 	directReloads  directReloads
 
-	open       int           // the calls between decide and closeRound
-	dependents int           // the running responses that need the loaded window, which keep it from shrinking
-	reloader   *visit        // the call that is changing the window, or nil; later calls wait for it
-	changed    chan struct{} // closed when a round ends or the reloader is done; nil if nobody waits
+	// See order.go.
+	inside   []*visit      // the calls that use the runner, from decide until their round or their response is over
+	waiting  []*visit      // the calls that need another runner, the oldest first
+	reloader *visit        // the call that is changing the window, or nil; all other calls wait for it
+	changed  chan struct{} // closed when one of these three loses a call; nil if nobody waits
 }
 
 // keyOf identifies a model's runner: by its weights, or by its manifest if the engine does not name them.
@@ -62,15 +66,16 @@ func loadedIn(t cluster.Target, key string) (cluster.Loaded, bool) {
 
 func (r *runner) loadedIn(t cluster.Target) (cluster.Loaded, bool) { return loadedIn(t, r.key) }
 
-// useOptions records a request's options. If they differ from the last ones, the engine reloads the model, and its layers may be
+func (r *runner) hasCalls() bool { return len(r.inside)+len(r.waiting) > 0 }
+
+// useOptions records a request's options, which differ from the last ones. The engine reloads the model, and its layers may be
 // divided differently between GPU and CPU. So what has fitted or missed so far no longer counts.
-func (r *runner) useOptions(options uint64) {
-	if options != r.options {
-		r.options = options
-		r.Loaded = 0
-		r.unload(time.Now())
-		r.forgetSamples()
-	}
+func (r *runner) useOptions(hash, numGPU uint64, asked rawjson.Value) {
+	r.options = hash
+	r.optionsWithoutNumGPU = hash - numGPU
+	r.askedOptions = asked
+	r.unload(time.Now())
+	r.forgetSamples()
 }
 
 // forgetSamples drops all samples except those of windows that have evicted a model or crashed the engine.
@@ -80,7 +85,7 @@ func (r *runner) forgetSamples() {
 
 // unload records that a request unloads the model. It forgets the misses, because those windows may fit at the next load.
 func (r *runner) unload(now time.Time) {
-	if r.open == 0 { // otherwise a call that is on its way may load it again
+	if len(r.inside) == 0 { // otherwise a call that is on its way may load it again
 		r.Loaded = 0
 	}
 	r.grown = 0

@@ -56,5 +56,6 @@ func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model, now
 	}
 	if loaded.Digest == held.Digest {
 		m.options = held.OwnOptions
+		m.optionsWithoutNumGPU = held.OwnOptions
 	}
 }

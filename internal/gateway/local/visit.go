@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -28,7 +29,10 @@ type visit struct {
 	model            *model
 	held             cluster.Model
 	need             window.Need
-	isDependent      bool          // the call is counted in runner.dependents
+	number           int           // of the call, in the order of arrival
+	sawIdle          bool          // no direct request was running when the call last looked; see awaitIdle
+	yieldsUntil      time.Time     // until then, later calls may overtake the call while it waits for a direct request
+	needsWindow      bool          // the response needs the loaded window, which keeps that from shrinking
 	sent             chan struct{} // the call's key in Engines.preparing, or nil
 	loads            int           // how often the call has loaded the model before its prompt
 	keepAlive        time.Duration // the keep-alive that a reload would lose; negative means for ever
@@ -77,6 +81,7 @@ func (v *visit) run() (*http.Response, error) {
 		if !errors.Is(err, errAgain) || round == maxRounds {
 			return resp, err
 		}
+		v.leaveRunner()
 	}
 }
 
@@ -91,6 +96,8 @@ func (v *visit) begin() bool {
 	}
 	v.held, _ = v.to.Model(r.Key())
 	v.model = v.e.modelOf(v.held)
+	v.e.arrivals++
+	v.number = v.e.arrivals
 	if v.unloads() {
 		v.model.unload(time.Now())
 		return false
@@ -137,7 +144,6 @@ func (v *visit) freedom() window.Freedom {
 
 // carryOut takes the next step of a plan.
 func (v *visit) carryOut(plan window.Plan) (*http.Response, error) {
-	defer v.closeRound()
 	if plan.Refuse {
 		return v.refusal(), nil
 	}
@@ -278,9 +284,8 @@ func (v *visit) end() {
 	if v.leave != nil {
 		v.leave()
 	}
-	if v.isDependent {
+	if v.needsWindow {
 		v.e.mu.Lock()
-		v.model.dependents--
 		v.model.NeededAt = time.Now()
 		v.e.mu.Unlock()
 	}
@@ -288,11 +293,15 @@ func (v *visit) end() {
 	if v.model != nil && engineUnloadsModel && !v.unloads() {
 		v.updateTarget()
 		v.e.mu.Lock()
-		if v.model.open == 0 {
+		isLast := !slices.ContainsFunc(v.model.inside, func(other *visit) bool { return other != v })
+		if isLast {
 			v.model.markGone(time.Now())
 		}
 		v.e.noteNewcomer(v.to, v.model.key) // it may have come and gone without appearing in /api/ps
 		v.e.mu.Unlock()
+	}
+	if v.model != nil {
+		v.leaveRunner()
 	}
 	v.noteCount()
 	if v.report.Fit.Refused > 0 && v.losses != nil {

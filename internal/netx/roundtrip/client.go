@@ -26,6 +26,8 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
 	"strconv"
 	"sync"
 	"time"
@@ -174,12 +176,19 @@ func (c *connection) roundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// response reads the header of the final response, and skips informational ones (1xx).
+// response reads the header of the final response, and passes informational ones (1xx) to the request's httptrace.ClientTrace.
 func (c *connection) response(r *http.Request) (*http.Response, error) {
 	for range maxInformational {
 		resp, err := http.ReadResponse(c.reader, r)
 		if err != nil || resp.StatusCode >= 200 {
 			return resp, err
+		}
+		trace := httptrace.ContextClientTrace(r.Context())
+		if trace == nil || trace.Got1xxResponse == nil {
+			continue
+		}
+		if err := trace.Got1xxResponse(resp.StatusCode, textproto.MIMEHeader(resp.Header)); err != nil {
+			return nil, err
 		}
 	}
 	return nil, errors.New("too many informational responses")

@@ -1,0 +1,84 @@
+package local
+
+import (
+	"net/http"
+	"time"
+)
+
+// A load and its prompt are two requests. A call that would load another model must not get between them.
+
+// arrivesWithin is the time that a prompt takes from here to the engine's scheduler.
+const arrivesWithin = 250 * time.Millisecond
+
+// awaitOtherModels holds back a call that would load its model while another model is loaded for a prompt that is yet to be sent.
+// The engine could evict that model in between, and would have to load it twice. If prepares is set, this call then holds back
+// the calls for other models in the same way.
+func (v *visit) awaitOtherModels(prepares bool) error {
+	for loaded := false; v.sent == nil; {
+		sent := v.nextOtherModel(prepares, loaded)
+		if sent == nil {
+			break
+		}
+		v.refresh()
+		_, loaded = v.to.RunnerOf(v.Request.Key())
+		if loaded {
+			continue
+		}
+		if err := v.waitFor(sent); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nextOtherModel returns the channel of a call for another model that this call may have to wait for, or nil if it can go on. In
+// that case, and if prepares is set, it enters the call into Engines.preparing.
+func (v *visit) nextOtherModel(prepares, loaded bool) <-chan struct{} {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	for sent, r := range v.e.preparing {
+		if r != v.model.runner && !loaded {
+			return sent
+		}
+	}
+	if prepares {
+		v.sent = make(chan struct{})
+		v.e.preparing[v.sent] = v.model.runner
+	}
+	return nil
+}
+
+// sendPrompt sends the call itself, and lets the calls go on that have waited for it.
+func (v *visit) sendPrompt(out *http.Request) (*http.Response, error) {
+	if v.model != nil && !v.unloads() {
+		if err := v.awaitOtherModels(false); err != nil {
+			return nil, err
+		}
+		v.releaseOthers(arrivesWithin)
+	}
+	return v.roundTrip(out)
+}
+
+// releaseOthers lets the calls for the same model go on at once, and those for other models after a time.
+func (v *visit) releaseOthers(after time.Duration) {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	v.stopReloading()
+	v.releaseOtherModels(after)
+}
+
+// releaseOtherModels lets the calls that wait for this one in awaitOtherModels go on, after a delay. The caller holds the lock.
+func (v *visit) releaseOtherModels(after time.Duration) {
+	e := v.e
+	sent := v.sent
+	if sent == nil {
+		return
+	}
+	v.sent = nil
+	time.AfterFunc(after, func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.preparing, sent)
+		close(sent)
+	})
+}
