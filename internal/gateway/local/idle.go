@@ -22,18 +22,32 @@ const (
 )
 
 // awaitIdle comes before a reload that only the node wants, when none of its own calls uses the runner. It waits until Ollama too
-// counts the model as idle. Only then does /api/ps show the keep-alive that the reload must carry over. The caller holds the lock,
-// which is released meanwhile.
+// counts the model as idle. The caller holds the lock, which is released meanwhile.
 func (v *visit) awaitIdle() error {
 	tokens := v.presentWindow()
 	v.sawIdle = true
 	v.e.mu.Unlock()
 	defer v.e.mu.Lock()
 
+	// Until then, /api/ps does not show a keep-alive that those calls have set, and the reload would lose it.
+	began := time.Now()
+	if v.hasWaited {
+		periodic.Sleep(v.ctx, idleLag)
+	}
+	if v.e.deps.HasOtherClients(v.ctx) {
+		v.awaitDirectResponses(tokens)
+	}
+	v.report.Fit.Loading += time.Since(began)
+	return context.Cause(v.ctx)
+}
+
+// awaitDirectResponses returns when the model, which is loaded with a window of so many tokens, is idle or gone. It gives up after
+// LoadTimeout, because a server that imitates Ollama may never move an expiry.
+func (v *visit) awaitDirectResponses(tokens int) {
 	began := time.Now()
 	before := v.expiry(tokens)
 	if before.IsZero() {
-		return context.Cause(v.ctx)
+		return
 	}
 
 	// A model that is about to expire gets no call, because that might load it again. It is gone as soon as it is idle.
@@ -42,23 +56,15 @@ func (v *visit) awaitIdle() error {
 		_, _, _ = v.ask(v.loading(window.Plan{Tokens: tokens, NumCtx: tokens}), maxError) // after an error, the model is gone
 	}
 
-	isResponding := false
 	for pause := clockTick; !v.hasBecomeIdle(tokens, before); pause = min(2*pause, idleLookEvery) {
-		if pause >= idleLag && !isResponding {
-			// A server that imitates Ollama may never move an expiry.
-			isResponding = v.e.deps.HasOtherClients(v.ctx)
-			if !isResponding {
-				break
-			}
+		if pause >= idleLag {
 			v.yieldToLaterCalls()
 		}
 		slept := periodic.Sleep(v.ctx, pause)
 		if !slept || time.Since(began) > LoadTimeout {
-			break
+			return
 		}
 	}
-	v.report.Fit.Loading += time.Since(began)
-	return context.Cause(v.ctx)
 }
 
 // hasBecomeIdle reports whether the model has a new expiry, or is gone.

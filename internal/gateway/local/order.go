@@ -181,6 +181,7 @@ func (v *visit) awaitChange(reloads bool) error {
 	m := v.model
 	v.standAside()
 	v.sawIdle = false
+	v.hasWaited = true
 	if m.changed == nil {
 		m.changed = make(chan struct{})
 	}

@@ -30,6 +30,7 @@ type visit struct {
 	held             cluster.Model
 	need             window.Need
 	number           int           // of the call, in the order of arrival
+	hasWaited        bool          // for other calls of the node
 	sawIdle          bool          // no direct request was running when the call last looked; see awaitIdle
 	yieldsUntil      time.Time     // until then, later calls may overtake the call while it waits for a direct request
 	needsWindow      bool          // the response needs the loaded window, which keeps that from shrinking
