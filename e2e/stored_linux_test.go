@@ -92,6 +92,9 @@ func (r *room) checkState(facts storedFacts) {
 		if s.LeastFormat != facts.LeastFormat {
 			r.t.Errorf("the State admits nodes of format %d, want %d", s.LeastFormat, facts.LeastFormat)
 		}
+		for _, lost := range lacking("", gjson.ParseBytes(facts.Consents), gjson.ParseBytes(consentsIn(r.t, s))) {
+			r.t.Errorf("the confirmations of an update: %s", lost)
+		}
 	})
 }
 
@@ -156,7 +159,7 @@ func (r *room) checkBackup() {
 			return gjson.Get(r.must("cat", "/mnt/"+node+".json"), content)
 		})
 	}
-	r.at("studio", "rm pinned") // the last of the three models
+	r.at("studio", "rm pinned") // like shared, it can only come back from the backup
 	r.unsetClusterSettings()
 	restore("studio", "{models,machines,settings}")
 	r.start("gone") // founds a new cluster, because users who were removed do not come back to the same one

@@ -25,6 +25,8 @@ type storedFacts struct {
 	// LeastFormat is that of the State. Engines says that studio has added engines.
 	LeastFormat int  `json:"least_format,omitempty"`
 	Engines     bool `json:"engines,omitempty"`
+	// Consents are the confirmations of updates in the State.
+	Consents json.RawMessage `json:"consents,omitempty"`
 }
 
 // lasting has the parts of each command's output that a restart must not change.
@@ -65,7 +67,7 @@ history: {age: 18250d}
 func TestRecordWhatIsStored(t *testing.T) {
 	release := toRecord(t)
 	registry := registrytest.New(t.TempDir())
-	for _, model := range []string{"shared", "pinned", "personal", "deleted"} {
+	for _, model := range []string{"shared", "pinned", "personal", "deleted", "updated"} {
 		if _, err := registry.Add(model, []byte("the weights of "+model), []byte(`{"model_format":"gguf"}`)); err != nil {
 			t.Fatal(err)
 		}
@@ -76,6 +78,7 @@ func TestRecordWhatIsStored(t *testing.T) {
 	facts := storedFacts{Shown: map[string]json.RawMessage{}}
 	r.addMachines(&facts)
 	r.addModels()
+	r.addUpdatedModel(registry)
 	r.addUsers(&facts)
 	r.addEngines(&facts)
 	r.addClusterSettings()
@@ -86,7 +89,13 @@ func TestRecordWhatIsStored(t *testing.T) {
 	}
 	facts.At = time.Now().UTC()
 	r.stop()
-	r.readState(func(s *cluster.State) { facts.LeastFormat = s.LeastFormat })
+	r.readState(func(s *cluster.State) {
+		facts.LeastFormat = s.LeastFormat
+		facts.Consents = consentsIn(t, s)
+	})
+	if string(facts.Consents) == "null" {
+		t.Fatal("the State has no confirmation, want that of the model updated")
+	}
 
 	// The archive keeps the exact time of each file. The cluster knows its own replicas by that.
 	r.must(append(strings.Fields("tar -C /mnt --format=posix --numeric-owner -czf /mnt/data.tar.gz"), roomNodes...)...)
@@ -138,6 +147,34 @@ func (r *room) addModels() {
 	r.until("studio lists the models", func() bool {
 		return r.shows("studio", "models", "models.#.replicas.#.node|@ugly").Raw == `[["tower"],["studio"],["studio","tower"]]`
 	})
+}
+
+// addUpdatedModel confirms an update that replaces a user's replica. That needs State format 12.
+func (r *room) addUpdatedModel(registry *registrytest.Registry) {
+	const replicas = `models.#(name=="updated:latest").replicas`
+	r.must("curl", "-sf", "http://"+roomAPI("tower")+"/api/pull", "-d", `{"model":"updated"}`)
+	r.at("tower", "place updated --nodes tower")
+	r.until("studio lists the user's replica", func() bool { return r.shows("studio", "models", replicas+".#").Int() == 1 })
+	old := r.shows("studio", "models", replicas+".0.digest").Str
+
+	if _, err := registry.Add("updated", []byte("newer weights"), []byte(`{"model_format":"gguf"}`)); err != nil {
+		r.t.Fatal(err)
+	}
+	r.at("studio", "update updated --yes")
+	r.until("tower has the only replica, in the new version", func() bool {
+		now := r.shows("studio", "models", replicas).Array()
+		return len(now) == 1 && now[0].Get("node").Str == "tower" && now[0].Get("digest").Str != old
+	})
+}
+
+// consentsIn returns the confirmations of the model updated, as JSON.
+func consentsIn(t *testing.T, s *cluster.State) json.RawMessage {
+	t.Helper()
+	consents, err := json.Marshal(s.Models["updated:latest"].Replaces)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return consents
 }
 
 // addClusterSettings sets a number, an entry of a map, and a value for one node. That needs State format 11 and backup format 3.

@@ -102,8 +102,11 @@ func (s surface) addJSONOutput(t *testing.T, name string, command []string, help
 	if strings.Contains(help, name+" MODEL") {
 		args = append(args, "m")
 	}
-	if text, code := run(t, args...); code == 0 && gjson.Valid(text) {
-		s.add("output of %s --json is the response of %s", name, gjson.Get(text, "route"))
+
+	// A command that composes its own output, such as update, prints no route.
+	text, code := run(t, args...)
+	if route := gjson.Get(text, "route"); code == 0 && gjson.Valid(text) && route.Exists() {
+		s.add("output of %s --json is the response of %s", name, route)
 	}
 }
 
