@@ -223,11 +223,12 @@ func requestsFor(who cluster.Caller, list []api.Request) []api.Request {
 	return each(allowed(who, list, func(r api.Request) string { return r.Model }), func(r api.Request) api.Request {
 		if !sentBy(who, r) {
 			r.Timings = nil
+			r.Restored = nil
 		}
 		return api.Request{
 			ID: r.ID, Path: r.Path, Model: r.Model, Caller: r.Caller, EntryNode: r.EntryNode,
 			State: r.State, Place: r.Place, Node: r.Node, Engine: r.Engine,
-			Truncated: r.Truncated, Fallback: r.Fallback,
+			Context: r.Context, Truncated: r.Truncated, Fallback: r.Fallback, Restored: r.Restored,
 			Why:      r.Why, // from cluster.Choice, which knows no models
 			Priority: r.Priority, Since: r.Since, Deadline: r.Deadline, Pieces: r.Pieces, Resumes: r.Resumes, Resumed: r.Resumed,
 			Pauses: r.Pauses, FailedNode: r.FailedNode, Error: instead(r.Error, reasonHidden),
@@ -302,7 +303,7 @@ func safeHistoryEntry(e api.HistoryEntry) api.HistoryEntry {
 		PromptTokens: e.PromptTokens, OutputTokens: e.OutputTokens, Context: e.Context, Loads: e.Loads, QueueMS: e.QueueMS,
 		LoadMS: e.LoadMS, PromptMS: e.PromptMS, GenerateMS: e.GenerateMS, FirstTokenMS: e.FirstTokenMS, TotalMS: e.TotalMS,
 		EntryNode: e.EntryNode, Engine: e.Engine, Why: e.Why, FailedNode: e.FailedNode, Resumes: e.Resumes,
-		WakeMS: e.WakeMS, CPUPercent: e.CPUPercent, TimedBy: e.TimedBy,
+		Pauses: e.Pauses, WakeMS: e.WakeMS, CPUPercent: e.CPUPercent, TimedBy: e.TimedBy,
 	}
 }
 

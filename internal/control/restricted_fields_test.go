@@ -1,8 +1,13 @@
 package control
 
 import (
+	"reflect"
 	"testing"
+	"time"
 
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -24,6 +29,59 @@ func TestAKeyForSomeModelsSeesThatTheKVCacheIsOn(t *testing.T) {
 		got := nodeFor(ann, &cluster.Node{PromptCache: &cluster.PromptCache{Files: 2, Trouble: trouble}}).PromptCache
 		if got == nil || got.Files != 2 || got.Trouble != want {
 			t.Errorf("with the trouble %q, the cache is %+v", trouble, got)
+		}
+	}
+}
+
+// The records have a value in every field, so a field that is added later must be copied, or be named here as hidden.
+func TestAKeyForSomeModelsSeesEveryFieldOfItsOwnRequests(t *testing.T) {
+	entry, usage, request := complete[api.HistoryEntry](), complete[api.Usage](), complete[api.Request]()
+	request.Caller = ann.User
+	withoutError := request
+	withoutError.Error = reasonHidden
+
+	for name, tc := range map[string]struct{ sent, want any }{
+		"history":  {api.History{Entries: []api.HistoryEntry{entry}}, api.History{Entries: []api.HistoryEntry{entry}}},
+		"usage":    {api.UsageList{Usage: []api.Usage{usage}}, api.UsageList{Usage: []api.Usage{usage}}},
+		"requests": {api.Requests{Requests: []api.Request{request}}, api.Requests{Requests: []api.Request{withoutError}}},
+	} {
+		got, _ := shownTo(ann, tc.sent)
+		if diff := cmp.Diff(tc.want, got); diff != "" {
+			t.Errorf("her %s (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+func TestAKeyForSomeModelsDoesNotSeeHowLongOthersPromptsAre(t *testing.T) {
+	request := complete[api.Request]()
+	request.Caller = "bob"
+
+	got := requestsFor(ann, []api.Request{request})[0]
+	if got.Timings != nil || got.Restored != nil {
+		t.Errorf("bob's request has the timings %+v and the restored prompt %+v, want neither", got.Timings, got.Restored)
+	}
+}
+
+// complete returns a record about ann's model in which no field is zero.
+func complete[T any]() T {
+	record := filled[T]("llama3")
+	fillNumbers(reflect.ValueOf(&record).Elem())
+	return record
+}
+
+func fillNumbers(v reflect.Value) {
+	switch {
+	case v.Type() == reflect.TypeFor[time.Time]():
+		v.Set(reflect.ValueOf(noon))
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	case v.CanInt() || v.CanUint() || v.CanFloat():
+		v.Set(reflect.ValueOf(1).Convert(v.Type()))
+	case v.Kind() == reflect.Pointer:
+		fillNumbers(v.Elem())
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			fillNumbers(v.Field(i))
 		}
 	}
 }
