@@ -9,6 +9,7 @@
 # Each lock file e2e/field/packages/NAME.txt becomes a Python environment .cache/field/NAME, and e2e/field/agents becomes
 # .cache/field/agents. The tests run with an empty environment, in a network that has only loopback.
 # The script needs Linux, Python 3.11 or 3.12, Node 20, and a network only the first time. It does not need root.
+# Home Assistant also needs a C++ compiler, and micromamba for its own Python. Without them, its test is skipped.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -19,6 +20,8 @@ packages=e2e/field/packages
 agents=e2e/field/agents
 uv_version=0.13.15
 python=${PYTHON:-python3}
+home_python=3.14.8 # Home Assistant's, from conda-forge
+home_sources=pymicro-vad,pyric,pyspeex-noise,pyturbojpeg # Home Assistant's packages that have no wheels
 with_kubernetes=${WITH_KUBERNETES:-../shared/tools/with-kubernetes}
 
 # In namespaces for users, network and processes. When the first process ends, the system ends all others.
@@ -56,8 +59,14 @@ install_all() {
 	part uv install_uv uv/bin/uv "$uv_version"
 	for source in "$packages"/*.in; do
 		name=$(basename "$source" .in)
+		[[ $name != homeassistant ]] || continue
 		part "$name" install_packages "$name/bin/python" "$("$python" --version && echo "$into" && cat "$packages/$name.txt")"
 	done
+	if command -v micromamba >/dev/null && command -v c++ >/dev/null; then
+		part homeassistant install_home_assistant homeassistant/bin/hass "$home_python $home_sources $into $(cat "$packages/homeassistant.txt")"
+	else
+		say "Home Assistant needs micromamba and a C++ compiler on the PATH: its test will be skipped"
+	fi
 	part agents install_agents agents/node_modules/.bin/codex "$(cat "$agents/package-lock.json")"
 }
 
@@ -76,6 +85,19 @@ install_packages() {
 	version=$(paste -sd ' ' "$packages/$name.in")
 }
 
+# install_home_assistant is install_packages with a newer Python. Only the packages in $home_sources run code while they are installed.
+install_home_assistant() {
+	local environment=$into/homeassistant lock=$packages/homeassistant.txt
+	say "installing Python $home_python and $lock"
+	rm -rf "$environment"
+	micromamba create --quiet --yes --root-prefix "$work/mamba" --prefix "$environment" --override-channels --channel conda-forge \
+		"python=$home_python" || fail "Python $home_python was not installed (above)"
+
+	uv pip install --python "$environment/bin/python" --no-deps --only-binary :all: --no-binary "$home_sources" -r "$lock" ||
+		fail "Home Assistant was not installed (above)"
+	version="$(grep ^homeassistant= "$lock") on Python $home_python"
+}
+
 # install_agents installs exactly the packages of npm's lock file. Its .npmrc keeps them from running code while they are installed.
 install_agents() {
 	say "installing $agents/package-lock.json"
@@ -87,13 +109,14 @@ install_agents() {
 }
 
 lock() {
-	local source unused
+	local source unused oldest
 	begin_parts
 	part uv install_uv uv/bin/uv "$uv_version"
 	for source in "$packages"/*.in; do
-		unused=()
+		unused=() oldest=3.11
 		[[ $source != */webui.in ]] || unused=(--excludes "$packages/unused.txt")
-		uv pip compile "$source" "${unused[@]}" --python-version 3.11 --no-header --no-annotate -o "${source%.in}.txt"
+		[[ $source != */homeassistant.in ]] || oldest=$home_python
+		uv pip compile "$source" "${unused[@]}" --python-version "$oldest" --no-header --no-annotate -o "${source%.in}.txt"
 	done
 	(cd "$agents" && npm install --package-lock-only)
 }
