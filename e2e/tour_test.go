@@ -35,6 +35,7 @@ func TestTheGuidesWithoutAService(t *testing.T) {
 	p.follow(steps(t, "clients.md", "Connect clients and coding agents", "Use the ollama command"))
 	const generate = `curl http://mini:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Tell me a story."}'`
 	h.losesTheGeneratingNode(h.machines["phone"], fmt.Sprintf(generate, p.key))
+	p.follow(steps(t, "clients.md", "Home Assistant"))
 	p.follow(steps(t, "models.md", "Split a large model across machines"))
 }
 
