@@ -14,8 +14,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-// chatOf returns a request whose response takes so many seconds on an engine with withFourSlots.
-func chatOf(seconds int) string {
+// chatLasting returns a request whose response takes so many seconds on an engine with withFourSlots.
+func chatLasting(seconds int) string {
 	return fmt.Sprintf(`{"model":"m","messages":[{"role":"user","content":"Hello"}],"options":{"num_predict":%d}}`, seconds)
 }
 
@@ -23,7 +23,7 @@ func withFourSlots(s *clustertest.Setup) {
 	truncating(s)
 	s.Engine.Slots = 4
 	s.Engine.Length = 1000
-	s.Engine.Gap = time.Second
+	s.Engine.TokenGap = time.Second
 }
 
 // A log has far more tokens than its length suggests, so only the engine's node finds out that the window must grow.
@@ -34,12 +34,12 @@ func longPromptOf(text string) string {
 }
 
 // forEachEntryNode runs a test on the engine's own node, and on another one. The model is loaded.
-func forEachEntryNode(t *testing.T, test func(t *testing.T, entry, pc *clustertest.Node), setups ...func(*clustertest.Setup)) {
+func forEachEntryNode(t *testing.T, test func(t *testing.T, entry, pc *clustertest.Node), setups ...clustertest.Option) {
 	for index, name := range []string{"the engine's node", "another node"} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				nodes := c.Start(2, append(setups, withFourSlots, clustertest.Only("b", clustertest.Models("other")))...)
-				expect(t, 200, nodes[index].Ask("POST", "/api/chat", chatOf(1)))
+				expect(t, 200, nodes[index].Ask("POST", "/api/chat", chatLasting(1)))
 				time.Sleep(news)
 				test(t, nodes[index], nodes[0])
 			})
@@ -52,13 +52,13 @@ func TestQuestionsGoOnWhileALargerWindowWaitsForAResponse(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forEachEntryNode(t, func(t *testing.T, entry, pc *clustertest.Node) {
 				var clients sync.WaitGroup
-				clients.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", chatOf(120))) })
+				clients.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", chatLasting(120))) })
 				time.Sleep(2 * time.Second)
 				clients.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", longPromptOf(text))) })
 
 				for range 10 {
 					time.Sleep(8 * time.Second)
-					if took := expect(t, 200, entry.Ask("POST", "/api/chat", chatOf(1))).Took; took > 3*time.Second {
+					if took := expect(t, 200, entry.Ask("POST", "/api/chat", chatLasting(1))).Took; took > 3*time.Second {
 						t.Errorf("a question of one second has taken %v, want at most 3s", took)
 					}
 				}
@@ -80,7 +80,7 @@ func TestResponsesThatAlwaysOverlapDoNotStarveALargerWindow(t *testing.T) {
 		for range 2 {
 			clients.Go(func() {
 				for busy.Err() == nil {
-					entry.AskContext(busy, "POST", "/api/chat", chatOf(20))
+					entry.AskContext(busy, "POST", "/api/chat", chatLasting(20))
 				}
 			})
 			time.Sleep(10 * time.Second)
@@ -107,7 +107,7 @@ func TestALargerWindowWhoseClientGivesUpNeverReachesOllama(t *testing.T) {
 
 	forEachEntryNode(t, func(t *testing.T, entry, _ *clustertest.Node) {
 		var chat sync.WaitGroup
-		chat.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", chatOf(120))) })
+		chat.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", chatLasting(120))) })
 		time.Sleep(2 * time.Second)
 		impatient, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
