@@ -21,6 +21,12 @@ const (
 	pauseTries = 3
 )
 
+// More ways to break rule 7.
+const (
+	startedOver    = "7 (the job starts over)"
+	otherDurations = "7 (durations)"
+)
+
 // jobsPlayed and jobsPaused count the background jobs of all days.
 var jobsPlayed, jobsPaused atomic.Int32
 
@@ -29,10 +35,89 @@ type backgroundJob struct {
 	job, asker     *client
 	number, tokens int
 	style          style
+
+	inThinking bool // the question comes while the model thinks
+	hasPicture bool
+	hasContext bool
+}
+
+// backgroundJob draws a job like those of Karakeep, Home Assistant, paperless-ngx and Frigate. It has no tools, which would rule out a pause.
+func (w writer) backgroundJob(number int) backgroundJob {
+	ollamaRoutes := []string{chatRoute, generateRoute}
+	routes := slices.Concat(chatRoutes, ollamaRoutes, []string{generateRoute, completionsRoute})
+	job := &client{
+		name: "a background job", route: oneOf(w.dice, routes...), model: oneOf(w.dice, w.models[:2]...),
+		system: w.chance(0.6), stream: w.chance(0.6),
+		limit: w.maybe(0.3, 4096), temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
+	}
+	asker := &client{name: "a question", route: oneOf(w.dice, routes...), model: job.model, stream: w.chance(0.5)}
+	b := backgroundJob{job: job, asker: asker, number: number, style: oneOf(w.dice, styles...), tokens: oneOf(w.dice, 10, 200, 1000)}
+
+	if slices.Contains(ollamaRoutes, job.route) {
+		job.format = w.maybe(0.5, schema, schema, "json")
+		job.numCtx = w.maybe(0.3, 2048, 8192)
+	}
+	if job.numCtx != nil { // another window would reload the model
+		asker.route = oneOf(w.dice, ollamaRoutes...)
+		asker.numCtx = job.numCtx
+	}
+	if w.setup.ollama == oldOllama && b.thinks() { // it fails by itself with a format and thinking
+		job.format = nil
+	}
+
+	// The prompt that a Jinja template renders for a chat does not show where its pictures are, so nobody can continue it.
+	showsPictures := job.route == generateRoute || (job.route != completionsRoute && job.model != jinja)
+	b.hasPicture = w.chance(0.4) && sees(job.model) && showsPictures
+	b.inThinking = w.chance(0.6) && b.thinks()
+	b.hasContext = w.chance(0.4) && job.route == generateRoute
+	return b
+}
+
+// thinks reports whether the job's client gets thinking. The route for completions leaves it out.
+func (b backgroundJob) thinks() bool {
+	return (b.job.model == qwen || b.job.model == gemma) && b.job.route != completionsRoute
 }
 
 func (b backgroundJob) String() string {
-	return fmt.Sprintf("%s with %d tokens of %s meets %s", b.job, b.tokens, b.style.name, b.asker)
+	traits := given(object{
+		"format": when(b.job.format != nil, true), "picture": when(b.hasPicture, true), "context": when(b.hasContext, true),
+		"held in its thinking": when(b.inThinking, true),
+	})
+	return fmt.Sprintf("%s %s with %d tokens of %s meets %s", b.job, encode(traits), b.tokens, b.style.name, b.asker)
+}
+
+// request returns the job's request. Its first words tell the scripted runner what to generate, and where to hold the response.
+func (b backgroundJob) request(p *pen) request {
+	asked := message{role: user, text: "COUNT " + p.text(b.style, b.tokens)}
+	if b.inThinking {
+		asked.text = "PONDER " + asked.text
+	}
+	if b.hasPicture {
+		asked.images = []string{picture(100)}
+	}
+	r := requestOf(b.job, asked)
+
+	if b.job.route == generateRoute {
+		more := given(object{"raw": false, "images": when(b.hasPicture, asked.images), "context": when(b.hasContext, []int{1, 2, 3})})
+		r.body = strings.TrimSuffix(r.body, "}") + "," + strings.TrimPrefix(encode(more), "{")
+	}
+	return r
+}
+
+// piecesBeforeHold returns how many records of the job the node has when the runner holds it.
+func (b backgroundJob) piecesBeforeHold() int64 {
+	const beforeHeldWord, ofThinking, ofOpeningJSON = 3, 5, 6
+	pieces := int64(beforeHeldWord)
+	if b.inThinking {
+		return pieces
+	}
+	if b.thinks() {
+		pieces += ofThinking
+	}
+	if b.job.format != nil {
+		pieces += ofOpeningJSON
+	}
+	return pieces
 }
 
 func (b backgroundJob) play(d *day) {
@@ -49,13 +134,15 @@ func (b backgroundJob) play(d *day) {
 // playOnce checks all rules. It reports whether the job was paused for the question, or has left it a second slot.
 func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
 	p := &pen{step: b.number}
-	job := requestOf(b.job, "COUNT "+p.text(b.style, b.tokens))
-	question := requestOf(b.asker, p.text(prose, 1))
+	job := b.request(p)
+	question := requestOf(b.asker, message{role: user, text: p.text(prose, 1)})
 
 	var alone, ours, responseAlone, reply outcome
 	alone.response = job.sendTo(d.alone.url)
 	responseAlone.response = question.sendTo(d.alone.url)
-	ours.response, reply.response, gaveWay = d.interrupt(id, job, question)
+	var heldFor time.Duration
+	ours.response, reply.response, heldFor = d.interrupt(id, job, question, b.piecesBeforeHold())
+	gaveWay = heldFor < questionWait
 	if d.isSpoiled() {
 		d.t.SkipNow()
 	}
@@ -79,44 +166,44 @@ func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
 	d.checkResponse(responseAlone, reply, true)
 	d.checkResponse(alone, ours, true)
 	d.checkContinuation(lastOfJob(alone), lastOfJob(ours))
+	if ours.wasPaused {
+		d.checkWholeResponse(alone, ours, heldFor)
+	}
 	d.checkAfter(job, alone, ours)
 
 	hasOneSlot := d.settings.get("OLLAMA_NUM_PARALLEL") == ""
 	return gaveWay && (ours.wasPaused || !hasOneSlot)
 }
 
-func requestOf(c *client, text string) request {
-	return request{method: http.MethodPost, route: c.route, model: c.model, body: c.body([]message{{role: user, text: text}})}
+func requestOf(c *client, asked message) request {
+	return request{method: http.MethodPost, route: c.route, model: c.model, body: c.body([]message{asked})}
 }
 
 func (r request) sendTo(url string, header ...string) response {
 	return call(r.method, url+r.route, r.body, header...)
 }
 
-// interrupt has the runner hold a job in the middle of its text, and asks the question. inTime says that its response came meanwhile.
-func (d *day) interrupt(id string, job, question request) (result, reply response, inTime bool) {
+// interrupt has the runner hold a job after so many records, and asks the question. The job is held until the question has its response,
+// but at most for questionWait.
+func (d *day) interrupt(id string, job, question request, pieces int64) (result, reply response, heldFor time.Duration) {
 	results, responses := make(chan response, 1), make(chan response, 1)
 	writeFile(d.t, d.behind.holdFile(), "")
-	go func() { results <- job.sendTo(d.entry.url, "X-Priority", "low", "X-Request-Id", id) }()
-	isHeld := func() bool { return d.listed(id).Get("pieces").Int() >= piecesBeforeHold(job) }
+	go func() {
+		results <- job.sendTo(d.entry.url, "X-Priority", "low", "X-Request-Id", id, "User-Agent", "ollama-js/0.6.0")
+	}()
+	isHeld := func() bool { return d.listed(id).Get("pieces").Int() >= pieces }
 	if !within(time.Minute, func() bool { return len(results) > 0 || isHeld() }) {
-		d.t.Fatalf("the job does not reach the middle of its text: %s", d.listed(id))
+		d.t.Fatalf("the job does not reach the middle of its response: %s", d.listed(id))
 	}
 
+	asked := time.Now()
 	go func() { responses <- question.sendTo(d.entry.url) }()
-	inTime = within(questionWait, func() bool { return len(responses) > 0 })
+	within(questionWait, func() bool { return len(responses) > 0 })
+	heldFor = time.Since(asked)
 	if err := os.Remove(d.behind.holdFile()); err != nil {
 		d.t.Fatal(err)
 	}
-	return <-results, <-responses, inTime
-}
-
-func piecesBeforeHold(job request) int64 {
-	const ofText, ofThinking = 3, 3
-	if job.model == qwen && job.route != completionsRoute { // that route leaves the thinking out
-		return ofThinking + ofText
-	}
-	return ofText
+	return <-results, <-responses, heldFor
 }
 
 // listed returns what the entry node says about a running or finished request.
@@ -141,11 +228,35 @@ func (d *day) checkContinuation(alone, ours record) {
 		d.broke(otherPrompt, "%s", contrast(alone.Text, ours.Text))
 		return
 	}
-	// A continuation has only the rest of the limit. It is a raw prompt, so no parser needs special tokens.
+	// A continuation has only the rest of the limit. It may be a raw prompt, for which no parser needs special tokens.
+	mayDiffer := []string{"n_predict", "preserved_tokens"}
+	// A grammar cannot start in the middle of a document.
+	if strings.Contains(ours.Text[len(alone.Text):], "{") {
+		mayDiffer = append(mayDiffer, "grammar", "json_schema", "response_format")
+	}
 	for _, sampling := range []object{alone.Sampling, ours.Sampling} {
-		maps.DeleteFunc(sampling, func(name string, value any) bool {
-			return value == nil || name == "n_predict" || name == "preserved_tokens"
-		})
+		maps.DeleteFunc(sampling, func(name string, value any) bool { return value == nil || slices.Contains(mayDiffer, name) })
 	}
 	d.checkSampling(alone, ours)
+}
+
+// checkWholeResponse checks that a paused job was continued, and that its durations cover all of its parts.
+func (d *day) checkWholeResponse(alone, ours outcome, heldFor time.Duration) {
+	if lastOfJob(ours).Text == lastOfJob(alone).Text {
+		d.broke(startedOver, "the model has finished the job from its first prompt")
+		return
+	}
+
+	lines := strings.Split(strings.TrimSpace(ours.text), "\n")
+	last := gjson.Parse(lines[len(lines)-1])
+	if !last.Get("total_duration").Exists() { // the routes below /v1 have no durations
+		return
+	}
+	if total := time.Duration(last.Get("total_duration").Int()); total < heldFor {
+		d.broke(otherDurations, "total_duration is %v, want at least the %v for which the job was held", total, heldFor)
+	}
+	const ofEachPart = time.Millisecond // as the scripted runner reports it
+	if generating := time.Duration(last.Get("eval_duration").Int()); generating <= ofEachPart {
+		d.broke(otherDurations, "eval_duration is %v, want more than the %v of the last part", generating, ofEachPart)
+	}
 }

@@ -197,18 +197,6 @@ func (w writer) turn(number int, c *client) turn {
 	return t
 }
 
-// backgroundJob draws a job without tools or a format, which would rule out a pause.
-func (w writer) backgroundJob(number int) backgroundJob {
-	routes := append(chatRoutes, generateRoute, completionsRoute)
-	job := &client{
-		name: "a background job", route: oneOf(w.dice, routes...), model: oneOf(w.dice, w.models[:2]...),
-		system: w.chance(0.6), stream: w.chance(0.5),
-		limit: w.maybe(0.3, 4096), temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
-	}
-	asker := &client{name: "a question", route: oneOf(w.dice, routes...), model: job.model, stream: w.chance(0.5)}
-	return backgroundJob{job: job, asker: asker, number: number, style: oneOf(w.dice, styles...), tokens: oneOf(w.dice, 10, 200, 1000)}
-}
-
 // tokens draws the length of what a turn adds: mostly a little, and sometimes more than any window holds.
 func (w writer) tokens() int {
 	most := w.setup.maxWindow

@@ -139,14 +139,14 @@ var (
 	newFields = []string{"timings", "prompt_tokens_details", "cache_read_input_tokens", "description", "strict"}
 	counts    = regexp.MustCompile(`^((prompt|input|total)_tokens|prompt_eval_count|prompt_n|context)$`)
 	// lostByPause are the fields that a paused response may lack.
-	lostByPause  = []string{"context", "timings", "prompt_eval_cached_count", "prompt_tokens_details", "cache_read_input_tokens"}
+	lostByPause  = []string{"timings", "prompt_eval_cached_count", "prompt_tokens_details", "cache_read_input_tokens"}
 	outputCounts = regexp.MustCompile(`^((completion|output|total)_tokens|eval_count)$`)
 )
 
 // checkResponse compares all fields but ids and times. If the models have read different prompts, their counts may differ too.
 func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	// After a pause, the thinking is counted as part of a prompt, where the scripted runner needs several tokens for </think>.
-	recounted := ours.wasPaused && strings.Contains(lastOfJob(ours).Text, "</think>")
+	recounted := ours.wasPaused && regexp.MustCompile(`</think>|<\|channel>`).MatchString(lastOfJob(ours).Text)
 	masked := func(key string) bool {
 		return varying.MatchString(key) || (!samePrompt && counts.MatchString(key)) || (recounted && outputCounts.MatchString(key))
 	}

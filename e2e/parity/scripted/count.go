@@ -3,6 +3,7 @@ package main
 import (
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 )
@@ -10,22 +11,45 @@ import (
 // numbers is the response to a prompt with the word COUNT. Each is one token.
 var numbers = []string{"Uno", " dos", " tres", " cuatro", " cinco", " seis", " siete", " ocho"}
 
-// heldNumber is not sent while the file SCRIPTED_HOLD exists. So a test decides how long a response runs, whatever the machine's load.
-const heldNumber = " cuatro"
+// These words are not sent while the file SCRIPTED_HOLD exists. So a test decides how long a response runs, whatever the machine's load.
+// The model thinks heldThought only if the prompt has the word PONDER.
+const (
+	heldNumber  = " cuatro"
+	heldThought = " deeply"
+)
 
-// countOn returns the numbers that follow those at the end of a prompt.
-func countOn(text string) []string {
-	for done := len(numbers); done > 0; done-- {
-		if strings.HasSuffix(text, strings.Join(numbers[:done], "")) {
-			return numbers[done:]
+// count returns the tokens with which the model goes on after a prompt with the word COUNT. The prompt may end with a part of the response.
+func count(text string, hasGrammar bool) []string {
+	const openingJSON = `{"path":"`
+	whole := numbers
+	if hasGrammar || strings.Contains(text, openingJSON) {
+		whole = slices.Concat(split(openingJSON), numbers, split(`"}`))
+	}
+
+	thoughts := []string{"Let", " me", " think", " about", " it"}
+	if strings.Contains(text, "PONDER") {
+		thoughts[3] = heldThought
+	}
+	qwenThinks := strings.Contains(text, "assistant\n<think>\n") && !strings.Contains(text, "</think>")
+	gemmaThinks := strings.Contains(text, "<|think|>") && !strings.Contains(text, "<channel|>")
+	switch {
+	case qwenThinks:
+		whole = slices.Concat(thoughts, []string{"\n</think>\n\n"}, whole)
+	case gemmaThinks:
+		whole = slices.Concat([]string{"<|channel>thought\n"}, thoughts, []string{"\n<channel|>"}, whole)
+	}
+
+	for done := len(whole); done > 0; done-- {
+		if strings.HasSuffix(text, strings.Join(whole[:done], "")) {
+			return whole[done:]
 		}
 	}
-	return numbers
+	return whole
 }
 
 // holdBefore sends what the response has so far, and waits until the next word may be sent.
 func holdBefore(w http.ResponseWriter, word string) {
-	if word != heldNumber {
+	if word != heldNumber && word != heldThought {
 		return
 	}
 	_ = http.NewResponseController(w).Flush() // Ollama may have left

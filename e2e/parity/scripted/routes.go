@@ -196,11 +196,12 @@ func respond(q gjson.Result, text string) (words []string, limited bool) {
 	if strings.HasSuffix(text, "<think>\n") {
 		words = []string{"Let", " me", " see.", "</think>", "\n\n"}
 	}
+	hasGrammar := q.Get("grammar").Str != "" || q.Get("json_schema").Exists() || q.Get("response_format").Exists()
 	switch {
-	case q.Get("grammar").Str != "", q.Get("json_schema").Exists(), q.Get("response_format").Exists():
-		words = append(words, `{"a":`, `"世界"`, "}")
 	case strings.Contains(text, "COUNT"):
-		words = append(words, countOn(text)...)
+		words = count(text, hasGrammar)
+	case hasGrammar:
+		words = append(words, `{"a":`, `"世界"`, "}")
 	default:
 		words = append(words, "Grüße,", " <b>", "世界", "</b>", " 🙂", ` "one"`, "\n", "two", ".")
 	}
