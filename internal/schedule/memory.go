@@ -193,8 +193,14 @@ func (n *engineState) victims(p *modelStats, machine *cluster.Machine, now time.
 		return []*modelStats{p}, true
 	}
 	// An Ollama loads a second model if it takes at most four fifths of the GPU's free memory.
-	usableVRAM := machine.ForModels().Fast.Total / 5 * 4
-	free := cmp.Or(n.memoryLimit, max(n.mostLoaded, usableVRAM)) - p.size
+	vram := machine.ForModels().Fast.Total
+	limit := cmp.Or(n.memoryLimit, max(n.mostLoaded, vram/5*4))
+	// The learned limit is the sum of two models that did not fit together, so it may exceed the VRAM.
+	if n.memoryLimit > 0 && vram > 0 {
+		limit = min(limit, max(n.mostLoaded, vram-p.size/4))
+	}
+
+	free := limit - p.size
 	var loaded []*modelStats
 	for _, other := range n.everLoaded {
 		willBeLoaded := other.busy > 0 && other != p // a request inside the engine will load it
