@@ -301,7 +301,7 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	}
 	o.victims = victims
 	o.repaid = o.stats.worthNow(round.now)
-	if o.interruptsConversation(victims, round.now) {
+	if o.awaitsFollowUp(round) {
 		return false
 	}
 	if len(victims) == 0 {

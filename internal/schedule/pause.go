@@ -16,8 +16,8 @@ import (
 const (
 	// pausePenalty is added to an offer that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
 	pausePenalty = 1.0
-	// turnGap is how long after the last use of another model a paused job does not evict it, because a conversation may go on.
-	turnGap = 30 * time.Second
+	// followUpWait is how long a paused job leaves another model loaded after its response, for the request with a tool's result.
+	followUpWait = time.Second
 	// pauseIsHeardIn is how long it may take until a heartbeat shows the request for which another node has paused a job.
 	pauseIsHeardIn = 1500 * time.Millisecond
 	// pausableSuffix names the entry of a report that counts an engine's pausable jobs.
@@ -175,13 +175,27 @@ func (o *offer) awaitsHeartbeat(round *round) bool {
 	return true
 }
 
-// interruptsConversation reports whether a job that yields would evict a model for which a conversation's next turn may follow.
-// A recent pause counts too, because the View may not yet show the model for which the job was paused.
-func (o *offer) interruptsConversation(victims []*modelStats, now time.Time) bool {
+// awaitsFollowUp reports whether a job that yields must not load its model yet, because the requests for which it was paused go on.
+func (o *offer) awaitsFollowUp(round *round) bool {
 	if !o.yields {
 		return false
 	}
-	isRecent := func(at time.Time) bool { return now.Sub(at) < turnGap }
-	inUse := func(p *modelStats) bool { return p.busy > 0 || isRecent(p.usedAt) || isRecent(p.renewedAt) }
-	return isRecent(o.state.pausedAt) || slices.ContainsFunc(victims, inUse)
+	// The View may not yet show the model that another gateway's request is loading.
+	if o.state.foreign > o.state.foreignPausable || o.awaitsHeartbeat(round) {
+		return true
+	}
+
+	// Another gateway's follow-up shows only in the next heartbeat.
+	left := pauseIsHeardIn - round.now.Sub(o.state.foreignSince)
+	for _, victim := range o.victims {
+		if victim.busy > 0 {
+			return true
+		}
+		left = max(left, followUpWait-round.now.Sub(victim.usedAt), followUpWait-round.now.Sub(victim.renewedAt))
+	}
+	if left <= 0 {
+		return false
+	}
+	round.recheckIn = min(round.recheckIn, left)
+	return true
 }

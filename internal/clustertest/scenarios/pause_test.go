@@ -238,12 +238,12 @@ func TestJobsKeepAFifthOfTheEngineUnderConstantChats(t *testing.T) {
 	}
 }
 
-func TestAConversationWithAnotherModelIsLoadedOnce(t *testing.T) {
+func TestAPausedJobWaitsForAToolsResultButLeavesNoGPUIdle(t *testing.T) {
 	t.Parallel()
 	for _, entries := range []string{"aa", "ab", "ba", "bc"} {
 		t.Run(entries, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				const loadTime = time.Second
+				const loadTime, toolTime, longestIdle = time.Second, 300 * time.Millisecond, 3 * time.Second
 				roomForOne := func(s *clustertest.Setup) {
 					s.Engine.Models = []enginetest.Model{{Name: "m", Size: 1 << 30}, {Name: "chat", Size: 1 << 30}}
 					s.Engine.Memory, s.Engine.LoadTime = 1, loadTime
@@ -251,21 +251,23 @@ func TestAConversationWithAnotherModelIsLoadedOnce(t *testing.T) {
 				nodes := c.Start(3, plainOllama, roomForOne, clustertest.Only("b", withoutModels), clustertest.Only("c", withoutModels))
 				c.Load("m", nodes[0])
 				wait := beginJob(t.Context(), t, c.Node(entries[:1]), "/v1/chat/completions", true)
-				before := total(nodes[0]).Loads
-				for turn := range 4 {
-					body := `{"model":"chat","prompt":"hello","stream":false,"options":{"num_predict":10}}`
-					if took := expect(t, 200, c.Node(entries[1:]).Ask("POST", "/api/generate", body)).Took; took > loadTime+quickResponse {
-						t.Errorf("turn %d took %v", turn, took)
+
+				for command := range 3 {
+					before := total(nodes[0]).Loads
+					for range 2 { // a tool call, and the response to its result
+						body := `{"model":"chat","prompt":"hello","stream":false,"options":{"num_predict":10}}`
+						if took := expect(t, 200, c.Node(entries[1:]).Ask("POST", "/api/generate", body)).Took; took > loadTime+quickResponse {
+							t.Errorf("command %d took %v, want at most %v", command, took, loadTime+quickResponse)
+						}
+						time.Sleep(toolTime)
+					}
+					time.Sleep(longestIdle - toolTime)
+					if loads := total(nodes[0]).Loads - before; loads != 2 {
+						t.Errorf("%d loads until %v after command %d, want one for it and one for the job", loads, longestIdle, command)
 					}
 					time.Sleep(8 * time.Second)
-					if loads := total(nodes[0]).Loads - before; loads != 1 {
-						t.Errorf("%d loads after turn %d", loads, turn)
-					}
 				}
 				wait()
-				if loads := total(nodes[0]).Loads - before; loads != 2 {
-					t.Errorf("%d loads, want one for the conversation and one for the job", loads)
-				}
 			})
 		})
 	}
