@@ -98,7 +98,7 @@ func (b backgroundJob) request(p *pen) request {
 	r := requestOf(b.job, asked)
 
 	if b.job.route == generateRoute {
-		more := given(object{"raw": false, "images": when(b.hasPicture, asked.images), "context": when(b.hasContext, []int{1, 2, 3})})
+		more := given(object{"think": b.thinks(), "images": when(b.hasPicture, asked.images), "context": when(b.hasContext, []int{1, 2, 3})})
 		r.body = strings.TrimSuffix(r.body, "}") + "," + strings.TrimPrefix(encode(more), "{")
 	}
 	return r

@@ -66,8 +66,11 @@ func (t *lines) appendEnd(b []byte, end End) []byte {
 	if end.Reason != "" {
 		b = appendString(append(b, `,"done_reason":`...), end.Reason)
 	}
-	if t.author && t.form == Generate { // only the engine knows the tokens, but clients read the field
-		b = append(b, `,"context":[]`...)
+	if t.author && end.Context == nil { // only the engine knows the tokens, but clients read the field
+		end.Context = []byte("[]")
+	}
+	if t.form == Generate && end.Context != nil {
+		b = appendMember(b, "context", end.Context)
 	}
 	for _, n := range [...]struct {
 		key string

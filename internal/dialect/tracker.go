@@ -73,6 +73,7 @@ type End struct {
 	Reason string // in Ollama's words: stop, length
 	Usage
 	CreatedAt []byte // of the last record; nil for the time of the record before
+	Context   []byte // raw JSON: the tokens of the prompt and the response, for /api/generate; nil if they are not known
 	// Text and Thinking are those of the whole response, escaped. Only the Responses API repeats them in its closing records.
 	Text, Thinking []byte
 

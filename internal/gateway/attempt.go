@@ -29,6 +29,8 @@ type attempt struct {
 	watch    watch
 	pauser   *pauser // nil unless its stream may be paused
 
+	firstToken, lastToken time.Duration // since sent; unlike the outcome, they outlast a pause
+
 	attemptContext
 	dropped []string // the fields that the request's translation has left out
 	response

@@ -177,12 +177,14 @@ func (a *attempt) hear(e dialect.Event) time.Duration {
 	}
 	gap, at := a.watch.heard()
 	a.x.progress.said.Store(at.UnixNano())
+	a.lastToken = time.Since(a.sent)
 	a.spoke = a.spoke || len(e.Text) > 0
 	a.calling = e.Tool && !e.ToolDone
 	if a.outcome.First > 0 {
 		return gap
 	}
-	a.outcome.First = max(1, time.Since(a.sent))
+	a.firstToken = a.lastToken
+	a.outcome.First = max(1, a.firstToken)
 	if a.lease.Began != nil {
 		a.lease.Began()
 	}

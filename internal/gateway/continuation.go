@@ -22,6 +22,8 @@ type continuation struct {
 	method   resume.Method
 	count    tokenCount
 	seam     resume.Seam
+	parse    resume.Parser               // nil if the engine's records can be taken as they are
+	format   *resume.Format              // which the whole text must have; nil if there is none, or vet has checked it
 	tools    map[string]dialect.ToolName // that a translation has renamed
 }
 
@@ -44,15 +46,19 @@ type resumer struct {
 	transcript
 	hidden  hiddenErrors
 	refused *atomic.Uint32 // the stream's
+
+	isBackground bool   // see resume.Response.Background
+	mayStartOver bool   // the client has nothing yet
+	onLoaded     func() // is called when the engine has rendered a prompt, for which it loads the model; may be nil
 }
 
 // resumer returns a resumer for what the client has now. The stream only appends to the text, so both can share it.
 func (s *stream) resumer() *resumer {
-	return &resumer{g: s.g, x: s.x, req: s.req, transcript: s.without(s.half), hidden: s.hidden, refused: s.refused}
+	return &resumer{
+		g: s.g, x: s.x, req: s.req, transcript: s.without(s.half), hidden: s.hidden, refused: s.refused,
+		isBackground: s.isBackground, mayStartOver: s.sink.buffers(),
+	}
 }
-
-// mayStartOver reports whether the client has nothing yet.
-func (r *resumer) mayStartOver() bool { return r.req.delivery == aggregated }
 
 // digest returns what a resuming engine's model must have in common with the first engine's.
 func (s *stream) digest() string { return modelDigest(s.first, s.req.Key()) }

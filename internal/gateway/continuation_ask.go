@@ -18,6 +18,9 @@ func (r *resumer) render(ctx context.Context, lease *cluster.Lease, path string,
 	if err != nil {
 		return resume.Rendering{}, err
 	}
+	if r.onLoaded != nil {
+		r.onLoaded()
+	}
 	return resume.ReadRendering(text)
 }
 

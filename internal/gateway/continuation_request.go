@@ -17,7 +17,7 @@ func (r *resumer) descend(
 ) (*request, error) {
 	for {
 		method, why := resume.Decide(before, facts)
-		if method == resume.None && !r.mayStartOver() {
+		if method == resume.None && !r.mayStartOver {
 			return nil, cannotResumeError(why)
 		}
 		*next = continuation{method: method, tools: next.tools}
@@ -52,6 +52,7 @@ func (r *resumer) responseFor(to cluster.Target, memory *loan) (resume.Response,
 	a := resume.Response{
 		Path: r.req.Path, Body: r.req.text, Text: dialect.Unescape(r.text), Thinking: dialect.Unescape(r.thinking), Pieces: r.pieces,
 		Called: r.calls.whole || r.calls.half, Foreign: r.foreign, Suspect: r.hidden.count > 0, Refused: resume.Methods(r.refused.Load()),
+		Background: r.isBackground,
 	}
 	if r.req.renamed() {
 		a.Model = r.req.Model
@@ -104,7 +105,7 @@ func (r *resumer) raw(
 ) (*request, error) {
 	prompt, err := r.rawPrompt(ctx, lease, next.method, before, facts)
 	if err == nil {
-		_, err = prompt.continued(before) // before the engine spends a prefill on counting the prompt
+		next.parse, err = prompt.check(before) // before the engine spends a prefill on counting the prompt
 	}
 	if err != nil {
 		return nil, err
@@ -146,6 +147,14 @@ func (r *resumer) rawPrompt(
 	}
 	whole, err := r.render(ctx, lease, path, body)
 	return rawPrompt{plain: plain, whole: &whole, facts: facts}, err
+}
+
+// check returns an error if the prompt cannot be continued, and otherwise the parser for the continuation.
+func (p rawPrompt) check(a resume.Response) (resume.Parser, error) {
+	if _, err := p.continued(a); err != nil {
+		return nil, err
+	}
+	return resume.ParserOf(a, p.plain, p.whole, p.facts)
 }
 
 // continued returns the body for /api/generate that has the prompt and the client's text.

@@ -90,6 +90,8 @@ func (j *job) note(failed *failure, yieldsUntil time.Time) {
 	case failed.kind == failover.Paused:
 		j.notePause(failed, yieldsUntil)
 	case failed.kind == failover.Full && j.last == failover.Unpause: // it goes back to the queue
+	case failed.kind == failover.MethodFailed && j.last == failover.Relay:
+		j.noteFailedContinuation(failed)
 	case j.stream == nil:
 		j.noteAttempt(failed)
 	case j.last == failover.Relay:

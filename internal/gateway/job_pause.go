@@ -83,31 +83,42 @@ func (s *stream) readPausable() *failure {
 	return nil
 }
 
-// pauseCost returns what the response would lose by a pause. The client of a stream needs the exact rest, so its response is paused
-// only where no tool call, thinking or grammar would have to be generated again.
+// pauseCost returns what the response would lose by a pause. Text that the client has cannot be taken back, so such a response is
+// paused only if an engine can continue it.
 func (s *stream) pauseCost() pauseCost {
-	left := time.Duration(s.req.MaxTokens-s.pieces) * s.gaps.mean()
-	isNearEnd := s.req.MaxTokens > 0 && s.gaps.n >= minGaps && left < endsSoon
-	switch {
-	case isNearEnd, s.sent() != failover.Text:
+	tokensLeft := s.req.MaxTokens - s.pieces
+	isQuick := s.gaps.n >= minGaps && time.Duration(tokensLeft)*s.gaps.mean() < endsSoon
+	isNearEnd := s.req.MaxTokens > 0 && (tokensLeft <= 0 || isQuick)
+	if isNearEnd || s.sent() != failover.Text {
 		return cannotPause
-	case len(s.text) > 0 && s.continuesText():
+	}
+
+	hasBegun := len(s.text)+len(s.thinking) > 0
+	if hasBegun && s.canContinue() {
 		return repeatsPrompt
-	case s.sink.aggregates(), len(s.text)+len(s.thinking) == 0:
+	}
+	mayThinkAgain := len(s.text) == 0 && s.g.cfg().Resume.Thinking == thinkingRestart
+	if !hasBegun || mayThinkAgain || s.sink.buffers() {
 		return repeatsResponse
 	}
 	return cannotPause
 }
 
-// continuesText reports whether an engine can continue after the response's text. It asks the engine only once.
-func (s *stream) continuesText() bool {
-	if s.foreign || s.refused.Load() != 0 || s.req.has(dialect.Tools|dialect.Format) {
+// canContinue reports whether an engine can continue the response. It asks the engine once for the thinking, and once for the text.
+func (s *stream) canContinue() bool {
+	hasText := len(s.text) > 0
+	mayEndInvalid := hasText && s.req.has(dialect.Format) && !s.sink.buffers()
+	if mayEndInvalid || s.foreign || s.refused.Load() != 0 || s.req.has(dialect.Tools) {
 		return false
 	}
+
 	if s.continues == nil {
-		s.continues = new(s.resumer().canContinue(s.from.lease))
+		s.continues = map[bool]bool{}
 	}
-	return *s.continues
+	if _, isKnown := s.continues[hasText]; !isKnown {
+		s.continues[hasText] = s.resumer().canContinue(s.from.lease)
+	}
+	return s.continues[hasText]
 }
 
 // checkTimeout bounds canContinue, during which the job's stream is not read.
@@ -136,7 +147,7 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 		case method == resume.Raw, method == resume.Probe:
 			var prompt rawPrompt
 			if prompt, err = r.rawPrompt(ctx, lease, method, before, facts); err == nil {
-				_, err = prompt.continued(before)
+				_, err = prompt.check(before)
 			}
 		case method == resume.Prefill:
 			_, err = r.prefilled(ctx, lease, new(continuation), before, facts)
@@ -165,6 +176,20 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "on", paused.target.Name())
 }
 
+// noteFailedContinuation ends a continuation that has turned out wrong. The job goes back to the queue, and then starts over.
+func (j *job) noteFailedContinuation(failed *failure) {
+	s := j.stream
+	j.cause = failed
+	s.refuseContinuations()
+	s.leave(cluster.Abandoned)
+	j.g.deps.Log.Info("a background job cannot be continued; starting it over", "id", j.x.id, "why", failed.err)
+}
+
+// refuseContinuations makes the response start over whenever it is resumed.
+func (s *stream) refuseContinuations() {
+	s.refused.Store(uint32(resume.Raw.Set() | resume.Probe.Set() | resume.Prefill.Set()))
+}
+
 // unpause waits for an engine, and has it resume the stream. If that fails, the search for a successor begins.
 func (j *job) unpause() *failure {
 	s := j.stream
@@ -176,9 +201,12 @@ func (j *job) unpause() *failure {
 	if err != nil {
 		return noLease(err)
 	}
+
+	r := s.resumer()
+	r.onLoaded = func() { j.pauser.offer(repeatsPrompt, false) }
 	var next *continuation
 	_, failed := j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {
-		if next, failed = s.resumer().continueOn(ctx, granted, mayHedge); failed != nil {
+		if next, failed = r.continueOn(ctx, granted, mayHedge); failed != nil {
 			return nil, failed
 		}
 		return next.attempt, nil

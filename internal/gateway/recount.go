@@ -82,3 +82,41 @@ func (c tokenCount) usage(pieces int, rest cluster.Outcome) dialect.Usage {
 	u.Prompt, u.Output = c.prompt, max(pieces, rest.PromptTokens-c.prompt)+rest.OutputTokens
 	return u
 }
+
+// durations are those of the attempts before the present one. An engine reports its own only at the end, so the gateway has measured them.
+type durations struct {
+	began         time.Time
+	load, prefill time.Duration // before the first token; what a later attempt repeats counts only in the total
+	eval          time.Duration
+}
+
+// add adds an attempt that has ended early.
+func (d *durations) add(a *attempt, between gaps) {
+	if d.began.IsZero() {
+		d.began = a.sent
+	}
+	// The first token has taken about as long as each of the others.
+	d.eval += a.lastToken - a.firstToken + between.mean()
+	if d.prefill > 0 {
+		return
+	}
+
+	d.load = a.loading
+	if d.load == 0 && !a.lease.Why.Loaded { // the engine has loaded the model within the request
+		d.load = max(a.firstToken-a.lease.PrefillTime, 0)
+	}
+	d.prefill = max(a.firstToken-d.load, 0)
+}
+
+// addTo returns the durations of the whole response. last has those of the last attempt, if its engine reports any.
+func (d *durations) addTo(last dialect.Usage) dialect.Usage {
+	if last.Eval == 0 {
+		return last
+	}
+	whole := last
+	whole.Load = cmp.Or(d.load, last.Load)
+	whole.Prefill = cmp.Or(d.prefill, last.Prefill)
+	whole.Eval += d.eval
+	whole.Total = time.Since(d.began)
+	return whole
+}

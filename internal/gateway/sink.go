@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
@@ -21,8 +22,10 @@ type sink interface {
 	finish(promptTokens int) error
 	// fail ends the response with an error. The tracker has followed its records.
 	fail(why *refusal, tracker *dialect.Tracker)
-	// aggregates reports whether the client gets nothing before the end.
+	// aggregates reports whether the client gets nothing before the end, not even a status.
 	aggregates() bool
+	// buffers reports whether the client gets no record before the end, so that the response can start over.
+	buffers() bool
 	// reset forgets all records, unless the client may have them. It reports whether it did.
 	reset() bool
 	close()
@@ -42,6 +45,11 @@ func (g *Gateway) newSink(x *exchange, req *request, a *attempt) sink {
 	x.start(a.resp.StatusCode)
 	s := &streamSink{to: x.client(), pending: getBuffer(true)}
 	*s.pending = (*s.pending)[:0]
+
+	// No grammar guides the rest of a paused document, so the job must be able to start over if that turns out invalid.
+	if a.pauser != nil && !a.pauser.isSilent && req.has(dialect.Format) {
+		s.keepAlive = a.form.KeepAlive(x.r.Header)
+	}
 	return s
 }
 
@@ -49,7 +57,14 @@ func (g *Gateway) newSink(x *exchange, req *request, a *attempt) sink {
 type streamSink struct {
 	to      client
 	pending *[]byte
+
+	keepAlive   []byte // is sent instead of the records while the sink buffers them; nil if it does not
+	keptAliveAt time.Time
 }
+
+// bufferedKeepAlive is the time between two keep-alives that stand in for records. It is short, because the client may expect the pace
+// of the engine.
+const bufferedKeepAlive = time.Second
 
 func (s *streamSink) pass(record []byte, _ dialect.Event) { *s.pending = append(*s.pending, record...) }
 
@@ -60,20 +75,43 @@ func (s *streamSink) flush() error {
 	if len(records) == 0 {
 		return nil
 	}
+	if s.buffers() && len(records) <= maxAggregated {
+		return s.sendKeepAlive()
+	}
+
+	s.keepAlive = nil
 	*s.pending = records[:0]
 	return s.to.write(records, true)
 }
 
-func (s *streamSink) finish(int) error { return s.flush() }
+func (s *streamSink) sendKeepAlive() error {
+	if time.Since(s.keptAliveAt) < bufferedKeepAlive {
+		return nil
+	}
+	s.keptAliveAt = time.Now()
+	return s.to.write(s.keepAlive, true)
+}
+
+func (s *streamSink) finish(int) error {
+	s.keepAlive = nil
+	return s.flush()
+}
 
 func (s *streamSink) fail(why *refusal, tracker *dialect.Tracker) {
 	s.to.x.aborted, s.to.x.failure = true, why.message
 	*s.pending = tracker.AppendError(*s.pending, why.status, why.message)
-	_ = s.flush() // the client may be gone
+	_ = s.finish(0) // the client may be gone
+}
+
+func (s *streamSink) reset() bool {
+	if s.buffers() {
+		*s.pending = (*s.pending)[:0]
+	}
+	return s.buffers()
 }
 
 func (s *streamSink) aggregates() bool { return false }
-func (s *streamSink) reset() bool      { return false }
+func (s *streamSink) buffers() bool    { return s.keepAlive != nil }
 func (s *streamSink) close()           { putBuffer(s.pending) }
 
 // aggregator collects the records, and sends the body that the engine would have sent without a stream.
@@ -122,6 +160,7 @@ func (s *aggregator) finish(promptTokens int) error {
 func (s *aggregator) fail(why *refusal, _ *dialect.Tracker) { s.g.fail(s.x, why) }
 
 func (s *aggregator) aggregates() bool { return true }
+func (s *aggregator) buffers() bool    { return true }
 
 func (s *aggregator) reset() bool {
 	s.body, s.tracker = dialect.NewAggregator(s.form), dialect.NewTracker(s.form, false)

@@ -2,7 +2,10 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
@@ -12,20 +15,30 @@ import (
 type splicer interface {
 	// read returns the content of a record. over says that the splicer has ended the response instead.
 	read(record []byte) (e dialect.Event, over bool)
-	// add adds a good record to the response. After an error the response cannot go on.
+	// add adds a good record to the response. After an error the response cannot go on, unless that is a methodError.
 	add(record []byte, e dialect.Event) error
 }
 
 // splice makes a continuation the source of the next records.
 func (s *stream) splice(next *continuation) {
+	s.earlier.add(s.from, s.gaps)
 	if next.method != resume.Replay {
-		to := dialect.NewRest(s.tracker, s.text, s.thinking, next.form, next.tools)
-		s.readFrom(next.attempt, &continued{s: s, next: next, to: to, of: dialect.NewTracker(next.form, false), before: s.pieces})
+		s.readFrom(next.attempt, &continued{
+			s: s, next: next, before: s.pieces, text: []byte(dialect.Unescape(s.text)),
+			of: dialect.NewTracker(next.form, false), to: dialect.NewRest(s.tracker, s.text, s.thinking, next.form, next.tools),
+		})
 		return
 	}
+
+	losesWork := s.pieces > 0
+	s.earlier = durations{began: s.earlier.began}
 	if s.sink.reset() { // the client has nothing yet, so the engine may generate another response
 		s.transcript, s.tracker = transcript{}, s.newTracker(next.form)
 		s.refused.Store(0)
+	}
+	// A job that has started over once is not continued any more. Its pauser counts all that it loses from now on, so it comes to an end.
+	if s.isBackground && losesWork {
+		s.refuseContinuations()
 	}
 	s.readFrom(next.attempt, &regenerated{s: s, replay: dialect.NewReplay(s.tracker, bytes.Clone(s.text), bytes.Clone(s.thinking))})
 }
@@ -64,14 +77,20 @@ type continued struct {
 	next   *continuation
 	of     *dialect.Tracker // follows the engine's records
 	to     *dialect.Rest
-	before int // pieces that the transcript had
+	before int    // pieces that the transcript had
+	text   []byte // of the whole response, without escapes
 }
 
 func (c *continued) read(record []byte) (dialect.Event, bool) { return c.of.Follow(record), false }
 
 func (c *continued) add(record []byte, e dialect.Event) (err error) {
 	s, next := c.s, c.next
+	e = next.corrected(e)
 	e.Text = next.seam.Join(e.Text)
+	if err := c.check(e); err != nil {
+		return err
+	}
+
 	s.sink.write(func(b []byte) []byte {
 		b, err = c.to.Append(b, e)
 		return b
@@ -80,10 +99,28 @@ func (c *continued) add(record []byte, e dialect.Event) (err error) {
 	if err != nil || !e.Done {
 		return err
 	}
+
 	next.count.addTo(&next.outcome)
-	s.used = next.count.usage(c.before, next.outcome)
+	s.used = s.earlier.addTo(next.count.usage(c.before, next.outcome))
 	end := dialect.End{Reason: c.to.Reason(), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt)}
+	if context := gjson.GetBytes(record, "context"); next.parse != nil && context.IsArray() {
+		end.Context = []byte(context.Raw)
+	}
 	s.sink.write(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
+	return nil
+}
+
+// check returns a methodError if an Event shows that the continuation is not the rest of the response.
+func (c *continued) check(e dialect.Event) error {
+	c.text = append(c.text, dialect.Unescape(e.Text)...)
+	// Without a pause too, a response that reaches its limit ends in the middle.
+	isComplete := e.Done && dialect.OllamaReason(cmp.Or(e.Reason, c.to.Reason())) != "length"
+	if isComplete && len(c.text) == 0 {
+		return methodError("its thinking does not end")
+	}
+	if format := c.next.format; format != nil && !format.Allows(c.text, isComplete) {
+		return errInvalidJSON
+	}
 	return nil
 }
 

@@ -30,6 +30,7 @@ type stream struct {
 	splicer splicer
 	held    heldRecords
 	gaps    gaps
+	earlier durations
 
 	breaks  int
 	window  int // the first engine's context window, as known at the last break
@@ -37,13 +38,15 @@ type stream struct {
 	refused *atomic.Uint32 // the resume.Methods that have not worked; hedges share it
 	drain   drainState
 
-	continues *bool // see continuesText; nil until that is known
+	isBackground bool          // the response may be paused
+	continues    map[bool]bool // see canContinue; by whether the text has begun
 }
 
 // beginStream makes an attempt's stream the client's response.
 func (g *Gateway) beginStream(x *exchange, req *request, claim *cluster.Claim, a *attempt) *stream {
 	g.takeHeaders(x, req, a)
 	s := &stream{g: g, x: x, req: req, claim: claim, first: a.target, sink: g.newSink(x, req, a), refused: new(atomic.Uint32)}
+	s.isBackground = a.pauser != nil
 	s.tracker = s.newTracker(a.form)
 	s.readFrom(a, unchanged{s})
 	return s
@@ -108,7 +111,11 @@ func (s *stream) relay() *failure {
 			s.hear(e)
 		}
 		s.countUsage(e)
-		if err := s.splicer.add(record, e); err != nil {
+		err := s.splicer.add(record, e)
+		if is[methodError](err) {
+			return failedAt(a.target, err)
+		}
+		if err != nil {
 			s.failForRetry(fmt.Sprintf("node %s cannot resume the response: %v", a.target.Name(), err))
 			return nil
 		}

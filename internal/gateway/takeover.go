@@ -27,7 +27,7 @@ func (r *resumer) takeOver(ctx context.Context, granted grant) (*continuation, *
 	switch {
 	case next.method != resume.Replay:
 		err = next.readUntil(func(e dialect.Event) (bool, error) { return e.Says(), nil })
-	case r.mayStartOver(): // the client waits for the end
+	case r.mayStartOver: // the client waits for the end
 		pieces := 0
 		err = next.readUntil(func(e dialect.Event) (bool, error) {
 			pieces += e.Tokens()
@@ -70,7 +70,7 @@ func (r *resumer) outrun(ctx context.Context, granted grant, mayEnd bool) (*cont
 // continuation is worth more than the call that the first engine may be generating.
 func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) {
 	isNew := func(dialect.Event) (bool, error) { return true, nil }
-	if next.method == resume.Replay && !r.mayStartOver() {
+	if next.method == resume.Replay && !r.mayStartOver {
 		isNew = r.followReplay()
 	}
 	textCounts := !r.req.has(dialect.Tools) || !r.mayBeginCall()
@@ -79,7 +79,7 @@ func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) 
 			return false, err
 		}
 		adds = adds || e.Tool || (textCounts && len(trimmed(e.Text)) > 0)
-		if r.mayStartOver() && r.calls.whole { // the continuation starts over, and its first call is nothing new
+		if r.mayStartOver && r.calls.whole { // the continuation starts over, and its first call is nothing new
 			return e.Done || next.n > maxRecord/2, nil
 		}
 		through := r.req.endsSilence(e) && !next.calling // some engines send a call's name at once, and then fall silent

@@ -8,12 +8,21 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 // vet reads a continuation until it is known to continue the client's text. The records stay in the buffer. The rest of a response in JSON
 // is read to its end, because no grammar may have guided it.
 func (r *resumer) vet(next *continuation, before resume.Response, facts resume.Facts) error {
+	if before.Text == "" { // the thinking goes on, and the grammar starts after it
+		return nil
+	}
 	format := resume.FormatOf(before, facts)
+	// A background job's JSON is checked while it is relayed, so that another pause loses none of it.
+	if r.isBackground && r.mayStartOver {
+		next.format = format
+		format = nil
+	}
 	if format == nil && next.method != resume.Prefill {
 		return nil
 	}
@@ -22,6 +31,7 @@ func (r *resumer) vet(next *continuation, before resume.Response, facts resume.F
 	defer silent.Stop()
 	whole := []byte(before.Text)
 	return next.readUntil(func(e dialect.Event) (bool, error) {
+		e = next.corrected(e)
 		if strings.TrimSpace(dialect.Unescape(e.Thinking)) != "" {
 			return false, methodError("it started thinking again, or treats the continuation as thinking")
 		}
@@ -33,8 +43,21 @@ func (r *resumer) vet(next *continuation, before resume.Response, facts resume.F
 		}
 		whole = append(whole, dialect.Unescape(e.Text)...)
 		if !format.Allows(whole, e.Done) {
-			return false, methodError("its continuation does not produce the JSON that the request asks for")
+			return false, errInvalidJSON
 		}
 		return e.Done, nil
 	})
+}
+
+const errInvalidJSON = methodError("its continuation does not produce the JSON that the request asks for")
+
+// corrected returns an Event of the continuation with the thinking and the text that the client should get.
+func (c *continuation) corrected(e dialect.Event) dialect.Event {
+	if c.parse == nil {
+		return e
+	}
+	piece := c.parse(resume.Output{Thinking: dialect.Unescape(e.Thinking), Text: dialect.Unescape(e.Text)}, e.Done)
+	e.Thinking = rawjson.Quote(piece.Thinking).Inside()
+	e.Text = rawjson.Quote(piece.Text).Inside()
+	return e
 }

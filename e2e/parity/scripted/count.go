@@ -31,7 +31,7 @@ func count(text string, hasGrammar bool) []string {
 		thoughts[3] = heldThought
 	}
 	qwenThinks := strings.Contains(text, "assistant\n<think>\n") && !strings.Contains(text, "</think>")
-	gemmaThinks := strings.Contains(text, "<|think|>") && !strings.Contains(text, "<channel|>")
+	gemmaThinks := strings.Contains(text, "<|think|>") && !strings.Contains(text, "<channel|>") && !strings.Contains(text, numbers[0])
 	switch {
 	case qwenThinks:
 		whole = slices.Concat(thoughts, []string{"\n</think>\n\n"}, whole)

@@ -60,6 +60,12 @@ type Config struct {
 	ClosesAssistant bool
 	// ContinuesJSON makes the model finish a JSON response that the prompt has begun, even without a format.
 	ContinuesJSON bool
+	// Thoughts is how many tokens of a response are thinking, if the model thinks; 0 means 8.
+	Thoughts int
+	// MarksImages makes the template show where the images are, as Ollama's own templates do.
+	MarksImages bool
+	// ReturnsContext adds a context to the responses of /api/generate that are not raw. It has the length of each word.
+	ReturnsContext bool
 	// StreamsCalls sends the arguments of a tool call in several chunks of a chat completion, as engines other than Ollama do.
 	StreamsCalls bool
 
@@ -119,6 +125,7 @@ func (c Config) withDefaults() Config {
 	c.Queue = max(cmp.Or(c.Queue, 512), 0)
 	c.Context = cmp.Or(c.Context, 4096)
 	c.Length = cmp.Or(c.Length, 64)
+	c.Thoughts = cmp.Or(c.Thoughts, thinkLength)
 	return c
 }
 

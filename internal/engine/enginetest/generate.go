@@ -116,10 +116,20 @@ func (s *Server) generate(a *response, m Model, req *request, text string) error
 			}
 			resp.Done, resp.DoneReason, resp.Metrics = false, "", api.Metrics{}
 		}
-		if !streams {
-			return a.whole(a.form.body(resp))
+		body := a.form.body(resp)
+		var last []byte
+		if generated, isGenerate := body.(api.GenerateResponse); isGenerate && s.cfg.ReturnsContext && !req.Raw {
+			generated.Context = contextOf(string(sl.text))
+			body = generated
+			last = append(marshal(generated), '\n')
 		}
-		last := s.withCached(a.form.record(resp), sl)
+		if !streams {
+			return a.whole(body)
+		}
+		if last == nil {
+			last = a.form.record(resp)
+		}
+		last = s.withCached(last, sl)
 		if err := a.record(last); err != nil {
 			return err
 		}
@@ -129,6 +139,14 @@ func (s *Server) generate(a *response, m Model, req *request, text string) error
 		}
 		return nil
 	})
+}
+
+// contextOf stands in for a tokenizer.
+func contextOf(text string) (context []int) {
+	for word := range strings.FieldsSeq(text) {
+		context = append(context, len(word))
+	}
+	return context
 }
 
 // speak generates the tokens of a response. If the response is streamed, speak sends them, else it returns the whole message.

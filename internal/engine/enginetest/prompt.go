@@ -1,6 +1,8 @@
 package enginetest
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -49,7 +51,7 @@ func (s *Server) prompt(a *response, req *request) {
 		return
 	}
 	text := req.Prompt
-	if !req.Raw {
+	if !req.Raw && req.Template != emptyTemplate {
 		text = s.render(m.Model, req)
 	} else if m.BOS {
 		text = beginOfText + text // the tokenizer's
@@ -57,6 +59,9 @@ func (s *Server) prompt(a *response, req *request) {
 	if req.DebugRenderOnly {
 		s.finish(a, s.renderOnly(a, m.Model, req, text))
 		return
+	}
+	if m.Thinking {
+		text = wordAfterThinking.ReplaceAllString(text, thinkClose+" $1")
 	}
 	if text, ok = s.fit(a, m.Model, req, text); ok {
 		s.finish(a, s.generate(a, m.Model, req, text))
@@ -77,7 +82,8 @@ func (s *Server) renderOnly(a *response, m Model, req *request, text string) (er
 	if s.cfg.GPU != nil && (req.Truncate == nil || *req.Truncate) {
 		text = s.dropMessages(m, req, text)
 	}
-	a.json(a.form.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), DebugInfo: &api.DebugInfo{RenderedTemplate: text}}))
+	info := &api.DebugInfo{RenderedTemplate: text, ImageCount: strings.Count(text, imageMark)}
+	a.json(a.form.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), DebugInfo: info}))
 	return nil
 }
 
@@ -109,7 +115,14 @@ const (
 	beginOfText   = "<|begin|>"
 	thinkOpen     = "<think>"
 	thinkClose    = "</think>"
+	imageMark     = "[img-"
 )
+
+// wordAfterThinking finds a first word whose space a parser has dropped, as Ollama's do. The model goes on as if the space were there.
+var wordAfterThinking = regexp.MustCompile(thinkClose + `([^ {])`)
+
+// emptyTemplate is the only template of a request that the server applies.
+const emptyTemplate = "{{ .Prompt }}"
 
 // render makes a prompt with the model's template. An earlier response appears exactly as it was generated, so a longer conversation
 // begins with the text of the shorter one.
@@ -119,7 +132,7 @@ func (s *Server) render(m Model, req *request) string {
 		if req.System != "" {
 			messages = append(messages, api.Message{Role: "system", Content: req.System})
 		}
-		messages = append(messages, api.Message{Role: "user", Content: req.Prompt + req.Suffix})
+		messages = append(messages, api.Message{Role: "user", Content: req.Prompt + req.Suffix, Images: req.Images})
 	}
 	var b strings.Builder
 	if m.BOS {
@@ -128,7 +141,14 @@ func (s *Server) render(m Model, req *request) string {
 	if len(req.Tools) > 0 {
 		b.WriteString(req.Tools.String() + "\n")
 	}
+	images := 0
 	for i, msg := range messages {
+		if s.cfg.MarksImages {
+			for range msg.Images {
+				fmt.Fprintf(&b, "%s%d]", imageMark, images)
+				images++
+			}
+		}
 		if msg.Role != "assistant" {
 			b.WriteString("<|" + msg.Role + "|>\n" + msg.Content + "\n")
 			continue

@@ -63,6 +63,7 @@ type speech struct {
 	limit    int    // tokens of the whole response
 	reason   string // why the response ends there
 	thoughts int    // tokens at the beginning that are thinking
+	resumed  bool   // the prompt ends in the middle of the thinking, which Ollama's parser then takes for text
 	tool     string // to be called; "" for none
 	callAt   int    // tokens of text before the call
 	object   bool   // the response is a JSON object
@@ -97,7 +98,11 @@ func (s *Server) newSpeech(m Model, req *request, text string) *speech {
 		sp.limit, sp.reason = int(*n), "length"
 	}
 	if m.Thinking && !req.Raw && begun == "" && (req.Think == nil || req.Think.Bool()) {
-		sp.thoughts = thinkLength
+		sp.thoughts = s.cfg.Thoughts
+	}
+	if strings.HasPrefix(begun, thinkOpen) && !strings.Contains(begun, thinkClose) {
+		sp.resumed = true
+		sp.thoughts = max(s.cfg.Thoughts-strings.Count(begun, " "), 0)
 	}
 	n, said := len(req.Messages), ""
 	if n > 0 && begun != "" {
@@ -125,11 +130,10 @@ func (sp *speech) skipMembers(n int) {
 // next makes the next token. It returns the message that Ollama's parser makes of the token, and the text that the model wrote.
 func (sp *speech) next() (said api.Message, text string) {
 	switch {
-	case sp.thoughts == 0:
-	case sp.spoken == 0:
-		text = thinkOpen
-	case sp.spoken == sp.thoughts:
+	case sp.spoken == sp.thoughts && (sp.thoughts > 0 || sp.resumed):
 		text = thinkClose
+	case sp.spoken == 0 && sp.thoughts > 0 && !sp.resumed:
+		text = thinkOpen
 	}
 	sp.hash.add(text)
 	word := cmp.Or(sp.same, sp.hash.word())
@@ -154,6 +158,10 @@ func (sp *speech) next() (said api.Message, text string) {
 		}
 	default:
 		said.Content = word
+	}
+	if sp.resumed {
+		said.Content = text + said.Thinking + said.Content
+		said.Thinking = ""
 	}
 	sp.spoken++
 	return said, text + word

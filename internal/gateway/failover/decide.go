@@ -23,6 +23,8 @@ func Decide(s State, failure Kind) Step {
 		return Step{Action: beforeResponse(s, failure)}
 	case failure == Paused, s.Last == Unpause:
 		return afterPause(s, failure)
+	case failure == MethodFailed && s.Last == Relay: // only a background job's continuation is relayed before it is vetted
+		return afterPause(s, failure)
 	case failure == Drained, s.Last == Move:
 		return Step{Action: duringDrain(s, failure)}
 	case s.Last == Resume:

@@ -72,12 +72,12 @@ func TestWhenAStreamStops(t *testing.T) {
 	checkTable(t, underWay(Relay, false), `
 		Resume  EndTurn     GiveUp      GiveUp      EndTurn    : Broke EngineError HiddenError Crashed ServerError Unsuited Rejected
 		                                                         Full MayNotFit TooLong Refused Unreachable
-		                                                         MethodFailed CannotResume NoEngine NoSlot
+		                                                         CannotResume NoEngine NoSlot
 		Hedge   Relay       Relay       Relay       EndTurn    : Silent
 		Hedge   EndTurn     Relay       Relay       EndTurn    : Hung
 		Switch  Switch      Switch      Switch      Switch     : Overtaken
 		Move    RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : Drained
-		Unpause Unpause     Unpause     Unpause     Unpause    : Paused
+		Unpause Unpause     Unpause     Unpause     Unpause    : Paused MethodFailed
 		GiveUp  GiveUp      GiveUp      GiveUp      GiveUp     : BadOutput Untranslatable Ended`)
 }
 
@@ -85,11 +85,11 @@ func TestWhenAnAggregatedResponseStops(t *testing.T) {
 	checkTable(t, underWay(Relay, true), `
 		Resume  Resume      Resume      Resume      EndTurn    : Broke EngineError Crashed ServerError Unsuited Rejected
 		                                                         Full MayNotFit TooLong Refused Unreachable
-		                                                         MethodFailed CannotResume NoEngine NoSlot
+		                                                         CannotResume NoEngine NoSlot
 		Hedge   Hedge       Hedge       Relay       EndTurn    : Silent Hung
 		Switch  Switch      Switch      Switch      Switch     : Overtaken
 		Move    RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : Drained
-		Unpause Unpause     Unpause     Unpause     Unpause    : Paused
+		Unpause Unpause     Unpause     Unpause     Unpause    : Paused MethodFailed
 		GiveUp  GiveUp      GiveUp      GiveUp      GiveUp     : BadOutput Untranslatable Ended
 		StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed EndTurn : HiddenError`)
 }

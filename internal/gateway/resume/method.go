@@ -6,7 +6,7 @@
 //   - Raw: ask the engine for the prompt that it would make of the client's request (Render, ReadRendering). Then let it go on
 //     after that prompt and the client's text (RawBody).
 //   - Probe: as Raw, with a second rendering (RenderWhole). It shows what the model's template writes before the text, such as
-//     the thinking (ProbedBody).
+//     the thinking (ProbedBody). A background job can also go on in the middle of its thinking (ParserOf).
 //   - Prefill: send the client's request with the thinking and the text at its end (PrefillBody). Only with this method does the engine
 //     parse tool calls in the rest. An Ollama must first show that its template leaves such a message open (Trial, ReadTrial).
 //   - Replay: send the client's request again. The gateway drops the part that the client has. NeedsSeed and WithSeed make
@@ -46,6 +46,9 @@ type Response struct {
 	Foreign bool
 	// Suspect says that the response may have ended because Ollama's parser rejected what came next.
 	Suspect bool
+	// Background says that the response is a background job's. Its client has not agreed to lose anything by a pause, so it keeps its
+	// thinking and the context of /api/generate.
+	Background bool
 	// Refused has the methods that have not worked for this response.
 	Refused Methods
 
@@ -110,7 +113,7 @@ func Decide(a Response, f Facts) (Method, string) {
 	case a.Text == "" && a.Thinking == "":
 		return Replay, "nothing was sent yet"
 	case a.Text == "":
-		return Replay, "it was interrupted while thinking"
+		return r.decideInThinking(a, f), "it was interrupted while thinking"
 	case a.Foreign:
 		return Replay, "the response has a part that cannot be put into a prompt"
 	case r.format && !r.continuesFormat(f):
@@ -129,6 +132,16 @@ func Decide(a Response, f Facts) (Method, string) {
 	return Prefill, ""
 }
 
+// decideInThinking returns the method for a response that has only thinking.
+func (r *request) decideInThinking(a Response, f Facts) Method {
+	isOpen := a.Background && !a.Foreign && a.Refused&Probe.Set() == 0
+	if !isOpen || f.Continues != cluster.ByRendering {
+		return Replay
+	}
+	method, _ := r.decideRaw(a, f)
+	return method
+}
+
 // continuesFormat tells whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a
 // llama-server within it.
 func (r *request) continuesFormat(f Facts) bool {
@@ -144,6 +157,8 @@ func (r *request) decideRaw(a Response, f Facts) (Method, string) {
 		return Replay, "a raw response is not parsed for tool calls"
 	case n == nil:
 		return Replay, "Ollama cannot convert this request"
+	case a.Text != "" && n.isParsed(a) && !passesText(f):
+		return Replay, "a raw response has no context, and the model's parser cannot start in the middle of the text"
 	case a.Thinking != "" && !n.chatLike():
 		return Replay, "the response includes thinking, and the prompt is not a list of messages"
 	case a.Thinking != "":

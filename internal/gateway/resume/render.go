@@ -2,6 +2,7 @@ package resume
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -18,6 +19,9 @@ const renderKeepAlive = "null"
 
 // sentinel marks the place of the client's text in a rendered prompt. No template changes it, and no model generates it.
 const sentinel = "ollamamax-goes-on-here"
+
+// thinkingSentinel marks the place of the thinking in the same way.
+const thinkingSentinel = "ollamamax-thinks-here"
 
 // Rendering is the prompt that an engine would give to its model.
 type Rendering struct {
@@ -53,7 +57,7 @@ func (a Response) onlyRendered() []rawjson.Field {
 }
 
 // RenderWhole returns a request like Render's, for a conversation whose last message is the partial response: the thinking that the
-// client has, and the sentinel instead of its text.
+// client has, and the sentinel instead of its text. Thinking that has not ended is replaced too.
 func RenderWhole(a Response, f Facts) (path string, body rawjson.Pieces, err error) {
 	n, err := nativeOf(a, f)
 	if err != nil {
@@ -63,6 +67,9 @@ func RenderWhole(a Response, f Facts) (path string, body rawjson.Pieces, err err
 		return "", nil, errors.New("render a partial response: the prompt is not a list of messages")
 	}
 	begun := api.Message{Role: "assistant", Thinking: a.Thinking, Content: sentinel}
+	if a.Text == "" {
+		begun.Thinking = thinkingSentinel
+	}
 	chat := n.chat
 	if chat == nil {
 		g := n.generate
@@ -109,7 +116,15 @@ func ProbedBody(a Response, plain, whole Rendering, f Facts) (rawjson.Pieces, er
 	if err != nil {
 		return nil, err
 	}
-	added, ok := bytes.CutPrefix(whole.Text, plain.Text) // one engine has escaped both in the same way
+	if a.Text == "" {
+		m, err := n.readMarkup(plain, whole)
+		if err != nil {
+			return nil, err
+		}
+		return n.raw(a, plain, rawjson.Quote(m.opening+a.Thinking).Inside(), f)
+	}
+
+	added, ok := n.cutPrompt(plain, whole)
 	if !ok && a.Thinking == "" && !(f.Thinks && n.thinks()) {
 		// Some templates turn thinking off with an empty block at the prompt's end, and leave that out before a partial response.
 		if before, _, found := bytes.Cut(whole.Text, []byte(sentinel)); found && bytes.HasPrefix(plain.Text, before) {
@@ -129,6 +144,23 @@ func ProbedBody(a Response, plain, whole Rendering, f Facts) (rawjson.Pieces, er
 	return n.raw(a, plain, before, f)
 }
 
+// cutPrompt returns what whole has after the client's prompt. One engine has escaped both in the same way.
+func (n *native) cutPrompt(plain, whole Rendering) (added []byte, found bool) {
+	// Ollama puts the text of a request's context before the prompt. whole is a chat, which cannot have one.
+	hasContext := n.generate != nil && len(n.generate.Context) > 0
+	if !hasContext {
+		return bytes.CutPrefix(whole.Text, plain.Text)
+	}
+
+	for start := range plain.Text {
+		prompt := plain.Text[start:]
+		if bytes.HasPrefix(whole.Text, prompt) {
+			return whole.Text[len(prompt):], true
+		}
+	}
+	return nil, false
+}
+
 func nativeOf(a Response, f Facts) (*native, error) {
 	object, err := firstObject(a.Body)
 	if err != nil {
@@ -138,7 +170,7 @@ func nativeOf(a Response, f Facts) (*native, error) {
 }
 
 // raw writes the request, with an escaped text between the prompt and the client's text. Raw mode still applies the model's own
-// options, such as stop sequences. It also parses thinking, unless that is turned off.
+// options, such as stop sequences. It also parses thinking, unless that is turned off. For the exception to raw mode, see parser.go.
 func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawjson.Pieces, error) {
 	images := n.images()
 	if plain.Images != len(images) {
@@ -182,5 +214,16 @@ func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawj
 		}
 		out.Options["num_predict"] = rest
 	}
-	return n.write(out, a.naming()...)
+	if !n.isParsed(a) {
+		return n.write(out, a.naming()...)
+	}
+
+	out.Raw = false
+	out.Template = emptyTemplate
+	if a.Text == "" { // Ollama starts the grammar where the thinking ends
+		out.Think = cmp.Or(n.think, &api.ThinkValue{Value: true})
+		out.Format = n.format
+	}
+	// With a context, even an empty one, Ollama does not add the messages of the Modelfile again.
+	return n.write(out, a.naming(field("context", "[]"))...)
 }

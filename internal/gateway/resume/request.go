@@ -300,7 +300,7 @@ func (n *native) thinks() bool { return n.think == nil || n.think.Bool() }
 // chatLike tells whether Ollama makes the prompt from messages.
 func (n *native) chatLike() bool {
 	g := n.generate
-	return n.chat != nil || (!g.Raw && g.Suffix == "" && g.Template == "" && len(g.Context) == 0)
+	return n.chat != nil || (!g.Raw && g.Suffix == "" && g.Template == "")
 }
 
 // images returns the request's images, in the order in which Ollama numbers them.

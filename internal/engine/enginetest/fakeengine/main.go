@@ -91,7 +91,7 @@ func parse(args []string, getenv func(string) string) (listen string, cfg engine
 		cfg.Kind = enginetest.Kind(s)
 		return nil
 	})
-	flags.Func("model", "a model to hold, repeatable: `NAME[,DIGEST][,size=BYTES]`", model)
+	flags.Func("model", "a model to hold, repeatable: `NAME[,DIGEST][,size=BYTES][,thinking][,vision]`", model)
 	flags.Func("folder", "`DIR` of models in Ollama's form, instead of -model", func(s string) (err error) {
 		cfg.Folder, err = filepath.Abs(s)
 		return err
@@ -100,6 +100,10 @@ func parse(args []string, getenv func(string) string) (listen string, cfg engine
 	flags.IntVar(&cfg.Queue, "queue", 0, "requests that may wait, -1 for none (default 512)")
 	flags.IntVar(&cfg.Context, "context", 0, "context length in tokens without num_ctx (default 4096)")
 	flags.IntVar(&cfg.Length, "length", 0, "tokens of an answer without a limit (default 64)")
+	flags.IntVar(&cfg.Thoughts, "thoughts", 0, "tokens that a thinking model thinks (default 8)")
+	flags.BoolVar(&cfg.ContinuesJSON, "continues-json", false, "finish JSON that the prompt has begun, even without a format")
+	flags.BoolVar(&cfg.MarksImages, "marks-images", false, "show in a rendered prompt where its images are")
+	flags.BoolVar(&cfg.ReturnsContext, "returns-context", false, "return a context on /api/generate")
 	flags.DurationVar(&cfg.LoadTime, "load-time", 0, "time to load a model")
 	flags.IntVar(&cfg.Memory, "memory", 0, "models that can be loaded at a time (default all)")
 	flags.Float64Var(&cfg.Prefill, "prefill", 0, "prompt tokens read a second, 0 for at once")
@@ -121,9 +125,15 @@ func parseModel(spec string) (m enginetest.Model, err error) {
 	name, rest, _ := strings.Cut(spec, ",")
 	m.Name = name
 	for _, field := range strings.Split(rest, ",") {
-		if size, ok := strings.CutPrefix(field, "size="); ok {
+		size, isSize := strings.CutPrefix(field, "size=")
+		switch {
+		case isSize:
 			m.Size, err = strconv.ParseInt(size, 10, 64)
-		} else {
+		case field == "thinking":
+			m.Thinking = true
+		case field == "vision":
+			m.Vision = true
+		default:
 			m.Digest = field
 		}
 	}
