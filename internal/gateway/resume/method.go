@@ -173,7 +173,7 @@ func (r *request) decideRaw(a Response, f Facts) (Method, string) {
 		return Probe, "it is a thinking model"
 	case r.format: // the grammar allows no output before the text
 		return Raw, ""
-	case f.Parser != "" && n.chatLike():
+	case f.Parser != "" && n.chatLike() && !n.hasContext():
 		return Probe, "Ollama parses this model's output"
 	}
 	return Raw, ""

@@ -146,13 +146,13 @@ func ProbedBody(a Response, plain, whole Rendering, f Facts) (rawjson.Pieces, er
 
 // cutPrompt returns what whole has after the client's prompt. One engine has escaped both in the same way.
 func (n *native) cutPrompt(plain, whole Rendering) (added []byte, found bool) {
-	// Ollama puts the text of a request's context before the prompt. whole is a chat, which cannot have one.
-	hasContext := n.generate != nil && len(n.generate.Context) > 0
-	if !hasContext {
+	if !n.hasContext() {
 		return bytes.CutPrefix(whole.Text, plain.Text)
 	}
 
-	for start := range plain.Text {
+	// Ollama puts the text of the context before the prompt. whole is a chat, which has no context, so it begins with an end of plain.
+	const longestByChance = 16 // bytes
+	for start := range len(plain.Text) - longestByChance {
 		prompt := plain.Text[start:]
 		if bytes.HasPrefix(whole.Text, prompt) {
 			return whole.Text[len(prompt):], true

@@ -303,6 +303,9 @@ func (n *native) chatLike() bool {
 	return n.chat != nil || (!g.Raw && g.Suffix == "" && g.Template == "")
 }
 
+// hasContext tells whether the request goes on from the context of an earlier response of /api/generate.
+func (n *native) hasContext() bool { return n.generate != nil && len(n.generate.Context) > 0 }
+
 // images returns the request's images, in the order in which Ollama numbers them.
 func (n *native) images() []api.ImageData {
 	if n.generate != nil {
