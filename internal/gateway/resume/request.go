@@ -300,8 +300,11 @@ func (n *native) thinks() bool { return n.think == nil || n.think.Bool() }
 // chatLike tells whether Ollama makes the prompt from messages.
 func (n *native) chatLike() bool {
 	g := n.generate
-	return n.chat != nil || (!g.Raw && g.Suffix == "" && g.Template == "" && len(g.Context) == 0)
+	return n.chat != nil || (!g.Raw && g.Suffix == "" && g.Template == "")
 }
+
+// hasContext tells whether the request goes on from the context of an earlier response of /api/generate.
+func (n *native) hasContext() bool { return n.generate != nil && len(n.generate.Context) > 0 }
 
 // images returns the request's images, in the order in which Ollama numbers them.
 func (n *native) images() []api.ImageData {
