@@ -10,6 +10,7 @@ type FaultClass string
 const (
 	EngineCrashed   FaultClass = "engine_crashed" // the engine's process ended
 	EngineFrozen    FaultClass = "engine_frozen"  // the engine accepts connections and answers nothing, not even /api/version
+	EngineStuck     FaultClass = "engine_stuck"   // an Ollama keeps requests waiting while it does no work
 	GPULost         FaultClass = "gpu_lost"       // a GPU is gone, or its driver hangs
 	OffGPU          FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the CPU
 	Slow            FaultClass = "slow"           // the engine generates much slower than it used to, and its peers do not

@@ -26,6 +26,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/socket"
@@ -130,6 +131,7 @@ type Engine struct {
 	lastHeardAt atomic.Int64 // when the engine last sent anything, in nanoseconds since created
 	chunksRead  atomic.Int64 // chunks of responses to clients since the last check for a hang
 	restarts    atomic.Int64 // restarts that the node has inferred from closed connections; see noteRestart
+	stall       stall        // whether an Ollama keeps requests waiting while it does no work
 
 	// The process of a supervised engine.
 	pid             atomic.Int64               // 0 while it is not running
@@ -249,6 +251,10 @@ func (e *Engine) Run(ctx context.Context) error {
 	if e.cfg.Command != "" {
 		group.Go(func() error { return e.supervise(ctx) })
 	}
+	group.Go(func() error {
+		periodic.Poll(ctx, runnersEvery, func() { e.stall.look(ctx, e.findIdleRunners) })
+		return nil
+	})
 	e.poll(ctx)
 	err := group.Wait()
 	e.closeIdle()

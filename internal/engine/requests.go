@@ -70,9 +70,11 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.served.Add(1)
 	e.busy.Add(slots)
 	body := &countedBody{engine: e, slots: slots, awaits: awaits}
-	e.awaited.Add(awaits)
-	resp, err := e.sendMasked(r)
-	e.awaited.Add(-awaits)
+	send := e.sendMasked
+	if awaits > 0 {
+		send = e.sendAndAwait
+	}
+	resp, err := send(r)
 	if err != nil {
 		body.uncount()
 		return nil, err
@@ -89,6 +91,17 @@ func (e *Engine) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.noteResponse()
 	body.ReadCloser, resp.Body = resp.Body, body
 	return resp, nil
+}
+
+// sendAndAwait sends a request that needs a runner, and counts it as waiting until its response begins.
+func (e *Engine) sendAndAwait(r *http.Request) (*http.Response, error) {
+	e.awaited.Add(1)
+	defer e.awaited.Add(-1)
+
+	idleWaits := e.stall.beginWait()
+	resp, err := e.sendMasked(r)
+	e.stall.endWait(idleWaits, err == nil)
+	return resp, err
 }
 
 // countedBody is the body of the response to a client's request.

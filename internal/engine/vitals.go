@@ -9,12 +9,21 @@ type Vitals struct {
 	Crashes int64  // see Engine.Crashes
 	Ended   string // see Engine.Ended
 	Loaded  []cluster.Loaded
+	// StuckUntilUnloading is set while an Ollama keeps requests waiting although it does no work. It is a model whose unload helps.
+	StuckUntilUnloading string
 }
 
 // Vitals returns the engine's vitals now.
 func (e *Engine) Vitals() Vitals {
 	now := e.Status()
-	return Vitals{Engine: now.Engine, Busy: !e.Idle() && !e.Hangs(), Crashes: e.Crashes(), Ended: e.Ended(), Loaded: now.Loaded}
+	return Vitals{
+		Engine:              now.Engine,
+		Busy:                !e.Idle() && !e.Hangs(),
+		Crashes:             e.Crashes(),
+		Ended:               e.Ended(),
+		Loaded:              now.Loaded,
+		StuckUntilUnloading: e.stuckUntilUnloading(),
+	}
 }
 
 // RestartHarms reports whether a Restart would lose work now. If frozen is set, that means that the engine has recovered, and otherwise

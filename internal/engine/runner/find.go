@@ -167,9 +167,11 @@ func loadedProgram(args []string) string {
 
 func baseName(path string) string { return path[strings.LastIndexAny(path, `/\`)+1:] }
 
+// generations bounds the chain of processes from an engine to its runner.
+const generations = 5
+
 // isOwn reports whether a process is the engine or one of its descendants. It also returns true if the engine's process is unknown.
 func (w Query) isOwn(ctx context.Context, p *process.Process) bool {
-	const generations = 5
 	if w.Parent == 0 {
 		return true
 	}

@@ -48,6 +48,7 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 		symptom(v[0], cluster.EngineFrozen, "")
 		pace(v[0], 10)
 	},
+	cluster.EngineStuck: func(w *world, r *rand.Rand, v []*cluster.Node) { symptom(v[0], cluster.EngineStuck, "shared") },
 	cluster.GPULost: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		pace(v[0], 4)
 		w.pass(time.Duration(r.IntN(20)) * time.Second)

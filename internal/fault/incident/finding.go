@@ -153,8 +153,8 @@ var consequences = map[cluster.FaultClass][]cluster.FaultClass{
 	cluster.GPULost:       {cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.OffGPU, cluster.Slow},
 	cluster.Overheating:   {cluster.Slow, cluster.Failing},
 	cluster.DiskFull:      {cluster.OutOfSync, cluster.ModelFails, cluster.Slow},
-	cluster.EngineCrashed: {cluster.ModelFails, cluster.Slow},
-	cluster.EngineFrozen:  {cluster.ModelFails, cluster.Slow},
+	cluster.EngineCrashed: {cluster.EngineStuck, cluster.ModelFails, cluster.Slow},
+	cluster.EngineFrozen:  {cluster.EngineStuck, cluster.ModelFails, cluster.Slow},
 	cluster.OffGPU:        {cluster.Slow},
 	cluster.ModelFails:    {cluster.Slow},
 }

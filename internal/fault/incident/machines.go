@@ -158,7 +158,7 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 // selfReportedClasses are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the
 // others.
 var selfReportedClasses = []cluster.FaultClass{
-	cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
+	cluster.EngineCrashed, cluster.EngineFrozen, cluster.EngineStuck, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
 	cluster.PullFailed, cluster.UpdateFailed,
 }

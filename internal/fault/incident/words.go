@@ -33,6 +33,9 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} is not responding",
 		"It has frozen, which is often caused by the GPU driver",
 		"Requests are routed to other nodes that have the models, and to {machine} only if there are none", ""},
+	cluster.EngineStuck: {cluster.Critical, "{engine} on {machine} keeps requests waiting although it is idle",
+		"Ollama deadlocks if a request with keep_alive reaches a busy model that it is about to reload or evict",
+		"Its loaded models still serve requests, but requests that need a load there wait", ""},
 	cluster.AddedEngineDown: {cluster.Warning, "An added engine is not running", "It crashed or was stopped",
 		"Requests are routed to other engines that have the models", ""},
 	cluster.GPULost: {cluster.Warning, "A GPU on {machine} is missing or not responding", "The GPU or its driver has failed",
@@ -178,6 +181,8 @@ func (f *finding) write(facts Facts) {
 		w.what, w.cause = "The disk with OllamaMax's data directory on {machine} is full",
 			"Other files are using the space; the models are on a different disk"
 		w.advice = "Free up space on that disk"
+	case f.Class == cluster.EngineStuck && len(f.Models) > 0:
+		w.advice = "Run `ollama stop {first}` on {machine}. If that does not help, " + facts.View.Node(f.Machines[0].ID).HowToRestartEngine()
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
@@ -222,7 +227,7 @@ const unlessBack = "If it does not come back by itself, "
 func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
 	gpu, ill := n.IllAccelerator()
 	switch class {
-	case cluster.EngineCrashed, cluster.EngineFrozen:
+	case cluster.EngineCrashed, cluster.EngineFrozen, cluster.EngineStuck:
 		w.advice = unlessBack + n.HowToRestartEngine()
 		return
 	case cluster.GPULost:

@@ -139,6 +139,12 @@ func (r *rules) judgeEngine(e Engine) {
 		begins = 3 * time.Minute
 	}
 	r.note(cluster.EngineFrozen, "", cluster.Because(text), begins, 5*time.Second)
+
+	// The engine has already watched this for long enough. The symptom ends as soon as it is not noted.
+	if e.StuckUntilUnloading != "" {
+		evidence := cluster.Because("requests have waited in the engine for a minute while all its models were idle")
+		r.note(cluster.EngineStuck, e.StuckUntilUnloading, evidence, 0, 0)
+	}
 }
 
 // has reports whether there is a symptom of that class for the node as a whole, rather than for a model.

@@ -1,0 +1,213 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"net/http/httptrace"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/shirou/gopsutil/v4/process"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// stuckWithin is longer than a node needs to report a stuck Ollama.
+const stuckWithin = 100 * time.Second
+
+// TestOnlyARealOllamaThatIsIdleBesideAWaitingRequestIsStuck mostly waits, for two minutes.
+func TestOnlyARealOllamaThatIsIdleBesideAWaitingRequestIsStuck(t *testing.T) {
+	fromTheStart(t, func(t *testing.T) {
+		atOnce(t, map[string]func(t *testing.T){
+			"direct requests deadlock it":    aDeadlockIsAFaultWhoseRemedyWorks,
+			"a load takes long":              aLongLoadIsNoFault,
+			"a runner computes a long batch": aLongBatchIsNoFault,
+		})
+	})
+}
+
+func aDeadlockIsAFaultWhoseRemedyWorks(t *testing.T) {
+	o := startWatchedOllama(t)
+	o.deadlock(t)
+	response := inBackground(func() error { return short(o.node, "sentence") })
+	began := time.Now()
+
+	eventually(t, 2*stuckWithin, "the node reports the deadlock", func() bool { return len(o.openFaults(t)) > 0 })
+	fault := o.openFaults(t)[0]
+	t.Logf("after %v: %s. %s. %s. %s.", time.Since(began).Round(time.Second), fault.What, fault.Cause, fault.Cluster, fault.Advice)
+	if !strings.Contains(fault.Advice, "`ollama stop noise`") {
+		t.Fatalf("the advice is %q, want `ollama stop noise`", fault.Advice)
+	}
+
+	stop := exec.CommandContext(t.Context(), newest(t), "stop", "noise")
+	stop.Env = []string{"HOME=" + t.TempDir(), "OLLAMA_HOST=" + o.url, "OLLAMA_NO_CLOUD=1"}
+	output, err := stop.CombinedOutput()
+	if err != nil {
+		t.Fatalf("ollama stop: %v: %s", err, output)
+	}
+	awaitResponse(t, response)
+	eventually(t, 2*time.Minute, "the fault is over", func() bool { return len(o.openFaults(t)) == 0 })
+}
+
+func aLongLoadIsNoFault(t *testing.T) {
+	o := startWatchedOllama(t)
+	if err := o.slow(); err != nil {
+		t.Fatal(err)
+	}
+	response := inBackground(func() error { return short(o.node, "sentence") })
+	var loading int
+	eventually(t, 30*time.Second, "the load has begun", func() bool {
+		loading = o.runnerWith(t, "/bin/sh")
+		return loading != 0
+	})
+	// The load may fail afterwards, because the runner has not bound its port yet, and another connection can take it meanwhile.
+	o.holdWithoutFault(t, loading, response)
+}
+
+func aLongBatchIsNoFault(t *testing.T) {
+	o := startWatchedOllama(t)
+	runner := o.runnerWith(t, "--port")
+	var response <-chan error
+	err := streamDirectlyUntil(o.url, func() {
+		response = inBackground(func() error { return short(o.node, "noise") })
+		o.holdWithoutFault(t, runner, response)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitResponse(t, response)
+}
+
+// watchedOllama is a real Ollama that has loaded the model noise, with a node that is attached to it.
+type watchedOllama struct {
+	slowDisk
+	ollama *program
+	node   string
+}
+
+func startWatchedOllama(t *testing.T) *watchedOllama {
+	t.Helper()
+	command, marker := slowOllama(t)
+	dir := t.TempDir()
+	addr := freeAddr(t)
+	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1"}
+	o := &watchedOllama{slowDisk: slowDisk{url: "http://" + addr, marker: marker}, ollama: start(t, env, command, "serve")}
+	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
+	for _, model := range []string{"noise", "sentence"} {
+		create(t, o.url, model, filepath.Join(engineDir(t), model+".gguf"))
+	}
+
+	_, o.node = startReadyNode(t, "--engine-url", o.url)
+	if err := short(o.node, "noise"); err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// deadlock has a request with keep_alive reach the busy model while Ollama waits to reload it. No request passes the node.
+func (o *watchedOllama) deadlock(t *testing.T) {
+	t.Helper()
+	err := streamDirectlyUntil(o.url, func() {
+		go func() {
+			resp, err := client.Post(o.url+"/api/generate", "application/json", strings.NewReader(`{"model":"noise","options":{"num_ctx":300}}`))
+			if err == nil {
+				resp.Body.Close()
+			}
+		}()
+		eventually(t, 30*time.Second, "Ollama waits to reload the model", func() bool {
+			return strings.Contains(o.ollama.output.String(), "waiting for pending requests to complete")
+		})
+		ask(t, "POST", o.url+"/api/generate", `{"model":"noise","keep_alive":-1,"options":{"num_thread":1}}`)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// runnerWith returns the id of a child process of the Ollama whose command line has a text, or 0.
+func (o *watchedOllama) runnerWith(t *testing.T, text string) int {
+	t.Helper()
+	children, err := (&process.Process{Pid: int32(o.ollama.Process.Pid)}).Children()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, child := range children {
+		line, _ := child.Cmdline() // it may have ended
+		if strings.Contains(line, text) && strings.Contains(line, "--model") {
+			return int(child.Pid)
+		}
+	}
+	return 0
+}
+
+// holdWithoutFault suspends a runner, which then uses no CPU time, like one that waits for a disk or a GPU.
+func (o *watchedOllama) holdWithoutFault(t *testing.T, runner int, response <-chan error) {
+	t.Helper()
+	if runner == 0 {
+		t.Fatal("Ollama has no runner")
+	}
+	if err := syscall.Kill(runner, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(stuckWithin)
+	if got := o.openFaults(t); len(got) > 0 {
+		t.Errorf("got %+v, want no fault", got)
+	}
+	if len(response) > 0 {
+		t.Fatalf("the request has ended with %v, want it to wait for the runner", <-response)
+	}
+	if err := syscall.Kill(runner, syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// openFaults returns the open faults of the class engine_stuck.
+func (o *watchedOllama) openFaults(t *testing.T) (open []cluster.Incident) {
+	t.Helper()
+	var list api.Faults
+	_, text := ask(t, "GET", o.node+"/api/v1/faults", "")
+	if err := json.Unmarshal([]byte(text), &list); err != nil {
+		t.Fatal(err)
+	}
+	for _, fault := range list.Faults {
+		if fault.Class == cluster.EngineStuck && fault.Ended == nil {
+			open = append(open, fault)
+		}
+	}
+	return open
+}
+
+// streamDirectlyUntil is like streamDirectlyAndLeave, but leaves when a function has returned that is called at the first word.
+func streamDirectlyUntil(url string, meanwhile func()) error {
+	var conn net.Conn
+	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }}
+	return streamAndLeave(httptrace.WithClientTrace(context.Background(), trace), url, 0, func() {
+		meanwhile()
+		_, _ = conn.Write([]byte("\r\n")) // a broken connection has ended the response anyway
+		time.Sleep(500 * time.Millisecond)
+	})
+}
+
+func inBackground(request func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- request() }()
+	return result
+}
+
+func awaitResponse(t *testing.T, response <-chan error) {
+	t.Helper()
+	select {
+	case err := <-response:
+		if err != nil {
+			t.Error(err)
+		}
+	case <-time.After(time.Minute):
+		t.Fatal("the request still waits, want its response")
+	}
+}

@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine/runner"
+)
+
+// An Ollama deadlocks if a request with keep_alive reaches a busy model that it is about to reload or evict (ollama#17408). Every
+// load then waits until some model is unloaded, while loaded models and probes respond as usual. No route tells that from a slow load
+// or from a long response to another program, so the node asks the runners whether any of them works.
+
+const (
+	// stuckAfter is the number of idle waits after which an Ollama is stuck.
+	stuckAfter = int64(hungAfter / runnersEvery)
+	// idleWaitsLast is how long idle waits count if no further one follows.
+	idleWaitsLast = time.Hour
+	// idleRunnerResponds is the time that the runners get to say that they are idle.
+	idleRunnerResponds = 5 * time.Second
+)
+
+// stall detects an Ollama that keeps requests waiting while it does no work. An idle wait is the time between two looks at which a
+// request waited for its response to begin, if no runner has worked in that time. Idle waits add up across requests, because clients
+// give up and the deadlock stays.
+type stall struct {
+	waiting   atomic.Int64 // requests whose response has not begun
+	responses atomic.Int64 // responses that have begun since the last look
+	idleWaits atomic.Int64
+
+	// Only look uses these.
+	previous   runner.Idle // the runners at the last look; zero unless they were idle while a request waited
+	stalled    runner.Idle // the runners at the last idle wait
+	lastWaitAt time.Time
+}
+
+// beginWait counts a request until endWait, which gets the result.
+func (s *stall) beginWait() (idleWaits int64) {
+	s.waiting.Add(1)
+	return s.idleWaits.Load()
+}
+
+// endWait ends the stall if the engine has responded to a request that it had kept waiting.
+func (s *stall) endWait(idleWaitsBefore int64, responded bool) {
+	s.waiting.Add(-1)
+	if !responded {
+		return
+	}
+	s.responses.Add(1)
+	if s.idleWaits.Load() > idleWaitsBefore {
+		s.idleWaits.Store(0)
+	}
+}
+
+// look is called every runnersEvery. It calls findIdle, which scans all processes, only if a request waits and no response has begun.
+func (s *stall) look(ctx context.Context, findIdle func(context.Context) (runner.Idle, bool)) {
+	// Any unload releases the deadlock, and so does a restart.
+	if s.idleWaits.Load() > 0 && (s.stalled.HasLostRunner(ctx) || time.Since(s.lastWaitAt) > idleWaitsLast) {
+		s.idleWaits.Store(0)
+	}
+
+	previous := s.previous
+	s.previous = runner.Idle{}
+	responses := s.responses.Swap(0)
+	if responses > 0 || s.waiting.Load() == 0 {
+		return
+	}
+	current, isIdle := findIdle(ctx)
+	if !isIdle {
+		return
+	}
+
+	s.previous = current
+	if current.Equal(previous) {
+		s.stalled = current
+		s.lastWaitAt = time.Now()
+		s.idleWaits.Add(1)
+	}
+}
+
+func (s *stall) isStuck() bool { return s.idleWaits.Load() >= stuckAfter }
+
+// findIdleRunners reports whether the engine is an Ollama on this machine whose runners are all idle.
+func (e *Engine) findIdleRunners(ctx context.Context) (runner.Idle, bool) {
+	status := e.Status()
+	if e.kind().id != cluster.Ollama || e.onOtherMachine() {
+		return runner.Idle{}, false
+	}
+	// A client that reads slowly keeps its model in use after the runner has finished.
+	if e.awaited.Load() != e.busy.Load() {
+		return runner.Idle{}, false
+	}
+	loaded := loadedModels(status)
+	if len(loaded) == 0 {
+		return runner.Idle{}, false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, idleRunnerResponds)
+	defer cancel()
+	query, err := e.runnerOfOllama(ctx, loaded[0], false)
+	if err != nil {
+		return runner.Idle{}, false
+	}
+	query.Parent = int(e.pid.Load())
+	query.Transport = toRunners
+	return runner.FindIdle(ctx, query)
+}
+
+// loadedModels returns a listed model for each runner that has one, in the order in which they expire.
+func loadedModels(status *Status) (models []cluster.Model) {
+	byExpiry := func(a, b cluster.Loaded) int { return a.ExpiresAt.Compare(b.ExpiresAt) }
+	for _, l := range slices.SortedStableFunc(slices.Values(status.Loaded), byExpiry) {
+		i := slices.IndexFunc(status.Models, func(m cluster.Model) bool { return l.Runs(m.Blob, cluster.CanonicalModel(m.Name)) })
+		if i >= 0 {
+			models = append(models, status.Models[i])
+		}
+	}
+	return models
+}
+
+// stuckUntilUnloading returns "" unless the engine is stuck. Unloading any model releases it, so it returns the one that would expire
+// first, which spares a pinned model if there is a choice.
+func (e *Engine) stuckUntilUnloading() string {
+	if !e.stall.isStuck() {
+		return ""
+	}
+	loaded := loadedModels(e.Status())
+	if len(loaded) == 0 {
+		return ""
+	}
+	return cluster.CanonicalModel(loaded[0].Name)
+}
