@@ -52,9 +52,7 @@ func (f *Facts) bounds() bounds {
 			b.largestFitted = s.Tokens // the samples are sorted
 		case Spilled:
 			b.smallestMissed = min(b.smallestMissed, s.Tokens)
-			// The estimate drops by as many tokens as were on the CPU, and by at least an eighth.
-			excess := int(min(float64(s.Size-s.VRAM)/b.cost.PerToken, largestSetting))
-			b.expected = min(b.expected, roundDown(s.Tokens-max(excess, s.Tokens/8)))
+			b.expected = min(b.expected, b.cost.expectedAfter(s))
 		case Failed:
 			b.smallestFailed = min(b.smallestFailed, s.Tokens)
 		case Crashed:
@@ -86,12 +84,36 @@ func (f *Facts) bounds() bounds {
 	}
 	b.ceiling = min(allowed, inFreeRAM, besidePinned, besideBusy)
 
-	b.advertised = max(min(allowed, inAllRAM, besidePinned, b.expected), f.baseline())
-	defaultIsUnknown := f.Default == 0 && f.LastDefault == 0
-	if defaultIsUnknown { // Ollama may be configured with a default that is larger than the estimate
-		b.advertised = min(max(f.Setting, usualDefault(f.Memory.VRAM)), f.Trained)
-	}
+	b.advertised = f.advertisedWithin(&b, min(allowed, inAllRAM, besidePinned))
 	return b
+}
+
+// advertisedWithin returns the context length that clients are told. limit follows from the settings, the RAM and the pinned models.
+func (f *Facts) advertisedWithin(b *bounds, limit int) int {
+	// Ollama may be configured with a default that is larger than the estimate. The first request usually shows that. If it has a
+	// num_ctx instead, the default may never be seen, and the estimate applies.
+	defaultIsUnknown := f.Default == 0 && f.LastDefault == 0
+	likelyDefault := min(usualDefault(f.Memory.VRAM), f.Trained)
+	if defaultIsUnknown && !f.WasUsed {
+		return max(min(f.Setting, f.Trained), likelyDefault)
+	}
+	if defaultIsUnknown {
+		limit = max(limit, likelyDefault)
+	}
+
+	// If the spill left no room even for the default window, then a smaller window is no remedy.
+	belowSpill := b.cost.expectedAfter(f.LastSpill)
+	if belowSpill >= f.baseline() {
+		limit = min(limit, max(belowSpill, b.largestFitted))
+	}
+	return max(min(limit, b.expected), f.baseline())
+}
+
+// expectedAfter returns the largest window that is expected to stay on the GPU after a spill. It is smaller by as many tokens as
+// were on the CPU, and by at least an eighth.
+func (c Cost) expectedAfter(spill Sample) int {
+	excess := int(min(float64(spill.Size-spill.VRAM)/c.PerToken, largestSetting))
+	return roundDown(spill.Tokens - max(excess, spill.Tokens/8))
 }
 
 // allowedAfterHarm returns the limit after a window has evicted a model or crashed the engine. That is half of the window, or

@@ -53,7 +53,16 @@ func promised(f *Facts)               { f.Promised = 65536 }
 func afterGame(f *Facts)              { f.Age(f.Memory.VRAM, now) }
 func cameBack(f *Facts)               { f.GaveUpAt = now.Add(-10 * time.Minute) }
 func unloaded(f *Facts)               { f.Loaded = 0 }
+func used(f *Facts)                   { f.WasUsed = true }
 func unseen(f *Facts)                 { f.Loaded, f.Default, f.LastDefault, f.Samples = 0, 0, 0, nil }
+
+// lastSpill is a spill of 32,768 tokens at a time when Ollama had so many GiB of VRAM.
+func lastSpill(ago time.Duration, available int64) change {
+	return func(f *Facts) {
+		f.FollowSpills(Sample{Tokens: 32768, Result: Spilled, Size: 9 * gib, VRAM: 8 * gib, At: now.Add(-ago), Available: available * gib})
+		f.Age(f.Memory.VRAM, now)
+	}
+}
 
 func prompt(tokens int) Need    { return Need{Freedom: MayGrow, Prompt: tokens, Counted: true} }
 func afterMiss(tokens int) Need { return Need{Freedom: MayGrow, Prompt: tokens, Misses: 1} }
@@ -145,6 +154,11 @@ func TestTheAdvertisedWindow(t *testing.T) {
 		"a quantized KV cache":   {[]change{vram(8), quantized, loaded(8192, Fitted)}, 14336},
 		"an unknown default":     {[]change{vram(8), unseen}, 65536},
 		"the same on a huge GPU": {[]change{vram(48), unseen}, 131072},
+		"used with num_ctx only": {[]change{vram(8), unseen, used}, 14336},
+		"that on a huge GPU":     {[]change{vram(48), unseen, used}, 131072},
+		"unloaded after a spill": {[]change{lastSpill(time.Hour, 24)}, 24576},
+		"a day after the spill":  {[]change{lastSpill(lastSpillLasts, 24)}, 65536},
+		"a spill during a game":  {[]change{lastSpill(time.Hour, 8)}, 65536},
 		"growth is off":          {[]change{func(f *Facts) { f.Setting = 0 }}, 4096},
 	} {
 		if got := Decide(factsWith(tc.facts...), Need{}, now).Largest; got != tc.want {

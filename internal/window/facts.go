@@ -24,6 +24,7 @@ type Facts struct {
 
 	Runner
 
+	WasUsed   bool // the model has served a request on this node, perhaps before a restart
 	Promised  int  // the largest window that was recently advertised to clients
 	Contested bool // a program that uses Ollama directly keeps reloading the model
 	Unlisted  bool // the engine unloads the model at once, so a load shows nothing
@@ -40,6 +41,9 @@ type Runner struct {
 	NeededAt time.Time // when the last response ended whose Plan had NeedsLoaded
 	GaveUpAt time.Time // when a slow window was last replaced by a smaller one
 	Samples  []Sample  // sorted by their windows; see Record
+	// LastSpill outlasts an unload, unlike the misses in Samples, so that clients are not told to ask for that window again.
+	// It limits only the advertised length. It is zero if there is none.
+	LastSpill Sample
 }
 
 // Memory is what the machine has for the model. It includes what the loaded models take, because Ollama can evict them.

@@ -33,6 +33,8 @@ const (
 	missLasts = 30 * time.Minute
 	// harmLasts is how long a window that evicted a model or crashed the engine is avoided.
 	harmLasts = 6 * time.Hour
+	// lastSpillLasts is how long a window that spilled is not advertised.
+	lastSpillLasts = 24 * time.Hour
 	// freedVRAM is how much VRAM other programs must free for a missed window to be tried again before missLasts is over.
 	freedVRAM  = 1 << 30
 	maxSamples = 32
@@ -67,6 +69,21 @@ func (r *Runner) Age(vram int64, now time.Time) {
 		}
 	}
 	r.Samples = slices.DeleteFunc(r.Samples, func(s Sample) bool { return !s.Holds(vram, now) })
+
+	r.LastSpill.Available = min(r.LastSpill.Available, vram)
+	vramWasFreed := vram >= r.LastSpill.Available+freedVRAM
+	if vramWasFreed || now.Sub(r.LastSpill.At) >= lastSpillLasts {
+		r.LastSpill = Sample{}
+	}
+}
+
+// FollowSpills updates LastSpill from a new sample.
+func (r *Runner) FollowSpills(s Sample) {
+	if s.Result == Spilled {
+		r.LastSpill = s
+	} else if s.supersedes(r.LastSpill) {
+		r.LastSpill = Sample{}
+	}
 }
 
 // Record adds a sample, and removes the older ones that it contradicts.

@@ -97,7 +97,9 @@ func (e *Engines) Describe(self *cluster.Node) {
 		m.noteDefault(*held)
 		if e.config.Enabled && m.trained > 0 {
 			held.Context = cmp.Or(m.LastDefault, held.Context)
-			held.MaxContext = window.Decide(e.factsOf(m, t, *held, now), window.Need{}, now).Largest
+			facts := e.factsOf(m, t, *held, now)
+			facts.WasUsed = e.wasUsed(cluster.CanonicalModel(held.Name))
+			held.MaxContext = window.Decide(facts, window.Need{}, now).Largest
 			m.promise(held.MaxContext, now)
 		}
 	}
@@ -123,6 +125,7 @@ func (e *Engines) forgetEngine() {
 	e.capacity = capacity{}
 	for _, m := range e.models {
 		m.forget()
+		m.LastSpill = window.Sample{}
 		m.loadedAt = time.Time{} // trust /api/ps again at once
 	}
 }
@@ -244,7 +247,7 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 	if loaded.ContextLength == m.LastDefault {
 		m.Default = m.LastDefault
 	}
-	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now}
+	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now, Available: e.vram.available}
 	hasGPU := loaded.VRAM > 0 || t.Machine().Accelerated()
 	if hasGPU && loaded.VRAM < loaded.Size {
 		s.Result = window.Spilled
@@ -253,6 +256,12 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 	}
 	if s.Tokens > 0 && s.Tokens != m.Stranded && !m.Has(s.Tokens, s.Result) {
 		e.record(m, s)
+
+		// A request's own options, such as num_gpu, say nothing about what other clients get.
+		held, _ := t.Model(cluster.CanonicalModel(loaded.Name))
+		if m.options == 0 || m.options == held.OwnOptions {
+			m.FollowSpills(s)
+		}
 	}
 }
 

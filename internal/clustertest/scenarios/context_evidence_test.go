@@ -1,0 +1,48 @@
+package scenarios
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+func TestAClientThatEchoesTheAdvertisedLengthEndsUpOnTheGPU(t *testing.T) {
+	machines := map[string]clustertest.Option{
+		"a good estimate":  func(*clustertest.Setup) {},
+		"a large KV cache": func(s *clustertest.Setup) { s.Engine.Models[0].PerToken = 192 << 10 },
+		"unknown VRAM":     unknownVRAM,
+	}
+	for name, machine := range machines {
+		for _, pause := range []time.Duration{10 * time.Minute, 70 * time.Minute} {
+			t.Run(fmt.Sprint(name, " and pauses of ", pause), func(t *testing.T) {
+				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+					a := c.Start(1, onGPU(8), machine)[0]
+					for start := 1; start <= 4; start++ {
+						options := fmt.Sprintf(`"stream":false,"options":{"num_ctx":%d},`, advertisedBy(a))
+						expect(t, 200, a.Ask("POST", "/api/chat", longChat(200, options)))
+						got := residenceOf(t, a, "m")
+						if start >= 3 && (got.spilled || got.window <= 4096) {
+							t.Errorf("start %d: m is loaded as %+v, want more than the default on the GPU; loads: %v", start, got, windowsOf(a))
+						}
+						time.Sleep(pause)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestTheAdvertisedLengthOfAUsedModelStaysSettledAfterARestart(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, onGPU(8))[0]
+		expect(t, 200, a.Ask("POST", "/api/chat", longChat(200, `"stream":false,"options":{"num_ctx":8192},`)))
+		time.Sleep(10 * time.Minute)
+		a.Restart()
+		time.Sleep(time.Minute)
+		if got := advertisedBy(a); got < 8192 || got > 18432 {
+			t.Errorf("%d tokens are advertised, want 8192 to the 18432 that fit", got)
+		}
+	})
+}
