@@ -58,8 +58,8 @@ func (f *Facts) bounds() bounds {
 		case Crashed:
 			allowed = min(allowed, f.allowedAfterHarm(s.Tokens))
 		case Evicted:
-			if f.Memory.protected() > 0 {
-				allowed = min(allowed, f.allowedAfterHarm(s.Tokens))
+			if others := f.Memory.protected(); others > 0 {
+				allowed = min(allowed, max(f.allowedAfterHarm(s.Tokens), f.provenBeside(others)))
 			}
 		}
 	}
@@ -154,12 +154,22 @@ func (f *Facts) largestWithin(c Cost, bytes int64) int {
 	return c.tokensIn(ramPart * float64(bytes))
 }
 
-// limitBeside is like largestBeside, but sets no limit if Ollama alone would evict the other models too.
+// limitBeside is like largestBeside, but allows what has worked, and sets no limit if Ollama alone would evict the other models too.
 func (f *Facts) limitBeside(c Cost, others int64) int {
 	tokens := f.largestBeside(c, others)
 	evictsAnyway := f.Loaded == 0 && tokens < f.baseline()
 	if evictsAnyway {
 		return unbounded
+	}
+	return max(tokens, f.provenBeside(others))
+}
+
+// provenBeside returns the largest window that has worked beside other models of at least so many bytes, or 0.
+func (f *Facts) provenBeside(others int64) (tokens int) {
+	for _, s := range f.Samples {
+		if s.Result == Coexisted && s.Beside >= others {
+			tokens = max(tokens, s.Tokens)
+		}
 	}
 	return tokens
 }

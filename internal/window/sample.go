@@ -14,6 +14,8 @@ type Sample struct {
 	At         time.Time
 	// Available is the least Memory.VRAM since the load.
 	Available int64
+	// Beside is the size of the other models, counted as in Memory.Busy. Only a sample that has Coexisted has it.
+	Beside int64
 }
 
 // Result is how a load has ended.
@@ -26,12 +28,16 @@ const (
 	Failed                // the engine has returned an error
 	Evicted               // it has pushed out a pinned or busy model
 	Crashed               // the engine has died
+	// Coexisted says that the model has fitted while other models were loaded. Ollama may still evict them to load it, because it
+	// wants room to spare. But they can then return beside it.
+	Coexisted
 )
 
 const (
 	// missLasts is how long a window that spilled or failed to load is avoided.
 	missLasts = 30 * time.Minute
-	// harmLasts is how long a window that evicted a model or crashed the engine is avoided.
+	// harmLasts is how long a window that evicted a model or crashed the engine is avoided. One that has Coexisted is
+	// trusted for as long, so that this evidence outlasts an earlier eviction.
 	harmLasts = 6 * time.Hour
 	// lastSpillLasts is how long a window that spilled is not advertised.
 	lastSpillLasts = 24 * time.Hour
@@ -104,6 +110,10 @@ func (s Sample) supersedes(old Sample) bool {
 	case s.Result == Fitted && (old.Missed() || old.Result == Crashed):
 		return old.Tokens <= s.Tokens
 	case s.Missed() && old.Result == Fitted:
+		return old.Tokens >= s.Tokens
+	case s.Result == Coexisted && old.Result == Coexisted:
+		return old.Tokens <= s.Tokens && old.Beside <= s.Beside
+	case old.Result == Coexisted && (s.Missed() || s.Result == Crashed):
 		return old.Tokens >= s.Tokens
 	}
 	bothMissed := old.Missed() && s.Missed()

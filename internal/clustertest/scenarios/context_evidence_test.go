@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 func TestAClientThatEchoesTheAdvertisedLengthEndsUpOnTheGPU(t *testing.T) {
@@ -45,4 +46,42 @@ func TestTheAdvertisedLengthOfAUsedModelStaysSettledAfterARestart(t *testing.T) 
 			t.Errorf("%d tokens are advertised, want 8192 to the 18432 that fit", got)
 		}
 	})
+}
+
+func TestAWindowThatHasWorkedBesideAModelIsGrantedAgain(t *testing.T) {
+	for name, tc := range map[string]struct {
+		pause      time.Duration
+		keepAlive  string
+		shortFirst bool
+	}{
+		"after both have expired":         {pause: 10 * time.Minute, keepAlive: "300"},
+		"after two hours":                 {pause: 2 * time.Hour, keepAlive: "300"},
+		"after a prompt in the default":   {pause: 10 * time.Minute, keepAlive: "300", shortFirst: true},
+		"after the other model is pinned": {pause: 10 * time.Minute, keepAlive: "-1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, onGPU(8), func(s *clustertest.Setup) {
+					s.Engine.Models[1] = enginetest.Model{Name: "other", Size: 600 << 20, PerToken: 1 << 10}
+				})[0]
+				question := func(keepAlive string, tokens int) {
+					expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","keep_alive":`+keepAlive+`}`))
+					expectReadWhole(t, a, tokens)
+				}
+				question("300", 7500)
+				question("300", 7500)
+				expectResidence(t, a, "other", residence{window: 4096})
+
+				for range 2 {
+					time.Sleep(tc.pause)
+					if tc.shortFirst {
+						question(tc.keepAlive, 100)
+					}
+					question(tc.keepAlive, 7500)
+					question(tc.keepAlive, 7500)
+					expectResidence(t, a, "other", residence{window: 4096, pinned: tc.keepAlive == "-1"})
+				}
+			})
+		})
+	}
 }

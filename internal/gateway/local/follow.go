@@ -263,6 +263,23 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 			m.FollowSpills(s)
 		}
 	}
+
+	beside := sizeBeside(t, m.key)
+	if s.Tokens > 0 && s.Result == window.Fitted && beside > 0 {
+		e.record(m, window.Sample{Tokens: s.Tokens, Result: window.Coexisted, Beside: beside, At: now})
+	}
+}
+
+// sizeBeside returns the size of the other loaded models. One that has spilled does not count, because there was no room for it.
+func sizeBeside(t cluster.Target, key string) (size int64) {
+	hasGPU := t.Machine().Accelerated()
+	for _, l := range t.Loaded {
+		hasSpilled := hasGPU && l.VRAM < l.Size
+		if keyIn(t, l) != key && !hasSpilled {
+			size += l.Size
+		}
+	}
+	return size
 }
 
 func (e *Engines) record(m *model, s window.Sample) {
