@@ -28,6 +28,9 @@ const (
 	// Of a model that fails.
 	CauseLacksMemory Cause = "lacks_memory"
 
+	// Of a truncated prompt.
+	CauseClientsNumCtx Cause = "clients_num_ctx" // the request's own num_ctx kept the window from growing
+
 	// Of an accelerator.
 	CauseGPUGone       Cause = "card_gone"      // the system no longer lists it
 	CauseDriverHangs   Cause = "driver_hangs"   // the vendor's tool does not respond

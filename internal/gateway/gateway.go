@@ -174,9 +174,9 @@ type Deps struct {
 	ResponseLedger func(name string) Ledger
 	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
 	Tracer trace.Tracer
-	// NoteTruncation is called for each prompt that an engine has truncated because no node had a large enough context window. It gets
-	// the CanonicalModel, the prompt's approximate tokens, and the window. It may be nil.
-	NoteTruncation func(model string, tokens, context int)
+	// NoteTruncation is called for each prompt that an engine has truncated although its client has not asked for that. It gets
+	// the CanonicalModel, the prompt's approximate tokens, the window, and the request's num_ctx or 0. It may be nil.
+	NoteTruncation func(model string, tokens, context, numCtx int)
 	// Scratch is a folder for files that may be lost.
 	Scratch string
 	// Stopping tells whether the node is shutting down and takes no new requests.

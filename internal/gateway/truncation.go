@@ -41,6 +41,7 @@ type possibleTruncation struct {
 	leastTokens int
 	bytes       int  // of the prompt, with the schemas of its tools
 	unwanted    bool // if the prompt is truncated, the client has not asked for that
+	numCtx      int  // the request's own, or 0
 }
 
 // noteTruncation records what is known about the prompt of the response that the client gets.
@@ -48,7 +49,8 @@ func (x *exchange) noteTruncation(req *request, a *attempt) {
 	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeTruncated || a.context == 0 {
 		return
 	}
-	x.truncation.unwanted = req.NumCtx == 0 && !req.has(dialect.Truncation)
+	x.truncation.unwanted = !req.has(dialect.Truncation)
+	x.truncation.numCtx = req.NumCtx
 	if a.truncated {
 		x.setTruncation(a.context)
 	} else if !req.hasSeveralInputs() { // the count of several texts says nothing about one
@@ -95,6 +97,7 @@ func (g *Gateway) reportTruncation(x *exchange) {
 		x.checkCount(int(x.spent.prompt.Load()))
 	}
 	if context := int(x.progress.truncated.Load()); context > 0 && x.truncation.unwanted && g.deps.NoteTruncation != nil {
-		g.deps.NoteTruncation(cluster.CanonicalModel(x.model), int(x.spent.bytes.Load()/dialect.BytesPerToken), context)
+		tokens := int(x.spent.bytes.Load() / dialect.BytesPerToken)
+		g.deps.NoteTruncation(cluster.CanonicalModel(x.model), tokens, context, x.truncation.numCtx)
 	}
 }

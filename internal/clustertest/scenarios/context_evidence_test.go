@@ -2,8 +2,11 @@ package scenarios
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
@@ -80,6 +83,34 @@ func TestAWindowThatHasWorkedBesideAModelIsGrantedAgain(t *testing.T) {
 					question(tc.keepAlive, 7500)
 					question(tc.keepAlive, 7500)
 					expectResidence(t, a, "other", residence{window: 4096, pinned: tc.keepAlive == "-1"})
+				}
+			})
+		})
+	}
+}
+
+func TestAPromptThatIsTruncatedAtTheClientsNumCtxIsAFault(t *testing.T) {
+	for choice, want := range map[string][]string{
+		`"options":{"num_ctx":8192},`:                 {"num_ctx to 8192", "Raise num_ctx"},
+		`"options":{"num_ctx":8192},"truncate":true,`: nil,
+		`"options":{"num_ctx":16384},`:                nil,
+	} {
+		t.Run(choice, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				nodes := c.Start(2, onGPU(12), clustertest.Only("b", clustertest.Models("other")))
+				prompt := strings.Repeat(" the", 10_000)
+				expect(t, 200, nodes[1].Ask("POST", "/api/generate", `{"model":"m",`+choice+`"prompt":"`+prompt+`"}`))
+				time.Sleep(time.Minute)
+
+				faults := expect(t, 200, nodes[0].Ask("GET", "/api/v1/faults", "")).Body
+				got := gjson.Get(faults, `faults.#(class=="prompt_cut").[cause,person]`).Raw
+				if want == nil && got != "" {
+					t.Errorf("got %s, want no fault", got)
+				}
+				for _, text := range want {
+					if !strings.Contains(got, text) {
+						t.Errorf("got %q, want a fault with %q", got, text)
+					}
 				}
 			})
 		})

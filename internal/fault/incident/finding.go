@@ -53,7 +53,8 @@ type finding struct {
 	stale bool
 	// explains are more machines whose incidents are consequences of this one.
 	explains []cluster.Affected
-	engine   *cluster.Target // of an AddedEngineDown
+	engine   *cluster.Target   // of an AddedEngineDown
+	reported []cluster.Symptom // of a PromptTruncated
 }
 
 // maxFound bounds the work of merge.
@@ -122,6 +123,7 @@ func join(found []*finding) (joined []*finding) {
 			}
 		}
 		first.evidence = append(first.evidence, f.evidence...)
+		first.reported = append(first.reported, f.reported...)
 		if f.Severity != cluster.Notice {
 			first.Severity, first.calm = f.Severity, min(first.calm, f.calm)
 		}

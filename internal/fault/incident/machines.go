@@ -179,6 +179,7 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 		symptom := newFinding(s.Class, model, affected(n), scope)
 		if s.Class == cluster.PromptTruncated { // the entry node is healthy, and one incident covers all models
 			symptom = newFinding(s.Class, model, nil)
+			symptom.reported = []cluster.Symptom{s}
 		}
 		if s.Class == cluster.PullFailed || s.Class == cluster.UpdateFailed { // the node that began the download is healthy too
 			symptom = newFinding(s.Class, model, nil, model)

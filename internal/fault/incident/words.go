@@ -187,8 +187,8 @@ func (f *finding) write(facts Facts) {
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
 		w.what, w.cluster = "A model fails to load on {machine}", "Requests for it are routed to other nodes that have it"
-	case f.Class == cluster.PromptTruncated && len(f.Models) == 0:
-		w.what = "Prompts were truncated"
+	case f.Class == cluster.PromptTruncated:
+		w.ofTruncation(f)
 	case f.Class == cluster.QuorumAtRisk && len(f.Machines) == 0:
 		w.cause, w.advice = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"
 	}
@@ -219,6 +219,31 @@ func (f *finding) write(facts Facts) {
 		"{repair}", plain(facts.RepairAfter),
 	)
 	f.What, f.Cause, f.Cluster, f.Advice = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.advice)
+}
+
+// ofTruncation adapts the words to truncated prompts whose client has set num_ctx. No setting of the cluster helps those.
+func (w *words) ofTruncation(f *finding) {
+	if len(f.Models) == 0 {
+		w.what = "Prompts were truncated"
+	}
+	isClients := func(s cluster.Symptom) bool { return s.Cause == cluster.CauseClientsNumCtx }
+	first := slices.IndexFunc(f.reported, isClients)
+	if first < 0 {
+		return
+	}
+
+	cause := plaintext.Capital(Clean(f.reported[first].Text))
+	advice := "Raise num_ctx in that client, which may call it the context window or context length. " +
+		"Or remove the setting, so that the window grows by itself"
+	hasOtherCause := slices.ContainsFunc(f.reported, func(s cluster.Symptom) bool { return !isClients(s) })
+	if hasOtherCause {
+		w.cause += ". " + cause
+		w.advice += ". " + advice
+		return
+	}
+	w.cause = cause
+	w.cluster = "The client's num_ctx is obeyed, so Ollama truncates the prompt, and a response header reports that"
+	w.advice = advice
 }
 
 const unlessBack = "If it does not come back by itself, "

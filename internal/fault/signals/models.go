@@ -64,7 +64,7 @@ type model struct {
 	failedAt time.Time
 	failure  cluster.Reason
 
-	truncated string // the evidence for a prompt that was truncated since the last sample
+	truncated cluster.Reason // the evidence for a prompt that was truncated since the last sample
 
 	place place
 }
@@ -250,8 +250,8 @@ func (m *models) judge(s sample, note func(class cluster.FaultClass, model strin
 		of.place.learn(l, s.now)
 	}
 	for name, of := range m.known {
-		note(cluster.PromptTruncated, name, cluster.Because(of.truncated), 0, truncatedLately)
-		of.truncated = ""
+		note(cluster.PromptTruncated, name, of.truncated, 0, truncatedLately)
+		of.truncated = cluster.Reason{}
 
 		var fails cluster.Reason
 		ends := time.Duration(0)

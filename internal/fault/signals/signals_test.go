@@ -190,7 +190,7 @@ func TestTruncatedPromptsAreToldOnceAndForAnHour(t *testing.T) {
 	d.Changed = func() { changes.Add(1) }
 	watch(t, d, func(w *Watch) {
 		for i := range 100 {
-			w.NoteTruncation("m:latest", 60000+i, 4096)
+			w.NoteTruncation("m:latest", 60000+i, 4096, 0)
 			time.Sleep(1500 * time.Millisecond)
 		}
 		time.Sleep(55 * time.Minute)
