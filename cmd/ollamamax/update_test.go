@@ -215,6 +215,33 @@ func TestAReservedNodeDoesNotLoadTheNewVersionToUnloadTheOldOne(t *testing.T) {
 	})
 }
 
+func TestAReservedNodeUnloadsAReplacedVersionIfItsOllamaCan(t *testing.T) {
+	for name, loadsNewVersion := range map[string]bool{"alone": false, "beside the new version": true} {
+		t.Run(name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				l.publish("m", 1)
+				command(l.t, l.a, "pull m --nodes b", 0)
+				wantServed(l.t, l.a, "m", l.b)
+				l.publish("m", 2)
+				command(l.t, l.a, "update", 0)
+				if loadsNewVersion {
+					wantServed(l.t, l.a, "m", l.b)
+				}
+				loads := l.b.Engine.Stats().Loads
+
+				command(l.t, l.b, "drain --for 3h", 0)
+				time.Sleep(time.Minute)
+				if loaded := l.b.View().SelfNode().Loaded; len(loaded) > 0 {
+					l.t.Errorf("b has loaded %d models, want none: %q", len(loaded), l.b.View().SelfNode().StillLoaded)
+				}
+				if got := l.b.Engine.Stats().Loads; got != loads {
+					l.t.Errorf("b has had %d loads, want %d", got, loads)
+				}
+			}, func(s *clustertest.Setup) { s.Engine.UnloadsReplaced = true })
+		})
+	}
+}
+
 func TestTwoUpdatesAtOnceShareTheDownload(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
 		l.addAsUser(l.b, "m", 1)

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -95,11 +94,8 @@ func (h *home) beginGame(m *machine) {
 func (h *home) checkVRAMIsFree(m *machine) {
 	isLong := time.Since(m.gameBegan) > freedWithin && time.Since(m.started) > freedWithin/2
 	isOwners := func(name string) bool { return m.keepsModel && name == ownModel(m.Name) }
-	isReplaced := func(name string) bool { // Ollama finds a loaded model by the weights that its name has now
-		return !strings.Contains(m.askOllama(http.MethodGet, "/api/ps", "").Body.String(), m.digest(name))
-	}
 	left := slices.DeleteFunc(m.loaded(), isOwners)
-	switch left = slices.DeleteFunc(left, isReplaced); {
+	switch {
 	case !isLong, m.unloadSeemedNeedless:
 	case len(left) == 0:
 		h.reached["owner: the VRAM was freed"]++

@@ -53,6 +53,9 @@ type Config struct {
 	GPU *GPU
 	// Unloads is like OLLAMA_KEEP_ALIVE=0: a model stays loaded only if a request asks for that.
 	Unloads bool
+	// UnloadsReplaced makes an unload by name find a version whose weights were replaced, as in Ollama 0.40. Ollama 0.33 finds a loaded
+	// model only by the weights that its name has now.
+	UnloadsReplaced bool
 	// Length is how many tokens a response has if the request sets no limit; 0 means 64.
 	Length int
 	// ClosesAssistant makes the template close a last message of the assistant, as the templates of some models do.
@@ -111,6 +114,13 @@ type Model struct {
 	BOS bool
 	// NumCtx is the model's own parameter num_ctx; 0 means Config.Context.
 	NumCtx int
+	// Weights is the file of the weights, which the server sets for the models in a Folder.
+	Weights string
+}
+
+// sharesRunner reports whether two versions of a model would run in the same process.
+func (m Model) sharesRunner(other Model) bool {
+	return m.Name == other.Name && m.Weights == other.Weights
 }
 
 func (c Config) withDefaults() Config {

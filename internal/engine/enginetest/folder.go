@@ -102,6 +102,7 @@ func (f *folder) list() (all []held) {
 			h.Size += l.Size
 		}
 		h.Size = cmp.Or(f.description(name).Size, h.Size)
+		h.Weights = h.file
 		h.Model = h.withDefaults()
 		all = append(all, h)
 	}

@@ -100,13 +100,12 @@ func (m *memory) current() []*loaded {
 
 // makeRoom unloads the model with another context and, if memory is full, idle models. It returns false if no model is idle.
 func (m *memory) makeRoom(model Model, context int) bool {
-	name := model.Name
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if slices.ContainsFunc(m.current(), func(l *loaded) bool { return l.Name == name && l.users > 0 }) {
+	if slices.ContainsFunc(m.current(), func(l *loaded) bool { return l.sharesRunner(model) && l.users > 0 }) {
 		return false
 	}
-	m.loaded = slices.DeleteFunc(m.loaded, func(l *loaded) bool { return l.Name == name })
+	m.loaded = slices.DeleteFunc(m.loaded, func(l *loaded) bool { return l.sharesRunner(model) })
 	for m.isFull(model, context) {
 		var oldest *loaded
 		for _, l := range m.loaded {
@@ -143,13 +142,19 @@ func (s *Server) keepAlive(req *request) *api.Duration {
 	return req.KeepAlive
 }
 
-// unload takes a model out of memory if nobody uses it. On a GPU, one that is in use is unloaded afterwards.
-func (m *memory) unload(name string) {
+// unload takes a model out of memory if nobody uses it. On a GPU, one that is in use is unloaded afterwards. With orByName, it takes
+// the model's other versions if this one is not loaded.
+func (m *memory) unload(model Model, orByName bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.loaded = slices.DeleteFunc(m.loaded, func(l *loaded) bool { return l.Name == name && l.users == 0 })
+	isMeant := func(l *loaded) bool { return l.sharesRunner(model) }
+	if orByName && !slices.ContainsFunc(m.current(), isMeant) {
+		isMeant = func(l *loaded) bool { return l.Name == model.Name }
+	}
+
+	m.loaded = slices.DeleteFunc(m.loaded, func(l *loaded) bool { return isMeant(l) && l.users == 0 })
 	for _, l := range m.loaded {
-		if l.Name == name && m.gpu != nil {
+		if isMeant(l) && m.gpu != nil {
 			l.keep = 0
 		}
 	}

@@ -235,7 +235,7 @@ func (s *Server) deleteModel(a *response) {
 		return
 	}
 	name := shortName(req.Model)
-	s.memory.unload(name)
+	s.memory.unload(Model{Name: name}, true)
 	a.changed(req.Model, s.models.remove(name))
 }
 

@@ -85,7 +85,7 @@ func (s *Server) loadOnly(a *response, m Model, req *request) error {
 	reason := "load"
 	if req.KeepAlive != nil && req.KeepAlive.Duration == 0 {
 		reason = "unload"
-		s.memory.unload(m.Name)
+		s.memory.unload(m, s.cfg.UnloadsReplaced)
 	} else {
 		l, err := s.load(a, m, req)
 		if err != nil {

@@ -33,6 +33,8 @@ type claim struct {
 	endedAt      time.Time // when the last call ended
 	unloadedAt   time.Time // when a call unloaded it; the engine may list the model a little longer
 	setKeepAlive bool      // a call has set the keep-alive since the claim was last settled
+	// ignoresUnload says that the runner's version was replaced, and that the engine does not find it by its name.
+	ignoresUnload bool
 }
 
 // isSettled reports whether the node's own calls can no longer explain a change of the model's expiry.

@@ -41,14 +41,18 @@ func (e *Engines) Release(ctx context.Context) (released bool, kept []string) {
 // whyKept returns "" if nothing is known against unloading a model.
 func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 	busy := e.deps.Busy() > 0 // a busy engine saves no KV cache
-	held, _ := t.Model(cluster.CanonicalModel(l.Name))
-	isReplaced := keyIn(t, l) != keyOf(held) // a call for its name would load the new version
+	held, listed := t.Model(cluster.CanonicalModel(l.Name))
+	_, currentIsLoaded := loadedIn(t, keyOf(held))
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c := e.claimOf(keyIn(t, l))
 	switch {
-	case isReplaced:
-		return "stays loaded until its keep-alive ends, because Ollama cannot unload a version that was replaced or deleted"
+	case !listed:
+		return "stays loaded until its keep-alive ends, because Ollama cannot unload a model that was deleted"
+	case c.ignoresUnload:
+		return "stays loaded until its keep-alive ends, because this Ollama cannot unload a version that was replaced; Ollama 0.40 can"
+	case isReplaced(t, l) && currentIsLoaded: // an unload by its name would take the new version
+		return "stays loaded in its old version until the new one is unloaded"
 	case !c.ours:
 		return fmt.Sprintf("stays loaded, because it may be the owner's: `ollamamax stop %s` unloads it", l.Name)
 	case busy, c.calls > 0:
@@ -59,6 +63,12 @@ func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 		return "stays loaded until it is idle, because its keep-alive is ending anyway"
 	}
 	return ""
+}
+
+// isReplaced reports whether a loaded model's name now stands for other weights.
+func isReplaced(t cluster.Target, l cluster.Loaded) bool {
+	held, _ := t.Model(cluster.CanonicalModel(l.Name))
+	return keyIn(t, l) != keyOf(held)
 }
 
 // release unloads a runner after checking /api/ps again, or says why it stays loaded.
@@ -79,8 +89,22 @@ func (e *Engines) release(ctx context.Context, key string) (whyKept string) {
 		e.deps.Log.Warn("cannot unload a model for the machine's owner", "model", l.Name, "err", err)
 		return "cannot be unloaded: the node's log has the engine's error"
 	}
+	if isReplaced(e.main(), l) && e.hasIgnoredUnload(ctx, key, l) {
+		return e.whyKept(e.main(), l)
+	}
 	e.deps.Log.Info("unloaded a model, because the node is reserved by its owner", "model", l.Name)
 	return ""
+}
+
+// hasIgnoredUnload finds out whether an unload has missed a replaced version, and remembers that. Ollama 0.33 finds a runner only by
+// the weights that a name has now, and reports success anyway. An unload that finds the runner moves its expiry at once.
+func (e *Engines) hasIgnoredUnload(ctx context.Context, key string, before cluster.Loaded) bool {
+	after, _ := e.lookAt(ctx, key)
+	ignored := after.ExpiresAt.Equal(before.ExpiresAt)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.claimOf(key).ignoresUnload = ignored
+	return ignored
 }
 
 // lookAt reads /api/ps again, and returns a runner's entry and the reason to keep it. l is zero if it is no longer loaded.
@@ -97,6 +121,11 @@ func (e *Engines) lookAt(ctx context.Context, key string) (l cluster.Loaded, why
 // noteRunningResponse finds out whether the model is responding to another program, which no route tells. It sends a call without a
 // prompt. If the expiry does not move after that, the model has not become idle, so a response is still running.
 func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster.Loaded) error {
+	// The call would load the new version. An unload does not cut a response of the old one short, because Ollama waits for its end.
+	if isReplaced(e.main(), l) {
+		return nil
+	}
+
 	held, _ := e.main().Model(cluster.CanonicalModel(l.Name))
 	e.mu.Lock()
 	r := e.runners[key]
