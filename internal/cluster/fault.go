@@ -10,6 +10,7 @@ type FaultClass string
 const (
 	EngineCrashed   FaultClass = "engine_crashed" // the engine's process ended
 	EngineFrozen    FaultClass = "engine_frozen"  // the engine accepts connections and answers nothing, not even /api/version
+	EngineStuck     FaultClass = "engine_stuck"   // an Ollama keeps requests waiting while it does no work
 	GPULost         FaultClass = "gpu_lost"       // a GPU is gone, or its driver hangs
 	OffGPU          FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the CPU
 	Slow            FaultClass = "slow"           // the engine generates much slower than it used to, and its peers do not
@@ -19,7 +20,7 @@ const (
 	DiskFailing     FaultClass = "disk_failing"  // reading or writing gives errors
 	Overheating     FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
 	Failing         FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
-	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than the context window of every node
+	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than its num_ctx, or than the context window of every node
 	PullFailed      FaultClass = "pull_failed"   // a pull for which no client waited has failed
 	UpdateFailed    FaultClass = "update_failed" // an update for which no client waited has failed
 

@@ -53,7 +53,8 @@ type finding struct {
 	stale bool
 	// explains are more machines whose incidents are consequences of this one.
 	explains []cluster.Affected
-	engine   *cluster.Target // of an AddedEngineDown
+	engine   *cluster.Target   // of an AddedEngineDown
+	reported []cluster.Symptom // of a PromptTruncated
 }
 
 // maxFound bounds the work of merge.
@@ -122,6 +123,7 @@ func join(found []*finding) (joined []*finding) {
 			}
 		}
 		first.evidence = append(first.evidence, f.evidence...)
+		first.reported = append(first.reported, f.reported...)
 		if f.Severity != cluster.Notice {
 			first.Severity, first.calm = f.Severity, min(first.calm, f.calm)
 		}
@@ -153,8 +155,8 @@ var consequences = map[cluster.FaultClass][]cluster.FaultClass{
 	cluster.GPULost:       {cluster.EngineCrashed, cluster.EngineFrozen, cluster.ModelFails, cluster.OffGPU, cluster.Slow},
 	cluster.Overheating:   {cluster.Slow, cluster.Failing},
 	cluster.DiskFull:      {cluster.OutOfSync, cluster.ModelFails, cluster.Slow},
-	cluster.EngineCrashed: {cluster.ModelFails, cluster.Slow},
-	cluster.EngineFrozen:  {cluster.ModelFails, cluster.Slow},
+	cluster.EngineCrashed: {cluster.EngineStuck, cluster.ModelFails, cluster.Slow},
+	cluster.EngineFrozen:  {cluster.EngineStuck, cluster.ModelFails, cluster.Slow},
 	cluster.OffGPU:        {cluster.Slow},
 	cluster.ModelFails:    {cluster.Slow},
 }

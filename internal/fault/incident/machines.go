@@ -158,7 +158,7 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 // selfReportedClasses are the classes that a machine can notice about itself. Slow is not one of them: that needs a comparison with the
 // others.
 var selfReportedClasses = []cluster.FaultClass{
-	cluster.EngineCrashed, cluster.EngineFrozen, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
+	cluster.EngineCrashed, cluster.EngineFrozen, cluster.EngineStuck, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
 	cluster.PullFailed, cluster.UpdateFailed,
 }
@@ -179,6 +179,7 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 		symptom := newFinding(s.Class, model, affected(n), scope)
 		if s.Class == cluster.PromptTruncated { // the entry node is healthy, and one incident covers all models
 			symptom = newFinding(s.Class, model, nil)
+			symptom.reported = []cluster.Symptom{s}
 		}
 		if s.Class == cluster.PullFailed || s.Class == cluster.UpdateFailed { // the node that began the download is healthy too
 			symptom = newFinding(s.Class, model, nil, model)

@@ -33,6 +33,9 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.EngineFrozen: {cluster.Critical, "{engine} on {machine} is not responding",
 		"It has frozen, which is often caused by the GPU driver",
 		"Requests are routed to other nodes that have the models, and to {machine} only if there are none", ""},
+	cluster.EngineStuck: {cluster.Critical, "{engine} on {machine} keeps requests waiting although it is idle",
+		"Ollama deadlocks if a request with keep_alive reaches a busy model that it is about to reload or evict",
+		"Its loaded models still serve requests, but requests that need a load there wait", ""},
 	cluster.AddedEngineDown: {cluster.Warning, "An added engine is not running", "It crashed or was stopped",
 		"Requests are routed to other engines that have the models", ""},
 	cluster.GPULost: {cluster.Warning, "A GPU on {machine} is missing or not responding", "The GPU or its driver has failed",
@@ -178,12 +181,14 @@ func (f *finding) write(facts Facts) {
 		w.what, w.cause = "The disk with OllamaMax's data directory on {machine} is full",
 			"Other files are using the space; the models are on a different disk"
 		w.advice = "Free up space on that disk"
+	case f.Class == cluster.EngineStuck && len(f.Models) > 0:
+		w.advice = "Run `ollama stop {first}` on {machine}. If that does not help, " + facts.View.Node(f.Machines[0].ID).HowToRestartEngine()
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
 		w.what, w.cluster = "A model fails to load on {machine}", "Requests for it are routed to other nodes that have it"
-	case f.Class == cluster.PromptTruncated && len(f.Models) == 0:
-		w.what = "Prompts were truncated"
+	case f.Class == cluster.PromptTruncated:
+		w.ofTruncation(f)
 	case f.Class == cluster.QuorumAtRisk && len(f.Machines) == 0:
 		w.cause, w.advice = "All nodes are up, but {self} does not know of a leader", "Run `ollamamax doctor` on {self}"
 	}
@@ -216,13 +221,38 @@ func (f *finding) write(facts Facts) {
 	f.What, f.Cause, f.Cluster, f.Advice = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.advice)
 }
 
+// ofTruncation adapts the words to truncated prompts whose client has set num_ctx. No setting of the cluster helps those.
+func (w *words) ofTruncation(f *finding) {
+	if len(f.Models) == 0 {
+		w.what = "Prompts were truncated"
+	}
+	isClients := func(s cluster.Symptom) bool { return s.Cause == cluster.CauseClientsNumCtx }
+	first := slices.IndexFunc(f.reported, isClients)
+	if first < 0 {
+		return
+	}
+
+	cause := plaintext.Capital(Clean(f.reported[first].Text))
+	advice := "Raise num_ctx in that client, which may call it the context window or context length. " +
+		"Or remove the setting, so that the window grows by itself"
+	hasOtherCause := slices.ContainsFunc(f.reported, func(s cluster.Symptom) bool { return !isClients(s) })
+	if hasOtherCause {
+		w.cause += ". " + cause
+		w.advice += ". " + advice
+		return
+	}
+	w.cause = cause
+	w.cluster = "The client's num_ctx is obeyed, so Ollama truncates the prompt, and a response header reports that"
+	w.advice = advice
+}
+
 const unlessBack = "If it does not come back by itself, "
 
 // advise sets the remedies that depend on the machine's system, and the causes that its accelerators show.
 func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
 	gpu, ill := n.IllAccelerator()
 	switch class {
-	case cluster.EngineCrashed, cluster.EngineFrozen:
+	case cluster.EngineCrashed, cluster.EngineFrozen, cluster.EngineStuck:
 		w.advice = unlessBack + n.HowToRestartEngine()
 		return
 	case cluster.GPULost:
