@@ -30,7 +30,6 @@ type claim struct {
 	ClusterLoad
 	ours         bool      // the cluster has loaded the model
 	calls        int       // the node's running calls for it
-	overlapping  int       // the calls since there was last none
 	endedAt      time.Time // when the last call ended
 	unloadedAt   time.Time // when a call unloaded it; the engine may list the model a little longer
 	setKeepAlive bool      // a call has set the keep-alive since the claim was last settled
@@ -113,11 +112,7 @@ func (e *Engines) beginCall(t cluster.Target, name string, claims, setsKeepAlive
 		}
 	}
 	c.setKeepAlive = c.setKeepAlive || setsKeepAlive
-	if c.calls == 0 {
-		c.overlapping = 0
-	}
 	c.calls++
-	c.overlapping++
 	return c
 }
 

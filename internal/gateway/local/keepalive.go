@@ -138,9 +138,6 @@ func (v *visit) knowsKeepAlive() bool {
 	return v.e.keepAlive.isKnown(time.Now()) && v.e.keepAlive.lasts != forever
 }
 
-// wasAlone reports whether no other call for the model has overlapped with this one. The caller holds the lock.
-func (v *visit) wasAlone() bool { return v.claim.overlapping == 1 }
-
 // learnKeepAlive learns the server's keep-alive from a request without keep_alive, if that request has loaded the model. before is
 // the engine's state before the request.
 func (v *visit) learnKeepAlive(before cluster.Target) {
@@ -152,7 +149,7 @@ func (v *visit) learnKeepAlive(before cluster.Target) {
 	switch {
 	case wasLoaded && was.ContextLength == loaded.ContextLength: // the request has not loaded the model
 		return
-	case !v.wasAlone(): // another call may have set the keep-alive
+	case v.sharedRunner: // another call may have set the keep-alive
 		return
 	case !listed && v.e.deps.Busy() > 1: // another call may have evicted the model
 		return

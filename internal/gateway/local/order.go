@@ -155,6 +155,9 @@ func (v *visit) enterRunner(plan *window.Plan) {
 		m.reloader = v
 	}
 	m.inside = append(m.inside, v)
+	for _, call := range m.inside {
+		call.sharedRunner = len(m.inside) > 1
+	}
 	v.report.Fit.Window = plan.Tokens
 	v.report.Fit.Default = m.Default
 }

@@ -31,6 +31,7 @@ type visit struct {
 	need             window.Need
 	number           int           // of the call, in the order of arrival
 	hasWaited        bool          // for other calls of the node
+	sharedRunner     bool          // another call has been inside during this round
 	sawIdle          bool          // no direct request was running when the call last looked; see awaitIdle
 	yieldsUntil      time.Time     // until then, later calls may overtake the call while it waits for a direct request
 	needsWindow      bool          // the response needs the loaded window, which keeps that from shrinking
