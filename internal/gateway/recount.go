@@ -86,7 +86,7 @@ func (c tokenCount) usage(pieces int, rest cluster.Outcome) dialect.Usage {
 // durations are those of the attempts before the present one. An engine reports its own only at the end, so the gateway has measured them.
 type durations struct {
 	began         time.Time
-	load, prefill time.Duration // before the first token; what a later attempt repeats counts only in the total
+	load, prefill time.Duration // before a job's first token; what it repeats after a pause counts only in the total
 	eval          time.Duration
 }
 
@@ -97,7 +97,9 @@ func (d *durations) add(a *attempt, between gaps) {
 	}
 	// The first token has taken about as long as each of the others.
 	d.eval += a.lastToken - a.firstToken + between.mean()
-	if d.prefill > 0 {
+
+	// After a failover, the load and the prefill are the new node's own.
+	if d.prefill > 0 || a.pauser == nil {
 		return
 	}
 
