@@ -43,6 +43,9 @@ func (s *Server) infer(a *response, m Model, req *request, text string, response
 	s.count.prefilledTokens.Add(int64(fresh))
 	if s.cfg.Prefill > 0 {
 		if err := a.sleep(time.Duration(float64(fresh) / s.cfg.Prefill * float64(time.Second))); err != nil {
+			// Like llama-server, the slot keeps only the part that it has processed.
+			unprocessed := max(fresh-int(time.Since(reading).Seconds()*s.cfg.Prefill), 0)
+			sl.text = sl.text[:max(len(text)-len(text)*unprocessed/max(prompt, 1), 0)]
 			return err
 		}
 	}
