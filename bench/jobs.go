@@ -104,7 +104,8 @@ func (r *jobRun) measure(ctx context.Context, g *gateway) error {
 		defer close(jobEnded)
 		jobErr = r.runJob(ctx, g)
 	}()
-	err := r.askUntil(ctx, g, random, jobEnded)
+	ask := func(prompt string) (reply, error) { return g.complete(ctx, prompt, questionTokens, nil) }
+	err := r.askUntil(ask, random, jobEnded)
 	return errors.Join(jobErr, err)
 }
 
@@ -123,7 +124,7 @@ func (r *jobRun) runJob(ctx context.Context, g *gateway) error {
 }
 
 // askUntil asks questions on schedule, even while earlier ones wait. It returns when the job and all questions have ended.
-func (r *jobRun) askUntil(ctx context.Context, g *gateway, random *rand.Rand, jobEnded <-chan struct{}) (err error) {
+func (r *jobRun) askUntil(ask func(prompt string) (reply, error), random *rand.Rand, jobEnded <-chan struct{}) (err error) {
 	var asking sync.WaitGroup
 	var mu sync.Mutex
 	for wait := questionGap / 2; ; wait = questionGap {
@@ -135,7 +136,7 @@ func (r *jobRun) askUntil(ctx context.Context, g *gateway, random *rand.Rand, jo
 		}
 		question := words(random, questionTokens)
 		asking.Go(func() {
-			response, failed := g.complete(ctx, question, questionTokens, nil)
+			response, failed := ask(question)
 			mu.Lock()
 			defer mu.Unlock()
 			r.busy = append(r.busy, response.firstToken.Seconds())

@@ -20,6 +20,7 @@ type section struct {
 
 var sections = []section{
 	{title: "Background jobs", method: jobsMethod, table: measureJobs, isolated: true},
+	{title: "Jobs of home programs", method: homeJobsMethod, table: measureHomeJobs, isolated: true},
 	{title: "Random workloads", method: randomMethod, table: printedBy("workloads", "FIRST=900001", "SEEDS=300", "NODES=")},
 	{title: "Idle nodes", method: idleMethod, table: printedBy("idle")},
 }
