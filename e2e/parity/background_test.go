@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -128,7 +129,8 @@ func (b backgroundJob) play(d *day) {
 		}
 		d.t.Logf("the question has waited: %s", b)
 	}
-	d.broke(notPaused, "in %d tries", pauseTries)
+	explained := d.entry.callAsAdmin(http.MethodGet, "/api/v1/explain?model="+url.QueryEscape(b.job.model), "")
+	d.broke(notPaused, "in %d tries. The node explains %s", pauseTries, explained.text)
 }
 
 // playOnce checks all rules. It reports whether the job was paused for the question, or has left it a second slot.
