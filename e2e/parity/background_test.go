@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -129,7 +128,7 @@ func (b backgroundJob) play(d *day) {
 		}
 		d.t.Logf("the question has waited: %s", b)
 	}
-	explained := d.entry.callAsAdmin(http.MethodGet, "/api/v1/explain?model="+url.QueryEscape(b.job.model), "")
+	explained := d.entry.callAsAdmin(http.MethodPost, "/api/v1/schedule/explain", encode(object{"model": b.job.model}))
 	d.broke(notPaused, "in %d tries. The node explains %s", pauseTries, explained.text)
 }
 

@@ -22,6 +22,7 @@ func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Cal
 	c := local.Call{
 		HTTP: g.outgoing(ctx, x, req), Request: &req.Request, Fields: &req.fields, Body: req.body,
 		Length: req.length, Turn: req.turn, Memory: &g.bodies, SpeedProbe: x.isSpeedProbe(), SelfTest: x.isSelfTest(),
+		WasPaused: x.wasPaused(),
 	}
 	if req.encoding != "" {
 		c.Body = rawjson.Pieces{req.text}
@@ -65,6 +66,9 @@ func (g *Gateway) carry(to cluster.Target, c local.Call) (*http.Response, local.
 	}
 	if c.SelfTest {
 		header[selfTestHeader] = []string{"1"}
+	}
+	if c.WasPaused {
+		header[pausedHeader] = []string{"1"}
 	}
 	if l := c.Length; l.Most >= local.LeastWindow {
 		header[lengthHeader] = []string{fmt.Sprintf(lengthForm, l.Most, l.Likely, l.IfTooLong)}

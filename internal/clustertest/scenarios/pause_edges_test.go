@@ -118,3 +118,30 @@ func TestABatchGivesWayEvenIfItsModelWasNotLoaded(t *testing.T) {
 		})
 	}
 }
+
+// With Ollama alone, the job would end first, and the question's model would then stay.
+func TestAPinnedModelReturnsAfterThePausedJobThatHasEvictedIt(t *testing.T) {
+	t.Parallel()
+	for _, entry := range []string{"a", "b"} {
+		t.Run(entry, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				roomForOne := func(s *clustertest.Setup) {
+					s.Engine.Models = []enginetest.Model{{Name: "m", Size: 1 << 30}, {Name: "chat", Size: 1 << 30}}
+					s.Engine.Memory = 1
+					s.Engine.LoadTime = time.Second
+				}
+				pc := c.Start(2, plainOllama, roomForOne, clustertest.Only("b", withoutModels))[0]
+				c.Load("m", pc)
+				wait := beginJob(t.Context(), t, c.Node(entry), "/api/chat", true)
+				body := `{"model":"chat","prompt":"hello","stream":false,"keep_alive":-1,"options":{"num_predict":10}}`
+				expect(t, 200, pc.Ask("POST", "/api/generate", body))
+				wait()
+
+				time.Sleep(time.Hour)
+				if loaded := askDirectly(t, pc, "/api/ps", ""); !strings.Contains(loaded, `"chat:latest"`) {
+					t.Errorf("an hour after the job, Ollama has %s, want the pinned model", loaded)
+				}
+			})
+		})
+	}
+}

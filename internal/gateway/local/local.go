@@ -117,6 +117,8 @@ type Call struct {
 	SpeedProbe bool
 	// SelfTest marks a request of the self-test, which does not count as a use of its model.
 	SelfTest bool
+	// WasPaused marks a request that resumes a background job.
+	WasPaused bool
 	// Parked is called at most once, when the call begins to wait for a reload. It may be nil. See cluster.Lease.Parked.
 	Parked func()
 

@@ -92,10 +92,12 @@ func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 		plan.Load = false
 	}
 
-	// If either window is Ollama's unknown default, the call does as it would with Ollama alone.
+	// If either window is Ollama's unknown default, a prompt does as it would with Ollama alone.
 	wanted := cmp.Or(plan.Tokens, v.model.LastDefault)
 	present := v.presentWindow()
-	return plan, wanted > 0 && present > 0 && wanted != present
+	differs := wanted > 0 && present > 0 && wanted != present
+	loadsUnknownWindow := plan.Load && wanted == 0 && present > 0
+	return plan, differs || loadsUnknownWindow
 }
 
 // presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.

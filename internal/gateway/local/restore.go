@@ -10,12 +10,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// A large window can get a model evicted, or make it lose its keep-alive, where Ollama alone would not. The node then loads the
-// model again, or restores the keep-alive.
+// A large window or a resumed job can get a model evicted, or make it lose its keep-alive, where Ollama alone would not. The node then
+// loads the model again, or restores the keep-alive.
 
 const (
 	maxLosses = 16
-	// returnsWithin is the time after which the entry node has sent a refused prompt again, if no other node holds it.
+	// returnsWithin is the time in which the entry node sends a refused prompt again, or the next request of a resumed job.
 	returnsWithin = time.Second
 )
 
@@ -30,6 +30,8 @@ type loss struct {
 	wasOurs     bool // the cluster had loaded it, and the owner was not using it
 	hadRoom     bool // it was loaded together with the model that evicts it
 	kind        lossKind
+	at          time.Time
+	jobKey      string // of the resumed job's model, for lostToJob
 }
 
 type lossKind uint8
@@ -38,6 +40,7 @@ const (
 	lostToOther   lossKind = iota // another model's window has evicted it, or its own reload has failed or was cancelled
 	lostToOwn                     // its own window left no room; it returns with its default, if that fits beside the other models
 	lostKeepAlive                 // a program that uses the engine directly has reloaded it with a smaller window
+	lostToJob                     // it was pinned while a job was paused, which without the pause would have ended before
 )
 
 // lossOf describes a model as it is before the loss. The caller holds the lock.
@@ -47,6 +50,7 @@ func (e *Engines) lossOf(t cluster.Target, l cluster.Loaded, kind lossKind) loss
 		Loaded:      l,
 		key:         keyIn(t, l),
 		kind:        kind,
+		at:          now,
 		options:     e.optionsOf(t, l),
 		wasOurs:     !e.claimOf(keyIn(t, l)).isOwners(now),
 		keepAlive:   e.ownKeepAlive(t, l, now),
@@ -155,12 +159,17 @@ func (v *visit) notePinned() {
 	if _, loaded := v.to.RunnerOf(v.Request.Key()); loaded || !v.to.IsMain() || v.unloads() {
 		return
 	}
+	held, _ := v.to.Model(v.Request.Key())
+	if v.WasPaused {
+		v.notePinnedDuringPause(keyOf(held), now)
+		return
+	}
+
 	fullness := v.e.fullness(v.to, now)
 	evictsForNumber := fullness == full || (fullness == mayBeFull && v.hasMemoryToSpare(now))
 	if evictsForNumber { // the limit on the number of models would be the cause, as with Ollama alone
 		return
 	}
-	held, _ := v.to.Model(v.Request.Key())
 	own := v.e.runners[keyOf(held)]
 	wasDisplaced := own != nil && now.Before(own.displacedUntil) && !v.own
 	for _, l := range v.to.Loaded {
@@ -175,6 +184,17 @@ func (v *visit) notePinned() {
 			v.losses = append(v.losses, lost)
 		case wasDisplaced:
 			v.losses = append(v.losses, v.e.lossOf(v.to, l, lostToOther))
+		}
+	}
+}
+
+// notePinnedDuringPause is notePinned for a job that loads its model again after a pause. The caller holds the lock.
+func (v *visit) notePinnedDuringPause(jobKey string, now time.Time) {
+	for _, l := range v.to.Loaded {
+		if v.e.isPinned(l, now) {
+			lost := v.e.lossOf(v.to, l, lostToJob)
+			lost.jobKey = jobKey
+			v.losses = append(v.losses, lost)
 		}
 	}
 }
@@ -216,7 +236,25 @@ func (e *Engines) Run(ctx context.Context) {
 	}
 }
 
+// mustWait reports whether loading a lost model now might evict one that is responding. That load would wait inside Ollama.
+func (e *Engines) mustWait(l loss) bool {
+	if l.kind == lostKeepAlive {
+		return false
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	jobGoesOn := l.kind == lostToJob && time.Since(e.claimOf(l.jobKey).endedAt) < returnsWithin
+	return jobGoesOn || e.deps.Busy() > 0
+}
+
 func (e *Engines) restore(ctx context.Context, l loss) error {
+	if e.mustWait(l) {
+		if time.Since(l.at) < LoadTimeout {
+			time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
+		}
+		return nil
+	}
+
 	e.deps.Refresh(ctx, e.main())
 	t := e.main()
 	held, listed := t.Model(cluster.CanonicalModel(l.Name))
@@ -233,12 +271,20 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	keepsNone := e.usualKeepAlive() == 0                          // the model was unloaded when the direct response ended
 	mayShrink := m.grown > 0 && (l.hadRoom || facts.FitsBeside()) // an unload has reset grown
 	endangersPin := l.keepAlive != forever && facts.Memory.Pinned > 0
+	wasStopped := m.stoppedAt.After(l.at)
 	e.mu.Unlock()
+
+	// A model that has replaced the job's since would have replaced the pinned one too.
+	_, jobIsLoaded := loadedIn(t, l.jobKey)
+	hasItsPlace := jobIsLoaded || len(t.Loaded) == 0
 	switch {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
 		e.deps.Log.Info("restoring a model's keep-alive, which a direct request has reset with its context window", "model", l.Name)
 		return e.load(ctx, l.Name, l.ContextLength, l.keepAlive, nil)
 	case l.kind == lostToOther && !loaded && !endangersPin:
+		return e.loadAgain(ctx, l, l.ContextLength)
+	case l.kind == lostToJob && !loaded && hasItsPlace && !wasStopped:
+		e.deps.Log.Info("loading a pinned model again, which a resumed background job has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToOwn && !loaded && mayShrink:
 		return e.restoreWithDefault(ctx, l, len(t.Loaded))
