@@ -22,6 +22,7 @@ func TestExamples(t *testing.T) {
 		"a keep-alive outlasts the node's restart and a direct request":       keepAliveAfterRestart,
 		"a batch costs one load although Ollama keeps no model":               batchWithoutKeepAlive,
 		"the owner's num_ctx is not taken for a grown window after a restart": ownersWindowAfterRestart,
+		"an old default of a derived model is not trusted after a restart":    oldDefaultAfterRestart,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -120,6 +121,23 @@ func ownersWindowAfterRestart(t *testing.T) {
 		restartNode{},
 		turn{client: c, number: 2, kind: question, style: prose, tokens: 14000},
 	)
+}
+
+// The node has stored a default window for the derived model that Ollama no longer has.
+func oldDefaultAfterRestart(t *testing.T) {
+	c := &client{name: "a client", route: chatCompletionsRoute, model: derived}
+	largeDefault := usualSetup
+	largeDefault.settings = settings{"OLLAMA_CONTEXT_LENGTH=16384"}
+	d := beginDay(t, largeDefault)
+	d.follow(
+		create{from: plain, system: 10},
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 20},
+		restartOllama{},
+		turn{client: &client{name: "another client", route: chatRoute, model: plain}, number: 2, kind: question, style: prose, tokens: 9000},
+		restartNode{},
+		turn{client: c, number: 3, kind: question, style: prose, tokens: 7000},
+	)
+	d.expectReadWhole(derived, 7000)
 }
 
 func batchWithoutKeepAlive(t *testing.T) {

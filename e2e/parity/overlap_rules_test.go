@@ -250,7 +250,9 @@ func (m *meeting) loadsBeyondOwn(p *pair) (loads int) {
 	if m.setup.vram > 0 {
 		loads += ofPinnedNeighbors
 	}
-	if m.mayEvict() { // a paused job needs its model again
+
+	// A job that was paused for another model may have to load its own again.
+	if len(m.requestsFor()) > 1 {
 		loads += int(m.listed(p.id).Get("pauses").Int())
 	}
 	return loads

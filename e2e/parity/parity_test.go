@@ -74,6 +74,7 @@ func play(t *testing.T, s setup, steps []step) (found []finding, played []step) 
 			steps[i].play(d)
 			found, played = d.findings, steps[:i+1]
 			if found != nil {
+				found[len(found)-1].detail += fmt.Sprint("\nOllama runs with ", d.settings)
 				found[len(found)-1].detail += "\nThe node logged:\n" + debugLines.ReplaceAllString(d.node.log()[logged:], "")
 			}
 		}

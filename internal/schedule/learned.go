@@ -18,6 +18,7 @@ type engineState struct {
 	freedAt         time.Time      // when this gateway's last request there ended
 	memoryLimit     int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
 	mostLoaded      int64          // the most bytes of models that it has had loaded at once
+	restarts        int64          // the last value of cluster.Engine.Restarts
 	boot            uint64         // see doubtContexts
 	models          map[string]*modelStats
 

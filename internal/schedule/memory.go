@@ -114,6 +114,8 @@ func (n *engineState) applyView(shown cluster.Target, now time.Time) {
 		}
 	}
 
+	n.followRestarts(shown)
+
 	var bytesNow int64
 	for i := range shown.Loaded {
 		loaded := &shown.Loaded[i]

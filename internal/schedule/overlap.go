@@ -222,7 +222,14 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (
 	if start := a.reportedStart(o, now); start.Before(now) {
 		own.from = start
 	}
-	confirmedAt := own.from.Add(p.overlapMargin(now.Sub(own.from)))
+	margin := p.overlapMargin(now.Sub(own.from))
+
+	// A request that has waited for the only slot begins just when another ends, and the gateway may learn of that end late.
+	beganLate := own.from.Sub(a.sentAt).Seconds() > lateAfter
+	if beganLate && p.limit == 1 {
+		margin = max(margin, p.confirmTime())
+	}
+	confirmedAt := own.from.Add(margin)
 	served = 1
 	if confirmedAt.After(now) && p.limit == 1 { // count later, because the end of another response may be in transit
 		s.after(p, confirmedAt.Sub(now), func(now time.Time) {

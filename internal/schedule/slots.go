@@ -132,6 +132,22 @@ func (n *engineState) needsSample(p *modelStats) bool {
 	return slices.ContainsFunc(n.running, isUndecidedTrial)
 }
 
+// followRestarts forgets the limits of an engine that has restarted, because it may now have another number of slots. If a model is
+// still loaded, it was probably only a proxy that closed a connection.
+func (n *engineState) followRestarts(shown cluster.Target) {
+	if shown.Engine == nil || shown.Engine.Restarts == n.restarts {
+		return
+	}
+	n.restarts = shown.Engine.Restarts
+	if len(shown.Loaded) > 0 {
+		return
+	}
+	for _, p := range n.models {
+		p.stopTimers()
+		p.capacity = capacity{limit: 1, trialBackoff: firstBackoff}
+	}
+}
+
 // raiseLimit records a proof that the engine has served so many requests at once. If the limit rises, trials start afresh.
 func (s *Scheduler) raiseLimit(n *engineState, p *modelStats, served int, now time.Time) {
 	if served <= p.limit || p.reported {

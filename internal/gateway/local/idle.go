@@ -34,11 +34,25 @@ func (v *visit) awaitIdle() error {
 	if v.hasWaited {
 		periodic.Sleep(v.ctx, idleLag)
 	}
-	if v.e.deps.HasOtherClients(v.ctx) {
+	if v.mayHaveOtherClients() {
 		v.awaitDirectResponses(tokens)
 	}
 	v.report.Fit.Loading += time.Since(began)
 	return context.Cause(v.ctx)
+}
+
+// mayHaveOtherClients is Deps.HasOtherClients with a time limit, because listing a busy machine's connections can take seconds.
+func (v *visit) mayHaveOtherClients() bool {
+	ctx, cancel := context.WithTimeout(v.ctx, idleLag)
+	defer cancel()
+	connected := make(chan bool, 1)
+	go func() { connected <- v.e.deps.HasOtherClients(ctx) }()
+	select {
+	case has := <-connected:
+		return has
+	case <-ctx.Done():
+		return true
+	}
 }
 
 // awaitDirectResponses returns when the model, which is loaded with a window of so many tokens, is idle or gone. It gives up after

@@ -77,7 +77,6 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 		return window.Plan{}, true
 	}
 	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
-	v.sawIdle = v.sawIdle || !onlyLacksNumGPU // Ollama alone would reload the model too
 	return v.planWindow(now)
 }
 

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -12,6 +13,9 @@ type Snapshot struct {
 	Loads map[string]ClusterLoad `json:"loads,omitempty"`
 	// Grown has the context windows that the node has grown, by the name of the loaded model.
 	Grown map[string]int `json:"grown,omitempty"`
+	// Defaults has the default windows of the models that share a grown one, by their digests. The default that the engine's status
+	// remembers for a name may date from before Ollama's last restart.
+	Defaults map[string]int `json:"defaults,omitempty"`
 	// ServerKeepAlive is OLLAMA_KEEP_ALIVE, if a load has shown it. It counts only if the engine still has a grown window.
 	ServerKeepAlive *time.Duration `json:"server_keep_alive,omitempty"`
 }
@@ -31,6 +35,12 @@ func (e *Engines) Snapshot() (s Snapshot, known bool) {
 			s.Grown[l.Name] = r.grown
 		}
 	}
+	s.Defaults = map[string]int{}
+	for digest, m := range e.models {
+		if m.grown > 0 && m.Default > 0 {
+			s.Defaults[digest] = m.Default
+		}
+	}
 	if server := e.keepAlive; !server.seenAt.IsZero() && len(s.Grown) > 0 {
 		s.ServerKeepAlive = &server.lasts
 	}
@@ -48,7 +58,8 @@ func (e *Engines) Resume(s Snapshot) {
 // grown, the engine has kept running, and so has the same defaults. The caller holds the lock.
 func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model, now time.Time) {
 	if grown := e.beforeRestart.Grown[loaded.Name]; grown > 0 && grown == loaded.ContextLength {
-		m.Default = m.LastDefault
+		m.Default = cmp.Or(e.beforeRestart.Defaults[held.Digest], m.Default)
+		m.LastDefault = cmp.Or(m.Default, m.LastDefault)
 		m.grown = grown
 		if lasts := e.beforeRestart.ServerKeepAlive; lasts != nil {
 			e.keepAlive = serverKeepAlive{lasts: *lasts, seenAt: now}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -295,8 +294,7 @@ func (v *visit) end() {
 	if v.model != nil && engineUnloadsModel && !v.unloads() {
 		v.updateTarget()
 		v.e.mu.Lock()
-		isLast := !slices.ContainsFunc(v.model.inside, func(other *visit) bool { return other != v })
-		if isLast {
+		if !v.sharedRunner { // otherwise another call may still use the model, or may have given it a keep-alive
 			v.model.markGone(time.Now())
 		}
 		v.e.noteNewcomer(v.to, v.model.key) // it may have come and gone without appearing in /api/ps
