@@ -132,7 +132,9 @@ func oldDefaultAfterRestart(t *testing.T) {
 	d.follow(
 		create{from: plain, system: 10},
 		turn{client: c, number: 1, kind: question, style: prose, tokens: 20},
+		restartNode{},
 		restartOllama{},
+		turn{client: &client{name: "a third client", route: chatRoute, model: plain}, number: 4, kind: question, style: prose, tokens: 20},
 		turn{client: &client{name: "another client", route: chatRoute, model: plain}, number: 2, kind: question, style: prose, tokens: 9000},
 		restartNode{},
 		turn{client: c, number: 3, kind: question, style: prose, tokens: 7000},

@@ -238,9 +238,6 @@ func (e *Engines) Run(ctx context.Context) {
 
 // mustWait reports whether loading a lost model now might evict one that is responding. That load would wait inside Ollama.
 func (e *Engines) mustWait(l loss) bool {
-	if l.kind == lostKeepAlive {
-		return false
-	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	jobGoesOn := l.kind == lostToJob && time.Since(e.claimOf(l.jobKey).endedAt) < returnsWithin
@@ -248,13 +245,6 @@ func (e *Engines) mustWait(l loss) bool {
 }
 
 func (e *Engines) restore(ctx context.Context, l loss) error {
-	if e.mustWait(l) {
-		if time.Since(l.at) < LoadTimeout {
-			time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
-		}
-		return nil
-	}
-
 	e.deps.Refresh(ctx, e.main())
 	t := e.main()
 	held, listed := t.Model(cluster.CanonicalModel(l.Name))
@@ -281,12 +271,18 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
 		e.deps.Log.Info("restoring a model's keep-alive, which a direct request has reset with its context window", "model", l.Name)
 		return e.load(ctx, l.Name, l.ContextLength, l.keepAlive, nil)
-	case l.kind == lostToOther && !loaded && !endangersPin:
+	case l.kind == lostKeepAlive || loaded:
+		return nil
+	case e.mustWait(l):
+		if time.Since(l.at) < LoadTimeout {
+			time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
+		}
+	case l.kind == lostToOther && !endangersPin:
 		return e.loadAgain(ctx, l, l.ContextLength)
-	case l.kind == lostToJob && !loaded && hasItsPlace && !wasStopped:
+	case l.kind == lostToJob && hasItsPlace && !wasStopped:
 		e.deps.Log.Info("loading a pinned model again, which a resumed background job has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
-	case l.kind == lostToOwn && !loaded && mayShrink:
+	case l.kind == lostToOwn && mayShrink:
 		return e.restoreWithDefault(ctx, l, len(t.Loaded))
 	}
 	return nil
