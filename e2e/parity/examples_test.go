@@ -5,6 +5,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // usualSetup is the newer Ollama and a node, both at their defaults.
@@ -22,7 +23,7 @@ func TestExamples(t *testing.T) {
 		"a keep-alive outlasts the node's restart and a direct request":       keepAliveAfterRestart,
 		"a batch costs one load although Ollama keeps no model":               batchWithoutKeepAlive,
 		"the owner's num_ctx is not taken for a grown window after a restart": ownersWindowAfterRestart,
-		"an old default of a derived model is not trusted after a restart":    oldDefaultAfterRestart,
+		"an old default window is not trusted after a restart":                oldDefaultAfterRestart,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -123,23 +124,23 @@ func ownersWindowAfterRestart(t *testing.T) {
 	)
 }
 
-// The node has stored a default window for the derived model that Ollama no longer has.
+// The node has stored a default window that Ollama no longer has, and has since grown the model to the same size.
 func oldDefaultAfterRestart(t *testing.T) {
-	c := &client{name: "a client", route: chatCompletionsRoute, model: derived}
+	base := &client{name: "a client", route: chatRoute, model: jinja}
+	c := &client{name: "another client", route: chatCompletionsRoute, model: derived}
 	largeDefault := usualSetup
 	largeDefault.settings = settings{"OLLAMA_CONTEXT_LENGTH=16384"}
 	d := beginDay(t, largeDefault)
 	d.follow(
-		create{from: plain, system: 10},
-		turn{client: c, number: 1, kind: question, style: prose, tokens: 20},
-		restartNode{},
+		create{from: jinja, system: 10, directly: true},
+		turn{client: c, number: 1, kind: question, style: styles[len(styles)-1], tokens: 6000}, // so few bytes that they are not counted
+		pause(2*time.Second),
 		restartOllama{},
-		turn{client: &client{name: "a third client", route: chatRoute, model: plain}, number: 4, kind: question, style: prose, tokens: 20},
-		turn{client: &client{name: "another client", route: chatRoute, model: plain}, number: 2, kind: question, style: prose, tokens: 9000},
+		turn{client: base, number: 2, kind: question, style: prose, tokens: 9000},
 		restartNode{},
-		turn{client: c, number: 3, kind: question, style: prose, tokens: 7000},
+		turn{client: c, number: 3, kind: question, style: prose, tokens: 20},
 	)
-	d.expectReadWhole(derived, 7000)
+	d.expectReadWhole(derived, 6000)
 }
 
 func batchWithoutKeepAlive(t *testing.T) {

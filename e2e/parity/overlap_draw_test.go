@@ -22,8 +22,8 @@ type overlap struct {
 	before   *visitor // has its response before the others are sent; may be nil
 	visitors []visitor
 	holdIn   phase
-	// outwaits lets a request reach Ollama before the next one is sent, even if the node's queue keeps it for some seconds.
-	outwaits bool
+	// waitsOutQueue lets a request reach Ollama before the next one is sent, even if the node's queue keeps it for some seconds.
+	waitsOutQueue bool
 }
 
 // visitor is one request of an overlap.
@@ -40,7 +40,7 @@ type visitor struct {
 
 func (o overlap) String() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "the first of these is held in its %s (outwaiting the queue: %t)", o.holdIn, o.outwaits)
+	fmt.Fprintf(&text, "the first of these is held in its %s (waiting out the queue: %t)", o.holdIn, o.waitsOutQueue)
 	if o.before != nil {
 		fmt.Fprintf(&text, ", after %s", o.before)
 	}
@@ -62,7 +62,7 @@ func (v visitor) mayOutgrow() bool { return v.tokens > 1000 && v.model != embedd
 
 func (w writer) overlap(number int) overlap {
 	model := oneOf(w.dice, w.models[:2]...)
-	o := overlap{number: number, holdIn: oneOf(w.dice, inLoad, inPrefill, inResponse, inResponse), outwaits: w.chance(0.5)}
+	o := overlap{number: number, holdIn: oneOf(w.dice, inLoad, inPrefill, inResponse, inResponse), waitsOutQueue: w.chance(0.5)}
 
 	// A household's clients often share their options, such as a model that is kept off the GPU.
 	numGPU := w.maybe(0.15, 0)

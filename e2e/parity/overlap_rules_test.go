@@ -15,7 +15,7 @@ import (
 const longestIdle = 6 * time.Second
 
 // checkWaiting checks rule 9, while the first request is still held.
-func (m *meeting) checkWaiting() {
+func (m *overlapRun) checkWaiting() {
 	first := m.pairs[0]
 	if first.alone.hasEnded() { // Ollama alone has refused it as too long, and so holds nothing
 		return
@@ -32,7 +32,7 @@ func (m *meeting) checkWaiting() {
 }
 
 // checkEnd checks all other rules, after the first request was released and Ollama alone has served all.
-func (m *meeting) checkEnd() {
+func (m *overlapRun) checkEnd() {
 	allEnd := m.awaitAll(func(p *pair) *flight { return p.ours })
 	m.readLogs()
 	if m.isSpoiled() {
@@ -55,7 +55,7 @@ func (m *meeting) checkEnd() {
 }
 
 // checkPair checks rules 1 to 3 for one request.
-func (m *meeting) checkPair(p *pair) {
+func (m *overlapRun) checkPair(p *pair) {
 	tags := slices.DeleteFunc(markers.FindAllString(p.sent.body, -1), func(tag string) bool { return strings.Contains(systemPrompt, tag) })
 	own := func(log []record) []record {
 		return slices.DeleteFunc(slices.Clone(log), func(r record) bool {
@@ -83,7 +83,7 @@ func (m *meeting) checkPair(p *pair) {
 }
 
 // checkIdling checks rule 11.
-func (m *meeting) checkIdling() {
+func (m *overlapRun) checkIdling() {
 	longestGap := func(log []record, on func(*pair) *flight) (longest time.Duration) {
 		times := []time.Time{m.releasedAt}
 		for _, r := range log {
@@ -109,7 +109,7 @@ func (m *meeting) checkIdling() {
 var outputCount = regexp.MustCompile(`"(?:eval_count|completion_tokens|output_tokens)":(\d+)`)
 
 // checkLeaks checks rule 12. A client that has left may be booked for tokens that it did not get.
-func (m *meeting) checkLeaks() {
+func (m *overlapRun) checkLeaks() {
 	var sum int64
 	somebodyLeft := false
 	for _, p := range m.pairs {
@@ -142,7 +142,7 @@ func (d *day) running() []gjson.Result {
 }
 
 // requestsFor returns the overlap's requests by their models.
-func (m *meeting) requestsFor() map[string][]*pair {
+func (m *overlapRun) requestsFor() map[string][]*pair {
 	byModel := map[string][]*pair{}
 	for _, p := range m.pairs {
 		byModel[p.model] = append(byModel[p.model], p)
@@ -151,7 +151,7 @@ func (m *meeting) requestsFor() map[string][]*pair {
 }
 
 // mayEvict reports whether the overlap's models may not all fit beside those that were loaded.
-func (m *meeting) mayEvict() bool {
+func (m *overlapRun) mayEvict() bool {
 	most, err := strconv.Atoi(m.settings.get("OLLAMA_MAX_LOADED_MODELS"))
 	if err != nil {
 		most = 3
@@ -164,13 +164,13 @@ func (m *meeting) mayEvict() bool {
 }
 
 // sharesRunner reports whether Ollama alone serves a model's requests without a reload between them, in any order.
-func (m *meeting) sharesRunner(requests []*pair) bool {
+func (m *overlapRun) sharesRunner(requests []*pair) bool {
 	differs := func(p *pair) bool { return p.numCtx != requests[0].numCtx || p.numGPU != requests[0].numGPU }
 	return !m.mayEvict() && !slices.ContainsFunc(requests, differs)
 }
 
 // checkKeepAlives checks rule 10 for each model whose state does not depend on the order of the requests.
-func (m *meeting) checkKeepAlives() {
+func (m *overlapRun) checkKeepAlives() {
 	for model, requests := range m.requestsFor() {
 		asked := map[any]bool{}
 		mayNotArrive := false
@@ -217,7 +217,7 @@ func (o *ollama) gpuLayersOf(model string) string {
 }
 
 // checkLoads checks rule 6: there are no more loads than in the worst order with Ollama alone, apart from those for larger windows.
-func (m *meeting) checkLoads() {
+func (m *overlapRun) checkLoads() {
 	keepsNone := m.settings.get("OLLAMA_KEEP_ALIVE") == "0"
 	allowed := 0
 	for _, requests := range m.requestsFor() {
@@ -239,7 +239,7 @@ func (m *meeting) checkLoads() {
 }
 
 // loadsBeyondOwn returns how many loads a request may cost in addition to the one that it may need with Ollama alone.
-func (m *meeting) loadsBeyondOwn(p *pair) (loads int) {
+func (m *overlapRun) loadsBeyondOwn(p *pair) (loads int) {
 	const (
 		byDefaultEstimateAndCount = 3
 		ofPinnedNeighbors         = 2
@@ -259,7 +259,7 @@ func (m *meeting) loadsBeyondOwn(p *pair) (loads int) {
 }
 
 // checkNextLoad checks the second half of rule 8.
-func (m *meeting) checkNextLoad() {
+func (m *overlapRun) checkNextLoad() {
 	if m.findings == nil && !m.behind.canLoad() {
 		m.broke(neverEnds, "Ollama loads no model any more. It has %v", m.runners(m.behind.process))
 	}

@@ -50,8 +50,8 @@ type pair struct {
 	alone, ours *flight
 }
 
-// meeting is an overlap while it is played.
-type meeting struct {
+// overlapRun is an overlap while it is played.
+type overlapRun struct {
 	*day
 	overlap
 	pen   *pen
@@ -66,7 +66,7 @@ type meeting struct {
 }
 
 func (o overlap) play(d *day) {
-	m := &meeting{day: d, overlap: o, pen: &pen{step: o.number}}
+	m := &overlapRun{day: d, overlap: o, pen: &pen{step: o.number}}
 	defer m.cancelAll()
 	m.prepare()
 	if d.findings != nil {
@@ -101,7 +101,7 @@ func (o overlap) play(d *day) {
 }
 
 // prepare brings both machines into the state in which the first request finds them.
-func (m *meeting) prepare() {
+func (m *overlapRun) prepare() {
 	if m.holdIn == inLoad {
 		m.unloadAll()
 	}
@@ -122,13 +122,13 @@ func (m *meeting) prepare() {
 	m.logOfAlone = nil
 }
 
-func (m *meeting) readLogs() {
+func (m *overlapRun) readLogs() {
 	m.log = append(m.log, m.behind.newRecords()...)
 	m.logOfAlone = append(m.logOfAlone, m.alone.newRecords()...)
 }
 
 // send sends a visitor's request to both machines.
-func (m *meeting) send(v visitor, word string) *pair {
+func (m *overlapRun) send(v visitor, word string) *pair {
 	c := *v.client
 	v.client = &c
 	if v.echoes {
@@ -154,7 +154,7 @@ func (m *meeting) send(v visitor, word string) *pair {
 }
 
 // mayDiffer reports whether a model has another window on the node's machine, or may be getting one.
-func (m *meeting) mayDiffer(model string) bool {
+func (m *overlapRun) mayDiffer(model string) bool {
 	isGrowing := len(m.pairs) > 0 && m.pairs[0].model == model && m.pairs[0].mayOutgrow()
 	if m.holdIn == inLoad && len(m.pairs) > 0 { // Ollama lists nothing during a load
 		return isGrowing
@@ -173,7 +173,7 @@ func (d *day) windowOn(p *process, model string) int64 {
 }
 
 // holdFirst sends the first request, and returns when both runners hold it.
-func (m *meeting) holdFirst() {
+func (m *overlapRun) holdFirst() {
 	for _, o := range []*ollama{m.alone, m.behind} {
 		writeFile(m.t, o.gateFile(), "")
 		if m.holdIn == inLoad {
@@ -197,14 +197,14 @@ func (m *meeting) holdFirst() {
 }
 
 // sendMeanwhile sends a request, and returns when it has ended or waits.
-func (m *meeting) sendMeanwhile(v visitor) {
+func (m *overlapRun) sendMeanwhile(v visitor) {
 	p := m.send(v, "")
 	within(arrivalTime, func() bool { return p.alone.hasEnded() && p.ours.hasEnded() })
 	isQueued := func() bool { return m.listed(p.id).Get("state").Str == "waiting" }
-	if m.outwaits && isQueued() {
+	if m.waitsOutQueue && isQueued() {
 		within(queuePatience, func() bool { time.Sleep(arrivalTime / 4); return !isQueued() })
 		time.Sleep(arrivalTime)
-		m.outwaits = false
+		m.waitsOutQueue = false
 	}
 
 	if v.leaves {
@@ -214,7 +214,7 @@ func (m *meeting) sendMeanwhile(v visitor) {
 	}
 }
 
-func (m *meeting) release() {
+func (m *overlapRun) release() {
 	m.releasedAt = time.Now()
 	for _, o := range []*ollama{m.alone, m.behind} {
 		_ = os.Remove(o.gateFile() + ".load") // the held load has usually taken it
@@ -225,7 +225,7 @@ func (m *meeting) release() {
 }
 
 // awaitAll reports whether the requests on one machine end.
-func (m *meeting) awaitAll(on func(*pair) *flight) bool {
+func (m *overlapRun) awaitAll(on func(*pair) *flight) bool {
 	return within(patience, func() bool {
 		return !slices.ContainsFunc(m.pairs, func(p *pair) bool { return !on(p).hasEnded() })
 	})
@@ -239,7 +239,7 @@ func (o *ollama) canLoad() bool {
 	return within(patience, f.hasEnded)
 }
 
-func (m *meeting) cancelAll() {
+func (m *overlapRun) cancelAll() {
 	for _, p := range m.pairs {
 		p.alone.cancel()
 		p.ours.cancel()
@@ -247,7 +247,7 @@ func (m *meeting) cancelAll() {
 }
 
 // unloadAll unloads all models, so that the rules for single requests find both machines in the same state.
-func (m *meeting) unloadAll() {
+func (m *overlapRun) unloadAll() {
 	for url, o := range map[string]*ollama{m.alone.url: m.alone, m.node.url: m.behind} {
 		isEmpty := within(patience, func() bool {
 			loaded := m.runners(o.process)

@@ -15,51 +15,51 @@ import (
 // or from a long response to another program, so the node asks the runners whether any of them works.
 
 const (
-	// stuckAfter is the number of idle waits after which an Ollama is stuck.
+	// stuckAfter is the number of idle intervals after which an Ollama is stuck.
 	stuckAfter = int64(hungAfter / runnersEvery)
-	// idleWaitsLast is how long idle waits count if no further one follows.
-	idleWaitsLast = time.Hour
+	// idleIntervalsLast is how long idle intervals count if no further one follows.
+	idleIntervalsLast = time.Hour
 	// idleRunnerResponds is the time that the runners get to say that they are idle.
 	idleRunnerResponds = 5 * time.Second
 )
 
-// stall detects an Ollama that keeps requests waiting while it does no work. An idle wait is the time between two looks at which a
-// request waited for its response to begin, if no runner has worked in that time. Idle waits add up across requests, because clients
+// stuckDetector detects an Ollama that keeps requests waiting while it does no work. An idle interval is the time between two looks at which a
+// request waited for its response to begin, if no runner has worked in that time. Idle intervals add up across requests, because clients
 // give up and the deadlock stays.
-type stall struct {
+type stuckDetector struct {
 	waiting   atomic.Int64 // requests whose response has not begun
 	responses atomic.Int64 // responses that have begun since the last look
-	idleWaits atomic.Int64
+	idleIntervals atomic.Int64
 
 	// Only look uses these.
 	previous   runner.Idle // the runners at the last look; zero unless they were idle while a request waited
-	stalled    runner.Idle // the runners at the last idle wait
+	stalled    runner.Idle // the runners at the last idle interval
 	lastWaitAt time.Time
 }
 
 // beginWait counts a request until endWait, which gets the result.
-func (s *stall) beginWait() (idleWaits int64) {
+func (s *stuckDetector) beginWait() (idleIntervals int64) {
 	s.waiting.Add(1)
-	return s.idleWaits.Load()
+	return s.idleIntervals.Load()
 }
 
-// endWait ends the stall if the engine has responded to a request that it had kept waiting.
-func (s *stall) endWait(idleWaitsBefore int64, responded bool) {
+// endWait ends the suspicion if the engine has responded to a request that it had kept waiting.
+func (s *stuckDetector) endWait(idleIntervalsBefore int64, responded bool) {
 	s.waiting.Add(-1)
 	if !responded {
 		return
 	}
 	s.responses.Add(1)
-	if s.idleWaits.Load() > idleWaitsBefore {
-		s.idleWaits.Store(0)
+	if s.idleIntervals.Load() > idleIntervalsBefore {
+		s.idleIntervals.Store(0)
 	}
 }
 
 // look is called every runnersEvery. It calls findIdle, which scans all processes, only if a request waits and no response has begun.
-func (s *stall) look(ctx context.Context, findIdle func(context.Context) (runner.Idle, bool)) {
+func (s *stuckDetector) look(ctx context.Context, findIdle func(context.Context) (runner.Idle, bool)) {
 	// Any unload releases the deadlock, and so does a restart.
-	if s.idleWaits.Load() > 0 && (s.stalled.HasLostRunner(ctx) || time.Since(s.lastWaitAt) > idleWaitsLast) {
-		s.idleWaits.Store(0)
+	if s.idleIntervals.Load() > 0 && (s.stalled.HasLostRunner(ctx) || time.Since(s.lastWaitAt) > idleIntervalsLast) {
+		s.idleIntervals.Store(0)
 	}
 
 	previous := s.previous
@@ -77,11 +77,11 @@ func (s *stall) look(ctx context.Context, findIdle func(context.Context) (runner
 	if current.Equal(previous) {
 		s.stalled = current
 		s.lastWaitAt = time.Now()
-		s.idleWaits.Add(1)
+		s.idleIntervals.Add(1)
 	}
 }
 
-func (s *stall) isStuck() bool { return s.idleWaits.Load() >= stuckAfter }
+func (s *stuckDetector) isStuck() bool { return s.idleIntervals.Load() >= stuckAfter }
 
 // findIdleRunners reports whether the engine is an Ollama on this machine whose runners are all idle.
 func (e *Engine) findIdleRunners(ctx context.Context) (runner.Idle, bool) {
@@ -124,7 +124,7 @@ func loadedModels(status *Status) (models []cluster.Model) {
 // stuckUntilUnloading returns "" unless the engine is stuck. Unloading any model releases it, so it returns the one that would expire
 // first, which spares a pinned model if there is a choice.
 func (e *Engine) stuckUntilUnloading() string {
-	if !e.stall.isStuck() {
+	if !e.stuckDetector.isStuck() {
 		return ""
 	}
 	loaded := loadedModels(e.Status())

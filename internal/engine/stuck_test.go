@@ -12,9 +12,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 )
 
-// stalling is a stall with simulated runners.
+// stalling is a stuckDetector with simulated runners.
 type stalling struct {
-	stall
+	stuckDetector
 	t       *testing.T
 	runners runner.Idle
 	works   bool // a runner loads or computes
@@ -70,7 +70,7 @@ func TestAnOllamaIsNoLongerStuckAfterAnUnloadOrAQuietHour(t *testing.T) {
 	withStall(t, func(s *stalling) {
 		s.request(2*time.Minute, false)
 		s.want("after two minutes", true)
-		s.pass(idleWaitsLast + time.Minute)
+		s.pass(idleIntervalsLast + time.Minute)
 		s.want("after an hour without a request", false)
 
 		s.request(2*time.Minute, false)
@@ -116,7 +116,7 @@ func TestTheRemedyForAStuckOllamaSparesAPinnedModel(t *testing.T) {
 			{Name: "sha256-0123", Blob: "2", ExpiresAt: time.Now().Add(time.Minute)},
 		},
 	})
-	e.stall.idleWaits.Store(stuckAfter)
+	e.stuckDetector.idleIntervals.Store(stuckAfter)
 	if got := e.Vitals().StuckUntilUnloading; got != "usual:latest" {
 		t.Errorf("the model to unload is %q, want usual:latest", got)
 	}

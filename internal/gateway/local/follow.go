@@ -204,7 +204,7 @@ func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 		loaded = cluster.Loaded{}
 		isLoaded = false
 	}
-	if !isLoaded && len(m.inside) == 0 && now.Sub(m.usedAt) > forgetsAfter {
+	if !isLoaded && len(m.active) == 0 && now.Sub(m.usedAt) > forgetsAfter {
 		m.forget()
 	}
 	if !isLoaded && m.absentAt.IsZero() {
@@ -229,7 +229,7 @@ func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 	case isLoaded:
 		m.Loaded = loaded.ContextLength
 		e.observe(m, t, loaded, now)
-	case len(m.inside) == 0: // with calls inside, Loaded stays, because the engine will load that window again for them
+	case len(m.active) == 0: // with active calls, Loaded stays, because the engine will load that window again for them
 		// The misses are kept if another model is loaded, so that two models that take turns do not repeat them.
 		if m.Loaded > 0 && len(t.Loaded) == 0 {
 			m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)

@@ -16,9 +16,9 @@ const (
 	clockTick = 20 * time.Millisecond
 	// idleLookEvery is the longest time between two looks at a model that is responding.
 	idleLookEvery = 500 * time.Millisecond
-	// yieldsFor is how long later calls may overtake a reload that waits for a direct request. While their responses overlap, the
+	// overtakableFor is how long later calls may overtake a reload that waits for a direct request. While their responses overlap, the
 	// model never becomes idle, so the end of that request cannot be seen.
-	yieldsFor = time.Minute
+	overtakableFor = time.Minute
 )
 
 // awaitIdle comes before a reload that only the node wants, when none of its own calls uses the runner. It waits until Ollama too
@@ -72,7 +72,7 @@ func (v *visit) awaitDirectResponses(tokens int) {
 
 	for pause := clockTick; !v.hasBecomeIdle(tokens, before); pause = min(2*pause, idleLookEvery) {
 		if pause >= idleLag {
-			v.yieldToLaterCalls()
+			v.letLaterCallsOvertake()
 		}
 		slept := periodic.Sleep(v.ctx, pause)
 		if !slept || time.Since(began) > LoadTimeout {
@@ -103,12 +103,12 @@ func (v *visit) expiry(tokens int) time.Time {
 	return loaded.ExpiresAt
 }
 
-// yieldToLaterCalls lets other requests go on while the call waits for a direct one.
-func (v *visit) yieldToLaterCalls() {
+// letLaterCallsOvertake lets other requests go on while the call waits for a direct one.
+func (v *visit) letLaterCallsOvertake() {
 	v.e.mu.Lock()
-	if v.yieldsUntil.IsZero() {
-		v.yieldsUntil = time.Now().Add(yieldsFor)
-		v.standAside()
+	if v.overtakableUntil.IsZero() {
+		v.overtakableUntil = time.Now().Add(overtakableFor)
+		v.stopBlockingOthers()
 		v.model.notify()
 		v.e.deps.Log.Info("a reload waits for a response to a program that uses Ollama directly", "id", v.Request.ID, "model", v.held.Name)
 	}

@@ -132,7 +132,7 @@ func (v *visit) beginLoad(plan window.Plan) (own loss, neighbors []loss) {
 	}
 
 	// While other calls use the runner, this load does not replace it, and must not overwrite a keep-alive that they have set.
-	if v.keepAlive == 0 && len(v.model.inside) == 1 {
+	if v.keepAlive == 0 && len(v.model.active) == 1 {
 		v.keepAlive = own.keepAlive
 		v.isRemainder = own.isRemainder
 	}
@@ -149,7 +149,7 @@ func (v *visit) measure(plan window.Plan) {
 	loaded, listed := m.loadedIn(v.to)
 	// A load without num_ctx shows the current default window, which may differ from the one that the node remembers.
 	withoutNumCtx := plan.NumCtx == 0 && v.need.NumCtx == 0
-	usedDefault := listed && withoutNumCtx && len(m.inside) == 1
+	usedDefault := listed && withoutNumCtx && len(m.active) == 1
 	if (plan.Tokens == 0 || usedDefault) && m.loads == 0 {
 		v.e.setDefault(m, loaded.ContextLength)
 		m.Loaded = loaded.ContextLength

@@ -89,7 +89,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 		Promised:    m.promised,
 		Contested:   now.Before(m.directReloads.until),
 	}
-	if len(m.inside) > 0 { // no request waits for a response only to make the window smaller
+	if len(m.active) > 0 { // no request waits for a response only to make the window smaller
 		f.NeededAt = now
 	}
 	machine := t.Machine()

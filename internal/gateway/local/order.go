@@ -10,8 +10,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// A reload never waits inside Ollama. There it cannot be withdrawn, it blocks every other load, and a request with keep_alive can make
-// it wait for ever (ollama/ollama#17408). So a call that needs another runner waits here until the model's responses have ended.
+// A reload that waits inside Ollama cannot be withdrawn, blocks every other load, and waits for ever if a request with keep_alive
+// reaches the model meanwhile (ollama/ollama#17408). So a call that needs another runner waits here until the model's responses have
+// ended. If only the node wants the reload, it also waits for responses to direct requests (idle.go).
 //
 // Later calls that can use the loaded runner overtake it, as they would in Ollama, but only while an earlier response is running.
 // So they do not wait for a reload that cannot begin yet, and they cannot starve it.
@@ -20,7 +21,7 @@ import (
 // the scheduler's queue, which is fair and can send them to other nodes.
 const maxParked = 3
 
-// decide returns the call's window, as soon as the call may use the runner or replace it. The call is then inside, until leaveRunner.
+// decide returns the call's window, as soon as the call may use the runner or replace it. The call is then active, until leaveRunner.
 func (v *visit) decide() (window.Plan, error) {
 	m := v.model
 	v.e.mu.Lock()
@@ -51,7 +52,8 @@ func (v *visit) decide() (window.Plan, error) {
 	}
 }
 
-// plan chooses the call's window, and reports whether that needs another runner. The caller holds the lock.
+// plan chooses the call's window, and reports whether that needs another runner. If the call has other options than the runner and
+// may replace it now, they become the runner's. The caller holds the lock.
 func (v *visit) plan() (plan window.Plan, reloads bool) {
 	m := v.model
 	now := time.Now()
@@ -67,7 +69,7 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 
 	// A request without num_gpu takes a runner with any number of layers on the GPU.
 	onlyLacksNumGPU := options == m.optionsWithoutNumGPU
-	hasRunner := len(m.inside) > 0 || m.Loaded > 0
+	hasRunner := len(m.active) > 0 || m.Loaded > 0
 	if onlyLacksNumGPU && hasRunner && !reloads {
 		return plan, false
 	}
@@ -102,8 +104,8 @@ func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 // presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.
 func (v *visit) presentWindow() int {
 	m := v.model
-	if len(m.inside) > 0 {
-		last := m.inside[len(m.inside)-1]
+	if len(m.active) > 0 {
+		last := m.active[len(m.active)-1]
 		return cmp.Or(last.report.Fit.Window, last.model.LastDefault)
 	}
 	listed, _ := m.loadedIn(v.to)
@@ -112,19 +114,23 @@ func (v *visit) presentWindow() int {
 
 // admits reports whether a call may go to the engine now.
 func (r *runner) admits(v *visit, reloads bool) bool {
-	if reloads && len(r.inside) > 0 {
+	// A reload needs the runner for itself, and keeps it until its prompt is sent.
+	if reloads && len(r.active) > 0 {
 		return false
 	}
 	if r.reloader != nil {
 		return r.reloader == v
 	}
-	if len(r.waiting) == 0 || r.waiting[0].number >= v.number {
+
+	earlierCallWaits := len(r.waiting) > 0 && r.waiting[0].number < v.number
+	if !earlierCallWaits {
 		return true
 	}
 
+	// The call may overtake the first one that waits only while that one could not go on anyway.
 	first := r.waiting[0]
 	isEarlier := func(other *visit) bool { return other.number < first.number }
-	firstMustWait := slices.ContainsFunc(r.inside, isEarlier) || time.Now().Before(first.yieldsUntil)
+	firstMustWait := slices.ContainsFunc(r.active, isEarlier) || time.Now().Before(first.overtakableUntil)
 	return !reloads && firstMustWait
 }
 
@@ -155,9 +161,9 @@ func (v *visit) enterRunner(plan *window.Plan) {
 	if plan.Load {
 		m.reloader = v
 	}
-	m.inside = append(m.inside, v)
-	for _, call := range m.inside {
-		call.sharedRunner = len(m.inside) > 1
+	m.active = append(m.active, v)
+	for _, call := range m.active {
+		call.sharedRunner = len(m.active) > 1
 	}
 	v.report.Fit.Window = plan.Tokens
 	v.report.Fit.Default = m.Default
@@ -167,7 +173,7 @@ func (v *visit) enterRunner(plan *window.Plan) {
 func (v *visit) leaveRunner() {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	v.model.inside = slices.DeleteFunc(v.model.inside, func(other *visit) bool { return other == v })
+	v.model.active = slices.DeleteFunc(v.model.active, func(other *visit) bool { return other == v })
 	v.model.notify()
 }
 
@@ -183,14 +189,14 @@ func (v *visit) stopReloading() {
 // released meanwhile.
 func (v *visit) awaitChange(reloads bool) error {
 	m := v.model
-	v.standAside()
+	v.stopBlockingOthers()
 	v.sawIdle = false
 	v.hasWaited = true
 	if m.changed == nil {
 		m.changed = make(chan struct{})
 	}
 	changed := m.changed
-	waitsForResponse := reloads && len(m.inside) > 0 && m.reloader == nil
+	waitsForResponse := reloads && len(m.active) > 0 && m.reloader == nil
 
 	v.e.mu.Unlock()
 	defer v.e.mu.Lock()
@@ -200,8 +206,8 @@ func (v *visit) awaitChange(reloads bool) error {
 	return v.waitFor(changed)
 }
 
-// standAside stops holding back other calls before a wait, or two calls could wait for each other. The caller holds the lock.
-func (v *visit) standAside() {
+// stopBlockingOthers stops holding back other calls before a wait, or two calls could wait for each other. The caller holds the lock.
+func (v *visit) stopBlockingOthers() {
 	v.stopReloading()
 	v.releaseOtherModels(0)
 	v.keepAlive = 0 // those calls may change it, so the next load reads it again

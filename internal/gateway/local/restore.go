@@ -220,7 +220,7 @@ func (e *Engines) restoreLater(losses ...loss) {
 	}
 }
 
-// Run restores the models that a large window has evicted or whose keep-alive it has reset, until ctx ends.
+// Run restores the models that a large window or a resumed job has evicted, or whose keep-alive was reset, until ctx ends.
 func (e *Engines) Run(ctx context.Context) {
 	for {
 		select {
@@ -229,7 +229,7 @@ func (e *Engines) Run(ctx context.Context) {
 		case l := <-e.losses:
 			err := e.restore(ctx, l)
 			if err != nil && ctx.Err() == nil {
-				e.deps.Log.Warn("cannot restore a model that a large context window has evicted or unpinned",
+				e.deps.Log.Warn("cannot restore a model that a large context window or a resumed job has evicted or unpinned",
 					"model", l.Name, "err", err)
 			}
 		}
@@ -266,20 +266,19 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 
 	// A model that has replaced the job's since would have replaced the pinned one too.
 	_, jobIsLoaded := loadedIn(t, l.jobKey)
-	hasItsPlace := jobIsLoaded || len(t.Loaded) == 0
+	lostItsPlace := l.kind == lostToJob && !jobIsLoaded && len(t.Loaded) > 0
+	isOver := lostItsPlace || wasStopped || time.Now().After(l.ExpiresAt)
 	switch {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
 		e.deps.Log.Info("restoring a model's keep-alive, which a direct request has reset with its context window", "model", l.Name)
 		return e.load(ctx, l.Name, l.ContextLength, l.keepAlive, nil)
-	case l.kind == lostKeepAlive || loaded:
+	case l.kind == lostKeepAlive || loaded || isOver:
 		return nil
 	case e.mustWait(l):
-		if time.Since(l.at) < LoadTimeout {
-			time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
-		}
+		time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
 	case l.kind == lostToOther && !endangersPin:
 		return e.loadAgain(ctx, l, l.ContextLength)
-	case l.kind == lostToJob && hasItsPlace && !wasStopped:
+	case l.kind == lostToJob:
 		e.deps.Log.Info("loading a pinned model again, which a resumed background job has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToOwn && mayShrink:

@@ -36,7 +36,7 @@ type runner struct {
 	directReloads  directReloads
 
 	// See order.go.
-	inside   []*visit      // the calls that use the runner, from decide until their round or their response is over
+	active   []*visit      // the calls that use the runner, from decide until their round or their response is over
 	waiting  []*visit      // the calls that need another runner, the oldest first
 	reloader *visit        // the call that is changing the window, or nil; all other calls wait for it
 	changed  chan struct{} // closed when one of these three loses a call; nil if nobody waits
@@ -66,13 +66,13 @@ func loadedIn(t cluster.Target, key string) (cluster.Loaded, bool) {
 
 func (r *runner) loadedIn(t cluster.Target) (cluster.Loaded, bool) { return loadedIn(t, r.key) }
 
-func (r *runner) hasCalls() bool { return len(r.inside)+len(r.waiting) > 0 }
+func (r *runner) hasCalls() bool { return len(r.active)+len(r.waiting) > 0 }
 
 // useOptions records a request's options, which differ from the last ones. The engine reloads the model, and its layers may be
 // divided differently between GPU and CPU. So what has fitted or missed so far no longer counts.
 func (r *runner) useOptions(hash, numGPU uint64, asked rawjson.Value) {
 	r.options = hash
-	r.optionsWithoutNumGPU = hash - numGPU
+	r.optionsWithoutNumGPU = hash - numGPU // the hash is a sum over the options
 	r.askedOptions = asked
 	r.unload(time.Now())
 	r.forgetSamples()
@@ -85,7 +85,7 @@ func (r *runner) forgetSamples() {
 
 // unload records that a request unloads the model. It forgets the misses, because those windows may fit at the next load.
 func (r *runner) unload(now time.Time) {
-	if len(r.inside) == 0 { // otherwise a call that is on its way may load it again
+	if len(r.active) == 0 { // otherwise a call that is on its way may load it again
 		r.Loaded = 0
 	}
 	r.grown = 0

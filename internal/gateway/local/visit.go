@@ -30,9 +30,9 @@ type visit struct {
 	need             window.Need
 	number           int           // of the call, in the order of arrival
 	hasWaited        bool          // for other calls of the node
-	sharedRunner     bool          // another call has been inside during this round
+	sharedRunner     bool          // another call has been active during this round
 	sawIdle          bool          // no direct request was running when the call last looked; see awaitIdle
-	yieldsUntil      time.Time     // until then, later calls may overtake the call while it waits for a direct request
+	overtakableUntil time.Time     // until then, later calls may overtake the call while it waits for a direct request
 	needsWindow      bool          // the response needs the loaded window, which keeps that from shrinking
 	sent             chan struct{} // the call's key in Engines.preparing, or nil
 	loads            int           // how often the call has loaded the model before its prompt
