@@ -128,10 +128,10 @@ type Engine struct {
 
 	// Liveness.
 	created     time.Time
-	lastHeardAt atomic.Int64 // when the engine last sent anything, in nanoseconds since created
-	chunksRead  atomic.Int64 // chunks of responses to clients since the last check for a hang
-	restarts    atomic.Int64 // restarts that the node has inferred from closed connections; see noteRestart
-	stall       stall        // whether an Ollama keeps requests waiting while it does no work
+	lastHeardAt atomic.Int64  // when the engine last sent anything, in nanoseconds since created
+	chunksRead  atomic.Int64  // chunks of responses to clients since the last check for a hang
+	restarts    atomic.Int64  // restarts that the node has inferred from closed connections; see noteRestart
+	stuck       stuckDetector // whether an Ollama keeps requests waiting while it does no work
 
 	// The process of a supervised engine.
 	pid             atomic.Int64               // 0 while it is not running
@@ -252,7 +252,7 @@ func (e *Engine) Run(ctx context.Context) error {
 		group.Go(func() error { return e.supervise(ctx) })
 	}
 	group.Go(func() error {
-		periodic.Poll(ctx, runnersEvery, func() { e.stall.look(ctx, e.findIdleRunners) })
+		periodic.Poll(ctx, runnersEvery, func() { e.stuck.look(ctx, e.findIdleRunners) })
 		return nil
 	})
 	e.poll(ctx)

@@ -98,9 +98,9 @@ func (e *Engine) sendAndAwait(r *http.Request) (*http.Response, error) {
 	e.awaited.Add(1)
 	defer e.awaited.Add(-1)
 
-	idleWaits := e.stall.beginWait()
+	idleIntervals := e.stuck.beginWait()
 	resp, err := e.sendMasked(r)
-	e.stall.endWait(idleWaits, err == nil)
+	e.stuck.endWait(idleIntervals, err == nil)
 	return resp, err
 }
 

@@ -27,8 +27,8 @@ const (
 // request waited for its response to begin, if no runner has worked in that time. Idle intervals add up across requests, because clients
 // give up and the deadlock stays.
 type stuckDetector struct {
-	waiting   atomic.Int64 // requests whose response has not begun
-	responses atomic.Int64 // responses that have begun since the last look
+	waiting       atomic.Int64 // requests whose response has not begun
+	responses     atomic.Int64 // responses that have begun since the last look
 	idleIntervals atomic.Int64
 
 	// Only look uses these.
@@ -124,7 +124,7 @@ func loadedModels(status *Status) (models []cluster.Model) {
 // stuckUntilUnloading returns "" unless the engine is stuck. Unloading any model releases it, so it returns the one that would expire
 // first, which spares a pinned model if there is a choice.
 func (e *Engine) stuckUntilUnloading() string {
-	if !e.stuckDetector.isStuck() {
+	if !e.stuck.isStuck() {
 		return ""
 	}
 	loaded := loadedModels(e.Status())

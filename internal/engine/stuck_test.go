@@ -116,7 +116,7 @@ func TestTheRemedyForAStuckOllamaSparesAPinnedModel(t *testing.T) {
 			{Name: "sha256-0123", Blob: "2", ExpiresAt: time.Now().Add(time.Minute)},
 		},
 	})
-	e.stuckDetector.idleIntervals.Store(stuckAfter)
+	e.stuck.idleIntervals.Store(stuckAfter)
 	if got := e.Vitals().StuckUntilUnloading; got != "usual:latest" {
 		t.Errorf("the model to unload is %q, want usual:latest", got)
 	}
