@@ -290,10 +290,12 @@ func (n *engineState) servedBeside(a *attempt, own span, until time.Time) (count
 
 // span returns the span of a request that has not ended.
 func (a *attempt) span() span {
+	// Requests that wait for a load get their slots in any order, and a resumed one first has its prompt rendered.
+	isResumed := a.r.Purpose == cluster.ForTakeover || a.r.WasPaused()
 	return span{
 		from:    a.servedFrom,
 		sentAt:  a.sentAt,
-		inOrder: !a.loading, // requests that wait for a load get their slots in any order
+		inOrder: !a.loading && !isResumed,
 		bytes:   a.r.PromptBytes + a.r.ImageBytes,
 	}
 }

@@ -28,6 +28,7 @@ import (
 //     double without a proof: see planGrowth.
 //  4. An engine that responds within milliseconds gets more requests for as long as it stays that quick: see learnQuick.
 //  5. When many responses in a row of a full engine have proven at most half of the limit, the limit is halved: see learnSlots.
+//     A small limit falls at once if a request has clearly waited for its slot: see checkLimit.
 //
 // An engine's own node knows it best. If that node reports a limit (modelStats.reported, see report.go), this node uses it and learns
 // none itself. crowded.go deals with engines that refuse a request instead of queueing it.
@@ -314,7 +315,27 @@ func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 	if followsAnEnd && a.beganLate(usual) {
 		a.stopTrials(0, now)
 	}
+	a.checkLimit(now)
 	s.planCount(a.engine, a.stats, a.stats.confirmTime())
+}
+
+// checkLimit lowers a small limit if a request within it has waited for seconds, and has begun just after another one ended. A limit
+// that is too high costs little throughput, but no background job is paused for a slot that does not exist.
+func (a *attempt) checkLimit(began time.Time) {
+	p := a.stats
+	isWithinLimit := a.modelRequestsAtSend > 1 && !a.isBeyondLimit()
+	isOwnLimit := !p.reported && a.soleGateway && p.limit <= fewSlots
+	if !isWithinLimit || !isOwnLimit || a.loading || !a.sawAnotherEnd() {
+		return
+	}
+
+	needs := 2*a.expectedPrefill + 1 // seconds, at most
+	waitedLong := a.firstEndAt.Sub(a.sentAt).Seconds() > 2*needs
+	followedAtOnce := began.Sub(a.firstEndAt).Abs().Seconds() < needs
+	if waitedLong && followedAtOnce {
+		p.limit = a.modelRequestsAtSend - 1
+		p.extra = 0
+	}
 }
 
 // sawAnotherEnd reports whether another request at the engine has ended, and so freed a slot, since this one was sent.
@@ -347,10 +368,15 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	// The limit is halved after more unproven responses than this number plus twice the limit.
 	const unprovenAllowance = 8
 	p := a.stats
-	oldLimit := p.limit
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
 		a.learnSilence(o.OutputTokens, now)
+
+		// Without the engine's times, two long responses that end together would look the same.
+		if start := a.reportedStart(o, now); start.Before(now) {
+			a.checkLimit(start)
+		}
 	}
+	oldLimit := p.limit
 	a.learnQuick(now)
 	tooShortToProve := now.Sub(a.sentAt) < reorderTime
 	if p.reported || tooShortToProve {

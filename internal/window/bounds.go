@@ -164,6 +164,18 @@ func (f *Facts) limitBeside(c Cost, others int64) int {
 	return max(tokens, f.provenBeside(others))
 }
 
+// mayEvict reports whether loading a window may evict a busy or pinned model that Ollama alone would leave loaded. Ollama decides that
+// by an estimate of its own, which is often higher than what the model then takes.
+func (f *Facts) mayEvict(c Cost, tokens int) bool {
+	const surelyShared = 0.6 // of the remaining memory
+	others := f.Memory.protected()
+	evictsAnyway := f.Loaded == 0 && f.largestBeside(c, others) < f.baseline()
+	if others == 0 || evictsAnyway || !f.Memory.GPU {
+		return false
+	}
+	return c.bytesFor(tokens) > surelyShared*float64(f.Memory.VRAM-others)
+}
+
 // provenBeside returns the largest window that has worked beside other models of at least so many bytes, or 0.
 func (f *Facts) provenBeside(others int64) (tokens int) {
 	for _, s := range f.Samples {

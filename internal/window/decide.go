@@ -78,6 +78,7 @@ func Decide(f Facts, n Need, now time.Time) Plan {
 	nodeReloads := changesWindow && chosenByNode && n.Freedom != Fixed
 	wantsLoad := nodeReloads || why == ShowsDefault
 	p.Load = wantsLoad && !p.Refuse && !f.Unlisted
+	p.Evicts = p.Load && p.NumCtx > f.Loaded && f.mayEvict(d.cost, p.NumCtx)
 	return p
 }
 

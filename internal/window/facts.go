@@ -92,6 +92,8 @@ type Plan struct {
 	NumCtx int // the num_ctx that the request must carry; 0 leaves the request as it is
 	// Load says that the model is loaded first, without the prompt. Then Decide runs again, with what that has shown.
 	Load bool
+	// Evicts says that Ollama may have to evict a busy or pinned model for a window that the node has chosen.
+	Evicts bool
 	// Refuse says that the prompt goes back to the entry node.
 	Refuse bool
 	// NeedsLoaded says that no smaller window would serve the request better, so the request keeps a slow window from shrinking.

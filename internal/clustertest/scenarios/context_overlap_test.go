@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 // chatLasting returns a request whose response takes so many seconds on an engine with withFourSlots.
@@ -120,4 +122,96 @@ func TestALargerWindowWhoseClientGivesUpNeverReachesOllama(t *testing.T) {
 			t.Errorf("Ollama was asked for the windows %v, want none", windows)
 		}
 	}, noteWindows)
+}
+
+func TestALongResponseThatOvertakesALargerWindowHoldsUpNoQuestion(t *testing.T) {
+	forEachEntryNode(t, func(t *testing.T, entry, _ *clustertest.Node) {
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		clients.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", chatLasting(40))) })
+		time.Sleep(2 * time.Second)
+		clients.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", longPromptOf(longPrompts["prose"]))) })
+		time.Sleep(25 * time.Second)
+		clients.Go(func() { expect(t, 200, entry.Ask("POST", "/api/chat", chatLasting(300))) })
+
+		for range 10 {
+			time.Sleep(15 * time.Second)
+			if took, want := expect(t, 200, entry.Ask("POST", "/api/chat", chatLasting(1))).Took, 12*time.Second; took > want {
+				t.Errorf("a question of one second has taken %v, want at most %v", took, want)
+			}
+		}
+	})
+}
+
+func TestALargerWindowWaitsInTheNodeForAModelThatItWillEvict(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		var otherResponds atomic.Bool
+		checksOrder := beforeWindow(func(_ *http.Request, tokens int64) {
+			if tokens > 4096 && otherResponds.Load() {
+				t.Errorf("Ollama is asked for a window of %d while the other model responds, want it asked afterwards", tokens)
+			}
+		})
+		a := c.Start(1, onGPU(8), checksOrder, func(s *clustertest.Setup) {
+			s.Engine.Models[1] = enginetest.Model{Name: "other", Size: 600 << 20, PerToken: 1 << 10}
+			s.Engine.Length = 1000
+			s.Engine.TokenGap = 200 * time.Millisecond
+		})[0]
+		askOther := func(tokens int) {
+			expect(t, 200, a.Ask("POST", "/api/generate", fmt.Sprintf(`{"model":"other","prompt":"a","options":{"num_predict":%d}}`, tokens)))
+		}
+		chat := func(tokens int) clustertest.Response {
+			defer time.Sleep(news)
+			return expect(t, 200, a.Ask("POST", "/api/chat", longChat(tokens, `"stream":false,"options":{"num_predict":1},`)))
+		}
+
+		// The window works beside the other model, although loading it evicts that one. Then both expire.
+		for range 2 {
+			askOther(1)
+			chat(7500)
+		}
+		time.Sleep(10 * time.Minute)
+		chat(100)
+		askOther(1)
+
+		var other sync.WaitGroup
+		defer other.Wait()
+		otherResponds.Store(true)
+		other.Go(func() {
+			askOther(1000)
+			otherResponds.Store(false)
+		})
+		time.Sleep(3 * time.Second)
+		if cut := chat(7500).Header.Get("X-Ollamamax-Cut"); cut != "" {
+			t.Errorf("the long prompt was truncated to %s tokens, want it whole", cut)
+		}
+	})
+}
+
+func TestAPinOutlastsACancelledReloadBesideABusyModel(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, onGPU(24), func(s *clustertest.Setup) {
+			s.Engine.Slots = 2
+			s.Engine.Length = 1000
+			s.Engine.TokenGap = time.Second
+		})[0]
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a","keep_alive":-1,"options":{"num_predict":1}}`))
+		time.Sleep(news)
+		var other sync.WaitGroup
+		other.Go(func() {
+			expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","options":{"num_predict":90}}`))
+		})
+		time.Sleep(20 * time.Second)
+
+		impatient, stop := context.WithTimeout(t.Context(), 2*time.Second)
+		defer stop()
+		a.AskContext(impatient, "POST", "/api/chat", longChat(20_000, ""))
+		time.Sleep(20 * time.Second)
+		expect(t, 200, a.Ask("POST", "/api/chat", chatLasting(1)))
+		other.Wait()
+
+		time.Sleep(20 * time.Minute)
+		if got := residenceOf(t, a, "m"); !got.pinned {
+			t.Errorf("the model is %+v, want it pinned", got)
+		}
+	})
 }

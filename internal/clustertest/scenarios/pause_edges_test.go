@@ -1,8 +1,11 @@
 package scenarios
 
 import (
+	"bytes"
 	"fmt"
+	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -144,4 +147,36 @@ func TestAPinnedModelReturnsAfterThePausedJobThatHasEvictedIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The node believes in two slots, but the engine has one.
+func TestJobsArePausedAgainAfterTheEngineHasLostASlot(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		var hasOneSlot atomic.Bool
+		slot := make(chan struct{}, 1)
+		losesSlot := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
+			generates := r.Method == http.MethodPost && r.URL.Path != "/api/show" && !bytes.Contains(body, []byte("_debug_render_only"))
+			if hasOneSlot.Load() && generates {
+				slot <- struct{}{}
+				defer func() { <-slot }()
+			}
+			engine.ServeHTTP(w, r)
+		})
+		n := c.Start(1, plainOllama, losesSlot, func(s *clustertest.Setup) { s.Engine.Slots = 2 })[0]
+		c.Load("m", n)
+		for _, chat := range orderMany(t, n, "chat", 2, 100) {
+			expect(t, 200, chat.wait())
+		}
+		hasOneSlot.Store(true)
+
+		var took time.Duration
+		for range 2 {
+			wait := beginJob(t.Context(), t, n, "/api/chat", true)
+			took = askQuestion(t, n)
+			wait()
+		}
+		if took > quickResponse {
+			t.Errorf("the second question has taken %v, want at most %v", took, quickResponse)
+		}
+	})
 }

@@ -16,29 +16,55 @@ const (
 	clockTick = 20 * time.Millisecond
 	// idleLookEvery is the longest time between two looks at a model that is responding.
 	idleLookEvery = 500 * time.Millisecond
-	// overtakableFor is how long later calls may overtake a reload that waits for a direct request. While their responses overlap, the
-	// model never becomes idle, so the end of that request cannot be seen.
-	overtakableFor = time.Minute
+	// idlePatience is how long a reload waits for that. Responses that always overlap never leave a model idle, and a server that
+	// imitates Ollama may never move an expiry.
+	idlePatience = 5 * time.Minute
 )
 
-// awaitIdle comes before a reload that only the node wants, when none of its own calls uses the runner. It waits until Ollama too
-// counts the model as idle. The caller holds the lock, which is released meanwhile.
-func (v *visit) awaitIdle() error {
+// awaitIdle comes before a reload that only the node wants, when none of its own calls uses the runner. It waits until Ollama could
+// begin the load at once. If that takes too long, the call does without a larger window, as with Ollama alone. The caller holds the
+// lock, which is released meanwhile.
+func (v *visit) awaitIdle(plan window.Plan) error {
 	tokens := v.presentWindow()
-	v.sawIdle = true
+	began := time.Now()
 	v.e.mu.Unlock()
-	defer v.e.mu.Lock()
 
 	// Until then, /api/ps does not show a keep-alive that those calls have set, and the reload would lose it.
-	began := time.Now()
 	if v.hasWaited {
 		periodic.Sleep(v.ctx, idleLag)
 	}
-	if v.mayHaveOtherClients() {
-		v.awaitDirectResponses(tokens)
+	isIdle := true
+	if plan.Evicts {
+		isIdle = v.poll(began, func() bool { return v.e.deps.Busy() == 0 })
 	}
+	if isIdle && tokens > 0 && v.mayHaveOtherClients() {
+		isIdle = v.awaitDirectResponses(tokens, began)
+	}
+
+	v.e.mu.Lock()
 	v.report.Fit.Loading += time.Since(began)
+	v.sawIdle = true
+	v.awaitsIdle = false
+	if !isIdle && v.ctx.Err() == nil {
+		v.e.deps.Log.Warn("a context window cannot grow, because Ollama has not been idle", "id", v.Request.ID, "for", idlePatience)
+		v.need.Freedom = min(v.need.Freedom, window.MayShare)
+		v.need.MayRefuse = false
+	}
 	return context.Cause(v.ctx)
+}
+
+// poll reports whether a condition comes true within idlePatience. Other requests go on meanwhile.
+func (v *visit) poll(began time.Time, holds func() bool) bool {
+	for pause := clockTick; !holds(); pause = min(2*pause, idleLookEvery) {
+		if pause >= idleLag {
+			v.letLaterCallsOvertake()
+		}
+		slept := periodic.Sleep(v.ctx, pause)
+		if !slept || time.Since(began) > idlePatience {
+			return false
+		}
+	}
+	return true
 }
 
 // mayHaveOtherClients is Deps.HasOtherClients with a time limit, because listing a busy machine's connections can take seconds.
@@ -55,30 +81,19 @@ func (v *visit) mayHaveOtherClients() bool {
 	}
 }
 
-// awaitDirectResponses returns when the model, which is loaded with a window of so many tokens, is idle or gone. It gives up after
-// LoadTimeout, because a server that imitates Ollama may never move an expiry.
-func (v *visit) awaitDirectResponses(tokens int) {
-	began := time.Now()
+// awaitDirectResponses reports whether the model, which is loaded with a window of so many tokens, becomes idle or goes.
+func (v *visit) awaitDirectResponses(tokens int, began time.Time) bool {
 	before := v.expiry(tokens)
 	if before.IsZero() {
-		return
+		return true
 	}
 
 	// A model that is about to expire gets no call, because that might load it again. It is gone as soon as it is idle.
-	if before.Sub(began) > viewLag {
+	if time.Until(before) > viewLag {
 		periodic.Sleep(v.ctx, clockTick)
 		_, _, _ = v.ask(v.loading(window.Plan{Tokens: tokens, NumCtx: tokens}), maxError) // after an error, the model is gone
 	}
-
-	for pause := clockTick; !v.hasBecomeIdle(tokens, before); pause = min(2*pause, idleLookEvery) {
-		if pause >= idleLag {
-			v.letLaterCallsOvertake()
-		}
-		slept := periodic.Sleep(v.ctx, pause)
-		if !slept || time.Since(began) > LoadTimeout {
-			return
-		}
-	}
+	return v.poll(began, func() bool { return v.hasBecomeIdle(tokens, before) })
 }
 
 // hasBecomeIdle reports whether the model has a new expiry, or is gone.
@@ -103,14 +118,14 @@ func (v *visit) expiry(tokens int) time.Time {
 	return loaded.ExpiresAt
 }
 
-// letLaterCallsOvertake lets other requests go on while the call waits for a direct one.
+// letLaterCallsOvertake lets other requests go on while the call waits in awaitIdle.
 func (v *visit) letLaterCallsOvertake() {
 	v.e.mu.Lock()
-	if v.overtakableUntil.IsZero() {
-		v.overtakableUntil = time.Now().Add(overtakableFor)
+	if !v.awaitsIdle {
+		v.awaitsIdle = true
 		v.stopBlockingOthers()
 		v.model.notify()
-		v.e.deps.Log.Info("a reload waits for a response to a program that uses Ollama directly", "id", v.Request.ID, "model", v.held.Name)
+		v.e.deps.Log.Info("a reload waits for a direct request, or for a model that it may evict", "id", v.Request.ID, "model", v.held.Name)
 	}
 	v.e.mu.Unlock()
 	v.park()

@@ -15,11 +15,29 @@ import (
 // ended. If only the node wants the reload, it also waits for responses to direct requests (idle.go).
 //
 // Later calls that can use the loaded runner overtake it, as they would in Ollama, but only while an earlier response is running.
-// So they do not wait for a reload that cannot begin yet, and they cannot starve it.
+// So they do not wait for a reload that cannot begin yet. Then the runner drains:
+// new calls wait, so that they cannot starve the reload. If a long response has overtaken it, they go on after a while, and that response
+// counts as an earlier one.
 
-// maxParked is the number of waiting calls for one model that give their slots back. Without a limit, all long prompts would leave
-// the scheduler's queue, which is fair and can send them to other nodes.
-const maxParked = 3
+const (
+	// maxParked is the number of waiting calls for one model that give their slots back. Without a limit, all long prompts would leave
+	// the scheduler's queue, which is fair and can send them to other nodes.
+	maxParked = 3
+	// firstDrain is how long a runner drains at first. Each further try is twice as long, so one of them outlasts any responses.
+	firstDrain = 10 * time.Second
+)
+
+// waiter is a call's place among the other calls for its runner. Engines.mu guards it.
+type waiter struct {
+	number       int           // in the order of arrival
+	earlierBelow int           // the calls with lower numbers count as earlier ones too
+	drainTime    time.Duration // of the last try
+	drainTimer   *time.Timer   // nil unless the runner drains for the call
+	hasWaited    bool          // for other calls of the node
+	awaitsIdle   bool          // it waits in awaitIdle, and all calls may overtake it
+	sawIdle      bool          // awaitIdle has ended since the call last waited for others
+	sharedRunner bool          // another call has been active during this round
+}
 
 // decide returns the call's window, as soon as the call may use the runner or replace it. The call is then active, until leaveRunner.
 func (v *visit) decide() (window.Plan, error) {
@@ -41,7 +59,7 @@ func (v *visit) decide() (window.Plan, error) {
 		case !m.admits(v, reloads):
 			err = v.awaitChange(reloads)
 		case isOurReload && !v.sawIdle:
-			err = v.awaitIdle()
+			err = v.awaitIdle(plan)
 		default:
 			v.enterRunner(&plan)
 			return plan, nil
@@ -79,6 +97,10 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 		return window.Plan{}, true
 	}
 	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
+
+	// If the node has loaded the runner, it knows that Ollama alone would reload it too, whatever direct requests are running.
+	reloadsAlone := !onlyLacksNumGPU && !v.claim.isOwners(now)
+	v.sawIdle = v.sawIdle || reloadsAlone
 	return v.planWindow(now)
 }
 
@@ -98,7 +120,7 @@ func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 	present := v.presentWindow()
 	differs := wanted > 0 && present > 0 && wanted != present
 	loadsUnknownWindow := plan.Load && wanted == 0 && present > 0
-	return plan, differs || loadsUnknownWindow
+	return plan, differs || loadsUnknownWindow || plan.Evicts
 }
 
 // presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.
@@ -127,11 +149,13 @@ func (r *runner) admits(v *visit, reloads bool) bool {
 		return true
 	}
 
-	// The call may overtake the first one that waits only while that one could not go on anyway.
-	first := r.waiting[0]
-	isEarlier := func(other *visit) bool { return other.number < first.number }
-	firstMustWait := slices.ContainsFunc(r.active, isEarlier) || time.Now().Before(first.overtakableUntil)
-	return !reloads && firstMustWait
+	return !reloads && !r.drainsFor(r.waiting[0])
+}
+
+// drainsFor reports whether a call waits only for responses that have overtaken it.
+func (r *runner) drainsFor(v *visit) bool {
+	isEarlier := func(other *visit) bool { return other.number < max(v.number, v.earlierBelow) }
+	return !v.awaitsIdle && !slices.ContainsFunc(r.active, isEarlier)
 }
 
 // beginWaiting adds the call to those that need another runner. The caller holds the lock.
@@ -146,6 +170,10 @@ func (v *visit) beginWaiting() {
 // stopWaiting undoes beginWaiting. The caller holds the lock.
 func (v *visit) stopWaiting() {
 	m := v.model
+	if v.drainTimer != nil {
+		v.drainTimer.Stop()
+		v.drainTimer = nil
+	}
 	if at := slices.Index(m.waiting, v); at >= 0 {
 		m.waiting = slices.Delete(m.waiting, at, at+1)
 		m.notify()
@@ -197,6 +225,9 @@ func (v *visit) awaitChange(reloads bool) error {
 	}
 	changed := m.changed
 	waitsForResponse := reloads && len(m.active) > 0 && m.reloader == nil
+	if waitsForResponse && m.waiting[0] == v && m.drainsFor(v) {
+		v.limitDrain()
+	}
 
 	v.e.mu.Unlock()
 	defer v.e.mu.Lock()
@@ -204,6 +235,21 @@ func (v *visit) awaitChange(reloads bool) error {
 		v.park()
 	}
 	return v.waitFor(changed)
+}
+
+// limitDrain ends the draining of the runner after a while. The caller holds the lock.
+func (v *visit) limitDrain() {
+	if v.drainTimer != nil {
+		return
+	}
+	v.drainTime = max(firstDrain, 2*v.drainTime)
+	v.drainTimer = time.AfterFunc(v.drainTime, func() {
+		v.e.mu.Lock()
+		defer v.e.mu.Unlock()
+		v.drainTimer = nil
+		v.earlierBelow = v.e.arrivals + 1
+		v.model.notify()
+	})
 }
 
 // stopBlockingOthers stops holding back other calls before a wait, or two calls could wait for each other. The caller holds the lock.

@@ -22,16 +22,18 @@ const (
 // loss is a model that may have to be restored, because a large window may have evicted it or reset its keep-alive.
 type loss struct {
 	cluster.Loaded
-	key         string
-	options     rawjson.Value // see optionsOf
-	keepAlive   time.Duration
-	isRemainder bool // keepAlive is only what was left when the node started, and may be the rest of the server's default
-	wasBusy     bool
-	wasOurs     bool // the cluster had loaded it, and the owner was not using it
-	hadRoom     bool // it was loaded together with the model that evicts it
-	kind        lossKind
-	at          time.Time
-	jobKey      string // of the resumed job's model, for lostToJob
+	key            string
+	options        rawjson.Value // see optionsOf
+	keepAlive      time.Duration
+	isRemainder    bool // keepAlive is only what was left when the node started, and may be the rest of the server's default
+	wasBusy        bool
+	wasOurs        bool // the cluster had loaded it, and the owner was not using it
+	hadRoom        bool // it was loaded together with the model that evicts it
+	kind           lossKind
+	at             time.Time
+	hasWaited      bool   // for an idle engine
+	mayBeForNumber bool   // the limit on the number of loaded models may explain its eviction
+	jobKey         string // of the resumed job's model, for lostToJob
 }
 
 type lossKind uint8
@@ -112,6 +114,7 @@ func (v *visit) neighbors(now time.Time) (others []loss) {
 	for _, l := range v.to.Loaded {
 		other := v.e.lossOf(v.to, l, lostToOther)
 		other.wasBusy = wasLoaded && v.e.isBusy(v.to, l, now)
+		other.mayBeForNumber = !wasLoaded && v.e.fullness(v.to, now) == mayBeFull
 		mayBePinned := hasRoom && other.keepAlive == forever // unless the load shows that this is the server's keep-alive
 		if other.key != v.model.key && (other.wasBusy || mayBePinned) {
 			others = append(others, other)
@@ -144,8 +147,10 @@ func (v *visit) noteEvictions(plan window.Plan, neighbors []loss, began time.Tim
 		}
 		if plan.NumCtx == 0 { // Ollama alone would have evicted it too, so this is the most models that it keeps loaded
 			v.e.capacity.atMost = len(v.to.Loaded)
-		} else {
-			v.losses = slices.Insert(v.losses, 0, l)
+			continue
+		}
+		v.losses = slices.Insert(v.losses, 0, l)
+		if !l.mayBeForNumber {
 			v.missed(plan, window.Evicted, "it evicted "+l.Name)
 		}
 	}
@@ -236,8 +241,8 @@ func (e *Engines) Run(ctx context.Context) {
 	}
 }
 
-// mustWait reports whether loading a lost model now might evict one that is responding. That load would wait inside Ollama.
-func (e *Engines) mustWait(l loss) bool {
+// isInUse reports whether a model may be responding, or a resumed job may be between two of its requests.
+func (e *Engines) isInUse(l loss) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	jobGoesOn := l.kind == lostToJob && time.Since(e.claimOf(l.jobKey).endedAt) < returnsWithin
@@ -254,10 +259,12 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	e.mu.Lock()
 	m := e.modelOf(held)
 	facts := e.factsOf(m, t, held, time.Now())
+	mayEvict := l.kind == lostToJob || !facts.FitsBeside()
 	if e.hasGrownModel(t) { // a grown model may be evicted to make room, even if it is busy
 		facts.Memory.Busy = 0
 	}
-	_, loaded := m.loadedIn(t)
+	present, loaded := m.loadedIn(t)
+	returnedUnpinned := loaded && l.hasWaited && l.keepAlive == forever && m.keepAlive == 0
 	keepsNone := e.usualKeepAlive() == 0                          // the model was unloaded when the direct response ended
 	mayShrink := m.grown > 0 && (l.hadRoom || facts.FitsBeside()) // an unload has reset grown
 	endangersPin := l.keepAlive != forever && facts.Memory.Pinned > 0
@@ -266,15 +273,19 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 
 	// A model that has replaced the job's since would have replaced the pinned one too.
 	_, jobIsLoaded := loadedIn(t, l.jobKey)
-	lostItsPlace := l.kind == lostToJob && !jobIsLoaded && len(t.Loaded) > 0
+	lostItsPlace := l.kind == lostToJob && !jobIsLoaded && !loaded && len(t.Loaded) > 0
 	isOver := lostItsPlace || wasStopped || time.Now().After(l.ExpiresAt)
 	switch {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
 		e.deps.Log.Info("restoring a model's keep-alive, which a direct request has reset with its context window", "model", l.Name)
 		return e.load(ctx, l.Name, l.ContextLength, l.keepAlive, nil)
+	case returnedUnpinned && !isOver:
+		e.deps.Log.Info("pinning a model again, which a request has loaded before the node could", "model", l.Name)
+		return e.load(ctx, l.Name, present.ContextLength, forever, nil)
 	case l.kind == lostKeepAlive || loaded || isOver:
 		return nil
-	case e.mustWait(l):
+	case mayEvict && e.isInUse(l): // the load would wait inside Ollama
+		l.hasWaited = true
 		time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
 	case l.kind == lostToOther && !endangersPin:
 		return e.loadAgain(ctx, l, l.ContextLength)

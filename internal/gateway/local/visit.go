@@ -28,11 +28,6 @@ type visit struct {
 	model            *model
 	held             cluster.Model
 	need             window.Need
-	number           int           // of the call, in the order of arrival
-	hasWaited        bool          // for other calls of the node
-	sharedRunner     bool          // another call has been active during this round
-	sawIdle          bool          // no direct request was running when the call last looked; see awaitIdle
-	overtakableUntil time.Time     // until then, later calls may overtake the call while it waits for a direct request
 	needsWindow      bool          // the response needs the loaded window, which keeps that from shrinking
 	sent             chan struct{} // the call's key in Engines.preparing, or nil
 	loads            int           // how often the call has loaded the model before its prompt
@@ -49,6 +44,7 @@ type visit struct {
 	unloadsAtOnce    bool          // the engine unloads the model after each request; see staysUnloaded
 	tally            tally
 	losses           []loss // the models to restore after the response
+	waiter
 }
 
 // maxRounds bounds the loads and refusals of one call.
