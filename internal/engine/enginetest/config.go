@@ -63,6 +63,10 @@ type Config struct {
 	ClosesAssistant bool
 	// ContinuesJSON makes the model finish a JSON response that the prompt has begun, even without a format.
 	ContinuesJSON bool
+	// Afterword is how many tokens such a model writes after the JSON, since no grammar stops it.
+	Afterword int
+	// Version is an Ollama's; "" means 0.33.0, whose grammar does not wait for the end of a resumed thinking.
+	Version string
 	// Thoughts is how many tokens of a response are thinking, if the model thinks; 0 means 8.
 	Thoughts int
 	// MarksImages makes the template show where the images are, as Ollama's own templates do.
@@ -118,6 +122,8 @@ type Model struct {
 	// BOS models begin a prompt with a token that both template and tokenizer add. An Ollama sees to it that a prompt
 	// from the template has the token once. A raw prompt gets one more.
 	BOS bool
+	// Parser is the name of the built-in parser that the model is listed with. It changes no response.
+	Parser string
 	// NumCtx is the model's own parameter num_ctx; 0 means Config.Context.
 	NumCtx int
 	// Weights is the file of the weights, which the server sets for the models in a Folder.
@@ -135,6 +141,7 @@ func (c Config) withDefaults() Config {
 	c.Queue = max(cmp.Or(c.Queue, 512), 0)
 	c.Context = cmp.Or(c.Context, 4096)
 	c.Length = cmp.Or(c.Length, 64)
+	c.Version = cmp.Or(c.Version, ollamaVersion)
 	c.Thoughts = cmp.Or(c.Thoughts, thinkLength)
 	return c
 }

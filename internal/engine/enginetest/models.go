@@ -183,6 +183,7 @@ func (s *Server) show(a *response) {
 	}
 	resp := api.ShowResponse{
 		Modelfile:    "FROM " + filepath.ToSlash(m.file) + "\n",
+		Parser:       m.Parser,
 		Details:      m.details(),
 		Capabilities: m.capabilities(),
 		ModifiedAt:   m.modified,

@@ -111,7 +111,7 @@ func (s *Server) v1Routes() {
 
 func (s *Server) ollamaRoutes() {
 	s.management("GET /{$}", func(a *response) { _, _ = a.w.Write([]byte("Ollama is running")) })
-	s.management("GET /api/version", func(a *response) { a.json(map[string]string{"version": ollamaVersion}) })
+	s.management("GET /api/version", func(a *response) { a.json(map[string]string{"version": s.cfg.Version}) })
 	s.management("GET /api/tags", func(a *response) { a.json(s.tags()) })
 	s.management("GET /api/ps", s.ps)
 	s.management("GET /api/experimental/model-recommendations", recommendations)

@@ -68,6 +68,7 @@ type speech struct {
 	callAt   int    // tokens of text before the call
 	object   bool   // the response is a JSON object
 	members  int    // of the object, that the prompt has already
+	closesAt int    // tokens after which the object ends, if the model writes on; otherwise 0
 	same     string // the only token of a model that repeats itself
 }
 
@@ -94,13 +95,18 @@ func (s *Server) newSpeech(m Model, req *request, text string) *speech {
 		sp.hash.add(text)
 	}
 	sp.limit -= strings.Count(begun, " ")
+	if sp.members > 0 && s.cfg.Afterword > 0 {
+		sp.closesAt = sp.limit
+		sp.limit += s.cfg.Afterword
+	}
 	if n := req.Options.NumPredict; n != nil && *n >= 0 {
 		sp.limit, sp.reason = int(*n), "length"
 	}
 	if m.Thinking && !req.Raw && begun == "" && (req.Think == nil || req.Think.Bool()) {
 		sp.thoughts = s.cfg.Thoughts
 	}
-	if strings.HasPrefix(begun, thinkOpen) && !strings.Contains(begun, thinkClose) {
+	grammarStartsAtOnce := sp.object && s.cfg.Version == ollamaVersion
+	if strings.HasPrefix(begun, thinkOpen) && !strings.Contains(begun, thinkClose) && !grammarStartsAtOnce {
 		sp.resumed = true
 		sp.thoughts = max(s.cfg.Thoughts-strings.Count(begun, " "), 0)
 	}
@@ -153,8 +159,9 @@ func (sp *speech) next() (said api.Message, text string) {
 	case sp.object:
 		n += sp.members
 		said.Content = fmt.Sprintf(`%c"k%d":%s`, "{,"[min(n, 1)], n, marshal(word))
-		if sp.spoken == sp.limit-1 {
+		if sp.spoken == cmp.Or(sp.closesAt, sp.limit)-1 {
 			said.Content += "}"
+			sp.object = false
 		}
 	default:
 		said.Content = word
