@@ -48,6 +48,7 @@ type resumer struct {
 	refused *atomic.Uint32 // the stream's
 
 	isBackground bool   // see resume.Response.Background
+	isPaused     bool   // see resume.Response.Paused
 	mayStartOver bool   // the client has nothing yet
 	onLoaded     func() // is called when the engine has rendered a prompt, for which it loads the model; may be nil
 }

@@ -52,7 +52,7 @@ func (r *resumer) responseFor(to cluster.Target, memory *loan) (resume.Response,
 	a := resume.Response{
 		Path: r.req.Path, Body: r.req.text, Text: dialect.Unescape(r.text), Thinking: dialect.Unescape(r.thinking), Pieces: r.pieces,
 		Called: r.calls.whole || r.calls.half, Foreign: r.foreign, Suspect: r.hidden.count > 0, Refused: resume.Methods(r.refused.Load()),
-		Background: r.isBackground,
+		Background: r.isBackground, Paused: r.isPaused,
 	}
 	if r.req.renamed() {
 		a.Model = r.req.Model

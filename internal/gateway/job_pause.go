@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -108,17 +109,30 @@ func (s *stream) pauseCost() pauseCost {
 func (s *stream) canContinue() bool {
 	hasText := len(s.text) > 0
 	mayEndInvalid := hasText && s.req.has(dialect.Format) && !s.sink.buffers()
-	if mayEndInvalid || s.foreign || s.refused.Load() != 0 || s.req.has(dialect.Tools) {
+	hasFailed := s.startsOver || s.refused.Load() != 0
+	if mayEndInvalid || s.foreign || hasFailed || s.req.has(dialect.Tools) {
 		return false
 	}
 
-	if s.continues == nil {
-		s.continues = map[bool]bool{}
+	known := &s.continuesThinking
+	if hasText {
+		known = &s.continuesText
 	}
-	if _, isKnown := s.continues[hasText]; !isKnown {
-		s.continues[hasText] = s.resumer().canContinue(s.from.lease)
+	if *known == nil {
+		*known = new(s.resumerAfterPause().canContinue(s.from.lease))
 	}
-	return s.continues[hasText]
+	return **known
+}
+
+// resumerAfterPause returns a resumer with the rules for pauses. A failover must not follow them, since it has no choice but to resume.
+func (s *stream) resumerAfterPause() *resumer {
+	r := s.resumer()
+	r.isPaused = true
+	if s.startsOver {
+		r.refused = new(atomic.Uint32)
+		r.refused.Store(uint32(resume.Raw.Set() | resume.Probe.Set() | resume.Prefill.Set()))
+	}
+	return r
 }
 
 // checkTimeout bounds canContinue, during which the job's stream is not read.
@@ -180,14 +194,9 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 func (j *job) noteFailedContinuation(failed *failure) {
 	s := j.stream
 	j.cause = failed
-	s.refuseContinuations()
+	s.startsOver = true
 	s.leave(cluster.Abandoned)
 	j.g.deps.Log.Info("a background job cannot be continued; starting it over", "id", j.x.id, "why", failed.err)
-}
-
-// refuseContinuations makes the response start over whenever it is resumed.
-func (s *stream) refuseContinuations() {
-	s.refused.Store(uint32(resume.Raw.Set() | resume.Probe.Set() | resume.Prefill.Set()))
 }
 
 // unpause waits for an engine, and has it resume the stream. If that fails, the search for a successor begins.
@@ -202,7 +211,7 @@ func (j *job) unpause() *failure {
 		return noLease(err)
 	}
 
-	r := s.resumer()
+	r := s.resumerAfterPause()
 	r.onLoaded = func() { j.pauser.offer(repeatsPrompt, false) }
 	var next *continuation
 	_, failed := j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {

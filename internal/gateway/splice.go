@@ -34,11 +34,14 @@ func (s *stream) splice(next *continuation) {
 	s.earlier = durations{began: s.earlier.began}
 	if s.sink.reset() { // the client has nothing yet, so the engine may generate another response
 		s.transcript, s.tracker = transcript{}, s.newTracker(next.form)
+	}
+	// A method that has failed in the thinking, or for another text, may work for the text that is to come.
+	if len(s.text) == 0 && !s.tooLong {
 		s.refused.Store(0)
 	}
-	// A job that has started over once is not continued any more. Its pauser counts all that it loses from now on, so it comes to an end.
+	// A job that has started over once does so after each pause. Its pauser then counts all that it loses, so it comes to an end.
 	if s.isBackground && losesWork {
-		s.refuseContinuations()
+		s.startsOver = true
 	}
 	s.readFrom(next.attempt, &regenerated{s: s, replay: dialect.NewReplay(s.tracker, bytes.Clone(s.text), bytes.Clone(s.thinking))})
 }

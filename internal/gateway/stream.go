@@ -38,8 +38,11 @@ type stream struct {
 	refused *atomic.Uint32 // the resume.Methods that have not worked; hedges share it
 	drain   drainState
 
-	isBackground bool          // the response may be paused
-	continues    map[bool]bool // see canContinue; by whether the text has begun
+	isBackground bool // the response may be paused
+	startsOver   bool // after each pause, because it has had to once
+
+	// These remember the result of canContinue. Each is nil until the engine has been asked.
+	continuesThinking, continuesText *bool
 }
 
 // beginStream makes an attempt's stream the client's response.

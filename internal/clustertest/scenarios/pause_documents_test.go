@@ -24,6 +24,7 @@ const (
 // homeModel thinks for half of each response, unless the request says no.
 func homeModel(s *clustertest.Setup) {
 	s.Engine.Models = []enginetest.Model{{Name: "m", Thinking: true, Vision: true}}
+	s.Engine.Version = "0.40.4"
 	s.Engine.Length = documentTokens
 	s.Engine.Thoughts = documentTokens / 2
 	s.Engine.Prefill = 1000
@@ -35,6 +36,7 @@ func homeModel(s *clustertest.Setup) {
 // generated is a whole response of /api/generate.
 type generated struct {
 	Thinking, Text string
+	Reason         string
 	Context        []int
 }
 
@@ -64,6 +66,7 @@ func generateBeside(t *testing.T, n *clustertest.Node, fields, agent string, int
 		t.Fatalf("the response has no last record: %+v", finishedJob(t, n))
 	}
 	whole.Text = strings.TrimSpace(whole.Text) // unlike Ollama, the fake engine keeps the space after the thinking
+	whole.Reason = last.DoneReason
 	whole.Context = last.Context
 	return whole, last.Metrics, slowest
 }

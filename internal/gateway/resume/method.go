@@ -46,9 +46,11 @@ type Response struct {
 	Foreign bool
 	// Suspect says that the response may have ended because Ollama's parser rejected what came next.
 	Suspect bool
-	// Background says that the response is a background job's. Its client has not agreed to lose anything by a pause, so it keeps its
-	// thinking and the context of /api/generate.
+	// Background says that the response is a background job's. It keeps its thinking and the context of /api/generate where the model's
+	// parser allows that.
 	Background bool
+	// Paused says that no engine has failed. The response then starts over rather than lose its context.
+	Paused bool
 	// Refused has the methods that have not worked for this response.
 	Refused Methods
 
@@ -152,12 +154,21 @@ func (r *request) continuesFormat(f Facts) bool {
 // decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its output,
 // the model may have generated more before the text than the client has seen.
 func (r *request) decideRaw(a Response, f Facts) (Method, string) {
-	switch n := r.native; {
+	n := r.native
+	switch {
 	case r.tools:
 		return Replay, "a raw response is not parsed for tool calls"
 	case n == nil:
 		return Replay, "Ollama cannot convert this request"
-	case a.Text != "" && n.isParsed(a) && !passesText(f):
+	}
+
+	// A regenerated response has its context. That is worth more than a raw one after a pause, and where the request has a context and
+	// the model thinks.
+	losesContext := a.Text != "" && n.returnsContext(a) && !passesText(f)
+	thinks := a.Thinking != "" || (f.Thinks && n.thinks() && !f.Jinja)
+	prefersContext := a.Paused || (n.hasContext() && thinks)
+	switch {
+	case losesContext && prefersContext:
 		return Replay, "a raw response has no context, and the model's parser cannot start in the middle of the text"
 	case a.Thinking != "" && !n.chatLike():
 		return Replay, "the response includes thinking, and the prompt is not a list of messages"

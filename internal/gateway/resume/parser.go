@@ -14,7 +14,7 @@ import (
 )
 
 // A raw request returns no context, hides the special token that may end the thinking, and cannot start a grammar after it. So where a
-// background job needs one of these, its prompt goes through an empty template instead. Ollama then runs the model's parser on the
+// response needs one of these, its prompt goes through an empty template instead. Ollama then runs the model's parser on the
 // output, although that parser has not seen the response begin. This file tries Ollama's parsers to learn what they make of it.
 
 // emptyTemplate leaves a prompt as it is.
@@ -29,7 +29,7 @@ type Parser func(piece Output, isLast bool) Output
 // ParserOf returns the Parser for a continuation by Raw or Probe, or nil if it needs none. whole is nil for Raw.
 func ParserOf(a Response, plain Rendering, whole *Rendering, f Facts) (Parser, error) {
 	n, err := nativeOf(a, f)
-	if err != nil || !n.isParsed(a) {
+	if err != nil || !n.isParsed(a, f) {
 		return nil, err
 	}
 	if a.Text != "" {
@@ -40,6 +40,9 @@ func ParserOf(a Response, plain Rendering, whole *Rendering, f Facts) (Parser, e
 	if err != nil {
 		return nil, err
 	}
+
+	// A made-up rest of the response shows whether the engine's parser separates the thinking from the text. If that parser takes it all for
+	// text, a second one of ours may separate them.
 	const thought, text = " a", "b"
 	fromEngine := builtinParser(f.Parser, true)(Output{Text: thought + m.closing + text}, true)
 	isRight := func(o Output) bool { return strings.TrimRight(o.Thinking, "\n") == thought && o.Text == text }
@@ -52,9 +55,17 @@ func ParserOf(a Response, plain Rendering, whole *Rendering, f Facts) (Parser, e
 	return nil, errors.New("resume the thinking: the model's parser cannot start in the middle of it")
 }
 
-// isParsed tells whether a continuation goes through emptyTemplate.
-func (n *native) isParsed(a Response) bool {
-	return a.Background && !a.onlyCount && (a.Text == "" || n.returnsContext(a))
+// isParsed tells whether a continuation goes through emptyTemplate. A parser may change the text, so other
+// requests than a background job's take that risk only if they show that their client uses the context.
+func (n *native) isParsed(a Response, f Facts) bool {
+	if a.onlyCount {
+		return false
+	}
+	if a.Text == "" {
+		return a.Background
+	}
+	wantsContext := a.Background || n.hasContext()
+	return wantsContext && n.returnsContext(a) && passesText(f)
 }
 
 // returnsContext tells whether the client gets the tokens of the prompt and the response.

@@ -56,10 +56,21 @@ func TestThinkingGoesOnWhereverItsParserLetsIt(t *testing.T) {
 	}
 }
 
-func TestAJobIsNotContinuedIfThatWouldLoseItsContext(t *testing.T) {
+func TestAPausedJobIsNotContinuedIfThatWouldLoseItsContext(t *testing.T) {
 	t.Parallel()
 	for parser, want := range map[string]Method{"": Raw, "qwen3.5": Probe, "qwen3-vl-thinking": Probe, "harmony": Replay, "unknown": Replay} {
 		a := Response{Path: "/api/generate", Body: []byte(`{"model":"m","prompt":"Hello","think":false}`), Text: "Once", Background: true}
+		a.Paused = true
+		if got, why := Decide(a, withParser(parser)); got != want {
+			t.Errorf("the parser %q: got %v (%s), want %v", parser, got, why, want)
+		}
+	}
+}
+
+func TestARequestWithAContextIsRegeneratedIfNoContinuationOfItsThinkingModelReturnsOne(t *testing.T) {
+	t.Parallel()
+	for parser, want := range map[string]Method{"qwen3.5": Probe, "harmony": Replay} {
+		a := Response{Path: "/api/generate", Body: []byte(`{"model":"m","prompt":"Hello","context":[1]}`), Thinking: "Hm", Text: "Once"}
 		if got, why := Decide(a, withParser(parser)); got != want {
 			t.Errorf("the parser %q: got %v (%s), want %v", parser, got, why, want)
 		}

@@ -214,7 +214,7 @@ func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawj
 		}
 		out.Options["num_predict"] = rest
 	}
-	if !n.isParsed(a) {
+	if !n.isParsed(a, f) {
 		return n.write(out, a.naming()...)
 	}
 
