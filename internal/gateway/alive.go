@@ -20,7 +20,7 @@ const keepAliveInterval = 30 * time.Second
 // after 30 s, and the response's header should name the provider.
 const fallbackGrace = 5 * time.Second
 
-// keepAliveWriter is the ResponseWriter of a stream. It sends a keep-alive whenever nothing was written for keepAliveInterval.
+// keepAliveWriter is the ResponseWriter of a stream. It sends a keep-alive whenever nothing was written for its interval.
 //
 // If the response has not begun by then, the writer begins it early, with status 200. The rest of the gateway does not notice: it sets
 // headers and a status as usual. The writer turns these headers into trailers, and an error into the stream's last record. Each Write of
@@ -32,13 +32,14 @@ type keepAliveWriter struct {
 	req     *request
 	pending http.Header // what the handler sees; only it uses this map
 
-	mu      writeLock
-	timer   *time.Timer
-	wrote   time.Time
-	status  int    // that the handler has set; 0 before
-	early   bool   // the client had status 200 before that
-	ended   bool   // no more keep-alives follow
-	failure []byte // the body of an error that came after the early status
+	mu       writeLock
+	timer    *time.Timer
+	interval time.Duration
+	wrote    time.Time
+	status   int    // that the handler has set; 0 before
+	early    bool   // the client had status 200 before that
+	ended    bool   // no more keep-alives follow
+	failure  []byte // the body of an error that came after the early status
 }
 
 // writeLock is a mutex that may be held while a slow client reads. A wait for a sync.Mutex would stop the clock of testing/synctest.
@@ -62,6 +63,7 @@ func (x *exchange) keepAlive(req *request) *keepAliveWriter {
 	}
 	w := &keepAliveWriter{x: x, to: x.w, form: form, req: req, pending: maps.Clone(x.w.Header()), wrote: time.Now()}
 	w.mu = make(writeLock, 1)
+	w.interval = keepAliveInterval
 	first := keepAliveInterval
 	if req.FallbackPolicy != cluster.NeverFallBack {
 		first += fallbackGrace
@@ -82,6 +84,14 @@ func (w *keepAliveWriter) shareHeader() {
 	if !w.early {
 		maps.Copy(w.to.Header(), w.pending)
 	}
+}
+
+// setInterval changes the longest silence. The response must have its status, or else an early keep-alive could hide that of an error.
+func (w *keepAliveWriter) setInterval(interval time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.interval = interval
+	w.timer.Reset(interval - time.Since(w.wrote))
 }
 
 func (w *keepAliveWriter) Header() http.Header { return w.pending }
@@ -136,13 +146,13 @@ func (w *keepAliveWriter) check() {
 	if w.ended {
 		return
 	}
-	if time.Since(w.wrote) >= keepAliveInterval {
+	if time.Since(w.wrote) >= w.interval {
 		if w.status == 0 && !w.early {
 			w.beginEarly()
 		}
 		w.send(w.form.KeepAlive(w.x.r.Header))
 	}
-	w.timer.Reset(keepAliveInterval - time.Since(w.wrote))
+	w.timer.Reset(w.interval - time.Since(w.wrote))
 }
 
 // beginEarly sends status 200, and the headers that are known by now.

@@ -47,8 +47,10 @@ func (g *Gateway) newSink(x *exchange, req *request, a *attempt) sink {
 	*s.pending = (*s.pending)[:0]
 
 	// No grammar guides the rest of a paused document, so the job must be able to start over if that turns out invalid.
-	if a.pauser != nil && !a.pauser.isSilent && req.has(dialect.Format) {
-		s.keepAlive = a.form.KeepAlive(x.r.Header)
+	keepAlive, getsKeepAlives := x.w.(*keepAliveWriter)
+	if a.pauser != nil && getsKeepAlives && req.has(dialect.Format) {
+		s.keepAlive = keepAlive
+		keepAlive.setInterval(bufferedKeepAlive)
 	}
 	return s
 }
@@ -58,8 +60,7 @@ type streamSink struct {
 	to      client
 	pending *[]byte
 
-	keepAlive   []byte // is sent instead of the records while the sink buffers them; nil if it does not
-	keptAliveAt time.Time
+	keepAlive *keepAliveWriter // keeps the client waiting while the sink buffers the records; nil if it does not
 }
 
 // bufferedKeepAlive is the time between two keep-alives that stand in for records. It is short, because the client may expect the pace
@@ -76,24 +77,23 @@ func (s *streamSink) flush() error {
 		return nil
 	}
 	if s.buffers() && len(records) <= maxAggregated {
-		return s.sendKeepAlive()
+		return nil
 	}
 
-	s.keepAlive = nil
+	s.stopBuffering()
 	*s.pending = records[:0]
 	return s.to.write(records, true)
 }
 
-func (s *streamSink) sendKeepAlive() error {
-	if time.Since(s.keptAliveAt) < bufferedKeepAlive {
-		return nil
+func (s *streamSink) stopBuffering() {
+	if s.buffers() {
+		s.keepAlive.setInterval(keepAliveInterval)
+		s.keepAlive = nil
 	}
-	s.keptAliveAt = time.Now()
-	return s.to.write(s.keepAlive, true)
 }
 
 func (s *streamSink) finish(int) error {
-	s.keepAlive = nil
+	s.stopBuffering()
 	return s.flush()
 }
 
