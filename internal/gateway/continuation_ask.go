@@ -46,8 +46,15 @@ func (r *resumer) fetch(ctx context.Context, lease *cluster.Lease, req *request,
 // maxShown bounds the response of /api/show. A model's vocabulary takes some megabytes.
 const maxShown = 64 << 20
 
-// facts returns what resume must know about a node's model. An Ollama is asked once for each digest.
+// facts returns what resume must know about a node's engine and model.
 func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
+	facts, err := r.modelFacts(ctx, lease)
+	facts.Version = lease.Engine.Version
+	return facts, err
+}
+
+// modelFacts returns the facts that all replicas of a model share. An Ollama is asked once for each digest.
+func (r *resumer) modelFacts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
 	model, _ := lease.Model(r.req.Key())
 	if way := lease.Engine.Can().Continues; way != cluster.ByRendering {
 		return resume.Facts{Continues: way}, nil

@@ -22,6 +22,7 @@
 package resume
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -68,6 +69,8 @@ type Facts struct {
 	Jinja      bool   // the template in the model's file makes the prompts of chats
 	BOS        string // the first token of a prompt, if both renderer and tokenizer add it
 	NumPredict int    // the model's own limit of tokens; 0 for none
+
+	Version string // the engine's, which ReadShow does not know
 }
 
 // renders tells whether Ollama's own code reads the request.
@@ -140,8 +143,21 @@ func (r *request) decideInThinking(a Response, f Facts) Method {
 	if !isOpen || f.Continues != cluster.ByRendering {
 		return Replay
 	}
+	// A grammar that starts at once would put the document into the thinking.
+	if r.format && !f.delaysGrammar() {
+		return Replay
+	}
 	method, _ := r.decideRaw(a, f)
 	return method
+}
+
+// delaysGrammar tells whether Ollama starts the grammar of /api/generate only where the thinking ends. Version 0.40 does, if its own parser
+// or a Go template tells it where that is.
+func (f Facts) delaysGrammar() bool {
+	var major, minor int
+	_, _ = fmt.Sscanf(f.Version, "%d.%d", &major, &minor) // an unknown version counts as an old one
+	isRecent := major > 0 || minor >= 40
+	return isRecent && (f.Parser != "" || !f.Jinja)
 }
 
 // continuesFormat tells whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a

@@ -85,6 +85,26 @@ func TestATextWithAContextNeedsNoSecondRenderingIfTheModelDoesNotThink(t *testin
 	}
 }
 
+func TestThinkingBeforeADocumentGoesOnOnlyIfTheGrammarWaitsForItsEnd(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		facts Facts
+		want  Method
+	}{
+		"a parser":              {Facts{Version: "0.40.4", Parser: "qwen3.5", Jinja: true}, Probe},
+		"a Go template":         {Facts{Version: "1.0.0-rc1"}, Probe},
+		"only a Jinja template": {Facts{Version: "0.40.4", Jinja: true}, Replay},
+		"an old Ollama":         {Facts{Version: "0.33.0", Parser: "qwen3.5"}, Replay},
+		"an unknown version":    {Facts{Parser: "qwen3.5"}, Replay},
+	} {
+		a := Response{Path: "/api/chat", Body: []byte(`{"model":"m","format":"json",` + hello + `}`), Thinking: "Let me", Background: true}
+		tc.facts.Continues = cluster.ByRendering
+		if got, _ := Decide(a, tc.facts); got != tc.want {
+			t.Errorf("%s: got %v, want %v", name, got, tc.want)
+		}
+	}
+}
+
 func TestThinkingGoesOnAfterTheTextOfAContext(t *testing.T) {
 	t.Parallel()
 	body := []byte(`{"model":"m","prompt":"Hello","context":[1,2],"format":"json"}`)
