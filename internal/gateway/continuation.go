@@ -25,6 +25,9 @@ type continuation struct {
 	parse    resume.Parser               // nil if the engine's records can be taken as they are
 	format   *resume.Format              // which the whole text must have; nil if there is none, or vet has checked it
 	tools    map[string]dialect.ToolName // that a translation has renamed
+
+	// contextOf asks the engine for the context of a response with this text, and returns nil if there is none. It may be nil itself.
+	contextOf func(text string) []byte
 }
 
 // onlyEnd returns the continuation of a response that lacks only its closing records.

@@ -5,7 +5,10 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
@@ -22,6 +25,34 @@ func (r *resumer) render(ctx context.Context, lease *cluster.Lease, path string,
 		r.onLoaded()
 	}
 	return resume.ReadRendering(text)
+}
+
+// askForContext returns the context of /api/generate for a response that the gateway has ended itself, or nil. The engine has the prompt and
+// the text in its KV cache.
+func (r *resumer) askForContext(lease *cluster.Lease, prompt rawPrompt, whole resume.Response) []byte {
+	whole, hasContext := resume.ToContext(whole, prompt.facts)
+	if !hasContext {
+		return nil
+	}
+
+	var reply []byte
+	body, err := prompt.continued(whole)
+	if err == nil {
+		reply, err = r.fetch(r.x.ctx, lease, r.derived(dialect.GenerateRoute, body), maxRecord, -1)
+	}
+	if err != nil {
+		r.g.deps.Log.Warn("cannot get the context of a response; ending it without one", "id", r.x.id, "node", lease.Name(), "why", err)
+	}
+	return contextIn(reply)
+}
+
+// contextIn returns a copy of the context in a record of /api/generate, or nil.
+func contextIn(record []byte) []byte {
+	tokens := gjson.GetBytes(record, "context")
+	if !tokens.IsArray() {
+		return nil
+	}
+	return []byte(tokens.Raw)
 }
 
 // renderingMargin is the allowance in bytes for the model's template and system prompt. A rendered prompt that exceeds

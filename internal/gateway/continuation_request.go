@@ -121,6 +121,11 @@ func (r *resumer) raw(
 	if err != nil {
 		return nil, err
 	}
+	next.contextOf = func(text string) []byte {
+		whole := before
+		whole.Text = text
+		return r.askForContext(lease, prompt, whole)
+	}
 	return r.derived(dialect.GenerateRoute, body), nil
 }
 

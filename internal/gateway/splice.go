@@ -5,10 +5,9 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 // splicer joins the records of one engine to the response so far.
@@ -23,10 +22,12 @@ type splicer interface {
 func (s *stream) splice(next *continuation) {
 	s.earlier.add(s.from, s.gaps)
 	if next.method != resume.Replay {
-		s.readFrom(next.attempt, &continued{
-			s: s, next: next, before: s.pieces, text: []byte(dialect.Unescape(s.text)),
+		c := &continued{
+			s: s, next: next, before: s.pieces,
 			of: dialect.NewTracker(next.form, false), to: dialect.NewRest(s.tracker, s.text, s.thinking, next.form, next.tools),
-		})
+		}
+		c.keep(s.text)
+		s.readFrom(next.attempt, c)
 		return
 	}
 
@@ -82,14 +83,68 @@ type continued struct {
 	to     *dialect.Rest
 	before int    // pieces that the transcript had
 	text   []byte // of the whole response, without escapes
+
+	document resume.Document // follows that text if it has a format
+	dropped  int             // bytes that the engine has sent after the document
 }
 
-func (c *continued) read(record []byte) (dialect.Event, bool) { return c.of.Follow(record), false }
+// maxTrailingSpace is how many bytes of white space an engine may send between a document and its last record.
+const maxTrailingSpace = 32
+
+// read also ends the response if the model writes on after its document, which a grammar would have prevented.
+func (c *continued) read(record []byte) (dialect.Event, bool) {
+	e := c.of.Follow(record)
+	if !c.document.IsClosed() || e.Done || e.Failed || e.Garbage {
+		return e, false
+	}
+
+	writesOn := len(trimmed(e.Text))+len(trimmed(e.Thinking)) > 0 || c.dropped > maxTrailingSpace
+	if writesOn {
+		c.endAfterDocument()
+	}
+	return e, writesOn
+}
+
+// endAfterDocument stops the engine, and ends the response with the figures that the gateway has measured.
+func (c *continued) endAfterDocument() {
+	s, next := c.s, c.next
+	next.watch.stop()
+	next.cancel(nil)
+	s.abandon()
+
+	s.used = s.earlier.addTo(dialect.Usage{
+		Prompt: next.count.prompt,
+		Output: s.pieces + max(next.count.response-c.before, 0),
+		Eval:   max(next.lastToken-next.firstToken+s.gaps.mean(), 1),
+	})
+	end := dialect.End{Reason: "stop", Usage: s.used}
+	if next.parse != nil {
+		end.Context = next.contextOf(string(c.text))
+	}
+	s.g.refresh(s.x.ctx, s.req, next.target)
+	s.writeEnd(end)
+}
+
+// keep adds an escaped piece to the text, and returns it without what follows the document.
+func (c *continued) keep(escaped []byte) []byte {
+	piece := dialect.Unescape(escaped)
+	length := len(piece)
+	if c.next.format != nil {
+		length = c.document.Add(piece)
+	}
+
+	c.text = append(c.text, piece[:length]...)
+	c.dropped += len(piece) - length
+	if length == len(piece) {
+		return escaped
+	}
+	return rawjson.Quote(piece[:length]).Inside()
+}
 
 func (c *continued) add(record []byte, e dialect.Event) (err error) {
 	s, next := c.s, c.next
 	e = next.corrected(e)
-	e.Text = next.seam.Join(e.Text)
+	e.Text = c.keep(next.seam.Join(e.Text))
 	if err := c.check(e); err != nil {
 		return err
 	}
@@ -106,8 +161,11 @@ func (c *continued) add(record []byte, e dialect.Event) (err error) {
 	next.count.addTo(&next.outcome)
 	s.used = s.earlier.addTo(next.count.usage(c.before, next.outcome))
 	end := dialect.End{Reason: c.to.Reason(), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt)}
-	if context := gjson.GetBytes(record, "context"); next.parse != nil && context.IsArray() {
-		end.Context = []byte(context.Raw)
+	if c.document.IsClosed() { // the model may have reached its limit just after the document
+		end.Reason = "stop"
+	}
+	if next.parse != nil {
+		end.Context = contextIn(record)
 	}
 	s.sink.write(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
 	return nil
@@ -115,13 +173,18 @@ func (c *continued) add(record []byte, e dialect.Event) (err error) {
 
 // check returns a methodError if an Event shows that the continuation is not the rest of the response.
 func (c *continued) check(e dialect.Event) error {
-	c.text = append(c.text, dialect.Unescape(e.Text)...)
 	// Without a pause too, a response that reaches its limit ends in the middle.
 	isComplete := e.Done && dialect.OllamaReason(cmp.Or(e.Reason, c.to.Reason())) != "length"
 	if isComplete && len(c.text) == 0 {
 		return methodError("its thinking does not end")
 	}
-	if format := c.next.format; format != nil && !format.Allows(c.text, isComplete) {
+
+	format := c.next.format
+	if format == nil {
+		return nil
+	}
+	isValid := format.Allows(c.text, isComplete || c.document.IsClosed())
+	if !isValid || (e.Done && !resume.BeginsJSON(c.text)) {
 		return errInvalidJSON
 	}
 	return nil

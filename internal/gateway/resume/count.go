@@ -20,7 +20,15 @@ func ToCount(a Response) Response {
 	return a
 }
 
-// ReadCount reads the response to such a request.
+// ToContext is ToCount for a request whose response has the context of the prompt, the text and that one token. ok is false if the client
+// gets no context.
+func ToContext(a Response, f Facts) (_ Response, ok bool) {
+	a.onlyContext = true
+	n, err := nativeOf(a, f)
+	return a, err == nil && n.returnsContext(a)
+}
+
+// ReadCount reads the response to a request of ToCount.
 func ReadCount(response []byte) (Counted, error) {
 	used := dialect.Generate.Usage(response)
 	c := Counted{Tokens: used.Prompt, Cached: used.Cached, Took: used.Prefill}

@@ -104,6 +104,11 @@ func (f *Format) Allows(text []byte, ended bool) bool {
 		return true
 	}
 	f.checked = len(text)
+	return BeginsJSON(text)
+}
+
+// BeginsJSON tells whether a text is a JSON value or the beginning of one.
+func BeginsJSON(text []byte) bool {
 	err := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage))
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || json.Valid(text)
 }

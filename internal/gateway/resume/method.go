@@ -55,7 +55,8 @@ type Response struct {
 	// Refused has the methods that have not worked for this response.
 	Refused Methods
 
-	onlyCount bool // the request counts tokens; see ToCount
+	onlyCount   bool // the request counts tokens; see ToCount
+	onlyContext bool // see ToContext
 }
 
 // Facts is what Decide must know about the model and the resuming engine. For an Ollama, ReadShow reads it.

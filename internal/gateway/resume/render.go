@@ -207,6 +207,11 @@ func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawj
 		out.Options["num_predict"], out.Stream, out.Logprobs, out.TopLogprobs = 1, new(false), false, 0
 		return n.write(out, a.naming(field("keep_alive", renderKeepAlive))...)
 	}
+	if a.onlyContext {
+		out.Options["num_predict"] = 1
+		out.Stream = new(false)
+		return n.writeTemplated(out, a)
+	}
 	if limit := (&request{native: n}).limit(Facts{NumPredict: f.NumPredict}); limit >= 0 {
 		rest := limit - a.Pieces
 		if rest <= 0 {
@@ -218,12 +223,17 @@ func (n *native) raw(a Response, plain Rendering, between []byte, f Facts) (rawj
 		return n.write(out, a.naming()...)
 	}
 
-	out.Raw = false
-	out.Template = emptyTemplate
 	if a.Text == "" { // Ollama starts the grammar where the thinking ends
 		out.Think = cmp.Or(n.think, &api.ThinkValue{Value: true})
 		out.Format = n.format
 	}
+	return n.writeTemplated(out, a)
+}
+
+// writeTemplated writes a request whose prompt goes through emptyTemplate.
+func (n *native) writeTemplated(out api.GenerateRequest, a Response) (rawjson.Pieces, error) {
+	out.Raw = false
+	out.Template = emptyTemplate
 	// With a context, even an empty one, Ollama does not add the messages of the Modelfile again.
 	return n.write(out, a.naming(field("context", "[]"))...)
 }
