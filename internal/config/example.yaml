@@ -271,7 +271,7 @@ gateway:
     drain_grace: 30s
 
     # thinking decides what happens if a response is interrupted while the model is thinking, and the next node's
-    # reasoning differs: restart the thinking (the default), or error.
+    # reasoning differs: restart the thinking (the default), or error. A background job resumes its thinking where it can.
     thinking: restart
 
     # seed adds a seed to requests whose responses could not be regenerated identically without one. Default true.

@@ -19,7 +19,7 @@ type Resume struct {
 	// possible. With 0, responses move immediately. Default 30s.
 	DrainGrace time.Duration `yaml:"drain_grace"`
 	// Thinking decides what happens if a response is interrupted while the model is thinking, and the next node's
-	// reasoning differs: restart the thinking (the default), or error.
+	// reasoning differs: restart the thinking (the default), or error. A background job resumes its thinking where it can.
 	Thinking string `yaml:"thinking"`
 	// Seed adds a seed to requests whose responses could not be regenerated identically without one. Default true.
 	Seed bool `yaml:"seed"`
