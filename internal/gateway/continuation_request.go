@@ -52,7 +52,7 @@ func (r *resumer) responseFor(to cluster.Target, memory *loan) (resume.Response,
 	a := resume.Response{
 		Path: r.req.Path, Body: r.req.text, Text: dialect.Unescape(r.text), Thinking: dialect.Unescape(r.thinking), Pieces: r.pieces,
 		Called: r.calls.whole || r.calls.half, Foreign: r.foreign, Suspect: r.hidden.count > 0, Refused: resume.Methods(r.refused.Load()),
-		Background: r.isBackground,
+		Background: r.isBackground, Paused: r.isPaused,
 	}
 	if r.req.renamed() {
 		a.Model = r.req.Model
@@ -120,6 +120,11 @@ func (r *resumer) raw(
 	body, err := prompt.continued(before)
 	if err != nil {
 		return nil, err
+	}
+	next.contextOf = func(text string) []byte {
+		whole := before
+		whole.Text = text
+		return r.askForContext(lease, prompt, whole)
 	}
 	return r.derived(dialect.GenerateRoute, body), nil
 }

@@ -22,6 +22,7 @@
 package resume
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -46,13 +47,16 @@ type Response struct {
 	Foreign bool
 	// Suspect says that the response may have ended because Ollama's parser rejected what came next.
 	Suspect bool
-	// Background says that the response is a background job's. Its client has not agreed to lose anything by a pause, so it keeps its
-	// thinking and the context of /api/generate.
+	// Background says that the response is a background job's. It keeps its thinking and the context of /api/generate where the model's
+	// parser allows that.
 	Background bool
+	// Paused says that no engine has failed. The response then starts over rather than lose its context.
+	Paused bool
 	// Refused has the methods that have not worked for this response.
 	Refused Methods
 
-	onlyCount bool // the request counts tokens; see ToCount
+	onlyCount   bool // the request counts tokens; see ToCount
+	onlyContext bool // see ToContext
 }
 
 // Facts is what Decide must know about the model and the resuming engine. For an Ollama, ReadShow reads it.
@@ -66,6 +70,8 @@ type Facts struct {
 	Jinja      bool   // the template in the model's file makes the prompts of chats
 	BOS        string // the first token of a prompt, if both renderer and tokenizer add it
 	NumPredict int    // the model's own limit of tokens; 0 for none
+
+	Version string // the engine's, which ReadShow does not know
 }
 
 // renders tells whether Ollama's own code reads the request.
@@ -138,8 +144,21 @@ func (r *request) decideInThinking(a Response, f Facts) Method {
 	if !isOpen || f.Continues != cluster.ByRendering {
 		return Replay
 	}
+	// A grammar that starts at once would put the document into the thinking.
+	if r.format && !f.delaysGrammar() {
+		return Replay
+	}
 	method, _ := r.decideRaw(a, f)
 	return method
+}
+
+// delaysGrammar tells whether Ollama starts the grammar of /api/generate only where the thinking ends. Version 0.40 does, if its own parser
+// or a Go template tells it where that is.
+func (f Facts) delaysGrammar() bool {
+	var major, minor int
+	_, _ = fmt.Sscanf(f.Version, "%d.%d", &major, &minor) // an unknown version counts as an old one
+	isRecent := major > 0 || minor >= 40
+	return isRecent && (f.Parser != "" || !f.Jinja)
 }
 
 // continuesFormat tells whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a
@@ -152,12 +171,21 @@ func (r *request) continuesFormat(f Facts) bool {
 // decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its output,
 // the model may have generated more before the text than the client has seen.
 func (r *request) decideRaw(a Response, f Facts) (Method, string) {
-	switch n := r.native; {
+	n := r.native
+	switch {
 	case r.tools:
 		return Replay, "a raw response is not parsed for tool calls"
 	case n == nil:
 		return Replay, "Ollama cannot convert this request"
-	case a.Text != "" && n.isParsed(a) && !passesText(f):
+	}
+
+	// A regenerated response has its context. That is worth more than a raw one after a pause, and where the request has a context and
+	// the model thinks.
+	losesContext := a.Text != "" && n.returnsContext(a) && !passesText(f)
+	thinks := a.Thinking != "" || (f.Thinks && n.thinks() && !f.Jinja)
+	prefersContext := a.Paused || (n.hasContext() && thinks)
+	switch {
+	case losesContext && prefersContext:
 		return Replay, "a raw response has no context, and the model's parser cannot start in the middle of the text"
 	case a.Thinking != "" && !n.chatLike():
 		return Replay, "the response includes thinking, and the prompt is not a list of messages"

@@ -56,10 +56,21 @@ func TestThinkingGoesOnWhereverItsParserLetsIt(t *testing.T) {
 	}
 }
 
-func TestAJobIsNotContinuedIfThatWouldLoseItsContext(t *testing.T) {
+func TestAPausedJobIsNotContinuedIfThatWouldLoseItsContext(t *testing.T) {
 	t.Parallel()
 	for parser, want := range map[string]Method{"": Raw, "qwen3.5": Probe, "qwen3-vl-thinking": Probe, "harmony": Replay, "unknown": Replay} {
 		a := Response{Path: "/api/generate", Body: []byte(`{"model":"m","prompt":"Hello","think":false}`), Text: "Once", Background: true}
+		a.Paused = true
+		if got, why := Decide(a, withParser(parser)); got != want {
+			t.Errorf("the parser %q: got %v (%s), want %v", parser, got, why, want)
+		}
+	}
+}
+
+func TestARequestWithAContextIsRegeneratedIfNoContinuationOfItsThinkingModelReturnsOne(t *testing.T) {
+	t.Parallel()
+	for parser, want := range map[string]Method{"qwen3.5": Probe, "harmony": Replay} {
+		a := Response{Path: "/api/generate", Body: []byte(`{"model":"m","prompt":"Hello","context":[1]}`), Thinking: "Hm", Text: "Once"}
 		if got, why := Decide(a, withParser(parser)); got != want {
 			t.Errorf("the parser %q: got %v (%s), want %v", parser, got, why, want)
 		}
@@ -71,6 +82,26 @@ func TestATextWithAContextNeedsNoSecondRenderingIfTheModelDoesNotThink(t *testin
 	a := Response{Path: "/api/generate", Body: []byte(`{"model":"m","prompt":"Hello","think":false,"context":[1]}`), Text: "Once"}
 	if got, why := Decide(a, withParser("qwen3.5")); got != Raw {
 		t.Errorf("got %v (%s), want %v", got, why, Raw)
+	}
+}
+
+func TestThinkingBeforeADocumentGoesOnOnlyIfTheGrammarWaitsForItsEnd(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		facts Facts
+		want  Method
+	}{
+		"a parser":              {Facts{Version: "0.40.4", Parser: "qwen3.5", Jinja: true}, Probe},
+		"a Go template":         {Facts{Version: "1.0.0-rc1"}, Probe},
+		"only a Jinja template": {Facts{Version: "0.40.4", Jinja: true}, Replay},
+		"an old Ollama":         {Facts{Version: "0.33.0", Parser: "qwen3.5"}, Replay},
+		"an unknown version":    {Facts{Parser: "qwen3.5"}, Replay},
+	} {
+		a := Response{Path: "/api/chat", Body: []byte(`{"model":"m","format":"json",` + hello + `}`), Thinking: "Let me", Background: true}
+		tc.facts.Continues = cluster.ByRendering
+		if got, _ := Decide(a, tc.facts); got != tc.want {
+			t.Errorf("%s: got %v, want %v", name, got, tc.want)
+		}
 	}
 }
 
