@@ -225,8 +225,10 @@ func (s *Scheduler) learnOverlap(a *attempt, o cluster.Outcome, now time.Time) (
 	margin := p.overlapMargin(now.Sub(own.from))
 
 	// A request that has waited for the only slot begins just when another ends, and the gateway may learn of that end late.
+	// Requests that were sent together also begin late if their prompts are long, and may then overlap only briefly.
 	beganLate := own.from.Sub(a.sentAt).Seconds() > lateAfter
-	if beganLate && p.limit == 1 {
+	cameLater := a.sentAt.Sub(n.running[0].sentAt).Seconds() > lateAfter
+	if beganLate && cameLater && p.limit == 1 {
 		margin = max(margin, p.confirmTime())
 	}
 	confirmedAt := own.from.Add(margin)
