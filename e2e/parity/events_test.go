@@ -174,9 +174,15 @@ func (r reboot) String() string { return fmt.Sprint("the machine reboots, and th
 func (r reboot) play(d *day) {
 	d.node.stop(syscall.SIGTERM)
 	d.behind.stop(syscall.SIGKILL)
-	d.node.start("/healthz", d.node.env, d.node.command...)
+	d.startNodeBeforeOllama()
 	clear(d.setbacks)
 	r.restartOllama.play(d)
+}
+
+func (d *day) startNodeBeforeOllama() {
+	logged := len(d.node.log())
+	d.node.start("/healthz", d.node.env, d.node.command...)
+	d.await("the node to miss its Ollama", func() bool { return strings.Contains(d.node.log()[logged:], "start it") })
 }
 
 type restartNode struct{}

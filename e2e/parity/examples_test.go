@@ -2,7 +2,6 @@ package parity
 
 import (
 	"net/http"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -50,9 +49,7 @@ func nodeStartsBeforeOllama(t *testing.T) {
 	d.follow(create{from: plain, system: 10, numCtx: 32768})
 	d.node.stop(syscall.SIGTERM)
 	d.behind.stop(syscall.SIGKILL)
-	logged := len(d.node.log())
-	d.node.start("/healthz", d.node.env, d.node.command...)
-	d.await("the node to miss its Ollama", func() bool { return strings.Contains(d.node.log()[logged:], "start it") })
+	d.startNodeBeforeOllama()
 	d.behind.serve(nil)
 	d.follow(
 		turn{client: c, number: 1, kind: question, style: prose, tokens: 6000},

@@ -251,8 +251,13 @@ func (m *overlapRun) loadsBeyondOwn(p *pair) (loads int) {
 		loads += ofPinnedNeighbors
 	}
 
-	// A job that was paused for another model may have to load its own again.
-	if len(m.requestsFor()) > 1 {
+	// No node can keep a direct request from evicting a model between its load and its prompt.
+	if p.directly && m.mayEvict() {
+		loads++
+	}
+
+	// A job that was paused for another model, or for other options, may have to load its own again.
+	if !m.sharesRunner(m.pairs) || len(m.requestsFor()) > 1 {
 		loads += int(m.listed(p.id).Get("pauses").Int())
 	}
 	return loads

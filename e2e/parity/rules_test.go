@@ -152,6 +152,9 @@ var (
 func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	// After a pause, the thinking is counted as part of a prompt, where the scripted runner needs several tokens for </think>.
 	recounted := ours.wasPaused && regexp.MustCompile(`</think>|<\|channel>`).MatchString(lastOfJob(ours).Text)
+	// /v1/completions leaves the thinking out, so no node can count that of the paused attempt.
+	thoughtUnseen := strings.Contains(ours.text, `"text_completion"`) && strings.Contains(lastOfJob(alone).Text, "<|think|>")
+	recounted = recounted || ours.wasPaused && thoughtUnseen
 	masked := func(key string) bool {
 		return varying.MatchString(key) || (!samePrompt && counts.MatchString(key)) || (recounted && outputCounts.MatchString(key))
 	}

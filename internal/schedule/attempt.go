@@ -43,6 +43,7 @@ type attempt struct {
 	firstSignOnTime bool      // its first sign came as soon as that of the fastest similar response
 	refused         bool      // the engine or its node had no slot for the request
 	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.Lease.Slow
+	lackedSlot      bool      // see checkLimit
 	parked          bool      // the request has waited for a reload without a slot, so its times say nothing about the engine
 	done            bool
 }

@@ -114,7 +114,7 @@ func (n *engineState) applyView(shown cluster.Target, now time.Time) {
 		}
 	}
 
-	n.followRestarts(shown)
+	n.followRestarts(shown, previous)
 
 	var bytesNow int64
 	for i := range shown.Loaded {

@@ -134,14 +134,16 @@ func (n *engineState) needsSample(p *modelStats) bool {
 }
 
 // followRestarts forgets the limits of an engine that has restarted, because it may now have another number of slots. If a model is
-// still loaded, it was probably only a proxy that closed a connection.
-func (n *engineState) followRestarts(shown cluster.Target) {
+// still loaded as before, it was only a proxy that closed a connection.
+func (n *engineState) followRestarts(shown cluster.Target, before map[*modelStats]*cluster.Loaded) {
 	if shown.Engine == nil || shown.Engine.Restarts == n.restarts {
 		return
 	}
 	n.restarts = shown.Engine.Restarts
-	if len(shown.Loaded) > 0 {
-		return
+	for _, old := range before {
+		if slices.ContainsFunc(shown.Loaded, func(l cluster.Loaded) bool { return l.ExpiresAt.Equal(old.ExpiresAt) }) {
+			return
+		}
 	}
 	for _, p := range n.models {
 		p.stopTimers()
@@ -325,7 +327,7 @@ func (a *attempt) checkLimit(began time.Time) {
 	p := a.stats
 	isWithinLimit := a.modelRequestsAtSend > 1 && !a.isBeyondLimit()
 	isOwnLimit := !p.reported && a.soleGateway && p.limit <= fewSlots
-	if !isWithinLimit || !isOwnLimit || a.loading || !a.sawAnotherEnd() {
+	if !isWithinLimit || !isOwnLimit || !a.sawAnotherEnd() {
 		return
 	}
 
@@ -335,6 +337,7 @@ func (a *attempt) checkLimit(began time.Time) {
 	if waitedLong && followedAtOnce {
 		p.limit = a.modelRequestsAtSend - 1
 		p.extra = 0
+		a.lackedSlot = true
 	}
 }
 
@@ -370,16 +373,15 @@ func (s *Scheduler) learnSlots(a *attempt, o cluster.Outcome, now time.Time) {
 	p := a.stats
 	if a.beganAt.IsZero() { // not a stream, so firstToken was not called
 		a.learnSilence(o.OutputTokens, now)
-
-		// Without the engine's times, two long responses that end together would look the same.
-		if start := a.reportedStart(o, now); start.Before(now) {
-			a.checkLimit(start)
-		}
+	}
+	if a.beganAt.IsZero() && o.OutputTokens > 0 {
+		generation := float64(o.OutputTokens*a.modelRequestsAtSend) * a.expected.gap // seconds, if all requests have shared the engine
+		a.checkLimit(now.Add(-time.Duration(generation * float64(time.Second))))
 	}
 	oldLimit := p.limit
 	a.learnQuick(now)
 	tooShortToProve := now.Sub(a.sentAt) < reorderTime
-	if p.reported || tooShortToProve {
+	if p.reported || tooShortToProve || a.lackedSlot {
 		return
 	}
 	served := s.learnOverlap(a, o, now) // this may raise p.limit

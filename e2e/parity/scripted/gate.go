@@ -11,6 +11,10 @@ import (
 // requests arrive, whatever the machine's load. The value is the number of tokens that are sent before.
 var gateWords = map[string]int{"HOLDPREFILL": 0, "HOLDTOKENS": 2}
 
+// prefillTime is about the least that a real model needs for its first token. Without it, a response could end before the node has
+// heard of the end of the one for whose slot it has waited, and the two would seem to have run in parallel.
+const prefillTime = 100 * time.Millisecond
+
 // holdLoad holds the one load that finds the file SCRIPTED_GATE.load, and removes that file.
 func (s *server) holdLoad() {
 	if os.Remove(os.Getenv("SCRIPTED_GATE")+".load") == nil {
@@ -20,6 +24,9 @@ func (s *server) holdLoad() {
 
 // holdResponse is called before each token of a response.
 func (s *server) holdResponse(w http.ResponseWriter, prompt string, sent int) {
+	if sent == 0 {
+		time.Sleep(prefillTime)
+	}
 	for word, tokens := range gateWords {
 		if sent != tokens || !strings.Contains(prompt, word) {
 			continue

@@ -74,6 +74,9 @@ func (e *Engines) Describe(self *cluster.Node) {
 		e.forgetEngine()
 	}
 	e.restarts = t.Engine.Restarts
+	if t.Engine.Cause == cluster.CauseRefused { // no model has outlasted the node's restart, even if one has the same window later
+		e.beforeRestart = Snapshot{}
+	}
 	if !stopped {
 		e.followUses(t, now)
 	}

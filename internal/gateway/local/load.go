@@ -118,7 +118,8 @@ func (v *visit) mustLoad(plan window.Plan) bool {
 	loaded, listed := v.model.loadedIn(v.to)
 	isIdle := v.claim.calls == 1 // a running response keeps the model beyond its expiry
 	expires := listed && isIdle && keepAliveAt(loaded, time.Now()) == 0
-	hasWindow := plan.Tokens != 0 && plan.Tokens == v.model.Loaded
+	isGone := !listed && len(v.model.active) == 1 // another program has evicted it a moment ago
+	hasWindow := plan.Tokens != 0 && plan.Tokens == v.model.Loaded && !isGone
 	return v.loads == 0 && (!hasWindow || expires)
 }
 
