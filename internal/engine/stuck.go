@@ -23,9 +23,9 @@ const (
 	idleRunnerResponds = 5 * time.Second
 )
 
-// stuckDetector detects an Ollama that keeps requests waiting while it does no work. An idle interval is the time between two looks at which a
-// request waited for its response to begin, if no runner has worked in that time. Idle intervals add up across requests, because clients
-// give up and the deadlock stays.
+// stuckDetector detects an Ollama that keeps requests waiting while it does no work. An idle interval is the time between two looks
+// at which a request waited for its response to begin, if no runner has worked in that time. Idle intervals add up across requests,
+// because clients give up and the deadlock stays.
 type stuckDetector struct {
 	waiting       atomic.Int64 // requests whose response has not begun
 	responses     atomic.Int64 // responses that have begun since the last look

@@ -215,3 +215,34 @@ func TestAPinOutlastsACancelledReloadBesideABusyModel(t *testing.T) {
 		}
 	})
 }
+
+// A real Ollama would then never load the other model (ollama/ollama#17408).
+func TestAKeepAliveDoesNotReachABusyModelThatOllamaIsAboutToEvict(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		var chatRuns atomic.Bool
+		checksOrder := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
+			if gjson.GetBytes(body, "keep_alive").Exists() && chatRuns.Load() {
+				t.Error("the request with keep_alive has reached Ollama during the chat, want it sent afterwards")
+			}
+			engine.ServeHTTP(w, r)
+		})
+		a := c.Start(1, withFourSlots, checksOrder, func(s *clustertest.Setup) {
+			s.Engine.Models = []enginetest.Model{{Name: "m"}, {Name: "other"}}
+			s.Engine.Memory = 1
+		})[0]
+
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		chatRuns.Store(true)
+		clients.Go(func() {
+			expect(t, 200, a.Ask("POST", "/api/chat", chatLasting(120)))
+			chatRuns.Store(false)
+		})
+		time.Sleep(20 * time.Second)
+		clients.Go(func() {
+			expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","options":{"num_predict":1}}`))
+		})
+		time.Sleep(20 * time.Second)
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a","keep_alive":-1,"options":{"num_predict":1}}`))
+	})
+}

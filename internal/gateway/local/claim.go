@@ -98,7 +98,7 @@ func (e *Engines) followClaims(t cluster.Target, now time.Time) {
 // cluster's.
 func (e *Engines) beginCall(t cluster.Target, name string, claims, setsKeepAlive bool) *claim {
 	held, listed := t.Model(name)
-	if !listed || !t.IsMain() {
+	if !listed || !t.IsMain() || held.RemoteHost() != "" {
 		return &claim{calls: 1}
 	}
 	_, loaded := loadedIn(t, keyOf(held))

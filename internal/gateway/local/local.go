@@ -9,7 +9,7 @@
 //
 //   - kvcache.go: a request waits for its turn, and KV caches are saved and restored around it.
 //   - visit.go, load.go: the request gets its window.
-//   - order.go, idle.go: a reload waits until the model's responses have ended. other_models.go keeps a load and its prompt together.
+//   - order.go, idle.go: a reload waits until the model's responses have ended. other_models.go orders calls of different models.
 //   - model.go, runner.go, follow.go, keepalive.go: what is known of each model, and how /api/ps updates that.
 //   - body.go, manifest.go: how a request asks for a window, also on /v1.
 //   - bound.go, count.go, tally.go: whether a prompt fits its window.

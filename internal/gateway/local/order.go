@@ -60,6 +60,8 @@ func (v *visit) decide() (window.Plan, error) {
 			err = v.awaitChange(reloads)
 		case isOurReload && !v.sawIdle:
 			err = v.awaitIdle(plan)
+		case v.mayBlockEviction():
+			err = v.awaitEviction()
 		default:
 			v.enterRunner(&plan)
 			return plan, nil

@@ -1,14 +1,52 @@
 package local
 
 import (
+	"context"
 	"net/http"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// A load and its prompt are two requests. A call that would load another model must not get between them.
+// Ollama loads one model at a time, and may evict one for another. So some calls wait for those of other models: none may get between
+// a load and its prompt, and none may keep a model from being evicted.
 
 // arrivesWithin is the time that a prompt takes from here to the engine's scheduler.
 const arrivesWithin = 250 * time.Millisecond
+
+// mayBlockEviction reports whether the call would give a keep-alive to a busy model while another one waits to be loaded. If Ollama is
+// about to evict the busy model for that one, it would then wait for ever (ollama/ollama#17408). The caller holds the lock.
+func (v *visit) mayBlockEviction() bool {
+	renews := v.setsKeepAlive() && !v.Fields.Has(dialect.NoKeepAlive)
+	isBusy := len(v.model.active) > 0 || time.Since(v.claim.endedAt) < idleLag
+	if !renews || !isBusy {
+		return false
+	}
+	if _, isLoaded := v.model.loadedIn(v.to); !isLoaded {
+		return false
+	}
+
+	for key, c := range v.e.claims {
+		if _, isLoaded := loadedIn(v.to, key); !isLoaded && c.calls > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitEviction waits a moment, in which the other model may be loaded or the busy one become idle. The caller holds the lock, which
+// is released meanwhile.
+func (v *visit) awaitEviction() error {
+	v.stopBlockingOthers()
+	v.e.mu.Unlock()
+	defer v.e.mu.Lock()
+
+	periodic.Sleep(v.ctx, idleLag)
+	v.refresh()
+	v.report.Fit.Loading += idleLag
+	return context.Cause(v.ctx)
+}
 
 // awaitOtherModels holds back a call that would load its model while another model is loaded for a prompt that is yet to be sent.
 // The engine could evict that model in between, and would have to load it twice. If prepares is set, this call then holds back
