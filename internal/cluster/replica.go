@@ -59,10 +59,13 @@ type Model struct {
 	Footprint *Footprint `json:"footprint,omitempty"`
 	// Damaged says that a file of the model no longer matches its digest.
 	Damaged bool `json:"damaged,omitempty"`
-	// Placed says that the cluster put this replica there on its own, and may remove or replace it. Every other replica belongs to a
-	// user.
+	// Placed says that the replica came through the cluster, so a pull, an update or a deletion through any node reaches it. Every
+	// other replica is its machine's own.
 	Placed bool `json:"placed,omitempty"`
-	// Made says that a client of another node created this placed replica. The cluster removes it only when a user deletes the model.
+	// Asked says that a user asked for this placed replica on this very node, so placement never removes it. Nodes up to 0.6.0 report
+	// such a replica as their own.
+	Asked bool `json:"asked,omitempty"`
+	// Made says that this placed replica is the original of a model that a user created. Only a deletion or a confirmed update reaches it.
 	Made bool `json:"made,omitempty"`
 	// Spread says how the node runs the model together with others, such as "about 6 tokens a second over studio and closet",
 	// or CannotRunNow and the reason. It is "" for a model that runs on its node alone. See package split.

@@ -61,7 +61,7 @@ func sameHoldings(a, b *cluster.Node) bool {
 // sameModels reports whether two lists have the same models under the same names.
 func sameModels(a, b []cluster.Model) bool {
 	return slices.EqualFunc(a, b, func(a, b cluster.Model) bool {
-		return a.Name == b.Name && a.Of() == b.Of() && a.Placed == b.Placed
+		return a.Name == b.Name && a.Of() == b.Of() && a.Placed == b.Placed && a.Asked == b.Asked
 	})
 }
 
