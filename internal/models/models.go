@@ -72,6 +72,9 @@ type Config struct {
 	// Bandwidth limits replication between nodes, in bytes per second in each direction. While the engine is serving
 	// requests, a quarter of it is used. Default 0: no limit.
 	Bandwidth int64 `yaml:"bandwidth"`
+	// DownloadBandwidth limits downloads from registries, in bytes per second for the whole cluster. A change also applies
+	// to downloads that are running. Default 0: no limit.
+	DownloadBandwidth int64 `yaml:"download_bandwidth"`
 	// DiskReserveBytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB.
 	DiskReserveBytes int64 `yaml:"disk_reserve_bytes"`
 	// CheckRate is how many bytes per second of the engine's model files are read to detect corruption. While the engine
