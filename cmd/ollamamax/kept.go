@@ -37,13 +37,14 @@ func keptByPull(ctx context.Context, c *api.Client, model string) (text string) 
 	return text
 }
 
-// keptByDelete describes where a model remains after `rm`. byUsers are the nodes that the response has named.
-func keptByDelete(ctx context.Context, c *api.Client, model string, byUsers []string) (text string) {
+// keptByDelete describes where a model remains after `rm`. before are its earlier holders, and byUsers the nodes that the response has
+// named.
+func keptByDelete(model string, before []holder, byUsers []string) (text string) {
 	for _, node := range byUsers {
-		const line = "\nThe replica on %s stays: it was added by a user. To delete it, run `ollamamax rm %s --everywhere`."
+		const line = "\nThe replica on %s stays: it is that machine's own. To delete it, run `ollamamax rm %s --everywhere`."
 		text += fmt.Sprintf(line, node, cluster.Quote(runtime.GOOS, model))
 	}
-	for _, h := range holders(ctx, c, model) {
+	for _, h := range before {
 		switch {
 		case !h.IsMain():
 			text += fmt.Sprintf("\nThe model is still available on %s: the cluster never changes the models of an added engine.", h.Name())
@@ -67,7 +68,7 @@ type holder struct {
 // canDelete reports whether the replica can be deleted, by its engine or as a file in a llama-server's folder.
 func (h holder) canDelete() bool { return h.Engine.Can().Stores || h.replica.Weights != "" }
 
-// holders returns the engines that have a model. After an error it returns none, because the command itself has succeeded.
+// holders returns the engines that have a model. After an error it returns none, because they only serve a message.
 func holders(ctx context.Context, c *api.Client, model string) (all []holder) {
 	var l api.Nodes
 	if c.Get(ctx, "/api/v1/nodes", &l) != nil {

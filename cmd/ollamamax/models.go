@@ -49,13 +49,14 @@ func modelsCommand() *cobra.Command {
 }
 
 func deleteModel(ctx context.Context, c *api.Client, args []string) (string, error) {
+	before := holders(ctx, c, args[0]) // afterwards no list has the replicas that wait for their deletion
 	response, err := c.Do(ctx, http.MethodDelete, modelPath(args[0], ""), nil)
 	if err != nil {
 		return "", err
 	}
 	var deleted api.Deleted
 	_ = json.Unmarshal(response, &deleted) // the body is empty if no replica was kept
-	return "removed " + args[0] + keptByDelete(ctx, c, args[0], deleted.Kept), nil
+	return "removed " + args[0] + keptByDelete(args[0], before, deleted.Kept), nil
 }
 
 func printModels(w *tabwriter.Writer, l api.Models, all bool) {

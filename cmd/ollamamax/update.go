@@ -25,6 +25,7 @@ type updater struct {
 	cmd                  *cobra.Command
 	client               *api.Client
 	check, yes, insecure bool
+	isNamed              bool // the user has named the models
 }
 
 func updateCommand() *cobra.Command {
@@ -34,9 +35,11 @@ func updateCommand() *cobra.Command {
 		Use:   "update [MODEL...]",
 		Short: "Update models to their registries' versions on all nodes",
 		Long: "Update the named models, or all, to their registries' versions on all nodes.\n" +
-			"Each is downloaded once, and the old version serves meanwhile. A replica that a user added is replaced only after a confirmation.",
+			"Each is downloaded once, and the old version serves meanwhile. A machine's own model is replaced only after a confirmation,\n" +
+			"and a model that a user created only if you also name it.",
 		RunE: func(cmd *cobra.Command, models []string) (err error) {
 			u.cmd = cmd
+			u.isNamed = len(models) > 0
 			if u.client, err = f.client(cmd.Context()); err != nil {
 				return err
 			}
@@ -46,7 +49,7 @@ func updateCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().BoolVar(&f.json, "json", false, "print the results as JSON")
 	cmd.Flags().BoolVar(&u.check, "check", false, "only list the models that have a newer version")
-	cmd.Flags().BoolVar(&u.yes, "yes", false, "also replace the replicas that users added, without asking")
+	cmd.Flags().BoolVar(&u.yes, "yes", false, "confirm the replacement of the replicas that need it")
 	cmd.Flags().BoolVar(&u.insecure, "insecure", false, "allow a registry without TLS")
 	return cmd
 }
@@ -114,27 +117,32 @@ func (u *updater) update(ctx context.Context, checked []api.Update) error {
 
 // confirm lists the replicas that may be a user's own work, and returns them if the user agrees to replace them.
 func (u *updater) confirm(ctx context.Context, checked []api.Update) (confirmed []api.ConfirmedUpdate) {
+	var list strings.Builder
 	for _, m := range checked {
 		for _, r := range m.Outdated {
-			if r.NeedsConfirmation {
-				confirmed = append(confirmed, api.ConfirmedUpdate{Model: m.Model, Node: r.Node, Digest: r.Digest})
+			if !u.asksAbout(r) {
+				continue
 			}
+			confirmed = append(confirmed, api.ConfirmedUpdate{Model: m.Model, Node: r.Node, Digest: r.Digest})
+			what := "did not come through the cluster, so it may be an older version or somebody's work"
+			if r.Created {
+				what = "was created by a user, and no registry has it"
+			}
+			fmt.Fprintf(&list, "  %s\ton %s\t%s\t%s\n", m.Model, r.Node, shortDigest(r.Digest), what)
 		}
 	}
 	if len(confirmed) == 0 {
 		return nil
 	}
+
 	w := tabwriter.NewWriter(u.cmd.ErrOrStderr(), 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "Users added these replicas, so they may be older versions or their own work under the same name:")
-	for _, c := range confirmed {
-		fmt.Fprintf(w, "  %s\ton %s\t%s\n", c.Model, c.Node, shortDigest(c.Digest))
-	}
+	fmt.Fprint(w, "These replicas are replaced only with a confirmation:\n", list.String())
 	_ = w.Flush() // there is nowhere to report the error
 	if u.yes {
 		return confirmed
 	}
 	answer := askUser(ctx, u.cmd.InOrStdin(), u.cmd.ErrOrStderr(),
-		"Replace them too? This cannot be undone. The cluster's own replicas are updated either way. [y/N] ")
+		"Replace them too? This cannot be undone. All others are updated either way. [y/N] ")
 	if !isTerminal(u.cmd.InOrStdin()) {
 		fmt.Fprintln(u.cmd.ErrOrStderr())
 	}
@@ -142,6 +150,11 @@ func (u *updater) confirm(ctx context.Context, checked []api.Update) (confirmed 
 		return confirmed
 	}
 	return nil
+}
+
+// asksAbout reports whether the user can confirm a replica. An update of all models leaves created ones alone.
+func (u *updater) asksAbout(r api.OutdatedReplica) bool {
+	return r.NeedsConfirmation && (u.isNamed || !r.Created)
 }
 
 func printUpdates(out io.Writer, updates []api.Update) {
@@ -169,9 +182,12 @@ func updateNotes(m api.Update) string {
 	}
 	var nodes []string
 	for _, r := range m.Outdated {
-		if r.NeedsConfirmation {
-			nodes = append(nodes, r.Node+" (a user's replica)")
-		} else {
+		switch {
+		case r.Created:
+			nodes = append(nodes, r.Node+" (created by a user)")
+		case r.NeedsConfirmation:
+			nodes = append(nodes, r.Node+" (its own)")
+		default:
 			nodes = append(nodes, r.Node)
 		}
 	}
@@ -204,7 +220,7 @@ func (u *updater) verdict(updates []api.Update) error {
 		if m.State == api.UpdateFailed {
 			failed = append(failed, m.Model)
 		}
-		if slices.ContainsFunc(m.Outdated, func(r api.OutdatedReplica) bool { return r.NeedsConfirmation }) {
+		if slices.ContainsFunc(m.Outdated, u.asksAbout) {
 			unconfirmed = append(unconfirmed, m.Model)
 		}
 	}
@@ -214,7 +230,7 @@ func (u *updater) verdict(updates []api.Update) error {
 	case len(failed) > 0:
 		return fmt.Errorf("could not update %s; the old version goes on serving", strings.Join(failed, ", "))
 	case len(unconfirmed) > 0 && !u.check:
-		return fmt.Errorf("kept the replicas of %s that users added: answer y, or add --yes", strings.Join(unconfirmed, ", "))
+		return fmt.Errorf("kept the replicas of %s that need a confirmation: answer y, or add --yes", strings.Join(unconfirmed, ", "))
 	}
 	return nil
 }

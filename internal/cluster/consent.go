@@ -33,7 +33,7 @@ func (w Desired) MayReplace(node NodeID, m Model) bool {
 	return !m.AddedByUser() || w.HasConsent(node, m)
 }
 
-// AddedByUser reports whether a user pulled or created a replica, as opposed to the cluster placing it.
+// AddedByUser reports whether a replica may be a user's work: it is its machine's own, or the original of a created model.
 func (m Model) AddedByUser() bool { return !m.Placed || m.Made }
 
 func validConsents(all []Consent) bool {

@@ -344,8 +344,8 @@ func (s *State) DesiredModel(name string) (Desired, bool) {
 	return w, ok && w.Deleted == nil
 }
 
-// Takes reports whether deleting the model also deletes this replica. A replica that a user pulled or created on this node stays. So does
-// one that another node's client created, if the cluster had agreed on another digest for the name.
+// Takes reports whether deleting the model also deletes this replica. A machine's own model stays. So does a created one,
+// if the cluster had agreed on another digest for the name.
 func (w Desired) Takes(m Model) bool {
 	return m.Placed && (!m.Made || w.Digest == m.Of())
 }

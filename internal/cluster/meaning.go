@@ -120,7 +120,7 @@ func (m Meaning) isInSameUpdate(replica Replica) bool {
 func partner(ranked []candidate) string {
 	hasDigest := func(c candidate) bool { return c.model.Of() != "" }
 	i := slices.IndexFunc(ranked, hasDigest)
-	if i < 0 || ranked[i].model.derived() {
+	if i < 0 || ranked[i].model.IsDerived() {
 		return ""
 	}
 	return ranked[i].model.Of()

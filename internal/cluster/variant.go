@@ -44,9 +44,9 @@ func RunnerOf(tags json.RawMessage) string {
 	return runner
 }
 
-// derived reports whether somebody made the model from another one, with FROM in a Modelfile. A registry's model has no parent, or
+// IsDerived reports whether somebody made the model from another one, with FROM in a Modelfile. A registry's model has no parent, or
 // the file from which it was published.
-func (m Model) derived() bool {
+func (m Model) IsDerived() bool {
 	parent := gjson.GetBytes(m.Tags, "details.parent_model").Str
 	return parent != "" && !strings.Contains(parent, "sha256-") && !strings.HasSuffix(parent, ".gguf")
 }
@@ -96,10 +96,11 @@ func pulledModels(replicas []Replica, made string) (pulled []pulledModel) {
 		models[i] = r.Model
 		skip[r.Model.Digest] = skip[r.Model.Digest] || r.Model.Made
 	}
+	isCopy := func(m Model) bool { return m.Placed && !m.Asked }
 	slices.SortStableFunc(models, func(a, b Model) int {
-		if a.Placed == b.Placed {
+		if isCopy(a) == isCopy(b) {
 			return b.ModifiedAt.Compare(a.ModifiedAt)
-		} else if a.Placed {
+		} else if isCopy(a) {
 			return 1
 		}
 		return -1
@@ -109,7 +110,7 @@ func pulledModels(replicas []Replica, made string) (pulled []pulledModel) {
 			continue
 		}
 		skip[m.Digest] = true
-		if !m.derived() {
+		if !m.IsDerived() {
 			pulled = append(pulled, pulledModel{m, describe(m.Tags)})
 		}
 	}

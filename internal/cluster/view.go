@@ -31,6 +31,7 @@ type View struct {
 	loaded    []map[string]*Loaded        // for each of engines, by CanonicalModel
 	holders   []atomic.Pointer[[]Replica] // by the catalog's numbers; see holdersOf
 	made      map[string]string           // the desired digests that users have made, by CanonicalModel
+	deleted   map[string][]Replica        // see Deleted
 	fallbacks fallbackIndex
 }
 
@@ -76,8 +77,9 @@ func newView(self NodeID, at time.Time, nodes []*Node, earlier *View) *View {
 	return v
 }
 
-// SetDesired gives the View the agreed models, by CanonicalModel. Call it before the View is published.
+// SetDesired gives the View the agreed models, by CanonicalModel. Call it after Quorum is set, and before the View is published.
 func (v *View) SetDesired(models map[string]Desired) {
+	v.hideDeleted(models)
 	v.Desired, v.made = make(map[string]string, len(models)), map[string]string{}
 	clear(v.holders) // their variants may have changed
 	for key, w := range models {

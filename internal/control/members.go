@@ -60,10 +60,7 @@ func (c *Control) guardLastCopies(do func(*http.Request) (int, any, error)) http
 			m, _ := state.Member(name) // if the name is wrong, do returns the error
 			id = m.ID
 		}
-		only := slices.DeleteFunc(v.OnlyOn(id), func(m cluster.Model) bool {
-			w := state.Models[cluster.CanonicalModel(m.Name)]
-			return w.Deleted != nil && w.Takes(m) // the cluster is about to delete it
-		})
+		only := v.OnlyOn(id)
 		asked, err := switches(r.URL.Query(), "force", "copy")
 		if err != nil {
 			c.failWith(w, r, err)

@@ -198,9 +198,6 @@ func models(v *cluster.View, s *cluster.State) []api.Model {
 	for _, n := range v.Nodes {
 		for _, held := range n.Models {
 			name := cluster.CanonicalModel(held.Name)
-			if w := s.Models[name]; w.Deleted != nil && w.Takes(held) {
-				continue // the cluster is about to delete it
-			}
 			_, loaded := n.LoadedModel(name)
 			m := model(name)
 			m.Replicas = append(m.Replicas,

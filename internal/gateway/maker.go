@@ -9,12 +9,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// chooseMaker returns the engine that creates or copies a model from a base model. That is the first of these:
-//
-//  1. The entry node's, if it has the base.
-//  2. Another one that has the base, unless a user has a model of the new name there or on the entry node. A model there would be
-//     overwritten, and one on the entry node would stay outdated.
-//  3. The entry node's, after the base was copied to it.
+// chooseMaker returns the engine that creates or copies a model from a base model. That is the entry node's, which gets a copy of the base
+// first if it lacks that. If it cannot get the base or run it, it is another engine that has the base.
 func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.Target, error) {
 	v := g.deps.View()
 	self := v.SelfNode()
@@ -25,27 +21,31 @@ func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.T
 	if len(bases) == 0 {
 		return cluster.Target{}, refuse(http.StatusServiceUnavailable, "no Ollama that has the base model '"+from+"' is online")
 	}
-	taken := func(n *cluster.Node) bool {
+
+	// A user's model of the new name would be overwritten on the other node, or stay outdated on this one.
+	isTaken := func(n *cluster.Node) bool {
 		held, there := n.Model(cluster.CanonicalModel(name))
-		return there && !held.Placed
+		return there && isUsersWork(held)
 	}
-	for _, r := range bases {
-		if !taken(r.Node) && (self == nil || !taken(self)) {
-			return r.Target, nil
+	other := slices.IndexFunc(bases, func(r cluster.Replica) bool { return !isTaken(r.Node) })
+	hasOther := other >= 0 && (self == nil || !isTaken(self))
+
+	why := "has no Ollama"
+	hasOllama := self != nil && g.deps.Models != nil && self.Engine.Has("/api/copy")
+	if hasOllama && (!hasOther || self.HasMemoryFor(bases[0].Model.Size)) {
+		err := g.deps.Models.FetchBase(ctx, bases[0])
+		if err == nil {
+			return g.deps.View().SelfNode().Main(), nil
 		}
+		why = "cannot get the base model (" + err.Error() + ")"
 	}
-	conflict := fmt.Sprintf(
-		"a user added a model named '%s', so it can only be created on this node, which lacks the base model '%s'", name, from,
-	)
-	if self == nil || g.deps.Models == nil || !self.Engine.Has("/api/copy") {
-		return cluster.Target{}, refuse(
-			http.StatusConflict, conflict+": send the request to "+bases[0].Node.Name+", or choose another name",
-		)
+
+	if !hasOther || ctx.Err() != nil {
+		return cluster.Target{}, refuse(http.StatusConflict, fmt.Sprintf(
+			"a user added a model named '%s', so it can only be created from '%s' on this node, which %s: "+
+				"send the request to %s, or choose another name", name, from, why, bases[0].Node.Name))
 	}
-	if err := g.deps.Models.FetchBase(ctx, bases[0]); err != nil {
-		return cluster.Target{}, refuse(http.StatusConflict, conflict+" and cannot get it: "+err.Error())
-	}
-	return g.deps.View().SelfNode().Main(), nil
+	return bases[other].Target, nil
 }
 
 // usableBases returns the online replicas of a model. If they differ, it returns only the version that a prompt would get.

@@ -20,15 +20,16 @@ type Models interface {
 	Valid(name string) bool
 	// Pull brings a model into the cluster. It reports progress in records of Ollama's form.
 	Pull(ctx context.Context, req PullRequest, progress func(record []byte) error) error
-	// Made reports that a client of this node created or copied a model on a node.
-	Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error
-	// MadeForPeer reports that a client of another node created or copied a model on this node.
-	MadeForPeer(ctx context.Context, name, digest string)
+	// MadeHere reports that a model was created or copied on this node, which had before under that name. isAsked is false for a
+	// client of another node.
+	MadeHere(ctx context.Context, before, made cluster.Model, isAsked bool) error
+	// MadeOn reports that a client of this node created or copied a model on another node.
+	MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error
 	// FetchBase copies a model from another node to this one, so that a model can be created from it here.
 	FetchBase(ctx context.Context, base cluster.Replica) error
-	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. Replicas
-	// that users put on other nodes stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has the model, and
-	// cluster.ErrTheirs if only other users have it.
+	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. Other
+	// machines' own models stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has the model, and
+	// cluster.ErrTheirs if it is only other machines' own.
 	Delete(ctx context.Context, name string) (kept []string, err error)
 }
 
@@ -37,10 +38,9 @@ type PullRequest struct {
 	Name     string
 	Runner   string // asks for a variant; it is mostly empty
 	Insecure bool
-	ByAlias  bool // the client has named an alias, and Name is its model
 }
 
-// pull serves /api/pull. The cluster fetches the model once.
+// pull serves /api/pull.
 func (g *Gateway) pull(x *exchange) {
 	req := g.read(x)
 	if req == nil {
@@ -76,7 +76,7 @@ func (g *Gateway) pull(x *exchange) {
 	if req.delivery == inOneBody {
 		said = func(record []byte) error { last = append(last[:0], record...); return nil }
 	}
-	err = g.deps.Models.Pull(x.ctx, PullRequest{Name: req.Model, Runner: wants.Runner, Insecure: wants.Insecure, ByAlias: isAlias}, said)
+	err = g.deps.Models.Pull(x.ctx, PullRequest{Name: req.Model, Runner: wants.Runner, Insecure: wants.Insecure}, said)
 	if err != nil && x.ctx.Err() != nil { // the deadline has passed, or an operator has cancelled the request
 		if err = context.Cause(x.ctx); x.status != 0 && errors.Is(err, context.DeadlineExceeded) {
 			err = errors.New("the request's deadline passed before the pull finished")
@@ -139,11 +139,13 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 	if !ok || is.Digest == "" || unchanged {
 		return
 	}
-	if req.origin == fromPeer {
-		g.deps.Models.MadeForPeer(ctx, name, is.Digest)
-		return
+
+	var err error
+	if before.ID == g.deps.View().Self {
+		err = g.deps.Models.MadeHere(ctx, was, is, req.origin != fromPeer)
+	} else {
+		err = g.deps.Models.MadeOn(ctx, before.ID, is)
 	}
-	err := g.deps.Models.Made(ctx, before.ID, name, is.Digest, is.Size)
 	if err != nil && !errors.Is(err, cluster.ErrNotMember) {
 		// The client has its model. It stays on this node only.
 		g.deps.Log.Warn("cannot replicate a new model; it stays on one node", "model", name, "node", before.Name, "err", err)
@@ -156,11 +158,14 @@ func whyProtected(own cluster.Target, req *request) string {
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
 		name = req.Model
 	}
-	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && !held.Placed {
+	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && isUsersWork(held) {
 		return "the model '" + name + "' was added by a user of this node, so other nodes cannot change it: send the request to this node"
 	}
 	return ""
 }
+
+// isUsersWork reports whether a replica is its machine's own, or was created by a user of that machine.
+func isUsersWork(held cluster.Model) bool { return !held.Placed || (held.Made && held.Asked) }
 
 // create serves /api/create. The entry node has the blobs that were sent for the new model, so it creates the model. If the new model is
 // made from one that only other nodes have, see chooseMaker.
@@ -214,13 +219,16 @@ func (g *Gateway) delete(x *exchange) {
 	}
 	err := error(cluster.ErrNotMember)
 	var kept []string
+	_, wasHere := g.deps.View().SelfNode().Model(req.Key())
 	if g.deps.Models != nil && !req.has(dialect.WrongType) {
 		kept, err = g.deps.Models.Delete(x.ctx, req.Model)
 		kept = append(kept, undeletable(g.deps.View(), req.Key())...)
 	}
-	switch {
-	case err == nil && len(kept) > 0: // Ollama's clients show a text only if it is an error
+	if err == nil && len(kept) > 0 {
 		x.w.Header().Set("X-Ollamamax-Kept", strings.Join(kept, ","))
+	}
+	switch {
+	case err == nil && len(kept) > 0 && !wasHere: // Ollama alone would fail too, and its clients show a text only then
 		text := "model '" + req.Model + "' was deleted, except on " + strings.Join(kept, ", ") +
 			": delete it there, or with ollamamax rm --everywhere"
 		data, _ := json.Marshal(map[string]any{"error": text, "kept": kept}) // strings always marshal

@@ -18,18 +18,19 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// A user can pull, create, copy or delete a model on this node while the cluster has no quorum. The node then keeps a deferredChange,
-// and commits it when the quorum is back, so that it reaches the cluster's replicas. If the model was also changed through another
-// node meanwhile, the later change wins. No version orders two such changes, so this is the one place where the clocks decide.
+// Ollama's commands change this node first. The node then keeps a deferredChange until the cluster has agreed on it, which is at once
+// if there is a quorum. Until then a new replica counts as this machine's own, so no leader touches it. If the model has been changed
+// through another node meanwhile, the deferred change stays on this node.
 
 // deferredChange is the last thing that a user did to a model on this node, if the cluster has yet to agree on it.
 type deferredChange struct {
 	// Place.Seen is the version of the model's cluster.Desired that the node knew. For a deletion, Place.Digest is that of the deleted
-	// replica if a user had added it, and otherwise "".
+	// replica if it was the machine's own, and otherwise "". Place.Replaces then has the replicas that the deletion was meant for.
 	cluster.PlaceRequest
-	Deletes bool      `json:"deletes,omitempty"`
-	Removed string    `json:"removed,omitempty"` // the digest of the deleted replica, whoever had added it
-	At      time.Time `json:"at"`                // zero in a file of 0.5.0 or older
+	Deletes bool `json:"deletes,omitempty"`
+	// Adopts says that the replica becomes the cluster's. In a file of 0.6.0 or older, it stays the machine's own.
+	Adopts  bool `json:"adopts,omitempty"`
+	IsAsked bool `json:"is_asked,omitempty"` // as in cluster.Model
 }
 
 const deferredFile = "deferred.json"
@@ -38,6 +39,46 @@ const deferredFile = "deferred.json"
 const agreeWithin = 3 * time.Second
 
 var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
+
+// announce has the cluster agree on a model that a user has just put on this node, now or when there is a quorum. before is what the
+// node had under the name. staysOwn is asked once the State is current. The error is the leader's refusal; the node then tries again.
+func (m *Models) announce(ctx context.Context, d deferredChange, before cluster.Model, staysOwn func() bool) (cluster.Placed, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agreeWithin)
+	defer cancel()
+	key := cluster.CanonicalModel(d.Place.Model)
+
+	// A command that has changed nothing in Ollama changes nothing in the cluster.
+	isUnchanged := before.Digest == *d.Place.Digest
+	_, isDeferred := m.allDeferred()[key]
+	if isUnchanged && !before.Placed && !isDeferred {
+		return cluster.Placed{}, nil
+	}
+
+	m.setOwn(ctx, key)
+	hasQuorum := m.catchUp(ctx)
+	w, known := m.deps.State().Models[key]
+	switch {
+	case staysOwn():
+		m.dropDeferred(key)
+		return cluster.Placed{}, nil
+	case isUnchanged && before.Placed && !known:
+		m.adopt(ctx, key, d)
+		return cluster.Placed{}, nil
+	}
+
+	d.Place.Seen = w.Version
+	m.deferChange(d)
+	if !hasQuorum {
+		m.deps.Log.Info("the model is on this node and will be replicated when the cluster has a quorum again", "model", key)
+		return cluster.Placed{}, nil
+	}
+
+	placed, err := m.agreeDeferred(ctx, key, d)
+	if errors.Is(err, errUnagreed) || ctx.Err() != nil {
+		return placed, nil
+	}
+	return placed, err
+}
 
 // placeSoon has the leader place a model, with a short timeout: a user waits at this machine. It returns errUnagreed if
 // the cluster cannot agree in time.
@@ -62,17 +103,11 @@ func (m *Models) catchUp(ctx context.Context) bool {
 	return m.deps.View().Leader != "" && m.deps.CatchUp(ctx) == nil
 }
 
-// deferPlaceRequest saves a request until the cluster can agree on it.
-func (m *Models) deferPlaceRequest(request cluster.PlaceRequest) {
-	m.deps.Log.Info("the model is on this node and will be replicated when the cluster has a quorum again", "model", request.Place.Model)
-	m.deferChange(deferredChange{PlaceRequest: request, At: time.Now()})
-}
-
 func (m *Models) deferChange(d deferredChange) {
 	m.changeDeferred(func(all map[string]deferredChange) { all[cluster.CanonicalModel(d.Place.Model)] = d })
 }
 
-// dropDeferred is called when the cluster has agreed on a later change through this node.
+// dropDeferred is called when a later change through this node has taken the place of a deferred one.
 func (m *Models) dropDeferred(key string) {
 	if _, there := m.allDeferred()[key]; there {
 		m.changeDeferred(func(all map[string]deferredChange) { delete(all, key) })
@@ -106,7 +141,7 @@ func (m *Models) loadDeferred() {
 	}
 }
 
-// Disown marks all models in the data directory of a stopped node as added by a user, so that the cluster may remove none of them.
+// Disown makes all models in the data directory of a stopped node the machine's own, so that the cluster may remove none of them.
 func Disown(dataDir string) error {
 	dir := filepath.Join(dataDir, spoolDir)
 	err := os.Remove(filepath.Join(dir, deferredFile))
@@ -122,11 +157,11 @@ func (m *Models) keepDeferred(ctx context.Context) {
 	const firstPause, longestPause = time.Second, time.Minute
 	ticker := periodic.NewTicker(ctx, firstPause)
 	defer ticker.Stop()
-	var released uint64 // the State's version at the last call of releaseRecreated
+	var settled uint64 // the State's version at the last call of settleSuperseded
 	for pause := firstPause; ticker.Wait(ctx) && sleep(ctx, pause-firstPause); {
-		if state := m.deps.State(); state.Version != released {
-			released = state.Version
-			m.releaseRecreated(ctx, state)
+		if state := m.deps.State(); state.Version != settled {
+			settled = state.Version
+			m.settleSuperseded(ctx, state)
 		}
 		if m.agreeAllDeferred(ctx) {
 			pause = firstPause
@@ -142,96 +177,86 @@ func (m *Models) agreeAllDeferred(ctx context.Context) (ok bool) {
 	ok = true
 	for key, d := range m.allDeferred() {
 		_, ready := m.deps.EngineModels()
-		if !ready || !m.deps.View().Quorum || m.awaitsOriginal(d) { // catching up would write to the voters' disks each time
+		if !ready || !m.deps.View().Quorum || !m.catchUp(ctx) {
 			continue
 		}
-		if !m.catchUp(ctx) || m.awaitsOriginal(d) {
-			continue
-		}
-		if err := m.agreeDeferred(ctx, key, d); err != nil {
+
+		m.heldByNow(ctx, key) // the View must have the other nodes' replicas
+		if _, err := m.agreeDeferred(ctx, key, d); err != nil {
 			m.deps.Log.Debug("a change of a model cannot be replicated yet", "model", key, "why", err)
 			ok = false
-			continue
 		}
-		m.changeDeferred(func(all map[string]deferredChange) {
-			if all[key].Place.Digest == d.Place.Digest { // the same pointer; a newer change has another
-				delete(all, key)
-			}
-		})
 	}
 	return ok
 }
 
-// awaitsOriginal reports whether a pull must not yet replace the replicas of a model that a user created. See othersMade.
-func (m *Models) awaitsOriginal(d deferredChange) bool {
-	if d.Deletes || d.Place.Made {
-		return false
-	}
-	waits, err := m.othersMade(Request{Name: d.Place.Model, Here: true}, *d.Place.Digest)
-	held, _ := m.heldHere(cluster.CanonicalModel(d.Place.Model))
-	return (waits || err != nil) && held.Digest == *d.Place.Digest
-}
-
-// agreeDeferred commits a deferred change, unless a later one has overruled it. After an error the node must try again.
-func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange) error {
-	result := *d.Place.Digest
+// agreeDeferred commits a deferred change, unless it is outdated, and forgets it. After an error the node must try again.
+func (m *Models) agreeDeferred(ctx context.Context, key string, d deferredChange) (placed cluster.Placed, err error) {
 	if d.Deletes {
-		result = ""
+		err = m.agreeDeferredDeletion(ctx, key, d)
+	} else {
+		placed, err = m.agreeDeferredModel(ctx, key, d)
 	}
-	if held, _ := m.heldHere(key); held.Digest != result {
-		return nil // the model was changed on this node again
+	if err != nil {
+		return placed, err
 	}
-	m.heldByNow(ctx, key) // the View must have the other nodes' replicas
-	w, known := m.deps.State().Models[key]
-	last := m.exchangeLastDesired(ctx, lastDesired{Name: key})
-	switch {
-	case known && (m.isOverruled(d, w) || last.overrules(d)):
-		m.deps.Log.Info("a change of a model stays on this node, because the model was changed later through another node", "model", key)
-		return nil
-	case d.Deletes && (!known || m.sparesCreated(w, *d.Place.Digest)):
-		return nil
-	case d.Deletes && w.Version != d.Place.Seen && m.sparesCreated(w, d.Removed): // the user has never seen that model
-		return nil
-	case d.Deletes:
-		return m.deps.Apply(ctx, cluster.Command{At: d.At, Forget: &cluster.Forget{Model: d.Place.Model, Seen: w.Version}})
-	}
-	request := d.PlaceRequest
-	request.Place.Seen = w.Version
-	if request.Place.Made {
-		return m.placeMade(ctx, request)
-	}
-	request.Place.Replicas = m.replicasIfNew(key)
-	_, err := m.deps.Place(ctx, request)
-	return err
+
+	m.changeDeferred(func(all map[string]deferredChange) {
+		if all[key].Place.Digest == d.Place.Digest { // the same pointer; a newer change has another
+			delete(all, key)
+		}
+	})
+	return placed, nil
 }
 
-// isOverruled reports whether the agreed state of a model comes from a later change than the deferred one.
-//
-// The State has no time for a pull or a create. That is when a user last added the agreed version to a node or, if no user has a
-// replica, when the cluster made its first one.
-func (m *Models) isOverruled(d deferredChange, w cluster.Desired) bool {
-	changed := w.Version != d.Place.Seen
+const whyOutdated = "a change of a model stays on this node, because the model was also changed through another node"
+
+func (m *Models) agreeDeferredModel(ctx context.Context, key string, d deferredChange) (cluster.Placed, error) {
+	digest := *d.Place.Digest
+	if held, _ := m.heldHere(key); held.Digest != digest {
+		return cluster.Placed{}, nil // the model was changed on this node again
+	}
+
+	state := m.deps.State()
+	w, desired := state.DesiredModel(key)
 	switch {
-	case d.At.IsZero():
-		return changed
-	case w.Deleted != nil:
-		return changed && !w.Deleted.Before(d.At)
+	case desired && w.Digest == digest:
+		d.Place.Made = d.Place.Made && w.Made // a pulled model stays one if it is copied away and back
+		m.adopt(ctx, key, d)
+		return cluster.Placed{}, nil
+	case state.Models[key].Version != d.Place.Seen:
+		m.deps.Log.Info(whyOutdated, "model", key)
+		return cluster.Placed{}, nil
+	case d.Place.Made && !desired && m.othersHave(key, digest, m.deps.Self):
+		m.deps.Log.Info("a created model is not replicated, because other nodes have a different model with that name", "model", key)
+		return cluster.Placed{}, nil
 	}
-	var byUsers, byCluster []time.Time
-	for _, r := range m.deps.View().Replicas(w.Name) {
-		switch {
-		case r.Model.Of() != w.Digest:
-		case r.Model.AddedByUser():
-			byUsers = append(byUsers, r.Model.ModifiedAt)
-		default:
-			byCluster = append(byCluster, r.Model.ModifiedAt)
-		}
+
+	request := d.PlaceRequest
+	request.Deferred = true
+	request.Update = desired
+	request.Place.Replicas = m.replicasIfNew(key)
+	placed, err := m.placeSoon(ctx, request)
+	if err == nil {
+		m.adopt(ctx, key, d)
 	}
-	isLater := func(at time.Time) bool { return !at.Before(d.At) }
-	if len(byUsers) > 0 {
-		return slices.ContainsFunc(byUsers, isLater)
+	return placed, err
+}
+
+func (m *Models) agreeDeferredDeletion(ctx context.Context, key string, d deferredChange) error {
+	w, desired := m.deps.State().DesiredModel(key)
+	_, isBack := m.heldHere(key)
+	if !desired || isBack || sparesCreated(w, *d.Place.Digest) {
+		return nil
 	}
-	return changed && !slices.ContainsFunc(byCluster, d.At.After)
+
+	meant := cluster.Desired{Replaces: d.Place.Replaces}
+	isAskedAnew := func(r cluster.Replica) bool { return r.Model.Asked && !meant.HasConsent(r.Node.ID, r.Model) }
+	if w.Version != d.Place.Seen || slices.ContainsFunc(m.deps.View().Replicas(key), isAskedAnew) {
+		m.deps.Log.Info(whyOutdated, "model", key)
+		return nil
+	}
+	return m.apply(ctx, cluster.Command{Forget: &cluster.Forget{Model: d.Place.Model, Seen: w.Version}})
 }
 
 // replicasIfNew returns the configured number of replicas, or nil for a model whose number is set already.

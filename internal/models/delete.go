@@ -14,25 +14,25 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
-// Delete deletes a model at the request of a user of this node: this node's replica, whoever added it, and the replicas that the
-// cluster made. Nodes that are offline delete theirs when they come back. Without a quorum, the deletion of a model that is here is
-// deferred, and any other is refused. Replicas that users added on other nodes stay: kept has the names of these nodes.
+// Delete deletes a model at the request of a user of this node: this node's replica, and all that came through the cluster. Nodes that
+// are offline delete theirs when they come back. Without a quorum, a model that this node lacks is not deleted. Other machines'
+// own models stay: kept has the names of these nodes.
 //
-// The error is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if only other users have it.
+// The error is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if it is only other machines' own.
 func (m *Models) Delete(ctx context.Context, name string) (kept []string, err error) {
 	key := cluster.CanonicalModel(name)
 	hasQuorum := m.catchUp(ctx)
 	view := m.deps.View()
 	w, desired := m.deps.State().DesiredModel(key)
-	if !desired { // but the user may have made it through this node
-		w = cluster.Desired{Digest: m.owners.Made(key)}
-	}
-	own := "" // the digest of this node's replica, if a user added it
-	if held, _ := view.SelfNode().Model(key); !held.Placed {
+
+	own := "" // the digest of this node's replica, if it is the machine's own
+	if held, _ := view.SelfNode().Model(key); held.AddedByUser() {
 		own = held.Digest
 	}
-	onlyHere := m.sparesCreated(w, own)
-	here, placed := false, false
+	onlyHere := desired && sparesCreated(w, own)
+
+	here := false
+	var taken []cluster.Replica // on other nodes
 	stays := map[cluster.NodeID]bool{}
 	for _, r := range view.Replicas(key) {
 		switch {
@@ -41,56 +41,67 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 		case r.Node.ID == m.deps.Self:
 			here = true
 		case !onlyHere && w.Takes(r.Model):
-			placed = true
+			taken = append(taken, r)
 		default:
 			stays[r.Node.ID] = true
 			kept = append(kept, r.Node.Name)
 		}
 	}
+
+	isManaged := desired || len(taken) > 0
 	switch {
-	case here && !hasQuorum:
-		return kept, m.deferDeletion(ctx, name, own)
 	case onlyHere:
 		return kept, m.discard(ctx, name)
-	case !here && !placed && len(kept) > 0:
+	case here && !hasQuorum:
+		return kept, m.deferDeletion(ctx, name, own, taken)
+	case !here && len(taken) == 0 && len(kept) > 0:
 		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
-			"model '%s' exists only on %s, where a user added it: delete it there, or with ollamamax rm --everywhere",
+			"model '%s' exists only on %s, and did not come through the cluster: delete it there, or with ollamamax rm --everywhere",
 			name, strings.Join(kept, ", ")))
-	case !here && !placed && !desired:
+	case !here && !isManaged:
 		return nil, cluster.Explained(cluster.ErrUnknownModel, "no node has "+name)
-	case placed || desired:
+	case isManaged:
 		err := m.agreeDeleted(ctx, name, w.Digest)
 		if here && isUnagreed(err) {
-			return kept, m.deferDeletion(ctx, name, own)
+			return kept, m.deferDeletion(ctx, name, own, taken)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	isSkipped := func(n *cluster.Node) bool { return n.Condition == cluster.Dead || stays[n.ID] }
 	return kept, m.deleteOn(ctx, name, slices.DeleteFunc(slices.Clone(view.Nodes), isSkipped))
 }
 
-// sparesCreated reports whether the cluster's replicas must stay when a user deletes their own replica, whose digest is own. They must stay
-// if they are the last replicas of a different model, which somebody created and no registry has.
-func (m *Models) sparesCreated(w cluster.Desired, own string) bool {
-	if own == "" || own == w.Digest || !w.Made {
-		return false
-	}
-	survives := func(r cluster.Replica) bool { return r.Model.Digest == w.Digest && !w.Takes(r.Model) }
-	return !slices.ContainsFunc(m.deps.View().Replicas(w.Name), survives)
+// sparesCreated reports whether the cluster's replicas must stay when a user deletes a machine's own replica, whose digest is own. They
+// must stay if they are a different model, which somebody created and no registry has.
+func sparesCreated(w cluster.Desired, own string) bool {
+	return w.Made && own != "" && own != w.Digest
 }
 
-// deferDeletion deletes this node's replica now, and the cluster's when there is a quorum.
-func (m *Models) deferDeletion(ctx context.Context, name, own string) error {
-	removed, _ := m.heldHere(cluster.CanonicalModel(name))
+// deferDeletion deletes this node's replica now, and the others that can be reached. The rest follow when there is a quorum.
+func (m *Models) deferDeletion(ctx context.Context, name, own string, others []cluster.Replica) error {
 	if err := m.discardAs(ctx, name, cluster.ByOwner); err != nil { // the leader does not copy such a replica back
 		return err
 	}
 	m.deps.Log.Info("the model was deleted on this node, and its replicas will be when the cluster has a quorum again", "model", name)
-	seen := m.deps.State().Models[cluster.CanonicalModel(name)].Version
-	request := cluster.PlaceRequest{Place: cluster.Place{Model: name, Digest: &own, Seen: seen}}
-	m.deferChange(deferredChange{PlaceRequest: request, Deletes: true, Removed: removed.Digest, At: time.Now()})
+
+	place := cluster.Place{Model: name, Digest: &own, Seen: m.deps.State().Models[cluster.CanonicalModel(name)].Version}
+	for _, r := range others {
+		place.Replaces = append(place.Replaces, cluster.ConsentTo(r.Node.ID, r.Model))
+	}
+	m.deferChange(deferredChange{PlaceRequest: cluster.PlaceRequest{Place: place}, Deletes: true})
+
+	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
+	defer cancel()
+	var deleting sync.WaitGroup
+	for _, r := range others {
+		if r.Node.Condition == cluster.Alive {
+			deleting.Go(func() { _ = m.discardOn(ctx, r.Node.ID, discarding{Name: name, Digest: r.Model.Of()}) }) // else it follows later
+		}
+	}
+	deleting.Wait()
 	return nil
 }
 

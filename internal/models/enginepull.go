@@ -10,22 +10,19 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
-	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/models/stock"
-	"github.com/ollamamax/ollamamax/internal/models/supply"
 	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
-// The fallback for a pull is to let the engine pull by itself. The engine has what this node lacks: the key for private models, the proxy
-// settings of its environment, and the knowledge of what it can run. Such a pull needs no spool. It runs as a job without a digest, so
-// operators see it among the transfers and can cancel it.
+// An engine that pulls by itself has what this node lacks: the key for private models, the proxy settings of its environment, and the
+// knowledge of what it can run. Such a pull needs no spool. It runs as a job without a digest, so operators see it among the transfers
+// and can cancel it.
 
 // ownPull is what a job needs to let the engine pull.
 type ownPull struct {
 	install.Own
-	here bool // the replica will count as added by a user
+	here bool // a user has asked for it, so it may replace the machine's own model
 }
 
 // ownPull returns how the engine would pull the model, or why it cannot.
@@ -37,10 +34,7 @@ func (p *pull) ownPull() (*ownPull, error) {
 	if !ok {
 		return nil, errors.New("this node's Ollama cannot pull from models.mirror: use a mirror URL without a path, or remove the setting")
 	}
-	if _, err := p.m.othersMade(p.req, ""); err != nil {
-		return nil, errors.New("this node's Ollama was not tried, because it could replace a model that a user created")
-	}
-	own := &ownPull{Own: install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineWaits}, here: p.claims}
+	own := &ownPull{Own: install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineWaits}, here: p.req.OpenPlacement}
 	if p.held() != "" {
 		own.Patience = engineWaitsIfHeld
 	}
@@ -63,8 +57,8 @@ func (m *Models) whereToPull() string {
 	return "pull it on " + strings.Join(names, " or ")
 }
 
-// byEngine lets this node's Ollama pull the model, and tells the user why. final means that nothing else should be tried after an error,
-// because the engine got the manifest or somebody ended the pull.
+// byEngine lets this node's Ollama pull the model. If another way has failed, it tells the user why. final means that the engine got the
+// manifest, or that somebody ended the pull.
 func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) {
 	own, err := p.ownPull()
 	if err != nil {
@@ -81,13 +75,14 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 		who += ", through models.mirror"
 	}
 	notice := status(plaintext.Line(fmt.Sprintf("trying with %s: %v", who, why)))
-	told := !errors.Is(why, upstream.ErrNoModel) // usually a mistyped name: report it only if the engine finds the model
-	if told {
+	isMistyped := errors.Is(why, upstream.ErrNoModel) // that is reported only if the engine finds the model
+	told := !isMistyped
+	if told && why != nil {
 		if err := p.say(notice); err != nil {
 			return true, err
 		}
 	}
-	req := FetchRequest{Name: p.name.String(), Version: p.m.deps.State().Version}
+	req := FetchRequest{Name: p.name.String(), Version: p.m.deps.State().Version, isUsers: true}
 	if own.here {
 		req.Version = math.MaxUint64 // what others delete does not end a user's own pull
 	}
@@ -102,10 +97,15 @@ func (p *pull) byEngine(ctx context.Context, why error) (final bool, err error) 
 		p.begun()
 		return p.say(record)
 	})
-	if err != nil {
-		return final || ctx.Err() != nil || errors.Is(err, cluster.ErrChanged), fmt.Errorf("%s: %w", who, err)
+	if err == nil {
+		return true, nil
 	}
-	return true, nil
+
+	final = final || isStopped(ctx, err)
+	if said, byEngine := errors.AsType[*install.EngineError](err); byEngine && why == nil {
+		return final, errors.New(plaintext.Line(said.Text)) // as Ollama alone would say it
+	}
+	return final, fmt.Errorf("%s: %w", who, err)
 }
 
 // anybodyHasFiles reports whether a node holds a model under the name that is no cloud model. Only cloud models have no layers.
@@ -122,7 +122,7 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 	m.mu.Unlock()
 	if held, there := m.heldHere(j.name); there && !j.own.here {
 		if c, placed := m.owners.ReplicaOf(held); !placed || c.Made {
-			return errors.New("it was not tried, because a user added its replica: to update that replica, run `ollama pull` on this node")
+			return errors.New("it was not tried, because it has its own model with that name: to update that, run `ollama pull` on this node")
 		}
 	}
 	if err := m.install.PullOwn(ctx, j.own.Own, j.progress.Say); err != nil {
@@ -135,14 +135,10 @@ func (m *Models) pullOwn(ctx context.Context, j *job) error {
 	for _, b := range model.Blobs {
 		m.dropHeld(b.Digest) // left over from the cluster's own attempt
 	}
-	var err error
-	if j.own.here || !there {
-		err = m.owners.Set(j.name, nil)
-	} else {
-		err = m.owners.Placed(held, j.request.Version, false) // the operator may want it only on other machines
-	}
-	if err != nil {
-		m.deps.Log.Warn("cannot record who manages a pulled model; it stays until a user deletes it", "model", j.name, "err", err)
+	if there && !j.own.here { // the operator may want it only on other machines
+		previous, _ := m.owners.Get(j.name)
+		held.Asked = previous.Asked
+		m.warnUnrecorded(j.name, m.owners.Placed(held, j.request.Version))
 	}
 	m.tell()
 	m.deps.Refresh(ctx)
@@ -165,44 +161,4 @@ func (m *Models) awaitOwnPull(ctx context.Context, j *job) (arrived bool, err er
 	}
 	held, _ := m.heldHere(j.name)
 	return own.err == nil && held.Digest == j.digest, nil
-}
-
-// shareOwn has the cluster replicate what the engine has pulled. A user who asked for the model on this node already has it, so for them a
-// failure is only a warning.
-func (p *pull) shareOwn(ctx context.Context) error {
-	m := p.m
-	held, there := m.heldHere(p.key)
-	model, known := m.stock.Model(held.Digest)
-	err := errors.New("its files cannot be read from this node's Ollama: run `ollamamax doctor`")
-	if there && known {
-		w, _ := m.deps.State().DesiredModel(p.key)
-		if leader := m.deps.View().Leader; leader != "" && leader != m.deps.Self && w.Digest != held.Digest {
-			sleep(ctx, supply.UntilTold) // the leader must count this replica
-		}
-		err = p.share(ctx, model).err
-	}
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case !p.req.Here:
-		return fmt.Errorf("%s is on this node, but could not be placed as requested: %w", p.name, err)
-	}
-	return p.warn(fmt.Sprintf("%s is on this node, but cannot be replicated: %v", p.name, err))
-}
-
-// engineHasRoom returns false only if the disk of the engine's models is known, and too small for a model.
-func (m *Models) engineHasRoom(ctx context.Context, model stock.Model) bool {
-	dir := m.EngineFolder()
-	if dir == "" {
-		return true
-	}
-	var size int64
-	for _, digest := range m.stock.Missing(model.Manifest) {
-		b, _ := model.Blob(digest)
-		size = plus(size, b.Size-blob.Folder(dir).OnDisk(digest))
-	}
-	var full *blob.NoRoomError
-	return size == 0 || !errors.As(blob.CheckRoom(ctx, dir, size, m.config.Load().DiskReserveBytes), &full)
 }

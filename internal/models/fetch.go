@@ -13,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
@@ -40,6 +41,8 @@ type FetchRequest struct {
 	// Version is the State's version at which the model was desired; 0 means the current one. A model that was deleted
 	// since then is not fetched.
 	Version uint64 `json:"version,omitempty"`
+
+	isUsers bool // a user of this node asks, and not the cluster
 }
 
 // target is a model under a name in this node's engine.
@@ -67,9 +70,7 @@ type job struct {
 	manifest  *manifest.Manifest // nil: not here yet
 	missing   []string           // blobs that the engine did not have
 	supplies  []*supply.Supply
-	// staysManaged is set when a confirmed update replaces a model that was created here through another node. Nobody asked for the model
-	// on this node, so the cluster manages the new version. Otherwise the new version belongs to the user who added the old one.
-	staysManaged bool
+	isPlanned bool // the cluster has asked for it, so it may outlive its callers
 }
 
 // Fetch installs a model in the local engine under a name, and returns when it is there. Concurrent fetches of the same model share one
@@ -127,12 +128,13 @@ func (m *Models) join(of target, req FetchRequest, own *ownPull) (j *job, joined
 		if joined {
 			j.users++
 			j.version = max(j.version, req.Version)
+			j.isPlanned = j.isPlanned || !req.isUsers
 		}
 		return j, joined, nil
 	}
 	m.numbered++
 	j = &job{target: of, id: fmt.Sprintf("%.8s-%d", cmp.Or(of.digest, "pull"), m.numbered), request: req, own: own,
-		users: 1, version: req.Version, since: time.Now(), progress: progress.New(), done: make(chan struct{})}
+		users: 1, version: req.Version, isPlanned: !req.isUsers, since: time.Now(), progress: progress.New(), done: make(chan struct{})}
 	cancel, running := m.life.Go(func(ctx context.Context) { m.run(ctx, j) })
 	if !running {
 		return nil, false, peercall.ErrStopping
@@ -213,8 +215,8 @@ func (m *Models) leave(j *job) {
 	j.users--
 	switch {
 	case j.users > 0:
-	case j.own != nil:
-		j.stop(supply.ErrUndesired) // as with Ollama alone; it keeps the parts that it has
+	case !j.isPlanned:
+		j.stop(supply.ErrUndesired) // as with Ollama alone, the next pull continues it
 	default:
 		time.AfterFunc(linger, func() { m.cancelUndesired(j) })
 	}
@@ -314,12 +316,8 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 	}
 	if held, there := m.heldHere(j.name); there && held.Digest != j.digest { // fail before any blob is downloaded in vain
 		if m.hasConsent(ctx, j, held) {
-			m.claim(j.request.Name, j.digest)
+			m.owners.Claim(j.request.Name, j.digest, owner.Asked)
 			defer m.owners.Unclaim(j.request.Name, j.digest)
-			_, isManaged := m.owners.ReplicaOf(held)
-			m.mu.Lock()
-			j.staysManaged = isManaged
-			m.mu.Unlock()
 		}
 		if err := m.mayReplace(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,6 +35,8 @@ type follower struct {
 	*Models
 	// onlyWatches: nobody waits for the model, so the leader alone decides whether this node goes on fetching it.
 	onlyWatches bool
+	// firstIsEnough: the wait ends when one node has the model, and the others get it in the background.
+	firstIsEnough bool
 }
 
 // follow merges the progress of the nodes that fetch a model into that of one pull, and returns the final choice of nodes.
@@ -93,6 +96,8 @@ func (m follower) await(
 // awaitNodes waits until the chosen nodes have fetched the model.
 func (m follower) awaitNodes(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, said *progress.Progress) *failure {
 	fetch := FetchRequest{Name: request.Place.Model, Digest: *request.Place.Digest, From: request.Manifest, Version: placed.Version}
+	ctx, stopWaiting := context.WithCancel(ctx)
+	defer stopWaiting()
 	merged := newMerged(said)
 	errs := make([]error, len(placed.Nodes))
 	var running sync.WaitGroup
@@ -108,10 +113,16 @@ func (m follower) awaitNodes(ctx context.Context, request cluster.PlaceRequest, 
 			}
 			if errs[i] != nil {
 				merged.forget(id)
+			} else if m.firstIsEnough {
+				stopWaiting()
 			}
 		})
 	}
 	running.Wait()
+	if m.firstIsEnough && slices.Contains(errs, nil) {
+		return nil
+	}
+
 	failed, failedHere := &failure{model: fetch.Name}, false
 	for i, err := range errs {
 		if id := placed.Nodes[i]; err != nil {

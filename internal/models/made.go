@@ -2,110 +2,80 @@ package models
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// Made is called when a user has created or copied a model through this node. The cluster's replicas of that name follow, now or when
-// there is a quorum. Made returns before they are there.
-func (m *Models) Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error {
-	request := cluster.PlaceRequest{Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: size, Manifest: on}
-	err := m.owners.SetMade(cluster.CanonicalModel(name), digest)
-	switch {
-	case on == m.deps.Self:
-		m.shareMade(ctx, request)
-	case m.catchUp(ctx): // a node of 0.5.0 or older has not shared it in MadeForPeer
-		err = errors.Join(err, m.placeMade(ctx, request))
-	}
+// MadeHere is called when a user has created or copied a model on this node. before is what the node had under that name, and isAsked
+// is false for a client of another node. The cluster's replicas follow in the background.
+func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isAsked bool) error {
+	m.stock.Look(ctx) // so that other nodes find the model
+	m.tell()
+
+	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Adopts: true, IsAsked: isAsked}
+	_, err := m.announce(ctx, change, before, func() bool { return false })
 	return err
 }
 
-// MadeForPeer is called when a client of another node has created a model here. No user of this machine added it, and its creator may
-// delete it. This node shares it with the cluster, because a deferred change must be kept on the node that has the model.
-func (m *Models) MadeForPeer(ctx context.Context, name, digest string) {
-	held, there := m.heldHere(cluster.CanonicalModel(name))
-	if !there || held.Digest != digest || held.ModifiedAt.IsZero() {
-		return
+// MadeOn is called when a user of this node has created or copied a model on another node. That node tells the cluster itself, unless
+// it runs 0.5.0 or older.
+func (m *Models) MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error {
+	if !m.catchUp(ctx) {
+		return nil
 	}
-	if err := m.owners.Placed(held, m.deps.State().Version, true); err != nil {
-		m.deps.Log.Warn("cannot record that a model was created here through another node; it stays until a user deletes it",
-			"model", name, "err", err)
-	}
-	m.shareMade(ctx, cluster.PlaceRequest{
-		Place: cluster.Place{Model: name, Digest: &digest, Made: true}, Size: held.Size, Manifest: m.deps.Self,
-	})
-}
 
-// shareMade has the cluster agree on a model that was made on this node, or defers that.
-func (m *Models) shareMade(ctx context.Context, request cluster.PlaceRequest) {
-	key := cluster.CanonicalModel(request.Place.Model)
-	m.stock.Look(ctx) // so that other nodes find the model
-	m.tell()
-	m.deps.Refresh(ctx)
-	if m.catchUp(ctx) && m.placeMade(ctx, request) == nil {
-		m.dropDeferred(key)
-		return
-	}
-	request.Place.Seen = m.deps.State().Models[key].Version
-	request.Deferred = true
-	m.deferPlaceRequest(request)
-}
-
-// placeMade has the cluster agree on a created model. It does not begin to manage a name that users use for other models.
-func (m *Models) placeMade(ctx context.Context, request cluster.PlaceRequest) error {
-	key, digest := cluster.CanonicalModel(request.Place.Model), *request.Place.Digest
+	key := cluster.CanonicalModel(made.Name)
 	w, desired := m.deps.State().DesiredModel(key)
-	if !desired && m.othersHave(key, digest, request.Manifest) {
-		m.deps.Log.Info("a newly created model is not replicated, because other nodes have a different model with that name",
-			"model", key, "node", m.nameOf(request.Manifest))
+	isAgreed := desired && w.Digest == made.Digest
+	if isAgreed || (!desired && m.othersHave(key, made.Digest, id)) {
 		return nil
 	}
+
+	request := requestForMade(made, id)
 	request.Place.Replicas = m.replicasIfNew(key)
-	request.Place.Made = !desired || w.Made || w.Digest != digest // a pulled model stays one if it is copied away and back
-	if _, err := m.placeSoon(ctx, request); err != nil {
-		return err
-	}
-	c, there := m.owners.Get(key)
-	if !there || !c.Made || c.Digest != digest {
-		return nil
-	}
-	c.Agreed = true
-	c.Version = m.deps.State().Version
-	return m.owners.Set(key, &c)
+	_, err := m.placeSoon(ctx, request)
+	return err
 }
 
-// othersHave reports whether users have another model of that name on other nodes than the named one.
+func requestForMade(made cluster.Model, on cluster.NodeID) cluster.PlaceRequest {
+	return cluster.PlaceRequest{Place: cluster.Place{Model: made.Name, Digest: &made.Digest, Made: true}, Size: made.Size, Manifest: on}
+}
+
+// othersHave reports whether other machines than the named one have their own, different model of that name.
 func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
 	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
 		return r.Node.ID != than && !r.Model.Placed && r.Model.Of() != digest
 	})
 }
 
-// releaseRecreated gives the cluster each replica that was created here through another node, once a user has created that model again.
-// The user did not choose the node, so the result must be the same as if the second create had run here too.
-func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
+// settleSuperseded looks at each model that was created here, once a user has created another one of that name through another node.
+// If its creator worked at this machine, it becomes the machine's own. Otherwise its creator did not choose the node, so it follows
+// as if the second create had run here too.
+func (m *Models) settleSuperseded(ctx context.Context, state *cluster.State) {
 	for key, c := range m.owners.All() {
 		w, desired := state.DesiredModel(key)
 		isRecreated := desired && w.Made && w.Digest != c.Digest && w.Version > c.Version
 		if !c.Made || !c.Agreed || !isRecreated {
 			continue
 		}
-		if err := m.owners.Release(key, c.Digest); err != nil {
-			m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it",
-				"model", key, "err", err)
+
+		if err := m.owners.Supersede(key, c.Digest); err != nil {
+			m.deps.Log.Warn("cannot record whose a replica is; it stays until a user deletes it", "model", key, "err", err)
 		}
 		m.deps.Refresh(ctx)
 	}
 }
 
-// FetchBase copies a model from other nodes to this one, so that a user can create a model from it here. The replica is that user's.
+// FetchBase copies a model from other nodes to this one, so that a user can create a model from it here. It stays, like the base
+// model that Ollama alone would pull.
 func (m *Models) FetchBase(ctx context.Context, base cluster.Replica) error {
-	name, digest := base.Model.Name, base.Model.Digest
-	m.claim(name, digest)
-	defer m.owners.Unclaim(name, digest)
-	err := m.Fetch(ctx, FetchRequest{Name: name, Digest: digest, From: base.Node.ID}, nil)
+	request := FetchRequest{Name: base.Model.Name, Digest: base.Model.Digest, From: base.Node.ID, isUsers: true}
+	m.owners.Claim(request.Name, request.Digest, owner.Asked)
+	defer m.owners.Unclaim(request.Name, request.Digest)
+
+	err := m.Fetch(ctx, request, nil)
 	m.deps.Refresh(ctx)
 	return err
 }

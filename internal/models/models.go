@@ -1,15 +1,15 @@
 // Package models pulls, replicates, repairs and deletes the cluster's models.
 //
-// A user pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go,
-// place.go). That node has the leader commit the desired state, and the leader tells the chosen nodes to fetch the
-// model (package plan). On each of them, this package gets the manifest from a member, has package supply bring the
-// blobs into the spool, and has the engine pull the model from the node's internal registry (fetch.go, package install,
-// way.go). A llama-server that the node runs gets the weights as a file instead (files.go).
+// A user pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go, place.go). Ollama's
+// own commands change that node first (here.go, made.go, deferred.go). The node has the leader commit the desired state, and the
+// leader tells the chosen nodes to fetch the model (package plan). On each of them, this package gets the manifest from a member,
+// has package supply bring the blobs into the spool, and has the engine pull the model from the node's internal registry (fetch.go,
+// package install, way.go). A llama-server that the node runs gets the weights as a file instead (files.go).
 //
 // A node publishes what its engine holds, and serves it to the other nodes (tell.go, peers.go). The blobs are verified from time to time. A
 // model with a corrupted blob is taken out of service if another node has an intact replica, and is reinstalled (repair.go).
 //
-// Package plan/placement decides where a model goes. Package owner records whether a replica belongs to the cluster or to a user.
+// Package plan/placement decides where a model goes. Package owner records which replicas came through the cluster.
 //
 // Start reading at Models.Pull, then Models.Fetch.
 package models
@@ -75,7 +75,8 @@ type Config struct {
 	// DownloadBandwidth limits downloads from registries, in bytes per second for the whole cluster. A change also applies
 	// to downloads that are running. Default 0: no limit.
 	DownloadBandwidth int64 `yaml:"download_bandwidth"`
-	// DiskReserveBytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB.
+	// DiskReserveBytes is the disk space that the cluster keeps free. It refuses a replica that would need it. Only `ollama pull`
+	// may use it, on the entry node. Default 1 GiB.
 	DiskReserveBytes int64 `yaml:"disk_reserve_bytes"`
 	// CheckRate is how many bytes per second of the engine's model files are read to detect corruption. While the engine
 	// is serving requests, a quarter of it is used. 0 turns the checks off. Default 20 MB/s.
@@ -212,7 +213,7 @@ type Models struct {
 	deps     Deps
 	life     lifetime
 	stock    *stock.Stock     // what the engine holds
-	owners   *owner.Owners    // whether the cluster or a user owns each replica
+	owners   *owner.Owners    // which replicas came through the cluster
 	supplier *supply.Supplier // blobs on their way into the spool
 	spool    *blob.Spool
 	checker  *check.Checker
@@ -227,9 +228,8 @@ type Models struct {
 	failedUpdates sync.Map // the last *failedUpdate of each model, by canonical name
 	failedPulls   sync.Map // the last *failedPull of each model, by canonical name
 
-	undos       *undos
-	lastDesired *lastDesiredTimes
-	inventory   inventory // its lock comes before mu
+	undos     *undos
+	inventory inventory // its lock comes before mu
 
 	nudge     chan struct{}           // triggers a scan of the engine's models
 	untold    chan struct{}           // see tellSoon
@@ -297,7 +297,6 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 		return nil, err
 	}
 	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
-	m.lastDesired = openLastDesired(deps.Log, filepath.Join(dir, lastDesiredFile), deps.State)
 	m.loadDeferred()
 	m.loadInventory()
 	if m.spool, err = blob.OpenSpool(filepath.Join(dir, blobsDir)); err != nil {

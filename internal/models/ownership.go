@@ -11,14 +11,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// This file keeps track of who owns each replica in the local engine. Package owner stores the records. There are three kinds:
+// There are two kinds of replica in the local engine, and package owner stores the records:
 //
-//   - A replica without a record belongs to a user, and the cluster neither removes nor replaces it.
-//   - A Placed replica was put here by the cluster, which manages it.
-//   - A Placed replica that is also Made was created here by a client of another node. It may be the only one, so it is protected
-//     like a user's.
+//   - One with a record came through the cluster. A pull, an update or a deletion through any node reaches it.
+//   - Every other one is the machine's own, and is touched only when a user names or confirms it.
 //
-// A claim says that a user has asked this node for a model, so that the replica belongs to that user when it arrives.
+// A claim says that a user has asked this node for a model, so that the model may replace the machine's own.
 
 // heldHere returns the model that the local Ollama has under a canonical name.
 func (m *Models) heldHere(key string) (cluster.Model, bool) {
@@ -29,14 +27,6 @@ func (m *Models) heldHere(key string) (cluster.Model, bool) {
 		}
 	}
 	return cluster.Model{}, false
-}
-
-// hasUsersReplica reports whether the local Ollama has a model under a canonical name that a user has added or created.
-func (m *Models) hasUsersReplica(key string) bool {
-	model, exists := m.heldHere(key)
-	record, placed := m.owners.ReplicaOf(model)
-	belongsToUser := !placed || record.Made
-	return exists && belongsToUser
 }
 
 // mayReplace is asked by the installer before another model takes the place of one that the engine has.
@@ -50,7 +40,7 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, newDigest stri
 	return m.owners.MayReplace(cluster.Model{Name: name.String(), Digest: old.Digest, ModifiedAt: old.Modified}, newDigest, version)
 }
 
-// hasConsent reports whether an operator has confirmed that a fetch replaces the model that a user added here.
+// hasConsent reports whether an operator has confirmed that a fetch replaces this machine's own model, or a created one.
 func (m *Models) hasConsent(ctx context.Context, j *job, existing cluster.Model) bool {
 	peercall.CatchUp(ctx, m.deps.State, j.request.Version)
 	w, desired := m.deps.State().DesiredModel(j.name)
@@ -58,34 +48,56 @@ func (m *Models) hasConsent(ctx context.Context, j *job, existing cluster.Model)
 }
 
 // noteNamed is called by the installer when it has given a name to a model, before anybody else can install something.
-// It records whether the new replica belongs to the cluster or to a user.
+// It records which kind of replica that is.
 func (m *Models) noteNamed(name manifest.Name, now install.Held) {
 	key := cluster.CanonicalModel(name.String())
 	m.mu.Lock()
 	j := m.jobs[target{key, now.Digest}]
 	version := uint64(0)
-	staysManaged := false
 	if j != nil {
 		version = j.version
-		staysManaged = j.staysManaged
 	}
 	m.mu.Unlock()
-	isClaimed := m.owners.EndClaim(key, now.Digest)
-	askedByUser := isClaimed && !staysManaged
-	fetchedByCluster := j != nil
+
+	claimed := m.owners.EndClaim(key, now.Digest)
 	isRecognizable := !now.Modified.IsZero() // without the time, nobody could tell later whether a user has replaced it
 	var err error
-	if askedByUser || !fetchedByCluster || !isRecognizable {
-		err = m.owners.Set(key, nil) // without a record, it belongs to a user
+	if claimed == owner.Own || j == nil || !isRecognizable {
+		err = m.owners.Set(key, nil)
 	} else {
 		previous, _ := m.owners.Get(key)
-		staysMade := previous.Made && previous.Digest == now.Digest // a repair installs the same model again
 		model := cluster.Model{Name: name.String(), Digest: now.Digest, ModifiedAt: now.Modified}
-		err = m.owners.Placed(model, version, staysMade)
+		model.Asked = claimed == owner.Asked || previous.Asked
+		model.Made = previous.Made && previous.Digest == now.Digest // a repair installs the same model again
+		err = m.owners.Placed(model, version)
 	}
+	m.warnUnrecorded(key, err)
+}
+
+// setOwn makes a replica the machine's own.
+func (m *Models) setOwn(ctx context.Context, key string) {
+	if _, hasRecord := m.owners.Get(key); hasRecord {
+		m.warnUnrecorded(key, m.owners.Set(key, nil))
+		m.deps.Refresh(ctx)
+	}
+}
+
+// adopt records that the replica of an agreed change came through the cluster.
+func (m *Models) adopt(ctx context.Context, key string, d deferredChange) {
+	held, _ := m.heldHere(key)
+	if !d.Adopts || held.Digest != *d.Place.Digest || held.ModifiedAt.IsZero() {
+		return
+	}
+
+	held.Asked = d.IsAsked
+	held.Made = d.Place.Made
+	m.warnUnrecorded(key, m.owners.Placed(held, m.deps.State().Version))
+	m.deps.Refresh(ctx)
+}
+
+func (m *Models) warnUnrecorded(key string, err error) {
 	if err != nil {
-		m.deps.Log.Warn("cannot record that a replica is managed by the cluster; it stays until a user deletes it",
-			"model", name, "err", err)
+		m.deps.Log.Warn("cannot record that a replica came through the cluster; it stays until a user deletes it", "model", key, "err", err)
 	}
 }
 
@@ -114,25 +126,22 @@ func (m *Models) EngineFolder() string {
 	return m.deps.ModelsDir
 }
 
-// Mark records in a model of the local Ollama whether the cluster manages the replica.
+// Mark records in a model of the local Ollama whether the replica came through the cluster.
 func (m *Models) Mark(model *cluster.Model) {
-	if record, placed := m.owners.ReplicaOf(*model); placed {
+	record, placed := m.owners.ReplicaOf(*model)
+	w := m.deps.State().Models[cluster.CanonicalModel(model.Name)]
+	outlivesDeletion := w.Deleted != nil && w.Version <= record.Version // the View would hide it otherwise
+	if placed && !outlivesDeletion {
 		model.Placed = true
+		model.Asked = record.Asked
 		model.Made = record.Made
 	}
 }
 
-// Disown marks all models as added by a user, as they were before this node joined the cluster.
+// Disown makes all models the machine's own, as they were before this node joined the cluster.
 func (m *Models) Disown() error {
 	m.mu.Lock()
 	m.deferred = map[string]deferredChange{}
 	m.mu.Unlock()
 	return errors.Join(m.owners.Disown(), Disown(m.deps.DataDir))
-}
-
-// claim records that a user has asked for a model on this node. The replica belongs to that user, at once if it is already here.
-func (m *Models) claim(name, digest string) {
-	if err := m.owners.Claim(name, digest); err != nil {
-		m.deps.Log.Warn("cannot record that a user added a model on this node", "model", name, "err", err)
-	}
 }

@@ -43,7 +43,6 @@ type removal struct {
 func (m *Models) RegisterPeers(mux *http.ServeMux) {
 	m.supplier.RegisterPeers(mux)
 	m.registerWithdrawals(mux)
-	mux.HandleFunc("POST "+lastDesiredPath, m.serveLastDesired)
 	mux.HandleFunc("POST "+discardPath, m.serveDiscard)
 	mux.HandleFunc("POST "+fetchPath, func(w http.ResponseWriter, r *http.Request) {
 		var req FetchRequest

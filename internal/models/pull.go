@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,10 +26,11 @@ type Request struct {
 	Replicas *cluster.Replicas
 	Nodes    *[]cluster.NodeID
 	Labels   *map[string]string
-	// Here: a user wants the model on this node, as with `ollama pull`, and leaves its placement in the cluster open.
+	// OpenPlacement: a user asks for the model, and has not said where it goes. It may replace this machine's own model, and comes to
+	// this node alone if the cluster cannot place it.
+	OpenPlacement bool
+	// Here: that user wants the model on this node, as with `ollama pull`, and waits for no other.
 	Here bool
-	// ByAlias: that user has named an alias of the model. So the replica here becomes a user's only if it is one already.
-	ByAlias bool
 	// Detach: Pull returns when the download has begun, and the rest goes on without the caller.
 	Detach bool
 	// Stopping reports whether this node is shutting down, so that a caller whom it disconnects does not count as
@@ -36,15 +38,16 @@ type Request struct {
 	Stopping func() bool
 }
 
-// Pull resolves a name to a model, has the cluster agree on it, and returns when the model is on the chosen nodes. to receives records in
-// the format of Ollama's pull; nil implies Request.Detach. Records with a warning, and the success after them, have the field "warning".
+// Pull resolves a name to a model, and returns when the model is where the request wants it. to receives records in the format of
+// Ollama's pull; nil implies Request.Detach. Records with a warning, and the success after them, have the field "warning".
 // The download stops when the last caller leaves; see withdraw.go.
 //
-// There are three ways, and each is tried if the one before has failed:
+// There are two ways:
 //
-//  1. This node asks the registry, and the cluster downloads the model once (share.go).
-//  2. This machine's Ollama pulls by itself, and the cluster replicates the result (enginepull.go).
-//  3. The name means what the cluster holds under it, with a warning (resolve.go).
+//   - The model comes to this node first, and the cluster replicates it afterwards (here.go). That is the way of Ollama's API.
+//   - The leader chooses the nodes, and they download the model once (share.go).
+//
+// If the registry answers neither this node nor its engine, the name means what the cluster holds under it (resolve.go).
 func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) error) error {
 	p, err := m.newPull(req, to)
 	if err != nil {
@@ -63,8 +66,10 @@ func (m *Models) newPull(req Request, to func(record []byte) error) (*pull, erro
 	}
 	name.Plain = name.Plain || req.Insecure
 	req.Detach = req.Detach || to == nil
+	req.OpenPlacement = req.OpenPlacement || req.Here
 	p := &pull{m: m, req: req, name: name, key: cluster.CanonicalModel(req.Name), to: to, begun: func() {}}
-	p.claims = req.Here && (!req.ByAlias || m.hasUsersReplica(p.key))
+	p.before, _ = m.heldHere(p.key)
+	m.Mark(&p.before)
 	return p, nil
 }
 
@@ -76,7 +81,9 @@ type pull struct {
 	key   string // the canonical name
 	begun func() // is called when a download has begun
 
-	claims bool // the replica on this node is to be a user's
+	before       cluster.Model // what this node had under the name when the pull began
+	servedDigest string        // see noteServedVersion
+	isHeldOnly   bool          // the registry has failed, so only the members have the model
 
 	running *runningPull
 	update  *update // nil unless this is a part of Models.Update
@@ -166,25 +173,24 @@ func (p *pull) isGone() bool {
 	return p.gone != nil
 }
 
-// fromAnywhere tries the three ways of Pull.
+// fromAnywhere does the work of Pull.
 func (p *pull) fromAnywhere(ctx context.Context) error {
 	if err := p.say(status("pulling manifest")); err != nil {
 		return err
 	}
+
 	model, err := p.resolve(ctx)
-	if err == nil {
-		p.requires = p.m.requiredOllama(ctx, p.name, model.Manifest)
-	}
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case err != nil:
 		err = p.withoutManifest(ctx, err)
-	case p.req.Here && p.variants != nil && (p.req.Runner != "" || !p.anybodyHolds(model.Model)):
-		err = p.variantByEngine(ctx, model)
 	default:
-		err = p.byCluster(ctx, model)
+		p.requires = p.m.requiredOllama(ctx, p.name, model.Manifest)
+		p.noteServedVersion(ctx, model.Model)
+		err = p.obtain(ctx, model)
 	}
+
 	if err == nil {
 		err = p.warnOfOldVariants()
 	}
@@ -197,29 +203,62 @@ func (p *pull) fromAnywhere(ctx context.Context) error {
 	return p.say(warning("success", strings.Join(p.warnings, "; ")))
 }
 
-// byCluster has the cluster download a model, and lets the engine pull by itself if that fails.
-func (p *pull) byCluster(ctx context.Context, model stock.Model) error {
+// obtain gets a model whose manifest is known, in one of the two ways.
+func (p *pull) obtain(ctx context.Context, model stock.Model) error {
+	if p.beginsHere(ctx, model) {
+		return p.hereFirst(ctx, model)
+	}
+	if err := p.checkLastReplica(model.Model); err != nil {
+		return err
+	}
+
 	a := p.share(ctx, model)
-	if a.err == nil {
+	switch {
+	case a.err == nil:
+		return p.warnIfElsewhere(ctx, model)
+	case p.mustStayHere(a.err) && p.canComeHere(ctx, model):
+		return p.hereFirst(ctx, model)
+	case p.mustStayHere(a.err), p.isHeldOnly, !p.engineMayHelp(ctx, a), !p.engineHasRoom(ctx, model):
+		return p.settle(ctx, a, a.err)
+	}
+
+	why := a.err
+	if a.refused {
+		if err := p.warn(a.err.Error()); err != nil {
+			return err
+		}
+		why = errors.New("it may be able to pull the model by itself") // the warning has given the cluster's reason
+	}
+	if _, err := p.byEngine(ctx, why); err != nil {
+		return p.settle(ctx, a, bothFailed(a.err, err))
+	}
+	return p.shareOwn(ctx)
+}
+
+// warnIfElsewhere tells a client of Ollama's API which nodes have got the model instead of this one.
+func (p *pull) warnIfElsewhere(ctx context.Context, model stock.Model) error {
+	view := p.m.deps.View()
+	if !p.req.Here || view.Holds(p.m.deps.Self, p.key, model.Model) {
 		return nil
 	}
-	err := a.err
-	if p.engineMayHelp(ctx, a) && p.m.engineHasRoom(ctx, model) {
-		var own error
-		why := a.err
-		if a.refused {
-			own = p.warn(a.err.Error())
-			why = errors.New("it may be able to pull the model by itself") // the warning has given the cluster's reason
+
+	var names []string
+	for _, r := range view.Replicas(p.key) {
+		if r.Is(model.Model) && r.Node.Condition != cluster.Dead {
+			names = append(names, r.Node.Name)
 		}
-		if own == nil {
-			_, own = p.byEngine(ctx, why)
-		}
-		if own == nil {
-			return p.shareOwn(ctx)
-		}
-		err = bothFailed(a.err, own)
 	}
-	return p.settle(ctx, a, err)
+
+	why := "this node has too little memory to run it"
+	switch _, isOllama := p.m.deps.EngineModels(); {
+	case !isOllama:
+		why = "this node has no running Ollama"
+	case p.tooOldHere() != nil:
+		why = "this node's Ollama is too old for it"
+	case !p.engineHasRoom(ctx, model):
+		why = "this node has too little disk space"
+	}
+	return p.warn(fmt.Sprintf("%s was pulled to %s, because %s", p.name, cmp.Or(strings.Join(names, ", "), "another node"), why))
 }
 
 // bothFailed returns the error of a pull that neither the cluster nor the engine could do. An engine that ran out of disk space only
@@ -244,9 +283,6 @@ func (p *pull) settle(ctx context.Context, a outcome, err error) error {
 	if !hasFailed || !failed.elsewhere || ctx.Err() != nil {
 		return err
 	}
-	if a.placeRequest.Deferred {
-		p.m.deferPlaceRequest(a.placeRequest)
-	}
 	return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))
 }
 
@@ -258,53 +294,39 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 		return false
 	case errors.Is(a.err, cluster.ErrTooLarge): // why the engine cannot try would only distract from the sizes
 		_, unable := p.ownPull()
-		return p.req.Here && unable == nil
+		return p.req.OpenPlacement && unable == nil
 	case a.refused: // an operator who chooses the nodes gets the leader's refusal
-		return p.req.Here
+		return p.req.OpenPlacement
 	case !errors.As(a.err, &failed), failed.stopped:
 		return false
 	case p.req.Detach && failed.lost > 0: // the fetches may go on without their leader
 		return false
-	case !p.req.Here && p.anybodyHolds(*a.placeRequest.Place.Digest): // the download was not the trouble
+	case !p.req.OpenPlacement && p.anybodyHolds(*a.placeRequest.Place.Digest): // the download was not the trouble
 		return false
 	}
 	return !a.agreed || p.m.isStillDesired(ctx, a)
 }
 
-// variantByEngine lets the engine choose among the variants, because only it knows what it can run. If the engine cannot reach the
-// registry, the cluster downloads the model.
-func (p *pull) variantByEngine(ctx context.Context, likely stock.Model) error {
-	if !p.m.engineHasRoom(ctx, likely) || p.tooOldHere() != nil {
-		return p.byCluster(ctx, likely)
-	}
-	final, err := p.byEngine(ctx, errors.New("the name has several variants"))
-	switch {
-	case err == nil:
-		return p.shareOwn(ctx)
-	case final:
-		return fmt.Errorf("pull %s: %w", p.name, err)
-	}
-	if a := p.share(ctx, likely); a.err != nil {
-		return p.settle(ctx, a, fmt.Errorf("%w; %v", a.err, err))
-	}
-	return nil
-}
-
 // withoutManifest pulls a model whose registry has not answered this node.
 func (p *pull) withoutManifest(ctx context.Context, why error) error {
-	final, err := p.byEngine(ctx, why)
+	final := false
+	err := p.checkLastReplica("")
+	if err == nil {
+		final, err = p.byEngine(ctx, why)
+	}
 	switch {
 	case err == nil:
 		return p.shareOwn(ctx)
 	case final:
 		return fmt.Errorf("pull %s: %w", p.name, err)
 	}
+
 	model, err := p.heldInstead(ctx, fmt.Errorf("%w; %v", why, err))
 	if err != nil {
 		return err
 	}
-	a := p.share(ctx, model)
-	return p.settle(ctx, a, a.err)
+	p.isHeldOnly = true
+	return p.obtain(ctx, model)
 }
 
 // anybodyHolds reports whether a living node has the model with this digest under the name.
@@ -321,7 +343,7 @@ func (p *pull) warnOfOldVariants() error {
 		return nil
 	}
 	own, _ := p.m.heldHere(p.key)
-	pulledMLX := (p.req.Here && own.MLX()) || p.req.Runner == manifest.MLX
+	pulledMLX := (p.req.OpenPlacement && own.MLX()) || p.req.Runner == manifest.MLX
 	var names []string
 	for _, r := range p.m.deps.View().Replicas(p.key) {
 		if r.Model.Digest != "" && r.Model.MLX() != pulledMLX && !p.variants.Has(r.Model.Digest) {
@@ -334,24 +356,32 @@ func (p *pull) warnOfOldVariants() error {
 	return p.warn(fmt.Sprintf("an older variant of %s is on %s: pull it there too", p.name, strings.Join(names, ", ")))
 }
 
-// warnOfOtherVersions names the nodes that go on serving another version, because a user added it.
+// warnOfOtherVersions names the nodes that go on serving another version, because it is their own or a user created it.
 func (p *pull) warnOfOtherVersions(model stock.Model) error {
 	w, _ := p.m.deps.State().DesiredModel(p.key)
+	created, meetsCreated := p.meetsCreated(model.Model)
 	isMLX := p.runnerOf(model) == manifest.MLX
+
 	var names []string
 	for _, r := range p.m.deps.View().Replicas(p.key) {
-		isPulledHere := p.req.Here && r.Node.ID == p.m.deps.Self
+		isPulledHere := p.req.OpenPlacement && r.Node.ID == p.m.deps.Self
 		isCurrent := r.Is(model.Model) || p.variants.Has(r.Model.Digest)
 		isComparable := r.Model.Digest != "" && r.Model.MLX() == isMLX
-		if isComparable && !isPulledHere && !isCurrent && !w.MayReplace(r.Node.ID, r.Model) {
+		stays := !w.MayReplace(r.Node.ID, r.Model) || (meetsCreated && r.Is(created.Digest))
+		if isComparable && stays && !isPulledHere && !isCurrent {
 			names = append(names, r.Node.Name)
 		}
 	}
 	if len(names) == 0 {
 		return nil
 	}
-	return p.warn(fmt.Sprintf("another version of %s stays on %s, because a user added it there: `ollamamax update %s` replaces it",
-		p.name, strings.Join(names, ", "), p.name))
+
+	why := "it did not come through the cluster"
+	if meetsCreated {
+		why = "a user created it"
+	}
+	return p.warn(fmt.Sprintf("another version of %s stays on %s, because %s: `ollamamax update %s` replaces it",
+		p.name, strings.Join(names, ", "), why, p.name))
 }
 
 // say passes a record on. After the first error it only repeats that error.

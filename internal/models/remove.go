@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// Remove deletes a replica that the cluster put on this node, because a user has deleted the model or there are enough replicas. It refuses
-// everything else: only RemoveReplica deletes what a user added on another node. If digest is "", any digest matches.
+// Remove deletes a replica that came through the cluster, because a user has deleted the model or there are enough replicas. It refuses
+// everything else: only RemoveReplica deletes another machine's own model. If digest is "", any digest matches.
 func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
 	deleted := m.deps.State().Models[key]
@@ -96,6 +96,9 @@ func (m *Models) mayRemove(key string, c owner.Replica) (others []cluster.Replic
 	}
 	if w.Deleted != nil {
 		return nil, nil
+	}
+	if c.Asked {
+		return nil, errors.New("a user asked for the model on this node, so it is kept until a user deletes it")
 	}
 	var own cluster.Model
 	if c.File == "" {

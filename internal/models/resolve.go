@@ -81,7 +81,7 @@ func (p *pull) runners() []string {
 		return []string{p.req.Runner}
 	}
 	self := p.m.deps.View().Node(p.m.deps.Self)
-	return manifest.Runners(p.req.Here && self != nil && self.OS == "darwin" && self.Arch == "arm64")
+	return manifest.Runners(p.req.OpenPlacement && self != nil && self.OS == "darwin" && self.Arch == "arm64")
 }
 
 // runnerOf returns the runner of a model; "" if it is unknown.

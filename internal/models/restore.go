@@ -12,6 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
 // deletedFile has the names that a repair has deleted, until they are back: a crash in between loses none.
@@ -114,7 +115,7 @@ func (m *Models) restore(ctx context.Context) error {
 		})
 		if !undesired {
 			if !d.Placed {
-				m.claim(d.Name, d.Digest)
+				m.owners.Claim(d.Name, d.Digest, owner.Own)
 			}
 			err := m.Fetch(ctx, d.FetchRequest, nil)
 			if err != nil && !errors.Is(err, errDeleted) { // cancelling the fetch does not give up the model

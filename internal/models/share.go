@@ -10,6 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
 
@@ -18,49 +19,38 @@ type outcome struct {
 	placeRequest cluster.PlaceRequest
 	placed       cluster.Placed
 	agreed       bool // placed.Version is that of the name's cluster.Desired
-	claimed      bool // the replica that comes to this node is a user's
 	refused      bool // the leader has found no place for the model
 	err          error
 }
 
-// share has the cluster agree on a model, and waits until it is on the chosen nodes.
+// share has the cluster agree on a model, and waits until it is on the chosen nodes. For a client of Ollama's API, the first is enough.
 func (p *pull) share(ctx context.Context, model stock.Model) outcome {
 	m := p.m
-	asked := time.Now()
+	isOutdatedHere := p.req.OpenPlacement && p.before.Digest != "" && p.before.Digest != model.Model
+	if p.req.Here || (isOutdatedHere && p.before.AddedByUser()) {
+		m.owners.Claim(p.req.Name, model.Model, owner.Asked)
+		defer m.owners.Unclaim(p.req.Name, model.Model)
+	}
+
 	before := m.deps.State().Models[p.key]
 	m.noteDigest(p.running, model.Model)
 	a := p.agree(ctx, model)
-	if a.agreed {
-		m.noteAgreed(p.key, model.Model, a.placed.Version, before)
+	if a.err != nil {
+		return a
 	}
-	if a.err == nil && !a.agreed { // the model would come to this node alone
-		a.err = p.tooOldHere()
-		if !a.claimed && before.Digest != model.Model { // the leader would undo a managed replica that it does not want
-			a.claimed = true
-			m.claim(p.req.Name, model.Model)
-		}
+	m.noteAgreed(p.key, model.Model, a.placed.Version, before)
+
+	if a.err = p.tellPlaced(a.placed); a.err != nil {
+		return a
 	}
-	if a.err == nil {
-		a.err = p.tellPlaced(a.placed)
+	p.begun()
+
+	// The name must not go on meaning the old model on the node where the user has pulled it.
+	if isOutdatedHere && p.tooOldHere() == nil && !slices.Contains(a.placed.Nodes, m.deps.Self) {
+		a.placed.Nodes = append(slices.Clone(a.placed.Nodes), m.deps.Self)
 	}
-	if a.err == nil {
-		p.begun()
-		own, here := m.heldHere(p.key)
-		isOutdated := here && own.Digest != model.Model && p.tooOldHere() == nil
-		if isOutdated && p.req.Here && !slices.Contains(a.placed.Nodes, m.deps.Self) {
-			a.placed.Nodes = append(slices.Clone(a.placed.Nodes), m.deps.Self) // else the name would still mean the old model here
-		}
-		a.placed, a.err = follower{m, p.req.Detach && a.agreed}.follow(ctx, a.placeRequest, a.placed, progress.New(), p.say)
-	}
-	if a.err == nil && a.agreed {
-		m.noteDesired(lastDesired{Name: p.key, Pulled: asked})
-	}
-	if a.err == nil && a.placeRequest.Deferred {
-		m.deferPlaceRequest(a.placeRequest)
-	}
-	if a.err != nil && a.claimed {
-		m.owners.Unclaim(p.req.Name, model.Model)
-	}
+	waiting := follower{Models: m, onlyWatches: p.req.Detach, firstIsEnough: p.req.Here && !isOutdatedHere}
+	a.placed, a.err = waiting.follow(ctx, a.placeRequest, a.placed, progress.New(), p.say)
 	return a
 }
 
@@ -70,7 +60,7 @@ func (p *pull) tellPlaced(placed cluster.Placed) (err error) {
 		err = p.warn(text)
 	}
 	for _, r := range placed.Refusals {
-		if !p.req.Here {
+		if !p.req.OpenPlacement {
 			err = p.say(status(r.Name + " gets no replica: " + r.Why))
 		}
 	}
@@ -84,52 +74,44 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	if p.update != nil {
 		return p.agreeOnUpdate(ctx, a)
 	}
-	alone, err := m.othersMade(p.req, model.Model)
-	if err != nil {
-		a.err = err
+	if p.replacesCreated(model.Model) {
+		a.err = fmt.Errorf("pull %s: %w: `ollamamax update %s` replaces it", p.name, errCreated, p.name)
 		return a
 	}
-	if p.req.Here {
+	if p.keepsAgreedVariant(a.placeRequest) {
+		a.err = errVariant
+		return a
+	}
+
+	place := m.deps.Place
+	if p.req.OpenPlacement {
 		a.placeRequest.Asked = m.deps.Self
+		if _, isOllama := m.deps.EngineModels(); isOllama && !p.req.Detach {
+			place = m.placeSoon
+		}
 	}
-	if p.claims {
-		a.claimed = true
-		m.claim(p.req.Name, model.Model)
-	}
-	here := func() cluster.Placed {
-		return cluster.Placed{Nodes: []cluster.NodeID{m.deps.Self}, Version: m.deps.State().Version}
-	}
-	seen := m.deps.State().Models[p.key].Version
-	if alone {
-		a.placeRequest.Place.Seen, a.placeRequest.Deferred = seen, true
-	}
-	if alone || p.keepsAgreedVariant(a.placeRequest) {
-		a.placed = here()
-		return a
-	}
-	place := m.placeSoon
-	if _, ready := m.deps.EngineModels(); !p.req.Here || p.req.Detach || !ready {
-		place = m.deps.Place
-	}
+
 	a.placed, a.err = place(ctx, a.placeRequest)
-	switch {
-	case a.err == nil:
-		a.agreed = true
+	a.agreed = a.err == nil
+	a.refused = a.err != nil && !isUnagreed(a.err)
+	if a.agreed {
 		m.dropDeferred(p.key)
-	case errors.Is(a.err, errUnagreed): // the model comes to this machine alone
-		a.placeRequest.Place.Seen, a.placeRequest.Deferred = seen, true
-		a.placed, a.err = here(), nil
-	default:
-		a.refused = !isUnagreed(a.err)
 	}
 	return a
+}
+
+var errVariant = errors.New("the cluster keeps the model's GGUF variant")
+
+// mustStayHere reports whether an attempt has failed because the cluster cannot agree now, or must keep what it has agreed on.
+func (p *pull) mustStayHere(err error) bool {
+	return p.req.OpenPlacement && (errors.Is(err, errUnagreed) || errors.Is(err, errCreated) || errors.Is(err, errVariant))
 }
 
 // keepsAgreedVariant reports whether a user on a Mac pulls the MLX variant of a name that the cluster has as GGUF. The agreed digest stays
 // then, because only the GGUF can be copied to every machine.
 func (p *pull) keepsAgreedVariant(request cluster.PlaceRequest) bool {
 	w, desired := p.m.deps.State().DesiredModel(p.key)
-	if !desired || !p.req.Here || request.Runner != manifest.MLX || w.Digest == *request.Place.Digest {
+	if !desired || !p.req.OpenPlacement || request.Runner != manifest.MLX || w.Digest == *request.Place.Digest {
 		return false
 	}
 	return slices.ContainsFunc(p.m.deps.View().Replicas(p.key), func(r cluster.Replica) bool {
@@ -140,12 +122,8 @@ func (p *pull) keepsAgreedVariant(request cluster.PlaceRequest) bool {
 // placeRequestFor returns the request that a pull sends to the leader.
 func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.PlaceRequest {
 	m, req, name := p.m, p.req, p.name
-	text := name.String()
-	if name.Plain {
-		text = "http://" + text
-	}
 	request := cluster.PlaceRequest{
-		Place: cluster.Place{Model: text, Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
+		Place: cluster.Place{Model: p.nameForNodes(), Digest: &model.Model, Replicas: req.Replicas, Nodes: req.Nodes, Labels: req.Labels},
 		Size:  model.Size(), Footprint: m.footprintForPull(ctx, name, model.Manifest),
 		Strict: req.Replicas != nil || req.Nodes != nil, Manifest: m.deps.Self,
 	}
@@ -160,35 +138,12 @@ func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.P
 	return request
 }
 
-// othersMade reports whether a pull must wait before it replaces the replicas of a model that somebody created through another node.
-// No registry has that model, so they are replaced only while its original is online. Until then the pull comes to this node alone.
-func (m *Models) othersMade(req Request, digest string) (bool, error) {
-	key := cluster.CanonicalModel(req.Name)
-	w, desired := m.deps.State().DesiredModel(key)
-	if !desired || !w.Made || w.Digest == digest || m.owners.Made(key) == w.Digest {
-		return false, nil
+// nameForNodes returns the name as in FetchRequest.
+func (p *pull) nameForNodes() string {
+	if p.name.Plain {
+		return "http://" + p.name.String()
 	}
-	originals := slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
-		return r.Model.Digest != w.Digest || !r.Model.AddedByUser()
-	})
-	if !req.Here || len(originals) == 0 {
-		return true, fmt.Errorf(
-			"pull %s: it would replace a different model with that name that a user created in the cluster: remove that one with `ollama rm` first",
-			req.Name)
-	}
-	if slices.ContainsFunc(originals, func(r cluster.Replica) bool { return r.Node.Condition != cluster.Dead }) {
-		return false, nil
-	}
-	held, _ := m.heldHere(key)
-	_, placed := m.owners.ReplicaOf(held)
-	if placed && !slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
-		return r.Node.ID != m.deps.Self && r.Node.Condition != cluster.Dead && r.Model.Digest == held.Digest
-	}) {
-		return true, fmt.Errorf(
-			"pull %s: this node has the last replica of a model with that name that a user created on another node: copy it to a new name, or remove it with `ollama rm` first",
-			req.Name)
-	}
-	return true, nil
+	return p.name.String()
 }
 
 // isStillDesired reports whether a model's desired state is the same as when a pull began. It asks the leader, because this node may not

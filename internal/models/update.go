@@ -106,7 +106,7 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	}
 	for i, o := range u.Outdated {
 		if o.Why == "" && !o.NeedsConfirmation {
-			u.Outdated[i].Why = "it could not take the new version yet: `ollamamax plans` says why"
+			u.Outdated[i].Why = "it could not take the new version yet, and the cluster keeps trying"
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (p *pull) agreeOnUpdate(ctx context.Context, a outcome) outcome {
 		p.m.dropDeferred(p.key)
 	}
 	if errors.Is(a.err, cluster.ErrNotAllowed) {
-		a.err = fmt.Errorf("%w, or pull the model on each node where a user added it", a.err)
+		a.err = fmt.Errorf("%w, or pull the model on each node that has its own", a.err)
 	}
 	return a
 }

@@ -36,6 +36,7 @@ type update struct {
 	requires string // the oldest Ollama that runs the latest version; "" if unknown
 	variants manifest.List
 	current  map[string]bool // the digests that need no update
+	served   map[string]bool // the other digests, if they are known to have come from the registry
 
 	consents []cluster.Consent
 	replicas int // that have the new version, or get it
@@ -85,12 +86,9 @@ func (m *Models) modelsToUpdate(names []string) []string {
 	return slices.Sorted(maps.Keys(keys))
 }
 
-// versioned returns the replicas of a model that have a digest, and are not about to be deleted.
+// versioned returns the replicas of a model that have a digest.
 func (m *Models) versioned(key string) []cluster.Replica {
-	w := m.deps.State().Models[key]
-	return slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool {
-		return r.Model.Of() == "" || (w.Deleted != nil && w.Takes(r.Model))
-	})
+	return slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(key)), func(r cluster.Replica) bool { return r.Model.Of() == "" })
 }
 
 func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
@@ -135,12 +133,18 @@ func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
 			u.current[r.Model.Of()] = u.variants.Has(r.Model.Of()) || m.hasSameFiles(ctx, r.Model.Of(), u.latest)
 		}
 	}
-	u.Outdated = m.outdatedReplicas(u)
-	if len(u.Outdated) == 0 {
+	if len(m.outdatedReplicas(u)) == 0 {
 		return u.end(api.UpdateCurrent, "")
 	}
+
+	u.served = map[string]bool{}
+	for _, o := range m.outdatedReplicas(u) {
+		if _, seen := u.served[o.Digest]; !seen && o.NeedsConfirmation {
+			u.served[o.Digest] = m.cameFromRegistry(ctx, p.name, o.Digest)
+		}
+	}
 	u.requires = m.requiredOllama(ctx, p.name, u.latest.Manifest)
-	u.Outdated = m.outdatedReplicas(u) // now with the nodes whose Ollama is too old
+	u.Outdated = m.outdatedReplicas(u)
 	u.DownloadSize = m.downloadSize(u.latest)
 	return u.end(api.UpdateOutdated, "")
 }
@@ -154,20 +158,28 @@ func (u *update) end(state, why string) *update {
 // hasSameFiles reports whether a digest has the same blobs as the model. Some Ollamas reformat a manifest after a pull,
 // which changes its digest.
 func (m *Models) hasSameFiles(ctx context.Context, digest string, model stock.Model) bool {
+	held, known := m.manifestOfHeld(ctx, digest)
+	return known && slices.EqualFunc(held.Blobs, model.Blobs, func(a, b manifest.Blob) bool { return a.Digest == b.Digest })
+}
+
+// manifestOfHeld returns the manifest of a model that this node or another one has.
+func (m *Models) manifestOfHeld(ctx context.Context, digest string) (_ manifest.Manifest, known bool) {
+	if held, known := m.stock.Model(digest); known {
+		return held.Manifest, true
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, peercall.GatherTimeout)
 	defer cancel()
-	held, known := m.stock.Model(digest)
 	for _, id := range m.manifestHolders(FetchRequest{Digest: digest}) {
-		if known {
-			break
-		}
 		data, err := m.askForManifest(ctx, id, digest)
-		if err == nil {
-			held.Manifest, err = manifest.Parse(data)
+		if err != nil {
+			continue
 		}
-		known = err == nil && held.Model == digest
+		if held, err := manifest.Parse(data); err == nil && held.Model == digest {
+			return held, true
+		}
 	}
-	return known && slices.EqualFunc(held.Blobs, model.Blobs, func(a, b manifest.Blob) bool { return a.Digest == b.Digest })
+	return manifest.Manifest{}, false
 }
 
 // downloadSize returns the size of the model's files that no node has.
@@ -187,6 +199,7 @@ func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
 			continue
 		}
 		o := api.OutdatedReplica{Node: r.Node.Name, Digest: r.Model.Of(), NeedsConfirmation: m.needsConfirmation(u, r)}
+		o.Created = o.NeedsConfirmation && m.isCreated(u.Model, o.Digest)
 		switch {
 		case r.Model.MLX() != u.isMLX:
 			o.Why = "it is the variant for another runner: pull the model on that node"
@@ -209,6 +222,8 @@ func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
 	w, desired := m.deps.State().DesiredModel(u.Model)
 	switch {
 	case r.Model.MLX() != u.isMLX: // it is never replaced
+		return false
+	case u.served[r.Model.Of()]:
 		return false
 	case desired && w.Made && w.Digest == r.Model.Of():
 		return true

@@ -173,26 +173,30 @@ func (c clientModels) Pull(ctx context.Context, pull gateway.PullRequest, progre
 	if err := c.n.member.Check(); err != nil {
 		return err
 	}
-	c.n.wakeVoters(ctx)
-	req := models.Request{
-		Name: pull.Name, Runner: pull.Runner, Insecure: pull.Insecure, ByAlias: pull.ByAlias, Here: true, Stopping: c.n.stopping.Load,
+
+	// A model that can come to this node waits for no other.
+	if _, isOllama := c.n.engine.Stored(); !isOllama {
+		c.n.wakeVoters(ctx)
 	}
+
+	req := models.Request{Name: pull.Name, Runner: pull.Runner, Insecure: pull.Insecure, Here: true, Stopping: c.n.stopping.Load}
 	return c.n.member.SpreadAfter(ctx, c.n.models.Pull(ctx, req, progress))
 }
 
-// Made replicates a model that a client has just created.
-func (c clientModels) Made(ctx context.Context, on cluster.NodeID, name, digest string, size int64) error {
+// MadeHere replicates a model that has just been created on this node.
+func (c clientModels) MadeHere(ctx context.Context, before, made cluster.Model, isAsked bool) error {
 	if err := c.n.member.Check(); err != nil {
 		return err
 	}
-	return c.n.member.SpreadAfter(ctx, c.n.models.Made(ctx, on, name, digest, size))
+	return c.n.member.SpreadAfter(ctx, c.n.models.MadeHere(ctx, before, made, isAsked))
 }
 
-// MadeForPeer records that a model was created here for a client of another node, and not by a user of this machine.
-func (c clientModels) MadeForPeer(ctx context.Context, name, digest string) {
-	if c.n.member.Check() == nil {
-		c.n.models.MadeForPeer(ctx, name, digest)
+// MadeOn replicates a model that a client has just created on another node.
+func (c clientModels) MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error {
+	if err := c.n.member.Check(); err != nil {
+		return err
 	}
+	return c.n.member.SpreadAfter(ctx, c.n.models.MadeOn(ctx, id, made))
 }
 
 // FetchBase copies a model to this node.
@@ -223,7 +227,7 @@ func (n *Node) pullModel(ctx context.Context, name string, request api.Download,
 		Detach:   !request.Stream,
 		Stopping: n.stopping.Load,
 	}
-	req.Here = request.Replicas == nil && len(request.Nodes) == 0 && len(request.Labels) == 0 // as `ollama pull`
+	req.OpenPlacement = request.Replicas == nil && len(request.Nodes) == 0 && len(request.Labels) == 0
 	if len(request.Nodes) > 0 {
 		nodes := nodeIDs(request.Nodes)
 		req.Nodes = &nodes
@@ -315,9 +319,6 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 		}
 	}
 	placed, err := n.models.Place(ctx, place)
-	if err == nil {
-		n.models.NotePlaced(name)
-	}
 	notes.Warning = strings.Join(placed.Warnings, "; ")
 	for _, r := range placed.Refusals {
 		notes.LeftOut = append(notes.LeftOut, api.LeftOut{Node: r.Name, Why: r.Why})
@@ -328,7 +329,7 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 	return notes, n.member.SpreadAfter(ctx, err)
 }
 
-// deleteModel deletes a model for a user at this machine, and returns the names of the nodes where other users' replicas remain.
+// deleteModel deletes a model for a user at this machine, and returns the names of the nodes that keep their own model of that name.
 func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err error) {
 	if err := n.member.Check(); err != nil {
 		return nil, err

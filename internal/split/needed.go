@@ -28,7 +28,7 @@ func Needed(v *cluster.View, s *cluster.State, model string) bool {
 	}
 	return !slices.ContainsFunc(v.Replicas(model), func(r cluster.Replica) bool {
 		_, loaded := r.Node.LoadedModel(model)
-		return loaded || (r.Model.Placed && r.Node.ID != v.Self) || mayFit(r.Node, own, model)
+		return loaded || (r.Model.Placed && !r.Model.Asked && r.Node.ID != v.Self) || mayFit(r.Node, own, model)
 	})
 }
 

@@ -1,8 +1,8 @@
-// Package owner records whether a replica on this node belongs to the cluster or to a user. The cluster may remove or replace only the
-// replicas that it put here itself, without a user of this node asking for them. Every other replica is a user's.
+// Package owner records which replicas on this node came through the cluster. Every other replica is the machine's own, and the cluster
+// neither removes nor replaces it.
 //
-// Each managed replica has an entry in a file. As soon as a user pulls, creates or copies a model of the same name, the digest or the time
-// differs from the entry, and the replica is that user's. If the file is lost, every replica is kept.
+// Each such replica has an entry in a file. As soon as a user pulls, creates or copies a model of the same name directly in the engine,
+// the digest or the time differs from the entry, and the replica is the machine's own. If the file is lost, every replica is kept.
 //
 // Package models asks it before it removes or replaces anything (remove.go, Models.mayReplace). Start reading at Owners.ReplicaOf.
 package owner
@@ -28,14 +28,11 @@ import (
 )
 
 // ErrNotOurs is returned for a replica that the cluster must not touch.
-var ErrNotOurs = errors.New("this node has a model with that name which was added by a user, so it is kept")
+var ErrNotOurs = errors.New("this machine has its own model with that name, so it is kept")
 
-const (
-	replicasFile = "placed.json"
-	madeFile     = "made.json"
-)
+const replicasFile = "placed.json"
 
-// Replica is the entry for a replica that the cluster put here.
+// Replica is the entry for a replica that came through the cluster.
 type Replica struct {
 	Cluster string `json:"cluster,omitempty"` // the id of the cluster; another one has no right to the replica
 	Model   string `json:"model"`             // the name that the cluster calls the model by
@@ -43,9 +40,10 @@ type Replica struct {
 	// Version is the State's version at which the replica was desired. An older State, such as a restored backup,
 	// cannot remove or replace the replica.
 	Version uint64 `json:"version,omitempty"`
-	// Made: a client of another node created the model here, and this may be its only replica. It is removed only when a user deletes the
-	// model, or creates it again after the cluster had Agreed on this version.
-	Made   bool `json:"made,omitempty"`
+	// Asked and Made are as in cluster.Model.
+	Asked bool `json:"asked,omitempty"`
+	Made  bool `json:"made,omitempty"`
+	// Agreed says that the cluster has agreed on a Made replica. Only versions up to 0.6.0 have recorded one without that.
 	Agreed bool `json:"agreed,omitempty"`
 	// Modified is when the engine's name or the file last changed. The zero time matches no replica in an Ollama; a
 	// file may not be there yet.
@@ -81,13 +79,21 @@ type Owners struct {
 	mu       sync.Mutex
 	replicas map[string]Replica
 	claims   map[string]claim
-	made     map[string]string
 }
 
-// claim records that a user has asked for a model on this node. The replica that arrives is that user's. It may replace only the model that
-// had the name when the user asked.
+// Kind is what a claimed replica is when it arrives.
+type Kind int
+
+// The kinds of claim.
+const (
+	Own   Kind = iota + 1 // the machine's own
+	Asked                 // it came through the cluster, and a user has asked for it here
+)
+
+// claim records that a user has asked for a model on this node. It may replace only the model that had the name when the user asked.
 type claim struct {
 	digest   string
+	kind     Kind
 	replaces cluster.Model
 	users    int // who ask for it
 }
@@ -95,9 +101,6 @@ type claim struct {
 // Open loads the entries, and drops those for which keep returns false.
 func Open(deps Deps, keep func(Replica) bool) (*Owners, error) {
 	o := &Owners{deps: deps, replicas: map[string]Replica{}, claims: map[string]claim{}}
-	if atomicfile.ReadJSON(o.file(madeFile), &o.made) != nil || o.made == nil {
-		o.made = map[string]string{} // what is made again stays where it is made
-	}
 	data, err := atomicfile.Read(o.file(replicasFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return o, nil
@@ -123,10 +126,8 @@ func (o *Owners) file(name string) string { return filepath.Join(o.deps.Dir, nam
 
 // Disown deletes the entries in a folder: all models are users' from now on.
 func Disown(dir string) error {
-	for _, file := range []string{replicasFile, madeFile} {
-		if err := os.Remove(filepath.Join(dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
-		}
+	if err := os.Remove(filepath.Join(dir, replicasFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
 	}
 	return nil
 }
@@ -135,7 +136,7 @@ func Disown(dir string) error {
 func (o *Owners) Disown() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.replicas, o.made = map[string]Replica{}, map[string]string{}
+	o.replicas = map[string]Replica{}
 	return Disown(o.deps.Dir)
 }
 
@@ -154,16 +155,21 @@ func (o *Owners) Set(key string, c *Replica) error {
 	return o.save()
 }
 
-// Release turns a replica that another node's client created into an ordinary managed one, unless its digest has changed.
-func (o *Owners) Release(key, digest string) error {
+// Supersede ends the protection of a created replica, unless its digest has changed. One that a user asked for here becomes the
+// machine's own, and any other an ordinary replica.
+func (o *Owners) Supersede(key, digest string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	c := o.replicas[key]
-	if c.Digest != digest || !c.Agreed {
+	switch {
+	case c.Digest != digest:
 		return nil
+	case c.Asked:
+		delete(o.replicas, key)
+	default:
+		c.Made = false
+		o.replicas[key] = c
 	}
-	c.Made = false
-	o.replicas[key] = c
 	return o.save()
 }
 
@@ -213,28 +219,31 @@ func (o *Owners) modified(m cluster.Model) time.Time {
 	return at
 }
 
-// Placed records that the cluster has put a model into the engine. If this node dies before the call, there is no
-// entry, and the replica is kept as a user's.
-func (o *Owners) Placed(m cluster.Model, version uint64, made bool) error {
-	c := Replica{Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Made: made, Modified: o.modified(m)}
+// Placed records that a model has come into the engine through the cluster, with its Asked and Made. If this node dies before the call,
+// there is no entry, and the replica is the machine's own.
+func (o *Owners) Placed(m cluster.Model, version uint64) error {
+	c := Replica{
+		Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Modified: o.modified(m),
+		Asked: m.Asked, Made: m.Made, Agreed: m.Made,
+	}
 	return o.Set(cluster.CanonicalModel(m.Name), &c)
 }
 
-// Claim notes that a user asks this machine for a model.
-func (o *Owners) Claim(name, digest string) error {
+// Claim notes that a user asks this machine for a model that it lacks.
+func (o *Owners) Claim(name, digest string, kind Kind) {
 	key := cluster.CanonicalModel(name)
 	held, _ := o.deps.Held(key)
 	if held.Digest == digest {
-		return o.Set(key, nil) // it is here, and that user's from now on
+		return
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	users := 1
 	if was := o.claims[key]; was.digest == digest {
 		users += was.users
 	}
-	o.claims[key] = claim{digest, held, users}
-	return nil
+	o.claims[key] = claim{digest, kind, held, users}
 }
 
 // Unclaim records that a user no longer waits for a model. The model may still arrive, but the claim no longer lets it replace another.
@@ -260,17 +269,17 @@ func (o *Owners) Claimed(key, digest string) bool {
 	return digest != "" && o.claims[key].digest == digest
 }
 
-// EndClaim drops the claim on a model that has arrived or was deleted, and reports whether there was one. If digest is
+// EndClaim drops the claim on a model that has arrived or was deleted, and returns its kind; 0 if there was none. If digest is
 // "", any digest matches.
-func (o *Owners) EndClaim(key, digest string) bool {
+func (o *Owners) EndClaim(key, digest string) Kind {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c, is := o.claims[key]
-	if !is || (digest != "" && c.digest != digest) {
-		return false
+	c := o.claims[key]
+	if digest != "" && c.digest != digest {
+		return 0
 	}
 	delete(o.claims, key)
-	return true
+	return c.kind
 }
 
 // MayReplace returns an error unless the model with the digest by may replace the one that the engine holds. version is the State's version
@@ -286,22 +295,4 @@ func (o *Owners) MayReplace(held cluster.Model, by string, version uint64) error
 		return nil
 	}
 	return fmt.Errorf("assign the name %s to model %.12s: %w", held.Name, by, ErrNotOurs)
-}
-
-// Made is the digest of the model of that name which a user made through this node; "": none.
-func (o *Owners) Made(key string) string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.made[key]
-}
-
-// SetMade notes which model a user made through this node.
-func (o *Owners) SetMade(key, digest string) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.made[key] = digest
-	if err := atomicfile.WriteJSON(o.file(madeFile), o.made); err != nil {
-		return fmt.Errorf("record that a model was created on this node: %w", err)
-	}
-	return nil
 }

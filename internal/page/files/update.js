@@ -4,7 +4,7 @@ import { ask, size, sum, tag, tell } from './parts.js';
 import { call } from './feed.js';
 
 /**
- * @typedef {{node: string, digest: string, needs_confirmation?: boolean, why?: string}} OutdatedReplica
+ * @typedef {{node: string, digest: string, needs_confirmation?: boolean, created?: boolean, why?: string}} OutdatedReplica
  * @typedef {{model: string, state: string, why?: string, download_size: number, outdated: OutdatedReplica[]}} Update
  */
 
@@ -23,11 +23,21 @@ const leftOut = list => list.filter(m => m.why).map(m => `${tag(m.model)} was le
 /** Says which replicas are not updated now, and why. @type {(list: Update[]) => string[]} */
 const delayed = list => list.flatMap(m => m.outdated.filter(r => r.why).map(r => `${tag(m.model)} on ${r.node} is not updated now: ${r.why}.`));
 
+/**
+ * Takes the replicas that users have created out of a model's update. Only `ollamamax update MODEL` replaces them.
+ * @type {(m: Update) => Update}
+ */
+function withoutCreated(m) {
+  const outdated = m.outdated.filter(r => !r.created);
+  const isOnlyCreated = m.state === 'outdated' && outdated.length === 0;
+  return isOnlyCreated ? { ...m, outdated, state: 'skipped', why: 'a user created it' } : { ...m, outdated };
+}
+
 /** Asks the registries, and then the user. @returns {Promise<void>} */
 export async function checkForUpdates() {
   tell('Checking for updates…');
   try {
-    offer((await call('GET', route)).models);
+    offer((await call('GET', route)).models.map(withoutCreated));
   } catch (problem) {
     tell(/** @type {Error} */ (problem).message);
   }
@@ -49,7 +59,7 @@ function offer(all) {
     title: `Update ${names(outdated)}?`, yes: outdated.length > 1 ? 'Update all' : 'Update', same: 'ollamamax update', danger: confirmed.length > 0,
     text: [
       `This downloads ${size(bytes)} once for all nodes. The old versions serve until the new ones are ready.`,
-      own && `It also replaces these replicas, which a user pulled or created on their nodes: ${own}. Any change made to them by hand is lost.`,
+      own && `It also replaces these replicas, which did not come through the cluster: ${own}. Any change made to them by hand is lost.`,
       ...delayed(outdated),
       ...leftOut(all),
     ],

@@ -1,0 +1,91 @@
+package models
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+// No registry has a model that a user created. So a pull replaces it only on the node where the user pulls, as Ollama alone would.
+// Its other replicas need an update with a confirmation.
+
+var errCreated = errors.New("other nodes have a model with that name that a user created")
+
+// meetsCreated reports whether the cluster has agreed on another model than digest, which a user may have created.
+func (p *pull) meetsCreated(digest string) (created cluster.Desired, ok bool) {
+	w, desired := p.m.deps.State().DesiredModel(p.key)
+	return w, desired && w.Made && w.Digest != digest && w.Digest != p.servedDigest
+}
+
+// replacesCreated reports whether agreeing on digest would replace a created model on another node.
+func (p *pull) replacesCreated(digest string) bool {
+	created, ok := p.meetsCreated(digest)
+	return ok && p.m.isElsewhere(p.key, created.Digest)
+}
+
+// isElsewhere reports whether another node has a version of a model, even one that is offline.
+func (m *Models) isElsewhere(key, digest string) bool {
+	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
+		return r.Node.ID != m.deps.Self && r.Model.Digest == digest
+	})
+}
+
+// checkLastReplica returns an error if digest would replace the last replica of a model that was created through another node.
+func (p *pull) checkLastReplica(digest string) error {
+	created, ok := p.meetsCreated(digest)
+	wasCreatedHere := !p.before.Placed || (p.before.Made && p.before.Asked)
+	if !ok || wasCreatedHere || p.before.Digest != created.Digest || p.m.isElsewhere(p.key, created.Digest) {
+		return nil
+	}
+	return fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: "+
+		"copy it to a new name, or remove it with `ollama rm` first", p.name)
+}
+
+// noteServedVersion asks the registry about the agreed version, if that only counts as created because nobody knows where it came from.
+func (p *pull) noteServedVersion(ctx context.Context, latest string) {
+	if w, ok := p.meetsCreated(latest); ok && p.m.cameFromRegistry(ctx, p.name, w.Digest) {
+		p.servedDigest = w.Digest
+	}
+}
+
+// isCreated reports whether a version of a model is known to be a user's work.
+func (m *Models) isCreated(key, digest string) bool {
+	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
+		return r.Model.Of() == digest && (r.Model.Made || r.Model.IsDerived())
+	})
+}
+
+const (
+	evidenceWithin   = 5 * time.Second
+	maxEvidenceBlobs = 16 // a model with more has a blob for each tensor
+)
+
+// cameFromRegistry reports whether the registry still serves every file of a version that some node has under the name. Replacing
+// such a version loses nobody's work.
+func (m *Models) cameFromRegistry(ctx context.Context, name manifest.Name, digest string) bool {
+	if m.isCreated(cluster.CanonicalModel(name.String()), digest) {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, evidenceWithin)
+	defer cancel()
+	held, known := m.manifestOfHeld(ctx, digest)
+	if !known || len(held.Blobs) > maxEvidenceBlobs {
+		return false
+	}
+
+	remote := m.upstream.Remote(name)
+	for _, b := range held.Blobs {
+		firstByte, err := remote.Open(ctx, b.Digest, 0, min(b.Size, 1))
+		if err != nil {
+			return false
+		}
+		firstByte.Close()
+	}
+	return true
+}
