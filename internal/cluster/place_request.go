@@ -5,6 +5,9 @@ type PlaceRequest struct {
 	Place     Place      `json:"place"`
 	Size      int64      `json:"size"` // bytes of the model
 	Footprint *Footprint `json:"footprint,omitempty"`
+	// Blobs are the beginnings of the digests of the model's blobs, as in Model.Blob. A node that has some of them needs only the
+	// others. Nodes up to 0.6.0 neither send nor read them.
+	Blobs []string `json:"blobs,omitempty"`
 	// Runner is the part of Ollama that runs the model, as in Model; empty: unknown.
 	Runner string `json:"runner,omitempty"`
 	// Requires is as in Model.
@@ -15,7 +18,7 @@ type PlaceRequest struct {
 	Awake bool `json:"awake,omitempty"`
 	// Update says that the replicas that exist get a new version. Those on nodes that are away still count, and follow later.
 	Update bool `json:"update,omitempty"`
-	// Manifest is a node that has the model's manifest.
+	// Manifest is a node that has the model's manifest. If it has just got the model itself, the leader counts that replica.
 	Manifest NodeID `json:"manifest,omitempty"`
 	// Asked is the node on which a user asked for the model; empty: none.
 	Asked NodeID `json:"asked,omitempty"`

@@ -151,6 +151,7 @@ func (p *pull) placeRequestFor(ctx context.Context, model stock.Model) cluster.P
 	}
 	request.Runner = p.runnerOf(model)
 	request.Requires = p.requires
+	request.Blobs = shortBlobs(model.Manifest)
 	if req.Replicas == nil {
 		request.Place.Replicas = oneOnEach(req.Nodes)
 	}

@@ -19,6 +19,7 @@ const (
 	stepPath     = "/internal/plan/step"    // POST a Step to the leader: a stream of its progress
 	placeTimeout = 30 * time.Second
 	retryDelay   = 250 * time.Millisecond
+	originWait   = time.Second // how long the leader waits for the report of the node that has just got a model
 )
 
 // RegisterPeers adds the routes that other nodes call while this node is the leader.
@@ -126,10 +127,7 @@ func (p *Planner) place(ctx context.Context, request cluster.PlaceRequest) (clus
 		return cluster.Placed{}, cluster.ErrNotLeader
 	}
 	name := request.Place.Model
-	createdOnPeer := request.Place.Made && request.Manifest != p.deps.Self
-	if createdOnPeer {
-		p.deps.Refresh(ctx, request.Manifest) // the View must show the new replica, so that it counts
-	}
+	p.refreshOrigin(ctx, request)
 	view := p.deps.View()
 	state := p.deps.State()
 	currentVersion := state.Models[cluster.CanonicalModel(name)].Version
@@ -177,6 +175,20 @@ func (p *Planner) place(ctx context.Context, request cluster.PlaceRequest) (clus
 	return placed, nil
 }
 
+// refreshOrigin has the View show the replica that a user has just pulled or created on another node, so that it counts. If that node is
+// slow, the model may get one replica too many, which a later plan removes.
+func (p *Planner) refreshOrigin(ctx context.Context, request cluster.PlaceRequest) {
+	origin, digest := request.Manifest, request.Place.Digest
+	isPeer := origin != "" && origin != p.deps.Self
+	if !isPeer || digest == nil || p.deps.View().Holds(origin, request.Place.Model, *digest) {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, originWait)
+	defer cancel()
+	p.deps.Refresh(ctx, origin)
+}
+
 // startFetches replicates the model to each chosen node that does not hold it yet.
 func (p *Planner) startFetches(steps *executor, chosen choice) {
 	desired := chosen.desired
@@ -210,6 +222,7 @@ func inputFor(request cluster.PlaceRequest, view *cluster.View) placement.Input 
 		Puller:    puller(request),
 		Runner:    request.Runner,
 		Requires:  request.Requires,
+		Blobs:     request.Blobs,
 		Awake:     request.Awake,
 		Requested: asksForReplicas && !request.Awake && !request.Update,
 	}
@@ -298,6 +311,11 @@ func choose(cfg placement.Config, in placement.Input, state *cluster.State, requ
 	}
 	c := choice{request: request, desired: desired}
 	c.nodes, c.refusals, c.shortfall = placement.Choose(cfg, in, desired, request.Size, request.Footprint)
+
+	// A pull that has put the model on its own node is agreed even if the nodes of the placement can follow only later.
+	if len(c.nodes) == 0 && request.Asked != "" && in.View.Holds(request.Asked, desired.Name, desired.Digest) {
+		c.nodes = []cluster.NodeID{request.Asked}
+	}
 	return c, nil
 }
 

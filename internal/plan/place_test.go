@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -77,15 +78,7 @@ func TestAUsersPullIsNeverRefusedForMemory(t *testing.T) {
 		door, laptop, pc := node("door"), node("laptop"), node("pc")
 		door.Engine, laptop.Memory.Total, pc.Memory.Total = nil, 8e9, 32e9
 		laptop.DiskFree, laptop.ModelsDiskFree = 100e9, 500e9
-		view := cluster.NewView("pc", time.Now(), []*cluster.Node{door, laptop, pc})
-		view.Leader = "pc"
-		state := cluster.NewState()
-		state.ClusterID = "home"
-		p := New(Deps{
-			Self: "pc", Config: func() placement.Config { return placement.Config{} },
-			State: func() *cluster.State { return state }, View: func() *cluster.View { return view },
-			Apply: func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
-		})
+		p := testLeader(cluster.NewState(), pc, door, laptop)
 		c.placeRequest.Place = cluster.Place{Model: "big", Digest: new(strings.Repeat("e", 64)), Replicas: new(cluster.Replicas(2))}
 		placed, err := p.Place(t.Context(), c.placeRequest)
 		if !slices.Equal(placed.Nodes, c.want) || (err != nil) != (c.want == nil) {
@@ -99,5 +92,103 @@ func TestAUsersPullIsNeverRefusedForMemory(t *testing.T) {
 		if warned != (err == nil && c.placeRequest.Size > 32e9) {
 			t.Errorf("%s: the warnings are %q", name, said)
 		}
+	}
+}
+
+// testLeader returns the Planner of the first node, which leads. Its View shows the nodes as they are at that moment.
+func testLeader(state *cluster.State, nodes ...*cluster.Node) *Planner {
+	state.ClusterID = "home"
+	for _, n := range nodes {
+		state.Members[n.ID] = cluster.Member{ID: n.ID}
+	}
+	self := nodes[0].ID
+	return New(Deps{
+		Self:   self,
+		Config: func() placement.Config { return placement.Config{} },
+		State:  func() *cluster.State { return state },
+		View: func() *cluster.View {
+			view := cluster.NewView(self, time.Now(), nodes)
+			view.Leader = self
+			return view
+		},
+		Apply:   func(_ context.Context, c cluster.Command) (err error) { state, err = state.Apply(c); return err },
+		Refresh: func(context.Context, cluster.NodeID) {},
+	})
+}
+
+var pulled = cluster.Model{Name: "m:latest", Digest: strings.Repeat("e", 64), Size: 4e9}
+
+// pulledOn returns the request of a node that has just pulled a model.
+func pulledOn(id cluster.NodeID, replicas cluster.Replicas) cluster.PlaceRequest {
+	place := cluster.Place{Model: pulled.Name, Digest: &pulled.Digest, Replicas: &replicas}
+	return cluster.PlaceRequest{Place: place, Size: pulled.Size, Manifest: id, Asked: id}
+}
+
+func withGPU(n *cluster.Node, vram int64) *cluster.Node {
+	fast := cluster.Memory{Total: vram, Free: vram}
+	n.OS = "linux"
+	n.Room = &cluster.Room{Fast: fast, All: cluster.Memory{Total: 64e9, Free: 64e9}}
+	if vram > 0 {
+		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Memory: fast, Use: cluster.Expected}}
+	}
+	return n
+}
+
+func TestAPulledReplicaCountsAndTheNextGoesToTheBestGPU(t *testing.T) {
+	laptop := withGPU(node("laptop"), 0)
+	p := testLeader(cluster.NewState(), withGPU(node("a"), 0), withGPU(node("b"), 8e9), withGPU(node("c"), 24e9), laptop)
+	p.deps.Refresh = func(_ context.Context, id cluster.NodeID) {
+		if id == laptop.ID {
+			laptop.Models = []cluster.Model{pulled}
+		}
+	}
+
+	placed, err := p.Place(t.Context(), pulledOn("laptop", 2))
+	if want := []cluster.NodeID{"laptop", "c"}; err != nil || !slices.Equal(placed.Nodes, want) {
+		t.Errorf("placed on %v (%v), want %v", placed.Nodes, err, want)
+	}
+}
+
+func TestTheLeaderDoesNotWaitLongForTheReportOfASlowNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := testLeader(cluster.NewState(), node("a"), node("slow"))
+		p.deps.Refresh = func(ctx context.Context, _ cluster.NodeID) { <-ctx.Done() }
+
+		began := time.Now()
+		_, err := p.Place(t.Context(), pulledOn("slow", 2))
+		if took := time.Since(began); err != nil || took > time.Second {
+			t.Errorf("it took %v (%v), want success within a second", took, err)
+		}
+	})
+}
+
+func TestAPullOnAnExcludedNodeIsAgreedWhileTheNamedNodeIsOff(t *testing.T) {
+	pc := node("pc")
+	pc.Condition = cluster.Dead
+	state := cluster.NewState()
+	state.Models[pulled.Name] = cluster.Desired{Name: pulled.Name, Digest: strings.Repeat("d", 64), Replicas: 1, Nodes: []cluster.NodeID{"pc"}}
+	p := testLeader(state, node("laptop", pulled), pc)
+
+	placed, err := p.Place(t.Context(), pulledOn("laptop", 1))
+	if got := p.deps.State().Models[pulled.Name].Digest; err != nil || got != pulled.Digest {
+		t.Errorf("placed on %v (%v) with the digest %s, want the pulled one", placed.Nodes, err, got)
+	}
+}
+
+func TestASmallUpdateThatNoNodeHoldsNeedsRoomOnlyForItsNewFiles(t *testing.T) {
+	weights := strings.Repeat("c", 64)
+	a := node("a", cluster.Model{Name: pulled.Name, Digest: strings.Repeat("d", 64), Size: pulled.Size, Placed: true})
+	a.DiskFree = 1e9
+	a.Blobs = []cluster.Blob{{Digest: weights, Size: pulled.Size - 1000, State: cluster.BlobWhole}}
+	p := testLeader(cluster.NewState(), a)
+	request := cluster.PlaceRequest{Place: cluster.Place{Model: pulled.Name, Digest: &pulled.Digest}, Size: pulled.Size, Update: true}
+
+	if _, err := p.Place(t.Context(), request); !errors.Is(err, cluster.ErrTooLarge) {
+		t.Errorf("a request without blobs, as from 0.6.0: got %v, want too little disk space", err)
+	}
+
+	request.Blobs = []string{weights[:12], "0123456789ab"}
+	if placed, err := p.Place(t.Context(), request); err != nil || len(placed.Nodes) != 1 {
+		t.Errorf("placed on %v (%v), want a", placed.Nodes, err)
 	}
 }

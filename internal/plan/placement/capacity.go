@@ -23,9 +23,9 @@ func (p *planner) memoryToLoad(digest string) int64 {
 	return max(p.memoryNeeded(digest), p.digest(digest).size)
 }
 
-// diskNeeded is the free disk space that a new fetch needs. The model takes its size twice: in the spool and in the engine's folder.
-func (p *planner) diskNeeded(digest string) int64 {
-	return add(add(p.size(digest), p.size(digest)), p.cfg.DiskReserve)
+// diskNeeded is the free disk space to fetch so many bytes. They are stored twice: in the spool and in the engine's folder.
+func (p *planner) diskNeeded(missing int64) int64 {
+	return add(add(missing, missing), p.cfg.DiskReserve)
 }
 
 // memoryRefusal says why the node has too little memory for a digest; "" if the digest fits, or the node does not report its memory.
@@ -70,7 +70,7 @@ func (s *shortage) missing() int64 { return s.need - s.free }
 // Nodes do not report which model a partial blob belongs to. So the bytes in the spool count first for the running fetches without a
 // progress report, and the rest for this digest. The node itself checks more exactly.
 func (p *planner) diskShortage(n *cluster.Node, digest string) *shortage {
-	size, work := p.size(digest), p.node(n.ID)
+	size, work := p.missingBytes(n, digest), p.node(n.ID)
 	othersHave := min(work.inSpool, work.unreported)
 	have := min(work.inSpool-othersHave, size)
 	need, promised := size, work.toSpool

@@ -62,6 +62,11 @@ func Choose(
 			nodes = append(nodes, c.node.ID)
 		}
 	}
+	room := len(nodes)
+	for _, c := range excludedUpdates(all) {
+		nodes = append(nodes, c.node.ID)
+	}
+
 	for _, c := range all {
 		if c.refusal != "" && (len(desired.Nodes) == 0 || slices.Contains(desired.Nodes, c.node.ID)) {
 			refusals = append(refusals, cluster.Refusal{Node: c.node.ID, Name: cmp.Or(c.node.Name, string(c.node.ID)), Why: c.refusal})
@@ -72,13 +77,14 @@ func Choose(
 			refusals = append(refusals, cluster.Refusal{Node: id, Name: string(id), Why: "is not known to the cluster"})
 		}
 	}
+
 	if len(chosen) == 0 && len(desired.Nodes) == 0 {
 		if err := p.fitsNoDisk(desired, all); err != nil {
 			return nil, refusals, err
 		}
 	}
-	if len(chosen) < minReplicas(desired) || len(nodes) == 0 {
-		err = &NoRoomError{Model: desired.Name, Desired: desired.Replicas, Room: len(nodes), Later: followLater(all), Refusals: refusals}
+	if len(chosen) < minReplicas(desired) || room == 0 {
+		err = &NoRoomError{Model: desired.Name, Desired: desired.Replicas, Room: room, Later: followLater(all), Refusals: refusals}
 	}
 	return nodes, refusals, err
 }
@@ -107,6 +113,9 @@ func plannerFor(cfg Config, in Input, digest string, size int64, footprint *clus
 	d := p.digest(digest)
 	d.size, d.footprint, d.mlx = max(d.size, size), cmp.Or(footprint, d.footprint), d.mlx || in.Runner == cluster.MLX
 	d.requires = cmp.Or(d.requires, cluster.ParseRequires(in.Requires))
+	if len(in.Blobs) > 0 {
+		d.blobs = in.Blobs
+	}
 	return p
 }
 
@@ -142,10 +151,14 @@ type candidate struct {
 	available bool // the node can be used now
 	outdated  bool // it has another version, which the desired one may replace
 	postponed bool // its outdated replica counts, and is updated when the node is available again
+	canFollow bool // it is excluded, but its outdated replica is permanent and can be updated now
 	domains   domains
 	score     []int64 // see keepScore and fetchScore
 	rating    rating
 }
+
+// isAsked reports whether a user has asked for the replica that the node has.
+func (c *candidate) isAsked() bool { return c.replica != nil && c.replica.Model.Asked }
 
 // isNamed reports whether an operator has asked for the model on this very node.
 func (c *candidate) isNamed(w cluster.Desired) bool {
@@ -226,11 +239,15 @@ func (p *planner) candidates(key string, w cluster.Desired) []*candidate {
 		}
 		c.refusal = exclusion(n, w)
 		c.excluded = c.refusal != ""
-		c.outdated = !c.excluded && p.isOutdated(c, w)
+		c.outdated = p.isOutdated(c, w)
 		c.postponed = c.outdated && p.mustPostpone(key, w, n)
 		if !c.excluded && !c.postponed {
 			c.refusal = p.refusal(key, w, c)
 		}
+		if c.excluded && c.outdated && !c.postponed {
+			c.canFollow = p.refusal(key, w, c) == "" && (!n.OnBattery || c.isNamed(w))
+		}
+
 		c.rating = p.rate(n, w.Digest)
 		if c.holding == holdsModel {
 			c.score = p.keepScore(c.replica)

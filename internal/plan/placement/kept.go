@@ -45,14 +45,20 @@ func Kept(cfg Config, in Input, w cluster.Desired) (kept []Leftover) {
 
 // whyKept says why no plan removes a replica that was not chosen; "" if a plan does.
 func whyKept(r cluster.Replica, w cluster.Desired, ollamaKeepsOne bool) (why string, removable bool) {
-	byUser := r.Model.AddedByUser()
+	isOwn := !r.Model.Placed
 	switch {
-	case byUser && !r.Is(w.Digest):
-		return "it is a different version of the model, which a user added", false
+	case r.Model.Made && !r.Is(w.Digest):
+		return "it is a different version of the model, which a user created there", false
+	case isOwn && !r.Is(w.Digest):
+		return "it is the machine's own, and a different version of the model", false
 	case isOllama(r.Node) && !ollamaKeepsOne:
 		return "no other Ollama will have the model, and a llama-server gets only its weights", false
-	case byUser:
-		return "it was added by a user", true
+	case isOwn:
+		return "it is the machine's own", true
+	case r.Model.Made:
+		return "a user created the model on that node", true
+	case r.Model.Asked:
+		return "a user asked for it on that node", true
 	case w.Pin:
 		return "the model is pinned", true
 	case !inService(r.Node):

@@ -11,7 +11,8 @@ import (
 )
 
 func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
-	const byUser = "a: it was added by a user (true)"
+	const byUser = "a: it is the machine's own (true)"
+	const wasAsked = "a: a user asked for it on that node (true)"
 	for name, tc := range map[string]struct {
 		w    cluster.Desired
 		a, b *cluster.Node
@@ -25,10 +26,13 @@ func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 		"a managed one is excluded": {want(1, only("b")), node("a", with(right)), node("b", with(right)), ""},
 		"both are desired":          {want(2), node("a", with(right), addedByUser), node("b", with(right), addedByUser), ""},
 		"every node":                {want(cluster.EveryNode), node("a", with(right), addedByUser), node("b", with(right)), ""},
+		"asked for and excluded":    {want(1, only("b")), node("a", with(right), asked), node("b", with(right)), wasAsked},
+		"asked for and outdated":    {want(1, only("b")), node("a", with(wrong), asked), node("b", with(right)), wasAsked},
+		"asked for on both nodes":   {want(1), node("a", with(right), asked, memory(8*gb, gb)), node("b", with(right), asked), wasAsked},
 		"pinned":                    {want(1, only("b"), pinned), node("a", with(right)), node("b", with(right)), "a: the model is pinned (true)"},
 		"drained":                   {want(1, only("b")), node("a", with(right), state(cluster.Drained)), node("b", with(right)), "a: its node is drained (true)"},
 		"another version": {want(1, only("b")), node("a", with(wrong), addedByUser), node("b", with(right)),
-			"a: it is a different version of the model, which a user added (false)"},
+			"a: it is the machine's own, and a different version of the model (false)"},
 		"only weights would remain": {want(1, only("b")), node("a", with(right)), node("b", weights(right)),
 			"a: no other Ollama will have the model, and a llama-server gets only its weights (false)"},
 		"another engine": {want(1, only("b")), node("a", with(""), addedByUser, llama), node("b", with(right)), "a: its engine cannot delete models (false)"},

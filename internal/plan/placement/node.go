@@ -79,6 +79,9 @@ func isManaged(r cluster.Replica) bool {
 	return isOllama(r.Node) || (takesWeights(r.Node) && r.Model.Weights != "")
 }
 
+// isPermanent reports whether a replica stays on its node whatever the placement says: it is the machine's own, or a user asked for it.
+func isPermanent(m cluster.Model) bool { return m.AddedByUser() || m.Asked }
+
 // inService reports whether no operator takes the node out of the cluster. A node that is only being stopped will be back.
 func inService(n *cluster.Node) bool {
 	return n.Leaving || (n.State != cluster.Draining && n.State != cluster.Drained && n.State != cluster.Removed)

@@ -5,8 +5,10 @@
 // A plan depends only on the agreed state and on the nodes' reports, so a new leader continues where the last one stopped.
 // These rules hold whatever the nodes report:
 //
-//   - Only replicas that the cluster placed by itself (cluster.Model.Placed) are removed or replaced. All others belong to users,
-//     and are replaced only with a cluster.Consent.
+//   - Only replicas that came through the cluster (cluster.Model.Placed) are removed or replaced. All others are their machines'
+//     own, and are replaced only with a cluster.Consent.
+//   - A replica that a user asked for on its node (cluster.Model.Asked) is removed only if somebody deletes the model. It is updated
+//     even if the placement excludes its node.
 //   - A surplus replica is removed only if the desired number remains on other nodes, all of them alive. The last replica
 //     is removed only if somebody deleted the model.
 //   - The replicas of an unreachable node still count for a while (Config.RepairAfter), so a restart copies nothing.
@@ -15,6 +17,8 @@
 //   - Memory and disk limit which nodes get a replica, not which nodes keep one. An existing replica is assumed to
 //     run: its engine may have memory that nobody reports. A node that a user names is never refused for memory.
 //   - A new replica goes where the model runs fastest, and equal nodes share the models.
+//   - Only missing files count. A node that has a model's weights needs space only for the rest, and gets the next replica unless the
+//     model would then run much more slowly than it could.
 //   - A model with two or more replicas gets one on a node that stays on, if need be an extra one.
 //   - A replica moves only to such a node, or if it is in use and a much faster node has come.
 //   - A replica that its owner has deleted is not replaced, and makes no other one a surplus.
@@ -92,6 +96,8 @@ type Input struct {
 	Runner string
 	// Requires is that model's cluster.Model.Requires.
 	Requires string
+	// Blobs are that model's cluster.PlaceRequest.Blobs. Without them, only the weights of a model that some node holds are known.
+	Blobs []string
 	// Requested says that a user asks for replicas now, so nodes whose owners have deleted the model may get it again.
 	Requested bool
 	// Awake is as in cluster.PlaceRequest.

@@ -26,6 +26,7 @@ type digestInfo struct {
 	listed    bool            // some node holds it, also a dead one
 	mlx       bool            // it needs an Ollama with MLX
 	requires  string          // as in cluster.Model
+	blobs     []string        // the beginnings of the digests of those of its blobs that are known
 	holders   []*cluster.Node // Ollamas with undamaged files, on nodes that are not dead
 }
 
@@ -122,6 +123,9 @@ func (p *planner) readModels(n *cluster.Node) {
 		if d.requires == "" && m.Requires != "" {
 			d.requires = cluster.ParseRequires(m.Requires)
 		}
+		if d.blobs == nil && m.Blob != "" {
+			d.blobs = []string{m.Blob}
+		}
 		if m.Footprint != nil && m.Footprint.Memory(p.cfg.Context) > d.footprint.Memory(p.cfg.Context) {
 			d.footprint = m.Footprint
 		}
@@ -180,9 +184,15 @@ func (p *planner) countBytes(fetch Action) {
 		toSpool := min(max(left.Spool, 0), size)
 		n.toSpool, n.toEngine = add(n.toSpool, toSpool), add(n.toEngine, min(max(left.Engine, 0), size))
 		n.inSpool = max(n.inSpool-(size-toSpool), 0)
-	} else {
-		n.toSpool, n.toEngine, n.unreported = add(n.toSpool, size), add(n.toEngine, size), add(n.unreported, size)
+		return
 	}
+
+	if node := p.in.View.Node(fetch.Node); node != nil {
+		size = p.missingBytes(node, fetch.Digest)
+	}
+	n.toSpool = add(n.toSpool, size)
+	n.toEngine = add(n.toEngine, size)
+	n.unreported = add(n.unreported, size)
 }
 
 // addAction plans an action and returns true, unless something is under way for its target, or the action failed recently.

@@ -46,6 +46,9 @@ func (w *world) check(in placement.Input, a placement.Action, before []placement
 	if m, there := n.Model(a.Name); there && !m.Placed && (a.Kind == placement.Remove || a.Kind == placement.Fetch && m.Of() != a.Digest) {
 		fail("the copy is a person's")
 	}
+	if m, _ := n.Model(a.Name); m.Asked && a.Kind == placement.Remove {
+		fail("a user asked for the replica")
+	}
 	switch a.Kind {
 	case placement.Fetch:
 		w.checkFetch(in, a, others, fail)
@@ -96,16 +99,18 @@ func (w *world) checkFetch(in placement.Input, a placement.Action, others []plac
 			size = sizeOf(model)
 		}
 	}
+	held, _ := n.Model(a.Name)
+	updatesAsked := held.Asked && held.Of() != a.Digest
 	switch {
 	case a.Digest != desired.Digest || n.State != cluster.Active || n.Unavailable != "":
 		fail("wrong digest, or the node is drained or reserved")
 	case len(under) >= 2:
 		fail("the node already fetches two models")
-	case len(desired.Nodes) > 0 && !slices.Contains(desired.Nodes, n.ID):
+	case len(desired.Nodes) > 0 && !slices.Contains(desired.Nodes, n.ID) && !updatesAsked:
 		fail("the node is not named")
 	case !ollama(n) && !slices.Contains(desired.Nodes, n.ID):
 		fail("the node of a llama-server is not named")
-	case desired.Labels["gpu"] != "" && desired.Labels["gpu"] != n.Labels["gpu"]:
+	case desired.Labels["gpu"] != "" && desired.Labels["gpu"] != n.Labels["gpu"] && !updatesAsked:
 		fail("the node lacks the label")
 	case size > n.Memory.Total && !slices.Contains(desired.Nodes, n.ID):
 		fail("too little memory")
@@ -143,17 +148,35 @@ func (w *world) checkSettled() {
 				w.t.Errorf("%s is wanted on %s, which has %q", key, id, m.Of())
 			}
 		}
+		if sources {
+			w.checkAskedAreCurrent(view, desired)
+		}
 		awaitsUpdate := len(chosen) < int(desired.Replicas)
 		if !whole || err != nil || awaitsUpdate || desired.Pin || desired.Replicas == cluster.EveryNode {
 			continue
 		}
 		for _, r := range view.Replicas(key) {
-			if r.Model.Placed && ready(r.Node) && r.Node.State == cluster.Active && !slices.Contains(chosen, r.Node.ID) {
+			if r.Model.Placed && !r.Model.Asked && ready(r.Node) && r.Node.State == cluster.Active && !slices.Contains(chosen, r.Node.ID) {
 				if ollama(r.Node) && !model {
 					continue // only weights would be left
 				}
 				w.t.Errorf("%s is wanted %s times on %v, and %s holds it too", key, desired.Replicas, chosen, r.Node.ID)
 			}
+		}
+	}
+}
+
+// checkAskedAreCurrent checks that each replica that a user asked for has the desired version, if its node can take it.
+func (w *world) checkAskedAreCurrent(view *cluster.View, desired cluster.Desired) {
+	if alive, _ := holders(view, desired.Name, desired.Digest); alive == 0 {
+		return
+	}
+	for _, r := range view.Replicas(desired.Name) {
+		n := r.Node
+		isAvailable := ready(n) && n.State == cluster.Active && n.Unavailable == ""
+		hasRoom := n.DiskFree >= 2*r.Model.Size+reserve && n.Memory.Total >= 2*r.Model.Size
+		if r.Model.Asked && isAvailable && hasRoom && r.Model.Of() != desired.Digest {
+			w.t.Errorf("%s on %s has the digest %s, want %s", desired.Name, n.ID, r.Model.Of(), desired.Digest)
 		}
 	}
 }

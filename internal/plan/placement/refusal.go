@@ -56,7 +56,7 @@ func (p *planner) refusal(key string, w cluster.Desired, c *candidate) string {
 	case !p.in.Requested && (deletion == cluster.ByOwner || deletion == cluster.InDoubt):
 		return "the model was deleted on this node: pull it again to get it back"
 	case c.replica != nil && !w.MayReplace(n.ID, c.replica.Model) && c.replica.Model.Of() != w.Digest && n.ID != p.in.Asked:
-		return fmt.Sprintf("has a different model with that name, which a user added (%.12s)", c.replica.Model.Of())
+		return fmt.Sprintf("has a different model of its own with that name (%.12s)", c.replica.Model.Of())
 	case c.replica != nil && p.mayBeVariant(c.replica.Model, w) && n.ID != p.in.Asked:
 		return "has the model's variant for another runner"
 	case p.versionRefusal(n, w.Digest) != "":

@@ -30,7 +30,7 @@ func (p *planner) replicate(key string, w cluster.Desired) {
 		return
 	}
 	chosen, all := p.choose(key, w)
-	p.fetchMissing(key, w, p.withoutDeleted(key, w, chosen), all)
+	p.fetchMissing(key, w, slices.Concat(p.withoutDeleted(key, w, chosen), excludedUpdates(all)), all)
 	p.removeSurplus(key, w, chosen, all)
 }
 
@@ -169,9 +169,9 @@ func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*ca
 	p.addAction(Action{Kind: Remove, Node: worst.node.ID, Name: m.Name, Digest: m.Of(), Why: why})
 }
 
-// isRemovable reports whether the candidate's replica is the cluster's own, and can be removed now.
+// isRemovable reports whether the candidate's replica may be a surplus, and can be removed now.
 func (p *planner) isRemovable(key string, c *candidate) bool {
-	if c.replica == nil || c.replica.Model.AddedByUser() || !isReady(c.node) || !inService(c.node) {
+	if c.replica == nil || isPermanent(c.replica.Model) || !isReady(c.node) || !inService(c.node) {
 		return false
 	}
 	t := target{c.node.ID, key}

@@ -65,7 +65,9 @@ func newWorld(t *testing.T, seed uint64) *world {
 		for m := range models {
 			if ollama(n) && w.r.IntN(3) == 0 {
 				w.give(n, m, digestOf(m, w.r.IntN(2)))
-				n.Models[len(n.Models)-1].Placed = w.r.IntN(3) > 0 // else a user's
+				got := &n.Models[len(n.Models)-1]
+				got.Placed = w.r.IntN(3) > 0
+				got.Asked = got.Placed && w.r.IntN(3) == 0
 			}
 		}
 		w.nodes = append(w.nodes, n)
@@ -89,12 +91,14 @@ func takes(n *cluster.Node) bool {
 func sizeOf(model int) int64 { return int64(1+model*5) * gb }
 
 func (w *world) give(n *cluster.Node, model int, digest string) {
+	before, _ := n.Model(nameOf(model))
 	w.take(n, nameOf(model))
 	named(nameOf(model), digest, sizeOf(model))(n)
 	if got := &n.Models[len(n.Models)-1]; !ollama(n) {
 		got.Digest, got.Weights, got.Footprint = "", digest, nil
 	}
 	n.Models[len(n.Models)-1].ModifiedAt = now.Add(time.Duration(w.step) * time.Second)
+	n.Models[len(n.Models)-1].Asked = before.Asked
 	n.DiskFree = max(1, n.DiskFree-sizeOf(model))
 }
 
@@ -169,6 +173,8 @@ func (w *world) trouble() {
 		n.Unavailable = []string{"", "night"}[w.r.IntN(2)]
 	case 9:
 		w.place(w.r.IntN(w.models))
+	case 10:
+		w.pullOn(n, w.r.IntN(w.models))
 	case 12, 13: // clients use all models of the node
 		for _, m := range n.Models {
 			if _, is := n.LoadedModel(m.Name); !is && ready(n) && m.Size < n.Memory.Free {
@@ -185,6 +191,19 @@ func (w *world) trouble() {
 		}
 		w.since, w.done, w.failed = w.step, map[int][]placement.Action{}, map[int][]placement.Action{}
 	}
+}
+
+// pullOn has a user pull the desired version of a model on a node, unless a step for it is under way there.
+func (w *world) pullOn(n *cluster.Node, model int) {
+	name := nameOf(model)
+	digest := w.state.Models[name].Digest
+	isBusy := slices.ContainsFunc(w.running, func(j job) bool { return j.Node == n.ID && j.Name == name })
+	if digest == "" || isBusy || !ollama(n) || !ready(n) {
+		return
+	}
+
+	w.give(n, model, digest)
+	n.Models[len(n.Models)-1].Asked = true
 }
 
 // advance simulates one second.

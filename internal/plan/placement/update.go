@@ -13,6 +13,9 @@ func (p *planner) isOutdated(c *candidate, w cluster.Desired) bool {
 	if c.replica == nil || c.replica.Is(w.Digest) {
 		return false
 	}
+	if c.excluded && !isPermanent(c.replica.Model) {
+		return false // it is removed instead
+	}
 	return w.MayReplace(c.node.ID, c.replica.Model) && !p.mayBeVariant(c.replica.Model, w)
 }
 
@@ -42,28 +45,43 @@ func postponeOnBattery(all []*candidate, w cluster.Desired) {
 	}
 }
 
-// withUpdates adds the outdated replicas that no plan would remove as a surplus: those that users added, those that serve at night,
-// and all while a chosen node is away. If all chosen nodes must wait, one more node gets the model now.
+// withUpdates adds the outdated replicas that no plan would remove as a surplus: the permanent ones, those that serve at night,
+// the fastest one, and all while a chosen node is away. If all chosen nodes must wait, one more node gets the model now.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
 	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition == cluster.Dead })
+
 	var ready []*candidate
+	slices.SortFunc(others, rank.compare)
 	for _, c := range others {
 		servesAtNight := mayBeOff && isSteady(c)
-		isUsers := c.outdated && c.replica.Model.AddedByUser()
+		isFastest := !slices.ContainsFunc(chosen, func(other *candidate) bool { return other.rating.speed >= c.rating.speed })
+		wouldStay := servesAtNight || isFastest || isAway
 		switch {
 		case slices.Contains(chosen, c):
-		case isUsers, c.outdated && (servesAtNight || isAway):
+		case c.outdated && (wouldStay || isPermanent(c.replica.Model)):
 			chosen = append(chosen, c)
 		case !c.postponed:
 			ready = append(ready, c)
 		}
 	}
+
 	canBegin := slices.ContainsFunc(chosen, func(c *candidate) bool { return !c.postponed })
 	if canBegin || len(ready) == 0 {
 		return chosen
 	}
-	return append(chosen, slices.MinFunc(ready, rank.compare))
+	return append(chosen, ready[0])
+}
+
+// excludedUpdates returns the nodes that get a new version now, although the placement excludes them. They are never among the chosen
+// nodes, because their replicas do not stand in for those that the placement asks for.
+func excludedUpdates(all []*candidate) (updates []*candidate) {
+	for _, c := range all {
+		if c.canFollow {
+			updates = append(updates, c)
+		}
+	}
+	return updates
 }
 
 // followLater counts the nodes that get a new version when they are available again, also those whose replicas no longer count.

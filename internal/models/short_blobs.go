@@ -1,0 +1,22 @@
+package models
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+)
+
+const (
+	shortDigest   = 12   // hexadecimal digits, as in cluster.Model.Blob
+	maxShortBlobs = 4096 // so that the request stays small for a model with a blob for each tensor
+)
+
+// shortBlobs returns the cluster.PlaceRequest.Blobs of a model.
+func shortBlobs(of manifest.Manifest) (digests []string) {
+	largestFirst := slices.SortedFunc(slices.Values(of.Blobs), func(a, b manifest.Blob) int { return cmp.Compare(b.Size, a.Size) })
+	for _, b := range largestFirst[:min(len(largestFirst), maxShortBlobs)] {
+		digests = append(digests, b.Digest[:min(len(b.Digest), shortDigest)])
+	}
+	return digests
+}

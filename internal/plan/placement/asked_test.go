@@ -1,0 +1,62 @@
+package placement_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plan/placement"
+)
+
+// asked says that a user has asked for the node's replicas on that very node.
+func asked(n *cluster.Node) {
+	for i := range n.Models {
+		n.Models[i].Asked = true
+	}
+}
+
+func TestAReplicaThatAUserAskedForIsUpdatedAndNeverRemoved(t *testing.T) {
+	type nodes = []*cluster.Node
+	current, old := with(right), with(wrong)
+	gpu := func(c ...change) *cluster.Node { return node("gpu", append(c, oneGPU(24*gb, 24*gb))...) }
+	slow := func(id string, c ...change) *cluster.Node { return node(id, append(c, server)...) }
+	unplugged := func(n *cluster.Node) { n.OnBattery = true }
+
+	for name, c := range map[string]struct {
+		want  cluster.Desired
+		nodes nodes
+		plan  []string
+	}{
+		"it counts":                  {want(1), nodes{slow("a"), slow("b", current, asked)}, nil},
+		"an equal one goes instead":  {want(1), nodes{slow("a", current), slow("b", current, asked)}, []string{"remove a m:latest"}},
+		"it is no surplus":           {want(1), nodes{slow("a", current, asked), slow("b", current, asked)}, nil},
+		"its node is excluded":       {want(1, only("a")), nodes{slow("a", current), slow("b", current, asked)}, nil},
+		"the named node gets one":    {want(1, only("a")), nodes{slow("a"), slow("b", current, asked)}, []string{"fetch a M"}},
+		"the GPU keeps its replica":  {want(2), nodes{slow("a", current, asked), slow("b", current, asked), gpu(current)}, nil},
+		"the GPU gets a new version": {want(1), nodes{slow("a", current, asked), gpu(old)}, []string{"fetch gpu M"}},
+
+		"updated, though not chosen":  {want(1), nodes{slow("a", current), slow("b", old, asked)}, []string{"fetch b M"}},
+		"updated before an equal one": {want(1), nodes{slow("a", old), slow("b", old, asked)}, []string{"fetch b M"}},
+		"updated, though not named":   {want(1, only("a")), nodes{slow("a", current), slow("b", old, asked)}, []string{"fetch b M"}},
+		"updated without the label": {want(cluster.EveryNode, labelled("k", "v")),
+			nodes{slow("a", current, label("k", "v")), slow("b", old, asked)}, []string{"fetch b M"}},
+		"excluded and reserved":   {want(1, only("a")), nodes{slow("a", current), slow("b", old, asked, reserved)}, nil},
+		"excluded and on battery": {want(1, only("a")), nodes{slow("a", current), slow("b", old, asked, unplugged)}, nil},
+		"excluded and full":       {want(1, only("a")), nodes{slow("a", current), slow("b", old, asked, disk(gb))}, nil},
+	} {
+		got := summary(placement.Plan(placement.Config{}, input(c.want, c.nodes...)))
+		if !slices.Equal(got, c.plan) {
+			t.Errorf("%s: planned %v, want %v", name, got, c.plan)
+		}
+	}
+}
+
+func TestAnExcludedReplicaGetsAnUpdateButDoesNotStandInForANamedNode(t *testing.T) {
+	w := want(1, only("a"))
+	in := input(w, node("a", condition(cluster.Dead)), node("b", with(wrong), asked))
+
+	got, _, err := placement.Choose(placement.Config{}, in, w, 4*gb, nil)
+	if !slices.Equal(got, []cluster.NodeID{"b"}) || err == nil {
+		t.Errorf("chose %v with the error %v, want b and an error about a", got, err)
+	}
+}
