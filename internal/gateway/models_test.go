@@ -44,15 +44,19 @@ func (k *keeper) Pull(ctx context.Context, req PullRequest, progress func([]byte
 	return k.err
 }
 
-func (k *keeper) Made(_ context.Context, on cluster.NodeID, name, digest string, size int64) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.said = append(k.said, fmt.Sprintf("made %s on %s: %s, %d", name, on, digest, size))
-	return k.err
+func (k *keeper) MadeHere(ctx context.Context, _, made cluster.Model, isAsked bool) error {
+	if !isAsked {
+		k.said = append(k.said, fmt.Sprintf("made %s for a peer: %s", made.Name, made.Digest))
+		return nil
+	}
+	return k.MadeOn(ctx, "a", made)
 }
 
-func (k *keeper) MadeForPeer(_ context.Context, name, digest string) {
-	k.said = append(k.said, fmt.Sprintf("made %s for a peer: %s", name, digest))
+func (k *keeper) MadeOn(_ context.Context, on cluster.NodeID, made cluster.Model) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.said = append(k.said, fmt.Sprintf("made %s on %s: %s, %d", made.Name, on, made.Digest, made.Size))
+	return k.err
 }
 
 func (k *keeper) FetchBase(_ context.Context, base cluster.Replica) error {
@@ -170,10 +174,10 @@ func TestWhatIsMadeIsTold(t *testing.T) {
 	}{
 		"created on the asked node":           {"/api/create", `{"model":"new","from":"m"}`, "a", "made new on a: 7, 9"},
 		"created of files that were sent":     {"/api/create", `{"model":"new","from":"base","files":{}}`, "a", "made new on a: 7, 9"},
-		"created where alone its base is":     {"/api/create", `{"model":"new","from":"Base:latest"}`, "b", "made new on b: 7, 9"},
+		"created from another node's base":    {"/api/create", `{"model":"new","from":"Base:latest"}`, "a", "fetch base from b, made new on a: 7, 9"},
 		"created as it was":                   {"/api/create", `{"model":"m","from":"n"}`, "a", ""},
 		"created of files in capitals":        {"/api/create", `{"model":"new","from":"base","Files":{}}`, "a", "made new on a: 7, 9"},
-		"created from the last of two":        {"/api/create", `{"model":"new","from":"m","From":"base"}`, "b", "made new on b: 7, 9"},
+		"created from the last of two":        {"/api/create", `{"model":"new","from":"m","From":"base"}`, "a", "fetch base from b, made new on a: 7, 9"},
 		"copied":                              {"/api/copy", `{"source":"m","destination":"new"}`, "a", "made new on a: 7, 9"},
 		"copied to the last of two":           {"/api/copy", `{"source":"m","destination":"n","Destination":"new"}`, "a", "made new on a: 7, 9"},
 		"nothing, by one that makes no model": {"/api/show", `{"model":"m"}`, "a", ""},
@@ -219,22 +223,26 @@ func TestACopyWithoutADestinationIsRefusedBeforeAnyNodeIsAsked(t *testing.T) {
 	}
 }
 
-func TestAModelIsCreatedOnTheEntryNodeIfAUserHasAModelOfThatName(t *testing.T) {
-	const noRoom = "a user added a model named 'mario', so it can only be created on this node, " +
-		"which lacks the base model 'big' and cannot get it: no room"
+func TestAModelIsCreatedOnTheEntryNodeIfThatCanRunIt(t *testing.T) {
+	const noRoom = "a user added a model named 'mario', so it can only be created from 'big' on this node, " +
+		"which cannot get the base model (no room)"
 	for what, tc := range map[string]struct {
 		name, asked, said string
 		err               error
+		memory            int64
 	}{
-		"on the entry node":       {name: "mario", asked: "a", said: "fetch big from b"},
-		"on the base's node":      {name: "big", asked: "a", said: "fetch big from b"},
-		"the cluster's replica":   {name: "copy", asked: "b"},
-		"the base cannot be sent": {name: "mario", said: "fetch big from b", err: errors.New("no room")},
+		"a new name":        {name: "new", asked: "a", said: "fetch big from b"},
+		"too little memory": {name: "copy", asked: "b", memory: 1 << 30},
+		"too little memory, and the name is here":  {name: "mario", asked: "a", said: "fetch big from b", memory: 1 << 30},
+		"too little memory, and the name is there": {name: "big", asked: "a", said: "fetch big from b", memory: 1 << 30},
+		"the base cannot be sent":                  {name: "new", asked: "b", said: "fetch big from b", err: errors.New("no room")},
+		"the base cannot be sent to the name":      {name: "mario", said: "fetch big from b", err: errors.New("no room")},
 	} {
 		for path, body := range map[string]string{"/api/create": `{"model":"%s","from":"big"}`, "/api/copy": `{"source":"big","destination":"%s"}`} {
 			nodes, asked := testNodes("a", "b"), ""
 			nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "mario", Digest: "5"}, cluster.Model{Name: "copy", Digest: "6", Placed: true})
-			nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Digest: "7"})
+			nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Digest: "7", Size: 2 << 30})
+			nodes[0].Memory.Total = tc.memory
 			g := newGateway(t, inOrder(nodes), nodes, func(node string, _ *http.Request) (*http.Response, error) {
 				asked += node
 				return respond(200, ""), nil
@@ -245,7 +253,7 @@ func TestAModelIsCreatedOnTheEntryNodeIfAUserHasAModelOfThatName(t *testing.T) {
 			g.Register(mux)
 			w := do(mux, "POST", path, fmt.Sprintf(body, tc.name))
 			refused := w.Code == 409 && strings.Contains(w.Body.String(), noRoom)
-			if refused != (tc.err != nil) || asked != tc.asked || strings.Join(k.said, ", ") != tc.said {
+			if refused != (tc.asked == "") || asked != tc.asked || strings.Join(k.said, ", ") != tc.said {
 				t.Errorf("%s, %s: %d %s, asked %q, told %q", what, path, w.Code, w.Body, asked, k.said)
 			}
 		}
@@ -262,7 +270,8 @@ func TestADeletionIsTheClustersAffair(t *testing.T) {
 		asked string
 	}{
 		"done":                               {nil, nil, "m", 200, "", ""},
-		"that other people's copies outlive": {nil, []string{"b", "c"}, "m", 409, `{"error":"model 'm' was deleted, except on b, c: delete it there, or with ollamamax rm --everywhere","kept":["b","c"]}`, ""},
+		"that other people's copies outlive": {nil, []string{"b", "c"}, "m", 200, "", ""},
+		"of what is only elsewhere, in part": {nil, []string{"b", "c"}, "y", 409, `{"error":"model 'y' was deleted, except on b, c: delete it there, or with ollamamax rm --everywhere","kept":["b","c"]}`, ""},
 		"of what only other people have":     {cluster.ErrTheirs, nil, "m", 409, `{"error":"` + cluster.ErrTheirs.Error() + `"}`, ""},
 		"that cannot be agreed on":           {cluster.ErrNoQuorum, nil, "m", 503, `{"error":"no quorum"}`, ""},
 		"that failed on a node":              {errors.New("failed on b: no"), nil, "m", 502, `{"error":"failed on b: no"}`, ""},
@@ -373,7 +382,7 @@ func TestADeletionNamesAnAddedEngineThatKeepsTheModel(t *testing.T) {
 	g.deps.Models = &keeper{}
 	mux := http.NewServeMux()
 	g.Register(mux)
-	if w := do(mux, "DELETE", "/api/delete", `{"model":"m"}`); w.Code != 409 || w.Header().Get("X-Ollamamax-Kept") != "b/second" {
+	if w := do(mux, "DELETE", "/api/delete", `{"model":"m"}`); w.Code != 200 || w.Header().Get("X-Ollamamax-Kept") != "b/second" {
 		t.Errorf("got %d %s", w.Code, w.Body)
 	}
 }

@@ -74,8 +74,8 @@ func (m *Models) announce(ctx context.Context, d deferredChange, before cluster.
 	}
 
 	placed, err := m.agreeDeferred(ctx, key, d)
-	if errors.Is(err, errUnagreed) || ctx.Err() != nil {
-		return placed, nil
+	if errors.Is(err, errUnagreed) || errors.Is(err, cluster.ErrChanged) || ctx.Err() != nil {
+		return placed, nil // keepDeferred finds out what has happened
 	}
 	return placed, err
 }

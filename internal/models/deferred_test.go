@@ -2,7 +2,8 @@ package models
 
 import (
 	"errors"
-	"strconv"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -32,7 +33,7 @@ func TestTheLastNodePullsAndMakesModelsAndTheOthersGetThemWhenTheyAreBack(t *tes
 		b.hasSoon("other", other)
 		made := b.file("made", some(3000, 5), some(300, 6))
 		b.refresh(t.Context())
-		if err := b.Made(t.Context(), b.id, "made", made.Model, made.Size()); err != nil {
+		if err := b.created("made", true); err != nil {
 			t.Fatal(err)
 		}
 		b.stop()
@@ -55,9 +56,9 @@ func TestTheLastNodePullsAndMakesModelsAndTheOthersGetThemWhenTheyAreBack(t *tes
 		}
 		b.holdsStill("other", other)
 		c.holdsStill("other", theirs)
-		for _, name := range []string{"pulled", "other", "made"} {
-			if held, _ := b.heldHere(cluster.CanonicalModel(name)); b.Placed(held) {
-				t.Errorf("%s was a person's and is the cluster's", name)
+		for name, want := range map[string]string{"pulled": "asked", "other": "own", "made": "asked"} {
+			if kind := b.kindOf(name); kind != want {
+				t.Errorf("the replica of %s is %q, want %q", name, kind, want)
 			}
 		}
 	})
@@ -108,7 +109,7 @@ func TestWhatWasAgreedMeanwhileWinsOverADeferredPull(t *testing.T) {
 			}
 		}
 		for key, d := range b.allDeferred() {
-			if err := b.agreeDeferred(t.Context(), key, d); err != nil {
+			if _, err := b.agreeDeferred(t.Context(), key, d); err != nil {
 				t.Errorf("%s is to be agreed again: %v", key, err)
 			}
 		}
@@ -124,14 +125,18 @@ func TestWhatWasAgreedMeanwhileWinsOverADeferredPull(t *testing.T) {
 
 func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		g := newGroup(t, "a", "b", "c")
+		g := newGroup(t, "a", "b", "c", "d")
 		m := g.publish("m", some(3000, 1), some(300, 2))
 		nodes := g.follows()
-		a, b, c := nodes[0], nodes[1], nodes[2]
+		a, b, c, d := nodes[0], nodes[1], nodes[2], nodes[3]
 		g.grants("a")
 		g.want("m", m)
 		a.place("m", m)
 		b.place("m", m)
+		if err := d.pullHere("m"); err != nil {
+			t.Fatal(err)
+		}
+		d.stop()
 		g.setCut(true)
 		if _, err := c.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) {
 			t.Errorf("on a node that lacks the model: %v", err)
@@ -143,139 +148,77 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 		if _, left := b.heldHere("m:latest"); left {
 			t.Error("it is left on the entry node")
 		}
+		if kind := a.kindOf("m"); kind != "" {
+			t.Errorf("a node within reach keeps a replica that is %q", kind)
+		}
+		if listed := g.view(b.id).Replicas("m"); len(listed) > 0 {
+			t.Errorf("the entry node still lists the replica on %s", listed[0].Node.Name)
+		}
 		b.stop()
 		g.open(b)
+		g.open(d)
 		g.setCut(false)
 		g.lead(a)
-		until(t, "no replica is left", func() bool { return len(g.view(a.id).Replicas("m")) == 0 })
+		until(t, "no replica is left", func() bool { return d.kindOf("m") == "" })
 		if _, desired := g.agreed().DesiredModel("m"); desired {
 			t.Error("it is still wanted")
 		}
 	})
 }
 
-func TestADeferredDeletionUndoesOnlyWhatCameBeforeIt(t *testing.T) {
-	pull := func(n *member) error {
-		return n.Pull(n.g.t.Context(), Request{Name: "m"}, func([]byte) error { return nil })
-	}
-	place := func(n *member) error {
-		n.NotePlaced("m")
-		return nil
-	}
-	ahead := func(n *member) error {
-		n.noteDesired(lastDesired{Name: "m:latest", Placed: time.Now().AddDate(1, 0, 0)})
-		return nil
-	}
-	for name, c := range map[string]struct {
-		ask     func(*member) error
-		isLater bool
-	}{
-		"an earlier pull that finds nothing new": {pull, false},
-		"a later pull that finds nothing new":    {pull, true},
-		"an earlier placement":                   {place, false},
-		"a clock that was a year ahead":          {ahead, false},
-		"a later placement":                      {place, true},
+func TestADeferredDeletionSparesWhatItsUserHasNotSeen(t *testing.T) {
+	for name, meanwhile := range map[string]func(n *member) error{
+		"a pull that changes no placement": func(n *member) error { return n.pullHere("m") },
+		"a created model": func(n *member) error {
+			n.file("m", some(3000, 3), some(300, 4))
+			return n.created("m", true)
+		},
+		"a placement": func(n *member) error {
+			return n.apply(n.g.t.Context(), cluster.Command{Place: &cluster.Place{Model: "m", Pin: new(true)}})
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
-				g := newGroup(t, "a", "b", "c")
+				g := newGroup(t, "a", "b")
 				m := g.publish("m", some(3000, 1), some(300, 2))
 				nodes := g.follows()
-				a, b, entry := nodes[0], nodes[1], nodes[2]
+				a, b := nodes[0], nodes[1]
 				g.grants("a")
 				g.want("m", m)
-				a.place("m", m)
-				deletion := deferredChange{Deletes: true, Removed: m.Model, At: time.Now().Add(time.Minute)}
+				deletion := deferredChange{Deletes: true}
 				deletion.Place = cluster.Place{Model: "m", Digest: new(""), Seen: g.agreed().Models["m:latest"].Version}
-				if c.isLater {
-					time.Sleep(2 * time.Minute)
-				}
-				if err := c.ask(entry); err != nil {
-					t.Fatal(err)
-				}
-				time.Sleep(2 * time.Minute)
-				entry.stop()
-				a.stop()
-				g.open(a)
 
-				if err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
+				if err := meanwhile(a); err != nil {
 					t.Fatal(err)
 				}
-				if _, desired := g.agreed().DesiredModel("m"); desired != c.isLater {
-					t.Errorf("the model is wanted: %v", desired)
+				if _, err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
+					t.Fatal(err)
+				}
+				if _, desired := g.agreed().DesiredModel("m"); !desired {
+					t.Error("the model was deleted")
 				}
 			})
 		})
 	}
 }
 
-func TestTheLaterOfTwoChangesWins(t *testing.T) {
-	at := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
-	before, after := at.Add(-time.Hour), at.Add(time.Hour)
-	users := func(at time.Time) cluster.Model { return cluster.Model{Name: "m", Digest: "agreed", ModifiedAt: at} }
-	clusters := func(at time.Time) cluster.Model {
-		return cluster.Model{Name: "m", Digest: "agreed", ModifiedAt: at, Placed: true}
-	}
-	const seen, newer = 5, 6
-	for what, tc := range map[string]struct {
-		version   uint64
-		deleted   *time.Time
-		replicas  []cluster.Model
-		ofOldNode bool
-		overruled bool
-	}{
-		"only repaired since":         {version: seen, replicas: []cluster.Model{clusters(after)}},
-		"pulled again later":          {version: seen, replicas: []cluster.Model{users(before), users(after)}, overruled: true},
-		"missed an earlier change":    {version: newer, replicas: []cluster.Model{users(before), clusters(after)}},
-		"changed later":               {version: newer, replicas: []cluster.Model{users(after)}, overruled: true},
-		"only placed elsewhere":       {version: newer, replicas: []cluster.Model{clusters(before), clusters(after)}},
-		"pulled later to other nodes": {version: newer, replicas: []cluster.Model{clusters(after)}, overruled: true},
-		"is being pulled":             {version: newer, overruled: true},
-		"missed an earlier deletion":  {version: newer, deleted: &before},
-		"deleted later":               {version: newer, deleted: &after, overruled: true},
-		"deferred by 0.5.0":           {version: seen, replicas: []cluster.Model{users(before)}, ofOldNode: true},
-		"deferred by 0.5.0, changed":  {version: newer, replicas: []cluster.Model{users(before)}, ofOldNode: true, overruled: true},
-	} {
-		var nodes []*cluster.Node
-		for i, held := range tc.replicas {
-			state := cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama}, Models: []cluster.Model{held}}
-			nodes = append(nodes, &cluster.Node{ID: cluster.NodeID(strconv.Itoa(i)), EngineState: state})
-		}
-		m := &Models{deps: Deps{View: func() *cluster.View { return cluster.NewView("self", at, nodes) }}}
-		d := deferredChange{PlaceRequest: cluster.PlaceRequest{Place: cluster.Place{Seen: seen}}}
-		if !tc.ofOldNode {
-			d.At = at
-		}
-		w := cluster.Desired{Name: "m", Digest: "agreed", Version: tc.version, Deleted: tc.deleted}
-		if got := m.isOverruled(d, w); got != tc.overruled {
-			t.Errorf("%s: overruled is %v", what, got)
-		}
-	}
-}
-
-func TestADeferredDeletionSparesAModelThatWasCreatedMeanwhile(t *testing.T) {
+func TestAPullThatAnEarlierReleaseHasDeferredStaysTheMachinesOwn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
-		old := g.publish("m", some(3000, 1), some(300, 2))
-		nodes := g.follows()
+		nodes := g.start()
 		a, b := nodes[0], nodes[1]
-		g.grants("a")
-		g.want("m", old)
-		seen := g.agreed().Models["m:latest"].Version
-		created := g.publish("m", some(3000, 3), some(300, 4))
-		err := g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &cluster.Place{Model: "m", Digest: &created.Model, Made: true}})
-		if err != nil {
+		m := b.file("m", some(3000, 1), some(300, 2))
+		b.stop()
+		saved := `{"m:latest":{"place":{"model":"m","digest":"` + m.Model + `"},"size":3300,"manifest":"b","asked":"b","deferred":true,` +
+			`"at":"2026-05-04T12:00:00Z"}}`
+		if err := os.WriteFile(filepath.Join(b.data, spoolDir, deferredFile), []byte(saved), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		a.place("m", created)
-		later := time.Now().AddDate(100, 0, 0) // than the files' times, which are not simulated
-		deletion := deferredChange{Deletes: true, Removed: old.Model, At: later}
-		deletion.Place = cluster.Place{Model: "m", Digest: new(""), Seen: seen}
-		if err := b.agreeDeferred(t.Context(), "m:latest", deletion); err != nil {
-			t.Fatal(err)
-		}
-		if _, desired := g.agreed().DesiredModel("m"); !desired {
-			t.Error("the created model was deleted")
+
+		g.open(b)
+		a.hasSoon("m", m)
+		if kind := b.kindOf("m"); kind != "own" {
+			t.Errorf("the replica is %q, want own", kind)
 		}
 	})
 }

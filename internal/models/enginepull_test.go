@@ -84,7 +84,7 @@ func TestTheEnginePullsWhatTheClusterCannotAndTheClusterCopiesIt(t *testing.T) {
 					all := g.guarded(answers)
 					for seed := range byte(2) { // the second one is an update
 						m := g.publish("m", some(3000, seed), some(30, 9+seed))
-						if err := all[0].Pull(t.Context(), Request{Name: "m", Here: true, Detach: detach}, func([]byte) error { return nil }); err != nil {
+						if err := all[0].Pull(t.Context(), Request{Name: "m", Here: !detach, OpenPlacement: true, Detach: detach}, func([]byte) error { return nil }); err != nil {
 							t.Fatal(err)
 						}
 						all[0].hasSoon("m", m)
@@ -96,9 +96,7 @@ func TestTheEnginePullsWhatTheClusterCannotAndTheClusterCopiesIt(t *testing.T) {
 							held, _ := all[0].list(t.Context())
 							return len(held) == 1 && len(all[0].Transfers())+len(all[1].Transfers()) == 0
 						})
-						if own, _ := all[0].heldHere("m:latest"); all[0].Placed(own) {
-							t.Error("the copy that a person pulled is the cluster's")
-						}
+						until(t, "that the replica counts as asked for", func() bool { return all[0].kindOf("m") == "asked" })
 					}
 				})
 			})
@@ -161,8 +159,10 @@ func TestALeadersRefusalDoesNotStopAUsersPull(t *testing.T) {
 		g.mu.Lock()
 		g.refusal = cluster.Explained(cluster.ErrTooLarge, "needs 20 GB of memory") // as the leader of 466aa22
 		g.mu.Unlock()
-		if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "needs 20 GB") {
-			t.Errorf("%q, %v", warning, err)
+		var said []byte
+		err := a.Pull(t.Context(), Request{Name: "m", OpenPlacement: true}, func(record []byte) error { said = record; return nil })
+		if err != nil || !strings.Contains(string(said), "needs 20 GB") {
+			t.Errorf("%s, %v", said, err)
 		}
 		if w, _ := g.agreed().DesiredModel("m"); w.Digest != m.Model {
 			t.Errorf("wanted: %+v", w)
@@ -199,7 +199,9 @@ func TestACancelledPullEndsAndIsNotTriedInAnotherWay(t *testing.T) {
 				})[0]
 				g.publish("m", some(3000, 1), some(30, 2))
 				ended := make(chan error, 1)
-				go func() { ended <- a.pullHere("m") }()
+				go func() {
+					ended <- a.Pull(t.Context(), Request{Name: "m", OpenPlacement: true}, func([]byte) error { return nil })
+				}()
 				until(t, "the download", waiting.Load)
 				if err := a.CancelOn(t.Context(), "a", a.Transfers()[0].ID); err != nil {
 					t.Fatal(err)

@@ -392,6 +392,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // ReplicaOf would ask for what is agreed
 			node.Models[i].Placed = there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt)
 			node.Models[i].Made = node.Models[i].Placed && p.Made
+			node.Models[i].Asked = node.Models[i].Placed && p.Asked
 		}
 		told := n.Told()
 		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions
@@ -401,6 +402,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	if !g.cut {
 		v.Leader, v.Quorum = g.leader, !g.idle
 	}
+	v.SetDesired(g.state.Models)
 	return v
 }
 

@@ -79,7 +79,7 @@ func TestModelOfOneNodeReachesTheOthersThoughItsHolderDies(t *testing.T) {
 			}
 		})
 		dying := nodes[3]
-		if err := nodes[0].Made(t.Context(), "d", "mine", m.Model, m.Size()); err != nil {
+		if err := nodes[0].MadeOn(t.Context(), "d", cluster.Model{Name: "mine", Digest: m.Model, Size: m.Size()}); err != nil {
 			t.Fatal(err)
 		}
 		three := cluster.Replicas(3)
@@ -201,7 +201,7 @@ func TestAPlaceRequestWhoseResponseIsLostIsSentAgain(t *testing.T) {
 			}
 		})
 		nodes[1].loses.Store(2)
-		if err := nodes[1].Made(t.Context(), "b", "mine", m.Model, m.Size()); err != nil {
+		if err := nodes[1].created("mine", true); err != nil {
 			t.Fatal(err)
 		}
 		if lost := nodes[1].loses.Load(); lost >= 0 {

@@ -78,6 +78,28 @@ func (n *member) pullHere(name string) error {
 	return n.Pull(n.g.t.Context(), Request{Name: name, Here: true}, func([]byte) error { return nil })
 }
 
+// created is what a node does when its engine has created a model, for its own client if isAsked.
+func (n *member) created(name string, isAsked bool) error {
+	n.refresh(n.g.t.Context())
+	made, _ := n.heldHere(cluster.CanonicalModel(name))
+	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, isAsked)
+}
+
+// kindOf says what a node's replica is: "own", "asked", "spare", or "" if it has none.
+func (n *member) kindOf(name string) string {
+	held, there := n.heldHere(cluster.CanonicalModel(name))
+	n.Mark(&held)
+	switch {
+	case !there:
+		return ""
+	case held.Asked:
+		return "asked"
+	case held.Placed:
+		return "spare"
+	}
+	return "own"
+}
+
 // want agrees on a model without bringing it anywhere.
 func (g *group) want(name string, m manifest.Manifest) {
 	g.t.Helper()
@@ -114,11 +136,6 @@ func TestANodeLetsTheClusterTouchOnlyWhatTheClusterPutThere(t *testing.T) {
 				b.g.t.Fatal(err)
 			}
 			b.refresh(b.g.t.Context())
-		}, true},
-		"a copy that a person asked this node for": {func(b *member, _, _ manifest.Manifest) {
-			if err := b.pullHere("m"); err != nil {
-				b.g.t.Fatal(err)
-			}
 		}, true},
 		"a person's model copied over it": {func(b *member, _, _ manifest.Manifest) {
 			b.engineDoes("/api/copy", map[string]any{"source": "other", "destination": "m"})
@@ -282,7 +299,9 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		for _, n := range []*member{a, b, d} {
 			n.place("m", m)
 		}
-		a.claim("m", m.Model) // somebody asks for it there
+		if err := b.pullHere("m"); err != nil { // that does not protect it from a deletion
+			t.Fatal(err)
+		}
 		g.mu.Lock()
 		d.dead = true
 		g.mu.Unlock()
@@ -303,7 +322,7 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		until(t, "the one that was away has deleted it", func() bool { _, left := d.heldHere("m:latest"); return !left })
 
 		// What only others have stays, and whoever asks is told so.
-		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, where a user added it: delete it there, or with ollamamax rm --everywhere" {
+		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, and did not come through the cluster: delete it there, or with ollamamax rm --everywhere" {
 			t.Error(err)
 		}
 		c.holdsStill("m", own)
@@ -326,7 +345,9 @@ func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 		made := b.file("m", some(3000, 3), some(300, 4))
 		b.refresh(t.Context())
 		g.setCut(true) // so it is not replicated
-		b.MadeForPeer(t.Context(), "m", made.Model)
+		if err := b.created("m", false); err != nil {
+			t.Fatal(err)
+		}
 		g.setCut(false)
 		g.want("m", newer)
 		a.place("m", newer)
@@ -344,8 +365,7 @@ func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 			t.Error("it was removed because another model of that name was deleted")
 		}
 		b.holdsStill("m", made)
-		g.want("m", made)
-		if kept, err := a.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
+		if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
 			t.Errorf("kept on %v: %v", kept, err)
 		}
 		if _, left := b.heldHere("m:latest"); left {
@@ -354,19 +374,12 @@ func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 	})
 }
 
-func TestADeletionLeavesWhatAnotherNodesClientMadeUnderANameThatWasNeverAgreed(t *testing.T) {
+func TestACreatedModelThatCannotBeReplicatedIsItsMachinesOwn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		g := newGroup(t, "a", "b", "gate")
-		nodes := g.follows()
-		a, b, gate := nodes[0], nodes[1], nodes[2]
-		g.grants("a")
-		a.file("m", some(3000, 1), some(300, 2))
-		made := b.file("m", some(3000, 3), some(300, 4))
-		for _, n := range nodes {
-			n.refresh(t.Context())
-		}
-		b.MadeForPeer(t.Context(), "m", made.Model)
-		if err := gate.Made(t.Context(), b.id, "m", made.Model, made.Size()); err != nil {
+		g := newGroup(t, "a", "b")
+		nodes := g.start(func(n *member) { n.file("m", some(3000, n.id[0]), some(300, 2)) })
+		a, b := nodes[0], nodes[1]
+		if err := b.created("m", true); err != nil {
 			t.Fatal(err)
 		}
 		if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) {
@@ -375,12 +388,8 @@ func TestADeletionLeavesWhatAnotherNodesClientMadeUnderANameThatWasNeverAgreed(t
 		if _, err := a.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrTheirs) {
 			t.Errorf("a second time: %v", err)
 		}
-		b.holdsStill("m", made)
-		if kept, err := gate.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // through which it was made
-			t.Errorf("kept on %v: %v", kept, err)
-		}
-		if _, left := b.heldHere("m:latest"); left {
-			t.Error("its own person cannot delete it")
+		if kind := b.kindOf("m"); kind != "own" {
+			t.Errorf("the replica on b is %q, want own", kind)
 		}
 	})
 }
@@ -428,11 +437,13 @@ func TestWhatWasCreatedThroughAnotherNodeFollowsTheNextCreate(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		first := b.file("m", some(3000, 1), some(300, 2))
 		b.refresh(t.Context())
-		b.MadeForPeer(t.Context(), "m", first.Model)
+		if err := b.created("m", false); err != nil {
+			t.Fatal(err)
+		}
 		a.hasSoon("m", first)
 		second := a.file("m", some(3000, 3), some(300, 4))
 		a.refresh(t.Context())
-		if err := a.Made(t.Context(), a.id, "m", second.Model, second.Size()); err != nil {
+		if err := a.created("m", true); err != nil {
 			t.Fatal(err)
 		}
 		b.hasSoon("m", second)
@@ -454,7 +465,7 @@ func TestWhatIsMadeReachesTheClustersReplicasAndNoUsers(t *testing.T) {
 		make := func(name string, seed byte) manifest.Manifest {
 			m := a.file(name, some(3000, seed), some(300, seed+1))
 			a.refresh(t.Context())
-			if err := a.Made(t.Context(), a.id, name, m.Model, m.Size()); err != nil {
+			if err := a.created(name, true); err != nil {
 				t.Fatal(err)
 			}
 			return m
@@ -489,8 +500,8 @@ func TestAPullChangesTheAskedMachinesModelAndNobodyElses(t *testing.T) {
 		nodes[1].hasSoon("m", newer)
 		nodes[0].holdsStill("m", old)
 		nodes[2].holdsStill("m", old)
-		if held, _ := nodes[1].heldHere("m:latest"); nodes[1].Placed(held) {
-			t.Error("what a person asked for is the cluster's")
+		if kind := nodes[1].kindOf("m"); kind != "asked" {
+			t.Errorf("the pulled replica is %q, want asked", kind)
 		}
 	})
 }
@@ -502,7 +513,7 @@ func TestAPullElsewhereKeepsTheReplicasOfACreatedModel(t *testing.T) {
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		made := a.file("coder", some(3000, 1), some(300, 2))
 		a.refresh(t.Context())
-		if err := a.Made(t.Context(), a.id, "coder", made.Model, made.Size()); err != nil {
+		if err := a.created("coder", true); err != nil {
 			t.Fatal(err)
 		}
 		with, without := b, c
@@ -512,35 +523,27 @@ func TestAPullElsewhereKeepsTheReplicasOfACreatedModel(t *testing.T) {
 			}
 			return with.has("coder", made) == nil
 		})
-		g.mu.Lock()
-		a.dead = true // its own replica is unavailable
-		g.leader = with.id
-		g.mu.Unlock()
 		pulled := g.publish("coder", some(3000, 5), some(300, 6))
-		if err := without.pullHere("coder"); err != nil {
-			t.Fatal(err)
+		if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "that a user created") {
+			t.Errorf("a pull to several nodes: %v", err)
 		}
-		without.hasSoon("coder", pulled)
+
+		// As with Ollama alone, each pull replaces the model on its own machine, even the original.
+		for _, n := range []*member{without, a} {
+			warning, err := n.pullWarning("coder")
+			if err != nil || !strings.Contains(warning, string(with.id)+", because a user created it") {
+				t.Errorf("a pull on %s: %q, %v", n.id, warning, err)
+			}
+			n.hasSoon("coder", pulled)
+		}
 		if err := with.pullHere("coder"); err == nil || !strings.Contains(err.Error(), "the last replica") {
 			t.Errorf("a pull in the place of the last copy: %v", err)
 		}
-		if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "that a user created in the cluster") {
-			t.Errorf("a pull to several nodes: %v", err)
-		}
+
+		time.Sleep(time.Minute)
 		with.holdsStill("coder", made)
 		if w, _ := g.agreed().DesiredModel("coder"); w.Digest != made.Model {
 			t.Error("the name means another model to the cluster now")
-		}
-
-		g.mu.Lock()
-		a.dead, g.leader = false, a.id
-		g.mu.Unlock()
-		if err := a.pullHere("coder"); err != nil { // whoever made it may have another one instead
-			t.Fatal(err)
-		}
-		a.hasSoon("coder", pulled)
-		if w, _ := g.agreed().DesiredModel("coder"); w.Digest != pulled.Model || w.Made {
-			t.Errorf("the cluster still keeps %+v", w)
 		}
 	})
 }
@@ -552,7 +555,7 @@ func TestAPullThatItsUserGaveUpReplacesNothing(t *testing.T) {
 		a, b := nodes[0], nodes[1]
 		own := b.file("m", some(3000, 1), some(300, 2))
 		b.refresh(t.Context())
-		pulled := g.publish("m", some(30000, 5), some(300, 6))
+		g.publish("m", some(30000, 5), some(300, 6))
 		g.registry.Set(registrytest.Faults{BytesPerSecond: 30000})
 		ctx, giveUp := context.WithCancel(t.Context())
 		defer giveUp()
@@ -565,11 +568,13 @@ func TestAPullThatItsUserGaveUpReplacesNothing(t *testing.T) {
 		if err == nil {
 			t.Fatal("it was done before it was given up")
 		}
-		a.hasSoon("m", pulled) // the cluster goes on
 		until(t, "the end of what was under way", func() bool { b.mu.Lock(); defer b.mu.Unlock(); return len(b.jobs) == 0 })
 		b.refresh(t.Context())
 		if held, _ := b.heldHere("m:latest"); held.Digest != own.Model {
 			t.Error("its own model is gone")
+		}
+		if _, desired := g.agreed().DesiredModel("m"); desired || a.kindOf("m") != "" || a.tidy() != nil {
+			t.Error("the pull has left a trace in the cluster")
 		}
 	})
 }

@@ -218,7 +218,9 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 		return p.warnIfElsewhere(ctx, model)
 	case p.mustStayHere(a.err) && p.canComeHere(ctx, model):
 		return p.hereFirst(ctx, model)
-	case p.mustStayHere(a.err), p.isHeldOnly, !p.engineMayHelp(ctx, a), !p.engineHasRoom(ctx, model):
+	case p.mustStayHere(a.err):
+		return cmp.Or(p.tooOldHere(), a.err)
+	case p.isHeldOnly, !p.engineMayHelp(ctx, a), !p.engineHasRoom(ctx, model):
 		return p.settle(ctx, a, a.err)
 	}
 

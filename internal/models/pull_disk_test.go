@@ -34,7 +34,7 @@ func TestTheEngineTriesADetachedPullThatTheClusterHasRefused(t *testing.T) {
 		g.publish("m", some(3000, 1), some(30, 2))
 		g.refusal = errNoDisk
 		a := g.start()[0]
-		if err := a.Pull(t.Context(), Request{Name: "m", Here: true, Detach: true}, nil); err != nil {
+		if err := a.Pull(t.Context(), Request{Name: "m", OpenPlacement: true, Detach: true}, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

@@ -24,7 +24,9 @@ func pulledEverywhere(t *testing.T) (g *group, a, b, c *member) {
 	for _, n := range nodes {
 		n.hasSoon("m", m)
 	}
-	nodes[1].claim("m", m.Model)
+	if err := nodes[1].owners.Set("m:latest", nil); err != nil {
+		t.Fatal(err)
+	}
 	return g, nodes[0], nodes[1], nodes[2]
 }
 

@@ -17,8 +17,8 @@ const (
 
 // removeDeleted plans to remove the cluster's replicas of a deleted model. They are left on nodes that were away when somebody deleted it.
 func (p *planner) removeDeleted(key string, w cluster.Desired) {
-	for _, r := range p.in.View.Deleted(key) {
-		if isManaged(r) && isReady(r.Node) {
+	for _, r := range slices.Concat(p.in.View.Deleted(key), p.in.View.Replicas(key)) { // the View may be older than the State
+		if w.Takes(r.Model) && isManaged(r) && isReady(r.Node) {
 			p.addAction(Action{Kind: Remove, Node: r.Node.ID, Name: r.Model.Name, Digest: r.Model.Of(), Why: "the model was deleted"})
 		}
 	}
