@@ -40,7 +40,7 @@ func keptByPull(ctx context.Context, c *api.Client, model string) (text string) 
 // keptByDelete describes where a model remains after `rm`. byUsers are the nodes that the response has named.
 func keptByDelete(ctx context.Context, c *api.Client, model string, byUsers []string) (text string) {
 	for _, node := range byUsers {
-		const line = "\nThe replica on %s stays: it was added by a user. To delete it, run `ollamamax rm %s --everywhere`."
+		const line = "\nThe replica on %s stays: it is the machine's own. To delete it, run `ollamamax rm %s --everywhere`."
 		text += fmt.Sprintf(line, node, cluster.Quote(runtime.GOOS, model))
 	}
 	for _, h := range holders(ctx, c, model) {

@@ -37,7 +37,7 @@ func placeCommand() *cobra.Command {
 		"place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says; \"\" allows all nodes")
 	cmd.Flags().Var((*listFlag)(&f.also), "also", "add a replica on this `NODE`, and keep the existing ones")
 	cmd.Flags().Var((*listFlag)(&f.remove), "remove",
-		"delete the replica on this `NODE` now, even if a user added it; lowers the desired replicas")
+		"delete the replica on this `NODE` now, even if it is the machine's own; lowers the desired replicas")
 	cmd.Flags().StringArrayVar(&f.labels, "label", nil,
 		"place replicas only on nodes with the label `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
 	cmd.Flags().BoolVar(&f.pin, "pin", false, "never remove replicas, even if there are more than --replicas")
@@ -96,6 +96,12 @@ func placeModel(ctx context.Context, c *api.Client, model string, p api.Placemen
 	if err := c.Call(ctx, http.MethodPut, modelPath(model, "/placement"), p, &placed); err != nil {
 		return "", err
 	}
+
+	isAlias := placed.Name != "" && placed.Name != cluster.CanonicalModel(model)
+	if isAlias {
+		model = placed.Name
+	}
+
 	var lines []string
 	if p.Remove != "" {
 		lines = append(lines, "removed the replica of "+model+" from "+p.Remove)

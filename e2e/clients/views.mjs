@@ -217,7 +217,7 @@ async function copy() {
   assert.equal(await page.locator('.only').count(), 0, 'the warning is gone')
 }
 
-/** studio's replica was added by a user, so a placement that excludes it keeps it. */
+/** studio's replica is the machine's own, so a placement that excludes it keeps it. */
 async function replicas() {
   const dialog = page.getByRole('dialog')
   const wanted = async () => (await (await fetch(closet + '/api/v1/models/embed')).json()).wanted
@@ -250,7 +250,7 @@ async function replicas() {
   await text('The replica on studio stays: the placement allows only closet')
   await button('Replicas…').click()
   await button('Save').click()
-  await text('The replica on studio stays: it was added by a user.', page.locator('.kept'))
+  await text("The replica on studio stays: it is the machine's own.", page.locator('.kept'))
   await check('kept')
   await button('Remove it…').click()
   await button('Remove replica').click()

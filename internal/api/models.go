@@ -24,7 +24,7 @@ type Replica struct {
 	SharedSize int64 `json:"shared_size,omitempty"`
 	// LastUsed is when the model was last used on the node. It is missing if that is unknown.
 	LastUsed time.Time `json:"last_used,omitzero"`
-	// AddedByUser says that a user pulled or created this replica.
+	// AddedByUser says that the replica is its machine's own, or the original of a model that a user created.
 	AddedByUser bool `json:"added_by_user,omitempty"`
 	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not report it.
 	Runner string `json:"runner,omitempty"`
@@ -130,8 +130,8 @@ type Placement struct {
 	Split *bool `json:"split,omitempty"`
 	// Force allows a split that generates more slowly than people read.
 	Force bool `json:"force,omitempty"`
-	// Remove is the name or id of a node whose replica is deleted now, even if a user added it. The desired replicas drop to the number
-	// that remain. Only Seen may be set with it.
+	// Remove is the name or id of a node whose replica is deleted now, even if it is the machine's own. The desired replicas drop to
+	// the number that remain. Only Seen may be set with it.
 	Remove string `json:"remove,omitempty"`
 	// Seen is the Version of the Desired that the caller knows. If the placement has changed since, the request fails. 0: no check.
 	Seen uint64 `json:"version,omitempty"`

@@ -115,6 +115,8 @@ type Deps struct {
 	CancelPull func(ctx context.Context, model string) error
 	// Aliases, if set, returns this node's aliases.
 	Aliases func() map[string][]string
+	// Resolver, if set, resolves aliases as the gateway does.
+	Resolver Resolver
 	// CheckUpdates compares the named models, or all, with their registries.
 	CheckUpdates func(ctx context.Context, models []string, insecure bool) ([]api.Update, error)
 	// Update updates models, and calls progress with each one's result.

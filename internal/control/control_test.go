@@ -275,7 +275,11 @@ func TestErrorsOfModelsSayWhatToDo(t *testing.T) {
 		h.err = fmt.Errorf("do it: %w", tc.err)
 		h.pull = func(context.Context, func([]byte) error) error { return h.err }
 		for _, call := range [][3]string{{"POST", "/m/download", `{"replicas":2}`}, {"PUT", "/m/placement"}, {"DELETE", "/m"}} {
-			h.refused(t, call[0], "/api/v1/models"+call[1], call[2], tc.status, tc.code, tc.says)
+			says := tc.says
+			if call[1] == "/m/download" && errors.Is(tc.err, cluster.ErrChanged) {
+				says = "pull it again"
+			}
+			h.refused(t, call[0], "/api/v1/models"+call[1], call[2], tc.status, tc.code, says)
 		}
 	}
 }

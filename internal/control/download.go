@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,12 +22,15 @@ const writeTimeout = time.Minute
 func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 	var request api.Download
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
-	name, err := modelToPull(r)
+	name, err := c.resolvePull(r)
 	if err == nil {
 		err = decode(r, &request)
 	}
 	if err == nil {
 		request.Nodes, err = c.ids(request.Nodes)
+	}
+	if err == nil && name == "" && hasPlacement(request) {
+		err = errIsAlias(r.PathValue("model"))
 	}
 	if err != nil {
 		c.failWith(w, r, err)
@@ -41,17 +45,25 @@ func (c *Control) download(w http.ResponseWriter, r *http.Request) {
 	c.end(s, c.pull(r.Context(), name, request, func(record []byte) error { return s.write(progressFor(who, record)) }))
 }
 
-// pull calls Deps.Pull. If the caller gave no placement, it replaces the error hints that are about changing one.
+// pull calls Deps.Pull, and replaces the error hints that are about changing a placement. The name is "" for an alias that has nothing
+// to pull.
 func (c *Control) pull(ctx context.Context, name string, request api.Download, progress func([]byte) error) error {
+	if name == "" {
+		return pullNothing(progress)
+	}
+
 	err := c.deps.Pull(ctx, name, request, progress)
-	switch hasPlacement := request.Replicas != nil || len(request.Nodes) > 0; {
-	case hasPlacement:
+	switch {
 	case errors.Is(err, cluster.ErrChanged):
 		return withHint{err, "pull it again if you still want it"}
-	case errors.Is(err, cluster.ErrContradiction):
+	case errors.Is(err, cluster.ErrContradiction) && !hasPlacement(request):
 		return withHint{err, "`ollamamax doctor` checks each node"}
 	}
 	return err
+}
+
+func hasPlacement(request api.Download) bool {
+	return request.Replicas != nil || len(request.Nodes) > 0
 }
 
 // beginDownload responds as soon as a download has begun.
@@ -71,7 +83,7 @@ func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name str
 		c.failWith(w, r, err)
 		return
 	}
-	m, _ := c.find(name)
+	m, _ := c.find(cmp.Or(name, r.PathValue("model")))
 	if cluster.CallerOf(r.Context()).Restricted() { // a warning may name nodes
 		c.show(w, r, http.StatusAccepted, m)
 		return
@@ -83,6 +95,9 @@ func (c *Control) cancelDownload(r *http.Request) (int, any, error) {
 	name, err := modelOf(r)
 	if err != nil {
 		return 0, nil, err
+	}
+	if model, err := c.resolvePull(r); err == nil && model != "" {
+		name = model
 	}
 	return http.StatusNoContent, nil, c.deps.CancelPull(r.Context(), name)
 }

@@ -84,6 +84,16 @@ func TestDownloadStreamEndsWithItsError(t *testing.T) {
 	}
 }
 
+func TestACancelledPullDoesNotBlameSomebodyElse(t *testing.T) {
+	h := newTestAPI(t)
+	h.pull = func(context.Context, func([]byte) error) error {
+		return cluster.Explained(cluster.ErrChanged, "the pull was cancelled")
+	}
+	for _, body := range []string{`{}`, `{"replicas":1}`} {
+		h.refused(t, "POST", "/api/v1/models/m/download", body, 409, "changed", "pull it again")
+	}
+}
+
 // gone is a client that has closed its connection.
 type gone struct{ *httptest.ResponseRecorder }
 

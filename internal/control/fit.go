@@ -18,10 +18,14 @@ type Room interface {
 }
 
 func (c *Control) fit(r *http.Request) (int, any, error) {
-	name, err := modelToPull(r)
+	name, err := c.resolvePull(r)
 	if err != nil {
 		return 0, nil, err
 	}
+	if name == "" {
+		return 0, nil, errIsAlias(r.PathValue("model"))
+	}
+
 	fit, err := c.deps.Room.Fit(r.Context(), name)
 	return http.StatusOK, fit, err
 }

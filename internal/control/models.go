@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -60,26 +59,6 @@ func (c *Control) registerModels(routes *catalog) {
 		}))
 }
 
-// aliasNamed returns the alias of a name as the configuration spells it; "" if there is none.
-func (c *Control) aliasNamed(name string) string {
-	if c.deps.Aliases == nil {
-		return ""
-	}
-	for _, alias := range slices.Sorted(maps.Keys(c.deps.Aliases())) {
-		if cluster.CanonicalModel(alias) == cluster.CanonicalModel(name) {
-			return alias
-		}
-	}
-	return ""
-}
-
-// isAliasText explains why a route about models does not find a name.
-const isAliasText = " is an alias, not a model"
-
-func removeAliasHint(alias string) string {
-	return "to remove it, run `ollamamax config unset schedule.aliases." + alias + "`, or delete it from the configuration file that has it"
-}
-
 // modelOf returns the model's name from the path, if the caller's key allows this model. It keeps upper case, which may matter to the
 // registry.
 func modelOf(r *http.Request) (string, error) {
@@ -118,6 +97,10 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 	if err := decode(r, &p); err != nil {
 		return 0, nil, err
 	}
+	if name, err = c.resolvePlace(cluster.CallerOf(r.Context()), name, p); err != nil {
+		return 0, nil, err
+	}
+
 	if p.Remove != "" {
 		if !reflect.DeepEqual(p, api.Placement{Remove: p.Remove, Seen: p.Seen}) {
 			return 0, nil, &api.Error{Code: api.CodeBadRequest,

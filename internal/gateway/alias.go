@@ -47,15 +47,51 @@ func (g *Gateway) aliasToChange(name string) (alias catalog.Alias, found bool) {
 	return alias, false
 }
 
-// modelToPull returns the model that a pull of an alias fetches: the one that serves it, or its last one if it has none yet. It
-// returns "" if the caller's key allows only the alias, or if that model may be a user's own work under a name of the registry.
-func (g *Gateway) modelToPull(who cluster.Caller, alias catalog.Alias) string {
-	v, serving := g.deps.View(), g.servingModel(alias.Name)
-	model := cluster.WithoutLocal(cmp.Or(serving, alias.Models[0]))
-	if !who.MayUse(model) || who.ClosedRegistry(model) != "" || cluster.CloudModel(model) {
+// ModelToPull returns the model that /api/pull fetches for a name: the name itself, unless it is an alias. It returns "" for an alias
+// that has nothing to pull, with a cluster.ErrUnknownModel if that alias cannot serve requests either.
+func (g *Gateway) ModelToPull(who cluster.Caller, name string) (string, error) {
+	alias, isAlias := g.aliasToChange(name)
+	if !isAlias {
+		return name, nil
+	}
+
+	model := g.modelToPull(who, alias)
+	if model == "" && !isAvailable(alias, g.listsFor(who, !who.Restricted())) {
+		return "", cluster.Explained(cluster.ErrUnknownModel, unavailableText(name))
+	}
+	return model, nil
+}
+
+// ModelToPlace returns the model whose placement a name means: the name itself, unless it is an alias. It returns "" if the caller's key
+// allows only the alias.
+func (g *Gateway) ModelToPlace(who cluster.Caller, name string) string {
+	alias, isAlias := g.aliasToChange(name)
+	if !isAlias {
+		return name
+	}
+	return g.modelOfAlias(who, alias)
+}
+
+// modelOfAlias returns the model that serves an alias, or its last one if it has none yet. It returns "" if the caller's key does not
+// allow that model.
+func (g *Gateway) modelOfAlias(who cluster.Caller, alias catalog.Alias) string {
+	model := cluster.WithoutLocal(cmp.Or(g.servingModel(alias.Name), alias.Models[0]))
+	if !who.MayUse(model) {
 		return ""
 	}
-	canUpdate := serving != "" && v.IsPulled(model)
+	return model
+}
+
+// modelToPull returns the model that a pull of an alias fetches. It returns "" if the caller may not pull that model, or if it may be a
+// user's own work under a name of the registry.
+func (g *Gateway) modelToPull(who cluster.Caller, alias catalog.Alias) string {
+	model := g.modelOfAlias(who, alias)
+	if model == "" || who.ClosedRegistry(model) != "" || cluster.CloudModel(model) {
+		return ""
+	}
+
+	v := g.deps.View()
+	canUpdate := g.servingModel(alias.Name) != "" && v.IsPulled(model)
 	isMissing := len(v.Holders(model)) == 0 && len(v.InFallbacks(cluster.CanonicalModel(model))) == 0
 	if canUpdate || isMissing {
 		return model
@@ -65,10 +101,9 @@ func (g *Gateway) modelToPull(who cluster.Caller, alias catalog.Alias) string {
 
 // pullNothing ends the pull of an alias that has no model to pull. It succeeds if the alias can serve requests.
 func (g *Gateway) pullNothing(x *exchange, req *request, alias catalog.Alias) {
-	available := cluster.CloudModel(alias.Models[0]) || g.lists(x).V1Alias(alias) != nil
 	switch {
-	case !available:
-		g.fail(x, refuse(http.StatusNotFound, fmt.Sprintf("'%s' is an alias, and none of its models is available", shown(req.Model, 200))))
+	case !isAvailable(alias, g.lists(x)):
+		g.fail(x, refuse(http.StatusNotFound, unavailableText(req.Model)))
 	case req.delivery == inOneBody:
 		x.respond(http.StatusOK, jsonType, []byte(`{"status":"success"}`))
 	default:
@@ -76,6 +111,14 @@ func (g *Gateway) pullNothing(x *exchange, req *request, alias catalog.Alias) {
 			`{"status":"success"}` + "\n"
 		x.respond(http.StatusOK, "application/x-ndjson", []byte(records))
 	}
+}
+
+func isAvailable(alias catalog.Alias, lists catalog.Lists) bool {
+	return cluster.CloudModel(alias.Models[0]) || lists.V1Alias(alias) != nil
+}
+
+func unavailableText(alias string) string {
+	return fmt.Sprintf("'%s' is an alias, and none of its models is available", shown(alias, 200))
 }
 
 // mustNotBeAlias returns the error for a request that deletes, copies, pushes or builds on an alias, or nil for another name.

@@ -93,3 +93,18 @@ func TestAnAliasCanBeAskedForWithItsListedDigest(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAliasGivesARestrictedKeyNoModelToPullOrPlace(t *testing.T) {
+	nodes, aliases := testNodes("a"), map[string][]string{"chat": {"m"}, "gone": {"missing"}}
+	g := newGateway(t, resolving{nodes, aliases}, nodes, nil)
+	g.deps.Aliases = func() map[string][]string { return aliases }
+	ann := cluster.Caller{User: "ann", Models: []string{"chat", "gone"}}
+
+	for name := range aliases {
+		toPull, err := g.ModelToPull(ann, name)
+		toPlace := g.ModelToPlace(ann, name)
+		if toPull != "" || toPlace != "" || strings.Contains(fmt.Sprint(err), "missing") {
+			t.Errorf("%s: got %q to pull (%v) and %q to place, want no model's name", name, toPull, err, toPlace)
+		}
+	}
+}

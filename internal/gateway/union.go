@@ -84,11 +84,15 @@ func compareVersions(a, b string) int {
 }
 
 func (g *Gateway) lists(x *exchange) catalog.Lists {
+	return g.listsFor(cluster.CallerOf(x.r.Context()), x.hasPass())
+}
+
+func (g *Gateway) listsFor(who cluster.Caller, withFallbacks bool) catalog.Lists {
 	l := catalog.Lists{
-		View: g.deps.View(), Now: time.Now(), Outages: g.outagesNow(), MayUse: cluster.CallerOf(x.r.Context()).MayUse,
+		View: g.deps.View(), Now: time.Now(), Outages: g.outagesNow(), MayUse: who.MayUse,
 		Aliases: g.aliases(), IsAlias: func(name string) bool { return g.deps.Resolve(name) != nil },
 	}
-	if x.hasPass() {
+	if withFallbacks {
 		l.Fallbacks = l.View.FallbackModels()
 	}
 	return l

@@ -132,6 +132,7 @@ func (n *Node) openAPI() error {
 		CheckUpdates:     n.models.CheckUpdates,
 		Update:           n.updateModels,
 		Aliases:          n.scheduler.Aliases,
+		Resolver:         n.gateway,
 		Lend:             n.setLent,
 		Pull:             n.pullModel,
 		Place:            n.placeModel,

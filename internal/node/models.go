@@ -36,16 +36,17 @@ func (n *Node) openModels() (err error) {
 		}
 	}
 	n.plan = plan.New(plan.Deps{
-		Log:      n.log,
-		Self:     n.id,
-		View:     n.View,
-		State:    n.member.State,
-		Apply:    n.member.Apply,
-		Refresh:  refreshNode,
-		Peers:    n.peers,
-		Do:       n.runStep,
-		Remedies: n.remedies,
-		Config:   n.placementConfig,
+		Log:       n.log,
+		Self:      n.id,
+		View:      n.View,
+		State:     n.member.State,
+		Apply:     n.member.Apply,
+		Supported: n.member.Supported,
+		Refresh:   refreshNode,
+		Peers:     n.peers,
+		Do:        n.runStep,
+		Remedies:  n.remedies,
+		Config:    n.placementConfig,
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
 		Log:     n.log,

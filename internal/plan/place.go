@@ -72,6 +72,14 @@ func (p *Planner) await(ctx context.Context, s Step, to func(record []byte) erro
 func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
 	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
 	defer cancel()
+
+	// A leader of 0.5.0 or older would drop the consents without a word, and commit the rest.
+	if len(request.Place.Replaces) > 0 {
+		if err := p.deps.Supported(ctx, cluster.Command{Place: &request.Place}); err != nil {
+			return cluster.Placed{}, err
+		}
+	}
+
 	for {
 		placed, err := p.askLeader(ctx, request)
 		if !peercall.LeaderLost(err) {

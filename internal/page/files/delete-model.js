@@ -39,11 +39,11 @@ function outcome(r) {
   if (!isDeletable(r)) return ['Stays', 'Its engine cannot delete models.'];
   const away = r.asleep ? 'asleep' : 'offline';
   if (r.condition === 'dead' && r.added_by_user) {
-    return ['Not deleted now', `A user added it, and the node is ${away}. Delete the model again when the node is back.`];
+    return ['Not deleted now', `It is the machine's own, and the node is ${away}. Delete the model again when the node is back.`];
   }
   if (r.condition === 'dead') return ['Deleted when the node is back', `The node is ${away}.`];
   const notes = [
-    r.added_by_user && 'A user added this replica.',
+    r.added_by_user && "This replica is the machine's own.",
     Boolean(r.shared_size) && `Other models still use ${size(r.shared_size || 0)} of it.`,
   ];
   return [`Deleted, which frees ${freed([r])}`, notes.filter(Boolean).join(' ')];

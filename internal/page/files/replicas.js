@@ -62,7 +62,7 @@ export const addReplica = (m, n) => ask({
 export const removeReplica = (m, node) => ask({
   title: `Remove the replica of ${tag(m.name)} from ${node}?`, yes: 'Remove replica', danger: true,
   same: `ollamamax place ${typed(m)} --remove ${node}`,
-  text: [`The model is deleted from ${node}, even if a user added it there. The other replicas stay.`,
+  text: [`The model is deleted from ${node}, even if it is that machine's own. The other replicas stay.`,
     `That frees ${freed(m.replicas.filter(r => r.node === node))} on its disk.`,
     m.wanted && 'The number of desired replicas drops to the number that remain, so the cluster does not recreate it.',
     m.replicas.length === 2 && 'Only one replica will be left, so the model will be unavailable while that node is offline.'],
@@ -82,7 +82,8 @@ export function editReplicas(m) {
   fillIn({
     title: `Replicas of ${tag(m.name)}`, yes: 'Save', same,
     text: ['The cluster adds or removes replicas until it has this many, and replaces any that are lost. '
-      + `Each takes ${size(sizeOf(m))} of disk space. Replicas that a user added are never removed automatically.`],
+      + `Each takes ${size(sizeOf(m))} of disk space. `
+      + "A replica is never removed automatically if it is a machine's own, or if a user asked for it there."],
     fields: [choice('Desired replicas', 'replicas', options, before),
       tick('Preload: keep the model loaded on every node that has it', 'preload', wasPreloaded)],
     run: values => {

@@ -46,7 +46,8 @@ func postponeOnBattery(all []*candidate, w cluster.Desired) {
 }
 
 // withUpdates adds the outdated replicas that no plan would remove as a surplus: the permanent ones, those that serve at night,
-// the fastest one, and all while a chosen node is away. If all chosen nodes must wait, one more node gets the model now.
+// one that is faster than all chosen nodes, and all while a chosen node is away. If all chosen nodes must wait, one more node gets the
+// model now.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
 	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition == cluster.Dead })

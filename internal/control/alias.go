@@ -1,0 +1,73 @@
+package control
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Resolver says which model a name means in a request that changes models. A name that is no alias means itself.
+type Resolver interface {
+	// ModelToPull returns "" if the name is an alias that works, but has no model that the caller may pull.
+	ModelToPull(who cluster.Caller, name string) (string, error)
+	// ModelToPlace returns "" if the name is an alias, and the caller's key does not allow its model.
+	ModelToPlace(who cluster.Caller, name string) string
+}
+
+// resolvePull is modelToPull for a name that may be an alias. It returns "" if there is nothing to pull.
+func (c *Control) resolvePull(r *http.Request) (string, error) {
+	name, err := modelToPull(r)
+	if err != nil || c.deps.Resolver == nil {
+		return name, err
+	}
+	return c.deps.Resolver.ModelToPull(cluster.CallerOf(r.Context()), name)
+}
+
+// pullNothing sends the records of a pull of an alias that has no model to pull.
+func pullNothing(progress func([]byte) error) error {
+	const status = "this is an alias: to update its model, pull that by its own name"
+	if err := progress(marshal(api.Progress{Status: status})); err != nil {
+		return err
+	}
+	return progress(marshal(api.Progress{Status: api.Success}))
+}
+
+// resolvePlace returns the model whose placement a request changes. Nothing is deleted through an alias.
+func (c *Control) resolvePlace(who cluster.Caller, name string, p api.Placement) (string, error) {
+	if c.deps.Resolver == nil {
+		return name, nil
+	}
+
+	model := c.deps.Resolver.ModelToPlace(who, name)
+	if model == "" || (model != name && p.Remove != "") {
+		return "", errIsAlias(name)
+	}
+	return model, nil
+}
+
+func errIsAlias(name string) error {
+	return &api.Error{Code: api.CodeNotFound, Message: name + isAliasText, Hint: "use the model's own name: `ollamamax models` lists them"}
+}
+
+// aliasNamed returns the alias of a name as the configuration spells it; "" if there is none.
+func (c *Control) aliasNamed(name string) string {
+	if c.deps.Aliases == nil {
+		return ""
+	}
+	for _, alias := range slices.Sorted(maps.Keys(c.deps.Aliases())) {
+		if cluster.CanonicalModel(alias) == cluster.CanonicalModel(name) {
+			return alias
+		}
+	}
+	return ""
+}
+
+// isAliasText explains why a route about models does not find a name.
+const isAliasText = " is an alias, not a model"
+
+func removeAliasHint(alias string) string {
+	return "to remove it, run `ollamamax config unset schedule.aliases." + alias + "`, or delete it from the configuration file that has it"
+}
