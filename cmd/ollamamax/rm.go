@@ -31,8 +31,8 @@ func rmCommand() *cobra.Command {
 		}
 		return deleteEverywhere(ctx, c, m)
 	}
-	cmd = actionCommand("rm MODEL", "Delete a model from this node, and all its replicas that the cluster manages", 1, "one MODEL", remove)
-	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete the replicas that users added on other nodes, after a confirmation")
+	cmd = actionCommand("rm MODEL", "Delete a model from this node, and all replicas that came through the cluster", 1, "one MODEL", remove)
+	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete other machines' own models of that name, after a confirmation")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
@@ -41,9 +41,9 @@ func printDeletion(out io.Writer, m api.Model) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "This deletes %s from all nodes:\n", m.Name)
 	for _, r := range m.Replicas {
-		whose := "managed by the cluster"
+		whose := "came through the cluster"
 		if r.AddedByUser {
-			whose = "a user's own copy"
+			whose = "the machine's own, or created there"
 		}
 		fmt.Fprintf(w, "  %s\t%s\t%s\n", r.Node, shortDigest(r.Of()), whose)
 	}
