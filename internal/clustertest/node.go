@@ -167,6 +167,9 @@ func (n *Node) Computer() node.Host {
 // View returns the cluster as the node sees it, or last saw it.
 func (n *Node) View() *cluster.View { return n.Process().View() }
 
+// State returns what the cluster has agreed on, as far as the node knows.
+func (n *Node) State() *cluster.State { return n.Process().State() }
+
 // ID returns the node's id. It has one from its first start on.
 func (n *Node) ID() cluster.NodeID { return n.View().Self }
 

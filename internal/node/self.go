@@ -55,6 +55,9 @@ func (n *Node) newView() *view.Builder {
 // View returns this node's current view of the cluster.
 func (n *Node) View() *cluster.View { return n.view.View() }
 
+// State returns what the cluster has agreed on, as far as this node knows. It must not be changed.
+func (n *Node) State() *cluster.State { return n.member.State() }
+
 // touch asks for a new View. It never blocks.
 func (n *Node) touch() { n.view.Touch() }
 

@@ -34,6 +34,7 @@ func (h *home) changeModel(m *machine) {
 
 func (h *home) publish(mod *model) {
 	mod.published = h.writeModel(h.cluster.Registry().Dir, mod.name)
+	mod.everServed[mod.published] = true
 	h.logf("the registry has %s as %.12s", mod.name, mod.published)
 	h.reached["model: published"]++
 }
@@ -41,10 +42,11 @@ func (h *home) publish(mod *model) {
 func (h *home) pull(m *machine, mod *model) {
 	e := h.beginEdit(m, mod, "pull")
 	e.freeGPUs = h.freeGPUs(mod.name)
-	r := h.operate(m, http.MethodPost, "/api/pull", fmt.Sprintf(`{"model":%q,"insecure":true,"stream":false}`, mod.name))
+	r := h.operate(e, http.MethodPost, "/api/pull", fmt.Sprintf(`{"model":%q,"insecure":true,"stream":false}`, mod.name))
 	if r.Status != http.StatusOK {
-		keepsCreated := mod.wasCreated && strings.Contains(r.Body, "that a user created")
-		h.noteRefused(e, r, keepsCreated)
+		// Only the last replica of a model that was created on another machine is safe from a pull.
+		isCreated := e.before != "" && !mod.everServed[e.before]
+		h.noteRefused(e, r, isCreated && strings.Contains(r.Body, "has the last replica"))
 		return
 	}
 	e.digest = mod.published
@@ -75,7 +77,7 @@ func (h *home) overwrite(m *machine, mod *model, base, verb, body string) bool {
 		return false
 	}
 	e := h.beginEdit(m, mod, verb)
-	r := h.operate(m, http.MethodPost, "/api/"+verb, body)
+	r := h.operate(e, http.MethodPost, "/api/"+verb, body)
 	if r.Status != http.StatusOK {
 		hasLeft := func(other *machine) bool {
 			return !other.isUp() && strings.Contains(r.Body, "node "+other.Name+" failed")
@@ -83,8 +85,8 @@ func (h *home) overwrite(m *machine, mod *model, base, verb, body string) bool {
 		h.noteRefused(e, r, slices.ContainsFunc(h.machines, hasLeft)) // the entry node could not know that yet
 		return false
 	}
-	e.maker = h.machine(r.Node)
-	e.digest = e.maker.digest(mod.name)
+
+	e.digest = h.machine(r.Node).digest(mod.name)
 	h.noteAccepted(e)
 	if e.before == "" {
 		h.reached["model: changed where it is missing"]++
@@ -94,23 +96,25 @@ func (h *home) overwrite(m *machine, mod *model, base, verb, body string) bool {
 
 func (h *home) delete(m *machine, mod *model) {
 	e := h.beginEdit(m, mod, "delete")
-	r := h.operate(m, http.MethodDelete, "/api/delete", modelBody(mod.name))
-	kept := strings.Split(r.Header.Get("X-Ollamamax-Kept"), ",")
-	if r.Status != http.StatusOK && kept[0] == "" {
+	r := h.operate(e, http.MethodDelete, "/api/delete", modelBody(mod.name))
+	isKept := r.Header.Get("X-Ollamamax-Kept") != ""
+	if r.Status != http.StatusOK {
 		h.noteRefused(e, r, e.before == "" && (!e.hadQuorum || r.Status != http.StatusServiceUnavailable))
 		return
 	}
-	if last := mod.last; e.before != last.digest && last.maker != nil && last.maker.own[mod.name] != last.digest {
-		// The cluster has the only replicas of what was created, and the user sees another model. So only that one may be deleted.
-		e.inDoubt = true
+
+	tags := m.Ask(http.MethodGet, "/api/tags", "", "Authorization", "Bearer "+m.Secret())
+	if !isKept && slices.Contains(modelNames(tags.Body), mod.name) {
+		h.violate("a deleted model is listed", "after the %v", e)
 	}
 	h.noteAccepted(e)
 	h.reached["model: deleted"]++
 }
 
-// operate sends a request of Ollama's API with an operator's rights.
-func (h *home) operate(m *machine, method, path, body string) clustertest.Response {
-	r := m.Ask(method, path, body, "Authorization", "Bearer "+m.Secret())
+// operate sends the request of an edit, with an operator's rights.
+func (h *home) operate(e *edit, method, path, body string) (r clustertest.Response) {
+	m := e.entry
+	h.watch(e.model, func() { r = m.Ask(method, path, body, "Authorization", "Bearer "+m.Secret()) })
 	h.logf("%s %s %s on %s after %v: %v", method, path, body, m.Name, r.Took.Round(time.Millisecond), r)
 	return r
 }

@@ -17,8 +17,11 @@
 //   - Prompts are served (prompts_test.go).
 //   - Revoked keys stay revoked, only one side of a partition accepts changes, and a node that is shut down leaves the other one
 //     of a pair able to accept them (changes_test.go).
-//   - An accepted change of a model reaches every replica that the cluster made, and is never undone. A refused one changes nothing,
-//     and a user's replica changes only through its own node or with a confirmation (versions_test.go).
+//   - Ollama's commands act on the entry node. The cluster agrees on each, unless it was deferred and has met another change, or would
+//     replace somebody's work. A refused one changes nothing (versions_test.go).
+//   - An agreed change reaches every replica that came through the cluster, and placement removes none that a user asked for. A machine's
+//     own and a created original change only with a confirmation, or if the registry serves their files. A deleted model does not return
+//     to the machine where it was deleted (replicas_test.go).
 //   - No alert names a node that was up, and each alert gets its end (alerts_test.go).
 //   - Each command that a fault advises works (advice_test.go).
 //   - Only a client's request evicts what an owner has loaded, and a reserved node frees its VRAM (owner_test.go).
@@ -48,6 +51,7 @@ var mechanisms = []string{
 	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
 	"model: published", "model: created", "model: overwritten by a copy", "model: changed where it is missing",
 	"model: changed without a quorum", "model: change refused", "model: a replica has followed",
+	"model: a deferred change has stayed on its node",
 	"placement: on a GPU", "placement: usable at night", "update: accepted", "update: a user's replica confirmed",
 	"change: accepted", "change: accepted with most nodes off", "partition: change accepted", "partition: change refused",
 	"prompt: served", "key: revoked", "key: rejected after its revocation", "alert: the dead NAS was reported",

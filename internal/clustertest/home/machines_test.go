@@ -39,21 +39,21 @@ type machine struct {
 	copied  map[string]bool // since the model's last pull
 	removed map[string]bool // by its owner, likewise
 
-	folder      string            // of its Ollama
-	own         map[string]string // the digests of the replicas that users have added here
-	asked       map[string]bool   // the models that users have ever pulled or changed here
-	steadySince time.Time         // see noteSteady; zero if it is not
+	folder      string               // of its Ollama
+	replicas    map[string]*replica  // that users have put here
+	deletedAt   map[string]time.Time // when a user deleted a model through this node, unless somebody has wanted it again
+	steadySince time.Time            // see noteSteady; zero if it is not
 }
 
 func (h *home) install() {
 	for _, name := range registryModels {
-		h.models[name] = &model{name: name}
+		h.models[name] = &model{name: name, everServed: map[string]bool{}}
 		h.publish(h.models[name])
 	}
 	for _, habits := range h.habits {
 		m := &machine{habits: habits, copied: map[string]bool{}, removed: map[string]bool{}}
-		m.own = map[string]string{}
-		m.asked = map[string]bool{}
+		m.replicas = map[string]*replica{}
+		m.deletedAt = map[string]time.Time{}
 		m.Node = h.cluster.New(func(s *clustertest.Setup) { h.setUp(m, s) })
 		m.OnWakePacket = func(from *clustertest.Node) { h.packets <- packet{from, m, time.Now()} }
 		m.held = m.models()

@@ -65,7 +65,9 @@ func modelBody(name string) string { return fmt.Sprintf(`{"model":%q}`, name) }
 
 // removeAsOwner runs `ollama rm` on the machine's own Ollama.
 func (h *home) removeAsOwner(m *machine, name string) {
-	isOutdated := m.own[name] == "" && h.exists(name) && m.digest(name) != h.models[name].last.digest
+	h.checkModels()
+	agreed := h.models[name].agreed
+	isOutdated := agreed != nil && m.mustFollow(agreed) && m.digest(name) != agreed.digest
 	w := m.askOllama(http.MethodDelete, "/api/delete", modelBody(name))
 	h.logf("ollama rm %s on %s: %d", name, m.Name, w.Code)
 	if w.Code == http.StatusOK {

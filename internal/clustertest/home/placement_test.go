@@ -35,7 +35,7 @@ func (h *home) checkPlacement(e *edit, steady []*machine) {
 		h.reached["placement: on a GPU"]++
 	case !slices.ContainsFunc(e.freeGPUs, func(m *machine) bool { return !slices.Contains(steady, m) }):
 		h.violate("no replica on a GPU", "after the %v, although %s was free", e, e.freeGPUs[0].Name)
-		e.inDoubt = true
+		e.violated = true
 	}
 	staysOn := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.kind == server && holds(m) })
 	switch {
@@ -43,7 +43,7 @@ func (h *home) checkPlacement(e *edit, steady []*machine) {
 		h.reached["placement: usable at night"]++
 	case slices.Contains(steady, h.nas) && h.nas.digest(e.name) == "" && !h.hasServerDeleted(e.name):
 		h.violate("no replica for the night", "after the %v", e)
-		e.inDoubt = true
+		e.violated = true
 	}
 }
 

@@ -3,8 +3,10 @@ package home_test
 import (
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // update checks for a model's new version, and updates it. The user confirms about half of the replicas that need it.
@@ -25,7 +27,9 @@ func (h *home) update(m *machine, mod *model) {
 	}
 	e := h.beginEdit(m, mod, "update")
 	var result api.Updates
-	err := m.API().Call(h.t.Context(), http.MethodPost, "/api/v1/updates", request, &result)
+	var err error
+	h.watch(mod, func() { err = m.API().Call(h.t.Context(), http.MethodPost, "/api/v1/updates", request, &result) })
+	e.digest = mod.published
 	h.logf("update %+v on %s: %+v, %v", request, m.Name, result, err)
 	state := api.UpdateFailed
 	if err == nil {
@@ -36,6 +40,9 @@ func (h *home) update(m *machine, mod *model) {
 		h.noteUpdate(e, request.Confirmed)
 	case state == api.UpdateFailed && e.hadQuorum:
 		h.violate("refused change of a model", "%v: %+v, %v", e, result, err)
+	case state == api.UpdateFailed:
+		h.noteUncertain(e)
+		h.reached["update: refused or skipped"]++
 	default:
 		h.reached["update: refused or skipped"]++
 	}
@@ -53,17 +60,29 @@ func (h *home) checkForUpdate(m *machine, mod *model) (_ api.Update, found bool)
 	return check.Models[i], true
 }
 
-// noteUpdate follows an accepted update. A confirmed replica must follow, but only the one that the user has seen.
+// noteUpdate follows an accepted update. It may replace a user's replica that was confirmed, or whose files the registry still serves. It
+// must replace the one that the entry node has seen.
 func (h *home) noteUpdate(e *edit, confirmed []api.ConfirmedUpdate) {
-	e.digest = e.published
-	for _, c := range confirmed {
-		m := h.machine(c.Node)
-		if m.digest(e.name) == c.Digest || m.own[e.name] == c.Digest {
-			delete(m.own, e.name)
-			e.confirmed = append(e.confirmed, m)
-			h.reached["update: a user's replica confirmed"]++
+	for _, m := range h.machines {
+		held := m.replicas[e.name]
+		if held == nil || held.kind == asked {
+			continue
 		}
+
+		isConfirmed := slices.ContainsFunc(confirmed, func(c api.ConfirmedUpdate) bool { return c.Node == m.Name && c.Digest == held.digest })
+		isConfirmedBefore := held.releasedBy != nil && held.releasedBy.digest == e.digest
+		if !isConfirmed && !isConfirmedBefore && !e.everServed[held.digest] {
+			continue
+		}
+		held.releasedBy = e
+		held.mustFollow = slices.ContainsFunc(e.known, func(r cluster.Replica) bool {
+			return r.Node.ID == m.ID() && r.Model.Digest == held.digest && r.Model.AddedByUser()
+		})
+		h.reached["update: a user's replica confirmed"]++
 	}
-	h.noteLast(e)
+
+	e.accepted = time.Now()
+	e.last = e
+	h.notePending(e)
 	h.reached["update: accepted"]++
 }

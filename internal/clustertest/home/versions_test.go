@@ -10,18 +10,24 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
+// The test reads the order of agreements from the replicated State. Each one must be the result of an edit that has met no other change,
+// and each such edit must be agreed. What that means for the replicas is in replicas_test.go.
+
 // followsWithin is how long a node must be up with a quorum to send a deferred change, or to follow a change.
 const followsWithin = 16 * time.Second
 
 // model is what has happened to a name.
 type model struct {
-	name       string
-	published  string // the registry's digest
-	last       *edit  // the last accepted one; nil before the first pull
-	pending    []*edit
-	agreed     string // the digest of the last edit that is surely agreed
-	wasCreated bool
-	wasAdopted bool // an update has found it unmanaged, and so kept its number of replicas
+	name        string
+	published   string          // the registry's digest
+	everServed  map[string]bool // the digests that the registry has had; it keeps their blobs
+	last        *edit           // the last accepted one; nil before the first pull
+	pending     []*edit         // that the cluster may still agree on
+	agreed      *edit           // nil while the cluster does not manage the name
+	desired     cluster.Desired // the last agreement that was checked
+	unchecked   []cluster.Desired
+	readVersion uint64 // of the newest State that was read
+	wasAdopted  bool   // an update has found it unmanaged, and so kept its number of replicas
 }
 
 // edit is a pull, an update, a create, a copy or a deletion.
@@ -30,21 +36,43 @@ type edit struct {
 	verb      string
 	hour      int
 	entry     *machine
-	maker     *machine // that has created or copied the model
 	hadQuorum bool
-	confirmed []*machine // whose users' replicas an update may replace
-	freeGPUs  []*machine // before the first pull
-	before    string     // the entry node's digest
-	digest    string     // "" after a deletion
+	freeGPUs  []*machine        // before the first pull
+	known     []cluster.Replica // to the entry node, before the edit
+	before    string            // the entry node's digest
+	digest    string            // "" after a deletion
+	accepted  time.Time
 
-	accepted time.Time
-	agreedBy time.Time // zero while it may be deferred
-	inDoubt  bool      // nothing is promised until the next edit
-	removed  bool      // an owner has deleted a replica since
+	seen     uint64 // the version of the model that the entry node knew at the end
+	mayStay  bool   // on the entry node, although it meets no other change
+	mustStay bool   // likewise
+	hasMet   bool   // the cluster has agreed on something else that the entry node did not know
+	matched  bool   // the cluster has had the same result for a while, so the entry node's replica may have become the cluster's
+
+	agreedBy time.Time
+	removed  bool // a user has deleted or overwritten a replica since
+	violated bool // its replicas are not checked any more
 }
 
 func (e *edit) String() string {
 	return fmt.Sprintf("%s of %s (%.12s) on %s on %s", e.verb, e.name, e.digest, e.entry.Name, date(e.hour))
+}
+
+func (e *edit) isCreation() bool { return e.verb == "create" || e.verb == "copy" }
+
+// leadsTo reports whether an agreement has the edit's result.
+func (e *edit) leadsTo(w cluster.Desired) bool {
+	if e.verb == "delete" {
+		return w.Deleted != nil
+	}
+	return isPlaced(w) && w.Digest == e.digest
+}
+
+func isPlaced(w cluster.Desired) bool { return w.Deleted == nil && w.Digest != "" }
+
+// desired returns what the machine's node knows of the cluster's agreement on a model.
+func (m *machine) desired(name string) cluster.Desired {
+	return m.State().Models[cluster.CanonicalModel(name)]
 }
 
 // exists reports whether the name should mean a model.
@@ -54,40 +82,120 @@ func (h *home) exists(name string) bool {
 }
 
 func (h *home) beginEdit(m *machine, mod *model, verb string) *edit {
+	h.checkModels()
 	for _, other := range h.machines {
 		h.checkCopies(other)
 		delete(other.copied, mod.name)
 		delete(other.removed, mod.name)
 	}
-	m.asked[mod.name] = true
-	return &edit{model: mod, verb: verb, hour: h.now, entry: m, hadQuorum: h.promisesQuorum(m), before: m.digest(mod.name)}
-}
 
-// noteAccepted follows an edit that changes the entry node's replica too.
-func (h *home) noteAccepted(e *edit) {
-	here := e.entry.digest(e.name)
-	switch {
-	case e.digest != "" && here == e.digest && (e.maker == nil || e.maker == e.entry):
-		e.entry.own[e.name] = here
-	case e.entry.own[e.name] != "" && here != "", e.digest == "" && here != "":
-		h.violate("the entry node keeps its model", "%v: it has %.12s", e, here)
-	default:
-		delete(e.entry.own, e.name)
+	return &edit{
+		model: mod, verb: verb, hour: h.now, entry: m, hadQuorum: h.promisesQuorum(m),
+		known: m.View().Replicas(mod.name), before: m.digest(mod.name),
 	}
-	h.noteLast(e)
 }
 
-func (h *home) noteLast(e *edit) {
-	e.accepted = time.Now()
-	if !e.entry.View().Quorum {
+// watch does a request, and notes each agreement in the meantime. A deferred change may be agreed just before the request's own.
+func (h *home) watch(mod *model, request func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		request()
+	}()
+
+	for {
+		select {
+		case <-done:
+			h.readAgreement(mod)
+			return
+		case <-time.After(time.Millisecond):
+			h.readAgreement(mod)
+		}
+	}
+}
+
+func (h *home) readAgreement(mod *model) {
+	for _, m := range h.running() {
+		state := m.State()
+		if state.Version <= mod.readVersion {
+			continue
+		}
+		mod.readVersion = state.Version
+
+		newest := mod.desired
+		if len(mod.unchecked) > 0 {
+			newest = mod.unchecked[len(mod.unchecked)-1]
+		}
+		if w := state.Models[cluster.CanonicalModel(mod.name)]; w.Version != newest.Version {
+			mod.unchecked = append(mod.unchecked, w)
+		}
+	}
+}
+
+// noteAccepted follows one of Ollama's commands, which must have done on the entry node what Ollama alone does.
+func (h *home) noteAccepted(e *edit) {
+	m := e.entry
+	if here := m.digest(e.name); here != e.digest {
+		h.violate("a command has not acted on the entry node", "%v: it has %.12s", e, here)
+	}
+	if !m.View().Quorum {
 		h.reached["model: changed without a quorum"]++
 	}
-	// An edit that changes nothing leaves no trace, so it cannot overrule an earlier one that another node has deferred.
-	isOthers := func(earlier *edit) bool { return earlier.entry != e.entry }
-	e.inDoubt = e.inDoubt || (e.digest == e.agreed && slices.ContainsFunc(e.pending, isOthers))
-	e.wasCreated = e.wasCreated || e.maker != nil
+	e.accepted = time.Now()
 	e.last = e
+
+	held := m.replicas[e.name]
+	isOwn := held != nil && held.kind == own && held.deferred == nil
+	if isOwn && e.before == e.digest {
+		held.mustFollow = false // the confirmation was for the replica as it was
+		h.reached["model: a command has changed nothing"]++
+		return
+	}
+
+	h.noteLimits(e, held)
+	if e.agreed != nil && e.before != e.digest {
+		e.agreed.removed = true
+	}
+	h.noteOnEntryNode(e)
+	h.notePending(e)
+}
+
+// noteLimits finds out whether the rules keep an edit on its entry node, which has held a replica before.
+func (h *home) noteLimits(e *edit, held *replica) {
+	w := e.entry.desired(e.name)
+	others := slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return m == e.entry })
+	isCreated := isPlaced(w) && w.Made && w.Digest != e.digest
+
+	switch e.verb {
+	case "pull": // it replaces a created model on no other machine
+		e.mustStay = isCreated && slices.ContainsFunc(others, func(m *machine) bool { return m.digest(e.name) == w.Digest })
+		wasElsewhere := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.ID != e.entry.ID() && r.Is(w.Digest) })
+		isUnmanaged := w.Version == 0 && e.before == e.digest
+		e.mayStay = (isCreated && wasElsewhere) || isUnmanaged
+	case "delete": // deleting a machine's own model spares another one that somebody has created
+		isOther := isCreated && held != nil && held.kind != asked && e.before != w.Digest
+		e.mustStay = isOther && (held.deferred == nil || !held.deferred.matched)
+		e.mayStay = isOther || !isPlaced(w)
+	default: // a new name is not replicated if other machines use it for their own models
+		isTaken := slices.ContainsFunc(others, func(m *machine) bool { return m.replicas[e.name] != nil })
+		e.mayStay = !isPlaced(w) && (isTaken || len(e.known) > 0)
+	}
+}
+
+// notePending waits for the agreement on an edit. That takes the place of the entry node's earlier ones.
+func (h *home) notePending(e *edit) {
+	w := e.entry.desired(e.name)
+	e.seen = w.Version
 	e.pending = append(e.pending, e)
+	h.checkAgreements(e.model)
+
+	// The entry node may have missed earlier agreements.
+	e.matched = e.matched || e.leadsTo(e.desired)
+	e.hasMet = e.seen != e.desired.Version && !e.leadsTo(e.desired)
+	for _, earlier := range e.pending {
+		earlier.mayStay = earlier.mayStay || (earlier != e && earlier.entry == e.entry)
+	}
+	h.settleEdits(e.model)
 }
 
 // noteRefused checks a refusal. One that is not allowed would not have happened with Ollama alone.
@@ -96,25 +204,118 @@ func (h *home) noteRefused(e *edit, r clustertest.Response, allowed bool) {
 	if !allowed {
 		h.violate("refused change of a model", "%v: %v", e, r)
 	}
-	if e.last == nil {
-		return
-	}
-	if here := e.entry.digest(e.name); here != e.before && here != e.last.digest {
+
+	here := e.entry.digest(e.name)
+	hasFollowed := here == "" || here == e.entry.desired(e.name).Digest
+	if here != e.before && !hasFollowed {
 		h.violate("a refusal has changed a model", "%v: from %.12s to %.12s: %v", e, e.before, here, r)
-		delete(e.entry.own, e.name)
 	}
 	if strings.Contains(r.Body, cluster.ErrUncertain.Error()) {
-		e.last.inDoubt = true
+		h.noteUncertain(e)
 	}
 }
 
-// noteRemoval follows an `ollama rm` on a machine's own Ollama, which may take the only replica of a version.
-func (h *home) noteRemoval(m *machine, name string) {
-	delete(m.own, name)
-	if e := h.models[name].last; e != nil {
-		e.removed = true
-		e.inDoubt = e.inDoubt || e.agreedBy.IsZero()
+// noteUncertain follows an edit that has failed, but may have reached the leader.
+func (h *home) noteUncertain(e *edit) {
+	e.accepted = time.Now()
+	e.mayStay = true
+	h.notePending(e)
+}
+
+func (h *home) checkModels() {
+	for _, m := range h.machines {
+		h.noteSteady(m)
 	}
+	for _, name := range registryModels {
+		mod := h.models[name]
+		h.readAgreement(mod)
+		h.checkAgreements(mod)
+		h.settleEdits(mod)
+		for _, m := range h.machines {
+			h.checkUsersReplica(m, mod)
+			h.checkStaysDeleted(m, mod)
+		}
+		if e := mod.agreed; e != nil && !e.violated {
+			h.checkReplicasFollow(e)
+		}
+	}
+}
+
+// checkAgreements finds the edit behind each new agreement.
+func (h *home) checkAgreements(mod *model) {
+	for _, w := range mod.unchecked {
+		h.logf("the cluster has agreed on %s: %.12s, version %d, created: %v, deleted: %v",
+			mod.name, w.Digest, w.Version, w.Made, w.Deleted != nil)
+		h.noteAgreement(mod, w)
+		mod.desired = w
+
+		for _, e := range mod.pending {
+			e.matched = e.matched || e.leadsTo(w)
+			e.hasMet = e.hasMet || (!e.leadsTo(w) && w.Version != e.seen)
+		}
+	}
+	mod.unchecked = nil
+}
+
+func (h *home) noteAgreement(mod *model, w cluster.Desired) {
+	var cause *edit
+	for _, e := range mod.pending {
+		if e.leadsTo(w) && !e.mustStay && (e.seen == mod.desired.Version || e.seen >= w.Version) {
+			cause = e
+		}
+	}
+
+	isForgotten := w.Version == 0 // its owners have deleted it, or an update has released it
+	isListed := mod.name == registryModels[0] && !isPlaced(mod.desired)
+	switch {
+	case cause != nil:
+		cause.agreedBy = time.Now()
+		mod.agreed = cause
+		h.releaseReplicas(cause, w)
+	case isForgotten, isListed:
+		mod.agreed = nil
+		for _, m := range h.machines {
+			delete(m.deletedAt, mod.name)
+		}
+	case mod.agreed == nil || !mod.agreed.leadsTo(w):
+		h.violate("an agreement that no edit may cause", "%s is %.12s (deleted: %v) after the %v; pending: %v",
+			mod.name, w.Digest, w.Deleted != nil, mod.agreed, mod.pending)
+		mod.agreed = nil
+	}
+}
+
+// settleEdits ends the edits that the cluster has agreed on, and those that their entry nodes have had time to send.
+func (h *home) settleEdits(mod *model) {
+	mod.pending = slices.DeleteFunc(mod.pending, func(e *edit) bool {
+		held := e.entry.replicas[e.name]
+		hasReplica := held != nil && held.deferred == e
+		isAgreed := e.leadsTo(mod.desired) && !e.hasMet && (!hasReplica || e.entry.reportsPlaced(e.name))
+		if !isAgreed && !h.isSteadyAfter(e.entry, e.accepted) {
+			return false
+		}
+
+		mayStay := e.mayStay || e.mustStay || e.hasMet || h.wasAskedAnew(e)
+		switch {
+		case !isAgreed && !mayStay:
+			h.violate("an edit has not reached the cluster", "the %v, but the last agreement is the %v", e, mod.agreed)
+		case e.hasMet && !e.matched:
+			h.reached["model: a deferred change has stayed on its node"]++
+		}
+		if hasReplica {
+			h.settleReplica(held)
+		}
+		return true
+	})
+}
+
+// wasAskedAnew reports whether a deferred deletion has met a replica that a user asked for, and that its entry node did not know.
+func (h *home) wasAskedAnew(e *edit) bool {
+	isNew := func(now cluster.Replica) bool {
+		return now.Model.Asked && !slices.ContainsFunc(e.known, func(was cluster.Replica) bool {
+			return was.Node.ID == now.Node.ID && was.Model.Placed && was.Model.ModifiedAt.Equal(now.Model.ModifiedAt)
+		})
+	}
+	return e.verb == "delete" && slices.ContainsFunc(e.entry.View().Replicas(e.name), isNew)
 }
 
 // noteSteady tracks since when a machine has been at home and available, with a quorum.
@@ -134,87 +335,4 @@ func (h *home) isSteady(m *machine) bool { return h.isSteadyAfter(m, time.Time{}
 func (h *home) isSteadyAfter(m *machine, event time.Time) bool {
 	h.noteSteady(m)
 	return !m.steadySince.IsZero() && min(time.Since(m.steadySince), time.Since(event)) > followsWithin
-}
-
-func (h *home) checkModels() {
-	for _, m := range h.machines {
-		h.noteSteady(m)
-		h.checkUsersReplicas(m)
-	}
-	for _, name := range registryModels {
-		mod := h.models[name]
-		h.noteAgreed(mod)
-		if e := mod.last; e != nil && !e.agreedBy.IsZero() && !e.inDoubt {
-			h.checkReplicasFollow(e)
-		}
-	}
-}
-
-func (h *home) checkUsersReplicas(m *machine) {
-	for name, digest := range m.own {
-		if here := m.digest(name); here != digest {
-			h.violate("a user's replica was changed", "%s on %s: from %.12s to %.12s", name, m.Name, digest, here)
-			delete(m.own, name)
-		}
-	}
-}
-
-// noteAgreed finds the edits that can no longer be deferred.
-func (h *home) noteAgreed(mod *model) {
-	mod.pending = slices.DeleteFunc(mod.pending, func(e *edit) bool {
-		needed := []*machine{e.entry}
-		switch {
-		case e.verb == "pull" && mod.wasCreated: // it waits for the node that has the created model
-			needed = h.machines
-		case e.hadQuorum, e.verb == "update": // an update is never deferred
-			needed = nil
-		case e.maker != nil:
-			needed = append(needed, e.maker)
-		}
-		if slices.ContainsFunc(needed, func(m *machine) bool { return !h.isSteadyAfter(m, e.accepted) }) {
-			return false
-		}
-		e.agreedBy = time.Now()
-		if e == mod.last {
-			mod.agreed = e.digest
-			mod.wasCreated = e.maker != nil || e.inDoubt
-		}
-		return true
-	})
-}
-
-// checkReplicasFollow checks the cluster's replicas on the nodes that have had time to follow the last edit.
-func (h *home) checkReplicasFollow(e *edit) {
-	holds := func(m *machine) bool { return m.digest(e.name) == e.digest }
-	hasArrived := e.digest != "" && e.verb != "update" // an update may wait for a node that is off
-	if hasArrived && !e.removed && !slices.ContainsFunc(h.machines, holds) {
-		h.violate("lost model", "no machine has the result of the %v", e)
-		e.inDoubt = true
-	}
-	steady := slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return !h.isSteadyAfter(m, e.agreedBy) })
-	hasSource := e.digest == "" || slices.ContainsFunc(steady, holds)
-	isInRegistry := e.verb == "update" && e.digest == e.published && !slices.ContainsFunc(h.machines, holds)
-	if !hasSource && !isInRegistry {
-		return
-	}
-	h.checkPlacement(e, steady)
-	for _, m := range steady {
-		switch here := m.digest(e.name); {
-		case here == e.digest:
-			h.reached["model: a replica has followed"]++
-		case here != "" && (m.mustFollow(e) || slices.Contains(e.confirmed, m)):
-			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, here, e)
-			e.inDoubt = true
-		}
-	}
-}
-
-// mustFollow reports whether the machine's replica is the cluster's. One that was created here through another node is its creator's,
-// until somebody creates the model again.
-func (m *machine) mustFollow(e *edit) bool {
-	held, _ := m.View().SelfNode().Model(cluster.CanonicalModel(e.name))
-	if held.Made {
-		return e.maker != nil
-	}
-	return held.Placed || !m.asked[e.name]
 }
