@@ -78,6 +78,7 @@ func newTestAPI(t *testing.T) *testAPI {
 			Models: []cluster.Model{{Name: "M:latest", Digest: other, Size: 6}, {Name: "stray", Digest: digest}},
 		}},
 	})
+	h.view.SetDesired(state.Models)
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon },
 		View: func() *cluster.View { return h.view }, State: func() *cluster.State { return h.state },

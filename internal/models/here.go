@@ -118,7 +118,8 @@ func isStopped(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, cluster.ErrChanged)
 }
 
-// needsFetch reports whether the download must obey a limit, or members on the local network have most of the missing bytes.
+// needsFetch reports whether the download must obey a limit, members on the local network have most of the missing bytes, or the
+// cluster is downloading the model already.
 func (p *pull) needsFetch(model stock.Model) bool {
 	near := p.m.nearBlobs()
 	var missing, available int64
@@ -130,7 +131,15 @@ func (p *pull) needsFetch(model stock.Model) bool {
 	}
 
 	isLimited := p.m.config.Load().DownloadBandwidth > 0
-	return missing > 0 && (isLimited || available > missing/2 || p.m.isFetching(model.Model))
+	return missing > 0 && (isLimited || available > missing/2 || p.m.anybodyFetches(model.Model))
+}
+
+// anybodyFetches reports whether a model is on its way to this node, or to another one that is alive.
+func (m *Models) anybodyFetches(digest string) bool {
+	isModel := func(f cluster.Fetch) bool { return f.Digest == digest }
+	return m.isFetching(digest) || slices.ContainsFunc(m.deps.View().Nodes, func(n *cluster.Node) bool {
+		return n.ID != m.deps.Self && n.Condition == cluster.Alive && slices.ContainsFunc(n.Fetches, isModel)
+	})
 }
 
 // nearBlobs returns the digests of the whole files that other nodes on the local network have.

@@ -7,7 +7,7 @@
 //
 //   - There is no critical fault without a real failure (faults_test.go).
 //   - The death of the NAS reaches the webhook (alerts_test.go).
-//   - No model is copied twice to one node without a new pull or a failure (models_test.go).
+//   - No model is copied twice to one node without a new pull, by a user or by models.pull, or a failure (models_test.go).
 //   - A pulled model gets a replica on a free GPU and one on a node that stays on, and its desired replicas stay (placement_test.go).
 //   - Only a prompt wakes a machine (wake_test.go).
 //   - No change is refused while the NAS is up, outside partitions and elections (changes_test.go).

@@ -74,8 +74,22 @@ func (h *home) removeAsOwner(m *machine, name string) {
 		h.checkCopies(m)
 		m.copied[name] = !isOutdated // the leader may replace such a replica before the node has noticed that it is gone
 		m.removed[name] = true
+		h.allowListedPull(name)
 		h.noteRemoval(m, name)
 		h.reached["model: removed by its owner"]++
+	}
+}
+
+// allowListedPull lets a model arrive again after its last replica is gone, because models.pull asks the cluster to have it.
+func (h *home) allowListedPull(name string) {
+	isHeld := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.digest(name) != "" })
+	if name != registryModels[0] || isHeld {
+		return
+	}
+
+	h.models[name].isAbandoned = true
+	for _, m := range h.machines {
+		delete(m.copied, name)
 	}
 }
 

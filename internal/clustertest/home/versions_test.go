@@ -27,6 +27,7 @@ type model struct {
 	desired     cluster.Desired // the last agreement that was checked
 	unchecked   []cluster.Desired
 	readVersion uint64 // of the newest State that was read
+	isAbandoned bool   // owners have deleted the last replica since the last agreement
 	wasAdopted  bool   // an update has found it unmanaged, and so kept its number of replicas
 }
 
@@ -266,7 +267,9 @@ func (h *home) noteAgreement(mod *model, w cluster.Desired) {
 	}
 
 	isForgotten := w.Version == 0 // its owners have deleted it, or an update has released it
-	isListed := mod.name == registryModels[0] && !isPlaced(mod.desired)
+	isMissing := !isPlaced(mod.desired) || mod.isAbandoned
+	isListed := mod.name == registryModels[0] && isMissing
+	mod.isAbandoned = false
 	switch {
 	case cause != nil:
 		cause.agreedBy = time.Now()

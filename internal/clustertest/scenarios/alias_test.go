@@ -127,7 +127,7 @@ func TestAnAliasIsNeverTakenForAModelOfTheRegistry(t *testing.T) {
 	})
 }
 
-func TestAPullOfAnAliasLeavesEachReplicaItsOwner(t *testing.T) {
+func TestAPullOfAnAliasIsAPullOfItsModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		publish := func(seed uint64) string {
 			digest, err := enginetest.WriteModel(c.Registry().Dir, "small", 1<<16, seed)
@@ -141,39 +141,45 @@ func TestAPullOfAnAliasLeavesEachReplicaItsOwner(t *testing.T) {
 			s.Engine.Folder = t.TempDir()
 		})
 		a, b := nodes[0], nodes[1]
-		pull := func(through *clustertest.Node, name, digest, wantUsers string) {
+		pull := func(through *clustertest.Node, name, digest, want string) {
 			t.Helper()
 			expect(t, http.StatusOK, through.Ask("POST", "/api/pull", `{"model":"`+name+`","stream":false}`))
 			time.Sleep(time.Minute)
-			var users []string
+
+			var kinds []string
 			for _, r := range through.View().Replicas("small") {
-				if r.Node.Condition == cluster.Dead {
-					continue
-				}
-				if r.Model.AddedByUser() {
-					users = append(users, r.Node.Name)
-				}
-				if r.Model.Digest != digest {
-					t.Errorf("after a pull of %s, %s has another version", name, r.Node.Name)
+				switch {
+				case r.Node.Condition == cluster.Dead:
+				case r.Model.Digest != digest:
+					t.Errorf("after a pull of %s, %s has %.12s, want %.12s", name, r.Node.Name, r.Model.Digest, digest)
+				case r.Model.AddedByUser():
+					kinds = append(kinds, r.Node.Name+": own")
+				case r.Model.Asked:
+					kinds = append(kinds, r.Node.Name+": asked")
+				default:
+					kinds = append(kinds, r.Node.Name+": replicated")
 				}
 			}
-			if got := strings.Join(users, " "); got != wantUsers {
-				t.Errorf("after a pull of %s, users' replicas are on %q, want %q", name, got, wantUsers)
+			slices.Sort(kinds)
+			if got := strings.Join(kinds, ", "); got != want {
+				t.Errorf("after a pull of %s, the replicas are %q, want %q", name, got, want)
 			}
 		}
 		digest := publish(1)
-		pull(a, "chat", digest, "") // the model is new
-		pull(b, "chat", digest, "") // it is up to date
+		pull(a, "chat", digest, "a: asked, b: replicated")
+		pull(b, "chat", digest, "a: asked, b: asked")
 		digest = publish(2)
-		pull(b, "chat", digest, "")
-		pull(a, "small", digest, "a") // the cluster must not remove it from a
+		pull(b, "chat", digest, "a: asked, b: asked")
 		digest = publish(3)
-		pull(a, "chat", digest, "a")
+		pull(a, "small", digest, "a: asked, b: asked")
 
-		a.Kill() // the only voter
+		// Without the only voter, a new version is the machine's own until the cluster can agree on it.
+		a.Kill()
 		time.Sleep(time.Minute)
-		pull(b, "chat", digest, "")
 		digest = publish(4)
-		pull(b, "chat", digest, "b") // the cluster has not agreed on this version, and would undo it
+		pull(b, "chat", digest, "b: own")
+		a.Restart()
+		time.Sleep(time.Minute)
+		pull(b, "chat", digest, "a: asked, b: asked")
 	})
 }
