@@ -65,6 +65,35 @@ func TestAnOwnersDeletionOfAnOlderVersionKeepsTheNewOneAway(t *testing.T) {
 }
 
 // The node has slept through a pull, and wakes up without a quorum.
+func TestACreatedModelDoesNotReturnWhereAUserHasDeletedItsName(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		all := g.start(func(*member) {})
+		a, b := all[0], all[1]
+		a.file("m", some(3000, 3), some(300, 4))
+		if err := a.created("m", true); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+
+		g.publish("m", some(1000, 1), some(100, 2))
+		if err := b.pullHere("m"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if _, err := b.Delete(t.Context(), "m"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+
+		_, isBack := b.heldHere("m:latest")
+		_, isKept := a.heldHere("m:latest")
+		if isBack || !isKept {
+			t.Errorf("back where it was deleted: %v, kept where it was created: %v, want false and true", isBack, isKept)
+		}
+	})
+}
+
 func TestAnOwnersDeletionCountsOnANodeWithAnOutdatedState(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
