@@ -19,7 +19,7 @@ func (v *View) hideDeleted(models map[string]Desired) {
 	// Without a quorum, only the viewer knows of its user's deletion.
 	if self := v.SelfNode(); self != nil && !v.Quorum {
 		for _, d := range self.Deletions {
-			v.noteDeleted(d.Name, func(r Replica) bool { return r.Model.Placed && r.Node.Condition == Dead && !r.Node.Asleep })
+			v.noteDeleted(d.Name, func(r Replica) bool { return r.Model.Placed && r.Node.Condition != Alive && !r.Node.Asleep })
 		}
 	}
 	if len(v.deleted) == 0 {

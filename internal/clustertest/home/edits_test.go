@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
@@ -98,13 +99,17 @@ func (h *home) delete(m *machine, mod *model) {
 	e := h.beginEdit(m, mod, "delete")
 	r := h.operate(e, http.MethodDelete, "/api/delete", modelBody(mod.name))
 	isKept := r.Header.Get("X-Ollamamax-Kept") != ""
-	if r.Status != http.StatusOK {
+	if r.Status != http.StatusOK && !isKept {
 		h.noteRefused(e, r, e.before == "" && (!e.hadQuorum || r.Status != http.StatusServiceUnavailable))
 		return
 	}
 
+	// Until the cluster has agreed, the list keeps the replica of a sleeping machine, and a node may not know yet that it has no quorum.
+	isDeferred := m.desired(mod.name).Deleted == nil
+	isAsleep := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.Asleep })
+	mayBeListed := isKept || (isDeferred && (isAsleep || m.View().Quorum))
 	tags := m.Ask(http.MethodGet, "/api/tags", "", "Authorization", "Bearer "+m.Secret())
-	if !isKept && slices.Contains(modelNames(tags.Body), mod.name) {
+	if !mayBeListed && slices.Contains(modelNames(tags.Body), mod.name) {
 		h.violate("a deleted model is listed", "after the %v", e)
 	}
 	h.noteAccepted(e)
