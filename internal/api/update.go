@@ -31,7 +31,7 @@ type OutdatedReplica struct {
 	Digest string `json:"digest"`
 	// NeedsConfirmation says that it may be a user's own work. It stays unless UpdateRequest.Confirmed has it.
 	NeedsConfirmation bool `json:"needs_confirmation,omitempty"`
-	// Created says that it is known to be a user's work, which no registry has.
+	// Created says that it counts as a user's creation, which no registry has.
 	Created bool `json:"created,omitempty"`
 	// Why says why it is not replaced at once; "" if it is.
 	Why string `json:"why,omitempty"`

@@ -90,7 +90,7 @@ func (c *candidate) holdHere(r Replica) {
 		return
 	}
 	c.model, c.own = r.Model, 2
-	if !r.Model.Placed {
+	if r.Model.IsUsersWork() {
 		c.addedByUser = 1
 	}
 }

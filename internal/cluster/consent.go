@@ -36,6 +36,10 @@ func (w Desired) MayReplace(node NodeID, m Model) bool {
 // AddedByUser reports whether a replica may be a user's work: it is its machine's own, or the original of a created model.
 func (m Model) AddedByUser() bool { return !m.Placed || m.Made }
 
+// IsUsersWork reports whether a replica is its machine's own, or was created by a user at that machine. No other node's create
+// replaces it.
+func (m Model) IsUsersWork() bool { return !m.Placed || (m.Made && m.Asked) }
+
 func validConsents(all []Consent) bool {
 	isInvalid := func(c Consent) bool { return !validID(string(c.Node)) || !validDigest(c.Digest) }
 	return len(all) <= maxNodeList && !slices.ContainsFunc(all, isInvalid)

@@ -25,7 +25,7 @@ func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.T
 	// A user's model of the new name would be overwritten on the other node, or stay outdated on this one.
 	isTaken := func(n *cluster.Node) bool {
 		held, there := n.Model(cluster.CanonicalModel(name))
-		return there && isUsersWork(held)
+		return there && held.IsUsersWork()
 	}
 	other := slices.IndexFunc(bases, func(r cluster.Replica) bool { return !isTaken(r.Node) })
 	hasOther := other >= 0 && (self == nil || !isTaken(self))

@@ -158,14 +158,11 @@ func whyProtected(own cluster.Target, req *request) string {
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
 		name = req.Model
 	}
-	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && isUsersWork(held) {
+	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && held.IsUsersWork() {
 		return "the model '" + name + "' was added by a user of this node, so other nodes cannot change it: send the request to this node"
 	}
 	return ""
 }
-
-// isUsersWork reports whether a replica is its machine's own, or was created by a user of that machine.
-func isUsersWork(held cluster.Model) bool { return !held.Placed || (held.Made && held.Asked) }
 
 // create serves /api/create. The entry node has the blobs that were sent for the new model, so it creates the model. If the new model is
 // made from one that only other nodes have, see chooseMaker.

@@ -11,10 +11,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// No registry has a model that a user created. So a pull replaces it only on the node where the user pulls, as Ollama alone would.
-// Its other replicas need an update with a confirmation.
+// No registry has a model that a user created. So only `ollama pull` replaces it, on the entry node, as Ollama alone would.
+// Everything else needs an update with a confirmation.
 
-var errCreated = errors.New("other nodes have a model with that name that a user created")
+var errCreated = errors.New("there is a model with that name that a user created")
 
 // meetsCreated reports whether the cluster has agreed on another model than digest, which a user may have created.
 func (p *pull) meetsCreated(digest string) (created cluster.Desired, ok bool) {
@@ -22,28 +22,42 @@ func (p *pull) meetsCreated(digest string) (created cluster.Desired, ok bool) {
 	return w, desired && w.Made && w.Digest != digest && w.Digest != p.servedDigest
 }
 
-// replacesCreated reports whether agreeing on digest would replace a created model on another node.
+// replacesCreated reports whether agreeing on digest would replace a created model on another node, even one that is offline.
 func (p *pull) replacesCreated(digest string) bool {
-	created, ok := p.meetsCreated(digest)
-	return ok && p.m.isElsewhere(p.key, created.Digest)
+	return len(p.createdElsewhere(digest)) > 0
 }
 
-// isElsewhere reports whether another node has a version of a model, even one that is offline.
-func (m *Models) isElsewhere(key, digest string) bool {
-	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
-		return r.Node.ID != m.deps.Self && r.Model.Digest == digest
-	})
-}
-
-// checkLastReplica returns an error if digest would replace the last replica of a model that was created through another node.
-func (p *pull) checkLastReplica(digest string) error {
+func (p *pull) createdElsewhere(digest string) (nodes []*cluster.Node) {
 	created, ok := p.meetsCreated(digest)
-	wasCreatedHere := !p.before.Placed || (p.before.Made && p.before.Asked)
-	if !ok || wasCreatedHere || p.before.Digest != created.Digest || p.m.isElsewhere(p.key, created.Digest) {
-		return nil
+	for _, r := range p.m.deps.View().Replicas(p.key) {
+		if ok && r.Node.ID != p.m.deps.Self && r.Model.Digest == created.Digest {
+			nodes = append(nodes, r.Node)
+		}
 	}
-	return fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: "+
-		"copy it to a new name, or remove it with `ollama rm` first", p.name)
+	return nodes
+}
+
+// checkCreated returns an error if a pull must not replace a created model with digest. Only Ollama's own command does that, and not
+// with the last replica of a model that was created through another node.
+func (p *pull) checkCreated(digest string) error {
+	created, ok := p.meetsCreated(digest)
+	isAgreedHere := ok && p.before.Digest == created.Digest
+	isOriginalHere := p.before.Digest != digest && (p.before.Made || p.before.IsDerived())
+	isInTheWay := p.req.OpenPlacement && (isAgreedHere || isOriginalHere)
+	if !p.req.Here && (isInTheWay || p.replacesCreated(digest)) {
+		return p.createdError()
+	}
+
+	survives := slices.ContainsFunc(p.createdElsewhere(digest), func(n *cluster.Node) bool { return n.Condition != cluster.Dead || n.Away() })
+	if isAgreedHere && !p.before.IsUsersWork() && !survives {
+		return fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: "+
+			"copy it to a new name, or remove it with `ollama rm` first", p.name)
+	}
+	return nil
+}
+
+func (p *pull) createdError() error {
+	return fmt.Errorf("pull %s: %w: `ollamamax update %s` replaces it", p.name, errCreated, p.name)
 }
 
 // noteServedVersion asks the registry about the agreed version, if that only counts as created because nobody knows where it came from.

@@ -54,15 +54,18 @@ func (m *Models) announce(ctx context.Context, d deferredChange, before cluster.
 		return cluster.Placed{}, nil
 	}
 
-	m.setOwn(ctx, key)
 	hasQuorum := m.catchUp(ctx)
 	w, known := m.deps.State().Models[key]
-	switch {
-	case staysOwn():
-		m.dropDeferred(key)
+	isAgreed := w.Deleted == nil && w.Digest == before.Digest
+	if isUnchanged && before.Placed && (isAgreed || !known) {
+		d.Place.Made = before.Made
+		m.adopt(ctx, key, d) // Ollama has changed the replica's time
 		return cluster.Placed{}, nil
-	case isUnchanged && before.Placed && !known:
-		m.adopt(ctx, key, d)
+	}
+
+	m.setOwn(ctx, key)
+	if staysOwn() {
+		m.dropDeferred(key)
 		return cluster.Placed{}, nil
 	}
 
@@ -157,11 +160,11 @@ func (m *Models) keepDeferred(ctx context.Context) {
 	const firstPause, longestPause = time.Second, time.Minute
 	ticker := periodic.NewTicker(ctx, firstPause)
 	defer ticker.Stop()
-	var settled uint64 // the State's version at the last call of settleSuperseded
+	var released uint64 // the State's version at the last call of releaseRecreated
 	for pause := firstPause; ticker.Wait(ctx) && sleep(ctx, pause-firstPause); {
-		if state := m.deps.State(); state.Version != settled {
-			settled = state.Version
-			m.settleSuperseded(ctx, state)
+		if state := m.deps.State(); state.Version != released {
+			released = state.Version
+			m.releaseRecreated(ctx, state)
 		}
 		if m.agreeAllDeferred(ctx) {
 			pause = firstPause

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
@@ -105,44 +104,24 @@ func (m *Models) deferDeletion(ctx context.Context, name, own string, others []c
 	return nil
 }
 
-// deleteOn deletes a model on some nodes at the same time.
-func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Node) error {
-	var mu sync.Mutex
-	var failed, done []string
-	var running sync.WaitGroup
+// deleteOn deletes a model on some nodes at the same time. Only this node can fail: the leader goes on trying on the others, and
+// no list has their replicas meanwhile.
+func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Node) (err error) {
+	waiting, cancel := context.WithTimeout(ctx, agreeWithin)
+	defer cancel()
+
+	var deleting sync.WaitGroup
 	for _, n := range nodes {
-		_, held := n.Model(cluster.CanonicalModel(name))
-		running.Go(func() {
-			var err error
+		deleting.Go(func() {
 			if n.ID == m.deps.Self {
 				err = m.discard(ctx, name)
-			} else {
-				err = m.deps.RemoveOn(ctx, n.ID, name)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case peercall.LeaderLost(err):
-				m.deps.Log.Info("the model will be deleted from a node when that node is reachable again",
-					"model", name, "node", n.Name, "err", err)
-			case err != nil:
-				failed = append(failed, n.Name+": "+err.Error())
-			case held:
-				done = append(done, n.Name)
+			} else if why := m.deps.RemoveOn(waiting, n.ID, name); why != nil {
+				m.deps.Log.Info("the model will be deleted from a node later", "model", name, "node", n.Name, "why", why)
 			}
 		})
 	}
-	running.Wait()
-	if len(failed) == 0 {
-		return nil
-	}
-	slices.Sort(failed)
-	slices.Sort(done)
-	text := "failed on " + strings.Join(failed, "; ")
-	if len(done) > 0 {
-		text += "; succeeded on " + strings.Join(done, ", ")
-	}
-	return errors.New(text + "; the cluster will keep retrying")
+	deleting.Wait()
+	return err
 }
 
 const forgetTries = 5

@@ -187,8 +187,8 @@ func (g *group) open(n *member) {
 	view := func() *cluster.View { return g.view(n.id) }
 	caller := peercall.Caller{Transport: losing{peers, &n.loses}, Name: func(id cluster.NodeID) string { return string(id) }}
 	n.plan = plan.New(plan.Deps{
-		Remedies: func(_, _ []cluster.NodeID) ([]plan.Step, bool) { return nil, false },
-		Log:      log, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Refresh: g.seen, Peers: caller, Do: n.do,
+		Remedies: func(_, _ []cluster.NodeID) ([]plan.Step, bool) { return nil, false }, Supported: supportsAll,
+		Log: log, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Refresh: g.seen, Peers: caller, Do: n.do,
 		Config: func() placement.Config {
 			return placement.Config{DiskReserve: g.cfg.DiskReserveBytes, RepairAfter: g.cfg.RepairAfter}
 		},
@@ -204,7 +204,7 @@ func (g *group) open(n *member) {
 		},
 		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, !n.noOllama },
 		Refresh: n.refresh, RefreshNode: g.seen, Changed: func() { n.changes.Add(1) }, Peers: caller, Mesh: in, Upstream: n.http,
-		Network: g.host, CatchUp: g.catchUp,
+		Network: g.host, CatchUp: g.catchUp, Supported: supportsAll,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -242,6 +242,8 @@ func (g *group) open(n *member) {
 	})
 	t.Cleanup(func() { n.stop() })
 }
+
+func supportsAll(context.Context, cluster.Command) error { return nil }
 
 // askLeader has the leader place a model.
 func (n *member) askLeader(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {

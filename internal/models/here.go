@@ -72,7 +72,7 @@ func (m *Models) missingBlobs(model stock.Model) []manifest.Blob {
 
 // hereFirst brings a model to this node, and then has the cluster replicate it.
 func (p *pull) hereFirst(ctx context.Context, model stock.Model) error {
-	if err := p.checkLastReplica(model.Model); err != nil {
+	if err := p.checkCreated(model.Model); err != nil {
 		return err
 	}
 	if err := p.bringHere(ctx, model); err != nil {
@@ -229,10 +229,13 @@ func (p *pull) shareAndWait(ctx context.Context, model stock.Model) error {
 // shareInBackground has the cluster agree on the model that is on this node, and returns before it is replicated.
 func (p *pull) shareInBackground(ctx context.Context, model stock.Model) error {
 	change := deferredChange{PlaceRequest: p.placeRequestFor(ctx, model), Adopts: true, IsAsked: true}
+	change.Asked = p.m.deps.Self
 	change.Place.Made = p.before.Made && p.before.Digest == model.Model
 
 	placed, err := p.m.announce(ctx, change, p.before, func() bool {
-		return p.replacesCreated(model.Model) || p.keepsAgreedVariant(change.PlaceRequest)
+		_, desired := p.m.deps.State().DesiredModel(p.key)
+		isAnotherMachinesOwn := p.isHeldOnly && !desired && !p.before.Placed
+		return isAnotherMachinesOwn || p.replacesCreated(model.Model) || p.keepsAgreedVariant(change.PlaceRequest)
 	})
 	if err != nil {
 		return err

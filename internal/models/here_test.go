@@ -175,3 +175,38 @@ func TestAnUpdateAsksOnlyAboutWhatMayBeSomebodysWork(t *testing.T) {
 		}
 	})
 }
+
+func TestANoOpPullWithoutAQuorumChangesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		n := g.start()
+		a, b := n[0], n[1]
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		must(t, b.pullHere("m"))
+		a.hasSoon("m", m)
+		g.setCut(true)
+		must(t, b.pullHere("m"))
+		b.stop()
+		g.setCut(false)
+		newer := g.publish("m", some(3000, 3), some(300, 4))
+		must(t, a.pullHere("m"))
+		g.open(b)
+		time.Sleep(time.Minute)
+		b.holdsStill("m", newer)
+	})
+}
+
+func TestRmSucceedsThoughAPeersOllamaIsDown(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		n := g.start()
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		must(t, n[0].pullHere("m"))
+		n[1].hasSoon("m", m)
+		n[1].engine.CloseClientConnections()
+		n[1].engine.Close()
+		if _, err := n[0].Delete(t.Context(), "m"); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -50,18 +50,17 @@ func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
 	})
 }
 
-// settleSuperseded looks at each model that was created here, once a user has created another one of that name through another node.
-// If its creator worked at this machine, it becomes the machine's own. Otherwise its creator did not choose the node, so it follows
-// as if the second create had run here too.
-func (m *Models) settleSuperseded(ctx context.Context, state *cluster.State) {
+// releaseRecreated gives the cluster each replica that was created here through another node, once a user has created that model again.
+// The user did not choose the node, so the result must be the same as if the second create had run here too.
+func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 	for key, c := range m.owners.All() {
 		w, desired := state.DesiredModel(key)
 		isRecreated := desired && w.Made && w.Digest != c.Digest && w.Version > c.Version
-		if !c.Made || !c.Agreed || !isRecreated {
+		if !c.Made || c.Asked || !c.Agreed || !isRecreated {
 			continue
 		}
 
-		if err := m.owners.Supersede(key, c.Digest); err != nil {
+		if err := m.owners.Release(key, c.Digest); err != nil {
 			m.deps.Log.Warn("cannot record whose a replica is; it stays until a user deletes it", "model", key, "err", err)
 		}
 		m.deps.Refresh(ctx)

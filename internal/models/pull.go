@@ -208,7 +208,7 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 	if p.beginsHere(ctx, model) {
 		return p.hereFirst(ctx, model)
 	}
-	if err := p.checkLastReplica(model.Model); err != nil {
+	if err := p.checkCreated(model.Model); err != nil {
 		return err
 	}
 
@@ -312,7 +312,7 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 // withoutManifest pulls a model whose registry has not answered this node.
 func (p *pull) withoutManifest(ctx context.Context, why error) error {
 	final := false
-	err := p.checkLastReplica("")
+	err := p.checkCreated("")
 	if err == nil {
 		final, err = p.byEngine(ctx, why)
 	}

@@ -123,7 +123,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 		if _, placed := m.owners.ReplicaOf(own); !placed {
 			return stock.Model{}, fmt.Errorf(
 				"pull %s: this node has a different model with that name, which the cluster's version would replace, "+
-					"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
+					"and the pull from the registry failed: %w", p.name, why)
 		}
 	}
 	if w, _ := m.deps.State().DesiredModel(p.key); !unknown || !w.Made { // no registry has what a user made

@@ -3,7 +3,6 @@ package models
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -75,7 +74,7 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 		return p.agreeOnUpdate(ctx, a)
 	}
 	if p.replacesCreated(model.Model) {
-		a.err = fmt.Errorf("pull %s: %w: `ollamamax update %s` replaces it", p.name, errCreated, p.name)
+		a.err = p.createdError()
 		return a
 	}
 	if p.keepsAgreedVariant(a.placeRequest) {

@@ -140,13 +140,20 @@ func (m *Models) check(ctx context.Context, key string, insecure bool) *update {
 	u.served = map[string]bool{}
 	for _, o := range m.outdatedReplicas(u) {
 		if _, seen := u.served[o.Digest]; !seen && o.NeedsConfirmation {
-			u.served[o.Digest] = m.cameFromRegistry(ctx, p.name, o.Digest)
+			u.served[o.Digest] = m.cameFromRegistry(ctx, p.name, o.Digest) && m.takesConsents(ctx, key)
 		}
 	}
 	u.requires = m.requiredOllama(ctx, p.name, u.latest.Manifest)
 	u.Outdated = m.outdatedReplicas(u)
 	u.DownloadSize = m.downloadSize(u.latest)
 	return u.end(api.UpdateOutdated, "")
+}
+
+// takesConsents reports whether all members are new enough to replace a machine's own model. Otherwise the user must be able to
+// leave it out of an update.
+func (m *Models) takesConsents(ctx context.Context, key string) bool {
+	consent := cluster.Command{Place: &cluster.Place{Model: key, Replaces: make([]cluster.Consent, 1)}}
+	return m.deps.Supported(ctx, consent) == nil
 }
 
 func (u *update) end(state, why string) *update {
@@ -193,13 +200,14 @@ func (m *Models) downloadSize(model stock.Model) (size int64) {
 }
 
 func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
+	w, _ := m.deps.State().DesiredModel(u.Model)
 	outdated := []api.OutdatedReplica{}
 	for _, r := range m.versioned(u.Model) {
 		if u.current[r.Model.Of()] {
 			continue
 		}
 		o := api.OutdatedReplica{Node: r.Node.Name, Digest: r.Model.Of(), NeedsConfirmation: m.needsConfirmation(u, r)}
-		o.Created = o.NeedsConfirmation && m.isCreated(u.Model, o.Digest)
+		o.Created = o.NeedsConfirmation && (m.isCreated(u.Model, o.Digest) || (w.Made && w.Digest == o.Digest))
 		switch {
 		case r.Model.MLX() != u.isMLX:
 			o.Why = "it is the variant for another runner: pull the model on that node"

@@ -49,15 +49,16 @@ func (n *Node) openModels() (err error) {
 		Config:    n.placementConfig,
 	})
 	n.models, err = models.Open(n.cfg.Models, models.Deps{
-		Log:     n.log,
-		DataDir: n.cfg.Node.DataDir,
-		Self:    n.id,
-		View:    n.View,
-		State:   n.member.State,
-		Apply:   n.member.Apply,
-		Place:   n.plan.Place,
-		Without: n.plan.Without,
-		IsAlias: func(name string) bool { return n.scheduler.Resolve(name) != nil },
+		Log:       n.log,
+		DataDir:   n.cfg.Node.DataDir,
+		Self:      n.id,
+		View:      n.View,
+		State:     n.member.State,
+		Apply:     n.member.Apply,
+		Supported: n.member.Supported,
+		Place:     n.plan.Place,
+		Without:   n.plan.Without,
+		IsAlias:   func(name string) bool { return n.scheduler.Resolve(name) != nil },
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r models.FetchRequest, to func([]byte) error) error {
 			return n.plan.Do(ctx, plan.Step{
 				Action:   placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest},

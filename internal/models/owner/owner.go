@@ -155,21 +155,16 @@ func (o *Owners) Set(key string, c *Replica) error {
 	return o.save()
 }
 
-// Supersede ends the protection of a created replica, unless its digest has changed. One that a user asked for here becomes the
-// machine's own, and any other an ordinary replica.
-func (o *Owners) Supersede(key, digest string) error {
+// Release turns a created replica into an ordinary one, unless its digest has changed.
+func (o *Owners) Release(key, digest string) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	c := o.replicas[key]
-	switch {
-	case c.Digest != digest:
+	if c.Digest != digest {
 		return nil
-	case c.Asked:
-		delete(o.replicas, key)
-	default:
-		c.Made = false
-		o.replicas[key] = c
 	}
+	c.Made = false
+	o.replicas[key] = c
 	return o.save()
 }
 
