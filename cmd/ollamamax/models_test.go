@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -240,6 +241,21 @@ func TestProgressUpdatesALineAtMostTwiceASecond(t *testing.T) {
 		"\rpulling bb  1 B/10 B 10%" + clear + "\n" + "\rsuccess" + clear + "\n"
 	if out.String() != want || !p.success {
 		t.Errorf("%q, want %q", out.String(), want)
+	}
+}
+
+func TestAFileThatEndsAfterALaterOneHasBegunIsShownAsComplete(t *testing.T) {
+	var out bytes.Buffer
+	p := newProgress(&out)
+	p.terminal = true
+	p.now = func() time.Time { return time.Time{} }
+
+	p.show(api.Progress{Status: "pulling aa", Digest: "aa", Total: 100, Completed: 88})
+	p.show(api.Progress{Status: "pulling bb", Digest: "bb", Total: 10, Completed: 10})
+	p.show(api.Progress{Status: "pulling aa", Digest: "aa", Total: 100, Completed: 100})
+
+	if want := "\x1b[1A\rpulling aa  100 B/100 B 100%\x1b[K\x1b[1B"; !strings.HasSuffix(out.String(), want) {
+		t.Errorf("got %q, want it to end with %q", out.String(), want)
 	}
 }
 

@@ -23,13 +23,22 @@ type progress struct {
 	now      func() time.Time
 	success  bool // the record that ends a successful download has come
 
-	seen  map[string]bool // steps that have begun
-	line  string          // the step whose line the cursor is on, or ""
-	drawn time.Time       // when that line was last written
+	steps map[string]*progressStep // those that have begun
+	lines int                      // on the terminal; the cursor is on the last one
 }
 
+// progressStep is a line of the output.
+type progressStep struct {
+	line  int // counted from 1
+	text  string
+	drawn time.Time
+}
+
+// maxLinesUp is how far above the cursor a line is still redrawn. One that is further up may have left the screen.
+const maxLinesUp = 20
+
 func newProgress(out io.Writer) *progress {
-	return &progress{out: out, terminal: isTerminal(out), now: time.Now, seen: map[string]bool{}}
+	return &progress{out: out, terminal: isTerminal(out), now: time.Now, steps: map[string]*progressStep{}}
 }
 
 // isTerminal reports whether an input or output of the program is a terminal.
@@ -55,34 +64,58 @@ func (p *progress) record(data []byte) error {
 
 func (p *progress) show(r api.Progress) {
 	p.success = r.Status == api.Success
-	step := r.Status + " " + r.Digest
-	begins := !p.seen[step]
-	p.seen[step] = true
+	key := r.Status + " " + r.Digest
+	step, seen := p.steps[key]
 	if !p.terminal {
-		if begins {
+		if !seen {
+			p.steps[key] = nil
 			fmt.Fprintln(p.out, r.Status)
 		}
 		return
 	}
-	complete := r.Total > 0 && r.Completed >= r.Total && step == p.line
-	if !begins && !complete && p.now().Sub(p.drawn) < redrawInterval {
-		return
-	}
-	if p.line != step {
-		p.end()
-	}
+
 	text := r.Status
 	if r.Total > 0 {
 		text += "  " + share(r.Completed, r.Total)
 	}
-	fmt.Fprint(p.out, "\r", text, "\x1b[K") // \x1b[K erases the rest of the old line
-	p.line, p.drawn = step, p.now()
+	if seen {
+		// The last record of a file is always drawn, because no later one would correct its line.
+		isComplete := r.Total > 0 && r.Completed >= r.Total
+		isDue := isComplete || p.now().Sub(step.drawn) >= redrawInterval
+		if !isDue || text == step.text {
+			return
+		}
+	}
+
+	if !seen || p.lines-step.line > maxLinesUp {
+		if p.lines > 0 {
+			fmt.Fprintln(p.out)
+		}
+		p.lines++
+		step = &progressStep{line: p.lines}
+		p.steps[key] = step
+	}
+	p.draw(step, text)
 }
 
-// end moves the cursor to a new line, unless it is on one.
+// draw replaces the line of a step, and returns the cursor to the last line.
+func (p *progress) draw(step *progressStep, text string) {
+	step.text = text
+	step.drawn = p.now()
+
+	// In ANSI codes, K erases the rest of the line, A moves the cursor up, and B moves it down.
+	line := "\r" + text + "\x1b[K"
+	if up := p.lines - step.line; up > 0 {
+		line = fmt.Sprintf("\x1b[%dA%s\x1b[%dB", up, line, up)
+	}
+	fmt.Fprint(p.out, line)
+}
+
+// end moves the cursor to a new line, unless it is on one. Later records begin new lines.
 func (p *progress) end() {
-	if p.line != "" {
+	if p.lines > 0 {
 		fmt.Fprintln(p.out)
-		p.line = ""
+		p.lines = 0
+		clear(p.steps)
 	}
 }

@@ -429,6 +429,10 @@ models:
   # requests, a quarter of it is used. Default 0: no limit.
   bandwidth: 0
 
+  # download_bandwidth limits downloads from registries, in bytes per second for the whole cluster, such as 5MB/s or
+  # 40Mbit/s. The nodes that are downloading share it evenly. Default 0: no limit. Takes effect at once.
+  download_bandwidth: 0
+
   # disk_reserve_bytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB. Takes effect at once.
   disk_reserve_bytes: 1073741824
 

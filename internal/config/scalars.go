@@ -41,7 +41,7 @@ func parseValue(path, text string, setting reflect.Value) (any, error) {
 		n, err := parseNumber(text)
 		return min(n, mostCount), err
 	case int64: // all such settings are bytes, or bytes a second
-		n, err := parseBytes(text, path == "models.bandwidth" || path == "models.check_rate")
+		n, err := parseBytes(text, strings.HasSuffix(path, "bandwidth") || path == "models.check_rate")
 		return min(n, mostBytes), err
 	}
 	if strings.HasSuffix(path, "_percent") {

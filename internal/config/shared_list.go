@@ -15,7 +15,7 @@ import (
 var (
 	sharedAlike = []string{
 		"schedule.aliases", "schedule.policy", "schedule.affinity", "schedule.weights",
-		"access.limits", "models.replicas", "models.repair_after", "fault",
+		"access.limits", "models.replicas", "models.repair_after", "models.download_bandwidth", "fault",
 	}
 	sharedDefaults = []string{
 		"context", "gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,10 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 	}
 	release, err := m.gather(ctx, j, name)
 	defer func() { release() }()
+	if err != nil && ctx.Err() == nil {
+		m.keepParts(j)
+		return err
+	}
 	if err == nil {
 		err = m.checkOwnOllama(ctx, j, name)
 	}
@@ -39,7 +44,7 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 		}
 		m.takeBack(ctx, j)
 		if again, why := m.supplier.CameAgain(ctx, j.supplies); !again {
-			return errors.Join(err, why)
+			return cmp.Or(why, err) // the engine only repeats why a blob did not arrive
 		}
 	}
 	m.deps.Refresh(ctx)
@@ -67,6 +72,13 @@ func (m *Models) bring(ctx context.Context, j *job, name manifest.Name) error {
 	return nil
 }
 
+// keepParts keeps what a failed job has fetched as long as the parts of a cancelled one, so that the next pull continues there.
+func (m *Models) keepParts(j *job) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.paused[j.digest] = time.Now()
+}
+
 const (
 	sayEvery = 250 * time.Millisecond
 	// maxSupplies is how many blobs a job fetches at a time. Some models have a blob for each tensor, and a node serves only a few
@@ -74,9 +86,8 @@ const (
 	maxSupplies = 4
 )
 
-// gather starts fetching the blobs that the engine lacks, a few at a time. It returns when each blob is here or is
-// arriving from a member, so that the engine can begin its pull. If the engine's folder is unreadable, the missing
-// blobs are unknown, and each is fetched when the engine asks for it.
+// gather fetches the blobs that the engine lacks, a few at a time, and uploads the large ones. It returns when the engine can pull the model
+// without waiting for the network, so that a cancelled transfer leaves no partial files in its folder.
 func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (release func(), err error) {
 	var releases []func()
 	release = func() {
@@ -88,14 +99,18 @@ func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (rele
 	m.mu.Lock()
 	j.supplies = nil
 	m.mu.Unlock()
+
+	// If the engine's folder is unreadable, it may have more blobs than this node knows of.
+	missing := slices.Clone(j.missing)
 	if m.stock.Locked() {
-		return release, nil
+		missing = slices.DeleteFunc(missing, func(digest string) bool { return m.install.HasBlob(ctx, digest) })
 	}
+
 	ctx, endUploads := context.WithCancel(ctx)
 	defer endUploads()
-	var uploads []<-chan struct{}
-	ended := make(chan *supply.Supply, len(j.missing)) // buffered, so that no sender blocks
-	for i, digest := range j.missing {
+	var awaited []<-chan struct{}
+	ended := make(chan *supply.Supply, len(missing)) // buffered, so that no sender blocks
+	for i, digest := range missing {
 		if i >= maxSupplies {
 			if err := m.awaitSupply(ctx, j, nil, ended); err != nil {
 				return release, err
@@ -108,24 +123,30 @@ func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (rele
 		j.supplies = append(j.supplies, s)
 		m.mu.Unlock()
 		if uploaded := m.beginUpload(ctx, s); uploaded != nil {
-			uploads = append(uploads, uploaded)
+			// If the upload fails early, the engine's pull says why without waiting for the rest of the blob.
+			awaited = append(awaited, s.Coming(), uploaded)
+		} else {
+			awaited = append(awaited, s.Done())
 		}
 		m.life.Go(func(context.Context) {
 			<-s.Done()
 			ended <- s
 		})
 	}
-	var awaited []<-chan struct{}
-	for _, s := range j.supplies {
-		awaited = append(awaited, s.Coming())
-	}
-	for _, event := range append(awaited, uploads...) {
+
+	for _, event := range awaited {
 		for !isClosed(event) {
 			if err := m.awaitSupply(ctx, j, event, ended); err != nil {
 				return release, err
 			}
 		}
 	}
+	for _, s := range j.supplies {
+		if isClosed(s.Done()) && s.Err() != nil {
+			return release, s.Err()
+		}
+	}
+	m.sayProgress(j)
 	return release, nil
 }
 
@@ -175,6 +196,11 @@ func (m *Models) sayProgress(j *job) {
 	j.reported = time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	for _, s := range j.supplies {
+		if host := m.supplier.Progress(s).WaitsFor; host != "" {
+			j.progress.Say(status("waiting for " + host + ", which is unavailable"))
+		}
+	}
 	if j.manifest != nil && j.manifest.HasTensors() {
 		t := m.transfer(j)
 		j.progress.Say(pulling(allTensors, t.Size, t.Have))
@@ -243,7 +269,10 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 		if kept := m.manifestFromAnyNode(ctx, req.Digest); kept != nil { // the tag has changed while the model's nodes were off
 			return m.stock.Learn(req.Digest, kept)
 		}
-		return stock.Model{}, fmt.Errorf("find manifest %s of %s: %w", short(req.Digest), name, errors.Join(append(said, err)...))
+		if len(said) > 0 {
+			m.deps.Log.Debug("no node has sent a manifest", "model", name, "err", errors.Join(said...))
+		}
+		return stock.Model{}, fmt.Errorf("no node has the manifest of %s, and %w", name, err)
 	}
 	return m.stock.Learn(req.Digest, data)
 }

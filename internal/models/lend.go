@@ -20,6 +20,9 @@ func (m *Models) lend(ctx context.Context, j *job) error {
 	var linking errgroup.Group
 	linking.SetLimit(maxLinking)
 	for _, s := range j.supplies {
+		if m.engineHasBegun(s.Blob.Digest) {
+			continue
+		}
 		linking.Go(func() error {
 			if err := m.spool.Link(ctx, s.Blob.Digest, m.lent(s.Blob.Digest)); err != nil {
 				m.deps.Log.Debug("cannot link a blob into the engine's folder; copying it instead",

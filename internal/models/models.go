@@ -47,7 +47,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// Config says how many replicas there are, and how models travel. Every field needs a restart.
+// Config says how many replicas there are, and how models travel.
 type Config struct {
 	// Replicas is the desired number of replicas of a model that is pulled or created through the cluster, unless the
 	// request says otherwise. "all" means every eligible node. If fewer nodes are eligible, each of them gets one.
@@ -72,8 +72,8 @@ type Config struct {
 	// Bandwidth limits replication between nodes, in bytes per second in each direction. While the engine is serving
 	// requests, a quarter of it is used. Default 0: no limit.
 	Bandwidth int64 `yaml:"bandwidth"`
-	// DownloadBandwidth limits downloads from registries, in bytes per second for the whole cluster. A change also applies
-	// to downloads that are running. Default 0: no limit.
+	// DownloadBandwidth limits downloads from registries, in bytes per second for the whole cluster, such as 5MB/s or
+	// 40Mbit/s. The nodes that are downloading share it evenly. Default 0: no limit.
 	DownloadBandwidth int64 `yaml:"download_bandwidth"`
 	// DiskReserveBytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB.
 	DiskReserveBytes int64 `yaml:"disk_reserve_bytes"`
@@ -100,6 +100,10 @@ func (c Config) Validate() error {
 	}
 	if c.Bandwidth < 0 || (c.Bandwidth > 0 && c.Bandwidth < 64<<10) {
 		return fmt.Errorf("models.bandwidth is %d: use at least 65536 bytes per second, or 0 for no limit", c.Bandwidth)
+	}
+	if c.DownloadBandwidth != 0 && c.DownloadBandwidth < 64<<10 {
+		return fmt.Errorf("models.download_bandwidth is %d: use at least 65536 bytes per second, such as 5MB/s, or 0 for no limit",
+			c.DownloadBandwidth)
 	}
 	if c.DiskReserveBytes < 0 {
 		return fmt.Errorf("models.disk_reserve_bytes is %d: use a number of bytes, or 0", c.DiskReserveBytes)
@@ -317,8 +321,9 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	})
 	m.supplier = supply.New(supply.Deps{
 		Log: deps.Log, Self: deps.Self, View: deps.View, Peers: deps.Peers, Refresh: deps.RefreshNode, Spool: m.spool,
-		Exchange: m.exchange, Upstream: m.upstream,
-		Go: m.life.Go, Changed: m.tellSoon, Orphaned: m.sayOrphaned, Unused: m.dropHeld,
+		Exchange: m.exchange, Upstream: m.upstream, EngineFolder: m.readableFolder,
+		Bandwidth: func() int64 { return m.config.Load().DownloadBandwidth },
+		Go:        m.life.Go, Changed: m.tellSoon, Orphaned: m.sayOrphaned, Unused: m.dropHeld,
 	})
 	m.checker = &check.Checker{Log: deps.Log, Busy: deps.Busy, Items: m.checks, Config: func() check.Config {
 		cfg := m.config.Load()
@@ -356,7 +361,7 @@ func (m *Models) openRegistry(cfg Config, dir string) error {
 }
 
 // Configure applies a valid configuration to all work that starts from now on. Only Open reads the settings for the
-// registries and the bandwidth.
+// registries and the bandwidth between nodes.
 func (m *Models) Configure(cfg Config) {
 	cfg.Preload = canonicals(cfg.Preload)
 	m.config.Store(&cfg)

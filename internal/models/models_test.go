@@ -367,7 +367,7 @@ func TestWrongBytesOfAPeerAreBlamedAndComeFromElsewhere(t *testing.T) {
 					if sent := g.registry.Sent(m.Blobs[0].Digest); sent > m.Blobs[0].Size {
 						t.Errorf("the registry sent %d bytes", sent)
 					}
-				} else if err == nil || !strings.Contains(err.Error(), "node b") || !strings.Contains(err.Error(), "no such model") && !strings.Contains(err.Error(), "404") {
+				} else if err == nil || !strings.Contains(err.Error(), "node b") || !strings.Contains(err.Error(), "is missing at") {
 					t.Errorf("the error is %v", err)
 				}
 				if n := strings.Count(g.log(), "a node sent corrupted data"); n != 1 {

@@ -74,7 +74,7 @@ func (s source) Open(ctx context.Context, model, digest string, offset, length i
 
 // final marks the supply errors after which the engine should not retry.
 func final(err error) error {
-	for _, is := range []error{blob.ErrFull, blob.ErrWrong, upstream.ErrNoModel, upstream.ErrDenied, upstream.ErrStalled} {
+	for _, is := range []error{blob.ErrFull, blob.ErrWrong, upstream.ErrNoModel, upstream.ErrDenied, upstream.ErrUnavailable} {
 		if errors.Is(err, is) {
 			return fmt.Errorf("%w: %w", registry.ErrNotHeld, err)
 		}

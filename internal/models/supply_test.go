@@ -187,10 +187,13 @@ func TestAnEnginesErrorIsToldAtOnce(t *testing.T) {
 		var m manifest.Manifest
 		nodes := g.start(func(n *member) {
 			if n.id == "b" {
-				m = n.file("m", some(60<<20, 1), some(300, 2))
+				m = n.file("m", some(70<<20, 1), some(300, 2))
 			}
 		})
 		n := nodes[0]
+		if err := os.RemoveAll(filepath.Join(n.folder, "blobs")); err != nil { // so that the upload fails too
+			t.Fatal(err)
+		}
 		until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == 2 })
 		j := &job{target: target{"m", "no digest that an engine takes"}, manifest: &m, missing: []string{m.Blobs[0].Digest}, progress: progress.New()}
 		ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)

@@ -13,11 +13,11 @@ const largePieces = 16
 
 func (m *Models) isLarge(size int64) bool { return size > largePieces*m.spool.Piece }
 
-// upload is a blob that is sent to the engine while it arrives from the registry.
+// upload is a blob that is sent to the engine while it arrives.
 //
 // An Ollama that pulls a blob hashes it only after the last byte, but it hashes an uploaded blob as it arrives. So the model is ready soon
-// after the download, and the engine's pull finds the blob in its folder. If the upload fails, the engine keeps
-// nothing, and pulls the blob.
+// after the transfer, and the engine's pull finds the blob in its folder. An upload that is cancelled or fails leaves nothing behind, while
+// the files of a cancelled pull stay until Ollama restarts. After a failed upload, the engine pulls the blob.
 type upload struct {
 	sent atomic.Int64 // bytes
 	done chan struct{}
@@ -29,8 +29,8 @@ func (m *Models) beginUpload(ctx context.Context, s *supply.Supply) <-chan struc
 	if m.lends() || !m.isLarge(s.Blob.Size) {
 		return nil
 	}
-	if dir := m.stock.Folder(); dir != nil && blob.Folder(dir.Dir()).OnDisk(s.Blob.Digest) > 0 {
-		return nil // the engine has a part of it, and continues there
+	if m.engineHasBegun(s.Blob.Digest) {
+		return nil
 	}
 	u := &upload{done: make(chan struct{})}
 	if other, running := m.uploads.LoadOrStore(s.Blob.Digest, u); running {
@@ -52,14 +52,29 @@ func (m *Models) beginUpload(ctx context.Context, s *supply.Supply) <-chan struc
 	return u.done
 }
 
-// sendUpload uploads a blob if it comes from the registry. Members send their pieces in any order, so the engine pulls those.
+// engineHasBegun reports whether the engine has a part of a blob. It should then pull the rest, because only that removes its partial files.
+func (m *Models) engineHasBegun(digest string) bool {
+	folder := m.readableFolder()
+	return folder != "" && folder.OnDisk(digest) > 0
+}
+
+// readableFolder returns the engine's folder; "" if it is unknown or cannot be read.
+func (m *Models) readableFolder() blob.Folder {
+	if dir := m.stock.Folder(); dir != nil {
+		return blob.Folder(dir.Dir())
+	}
+	return ""
+}
+
+// sendUpload uploads a blob from the moment at which it begins to arrive.
 func (m *Models) sendUpload(ctx context.Context, s *supply.Supply, u *upload) error {
 	select {
 	case <-s.Downloading():
 	case <-s.Coming():
-		return nil
 	case <-s.Done():
-		return nil
+		if s.Err() != nil {
+			return nil // the job reports it
+		}
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

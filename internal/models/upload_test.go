@@ -2,13 +2,18 @@ package models
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/install"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -57,6 +62,48 @@ func TestTheEngineGetsTheEndOfAnUploadOnlyIfAllItsBytesWereRight(t *testing.T) {
 				err := uploader.sendUpload(t.Context(), s, &upload{})
 				if (err == nil) != c.whole || (len(got) == len(data)) != c.whole || sentBefore > b.Size/2 {
 					t.Errorf("the engine got %d bytes, the first after %d were downloaded: %v", len(got), sentBefore, err)
+				}
+			})
+		})
+	}
+}
+
+// An Ollama keeps the files of a pull that was cancelled until it restarts.
+func TestACancelledCopyLeavesNothingInTheEnginesFolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		size   int
+		hidden bool
+	}{
+		"a large blob":         {size: 70 << 20},
+		"a small blob":         {size: 30 << 20},
+		"an unreadable folder": {size: 70 << 20, hidden: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a", "b")
+				g.cfg.Bandwidth = 4 << 20
+				var m manifest.Manifest
+				nodes := g.start(func(n *member) {
+					if n.id == "b" {
+						m = n.file("m", some(c.size, 1), some(300, 2))
+					} else {
+						n.hidden = c.hidden
+						n.write("other", 1000, 3)
+					}
+				})
+				until(t, "that b tells", func() bool { return len(nodes[1].Told().Blobs) == 2 })
+				until(t, "that a has looked", func() bool { return len(nodes[0].Told().Blobs) > 0 })
+				files := filepath.Join(nodes[0].folder, "blobs", "*")
+				before, _ := filepath.Glob(files)
+
+				ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+				defer cancel()
+				if err := nodes[0].Fetch(ctx, FetchRequest{Name: "m", Digest: m.Model}, nil); !errors.Is(err, context.DeadlineExceeded) {
+					t.Fatalf("got %v, want a cancelled copy", err)
+				}
+				time.Sleep(10 * time.Second)
+				if after, _ := filepath.Glob(files); !slices.Equal(after, before) {
+					t.Errorf("the engine's folder has %q, want %q", after, before)
 				}
 			})
 		})

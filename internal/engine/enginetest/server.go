@@ -123,11 +123,16 @@ func (s *Server) ollamaRoutes() {
 	s.management("DELETE /api/delete", s.deleteModel)
 	s.management("POST /api/pull", s.pull)
 	s.management("POST /api/push", s.push)
-	if s.folder != nil {
-		s.management("POST /api/create", s.createModel)
+	if s.folder == nil {
+		return
 	}
-	if s.cfg.GPU != nil && s.folder != nil {
+
+	s.management("POST /api/create", s.createModel)
+	s.management("HEAD /api/blobs/{digest}", s.hasBlob)
+	if s.cfg.GPU != nil {
 		s.management("POST /api/blobs/{digest}", s.uploadBlob)
+	} else {
+		s.management("POST /api/blobs/{digest}", s.storeBlob)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -34,6 +35,10 @@ const (
 	maxRequestTime    = 20 * time.Minute // for one piece
 	maxBusyTime       = 20 * time.Minute // for which a transfer waits if all sources are busy
 )
+
+// orderedRun is how many pieces for each source are requested in random order before any later ones. The engine reads a blob from its start
+// while it arrives, but nodes that fetch the same blob should get different pieces, so that they can help each other.
+const orderedRun = 64
 
 // errBusy says that a source serves too many requests already.
 var errBusy = errors.New("it is already serving too many requests")
@@ -237,13 +242,11 @@ func (t *Transfer) nearer(s *source, ids []cluster.NodeID, now time.Time) (all [
 	return all
 }
 
-// pick returns a missing piece that the source has: the rarest one that nobody has requested. If there is none, it returns a piece that
-// takes long from another source; else -1. It leaves out the pieces that a nearer source may have.
+// pick returns a missing piece that the source has: the rarest one that nobody has requested, and of those an early one. If there is none,
+// it returns a piece that takes long from another source; else -1. It leaves out the pieces that a nearer source may have.
 func (t *Transfer) pick(s *source, nearer []*source, stored blob.Map, now time.Time) int {
 	best, late, rarest := -1, -1, 0
-	first := rand.IntN(t.to.Len())
-	for k := range t.to.Len() {
-		i := (first + k) % t.to.Len()
+	for i := range requestOrder(t.to.Len(), orderedRun*len(t.nodes)) {
 		if stored.Has(i) || !s.has(i) || slices.ContainsFunc(nearer, func(n *source) bool { return n.have == nil || n.has(i) }) {
 			continue
 		}
@@ -267,6 +270,21 @@ func (t *Transfer) pick(s *source, nearer []*source, stored blob.Map, now time.T
 		return late
 	}
 	return best
+}
+
+// requestOrder yields all pieces, run after run. Each run begins at a random one of its pieces.
+func requestOrder(pieces, run int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for start := 0; start < pieces; start += run {
+			length := min(run, pieces-start)
+			first := rand.IntN(length)
+			for k := range length {
+				if !yield(start + (first+k)%length) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // fetchMap asks a source which pieces it has.

@@ -68,10 +68,19 @@ func TestTheDigestDecidesAboutTheFinalNewline(t *testing.T) {
 	}
 }
 
+func TestTheLengthOfANameIsLeftToTheEngine(t *testing.T) {
+	long := strings.Repeat("x", 200)
+	for _, text := range []string{long, long + "/m", "m:" + long} {
+		if _, err := manifest.ParseName(text); err != nil {
+			t.Errorf("got %v, want no error", err)
+		}
+	}
+}
+
 func TestNamesAreParsedAsOllamaParsesThem(t *testing.T) {
 	for _, text := range []string{"m", "M:Tag", "library/m", "user/m:1.5b-Q4_K_M", "example.com:5000/u/m", "http://127.0.0.1:80/u/m:x",
 		"https://h/n/m", "localhost:1/n/m", "", ":", "/", "m:", "/m", "a/b/c/d", "n.s/m", "a:b/c", "../x", "-m", "h/n/-m", "m:a/b", "m@sha256:abc", "h:1/n/m:a:b",
-		strings.Repeat("x", 81), "ü", "a b"} {
+		strings.Repeat("x", 201), "ü", "a b"} {
 		want := model.ParseName(text)
 		got, err := manifest.ParseName(text)
 		if (err == nil) != want.IsValid() {

@@ -17,6 +17,10 @@ const (
 	defaultTag       = "latest"
 )
 
+// maxPart is the most characters of a namespace, a model or a tag. It is far above Ollama's limits, which differ between its releases and
+// are left to it.
+const maxPart = 200
+
 // Name is a model's name in Ollama's form: host/namespace/model:tag. Compare names with Equal, because their case does not matter.
 type Name struct {
 	Host      string `json:"Host"`
@@ -59,20 +63,23 @@ func ParseName(text string) (Name, error) {
 		maxLength           int
 	}{
 		{"host", n.Host, "-_.:", 350},
-		{"namespace", n.Namespace, "-_", 80},
-		{"model", n.Model, "-_.", 80},
-		{"tag", n.Tag, "-_.", 80},
+		{"namespace", n.Namespace, "-_", maxPart},
+		{"model", n.Model, "-_.", maxPart},
+		{"tag", n.Tag, "-_.", maxPart},
 	} {
-		if !validPart(part.text, part.maxLength, part.symbols) {
+		if len(part.text) > part.maxLength {
+			return Name{}, fmt.Errorf("parse model name %.80q: its %s has more than %d characters", text, part.what, part.maxLength)
+		}
+		if !validPart(part.text, part.symbols) {
 			return Name{}, fmt.Errorf("parse model name %q: %q is not a valid %s", text, part.text, part.what)
 		}
 	}
 	return n, nil
 }
 
-// validPart reports whether s has 1 to maxLength characters: letters, digits, _ and, except for the first character, symbols.
-func validPart(s string, maxLength int, symbols string) bool {
-	if s == "" || len(s) > maxLength {
+// validPart reports whether s is not empty and has only letters, digits, _ and, except for the first character, symbols.
+func validPart(s, symbols string) bool {
+	if s == "" {
 		return false
 	}
 	for i := range len(s) {

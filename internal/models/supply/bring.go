@@ -41,18 +41,19 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 	x.mu.Lock()
 	s.partial = p
 	x.mu.Unlock()
+	x.takeOver(ctx, s)
+
 	asked := map[cluster.NodeID]time.Time{} // nodes whose engines were to push the blob
-	var last error
-	var failing time.Time  // since when nothing has come
-	var deserted time.Time // when a transfer last lost all its sources
-	stuck := false         // the members that have some of it gave nothing
+	var failing time.Time                   // since when nothing has come
+	var deserted time.Time                  // when a transfer last lost all its sources
+	stuck := false                          // the members that have some of it gave nothing
 	for {
 		if p.Missing() == 0 {
 			if err := p.Verify(ctx); !errors.Is(err, blob.ErrWrong) {
 				x.comes(s)
 				return err
 			}
-			last = x.blame(s)
+			x.blame(s)
 		}
 		have := x.holders(s.Blob.Digest, s.liars)
 		switch {
@@ -95,7 +96,7 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 				granted = true // there is no leader to say whether another node is downloading it
 			}
 			if granted {
-				err = x.fromRegistry(ctx, s, last)
+				err = x.fromRegistry(ctx, s)
 				have := x.holders(s.Blob.Digest, without)
 				switch {
 				case err == nil, ctx.Err() != nil, errors.Is(err, blob.ErrWrite):
@@ -103,23 +104,29 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 				case errors.Is(err, errLeaseLost):
 					err = nil
 				case len(have.all)+len(have.locked) > 0: // a member has meanwhile reported the whole blob
+				case errors.Is(err, upstream.ErrUnavailable):
+					if !x.waitOutOutage(ctx, s) {
+						return err
+					}
+					err = nil
 				case x.awaitHolder(ctx, s.Blob.Digest, without, deserted.Add(returnsWithin)): // for example, the source has only restarted
-				case !errors.Is(err, upstream.ErrNoModel) || time.Since(s.since) >= UntilTold:
+				case !errors.Is(err, upstream.ErrNoModel):
 					return err
+				case time.Since(s.since) >= UntilTold:
+					return x.nobodyHas(s)
 				}
 			}
-			if err == nil { // another node is downloading it
+			if err == nil { // another node is downloading it, or the outage has its own deadline
 				failing = time.Time{}
 			}
 		}
 		if err != nil {
-			last = err
 			x.deps.Log.Debug("blob is not here yet", "blob", short(s.Blob.Digest), "err", err)
 			if failing.IsZero() {
 				failing = time.Now()
 			}
 			if time.Since(failing) > giveUpAfter {
-				return fmt.Errorf("blob %s: %w", short(s.Blob.Digest), err)
+				return fmt.Errorf("no node has sent a file of %s: check `ollamamax status` and try again (%w)", s.origin, err)
 			}
 		}
 		select {
@@ -129,6 +136,30 @@ func (x *Supplier) bring(ctx context.Context, s *Supply) error {
 		}
 	}
 }
+
+// takeOver copies what this node's Ollama has downloaded of the blob in a pull that it did not finish.
+func (x *Supplier) takeOver(ctx context.Context, s *Supply) {
+	folder := x.deps.EngineFolder()
+	if folder == "" {
+		return
+	}
+	if err := s.partial.TakeOver(ctx, folder); err != nil {
+		x.deps.Log.Debug("cannot use the engine's unfinished download; fetching the rest", "blob", short(s.Blob.Digest), "err", err)
+	}
+}
+
+// nobodyHas returns the error for a blob that neither a member nor the registry has.
+func (x *Supplier) nobodyHas(s *Supply) error {
+	why := "no node can send it: start a node that has the model, or pull it again"
+	if len(s.liars) > 0 {
+		liar := slices.Min(slices.Collect(maps.Keys(s.liars)))
+		why = "it is corrupted on node " + x.deps.Peers.Name(liar) + ": pull or create the model again"
+	}
+	return cluster.Explained(upstream.ErrNoModel, fmt.Sprintf("a file of %s is missing at %s, and %s", s.origin, x.hostOf(s), why))
+}
+
+// hostOf returns the host of the registry that has the blob.
+func (x *Supplier) hostOf(s *Supply) string { return x.deps.Upstream.Remote(s.origin).Host() }
 
 func short(digest string) string { return digest[:min(12, len(digest))] }
 
@@ -147,7 +178,7 @@ func (x *Supplier) signal(c chan struct{}) {
 }
 
 // blame finds out which member sent wrong bytes. If several may have done it, each is asked alone next.
-func (x *Supplier) blame(s *Supply) error {
+func (x *Supplier) blame(s *Supply) {
 	x.mu.Lock()
 	s.again = true
 	x.mu.Unlock()
@@ -166,11 +197,10 @@ func (x *Supplier) blame(s *Supply) error {
 		s.liars[from[0]] = true
 		x.mu.Unlock()
 		s.suspects = slices.DeleteFunc(s.suspects, func(id cluster.NodeID) bool { return id == from[0] })
-		return fmt.Errorf("node %s: %w", x.deps.Peers.Name(from[0]), blob.ErrWrong)
+		return
 	}
 	x.deps.Log.Warn("a blob arrived corrupted; retrying with one node at a time", "blob", short(s.Blob.Digest), "nodes", len(from))
 	s.suspects = from
-	return blob.ErrWrong
 }
 
 // holders are the other members that have a blob.
@@ -264,8 +294,8 @@ func (x *Supplier) fromMembers(ctx context.Context, s *Supply) (came int64, err 
 	return t.Progress().Received, err
 }
 
-// fromRegistry downloads the missing pieces. members, if not nil, is why the members did not send them, and becomes part of any error.
-func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (err error) {
+// fromRegistry downloads the missing pieces.
+func (x *Supplier) fromRegistry(ctx context.Context, s *Supply) (err error) {
 	leased, cancel := context.WithCancelCause(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() { x.renewLease(leased, s.Blob.Digest, cancel) })
@@ -295,6 +325,7 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 		x.mu.Lock()
 		x.wrong[wrongBlob{s.Blob.Digest, s.origin}] = time.Now()
 		x.mu.Unlock()
+		return x.cameWrong(s)
 	}
 	if err == nil {
 		x.comes(s)
@@ -302,12 +333,9 @@ func (x *Supplier) fromRegistry(ctx context.Context, s *Supply, members error) (
 		return nil
 	}
 	if leased.Err() != nil {
-		err = context.Cause(leased)
+		return context.Cause(leased)
 	}
-	if members != nil {
-		return fmt.Errorf("no node could send blob %s (%w): %w", short(s.Blob.Digest), members, err)
-	}
-	return fmt.Errorf("no node has blob %s: %w", short(s.Blob.Digest), err)
+	return err
 }
 
 // wrongBlob is a blob that a registry has served with the wrong content.
@@ -328,8 +356,8 @@ func (x *Supplier) cameWrong(s *Supply) error {
 	if !came {
 		return nil
 	}
-	return fmt.Errorf("blob %s from the registry at %s does not match its digest, and will not be requested again before %s: %w",
-		short(s.Blob.Digest), at.Format(time.TimeOnly), at.Add(wrongFor).Format(time.TimeOnly), blob.ErrWrong)
+	return cluster.Explained(blob.ErrWrong, fmt.Sprintf("%s sent a file of %s that does not match its digest: try again after %s",
+		x.hostOf(s), s.origin, at.Add(wrongFor).Format(time.TimeOnly)))
 }
 
 // PushPath is the route that asks a node to have its engine push a blob into its spool. The blob's digest follows it.

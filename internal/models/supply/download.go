@@ -22,6 +22,8 @@ const (
 // download gets the missing pieces from the registry, and verifies the blob while they arrive.
 func (x *Supplier) download(ctx context.Context, s *Supply) error {
 	from := x.deps.Upstream.Remote(s.origin).Blob(s.Blob.Digest, s.Blob.Size)
+	from.Limit = x.limited
+
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return s.partial.VerifyAsItArrives(ctx) })
 	work.Go(func() error {

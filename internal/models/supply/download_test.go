@@ -54,7 +54,7 @@ func withDownloader(t *testing.T, test func(*testing.T, *downloader)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.supplier = New(Deps{Upstream: client})
+		d.supplier = New(Deps{Upstream: client, Bandwidth: func() int64 { return 0 }})
 		d.openSpool()
 		test(t, d)
 	})
@@ -356,11 +356,11 @@ func TestAFailureInTheMiddleEndsTheDownloadWithItsCause(t *testing.T) {
 		faults registrytest.Faults
 		want   string
 	}{
-		"silence":                         {registrytest.Faults{Silent: true}, "registry is not responding: no data for 30s"},
-		"overload":                        {registrytest.Faults{Status: 503}, "failed 6 times: registry responded with 503"},
+		"silence":                         {registrytest.Faults{Silent: true}, "mirror is not responding"},
+		"overload":                        {registrytest.Faults{Status: 503}, "mirror responded with 503"},
 		"the blob is gone":                {registrytest.Faults{Status: 404}, "404 Not Found"},
 		"wrong bytes":                     {registrytest.Faults{Lie: true}, "data does not match the digest"},
-		"no ranges, and it always breaks": {registrytest.Faults{Whole: true, BreakAfter: large / 2}, "failed 6 times"},
+		"no ranges, and it always breaks": {registrytest.Faults{Whole: true, BreakAfter: large / 2}, "cannot reach mirror (the connection was closed)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDownloader(t, func(t *testing.T, d *downloader) {

@@ -37,6 +37,20 @@ type lease struct {
 	at   time.Time // when it was granted or renewed
 }
 
+// holders returns how many nodes are using a lease. After a download has ended, its lease is no longer renewed.
+func (l *leases) holders() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	nodes := map[cluster.NodeID]bool{}
+	for _, held := range l.of {
+		if time.Since(held.at) < 2*renewEvery {
+			nodes[held.node] = true
+		}
+	}
+	return len(nodes)
+}
+
 // leaseRequest asks for a lease.
 type leaseRequest struct {
 	// Renew: the node is downloading already, and says so to a leader that may be new.
@@ -47,6 +61,8 @@ type leaseRequest struct {
 
 type leaseResponse struct {
 	Granted bool `json:"granted,omitempty"`
+	// Downloaders is how many nodes are downloading from a registry. Leaders before 0.7.0 do not send it.
+	Downloaders int `json:"downloaders,omitempty"`
 }
 
 // RegisterPeers adds the routes by which other nodes ask this one as their leader.
@@ -55,7 +71,7 @@ func (x *Supplier) RegisterPeers(mux *http.ServeMux) {
 		var req leaseRequest
 		if peercall.Read(w, r, peercall.Small, &req) {
 			granted, err := x.grant(r.PathValue("digest"), cluster.NodeID(r.RemoteAddr), req)
-			peercall.Respond(w, leaseResponse{granted}, err)
+			peercall.Respond(w, leaseResponse{Granted: granted, Downloaders: x.leases.holders()}, err)
 		}
 	})
 	mux.HandleFunc("DELETE "+leasePath+"{digest}", func(w http.ResponseWriter, r *http.Request) {
@@ -124,21 +140,30 @@ func (x *Supplier) release(digest string, by cluster.NodeID) {
 
 // askForLease asks the leader whether this node may download a blob from its registry.
 func (x *Supplier) askForLease(ctx context.Context, digest string, req leaseRequest) (bool, error) {
+	response, err := x.askLeader(ctx, digest, req)
+	if ctx.Err() == nil {
+		x.countDownloaders(response.Downloaders)
+	}
+	return response.Granted, err
+}
+
+func (x *Supplier) askLeader(ctx context.Context, digest string, req leaseRequest) (leaseResponse, error) {
 	leader := x.deps.View().Leader
 	switch leader {
 	case "":
-		return false, fmt.Errorf("no node has blob %s, and there is no leader to choose the node that downloads it: %w",
-			short(digest), cluster.ErrNoQuorum)
+		return leaseResponse{}, fmt.Errorf("there is no leader to choose the node that downloads the model: %w", cluster.ErrNoQuorum)
 	case x.deps.Self:
-		return x.grant(digest, leader, req)
+		granted, err := x.grant(digest, leader, req)
+		return leaseResponse{Granted: granted, Downloaders: x.leases.holders()}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	ctx, stop := peercall.WhileAlive(ctx, x.deps.View, leader)
 	defer stop()
 	var response leaseResponse
 	err := x.deps.Peers.Call(ctx, leader, http.MethodPost, leasePath+digest, req, &response)
-	return response.Granted, err
+	return response, err
 }
 
 // errLeaseLost ends a download: the leader did not hear of this node for so long that it gave the lease to another one.

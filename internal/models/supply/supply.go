@@ -2,7 +2,7 @@
 //
 // A blob comes from the members that have it, from several at once. If no member has it, one node of the cluster
 // downloads it from the registry that the model's name stands for: the leader gives that node a lease (lease.go). All
-// who need a blob on this node share one Supply.
+// who need a blob on this node share one Supply. All downloads of the cluster share one speed limit (bandwidth.go).
 //
 // Start reading at Supplier.Get, then Supplier.bring.
 package supply
@@ -12,6 +12,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -36,6 +37,10 @@ type Deps struct {
 	Spool    *blob.Spool
 	Exchange *exchange.Exchange
 	Upstream *upstream.Client
+	// Bandwidth returns the limit on the downloads of the whole cluster, in bytes per second; 0: none.
+	Bandwidth func() int64
+	// EngineFolder returns the folder of this node's Ollama; "" if it is unknown or cannot be read.
+	EngineFolder func() blob.Folder
 	// Go runs work until it ends, is cancelled, or the node stops. It returns false if the node is stopping.
 	Go func(work func(context.Context)) (cancel context.CancelCauseFunc, running bool)
 	// Changed is called when this node has something new to tell about its blobs.
@@ -50,6 +55,9 @@ type Deps struct {
 type Supplier struct {
 	deps   Deps
 	leases leases
+
+	pacer       pacer
+	downloaders atomic.Int64 // the nodes that share the download limit
 
 	mu       sync.Mutex
 	supplies map[string]*Supply      // by digest
@@ -75,6 +83,7 @@ type Supply struct {
 	// Only the goroutine of the Supply uses these.
 	suspects []cluster.NodeID // one of them sent wrong bytes: each is asked alone
 	fromZero bool             // the transfer began with no pieces, so all stored pieces are from it
+	outage   outage
 
 	// Under the lock of the Supplier.
 	users    int
@@ -83,6 +92,7 @@ type Supply struct {
 	liars    map[cluster.NodeID]bool // nodes that sent wrong bytes
 	registry bool                    // this node downloads the blob from the registry
 	again    bool                    // the blob comes once more, since wrong bytes came
+	waitsFor string                  // the registry that was unavailable at the last attempt, or ""
 	err      error
 }
 
@@ -190,6 +200,8 @@ type Progress struct {
 	Rate     float64
 	Registry bool // it comes from the registry
 	Sources  []Source
+	// WaitsFor is the host of a registry that was unavailable at the last attempt; "" if there is none.
+	WaitsFor string
 }
 
 // Source is a member that has sent some of a blob.
@@ -205,7 +217,7 @@ func (x *Supplier) Progress(s *Supply) Progress {
 	if s.partial == nil {
 		return Progress{Came: -1}
 	}
-	p := Progress{Came: s.partial.Came(), Registry: s.registry}
+	p := Progress{Came: s.partial.Came(), Registry: s.registry, WaitsFor: s.waitsFor}
 	if s.registry {
 		p.Rate = float64(p.Came) / max(time.Since(s.since).Seconds(), 0.1)
 	} else if s.transfer != nil {

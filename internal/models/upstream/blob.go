@@ -13,12 +13,16 @@ import (
 
 // Blob is a blob at a registry. It is safe for concurrent use.
 type Blob struct {
+	// Limit, if it is set before the first Open, wraps the body of each response to limit its speed.
+	Limit func(context.Context, io.Reader) io.Reader
+
 	remote *Remote
 	digest string
 	size   int64
 	// location is where the registry has last redirected to, usually a CDN. Further ranges are requested there, which saves a round trip
 	// each and spares the registry's rate limit.
 	location atomic.Pointer[url.URL]
+	received atomic.Int64 // bytes, over all connections
 }
 
 // Blob returns the blob with the given digest and size. It sends no request.
@@ -32,7 +36,8 @@ func (r *Remote) Open(ctx context.Context, blob string, offset, length int64) (i
 }
 
 // Open returns a reader for a range of the blob. If a read fails, the reader continues where it stopped, and returns an error only after
-// several attempts. The error is ErrNoRanges if the registry sends the whole blob instead. The reader is not safe for concurrent use.
+// blobPatience without a new byte. The error is ErrNoRanges if the registry sends the whole blob instead. The reader is not safe for
+// concurrent use.
 func (b *Blob) Open(ctx context.Context, offset, length int64) (io.ReadCloser, error) {
 	return b.open(&blobReader{ctx: ctx, blob: b, offset: offset, left: length})
 }
@@ -47,15 +52,26 @@ func (b *Blob) open(r *blobReader) (io.ReadCloser, error) {
 	if r.left == 0 {
 		return r, nil
 	}
-	if err := b.remote.retry(r.ctx, r.connect); err != nil {
+	if err := b.retry(r.ctx, r.connect); err != nil {
 		r.disconnect(nil) // the context may have ended just after the response came
 		return nil, b.wrap(err)
 	}
 	return r, nil
 }
 
+// retry repeats a request for as long as any connection receives bytes of the blob, because a registry may refuse only some of them.
+func (b *Blob) retry(ctx context.Context, try func() error) error {
+	for {
+		before := b.received.Load()
+		err := retry(ctx, blobPatience, try)
+		if !errors.Is(err, ErrUnavailable) || b.received.Load() == before {
+			return err
+		}
+	}
+}
+
 func (b *Blob) wrap(err error) error {
-	return fmt.Errorf("read blob %s of %s from %s: %w", b.digest, b.remote.name, b.remote.base.Host, err)
+	return b.remote.explain(err, "a file of "+b.remote.name.String())
 }
 
 // get requests a range. It returns the response if its status is 200 or 206.
@@ -64,9 +80,11 @@ func (b *Blob) get(ctx context.Context, offset, length int64) (*response, error)
 	if err := r.client.throttle.wait(ctx, r.base.Host); err != nil {
 		return nil, err
 	}
-	header := http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", offset, offset+length-1)}}
+
+	byteRange := fmt.Sprintf("bytes=%d-%d", offset, offset+length-1)
+	isWhole := length == b.size // then no other range needs the URL
 	if location := b.location.Load(); location != nil {
-		resp, err := b.successful(r.request(ctx, location, header))
+		resp, err := b.getRange(ctx, location, byteRange, isWhole)
 		if err == nil || isRefusal(err) {
 			return resp, err
 		}
@@ -76,25 +94,7 @@ func (b *Blob) get(ctx context.Context, offset, length int64) (*response, error)
 		}
 		// A signed URL expires, and the registry has a new one.
 	}
-	resp, err := b.successful(r.get(ctx, r.base.JoinPath("blobs", "sha256:"+b.digest), header))
-	if err != nil {
-		return nil, err
-	}
-	last := resp.Request
-	redirected := last != nil && last.Response != nil
-	if redirected && last.Header.Get("Authorization") == "" { // a location gets no token
-		b.location.Store(last.URL)
-	}
-	return resp, nil
-}
-
-// successful turns a response without the blob into an error.
-func (b *Blob) successful(resp *response, err error) (*response, error) {
-	if err != nil || resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusPartialContent {
-		return resp, err
-	}
-	defer resp.Close()
-	return nil, b.remote.statusError(resp)
+	return b.getRange(ctx, r.base.JoinPath("blobs", "sha256:"+b.digest), byteRange, isWhole)
 }
 
 type blobReader struct {
@@ -105,6 +105,7 @@ type blobReader struct {
 	skips  bool        // if the registry ignores the range, drop the bytes before it
 	conn   *connection // of resp
 	resp   *response   // nil: a new request is needed
+	body   io.Reader   // of resp
 	err    error
 }
 
@@ -116,6 +117,10 @@ func (r *blobReader) connect() (err error) {
 	}
 	if r.resp, err = r.blob.get(r.ctx, r.offset, r.left); err == nil {
 		r.conn.accepted()
+		r.body = r.resp
+		if r.blob.Limit != nil {
+			r.body = r.blob.Limit(r.ctx, r.resp)
+		}
 		err = r.seek()
 	}
 	if err != nil {
@@ -136,7 +141,7 @@ func (r *blobReader) seek() error {
 	if !r.skips && r.left < r.blob.size {
 		return finalError{ErrNoRanges}
 	}
-	_, err := io.CopyN(io.Discard, r.resp, r.offset)
+	_, err := io.CopyN(io.Discard, r.body, r.offset)
 	return unexpected(err)
 }
 
@@ -163,19 +168,20 @@ func (r *blobReader) Read(p []byte) (int, error) {
 		return 0, nil
 	}
 	n := 0
-	err := r.blob.remote.retry(r.ctx, func() (err error) {
+	err := r.blob.retry(r.ctx, func() (err error) {
 		if r.resp == nil {
 			if err := r.connect(); err != nil {
 				return err
 			}
 		}
-		n, err = r.resp.Read(p[:min(int64(len(p)), r.left)])
+		n, err = r.body.Read(p[:min(int64(len(p)), r.left)])
 		if n > 0 || err == nil {
 			return nil // the next read returns the same error
 		}
 		r.disconnect(err)
 		return unexpected(err)
 	})
+	r.blob.received.Add(int64(n))
 	r.offset += int64(n)
 	r.left -= int64(n)
 	if err != nil {

@@ -36,7 +36,7 @@ func (r *response) Close() {
 }
 
 // request sends a single request and returns the response, whatever its status.
-func (r *Remote) request(ctx context.Context, at *url.URL, header http.Header) (*response, error) {
+func (r *Remote) request(ctx context.Context, via *http.Client, at *url.URL, header http.Header) (*response, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stall := r.client.cfg.Stall
 	timer := time.AfterFunc(stall, func() { cancel(fmt.Errorf("%w: no data for %v", ErrStalled, stall)) })
@@ -50,7 +50,7 @@ func (r *Remote) request(ctx context.Context, at *url.URL, header http.Header) (
 		req.Header[key] = values
 	}
 	req.Header.Set("Accept-Encoding", "identity") // a range must refer to the uncompressed bytes
-	resp, err := r.client.http.Do(req)
+	resp, err := via.Do(req)
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
 		failed.URL = at.Scheme + "://" + at.Host // the path or the query of a mirror may have a secret
 	}

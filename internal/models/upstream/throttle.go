@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -76,13 +77,25 @@ func (t *throttle) wait(ctx context.Context, host string) error {
 			return nil
 		}
 		if left > maxWait {
-			return finalError{fmt.Errorf("%w; %w after %s", refusal, ErrComeBackLater, retryAt.Format(time.TimeOnly))}
+			return finalError{&laterError{refusal: refusal, retryAt: retryAt}}
 		}
 		if !periodic.Sleep(ctx, left) {
 			return context.Cause(ctx)
 		}
 	}
 }
+
+// laterError is a refusal with a pause that is too long to wait for.
+type laterError struct {
+	refusal error
+	retryAt time.Time
+}
+
+func (e *laterError) Error() string {
+	return fmt.Sprintf("%v: %v after %s", e.refusal, ErrComeBackLater, e.retryAt.Format(time.TimeOnly))
+}
+
+func (e *laterError) Unwrap() []error { return []error{e.refusal, ErrComeBackLater} }
 
 // connection is the right to send one blob request. The caller must release it.
 type connection struct {
@@ -160,6 +173,22 @@ func isRefusal(err error) bool {
 		return false
 	}
 	return status.Status == http.StatusTooManyRequests || status.Status == http.StatusServiceUnavailable
+}
+
+// rateLimitReset returns the time until the exhausted quotas in a RateLimit header are renewed; 0 if there are none. Hugging Face sends
+// this instead of Retry-After, in the form `"api";r=0;t=120`: r is the number of requests that remain, and t is in seconds.
+func rateLimitReset(header http.Header) (wait time.Duration) {
+	for quota := range strings.SplitSeq(strings.Join(header.Values("RateLimit"), ","), ",") {
+		values := map[string]uint64{}
+		for parameter := range strings.SplitSeq(quota, ";") {
+			name, value, _ := strings.Cut(strings.TrimSpace(parameter), "=")
+			values[name], _ = strconv.ParseUint(value, 10, 31) // 0 if it is no number, and the maximum if it is too large
+		}
+		if values["r"] == 0 {
+			wait = max(wait, time.Duration(values["t"])*time.Second)
+		}
+	}
+	return min(wait, maxRetryAfter)
 }
 
 // retryAfter returns the wait that a response asks for, in seconds or as a date; 0 if it asks for none.

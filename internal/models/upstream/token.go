@@ -13,7 +13,7 @@ import (
 )
 
 // get sends a request with the registry's token. If the registry requires a new token, get requests one and tries once more.
-func (r *Remote) get(ctx context.Context, at *url.URL, header http.Header) (*response, error) {
+func (r *Remote) get(ctx context.Context, via *http.Client, at *url.URL, header http.Header) (*response, error) {
 	r.mu.Lock()
 	token := r.token
 	r.mu.Unlock()
@@ -21,7 +21,7 @@ func (r *Remote) get(ctx context.Context, at *url.URL, header http.Header) (*res
 		if token != "" {
 			header.Set("Authorization", "Bearer "+token)
 		}
-		resp, err := r.request(ctx, at, header)
+		resp, err := r.request(ctx, via, at, header)
 		if err != nil || resp.StatusCode != http.StatusUnauthorized || !first {
 			return resp, err
 		}
@@ -88,7 +88,7 @@ func (r *Remote) requestToken(ctx context.Context, c challenge) (string, error) 
 		query.Add("scope", scope)
 	}
 	at.RawQuery = query.Encode()
-	resp, err := r.request(ctx, at, nil)
+	resp, err := r.request(ctx, r.client.http, at, nil)
 	if err != nil {
 		return "", err
 	}

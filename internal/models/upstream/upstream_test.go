@@ -124,7 +124,7 @@ func TestAFailedReadContinuesWhereItStopped(t *testing.T) {
 		"the connection breaks":    {BreakAfter: 70_000},
 		"the connection stalls":    {StallAfter: 70_000},
 		"status 503":               {Status: 503, Times: 4},
-		"no response":              {Silent: true, Times: 4},
+		"no response":              {Silent: true, Times: 2},
 		"status 429":               {Status: 429, Times: 4},
 		"a slow connection breaks": {BreakAfter: 10_000, BytesPerSecond: 50_000},
 	} {
@@ -150,8 +150,8 @@ func TestAFaultyRegistryIsAClearErrorInTime(t *testing.T) {
 		text   string
 		within time.Duration
 	}{
-		"silence":         {registrytest.Faults{Silent: true}, upstream.ErrStalled, "6 times: registry is not responding: no data for 30s", 6*30*time.Second + time.Minute},
-		"always 500":      {registrytest.Faults{Status: 500}, nil, "6 times: registry responded with 500 Internal Server Error: out of order", time.Minute},
+		"silence":         {registrytest.Faults{Silent: true}, upstream.ErrStalled, "mirror is not responding", 2 * time.Minute},
+		"always 500":      {registrytest.Faults{Status: 500}, upstream.ErrUnavailable, "mirror responded with 500 Internal Server Error: out of order", time.Minute},
 		"gone":            {registrytest.Faults{Status: 404}, upstream.ErrNoModel, "404", 0},
 		"forbidden":       {registrytest.Faults{Status: 403}, upstream.ErrDenied, "403", 0},
 		"another part":    {registrytest.Faults{Elsewhere: true}, nil, "sent the wrong range", 0},
@@ -163,7 +163,7 @@ func TestAFaultyRegistryIsAClearErrorInTime(t *testing.T) {
 				begun := time.Now()
 				_, err := w.read(t, 1000, 1000)
 				if err == nil || c.is != nil && !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.text) ||
-					!strings.HasPrefix(err.Error(), "read blob "+w.digest+" of Some/Model.x:1B from mirror: ") {
+					!strings.Contains(err.Error(), "mirror") || strings.Contains(err.Error(), w.digest[:12]) {
 					t.Errorf("%v", err)
 				}
 				if took := time.Since(begun); took > c.within {
@@ -304,7 +304,9 @@ func TestRangesAreRequestedFromTheCDNUntilItsURLExpires(t *testing.T) {
 				resp.StatusCode = 401
 				resp.Header.Set("Www-Authenticate", `Bearer realm="https://registry/token"`)
 			default:
-				redirects++
+				if r.Header.Get("Range") == "" {
+					redirects++
+				}
 				resp.StatusCode = 307
 				resp.Header.Set("Location", "https://cdn/x?"+signature)
 			}

@@ -18,7 +18,7 @@ func (r *Remote) Variant(ctx context.Context, digest string) ([]byte, error) {
 		err = errors.New("registry sent a manifest that does not match its manifest list")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read variant %.12s of %s from %s: %w", digest, r.name, r.base.Host, err)
+		return nil, r.explain(err, r.name.String())
 	}
 	return data, nil
 }
@@ -35,7 +35,7 @@ func (r *Remote) ManifestOf(ctx context.Context, digest string) ([]byte, error) 
 		return nil, err
 	}
 	if manifest.DigestOf(data) != digest {
-		return nil, fmt.Errorf("read manifest of %s from %s: %w (%.12s)", r.name, r.base.Host, ErrOtherModel, manifest.DigestOf(data))
+		return nil, r.explain(fmt.Errorf("%w, so pull it again", ErrOtherModel), r.name.String())
 	}
 	return data, nil
 }

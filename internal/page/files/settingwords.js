@@ -21,6 +21,10 @@ export const common = {
     help: 'A model that is pulled or created through the cluster is stored on this many nodes.',
   },
   'models.repair_after': { label: 'Replace a lost replica after', control: duration },
+  'models.download_bandwidth': {
+    label: 'Download limit per second', control: zeroMeans('no limit', size),
+    help: 'All downloads from registries share this limit, also those that are running. 0 means no limit.',
+  },
   'context.max': { label: 'Largest context window', control: contextWindow },
   'schedule.aliases': {
     label: 'Model aliases', control: plainText, entry: { noun: 'alias', key: 'Alias', value: 'Models' },

@@ -1,0 +1,73 @@
+package blob
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+)
+
+// An Ollama downloads a blob into the sparse file sha256-DIGEST-partial. Beside it, sha256-DIGEST-partial-N says how far part N is.
+
+const maxPartFile = 4 << 10 // bytes
+
+// span is the bytes from Offset to before Offset+Completed. The names are those in Ollama's files.
+type span struct{ Offset, Completed int64 }
+
+func (s span) end() int64 { return s.Offset + s.Completed }
+
+// TakeOver copies the pieces that an unfinished pull has left in an Ollama's folder. Like all pieces, they are verified with the whole blob.
+func (p *Partial) TakeOver(ctx context.Context, from Folder) error {
+	path := filepath.Join(string(from), "blobs", "sha256-"+p.digest+"-partial")
+	spans := downloadedSpans(path)
+	if len(spans) == 0 {
+		return nil
+	}
+	data, err := OpenFile(path)
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+
+	for i := range p.Len() {
+		offset, n := p.Span(i)
+		covers := func(s span) bool { return s.Offset <= offset && offset+n <= s.end() }
+		if p.Has(i) || !slices.ContainsFunc(spans, covers) {
+			continue
+		}
+		if err := p.Fill(i, contextReader{ctx, io.NewSectionReader(data, offset, n)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// downloadedSpans returns what Ollama has written to the file at path. Spans that touch are joined.
+func downloadedSpans(path string) (joined []span) {
+	var parts []span
+	for n := 0; ; n++ {
+		file, err := os.Open(path + "-" + strconv.Itoa(n))
+		if err != nil {
+			break
+		}
+		var part span
+		if json.NewDecoder(io.LimitReader(file, maxPartFile)).Decode(&part) == nil { // Ollama may be rewriting the file
+			parts = append(parts, part)
+		}
+		file.Close()
+	}
+
+	slices.SortFunc(parts, func(a, b span) int { return cmp.Compare(a.Offset, b.Offset) })
+	for _, part := range parts {
+		if last := len(joined) - 1; last >= 0 && joined[last].end() == part.Offset {
+			joined[last].Completed += part.Completed
+		} else {
+			joined = append(joined, part)
+		}
+	}
+	return joined
+}

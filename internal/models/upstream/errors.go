@@ -1,0 +1,140 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+// A Remote wraps these errors.
+var (
+	ErrNoModel = errors.New("no such model")
+	ErrDenied  = errors.New("registry requires a login")
+	// ErrComeBackLater says that the registry has asked for a pause that is too long to wait for.
+	ErrComeBackLater = errors.New("try again")
+	// ErrUnavailable says that the registry or the network has failed in a way that may pass, so a caller with time can try again.
+	ErrUnavailable = errors.New("registry is unavailable")
+	ErrStalled     = errors.New("registry is not responding")
+	ErrNoRanges    = errors.New("registry does not support range requests")
+)
+
+// explainedError has a text for users, and hides that of its cause.
+type explainedError struct {
+	text  string
+	cause error
+}
+
+func (e *explainedError) Error() string { return e.text }
+func (e *explainedError) Unwrap() error { return e.cause }
+
+// explain turns an error into one sentence that names the registry, what happened, and what the user can do. What is the thing that was
+// requested, such as the model's name.
+func (r *Remote) explain(err error, what string) error {
+	host := r.base.Host
+	status, hasStatus := errors.AsType[*StatusError](err)
+	later, isPaused := errors.AsType[*laterError](err)
+	_, isNetwork := errors.AsType[*net.OpError](err)
+
+	var text string
+	switch {
+	case isPaused:
+		text = fmt.Sprintf("%s responded with %v", host, later)
+	case hasStatus && errors.Is(err, ErrNoModel):
+		text = fmt.Sprintf("%s does not have %s (%v): check the name and the tag", host, what, status)
+	case hasStatus && errors.Is(err, ErrDenied):
+		text = fmt.Sprintf("%s refuses access to %s (%v): check the name, or pull it with an Ollama that is signed in", host, what, status)
+	case hasStatus:
+		text = fmt.Sprintf("%s responded with %v: try again later", host, status)
+	case errors.Is(err, ErrStalled):
+		text = fmt.Sprintf("%s is not responding: check the network and try again", host)
+	case isNetwork || errors.Is(err, ErrUnavailable):
+		text = fmt.Sprintf("cannot reach %s (%s): check the network and try again", host, rootCause(err))
+	default:
+		text = fmt.Sprintf("cannot download %s from %s: %v", what, host, err)
+	}
+	return &explainedError{text: text, cause: err}
+}
+
+// rootCause returns the text of the innermost error, such as "connection refused".
+func rootCause(err error) string {
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
+		err = errors.New(lookup.Err)
+	}
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return "the connection was closed"
+	}
+	if err == context.DeadlineExceeded {
+		return "timeout"
+	}
+	return err.Error()[strings.LastIndex(": "+err.Error(), ": "):]
+}
+
+// StatusError is a response with an unexpected status.
+type StatusError struct {
+	Status int
+	Text   string // the registry's message; may be empty
+
+	ofManifest bool
+}
+
+func (e *StatusError) Error() string {
+	text := fmt.Sprintf("%d %s", e.Status, http.StatusText(e.Status))
+	if e.Text != "" {
+		text += ": " + e.Text
+	}
+	return text
+}
+
+// Is maps the status to ErrNoModel or ErrDenied. Hugging Face responds with 400 to a tag that it does not have.
+func (e *StatusError) Is(target error) bool {
+	switch target {
+	case ErrNoModel:
+		return e.Status == http.StatusNotFound || (e.ofManifest && e.Status == http.StatusBadRequest)
+	case ErrDenied:
+		return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
+	}
+	return false
+}
+
+// statusError returns the error of a response. If the response asks for a pause, all requests to the registry wait.
+func (r *Remote) statusError(resp *response) *StatusError {
+	body, _ := io.ReadAll(io.LimitReader(resp, 4<<10)) // if this fails, the status is enough
+	err := &StatusError{Status: resp.StatusCode, Text: messageOf(body)}
+	if !isFinal(err) {
+		r.client.throttle.pause(r.base.Host, max(retryAfter(resp.Header), rateLimitReset(resp.Header)), err)
+	}
+	return err
+}
+
+const maxMessage = 120 // bytes
+
+// messageOf returns the message in the body of an error response; "" if it is a web page.
+func messageOf(body []byte) string {
+	text := strings.TrimSpace(string(body))
+	if strings.HasPrefix(text, "<") {
+		return ""
+	}
+	for _, path := range []string{"error", "errors.0.message"} {
+		if message := gjson.GetBytes(body, path); message.Type == gjson.String {
+			text = message.Str
+		}
+	}
+	return plaintext.Cut(strings.TrimSuffix(printable(text), "."), maxMessage)
+}
+
+// printable joins a text to one short line without control characters.
+func printable(text string) string {
+	words := strings.FieldsFunc(text, func(c rune) bool { return c < ' ' || c == 0x7f || c == 0xfffd })
+	return plaintext.Line(strings.Join(words, " "))
+}
