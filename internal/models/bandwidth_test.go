@@ -73,6 +73,7 @@ func TestTheDownloadLimitChangesDuringAPull(t *testing.T) {
 		limitDownloads(1e6, n)
 		ended := make(chan error, 1)
 		go func() { ended <- n.Fetch(t.Context(), req, nil) }()
+		until(t, "the download", func() bool { return r.Total() > 0 })
 
 		came := func() (bytes int64) {
 			digests, _ := n.spool.Digests()
