@@ -16,7 +16,10 @@ import (
 const maxPartFile = 4 << 10 // bytes
 
 // span is the bytes from Offset to before Offset+Completed. The names are those in Ollama's files.
-type span struct{ Offset, Completed int64 }
+type span struct {
+	Offset    int64 `json:"Offset"`
+	Completed int64 `json:"Completed"`
+}
 
 func (s span) end() int64 { return s.Offset + s.Completed }
 
