@@ -86,8 +86,8 @@ const (
 	maxSupplies = 4
 )
 
-// gather fetches the blobs that the engine lacks, a few at a time, and uploads the large ones. It returns when the engine can pull the model
-// without waiting for the network, so that a cancelled transfer leaves no partial files in its folder.
+// gather fetches the blobs that the engine lacks, a few at a time, and uploads the large ones. It returns when the engine can pull the
+// model without waiting for the network, so that a cancelled transfer leaves no partial files in its folder.
 func (m *Models) gather(ctx context.Context, j *job, origin manifest.Name) (release func(), err error) {
 	var releases []func()
 	release = func() {

@@ -52,7 +52,8 @@ func (m *Models) beginUpload(ctx context.Context, s *supply.Supply) <-chan struc
 	return u.done
 }
 
-// engineHasBegun reports whether the engine has a part of a blob. It should then pull the rest, because only that removes its partial files.
+// engineHasBegun reports whether the engine has a part of a blob. It should then pull the rest, because only that removes its
+// partial files.
 func (m *Models) engineHasBegun(digest string) bool {
 	folder := m.readableFolder()
 	return folder != "" && folder.OnDisk(digest) > 0

@@ -23,7 +23,7 @@ type span struct {
 
 func (s span) end() int64 { return s.Offset + s.Completed }
 
-// TakeOver copies the pieces that an unfinished pull has left in an Ollama's folder. Like all pieces, they are verified with the whole blob.
+// TakeOver copies the pieces that an unfinished pull has left in an Ollama's folder. They are verified with the whole blob.
 func (p *Partial) TakeOver(ctx context.Context, from Folder) error {
 	path := filepath.Join(string(from), "blobs", "sha256-"+p.digest+"-partial")
 	spans := downloadedSpans(path)
