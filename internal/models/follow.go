@@ -28,7 +28,15 @@ type failure struct {
 	elsewhere bool
 }
 
-func (f *failure) Error() string { return "pull " + f.model + ": " + strings.Join(f.texts, "; ") }
+// Error names each cause once, because the nodes that wait for one download fail alike.
+func (f *failure) Error() string {
+	haveSameCause := func(a, b string) bool {
+		_, causeA, _ := strings.Cut(a, ": ")
+		_, causeB, _ := strings.Cut(b, ": ")
+		return causeA == causeB
+	}
+	return "pull " + f.model + ": " + strings.Join(slices.CompactFunc(slices.Clone(f.texts), haveSameCause), "; ")
+}
 
 // follower waits for the nodes that fetch a model.
 type follower struct {

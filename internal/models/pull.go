@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
@@ -263,20 +264,16 @@ func (p *pull) warnIfElsewhere(ctx context.Context, model stock.Model) error {
 	return p.warn(fmt.Sprintf("%s was pulled to %s, because %s", p.name, cmp.Or(strings.Join(names, ", "), "another node"), why))
 }
 
-// bothFailed returns the error of a pull that neither the cluster nor the engine could do. An engine that ran out of disk space only
-// confirms the cluster's error, which has the sizes. A pull that was cancelled has not failed.
-func bothFailed(byCluster, byEngine error) error {
-	text := strings.ToLower(byEngine.Error())
-	diskFull := slices.ContainsFunc([]string{"no space left", "not enough space", "file too large", "disk quota"}, func(words string) bool {
-		return strings.Contains(text, words)
-	})
-	if diskFull && errors.Is(byCluster, cluster.ErrTooLarge) {
-		return byCluster
-	}
-	if errors.Is(byEngine, ErrCancelled) {
+// bothFailed returns the error of a pull that neither the nodes nor the engine could do. An engine that has tried only confirms the
+// nodes' error, which says what to do. A pull that was cancelled has not failed.
+func bothFailed(byNodes, byEngine error) error {
+	switch {
+	case errors.Is(byEngine, ErrCancelled):
 		return byEngine
+	case errors.As(byEngine, new(*install.EngineError)):
+		return byNodes
 	}
-	return fmt.Errorf("%w; %v", byCluster, byEngine)
+	return fmt.Errorf("%w; %v", byNodes, byEngine)
 }
 
 // settle returns the result of a pull after a failed attempt. It is enough if other nodes have got the model.
@@ -323,7 +320,7 @@ func (p *pull) withoutManifest(ctx context.Context, why error) error {
 		return fmt.Errorf("pull %s: %w", p.name, err)
 	}
 
-	model, err := p.heldInstead(ctx, fmt.Errorf("%w; %v", why, err))
+	model, err := p.heldInstead(ctx, bothFailed(why, err))
 	if err != nil {
 		return err
 	}

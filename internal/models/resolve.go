@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -111,7 +112,10 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 	if held == "" {
 		held = m.heldByNow(ctx, p.key)
 	}
+	refusal, isRefused := errors.AsType[*upstream.StatusError](why)
 	switch {
+	case held == "" && isRefused && refusal.Status != http.StatusNotFound: // the registry may have said why
+		return stock.Model{}, why
 	case held == "" && unknown && m.upstream.Mirrors(p.name):
 		return stock.Model{}, fmt.Errorf("%w at models.mirror, and no other registry was tried", errNowhere)
 	case held == "" && unknown:
