@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/install"
 )
 
 var errNoDisk = cluster.Explained(cluster.ErrTooLarge, "no available node has enough disk space")
@@ -19,7 +20,7 @@ func TestAPullThatFitsNoDiskSaysOnlyThat(t *testing.T) {
 		if err := a.pullHere("m"); err == nil || err.Error() != errNoDisk.Error() {
 			t.Errorf("on a node without an Ollama: %v", err)
 		}
-		if err := bothFailed(errNoDisk, errors.New("write /models/blobs/sha256-1-partial: no space left on device")); err.Error() != errNoDisk.Error() {
+		if err := bothFailed(errNoDisk, &install.EngineError{Text: "no space left on device"}); err.Error() != errNoDisk.Error() {
 			t.Errorf("after the engine filled its disk: %v", err)
 		}
 		if err := bothFailed(errNoDisk, errors.New("timeout")); err.Error() != errNoDisk.Error()+"; timeout" {
