@@ -112,10 +112,15 @@ storm home:
 	$(if $(SEED),OLLAMAMAX_TEST_LOG=$${OLLAMAMAX_TEST_LOG:-info}) $(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 \
 	  $(if $(wildcard /dev/shm),-exec 'env TMPDIR=/dev/shm GOTMPDIR=/dev/shm') ./internal/clustertest/$@ $(SEEDED)
 
-# SEED=7 plays one day, and STEPS=2,5 only some of its steps. LOGS=1 prints each step and the logs, GPU=1 draws simulated GPUs,
-# and OLLAMAMAX_BINARY tests another build.
-parity: engine                ## SEEDS=100 random days through a node and against a real Ollama alone
-	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 -parallel 8 ./e2e/parity $(if $(LOGS),-v -logs) $(if $(GPU),-gpu) \
+# ONLY=requests or ONLY=commands runs one of the two tests. SEED=7 plays one seed, and STEPS=2,5 only some of its steps. LOGS=1 prints
+# each step and the logs, GPU=1 draws simulated GPUs for the requests, and OLLAMAMAX_BINARY tests another build.
+# The seeds of the commands mostly wait, so more of them run at once.
+PARITY_requests = -parallel 8 -run NeverWorse
+PARITY_commands = -parallel 12 -run Commands
+PARITY_ = -parallel 8
+parity: engine                ## SEEDS=100 random days of requests and of commands, through nodes and against a real Ollama alone
+	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
+	  ./e2e/parity $(if $(LOGS),-v -logs) $(if $(GPU),-gpu) \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),100)) $(if $(STEPS),-steps $(STEPS) -replays 0)
 
 # FIRST=1 begins with the seeds for tuning. NODES=1 runs whole nodes instead of only their schedulers, which takes far longer.

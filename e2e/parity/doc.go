@@ -1,5 +1,9 @@
-// Package parity tests that a node is never worse than Ollama alone. It plays a seeded day of requests and events twice: through a
-// node, and against a second real Ollama with the same settings. A scripted runner records what reaches the model.
+// Package parity tests that a node is never worse than Ollama alone, for requests and for Ollama's commands. `make parity` runs both tests.
+//
+// # Requests
+//
+// The first test plays a seeded day of requests and events twice: through a node, and against a second real Ollama with the same
+// settings. A scripted runner records what reaches the model.
 //
 // After each step, these rules hold:
 //
@@ -20,5 +24,26 @@
 //  11. The runner does not idle for more than a few seconds while a request waits.
 //  12. At rest the node lists no request, and its usage is the sum of the responses.
 //
-// Run it with `make parity`. Start reading at draw_test.go, and then at rules_test.go.
+// Start reading at draw_test.go, and then at rules_test.go.
+//
+// # Commands
+//
+// The second test types the real `ollama` command on one to three nodes, each with a real Ollama, while machines leave and return and a
+// mock registry gets new versions. Ollama alone gets the entry node's models, and then the same command. These rules hold:
+//
+//  1. After a pull, create, cp or rm, the entry node has what Ollama alone has, the exit status is the same, and no other node has held
+//     the command up. The cluster may succeed where Ollama alone lacks the model. A base from another node stays on the entry node.
+//     If that has no engine or no disk space, the model goes to a node that the output names.
+//  2. A pull, an update or a deletion through any node reaches the replicas that came through the cluster. A machine's own model changes
+//     only by a command that is typed there, or by an update if the registry has served it. Pulling it again copies nothing.
+//  3. Placement never removes a model where a user asked for it. On other machines, a pull replaces no created model, and a create no
+//     original.
+//  4. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
+//     was changed meanwhile, and so does the deletion of a model that a user asked for elsewhere. No deleted model returns by itself.
+//  5. A deleted model leaves the lists at once, also while a machine with a replica is off.
+//  6. At rest a model has two replicas, no machine got weights that two others had unless it stays on, and neither a temporary name nor
+//     a part of a cancelled pull is left on other machines.
+//
+// Where the rules allow several results, the test accepts each. Start reading at commands_draw_test.go, and then at
+// commands_typed_test.go and commands_replicas_test.go.
 package parity

@@ -49,6 +49,8 @@ type step struct {
 	action
 }
 
+func (s step) position() int { return s.number }
+
 type dice struct{ *rand.Rand }
 
 func (r dice) chance(p float64) bool { return r.Float64() < p }

@@ -8,8 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -41,23 +39,17 @@ func TestMain(m *testing.M) {
 }
 
 func TestANodeIsNeverWorseThanOllamaAlone(t *testing.T) {
-	install(t)
+	install(t, newOllama, oldOllama)
 	t.Cleanup(func() { t.Logf("%d of %d background jobs were paused", jobsPaused.Load(), jobsPlayed.Load()) })
-	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
-		t.Run(strconv.Itoa(seed), func(t *testing.T) {
-			t.Parallel()
-			setup, steps := drawDay(seed, *onGPUs)
-			if *onlySteps != "" {
-				steps = slices.DeleteFunc(steps, func(s step) bool {
-					return !slices.Contains(strings.Split(*onlySteps, ","), strconv.Itoa(s.number))
-				})
-			}
-			if found, played := play(t, setup, steps); found != nil {
-				found, played = shorten(t, setup, found, played)
-				t.Error(describe(seed, setup, played, found))
-			}
-		})
-	}
+	forEachSeed(t, func(t *testing.T, seed int) {
+		setup, steps := drawDay(seed, *onGPUs)
+		replay := fmt.Sprintf("ONLY=requests SEED=%d", seed)
+		if setup.vram > 0 {
+			replay += " GPU=1"
+		}
+
+		check(t, setup, steps, replay, func(steps []step) ([]finding, []step) { return play(t, setup, steps) })
+	})
 }
 
 // play plays steps until one breaks a rule. It returns what that step has broken, and the steps up to it.
@@ -87,44 +79,10 @@ func play(t *testing.T, s setup, steps []step) (found []finding, played []step) 
 
 var debugLines = regexp.MustCompile(`.* level=DEBUG .*\n`)
 
-// shorten leaves out runs of steps for as long as the same rule breaks without them.
-func shorten(t *testing.T, s setup, found []finding, steps []step) ([]finding, []step) {
-	left := *replays
-	for run := len(steps) - 1; run > 0; run /= 2 {
-		for at := 0; at < len(steps)-1 && left > 0; left-- {
-			fewer := slices.Concat(steps[:at], steps[min(at+run, len(steps)-1):])
-			if again, played := play(t, s, fewer); again != nil && again[0].rule == found[0].rule {
-				found, steps = again, played
-			} else {
-				at += run
-			}
-		}
-	}
-	return found, steps
-}
-
-func describe(seed int, s setup, steps []step, found []finding) string {
-	var text strings.Builder
-	var numbers []string
-	fmt.Fprintf(&text, "%s\n", s)
-	for _, step := range steps {
-		fmt.Fprintf(&text, "%d. %s\n", step.number, step.action)
-		numbers = append(numbers, strconv.Itoa(step.number))
-	}
-	for _, f := range found {
-		fmt.Fprintf(&text, "BROKEN %s: %s\n", f.rule, f.detail)
-	}
-	fmt.Fprintf(&text, "To replay: make parity SEED=%d STEPS=%s", seed, strings.Join(numbers, ","))
-	if s.vram > 0 {
-		text.WriteString(" GPU=1")
-	}
-	return text.String()
-}
-
 // install fills the folder programs. An Ollama looks for its runner beside its own file, so it is copied.
-func install(t *testing.T) {
+func install(t *testing.T, ollamas ...string) {
 	engine := os.Getenv("OLLAMAMAX_ENGINE")
-	for _, name := range []string{newOllama, oldOllama} {
+	for _, name := range ollamas {
 		if _, err := os.Stat(filepath.Join(engine, "bin", name)); err != nil {
 			testenv.Missing(t, "Ollama 0.33 and a newer one", "run `make test` on Linux for amd64, with a C compiler")
 		}

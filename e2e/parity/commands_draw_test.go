@@ -1,0 +1,229 @@
+package parity
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The machines of a home. Only the NAS stays on, so it is the only voter.
+const nas, pc, laptop = "nas", "pc", "laptop"
+
+// ownNames are the names that no registry has.
+var ownNames = []string{"mine", "draft"}
+
+// homeSetup is what a home has before its first step.
+type homeSetup struct {
+	machines    []string
+	noEngine    string // a machine without an Ollama, or ""
+	directNames bool   // names begin with the registry's host; otherwise models.mirror finds it
+	smallDisks  bool   // each machine has a disk of its own, which a step can fill
+	latency     time.Duration
+	earlier     []earlierModel
+}
+
+// earlierModel is a model from before the installation.
+type earlierModel struct {
+	machine, name string
+	version
+}
+
+func (s homeSetup) String() string {
+	text := fmt.Sprintf("%s, without an engine: %q, direct names: %t, small disks: %t, latency: %v",
+		strings.Join(s.machines, " and "), s.noEngine, s.directNames, s.smallDisks, s.latency)
+	for _, e := range s.earlier {
+		text += fmt.Sprintf("\n%s had %s before the installation (%s)", e.machine, e.name, e.version)
+	}
+	return text
+}
+
+// A homeAction holds all that was drawn for it, so it can be played without the others. It does nothing where it makes no sense,
+// such as on a machine that is off.
+type homeAction interface {
+	fmt.Stringer
+	play(*home)
+}
+
+type homeStep struct {
+	number int
+	homeAction
+}
+
+func (s homeStep) position() int { return s.number }
+
+// hardship is what goes wrong while one command runs.
+type hardship string
+
+const (
+	slowLinks    hardship = "over slow links"
+	registryDown hardship = "while the registry is down"
+	shortOutage  hardship = "with an outage of 2 s in the download"
+	longOutage   hardship = "with an outage of 20 s in the download"
+	littleDisk   hardship = "with 2 MB of free disk space"
+	ctrlC        hardship = "with Ctrl-C in the download"
+)
+
+// homeDice remember what earlier steps have probably done, so that most steps meet a model and a machine that is on.
+type homeDice struct {
+	dice
+	setup   homeSetup
+	names   []string // that a machine may have; a name that was used often is there often
+	missing string   // the machine that is off or away
+	isOff   bool
+}
+
+func drawHome(seed int) (homeSetup, []homeStep) {
+	r := &homeDice{dice: dice{rand.New(rand.NewPCG(uint64(seed), 1))}}
+	r.drawSetup()
+
+	var actions []homeAction
+	for count := r.between(6, 8); len(actions) < count; {
+		actions = append(actions, r.drawActions()...)
+	}
+	actions = append(actions, reunion{})
+
+	var steps []homeStep
+	for i, action := range actions {
+		steps = append(steps, homeStep{i + 1, action})
+	}
+	return r.setup, steps
+}
+
+func (r *homeDice) drawSetup() {
+	s := &r.setup
+	s.machines = []string{nas, pc, laptop}[:oneOf(r.dice, 1, 2, 2, 2, 3, 3, 3)]
+	s.directNames = r.chance(0.4)
+	s.smallDisks = r.chance(0.3)
+	if len(s.machines) > 1 && r.chance(0.12) {
+		s.noEngine = oneOf(r.dice, s.machines...)
+	}
+	if len(s.machines) > 1 && r.chance(0.2) {
+		s.latency = 30 * time.Millisecond
+	}
+
+	for _, machine := range s.machines {
+		if machine == s.noEngine || r.chance(0.55) {
+			continue
+		}
+
+		model := r.registryName()
+		earlier := earlierModel{machine, model, version{model, firstEdition}}
+		if r.chance(0.4) {
+			earlier.name = oneOf(r.dice, model, ownNames[0])
+			earlier.edition = "made on " + machine
+		}
+		s.earlier = append(s.earlier, earlier)
+		r.names = append(r.names, earlier.name)
+	}
+}
+
+func (r *homeDice) drawActions() []homeAction {
+	if len(r.names) == 0 {
+		return []homeAction{r.drawPull(r.registryName())}
+	}
+
+	hasPeers := len(r.setup.machines) > 1
+	if hasPeers && r.chance(0.22) {
+		return []homeAction{r.drawMove()}
+	}
+
+	switch n := r.IntN(100); {
+	case n < 16:
+		return []homeAction{r.drawPull(r.registryName())}
+	case n < 27:
+		return []homeAction{r.drawPull(r.knownName())}
+	case n < 37:
+		return []homeAction{command{at: r.machine(), verb: "run", name: oneOf(r.dice, r.knownName(), r.knownName(), r.registryName())}}
+	case n < 59:
+		return []homeAction{r.drawCreation()}
+	case n < 77:
+		return []homeAction{command{at: r.machine(), verb: "rm", name: r.knownName()}}
+	case n < 81:
+		return []homeAction{listing{r.machine()}}
+	case n < 86:
+		return []homeAction{r.drawDirectCommand()}
+	default:
+		return r.drawNewVersion()
+	}
+}
+
+func (r *homeDice) drawPull(name string) command {
+	c := command{at: r.machine(), verb: "pull", name: name}
+	c.hardship = oneOf(r.dice, "", "", "", "", slowLinks, slowLinks, registryDown, shortOutage, ctrlC)
+	if c.hardship == shortOutage && r.chance(0.15) {
+		c.hardship = longOutage
+	}
+	if r.setup.smallDisks && r.chance(0.4) {
+		c.hardship = littleDisk
+	}
+
+	if c.hardship != ctrlC && c.hardship != registryDown {
+		r.names = append(r.names, name)
+	}
+	return c
+}
+
+func (r *homeDice) drawCreation() command {
+	c := command{at: r.machine(), verb: oneOf(r.dice, "create", "create", "cp"), base: r.knownName()}
+	c.name = oneOf(r.dice, ownNames[0], ownNames[0], ownNames[1], r.knownName())
+	c.hardship = oneOf(r.dice, "", "", slowLinks, littleDisk)
+	if c.hardship == littleDisk && !r.setup.smallDisks {
+		c.hardship = ""
+	}
+	if c.verb == "create" {
+		c.system = fmt.Sprint("Persona ", r.between(1, 9))
+	}
+
+	r.names = append(r.names, c.name)
+	return c
+}
+
+func (r *homeDice) drawDirectCommand() directCommand {
+	c := command{at: r.machine(), verb: "pull", name: r.registryName()}
+	if !r.setup.directNames || r.chance(0.5) {
+		c.verb = "create"
+		c.base = r.knownName()
+		c.name = oneOf(r.dice, ownNames[0], r.knownName())
+		c.system = "Made on " + c.at
+	}
+
+	r.names = append(r.names, c.name)
+	return directCommand{c}
+}
+
+// drawNewVersion publishes a version, and has somebody ask for it.
+func (r *homeDice) drawNewVersion() []homeAction {
+	name := r.knownName()
+	if slices.Contains(ownNames, name) {
+		name = r.registryName()
+	}
+
+	if r.chance(0.5) {
+		return []homeAction{release{name}, r.drawPull(name)}
+	}
+	return []homeAction{release{name}, update{at: r.machine(), littleDisk: r.setup.smallDisks}}
+}
+
+// drawMove takes a machine away, or brings it back. At most one is missing at a time.
+func (r *homeDice) drawMove() homeAction {
+	if r.missing != "" {
+		r.missing = ""
+		return reunion{}
+	}
+
+	d := departure{machine: oneOf(r.dice, r.setup.machines...), way: oneOf(r.dice, shutsDown, losesPower, travels)}
+	r.missing = d.machine
+	r.isOff = d.way != travels
+	return d
+}
+
+func (r *homeDice) machine() string {
+	isOff := func(machine string) bool { return r.isOff && machine == r.missing }
+	return oneOf(r.dice, slices.DeleteFunc(slices.Clone(r.setup.machines), isOff)...)
+}
+
+func (r *homeDice) registryName() string { return oneOf(r.dice, registryNames...) }
+
+func (r *homeDice) knownName() string { return oneOf(r.dice, r.names...) }

@@ -1,0 +1,203 @@
+package parity
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// The ways in which a machine leaves. One that travels goes on running, and still reaches the registry.
+const shutsDown, losesPower, travels = "shuts down", "loses power", "is taken far away"
+
+type departure struct{ machine, way string }
+
+func (d departure) String() string { return d.machine + " " + d.way }
+
+func (d departure) play(h *home) {
+	if slices.ContainsFunc(h.machines, (*machine).isMissing) {
+		return
+	}
+
+	m := h.machine(d.machine)
+	switch d.way {
+	case shutsDown:
+		m.node.stop(syscall.SIGTERM)
+	case losesPower:
+		m.node.stop(syscall.SIGKILL)
+	case travels:
+		h.links.cut(m)
+	}
+
+	m.isAway = d.way == travels
+	m.isOff = !m.isAway
+	h.awaitMembers()
+}
+
+func (m *machine) isMissing() bool { return m.isOff || m.isAway }
+
+// reunion brings the missing machine back. It is also the last step of each seed.
+type reunion struct{}
+
+func (reunion) String() string { return "all machines are on and at home" }
+
+func (reunion) play(h *home) {
+	h.links.cut(nil)
+	for _, m := range h.machines {
+		m.isAway = false
+		if m.isOff {
+			m.boot()
+		}
+	}
+
+	h.awaitMembers()
+	h.spreadDeferred()
+
+	// A model that returns after its deletion needs a moment to do so.
+	time.Sleep(time.Second)
+}
+
+// release is a new version of a model in the registry.
+type release struct{ model string }
+
+func (r release) String() string { return "the registry gets a new version of " + r.model }
+
+func (r release) play(h *home) { h.alone.keepVersion(h.registry.publish(r.model)) }
+
+// listing is `ollama list`.
+type listing struct{ at string }
+
+func (l listing) String() string { return l.at + ": ollama list" }
+
+func (l listing) play(h *home) {
+	entry := h.machine(l.at)
+	if entry.isOff {
+		return
+	}
+
+	listed := h.list(entry)
+	for _, name := range slices.Concat(registryNames, ownNames) {
+		isWithinReach := h.holders(entry, name) != nil && !h.isDeferred(name)
+		mustBeListed := entry.replica(name).exists() || isWithinReach
+		mayBeListed := !h.hasQuorum(entry) || h.isDeferred(name) || h.anyReplica(name, func(_ *machine, r *replica) bool { return r.exists() })
+
+		isListed := slices.Contains(listed, h.fullName(name))
+		if mustBeListed && !isListed {
+			h.broke(notListed, "%s lists %q, want %s among them", entry, listed, name)
+		}
+		if isListed && !mayBeListed {
+			h.broke(stillListed, "%s lists %s, which no machine should have", entry, name)
+		}
+	}
+}
+
+// list returns the names that `ollama list` prints through a node.
+func (h *home) list(entry *machine) (names []string) {
+	ended := typeOllama(h.t.Context(), entry.node.process, "list")
+	if !ended.succeeded() {
+		h.broke(otherEnding, "`ollama list` on %s: %s", entry, ended)
+	}
+
+	for line := range strings.Lines(ended.output) {
+		if name, _, isModel := strings.Cut(line, ":latest"); isModel {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// directCommand is a pull or a create that goes to a machine's Ollama, past its node.
+type directCommand struct{ command }
+
+func (d directCommand) String() string { return d.command.String() + ", directly in its Ollama" }
+
+func (d directCommand) play(h *home) {
+	m := h.machine(d.at)
+	r := m.replica(d.name)
+	lacksBase := d.base != "" && m.replica(d.base).digest == ""
+	if m.engine == nil || m.isOff || lacksBase || h.isDeferred(d.name) {
+		return
+	}
+
+	_, want := h.playAlone(d.command, r.digest, m.replica(d.base).digest)
+	ended := typeOllama(h.t.Context(), m.engine, h.arguments(d.command, h.fullName(d.name), m.engine)...)
+	if got := h.modelsOf(m)[d.name]; got != want {
+		h.broke(ownTouched, "%s is %s, want %s; the command ended with %s", d.name, h.label(d.name, got), h.label(d.name, want), ended)
+	}
+
+	// A node cannot see a command that changes nothing.
+	if want != r.digest {
+		*r = replica{digest: want, origin: machinesOwn, allowed: []string{want}, missed: r.missed}
+		delete(h.replicated, d.name)
+	}
+}
+
+// update is `ollamamax update` without --yes.
+type update struct {
+	at         string
+	littleDisk bool
+}
+
+func (u update) String() string {
+	if u.littleDisk {
+		return fmt.Sprintf("%s: ollamamax update, %s", u.at, littleDisk)
+	}
+	return u.at + ": ollamamax update"
+}
+
+func (u update) play(h *home) {
+	entry := h.machine(u.at)
+	if !h.hasQuorum(entry) {
+		return
+	}
+	if u.littleDisk && entry.engine != nil {
+		defer entry.fillDisk()()
+	}
+
+	ended := typeCommand(h.t.Context(), entry.node.process, nodeProgram(), "update", "--insecure", "--api", entry.node.url)
+	h.logf("   node:  %s", ended)
+
+	mayAsk := false
+	for _, name := range registryNames {
+		if h.expectUpdate(name) {
+			mayAsk = true
+		}
+	}
+	if !mayAsk && !ended.succeeded() {
+		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
+	}
+}
+
+// expectUpdate notes what an update does to a model, and reports whether it may leave a replica as it is.
+func (h *home) expectUpdate(name string) (mayAsk bool) {
+	current := h.registry.current(name)
+	isOutdated := func(_ *machine, r *replica) bool { return r.digest != "" && r.digest != current }
+	if !h.anyReplica(name, isOutdated) && !h.isDeferred(name) {
+		return false
+	}
+
+	isWork := func(_ *machine, r *replica) bool { return h.registry.isCreated(name, r.digest) }
+	isOpen := func(_ *machine, r *replica) bool { return r.digest != "" && r.origin != throughCluster }
+	isAtHand := func(m *machine, r *replica) bool {
+		return isOutdated(m, r) && r.origin == throughCluster && h.hasQuorum(m)
+	}
+	isOptional := h.anyReplica(name, isWork) || !h.anyReplica(name, isAtHand) || h.isDeferred(name)
+	mayAsk = isOptional || h.anyReplica(name, isOpen)
+
+	// The registry still serves all blobs of its old versions, so an update may replace a machine's own copy of one.
+	for _, m := range h.engines() {
+		if r := m.replica(name); r.origin == machinesOwn && !isWork(m, r) {
+			r.mayFollow(current)
+		}
+	}
+
+	// An update has no entry node whose replica it treats differently.
+	nobody := &machine{isOff: true}
+	for _, m := range h.machines {
+		m.replica(name).missed = !h.hasQuorum(m)
+	}
+	delete(h.replicated, name)
+	h.spread(change{entry: nobody, name: name, digest: current, isOptional: isOptional})
+	return mayAsk
+}

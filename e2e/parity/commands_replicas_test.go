@@ -1,0 +1,207 @@
+package parity
+
+import "slices"
+
+// origin says whether commands through other nodes reach a replica.
+type origin int
+
+const (
+	throughCluster origin = iota
+	machinesOwn
+	undecided // the rules allow both, as after two changes that conflict
+)
+
+// replica is what the rules say of one name on one machine. The digest "" stands for no model.
+type replica struct {
+	digest     string // at the last rest
+	origin     origin
+	isAsked    bool // a user asked for it on this machine
+	isOriginal bool // it was created through this machine's node
+	isDeleted  bool // a deletion must reach it when its machine is back
+
+	allowed []string // the digests that it may have at rest, once its node has a quorum
+	missed  bool     // a command for its name was typed at another machine while this one had no quorum
+}
+
+func (m *machine) replica(name string) *replica {
+	if m.replicas[name] == nil {
+		m.replicas[name] = &replica{allowed: []string{""}}
+	}
+	return m.replicas[name]
+}
+
+func (r *replica) exists() bool { return r.digest != "" && !r.isDeleted }
+
+// mustFollow demands a digest. Placement may still remove a replica that nobody asked for.
+func (r *replica) mustFollow(digest string) {
+	r.allowed = []string{digest}
+	if !r.isAsked {
+		r.allowed = append(r.allowed, "")
+	}
+}
+
+func (r *replica) mayFollow(digest string) {
+	r.allowed = append(r.allowed, digest)
+	if r.exists() && r.digest != digest {
+		r.origin = undecided
+	}
+}
+
+// change is a command's result for a name. The digest "" is a deletion.
+type change struct {
+	entry        *machine
+	name, digest string
+	isCreation   bool
+	isOptional   bool // the rules allow it to reach other machines, and do not demand it
+	isOverruled  bool // it was deferred, and the model was then changed with a quorum
+}
+
+// record notes a change that has taken effect on its entry node, and works out what the other machines may have from now on.
+func (h *home) record(c change) {
+	delete(h.replicated, c.name)
+	for _, m := range h.machines {
+		if m != c.entry && !h.hasQuorum(m) {
+			m.replica(c.name).missed = true
+		}
+	}
+
+	if !h.hasQuorum(c.entry) {
+		h.deferred = append(h.deferred, &c)
+		return
+	}
+
+	for _, earlier := range h.deferred {
+		if earlier.name == c.name && !c.isOptional {
+			earlier.isOverruled = true
+		}
+	}
+	h.spread(c)
+}
+
+func (h *home) isDeferred(name string) bool {
+	return slices.ContainsFunc(h.deferred, func(c *change) bool { return c.name == name })
+}
+
+// spread applies a change to the other machines, also to those that follow later.
+func (h *home) spread(c change) {
+	others := slices.DeleteFunc(h.engines(), func(m *machine) bool { return m == c.entry })
+	isContested := slices.ContainsFunc(others, func(m *machine) bool { return h.resists(m.replica(c.name), c) })
+	if c.digest != "" && !c.isOptional && !isContested && !h.isDeferred(c.name) {
+		h.replicated[c.name] = c.digest
+	}
+
+	for _, m := range others {
+		r := m.replica(c.name)
+		hasDeferredChange := slices.ContainsFunc(h.deferred, func(d *change) bool { return d.entry == m && d.name == c.name })
+		replacesPull := c.isCreation && r.exists() && !h.registry.isCreated(c.name, r.digest)
+		isOpen := c.isOptional || r.origin == undecided || hasDeferredChange
+
+		switch {
+		case r.origin == machinesOwn:
+			continue
+		case hasDeferredChange && h.registry.isCreated(c.name, r.digest):
+			r.origin = undecided
+		case h.isProtected(r, c):
+			r.origin = undecided
+		case isOpen || replacesPull || c.isCreation && isContested:
+			r.mayFollow(c.digest)
+		case c.digest == "":
+			*r = replica{digest: r.digest, isDeleted: true, allowed: []string{""}, missed: r.missed}
+		default:
+			r.mustFollow(c.digest)
+		}
+	}
+}
+
+// isProtected reports whether a replica is somebody's work, which a change through another node must not replace.
+func (h *home) isProtected(r *replica, c change) bool {
+	if !r.exists() || c.digest == "" || c.digest == r.digest {
+		return false
+	}
+	if c.isCreation {
+		return r.isOriginal
+	}
+	return h.registry.isCreated(c.name, r.digest)
+}
+
+// resists reports whether a replica may stay as it is despite a change.
+func (h *home) resists(r *replica, c change) bool {
+	return r.exists() && (r.origin != throughCluster || h.isProtected(r, c))
+}
+
+// spreadDeferred applies the changes that have waited for the quorum, when all machines are together again.
+func (h *home) spreadDeferred() {
+	for _, c := range h.deferred {
+		here := c.entry.replica(c.name)
+		hasRival := slices.ContainsFunc(h.deferred, func(other *change) bool { return other != c && other.name == c.name })
+		if hasRival || here.missed {
+			c.isOptional = true
+		}
+	}
+
+	waiting := h.deferred
+	h.deferred = nil
+	for _, c := range waiting {
+		isAskedElsewhere := h.anyReplica(c.name, func(m *machine, r *replica) bool {
+			return m != c.entry && r.exists() && r.isAsked && r.origin == throughCluster
+		})
+		isOpenElsewhere := h.anyReplica(c.name, func(m *machine, r *replica) bool {
+			return m != c.entry && r.exists() && r.origin != throughCluster
+		})
+		if c.digest == "" && isOpenElsewhere {
+			c.isOptional = true
+		}
+
+		staysLocal := c.isOverruled || c.digest == "" && isAskedElsewhere && !c.isOptional
+		if !staysLocal {
+			h.spread(*c)
+		}
+		if here := c.entry.replica(c.name); here.exists() && c.isOptional {
+			here.origin = undecided
+		}
+	}
+
+	for _, m := range h.machines {
+		for _, r := range m.replicas {
+			r.missed = false
+		}
+	}
+}
+
+func (h *home) anyReplica(name string, holds func(*machine, *replica) bool) bool {
+	return slices.ContainsFunc(h.machines, func(m *machine) bool { return holds(m, m.replica(name)) })
+}
+
+// allowedNow returns the digests that a name may have on a machine at rest.
+func (h *home) allowedNow(m *machine, name string) []string {
+	r := m.replica(name)
+	if h.hasQuorum(m) {
+		return r.allowed
+	}
+
+	// A node without a quorum keeps what it has, but may follow a change through a node that it reaches.
+	allowed := []string{r.digest}
+	for _, c := range h.deferred {
+		isNear := c.name == name && c.entry != m && c.entry.reaches(m)
+		if isNear && r.origin != machinesOwn && !h.isProtected(r, *c) {
+			allowed = append(allowed, c.digest)
+		}
+	}
+	return allowed
+}
+
+// arrive notes what a machine has at rest.
+func (r *replica) arrive(digest string) {
+	if digest == r.digest {
+		return
+	}
+
+	if digest == "" || !r.exists() {
+		*r = replica{allowed: r.allowed, missed: r.missed}
+	}
+	r.digest = digest
+	r.isOriginal = false
+	if !slices.Contains(r.allowed, digest) {
+		r.allowed = append(r.allowed, digest)
+	}
+}

@@ -1,0 +1,161 @@
+package parity
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The rules of the commands. doc.go explains them.
+const (
+	otherEnding    = "the command ends as with Ollama alone"
+	otherModel     = "the entry node has what Ollama alone would have"
+	heldUp         = "no other node holds up a command"
+	notNamed       = "a model that does not fit here goes to a node that the output names"
+	notReached     = "a change reaches the replicas that came through the cluster"
+	ownTouched     = "a machine's own model stays as it is"
+	workLost       = "nobody's work is replaced without a confirmation"
+	askedRemoved   = "a model stays where a user asked for it"
+	unasked        = "no model comes to a machine unasked, or returns after its deletion"
+	notReplicated  = "replication follows in the background"
+	stillListed    = "a deleted model is gone from the list at once"
+	notListed      = "the list has the models of all nodes within reach"
+	needlessCopy   = "weights are not copied or downloaded without need"
+	leftBehind     = "nothing is left behind"
+	updateQuestion = "an update of what came through the cluster needs no confirmation"
+)
+
+// quietTime is how long nothing may change before the cluster counts as being at rest. What comes later is found after the next step.
+const quietTime = 700 * time.Millisecond
+
+// holdings are the digests in each machine's Ollama, by name.
+type holdings map[*machine]map[string]string
+
+func (h *home) look() holdings {
+	seen := holdings{}
+	for _, m := range h.engines() {
+		seen[m] = h.modelsOf(m)
+	}
+	return seen
+}
+
+// rest waits until the machines have what the rules allow and nothing is being copied, and notes what they have then.
+func (h *home) rest() {
+	var seen holdings
+	var wrong []finding
+	changed := time.Now()
+	isAtRest := eventually(func() bool {
+		now := h.look()
+		wrong = h.judge(now)
+		if wrong != nil || !maps.EqualFunc(now, seen, maps.Equal) {
+			changed = time.Now()
+		}
+		seen = now
+		return time.Since(changed) >= quietTime && !h.isCopying()
+	})
+
+	h.logf("   at rest: %s", h.describe(seen))
+	h.findings = append(h.findings, wrong...)
+	if !isAtRest && wrong == nil {
+		h.broke(leftBehind, "the nodes are still copying models after %v", homePatience)
+	}
+
+	for m, models := range seen {
+		for _, name := range slices.Concat(registryNames, ownNames) {
+			m.replica(name).arrive(models[name])
+		}
+	}
+	for _, f := range h.afterRest {
+		f()
+	}
+	h.afterRest = nil
+	h.awaitModelLists()
+}
+
+func (h *home) isCopying() bool {
+	return slices.ContainsFunc(h.machines, func(m *machine) bool {
+		return !m.isOff && m.status().Get(fmt.Sprintf("nodes.#(name==%q).fetches.#", m.name)).Int() > 0
+	})
+}
+
+// judge returns the rules that some holdings break, if they stay as they are.
+func (h *home) judge(seen holdings) (wrong []finding) {
+	names := slices.Concat(registryNames, ownNames)
+	for _, m := range h.engines() {
+		for name := range seen[m] {
+			if !slices.Contains(names, name) {
+				wrong = append(wrong, finding{leftBehind, fmt.Sprintf("%s has the name %s", m, name)})
+			}
+		}
+
+		for _, name := range names {
+			got, want := seen[m][name], h.allowedNow(m, name)
+			if !slices.Contains(want, got) {
+				detail := fmt.Sprintf("%s on %s is %s, want %s", name, m, h.label(name, got), h.label(name, want...))
+				wrong = append(wrong, finding{h.ruleAgainst(m.replica(name), name, got), detail})
+			}
+		}
+	}
+
+	want := min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) })))
+	for name, digest := range h.replicated {
+		// A replica on a machine that is off counts, even if it is of an older version.
+		got := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest || !h.hasQuorum(m) && seen[m][name] != "" }))
+		if got < want {
+			wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, got, want)})
+		}
+	}
+	return wrong
+}
+
+// ruleAgainst returns the rule that forbids a digest for a replica.
+func (h *home) ruleAgainst(r *replica, name, got string) string {
+	switch {
+	case got == r.digest:
+		return notReached
+	case r.origin == machinesOwn:
+		return ownTouched
+	case !r.exists():
+		return unasked
+	case h.registry.isCreated(name, r.digest):
+		return workLost
+	case got == "":
+		return askedRemoved
+	default:
+		return unasked
+	}
+}
+
+// label describes digests for a reader.
+func (h *home) label(name string, digests ...string) string {
+	var labels []string
+	for _, digest := range digests {
+		label := "absent"
+		if digest != "" {
+			label = "creation " + digest[:6]
+		}
+		for _, v := range h.registry.versionsOf(name) {
+			if v.digest() == digest {
+				label = v.edition
+			}
+		}
+		labels = append(labels, label)
+	}
+
+	slices.Sort(labels)
+	return strings.Join(slices.Compact(labels), " or ")
+}
+
+func (h *home) describe(seen holdings) string {
+	var machines []string
+	for _, m := range h.engines() {
+		var models []string
+		for _, name := range slices.Sorted(maps.Keys(seen[m])) {
+			models = append(models, fmt.Sprintf("%s (%s)", name, h.label(name, seen[m][name])))
+		}
+		machines = append(machines, fmt.Sprintf("%s: [%s]", m, strings.Join(models, ", ")))
+	}
+	return strings.Join(machines, ", ")
+}
