@@ -2,56 +2,149 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// TestFiguresOfALargePull pulls a model from a mock registry, by turns with a real Ollama alone and through a node. The time runs until the
-// pull reports success. Ollama opens 5 connections for 500 MB, and all of its 16 for 1,600 MB.
+// TestFiguresOfALargePull runs `ollama pull` against a mock registry, by turns with a user's own Ollama and through a node beside it.
+// Ollama opens a connection for each 100 MB.
 func TestFiguresOfALargePull(t *testing.T) {
 	figures(t)
-	t.Run("1600MB unlimited", func(t *testing.T) { measureLargePull(t, newCDN(t, 1600e6, 0), 5) })
-	t.Run("1600MB at 10MBps", func(t *testing.T) { measureLargePull(t, newCDN(t, 1600e6, 10e6), 3) })
-	t.Run("500MB at 10MBps", func(t *testing.T) { measureLargePull(t, newCDN(t, 500e6, 10e6), 3) })
+	t.Run("800MB unlimited", func(t *testing.T) { measureLargePull(t, newCDN(t, 800e6, 0), false) })
+	t.Run("300MB at 25MBps for each connection", func(t *testing.T) { measureLargePull(t, newCDN(t, 300e6, 25e6), false) })
+	t.Run("300MB with a second node at 40Mbps", func(t *testing.T) { measureLargePull(t, newCDN(t, 300e6, 0), true) })
 }
 
-func measureLargePull(t *testing.T, registry *cdn, rounds int) {
-	ollama := startOllama(t)
-	nodes := []*member{realMember(t, "supervised-ollama"), memberWithDefaultFolder(t, "users-ollama")}
-	for _, m := range nodes {
-		formWithMirror(t, m, registry)
+func measureLargePull(t *testing.T, registry *cdn, withSlowNode bool) {
+	const rounds, mostTime, mostDisk = 3, 1.25, 1.1
+
+	m := memberWithDefaultFolder(t, "pc")
+	m.engine = m.args[slices.Index(m.args, "--engine-url")+1]
+	m.models = "disk_reserve_bytes: 0, mirror: " + strconv.Quote(registry.url)
+	members := []*member{m}
+	if withSlowNode {
+		slow := memberWithDefaultFolder(t, "wifi")
+		slow.models = m.models + ", bandwidth: 5000000"
+		members = append(members, slow)
 	}
-	var alone []float64
-	through := map[*member][]float64{}
+	form(t, members...)
+
+	// The machine's home has both the models folder and the node's data directory.
+	home := filepath.Dir(m.dataDir)
+	var alone, through pullFigures
 	for range rounds {
-		model := registry.publish()
-		alone = append(alone, pullUseAndDelete(t, registry, ollama, registry.url+"/library/"+model))
-		for _, m := range nodes {
-			through[m] = append(through[m], pullUseAndDelete(t, registry, m.url, model))
-		}
+		alone.measure(t, registry, home, m.engine, strings.TrimPrefix(registry.url, "http://")+"/library/"+registry.publish())
+		through.measure(t, registry, home, m.url, registry.publish())
 	}
-	t.Logf("Ollama alone: %.2f s, the median of %.2f", middle(alone), alone)
-	for _, m := range nodes {
-		ratio := middle(through[m]) / middle(alone)
-		t.Logf("%s: %.2f s (%.2f times as long), the median of %.2f", m.name, middle(through[m]), ratio, through[m])
-		if ratio > 1.25 {
-			t.Errorf("%s takes more than 1.25 times as long as Ollama alone", m.name)
-		}
+
+	timeRatio := middle(through.seconds) / middle(alone.seconds)
+	diskRatio := middle(through.megabytes) / middle(alone.megabytes)
+	t.Logf("Ollama alone:   %s", alone)
+	t.Logf("through a node: %s", through)
+	t.Logf("the node takes %.2f times the time, and %.2f times the disk space", timeRatio, diskRatio)
+
+	if timeRatio > mostTime {
+		t.Errorf("got %.2f times the time of Ollama alone, want at most %.2f", timeRatio, mostTime)
 	}
+	if diskRatio > mostDisk {
+		t.Errorf("got %.2f times the disk space of Ollama alone, want at most %.2f", diskRatio, mostDisk)
+	}
+}
+
+// pullFigures has the duration of each pull, and the most disk space that it took at any time.
+type pullFigures struct{ seconds, megabytes []float64 }
+
+func (f pullFigures) String() string {
+	return fmt.Sprintf("%.2f s, the median of %.2f; %.0f MB, the median of %.0f", middle(f.seconds), f.seconds, middle(f.megabytes), f.megabytes)
+}
+
+// measure pulls a model through an Ollama or a node, uses it and deletes it. The disk is watched until the model has been used.
+func (f *pullFigures) measure(t *testing.T, registry *cdn, home, url, model string) {
+	t.Helper()
+	sentBefore := registry.sent.Load()
+	usedBefore := diskUse(home)
+	peak := watchDiskUse(t, home)
+
+	began := time.Now()
+	typeOllamaAt(t, url, "pull", "--insecure", model)
+	f.seconds = append(f.seconds, time.Since(began).Seconds())
+	if sent := registry.sent.Load() - sentBefore; sent != int64(len(registry.weights)) {
+		t.Errorf("the registry sent %d bytes for %s, want %d", sent, model, len(registry.weights))
+	}
+
+	prompt := fmt.Sprintf(`{"model":%q,"prompt":"The sea","stream":false,"keep_alive":0,"options":{"num_predict":1}}`, model)
+	if code, text := ask(t, "POST", url+"/api/generate", prompt); code != http.StatusOK {
+		t.Fatalf("%s cannot be used: %s", model, text)
+	}
+	f.megabytes = append(f.megabytes, float64(peak()-usedBefore)/1e6)
+
+	typeOllamaAt(t, url, "rm", model)
+	eventually(t, time.Minute, "the disk space is free again", func() bool { return diskUse(home) < usedBefore+10e6 })
+}
+
+// typeOllamaAt runs the real `ollama` command against an Ollama or a node.
+func typeOllamaAt(t *testing.T, url string, args ...string) {
+	t.Helper()
+	command := exec.CommandContext(t.Context(), newest(t), args...)
+	command.Env = []string{"HOME=" + t.TempDir(), "OLLAMA_HOST=" + url, "OLLAMA_NO_CLOUD=1"}
+
+	if output, err := command.CombinedOutput(); err != nil {
+		t.Fatalf("ollama %s: %v\n%s", strings.Join(args, " "), err, output[max(0, len(output)-1000):])
+	}
+}
+
+// watchDiskUse samples diskUse until the returned function is called, which returns the highest sample.
+func watchDiskUse(t *testing.T, folder string) (peak func() int64) {
+	ctx, stop := context.WithCancel(t.Context())
+	result := make(chan int64, 1)
+	go func() {
+		var most int64
+		for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
+			most = max(most, diskUse(folder))
+		}
+		result <- max(most, diskUse(folder))
+	}()
+
+	return func() int64 {
+		stop()
+		return <-result
+	}
+}
+
+// diskUse returns the bytes that the files in a folder take. Holes take none, and a file with several names counts once.
+func diskUse(folder string) (used int64) {
+	const blockSize = 512
+	seen := map[uint64]bool{}
+	_ = filepath.Walk(folder, func(_ string, info os.FileInfo, err error) error {
+		if err != nil {
+			return nil // the file was renamed or deleted meanwhile
+		}
+
+		if file := info.Sys().(*syscall.Stat_t); !seen[file.Ino] {
+			seen[file.Ino] = true
+			used += file.Blocks * blockSize
+		}
+		return nil
+	})
+	return used
 }
 
 // formWithMirror starts a cluster of one node. Its Ollama gets a small model, by which the node finds the models folder.
@@ -60,24 +153,6 @@ func formWithMirror(t *testing.T, m *member, registry *cdn) {
 	m.models = "replicas: 1, disk_reserve_bytes: 0, mirror: " + strconv.Quote(registry.url) + m.models
 	form(t, m)
 	create(t, m.url, "small", filepath.Join(engineDir(t), "noise.gguf"))
-}
-
-// pullUseAndDelete returns the seconds that the pull took.
-func pullUseAndDelete(t *testing.T, registry *cdn, url, model string) float64 {
-	t.Helper()
-	before := registry.sent.Load()
-	took := secondsToPull(t, url, model)
-	if sent := registry.sent.Load() - before; sent != int64(len(registry.weights)) {
-		t.Errorf("the registry sent %d bytes for %s", sent, model)
-	}
-	prompt := fmt.Sprintf(`{"model":%q,"prompt":"The sea","stream":false,"keep_alive":0,"options":{"num_predict":1}}`, model)
-	if code, text := ask(t, "POST", url+"/api/generate", prompt); code != http.StatusOK {
-		t.Fatalf("%s cannot be used: %s", model, text)
-	}
-	if code, text := ask(t, "DELETE", url+"/api/delete", fmt.Sprintf(`{"model":%q}`, model)); code != http.StatusOK {
-		t.Fatalf("delete %s: %s", model, text)
-	}
-	return took
 }
 
 // cdn is a registry with one large model in memory. Like Ollama's own, it redirects downloads to another host name.
