@@ -17,8 +17,8 @@ const (
 
 // removeDeleted plans to remove the cluster's replicas of a deleted model. They are left on nodes that were away when somebody deleted it.
 func (p *planner) removeDeleted(key string, w cluster.Desired) {
-	for _, r := range p.in.View.Replicas(key) {
-		if w.Takes(r.Model) && isManaged(r) && isReady(r.Node) {
+	for _, r := range p.in.View.Deleted(key) {
+		if isManaged(r) && isReady(r.Node) {
 			p.addAction(Action{Kind: Remove, Node: r.Node.ID, Name: r.Model.Name, Digest: r.Model.Of(), Why: "the model was deleted"})
 		}
 	}
@@ -30,7 +30,7 @@ func (p *planner) replicate(key string, w cluster.Desired) {
 		return
 	}
 	chosen, all := p.choose(key, w)
-	p.fetchMissing(key, w, p.withoutDeleted(key, w, chosen), all)
+	p.fetchMissing(key, w, slices.Concat(p.withoutDeleted(key, w, chosen), excludedUpdates(all)), all)
 	p.removeSurplus(key, w, chosen, all)
 }
 
@@ -169,9 +169,9 @@ func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*ca
 	p.addAction(Action{Kind: Remove, Node: worst.node.ID, Name: m.Name, Digest: m.Of(), Why: why})
 }
 
-// isRemovable reports whether the candidate's replica is the cluster's own, and can be removed now.
+// isRemovable reports whether the candidate's replica may be a surplus, and can be removed now.
 func (p *planner) isRemovable(key string, c *candidate) bool {
-	if c.replica == nil || c.replica.Model.AddedByUser() || !isReady(c.node) || !inService(c.node) {
+	if c.replica == nil || isPermanent(c.replica.Model) || !isReady(c.node) || !inService(c.node) {
 		return false
 	}
 	t := target{c.node.ID, key}
