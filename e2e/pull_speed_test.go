@@ -73,7 +73,8 @@ func measureLargePull(t *testing.T, registry *cdn, withSlowNode bool) {
 type pullFigures struct{ seconds, megabytes []float64 }
 
 func (f pullFigures) String() string {
-	return fmt.Sprintf("%.2f s, the median of %.2f; %.0f MB, the median of %.0f", middle(f.seconds), f.seconds, middle(f.megabytes), f.megabytes)
+	return fmt.Sprintf("%.2f s, the median of %.2f; %.0f MB, the median of %.0f",
+		middle(f.seconds), f.seconds, middle(f.megabytes), f.megabytes)
 }
 
 // measure pulls a model through an Ollama or a node, uses it and deletes it. The disk is watched until the model has been used.

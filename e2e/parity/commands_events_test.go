@@ -80,7 +80,8 @@ func (l listing) play(h *home) {
 	for _, name := range slices.Concat(registryNames, ownNames) {
 		isWithinReach := h.holders(entry, name) != nil && !h.isDeferred(name)
 		mustBeListed := entry.replica(name).exists() || isWithinReach
-		mayBeListed := !h.hasQuorum(entry) || h.isDeferred(name) || h.anyReplica(name, func(_ *machine, r *replica) bool { return r.exists() })
+		isAnywhere := h.anyReplica(name, func(_ *machine, r *replica) bool { return r.exists() })
+		mayBeListed := isAnywhere || !h.hasQuorum(entry) || h.isDeferred(name)
 
 		isListed := slices.Contains(listed, h.fullName(name))
 		if mustBeListed && !isListed {

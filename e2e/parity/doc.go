@@ -45,5 +45,5 @@
 //     a part of a cancelled pull is left on other machines.
 //
 // Where the rules allow several results, the test accepts each. Start reading at commands_draw_test.go, and then at
-// commands_typed_test.go and commands_replicas_test.go.
+// commands_rules_test.go and commands_replicas_test.go.
 package parity
