@@ -41,7 +41,7 @@ func keptByPull(ctx context.Context, c *api.Client, model string) (text string) 
 // named.
 func keptByDelete(model string, before []holder, byUsers []string) (text string) {
 	for _, node := range byUsers {
-		const line = "\nThe replica on %s stays: it is that machine's own. To delete it, run `ollamamax rm %s --everywhere`."
+		const line = "\nThe replica on %s stays: it is the machine's own. To delete it, run `ollamamax rm %s --everywhere`."
 		text += fmt.Sprintf(line, node, cluster.Quote(runtime.GOOS, model))
 	}
 	for _, h := range before {
