@@ -139,17 +139,18 @@ func (a *attempt) findBase() bool {
 func (a *attempt) dropPointlessHardship() {
 	isHere := a.entry.hasWeights(a.weights)
 	isAnywhere := slices.ContainsFunc(a.machines, func(m *machine) bool { return m.hasWeights(a.weights) })
+	isKnown := a.weights.Size > 0 // a pull of a name that no registry has may copy any member's model
 	needsRoom := !isHere && a.weights.Size > 2e6
 
 	applies := true
 	switch a.hardship {
 	case slowLinks:
-		applies = isHere || !isAnywhere
+		applies = isKnown && (isHere || !isAnywhere)
 	case ctrlC:
-		applies = !isAnywhere && a.weights.Size > 0 && !a.noRoom
+		applies = isKnown && !isAnywhere && !a.noRoom
 	case littleDisk:
 		isNewPull := a.verb == "pull" && a.here().digest == ""
-		applies = !a.noRoom && (isNewPull || !needsRoom)
+		applies = isKnown && !a.noRoom && (isNewPull || !needsRoom)
 		a.noRoom = a.noRoom || applies && needsRoom
 	}
 
