@@ -8,7 +8,8 @@ import (
 // checkLists checks that a model has left the lists after its deletion.
 func (a *attempt) checkLists() {
 	mayStay := a.anyReplica(a.name, func(m *machine, r *replica) bool {
-		return m != a.entry && r.exists() && (r.origin != throughCluster || a.isDeferred(a.name))
+		isNamesakeOfOwn := a.here().origin != throughCluster && r.digest != a.here().digest
+		return m != a.entry && r.exists() && (r.origin != throughCluster || isNamesakeOfOwn || a.isDeferred(a.name))
 	})
 	if mayStay {
 		return
