@@ -145,12 +145,17 @@ func TestTheRegistryIsAskedForAModelOnce(t *testing.T) {
 	var pulling sync.WaitGroup
 	for i := range 20 { // callers share one transfer
 		pulling.Go(func() {
-			if out, err := runOllama(t, c[i%3], "pull", "far:v1"); err != nil || !strings.Contains(out, "success") {
-				t.Errorf("%v: %s", err, out)
+			if text, code := run(t, "pull", "far:v1", "--api", c[i%3].url); code != 0 {
+				t.Errorf("status %d: %s", code, text)
 			}
 		})
 	}
 	pulling.Wait()
+	for _, m := range c {
+		if out, err := runOllama(t, m, "pull", "far:v1"); err != nil || !strings.Contains(out, "success") {
+			t.Errorf("%v: %s", err, out)
+		}
+	}
 	for _, b := range model.Blobs[:len(model.Blobs)-1] { // each pull reads the last one, the configuration
 		if sent := registry.Sent(b.Digest); sent != b.Size {
 			t.Errorf("the registry sent %d bytes of blob %s, which has %d", sent, b.Digest, b.Size)
@@ -169,17 +174,14 @@ func TestTheRegistryIsAskedForAModelOnce(t *testing.T) {
 	if out, err := runOllama(t, c[1], "pull", "nowhere:v1"); err == nil || !strings.Contains(out, "file does not exist") {
 		t.Errorf("%v: %s", err, out)
 	}
-	for i, m := range c { // somebody pulled it on each, so it remains until the last one deletes it
-		out, err := runOllama(t, m, "rm", "far:v1")
-		remains := i < len(c)-1
-		if (err != nil) != remains || strings.Contains(out, "was deleted, except on") != remains {
-			t.Errorf("%v: %s", err, out)
-		}
+	if out, err := runOllama(t, c[0], "rm", "far:v1"); err != nil { // although somebody has pulled it on each
+		t.Errorf("%v: %s", err, out)
 	}
 	for _, m := range c {
-		if names, _ := m.folderOf(t); len(names) != 0 {
-			t.Errorf("%s has %v", m.name, names)
-		}
+		eventually(t, 20*time.Second, m.name+" has deleted it", func() bool {
+			names, _ := m.folderOf(t)
+			return len(names) == 0
+		})
 	}
 }
 

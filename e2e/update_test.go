@@ -36,15 +36,16 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 			t.Fatalf("%v: status %d, want %d and %q:\n%s", args, code, status, part, text)
 		}
 	}
+	eventually(t, 30*time.Second, "the second replica", func() bool { return len(heldBy(t, c[1], path)) == 2 })
 	want(0, "current", "update", "--check")
 
 	registry.Store(second)
-	want(0, "a (a user's replica), b", "update", "--check")
+	want(0, "outdated on a, b", "update", "--check")
 	weights := latest.Blobs[0]
 	if sent := second.Sent(weights.Digest); sent > 0 {
 		t.Errorf("the check has downloaded %d bytes of the weights", sent)
 	}
-	want(0, "updated", "update", "--yes")
+	want(0, "updated", "update")
 	eventually(t, 10*time.Second, "both Ollamas have the new version", func() bool {
 		held := heldBy(t, c[1], path)
 		return held["a"] == latest.Model && held["b"] == latest.Model

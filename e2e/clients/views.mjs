@@ -274,7 +274,7 @@ async function update() {
   await link('Models')
   await row('copied').waitFor()
   await button('Check for updates').click()
-  await text(/a user pulled or created on their nodes: copied on studio/)
+  await text(/did not come through the cluster: copied on studio/)
   await text('embed was left out: no registry has it.')
   await check('update')
   await button('Update').click()

@@ -50,7 +50,7 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	isManaged := desired || len(taken) > 0
 	switch {
 	case onlyHere:
-		return kept, m.discard(ctx, name)
+		return kept, m.discardAs(ctx, name, cluster.ByOwner) // so that the other model does not take its place
 	case here && !hasQuorum:
 		return kept, m.deferDeletion(ctx, name, own, taken)
 	case !here && len(taken) == 0 && len(kept) > 0:

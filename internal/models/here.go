@@ -40,11 +40,11 @@ func (p *pull) canComeHere(ctx context.Context, model stock.Model) bool {
 	return isOllama && p.tooOldHere() == nil && p.engineHasRoom(ctx, model)
 }
 
-// engineHasRoom returns false only if the disk of the engine's models is known, and too small for the files that it lacks.
+// engineHasRoom returns false only if the disk of the engine's models is known to be too small for the files that it lacks.
 func (p *pull) engineHasRoom(ctx context.Context, model stock.Model) bool {
 	dir := p.m.EngineFolder()
-	if dir == "" {
-		return true
+	if dir == "" || p.isDiskFull {
+		return !p.isDiskFull
 	}
 
 	var size int64
@@ -99,17 +99,14 @@ func (p *pull) bringHere(ctx context.Context, model stock.Model) error {
 	}
 
 	unlimited, cancel := p.m.untilLimited(ctx)
-	final, err := p.byEngine(unlimited, nil)
+	_, err := p.byEngine(unlimited, nil)
 	cancel()
 	if err == nil || isStopped(ctx, err) {
 		return err
 	}
 
-	// A download that Ollama has given up would fail in the same way here.
-	isLimited := errors.Is(err, errLimited)
-	if final && !isLimited && !p.anybodyHolds(model.Model) {
-		return err
-	}
+	// This node's downloader continues Ollama's parts, and also reads a mirror that does not redirect as Ollama expects.
+	p.m.deps.Log.Info("this node takes over a download from its Ollama", "model", p.name, "why", err)
 	return p.fetchHere(ctx, model)
 }
 
@@ -118,27 +115,39 @@ func isStopped(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, cluster.ErrChanged)
 }
 
-// needsFetch reports whether the download must obey a limit, or members on the local network have most of the missing bytes.
+// needsFetch reports whether the download must obey a limit, the nodes have begun it, or members on the local network have most of
+// the missing bytes.
 func (p *pull) needsFetch(model stock.Model) bool {
+	hasBegun := slices.ContainsFunc(p.m.deps.View().Nodes, func(n *cluster.Node) bool {
+		isForModel := func(f cluster.Fetch) bool { return f.Digest == model.Model }
+		return p.m.isNear(n) && slices.ContainsFunc(n.Fetches, isForModel)
+	})
+
 	near := p.m.nearBlobs()
 	var missing, available int64
 	for _, b := range p.m.missingBlobs(model) {
 		missing = plus(missing, b.Size)
+		hasBegun = hasBegun || p.m.spool.Came(b.Digest) > 0
 		if near[b.Digest] {
 			available = plus(available, b.Size)
 		}
 	}
 
 	isLimited := p.m.config.Load().DownloadBandwidth > 0
-	return missing > 0 && (isLimited || available > missing/2 || p.m.isFetching(model.Model))
+	return missing > 0 && (isLimited || hasBegun || available > missing/2)
+}
+
+// isNear reports whether a node is online, and on the local network.
+func (m *Models) isNear(n *cluster.Node) bool {
+	isFar := m.deps.Links != nil && m.deps.Links.Link(n.ID).Far
+	return n.Condition == cluster.Alive && !isFar
 }
 
 // nearBlobs returns the digests of the whole files that other nodes on the local network have.
 func (m *Models) nearBlobs() map[string]bool {
 	digests := map[string]bool{}
 	for _, n := range m.deps.View().Nodes {
-		isFar := m.deps.Links != nil && m.deps.Links.Link(n.ID).Far
-		if n.ID == m.deps.Self || n.Condition != cluster.Alive || isFar {
+		if n.ID == m.deps.Self || !m.isNear(n) {
 			continue
 		}
 		for _, b := range n.Blobs {

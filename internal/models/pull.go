@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
@@ -84,6 +85,7 @@ type pull struct {
 
 	before       cluster.Model // what this node had under the name when the pull began
 	servedDigest string        // see noteServedVersion
+	isDiskFull   bool          // the model has turned out not to fit on this node
 	isHeldOnly   bool          // the registry has failed, so only the members have the model
 
 	running *runningPull
@@ -207,7 +209,11 @@ func (p *pull) fromAnywhere(ctx context.Context) error {
 // obtain gets a model whose manifest is known, in one of the two ways.
 func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 	if p.beginsHere(ctx, model) {
-		return p.hereFirst(ctx, model)
+		err := p.hereFirst(ctx, model)
+		p.isDiskFull = errors.As(err, new(*blob.NoRoomError))
+		if !p.isDiskFull {
+			return err
+		}
 	}
 	if err := p.checkCreated(model.Model); err != nil {
 		return err

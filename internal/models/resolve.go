@@ -112,6 +112,10 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 	if held == "" {
 		held = m.heldByNow(ctx, p.key)
 	}
+	if away := m.deps.View().Away(p.key); away != "" {
+		return stock.Model{}, fmt.Errorf("%s, and the registry cannot provide it: %w", away, why)
+	}
+
 	refusal, isRefused := errors.AsType[*upstream.StatusError](why)
 	switch {
 	case held == "" && isRefused && refusal.Status != http.StatusNotFound: // the registry may have said why
