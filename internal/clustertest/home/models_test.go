@@ -65,15 +65,31 @@ func modelBody(name string) string { return fmt.Sprintf(`{"model":%q}`, name) }
 
 // removeAsOwner runs `ollama rm` on the machine's own Ollama.
 func (h *home) removeAsOwner(m *machine, name string) {
-	isOutdated := m.own[name] == "" && h.exists(name) && m.digest(name) != h.models[name].last.digest
+	h.checkModels()
+	agreed := h.models[name].agreed
+	isOutdated := agreed != nil && m.mustFollow(agreed) && m.digest(name) != agreed.digest
 	w := m.askOllama(http.MethodDelete, "/api/delete", modelBody(name))
 	h.logf("ollama rm %s on %s: %d", name, m.Name, w.Code)
 	if w.Code == http.StatusOK {
 		h.checkCopies(m)
 		m.copied[name] = !isOutdated // the leader may replace such a replica before the node has noticed that it is gone
 		m.removed[name] = true
+		h.allowListedPull(name)
 		h.noteRemoval(m, name)
 		h.reached["model: removed by its owner"]++
+	}
+}
+
+// allowListedPull lets a model arrive again after its last replica is gone, because models.pull asks the cluster to have it.
+func (h *home) allowListedPull(name string) {
+	isHeld := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.digest(name) != "" })
+	if name != registryModels[0] || isHeld {
+		return
+	}
+
+	h.models[name].isAbandoned = true
+	for _, m := range h.machines {
+		delete(m.copied, name)
 	}
 }
 
