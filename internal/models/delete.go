@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
@@ -51,7 +50,7 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	isManaged := desired || len(taken) > 0
 	switch {
 	case onlyHere:
-		return kept, m.discardAs(ctx, name, cluster.ByOwner) // so the created model does not take its place
+		return kept, m.discardAs(ctx, name, cluster.ByOwner) // so that the other model does not take its place
 	case here && !hasQuorum:
 		return kept, m.deferDeletion(ctx, name, own, taken)
 	case !here && len(taken) == 0 && len(kept) > 0:
@@ -110,44 +109,24 @@ func (m *Models) deferDeletion(ctx context.Context, name, own string, others []c
 	return nil
 }
 
-// deleteOn deletes a model on some nodes at the same time.
-func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Node) error {
-	var mu sync.Mutex
-	var failed, done []string
-	var running sync.WaitGroup
+// deleteOn deletes a model on some nodes at the same time. Only this node can fail: the leader goes on trying on the others, and
+// no list has their replicas meanwhile.
+func (m *Models) deleteOn(ctx context.Context, name string, nodes []*cluster.Node) (err error) {
+	waiting, cancel := context.WithTimeout(ctx, agreeWithin)
+	defer cancel()
+
+	var deleting sync.WaitGroup
 	for _, n := range nodes {
-		_, held := n.Model(cluster.CanonicalModel(name))
-		running.Go(func() {
-			var err error
+		deleting.Go(func() {
 			if n.ID == m.deps.Self {
 				err = m.discard(ctx, name)
-			} else {
-				err = m.deps.RemoveOn(ctx, n.ID, name)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case peercall.LeaderLost(err):
-				m.deps.Log.Info("the model will be deleted from a node when that node is reachable again",
-					"model", name, "node", n.Name, "err", err)
-			case err != nil:
-				failed = append(failed, n.Name+": "+err.Error())
-			case held:
-				done = append(done, n.Name)
+			} else if why := m.deps.RemoveOn(waiting, n.ID, name); why != nil {
+				m.deps.Log.Info("the model will be deleted from a node later", "model", name, "node", n.Name, "why", why)
 			}
 		})
 	}
-	running.Wait()
-	if len(failed) == 0 {
-		return nil
-	}
-	slices.Sort(failed)
-	slices.Sort(done)
-	text := "failed on " + strings.Join(failed, "; ")
-	if len(done) > 0 {
-		text += "; succeeded on " + strings.Join(done, ", ")
-	}
-	return errors.New(text + "; the cluster will keep retrying")
+	deleting.Wait()
+	return err
 }
 
 const forgetTries = 5

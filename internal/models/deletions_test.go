@@ -64,7 +64,6 @@ func TestAnOwnersDeletionOfAnOlderVersionKeepsTheNewOneAway(t *testing.T) {
 	})
 }
 
-// The node has slept through a pull, and wakes up without a quorum.
 func TestACreatedModelDoesNotReturnWhereAUserHasDeletedItsName(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
@@ -94,6 +93,7 @@ func TestACreatedModelDoesNotReturnWhereAUserHasDeletedItsName(t *testing.T) {
 	})
 }
 
+// The node has slept through a pull, and wakes up without a quorum.
 func TestAnOwnersDeletionCountsOnANodeWithAnOutdatedState(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")

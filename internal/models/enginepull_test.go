@@ -145,7 +145,7 @@ func TestAPullWithoutTheRegistryWarnsThatTheModelMayBeOld(t *testing.T) {
 		if warning, err := a.pullWarning("m"); err != nil || !strings.Contains(warning, "may not be the latest") {
 			t.Errorf("%q, %v", warning, err)
 		}
-		if _, err := a.pullWarning("other"); err == nil || !strings.Contains(err.Error(), "models.mirror") {
+		if _, err := a.pullWarning("other"); err == nil || !strings.HasSuffix(err.Error(), "check the network and try again") {
 			t.Errorf("a model that nobody has: %v", err)
 		}
 	})

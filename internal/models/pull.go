@@ -14,6 +14,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/models/blob"
+	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
@@ -83,6 +85,7 @@ type pull struct {
 
 	before       cluster.Model // what this node had under the name when the pull began
 	servedDigest string        // see noteServedVersion
+	isDiskFull   bool          // the model has turned out not to fit on this node
 	isHeldOnly   bool          // the registry has failed, so only the members have the model
 
 	running *runningPull
@@ -206,9 +209,13 @@ func (p *pull) fromAnywhere(ctx context.Context) error {
 // obtain gets a model whose manifest is known, in one of the two ways.
 func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 	if p.beginsHere(ctx, model) {
-		return p.hereFirst(ctx, model)
+		err := p.hereFirst(ctx, model)
+		p.isDiskFull = errors.As(err, new(*blob.NoRoomError))
+		if !p.isDiskFull {
+			return err
+		}
 	}
-	if err := p.checkLastReplica(model.Model); err != nil {
+	if err := p.checkCreated(model.Model); err != nil {
 		return err
 	}
 
@@ -263,20 +270,16 @@ func (p *pull) warnIfElsewhere(ctx context.Context, model stock.Model) error {
 	return p.warn(fmt.Sprintf("%s was pulled to %s, because %s", p.name, cmp.Or(strings.Join(names, ", "), "another node"), why))
 }
 
-// bothFailed returns the error of a pull that neither the cluster nor the engine could do. An engine that ran out of disk space only
-// confirms the cluster's error, which has the sizes. A pull that was cancelled has not failed.
-func bothFailed(byCluster, byEngine error) error {
-	text := strings.ToLower(byEngine.Error())
-	diskFull := slices.ContainsFunc([]string{"no space left", "not enough space", "file too large", "disk quota"}, func(words string) bool {
-		return strings.Contains(text, words)
-	})
-	if diskFull && errors.Is(byCluster, cluster.ErrTooLarge) {
-		return byCluster
-	}
-	if errors.Is(byEngine, ErrCancelled) {
+// bothFailed returns the error of a pull that neither the nodes nor the engine could do. An engine that has tried only confirms the
+// nodes' error, which says what to do. A pull that was cancelled has not failed.
+func bothFailed(byNodes, byEngine error) error {
+	switch {
+	case errors.Is(byEngine, ErrCancelled):
 		return byEngine
+	case errors.As(byEngine, new(*install.EngineError)):
+		return byNodes
 	}
-	return fmt.Errorf("%w; %v", byCluster, byEngine)
+	return fmt.Errorf("%w; %v", byNodes, byEngine)
 }
 
 // settle returns the result of a pull after a failed attempt. It is enough if other nodes have got the model.
@@ -312,7 +315,7 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 // withoutManifest pulls a model whose registry has not answered this node.
 func (p *pull) withoutManifest(ctx context.Context, why error) error {
 	final := false
-	err := p.checkLastReplica("")
+	err := p.checkCreated("")
 	if err == nil {
 		final, err = p.byEngine(ctx, why)
 	}
@@ -323,7 +326,7 @@ func (p *pull) withoutManifest(ctx context.Context, why error) error {
 		return fmt.Errorf("pull %s: %w", p.name, err)
 	}
 
-	model, err := p.heldInstead(ctx, fmt.Errorf("%w; %v", why, err))
+	model, err := p.heldInstead(ctx, bothFailed(why, err))
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -111,7 +112,14 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 	if held == "" {
 		held = m.heldByNow(ctx, p.key)
 	}
+	if away := m.deps.View().Away(p.key); away != "" {
+		return stock.Model{}, fmt.Errorf("%s, and the registry cannot provide it: %w", away, why)
+	}
+
+	refusal, isRefused := errors.AsType[*upstream.StatusError](why)
 	switch {
+	case held == "" && isRefused && refusal.Status != http.StatusNotFound: // the registry may have said why
+		return stock.Model{}, why
 	case held == "" && unknown && m.upstream.Mirrors(p.name):
 		return stock.Model{}, fmt.Errorf("%w at models.mirror, and no other registry was tried", errNowhere)
 	case held == "" && unknown:
@@ -123,7 +131,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 		if _, placed := m.owners.ReplicaOf(own); !placed {
 			return stock.Model{}, fmt.Errorf(
 				"pull %s: this node has a different model with that name, which the cluster's version would replace, "+
-					"and the pull from the registry failed: %w; remove it with `ollama rm` first", p.name, why)
+					"and the pull from the registry failed: %w", p.name, why)
 		}
 	}
 	if w, _ := m.deps.State().DesiredModel(p.key); !unknown || !w.Made { // no registry has what a user made
