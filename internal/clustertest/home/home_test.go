@@ -41,7 +41,7 @@ import (
 )
 
 // fixedSeeds run in every test run. Each has found a fault in the product.
-var fixedSeeds = []uint64{6, 8, 13}
+var fixedSeeds = []uint64{6, 8, 13, 1043}
 
 var mechanisms = []string{
 	"machine: suspended", "machine: shut down", "machine: woken by a prompt", "machine: game",
