@@ -20,6 +20,7 @@ type replica struct {
 	isDeleted  bool // a deletion must reach it when its machine is back
 
 	allowed []string // the digests that it may have at rest, once its node has a quorum
+	begun   []string // allowed at the last rest with a quorum; such a change may have been on its way when the machine left
 	missed  bool     // a command for its name was typed at another machine while this one had no quorum
 }
 
@@ -142,9 +143,6 @@ func (h *home) spreadDeferred() {
 	waiting := h.deferred
 	h.deferred = nil
 	for _, c := range waiting {
-		isAskedElsewhere := h.anyReplica(c.name, func(m *machine, r *replica) bool {
-			return m != c.entry && r.exists() && r.isAsked && r.origin == throughCluster
-		})
 		isOpenElsewhere := h.anyReplica(c.name, func(m *machine, r *replica) bool {
 			return m != c.entry && r.exists() && r.origin != throughCluster
 		})
@@ -152,8 +150,7 @@ func (h *home) spreadDeferred() {
 			c.isOptional = true
 		}
 
-		staysLocal := c.isOverruled || c.digest == "" && isAskedElsewhere && !c.isOptional
-		if !staysLocal {
+		if !c.isOverruled {
 			h.spread(*c)
 		}
 		if here := c.entry.replica(c.name); here.exists() && c.isOptional {
@@ -180,7 +177,7 @@ func (h *home) allowedNow(m *machine, name string) []string {
 	}
 
 	// A node without a quorum keeps what it has, but may follow a change through a node that it reaches.
-	allowed := []string{r.digest}
+	allowed := append([]string{r.digest}, r.begun...)
 	for _, c := range h.deferred {
 		isNear := c.name == name && c.entry != m && c.entry.reaches(m)
 		if isNear && r.origin != machinesOwn && !h.isProtected(r, *c) {

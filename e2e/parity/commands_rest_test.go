@@ -64,7 +64,11 @@ func (h *home) rest() {
 
 	for m, models := range seen {
 		for _, name := range slices.Concat(registryNames, ownNames) {
-			m.replica(name).arrive(models[name])
+			r := m.replica(name)
+			r.arrive(models[name])
+			if h.hasQuorum(m) {
+				r.begun = slices.Clone(r.allowed)
+			}
 		}
 	}
 	for _, f := range h.afterRest {

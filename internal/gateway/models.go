@@ -101,6 +101,22 @@ func (g *Gateway) pull(x *exchange) {
 	}
 }
 
+// mayPullHere reports whether the client could pull a model that only other nodes have. `ollama run` does so after status 404, and
+// then works while those nodes are off, as it does with Ollama alone.
+func (g *Gateway) mayPullHere(x *exchange, req *request) bool {
+	v := g.deps.View()
+	self := v.SelfNode()
+	if self == nil || x.local || g.deps.Models == nil || !self.Engine.Has("/api/pull") {
+		return false
+	}
+
+	_, isHere := self.Model(req.Key())
+	isElsewhere := !isHere && len(v.Replicas(req.Key())) > 0
+	role := cluster.CallerOf(x.ctx).Role
+	needsNoKey := role == ""
+	return isElsewhere && (needsNoKey || role.Includes(cluster.RoleOperator))
+}
+
 // forwardToSelf sends a request to the own engine. The model does not decide who serves it.
 func (g *Gateway) forwardToSelf(x *exchange, req *request) {
 	d := req.edit()
@@ -188,6 +204,9 @@ func (g *Gateway) create(x *exchange) {
 	if maker.Node.ID == g.deps.View().Self { // even while its owner has reserved it
 		g.forwardToSelf(x, req.onlyFor(maker))
 		return
+	}
+	if req.delivery != inOneBody {
+		x.w = announcer{x.w, "creating the model on " + maker.Node.Name + ", because this node cannot take it"}
 	}
 	d := req.edit()
 	d.Model, d.Canonical, d.only = from, cluster.CanonicalModel(from), &maker

@@ -138,6 +138,7 @@ func (g *Gateway) show(x *exchange) {
 		other, found = r, !r.Engine.Has(req.Path)
 	}
 	if !found {
+		x.mayBePulled = g.mayPullHere(x, req)
 		g.dispatch(x, req)
 		return
 	}

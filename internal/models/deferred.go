@@ -230,9 +230,6 @@ func (m *Models) agreeDeferredModel(ctx context.Context, key string, d deferredC
 	case state.Models[key].Version != d.Place.Seen:
 		m.deps.Log.Info(whyOutdated, "model", key)
 		return cluster.Placed{}, nil
-	case d.Place.Made && !desired && m.othersHave(key, digest, m.deps.Self):
-		m.deps.Log.Info("a created model is not replicated, because other nodes have a different model with that name", "model", key)
-		return cluster.Placed{}, nil
 	}
 
 	request := d.PlaceRequest

@@ -2,7 +2,6 @@ package models
 
 import (
 	"context"
-	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/owner"
@@ -28,8 +27,7 @@ func (m *Models) MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Mod
 
 	key := cluster.CanonicalModel(made.Name)
 	w, desired := m.deps.State().DesiredModel(key)
-	isAgreed := desired && w.Digest == made.Digest
-	if isAgreed || (!desired && m.othersHave(key, made.Digest, id)) {
+	if desired && w.Digest == made.Digest {
 		return nil
 	}
 
@@ -41,13 +39,6 @@ func (m *Models) MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Mod
 
 func requestForMade(made cluster.Model, on cluster.NodeID) cluster.PlaceRequest {
 	return cluster.PlaceRequest{Place: cluster.Place{Model: made.Name, Digest: &made.Digest, Made: true}, Size: made.Size, Manifest: on}
-}
-
-// othersHave reports whether other machines than the named one have their own, different model of that name.
-func (m *Models) othersHave(key, digest string, than cluster.NodeID) bool {
-	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
-		return r.Node.ID != than && !r.Model.Placed && r.Model.Of() != digest
-	})
 }
 
 // releaseRecreated gives the cluster each replica that was created here through another node, once a user has created that model again.
@@ -71,7 +62,13 @@ func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 // model that Ollama alone would pull.
 func (m *Models) FetchBase(ctx context.Context, base cluster.Replica) error {
 	request := FetchRequest{Name: base.Model.Name, Digest: base.Model.Digest, From: base.Node.ID, isUsers: true}
-	m.owners.Claim(request.Name, request.Digest, owner.Asked)
+
+	// The copy of somebody's work is as safe as its original, unless the cluster protects both.
+	kind := owner.Asked
+	if w, _ := m.deps.State().DesiredModel(request.Name); base.Model.AddedByUser() && w.Digest != request.Digest {
+		kind = owner.Own
+	}
+	m.owners.Claim(request.Name, request.Digest, kind)
 	defer m.owners.Unclaim(request.Name, request.Digest)
 
 	err := m.Fetch(ctx, request, nil)

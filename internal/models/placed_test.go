@@ -3,7 +3,6 @@ package models
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -374,26 +373,6 @@ func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 	})
 }
 
-func TestACreatedModelThatCannotBeReplicatedIsItsMachinesOwn(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		g := newGroup(t, "a", "b")
-		nodes := g.start(func(n *member) { n.file("m", some(3000, n.id[0]), some(300, 2)) })
-		a, b := nodes[0], nodes[1]
-		if err := b.created("m", true); err != nil {
-			t.Fatal(err)
-		}
-		if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) {
-			t.Errorf("kept on %v: %v", kept, err)
-		}
-		if _, err := a.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrTheirs) {
-			t.Errorf("a second time: %v", err)
-		}
-		if kind := b.kindOf("m"); kind != "own" {
-			t.Errorf("the replica on b is %q, want own", kind)
-		}
-	})
-}
-
 func TestADeletionOfAnotherVersionSparesOnlyTheLastReplicasOfACreatedModel(t *testing.T) {
 	for _, created := range []bool{false, true} {
 		t.Run(fmt.Sprint("created ", created), func(t *testing.T) {
@@ -472,9 +451,6 @@ func TestWhatIsMadeReachesTheClustersReplicasAndNoUsers(t *testing.T) {
 		}
 		b.hasSoon("pulled", make("pulled", 10))
 		make("theirs", 20)
-		if w, desired := g.agreed().DesiredModel("theirs"); desired {
-			t.Errorf("what somebody has elsewhere is to be %+v", w)
-		}
 		// A name that is new goes to another node, and so does what the same machine makes of it later, also after a restart.
 		b.hasSoon("mine", make("mine", 30))
 		a.stop()

@@ -177,9 +177,6 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		isOther := isCreated && held != nil && held.kind != asked && e.before != w.Digest
 		e.mustStay = isOther && (held.deferred == nil || !held.deferred.matched)
 		e.mayStay = isOther || !isPlaced(w)
-	default: // a new name is not replicated if other machines use it for their own models
-		isTaken := slices.ContainsFunc(others, func(m *machine) bool { return m.replicas[e.name] != nil })
-		e.mayStay = !isPlaced(w) && (isTaken || len(e.known) > 0)
 	}
 }
 

@@ -65,7 +65,7 @@ func generateBeside(t *testing.T, n *clustertest.Node, fields, agent string, int
 	if !last.Done {
 		t.Fatalf("the response has no last record: %+v", finishedJob(t, n))
 	}
-	whole.Text = strings.TrimSpace(whole.Text) // unlike Ollama, the fake engine keeps the space after the thinking
+
 	whole.Reason = last.DoneReason
 	whole.Context = last.Context
 	return whole, last.Metrics, slowest

@@ -163,6 +163,8 @@ func (sp *speech) next() (said api.Message, text string) {
 			said.Content += "}"
 			sp.object = false
 		}
+	case n == 0 && sp.thoughts > 0 && !sp.resumed:
+		said.Content = strings.TrimPrefix(word, " ") // as Ollama's parsers do after the thinking
 	default:
 		said.Content = word
 	}
