@@ -433,7 +433,8 @@ models:
   # 40Mbit/s. The nodes that are downloading share it evenly. Default 0: no limit. Takes effect at once.
   download_bandwidth: 0
 
-  # disk_reserve_bytes is the disk space that is kept free. A model that would need it is refused. Default 1 GiB. Takes effect at once.
+  # disk_reserve_bytes is the disk space that the cluster keeps free. It refuses a replica that would need it. Only `ollama pull`
+  # may use it, on the entry node. Default 1 GiB. Takes effect at once.
   disk_reserve_bytes: 1073741824
 
   # check_rate is how many bytes per second of the engine's model files are read to detect corruption. While the engine
