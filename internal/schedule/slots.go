@@ -333,7 +333,7 @@ func (a *attempt) checkLimit(began time.Time) {
 
 	needs := 2*a.expectedPrefill + 1 // seconds, at most
 	waitedLong := a.firstEndAt.Sub(a.sentAt).Seconds() > 2*needs
-	followedAtOnce := began.Sub(a.firstEndAt).Abs().Seconds() < needs
+	followedAtOnce := began.Sub(a.firstEndAt).Abs().Seconds() < needs+2*p.loadTime // the engine may have unloaded the model in between
 	if waitedLong && followedAtOnce {
 		p.limit = a.modelRequestsAtSend - 1
 		p.extra = 0

@@ -70,6 +70,25 @@ func TestWaitingStreamsStopTheTrialsIfOnlyAWholeResponseWasTimed(t *testing.T) {
 	})
 }
 
+func TestAWrongSecondSlotIsForgottenAlthoughTheEngineLoadsTheModelForEachRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := scheduler(t, Default(), loaded(ready("a", "m"), "m", 0))
+		p := s.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
+		p.limit = 2
+		p.loadTime = 3
+
+		first, second := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
+		time.Sleep(10 * time.Second)
+		first.Done(cluster.Outcome{Result: cluster.Answered, OutputTokens: 10})
+		time.Sleep(3 * time.Second) // as with OLLAMA_KEEP_ALIVE=0
+		second.Began()
+
+		if p.limit != 1 {
+			t.Errorf("the limit is %d, want 1", p.limit)
+		}
+	})
+}
+
 func TestASlotIsReturnedOnce(t *testing.T) {
 	s := scheduler(t, Default(), slots(ready("a", "m"), 2))
 	first, second := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
