@@ -9,6 +9,13 @@ import (
 
 // dispatch serves a request that may name an alias. It tries the alias's models in their order, until an engine responds for one.
 func (g *Gateway) dispatch(x *exchange, req *request) {
+	if err := g.serveAny(x, req); err != nil {
+		g.fail(x, err)
+	}
+}
+
+// serveAny serves a request with its model, or with one of its alias's. If it returns an error, the client has received nothing.
+func (g *Gateway) serveAny(x *exchange, req *request) error {
 	requests := []*request{req}
 	models := g.deps.Resolve(req.Model)
 	if len(models) > 0 && !req.route.changes() { // nobody deletes or pushes a model by its alias
@@ -24,9 +31,7 @@ func (g *Gateway) dispatch(x *exchange, req *request) {
 			break
 		}
 	}
-	if err != nil {
-		g.fail(x, err)
-	}
+	return err
 }
 
 // serve serves a request for one model. If it returns an error, the client has received nothing.

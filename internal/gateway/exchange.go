@@ -41,7 +41,6 @@ type exchange struct {
 	attempts     int
 	aborted      bool      // the response broke off after its first byte
 	clientLeft   bool      // before the end of the response
-	mayBePulled  bool      // the model counts as not found if no node can describe it; see mayPullHere
 	local        bool      // from another node's gateway
 	served       *servedBy // set in a relay, if the entry node has reported it
 	probe        *probe

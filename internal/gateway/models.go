@@ -101,8 +101,25 @@ func (g *Gateway) pull(x *exchange) {
 	}
 }
 
-// mayPullHere reports whether the client could pull a model that only other nodes have. `ollama run` does so after status 404, and
-// then works while those nodes are off, as it does with Ollama alone.
+// showByEngine has an engine describe a model. If none can be reached, the model counts as not found for a client that could pull it.
+// `ollama run` then does so, and works while the other nodes are off, as it does with Ollama alone.
+func (g *Gateway) showByEngine(x *exchange, req *request) {
+	err := g.serveAny(x, req)
+	if err == nil {
+		return
+	}
+
+	isUnreachable := x.ctx.Err() == nil && !is[*cluster.LimitError](err)
+	if refused, ok := errors.AsType[*refusal](err); ok {
+		isUnreachable = refused.status == http.StatusServiceUnavailable || refused.status == http.StatusBadGateway
+	}
+	if isUnreachable && g.mayPullHere(x, req) {
+		err = refuse(http.StatusNotFound, err.Error())
+	}
+	g.fail(x, err)
+}
+
+// mayPullHere reports whether the client could pull a model that only other nodes have.
 func (g *Gateway) mayPullHere(x *exchange, req *request) bool {
 	v := g.deps.View()
 	self := v.SelfNode()

@@ -59,9 +59,6 @@ func (g *Gateway) fail(x *exchange, err error) {
 	case errors.Is(err, context.Canceled):
 		return // the client is gone
 	}
-	if x.mayBePulled && (status == http.StatusServiceUnavailable || status == http.StatusBadGateway) {
-		status = http.StatusNotFound
-	}
 	if status == http.StatusServiceUnavailable {
 		after := time.Second
 		if refused != nil {

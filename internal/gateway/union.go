@@ -138,8 +138,7 @@ func (g *Gateway) show(x *exchange) {
 		other, found = r, !r.Engine.Has(req.Path)
 	}
 	if !found {
-		x.mayBePulled = g.mayPullHere(x, req)
-		g.dispatch(x, req)
+		g.showByEngine(x, req)
 		return
 	}
 	x.w.Header().Set("X-Ollamamax-Node", other.Node.Name)

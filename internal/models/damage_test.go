@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -254,12 +255,11 @@ func TestATransferThatBringsAModelBackIsNotCancelled(t *testing.T) {
 		n := w.node("b", bad, t.TempDir(), nil)
 		time.Sleep(10 * time.Minute)
 		bad.flip(hex)
-		cancelled := 0
+		var cancelled atomic.Int32
 		bad.hook(func(ask string) {
-			if ask != "pull" || cancelled > 0 {
+			if ask != "pull" || !cancelled.CompareAndSwap(0, 1) {
 				return
 			}
-			cancelled++
 			id := n.Transfers()[0].ID
 			if err := n.CancelOn(t.Context(), "b", id); !errors.Is(err, ErrRepair) {
 				t.Errorf("it is cancelled: %v", err)
@@ -267,8 +267,8 @@ func TestATransferThatBringsAModelBackIsNotCancelled(t *testing.T) {
 			n.Cancel(id) // as a node does whose asker does not know better
 		}, nil)
 		time.Sleep(80 * time.Minute)
-		if cancelled != 1 || bad.names()["mine:latest"] != model || !bad.right(hex) {
-			t.Errorf("after %d attempts to cancel there are %v", cancelled, bad.names())
+		if cancelled.Load() != 1 || bad.names()["mine:latest"] != model || !bad.right(hex) {
+			t.Errorf("after %d attempts to cancel there are %v", cancelled.Load(), bad.names())
 		}
 		if _, desired := w.state.DesiredModel("mine"); !desired {
 			t.Error("the model is not wanted any more")

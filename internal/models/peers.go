@@ -23,6 +23,9 @@ const (
 	transfersPath = "/internal/models/transfers" // GET; DELETE /id
 )
 
+// lastWantedPath is where a node of 0.6.0 asks when a model was last pulled or placed. Later nodes know no such times.
+const lastWantedPath = "/internal/models/last-wanted"
+
 const (
 	maxRecord   = 64 << 10
 	askTimeout  = 30 * time.Second
@@ -43,6 +46,7 @@ type removal struct {
 func (m *Models) RegisterPeers(mux *http.ServeMux) {
 	m.supplier.RegisterPeers(mux)
 	m.registerWithdrawals(mux)
+	mux.HandleFunc("POST "+lastWantedPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Respond(w, struct{}{}, nil) })
 	mux.HandleFunc("POST "+discardPath, m.serveDiscard)
 	mux.HandleFunc("POST "+fetchPath, func(w http.ResponseWriter, r *http.Request) {
 		var req FetchRequest
