@@ -22,6 +22,7 @@ type links struct {
 
 	mu     sync.Mutex
 	cutOff *machine          // that reaches no other, or nil
+	cutPID int               // of its node, which may stop while connections still arrive
 	open   map[net.Conn]bool // from callers
 }
 
@@ -50,6 +51,9 @@ func (l *links) cut(m *machine) {
 	defer l.mu.Unlock()
 
 	l.cutOff = m
+	if m != nil {
+		l.cutPID = m.node.running.Process.Pid
+	}
 	for caller := range l.open {
 		l.closeIfCut(caller)
 	}
@@ -62,7 +66,7 @@ func (l *links) closeIfCut(caller net.Conn) (closed bool) {
 	}
 
 	isCalled := caller.LocalAddr().(*net.TCPAddr).IP.String() == l.cutOff.host()
-	if !isCalled && !hasDialled(l.cutOff.node.running.Process.Pid, caller) {
+	if !isCalled && !hasDialled(l.cutPID, caller) {
 		return false
 	}
 	caller.Close()
