@@ -126,7 +126,7 @@ func (u *updater) confirm(ctx context.Context, checked []api.Update) (confirmed 
 			confirmed = append(confirmed, api.ConfirmedUpdate{Model: m.Model, Node: r.Node, Digest: r.Digest})
 			what := "did not come through the cluster, so it may be an older version or somebody's work"
 			if r.Created {
-				what = "was created by a user, and no registry has it"
+				what = "counts as created by a user, and no registry has it"
 			}
 			fmt.Fprintf(&list, "  %s\ton %s\t%s\t%s\n", m.Model, r.Node, shortDigest(r.Digest), what)
 		}
@@ -207,6 +207,9 @@ func longReasons(updates []api.Update) (lines []string) {
 		for _, r := range m.Outdated {
 			if r.Why != "" && !r.NeedsConfirmation {
 				lines = append(lines, m.Model+" on "+r.Node+": "+r.Why)
+			}
+			if r.Created {
+				lines = append(lines, m.Model+" on "+r.Node+": it is replaced only if you name it and confirm")
 			}
 		}
 	}

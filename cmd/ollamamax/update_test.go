@@ -84,11 +84,11 @@ func (l *library) want(name string, digests ...string) {
 
 func (l *library) slowDown() { l.Registry().Set(registrytest.Faults{BytesPerSecond: 2 << 10}) }
 
-// beginPull is a client of /api/pull. It returns when the download is under way.
+// beginPull is a client like `ollamamax pull`. It returns when the download is under way.
 func (l *library) beginPull(n *clustertest.Node, name string) (leave func(), response <-chan clustertest.Response) {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	responses := make(chan clustertest.Response, 1)
-	go func() { responses <- n.AskContext(ctx, "POST", "/api/pull", `{"model":"`+name+`"}`) }()
+	go func() { responses <- n.AskContext(ctx, "POST", "/api/v1/models/"+name+"/download", `{"stream":true}`) }()
 	time.Sleep(10 * time.Second)
 	l.wantDownloading(true)
 	return cancel, responses
@@ -113,10 +113,10 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		l.addAsUser(l.c, "mine", 8)
 		second := l.publish("m", 2)
 		sent := l.Registry().Total()
-		command(l.t, l.b, "update --check", 0, "outdated  500.0 kB", "a, b, c (a user's replica)", "mine:latest  skipped")
+		command(l.t, l.b, "update --check", 0, "outdated  500.0 kB", "a, b, c (its own)", "mine:latest  skipped")
 		l.want("m", first, first, own)
 
-		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that users added")
+		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that need a confirmation")
 		l.want("m", second, second, own)
 		command(l.t, l.a, "pull m", 0, "another version of m:latest stays on c", "ollamamax update m:latest")
 
@@ -125,9 +125,10 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		if sent = l.Registry().Total() - sent; sent < editionSize || sent > editionSize+configReads {
 			l.t.Errorf("the registry has sent %d bytes for a model of %d", sent, editionSize)
 		}
-		if !l.model("m").Get(`replicas.#(node=="c").added_by_user`).Bool() {
-			l.t.Error("the replica is no longer the user's")
-		}
+		l.Await("that the replica has come through the cluster", func() bool {
+			held, _ := l.c.View().SelfNode().Model("m:latest")
+			return held.Placed && held.Asked
+		})
 		command(l.t, l.b, "update", 0, "current")
 
 		l.addAsUser(l.c, "m", 7) // the confirmation does not cover the user's next model
@@ -177,9 +178,10 @@ func TestAUsersWorkThatTheClusterReplicatesNeedsAConfirmation(t *testing.T) {
 		command(l.t, l.a, "place m --nodes a,b", 0)
 		l.want("m", own, own, "")
 		latest := l.publish("m", 1)
-		command(l.t, l.c, "update", 1, "m:latest  on a", "m:latest  on b")
+		command(l.t, l.c, "update m", 1, "m:latest  on a", "m:latest  on b", "created by a user")
+		command(l.t, l.c, "update --yes", 0, "only if you name it")
 		l.want("m", own, own, "")
-		command(l.t, l.c, "update --yes", 0)
+		command(l.t, l.c, "update m --yes", 0)
 		l.want("m", latest, latest, "")
 	})
 }
@@ -399,7 +401,7 @@ func TestACancelledPullLeavesAUsersWorkAsItWas(t *testing.T) {
 				command(l.t, l.a, "place m --remove a", 0)
 				l.publish("m", 1)
 				l.cancelAfter(end, "/api/v1/updates", `{"confirmed":[{"model":"m","node":"b","digest":"`+own+`"}]}`)
-				command(l.t, l.a, "update", 1, "m:latest  on b")
+				command(l.t, l.a, "update m", 1, "m:latest  on b")
 				l.want("m", "", own, "")
 			})
 		})

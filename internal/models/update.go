@@ -122,7 +122,10 @@ func (p *pull) shareUpdate(ctx context.Context) error {
 		return a.err
 	}
 	w, _ := p.m.deps.State().DesiredModel(p.key)
-	needsCluster := func(r cluster.Replica) bool { return w.MayReplace(r.Node.ID, r.Model) }
+	needsCluster := func(r cluster.Replica) bool {
+		isUpdated := r.Model.Asked && r.Is(w.Digest)
+		return !isUpdated && w.MayReplace(r.Node.ID, r.Model)
+	}
 	if slices.ContainsFunc(p.m.deps.View().Replicas(p.key), needsCluster) {
 		return nil
 	}
