@@ -131,7 +131,10 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 			servedBy(t, n.Name, n.Ask("POST", "/v1/embeddings", `{"model":"both","input":"x"}`))
 		}
 		// Deleting concerns only the replica on Ollama. Afterwards the name means the other engine's model.
-		expect(t, 409, nodes[0].Ask("DELETE", "/api/delete", `{"model":"both"}`)) // which says that b keeps it
+		deleted := expect(t, 200, nodes[0].Ask("DELETE", "/api/delete", `{"model":"both"}`))
+		if kept := deleted.Header.Get("X-Ollamamax-Kept"); kept != "b" {
+			t.Errorf("the model is kept on %q, want b", kept)
+		}
 		servedBy(t, "b", nodes[0].Ask("POST", "/api/chat", chat("both", true)))
 		time.Sleep(news)
 		servedBy(t, "b", nodes[2].Ask("POST", "/v1/chat/completions", chat("both", false)))
