@@ -57,12 +57,18 @@ func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testin
 			t.Errorf("%s: %d %s", m.name, code, text)
 		}
 	}
+	// A node measures its disk twice a minute. A figure from before the disk was full must not pass for a new one.
+	eventually(t, time.Minute, "the leader knows that b is full", func() bool { return nodeOf(t, a, "b").DiskFree < 100e6 })
 	inside(`rm "$1"`)
-	// A node measures its disk twice a minute.
 	eventually(t, time.Minute, "the leader knows that b has room again", func() bool { return nodeOf(t, a, "b").DiskFree > 300e6 })
 	began := time.Now()
 	end = pull()
-	eventually(t, 30*time.Second, "it goes on", func() bool { return have() > 0 })
+	eventually(t, 30*time.Second, "it goes on", func() bool {
+		if len(end) > 0 {
+			t.Fatalf("the second pull has ended early: %+v", <-end)
+		}
+		return have() > 0
+	})
 	if n := have(); n < 50e6 {
 		t.Errorf("it went on with %d bytes", n)
 	}

@@ -7,6 +7,8 @@ import (
 	"net/http/httptrace"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -66,8 +68,31 @@ func aLongLoadIsNoFault(t *testing.T) {
 		loading = o.runnerWith(t, "/bin/sh")
 		return loading != 0
 	})
-	// The load may fail afterwards, because the runner has not bound its port yet, and another connection can take it meanwhile.
+	reservePortOf(t, loading)
 	o.holdWithoutFault(t, loading, response)
+}
+
+// reservePortOf binds the port that a runner has yet to listen on. Otherwise another test's runner can get it, and respond in its place.
+// The load may therefore fail in the end.
+func reservePortOf(t *testing.T, runner int) {
+	t.Helper()
+	args, err := (&process.Process{Pid: int32(runner)}).CmdlineSlice()
+	if err != nil {
+		t.Fatal(err)
+	}
+	port, err := strconv.Atoi(args[slices.Index(args, "--port")+1])
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { syscall.Close(socket) })
+	if err := syscall.Bind(socket, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}}); err != nil {
+		t.Logf("port %d is in use already: %v", port, err)
+	}
 }
 
 func aLongBatchIsNoFault(t *testing.T) {

@@ -31,7 +31,12 @@ try {
   assert(!page.url().includes('omx_'), 'the code stays in the address')
   await page.waitForFunction(() => performance.getEntriesByName('first-contentful-paint').length) // reported only after the frame is on the screen
   const paint = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0].startTime)
-  const bytes = await page.evaluate(() => [...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')].reduce((sum, e) => sum + e.encodedBodySize, 0))
+  const bytes = await page.evaluate(() => {
+    // After a second the page loads other views ahead of time, and a busy machine gets here later than that.
+    const files = [...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')]
+    const ahead = Math.min(...files.filter((e) => /\/(chat|models|requests)\.(js|css)$/.test(e.name)).map((e) => e.startTime))
+    return files.filter((e) => e.startTime < ahead).reduce((sum, e) => sum + e.encodedBodySize, 0)
+  })
   assert((!quiet || paint < 1000) && bytes < 150_000, `first paint after ${paint} ms, ${bytes} bytes`)
   await page.reload() // still signed in
   await text('Add a node')

@@ -269,7 +269,7 @@ async function chat() {
 // The registry has a model named "copied". A user has made another one of that name.
 async function update() {
   const digest = async () => (await (await fetch(ollama + '/api/tags')).json()).models.find((m) => m.name === 'copied:latest')?.digest
-  await fetch(ollama + '/api/copy', { method: 'POST', body: '{"source":"sentence","destination":"copied"}' })
+  await fetch(ollama + '/api/copy', { method: 'POST', body: '{"source":"third","destination":"copied"}' })
   const own = await digest()
   await link('Models')
   await row('copied').waitFor()

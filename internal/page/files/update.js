@@ -9,6 +9,7 @@ import { call } from './feed.js';
  */
 
 const route = '/api/v1/updates';
+const whyCreated = 'a user created it';
 const updateTakes = 5 * 60 * 1000; // at most, until all downloads have begun
 
 /** @type {(list: Update[]) => string} */
@@ -30,7 +31,7 @@ const delayed = list => list.flatMap(m => m.outdated.filter(r => r.why).map(r =>
 function withoutCreated(m) {
   const outdated = m.outdated.filter(r => !r.created);
   const isOnlyCreated = m.state === 'outdated' && outdated.length === 0;
-  return isOnlyCreated ? { ...m, outdated, state: 'skipped', why: 'a user created it' } : { ...m, outdated };
+  return isOnlyCreated ? { ...m, outdated, state: 'skipped', why: whyCreated } : { ...m, outdated };
 }
 
 /** Asks the registries, and then the user. @returns {Promise<void>} */
@@ -48,7 +49,7 @@ function offer(all) {
   const outdated = inState(all, 'outdated');
   if (outdated.length === 0) {
     const failed = inState(all, 'failed');
-    tell(failed.length > 0 ? leftOut(failed).join(' ') : 'No model has a newer version.');
+    tell(failed.length > 0 ? leftOut(failed).join(' ') : ['No model has a newer version.', ...leftOut(all.filter(m => m.why === whyCreated))].join(' '));
     return;
   }
   const confirmed = outdated.flatMap(m =>
