@@ -177,7 +177,8 @@ func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
 }
 
 func requestOf(c *client, asked message) request {
-	return request{method: http.MethodPost, route: c.route, model: c.model, body: c.body([]message{asked})}
+	history := []message{asked}
+	return request{method: http.MethodPost, route: c.route, model: c.model, body: c.body(history), imageRoom: imageRoom(history)}
 }
 
 func (r request) sendTo(url string, header ...string) response {
