@@ -119,11 +119,13 @@ func (g *Gateway) showByEngine(x *exchange, req *request) {
 	g.fail(x, err)
 }
 
-// mayPullHere reports whether the client could pull a model that only other nodes have.
+// mayPullHere reports whether the client is Ollama's command, and could pull a model that only other nodes have. Chat UIs ask about
+// every listed model, and pull none.
 func (g *Gateway) mayPullHere(x *exchange, req *request) bool {
 	v := g.deps.View()
 	self := v.SelfNode()
-	if self == nil || x.local || g.deps.Models == nil || !self.Engine.Has("/api/pull") {
+	isCommand := strings.HasPrefix(x.r.UserAgent(), "ollama/") && req.Path == "/api/show"
+	if !isCommand || self == nil || x.local || g.deps.Models == nil || !self.Engine.Has("/api/pull") {
 		return false
 	}
 

@@ -143,7 +143,8 @@ func (g *Gateway) describeAsleep(x *exchange, req *request, isLastChoice bool, p
 		isOtherVersion := r.Model.Digest != "" && !req.Pinned
 		mayDescribe := isOtherVersion || meant.Fit(r, &req.Request) == cluster.Shares
 		listed := g.outagesNow().StillListed(r.Target, time.Now())
-		passedOver := !isLastChoice && !r.Node.Wakeable() // an alias's prompts go to its next model
+		hasOtherWay := !isLastChoice || g.mayPullHere(x, req) // an alias's prompts go to its next model
+		passedOver := hasOtherWay && !r.Node.Wakeable()
 		if !listed || passedOver || r.Engine == nil || !mayDescribe {
 			continue
 		}
