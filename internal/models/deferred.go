@@ -63,6 +63,7 @@ func (m *Models) announce(ctx context.Context, d deferredChange, before cluster.
 		return cluster.Placed{}, nil
 	}
 
+	// The replica is the machine's own until the cluster has agreed on it, so that no leader replaces it meanwhile.
 	m.setOwn(ctx, key)
 	if staysOwn() {
 		m.dropDeferred(key)

@@ -163,7 +163,9 @@ var errLimited = errors.New("models.download_bandwidth was set")
 // untilLimited returns a context that ends with errLimited when somebody limits the speed of downloads.
 func (m *Models) untilLimited(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	wasLimited := m.config.Load().DownloadBandwidth > 0 // then the engine has nothing to download
+
+	// Under an existing limit, the engine pulls only a model whose files it has already, so nothing needs to stop it.
+	wasLimited := m.config.Load().DownloadBandwidth > 0
 	m.life.Go(func(context.Context) {
 		for !wasLimited && sleep(ctx, sayEvery) {
 			if m.config.Load().DownloadBandwidth > 0 {

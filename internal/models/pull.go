@@ -208,6 +208,7 @@ func (p *pull) fromAnywhere(ctx context.Context) error {
 
 // obtain gets a model whose manifest is known, in one of the two ways.
 func (p *pull) obtain(ctx context.Context, model stock.Model) error {
+	// If this node's disk turns out to be too small, another node may still have room.
 	if p.beginsHere(ctx, model) {
 		err := p.hereFirst(ctx, model)
 		p.isDiskFull = errors.As(err, new(*blob.NoRoomError))
@@ -219,6 +220,7 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 		return err
 	}
 
+	// The leader chooses the nodes. If the cluster cannot place the model, it may still come to this node alone.
 	a := p.share(ctx, model)
 	switch {
 	case a.err == nil:
@@ -231,6 +233,7 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 		return p.settle(ctx, a, a.err)
 	}
 
+	// This node's Ollama tries last, because it may have a login or a proxy that the nodes lack.
 	why := a.err
 	if a.refused {
 		if err := p.warn(a.err.Error()); err != nil {

@@ -214,8 +214,8 @@ func (o *Owners) modified(m cluster.Model) time.Time {
 	return at
 }
 
-// Placed records that a model has come into the engine through the cluster, with its Asked and Made. If this node dies before the call,
-// there is no entry, and the replica is the machine's own.
+// Placed records that a replica came through the cluster, and whether a user asked for it or created it. If this node crashes before
+// the call, the replica counts as the machine's own, so the cluster never removes it.
 func (o *Owners) Placed(m cluster.Model, version uint64) error {
 	c := Replica{
 		Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Modified: o.modified(m),

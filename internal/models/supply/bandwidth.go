@@ -29,7 +29,8 @@ func (x *Supplier) share() int64 {
 	return max(limit/max(x.downloaders.Load(), 1), 1)
 }
 
-// countDownloaders records how many nodes share the limit. ByLeader is 0 if there is no leader, or if it runs 0.6.0 or older.
+// countDownloaders records how many nodes share the limit. It takes the leader's count. Without a leader, or with one of 0.6.0 or
+// older, that count is 0, and this node counts for itself.
 func (x *Supplier) countDownloaders(byLeader int) {
 	count := byLeader
 	if count <= 0 {

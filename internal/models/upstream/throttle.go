@@ -182,7 +182,9 @@ func rateLimitReset(header http.Header) (wait time.Duration) {
 		values := map[string]uint64{}
 		for parameter := range strings.SplitSeq(quota, ";") {
 			name, value, _ := strings.Cut(strings.TrimSpace(parameter), "=")
-			values[name], _ = strconv.ParseUint(value, 10, 31) // 0 if it is no number, and the maximum if it is too large
+
+			// ParseUint returns 0 for a value that is not a number, and the maximum for one that is too large. Both are safe here.
+			values[name], _ = strconv.ParseUint(value, 10, 31)
 		}
 		if values["r"] == 0 {
 			wait = max(wait, time.Duration(values["t"])*time.Second)
