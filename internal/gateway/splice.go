@@ -161,7 +161,9 @@ func (c *continued) add(record []byte, e dialect.Event) (err error) {
 	next.count.addTo(&next.outcome)
 	s.used = s.earlier.addTo(next.count.usage(c.before, next.outcome))
 	end := dialect.End{Reason: c.to.Reason(), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt)}
-	if c.document.IsClosed() { // the model may have reached its limit just after the document
+
+	// If the model has reached its limit only in what follows the document, a grammar would have ended the response before that.
+	if c.dropped > 0 {
 		end.Reason = "stop"
 	}
 	if next.parse != nil {

@@ -49,6 +49,21 @@ func TestAPausedDocumentEndsWhereItsJSONCloses(t *testing.T) {
 	}
 }
 
+func TestAPausedDocumentThatClosesWithItsLastTokenEndsAsAnUndisturbedOne(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama, homeModel)[0]
+		c.Load("m", n)
+		const fields = `"think":false,"options":{"num_predict":280},` + withSchema
+		got, _, _ := generateBeside(t, n, fields, "ollama-js/0.6.0", 10*time.Second)
+		pauses := finishedJob(t, n).Pauses
+		want, _, _ := generateBeside(t, n, fields, "ollama-js/0.6.0")
+
+		if got.Text != want.Text || got.Reason != want.Reason || pauses != 1 {
+			t.Errorf("got %q with the reason %q after %d pauses, want %q with %q after one", got.Text, got.Reason, pauses, want.Text, want.Reason)
+		}
+	})
+}
+
 func TestABufferedJobGetsKeepAlivesWhileItIsPaused(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := c.Start(1, plainOllama, homeModel)[0]
