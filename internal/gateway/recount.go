@@ -28,8 +28,14 @@ const maxCountReply = 64 << 10
 // recount lets a node count the tokens of the prompt. With limited, it also counts those of the client's text, because the rest of
 // the response may only have the remainder. If counting fails or takes long, the response goes on without the counts.
 func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt, before resume.Response, limited bool) tokenCount {
-	ctx, cancel := context.WithTimeout(ctx, r.g.cfg().Stall.Floor)
+	// After a failover somebody is watching the stream, but a paused job is in no hurry.
+	patience := r.g.cfg().Stall.Floor
+	if r.isPaused {
+		patience = r.g.cfg().Resume.Wait
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+
 	read := func(body rawjson.Pieces, err error) (c resume.Counted) {
 		var reply []byte
 		if err == nil {

@@ -150,3 +150,20 @@ func TestAStreamedDocumentIsNotPausedIfItsClientTakesNoKeepAlives(t *testing.T) 
 		}
 	})
 }
+
+func TestAPausedJobHasExactTokenCountsDespiteASlowPrefill(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, plainOllama, homeModel, func(s *clustertest.Setup) {
+			s.Engine.Prefill = 150
+			s.Engine.PerRecord = 3
+		})[0]
+		c.Load("m", n)
+		_, got, _ := generateBeside(t, n, `"think":false`, "ollama-js/0.6.0", 10*time.Second)
+		pauses := finishedJob(t, n).Pauses
+		_, want, _ := generateBeside(t, n, `"think":false`, "ollama-js/0.6.0")
+
+		if got.PromptEvalCount != want.PromptEvalCount || pauses != 1 {
+			t.Errorf("got %d prompt tokens after %d pauses, want %d after one", got.PromptEvalCount, pauses, want.PromptEvalCount)
+		}
+	})
+}
