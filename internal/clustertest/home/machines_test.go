@@ -25,6 +25,8 @@ type machine struct {
 	gpuPercent atomic.Int32
 
 	started, played time.Time // started also counts a resume and a return
+	turnedOff       time.Time
+	reservedUntil   time.Time // at the latest, because of a game
 	suspended, away bool
 	cutOff          bool // a partition separates it from the NAS
 	wokenUntil      int
@@ -182,6 +184,7 @@ func (h *home) followGames(m *machine) {
 	}
 	m.gpuPercent.Store(97)
 	m.played = time.Now()
+	m.reservedUntil = m.played.Add(afterGame)
 }
 
 // setAway takes a laptop to the office, where it reaches the webhook but no other node, or brings it home.
@@ -207,6 +210,11 @@ func (h *home) turnOn(m *machine) {
 	case m.suspended:
 		m.Resume()
 		m.suspended = false
+
+		// A suspended node cannot see that the game has ended.
+		if m.reservedUntil.After(m.turnedOff) {
+			m.reservedUntil = m.reservedUntil.Add(time.Since(m.turnedOff))
+		}
 	default:
 		m.Start()
 	}
@@ -232,6 +240,7 @@ func (h *home) turnOff(m *machine) {
 		h.reached["machine: suspended"]++
 	}
 	m.suspended = m.kind != office
+	m.turnedOff = time.Now()
 	m.goOffline()
 }
 

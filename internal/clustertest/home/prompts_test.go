@@ -19,7 +19,7 @@ func (h *home) servable(entry *machine) (names []string) {
 	for _, m := range h.machines {
 		canWake := m.kind == wakeable && h.hasNAS()
 		reachable := m == entry || (h.intact() && (m.isAtHome() || canWake))
-		if !reachable || time.Since(m.played) < afterGame {
+		if !reachable || time.Now().Before(m.reservedUntil) {
 			continue
 		}
 		for _, name := range m.held {

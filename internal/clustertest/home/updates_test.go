@@ -37,7 +37,7 @@ func (h *home) update(m *machine, mod *model) {
 	}
 	switch {
 	case state == api.UpdateBegun, state == api.UpdateDone:
-		h.noteUpdate(e, request.Confirmed)
+		h.noteUpdate(e, request.Confirmed, result.Models[0].Outdated)
 	case state == api.UpdateFailed && e.hadQuorum:
 		h.violate("refused change of a model", "%v: %+v, %v", e, result, err)
 	case state == api.UpdateFailed:
@@ -61,8 +61,8 @@ func (h *home) checkForUpdate(m *machine, mod *model) (_ api.Update, found bool)
 }
 
 // noteUpdate follows an accepted update. It may replace a user's replica that was confirmed, or whose files the registry still serves. It
-// must replace the one that the entry node has seen.
-func (h *home) noteUpdate(e *edit, confirmed []api.ConfirmedUpdate) {
+// must replace the one that the entry node has seen, unless it cannot ask that machine for the files' names, and so wants a confirmation.
+func (h *home) noteUpdate(e *edit, confirmed []api.ConfirmedUpdate, left []api.OutdatedReplica) {
 	for _, m := range h.machines {
 		held := m.replicas[e.name]
 		if held == nil || held.kind == asked {
@@ -74,6 +74,12 @@ func (h *home) noteUpdate(e *edit, confirmed []api.ConfirmedUpdate) {
 		if !isConfirmed && !isConfirmedBefore && !e.everServed[held.digest] {
 			continue
 		}
+
+		isWithheld := slices.ContainsFunc(left, func(r api.OutdatedReplica) bool { return r.Node == m.Name && r.NeedsConfirmation })
+		if isWithheld && !isConfirmed && !h.isSteady(m) {
+			continue
+		}
+
 		held.releasedBy = e
 		held.mustFollow = slices.ContainsFunc(e.known, func(r cluster.Replica) bool {
 			return r.Node.ID == m.ID() && r.Model.Digest == held.digest && r.Model.AddedByUser()

@@ -320,7 +320,7 @@ func (h *home) wasAskedAnew(e *edit) bool {
 
 // noteSteady tracks since when a machine has been at home and available, with a quorum.
 func (h *home) noteSteady(m *machine) {
-	isSteady := m.isAtHome() && m.View().Quorum && time.Since(m.played) > afterGame
+	isSteady := m.isAtHome() && m.View().Quorum && time.Now().After(m.reservedUntil)
 	switch {
 	case !isSteady:
 		m.steadySince = time.Time{}
