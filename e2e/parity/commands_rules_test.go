@@ -3,6 +3,7 @@ package parity
 import (
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // checkLists checks that a model has left the lists after its deletion.
@@ -34,7 +35,8 @@ func (a *attempt) judgeDeletion() {
 		return m.replica(a.name).origin == throughCluster
 	})
 	isAnywhere := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.digest != "" })
-	mustSucceed := a.theirs.succeeded() || isAtHand
+	leavesOwnModel := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() && r.origin != throughCluster })
+	mustSucceed := a.theirs.succeeded() || isAtHand && !leavesOwnModel
 	maySucceed := isAnywhere || a.isDeferred(a.name) || !a.hasQuorum(a.entry)
 
 	if mustSucceed && !a.ours.succeeded() || a.ours.succeeded() && !maySucceed {
@@ -46,7 +48,7 @@ func (a *attempt) judgeDeletion() {
 
 	// A deletion that leaves another machine's own model fails like Ollama alone, and may still have reached the cluster's replicas.
 	if !a.ours.succeeded() {
-		if a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() && r.origin != throughCluster }) {
+		if leavesOwnModel {
 			a.record(change{entry: a.entry, name: a.name, isOptional: true})
 		}
 		return
@@ -59,7 +61,7 @@ func (a *attempt) judgeDeletion() {
 }
 
 func (a *attempt) judgeFailure() {
-	mayLackRoom := a.noRoom && !a.fitsElsewhere()
+	mayLackRoom := a.noRoom && (!a.fitsElsewhere() || a.hasFilledVotersDisk())
 	needsOthers := a.base != "" && a.entry.replica(a.base).digest == "" && !a.hasQuorum(a.entry)
 	isExcused := mayLackRoom || needsOthers || a.wouldReplaceLastCopy(a.hasQuorum)
 	if a.theirs.succeeded() && !isExcused {
@@ -70,6 +72,12 @@ func (a *attempt) judgeFailure() {
 		a.brokeModel(a.name, a.here().digest)
 	}
 	a.noteCopiedBase()
+}
+
+// hasFilledVotersDisk reports whether a pull has failed as with Ollama alone on a full disk, and says so. An Ollama without models does not
+// tell where its folder is, so it must try. If that fills the disk of the only voter, the cluster cannot choose another node.
+func (a *attempt) hasFilledVotersDisk() bool {
+	return a.entry.name == nas && len(a.has) == 0 && strings.Contains(a.ours.output, "not enough disk space")
 }
 
 // fitsElsewhere reports whether the cluster surely has another node for the model.

@@ -37,14 +37,14 @@ func (p *pull) beginsHere(ctx context.Context, model stock.Model) bool {
 // canComeHere reports whether this node has an Ollama that is new enough for the model, and has the disk space for it.
 func (p *pull) canComeHere(ctx context.Context, model stock.Model) bool {
 	_, isOllama := p.m.deps.EngineModels()
-	return isOllama && p.tooOldHere() == nil && p.engineHasRoom(ctx, model)
+	return isOllama && p.tooOldHere() == nil && p.checkEngineRoom(ctx, model) == nil
 }
 
-// engineHasRoom returns false only if the disk of the engine's models is known to be too small for the files that it lacks.
-func (p *pull) engineHasRoom(ctx context.Context, model stock.Model) bool {
+// checkEngineRoom returns an error only if the disk of the engine's models is known to be too small for the files that it lacks.
+func (p *pull) checkEngineRoom(ctx context.Context, model stock.Model) error {
 	dir := p.m.EngineFolder()
-	if dir == "" || p.isDiskFull {
-		return !p.isDiskFull
+	if dir == "" || p.diskErr != nil {
+		return p.diskErr
 	}
 
 	var size int64
@@ -57,8 +57,11 @@ func (p *pull) engineHasRoom(ctx context.Context, model stock.Model) bool {
 		reserve = 0 // Ollama alone keeps none
 	}
 
-	var full *blob.NoRoomError
-	return size == 0 || !errors.As(blob.CheckRoom(ctx, dir, size, reserve), &full)
+	err := blob.CheckRoom(ctx, dir, size, reserve)
+	if size > 0 && errors.As(err, new(*blob.NoRoomError)) {
+		return err
+	}
+	return nil
 }
 
 // missingBlobs returns the files of a model that this node's engine lacks.

@@ -85,7 +85,7 @@ type pull struct {
 
 	before       cluster.Model // what this node had under the name when the pull began
 	servedDigest string        // see noteServedVersion
-	isDiskFull   bool          // the model has turned out not to fit on this node
+	diskErr      error         // the model has turned out not to fit on this node
 	isHeldOnly   bool          // the registry has failed, so only the members have the model
 
 	running *runningPull
@@ -211,10 +211,10 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 	// If this node's disk turns out to be too small, another node may still have room.
 	if p.beginsHere(ctx, model) {
 		err := p.hereFirst(ctx, model)
-		p.isDiskFull = errors.As(err, new(*blob.NoRoomError))
-		if !p.isDiskFull {
+		if !errors.As(err, new(*blob.NoRoomError)) {
 			return err
 		}
+		p.diskErr = err
 	}
 	if err := p.checkCreated(model.Model); err != nil {
 		return err
@@ -228,8 +228,8 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 	case p.mustStayHere(a.err) && p.canComeHere(ctx, model):
 		return p.hereFirst(ctx, model)
 	case p.mustStayHere(a.err):
-		return cmp.Or(p.tooOldHere(), a.err)
-	case p.isHeldOnly, !p.engineMayHelp(ctx, a), !p.engineHasRoom(ctx, model):
+		return cmp.Or(p.tooOldHere(), p.checkEngineRoom(ctx, model), a.err)
+	case p.isHeldOnly, !p.engineMayHelp(ctx, a), p.checkEngineRoom(ctx, model) != nil:
 		return p.settle(ctx, a, a.err)
 	}
 
@@ -267,7 +267,7 @@ func (p *pull) warnIfElsewhere(ctx context.Context, model stock.Model) error {
 		why = "this node has no running Ollama"
 	case p.tooOldHere() != nil:
 		why = "this node's Ollama is too old for it"
-	case !p.engineHasRoom(ctx, model):
+	case p.checkEngineRoom(ctx, model) != nil:
 		why = "this node has too little disk space"
 	}
 	return p.warn(fmt.Sprintf("%s was pulled to %s, because %s", p.name, cmp.Or(strings.Join(names, ", "), "another node"), why))
