@@ -114,3 +114,33 @@ func TestAPullOfAnotherMachinesOwnWorkIsProtected(t *testing.T) {
 		}
 	})
 }
+
+func TestAPullWithoutARegistrySparesASupersededOriginal(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		n := g.start()
+		first := n[0].file("m", some(3000, 1), some(300, 2))
+		must(t, n[0].created("m", true))
+		n[1].hasSoon("m", first)
+		n[1].file("m", some(3000, 5), some(300, 6))
+		must(t, n[1].created("m", true))
+		time.Sleep(time.Minute)
+
+		if err := n[0].pullHere("m"); err == nil {
+			t.Error("the pull succeeds, want an error as from Ollama alone")
+		}
+		n[0].holdsStill("m", first)
+	})
+}
+
+func TestAnOriginalIsRecordedSoThatAnOlderVersionKeepsIt(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		a := newGroup(t, "a").start()[0]
+		a.file("m", some(3000, 1), some(300, 2))
+		must(t, a.created("m", true))
+
+		if record, _ := a.owners.Get("m:latest"); !record.Made || record.Agreed {
+			t.Errorf("got the record %+v, want Made without Agreed, with which 0.6.0 would give it up for a later create", record)
+		}
+	})
+}

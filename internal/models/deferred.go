@@ -163,6 +163,7 @@ func (m *Models) keepDeferred(ctx context.Context) {
 	defer ticker.Stop()
 	var released uint64 // the State's version at the last call of releaseRecreated
 	for pause := firstPause; ticker.Wait(ctx) && sleep(ctx, pause-firstPause); {
+		m.owners.RetrySave()
 		if state := m.deps.State(); state.Version != released {
 			released = state.Version
 			m.releaseRecreated(ctx, state)

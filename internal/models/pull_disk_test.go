@@ -2,6 +2,8 @@ package models
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -41,6 +43,27 @@ func TestTheEngineTriesADetachedPullThatTheClusterHasRefused(t *testing.T) {
 		time.Sleep(time.Minute)
 		if _, held := a.desiredAndHeld("m:latest"); held != 1 {
 			t.Errorf("%d nodes have the model; failed pulls: %v", held, a.FailedPulls())
+		}
+	})
+}
+
+func TestTheRecordsOfReplicasAreSavedWhenTheDiskWorksAgain(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		g.publish("m", some(3000, 1), some(30, 2))
+		a := g.start()[0]
+
+		// No file can replace a folder, so the next write fails as on a full disk.
+		obstacle := filepath.Join(a.data, spoolDir, "placed.json")
+		must(t, os.MkdirAll(filepath.Join(obstacle, "inside"), 0o700))
+		must(t, a.pullHere("m"))
+		must(t, os.RemoveAll(obstacle))
+		time.Sleep(time.Minute)
+
+		a.stop()
+		g.open(a)
+		if kind := a.kindOf("m"); kind != "asked" {
+			t.Errorf("after a restart the replica is %q, want asked", kind)
 		}
 	})
 }

@@ -128,7 +128,7 @@ func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) 
 		return stock.Model{}, why
 	}
 	if own, here := m.heldHere(p.key); here && own.Digest != held {
-		if _, placed := m.owners.ReplicaOf(own); !placed {
+		if record, placed := m.owners.ReplicaOf(own); !placed || record.Made {
 			return stock.Model{}, fmt.Errorf(
 				"pull %s: this node has a different model with that name, which the cluster's version would replace, "+
 					"and the pull from the registry failed: %w", p.name, why)

@@ -43,7 +43,7 @@ type Replica struct {
 	// Asked and Made are as in cluster.Model.
 	Asked bool `json:"asked,omitempty"`
 	Made  bool `json:"made,omitempty"`
-	// Agreed says that the cluster has agreed on a Made replica. Only versions up to 0.6.0 have recorded one without that.
+	// Agreed says that a Made replica follows a later create of its name, because it was created through another node.
 	Agreed bool `json:"agreed,omitempty"`
 	// Modified is when the engine's name or the file last changed. The zero time matches no replica in an Ollama; a
 	// file may not be there yet.
@@ -76,9 +76,10 @@ type Deps struct {
 type Owners struct {
 	deps Deps
 
-	mu       sync.Mutex
-	replicas map[string]Replica
-	claims   map[string]claim
+	mu        sync.Mutex
+	replicas  map[string]Replica
+	claims    map[string]claim
+	isUnsaved bool // the last save has failed
 }
 
 // Kind is what a claimed replica is when it arrives.
@@ -168,10 +169,21 @@ func (o *Owners) Release(key, digest string) error {
 	return o.save()
 }
 
+// RetrySave repeats a save that has failed, for example on a full disk. Otherwise a restart would make all replicas the machine's own.
+func (o *Owners) RetrySave() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.isUnsaved {
+		_ = o.save() // the first failure was reported
+	}
+}
+
 // save needs the lock.
 func (o *Owners) save() error {
 	all := slices.SortedFunc(maps.Values(o.replicas), func(a, b Replica) int { return strings.Compare(a.Model, b.Model) })
-	if err := atomicfile.WriteJSON(o.file(replicasFile), all); err != nil {
+	err := atomicfile.WriteJSON(o.file(replicasFile), all)
+	o.isUnsaved = err != nil
+	if err != nil {
 		// A stale entry could give the cluster a replica that is now a user's, so delete the file. That works on a full disk too.
 		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(replicasFile)))
 	}
@@ -219,7 +231,7 @@ func (o *Owners) modified(m cluster.Model) time.Time {
 func (o *Owners) Placed(m cluster.Model, version uint64) error {
 	c := Replica{
 		Cluster: o.deps.ClusterID(), Model: m.Name, Digest: m.Digest, Version: version, Modified: o.modified(m),
-		Asked: m.Asked, Made: m.Made, Agreed: m.Made,
+		Asked: m.Asked, Made: m.Made, Agreed: m.Made && !m.Asked,
 	}
 	return o.Set(cluster.CanonicalModel(m.Name), &c)
 }
