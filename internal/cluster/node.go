@@ -170,6 +170,9 @@ type Node struct {
 	Fetches []Fetch `json:"fetches,omitempty"`
 	// Deletions are the replicas that users have deleted from this node.
 	Deletions []Deletion `json:"deletions,omitempty"`
+	// DeferredDeletions has, by CanonicalModel, the replicas that a user's deletion will take when there is a quorum. Only the node
+	// itself knows them.
+	DeferredDeletions map[string][]Consent `json:"-"`
 	// Demand has the models that this node's clients use, whichever node serves them. It is sorted by name.
 	Demand []Demand `json:"demand,omitempty"`
 	// LastUsed has the models that the node's engines have served, the latest first. Versions up to 0.5.0 do not report it.

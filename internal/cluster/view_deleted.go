@@ -18,8 +18,9 @@ func (v *View) hideDeleted(models map[string]Desired) {
 
 	// Without a quorum, only the viewer knows of its user's deletion.
 	if self := v.SelfNode(); self != nil && !v.Quorum {
-		for _, d := range self.Deletions {
-			v.noteDeleted(d.Name, func(r Replica) bool { return r.Model.Placed && r.Node.Condition != Alive && !r.Node.Asleep })
+		for key, replicas := range self.DeferredDeletions {
+			meant := Desired{Replaces: replicas}
+			v.noteDeleted(key, func(r Replica) bool { return meant.HasConsent(r.Node.ID, r.Model) })
 		}
 	}
 	if len(v.deleted) == 0 {

@@ -125,6 +125,17 @@ func (m *Models) allDeferred() map[string]deferredChange {
 	return m.deferred
 }
 
+// DeferredDeletions returns cluster.Node.DeferredDeletions.
+func (m *Models) DeferredDeletions() map[string][]cluster.Consent {
+	deletions := map[string][]cluster.Consent{}
+	for key, d := range m.allDeferred() {
+		if d.Deletes {
+			deletions[key] = d.Place.Replaces
+		}
+	}
+	return deletions
+}
+
 // changeDeferred changes the deferred changes, and writes them down for the next start.
 func (m *Models) changeDeferred(f func(map[string]deferredChange)) {
 	m.mu.Lock()

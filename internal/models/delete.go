@@ -84,11 +84,6 @@ func (m *Models) deferDeletion(ctx context.Context, name, own string, others []c
 	if err := m.discardAs(ctx, name, cluster.ByOwner); err != nil { // the leader does not copy such a replica back
 		return err
 	}
-
-	// The View hides the replicas of offline nodes once it has this node's deletion, and the user's next command may be `ollama list`.
-	m.noteDeletions()
-	m.tell()
-	m.deps.Refresh(ctx)
 	m.deps.Log.Info("the model was deleted on this node, and its replicas will be when the cluster has a quorum again", "model", name)
 
 	place := cluster.Place{Model: name, Digest: &own, Seen: m.deps.State().Models[cluster.CanonicalModel(name)].Version}
@@ -96,6 +91,11 @@ func (m *Models) deferDeletion(ctx context.Context, name, own string, others []c
 		place.Replaces = append(place.Replaces, cluster.ConsentTo(r.Node.ID, r.Model))
 	}
 	m.deferChange(deferredChange{PlaceRequest: cluster.PlaceRequest{Place: place}, Deletes: true})
+
+	// The View hides the other replicas once it has this node's deletion, and the user's next command may be `ollama list`.
+	m.noteDeletions()
+	m.tell()
+	m.deps.Refresh(ctx)
 
 	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
 	defer cancel()

@@ -145,6 +145,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 	told := n.models.Told()
 	self.Blobs, self.Fetches, self.Preload = told.Blobs, told.Fetches, n.models.Preload()
 	self.Deletions = told.Deletions
+	self.DeferredDeletions = n.models.DeferredDeletions()
 	if self.Engine != nil {
 		self.Engine.Contained, self.Engine.NoCopies = told.Contained, told.NoCopies
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
@@ -104,10 +103,9 @@ func (h *home) delete(m *machine, mod *model) {
 		return
 	}
 
-	// Until the cluster has agreed, the list keeps the replica of a sleeping machine, and a node may not know yet that it has no quorum.
+	// A node may not know yet that it has no quorum.
 	isDeferred := m.desired(mod.name).Deleted == nil
-	isAsleep := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.Asleep })
-	mayBeListed := isKept || (isDeferred && (isAsleep || m.View().Quorum))
+	mayBeListed := isKept || (isDeferred && m.View().Quorum)
 	tags := m.Ask(http.MethodGet, "/api/tags", "", "Authorization", "Bearer "+m.Secret())
 	if !mayBeListed && slices.Contains(modelNames(tags.Body), mod.name) {
 		h.violate("a deleted model is listed", "after the %v", e)

@@ -25,6 +25,7 @@ type machine struct {
 	gpuPercent atomic.Int32
 
 	started, played time.Time // started also counts a resume and a return
+	term            uint64    // of the leader that it followed at steadySince
 	turnedOff       time.Time
 	reservedUntil   time.Time // at the latest, because of a game
 	suspended, away bool

@@ -324,6 +324,9 @@ func (h *home) noteSteady(m *machine) {
 	switch {
 	case !isSteady:
 		m.steadySince = time.Time{}
+	case m.View().Term != m.term: // a new leader removes no replica at first
+		m.term = m.View().Term
+		m.steadySince = time.Now()
 	case m.steadySince.Before(m.started), m.steadySince.Before(h.leaderLeft), m.steadySince.Before(h.repaired):
 		m.steadySince = time.Now()
 	}
