@@ -50,19 +50,28 @@ func postponeOnBattery(all []*candidate, w cluster.Desired) {
 // model now.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
-	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition == cluster.Dead })
-
-	var ready []*candidate
 	slices.SortFunc(others, rank.compare)
 	for _, c := range others {
+		if !c.outdated || slices.Contains(chosen, c) {
+			continue
+		}
 		servesAtNight := mayBeOff && isSteady(c)
 		isFastest := !slices.ContainsFunc(chosen, func(other *candidate) bool { return other.rating.speed >= c.rating.speed })
-		wouldStay := servesAtNight || isFastest || isAway
-		switch {
-		case slices.Contains(chosen, c):
-		case c.outdated && (wouldStay || isPermanent(c.replica.Model)):
+		if servesAtNight || isFastest || isPermanent(c.replica.Model) {
 			chosen = append(chosen, c)
-		case !c.postponed:
+		}
+	}
+
+	// No surplus is removed while a chosen node is away, and that may be one which was just added.
+	isAway := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.postponed || c.node.Condition == cluster.Dead })
+	var ready []*candidate
+	for _, c := range others {
+		if slices.Contains(chosen, c) {
+			continue
+		}
+		if c.outdated && isAway {
+			chosen = append(chosen, c)
+		} else if !c.postponed {
 			ready = append(ready, c)
 		}
 	}

@@ -48,19 +48,20 @@ func TestANewVersionGoesToTheNodesThatHaveTheOldOne(t *testing.T) {
 		nodes nodes
 		plan  []string
 	}{
-		"the PC is off":              {want(2), nodes{nas(updated), pc(old, off(9*time.Hour)), laptop()}, nil},
-		"the PC is back":             {want(2), nodes{nas(updated), pc(old), laptop()}, []string{"fetch pc M"}},
-		"the PC is gone for good":    {want(2), nodes{nas(updated), pc(old, off(1000*time.Hour)), laptop()}, []string{"fetch laptop M"}},
-		"its owner plays":            {want(2), nodes{nas(updated), pc(old, reserved), laptop()}, nil},
-		"it runs on battery":         {want(2), nodes{nas(updated), pc(old, unplugged), laptop()}, nil},
-		"only a battery is left":     {want(1), nodes{pc(old, unplugged)}, []string{"fetch pc M"}},
-		"all holders are off":        {want(1), nodes{nas(), pc(old, off(time.Hour))}, []string{"fetch nas M"}},
-		"the night's replica":        {want(1), nodes{nas(old), pc(updated)}, []string{"fetch nas M"}},
-		"a surplus beside a sleeper": {want(2), nodes{nas(updated), laptop(updated, off(time.Hour)), pc(old)}, []string{"fetch pc M"}},
-		"a user's replica":           {want(1), nodes{nas(updated), pc(old, addedByUser)}, nil},
-		"it is confirmed":            {want(1, confirmed), nodes{nas(updated), pc(old, addedByUser)}, []string{"fetch pc M"}},
-		"the user has made it new":   {want(1, confirmed), nodes{nas(updated), pc(old, addedByUser, changed)}, nil},
-		"another one is confirmed":   {want(1, confirmed), nodes{nas(updated), laptop(old, addedByUser)}, nil},
+		"the PC is off":                        {want(2), nodes{nas(updated), pc(old, off(9*time.Hour)), laptop()}, nil},
+		"the PC is back":                       {want(2), nodes{nas(updated), pc(old), laptop()}, []string{"fetch pc M"}},
+		"the PC is gone for good":              {want(2), nodes{nas(updated), pc(old, off(1000*time.Hour)), laptop()}, []string{"fetch laptop M"}},
+		"its owner plays":                      {want(2), nodes{nas(updated), pc(old, reserved), laptop()}, nil},
+		"it runs on battery":                   {want(2), nodes{nas(updated), pc(old, unplugged), laptop()}, nil},
+		"only a battery is left":               {want(1), nodes{pc(old, unplugged)}, []string{"fetch pc M"}},
+		"all holders are off":                  {want(1), nodes{nas(), pc(old, off(time.Hour))}, []string{"fetch nas M"}},
+		"the night's replica":                  {want(1), nodes{nas(old), pc(updated)}, []string{"fetch nas M"}},
+		"a surplus beside a sleeper":           {want(2), nodes{nas(updated), laptop(updated, off(time.Hour)), pc(old)}, []string{"fetch pc M"}},
+		"a surplus beside an outdated sleeper": {want(1), nodes{nas(updated), laptop(old), pc(old, off(time.Hour))}, []string{"fetch laptop M"}},
+		"a user's replica":                     {want(1), nodes{nas(updated), pc(old, addedByUser)}, nil},
+		"it is confirmed":                      {want(1, confirmed), nodes{nas(updated), pc(old, addedByUser)}, []string{"fetch pc M"}},
+		"the user has made it new":             {want(1, confirmed), nodes{nas(updated), pc(old, addedByUser, changed)}, nil},
+		"another one is confirmed":             {want(1, confirmed), nodes{nas(updated), laptop(old, addedByUser)}, nil},
 	} {
 		got := summary(placement.Plan(placement.Config{RepairAfter: 10 * time.Minute}, input(c.want, c.nodes...)))
 		if !slices.Equal(got, c.plan) {
