@@ -97,11 +97,16 @@ func (h *home) spread(c change) {
 		replacesPull := c.isCreation && r.exists() && !h.registry.isCreated(c.name, r.digest)
 		isOpen := c.isOptional || r.origin == undecided || hasDeferredChange
 
+		// Its author has replaced such a version while the machine was off.
+		isSuperseded := !slices.Contains(r.allowed, r.digest)
+
 		switch {
 		case r.origin == machinesOwn:
 			continue
 		case hasDeferredChange && h.registry.isCreated(c.name, r.digest):
 			r.origin = undecided
+		case h.isProtected(r, c) && isSuperseded:
+			r.mayFollow(c.digest)
 		case h.isProtected(r, c):
 			r.origin = undecided
 		case isOpen || replacesPull || c.isCreation && isContested:

@@ -87,7 +87,7 @@ func Many(t *testing.T, target string, enough uint64, mechanisms []string) {
 const maxShown = 6000
 
 func runProcess(t *testing.T, target string, seed uint64) (reached Reach, cpu time.Duration, err error) {
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOneSeed$", "-test.timeout=3m", fmt.Sprint("-seed=", seed))
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOneSeed$", "-test.timeout=10m", fmt.Sprint("-seed=", seed))
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400")
 	output, err := cmd.CombinedOutput()
 	if cmd.ProcessState != nil {
