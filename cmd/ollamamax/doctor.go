@@ -81,6 +81,7 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	var list api.Models
 	_ = c.Get(ctx, "/api/v1/models", &list) // without the list, only some warnings are missing
 	findings = append(findings, doctor.WarnOfOldOllamas(status.Nodes, list.Models)...)
+	findings = append(findings, doctor.WarnOfNewNodes(status.Nodes, list.Models)...)
 	return append(findings, doctor.WarnOfSingleReplicas(list.Models)...)
 }
 

@@ -156,6 +156,9 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		printMembership(cmd.OutOrStdout(), status, joined)
 	}
 	printNextSteps(cmd, s, cfg, status, at, who)
+	if token != "" {
+		printMissingModels(ctx, cmd.OutOrStdout(), c, status)
+	}
 	if token == "" && !cfg.LoopbackOnly() && isTerminal(cmd.OutOrStdout()) { // a cluster that the node joins has users already
 		if err := inviteInstaller(cmd, c, who); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"runtime"
@@ -12,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
@@ -29,6 +31,18 @@ func printMembership(out io.Writer, status api.Status, joined bool) {
 		}
 	}
 	fmt.Fprintf(out, "This node %s.\n%s", what, note)
+}
+
+// printMissingModels says which models a node that has just joined lacks, and how to copy them.
+func printMissingModels(ctx context.Context, out io.Writer, c *api.Client, status api.Status) {
+	// The join has succeeded even if the list is not available, and `doctor` repeats the advice.
+	var list api.Models
+	_ = c.Get(ctx, "/api/v1/models", &list)
+
+	self := slices.DeleteFunc(slices.Clone(status.Nodes), func(n *cluster.Node) bool { return n.ID != status.Self })
+	for _, f := range doctor.WarnOfNewNodes(self, list.Models) {
+		fmt.Fprintf(out, "\n%s.\n%s.\n", plaintext.Capital(f.What), f.Remedy)
+	}
 }
 
 // printNextSteps says what the user can do next with the service, whose URL is at.

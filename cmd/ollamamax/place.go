@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -29,13 +31,15 @@ func placeCommand() *cobra.Command {
 		if err != nil {
 			return "", err
 		}
-		return placeModel(ctx, c, args[0], p)
+		return placeModels(ctx, cmd.OutOrStdout(), c, args, p)
 	}
 	cmd = actionCommand("place MODEL", "Set how many replicas a model has, and on which nodes", 1, "one MODEL", place)
+	cmd.Args = placeArgs
 	cmd.Flags().StringVar(&f.replicas, "replicas", "", "desired number of replicas: `N` or all")
 	cmd.Flags().Var((*listFlag)(&f.nodes), "nodes",
 		"place replicas only on the nodes `A,B`: on each of them, or on as many as --replicas says; \"\" allows all nodes")
-	cmd.Flags().Var((*listFlag)(&f.also), "also", "add a replica on this `NODE`, and keep the existing ones")
+	cmd.Flags().Var((*listFlag)(&f.also), "also",
+		"add a replica on this `NODE`, and keep the existing ones; with this flag alone, you can name several models")
 	cmd.Flags().Var((*listFlag)(&f.remove), "remove",
 		"delete the replica on this `NODE` now, even if it is the machine's own; lowers the desired replicas")
 	cmd.Flags().StringArrayVar(&f.labels, "label", nil,
@@ -48,6 +52,16 @@ func placeCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&f.preload, "preload", false,
 		"keep the model loaded on every node that has a replica; --preload=false turns that off")
 	return cmd
+}
+
+// placeArgs accepts several models only with --also, which removes nothing. A slip such as "--nodes a b" must stay a usage error.
+func placeArgs(cmd *cobra.Command, args []string) error {
+	given := cmd.Flags().Changed
+	changesMore := slices.ContainsFunc([]string{"replicas", "nodes", "remove", "label", "pin", "preload", "split"}, given)
+	if len(args) > 1 && given("also") && !changesMore {
+		return nil
+	}
+	return exactArgs(1, "one MODEL")(cmd, args)
 }
 
 // placement returns the change that the flags ask for. Flags that were not given leave their part of the placement as it is.
@@ -88,6 +102,30 @@ func (f *placeFlags) placement(cmd *cobra.Command) (p api.Placement, err error) 
 		p.Split = &f.split
 	}
 	return p, nil
+}
+
+// placeModels makes the same change to each model, and describes the results. A model that fails does not stop the others.
+func placeModels(ctx context.Context, out io.Writer, c *api.Client, models []string, p api.Placement) (string, error) {
+	var results, failed []string
+	var firstErr error
+	for _, model := range models {
+		result, err := placeModel(ctx, c, model, p)
+		if err != nil {
+			failed = append(failed, model)
+			firstErr = cmp.Or(firstErr, err)
+			continue
+		}
+		results = append(results, result)
+	}
+	if firstErr == nil || len(models) == 1 {
+		return strings.Join(results, "\n"), firstErr
+	}
+
+	// The caller prints no result beside an error.
+	for _, result := range results {
+		fmt.Fprintln(out, result)
+	}
+	return "", fmt.Errorf("cannot place %s: %w", strings.Join(failed, ", "), firstErr)
 }
 
 // placeModel sends a change of a model's placement, and describes the result.

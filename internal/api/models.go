@@ -60,6 +60,8 @@ type Model struct {
 	InOtherEngines []Replica `json:"in_other_engines,omitempty"`
 	// OnlyCopy says that the model has a single replica, that nobody has asked for that, and that another node could hold a second one.
 	OnlyCopy bool `json:"only_copy,omitempty"`
+	// SuggestedNodes are the nodes that joined in the last week and have a good GPU for the model, but get no replica unless a user asks.
+	SuggestedNodes []string `json:"suggested_nodes,omitempty"`
 	// LastUsed is the latest use on any node, also on one that no longer has the model. It is missing if no node knows of one.
 	LastUsed time.Time `json:"last_used,omitzero"`
 }

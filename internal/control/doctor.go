@@ -42,6 +42,7 @@ func (c *Control) diagnose(r *http.Request) (int, any, error) {
 		doctor.Diagnose(status, network, c.deps.Faults()),
 		doctor.DiagnoseAdded(status, nil, c.deps.Engines.Problems()),
 		doctor.WarnOfOldOllamas(status.Nodes, models),
+		doctor.WarnOfNewNodes(status.Nodes, models),
 		doctor.WarnOfSingleReplicas(models),
 	)
 	return http.StatusOK, doctor.NewResult(findings), nil

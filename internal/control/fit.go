@@ -13,6 +13,8 @@ type Room interface {
 	Fit(ctx context.Context, model string) (api.Fit, error)
 	// OnlyCopies returns the canonical names of the models with api.Model.OnlyCopy.
 	OnlyCopies() []string
+	// SuggestedNodes returns each api.Model.SuggestedNodes, by the model's canonical name.
+	SuggestedNodes() map[string][]string
 	// Kept returns the replicas of a model that stay although its placement excludes them.
 	Kept(model string) []api.Kept
 }
@@ -30,7 +32,7 @@ func (c *Control) fit(r *http.Request) (int, any, error) {
 	return http.StatusOK, fit, err
 }
 
-// listModels returns the cluster's models, and marks those that should get a second replica.
+// listModels returns the cluster's models, and marks those that should get another replica.
 func listModels(deps Deps) []api.Model {
 	list := models(deps.View(), deps.State())
 	if deps.Room == nil {
@@ -40,7 +42,10 @@ func listModels(deps Deps) []api.Model {
 	for _, name := range deps.Room.OnlyCopies() {
 		only[name] = true
 	}
+
+	suggested := deps.Room.SuggestedNodes()
 	for i, m := range list {
+		list[i].SuggestedNodes = suggested[m.Name]
 		list[i].OnlyCopy = only[m.Name] && len(m.Replicas) == 1 // the View may have changed in between
 	}
 	return list

@@ -116,6 +116,10 @@ func (n *talkative) Fit(_ context.Context, model string) (api.Fit, error) {
 func (n *talkative) OnlyCopies() []string   { return []string{hidden + ":latest"} }
 func (n *talkative) Kept(string) []api.Kept { return []api.Kept{{Node: "y", Why: hidden}} }
 
+func (n *talkative) SuggestedNodes() map[string][]string {
+	return map[string][]string{hidden + ":latest": {"y"}}
+}
+
 func newTalkative() *talkative {
 	n, nodes, state := &talkative{ServeMux: http.NewServeMux()}, both[*cluster.Node](), cluster.NewState()
 	nodes[1].ID, nodes[1].Name = "y", "y"

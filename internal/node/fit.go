@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -68,4 +69,37 @@ func (r modelCapacity) Kept(name string) (kept []api.Kept) {
 func (r modelCapacity) OnlyCopies() []string {
 	names := placement.OnlyCopies(r.n.placementConfig(), placement.Input{View: r.n.View(), State: r.n.member.State()})
 	return slices.DeleteFunc(names, func(name string) bool { return !clientModels(r).Valid(name) })
+}
+
+// SuggestedNodes returns the names of the new nodes that lack each model. Like OnlyCopies, it leaves out what cannot be replicated.
+func (r modelCapacity) SuggestedNodes() map[string][]string {
+	in := placement.Input{View: r.n.View(), State: r.n.member.State(), Now: time.Now()}
+	suggested := map[string][]string{}
+	for model, nodes := range placement.MissingOnNewNodes(r.n.placementConfig(), in) {
+		if !clientModels(r).Valid(model) {
+			continue
+		}
+		for _, n := range nodes {
+			suggested[model] = append(suggested[model], n.Name)
+		}
+	}
+	return suggested
+}
+
+// logMissingModels tells the user of `serve --join` which models this node lacks.
+func (n *Node) logMissingModels() {
+	self := n.View().NameOrID(n.id)
+	var missing []string
+	for model, nodes := range (modelCapacity{n}).SuggestedNodes() {
+		if slices.Contains(nodes, self) {
+			missing = append(missing, model)
+		}
+	}
+	if len(missing) == 0 {
+		return
+	}
+
+	slices.Sort(missing)
+	n.log.Info("this new node gets no requests for the models that it lacks; `ollamamax doctor` shows the command that copies them",
+		"models", strings.Join(missing, ","))
 }

@@ -354,6 +354,9 @@ func (n *Node) Run(ctx context.Context) error {
 	n.log.Info("serving", "api", n.scheme()+hostaddr.Local(n.Addr()), "listen", n.Addr(), "engine", n.engine.Where(),
 		"data_dir", n.cfg.Node.DataDir, "id", n.id, "version", n.version)
 	n.logAccess()
+	if n.newMember {
+		n.logMissingModels()
+	}
 
 	<-groupCtx.Done()
 	limits := n.settings.Now().Node

@@ -17,6 +17,7 @@ import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicate
  * @typedef {import('./engines.js').Replica & {digest?: string, weights?: string, spread?: string, down?: boolean,
  *   shared_size?: number, added_by_user?: boolean}} Replica
  * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean, last_used?: string,
+ *   suggested_nodes?: string[],
  *   wanted: {digest?: string, replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
  * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean, unavailable?: string}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,

@@ -7,6 +7,7 @@ import { spillsOn, spillSentence, spillWarnings } from './spills.js';
 import { findings, problemsFound } from './findings.js';
 import { enginesOf, holders, where } from './engines.js';
 import { cacheAdvice } from './kv-cache.js';
+import { newNodeAdvice } from './new-nodes.js';
 import { joinCommand } from './join.js';
 
 export const nodes = () => now.nodes.nodes;
@@ -131,7 +132,7 @@ export function overview() {
   else if (toFix) parts.push(verdict('look', `The cluster has ${plural(toFix, 'problem')} to fix.`));
   else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'));
   else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single(), cacheAdvice(all));
-  return [...parts, spillWarnings(spills), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
+  return [...parts, spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }
 
 const noEngine = mine => h('div', { class: 'lone' }, verdict('look', `Ollama was not found on ${mine?.name || 'this node'}.`, 'OllamaMax needs an engine to serve requests.'),

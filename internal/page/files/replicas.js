@@ -1,6 +1,6 @@
 // @ts-check
 // The dialogs that change a model's replicas, and the replicas that stay although the placement excludes them.
-import { h, sign, size, ask, tell, tag } from './parts.js';
+import { h, sign, size, sum, plural, ask, tell, tag } from './parts.js';
 import { may, call, redraw } from './feed.js';
 import { nodes, dead } from './overview.js';
 import { coming } from './views.js';
@@ -58,6 +58,15 @@ export const addReplica = (m, n) => ask({
   run: () => place(m, { also: [n.name] }, `Replicating ${tag(m.name)} to ${n.name}.`),
 });
 
+/** @type {(list: Model[], node: string) => void} */
+export const addReplicas = (list, node) => ask({
+  title: `Copy ${plural(list.length, 'model')} to ${node}?`, yes: 'Copy',
+  same: `ollamamax place ${list.map(typed).join(' ')} --also ${node}`,
+  text: [`${node} gets ${list.map(m => tag(m.name)).join(', ')} from the other nodes, not from the internet.`,
+    `That takes up to ${size(sum(list, sizeOf))} of its disk space.`],
+  run: () => replicateEach(list, { also: [node] }),
+});
+
 /** @type {(m: Model, node: string) => void} */
 export const removeReplica = (m, node) => ask({
   title: `Remove the replica of ${tag(m.name)} from ${node}?`, yes: 'Remove replica', danger: true,
@@ -93,11 +102,14 @@ export function editReplicas(m) {
   });
 }
 
-/** Gives each model a second replica. A model that fails does not stop the others. @type {(list: Model[]) => Promise<void>} */
-export async function replicateOnce(list) {
+/** Gives each model a second replica. @type {(list: Model[]) => Promise<void>} */
+export const replicateOnce = list => replicateEach(list, { replicas: 2 });
+
+/** Changes each model's placement. One that fails does not stop the others. @type {(list: Model[], change: object) => Promise<void>} */
+async function replicateEach(list, change) {
   /** @type {string[]} */
   const problems = [];
-  for (const m of list) await place(m, { replicas: 2 }, '').catch(problem => problems.push(problem.message));
+  for (const m of list) await place(m, change, '').catch(problem => problems.push(problem.message));
   const one = list.length === 1;
   if (problems.length === 0) return tell(one ? 'Replicating the model.' : 'Replicating the models.');
   tell(one ? problems[0] : `${problems.length} of ${list.length} models could not be replicated. ${problems[0]}`);

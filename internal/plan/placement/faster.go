@@ -1,47 +1,119 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-const whyFaster = "the model is in use, and runs much faster on this node"
+// A model in use gets a replica on a clearly better GPU (followHardware), and no plan removes that replica (hasBestGPU). Both compare
+// only the hardware, and count the nodes that are off or reserved, so that a night or a game moves nothing back and forth.
+
+const whyFaster = "the model is in use, and this node has a clearly better GPU for it"
 
 // Repairs reports whether the action fetches a replica that is missing, and does not just put one on a better node.
 func (a Action) Repairs() bool { return a.Kind == Fetch && a.Why != whyFaster && a.Why != whyNights }
 
-// followHardware plans to copy a model in use to a much faster node. A later plan removes the slowest replica as a surplus.
+// followHardware plans to copy a model in use to a clearly better GPU. A later plan removes the slowest replica as a surplus, unless
+// all of them have a reason to stay.
 func (p *planner) followHardware(key string, w cluster.Desired) {
-	if w.Pin || w.Split || !p.inUse(key) || !p.mayCopyNow(key, w) {
+	if !p.mayCopyNow(key, w) {
 		return
+	}
+	if n := p.betterNode(key, w); n != nil {
+		p.addAction(Action{Kind: Fetch, Node: n.ID, Name: w.Name, Digest: w.Digest, Why: whyFaster})
+	}
+}
+
+// betterNode returns the node that should get a replica because of its GPU; nil if there is none.
+func (p *planner) betterNode(key string, w cluster.Desired) *cluster.Node {
+	if w.Pin || w.Split || !p.inUse(key) {
+		return nil
 	}
 	all := p.candidates(key, w)
-	holders := slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return c.holding != holdsModel || c.refusal != "" })
-	wasDeleted := func(c *candidate) bool {
-		return c.node.Deletion(key).Kind == cluster.ByOwner && p.muchFaster(c.node, holders, w.Digest)
+	holders := holdersAmong(all)
+	if len(holders) == 0 {
+		return nil
 	}
-	if slices.ContainsFunc(all, wasDeleted) {
-		return // a replica on another fast node would replace the replica that an owner has deleted
-	}
-	faster := slices.DeleteFunc(all, func(c *candidate) bool {
-		mayHaveDeleted := c.node.Deletion(key).Kind != "" || c.node.PresenceFrom == "" // 0.4.0 reports neither
-		return !p.isFree(c) || mayHaveDeleted || !p.muchFaster(c.node, holders, w.Digest)
-	})
-	if len(faster) == 0 || len(holders) == 0 {
-		return
-	}
-	best := slices.MinFunc(faster, new(ranking).compare)
 
-	// The new replica must not be the surplus itself, also when all holders are back.
-	best.holding = holdsModel
-	best.score = p.keepScore(&cluster.Replica{Target: best.node.Main(), Model: cluster.Model{Digest: w.Digest, Placed: true}})
+	// A GPU's size only suggests its speed, so it counts only where an earlier replica remains. A leader of 0.6.0 or older would
+	// remove the new replica again, so that copy also waits for the end of an upgrade.
+	cameThroughCluster := slices.ContainsFunc(holders, func(c *candidate) bool { return c.replica.Model.Placed })
+	mayAdd := allowsExtraReplica(w) && cameThroughCluster && p.allRunOneVersion()
+	needed := muchFaster
+	if mayAdd {
+		needed = clearlyBetter
+	}
+
+	var takers []*candidate
+	for _, c := range all {
+		if p.advantage(c.node, holders, w.Digest) < needed {
+			continue
+		}
+
+		// A replica on another fast node would replace the one that an owner has deleted.
+		deletion := c.node.Deletion(key).Kind
+		if deletion == cluster.ByOwner {
+			return nil
+		}
+
+		// A node of 0.4.0 reports neither its deletions nor its presence.
+		mayHaveDeleted := deletion != "" || c.node.PresenceFrom == ""
+		if p.isFree(c) && !c.unplugged && !mayHaveDeleted {
+			takers = append(takers, c)
+		}
+	}
+	if len(takers) == 0 {
+		return nil
+	}
+
+	best := slices.MinFunc(takers, largestGPUFirst)
+	if !mayAdd && p.wouldBeSurplus(best, holders, w) {
+		return nil
+	}
+	return best.node
+}
+
+// wouldBeSurplus reports whether a new replica would be the surplus itself, once all holders are back. It changes the candidates.
+func (p *planner) wouldBeSurplus(taker *candidate, holders []*candidate, w cluster.Desired) bool {
+	taker.holding = holdsModel
+	taker.score = p.keepScore(&cluster.Replica{Target: taker.node.Main(), Model: cluster.Model{Digest: w.Digest, Placed: true}})
 	for _, c := range holders {
 		c.available = true
 	}
-	if slices.Contains(pick(append(holders, best), w), best) {
-		p.addAction(Action{Kind: Fetch, Node: best.node.ID, Name: w.Name, Digest: w.Digest, Why: whyFaster})
+	return !slices.Contains(pick(append(holders, taker), w), taker)
+}
+
+// hasBestGPU reports whether a replica that was not chosen stays, because followHardware would copy it back.
+func (p *planner) hasBestGPU(c *candidate, chosen, all []*candidate, w cluster.Desired) bool {
+	// A much faster node is chosen again as soon as it is free.
+	isBusyForNow := !c.excluded && !c.available
+	if isBusyForNow && p.advantage(c.node, chosen, w.Digest) == muchFaster {
+		return true
 	}
+
+	// Of the GPUs that are clearly better than the chosen ones, only the largest keeps an extra replica.
+	better := slices.DeleteFunc(holdersAmong(all), func(holder *candidate) bool {
+		return p.advantage(holder.node, chosen, w.Digest) < clearlyBetter
+	})
+	return allowsExtraReplica(w) && len(better) > 0 && c == slices.MinFunc(better, largestGPUFirst)
+}
+
+// allowsExtraReplica is false if a user has asked for a single replica, or has named the node of each.
+func allowsExtraReplica(w cluster.Desired) bool {
+	return w.Replicas >= 2 && len(w.Also) < int(w.Replicas)
+}
+
+// holdersAmong returns the candidates whose replicas count.
+func holdersAmong(all []*candidate) []*candidate {
+	return slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return c.holding != holdsModel || c.refusal != "" })
+}
+
+// allRunOneVersion is also false while a member has not reported itself, and so may hold replicas that the View lacks.
+func (p *planner) allRunOneVersion() bool {
+	nodes := p.in.View.Nodes
+	return !slices.ContainsFunc(nodes, func(n *cluster.Node) bool { return n.Version != nodes[0].Version })
 }
 
 // mayCopyNow reports whether a replication that is not a repair can begin: nothing else happens to the model, and a node can send it.
@@ -64,12 +136,56 @@ func (p *planner) inUse(key string) bool {
 	})
 }
 
-// muchFaster reports whether the whole model fits on the node's accelerator, and less than half of it on that of each other node.
-func (p *planner) muchFaster(n *cluster.Node, others []*candidate, digest string) bool {
+// advantage is how much better a GPU on which a whole model fits is than another node.
+type advantage int
+
+const (
+	noAdvantage   advantage = iota
+	clearlyBetter           // the other GPU is half as large, or leaves more than a tenth of the model to the CPU
+	muchFaster              // the other node runs most of the model on its CPU
+)
+
+// advantage returns the least advantage of a node over any of the others.
+func (p *planner) advantage(n *cluster.Node, others []*candidate, digest string) advantage {
 	need := p.memoryNeeded(digest)
-	share, _ := n.FastShare(need)
-	return share == 1 && !slices.ContainsFunc(others, func(c *candidate) bool {
-		share, known := c.node.FastShare(need)
-		return !known || share >= 0.5
-	})
+	if share, _ := n.FastShare(need); share < 1 {
+		return noAdvantage
+	}
+
+	// A Mac with a lot of memory is often slower than a small graphics card, so unified memory never wins by its size.
+	hasVRAM := n.VRAM().Total > 0
+	least := muchFaster
+	for _, other := range others {
+		share, known := other.node.FastShare(need)
+		isTwiceAsLarge := hasVRAM && gpuSize(n) >= 2*max(gpuSize(other.node), 1)
+		isBetter := share < 0.9 || isTwiceAsLarge
+		if !known || !isBetter {
+			return noAdvantage
+		}
+		if share >= 0.5 {
+			least = clearlyBetter
+		}
+	}
+	return least
+}
+
+// gpuSize returns the memory of a node's largest GPU in whole GiB, as a sign of its speed. A second GPU adds room, but no speed.
+// Unified memory counts half.
+func gpuSize(n *cluster.Node) int64 {
+	const gib = 1 << 30
+	var largest int64
+	for _, a := range n.Accelerators {
+		size := cmp.Or(a.Memory.Total, n.ForModels().Fast.Total)
+		if a.Unified {
+			size /= 2
+		}
+		if a.Works() {
+			largest = max(largest, size)
+		}
+	}
+	return add(cmp.Or(largest, n.ForModels().Fast.Total), gib/2) / gib
+}
+
+func largestGPUFirst(a, b *candidate) int {
+	return cmp.Or(cmp.Compare(gpuSize(b.node), gpuSize(a.node)), new(ranking).compare(a, b))
 }

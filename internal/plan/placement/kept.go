@@ -38,6 +38,8 @@ func Kept(cfg Config, in Input, w cluster.Desired) (kept []Leftover) {
 			kept = append(kept, Leftover{Node: r.Node, Why: "its Ollama is too old for the current version of the model"})
 		} else if coversNights(c, chosen, all) {
 			kept = append(kept, Leftover{Node: r.Node, Why: "another node with the model is not always on", Removable: true})
+		} else if p.hasBestGPU(c, chosen, all, w) {
+			kept = append(kept, Leftover{Node: r.Node, Why: "its node has the best GPU for the model", Removable: true})
 		}
 	}
 	return kept

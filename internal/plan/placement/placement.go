@@ -20,7 +20,7 @@
 //   - Only missing files count. A node that has a model's weights needs space only for the rest, and gets the next replica unless the
 //     model would then run much more slowly than it could.
 //   - A model with two or more replicas gets one on a node that stays on, if need be an extra one.
-//   - A replica moves only to such a node, or if it is in use and a much faster node has come.
+//   - A model in use gets a replica on a clearly better GPU, if need be an extra one. Replicas move only for these two reasons.
 //   - A replica that its owner has deleted is not replaced, and makes no other one a surplus.
 //   - The variant of a model for another runner counts as a replica. It is not replaced, and is never a surplus.
 //   - An Ollama that is too old for a model gets no replica, and keeps the version that it has.

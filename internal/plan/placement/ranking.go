@@ -98,6 +98,7 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 		speed(n, need),
 		toInt(r.Model.Asked), // after the speed, so that pulls on slow machines never make the replica on a fast one a surplus
 		toInt(!n.Intermittent),
+		gpuSize(n),
 		ratio(total, need),
 		toInt(n.DiskFree == 0 || n.DiskFree > p.cfg.DiskReserve),
 		toInt(r.Loaded != nil),

@@ -143,7 +143,7 @@ func (p *planner) removeSurplus(key string, w cluster.Desired, chosen, all []*ca
 			continue
 		case coversNights(c, chosen, all), p.keepsOldVersion(c, w):
 			continue
-		case !c.excluded && !c.available && p.muchFaster(c.node, chosen, w.Digest): // it would be copied back once the node is free
+		case p.hasBestGPU(c, chosen, all, w):
 			continue
 		case agreed == 0: // only variants would remain
 			continue
