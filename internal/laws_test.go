@@ -75,6 +75,7 @@ var mayImport = map[string][]string{
 	"internal/fault/predict":       {"internal/cluster", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/fault/incident"},
 	"internal/fault/heal":          {"internal/cluster", "internal/api", "internal/lib/atomicfile"},
 	"internal/fault/webhook":       {"internal/cluster", "internal/lib/atomicfile"},
+	"internal/fault/garbage":       {"internal/cluster"},
 	"internal/fault/health":        {"internal/cluster"},
 	"internal/fault/incident":      {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/machine":             {"internal/cluster"},

@@ -150,6 +150,14 @@ func TestSelftestGivesARemedyForEachFailureAndSkipsASleeper(t *testing.T) {
 	})
 }
 
+func TestSelftestFailsForANodeThatGeneratesGarbage(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, timedEngines)
+		nodes[1].Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultRepeat})
+		wantRows(t, nodes[0], "selftest", 1, "a prompt passed", "b prompt FAILED the model generated garbage", "reboot b")
+	})
+}
+
 func TestSelftestFailsIfAResponseCannotMove(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(2, timedEngines)

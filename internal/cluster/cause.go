@@ -28,6 +28,9 @@ const (
 	// Of a model that fails.
 	CauseLacksMemory Cause = "lacks_memory"
 
+	// Of a model that generates garbage.
+	CauseWorksElsewhere Cause = "works_elsewhere" // the same model works on another node
+
 	// Of a truncated prompt.
 	CauseClientsNumCtx Cause = "clients_num_ctx" // the request's own num_ctx kept the window from growing
 

@@ -15,6 +15,7 @@ const (
 	OffGPU          FaultClass = "off_gpu"        // a model that ran on the GPU now runs on the CPU
 	Slow            FaultClass = "slow"           // the engine generates much slower than it used to, and its peers do not
 	ModelFails      FaultClass = "model_fails"    // the engine cannot load a model, or crashes with it
+	GarbageOutput   FaultClass = "garbage_output" // a model answers every prompt with one repeated token
 	OutOfMemory     FaultClass = "out_of_memory"  // the machine swaps hard, or its system has killed a process
 	DiskFull        FaultClass = "disk_full"
 	DiskFailing     FaultClass = "disk_failing"  // reading or writing gives errors

@@ -182,6 +182,8 @@ type Node struct {
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.
 	Unavailable      string `json:"unavailable,omitempty"`
 	UnavailableCause Cause  `json:"unavailable_cause,omitempty"`
+	// NotAboveGPUPercent is the node's schedule.availability.not_above_gpu_percent. Versions up to 0.6.0 do not report it.
+	NotAboveGPUPercent int `json:"not_above_gpu_percent,omitempty"`
 	// ReservedUntil is the end of `drain --for` on the node's clock, while that lasts.
 	ReservedUntil time.Time `json:"reserved_until,omitzero"`
 	// StillLoaded has a sentence for each model that a reserved node has not unloaded, which says what it waits for.

@@ -82,6 +82,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		}
 		diagnoseHardware(n, faults, add, found.warn(TopicOffload))
 		diagnoseModelFolder(n, warn)
+		diagnoseGameRule(n, warn)
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)
 		diagnoseDisk(n, add)

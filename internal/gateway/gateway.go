@@ -177,6 +177,9 @@ type Deps struct {
 	// NoteTruncation is called for each prompt that an engine has truncated although its client has not asked for that. It gets
 	// the CanonicalModel, the prompt's approximate tokens, the window, and the request's num_ctx or 0. It may be nil.
 	NoteTruncation func(model string, tokens, context, numCtx int)
+	// NoteRequest is called at the end of each prompt, with the CanonicalModel and the engine whose response was garbage, if any.
+	// It must not wait, and may be nil.
+	NoteRequest func(model string, garbageFrom cluster.EngineID)
 	// Scratch is a folder for files that may be lost.
 	Scratch string
 	// Stopping tells whether the node is shutting down and takes no new requests.

@@ -41,6 +41,7 @@ func (j *job) serve() error {
 // run is the loop.
 func (j *job) run() error {
 	defer j.close()
+	defer j.reportEnd()
 	j.makePausable()
 	step := failover.Step{Action: failover.Begin}
 	for step.Action != failover.GiveUp {

@@ -70,6 +70,7 @@ func (n *Node) openAPI() error {
 		Prompts:        n.promptCache,
 		Tracer:         n.tracer,
 		NoteTruncation: n.signals.NoteTruncation,
+		NoteRequest:    n.garbage.NoteRequest,
 		Aliases:        n.scheduler.Aliases,
 		UseFacts:       n.useFacts,
 		IsOutdated:     n.isOutdated,

@@ -48,8 +48,9 @@ func (n *Node) newWorker() *heal.Worker {
 			}
 			return n.engine.Restart(ctx, frozen)
 		},
-		Spared:   func() bool { return heal.Spared(n.View(), n.View().SelfNode(), nil) },
-		Evidence: n.signals.Evidence,
+		Spared:        func() bool { return heal.Spared(n.View(), n.View().SelfNode(), nil) },
+		Evidence:      n.evidence,
+		RepairGarbage: n.garbage.Repair,
 		Has: func(class cluster.FaultClass) bool {
 			return slices.ContainsFunc(n.symptoms(), func(s cluster.Symptom) bool { return s.Class == class })
 		},

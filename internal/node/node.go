@@ -31,6 +31,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/fallback"
+	"github.com/ollamamax/ollamamax/internal/fault/garbage"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
@@ -105,6 +106,7 @@ type Node struct {
 	// Fault detection and self-healing.
 	health     *health.Detector
 	signals    *signals.Watch
+	garbage    *garbage.Watch
 	incidents  *incident.Watcher
 	forecasts  *predict.Watch
 	healWorker *heal.Worker
@@ -192,6 +194,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 	}
 	n.signals = n.newSignals()
 	n.log = slog.New(n.signals.Listen(n.log.Handler()))
+	n.garbage = n.newGarbageWatch()
 	n.health = n.newHealth()
 	n.webhook = n.newWebhook()
 	n.waker = n.newWaker()
@@ -433,6 +436,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.view.Run,
 		n.health.Run,
 		n.signals.Run,
+		n.garbage.Run,
 		n.incidents.Run,
 		n.forecasts.Run,
 		n.healWorker.Run,

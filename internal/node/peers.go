@@ -22,6 +22,7 @@ const entryPath = "/internal/entry" // GET the node's current description of its
 func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	n.member.RegisterPeers(mux)
 	mux.HandleFunc("POST "+healPath, n.serveHeal)
+	mux.HandleFunc("POST "+testOutputPath, n.serveTestOutput)
 	n.splitPlanner.RegisterPeers(mux)
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("POST "+absencePath, n.serveAbsence)

@@ -95,6 +95,7 @@ func (n *Node) self() *cluster.Node {
 	kept := cluster.Because(n.healWorker.Resting())
 	self.APIFingerprint = n.fingerprint()
 	self.BadSettings = n.settings.Mistake()
+	self.NotAboveGPUPercent = n.settings.Now().Schedule.Availability.NotAboveGPUPercent
 	n.describeModels(self)
 	n.describeCache(self)
 	n.local.Describe(self)

@@ -72,6 +72,8 @@ func (s *Scheduler) whyPassedOver(o *offer, r *cluster.Claim, fit cluster.Fit) s
 	switch {
 	case fit == cluster.StandsIn:
 		return standsIn
+	case generatesGarbage(o.Target, r):
+		return garbageOutput
 	case o.Engine.Condition == cluster.EngineSilent:
 		return "its engine is not responding, so it is used only as a last resort"
 	case o.Node.Condition != cluster.Alive:

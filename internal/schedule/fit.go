@@ -87,6 +87,8 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Claim, tried []
 		return otherDigest
 	case replica.Spared:
 		return damaged
+	case wouldSpoil(replica.Target, r):
+		return garbageOutput
 	case !labelled(n, r.Labels):
 		return otherLabels
 	case r.MinContext > 0 && s.hasLessContext(replica, r):

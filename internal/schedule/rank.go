@@ -35,6 +35,9 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	if !n.LastSeen.IsZero() || n.Condition == cluster.Alive {
 		o.rank += rankHeard
 	}
+	if generatesGarbage(o.Target, r) {
+		o.rank -= garbagePenalty
+	}
 	if n.Condition != cluster.Alive { // it may be dead, or its heartbeat is late
 		o.penalty = unheardPenalty * round.now.Sub(n.LastSeen).Seconds()
 	}

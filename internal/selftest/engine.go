@@ -3,6 +3,7 @@ package selftest
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -46,13 +47,25 @@ func (r *run) prompt(ctx context.Context, s *subject) api.Check {
 	r.subjects = append(r.subjects, s)
 	got, err := r.ask(ctx, s, s, question)
 	if err != nil {
-		return failed(err.Error(), readLog)
+		return s.failedPrompt(err)
 	}
 	if got.pieces == 0 {
 		return failed(s.model+" generated no text", "Pull the model again, or test with another one")
 	}
 	s.baseTokens = got.PromptTokens
 	return passed("%s began to respond after %v", s.model, got.first.Round(time.Millisecond))
+}
+
+// failedPrompt returns the check for a prompt that has failed.
+func (s *subject) failedPrompt(err error) api.Check {
+	if !errors.Is(err, errGarbage) {
+		return failed(err.Error(), readLog)
+	}
+	remedy := "restart the engine " + s.Name()
+	if s.IsMain() {
+		remedy = s.Node.HowToFindTheGPU()
+	}
+	return failed(err.Error(), "Unless the model does that everywhere, the GPU is in a bad state: "+remedy)
 }
 
 func onGPU(_ context.Context, s *subject) api.Check {
@@ -83,7 +96,7 @@ func (r *run) speed(ctx context.Context, s *subject) api.Check {
 	text := filler(min(speedBytes, s.window()/2)) // a token has at least one byte
 	got, err := r.ask(ctx, s, s, text+question)
 	if err != nil {
-		return failed(err.Error(), readLog)
+		return s.failedPrompt(err)
 	}
 	prefill, generation := got.speeds()
 	if prefill <= 0 || got.PromptTokens <= s.baseTokens {
@@ -106,7 +119,7 @@ func (r *run) longPrompt(ctx context.Context, s *subject) api.Check {
 	got, err := r.ask(ctx, s, s, filler(int(tokens*min(s.bytesPerToken, mostBytesPerToken)))+question)
 	switch {
 	case err != nil:
-		return failed(err.Error(), readLog)
+		return s.failedPrompt(err)
 	case float64(got.PromptTokens) < tokens*3/4:
 		return failed(fmt.Sprintf("the engine truncated about %.0f tokens to %d", tokens, got.PromptTokens),
 			"Raise the engine's context length")

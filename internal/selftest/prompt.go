@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
@@ -23,6 +24,8 @@ const (
 	idPrefix     = "selftest-" // of the requests' ids
 	maxResponse  = 1 << 20     // bytes
 )
+
+var errGarbage = errors.New("the model generated garbage: its response is one repeated token")
 
 // filler returns size bytes of text. Its beginning is random, so that no KV cache has it.
 func filler(size int) string {
@@ -95,6 +98,8 @@ func (r *run) send(ctx context.Context, from, to *subject, data []byte, room int
 		limited := &api.Error{Code: api.CodeTooMany, Message: got.Error, Hint: "to test now, pass an API key with higher limits to --token"}
 		r.stop(limited)
 		return nil, limited
+	case cluster.IsGarbage(got.pieces, got.repeats):
+		return nil, errGarbage
 	case got.Error != "":
 		return nil, errors.New(got.Error)
 	case !got.Done, got.resumed && from == to:
@@ -126,6 +131,8 @@ type response struct {
 	rest        []byte // an incomplete line
 	size        int
 	pieces      int // records with text
+	lastPiece   string
+	repeats     int // how many times in a row lastPiece has come
 	sent        time.Time
 	first, last time.Duration // until the first and the last of them
 	resumed     bool
@@ -154,7 +161,12 @@ func (r *response) take(line []byte) {
 		return
 	}
 	r.record = next
-	if next.Message.Content+next.Message.Thinking != "" {
+	if piece := next.Message.Content + next.Message.Thinking; piece != "" {
+		if piece != r.lastPiece {
+			r.lastPiece = piece
+			r.repeats = 0
+		}
+		r.repeats++
 		r.pieces++
 		r.last = time.Since(r.sent)
 	}

@@ -33,6 +33,10 @@ const (
 	FaultTwice FaultKind = "twice"
 	// FaultBusy answers new requests with 503, and with Retry-After if Delay is at least a second.
 	FaultBusy FaultKind = "busy"
+	// FaultRepeat makes every token of a new response a G, as a GPU in a bad state does. The response ends as in Ollama 0.33.
+	FaultRepeat FaultKind = "repeat"
+	// FaultRepeatUntilLoad is a FaultRepeat that the next load of a model cures.
+	FaultRepeatUntilLoad FaultKind = "repeat-until-load"
 )
 
 // Fault is what a server does wrong from now on, in streams under way too.
@@ -62,6 +66,11 @@ func (s *Server) SetFault(f Fault) {
 	if old := s.fault.Swap(next); old != nil {
 		close(old.off)
 	}
+}
+
+func (s *Server) hasFault(kind FaultKind) bool {
+	f := s.fault.Load()
+	return f != nil && f.Kind == kind
 }
 
 // serveFault sets the fault that the body describes.
@@ -98,7 +107,7 @@ func (a *response) gate() error {
 			return nil
 		}
 		switch f.Kind {
-		case FaultRefuse, FaultSlow, FaultTwice:
+		case FaultRefuse, FaultSlow, FaultTwice, FaultRepeat, FaultRepeatUntilLoad:
 			return nil
 		case FaultBusy:
 			if a.sent > 0 {

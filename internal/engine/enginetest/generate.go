@@ -61,6 +61,9 @@ func (s *Server) infer(a *response, m Model, req *request, text string, response
 func (s *Server) load(a *response, m Model, req *request) (*loaded, error) {
 	return s.memory.use(a.r.Context(), m, s.context(m, req), func(replaces int) error {
 		s.count.loads.Add(1)
+		if s.hasFault(FaultRepeatUntilLoad) {
+			s.SetFault(Fault{})
+		}
 		s.memory.note(Load{time.Now(), m.Name, s.context(m, req), replaces, a.r.Header.Get("X-Request-Id"), req.DebugRenderOnly})
 		if s.cfg.Loads > 0 && s.context(m, req) > s.cfg.Loads {
 			return errNoMemory

@@ -122,6 +122,10 @@ func (s *Server) newSpeech(m Model, req *request, text string) *speech {
 	if strings.Contains(text, "REPEAT") {
 		sp.same, sp.limit = sp.hash.word(), min(sp.limit, mostEqual)
 	}
+	if s.hasFault(FaultRepeat) || s.hasFault(FaultRepeatUntilLoad) {
+		sp.same = "G"
+		sp.limit = min(sp.limit, mostEqual)
+	}
 	return sp
 }
 

@@ -38,6 +38,9 @@ var remedies = map[cluster.FaultClass][]cluster.RemedyKind{
 	cluster.OutOfMemory:  {cluster.FreeMemory},
 	cluster.Overheating:  {cluster.Rest},
 	cluster.Failing:      {cluster.Rest},
+
+	// A restart of the engine would also unload a model that the owner has pinned.
+	cluster.GarbageOutput: {cluster.ReloadModel},
 }
 
 // Treats reports whether there are remedies for a class of faults.

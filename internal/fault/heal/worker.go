@@ -37,6 +37,8 @@ type WorkerDeps struct {
 	Free   func(context.Context) error
 	Reload func(ctx context.Context, models []string) error
 	Check  func(ctx context.Context, models []string) error
+	// RepairGarbage is Reload for models that generate garbage. It spares those of the owner, and tests whether it has helped.
+	RepairGarbage func(ctx context.Context, models []string) error
 	// Load has the engine load models, and fails if it cannot. A successful load clears the node's symptom. Requests avoid a failing
 	// model, so nothing else would show whether a remedy has helped.
 	Load func(ctx context.Context, models []string) error
@@ -220,6 +222,9 @@ func (w *Worker) carryOut(ctx context.Context, r cluster.Remedy) error {
 	case cluster.FreeMemory:
 		return w.deps.Free(ctx)
 	case cluster.ReloadModel:
+		if r.Class == cluster.GarbageOutput {
+			return w.deps.RepairGarbage(ctx, r.Models)
+		}
 		return w.deps.Reload(ctx, r.Models)
 	case cluster.CheckModel:
 		return w.deps.Check(ctx, r.Models)

@@ -68,6 +68,10 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			w.pass(time.Duration(r.IntN(30)) * time.Second)
 		}
 	},
+	cluster.GarbageOutput: func(w *world, r *rand.Rand, v []*cluster.Node) {
+		v[0].Symptoms = []cluster.Symptom{{Class: cluster.GarbageOutput, Model: "shared", Cause: cluster.CauseWorksElsewhere}}
+		symptom(v[1], cluster.GarbageOutput, "of-"+v[1].Name) // this model may be the cause itself
+	},
 	cluster.OutOfMemory: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		pace(v[0], 10)
 		w.pass(time.Duration(r.IntN(20)) * time.Second)

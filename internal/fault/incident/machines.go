@@ -160,7 +160,7 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 var selfReportedClasses = []cluster.FaultClass{
 	cluster.EngineCrashed, cluster.EngineFrozen, cluster.EngineStuck, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
-	cluster.PullFailed, cluster.UpdateFailed,
+	cluster.PullFailed, cluster.UpdateFailed, cluster.GarbageOutput,
 }
 
 // symptoms returns findings for what a node reports about itself. The node may be wrong or malicious, so everything is bounded, and its
@@ -169,6 +169,10 @@ func (f Facts) symptoms(n *cluster.Node) (found []*finding) {
 	down := n.Engine != nil && n.Engine.Condition == cluster.EngineDown
 	for _, s := range n.Symptoms[:min(len(n.Symptoms), maxSymptoms)] {
 		if !slices.Contains(selfReportedClasses, s.Class) {
+			continue
+		}
+		mayBeBadModel := s.Class == cluster.GarbageOutput && s.Cause != cluster.CauseWorksElsewhere
+		if mayBeBadModel {
 			continue
 		}
 		down = down && s.Class != cluster.EngineCrashed

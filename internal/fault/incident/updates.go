@@ -23,6 +23,7 @@ const (
 // ofEngines are the classes of faults that a version of an engine can cause.
 var ofEngines = []cluster.FaultClass{
 	cluster.EngineCrashed, cluster.EngineFrozen, cluster.OffGPU, cluster.ModelFails, cluster.Slow, cluster.OutOfMemory,
+	cluster.GarbageOutput,
 }
 
 // versions remembers the version of each machine's engine. Each node does that for all machines, on its own clock. So it also works for

@@ -46,6 +46,10 @@ var vocabulary = map[cluster.FaultClass]words{
 		goesElsewhere, "Find out which program is keeping {machine} busy"},
 	cluster.ModelFails: {cluster.Warning, "{model} fails to load on {machine}", "It needs more memory than is available, or a newer Ollama",
 		"Requests for it are routed to other nodes that have it", "Update Ollama on {machine}, or use a smaller model"},
+	cluster.GarbageOutput: {cluster.Warning, "{machine} generates garbage with {model}",
+		"Its GPU is probably in a bad state, which can happen after a suspend or a driver fault; the same model works on another node",
+		"Requests are routed to other nodes that have the model, and to {machine} only if there are none, until it passes a test prompt",
+		""},
 	cluster.OutOfMemory: {cluster.Warning, "{machine} is running out of memory", "Its programs and models need more RAM than it has",
 		goesElsewhere, "Close programs on {machine}, or use smaller models there"},
 	cluster.DiskFull: {cluster.Warning, "A disk on {machine} is full", "Models take up a lot of disk space",
@@ -185,6 +189,8 @@ func (f *finding) write(facts Facts) {
 		w.advice = "Run `ollama stop {first}` on {machine}. If that does not help, " + facts.View.Node(f.Machines[0].ID).HowToRestartEngine()
 	case f.Class == cluster.OffGPU && len(f.Models) == 0:
 		w.what = "{engine} is using the CPU instead of the GPU on {machine}"
+	case f.Class == cluster.GarbageOutput && len(f.Models) == 0:
+		w.what = "{machine} generates garbage"
 	case f.Class == cluster.ModelFails && len(f.Models) == 0:
 		w.what, w.cluster = "A model fails to load on {machine}", "Requests for it are routed to other nodes that have it"
 	case f.Class == cluster.PromptTruncated:
@@ -260,7 +266,7 @@ func (w *words) advise(class cluster.FaultClass, n *cluster.Node) {
 			gpu.Maker = cluster.NVIDIA
 		}
 		w.advice = plaintext.Capital(n.HowToRepairTheGPU(gpu))
-	case cluster.OffGPU:
+	case cluster.OffGPU, cluster.GarbageOutput:
 		w.advice = plaintext.Capital(n.HowToFindTheGPU())
 	default:
 		return

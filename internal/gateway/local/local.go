@@ -17,6 +17,7 @@
 //   - restore.go: a model that a large window has evicted is loaded again, and a lost keep-alive is restored.
 //   - own.go: the node's own loads and unloads.
 //   - claim.go tells the cluster's models from the owner's, for release.go, which frees the memory, and for speed_probe.go.
+//   - garbage.go: the test prompt and the reload for a model that generates garbage.
 //   - last_used.go: when each model was last used.
 //   - snapshot.go: what the node keeps across its restart.
 package local

@@ -62,12 +62,21 @@ func (e *Engines) load(ctx context.Context, model string, tokens int, keepAlive 
 
 // sendOwn sends a call without a prompt.
 func (e *Engines) sendOwn(ctx context.Context, route, model string, fields ...rawjson.Field) error {
+	_, err := e.askOwn(ctx, route, model, fields...)
+	return err
+}
+
+// maxOwnResponse is the number of bytes that askOwn reads.
+const maxOwnResponse = 32 << 10
+
+// askOwn sends a call of the node itself, and returns the response's body.
+func (e *Engines) askOwn(ctx context.Context, route, model string, fields ...rawjson.Field) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, LoadTimeout)
 	defer cancel()
 	body := bodyFor(model, fields...)
 	read, err := dialect.ReadRequest(route, body.Bytes())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	r := &cluster.Request{Path: route, Model: model, Infers: true, NumCtx: read.NumCtx}
 	r.DefaultContext = !read.Has(dialect.OwnContext)
@@ -77,12 +86,12 @@ func (e *Engines) sendOwn(ctx context.Context, route, model string, fields ...ra
 	out := post(ctx, &url.URL{Scheme: "http", Path: route}, http.Header{}, body)
 	resp, _, err := e.Send(e.main(), Call{HTTP: out, Request: r, Fields: &read, Body: body, own: true})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxError))
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxOwnResponse))
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("the engine returned status %d: %s", resp.StatusCode, dialect.ErrorMessage(resp.StatusCode, text))
+		return nil, fmt.Errorf("the engine returned status %d: %s", resp.StatusCode, dialect.ErrorMessage(resp.StatusCode, text))
 	}
-	return err
+	return text, err
 }

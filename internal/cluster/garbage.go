@@ -1,0 +1,21 @@
+package cluster
+
+// IsGarbage reports whether a response is one repeated token from its beginning, as from a GPU in a bad state. repeats is how many
+// equal tokens it ends with. The way in which it has ended says nothing: Ollama 0.33 stops it silently, 0.40 stops it with an error
+// that streams on /v1 hide, and neither stops it if llama-server applies the chat template or if MLX runs the model.
+func IsGarbage(tokens, repeats int) bool {
+	const minRepeats = 16
+	const maxOpening = 4 // tokens such as <think>
+	return repeats >= minRepeats && tokens-repeats <= maxOpening
+}
+
+// GeneratesGarbage reports whether the engine has answered a test prompt for a model with garbage. onlyHere says that another node
+// has answered it properly, so that the model is not the cause.
+func (t Target) GeneratesGarbage(canonical string) (garbage, onlyHere bool) {
+	for _, s := range t.Node.Symptoms {
+		if s.Class == GarbageOutput && s.Model == canonical && t.IsMain() {
+			return true, s.Cause == CauseWorksElsewhere
+		}
+	}
+	return false, false
+}

@@ -1,0 +1,140 @@
+package local
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+)
+
+const (
+	// No working model continues testPrompt with one repeated token. It has more than 32 tokens, because GPUs process shorter
+	// prompts with other kernels than those of real requests.
+	testPrompt = `"The children counted the boats: one, two, three, four, five, six, seven, eight, nine, ten, eleven, twelve, ` +
+		`thirteen, fourteen, fifteen, sixteen, seventeen, eighteen,"`
+	// testTokens is below the repeat limit of every Ollama, so that the response ends in the same way in all of them.
+	testTokens = "24"
+)
+
+// TestOutput sends the main engine a test prompt, and reports whether the response is garbage. A loaded model keeps its window, its
+// options and its keep-alive. With mayLoad, an empty engine loads the model for this prompt only.
+func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (isGarbage bool, err error) {
+	// A model that is about to be unloaded is still listed for a moment.
+	e.deps.Refresh(ctx, e.main())
+	if l, isLoaded := e.main().RunnerOf(model); isLoaded && time.Until(l.ExpiresAt) < idleLag {
+		periodic.Sleep(ctx, 2*idleLag)
+		e.deps.Refresh(ctx, e.main())
+	}
+
+	t := e.main()
+	held, _ := t.Model(model)
+	runsHere := held.Spread == "" && held.RemoteHost() == "" && !cluster.CloudModel(model)
+	if !t.Serves() || !t.Engine.Can().Stores || !runsHere {
+		return false, errors.New("the model does not run in an Ollama that serves requests")
+	}
+	fields, err := e.testFields(t, model, mayLoad)
+	if err != nil {
+		return false, err
+	}
+
+	records, err := e.askOwn(ctx, dialect.GenerateRoute, model, fields...)
+	e.deps.Refresh(ctx, e.main())
+	if err != nil {
+		return false, err
+	}
+	return judgeOutput(records)
+}
+
+// testFields returns the body of the test prompt, or why it must not be sent now.
+func (e *Engines) testFields(t cluster.Target, model string, mayLoad bool) ([]rawjson.Field, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	held, _ := t.Model(model)
+	l, isLoaded := t.RunnerOf(model)
+
+	// Only a load into an empty engine is sure to evict nothing.
+	loadIsHarmless := mayLoad && len(t.Loaded) == 0
+	if !isLoaded && !loadIsHarmless {
+		return nil, errors.New("the model is not loaded")
+	}
+	// The options of another program are unknown, and a prompt without them would reload the model.
+	if c := e.claimOf(keyOf(held)); isLoaded && c.calls == 0 && c.PromptedAt.After(c.endedAt) {
+		return nil, errors.New("another program was the last to use the model")
+	}
+
+	options := e.optionsOf(t, l)
+	if options == nil {
+		options = rawjson.Value("{}")
+	}
+	sampling := rawjson.With(options, field("num_predict", testTokens), field("temperature", "0"))
+	fields := []rawjson.Field{{Name: "options", Value: sampling}}
+	if l.ContextLength != 0 && l.ContextLength != held.Context {
+		fields = optionsField(sampling.Bytes(), l.ContextLength)
+	}
+
+	if !isLoaded {
+		fields = append(fields, field("keep_alive", "0"))
+	} else if KeepAliveOf(l, time.Now()) == forever {
+		fields = append(fields, keepAliveField(forever)...)
+	}
+
+	// A raw prompt bypasses the model's template and its parser, which might hold the tokens back.
+	return append(fields, field("prompt", testPrompt), field("raw", "true"), field("stream", "true")), nil
+}
+
+// judgeOutput reports whether the stream of a test prompt is garbage.
+func judgeOutput(records []byte) (isGarbage bool, err error) {
+	var tokens, repeats int
+	var last string
+	for line := range bytes.Lines(records) {
+		record := gjson.ParseBytes(line)
+		if record.Get("done").Bool() {
+			return cluster.IsGarbage(tokens, repeats), nil
+		}
+
+		token := record.Get("thinking").Str + record.Get("response").Str
+		if token != last {
+			last = token
+			repeats = 0
+		}
+		tokens++
+		repeats++
+	}
+	return false, errors.New("the response broke off")
+}
+
+// ReloadUnlessOwners unloads a model that the cluster has loaded, and loads it again with its window, options and keep-alive. The
+// owner's model is left alone, because a GPU in a bad state may fail to load it again.
+func (e *Engines) ReloadUnlessOwners(ctx context.Context, model string) error {
+	held, _ := e.main().Model(model)
+	l, whyKept := e.lookAt(ctx, keyOf(held))
+	if whyKept != "" {
+		return fmt.Errorf("%s %s", l.Name, whyKept)
+	}
+	if l.Name == "" {
+		return nil
+	}
+
+	e.mu.Lock()
+	options := e.optionsOf(e.main(), l)
+	e.mu.Unlock()
+	if err := e.Unload(ctx, l.Name); err != nil {
+		return err
+	}
+
+	// The unload has ended the cluster's claim. Without a new one, a reserved node would take the model for its owner's.
+	c := e.beginCall(e.main(), model, true, true)
+	defer e.endCall(c, false)
+	e.mu.Lock()
+	c.ours = true
+	e.mu.Unlock()
+	return e.load(ctx, l.Name, l.ContextLength, KeepAliveOf(l, time.Now()), options)
+}
