@@ -272,7 +272,10 @@ func (v *visit) mustFit(plan window.Plan) bool {
 	case v.need.Freedom == window.Fixed, !v.generates() && !v.compacts():
 		return false
 	}
-	return v.need.Freedom == window.MayGrow || v.need.MayRefuse
+
+	// A prompt that was too long may since have got another request's larger window, and its client must hear whether that was enough.
+	hasMoreRoom := v.counted && plan.Tokens > 0
+	return v.need.Freedom == window.MayGrow || v.need.MayRefuse || hasMoreRoom
 }
 
 // end does the bookkeeping after the response, or after the call has failed.
