@@ -36,7 +36,8 @@ func (a *attempt) judgeDeletion() {
 	})
 	isAnywhere := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.digest != "" })
 	leavesOwnModel := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() && r.origin != throughCluster })
-	mustSucceed := a.theirs.succeeded() || isAtHand && !leavesOwnModel
+	namesOwnModel := leavesOwnModel && strings.Contains(a.ours.output, "delete it there")
+	mustSucceed := a.theirs.succeeded() || isAtHand && !namesOwnModel
 	maySucceed := isAnywhere || a.isDeferred(a.name) || !a.hasQuorum(a.entry)
 
 	if mustSucceed && !a.ours.succeeded() || a.ours.succeeded() && !maySucceed {

@@ -47,7 +47,7 @@ func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 	for key, c := range m.owners.All() {
 		w, desired := state.DesiredModel(key)
 		isRecreated := desired && w.Made && w.Digest != c.Digest && w.Version > c.Version
-		if !c.Made || !c.Agreed || !isRecreated {
+		if !c.Made || c.Asked || !c.Agreed || !isRecreated {
 			continue
 		}
 
