@@ -12,7 +12,7 @@ var usualSetup = setup{ollama: newOllama, maxWindow: 65536}
 
 // TestExamples has faults that random days and reviews have found, and that need a real Ollama.
 func TestExamples(t *testing.T) {
-	install(t)
+	install(t, newOllama, oldOllama)
 	for name, test := range map[string]func(*testing.T){
 		"a refused photo does not count as a crash":                           refusedPhoto,
 		"a node that starts before Ollama grows a shared runner":              nodeStartsBeforeOllama,
@@ -23,6 +23,7 @@ func TestExamples(t *testing.T) {
 		"a batch costs one load although Ollama keeps no model":               batchWithoutKeepAlive,
 		"the owner's num_ctx is not taken for a grown window after a restart": ownersWindowAfterRestart,
 		"an old default window is not trusted after a restart":                oldDefaultAfterRestart,
+		"a question overtakes a waiting reload that has a num_gpu":            questionBesideReloadWithNumGPU,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -41,6 +42,19 @@ func refusedPhoto(t *testing.T) {
 		turn{client: c, number: 3, kind: question, style: prose, tokens: 9000},
 	)
 	d.expectReadWhole(qwen, 9000)
+}
+
+func questionBesideReloadWithNumGPU(t *testing.T) {
+	asking := func(name string, tokens int, numGPU any) visitor {
+		return visitor{client: &client{name: name, route: chatRoute, model: qwen, numGPU: numGPU}, tokens: tokens, style: prose}
+	}
+	held := asking("the held request", 20, 0)
+	held.directly = true
+
+	beginDay(t, usualSetup).follow(
+		restartOllama{settings{"OLLAMA_KEEP_ALIVE=0", "OLLAMA_NUM_PARALLEL=2", "OLLAMA_CONTEXT_LENGTH=2048"}},
+		overlap{number: 1, holdIn: inPrefill, visitors: []visitor{held, asking("a long prompt", 6000, 0), asking("a question", 20, nil)}},
+	)
 }
 
 func nodeStartsBeforeOllama(t *testing.T) {

@@ -87,9 +87,13 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 		return plan, reloads
 	}
 
+	// A call that waits to replace the runner has reset Loaded, but the runner is still there.
+	_, isListed := m.loadedIn(v.to)
+	awaitsReplacement := isListed && len(m.waiting) > 0
+	hasRunner := len(m.active) > 0 || m.Loaded > 0 || awaitsReplacement
+
 	// A request without num_gpu takes a runner with any number of layers on the GPU.
 	onlyLacksNumGPU := options == m.optionsWithoutNumGPU
-	hasRunner := len(m.active) > 0 || m.Loaded > 0
 	if onlyLacksNumGPU && hasRunner && !reloads {
 		return plan, false
 	}
