@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -27,19 +26,14 @@ func (n *Node) newLocal() *local.Engines {
 	return engines
 }
 
-// spare says whether the main engine is available for background work. The GPU's utilization changes too quickly for a
-// heartbeat, so only isIdle looks at it.
+// spare says whether the main engine is available for work that its owner has not asked for.
 func (n *Node) spare(self *cluster.Node) cluster.Spare {
-	gpuUnknown := slices.ContainsFunc(self.Accelerators, func(a cluster.Accelerator) bool { return a.Works() && a.Busy == nil })
-	switch {
-	case !self.Engine.Can().Stores:
-		return ""
-	case self.OnBattery, n.local.HoldsOwnersModel(self.Main()):
-		return cluster.NeededByOwner
-	case !n.settings.Now().Schedule.BackgroundWork, n.engineElsewhere, gpuUnknown:
-		return ""
+	host := local.Host{
+		HoldsOwnersModel: n.local.HoldsOwnersModel(self.Main()),
+		AcceptsProbes:    n.settings.Now().Schedule.BackgroundWork,
+		EngineElsewhere:  n.engineElsewhere,
 	}
-	return cluster.IsSpare
+	return host.Spare(self)
 }
 
 // idleGPUPercent is above what a desktop and a video use.

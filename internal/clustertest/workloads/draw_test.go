@@ -30,6 +30,17 @@ type machine struct {
 	slots                   int     // for each model
 	memory                  int64   // bytes for models
 	gpu                     bool
+
+	// See situations.
+	ownersModel      int64 // bytes of a model that its owner has pinned
+	onBattery        bool
+	hasOtherClients  bool
+	hidesUtilization bool
+	inContainer      bool // its node does not see the GPU either
+}
+
+func (m machine) isFasterThan(other machine) bool {
+	return m.generate*m.prefill < other.generate*other.prefill
 }
 
 type model struct {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
@@ -16,6 +17,7 @@ const (
 	maxLoaded     = 3      // models, as Ollama allows for one GPU
 	cachedTokens  = 65_536 // of earlier prompts, which a runner keeps in RAM
 	contextLength = 131_072
+	ownersModel   = "own:latest"
 )
 
 // engine has an Ollama's timing: a hidden queue, requests that slow each other, a prompt cache, evictions and expiry.
@@ -70,6 +72,11 @@ func (e *engine) setPower(on bool) {
 		} else {
 			e.powerOff()
 		}
+
+		// A use in the far future keeps the model from expiring, and makes it the last one to be evicted.
+		if on && e.ownersModel > 0 {
+			e.runners = []*runner{{model: &model{name: ownersModel, size: e.ownersModel}, usedAt: time.Now().AddDate(100, 0, 0)}}
+		}
 	})
 }
 
@@ -79,14 +86,19 @@ func (e *engine) isOn() bool {
 	return e.power.Err() == nil
 }
 
-// spare returns what the engine's node would report.
-func (e *engine) spare() cluster.Spare {
+// host returns what only the engine's node knows.
+func (e *engine) host() local.Host {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if time.Since(e.ownerAt) < keepAlive {
-		return cluster.NeededByOwner
-	}
-	return cluster.IsSpare
+	isPinned := slices.ContainsFunc(e.runners, func(run *runner) bool { return run.name == ownersModel })
+	isUsedDirectly := time.Since(e.ownerAt) < keepAlive
+	return local.Host{HoldsOwnersModel: isPinned || isUsedDirectly, AcceptsProbes: true, EngineElsewhere: e.inContainer}
+}
+
+func (e *engine) isIdle() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.hindered == 1 && e.active == 0
 }
 
 // serve generates a response, and calls send before each of its chunks. The outcome has all figures that Ollama's own API reports.

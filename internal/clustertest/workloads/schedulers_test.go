@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
@@ -63,10 +64,19 @@ func (d *draw) node(i int) cluster.Node {
 	n := cluster.Node{ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint(i), Condition: cluster.Alive, State: cluster.Active}
 	n.Engine = &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}
 	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9, Free: 64e9}}
-	if m := d.machines[i]; m.gpu {
+	n.OnBattery = d.machines[i].onBattery
+
+	switch m := d.machines[i]; {
+	case m.gpu && m.inContainer:
+		n.Accelerators = []cluster.Accelerator{{Use: cluster.Expected}}
+	case m.gpu:
 		n.Room.Fast.Total = m.memory
 		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
+		if !m.hidesUtilization {
+			n.Accelerators[0].Busy = new(0)
+		}
 	}
+
 	for _, m := range d.models {
 		n.Models = append(n.Models, cluster.Model{Name: m.name, Size: m.size, Context: contextLength})
 	}
@@ -85,7 +95,7 @@ func (s *schedulers) refresh() {
 		if s.nodes != nil {
 			nodes[i] = s.nodes[i]
 		}
-		old, spare := nodes[i], m.engine.spare()
+		old, spare := nodes[i], m.engine.host().Spare(&m.node)
 		sameState := old != nil && old.Condition == condition && old.Queue == queue && old.Spare == spare
 		if !sameState || !reflect.DeepEqual(old.Loaded, loaded) {
 			n := m.node
@@ -94,7 +104,7 @@ func (s *schedulers) refresh() {
 			room := *n.Room
 			n.Room, room.Fast.Free = &room, room.Fast.Total
 			for _, l := range loaded {
-				room.Fast.Free -= l.VRAM
+				room.Fast.Free = max(room.Fast.Free-l.VRAM, 0)
 			}
 			nodes[i], changed = &n, true
 		}
@@ -188,6 +198,13 @@ func (s *schedulers) memberOf(t cluster.Target) *member {
 func (s *schedulers) measure(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
 	at, began := s.memberOf(to), time.Now()
 	m := &s.models[slices.IndexFunc(s.models, func(m model) bool { return m.name == r.Model })]
+	probe := local.Probe{Model: r.Model, Loads: r.Loads, IsIdle: at.engine.isIdle(), HasOtherClients: at.engine.hasOtherClients}
+	present := *to.Node
+	present.Loaded = at.engine.loaded()
+	if !probe.IsHarmless(present.Main()) {
+		return cluster.Outcome{}
+	}
+
 	at.busy.Add(1)
 	defer at.busy.Add(-1)
 	if r.Loads {

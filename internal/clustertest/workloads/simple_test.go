@@ -79,7 +79,7 @@ func (fastest) setPower(int, bool) {}
 func (f fastest) ask(r *request) bool {
 	var best *engine
 	for _, e := range f {
-		if e.isOn() && (best == nil || e.generate*e.prefill < best.generate*best.prefill) {
+		if e.isOn() && (best == nil || e.isFasterThan(best.machine)) {
 			best = e
 		}
 	}

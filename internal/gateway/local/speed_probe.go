@@ -2,6 +2,7 @@ package local
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -10,30 +11,70 @@ import (
 // ErrNotSpare is the refusal of a speed probe or a background load. Nothing was sent to the engine.
 var ErrNotSpare = errors.New("the engine is not free for background work")
 
-// admitSpeedProbe returns an error unless the engine is idle and the speed probe or background load would evict nothing. No route
-// tells how many models Ollama may hold, so only a load into an empty engine is sure to evict nothing.
+// Host is what only an engine's own node knows about it.
+type Host struct {
+	HoldsOwnersModel bool
+	AcceptsProbes    bool // schedule.background_work
+	EngineElsewhere  bool // in a container, or on another machine
+}
+
+// Spare says whether the owner needs a node's main engine, and if not, whether it takes speed probes. The GPU's utilization changes too
+// quickly for a heartbeat, so it is checked when a probe arrives.
+func (h Host) Spare(self *cluster.Node) cluster.Spare {
+	if !self.Engine.Can().Stores {
+		return ""
+	}
+	if self.OnBattery || h.HoldsOwnersModel {
+		return cluster.NeededByOwner
+	}
+
+	gpuUnknown := slices.ContainsFunc(self.Accelerators, func(a cluster.Accelerator) bool { return a.Works() && a.Busy == nil })
+	if !h.AcceptsProbes || h.EngineElsewhere || gpuUnknown {
+		return ""
+	}
+	return cluster.IsSpare
+}
+
+// Probe is a speed probe or a background load, with the state of the machine when it arrives.
+type Probe struct {
+	Model           string
+	Loads           bool
+	IsIdle          bool // see Deps.IsIdle
+	HasOtherClients bool
+}
+
+// IsHarmless reports whether the engine is idle and the probe would evict nothing.
+func (p Probe) IsHarmless(to cluster.Target) bool {
+	if !p.IsIdle || to.Spare != cluster.IsSpare {
+		return false
+	}
+
+	// No route tells how many models Ollama may hold, so only a load into an empty engine is sure to evict nothing. Ollama lists a model
+	// only once it is loaded. Until then, the only sign of a load is the connection of the client that waits for it.
+	if p.Loads {
+		return len(to.Loaded) == 0 && !p.HasOtherClients
+	}
+	_, isLoaded := to.RunnerOf(p.Model)
+	return isLoaded
+}
+
+// admitSpeedProbe returns ErrNotSpare unless the call is a harmless probe.
 func (v *visit) admitSpeedProbe() error {
 	if !v.to.IsMain() || v.unloads() { // a node of 0.5.0 unloads after its probe
 		return ErrNotSpare
 	}
+
 	held, _ := v.to.Model(v.Request.Key())
 	v.e.mu.Lock()
 	afterOwnCall := !v.e.claimOf(keyOf(held)).isSettled(time.Now())
 	v.e.mu.Unlock()
-	if !v.e.deps.IsIdle(v.ctx, afterOwnCall) {
-		return ErrNotSpare
-	}
-	// Ollama lists a model only once it is loaded. Until then, the only sign of a load is the connection of the client that waits
-	// for it.
-	if v.lacksPrompt() && v.e.deps.HasOtherClients(v.ctx) {
-		return ErrNotSpare
-	}
-	v.refresh() // last, because the owner may load a model at any moment
-	_, evictsNothing := v.to.RunnerOf(v.Request.Key())
-	if v.lacksPrompt() {
-		evictsNothing = len(v.to.Loaded) == 0
-	}
-	if v.to.Spare != cluster.IsSpare || !evictsNothing {
+
+	p := Probe{Model: v.Request.Key(), Loads: v.lacksPrompt(), IsIdle: v.e.deps.IsIdle(v.ctx, afterOwnCall)}
+	p.HasOtherClients = p.Loads && v.e.deps.HasOtherClients(v.ctx)
+
+	// The list is read last, because the owner may load a model at any moment.
+	v.refresh()
+	if !p.IsHarmless(v.to) {
 		return ErrNotSpare
 	}
 	return nil

@@ -1,0 +1,92 @@
+package workloads
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+// situation is what else goes on at the machines of one user.
+type situation struct {
+	name  string
+	apply func(d *draw, fastest int, r dice)
+	// isOffLimits says that the fastest machine must not be tried, so no scheduler can reach its time.
+	isOffLimits bool
+}
+
+var situations = []situation{
+	{name: "nothing", apply: func(*draw, int, dice) {}},
+	{name: "an owner's model, with room beside it", apply: func(d *draw, fastest int, r dice) {
+		m := &d.machines[fastest]
+		m.ownersModel = int64(r.between(0.5e9, 4e9))
+		m.memory += m.ownersModel * 5 / 4
+	}},
+	{name: "a connected program", apply: onEachMachine(func(m *machine) { m.hasOtherClients = true })},
+	{name: "GPUs without a utilization figure", apply: onEachMachine(func(m *machine) { m.hidesUtilization = true })},
+	{name: "Ollama in containers", apply: onEachMachine(func(m *machine) { m.inContainer = true })},
+	{name: "a game during the first measurement", apply: func(d *draw, fastest int, r dice) {
+		d.events = slices.DeleteFunc(d.events, func(e event) bool { return e.machine == fastest })
+		firstRequest := d.sessions[0].requests[0].pause
+		d.during(event{slow, fastest, 0, firstRequest + r.between(300, 1800)})
+	}},
+	{name: "an owner's model, without room", isOffLimits: true, apply: func(d *draw, fastest int, _ dice) {
+		d.machines[fastest].ownersModel = d.machines[fastest].memory - 2e9
+	}},
+	{name: "a battery", isOffLimits: true, apply: func(d *draw, fastest int, _ dice) { d.machines[fastest].onBattery = true }},
+}
+
+func onEachMachine(change func(*machine)) func(*draw, int, dice) {
+	return func(d *draw, _ int, _ dice) {
+		for i := range d.machines {
+			change(&d.machines[i])
+		}
+	}
+}
+
+// draw returns the draw of a seed with one user, in the situation.
+func (s situation) draw(seed uint64) (d *draw, fastest int) {
+	d = newDraw(seed)
+	for i, m := range d.machines {
+		if m.isFasterThan(d.machines[fastest]) {
+			fastest = i
+		}
+	}
+	s.apply(d, fastest, newDice(seed, 5))
+	return d, fastest
+}
+
+// compare returns our mean response times, divided by those on the fastest machine alone, in ascending order.
+func (s situation) compare(t *testing.T, seeds []uint64) (ratios []float64) {
+	for _, seed := range seeds {
+		d, _ := s.draw(seed)
+		ours := playSchedulers(t, d)
+
+		synctest.Test(t, func(*testing.T) {
+			engines := newEngines(d)
+			ratios = append(ratios, ours.mean/d.play(engines, fastest(engines)).mean)
+		})
+		t.Logf("%d with %s: %.2f, %d loads; %v", seed, s.name, ratios[len(ratios)-1], ours.loads, d)
+	}
+	slices.Sort(ratios)
+	return ratios
+}
+
+// oneUserSeeds returns so many seeds with one user.
+func oneUserSeeds(first uint64, count int) []uint64 {
+	return slices.DeleteFunc(seedsFrom(first, 3*count), func(seed uint64) bool { return !hasOneUser(seed) })
+}
+
+func TestManyDrawsOfOneUser(t *testing.T) {
+	if *seeds == 0 || *wholeNodes {
+		t.Skip("`make workloads` runs it, without whole nodes")
+	}
+
+	table := "| What else goes on " + tableHead + "|---" + tableRule
+	for _, s := range situations {
+		t.Run(s.name, func(t *testing.T) {
+			table += fmt.Sprintf("| %s %s", s.name, tableCells(s.compare(t, oneUserSeeds(*first, *seeds))))
+		})
+	}
+	fmt.Print(table)
+}
