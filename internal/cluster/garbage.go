@@ -1,12 +1,14 @@
 package cluster
 
 // IsGarbage reports whether a response is one repeated token from its beginning, as from a GPU in a bad state. repeats is how many
-// equal tokens it ends with. The way in which it has ended says nothing: Ollama 0.33 stops it silently, 0.40 stops it with an error
-// that streams on /v1 hide, and neither stops it if llama-server applies the chat template or if MLX runs the model.
-func IsGarbage(tokens, repeats int) bool {
+// equal tokens it ends with, and reason is why it has ended, if the engine has said that.
+//
+// Such a GPU never generates the token that ends a response. Beyond that, the end says nothing: Ollama 0.33 stops it silently, 0.40 stops
+// it with an error that streams on /v1 hide, and neither stops it if llama-server applies the chat template or if MLX runs the model.
+func IsGarbage(tokens, repeats int, reason string) bool {
 	const minRepeats = 16
 	const maxOpening = 4 // tokens such as <think>
-	return repeats >= minRepeats && tokens-repeats <= maxOpening
+	return repeats >= minRepeats && tokens-repeats <= maxOpening && reason != "stop"
 }
 
 // GeneratesGarbage reports whether the engine has answered a test prompt for a model with garbage. onlyHere says that another node

@@ -16,7 +16,7 @@ func (j *job) reportEnd() {
 	if s := j.stream; s != nil {
 		// A model's parser may hold all the tokens back, so that only Ollama's error shows the repetition.
 		repeatedUnseen := s.pieces == 0 && j.cause != nil && errors.Is(j.cause.err, errRepeats)
-		if repeatedUnseen || cluster.IsGarbage(s.pieces, s.repeats) {
+		if repeatedUnseen || cluster.IsGarbage(s.pieces, s.repeats, s.engineReason) {
 			garbageFrom = s.from.target.ID()
 		}
 	}

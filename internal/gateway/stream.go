@@ -32,6 +32,8 @@ type stream struct {
 	gaps    gaps
 	earlier durations
 
+	engineReason string // why the generation has ended, if an engine has said that
+
 	breaks  int
 	window  int // the first engine's context window, as known at the last break
 	hidden  hiddenErrors
@@ -114,6 +116,9 @@ func (s *stream) relay() *failure {
 			s.hear(e)
 		}
 		s.countUsage(e)
+		if e.Reason != "" {
+			s.engineReason = e.Reason
+		}
 		err := s.splicer.add(record, e)
 		if is[methodError](err) {
 			return failedAt(a.target, err)

@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -42,13 +43,14 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 	if noOffers {
 		s.wakeUnreliable(round)
 	}
-	candidate, seconds := s.fastestSleeper(round, r)
+	candidate, seconds := s.fastestSleeper(round, r, noOffers)
 	if candidate == nil {
 		return nil
 	}
 	tolerable := wakeGain * seconds
 	waitedTooLong := round.now.Sub(since).Seconds() > tolerable
-	if noOffers || allTakeLonger(offers, tolerable) || waitedTooLong {
+	hasHealthyOffer := slices.ContainsFunc(offers, func(o offer) bool { return !generatesGarbage(o.Target, r) })
+	if !hasHealthyOffer || allTakeLonger(offers, tolerable) || waitedTooLong {
 		s.deps.Wake(candidate)
 		return candidate
 	}
@@ -74,11 +76,12 @@ func (s *Scheduler) wakeUnreliable(round *round) {
 }
 
 // fastestSleeper returns the wakeable node that would complete the response first, and the seconds that it would need.
-// The node is nil if no sleeper is wakeable.
-func (s *Scheduler) fastestSleeper(round *round, r *cluster.Claim) (fastest *cluster.Node, seconds float64) {
+// The node is nil if no sleeper is wakeable. One that generates garbage counts only as a last resort.
+func (s *Scheduler) fastestSleeper(round *round, r *cluster.Claim, isLastResort bool) (fastest *cluster.Node, seconds float64) {
 	seconds = math.Inf(1)
 	for _, replica := range round.sleepers {
-		if !replica.Node.Wakeable() {
+		isUseless := generatesGarbage(replica.Target, r) && !isLastResort
+		if !replica.Node.Wakeable() || isUseless {
 			continue
 		}
 		takes := s.afterWaking(round, replica, r)

@@ -98,7 +98,7 @@ func (r *run) send(ctx context.Context, from, to *subject, data []byte, room int
 		limited := &api.Error{Code: api.CodeTooMany, Message: got.Error, Hint: "to test now, pass an API key with higher limits to --token"}
 		r.stop(limited)
 		return nil, limited
-	case cluster.IsGarbage(got.pieces, got.repeats):
+	case cluster.IsGarbage(got.pieces, got.repeats, got.Reason):
 		return nil, errGarbage
 	case got.Error != "":
 		return nil, errors.New(got.Error)
@@ -115,6 +115,7 @@ type record struct {
 		Thinking string `json:"Thinking"`
 	} `json:"Message"`
 	Done         bool          `json:"Done"`
+	Reason       string        `json:"done_reason"`
 	Error        string        `json:"Error"`
 	PromptTokens int           `json:"prompt_eval_count"`
 	CachedTokens int           `json:"prompt_eval_cached_count"`

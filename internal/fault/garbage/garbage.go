@@ -77,7 +77,7 @@ func New(deps Deps) *Watch {
 // or the zero value. NoteRequest never blocks.
 func (w *Watch) NoteRequest(model string, garbageFrom cluster.EngineID) {
 	holders := w.deps.View().Holders(model)
-	isAlternative := func(r cluster.Replica) bool { return r.ID() != garbageFrom && r.Serves() }
+	isAlternative := func(r cluster.Replica) bool { return r.ID() != garbageFrom && (r.Serves() || r.Node.Wakeable()) }
 
 	for _, holder := range holders {
 		// The only engine with a model must serve it in any case, so a test would change nothing.

@@ -97,7 +97,7 @@ func judgeOutput(records []byte) (isGarbage bool, err error) {
 	for line := range bytes.Lines(records) {
 		record := gjson.ParseBytes(line)
 		if record.Get("done").Bool() {
-			return cluster.IsGarbage(tokens, repeats), nil
+			return cluster.IsGarbage(tokens, repeats, record.Get("done_reason").Str), nil
 		}
 
 		token := record.Get("thinking").Str + record.Get("response").Str
