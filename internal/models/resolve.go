@@ -108,9 +108,11 @@ func (p *pull) held() string {
 // heldInstead returns the model that the cluster holds under the name, after the registry lookup has failed. It warns the user.
 func (p *pull) heldInstead(ctx context.Context, why error) (stock.Model, error) {
 	m, unknown := p.m, errors.Is(why, upstream.ErrNoModel)
-	held := p.held()
-	if held == "" {
-		held = m.heldByNow(ctx, p.key)
+
+	// The State may name a model that no node has, such as one that was deleted without a quorum.
+	var held string
+	if len(m.deps.View().Holders(p.key)) > 0 || m.heldByNow(ctx, p.key) != "" {
+		held = p.held()
 	}
 	if away := m.deps.View().Away(p.key); away != "" {
 		return stock.Model{}, fmt.Errorf("%s, and the registry cannot provide it: %w", away, why)
