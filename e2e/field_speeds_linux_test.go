@@ -16,11 +16,9 @@ import (
 
 func TestFieldTheNodeThatBecomesTheFastestGetsTheWork(t *testing.T) {
 	fieldDir(t)
-	a, ollamaOfA := labelledMember(t, "a")
-	b, ollamaOfB := labelledMember(t, "b")
+	a, _ := throttledMember(t, "a", 40)
+	b, percentOfB := throttledMember(t, "b", 20)
 	form(t, a, b)
-	loadAndThrottle(t, a, ollamaOfA, 40)
-	percentOfB := loadAndThrottle(t, b, ollamaOfB, 20)
 	askUntilServedBy(t, a, "a")
 	for _, step := range []struct {
 		percentOfB int64
@@ -63,23 +61,15 @@ func askUntilServedBy(t *testing.T, entry *member, node string) (took time.Durat
 	return took
 }
 
-// labelledMember is a node with its name as a label, whose real Ollama has the trained model.
-func labelledMember(t *testing.T, name string) (*member, *program) {
+// throttledMember is a node whose real Ollama has the trained model loaded, and may use a percentage of one CPU. The caller can change it.
+func throttledMember(t *testing.T, name string, percent int64) (*member, *atomic.Int64) {
 	t.Helper()
 	engine := startLoggingOllama(t, "OLLAMA_KEEP_ALIVE=1h") // another load would start a runner without the limit
 	create(t, engine.url, "m", filepath.Join(trainedDir(t), "chat.gguf"))
-	args := []string{"--engine-url", engine.url, "--config", configured(t, "node: {labels: {name: "+name+"}}\n"+unfrozen)}
-	return &member{name: name, dataDir: filepath.Join(t.TempDir(), name), engine: engine.url, args: args}, engine.program
-}
-
-// loadAndThrottle loads the model, and lets its runner use a percentage of one CPU. The caller can change it.
-// The load goes through the node, because an Ollama with a model of its owner's gets no speed probes.
-func loadAndThrottle(t *testing.T, m *member, ollama *program, percent int64) *atomic.Int64 {
-	t.Helper()
-	if status, text := ask(t, "POST", m.url+"/api/generate", `{"model":"m"}`, "X-Require-Label", "name="+m.name); status != http.StatusOK {
+	if status, text := ask(t, "POST", engine.url+"/api/generate", `{"model":"m"}`); status != http.StatusOK {
 		t.Fatalf("load the model: %d %s", status, text)
 	}
-	runner := onlyChild(t, ollama)
+	runner := onlyChild(t, engine.program)
 	var limit atomic.Int64
 	limit.Store(percent)
 	var throttling sync.WaitGroup
@@ -94,7 +84,8 @@ func loadAndThrottle(t *testing.T, m *member, ollama *program, percent int64) *a
 			time.Sleep(running)
 		}
 	})
-	return &limit
+	args := []string{"--engine-url", engine.url, "--config", configured(t, unfrozen)}
+	return &member{name: name, dataDir: filepath.Join(t.TempDir(), name), engine: engine.url, args: args}, &limit
 }
 
 func onlyChild(t *testing.T, p *program) *os.Process {

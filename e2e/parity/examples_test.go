@@ -14,16 +14,17 @@ var usualSetup = setup{ollama: newOllama, maxWindow: 65536}
 func TestExamples(t *testing.T) {
 	install(t, newOllama, oldOllama)
 	for name, test := range map[string]func(*testing.T){
-		"a refused photo does not count as a crash":                           refusedPhoto,
-		"a node that starts before Ollama grows a shared runner":              nodeStartsBeforeOllama,
-		"a self-test leaves the owner's runner alone":                         selfTestOfADerivedModel,
-		"a derived model is preloaded with its own window":                    preloadOfADerivedModel,
-		"a pin outlasts a direct request although Ollama keeps no model":      pinWithoutKeepAlive,
-		"a keep-alive outlasts the node's restart and a direct request":       keepAliveAfterRestart,
-		"a batch costs one load although Ollama keeps no model":               batchWithoutKeepAlive,
-		"the owner's num_ctx is not taken for a grown window after a restart": ownersWindowAfterRestart,
-		"an old default window is not trusted after a restart":                oldDefaultAfterRestart,
-		"a question overtakes a waiting reload that has a num_gpu":            questionBesideReloadWithNumGPU,
+		"a refused photo does not count as a crash":                             refusedPhoto,
+		"a node that starts before Ollama grows a shared runner":                nodeStartsBeforeOllama,
+		"a self-test leaves the owner's runner alone":                           selfTestOfADerivedModel,
+		"a derived model is preloaded with its own window":                      preloadOfADerivedModel,
+		"a pin outlasts a direct request although Ollama keeps no model":        pinWithoutKeepAlive,
+		"a keep-alive outlasts the node's restart and a direct request":         keepAliveAfterRestart,
+		"a batch costs one load although Ollama keeps no model":                 batchWithoutKeepAlive,
+		"the owner's num_ctx is not taken for a grown window after a restart":   ownersWindowAfterRestart,
+		"an old default window is not trusted after a restart":                  oldDefaultAfterRestart,
+		"a question overtakes a waiting reload that has a num_gpu":              questionBesideReloadWithNumGPU,
+		"a paused job with keep_alive does not return behind a client's reload": pausedJobBehindReload,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -54,6 +55,24 @@ func questionBesideReloadWithNumGPU(t *testing.T) {
 	beginDay(t, usualSetup).follow(
 		restartOllama{settings{"OLLAMA_KEEP_ALIVE=0", "OLLAMA_NUM_PARALLEL=2", "OLLAMA_CONTEXT_LENGTH=2048"}},
 		overlap{number: 1, holdIn: inPrefill, visitors: []visitor{held, asking("a long prompt", 6000, 0), asking("a question", 20, nil)}},
+	)
+}
+
+func pausedJobBehindReload(t *testing.T) {
+	asking := func(c client) visitor {
+		c.route, c.model = chatRoute, qwen
+		return visitor{client: &c, tokens: 20, style: prose}
+	}
+	earlier := asking(client{name: "an earlier request"})
+	held := asking(client{name: "the held request"})
+	held.directly = true
+	job := asking(client{name: "a job", keepAlive: "1h"})
+	job.isJob = true
+	reload := asking(client{name: "a request with another window", numCtx: 16384})
+	reload.leaves = true
+
+	beginDay(t, usualSetup).follow(
+		overlap{number: 1, holdIn: inResponse, before: &earlier, visitors: []visitor{held, job, reload, asking(client{name: "a question"})}},
 	)
 }
 

@@ -82,6 +82,8 @@ type Lease struct {
 	// Stays says that the node should not refuse the request, because its conversation has session affinity to that node. It waits inside
 	// the engine.
 	Stays bool
+	// Explores says that the engine was chosen to find out its speed, although another one could serve the request.
+	Explores bool
 	// Began reports the response's first piece. It may be nil. Call it at most once.
 	Began func()
 	// Slow reports that the client reads so slowly that the engine has stopped generating. The slot counts as free then. Slow may be nil.

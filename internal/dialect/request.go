@@ -91,6 +91,13 @@ const (
 // Has reports whether the body has any of the traits.
 func (r *Request) Has(traits Trait) bool { return r.traits&traits != 0 }
 
+// Without returns a copy that lacks a trait.
+func (r *Request) Without(trait Trait) *Request {
+	changed := *r
+	changed.set(trait, false)
+	return &changed
+}
+
 // set gives the request a trait, or takes it away.
 func (r *Request) set(trait Trait, has bool) {
 	r.traits &^= trait

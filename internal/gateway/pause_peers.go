@@ -15,19 +15,9 @@ const (
 	backgroundHeader = "X-Ollamamax-Background"
 	pausableJob      = "pausable"
 
-	// pausedHeader tells the engine's node that a request resumes a paused job.
-	pausedHeader = "X-Ollamamax-Paused"
-
 	// pausePath asks an entry node to pause the job with the request's X-Request-Id.
 	pausePath = "/internal/requests/pause"
 )
-
-func (x *exchange) wasPaused() bool {
-	if x.local {
-		return x.r.Header.Get(pausedHeader) != ""
-	}
-	return x.progress.pauses.Load() > 0
-}
 
 // markBackground sets backgroundHeader for another node.
 func (a *attempt) markBackground(out *http.Request) {

@@ -22,12 +22,22 @@ func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Cal
 	c := local.Call{
 		HTTP: g.outgoing(ctx, x, req), Request: &req.Request, Fields: &req.fields, Body: req.body,
 		Length: req.length, Turn: req.turn, Memory: &g.bodies, SpeedProbe: x.isSpeedProbe(), SelfTest: x.isSelfTest(),
-		WasPaused: x.wasPaused(),
+		RestoresPins: x.restoresPins(),
 	}
 	if req.encoding != "" {
 		c.Body = rawjson.Pieces{req.text}
 	}
 	return c
+}
+
+// restorePinsHeader carries local.Call.RestoresPins to the engine's node.
+const restorePinsHeader = "X-Ollamamax-Restore-Pins"
+
+func (x *exchange) restoresPins() bool {
+	if x.local {
+		return x.r.Header.Get(restorePinsHeader) != ""
+	}
+	return x.progress.pauses.Load() > 0
 }
 
 // send sends a call to an engine. Every request of the gateway goes through it, so its checks cannot be bypassed.
@@ -67,8 +77,8 @@ func (g *Gateway) carry(to cluster.Target, c local.Call) (*http.Response, local.
 	if c.SelfTest {
 		header[selfTestHeader] = []string{"1"}
 	}
-	if c.WasPaused {
-		header[pausedHeader] = []string{"1"}
+	if c.RestoresPins {
+		header[restorePinsHeader] = []string{"1"}
 	}
 	if l := c.Length; l.Most >= local.LeastWindow {
 		header[lengthHeader] = []string{fmt.Sprintf(lengthForm, l.Most, l.Likely, l.IfTooLong)}

@@ -253,9 +253,11 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	if r.Waits() && !r.Loads {
 		round.earnCredit(o, r)
 		s.planSpeedProbes(round, o, r)
+		o.noteChoice()
 	}
 	lease := s.startAttempt(round, o, r, false)
 	lease.Stays = o.settles
+	lease.Explores = !r.Loads && o.findsOut(round)
 	lease.Why = why
 	lease.Context = s.leaseContext(o, r)
 	lease.PrefillTime = o.leasePrefill(r, round.now)

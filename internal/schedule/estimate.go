@@ -62,6 +62,7 @@ type offer struct {
 	// See invest.go.
 	repaid   float64 // seconds that the load should save the next requests, less what the evicted models lose
 	disturbs bool    // the load would evict a model that is in use or pinned
+	explores bool    // see explore.go
 	invests  string  // why the offer is taken although another one is quicker
 
 	// The parts of total.
@@ -130,6 +131,9 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	stats := o.stats
 	m := s.model(r.Key())
+	if stats.size == 0 && !o.warm {
+		stats.size = memoryOf(o.model, r.NumCtx)
+	}
 
 	// The engine's speed.
 	if s.showsGPU {
@@ -187,9 +191,6 @@ func (s *Scheduler) estimateLoad(round *round, o *offer, r *cluster.Claim) {
 			o.load = max(0, load-round.now.Sub(stats.loadingSince).Seconds())
 		}
 		return
-	}
-	if stats.size == 0 {
-		stats.size = memoryOf(o.model, r.NumCtx)
 	}
 	o.load = load
 	allowed := s.mayLoad(round, o, r)

@@ -101,7 +101,7 @@ func TestSpeedProbesLeaveAProtectedNodeAlone(t *testing.T) {
 	for name, change := range map[string]func(*cluster.Node, int){
 		"asleep":                func(n *cluster.Node, _ int) { n.Condition, n.Asleep, n.Sleep = cluster.Dead, true, &cluster.Sleep{} },
 		"unavailable":           func(n *cluster.Node, _ int) { n.Unavailable = "on battery" },
-		"its owner needs it":    func(n *cluster.Node, _ int) { n.Spare = cluster.NeededByOwner },
+		"on battery":            func(n *cluster.Node, _ int) { n.Spare, n.OnBattery = cluster.NeededByOwner, true },
 		"a game takes the VRAM": func(n *cluster.Node, _ int) { n.Room.Fast.Free = 2e9 },
 		"its VRAM is unknown, and its RAM is full": func(n *cluster.Node, _ int) { n.Room.Fast = cluster.Memory{} },
 		"a part would run on its CPU":              func(n *cluster.Node, _ int) { n.Room.Fast = cluster.Memory{Total: 7e9, Free: 7e9} },
@@ -137,7 +137,8 @@ func TestASlowerNodeGetsOnlyAFewSpeedProbes(t *testing.T) {
 
 func TestAFasterNodeTakesOverAfterOneSpeedProbe(t *testing.T) {
 	got := besideTower{50 * time.Millisecond, func(*cluster.Node, int) {}}.play(t)
-	if want := (atTower{requests: 298, loads: 1, probes: 1}); got != want {
+	// The first two requests come before the probe, and two later ones try the slower node again.
+	if want := (atTower{requests: 296, loads: 1, probes: 1}); got != want {
 		t.Errorf("the tower got %+v, want %+v", got, want)
 	}
 }
@@ -154,10 +155,10 @@ func TestAFasterNodeIsFoundIfSpeedProbesShowLittle(t *testing.T) {
 	}
 }
 
-func TestAModelThatItsOwnerUsesIsMeasuredByOneRequestAndNoSpeedProbe(t *testing.T) {
+func TestAModelThatItsOwnerUsesIsMeasuredByAFewRequestsAndNoSpeedProbe(t *testing.T) {
 	chats := func(n *cluster.Node, _ int) { keepInVRAM(n, "m", 5*time.Minute) }
-	if got := (besideTower{200 * time.Millisecond, chats}).play(t); got != (atTower{requests: 1}) {
-		t.Errorf("the tower got %+v", got)
+	if got := (besideTower{200 * time.Millisecond, chats}).play(t); got != (atTower{requests: 2}) {
+		t.Errorf("the tower got %+v, want 2 of 300 requests and nothing else", got)
 	}
 }
 

@@ -96,6 +96,10 @@ func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best 
 			o.invests = "loading the model here will speed up the next requests"
 		}
 	}
+
+	if taken == best {
+		return s.explore(round, r, offers, best)
+	}
 	return taken
 }
 

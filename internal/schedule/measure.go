@@ -75,6 +75,9 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 		s.guessCost(p, p.size)
 	}
 	p.relate(m)
+	if p.speed.isKnown() {
+		a.engine.untriedFor = 0
+	}
 	s.conversations.noteSpeed(p.home, now)
 }
 
@@ -216,6 +219,7 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 	p.coldStart = work{}
 	updateMean(&p.loadTime, load, loadSmoothing)
 	if p.size > 0 {
+		updateMean(&a.engine.loadPerByte, load/float64(p.size), loadSmoothing)
 		updateMean(&s.loadPerByte, load/float64(p.size), smoothing)
 	}
 }

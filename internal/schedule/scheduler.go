@@ -9,6 +9,7 @@
 //     conversations. notes.go tells the other gateways about it.
 //   - context.go: a prompt goes only to nodes whose context window is large enough for it.
 //   - memory.go, invest.go: a model is loaded where the time that later requests save outweighs the cost of the load.
+//   - explore.go: a client's request measures an engine whose speed is unknown or old.
 //   - speed_probe.go: idle nodes are measured, and faster ones load the model, without a client waiting for that.
 //   - speeds.go, gpu.go: the speed model. measure.go, reading.go and keeping.go learn from responses.
 //   - slots.go, overlap.go, crowded.go: each engine's concurrency is learned from its responses and refusals.

@@ -121,6 +121,17 @@ func (n *probing) eludesProbes() bool {
 	return n.speedProbe == nil && (n.hadProbe || n.passedOver > keepAlive.Seconds())
 }
 
+// expectsProbe reports whether a probe will probably measure an engine that is still unknown.
+func (o *offer) expectsProbe() bool {
+	return o.Spare == cluster.IsSpare && !o.state.refusedLoad() && !o.state.eludesProbes()
+}
+
+// isKeptUpToDate reports whether probes have measured an engine, and nothing stands in the way of the next one.
+func (o *offer) isKeptUpToDate(taken *offer, now time.Time) bool {
+	wasMeasured := o.state.hadProbe && o.state.factor.isKnown()
+	return wasMeasured && o.takesBackgroundWork(now) && o.mayBeProbed(taken, now)
+}
+
 // refusedLoad reports whether the engine's node has refused the last background load, so that only a client's request can load there.
 func (n *probing) refusedLoad() bool { return n.speedProbe == nil && n.loadFailed && !n.hadProbe }
 
@@ -249,10 +260,11 @@ func (o *offer) keepsSpeedProbe(offers []offer) bool {
 	return o.state.speedProbe != nil && o.total()-o.wait > quickest(offers, nil).total()
 }
 
-// passOver counts a response towards the next probes of the other engines.
+// passOver counts a response towards the next probes and explorations of the other engines.
 func (s *Scheduler) passOver(a *attempt, took time.Duration) {
 	for _, n := range s.engines {
 		n.passedOver += took.Seconds()
+		n.untriedFor += took.Seconds()
 	}
 	a.engine.passedOver = 0
 	a.engine.interval = firstInterval

@@ -38,9 +38,11 @@ func (a speed) isKnown() bool { return a != speed{} }
 // peers summarizes the engines that can serve a request.
 type peers struct {
 	factor   speed   // the best speed factor among them
+	vram     float64 // of the engine with that factor; the smallest known one if none has been measured
 	load     float64 // the shortest load time of the model among them
 	measured int     // number of engines on which the model was measured
 	busy     int     // number of this gateway's requests there, for any model
+	known    int     // number of engines on which any model was measured
 	working  bool    // one of them has a request of any gateway
 	loaded   int     // number of engines that have the model loaded
 }
@@ -51,10 +53,20 @@ func peersOf(offers []offer) (all peers) {
 		o := &offers[i]
 		all.factor.gap = leastKnown(all.factor.gap, o.state.factor.gap)
 		all.factor.prefill = leastKnown(all.factor.prefill, o.state.factor.prefill)
+		if all.factor.gap == 0 {
+			all.vram = leastKnown(all.vram, o.vram())
+		} else if all.factor.gap == o.state.factor.gap {
+			all.vram = o.vram()
+		}
+
 		if o.stats.speed.isKnown() {
 			all.measured++
 		}
+		if o.state.factor.isKnown() {
+			all.known++
+		}
 		all.load = leastKnown(all.load, o.stats.loadTime)
+
 		all.busy += len(o.state.running)
 		all.working = all.working || o.state.requests() > 0
 		if o.warm {
@@ -64,35 +76,19 @@ func peersOf(offers []offer) (all peers) {
 	return all
 }
 
-// expectedSpeed returns the measured speed, or else a guess. An unknown engine counts as a little slower than the best one if a
-// speed probe will measure it. Otherwise it counts as a little faster, so that a client's request measures it, unless that would
-// disturb the machine's owner. probesAllowed says that a speed probe can stand in for this request.
+// expectedSpeed returns the measured speed, or else a guess. probesAllowed says that a speed probe can stand in for this request.
 func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time.Time) speed {
-	const (
-		// The time that an unknown engine is assumed to need, as a multiple of the best engine's.
-		slower     = 1.2
-		faster     = 0.9
-		muchFaster = 0.8
-
-		prefillSpeedup = 50 // assumed, over generation
-	)
+	const prefillSpeedup = 50 // assumed, over generation
 	n := o.state
 	known := o.stats.measured(now)
 	if known.gap > 0 && known.prefill > 0 {
 		return known
 	}
-	getsProbes := probesAllowed && o.Spare != ""
-	disturbsOwner := o.Spare == cluster.NeededByOwner && !o.warm
-	relativeTime := faster
-	switch {
-	case disturbsOwner:
-		relativeTime = slower
-	case getsProbes && n.eludesProbes(): // by now it must also beat another engine's KV cache
-		relativeTime = muchFaster
-	case getsProbes:
-		relativeTime = slower
+
+	factor := n.factor
+	if !factor.isKnown() {
+		factor = cmp.Or(all.factor, speed{1, 1}).scaled(o.guessRelativeTime(all, probesAllowed, now))
 	}
-	factor := cmp.Or(n.factor, all.factor.scaled(relativeTime), speed{1, 1})
 	cost := m.cost.or(speed{gap: guessGap, prefill: cmp.Or(m.cost.gap, guessGap) / prefillSpeedup})
 	factor.prefill = cmp.Or(factor.prefill, factor.gap)
 	factor.gap = cmp.Or(factor.gap, factor.prefill) // responses of one token show only the prefill
@@ -103,6 +99,36 @@ func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time
 	return known.or(guess)
 }
 
+// guessRelativeTime returns the time that an unknown engine is assumed to need, as a multiple of the best engine's.
+func (o *offer) guessRelativeTime(all *peers, probesAllowed bool, now time.Time) float64 {
+	const (
+		slower = 1.2
+		faster = 0.9
+		// vramExponent makes three times the VRAM outweigh slower. More VRAM is no proof of speed, as a Mac's shows.
+		vramExponent = 0.2
+	)
+
+	if o.burdensOwner(now) {
+		return slower
+	}
+
+	// If it counts as faster, it gets the next request that finds the model loaded nowhere, which costs no additional load.
+	relative := 1.0
+	if all.factor.isKnown() {
+		relative = faster
+		if probesAllowed && o.expectsProbe() {
+			relative = slower
+		}
+	}
+
+	if vram := o.vram(); vram > 0 && all.vram > 0 {
+		relative *= math.Pow(all.vram/vram, vramExponent)
+	}
+	return relative
+}
+
+func (o *offer) vram() float64 { return float64(o.Machine().ForModels().Fast.Total) }
+
 // measured returns the speed that this gateway or another one has measured, with the present setback.
 func (p *modelStats) measured(now time.Time) speed {
 	return p.speed.scaled(1 + p.engine.slowed.expected(now))
@@ -110,7 +136,7 @@ func (p *modelStats) measured(now time.Time) speed {
 
 // expectedLoad returns the seconds that an engine probably needs to load a model of the given size in bytes.
 func (s *Scheduler) expectedLoad(p *modelStats, all *peers, size int64) float64 {
-	return cmp.Or(p.loadTime, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
+	return cmp.Or(p.loadTime, float64(size)*p.engine.loadPerByte, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
 }
 
 // slowdown returns the factor by which each request takes longer if the engine runs the given number at once.
@@ -166,6 +192,7 @@ func (s *Scheduler) hearSpeed(p *modelStats, reported speed) {
 		p.onCPU = o.cpuShare()
 	}
 	p.speed = merged
+	p.engine.untriedFor = 0
 	p.engine.interval = max(p.engine.interval, firstInterval)
 	if !held.IsEmbedding() { // an embedding model generates no tokens
 		s.guessCost(p, cmp.Or(p.size, memoryOf(held, 0)))

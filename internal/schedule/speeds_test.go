@@ -74,6 +74,11 @@ func TestAFollowUpTurnReturnsToTheNodeThatHasItCached(t *testing.T) {
 			cfg.Affinity = affinity
 			node := func(id cluster.NodeID) *cluster.Node { return slots(loaded(ready(id, "m"), "m", 0), 8) }
 			s := scheduler(t, cfg, node("a"), node("b"), node("c"))
+			// An unknown node would get a request just to be measured.
+			response(s, prompt(4000), 100, "a", "b")
+			response(s, prompt(4000), 100, "a", "c")
+			response(s, prompt(4000), 100, "b", "c")
+
 			stayed := 0
 			for talk := range uint64(8) {
 				r := prompt(4000)

@@ -151,12 +151,13 @@ func TestASpeedProbeTakesOnlyWhatIsPlainlyFree(t *testing.T) {
 		s.Machine = machinetest.New("b", "windows", "amd64", 32).Disk(500).Power(0, 1).System()
 	}
 	for name, row := range map[string]struct {
-		setUp  clustertest.Option
-		owner  func(*clustertest.Node)
-		probed bool
+		setUp    clustertest.Option
+		owner    func(*clustertest.Node)
+		probed   bool
+		explored bool // a client's request may go there, whose prompt is far shorter than a probe's
 	}{
 		"an idle GPU":        {setUp: gpuAt("3"), probed: true},
-		"a busy GPU":         {setUp: gpuAt("97")},
+		"a busy GPU":         {setUp: gpuAt("97"), explored: true},
 		"on battery":         {setUp: onBattery},
 		"the owner's pin":    {owner: loads("-1")},
 		"the owner's model":  {owner: loads(`"1h"`)},
@@ -177,9 +178,11 @@ func TestASpeedProbeTakesOnlyWhatIsPlainlyFree(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				for i := range 20 {
-					servedBy(t, fast.Name, order(t, fast, fmt.Sprint(i), 30).wait())
+					if r := order(t, fast, fmt.Sprint(i), 30).wait(); !row.explored {
+						servedBy(t, fast.Name, r)
+					}
 				}
-				if probed := slow.Engine.Stats().PromptTokens > 0; probed != row.probed {
+				if probed := slow.Engine.Stats().PromptTokens > 100; probed != row.probed {
 					t.Errorf("the slow node has got a probe: %t", probed)
 				}
 			})

@@ -36,7 +36,8 @@ type machine struct {
 	onBattery        bool
 	hasOtherClients  bool
 	hidesUtilization bool
-	inContainer      bool // its node does not see the GPU either
+	inContainer      bool // as with deploy/compose.yaml: its node sees the GPU, but neither its VRAM nor its utilization
+	isElsewhere      bool // its container has a network of its own, so its node sees no hardware
 }
 
 func (m machine) isFasterThan(other machine) bool {

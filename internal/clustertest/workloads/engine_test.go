@@ -92,7 +92,7 @@ func (e *engine) host() local.Host {
 	defer e.mu.Unlock()
 	isPinned := slices.ContainsFunc(e.runners, func(run *runner) bool { return run.name == ownersModel })
 	isUsedDirectly := time.Since(e.ownerAt) < keepAlive
-	return local.Host{HoldsOwnersModel: isPinned || isUsedDirectly, AcceptsProbes: true, EngineElsewhere: e.inContainer}
+	return local.Host{HoldsOwnersModel: isPinned || isUsedDirectly, AcceptsProbes: true, EngineElsewhere: e.isElsewhere}
 }
 
 func (e *engine) isIdle() bool {

@@ -3,8 +3,11 @@ package workloads
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // situation is what else goes on at the machines of one user.
@@ -25,6 +28,7 @@ var situations = []situation{
 	{name: "a connected program", apply: onEachMachine(func(m *machine) { m.hasOtherClients = true })},
 	{name: "GPUs without a utilization figure", apply: onEachMachine(func(m *machine) { m.hidesUtilization = true })},
 	{name: "Ollama in containers", apply: onEachMachine(func(m *machine) { m.inContainer = true })},
+	{name: "a container that hides the fastest GPU", apply: func(d *draw, fastest int, _ dice) { d.machines[fastest].isElsewhere = true }},
 	{name: "a game during the first measurement", apply: func(d *draw, fastest int, r dice) {
 		d.events = slices.DeleteFunc(d.events, func(e event) bool { return e.machine == fastest })
 		firstRequest := d.sessions[0].requests[0].pause
@@ -75,6 +79,28 @@ func (s situation) compare(t *testing.T, seeds []uint64) (ratios []float64) {
 // oneUserSeeds returns so many seeds with one user.
 func oneUserSeeds(first uint64, count int) []uint64 {
 	return slices.DeleteFunc(seedsFrom(first, 3*count), func(seed uint64) bool { return !hasOneUser(seed) })
+}
+
+func TestOneUserFindsAMuchFasterMachineUnlessItIsOffLimits(t *testing.T) {
+	const requests = 300
+	for _, s := range situations {
+		d := fixedDraw(1, gpus(3, 1)).add(clients{count: 1, requests: requests, pause: 10})
+		s.apply(d, 1, newDice(1, 5))
+
+		inEachFormat(t, s.name, d, func(t *testing.T) {
+			var nodes string
+			playTapped(t, d, func(all *schedulers) {
+				all.tap = func(_ *cluster.Claim, lease *cluster.Lease) { nodes += lease.Node.Name }
+			})
+
+			if s.isOffLimits && strings.Contains(nodes, "1") {
+				t.Errorf("the requests went to %s, want none on node 1", nodes)
+			}
+			if !s.isOffLimits && strings.Count(nodes[requests-50:], "1") < 49 {
+				t.Errorf("the requests went to %s, want 49 of the last 50 on node 1", nodes)
+			}
+		})
+	}
 }
 
 func TestManyDrawsOfOneUser(t *testing.T) {

@@ -67,8 +67,10 @@ func (d *draw) node(i int) cluster.Node {
 	n.OnBattery = d.machines[i].onBattery
 
 	switch m := d.machines[i]; {
+	case m.isElsewhere:
+		n.Room = &cluster.Room{}
 	case m.gpu && m.inContainer:
-		n.Accelerators = []cluster.Accelerator{{Use: cluster.Expected}}
+		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
 	case m.gpu:
 		n.Room.Fast.Total = m.memory
 		n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
@@ -94,6 +96,9 @@ func (s *schedulers) refresh() {
 		}
 		if s.nodes != nil {
 			nodes[i] = s.nodes[i]
+		}
+		if m.engine.isElsewhere && m.engine.gpu && len(loaded) > 0 { // a loaded model shows the GPU
+			m.node.Accelerators = []cluster.Accelerator{{Use: cluster.Used}}
 		}
 		old, spare := nodes[i], m.engine.host().Spare(&m.node)
 		sameState := old != nil && old.Condition == condition && old.Queue == queue && old.Spare == spare

@@ -1,10 +1,12 @@
 package local
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -91,6 +93,41 @@ func (c *Call) setsKeepAlive() bool {
 	return c.Fields.Has(dialect.OwnKeepAlive) && (c.isNative() || c.Request.Path == dialect.ChatCompletionsRoute)
 }
 
+// renewsKeepAlive is setsKeepAlive for any value but 0.
+func (c *Call) renewsKeepAlive() bool {
+	return c.setsKeepAlive() && !c.Fields.Has(dialect.NoKeepAlive)
+}
+
+// sendKeepAliveOnce removes the keep_alive of a resumed job if the runner has got it before the pause. Since then, a reload may have
+// begun to wait inside Ollama, and a keep_alive would make it wait for ever (ollama/ollama#17408). The caller holds the lock.
+func (v *visit) sendKeepAliveOnce(reloads bool) {
+	const maxRemembered = 16
+	m := v.model
+	if _, isLoaded := m.loadedIn(v.to); !isLoaded || reloads {
+		m.keptAliveBy = nil
+	}
+	if !v.renewsKeepAlive() {
+		return
+	}
+
+	isEarlierCall := func(c keepAliveCall) bool { return c.id == v.Request.ID && c.number != v.number }
+	if !v.RestoresPins || !slices.ContainsFunc(m.keptAliveBy, isEarlierCall) {
+		m.keptAliveBy = append(m.keptAliveBy, keepAliveCall{v.Request.ID, v.number})
+		m.keptAliveBy = m.keptAliveBy[max(len(m.keptAliveBy)-maxRemembered, 0):]
+		return
+	}
+
+	v.Body = rawjson.With(v.object(), field("keep_alive", "null"))
+	v.Fields = v.Fields.Without(dialect.OwnKeepAlive)
+	v.HTTP = post(v.ctx, v.HTTP.URL, v.HTTP.Header.Clone(), v.Body)
+}
+
+// keepAliveCall is a call that has set its runner's keep-alive.
+type keepAliveCall struct {
+	id     string // of the client's request
+	number int    // see waiter
+}
+
 // refreshIfNotLoaded reads the engine's lists again before a call that will load its model. The owner may have loaded that model a
 // moment ago, or pinned one that a larger window would evict.
 func (v *visit) refreshIfNotLoaded() {
@@ -107,8 +144,7 @@ func (v *visit) refreshIfNotLoaded() {
 // lock.
 func (v *visit) staysUnloaded(now time.Time) bool {
 	loaded, _ := v.model.loadedIn(v.to)
-	asksToKeep := v.setsKeepAlive() && !v.Fields.Has(dialect.NoKeepAlive)
-	isKept := asksToKeep || v.keepAlive != 0 || keepAliveAt(loaded, now) != 0
+	isKept := v.renewsKeepAlive() || v.keepAlive != 0 || keepAliveAt(loaded, now) != 0
 	return v.e.keepAlive.isKnown(now) && v.e.keepAlive.lasts == 0 && !isKept
 }
 

@@ -63,6 +63,7 @@ func (v *visit) decide() (window.Plan, error) {
 		case v.mayBlockEviction():
 			err = v.awaitEviction()
 		default:
+			v.sendKeepAliveOnce(reloads)
 			v.enterRunner(&plan)
 			return plan, nil
 		}
@@ -102,6 +103,7 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 	if !m.admits(v, true) {
 		return window.Plan{}, true
 	}
+	m.keptAliveBy = nil
 	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
 
 	// If the node has loaded the runner, it knows that Ollama alone would reload it too, whatever direct requests are running.

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
@@ -18,9 +17,8 @@ const arrivesWithin = 250 * time.Millisecond
 // mayBlockEviction reports whether the call would give a keep-alive to a busy model while another one waits to be loaded. If Ollama is
 // about to evict the busy model for that one, it would then wait for ever (ollama/ollama#17408). The caller holds the lock.
 func (v *visit) mayBlockEviction() bool {
-	renews := v.setsKeepAlive() && !v.Fields.Has(dialect.NoKeepAlive)
 	isBusy := len(v.model.active) > 0 || time.Since(v.claim.endedAt) < idleLag
-	if !renews || !isBusy {
+	if !v.renewsKeepAlive() || !isBusy {
 		return false
 	}
 	if _, isLoaded := v.model.loadedIn(v.to); !isLoaded {

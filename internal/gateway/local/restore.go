@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// A large window or a resumed job can get a model evicted, or make it lose its keep-alive, where Ollama alone would not. The node then
-// loads the model again, or restores the keep-alive.
+// A large window, a resumed job or an exploring request can get a model evicted, or make it lose its keep-alive, where Ollama alone
+// would not. The node then loads the model again, or restores the keep-alive.
 
 const (
 	maxLosses = 16
@@ -33,7 +33,7 @@ type loss struct {
 	at             time.Time
 	hasWaited      bool   // for an idle engine
 	mayBeForNumber bool   // the limit on the number of loaded models may explain its eviction
-	jobKey         string // of the resumed job's model, for lostToJob
+	jobKey         string // of that call's model, for lostToJob
 }
 
 type lossKind uint8
@@ -42,7 +42,7 @@ const (
 	lostToOther   lossKind = iota // another model's window has evicted it, or its own reload has failed or was cancelled
 	lostToOwn                     // its own window left no room; it returns with its default, if that fits beside the other models
 	lostKeepAlive                 // a program that uses the engine directly has reloaded it with a smaller window
-	lostToJob                     // it was pinned while a job was paused, which without the pause would have ended before
+	lostToJob                     // it was pinned, and a call with RestoresPins has evicted it
 )
 
 // lossOf describes a model as it is before the loss. The caller holds the lock.
@@ -165,8 +165,8 @@ func (v *visit) notePinned() {
 		return
 	}
 	held, _ := v.to.Model(v.Request.Key())
-	if v.WasPaused {
-		v.notePinnedDuringPause(keyOf(held), now)
+	if v.RestoresPins {
+		v.noteAllPinned(keyOf(held), now)
 		return
 	}
 
@@ -193,8 +193,8 @@ func (v *visit) notePinned() {
 	}
 }
 
-// notePinnedDuringPause is notePinned for a job that loads its model again after a pause. The caller holds the lock.
-func (v *visit) notePinnedDuringPause(jobKey string, now time.Time) {
+// noteAllPinned is notePinned for a call with RestoresPins. The caller holds the lock.
+func (v *visit) noteAllPinned(jobKey string, now time.Time) {
 	for _, l := range v.to.Loaded {
 		if v.e.isPinned(l, now) {
 			lost := v.e.lossOf(v.to, l, lostToJob)
@@ -225,7 +225,7 @@ func (e *Engines) restoreLater(losses ...loss) {
 	}
 }
 
-// Run restores the models that a large window or a resumed job has evicted, or whose keep-alive was reset, until ctx ends.
+// Run restores the models that were evicted in these ways, or whose keep-alive was reset, until ctx ends.
 func (e *Engines) Run(ctx context.Context) {
 	for {
 		select {
@@ -234,7 +234,7 @@ func (e *Engines) Run(ctx context.Context) {
 		case l := <-e.losses:
 			err := e.restore(ctx, l)
 			if err != nil && ctx.Err() == nil {
-				e.deps.Log.Warn("cannot restore a model that a large context window or a resumed job has evicted or unpinned",
+				e.deps.Log.Warn("cannot restore a model that the cluster has evicted or unpinned",
 					"model", l.Name, "err", err)
 			}
 		}
@@ -290,7 +290,7 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	case l.kind == lostToOther && !endangersPin:
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToJob:
-		e.deps.Log.Info("loading a pinned model again, which a resumed background job has evicted", "model", l.Name)
+		e.deps.Log.Info("loading a pinned model again, which a resumed job or a request that measured this node has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToOwn && mayShrink:
 		return e.restoreWithDefault(ctx, l, len(t.Loaded))

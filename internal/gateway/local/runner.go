@@ -40,6 +40,9 @@ type runner struct {
 	waiting  []*visit      // the calls that need another runner, the oldest first
 	reloader *visit        // the call that is changing the window, or nil; all other calls wait for it
 	changed  chan struct{} // closed when one of these three loses a call; nil if nobody waits
+
+	// The last calls that have set the keep-alive since the runner was loaded; see sendKeepAliveOnce.
+	keptAliveBy []keepAliveCall
 }
 
 // keyOf identifies a model's runner: by its weights, or by its manifest if the engine does not name them.

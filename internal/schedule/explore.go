@@ -1,0 +1,150 @@
+package schedule
+
+import (
+	"math"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// An engine that never gets a request is never measured, so a wrong guess or a measurement during a game would last for ever. Therefore
+// a client's request sometimes explores: it goes to an idle engine that has been passed over.
+//
+// It does so once the responses elsewhere have taken a multiple of the time that it would lose. So exploration costs a bounded share of
+// the users' time, and short requests qualify first. A speed probe that succeeds makes it unnecessary.
+
+const (
+	// slowerMultiple keeps the tries of engines that seem slower to a fiftieth of the users' time.
+	slowerMultiple = 50
+
+	// unnoticedDelay is the seconds that a user hardly notices.
+	unnoticedDelay = 2.0
+
+	// leastInterval is the seconds of responses before an engine is tried again, or a conversation leaves its KV cache for a try.
+	leastInterval = 30
+
+	// An engine that keeps being passed over is explored at growing intervals.
+	backoffFactor = 3
+	maxBackoffs   = 4
+)
+
+// exploration says how old the knowledge of an engine's speed is.
+type exploration struct {
+	untriedFor float64 // seconds of responses on other engines since this one was measured or explored
+	tries      int     // explorations since a request last chose the engine for its speed
+}
+
+// explore returns the offer whose engine is most overdue for a measurement, or best if none is due.
+func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best *offer) *offer {
+	isTooShortToTime := r.MaxTokens > 0 && r.MaxTokens < minTimedTokens
+	if isTooShortToTime || !best.state.factor.isKnown() {
+		return best
+	}
+
+	taken := best
+	mostOverdue := 1.0
+	for i := range offers {
+		o := &offers[i]
+		if o == best || !o.mayBeExplored(best, round.now) {
+			continue
+		}
+		if s.loadsInBackground(r) && o.isKeptUpToDate(best, round.now) {
+			continue
+		}
+		if overdue := o.state.untriedFor / o.dueAfter(round, best); overdue > mostOverdue {
+			mostOverdue = overdue
+			taken = o
+		}
+	}
+
+	if taken != best {
+		taken.explores = true
+		taken.invests = "its speed is unknown or was measured long ago, and it may be the fastest node"
+	}
+	return taken
+}
+
+// dueAfter returns the value of untriedFor at which the request should take this offer instead of the best one.
+func (o *offer) dueAfter(round *round, best *offer) float64 {
+	request := work{processed: float64(o.promptTokens), generated: o.responseTokens}
+	slowerBy := max(request.at(o.speed)-request.at(best.speed), 0)
+
+	// The rest of the loss is a load or a prefill. It counts quadratically, so that a long one usually waits for a request that would
+	// need it anywhere. The more engines have been measured, the less likely it is that this one beats them all.
+	const (
+		leastDelay = 0.1
+		breakEven  = 2 * unnoticedDelay
+	)
+	delay := max(o.total()-best.total()-slowerBy-unnoticedDelay, leastDelay) * float64(round.peers.known)
+	forDelay := delay * delay / breakEven
+
+	// Without a lower bound, equal engines would take turns.
+	if o.state.factor.isKnown() {
+		slowerBy = max(slowerBy, request.at(best.speed))
+	} else if o.hidesHardware() {
+		slowerBy = 0
+	}
+	forSlowness := slowerBy * slowerMultiple * float64(len(round.able)-1)
+
+	due := forDelay + forSlowness
+	if o.state.factor.isKnown() || best.isHome {
+		due = max(due, leastInterval)
+	}
+	backoff := math.Pow(backoffFactor, float64(min(o.state.tries, maxBackoffs)))
+	return backoff * due
+}
+
+// mayBeExplored reports whether an engine could be faster than the best one, and a request would disturb nobody there.
+func (o *offer) mayBeExplored(best *offer, now time.Time) bool {
+	mayHaveGPU := o.hidesHardware() && !o.state.factor.isKnown()
+	runsMoreOnCPU := o.onCPU > best.onCPU && !mayHaveGPU
+	if !o.isIdle() || runsMoreOnCPU {
+		return false
+	}
+	return !o.disturbs && !o.burdensOwner(now)
+}
+
+// hidesHardware reports whether the engine's node cannot see its machine, as with a container that has a network of its own. Such an engine
+// seems to have no GPU until it has loaded a model.
+func (o *offer) hidesHardware() bool {
+	room := o.Machine().Room
+	return room != nil && room.All.Total == 0 && o.stats.loaded == nil
+}
+
+// burdensOwner reports whether a request would drain a battery, or need memory that the owner's model or game has.
+func (o *offer) burdensOwner(now time.Time) bool {
+	if o.Node.OnBattery {
+		return true
+	}
+	if o.warm {
+		return false
+	}
+
+	// Ollama keeps only so many models on a GPU, unless its owner has changed that.
+	const usualMaxLoaded = 3
+	victims, _ := o.state.victims(o.stats, o.Machine(), now)
+	if len(victims) > 0 || len(o.Loaded) >= usualMaxLoaded {
+		return o.Spare == cluster.NeededByOwner
+	}
+	return !o.fitsInFreeMemory()
+}
+
+// findsOut reports whether a request that takes the offer is there only because the engine's speed is in doubt.
+func (o *offer) findsOut(round *round) bool {
+	return o.explores || (!o.state.factor.isKnown() && len(round.able) > 1)
+}
+
+// noteChoice counts an exploration when it begins, because its response may fail or show no speed.
+func (o *offer) noteChoice() {
+	n := o.state
+	if !o.explores {
+		n.tries = 0
+		return
+	}
+
+	// An unknown engine gets a second request soon, because a response that includes a load may show no speed.
+	n.tries++
+	if n.factor.isKnown() || n.tries > 1 {
+		n.untriedFor = 0
+	}
+}
