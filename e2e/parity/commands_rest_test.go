@@ -96,7 +96,8 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 
 		for _, name := range names {
 			got, want := seen[m][name], h.allowedNow(m, name)
-			if !slices.Contains(want, got) {
+			keepsLastVersion := got == m.replica(name).digest && h.isOutOfReach(seen, name, want)
+			if !slices.Contains(want, got) && !keepsLastVersion {
 				detail := fmt.Sprintf("%s on %s is %s, want %s", name, m, h.label(name, got), h.label(name, want...))
 				wrong = append(wrong, finding{h.ruleAgainst(m.replica(name), name, got), detail})
 			}
@@ -112,6 +113,15 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 		}
 	}
 	return wrong
+}
+
+// isOutOfReach reports whether a replica should follow a creation that no running machine has, as after its author has replaced it
+// directly in Ollama.
+func (h *home) isOutOfReach(seen holdings, name string, digests []string) bool {
+	return slices.ContainsFunc(digests, func(digest string) bool {
+		sources := h.machinesWith(func(m *machine) bool { return h.hasQuorum(m) && seen[m][name] == digest })
+		return digest != "" && h.registry.isCreated(name, digest) && len(sources) == 0
+	})
 }
 
 // ruleAgainst returns the rule that forbids a digest for a replica.

@@ -232,6 +232,11 @@ func (a *attempt) watchWeights() {
 	}
 
 	a.afterRest = append(a.afterRest, func() {
+		// `ollama run` pulls nothing if another node serves the model.
+		if a.verb == "run" && len(enough) == 2 && slices.Contains(enough, a.entry) && !a.entry.hasWeights(a.weights) {
+			return
+		}
+
 		for _, m := range lacked {
 			if m.hasWeights(a.weights) {
 				a.broke(needlessCopy, "%s got the weights of %s, which %s have", m, a.name, enough)

@@ -30,10 +30,11 @@ type day struct {
 	advertised          map[string]int    // after the last step, by name
 	readWhole           map[string]int    // the longest such prompt of each model, in tokens
 	usedAt              map[string]time.Time
-	setbacks            map[string]int  // loads by the owner
-	sparedLoad          map[string]bool // only Ollama alone has loaded these weights since the node last did
-	examined            map[string]bool // see loadsForDefault
-	skew                time.Duration   // the most by which one machine has responded later than the other
+	grownUntil          map[string]time.Time // when a direct request last met a grown window
+	setbacks            map[string]int       // loads by the owner
+	sparedLoad          map[string]bool      // only Ollama alone has loaded these weights since the node last did
+	examined            map[string]bool      // see loadsForDefault
+	skew                time.Duration        // the most by which one machine has responded later than the other
 }
 
 // finding is a broken rule.
@@ -48,6 +49,7 @@ func beginDay(t *testing.T, s setup) *day {
 		t: t, setup: s, settings: s.settings, alone: newOllamaOf(t, s), behind: newOllamaOf(t, s),
 		histories: map[*client][]message{}, weights: map[string]string{}, readWhole: map[string]int{},
 		usedAt: map[string]time.Time{}, setbacks: map[string]int{}, examined: map[string]bool{}, sparedLoad: map[string]bool{},
+		grownUntil: map[string]time.Time{},
 	}
 	d.alone.serve(s.settings)
 	d.behind.serve(s.settings)

@@ -16,19 +16,19 @@ const longestIdle = 6 * time.Second
 
 // checkWaiting checks rule 9, while the first request is still held.
 func (m *overlapRun) checkWaiting() {
-	first := m.pairs[0]
-	if first.alone.hasEnded() { // Ollama alone has refused it as too long, and so holds nothing
-		return
-	}
 	for _, p := range m.pairs[1:] {
-		needsGrowth := p.model == first.model && p.mayOutgrow()
-		if p.leaves || needsGrowth || !p.alone.hasEnded() {
-			continue
-		}
-		if !within(patience, p.ours.hasEnded) {
+		if m.findings == nil && m.mustEndMeanwhile(p) && !within(patience, p.ours.hasEnded) {
 			m.broke(waitsNewly, "%s has ended with Ollama alone. The node lists %s", p.name, m.listed(p.id))
 		}
 	}
+}
+
+// mustEndMeanwhile reports whether a request must not wait for the held one.
+func (m *overlapRun) mustEndMeanwhile(p *pair) bool {
+	first := m.pairs[0]
+	holdsNothing := first.alone.hasEnded() // Ollama alone has refused it as too long
+	needsGrowth := p.model == first.model && p.mayOutgrow()
+	return p.alone.hasEnded() && !p.leaves && !holdsNothing && !needsGrowth
 }
 
 // checkEnd checks all other rules, after the first request was released and Ollama alone has served all.
@@ -189,7 +189,8 @@ func (m *overlapRun) checkKeepAlives() {
 		// The node spares some of the reloads with which Ollama alone loses a keep-alive.
 		before, wasLoaded := m.wasLoaded[model]
 		alone := m.runners(m.alone.process)[model]
-		mayKeepLonger := wasLoaded && (before.window != alone.window || m.wasLoadedAlone[model].window != alone.window)
+		wasSpared := m.before != nil && m.before.model == model && m.reloadedAloneBefore
+		mayKeepLonger := wasLoaded && (wasSpared || before.window != alone.window || m.wasLoadedAlone[model].window != alone.window)
 		if !m.sharesRunner(requests) || len(asked) > 1 || mayNotArrive || onlyLeavers {
 			continue
 		}

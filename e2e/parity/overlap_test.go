@@ -60,6 +60,7 @@ type overlapRun struct {
 	// These are from before the first request, by the model's weights.
 	wasLoaded, wasLoadedAlone map[string]runner
 	usageBefore               int64
+	reloadedAloneBefore       bool // the earlier request has changed its model's window with Ollama alone
 
 	releasedAt      time.Time
 	log, logOfAlone []record
@@ -106,11 +107,13 @@ func (m *overlapRun) prepare() {
 		m.unloadAll()
 	}
 	if m.before != nil {
+		window := m.windowOn(m.alone.process, m.before.model)
 		p := m.send(*m.before, "")
 		<-p.alone.done
 		<-p.ours.done
 		m.checkStatus(p.alone.outcome, p.ours.outcome)
 		m.pairs = nil
+		m.reloadedAloneBefore = window > 0 && window != m.windowOn(m.alone.process, m.before.model)
 	}
 
 	m.awaitLoaded()
@@ -210,7 +213,7 @@ func (m *overlapRun) holdFirst() {
 // sendMeanwhile sends a request, and returns when it has ended or waits.
 func (m *overlapRun) sendMeanwhile(v visitor) {
 	p := m.send(v, "")
-	within(arrivalTime, func() bool { return p.alone.hasEnded() && p.ours.hasEnded() })
+	m.awaitArrival(p)
 	isQueued := func() bool { return m.listed(p.id).Get("state").Str == "waiting" }
 	if m.waitsOutQueue && isQueued() {
 		within(queuePatience, func() bool { time.Sleep(arrivalTime / 4); return !isQueued() })
@@ -223,6 +226,21 @@ func (m *overlapRun) sendMeanwhile(v visitor) {
 		p.ours.cancel()
 		time.Sleep(arrivalTime)
 	}
+}
+
+// awaitArrival waits until a request has ended on both machines, or their runners have come to rest. Otherwise a busy computer could
+// give the two machines different orders of requests.
+func (m *overlapRun) awaitArrival(p *pair) {
+	bothEnded := func() bool { return p.alone.hasEnded() && p.ours.hasEnded() }
+	for !within(arrivalTime, bothEnded) {
+		records := len(m.log) + len(m.logOfAlone)
+		m.readLogs()
+		if len(m.log)+len(m.logOfAlone) == records {
+			break
+		}
+	}
+
+	m.checkWaiting()
 }
 
 func (m *overlapRun) release() {

@@ -93,6 +93,13 @@ func (d *day) checkLoaded(r request, reloadedAlone bool) (ours, alone map[string
 	asked := d.weightsOf(r.model)
 	before, wasLoaded := d.loaded[asked]
 	wasGrown := before.window != d.loadedAlone[asked].window
+
+	// The manual lists that a direct request right after `ollama stop` looks like a reload.
+	if r.directly && wasGrown {
+		d.grownUntil[asked] = time.Now()
+	}
+	wasGrown = wasGrown || !wasLoaded && time.Since(d.grownUntil[asked]) < patience/2
+
 	if r.directly && wasGrown {
 		time.Sleep(2 * time.Second) // the node may restore the keep-alive
 	}
@@ -195,7 +202,10 @@ func (d *day) loadsForPause(ours outcome) int {
 		return 0
 	}
 	const renderings, tokenCounts, continuation = 3, 2, 1
-	return renderings + tokenCounts + continuation
+
+	// When a job's thinking ends, the node checks whether its text can be paused too. The scripted runner may have finished by then.
+	const renderingsForText = 2
+	return renderings + tokenCounts + continuation + renderingsForText
 }
 
 // loadsForWindows returns how many of a step's loads a larger window may have needed.
