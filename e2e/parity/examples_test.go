@@ -2,6 +2,7 @@ package parity
 
 import (
 	"net/http"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -25,6 +26,7 @@ func TestExamples(t *testing.T) {
 		"an old default window is not trusted after a restart":                  oldDefaultAfterRestart,
 		"a question overtakes a waiting reload that has a num_gpu":              questionBesideReloadWithNumGPU,
 		"a paused job with keep_alive does not return behind a client's reload": pausedJobBehindReload,
+		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -74,6 +76,29 @@ func pausedJobBehindReload(t *testing.T) {
 	beginDay(t, usualSetup).follow(
 		overlap{number: 1, holdIn: inResponse, before: &earlier, visitors: []visitor{held, job, reload, asking(client{name: "a question"})}},
 	)
+}
+
+func evictionLooksLikeNoKeepAlive(t *testing.T) {
+	held := visitor{client: &client{name: "the held request", route: chatRoute, model: gemma}, tokens: 20, style: prose}
+	evicting := visitor{client: &client{name: "the owner", route: "/api/embed", model: embedder}, tokens: 10, style: prose, directly: true}
+	asks := func(number, tokens int) turn {
+		c := &client{name: "a client", route: chatCompletionsRoute, model: gemma}
+		return turn{client: c, number: number, kind: question, style: prose, tokens: tokens}
+	}
+
+	d := beginDay(t, usualSetup)
+	d.follow(
+		restartOllama{settings{"OLLAMA_MAX_LOADED_MODELS=1"}},
+		overlap{number: 1, holdIn: inPrefill, visitors: []visitor{held, evicting}},
+		asks(2, 20),
+		load{model: gemma, keepAlive: "1s"},
+		asks(3, 20000),
+		asks(4, 20),
+	)
+
+	if !strings.Contains(d.node.log(), "loading a model with another context window") {
+		t.Error("the window grew with the prompt itself, want a load that shows whether it fits")
+	}
 }
 
 func nodeStartsBeforeOllama(t *testing.T) {

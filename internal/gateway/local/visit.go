@@ -183,8 +183,10 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	if resp.StatusCode < http.StatusBadRequest {
 		responded(true)
 		_, wasLoaded := v.model.loadedIn(before)
+
+		// A keep-alive of 0 is checked with each load, because a model that another program has evicted looks the same.
 		hasServersKeepAlive := !wasLoaded && !v.setsKeepAlive()
-		if hasServersKeepAlive && !v.knowsKeepAlive() {
+		if hasServersKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
 			v.learnKeepAlive(before)
 		}
 	} else {
