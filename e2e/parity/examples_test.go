@@ -26,6 +26,7 @@ func TestExamples(t *testing.T) {
 		"an old default window is not trusted after a restart":                  oldDefaultAfterRestart,
 		"a question overtakes a waiting reload that has a num_gpu":              questionBesideReloadWithNumGPU,
 		"a paused job with keep_alive does not return behind a client's reload": pausedJobBehindReload,
+		"a request shares a runner with a new default window":                   questionBesideNewDefault,
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -99,6 +100,22 @@ func evictionLooksLikeNoKeepAlive(t *testing.T) {
 	if !strings.Contains(d.node.log(), "loading a model with another context window") {
 		t.Error("the window grew with the prompt itself, want a load that shows whether it fits")
 	}
+}
+
+// A client's num_ctx equals the old default, so that seems to hold still.
+func questionBesideNewDefault(t *testing.T) {
+	asking := func(name string, tokens int) visitor {
+		return visitor{client: &client{name: name, route: chatRoute, model: qwen}, tokens: tokens, style: prose}
+	}
+	fixed := &client{name: "a client with num_ctx", route: chatRoute, model: qwen, numCtx: 4096}
+	visitors := []visitor{asking("the held request", 20), asking("a long prompt", 9000), asking("a question", 20)}
+
+	beginDay(t, usualSetup).follow(
+		turn{client: asking("a client", 0).client, number: 1, kind: question, style: prose, tokens: 6000},
+		restartOllama{settings{"OLLAMA_NUM_PARALLEL=2", "OLLAMA_CONTEXT_LENGTH=32768"}},
+		turn{client: fixed, number: 2, kind: question, style: prose, tokens: 20},
+		overlap{number: 3, holdIn: inResponse, visitors: visitors},
+	)
 }
 
 func nodeStartsBeforeOllama(t *testing.T) {

@@ -134,7 +134,10 @@ func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 // presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.
 func (v *visit) presentWindow() int {
 	m := v.model
-	if len(m.active) > 0 {
+
+	// A call's plan counts only until the engine shows the runner, because Ollama's default may have changed.
+	isSettled := m.loads == 0 && m.Loaded > 0
+	if len(m.active) > 0 && !isSettled {
 		last := m.active[len(m.active)-1]
 		return cmp.Or(last.report.Fit.Window, last.model.LastDefault)
 	}
