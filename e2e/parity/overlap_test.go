@@ -86,6 +86,13 @@ func (o overlap) play(d *day) {
 		m.checkEnd()
 	}
 
+	// canLoad may evict a grown model, which to the node is like `ollama stop`.
+	for model := range m.requestsFor() {
+		if m.windowOn(m.behind.process, model) > m.windowOn(m.alone.process, model) {
+			d.grownUntil[model] = time.Now()
+		}
+	}
+
 	// Ollama alone can hang too (ollama/ollama#17408), and then nothing can be compared.
 	if !aloneEnds || !d.alone.canLoad() {
 		d.t.Logf("Ollama alone hangs: %s", o)

@@ -82,8 +82,8 @@ type Lease struct {
 	// Stays says that the node should not refuse the request, because its conversation has session affinity to that node. It waits inside
 	// the engine.
 	Stays bool
-	// Explores says that the engine was chosen to find out its speed, although another one could serve the request.
-	Explores bool
+	// Detour is set if the engine was chosen to find out its speed.
+	Detour Detour
 	// Began reports the response's first piece. It may be nil. Call it at most once.
 	Began func()
 	// Slow reports that the client reads so slowly that the engine has stopped generating. The slot counts as free then. Slow may be nil.
@@ -101,6 +101,18 @@ type Lease struct {
 	// Done returns the slot and reports the outcome. Call it exactly once.
 	Done func(Outcome)
 }
+
+// Detour says why a request reaches an engine at a time at which it would not with Ollama alone. The engine's node then undoes what the
+// request does to other models. It is "" for an ordinary request.
+type Detour string
+
+// The detours. Nodes send each other these values.
+const (
+	ResumesJob Detour = "resumes"
+	Explores   Detour = "explores"
+	// ExploresBesidePin is Explores for a model that another engine keeps pinned, so that the request's keep_alive need not apply.
+	ExploresBesidePin Detour = "explores-beside-pin"
+)
 
 // LeaseContext says how much context a request has on the node of its lease.
 type LeaseContext struct {

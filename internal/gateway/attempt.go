@@ -111,7 +111,9 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 	}
 	c := g.call(ctx, a.x, g.asCalled(a.target, req).withoutSlowSeed(a.target.Engine))
 	c.Parked = a.park
-	c.RestoresPins = c.RestoresPins || a.lease.Explores
+	if c.Detour == "" {
+		c.Detour = a.lease.Detour
+	}
 	if !a.admitted && a.target.Node.ID != g.deps.View().Self {
 		a.askForSlot(c.HTTP)
 		a.markBackground(c.HTTP)

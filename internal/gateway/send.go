@@ -22,7 +22,7 @@ func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Cal
 	c := local.Call{
 		HTTP: g.outgoing(ctx, x, req), Request: &req.Request, Fields: &req.fields, Body: req.body,
 		Length: req.length, Turn: req.turn, Memory: &g.bodies, SpeedProbe: x.isSpeedProbe(), SelfTest: x.isSelfTest(),
-		RestoresPins: x.restoresPins(),
+		Detour: x.detour(),
 	}
 	if req.encoding != "" {
 		c.Body = rawjson.Pieces{req.text}
@@ -30,14 +30,17 @@ func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Cal
 	return c
 }
 
-// restorePinsHeader carries local.Call.RestoresPins to the engine's node.
-const restorePinsHeader = "X-Ollamamax-Restore-Pins"
+// detourHeader carries a cluster.Detour to the engine's node.
+const detourHeader = "X-Ollamamax-Detour"
 
-func (x *exchange) restoresPins() bool {
+func (x *exchange) detour() cluster.Detour {
 	if x.local {
-		return x.r.Header.Get(restorePinsHeader) != ""
+		return cluster.Detour(x.r.Header.Get(detourHeader))
 	}
-	return x.progress.pauses.Load() > 0
+	if x.progress.pauses.Load() > 0 {
+		return cluster.ResumesJob
+	}
+	return ""
 }
 
 // send sends a call to an engine. Every request of the gateway goes through it, so its checks cannot be bypassed.
@@ -77,8 +80,8 @@ func (g *Gateway) carry(to cluster.Target, c local.Call) (*http.Response, local.
 	if c.SelfTest {
 		header[selfTestHeader] = []string{"1"}
 	}
-	if c.RestoresPins {
-		header[restorePinsHeader] = []string{"1"}
+	if c.Detour != "" {
+		header[detourHeader] = []string{string(c.Detour)}
 	}
 	if l := c.Length; l.Most >= local.LeastWindow {
 		header[lengthHeader] = []string{fmt.Sprintf(lengthForm, l.Most, l.Likely, l.IfTooLong)}

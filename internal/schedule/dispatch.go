@@ -257,7 +257,9 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	}
 	lease := s.startAttempt(round, o, r, false)
 	lease.Stays = o.settles
-	lease.Explores = !r.Loads && o.findsOut(round)
+	if !r.Loads {
+		lease.Detour = o.detour(round)
+	}
 	lease.Why = why
 	lease.Context = s.leaseContext(o, r)
 	lease.PrefillTime = o.leasePrefill(r, round.now)

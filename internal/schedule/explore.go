@@ -28,9 +28,9 @@ const (
 	maxBackoffs   = 4
 )
 
-// exploration says how old the knowledge of an engine's speed is.
+// exploration says how old the knowledge of a model's speed on an engine is.
 type exploration struct {
-	untriedFor float64 // seconds of responses on other engines since this one was measured or explored
+	untriedFor float64 // seconds of the model's responses elsewhere since this one was measured or explored
 	tries      int     // explorations since a request last chose the engine for its speed
 }
 
@@ -51,7 +51,7 @@ func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best
 		if s.loadsInBackground(r) && o.isKeptUpToDate(best, round.now) {
 			continue
 		}
-		if overdue := o.state.untriedFor / o.dueAfter(round, best); overdue > mostOverdue {
+		if overdue := o.stats.untriedFor / o.dueAfter(round, best); overdue > mostOverdue {
 			mostOverdue = overdue
 			taken = o
 		}
@@ -90,7 +90,7 @@ func (o *offer) dueAfter(round *round, best *offer) float64 {
 	if o.state.factor.isKnown() || best.isHome {
 		due = max(due, leastInterval)
 	}
-	backoff := math.Pow(backoffFactor, float64(min(o.state.tries, maxBackoffs)))
+	backoff := math.Pow(backoffFactor, float64(min(o.stats.tries, maxBackoffs)))
 	return backoff * due
 }
 
@@ -123,28 +123,47 @@ func (o *offer) burdensOwner(now time.Time) bool {
 	// Ollama keeps only so many models on a GPU, unless its owner has changed that.
 	const usualMaxLoaded = 3
 	victims, _ := o.state.victims(o.stats, o.Machine(), now)
-	if len(victims) > 0 || len(o.Loaded) >= usualMaxLoaded {
-		return o.Spare == cluster.NeededByOwner
+	evicts := len(victims) > 0 || len(o.Loaded) >= usualMaxLoaded
+	if evicts && o.Spare == cluster.NeededByOwner {
+		return true
 	}
-	return !o.fitsInFreeMemory()
+	return !o.fitsInFreeMemory(victims...)
 }
 
-// findsOut reports whether a request that takes the offer is there only because the engine's speed is in doubt.
-func (o *offer) findsOut(round *round) bool {
-	return o.explores || (!o.state.factor.isKnown() && len(round.able) > 1)
+// detour tells whether a request that takes the offer is there only because the engine's speed is in doubt. That includes an unknown
+// engine which was guessed to be the fastest, unless the request would evict a model anywhere.
+func (o *offer) detour(round *round) cluster.Detour {
+	if !o.explores && o.state.factor.isKnown() {
+		return ""
+	}
+
+	var detour cluster.Detour
+	for i := range round.able {
+		other := &round.able[i]
+		if other.state == o.state {
+			continue
+		}
+		if other.warm && other.stats.pinned {
+			return cluster.ExploresBesidePin
+		}
+		isEmpty := len(other.Loaded) == 0
+		if o.explores || other.warm || isEmpty {
+			detour = cluster.Explores
+		}
+	}
+	return detour
 }
 
 // noteChoice counts an exploration when it begins, because its response may fail or show no speed.
 func (o *offer) noteChoice() {
-	n := o.state
 	if !o.explores {
-		n.tries = 0
+		o.stats.tries = 0
 		return
 	}
 
 	// An unknown engine gets a second request soon, because a response that includes a load may show no speed.
-	n.tries++
-	if n.factor.isKnown() || n.tries > 1 {
-		n.untriedFor = 0
+	o.stats.tries++
+	if o.state.factor.isKnown() || o.stats.tries > 1 {
+		o.stats.untriedFor = 0
 	}
 }

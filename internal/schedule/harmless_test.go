@@ -162,6 +162,20 @@ func TestAModelThatItsOwnerUsesIsMeasuredByAFewRequestsAndNoSpeedProbe(t *testin
 	}
 }
 
+func TestAFasterNodeIsFoundBesideItsOwnersModelIfOllamaWouldKeepBoth(t *testing.T) {
+	for ownersGB, isUsed := range map[int64]bool{13: true, 15: false} {
+		withOwner := func(n *cluster.Node, _ int) {
+			size := ownersGB * 1e9
+			n.Spare = cluster.NeededByOwner
+			n.Room.Fast = cluster.Memory{Total: 24e9, Free: 24e9 - size}
+			n.Loaded = append(n.Loaded, cluster.Loaded{Name: "other", Size: size, VRAM: size, ExpiresAt: time.Unix(1e10, 0)})
+		}
+		if got := (besideTower{50 * time.Millisecond, withOwner}).play(t); (got.requests > 0) != isUsed {
+			t.Errorf("beside %d GB, the tower got %+v; want any requests: %t", ownersGB, got, isUsed)
+		}
+	}
+}
+
 func TestANodeThatTakesNoBackgroundWorkIsFoundByARequest(t *testing.T) {
 	older := func(n *cluster.Node, _ int) { n.Spare = "" }
 	got := besideTower{50 * time.Millisecond, older}.play(t)

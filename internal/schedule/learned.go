@@ -32,7 +32,6 @@ type engineState struct {
 	slowed      setback // the share by which everything takes longer than usual
 	loadPerByte float64 // seconds
 	probing
-	exploration
 
 	refusedAt map[cluster.NodeID]time.Time // when each gateway's request was last refused; only for this gateway's own node
 
@@ -56,6 +55,7 @@ type modelStats struct {
 	coldStart   work    // includes a load that is yet to be learned
 	delay       setback // how long requests wait inside the engine because other clients use it directly
 	credit
+	exploration
 
 	sparedAt time.Time // when a request last found a slot that had been idle
 	busy     int       // this gateway's requests for the model there

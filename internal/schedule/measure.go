@@ -76,7 +76,7 @@ func (s *Scheduler) learn(a *attempt, o cluster.Outcome, now time.Time) {
 	}
 	p.relate(m)
 	if p.speed.isKnown() {
-		a.engine.untriedFor = 0
+		p.untriedFor = 0
 	}
 	s.conversations.noteSpeed(p.home, now)
 }

@@ -196,10 +196,11 @@ func (n *engineState) victims(p *modelStats, machine *cluster.Machine, now time.
 	}
 	// An Ollama loads a second model if it takes at most four fifths of the GPU's free memory.
 	vram := machine.ForModels().Fast.Total
-	limit := cmp.Or(n.memoryLimit, max(n.mostLoaded, vram/5*4))
+	byVRAM := max(n.mostLoaded, vram-p.size/4)
+	limit := cmp.Or(n.memoryLimit, byVRAM)
 	// The learned limit is the sum of two models that did not fit together, so it may exceed the VRAM.
-	if n.memoryLimit > 0 && vram > 0 {
-		limit = min(limit, max(n.mostLoaded, vram-p.size/4))
+	if vram > 0 {
+		limit = min(limit, byVRAM)
 	}
 
 	free := limit - p.size

@@ -12,7 +12,7 @@ type Speed struct {
 	Load    float64        `json:"load"`
 	OnCPU   float64        `json:"on_cpu"` // share of the model
 
-	// These belong to the engine; see explore.go.
+	// See explore.go.
 	UntriedFor float64 `json:"untried_for,omitempty"`
 	Tries      int     `json:"tries,omitempty"`
 }
@@ -24,7 +24,7 @@ func (s *Scheduler) Speeds() (speeds []Speed) {
 	for id, n := range s.engines {
 		for _, p := range n.models {
 			if p.gap > 0 && s.deps.View().Node(id.Node) != nil {
-				speeds = append(speeds, Speed{id.Node, id.Name, p.name, p.gap, p.prefill, p.loadTime, p.onCPU, n.untriedFor, n.tries})
+				speeds = append(speeds, Speed{id.Node, id.Name, p.name, p.gap, p.prefill, p.loadTime, p.onCPU, p.untriedFor, p.tries})
 			}
 		}
 	}
@@ -44,7 +44,7 @@ func (s *Scheduler) Restore(speeds []Speed) {
 		p.speed = saved
 		p.loadTime = old.Load
 		p.onCPU = old.OnCPU
-		p.engine.exploration = exploration{untriedFor: max(old.UntriedFor, 0), tries: max(old.Tries, 0)}
+		p.exploration = exploration{untriedFor: max(old.UntriedFor, 0), tries: max(old.Tries, 0)}
 		p.relate(s.model(old.Model))
 	}
 }

@@ -149,10 +149,13 @@ func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
 	return !usedByOthers && !slices.ContainsFunc(p.home.residents, isCached)
 }
 
-// fitsInFreeMemory reports whether no program, such as a game, keeps the model off the GPU.
-func (o *offer) fitsInFreeMemory() bool {
+// fitsInFreeMemory reports whether no program, such as a game, keeps the model off the GPU, once the victims have been evicted.
+func (o *offer) fitsInFreeMemory(victims ...*modelStats) bool {
 	room := o.Machine().ForModels()
 	memory := cmp.Or(room.Fast, room.All)
+	for _, victim := range victims {
+		memory.Free += victim.size
+	}
 	mostOfMemory := memory.Total * 3 / 4 // enough for a model that would not fit entirely anyway
 	return memory.Free >= min(o.stats.size, mostOfMemory)
 }
@@ -264,7 +267,9 @@ func (o *offer) keepsSpeedProbe(offers []offer) bool {
 func (s *Scheduler) passOver(a *attempt, took time.Duration) {
 	for _, n := range s.engines {
 		n.passedOver += took.Seconds()
-		n.untriedFor += took.Seconds()
+		if p := n.models[a.stats.name]; p != nil {
+			p.untriedFor += took.Seconds()
+		}
 	}
 	a.engine.passedOver = 0
 	a.engine.interval = firstInterval

@@ -39,7 +39,7 @@ func failingLoads(t *testing.T, pinned ...string) (loads int) {
 		known.speed, known.loadTime = speed{gap: 0.05, prefill: 0.0005}, 40
 		for range 300 {
 			lease, err := s.Acquire(t.Context(), prompt(400), nil)
-			if err == nil && lease.Explores && lease.Node.ID == "tower" { // a client's load fails there too
+			if err == nil && lease.Detour != "" && lease.Node.ID == "tower" { // a client's load fails there too
 				lease.Done(cluster.Outcome{})
 				continue
 			}

@@ -192,7 +192,7 @@ func (s *Scheduler) hearSpeed(p *modelStats, reported speed) {
 		p.onCPU = o.cpuShare()
 	}
 	p.speed = merged
-	p.engine.untriedFor = 0
+	p.untriedFor = 0
 	p.engine.interval = max(p.engine.interval, firstInterval)
 	if !held.IsEmbedding() { // an embedding model generates no tokens
 		s.guessCost(p, cmp.Or(p.size, memoryOf(held, 0)))

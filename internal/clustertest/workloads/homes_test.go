@@ -103,6 +103,27 @@ func TestOneUserFindsAMuchFasterMachineUnlessItIsOffLimits(t *testing.T) {
 	}
 }
 
+func TestAnotherModelsRequestsDoNotKeepAFirstImpression(t *testing.T) {
+	d := fixedDraw(2, gpus(3, 1)).during(event{slow, 1, 0, 300}).
+		add(clients{count: 1, requests: 300, pause: 10}).add(clients{count: 1, requests: 600, pause: 10, model: 1, begin: 400})
+	onEachMachine(func(m *machine) { m.hidesUtilization, m.memory = true, 48e9 })(d, 1, dice{})
+	for _, q := range d.sessions[1].requests {
+		q.output = 1
+	}
+
+	var nodes string
+	playTapped(t, d, func(all *schedulers) {
+		all.tap = func(r *cluster.Claim, lease *cluster.Lease) {
+			if r.Model == d.models[0].name {
+				nodes += lease.Node.Name
+			}
+		}
+	})
+	if strings.Count(nodes, "1") < 100 {
+		t.Errorf("the requests went to %s, want at least 100 on node 1", nodes)
+	}
+}
+
 func TestManyDrawsOfOneUser(t *testing.T) {
 	if *seeds == 0 || *wholeNodes {
 		t.Skip("`make workloads` runs it, without whole nodes")

@@ -111,12 +111,15 @@ func (v *visit) sendKeepAliveOnce(reloads bool) {
 	}
 
 	isEarlierCall := func(c keepAliveCall) bool { return c.id == v.Request.ID && c.number != v.number }
-	if !v.RestoresPins || !slices.ContainsFunc(m.keptAliveBy, isEarlierCall) {
+	if v.Detour != cluster.ResumesJob || !slices.ContainsFunc(m.keptAliveBy, isEarlierCall) {
 		m.keptAliveBy = append(m.keptAliveBy, keepAliveCall{v.Request.ID, v.number})
 		m.keptAliveBy = m.keptAliveBy[max(len(m.keptAliveBy)-maxRemembered, 0):]
 		return
 	}
+	v.dropKeepAlive()
+}
 
+func (v *visit) dropKeepAlive() {
 	v.Body = rawjson.With(v.object(), field("keep_alive", "null"))
 	v.Fields = v.Fields.Without(dialect.OwnKeepAlive)
 	v.HTTP = post(v.ctx, v.HTTP.URL, v.HTTP.Header.Clone(), v.Body)

@@ -118,9 +118,7 @@ type Call struct {
 	SpeedProbe bool
 	// SelfTest marks a request of the self-test, which does not count as a use of its model.
 	SelfTest bool
-	// RestoresPins marks a request that with Ollama alone would not load its model here and now: it resumes a paused job, or finds out
-	// the engine's speed. A pinned model that it evicts is loaded again.
-	RestoresPins bool
+	Detour   cluster.Detour
 	// Parked is called at most once, when the call begins to wait for a reload. It may be nil. See cluster.Lease.Parked.
 	Parked func()
 

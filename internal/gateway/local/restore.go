@@ -33,7 +33,7 @@ type loss struct {
 	at             time.Time
 	hasWaited      bool   // for an idle engine
 	mayBeForNumber bool   // the limit on the number of loaded models may explain its eviction
-	jobKey         string // of that call's model, for lostToJob
+	detourKey      string // of that call's model, for lostToDetour
 }
 
 type lossKind uint8
@@ -42,7 +42,7 @@ const (
 	lostToOther   lossKind = iota // another model's window has evicted it, or its own reload has failed or was cancelled
 	lostToOwn                     // its own window left no room; it returns with its default, if that fits beside the other models
 	lostKeepAlive                 // a program that uses the engine directly has reloaded it with a smaller window
-	lostToJob                     // it was pinned, and a call with RestoresPins has evicted it
+	lostToDetour                  // a call with a Detour has evicted it
 )
 
 // lossOf describes a model as it is before the loss. The caller holds the lock.
@@ -165,8 +165,8 @@ func (v *visit) notePinned() {
 		return
 	}
 	held, _ := v.to.Model(v.Request.Key())
-	if v.RestoresPins {
-		v.noteAllPinned(keyOf(held), now)
+	if v.Detour != "" {
+		v.noteBeforeDetour(keyOf(held), now)
 		return
 	}
 
@@ -193,12 +193,13 @@ func (v *visit) notePinned() {
 	}
 }
 
-// noteAllPinned is notePinned for a call with RestoresPins. The caller holds the lock.
-func (v *visit) noteAllPinned(jobKey string, now time.Time) {
+// noteBeforeDetour is notePinned for a call with a Detour. The caller holds the lock.
+func (v *visit) noteBeforeDetour(detourKey string, now time.Time) {
 	for _, l := range v.to.Loaded {
-		if v.e.isPinned(l, now) {
-			lost := v.e.lossOf(v.to, l, lostToJob)
-			lost.jobKey = jobKey
+		protectsOwner := v.Detour != cluster.ResumesJob && v.e.claimOf(keyIn(v.to, l)).isOwners(now)
+		if v.e.isPinned(l, now) || protectsOwner {
+			lost := v.e.lossOf(v.to, l, lostToDetour)
+			lost.detourKey = detourKey
 			v.losses = append(v.losses, lost)
 		}
 	}
@@ -245,7 +246,7 @@ func (e *Engines) Run(ctx context.Context) {
 func (e *Engines) isInUse(l loss) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	jobGoesOn := l.kind == lostToJob && time.Since(e.claimOf(l.jobKey).endedAt) < returnsWithin
+	jobGoesOn := l.kind == lostToDetour && time.Since(e.claimOf(l.detourKey).endedAt) < returnsWithin
 	return jobGoesOn || e.deps.Busy() > 0
 }
 
@@ -259,7 +260,7 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	e.mu.Lock()
 	m := e.modelOf(held)
 	facts := e.factsOf(m, t, held, time.Now())
-	mayEvict := l.kind == lostToJob || !facts.FitsBeside()
+	mayEvict := l.kind == lostToDetour || !facts.FitsBeside()
 	if e.hasGrownModel(t) { // a grown model may be evicted to make room, even if it is busy
 		facts.Memory.Busy = 0
 	}
@@ -271,9 +272,9 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	wasStopped := m.stoppedAt.After(l.at)
 	e.mu.Unlock()
 
-	// A model that has replaced the job's since would have replaced the pinned one too.
-	_, jobIsLoaded := loadedIn(t, l.jobKey)
-	lostItsPlace := l.kind == lostToJob && !jobIsLoaded && !loaded && len(t.Loaded) > 0
+	// A model that has replaced the detour's since would have replaced the lost one too.
+	_, detourIsLoaded := loadedIn(t, l.detourKey)
+	lostItsPlace := l.kind == lostToDetour && !detourIsLoaded && !loaded && len(t.Loaded) > 0
 	isOver := lostItsPlace || wasStopped || time.Now().After(l.ExpiresAt)
 	switch {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
@@ -289,8 +290,8 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 		time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
 	case l.kind == lostToOther && !endangersPin:
 		return e.loadAgain(ctx, l, l.ContextLength)
-	case l.kind == lostToJob:
-		e.deps.Log.Info("loading a pinned model again, which a resumed job or a request that measured this node has evicted", "model", l.Name)
+	case l.kind == lostToDetour:
+		e.deps.Log.Info("loading a model again, which a resumed job or an exploration request has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToOwn && mayShrink:
 		return e.restoreWithDefault(ctx, l, len(t.Loaded))

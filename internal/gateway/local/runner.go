@@ -111,7 +111,9 @@ func (r *runner) beginLoad(plan window.Plan) {
 	if plan.Why == window.GoesBack {
 		r.GaveUpAt = time.Now()
 	}
-	if plan.Tokens < r.grown {
+
+	// A window that the client has asked for is the same with Ollama alone.
+	if plan.Tokens < r.grown || plan.NumCtx == 0 {
 		r.grown = 0
 	}
 }

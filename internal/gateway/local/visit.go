@@ -58,6 +58,10 @@ var errAgain = errors.New("the model is reloaded too often for this prompt: try 
 func (v *visit) run() (*http.Response, error) {
 	v.updateTarget() // the engine may have changed while the call waited
 	v.refreshIfNotLoaded()
+	if v.Detour == cluster.ExploresBesidePin && v.renewsKeepAlive() {
+		v.dropKeepAlive()
+	}
+
 	claimsModel := !v.own // the node's own calls may reload one of the owner's models
 	v.claim = v.e.beginCall(v.to, v.Request.Key(), claimsModel, v.setsKeepAlive())
 	choosesWindow := v.begin()
