@@ -37,7 +37,9 @@ func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, 
 		return begin(j.x.ctx)
 	}
 	ctx := j.pauser.begin(j.x.ctx, granted.Node.ID)
-	if granted.Why.Loaded { // Ollama would give up a load with its request
+
+	// Ollama would give up a load with its request. The scheduler may assume for some seconds that an unloaded model is still there.
+	if _, isListed := granted.RunnerOf(j.req.Key()); granted.Why.Loaded && isListed {
 		j.pauser.offer(repeatsPrompt, false)
 	}
 	a, failed := begin(ctx)

@@ -138,9 +138,25 @@ func (v *visit) refreshIfNotLoaded() {
 	_, loaded := loadedIn(v.to, keyOf(held))
 	inMainOllama := listed && v.to.IsMain() && v.to.Engine.Can().Stores
 	runsHere := inMainOllama && held.Spread == "" && held.RemoteHost() == ""
-	if runsHere && !loaded && !v.SpeedProbe && !v.unloads() {
+	mayLoad := !loaded || v.mayMissAnEviction()
+	if runsHere && mayLoad && !v.SpeedProbe && !v.unloads() {
 		v.refresh()
 	}
+}
+
+// mayMissAnEviction reports whether a call has just ended whose model the list does not show. Then the list may be older than that load.
+func (v *visit) mayMissAnEviction() bool {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	for key, c := range v.e.claims {
+		if c.calls > 0 || time.Since(c.endedAt) > viewLag {
+			continue
+		}
+		if _, isListed := loadedIn(v.to, key); !isListed {
+			return true
+		}
+	}
+	return false
 }
 
 // staysUnloaded reports whether the engine would unload the model after each request that prepares the call. The caller holds the
