@@ -398,6 +398,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 		}
 		told := n.Told()
 		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions
+		node.DeferredDeletions = n.DeferredDeletions()
 		nodes = append(nodes, node)
 	}
 	v := cluster.NewView(self, time.Now(), nodes)

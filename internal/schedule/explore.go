@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -101,7 +102,9 @@ func (o *offer) mayBeExplored(best *offer, now time.Time) bool {
 	if !o.isIdle() || runsMoreOnCPU {
 		return false
 	}
-	return !o.disturbs && !o.burdensOwner(now)
+
+	isInUse := func(victim *modelStats) bool { return now.Sub(victim.usedAt) < keepAlive }
+	return !o.disturbs && !slices.ContainsFunc(o.victims, isInUse) && !o.burdensOwner(now)
 }
 
 // hidesHardware reports whether the engine's node cannot see its machine, as with a container that has a network of its own. Such an engine
