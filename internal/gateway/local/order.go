@@ -200,7 +200,6 @@ func (v *visit) enterRunner(plan *window.Plan) {
 	if plan.Load {
 		m.reloader = v
 	}
-	m.namedWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
 	m.active = append(m.active, v)
 	for _, call := range m.active {
 		call.sharedRunner = len(m.active) > 1
