@@ -69,17 +69,9 @@ func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best
 func (o *offer) dueAfter(round *round, best *offer) float64 {
 	request := work{processed: float64(o.promptTokens), generated: o.responseTokens}
 	slowerBy := max(request.at(o.speed)-request.at(best.speed), 0)
+	forDelay := priceOfDelay(o.total()-best.total()-slowerBy, round.peers.known)
 
-	// The rest of the loss is a load or a prefill. It counts quadratically, so that a long one usually waits for a request that would
-	// need it anywhere. The more engines have been measured, the less likely it is that this one beats them all.
-	const (
-		leastDelay = 0.1
-		breakEven  = 2 * unnoticedDelay
-	)
-	delay := max(o.total()-best.total()-slowerBy-unnoticedDelay, leastDelay) * float64(round.peers.known)
-	forDelay := delay * delay / breakEven
-
-	// Without a lower bound, equal engines would take turns.
+	// Without a lower bound, equal engines would take turns. An engine with hidden hardware is only assumed to be slow.
 	if o.state.factor.isKnown() {
 		slowerBy = max(slowerBy, request.at(best.speed))
 	} else if o.hidesHardware() {
@@ -93,6 +85,19 @@ func (o *offer) dueAfter(round *round, best *offer) float64 {
 	}
 	backoff := math.Pow(backoffFactor, float64(min(o.stats.tries, maxBackoffs)))
 	return backoff * due
+}
+
+// priceOfDelay returns the seconds of responses that justify an additional load or prefill. It grows quadratically, so that a long one
+// usually waits for a request that would need it anywhere.
+func priceOfDelay(seconds float64, measuredEngines int) float64 {
+	const (
+		leastDelay = 0.1
+		breakEven  = 2 * unnoticedDelay
+	)
+
+	// The more engines have been measured, the less likely it is that another one beats them all.
+	delay := max(seconds-unnoticedDelay, leastDelay) * float64(measuredEngines)
+	return delay * delay / breakEven
 }
 
 // mayBeExplored reports whether an engine could be faster than the best one, and a request would disturb nobody there.

@@ -7,7 +7,7 @@
 //  3. If another node passes the test with the same model, the symptom says so, and becomes a fault.
 //  4. Further requests for the model have the test repeated. The first pass ends the symptom.
 //
-// There is no timer, so a model that nobody uses gets no test prompts and expires as usual.
+// There is no timer, so an idle model gets no test prompts, and expires after its keep-alive.
 //
 // Start reading at Watch.NoteRequest for the entry node, and at Watch.Check for the engine's node.
 package garbage

@@ -138,8 +138,11 @@ func (v *visit) refreshIfNotLoaded() {
 	_, loaded := loadedIn(v.to, keyOf(held))
 	inMainOllama := listed && v.to.IsMain() && v.to.Engine.Can().Stores
 	runsHere := inMainOllama && held.Spread == "" && held.RemoteHost() == ""
-	mayLoad := !loaded || v.mayMissAnEviction()
-	if runsHere && mayLoad && !v.SpeedProbe && !v.unloads() {
+	if !runsHere || v.SpeedProbe || v.unloads() {
+		return
+	}
+
+	if !loaded || v.mayMissAnEviction() {
 		v.refresh()
 	}
 }

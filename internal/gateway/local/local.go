@@ -118,7 +118,8 @@ type Call struct {
 	SpeedProbe bool
 	// SelfTest marks a request of the self-test, which does not count as a use of its model.
 	SelfTest bool
-	Detour   cluster.Detour
+	// Detour marks a resumed job or an exploration request, whose evictions the node undoes.
+	Detour cluster.Detour
 	// Parked is called at most once, when the call begins to wait for a reload. It may be nil. See cluster.Lease.Parked.
 	Parked func()
 

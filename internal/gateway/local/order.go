@@ -103,7 +103,6 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 	if !m.admits(v, true) {
 		return window.Plan{}, true
 	}
-	m.keptAliveBy = nil
 	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
 
 	// If the node has loaded the runner, it knows that Ollama alone would reload it too, whatever direct requests are running.

@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// A large window, a resumed job or an exploring request can get a model evicted, or make it lose its keep-alive, where Ollama alone
+// A large window, a resumed job or an exploration request can get a model evicted, or make it lose its keep-alive, where Ollama alone
 // would not. The node then loads the model again, or restores the keep-alive.
 
 const (
@@ -33,7 +33,7 @@ type loss struct {
 	at             time.Time
 	hasWaited      bool   // for an idle engine
 	mayBeForNumber bool   // the limit on the number of loaded models may explain its eviction
-	detourKey      string // of that call's model, for lostToDetour
+	detourKey      string // with lostToDetour, the key of the model that has evicted it
 }
 
 type lossKind uint8
@@ -226,7 +226,7 @@ func (e *Engines) restoreLater(losses ...loss) {
 	}
 }
 
-// Run restores the models that were evicted in these ways, or whose keep-alive was reset, until ctx ends.
+// Run restores the models that a large window or a Detour has evicted, or whose keep-alive was reset, until ctx ends.
 func (e *Engines) Run(ctx context.Context) {
 	for {
 		select {

@@ -77,6 +77,7 @@ func (r *runner) useOptions(hash, numGPU uint64, asked rawjson.Value) {
 	r.options = hash
 	r.optionsWithoutNumGPU = hash - numGPU // the hash is a sum over the options
 	r.askedOptions = asked
+	r.keptAliveBy = nil
 	r.unload(time.Now())
 	r.forgetSamples()
 }

@@ -152,7 +152,7 @@ func (p *planner) advantage(n *cluster.Node, others []*candidate, digest string)
 		return noAdvantage
 	}
 
-	// A Mac with a lot of memory is often slower than a small graphics card, so unified memory never wins by its size.
+	// A Mac with a lot of memory is often slower than a small discrete GPU, so unified memory never wins by its size.
 	hasVRAM := n.VRAM().Total > 0
 	least := muchFaster
 	for _, other := range others {
