@@ -27,10 +27,9 @@ type engineState struct {
 	everLoadedOf map[string][]*modelStats // shared with the Scheduler
 
 	// See speeds.go.
-	factor      speed
-	contention  float64 // n concurrent requests take n^contention times as long
-	slowed      setback // the share by which everything takes longer than usual
-	loadPerByte float64 // seconds
+	factor     speed
+	contention float64 // n concurrent requests take n^contention times as long
+	slowed     setback // the share by which everything takes longer than usual
 	probing
 
 	refusedAt map[cluster.NodeID]time.Time // when each gateway's request was last refused; only for this gateway's own node

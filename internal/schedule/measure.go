@@ -219,7 +219,6 @@ func (s *Scheduler) learnLoad(a *attempt, o cluster.Outcome, first work) {
 	p.coldStart = work{}
 	updateMean(&p.loadTime, load, loadSmoothing)
 	if p.size > 0 {
-		updateMean(&a.engine.loadPerByte, load/float64(p.size), loadSmoothing)
 		updateMean(&s.loadPerByte, load/float64(p.size), smoothing)
 	}
 }

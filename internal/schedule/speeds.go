@@ -136,7 +136,7 @@ func (p *modelStats) measured(now time.Time) speed {
 
 // expectedLoad returns the seconds that an engine probably needs to load a model of the given size in bytes.
 func (s *Scheduler) expectedLoad(p *modelStats, all *peers, size int64) float64 {
-	return cmp.Or(p.loadTime, float64(size)*p.engine.loadPerByte, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
+	return cmp.Or(p.loadTime, all.load, guessLoad+float64(size)*cmp.Or(s.loadPerByte, guessPerByte))
 }
 
 // slowdown returns the factor by which each request takes longer if the engine runs the given number at once.
