@@ -127,7 +127,7 @@ var errNotShown = errors.New("the engine did not report its context window")
 // It also returns whether the engine keeps the model loaded.
 func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a *attempt) (int, bool, error) {
 	began := time.Now()
-	_, err := g.fetch(ctx, x, a.target, req.loading().done(), maxRefusal, -1)
+	_, _, err := g.fetch(ctx, x, a.target, req.loading().done(), maxRefusal, -1)
 	a.loading = time.Since(began)
 	if is[statusError](err) {
 		return 0, false, errNotShown
@@ -138,7 +138,7 @@ func (g *Gateway) findContext(ctx context.Context, x *exchange, req *request, a 
 	ctx, cancel := context.WithTimeout(ctx, psTimeout)
 	defer cancel()
 	listing := &request{Request: cluster.Request{Path: "/api/ps"}, route: req.route, origin: fromGateway}
-	ps, err := g.fetch(ctx, x, a.target, listing, maxPS, -1)
+	ps, _, err := g.fetch(ctx, x, a.target, listing, maxPS, -1)
 	if err != nil {
 		return 0, false, errNotShown
 	}

@@ -54,6 +54,9 @@ type resumer struct {
 	isPaused     bool   // see resume.Response.Paused
 	mayStartOver bool   // the client has nothing yet
 	onLoaded     func() // is called when the engine has rendered a prompt, for which it loads the model; may be nil
+
+	neededWindow int // the context window that holds the prompt and the response
+	truncatedTo  int // the smaller window to which the present engine has truncated the prompt, or 0
 }
 
 // resumer returns a resumer for what the client has now. The stream only appends to the text, so both can share it.
@@ -105,7 +108,13 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	}
 	memory := loan{of: &r.g.bodies}
 	defer memory.giveBack()
+
+	r.neededWindow = max(r.neededWindow, granted.claim.MinContext)
+	r.truncatedTo = 0
 	plan, err := r.plan(ctx, granted.Lease, &memory)
+	if err == nil && r.truncatedTo > 0 && granted.claim.MinContext > 0 {
+		err = errSmallWindow
+	}
 	if err != nil {
 		granted.giveBack()
 		return nil, failedAt(granted.Target, err)

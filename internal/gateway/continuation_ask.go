@@ -71,7 +71,19 @@ func (r *resumer) fetch(ctx context.Context, lease *cluster.Lease, req *request,
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	return r.g.fetch(ctx, r.x, lease.Target, req.withLength(length), most, expected)
+
+	text, fit, err := r.g.fetch(ctx, r.x, lease.Target, req.withLength(length), most, expected)
+	if err == nil {
+		r.noteFit(fit)
+	}
+	return text, err
+}
+
+// noteFit records whether one of the resumer's requests has lost a part of the prompt.
+func (r *resumer) noteFit(fit local.Fit) {
+	if r.x.losesPrompt(fit, r.neededWindow) {
+		r.truncatedTo = fit.Window
+	}
 }
 
 // maxShown bounds the response of /api/show. A model's vocabulary takes some megabytes.

@@ -22,6 +22,8 @@ const (
 	fitForm    = "%d %d %d %t %d"
 )
 
+const errSmallWindow = refusedError("its context window cannot grow enough for the prompt")
+
 func (req *request) withLength(l local.Length) *request {
 	d := req.edit()
 	d.length = l
@@ -45,9 +47,9 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 	lease, length := a.lease.Context, a.x.lengthOn(a.lease)
 	if lease.Exceeded == nil || !req.mayBeTruncatedOn(a.target) {
 		resp, err := g.sendAttempt(ctx, req.withLength(length), a)
-		if err == nil && resp.StatusCode == http.StatusOK && a.losesPrompt() {
+		if err == nil && resp.StatusCode == http.StatusOK && a.x.losesPrompt(a.fit, a.claim.MinContext) {
 			_ = resp.Body.Close() // only read from
-			return nil, refusedError("its context window cannot grow enough for the prompt")
+			return nil, errSmallWindow
 		}
 		return resp, err
 	}
@@ -82,8 +84,8 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 
 // losesPrompt reports whether a resumed response would lose a part of a prompt that the first engine processed in full. A node may grant
 // a smaller context window than it advertises, for example while another model is busy.
-func (a *attempt) losesPrompt() bool {
-	return !a.fit.Whole && a.fit.Window > 0 && a.fit.Window < a.claim.MinContext && a.x.progress.truncating.Load() == 0
+func (x *exchange) losesPrompt(fit local.Fit, neededWindow int) bool {
+	return !fit.Whole && fit.Window > 0 && fit.Window < neededWindow && x.progress.truncating.Load() == 0
 }
 
 // judgeFit notes whether the engine has truncated the prompt, or may have.

@@ -2,6 +2,8 @@ package gateway
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -188,6 +190,7 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 	} else {
 		j.x.attempts--
 	}
+	j.lackWindow = nil
 	j.x.progress.pauses.Add(1)
 	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "on", paused.target.Name())
 }
@@ -207,13 +210,14 @@ func (j *job) unpause() *failure {
 	claim := s.takeoverClaim()
 	claim.Purpose, claim.FallbackPolicy = cluster.ForRetry, j.claim.FallbackPolicy
 	claim.Pauser, claim.YieldsUntil = j.pauser, j.claim.YieldsUntil
-	granted, err := j.g.lease(j.x, claim, j.tried.InBackoff(time.Now()), inQueue)
+	granted, err := j.leaseAfterPause(claim)
 	j.search = search{began: time.Now(), deadline: time.Now().Add(j.patience())}
 	if err != nil {
 		return noLease(err)
 	}
 
 	r := s.resumerAfterPause()
+	r.neededWindow = claim.MinContext
 	r.onLoaded = func() { j.pauser.offer(repeatsPrompt, false) }
 	var next *continuation
 	_, failed := j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {
@@ -223,13 +227,43 @@ func (j *job) unpause() *failure {
 		return next.attempt, nil
 	})
 	switch {
+	case failed != nil && errors.Is(failed.err, errSmallWindow):
+		j.lackWindow = append(j.lackWindow, granted.ID())
+		failed.kind = failover.Full
+		return failed
 	case failed != nil:
 		return failed
 	case next.attempt == nil:
 		s.writeEnd(s.missingEnd(next.count))
 		return nil
 	}
+
+	r.noteFit(next.fit)
+	if r.truncatedTo > 0 {
+		j.noteLostWindow(r.truncatedTo)
+	}
 	j.x.progress.at(next.target)
 	s.splice(next)
 	return j.relay()
+}
+
+// leaseAfterPause waits for an engine with the job's context window. If none has room for that any more, for example during a game,
+// any window will do: Ollama alone would have truncated the prompt from the start, but would not have failed.
+func (j *job) leaseAfterPause(claim *cluster.Claim) (grant, error) {
+	inBackoff := j.tried.InBackoff(time.Now())
+	granted, err := j.g.lease(j.x, claim, slices.Concat(inBackoff, j.lackWindow), inQueue)
+	if !errors.Is(err, cluster.ErrNobody) {
+		return granted, err
+	}
+
+	anyWindow := *claim
+	anyWindow.MinContext = 0
+	return j.g.lease(j.x, &anyWindow, inBackoff, inQueue)
+}
+
+// noteLostWindow reports that the job goes on with a truncated prompt.
+func (j *job) noteLostWindow(window int) {
+	j.x.truncation.unwanted = !j.req.has(dialect.Truncation)
+	j.x.setTruncation(window)
+	j.g.deps.Log.Warn("a paused job cannot get its context window back; truncating its prompt", "id", j.x.id, "tokens", window)
 }

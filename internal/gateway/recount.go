@@ -60,7 +60,9 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	if restored := r.x.progress.restored.Load(); restored != earlier {
 		count.restored = restored
 	}
-	if limited && count.prompt > 0 {
+	
+	// Two counts of a truncated prompt do not differ by the text that was added.
+	if limited && count.prompt > 0 && r.truncatedTo == 0 {
 		second := read(p.continued(begun))
 		count.response = max(second.Tokens-count.prompt, 0)
 		count.took += second.Took

@@ -112,7 +112,9 @@ func (e statusError) Error() string {
 
 // fetch sends a request of the gateway's own, which takes no slot, and returns the response's body. That may have most bytes;
 // expected is as in readAll.
-func (g *Gateway) fetch(ctx context.Context, x *exchange, to cluster.Target, req *request, most, expected int64) ([]byte, error) {
+func (g *Gateway) fetch(
+	ctx context.Context, x *exchange, to cluster.Target, req *request, most, expected int64,
+) ([]byte, local.Fit, error) {
 	c := g.call(ctx, x, req)
 	for _, key := range []string{"Content-Length", "Accept-Encoding", "Expect"} {
 		c.HTTP.Header.Del(key)
@@ -122,20 +124,20 @@ func (g *Gateway) fetch(ctx context.Context, x *exchange, to cluster.Target, req
 	}
 	resp, report, err := g.send(to, c)
 	if err != nil {
-		return nil, err
+		return nil, report.Fit, err
 	}
 	defer resp.Body.Close()
 	x.noteRestored(report.Restored)
 	text, err := readAll(io.LimitReader(resp.Body, most+1), expected, 2*freeBody)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("read response from %s: %w", req.Path, err)
+		return nil, report.Fit, fmt.Errorf("read response from %s: %w", req.Path, err)
 	case resp.Header.Get(RefusedHeader) != "" && to.Node.ID != g.deps.View().Self:
-		return nil, refusedError(resp.Header.Get(RefusedHeader))
+		return nil, report.Fit, refusedError(resp.Header.Get(RefusedHeader))
 	case resp.StatusCode != http.StatusOK:
-		return nil, statusError{req.Path, resp.StatusCode, text}
+		return nil, report.Fit, statusError{req.Path, resp.StatusCode, text}
 	case int64(len(text)) > most:
-		return nil, statusError{req.Path, resp.StatusCode, fmt.Appendf(nil, "the response is longer than %d bytes", most)}
+		return nil, report.Fit, statusError{req.Path, resp.StatusCode, fmt.Appendf(nil, "the response is longer than %d bytes", most)}
 	}
-	return text, nil
+	return text, report.Fit, nil
 }

@@ -46,7 +46,7 @@ func (s *storm) judge(x *exchange) error {
 		return fmt.Errorf("the response is malformed: %w", err)
 	}
 	want := s.undisturbed(x, got)
-	if x.cut && x.turns > 3 { // which messages are left depends on the node
+	if x.turns > 3 && s.reportsTruncation(x) { // which messages are left depends on the node
 		s.reached["response: to a truncated prompt"]++
 		want = got
 	} else if x.turns > 3 && got.succeeded() {
@@ -88,6 +88,11 @@ func (s *storm) judge(x *exchange) error {
 	}
 	s.reached["response: honest error"]++
 	return x.retriable(got.failure)
+}
+
+// reportsTruncation tells whether the node has said that a prompt was truncated. After a pause, a stream's header has been sent.
+func (s *storm) reportsTruncation(x *exchange) bool {
+	return x.cut || x.stream && strings.Contains(s.logAbout(x), "cannot get its context window back")
 }
 
 func (r response) succeeded() bool { return r.ended && r.failure == "" }

@@ -144,13 +144,17 @@ func (s *storm) checkLoads(m *member) {
 	for id, windows := range byRequest {
 		s.count(fmt.Sprint("loads for a request: ", len(windows)))
 		calls := 1
-		if x := s.exchanges[id]; x != nil && s.disturbed(x) {
+		if x := s.exchanges[id]; x != nil && (s.disturbed(x) || s.wasPaused(x)) {
 			calls = 3 // a resume renders, counts and continues
 		}
 		if len(windows) > calls*maxLoads {
 			s.t.Errorf("%s has made %s load the windows %v", id, m.name, windows)
 		}
 	}
+}
+
+func (s *storm) wasPaused(x *exchange) bool {
+	return x.low && strings.Contains(s.logAbout(x), "paused a background job")
 }
 
 // checkModelList requires that an Ollama lists only the models that somebody has added.

@@ -116,7 +116,7 @@ func (s *Server) newSpeech(m Model, req *request, text string) *speech {
 	}
 	if m.Tools && n > 0 && len(req.Tools) > 0 {
 		if last := req.Messages[n-1]; last.Role == "user" && strings.Contains(last.Content, "CALL") {
-			sp.tool, sp.callAt = req.Tools[0].Function.Name, callAfter-strings.Count(said, " ")
+			sp.tool, sp.callAt = req.Tools[0].Function.Name, callAfter-tokens(said)
 		}
 	}
 	if strings.Contains(text, "REPEAT") {
