@@ -27,6 +27,7 @@ func TestExamples(t *testing.T) {
 		"a question overtakes a waiting reload that has a num_gpu":              questionBesideReloadWithNumGPU,
 		"a paused job with keep_alive does not return behind a client's reload": pausedJobBehindReload,
 		"a request shares a runner with a new default window":                   questionBesideNewDefault,
+		"a client's num_ctx is not taken for the default window":                numCtxLikeOldDefault,
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -115,6 +116,24 @@ func questionBesideNewDefault(t *testing.T) {
 		restartOllama{settings{"OLLAMA_NUM_PARALLEL=2", "OLLAMA_CONTEXT_LENGTH=32768"}},
 		turn{client: fixed, number: 2, kind: question, style: prose, tokens: 20},
 		overlap{number: 3, holdIn: inResponse, visitors: visitors},
+	)
+}
+
+func numCtxLikeOldDefault(t *testing.T) {
+	asking := func(name string, tokens int) visitor {
+		return visitor{client: &client{name: name, route: chatRoute, model: qwen}, tokens: tokens, style: prose}
+	}
+	fixed := &client{name: "a client with num_ctx", route: chatRoute, model: qwen, numCtx: 16384}
+	long := asking("a long prompt", 9000)
+	pinning := asking("a question", 20)
+	pinning.keepAlive = -1
+
+	beginDay(t, usualSetup).follow(
+		restartOllama{settings{"OLLAMA_CONTEXT_LENGTH=16384"}},
+		turn{client: asking("a client", 0).client, number: 1, kind: question, style: prose, tokens: 6000},
+		restartOllama{settings{"OLLAMA_NUM_PARALLEL=2"}},
+		turn{client: fixed, number: 2, kind: question, style: prose, tokens: 20},
+		overlap{number: 3, holdIn: inPrefill, visitors: []visitor{asking("the held request", 20), long, pinning}},
 	)
 }
 

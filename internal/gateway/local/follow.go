@@ -247,7 +247,9 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 	m.expiresAt = loaded.ExpiresAt
 	m.absentAt = time.Time{}
 	m.keepAlive = e.ownKeepAlive(t, loaded, now)
-	if loaded.ContextLength == m.LastDefault {
+
+	// Ollama may have restarted with another default, so a window that a call has named confirms nothing.
+	if loaded.ContextLength == m.LastDefault && loaded.ContextLength != m.namedWindow {
 		m.Default = m.LastDefault
 	}
 	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now, Available: e.vram.available}

@@ -126,7 +126,8 @@ func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 	wanted := cmp.Or(plan.Tokens, v.model.LastDefault)
 	present := v.presentWindow()
 	differs := wanted > 0 && present > 0 && wanted != present
-	loadsUnknownWindow := plan.Load && wanted == 0 && present > 0
+	presentIsNamed := plan.Tokens == 0 && v.model.namedWindow > 0
+	loadsUnknownWindow := plan.Load && present > 0 && (wanted == 0 || presentIsNamed)
 	return plan, differs || loadsUnknownWindow || plan.Evicts
 }
 
@@ -199,6 +200,7 @@ func (v *visit) enterRunner(plan *window.Plan) {
 	if plan.Load {
 		m.reloader = v
 	}
+	m.namedWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
 	m.active = append(m.active, v)
 	for _, call := range m.active {
 		call.sharedRunner = len(m.active) > 1

@@ -41,6 +41,8 @@ type runner struct {
 	reloader *visit        // the call that is changing the window, or nil; all other calls wait for it
 	changed  chan struct{} // closed when one of these three loses a call; nil if nobody waits
 
+	namedWindow int // the num_ctx of the last call, whether the client or the node has chosen it; 0 if it had none
+
 	// The last calls that have set the keep-alive since the runner was loaded; see sendKeepAliveOnce.
 	keptAliveBy []keepAliveCall
 }
