@@ -5,8 +5,12 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/shirou/gopsutil/v4/net"
+
+	"github.com/ollamamax/ollamamax/internal/engine/runner"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Served returns how many client requests the node has sent to the engine.
@@ -38,4 +42,30 @@ func (e *Engine) otherClients(ctx context.Context) (ports []uint32, err error) {
 		}
 	}
 	return slices.DeleteFunc(ports, func(port uint32) bool { return own[port] }), err
+}
+
+// MayBeLoading reports whether an Ollama that lists no loaded model may be loading one for a request that it has already got.
+// Each load has a runner process.
+func (e *Engine) MayBeLoading(ctx context.Context) bool {
+	const runnerStartsWithin = time.Second
+	if !periodic.Sleep(ctx, runnerStartsWithin) {
+		return true
+	}
+	return runner.MayExist(ctx, e.listener(ctx))
+}
+
+// listener returns the id of the process that listens on the engine's port, or 0 if this user cannot see it.
+func (e *Engine) listener(ctx context.Context) int32 {
+	base := e.baseURL.Load()
+	all, err := net.ConnectionsWithoutUidsWithContext(ctx, "tcp")
+	if base == nil || err != nil {
+		return 0
+	}
+
+	for _, c := range all {
+		if c.Status == "LISTEN" && strconv.Itoa(int(c.Laddr.Port)) == base.Port() {
+			return c.Pid
+		}
+	}
+	return 0
 }

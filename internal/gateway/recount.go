@@ -60,7 +60,7 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	if restored := r.x.progress.restored.Load(); restored != earlier {
 		count.restored = restored
 	}
-	
+
 	// Two counts of a truncated prompt do not differ by the text that was added.
 	if limited && count.prompt > 0 && r.truncatedTo == 0 {
 		second := read(p.continued(begun))

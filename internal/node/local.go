@@ -19,7 +19,8 @@ import (
 func (n *Node) newLocal() *local.Engines {
 	engines := local.New(n.cfg.Context, local.Deps{
 		Log: n.log, View: n.View, Engines: n.fallbacks, Own: n.engines.Own(), Refresh: n.refresh, Prompts: n.promptCache,
-		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, IsIdle: n.isIdle, HasOtherClients: n.hasOtherClients, Changed: n.touch,
+		Manifest: n.models.ManifestOf, Busy: n.engine.Busy, IsIdle: n.isIdle, Changed: n.touch,
+		HasOtherClients: n.hasOtherClients, MayBeLoading: n.mayBeLoading,
 	})
 	engines.Resume(n.readClaims())
 	engines.ResumeLastUsed(n.readLastUsed())
@@ -64,6 +65,14 @@ func (n *Node) hasOtherClients(ctx context.Context) bool {
 	}
 	connected, err := n.engine.UsedDirectly(ctx)
 	return connected || err != nil
+}
+
+// mayBeLoading implements local.Deps.MayBeLoading. A connection alone means nothing, because Ollama's desktop app always has one.
+func (n *Node) mayBeLoading(ctx context.Context) bool {
+	if !n.hasOtherClients(ctx) {
+		return false
+	}
+	return n.engineElsewhere || n.engine.MayBeLoading(ctx)
 }
 
 // releaseTimeout bounds saving the KV caches and unloading. The node stays unavailable meanwhile.

@@ -15,13 +15,13 @@ import (
 // the users' time, and short requests qualify first. A speed probe that succeeds makes it unnecessary.
 
 const (
-	// slowerMultiple keeps the tries of engines that seem slower to a fiftieth of the users' time.
-	slowerMultiple = 50
+	// slowerMultiple keeps the tries of engines that seem slower to a thirtieth of the users' time.
+	slowerMultiple = 30
 
 	// unnoticedDelay is the seconds that a user hardly notices.
 	unnoticedDelay = 2.0
 
-	// leastInterval is the seconds of responses before an engine is tried again, or a conversation leaves its KV cache for a try.
+	// leastInterval is the seconds of responses before an engine is tried again, or before a try that has a cost beyond its time.
 	leastInterval = 30
 
 	// An engine that keeps being passed over is explored at growing intervals.
@@ -80,7 +80,10 @@ func (o *offer) dueAfter(round *round, best *offer) float64 {
 	forSlowness := slowerBy * slowerMultiple * float64(len(round.able)-1)
 
 	due := forDelay + forSlowness
-	if o.state.factor.isKnown() || best.isHome {
+
+	// Nothing shows whether an Ollama is limited to one model, so a few quick responses are not worth a load beside the owner's.
+	mayEvictOwners := o.Spare == cluster.NeededByOwner && !o.warm
+	if o.state.factor.isKnown() || best.isHome || mayEvictOwners {
 		due = max(due, leastInterval)
 	}
 	backoff := math.Pow(backoffFactor, float64(min(o.stats.tries, maxBackoffs)))

@@ -203,7 +203,8 @@ func (s *schedulers) memberOf(t cluster.Target) *member {
 func (s *schedulers) measure(ctx context.Context, to cluster.Target, r *cluster.Request) cluster.Outcome {
 	at, began := s.memberOf(to), time.Now()
 	m := &s.models[slices.IndexFunc(s.models, func(m model) bool { return m.name == r.Model })]
-	probe := local.Probe{Model: r.Model, Loads: r.Loads, IsIdle: at.engine.isIdle(), HasOtherClients: at.engine.hasOtherClients}
+	// This is the worst case of a connected program, in which the node cannot see Ollama's processes.
+	probe := local.Probe{Model: r.Model, Loads: r.Loads, IsIdle: at.engine.isIdle(), MayBeLoading: at.engine.hasOtherClients}
 	present := *to.Node
 	present.Loaded = at.engine.loaded()
 	if !probe.IsHarmless(present.Main()) {

@@ -37,10 +37,10 @@ func (h Host) Spare(self *cluster.Node) cluster.Spare {
 
 // Probe is a speed probe or a background load, with the state of the machine when it arrives.
 type Probe struct {
-	Model           string
-	Loads           bool
-	IsIdle          bool // see Deps.IsIdle
-	HasOtherClients bool
+	Model        string
+	Loads        bool
+	IsIdle       bool // see Deps.IsIdle
+	MayBeLoading bool // see Deps.MayBeLoading
 }
 
 // IsHarmless reports whether the engine is idle and the probe would evict nothing.
@@ -50,9 +50,9 @@ func (p Probe) IsHarmless(to cluster.Target) bool {
 	}
 
 	// No route tells how many models Ollama may hold, so only a load into an empty engine is sure to evict nothing. Ollama lists a model
-	// only once it is loaded. Until then, the only sign of a load is the connection of the client that waits for it.
+	// only once it is loaded.
 	if p.Loads {
-		return len(to.Loaded) == 0 && !p.HasOtherClients
+		return len(to.Loaded) == 0 && !p.MayBeLoading
 	}
 	_, isLoaded := to.RunnerOf(p.Model)
 	return isLoaded
@@ -70,7 +70,7 @@ func (v *visit) admitSpeedProbe() error {
 	v.e.mu.Unlock()
 
 	p := Probe{Model: v.Request.Key(), Loads: v.lacksPrompt(), IsIdle: v.e.deps.IsIdle(v.ctx, afterOwnCall)}
-	p.HasOtherClients = p.Loads && v.e.deps.HasOtherClients(v.ctx)
+	p.MayBeLoading = p.Loads && v.e.deps.MayBeLoading(v.ctx)
 
 	// The list is read last, because the owner may load a model at any moment.
 	v.refresh()

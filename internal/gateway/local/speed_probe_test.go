@@ -17,17 +17,17 @@ func TestABackgroundLoadIsRefusedWhileTheOwnerMayBeLoadingAModel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for connected, want := range map[bool]error{false: nil, true: ErrNotSpare} {
+	for mayBeLoading, want := range map[bool]error{false: nil, true: ErrNotSpare} {
 		e := New(window.Config{}, Deps{
-			View:            func() *cluster.View { return &cluster.View{} },
-			Refresh:         func(context.Context, cluster.Target) {},
-			IsIdle:          func(context.Context, bool) bool { return true },
-			HasOtherClients: func(context.Context) bool { return connected },
+			View:         func() *cluster.View { return &cluster.View{} },
+			Refresh:      func(context.Context, cluster.Target) {},
+			IsIdle:       func(context.Context, bool) bool { return true },
+			MayBeLoading: func(context.Context) bool { return mayBeLoading },
 		})
 		call := Call{Request: &cluster.Request{Path: dialect.GenerateRoute, Model: "m"}, Fields: &fields}
 		v := &visit{e: e, Call: call, ctx: t.Context(), to: self.Main()}
 		if err := v.admitSpeedProbe(); !errors.Is(err, want) {
-			t.Errorf("with another program connected (%t): %v, want %v", connected, err, want)
+			t.Errorf("while a model may be loading (%t): %v, want %v", mayBeLoading, err, want)
 		}
 	}
 }
