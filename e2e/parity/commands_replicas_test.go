@@ -19,6 +19,8 @@ type replica struct {
 	isOriginal bool // it was created through this machine's node
 	isDeleted  bool // a deletion must reach it when its machine is back
 
+	hadNamesake bool // see attempt.hasCreatedNamesake; it held when the replica was deleted
+
 	allowed []string // the digests that it may have at rest, once its node has a quorum
 	begun   []string // allowed at the last rest with a quorum; such a change may have been on its way when the machine left
 	missed  bool     // a command for its name was typed at another machine while this one had no quorum

@@ -12,7 +12,7 @@ func (a *attempt) checkLists() {
 		isNamesakeOfOwn := a.here().origin != throughCluster && r.digest != a.here().digest
 		return m != a.entry && r.exists() && (r.origin != throughCluster || isNamesakeOfOwn || a.isDeferred(a.name))
 	})
-	if mayStay {
+	if mayStay || a.hasCreatedNamesake() {
 		return
 	}
 
@@ -30,13 +30,20 @@ func (a *attempt) checkLists() {
 	}
 }
 
+// hasCreatedNamesake reports whether another machine has a created model that differs from the entry node's of that name.
+func (a *attempt) hasCreatedNamesake() bool {
+	return a.here().digest != "" && a.anyReplica(a.name, func(_ *machine, r *replica) bool {
+		return r.exists() && r.digest != a.here().digest && a.registry.isCreated(a.name, r.digest)
+	})
+}
+
 func (a *attempt) judgeDeletion() {
 	isAtHand := a.hasQuorum(a.entry) && slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool {
 		return m.replica(a.name).origin == throughCluster
 	})
 	isAnywhere := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.digest != "" })
 	leavesOwnModel := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() && r.origin != throughCluster })
-	namesOwnModel := leavesOwnModel && strings.Contains(a.ours.output, "delete it there")
+	namesOwnModel := (leavesOwnModel || a.here().hadNamesake) && strings.Contains(a.ours.output, "delete it there")
 	mustSucceed := a.theirs.succeeded() || isAtHand && !namesOwnModel
 	maySucceed := isAnywhere || a.isDeferred(a.name) || !a.hasQuorum(a.entry)
 
@@ -57,8 +64,9 @@ func (a *attempt) judgeDeletion() {
 
 	// Whether the deletion of a machine's own model is meant for the cluster's model of that name too is left open.
 	isOptional := a.here().origin != throughCluster || !a.hasQuorum(a.entry) && !a.theirs.succeeded()
-	*a.here() = replica{allowed: []string{""}, missed: a.here().missed}
-	a.record(change{entry: a.entry, name: a.name, isOptional: isOptional})
+	hadNamesake := a.hasCreatedNamesake()
+	*a.here() = replica{allowed: []string{""}, missed: a.here().missed, hadNamesake: hadNamesake}
+	a.record(change{entry: a.entry, name: a.name, isOptional: isOptional || hadNamesake})
 }
 
 func (a *attempt) judgeFailure() {

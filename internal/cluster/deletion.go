@@ -16,7 +16,7 @@ const (
 type Deletion struct {
 	Name    string       `json:"name"` // as CanonicalModel returns it
 	Kind    DeletionKind `json:"kind"`
-	Version uint64       `json:"version"` // of the model's Desired at that time
+	Version uint64       `json:"version"` // of the model's Desired at that time; 0 if the replica had another digest
 	Left    int          `json:"left"`    // replicas on other nodes at that time
 }
 

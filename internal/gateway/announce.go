@@ -3,24 +3,49 @@ package gateway
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
+
+	"github.com/tidwall/gjson"
 )
 
-// announcer begins an engine's stream of progress records with a record of the gateway's own. It leaves an error response as it is.
+// announcer begins an engine's stream of progress records with records of the gateway's own. An error response keeps its status unless
+// progress has been reported. Then its body is the last record, as with Ollama alone.
 type announcer struct {
 	http.ResponseWriter
-	status string
+	status   string // announced before the engine's first record; may be ""
+	hasBegun bool
 }
 
-func (a announcer) WriteHeader(code int) {
+// report sends a progress record before an engine has got the request.
+func (a *announcer) report(record []byte) error {
+	// Only the engine's last record may say this.
+	if gjson.GetBytes(record, "status").Str == "success" {
+		return nil
+	}
+
+	if !a.hasBegun {
+		a.Header().Set("Content-Type", "application/x-ndjson")
+		a.WriteHeader(http.StatusOK)
+	}
+	if _, err := a.Write(slices.Concat(record, []byte("\n"))); err != nil {
+		return err
+	}
+	return http.NewResponseController(a.ResponseWriter).Flush()
+}
+
+func (a *announcer) WriteHeader(code int) {
 	isStream := code == http.StatusOK && a.Header().Get("Content-Type") == "application/x-ndjson"
 	if isStream {
 		a.Header().Del("Content-Length")
 	}
-	a.ResponseWriter.WriteHeader(code)
-	if isStream {
+	if !a.hasBegun {
+		a.hasBegun = true
+		a.ResponseWriter.WriteHeader(code)
+	}
+	if isStream && a.status != "" {
 		_ = json.NewEncoder(a.ResponseWriter).Encode(map[string]string{"status": a.status}) // the next write notices a client that is gone
 	}
 }
 
 // Unwrap lets an http.ResponseController reach the connection.
-func (a announcer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *announcer) Unwrap() http.ResponseWriter { return a.ResponseWriter }

@@ -55,7 +55,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	}
 	slices.SortStableFunc(targets, func(a, b cluster.Target) int { return ownRank(v, a.Node) - ownRank(v, b.Node) })
 	if name := req.newModel(); name != "" { // on one machine only, and without replacing somebody's model
-		maker, err := g.chooseMaker(x.ctx, req.Model, name)
+		maker, err := g.chooseMaker(x.ctx, req.Model, name, nil)
 		if err != nil {
 			g.fail(x, err)
 			return

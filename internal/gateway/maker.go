@@ -11,7 +11,7 @@ import (
 
 // chooseMaker returns the engine that creates or copies a model from a base model. That is the entry node's, which gets a copy of the base
 // first if it lacks that. If it cannot get the base or run it, it is another engine that has the base.
-func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.Target, error) {
+func (g *Gateway) chooseMaker(ctx context.Context, from, name string, progress func(record []byte) error) (cluster.Target, error) {
 	v := g.deps.View()
 	self := v.SelfNode()
 	if slices.ContainsFunc(v.Replicas(from), func(r cluster.Replica) bool { return r.Node == self && r.Engine.Has("/api/copy") }) {
@@ -33,7 +33,7 @@ func (g *Gateway) chooseMaker(ctx context.Context, from, name string) (cluster.T
 	why := "has no Ollama"
 	hasOllama := self != nil && g.deps.Models != nil && self.Engine.Has("/api/copy")
 	if hasOllama && (!hasOther || self.HasMemoryFor(bases[0].Model.Size)) {
-		err := g.deps.Models.FetchBase(ctx, bases[0])
+		err := g.deps.Models.FetchBase(ctx, bases[0], progress)
 		if err == nil {
 			return g.deps.View().SelfNode().Main(), nil
 		}

@@ -25,8 +25,8 @@ type Models interface {
 	MadeHere(ctx context.Context, before, made cluster.Model, isAsked bool) error
 	// MadeOn reports that a client of this node created or copied a model on another node.
 	MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error
-	// FetchBase copies a model from another node to this one, so that a model can be created from it here.
-	FetchBase(ctx context.Context, base cluster.Replica) error
+	// FetchBase copies a model from another node to this one, so that a model can be created from it here. progress may be nil.
+	FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error
 	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. Other
 	// machines' own models stay; kept names these nodes. The error is cluster.ErrUnknownModel if no node has the model, and
 	// cluster.ErrTheirs if it is only other machines' own.
@@ -215,7 +215,14 @@ func (g *Gateway) create(x *exchange) {
 		g.forwardToSelf(x, req)
 		return
 	}
-	maker, err := g.chooseMaker(x.ctx, from, req.newModel())
+
+	var progress func([]byte) error
+	own := &announcer{ResponseWriter: x.w}
+	if req.delivery != inOneBody {
+		x.w = own
+		progress = own.report
+	}
+	maker, err := g.chooseMaker(x.ctx, from, req.newModel(), progress)
 	if err != nil {
 		g.fail(x, err)
 		return
@@ -224,9 +231,8 @@ func (g *Gateway) create(x *exchange) {
 		g.forwardToSelf(x, req.onlyFor(maker))
 		return
 	}
-	if req.delivery != inOneBody {
-		x.w = announcer{x.w, "creating the model on " + maker.Node.Name + ", because this node cannot take it"}
-	}
+
+	own.status = "creating the model on " + maker.Node.Name + ", because this node cannot take it"
 	d := req.edit()
 	d.Model, d.Canonical, d.only = from, cluster.CanonicalModel(from), &maker
 	g.dispatch(x, d.done())

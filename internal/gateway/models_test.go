@@ -59,7 +59,7 @@ func (k *keeper) MadeOn(_ context.Context, on cluster.NodeID, made cluster.Model
 	return k.err
 }
 
-func (k *keeper) FetchBase(_ context.Context, base cluster.Replica) error {
+func (k *keeper) FetchBase(_ context.Context, base cluster.Replica, _ func([]byte) error) error {
 	k.said = append(k.said, "fetch "+base.Model.Name+" from "+base.Node.Name)
 	return k.err
 }

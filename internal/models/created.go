@@ -39,12 +39,18 @@ func (p *pull) createdElsewhere(digest string) (nodes []*cluster.Node) {
 
 // checkCreated returns an error if a pull must not replace a created model with digest. Only Ollama's own command does that, and not
 // with the last replica of a model that was created through another node.
-func (p *pull) checkCreated(digest string) error {
+func (p *pull) checkCreated(ctx context.Context, digest string) error {
 	created, ok := p.meetsCreated(digest)
 	isAgreedHere := ok && p.before.Digest == created.Digest
 	isOriginalHere := p.before.Digest != digest && (p.before.Made || p.before.IsDerived())
 	isInTheWay := p.req.OpenPlacement && (isAgreedHere || isOriginalHere)
 	if !p.req.Here && (isInTheWay || p.replacesCreated(digest)) {
+		return p.createdError()
+	}
+
+	// A model that was imported from a file looks like one that was pulled. Only the registry can tell them apart.
+	replacesOwn := p.before.Digest != "" && !p.before.Placed && digest != "" && digest != p.before.Digest
+	if replacesOwn && p.req.OpenPlacement && !p.req.Here && !p.m.cameFromRegistry(ctx, p.name, p.before.Digest) {
 		return p.createdError()
 	}
 

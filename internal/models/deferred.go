@@ -57,7 +57,8 @@ func (m *Models) announce(ctx context.Context, d deferredChange, before cluster.
 	hasQuorum := m.catchUp(ctx)
 	w, known := m.deps.State().Models[key]
 	isAgreed := w.Deleted == nil && w.Digest == before.Digest
-	if isUnchanged && before.Placed && (isAgreed || !known) {
+	isOlderOriginal := w.Deleted == nil && before.IsUsersWork()
+	if isUnchanged && before.Placed && (isAgreed || isOlderOriginal || !known) {
 		d.Place.Made = before.Made
 		m.adopt(ctx, key, d) // Ollama has changed the replica's time
 		return cluster.Placed{}, nil

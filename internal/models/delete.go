@@ -25,10 +25,16 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	w, desired := m.deps.State().DesiredModel(key)
 
 	own := "" // the digest of this node's replica, if it is the machine's own
-	if held, _ := view.SelfNode().Model(key); held.AddedByUser() {
+	held, _ := view.SelfNode().Model(key)
+	if held.AddedByUser() {
 		own = held.Digest
 	}
-	onlyHere := desired && sparesCreated(w, own)
+	onlyHere := desired && sparesCreated(w, held.Of())
+	if creator := creatorOfNamesake(view, key, w); desired && creator != "" {
+		return nil, cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
+			"this node's model '%s' is already deleted, and a different one was created on %s: "+
+				"delete it there, or with ollamamax rm --everywhere", name, creator))
+	}
 
 	here := false
 	var taken []cluster.Replica // on other nodes
@@ -50,7 +56,7 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	isManaged := desired || len(taken) > 0
 	switch {
 	case onlyHere:
-		return kept, m.discardAs(ctx, name, cluster.ByOwner) // so that the other model does not take its place
+		return kept, m.deleteHere(ctx, name)
 	case here && !hasQuorum:
 		return kept, m.deferDeletion(ctx, name, own, taken)
 	case !here && len(taken) == 0 && len(kept) > 0:
@@ -73,10 +79,39 @@ func (m *Models) Delete(ctx context.Context, name string) (kept []string, err er
 	return kept, m.deleteOn(ctx, name, slices.DeleteFunc(slices.Clone(view.Nodes), isSkipped))
 }
 
-// sparesCreated reports whether the cluster's replicas must stay when a user deletes a machine's own replica, whose digest is own. They
+// sparesCreated reports whether the cluster's replicas must stay when a user deletes this node's replica, whose digest is own. They
 // must stay if they are a different model, which somebody created and no registry has.
 func sparesCreated(w cluster.Desired, own string) bool {
 	return w.Made && own != "" && own != w.Digest
+}
+
+// deleteHere deletes only this node's replica. It records the deletion at once, so that no other model takes the name here.
+func (m *Models) deleteHere(ctx context.Context, name string) error {
+	if err := m.discardAs(ctx, name, cluster.ByOwner); err != nil {
+		return err
+	}
+
+	m.noteDeletions()
+	m.tell()
+	m.deps.Refresh(ctx)
+	return nil
+}
+
+// creatorOfNamesake returns the node on which the cluster's model was created, if a user has deleted a different model of that name
+// here. The name has stayed in the list, so the user may well repeat the command.
+func creatorOfNamesake(view *cluster.View, key string, w cluster.Desired) string {
+	deletion := view.SelfNode().Deletion(key)
+	wasDifferent := deletion.Kind == cluster.ByOwner && deletion.Version == 0
+	if _, isBack := view.SelfNode().Model(key); isBack || !wasDifferent {
+		return ""
+	}
+
+	for _, r := range view.Replicas(key) {
+		if r.Model.Made && r.Is(w.Digest) {
+			return r.Node.Name
+		}
+	}
+	return ""
 }
 
 // deferDeletion deletes this node's replica now, and the others that can be reached. The rest follow when there is a quorum.

@@ -75,7 +75,7 @@ func (m *Models) missingBlobs(model stock.Model) []manifest.Blob {
 
 // hereFirst brings a model to this node, and then has the cluster replicate it.
 func (p *pull) hereFirst(ctx context.Context, model stock.Model) error {
-	if err := p.checkCreated(model.Model); err != nil {
+	if err := p.checkCreated(ctx, model.Model); err != nil {
 		return err
 	}
 	if err := p.bringHere(ctx, model); err != nil {

@@ -60,7 +60,7 @@ func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 
 // FetchBase copies a model from other nodes to this one, so that a user can create a model from it here. It stays, like the base
 // model that Ollama alone would pull.
-func (m *Models) FetchBase(ctx context.Context, base cluster.Replica) error {
+func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error {
 	request := FetchRequest{Name: base.Model.Name, Digest: base.Model.Digest, From: base.Node.ID, isUsers: true}
 
 	// The copy of somebody's work is as safe as its original, unless the cluster protects both.
@@ -71,7 +71,7 @@ func (m *Models) FetchBase(ctx context.Context, base cluster.Replica) error {
 	m.owners.Claim(request.Name, request.Digest, kind)
 	defer m.owners.Unclaim(request.Name, request.Digest)
 
-	err := m.Fetch(ctx, request, nil)
+	err := m.Fetch(ctx, request, progress)
 	m.deps.Refresh(ctx)
 	return err
 }

@@ -216,7 +216,7 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 		}
 		p.diskErr = err
 	}
-	if err := p.checkCreated(model.Model); err != nil {
+	if err := p.checkCreated(ctx, model.Model); err != nil {
 		return err
 	}
 
@@ -318,7 +318,7 @@ func (p *pull) engineMayHelp(ctx context.Context, a outcome) bool {
 // withoutManifest pulls a model whose registry has not answered this node.
 func (p *pull) withoutManifest(ctx context.Context, why error) error {
 	final := false
-	err := p.checkCreated("")
+	err := p.checkCreated(ctx, "")
 	if err == nil {
 		final, err = p.byEngine(ctx, why)
 	}

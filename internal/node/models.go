@@ -203,11 +203,11 @@ func (c clientModels) MadeOn(ctx context.Context, id cluster.NodeID, made cluste
 }
 
 // FetchBase copies a model to this node.
-func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica) error {
+func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error {
 	if err := c.n.member.Check(); err != nil {
 		return err
 	}
-	return c.n.models.FetchBase(ctx, base)
+	return c.n.models.FetchBase(ctx, base, progress)
 }
 
 // Delete deletes a model for a user at this machine.
