@@ -37,6 +37,9 @@ type Claim struct {
 	Pauser Pauser
 	// YieldsUntil is set after a pause. Until then, requests of higher priority go first.
 	YieldsUntil time.Time
+	// PausedOn is the engine on which the job was paused. MinContext does not apply there, because the job may take back the memory
+	// that it had.
+	PausedOn EngineID
 	// Besides lists the engines that a Piece should avoid. Unlike engines that were tried, they still count when the scheduler looks for
 	// the best context window.
 	Besides []EngineID

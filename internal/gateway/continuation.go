@@ -109,10 +109,10 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	memory := loan{of: &r.g.bodies}
 	defer memory.giveBack()
 
-	r.neededWindow = max(r.neededWindow, granted.claim.MinContext)
+	r.neededWindow = granted.claim.MinContext
 	r.truncatedTo = 0
 	plan, err := r.plan(ctx, granted.Lease, &memory)
-	if err == nil && r.truncatedTo > 0 && granted.claim.MinContext > 0 {
+	if err == nil && r.truncatedTo > 0 && granted.ID() != granted.claim.PausedOn {
 		err = errSmallWindow
 	}
 	if err != nil {

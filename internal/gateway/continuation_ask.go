@@ -74,13 +74,13 @@ func (r *resumer) fetch(ctx context.Context, lease *cluster.Lease, req *request,
 
 	text, fit, err := r.g.fetch(ctx, r.x, lease.Target, req.withLength(length), most, expected)
 	if err == nil {
-		r.noteFit(fit)
+		r.noteTruncation(fit)
 	}
 	return text, err
 }
 
-// noteFit records whether one of the resumer's requests has lost a part of the prompt.
-func (r *resumer) noteFit(fit local.Fit) {
+// noteTruncation records whether one of the resumer's requests has lost a part of the prompt.
+func (r *resumer) noteTruncation(fit local.Fit) {
 	if r.x.losesPrompt(fit, r.neededWindow) {
 		r.truncatedTo = fit.Window
 	}

@@ -112,6 +112,12 @@ func (r *resumer) raw(
 	}
 	limit := resume.Limit(before, facts)
 	next.count = r.recount(ctx, lease, prompt, before, limit >= 0)
+
+	// Ollama cuts a raw prompt at its beginning, where the system prompt is. A chat loses its oldest messages instead.
+	if r.truncatedTo > 0 && r.mayStartOver {
+		return nil, errSmallWindow
+	}
+
 	before.Pieces = max(before.Pieces, next.count.response)
 	if limit >= 0 && before.Pieces >= limit {
 		next.method = resume.Finish

@@ -47,7 +47,8 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 	lease, length := a.lease.Context, a.x.lengthOn(a.lease)
 	if lease.Exceeded == nil || !req.mayBeTruncatedOn(a.target) {
 		resp, err := g.sendAttempt(ctx, req.withLength(length), a)
-		if err == nil && resp.StatusCode == http.StatusOK && a.x.losesPrompt(a.fit, a.claim.MinContext) {
+		mustMoveOn := a.x.losesPrompt(a.fit, a.claim.MinContext) && a.target.ID() != a.claim.PausedOn
+		if err == nil && resp.StatusCode == http.StatusOK && mustMoveOn {
 			_ = resp.Body.Close() // only read from
 			return nil, errSmallWindow
 		}

@@ -25,7 +25,7 @@ type job struct {
 	fallback fallbackState
 	pauser   *pauser // nil unless the request is a background job that may be paused
 
-	lackWindow []cluster.EngineID // the engines that could not give the job its context window back after the last pause
+	lackWindow []cluster.EngineID // the other engines that could not give the job its context window after the last pause
 
 	stream *stream // nil until an engine has begun one
 	search search  // for an engine that resumes the stream

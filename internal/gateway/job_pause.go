@@ -210,14 +210,14 @@ func (j *job) unpause() *failure {
 	claim := s.takeoverClaim()
 	claim.Purpose, claim.FallbackPolicy = cluster.ForRetry, j.claim.FallbackPolicy
 	claim.Pauser, claim.YieldsUntil = j.pauser, j.claim.YieldsUntil
-	granted, err := j.leaseAfterPause(claim)
+	claim.PausedOn = s.from.target.ID()
+	granted, err := j.g.lease(j.x, claim, slices.Concat(j.tried.InBackoff(time.Now()), j.lackWindow), inQueue)
 	j.search = search{began: time.Now(), deadline: time.Now().Add(j.patience())}
 	if err != nil {
 		return noLease(err)
 	}
 
 	r := s.resumerAfterPause()
-	r.neededWindow = claim.MinContext
 	r.onLoaded = func() { j.pauser.offer(repeatsPrompt, false) }
 	var next *continuation
 	_, failed := j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {
@@ -238,7 +238,7 @@ func (j *job) unpause() *failure {
 		return nil
 	}
 
-	r.noteFit(next.fit)
+	r.noteTruncation(next.fit)
 	if r.truncatedTo > 0 {
 		j.noteLostWindow(r.truncatedTo)
 	}
@@ -247,21 +247,8 @@ func (j *job) unpause() *failure {
 	return j.relay()
 }
 
-// leaseAfterPause waits for an engine with the job's context window. If none has room for that any more, for example during a game,
-// any window will do: Ollama alone would have truncated the prompt from the start, but would not have failed.
-func (j *job) leaseAfterPause(claim *cluster.Claim) (grant, error) {
-	inBackoff := j.tried.InBackoff(time.Now())
-	granted, err := j.g.lease(j.x, claim, slices.Concat(inBackoff, j.lackWindow), inQueue)
-	if !errors.Is(err, cluster.ErrNobody) {
-		return granted, err
-	}
-
-	anyWindow := *claim
-	anyWindow.MinContext = 0
-	return j.g.lease(j.x, &anyWindow, inBackoff, inQueue)
-}
-
-// noteLostWindow reports that the job goes on with a truncated prompt.
+// noteLostWindow reports that the job goes on with a truncated prompt, for example because a game has taken the VRAM. Ollama alone
+// would have truncated it from the start, but would not have failed.
 func (j *job) noteLostWindow(window int) {
 	j.x.truncation.unwanted = !j.req.has(dialect.Truncation)
 	j.x.setTruncation(window)

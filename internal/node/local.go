@@ -69,10 +69,7 @@ func (n *Node) hasOtherClients(ctx context.Context) bool {
 
 // mayBeLoading implements local.Deps.MayBeLoading. A connection alone means nothing, because Ollama's desktop app always has one.
 func (n *Node) mayBeLoading(ctx context.Context) bool {
-	if !n.hasOtherClients(ctx) {
-		return false
-	}
-	return n.engineElsewhere || n.engine.MayBeLoading(ctx)
+	return n.hasOtherClients(ctx) && n.engine.MayBeLoading(ctx)
 }
 
 // releaseTimeout bounds saving the KV caches and unloading. The node stays unavailable meanwhile.

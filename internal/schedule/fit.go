@@ -91,7 +91,7 @@ func (s *Scheduler) whyUnfit(replica cluster.Replica, r *cluster.Claim, tried []
 		return garbageOutput
 	case !labelled(n, r.Labels):
 		return otherLabels
-	case r.MinContext > 0 && s.hasLessContext(replica, r):
+	case r.MinContext > 0 && replica.ID() != r.PausedOn && s.hasLessContext(replica, r):
 		return lessContext
 	case s.isExcludedByWeight(n, r):
 		return noWeight

@@ -61,3 +61,35 @@ func pauseJobDuringGame(t *testing.T, c *clustertest.Cluster, fields string, ram
 		t.Errorf("%d tokens were read, and the job is %+v; want one pause, and truncated: %t", read, job, mustTruncate)
 	}
 }
+
+// With Ollama alone, the question's model would be loaded and pinned only after the job.
+func TestAPausedJobGetsItsWindowBackFromAPinnedModel(t *testing.T) {
+	t.Parallel()
+	const promptTokens = 17_000
+	for _, size := range []int64{3, 4, 5, 6} {
+		t.Run(fmt.Sprint(size, " GiB"), func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				n := c.Start(1, onGPU(12), plainOllama, func(s *clustertest.Setup) { s.Engine.Models[1].Size = size << 30 })[0]
+				expectReadWhole(t, n, promptTokens)
+
+				time.AfterFunc(30*time.Second, func() {
+					expect(t, 200, n.Ask("POST", "/api/generate", `{"model":"other","prompt":"hi","keep_alive":-1,"options":{"num_predict":10}}`))
+				})
+				messages := gjson.Get(longChat(promptTokens, ""), "messages").Raw
+				body := fmt.Sprintf(`{"model":"m","stream":false,"options":{"num_predict":%d},"messages":%s}`, jobTokens, messages)
+				response := expect(t, 200, n.Ask("POST", "/api/chat", body, "X-Priority", "low", "X-Request-Id", "job"))
+
+				const longest = jobTokens*jobGap + 10*time.Second
+				read := gjson.Get(response.Body, "prompt_eval_count").Int()
+				if pauses := finishedJob(t, n).Pauses; pauses != 1 || read < promptTokens || response.Took > longest {
+					t.Errorf("%d tokens were read in %v, with %d pauses; want all within %v, with one", read, response.Took, pauses, longest)
+				}
+
+				time.Sleep(time.Hour)
+				if loaded := askDirectly(t, n, "/api/ps", ""); !strings.Contains(loaded, `"other:latest"`) {
+					t.Errorf("an hour after the job, Ollama has %s, want the pinned model", loaded)
+				}
+			})
+		})
+	}
+}

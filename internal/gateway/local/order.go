@@ -116,6 +116,9 @@ func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
 	v.unloadsAtOnce = v.staysUnloaded(now)
 	facts := v.e.factsOf(v.model, v.to, v.held, now)
 	facts.Unlisted = v.unloadsAtOnce
+	if v.takesMemoryBack() {
+		facts.Memory.Pinned = 0
+	}
 	facts.MayBeFull = v.loads == 0 && v.e.fullness(v.to, now) == mayBeFull && v.fitsBesidePinned(now)
 	plan = window.Decide(facts, v.need, now)
 	if plan.Why == window.ShowsDefault && v.loads > 0 { // a load has not revealed the default window, so only a refusal can

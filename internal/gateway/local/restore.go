@@ -108,6 +108,10 @@ func (e *Engines) fullness(t cluster.Target, now time.Time) fullness {
 
 // neighbors returns the other models that Ollama alone would not evict for the call's model. The caller holds the lock.
 func (v *visit) neighbors(now time.Time) (others []loss) {
+	if v.takesMemoryBack() {
+		return nil
+	}
+
 	_, wasLoaded := v.model.loadedIn(v.to)
 	// Unless both were loaded together, Ollama alone may evict a busy model too, and a pinned one that leaves no room.
 	hasRoom := wasLoaded || (v.fitsBesidePinned(now) && v.e.fullness(v.to, now) != full)
@@ -203,6 +207,12 @@ func (v *visit) noteBeforeDetour(detourKey string, now time.Time) {
 			v.losses = append(v.losses, lost)
 		}
 	}
+}
+
+// takesMemoryBack reports whether the call resumes a job whose model a pinned one has evicted. With Ollama alone, the pinned model would
+// have waited for the job. So it does not limit the job's window, and is restored afterwards.
+func (v *visit) takesMemoryBack() bool {
+	return v.Detour == cluster.ResumesJob && slices.ContainsFunc(v.losses, func(l loss) bool { return l.kind == lostToDetour })
 }
 
 // hasMemoryToSpare reports whether the model is known to fit beside the others as they are. The caller holds the lock.
