@@ -28,6 +28,7 @@ func TestExamples(t *testing.T) {
 		"a paused job with keep_alive does not return behind a client's reload": pausedJobBehindReload,
 		"a request shares a runner with a new default window":                   questionBesideNewDefault,
 		"a client's num_ctx is not taken for the default window":                numCtxLikeOldDefault,
+		"a direct eviction costs a prompt that is too long no loads":            evictionBeforeTruncation,
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +135,19 @@ func numCtxLikeOldDefault(t *testing.T) {
 		restartOllama{settings{"OLLAMA_NUM_PARALLEL=2"}},
 		turn{client: fixed, number: 2, kind: question, style: prose, tokens: 20},
 		overlap{number: 3, holdIn: inPrefill, visitors: []visitor{asking("the held request", 20), long, pinning}},
+	)
+}
+
+func evictionBeforeTruncation(t *testing.T) {
+	c := &client{name: "a client", route: chatRoute, model: qwen}
+	held := visitor{client: &client{name: "the held request", route: chatRoute, model: qwen}, tokens: 20, style: prose}
+	direct := visitor{client: &client{name: "the owner", route: chatRoute, model: plain}, tokens: 20, style: prose, directly: true}
+
+	beginDay(t, setup{ollama: newOllama, maxWindow: 12288}).follow(
+		restartOllama{settings{"OLLAMA_KEEP_ALIVE=-1", "OLLAMA_MAX_LOADED_MODELS=1"}},
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 9000},
+		overlap{number: 2, holdIn: inLoad, visitors: []visitor{held, direct}},
+		turn{client: c, number: 3, kind: question, style: prose, tokens: 9000},
 	)
 }
 

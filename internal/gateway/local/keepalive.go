@@ -214,8 +214,16 @@ func (v *visit) learnKeepAlive(before cluster.Target) {
 	case v.ctx.Err() != nil:
 		return
 	}
+
+	// The setting changes only with a restart. If Ollama has kept a model since then, a direct request has evicted this one.
 	now := time.Now()
-	v.e.keepAlive = serverKeepAlive{lasts: keepAliveAt(loaded, now), seenAt: now}
+	lasts := keepAliveAt(loaded, now)
+	if lasts == 0 && v.e.keepAlive.lasts != 0 {
+		return
+	}
+
+	v.e.keepAlive = serverKeepAlive{lasts: lasts, seenAt: now}
+	v.unloadsAtOnce = v.unloadsAtOnce && lasts == 0
 	wasRestOfServers := v.isRemainder && v.keepAlive > 0 && v.keepAlive < v.e.keepAlive.lasts
 	if wasRestOfServers {
 		v.keepAlive = 0

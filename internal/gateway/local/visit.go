@@ -184,19 +184,24 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	isWhole := out.mustFit || out.surelyFits
 	v.report.Fit.Whole = isWhole && !v.trimmed
 	v.tally.isWhole = isWhole && resp.StatusCode == http.StatusOK
-	if resp.StatusCode < http.StatusBadRequest {
-		responded(true)
-		_, wasLoaded := v.model.loadedIn(before)
 
-		// A keep-alive of 0 is checked with each load, because a model that another program has evicted looks the same.
-		hasServersKeepAlive := !wasLoaded && !v.setsKeepAlive()
-		if hasServersKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
-			v.learnKeepAlive(before)
-		}
-	} else {
-		text := Peek(resp)
-		responded(cluster.SaysTooLong(text))
-		err = v.learnFromError(plan, out, resp.StatusCode, text)
+	hasFailed := resp.StatusCode >= http.StatusBadRequest
+	var errorText string
+	if hasFailed {
+		errorText = Peek(resp)
+	}
+	isLoaded := !hasFailed || cluster.SaysTooLong(errorText)
+	responded(isLoaded)
+
+	// A keep-alive of 0 is checked with each load, because a model that another program has evicted looks the same.
+	_, wasLoaded := v.model.loadedIn(before)
+	hasServersKeepAlive := isLoaded && !wasLoaded && !v.setsKeepAlive()
+	if hasServersKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
+		v.learnKeepAlive(before)
+	}
+
+	if hasFailed {
+		err = v.learnFromError(plan, out, resp.StatusCode, errorText)
 	}
 	resp.Body = v.tally.watch(resp.Body)
 	if err == nil && out.response != nil {
