@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"sync/atomic"
@@ -95,18 +96,37 @@ func (c *politeConn) disconnect() {
 func (c *politeConn) streams() bool {
 	heardAt := time.Unix(0, c.heardAt.Load())
 	discarded := make([]byte, 4<<10)
+	isWithinToken := false
 	for until := time.Now().Add(longestDrain); time.Now().Before(until); heardAt = time.Now() {
 		_ = c.SetReadDeadline(time.Now().Add(silence))
 		fresh := c.Quiet() // data that has been waiting does not show when it came
 		if fresh {
 			_ = c.SetReadDeadline(heardAt.Add(silence))
 		}
-		if _, err := c.quietConn.Read(discarded); err != nil {
+		n, err := c.quietConn.Read(discarded)
+		if err != nil {
 			return false
 		}
-		if fresh {
+
+		// On /v1/responses and /v1/messages, the first token has several events, of which its delta is the last. If two of their writes
+		// failed, the handler would return without taking another token.
+		if name, found := lastEventName(discarded[:n]); found {
+			isWithinToken = !bytes.HasSuffix(name, []byte("delta"))
+		}
+		if fresh && !isWithinToken {
 			break
 		}
 	}
 	return true
+}
+
+// lastEventName returns the name of the last server-sent event that begins in a part of a response.
+func lastEventName(data []byte) (name []byte, found bool) {
+	const field = "\nevent: "
+	at := bytes.LastIndex(data, []byte(field))
+	if at < 0 {
+		return nil, false
+	}
+	name, _, _ = bytes.Cut(data[at+len(field):], []byte("\n"))
+	return name, true
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +19,7 @@ type ollamaStream struct {
 	tokenGap, writeGap time.Duration
 	slotFreed          chan time.Time
 	testEnded          <-chan struct{}
+	openingEvents      int // that it writes for the first token, as on /v1/responses
 }
 
 func (o *ollamaStream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -36,11 +38,15 @@ func (o *ollamaStream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if !ok {
 			return
 		}
-		if _, err := io.WriteString(w, token); err != nil {
-			return
+		events := append(slices.Repeat([]string{"event: response.created\n"}, o.openingEvents), token)
+		o.openingEvents = 0
+		for _, event := range events {
+			if _, err := io.WriteString(w, event); err != nil {
+				return
+			}
+			w.(http.Flusher).Flush()
+			time.Sleep(o.writeGap)
 		}
-		w.(http.Flusher).Flush()
-		time.Sleep(o.writeGap)
 	}
 }
 
@@ -48,7 +54,7 @@ func (o *ollamaStream) generate(ctx context.Context, tokens chan<- string) {
 	defer close(tokens)
 	for ctx.Err() == nil {
 		select {
-		case tokens <- "token\n":
+		case tokens <- "event: response.output_text.delta\n":
 		case <-o.testEnded:
 			return
 		}
@@ -66,17 +72,19 @@ func TestAnOllamaFreesItsSlotWhenWeDisconnect(t *testing.T) {
 		tokenGap, writeGap time.Duration
 		unread             time.Duration // how long nobody has read before Close
 		within             time.Duration
+		openingEvents      int
 	}{
 		"a silent engine":                    {tokenGap: time.Minute, within: silence},
 		"an engine that has long been so":    {tokenGap: time.Minute, unread: time.Second},
 		"pauses between the tokens":          {tokenGap: 20 * ms, within: 80 * ms},
 		"a busy machine that lags behind":    {tokenGap: ms, writeGap: 7 * ms, within: 28 * ms},
+		"several events for the first token": {tokenGap: ms, writeGap: 7 * ms, openingEvents: 5, within: 63 * ms},
 		"tokens that nobody has read so far": {tokenGap: ms, writeGap: 7 * ms, unread: 2 * time.Second, within: 28 * ms},
 	} {
 		for _, pendingRead := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					ollama := &ollamaStream{c.tokenGap, c.writeGap, make(chan time.Time, 1), t.Context().Done()}
+					ollama := &ollamaStream{c.tokenGap, c.writeGap, make(chan time.Time, 1), t.Context().Done(), c.openingEvents}
 					conn := startStream(t, ollama)
 					if pendingRead {
 						go io.Copy(io.Discard, conn)
