@@ -2,6 +2,7 @@ package main
 
 import (
 	"hash/crc32"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -10,6 +11,13 @@ import (
 func split(text string) (pieces []string) {
 	const longestWord = 8
 	for text != "" {
+		// Ollama draws the marker at random, so two Ollamas would otherwise count the same prompt differently.
+		if mediaMarker != "" && strings.HasPrefix(text, mediaMarker) {
+			pieces = append(pieces, pairsOf(mediaMarker)...)
+			text = text[len(mediaMarker):]
+			continue
+		}
+
 		start := 0
 		if text[0] == ' ' {
 			start = 1
@@ -23,6 +31,14 @@ func split(text string) (pieces []string) {
 		}
 		pieces = append(pieces, text[:end])
 		text = text[end:]
+	}
+	return pieces
+}
+
+// pairsOf cuts a text into pieces of two bytes, which is about what a real tokenizer makes of hexadecimal digits.
+func pairsOf(text string) (pieces []string) {
+	for pair := range slices.Chunk([]byte(text), 2) {
+		pieces = append(pieces, string(pair))
 	}
 	return pieces
 }
