@@ -163,6 +163,10 @@ func (e *executor) begin(s Step) *run {
 	if e.ctx.Err() != nil {
 		return nil
 	}
+
+	// A user's command retries without waiting for the backoff, so its failures say nothing about how long the trouble lasts.
+	isEarlyRetry := a.failed > 0 && time.Since(a.ended) < a.pause()
+
 	ctx, cancel := context.WithCancelCause(e.ctx)
 	r := &run{step: s, cancel: cancel, progress: progress.New(), done: make(chan struct{})}
 	a.step, a.run, a.began = s, r, time.Now()
@@ -187,7 +191,9 @@ func (e *executor) begin(s Step) *run {
 		case undesired:
 			delete(e.last, of) // it has not failed
 		case err != nil:
-			a.failed++
+			if !isEarlyRetry {
+				a.failed++
+			}
 		case s.Kind == placement.Load:
 			a.failed, a.loaded = 0, a.loaded+1
 		default:
