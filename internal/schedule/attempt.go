@@ -146,6 +146,7 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 	if a.trial {
 		s.planGrowth(round, o)
 	}
+	s.pauseIfSlotIsMissing(a, o)
 	s.connectLease(lease, a)
 	return lease
 }

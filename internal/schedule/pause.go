@@ -108,6 +108,29 @@ func (o *offer) pauseJobs(r *cluster.Claim) {
 	}
 }
 
+// pauseIfSlotIsMissing pauses a job after all if a request that seemed to have a slot beside it stays silent. The number of an Ollama's
+// slots is only inferred, and a request that waits inside it would wait for the whole job.
+func (s *Scheduler) pauseIfSlotIsMissing(a *attempt, o *offer) {
+	slotIsInferred := a.hasSlot && o.Slots.Total == 0 && a.stats.limit <= fewSlots
+	if !slotIsInferred || !pausesJobs(a.r) || a.engine.pausable(a.stats) == 0 {
+		return
+	}
+
+	// After this time, checkLimit corrects the number of slots too.
+	overdueAfter := o.load + 2*a.longestSilence() + lateAfter
+	s.after(a.stats, duration(overdueAfter), func(time.Time) {
+		if a.done || a.parked || !a.beganAt.IsZero() {
+			return
+		}
+		for _, job := range slices.Backward(a.engine.running) {
+			if job.stats == a.stats && job.mayPause() {
+				job.pause()
+				return
+			}
+		}
+	})
+}
+
 func (a *attempt) pause() {
 	a.pausing = true
 	a.r.Pauser.Pause()

@@ -331,7 +331,7 @@ func (a *attempt) checkLimit(began time.Time) {
 		return
 	}
 
-	needs := 2*a.expectedPrefill + 1 // seconds, at most
+	needs := a.longestSilence()
 	waitedLong := a.firstEndAt.Sub(a.sentAt).Seconds() > 2*needs
 	followedAtOnce := began.Sub(a.firstEndAt).Abs().Seconds() < needs+2*p.loadTime // the engine may have unloaded the model in between
 	if waitedLong && followedAtOnce {
@@ -340,6 +340,9 @@ func (a *attempt) checkLimit(began time.Time) {
 		a.lackedSlot = true
 	}
 }
+
+// longestSilence returns the most seconds that the request needs for its first token once it has a slot.
+func (a *attempt) longestSilence() float64 { return 2*a.expectedPrefill + 1 }
 
 // sawAnotherEnd reports whether another request at the engine has ended, and so freed a slot, since this one was sent.
 func (a *attempt) sawAnotherEnd() bool { return !a.firstEndAt.IsZero() }

@@ -173,6 +173,9 @@ func TestJobsArePausedAgainAfterTheEngineHasLostASlot(t *testing.T) {
 		for range 2 {
 			wait := beginJob(t.Context(), t, n, "/api/chat", true)
 			took = askQuestion(t, n)
+			if longest := quickResponse + 3*time.Second; took > longest {
+				t.Errorf("a question has taken %v, want at most %v", took, longest)
+			}
 			wait()
 		}
 		if took > quickResponse {
