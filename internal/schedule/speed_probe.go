@@ -61,7 +61,8 @@ func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim
 		if !isCandidate {
 			continue
 		}
-		if o.isDueForProbe() && o.mayBeProbed(taken, round.now) {
+		isDue := o.isDueForProbe() || o.isWorthFirstProbe(taken)
+		if isDue && o.mayBeProbed(taken, round.now) {
 			s.startSpeedProbe(o, r, true)
 			continue
 		}
@@ -113,6 +114,12 @@ func (o *offer) takesBackgroundWork(now time.Time) bool {
 
 func (o *offer) isDueForProbe() bool {
 	return o.state.passedOver >= max(o.state.interval, unknownInterval)
+}
+
+// isWorthFirstProbe reports whether an engine has never been measured, and the request is known to take long where it goes. Another
+// gateway may have measured that, whose responses passedOver does not count.
+func (o *offer) isWorthFirstProbe(taken *offer) bool {
+	return o.state.interval == 0 && taken.stats.speed.isKnown() && taken.generation >= unknownInterval
 }
 
 // eludesProbes reports whether probes are unlikely to measure an engine that is still unknown: it has had its probe, or that

@@ -240,3 +240,22 @@ func TestASpeedProbeEndsWithEitherNode(t *testing.T) {
 		})
 	}
 }
+
+// Each entry node counts only its own responses, but it hears of the speeds that the others have measured.
+func TestASlowResponseThroughOneNodeMakesAnotherProbe(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		slowGPU := func(s *clustertest.Setup) { s.Engine.TokenGap = 500 * time.Millisecond }
+		nodes := c.Start(3, clustertest.Only("a", slowGPU))
+		c.Load("m", nodes[0])
+
+		var servers []string
+		for _, entry := range nodes {
+			r := expect(t, 200, order(t, entry, "through "+entry.Name, 50).wait())
+			servers = append(servers, r.Header.Get("X-Ollamamax-Node"))
+			time.Sleep(5 * time.Second)
+		}
+		if servers[0] != "a" || servers[2] == "a" {
+			t.Errorf("the responses came from %v, want the slow node first, and a fast one last", servers)
+		}
+	})
+}
