@@ -93,7 +93,7 @@ func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
 	}
 }
 
-func TestAnInterruptedProbeSendsNoClientToTheUnmeasuredNode(t *testing.T) {
+func TestAnInterruptedProbeLeavesTheNodeToAnExplorationThatIsDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unknown := loaded(ready("unknown", "m"), "m", 0)
 		unknown.Spare = cluster.IsSpare
@@ -106,16 +106,16 @@ func TestAnInterruptedProbeSendsNoClientToTheUnmeasuredNode(t *testing.T) {
 			probes.Add(1)
 			return cluster.Outcome{Result: cluster.Abandoned}
 		}
-		for i := range 10 {
+		for i, want := range []cluster.NodeID{"self", "self", "self", "self", "self", "self", "self", "unknown"} {
 			lease, err := s.Acquire(t.Context(), prompt(400), nil)
-			if err != nil || lease.Node.ID != "self" {
-				t.Fatalf("request %d went to %s (%v)", i, lease.Name(), err)
+			if err != nil || lease.Node.ID != want {
+				t.Fatalf("request %d went to %s (%v), want %s", i, lease.Name(), err, want)
 			}
 			time.Sleep(5 * time.Second)
 			lease.Done(cluster.Outcome{Result: cluster.Answered, OutputTokens: 100, First: ms, MeanGap: 50 * ms})
 		}
-		if probes.Load() != 2 {
-			t.Errorf("the node got %d probes, want 2", probes.Load())
+		if probes.Load() != 1 {
+			t.Errorf("the node got %d probes, want 1", probes.Load())
 		}
 	})
 }
