@@ -153,10 +153,6 @@ func (s *storm) checkLoads(m *member) {
 	}
 }
 
-func (s *storm) wasPaused(x *exchange) bool {
-	return x.low && strings.Contains(s.logAbout(x), "paused a background job")
-}
-
 // checkModelList requires that an Ollama lists only the models that somebody has added.
 func (s *storm) checkModelList(m *member) {
 	tags := askDirectly(m.Engine, http.MethodGet, "/api/tags", "").Body.String()
