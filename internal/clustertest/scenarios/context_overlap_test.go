@@ -219,10 +219,10 @@ func TestAPinOutlastsACancelledReloadBesideABusyModel(t *testing.T) {
 // A real Ollama would then never load the other model (ollama/ollama#17408).
 func TestAKeepAliveDoesNotReachABusyModelThatOllamaIsAboutToEvict(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		var chatRuns atomic.Bool
+		var arrivedAt atomic.Pointer[time.Time] // of the first request with keep_alive
 		checksOrder := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
-			if gjson.GetBytes(body, "keep_alive").Exists() && chatRuns.Load() {
-				t.Error("the request with keep_alive has reached Ollama during the chat, want it sent afterwards")
+			if gjson.GetBytes(body, "keep_alive").Exists() {
+				arrivedAt.CompareAndSwap(nil, new(time.Now()))
 			}
 			engine.ServeHTTP(w, r)
 		})
@@ -233,10 +233,13 @@ func TestAKeepAliveDoesNotReachABusyModelThatOllamaIsAboutToEvict(t *testing.T) 
 
 		var clients sync.WaitGroup
 		defer clients.Wait()
-		chatRuns.Store(true)
 		clients.Go(func() {
 			expect(t, 200, a.Ask("POST", "/api/chat", chatLasting(120)))
-			chatRuns.Store(false)
+
+			// The node may send it at the very moment at which the chat ends, before this client has noticed the end.
+			if at := arrivedAt.Load(); at != nil && at.Before(time.Now()) {
+				t.Errorf("the request with keep_alive has reached Ollama %v before the end of the chat, want it sent afterwards", time.Since(*at))
+			}
 		})
 		time.Sleep(20 * time.Second)
 		clients.Go(func() {
