@@ -37,6 +37,14 @@ func typeAndRest(t *testing.T, n *clustertest.Node, path, body string) {
 	time.Sleep(40 * time.Second)
 }
 
+// createTwoVersions creates different models named test through the first two nodes.
+func createTwoVersions(t *testing.T, n []*clustertest.Node) {
+	t.Helper()
+	typeAndRest(t, n[0], "/api/pull", `{"model":"m"}`)
+	typeAndRest(t, n[0], "/api/create", `{"model":"test","from":"m","system":"A"}`)
+	typeAndRest(t, n[1], "/api/create", `{"model":"test","from":"m","system":"B"}`)
+}
+
 func digestOn(n *clustertest.Node, name string) string {
 	m, _ := n.View().SelfNode().Model(name + ":latest")
 	return m.Digest
@@ -52,9 +60,7 @@ func wantWork(t *testing.T, n *clustertest.Node, name, work string) {
 func TestARepeatedDeletionLeavesAnotherMachinesCreatedModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := startWithRegistry(t, c, 2)
-		typeAndRest(t, n[0], "/api/pull", `{"model":"m"}`)
-		typeAndRest(t, n[0], "/api/create", `{"model":"test","from":"m","system":"A"}`)
-		typeAndRest(t, n[1], "/api/create", `{"model":"test","from":"m","system":"B"}`)
+		createTwoVersions(t, n)
 		work := digestOn(n[1], "test")
 		for range 2 {
 			typeAndRest(t, n[0], "/api/delete", `{"model":"test"}`)
@@ -82,9 +88,7 @@ func TestDeletingAPulledModelLeavesACreatedOneOfThatName(t *testing.T) {
 func TestADeletionWhileOllamaIsDownLeavesAnotherMachinesCreatedModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := startWithRegistry(t, c, 2)
-		typeAndRest(t, n[0], "/api/pull", `{"model":"m"}`)
-		typeAndRest(t, n[0], "/api/create", `{"model":"test","from":"m","system":"A"}`)
-		typeAndRest(t, n[1], "/api/create", `{"model":"test","from":"m","system":"B"}`)
+		createTwoVersions(t, n)
 		work := digestOn(n[1], "test")
 		n[0].StopEngine()
 		time.Sleep(time.Minute)
@@ -112,9 +116,7 @@ func TestAPullForTheClusterLeavesAnImportedModel(t *testing.T) {
 func TestACreateThatChangesNothingHereChangesNothingElsewhere(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := startWithRegistry(t, c, 3, func(s *clustertest.Setup) { s.Config.Models.Replicas = 3 })
-		typeAndRest(t, n[0], "/api/pull", `{"model":"m"}`)
-		typeAndRest(t, n[0], "/api/create", `{"model":"test","from":"m","system":"A"}`)
-		typeAndRest(t, n[1], "/api/create", `{"model":"test","from":"m","system":"B"}`)
+		createTwoVersions(t, n)
 		was := digestOn(n[2], "test")
 		typeAndRest(t, n[0], "/api/create", `{"model":"test","from":"m","system":"A"}`)
 		if got := digestOn(n[2], "test"); got != was {
