@@ -97,9 +97,11 @@ func TestUnmodifiedClientsWorkThroughTheCluster(t *testing.T) {
 	asked, holder, embedder := c[0], c[1], c[2]
 	create(t, holder.url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	create(t, embedder.url, "embed", filepath.Join(engineDir(t), "embed.gguf"))
-	eventually(t, 30*time.Second, "the asked node knows both models", func() bool {
+	// A copy brings its source to the asked node, which would then serve it. So the clients copy a model that gets no prompts.
+	create(t, embedder.url, "sentence", filepath.Join(engineDir(t), "sentence.gguf"))
+	eventually(t, 30*time.Second, "the asked node knows all models", func() bool {
 		_, text := ask(t, "GET", asked.url+"/api/tags", "")
-		return strings.Contains(text, "noise") && strings.Contains(text, "embed")
+		return strings.Contains(text, "noise") && strings.Contains(text, "embed") && strings.Contains(text, "sentence")
 	})
 
 	// The nodes that hold the models give the expected responses.

@@ -42,7 +42,7 @@ check('message, the streaming helper', async () => {
 check('models', async () => {
   const names = []
   for await (const model of client.models.list()) names.push(model.id)
-  assert.deepEqual(names.sort(), ['embed:latest', 'noise:latest'])
+  assert.deepEqual(names.sort(), ['embed:latest', 'noise:latest', 'sentence:latest'])
   assert.equal((await client.models.retrieve('noise')).id, 'noise')
 })
 

@@ -55,7 +55,7 @@ check('embeddings, the older route', async () => {
 })
 
 check('list, show, ps, version', async () => {
-  assert.deepEqual((await client.list()).models.map((m) => m.name).sort(), ['embed:latest', 'noise:latest'])
+  assert.deepEqual((await client.list()).models.map((m) => m.name).sort(), ['embed:latest', 'noise:latest', 'sentence:latest'])
   assert.equal((await client.show({ model: 'noise' })).details.family, 'llama')
   assert.ok((await client.ps()).models.some((m) => m.name === 'noise:latest'))
   assert.match((await client.version()).version, /^\d+\.\d+/)
@@ -63,7 +63,7 @@ check('list, show, ps, version', async () => {
 
 check('copy, delete', async () => {
   const names = async () => (await client.list()).models.map((m) => m.name)
-  assert.equal((await client.copy({ source: 'noise', destination: 'other' })).status, 'success')
+  assert.equal((await client.copy({ source: 'sentence', destination: 'other' })).status, 'success')
   assert.ok((await names()).includes('other:latest'))
   assert.equal((await client.delete({ model: 'other' })).status, 'success')
   assert.ok(!(await names()).includes('other:latest'))

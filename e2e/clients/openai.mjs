@@ -89,7 +89,7 @@ function decoded(base64) {
 check('models', async () => {
   const names = []
   for await (const model of client.models.list()) names.push(model.id)
-  assert.deepEqual(names.sort(), ['embed:latest', 'noise:latest'])
+  assert.deepEqual(names.sort(), ['embed:latest', 'noise:latest', 'sentence:latest'])
   assert.equal((await client.models.retrieve('noise')).id, 'noise')
 })
 
