@@ -265,7 +265,9 @@ func (m *Models) agreeDeferredDeletion(ctx context.Context, key string, d deferr
 	}
 
 	meant := cluster.Desired{Replaces: d.Place.Replaces}
-	isAskedAnew := func(r cluster.Replica) bool { return r.Model.Asked && !meant.HasConsent(r.Node.ID, r.Model) }
+	isAskedAnew := func(r cluster.Replica) bool {
+		return r.Model.Asked && w.Takes(r.Model) && !meant.HasConsent(r.Node.ID, r.Model)
+	}
 	if w.Version != d.Place.Seen || slices.ContainsFunc(m.deps.View().Replicas(key), isAskedAnew) {
 		m.deps.Log.Info(whyOutdated, "model", key)
 		return nil

@@ -166,6 +166,29 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 	})
 }
 
+func TestASupersededOriginalDoesNotStopADeferredDeletion(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		n := g.start()
+		first := n[0].file("m", some(3000, 1), some(300, 2))
+		must(t, n[0].created("m", true))
+		n[1].hasSoon("m", first)
+		n[1].file("m", some(3000, 5), some(300, 6))
+		must(t, n[1].created("m", true))
+
+		g.setCut(true)
+		_, err := n[1].Delete(t.Context(), "m")
+		must(t, err)
+		g.setCut(false)
+		until(t, "nothing is left to agree on", func() bool { return len(n[1].allDeferred()) == 0 })
+
+		if w := g.agreed().Models["m:latest"]; w.Deleted == nil {
+			t.Errorf("got the agreement %+v, want a deletion", w)
+		}
+		n[0].holdsStill("m", first)
+	})
+}
+
 func TestADeferredDeletionSparesWhatItsUserHasNotSeen(t *testing.T) {
 	for name, meanwhile := range map[string]func(n *member) error{
 		"a pull that changes no placement": func(n *member) error { return n.pullHere("m") },
