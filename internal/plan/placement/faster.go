@@ -87,6 +87,12 @@ func (p *planner) wouldBeSurplus(taker *candidate, holders []*candidate, w clust
 
 // hasBestGPU reports whether a replica that was not chosen stays, because followHardware would copy it back.
 func (p *planner) hasBestGPU(c *candidate, chosen, all []*candidate, w cluster.Desired) bool {
+	// Hardware that is unknown may turn out to be slow, so it is no reason to give up a replica.
+	chosen = slices.DeleteFunc(slices.Clone(chosen), func(other *candidate) bool {
+		_, known := other.node.FastShare(p.memoryNeeded(w.Digest))
+		return !known
+	})
+
 	// A much faster node is chosen again as soon as it is free.
 	isBusyForNow := !c.excluded && !c.available
 	if isBusyForNow && p.advantage(c.node, chosen, w.Digest) == muchFaster {

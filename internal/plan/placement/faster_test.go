@@ -67,6 +67,7 @@ func TestAModelInUseGetsAReplicaOnAClearlyBetterGPU(t *testing.T) {
 		"0.6.0 may lead next":        {want(2), nodes{small(), mid(release("0.6.0")), pc()}, ""},
 		"an upgrade removes nothing": {want(2), nodes{small(), mid(release("0.6.0")), pc(has, intermittent)}, ""},
 		"a game removes nothing":     {want(2), nodes{small(), mid(), pc(has, reserved)}, ""},
+		"a game, and an unknown GPU": {want(2), nodes{small(), node("x", has, olderWithGPU), pc(has, reserved)}, ""},
 		"only one extra replica":     {want(2), nodes{small(), mid(), pc(has, intermittent), gpuNode("rig", 32, has, intermittent)}, "remove pc"},
 	} {
 		if got := settle(t, c.want, c.nodes); got != c.done {
