@@ -130,7 +130,6 @@ type Scheduler struct {
 	loadPerByte  float64     // mean seconds to load a byte of a model, on all nodes
 	gapPerByte   float64     // the cost of the first measured model, for each of its bytes
 	recheck      *time.Timer // calls Notify if nothing else happens
-	speedProbes  int         // number of running speed probes
 	offerBuffer  []offer     // reused by offers
 
 	everLoadedOf map[string][]*modelStats // by model; see noteLoaded

@@ -20,7 +20,6 @@ import (
 const (
 	probePromptBytes  = 2048
 	probeTokens       = 24
-	maxSpeedProbes    = 3 // at a time
 	speedProbeTimeout = 5 * time.Minute
 
 	// The intervals between probes count the seconds of responses on other engines, so an unused cluster has no probes.
@@ -181,9 +180,6 @@ func (o *offer) shouldTakeOver(taken *offer) bool {
 
 // startSpeedProbe loads the model in the background, if it is not loaded. If measures is true, the synthetic prompt follows.
 func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
-	if s.speedProbes >= maxSpeedProbes {
-		return
-	}
 	ctx, cancel := context.WithTimeout(s.deps.Lifetime(), speedProbeTimeout)
 	n := o.state
 	wasWarm := o.warm
@@ -196,7 +192,6 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
 		n.passedOver = 0
 		n.interval = min(max(intervalGrowth*n.interval, firstInterval), longestInterval)
 	}
-	s.speedProbes++
 	go func() {
 		defer cancel()
 		last := cluster.Answered
@@ -250,7 +245,6 @@ func (s *Scheduler) leaseForSpeedProbe(p *speedProbe, r *cluster.Claim) *cluster
 func (s *Scheduler) endSpeedProbe(p *speedProbe, last cluster.Result, loadFailed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.speedProbes--
 	p.engine.speedProbe = nil
 	p.engine.hadProbe = last != cluster.Abandoned
 	p.engine.loadFailed = loadFailed

@@ -119,3 +119,39 @@ func TestAnInterruptedProbeLeavesTheNodeToAnExplorationThatIsDue(t *testing.T) {
 		}
 	})
 }
+
+func TestAllSpareNodesAreProbedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := []*cluster.Node{loaded(ready("self", "m"), "m", 0)}
+		for _, name := range []cluster.NodeID{"u", "v", "w", "x", "y"} {
+			spare := loaded(ready(name, "m"), "m", 0)
+			spare.Spare = cluster.IsSpare
+			nodes = append(nodes, spare)
+		}
+		s := scheduler(t, Default(), nodes...)
+		s.Notify()
+		time.Sleep(keepAlive) // so that the loaded models are nobody's
+
+		var probes atomic.Int64
+		s.deps.Lifetime = t.Context
+		s.deps.Measure = func(ctx context.Context, _ cluster.Target, _ *cluster.Request) cluster.Outcome {
+			probes.Add(1)
+			<-ctx.Done()
+			return cluster.Outcome{Result: cluster.Abandoned}
+		}
+		for _, n := range nodes {
+			s.engineState(cluster.EngineID{Node: n.ID}).passedOver = unknownInterval
+		}
+
+		lease, err := s.Acquire(t.Context(), prompt(400), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lease.Done(cluster.Outcome{})
+
+		synctest.Wait()
+		if got := probes.Load(); got != 5 {
+			t.Errorf("got %d probes, want one on each of the 5 spare nodes", got)
+		}
+	})
+}
