@@ -56,6 +56,8 @@ func (c *Control) pull(ctx context.Context, name string, request api.Download, p
 	switch {
 	case errors.Is(err, cluster.ErrChanged):
 		return withHint{err, "pull it again if you still want it"}
+	case errors.Is(err, cluster.ErrTheirs):
+		return withHint{err, "to keep that model, give it another name with `ollama cp` first"}
 	case errors.Is(err, cluster.ErrContradiction) && !hasPlacement(request):
 		return withHint{err, "`ollamamax doctor` checks each node"}
 	}

@@ -2,7 +2,6 @@ package models
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,7 +13,7 @@ import (
 // No registry has a model that a user created. So only `ollama pull` replaces it, on the entry node, as Ollama alone would.
 // Everything else needs an update with a confirmation.
 
-var errCreated = errors.New("there is a model with that name that a user created")
+var errCreated = cluster.Explained(cluster.ErrTheirs, "there is a model with that name that a user created")
 
 // meetsCreated reports whether the cluster has agreed on another model than digest, which a user may have created.
 func (p *pull) meetsCreated(digest string) (created cluster.Desired, ok bool) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 func must(t *testing.T, err error) {
@@ -75,8 +76,8 @@ func TestTheWebUIsPullSparesACreatedModel(t *testing.T) {
 		work := a.file("m", some(3000, 1), some(300, 2))
 		must(t, a.created("m", true))
 		g.publish("m", some(3000, 3), some(300, 4))
-		if err := a.Pull(t.Context(), Request{Name: "m", OpenPlacement: true}, nil); !errors.Is(err, errCreated) {
-			t.Errorf("the pull ends with %v, want a refusal", err)
+		if err := a.Pull(t.Context(), Request{Name: "m", OpenPlacement: true}, nil); !errors.Is(err, cluster.ErrTheirs) {
+			t.Errorf("the pull ends with %v, want a refusal that the API reports as a conflict", err)
 		}
 		a.holdsStill("m", work)
 	})
