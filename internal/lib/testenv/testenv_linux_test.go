@@ -35,6 +35,9 @@ func TestEveryRunListsItsMissingPartsAndCIFails(t *testing.T) {
 	if err == nil || !strings.Contains(text, "FAIL: TestPart") || strings.Contains(text, "OptIn") {
 		t.Errorf("in CI: %v:\n%s", err, text)
 	}
+	if _, summary, _ := strings.Cut(text, "These tests failed"); !strings.Contains(summary, "FAIL: TestPart") {
+		t.Errorf("got no list of the failed tests at the end:\n%s", text)
+	}
 }
 
 func TestWithoutDebiansPackagesTheMachinesOwnProgramsAreUsed(t *testing.T) {
