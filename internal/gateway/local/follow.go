@@ -124,6 +124,7 @@ func (e *Engines) hasOldRunner(t cluster.Target) bool {
 
 // forgetEngine drops what was learned of an engine that has stopped or restarted, because its settings may have changed.
 func (e *Engines) forgetEngine() {
+	e.epoch++
 	e.keepAlive = serverKeepAlive{}
 	e.capacity = capacity{}
 	for _, m := range e.models {
@@ -330,7 +331,7 @@ func (e *Engines) restoreKeepAlive(m *model, t cluster.Target, loaded cluster.Lo
 	wasStopped := !m.absentAt.IsZero() && now.Sub(m.absentAt) > 2*m.loadTook+viewLag // it was away for longer than a reload
 	isShorter := lasts != forever && (m.keepAlive == forever || lasts < m.keepAlive)
 	if isShorter && isUsual && !wasStopped {
-		e.restoreLater(loss{Loaded: loaded, key: m.key, keepAlive: m.keepAlive, kind: lostKeepAlive})
+		e.restoreLater(loss{Loaded: loaded, key: m.key, keepAlive: m.keepAlive, kind: lostKeepAlive, epoch: e.epoch})
 	}
 }
 

@@ -77,6 +77,7 @@ type Engines struct {
 	beforeRestart Snapshot           // from before the node's restart
 	lastUsed      []cluster.Use      // the latest first
 	restarts      int64              // the last value of cluster.Engine.Restarts
+	epoch         int                // rises whenever the engine is seen to have stopped or restarted
 	arrivals      int                // the calls so far; see visit.number
 	keepAlive     serverKeepAlive
 	capacity      capacity

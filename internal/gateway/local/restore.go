@@ -31,6 +31,7 @@ type loss struct {
 	hadRoom        bool // it was loaded together with the model that evicts it
 	kind           lossKind
 	at             time.Time
+	epoch          int    // see Engines.epoch
 	hasWaited      bool   // for an idle engine
 	mayBeForNumber bool   // the limit on the number of loaded models may explain its eviction
 	detourKey      string // with lostToDetour, the key of the model that has evicted it
@@ -53,6 +54,7 @@ func (e *Engines) lossOf(t cluster.Target, l cluster.Loaded, kind lossKind) loss
 		key:         keyIn(t, l),
 		kind:        kind,
 		at:          now,
+		epoch:       e.epoch,
 		options:     e.optionsOf(t, l),
 		wasOurs:     !e.claimOf(keyIn(t, l)).isOwners(now),
 		keepAlive:   e.ownKeepAlive(t, l, now),
@@ -280,7 +282,13 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	mayShrink := m.grown > 0 && (l.hadRoom || facts.FitsBeside()) // an unload has reset grown
 	endangersPin := l.keepAlive != forever && facts.Memory.Pinned > 0
 	wasStopped := m.stoppedAt.After(l.at)
+	hasRestarted := l.epoch != e.epoch
 	e.mu.Unlock()
+
+	// With Ollama alone, no model outlasts a restart either.
+	if hasRestarted {
+		return nil
+	}
 
 	// A model that has replaced the detour's since would have replaced the lost one too.
 	_, detourIsLoaded := loadedIn(t, l.detourKey)
@@ -299,11 +307,13 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 		l.hasWaited = true
 		time.AfterFunc(returnsWithin, func() { e.restoreLater(l) })
 	case l.kind == lostToOther && !endangersPin:
+		e.deps.Log.Info("loading a model again, which a larger context window has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToDetour:
 		e.deps.Log.Info("loading a model again, which a resumed job or an exploration request has evicted", "model", l.Name)
 		return e.loadAgain(ctx, l, l.ContextLength)
 	case l.kind == lostToOwn && mayShrink:
+		e.deps.Log.Info("loading a pinned model with its default context window, because the larger one was evicted", "model", l.Name)
 		return e.restoreWithDefault(ctx, l, len(t.Loaded))
 	}
 	return nil
