@@ -72,8 +72,8 @@ func (m *overlapRun) checkPair(p *pair) {
 		m.t.Logf("%s\nalone: %s: %.200s\nnode:  %s", p.name, &alone, alone.text, &ours)
 	}
 
-	// A node stops growing a window that direct requests keep shrinking. A client's num_ctx may have given Ollama alone the same one.
-	if window := ours.read().Window; p.directly && window > 0 && window < m.wasLoaded[p.model].window {
+	// A node stops growing a window that direct requests keep shrinking. As in checkAfter, that includes the load of an evicted model.
+	if window := ours.read().Window; p.directly && window > 0 && window != m.wasLoaded[p.model].window {
 		m.setbacks[p.model]++
 	}
 
