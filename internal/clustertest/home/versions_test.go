@@ -173,9 +173,9 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		wasElsewhere := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.ID != e.entry.ID() && r.Is(w.Digest) })
 		isUnmanaged := w.Version == 0 && e.before == e.digest
 		e.mayStay = (isCreated && wasElsewhere) || isUnmanaged
-	case "delete": // deleting a machine's own model spares another one that somebody has created
-		isOther := isCreated && held != nil && held.kind != asked && e.before != w.Digest
-		e.mustStay = isOther && (held.deferred == nil || !held.deferred.matched)
+	case "delete": // it spares a different model that somebody has created
+		isOther := isCreated && e.before != "" && e.before != w.Digest
+		e.mustStay = isOther && (held == nil || !held.mayBeClusters())
 		e.mayStay = isOther || !isPlaced(w)
 	}
 }
