@@ -295,17 +295,26 @@ func (m *Models) manifestFromAnyNode(ctx context.Context, digest string) []byte 
 	return found[0]
 }
 
-// manifestHolders returns the members that have a model's manifest, the requested one first.
-func (m *Models) manifestHolders(req FetchRequest) (ids []cluster.NodeID) {
-	if req.From != "" && req.From != m.deps.Self {
-		ids = append(ids, req.From)
-	}
+// manifestHolders returns the online members that have a model's manifest. The requested one comes first, and those that may not
+// respond come last.
+func (m *Models) manifestHolders(req FetchRequest) []cluster.NodeID {
+	var requested, others, suspects []cluster.NodeID
 	for _, n := range m.deps.View().Nodes {
-		has := slices.ContainsFunc(n.Models, func(o cluster.Model) bool { return o.Digest == req.Digest }) ||
-			slices.ContainsFunc(n.Fetches, func(f cluster.Fetch) bool { return f.Digest == req.Digest })
-		if has && n.ID != m.deps.Self && n.Condition != cluster.Dead && !slices.Contains(ids, n.ID) {
-			ids = append(ids, n.ID)
+		holds := slices.ContainsFunc(n.Models, func(o cluster.Model) bool { return o.Digest == req.Digest })
+		fetches := slices.ContainsFunc(n.Fetches, func(f cluster.Fetch) bool { return f.Digest == req.Digest })
+		hasManifest := holds || fetches || n.ID == req.From
+		if !hasManifest || n.ID == m.deps.Self || n.Condition == cluster.Dead {
+			continue
+		}
+
+		switch {
+		case n.Condition == cluster.Suspect:
+			suspects = append(suspects, n.ID)
+		case n.ID == req.From:
+			requested = append(requested, n.ID)
+		default:
+			others = append(others, n.ID)
 		}
 	}
-	return ids
+	return slices.Concat(requested, others, suspects)
 }
