@@ -30,6 +30,7 @@ func TestExamples(t *testing.T) {
 		"a client's num_ctx is not taken for the default window":                numCtxLikeOldDefault,
 		"a direct eviction costs a prompt that is too long no loads":            evictionBeforeTruncation,
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
+		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -78,6 +79,23 @@ func pausedJobBehindReload(t *testing.T) {
 
 	beginDay(t, usualSetup).follow(
 		overlap{number: 1, holdIn: inResponse, before: &earlier, visitors: []visitor{held, job, reload, asking(client{name: "a question"})}},
+	)
+}
+
+func sharedWindowBesideDirectEviction(t *testing.T) {
+	asking := func(c client) visitor {
+		c.route = chatRoute
+		return visitor{client: &c, tokens: 20, style: prose}
+	}
+	earlier := asking(client{name: "an earlier request", model: plain})
+	held := asking(client{name: "the held request", model: plain})
+	evicting := asking(client{name: "the owner", model: qwen})
+	evicting.directly = true
+	sharing := asking(client{name: "a request with a smaller window", model: plain, numCtx: 2048, keepAlive: "1h"})
+
+	beginDay(t, usualSetup).follow(
+		restartOllama{settings{"OLLAMA_MAX_LOADED_MODELS=1", "OLLAMA_CONTEXT_LENGTH=16384"}},
+		overlap{number: 1, holdIn: inResponse, before: &earlier, visitors: []visitor{held, evicting, sharing}},
 	)
 }
 

@@ -37,6 +37,9 @@ type waiter struct {
 	awaitsIdle   bool          // it waits in awaitIdle, and all calls may overtake it
 	sawIdle      bool          // awaitIdle has ended since the call last waited for others
 	sharedRunner bool          // another call has been active during this round
+
+	// waitsForResponses makes the call wait like a reload, even if it could share the runner.
+	waitsForResponses bool
 }
 
 // decide returns the call's window, as soon as the call may use the runner or replace it. The call is then active, until leaveRunner.
@@ -48,6 +51,7 @@ func (v *visit) decide() (window.Plan, error) {
 
 	for {
 		plan, reloads := v.plan()
+		reloads = reloads || (v.waitsForResponses && len(m.active) > 0)
 		if reloads {
 			v.beginWaiting()
 		}
@@ -204,6 +208,8 @@ func (v *visit) enterRunner(plan *window.Plan) {
 		m.reloader = v
 	}
 	m.namedWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
+	m.askedWindow = v.need.NumCtx
+	v.waitsForResponses = false
 	m.active = append(m.active, v)
 	for _, call := range m.active {
 		call.sharedRunner = len(m.active) > 1

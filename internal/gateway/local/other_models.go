@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -14,12 +15,35 @@ import (
 // arrivesWithin is the time that a prompt takes from here to the engine's scheduler.
 const arrivesWithin = 250 * time.Millisecond
 
+// notePossibleDeadlock sets waitsForResponses. With Ollama alone, a call that asks for another window waits for the busy runner. If it
+// shared that runner instead, its keep_alive could block the eviction that a direct request is waiting for.
+func (v *visit) notePossibleDeadlock() {
+	if !v.renewsKeepAlive() || v.own {
+		return
+	}
+
+	v.e.mu.Lock()
+	m := v.model
+	asksOtherWindow := cmp.Or(v.need.NumCtx, m.LastDefault) != cmp.Or(m.askedWindow, m.LastDefault)
+	waitsAlone := asksOtherWindow && v.modelIsBusy()
+	v.e.mu.Unlock()
+
+	v.waitsForResponses = waitsAlone && v.mayHaveOtherClients()
+}
+
+// modelIsBusy reports whether Ollama may still count another call of the node as running. The caller holds the lock.
+func (v *visit) modelIsBusy() bool {
+	return len(v.model.active) > 0 || time.Since(v.claim.endedAt) < idleLag
+}
+
 // mayBlockEviction reports whether the call would give a keep-alive to a busy model while another one waits to be loaded. If Ollama is
 // about to evict the busy model for that one, it would then wait for ever (ollama/ollama#17408). The caller holds the lock.
 func (v *visit) mayBlockEviction() bool {
-	isBusy := len(v.model.active) > 0 || time.Since(v.claim.endedAt) < idleLag
-	if !v.renewsKeepAlive() || !isBusy {
+	if !v.renewsKeepAlive() || !v.modelIsBusy() {
 		return false
+	}
+	if v.waitsForResponses {
+		return true
 	}
 	if _, isLoaded := v.model.loadedIn(v.to); !isLoaded {
 		return false

@@ -70,6 +70,8 @@ func (v *visit) run() (*http.Response, error) {
 	}
 	defer v.releaseOthers(0)
 	defer v.dropConversion()
+
+	v.notePossibleDeadlock()
 	for round := 1; ; round++ {
 		if round == maxRounds {
 			v.need.Freedom = window.Fixed
