@@ -31,6 +31,7 @@ func TestExamples(t *testing.T) {
 		"a direct eviction costs a prompt that is too long no loads":            evictionBeforeTruncation,
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,
+		"a keep_alive does not block a load whose client has left":              keepAliveAfterAbandonedLoad,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -96,6 +97,18 @@ func sharedWindowBesideDirectEviction(t *testing.T) {
 	beginDay(t, usualSetup).follow(
 		restartOllama{settings{"OLLAMA_MAX_LOADED_MODELS=1", "OLLAMA_CONTEXT_LENGTH=16384"}},
 		overlap{number: 1, holdIn: inResponse, before: &earlier, visitors: []visitor{held, evicting, sharing}},
+	)
+}
+
+// Ollama alone refuses the held request as too long. Otherwise it would hang too, and nothing could be compared.
+func keepAliveAfterAbandonedLoad(t *testing.T) {
+	held := visitor{client: &client{name: "the held request", route: chatRoute, model: jinja}, tokens: 7500, style: prose}
+	leaving := visitor{client: &client{name: "an indexer", route: "/api/embed", model: embedder}, tokens: 10, style: prose, leaves: true}
+	renewing := visitor{client: &client{name: "a question", route: chatRoute, model: jinja, keepAlive: "1h"}, tokens: 20, style: prose}
+
+	beginDay(t, usualSetup).follow(
+		restartOllama{settings{"OLLAMA_MAX_LOADED_MODELS=1"}},
+		overlap{number: 1, holdIn: inResponse, waitsOutQueue: true, visitors: []visitor{held, leaving, renewing}},
 	)
 }
 

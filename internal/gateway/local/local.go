@@ -185,6 +185,9 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 	}
 	v.leave = v.enterCacheQueue()
 	resp, err := v.run()
+	if err != nil && v.clientLeft() {
+		v.noteAbandonedLoad()
+	}
 	if err != nil || resp.StatusCode != http.StatusOK {
 		v.end()
 	} else {

@@ -209,6 +209,7 @@ func (v *visit) enterRunner(plan *window.Plan) {
 	}
 	m.namedWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
 	m.askedWindow = v.need.NumCtx
+	m.mayBeEvicted = m.mayBeEvicted && v.modelIsBusy()
 	v.waitsForResponses = false
 	m.active = append(m.active, v)
 	for _, call := range m.active {

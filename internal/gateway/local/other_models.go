@@ -31,6 +31,23 @@ func (v *visit) notePossibleDeadlock() {
 	v.waitsForResponses = waitsAlone && v.mayHaveOtherClients()
 }
 
+// noteAbandonedLoad follows a request whose client has left before its response began. If that was waiting for a busy model to be evicted,
+// Ollama goes on waiting.
+func (v *visit) noteAbandonedLoad() {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+
+	v.updateTarget()
+	if _, isLoaded := v.to.RunnerOf(v.Request.Key()); isLoaded || !v.to.IsMain() {
+		return
+	}
+	for _, r := range v.e.runners {
+		if _, isLoaded := r.loadedIn(v.to); isLoaded && len(r.active) > 0 {
+			r.mayBeEvicted = true
+		}
+	}
+}
+
 // modelIsBusy reports whether Ollama may still count another call of the node as running. The caller holds the lock.
 func (v *visit) modelIsBusy() bool {
 	return len(v.model.active) > 0 || time.Since(v.claim.endedAt) < idleLag
@@ -42,7 +59,7 @@ func (v *visit) mayBlockEviction() bool {
 	if !v.renewsKeepAlive() || !v.modelIsBusy() {
 		return false
 	}
-	if v.waitsForResponses {
+	if v.waitsForResponses || v.model.mayBeEvicted {
 		return true
 	}
 	if _, isLoaded := v.model.loadedIn(v.to); !isLoaded {

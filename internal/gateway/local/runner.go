@@ -44,6 +44,8 @@ type runner struct {
 	namedWindow int // the num_ctx of the last call, whether the client or the node has chosen it; 0 if it had none
 	// askedWindow is the num_ctx of the last call's client, and so the window that the runner would have with Ollama alone.
 	askedWindow int
+	// mayBeEvicted says that an abandoned load may wait inside Ollama until this runner is idle.
+	mayBeEvicted bool
 
 	// The last calls that have set the keep-alive since the runner was loaded; see sendKeepAliveOnce.
 	keptAliveBy []keepAliveCall
