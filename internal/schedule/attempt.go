@@ -184,6 +184,7 @@ func (s *Scheduler) connectLease(lease *cluster.Lease, a *attempt) {
 		defer s.mu.Unlock()
 		now := time.Now()
 		if a.parked {
+			a.leaveParked()
 			a.takeSlotAgain(now)
 		}
 		s.firstToken(a, now)
@@ -198,6 +199,9 @@ func (s *Scheduler) connectLease(lease *cluster.Lease, a *attempt) {
 	lease.Parked = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		if !a.done && !a.parked {
+			a.engine.parked = append(a.engine.parked, a)
+		}
 		a.parked = true
 		a.trial = false
 		a.loading = true
@@ -222,6 +226,10 @@ func (s *Scheduler) returnSlotEarly(a *attempt) {
 	s.dispatch(now)
 }
 
+func (a *attempt) leaveParked() {
+	a.engine.parked = slices.DeleteFunc(a.engine.parked, func(other *attempt) bool { return other == a })
+}
+
 // takeSlotAgain undoes returnSlotEarly.
 func (a *attempt) takeSlotAgain(now time.Time) {
 	if a.done || a.r.Loads {
@@ -239,6 +247,7 @@ func (s *Scheduler) finishAttempt(a *attempt, o cluster.Outcome) {
 		return
 	}
 	a.done = true
+	a.leaveParked()
 	now := time.Now()
 	o = plausible(o, a.r, now.Sub(a.sentAt))
 	if o.Result == cluster.Full {

@@ -11,6 +11,7 @@ type engineState struct {
 	id              cluster.EngineID
 	conversations   *conversations // shared with the Scheduler
 	running         []*attempt     // this gateway's requests there, the oldest first
+	parked          []*attempt     // its other requests, which have given their slots back to wait for a reload
 	foreign         int            // requests of other gateways there, according to the last heartbeat
 	foreignSince    time.Time      // when foreign last changed
 	foreignPausable int            // how many of those are background jobs that can pause
@@ -153,7 +154,7 @@ func (n *engineState) reportBusy(busy int, now time.Time) {
 	if now.Sub(n.freedAt) < heartbeatLag {
 		busy-- // the node may have counted the request that has just ended
 	}
-	n.setForeign(busy-len(n.running), now)
+	n.setForeign(busy-len(n.running)-len(n.parked), now)
 	if n.foreign > 0 {
 		n.reclaimSlots()
 	}
