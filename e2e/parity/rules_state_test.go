@@ -224,13 +224,13 @@ func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int) {
 	if len(alone.loads) > 0 {
 		window, windowAlone = 0, alone.loads[0].Window
 	}
+	if r.imageRoom > 0 && max(alone.counted, ours.counted)+r.imageRoom >= max(window, windowAlone) { // only a small window may drop a photo
+		needed++
+	}
 	exceeds := alone.saysTooLong() || max(alone.counted, ours.read().Tokens)+r.imageRoom >= windowAlone
 	if exceeds && (r.unloads || d.settings.get("OLLAMA_KEEP_ALIVE") == "0") { // each window that refuses the prompt is unloaded
 		const ownGrownAndLargest = 3
 		return needed + ownGrownAndLargest
-	}
-	if r.imageRoom > 0 && max(alone.counted, ours.counted)+r.imageRoom >= max(window, windowAlone) { // only a small window may drop a photo
-		needed++
 	}
 	window, grown := max(window, windowAlone), 0
 	for _, l := range ours.loads {
