@@ -77,6 +77,9 @@ func (w *Watcher) Run(ctx context.Context) {
 		}
 		facts.Open, facts.now, facts.closed, facts.versions = b.incidents(), now, b.closed, known
 		alarms, over, changed := b.update(now, find(facts))
+		if !facts.View.Quorum {
+			b.adviseWithoutQuorum(now)
+		}
 		for _, i := range alarms {
 			w.deps.Log.Warn("fault: "+i.What, "id", i.ID, "severity", i.Severity)
 		}

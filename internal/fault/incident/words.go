@@ -212,19 +212,32 @@ func (f *finding) write(facts Facts) {
 	if whole && !facts.View.Quorum {
 		w.cluster += "; configuration changes must wait until the cluster has a quorum again"
 	}
-	first := ""
-	if len(f.Models) > 0 {
-		first = cluster.Quote("", short(f.Models[0])) // for a command
-	}
-	fill := strings.NewReplacer(
-		"{first}", first,
-		"{machine}", list(f.Machines, func(m cluster.Affected) string { return m.Name }),
-		"{engine}", engine,
-		"{model}", list(f.Models, short),
-		"{self}", self.Name,
-		"{repair}", plain(facts.RepairAfter),
-	)
+	fill := placeholdersOf(f.Incident, "{engine}", engine, "{self}", self.Name, "{repair}", plain(facts.RepairAfter))
 	f.What, f.Cause, f.Cluster, f.Advice = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.advice)
+}
+
+// placeholdersOf returns a Replacer for the names of an incident's nodes and models, and for more pairs of placeholder and text.
+func placeholdersOf(i cluster.Incident, more ...string) *strings.Replacer {
+	first := ""
+	if len(i.Models) > 0 {
+		first = cluster.Quote("", short(i.Models[0])) // for a command
+	}
+
+	names := []string{
+		"{first}", first,
+		"{machine}", list(i.Machines, func(m cluster.Affected) string { return m.Name }),
+		"{model}", list(i.Models, short),
+	}
+	return strings.NewReplacer(append(names, more...)...)
+}
+
+// adviseWithoutQuorum corrects the open incidents that no finding has confirmed now. Their advice may date from a time with a quorum.
+func (b *book) adviseWithoutQuorum(now time.Time) {
+	for _, e := range b.open {
+		if advice := withoutQuorum[e.Class]; advice != "" && e.Confirmed.Before(now) {
+			e.Advice = placeholdersOf(e.Incident).Replace(advice)
+		}
+	}
 }
 
 // ofTruncation adapts the words to truncated prompts whose client has set num_ctx. No setting of the cluster helps those.
