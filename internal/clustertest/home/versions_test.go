@@ -173,6 +173,13 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		wasElsewhere := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.ID != e.entry.ID() && r.Is(w.Digest) })
 		isUnmanaged := w.Version == 0 && e.before == e.digest
 		e.mayStay = (isCreated && wasElsewhere) || isUnmanaged
+
+		// The user has just deleted the created model through this node, although the cluster has yet to agree on that.
+		isOwnDeletion := func(earlier *edit) bool { return earlier.entry == e.entry && earlier.verb == "delete" && !earlier.mustStay }
+		if e.mustStay && slices.ContainsFunc(e.pending, isOwnDeletion) {
+			e.mustStay = false
+			e.mayStay = true
+		}
 	case "delete": // it spares a different model that somebody has created
 		isOther := isCreated && e.before != "" && e.before != w.Digest
 		e.mustStay = isOther && (held == nil || !held.mayBeClusters())
