@@ -32,6 +32,7 @@ func TestExamples(t *testing.T) {
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,
 		"a keep_alive does not block a load whose client has left":              keepAliveAfterAbandonedLoad,
+		"a reload waits for a direct request that has just changed the options": reloadAfterDirectOptions,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -110,6 +111,18 @@ func keepAliveAfterAbandonedLoad(t *testing.T) {
 		restartOllama{settings{"OLLAMA_MAX_LOADED_MODELS=1"}},
 		overlap{number: 1, holdIn: inResponse, waitsOutQueue: true, visitors: []visitor{held, leaving, renewing}},
 	)
+}
+
+func reloadAfterDirectOptions(t *testing.T) {
+	asking := func(name, model string, tokens int, numGPU any) visitor {
+		return visitor{client: &client{name: name, route: chatRoute, model: model, numGPU: numGPU}, tokens: tokens, style: prose}
+	}
+	earlier := asking("an earlier request", gemma, 20, nil)
+	held := asking("the held request", gemma, 20, 0)
+	held.directly = true
+	visitors := []visitor{held, asking("a long prompt", gemma, 9000, 0), asking("a question", qwen, 20, nil)}
+
+	beginDay(t, usualSetup).follow(overlap{number: 1, holdIn: inPrefill, before: &earlier, visitors: visitors})
 }
 
 func evictionLooksLikeNoKeepAlive(t *testing.T) {

@@ -88,6 +88,12 @@ func (v *visit) awaitDirectResponses(tokens int, began time.Time) bool {
 		return true
 	}
 
+	// A call with other options would reload the model. But a runner that has never been idle is not the one that the node has loaded:
+	// a direct request has just replaced it, perhaps with these very options.
+	if v.reloadsAlone {
+		return v.poll(began, func() bool { return v.hasEverBeenIdle(tokens, v.expiry(tokens)) })
+	}
+
 	// A model that is about to expire gets no call, because that might load it again. It is gone as soon as it is idle.
 	if time.Until(before) > viewLag {
 		periodic.Sleep(v.ctx, clockTick)
@@ -98,14 +104,14 @@ func (v *visit) awaitDirectResponses(tokens int, began time.Time) bool {
 
 // hasBecomeIdle reports whether the model has a new expiry, or is gone.
 func (v *visit) hasBecomeIdle(tokens int, before time.Time) bool {
-	first := v.expiry(tokens)
-	if first.Equal(before) {
-		return false
-	}
+	present := v.expiry(tokens)
+	return !present.Equal(before) && v.hasEverBeenIdle(tokens, present)
+}
 
-	// The expiry of a model that has never been idle moves with the clock.
+// hasEverBeenIdle takes the model's present expiry. That of a model that has never been idle moves with the clock.
+func (v *visit) hasEverBeenIdle(tokens int, present time.Time) bool {
 	periodic.Sleep(v.ctx, clockTick)
-	return v.expiry(tokens).Equal(first)
+	return v.expiry(tokens).Equal(present)
 }
 
 // expiry returns when the model expires, or the zero time unless it is loaded with a window of so many tokens.

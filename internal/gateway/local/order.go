@@ -36,6 +36,7 @@ type waiter struct {
 	hasWaited    bool          // for other calls of the node
 	awaitsIdle   bool          // it waits in awaitIdle, and all calls may overtake it
 	sawIdle      bool          // awaitIdle has ended since the call last waited for others
+	reloadsAlone bool          // its options differ from those with which the node has loaded the runner
 	sharedRunner bool          // another call has been active during this round
 
 	// waitsForResponses makes the call wait like a reload, even if it could share the runner.
@@ -110,8 +111,7 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
 
 	// If the node has loaded the runner, it knows that Ollama alone would reload it too, whatever direct requests are running.
-	reloadsAlone := !onlyLacksNumGPU && !v.claim.isOwners(now)
-	v.sawIdle = v.sawIdle || reloadsAlone
+	v.reloadsAlone = !onlyLacksNumGPU && !v.claim.isOwners(now)
 	return v.planWindow(now)
 }
 
@@ -241,6 +241,7 @@ func (v *visit) awaitChange(reloads bool) error {
 	m := v.model
 	v.stopBlockingOthers()
 	v.sawIdle = false
+	v.reloadsAlone = false
 	v.hasWaited = true
 	if m.changed == nil {
 		m.changed = make(chan struct{})
