@@ -175,7 +175,9 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		e.mayStay = (isCreated && wasElsewhere) || isUnmanaged
 
 		// The user has just deleted the created model through this node, although the cluster has yet to agree on that.
-		isOwnDeletion := func(earlier *edit) bool { return earlier.entry == e.entry && earlier.verb == "delete" && !earlier.mustStay }
+		isOwnDeletion := func(earlier *edit) bool {
+			return earlier.entry == e.entry && earlier.verb == "delete" && !earlier.mustStay
+		}
 		if e.mustStay && slices.ContainsFunc(e.pending, isOwnDeletion) {
 			e.mustStay = false
 			e.mayStay = true
