@@ -212,12 +212,12 @@ func (f *finding) write(facts Facts) {
 	if whole && !facts.View.Quorum {
 		w.cluster += "; configuration changes must wait until the cluster has a quorum again"
 	}
-	fill := placeholdersOf(f.Incident, "{engine}", engine, "{self}", self.Name, "{repair}", plain(facts.RepairAfter))
+	fill := replacerFor(f.Incident, "{engine}", engine, "{self}", self.Name, "{repair}", plain(facts.RepairAfter))
 	f.What, f.Cause, f.Cluster, f.Advice = fill.Replace(w.what), fill.Replace(w.cause), fill.Replace(w.cluster), fill.Replace(w.advice)
 }
 
-// placeholdersOf returns a Replacer for the names of an incident's nodes and models, and for more pairs of placeholder and text.
-func placeholdersOf(i cluster.Incident, more ...string) *strings.Replacer {
+// replacerFor fills in the names of an incident's nodes and models. more has further pairs, as for strings.NewReplacer.
+func replacerFor(i cluster.Incident, more ...string) *strings.Replacer {
 	first := ""
 	if len(i.Models) > 0 {
 		first = cluster.Quote("", short(i.Models[0])) // for a command
@@ -235,7 +235,7 @@ func placeholdersOf(i cluster.Incident, more ...string) *strings.Replacer {
 func (b *book) adviseWithoutQuorum(now time.Time) {
 	for _, e := range b.open {
 		if advice := withoutQuorum[e.Class]; advice != "" && e.Confirmed.Before(now) {
-			e.Advice = placeholdersOf(e.Incident).Replace(advice)
+			e.Advice = replacerFor(e.Incident).Replace(advice)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func (v *visit) hasBecomeIdle(tokens int, before time.Time) bool {
 	return !present.Equal(before) && v.hasEverBeenIdle(tokens, present)
 }
 
-// hasEverBeenIdle takes the model's present expiry. That of a model that has never been idle moves with the clock.
+// hasEverBeenIdle reports whether the model's present expiry stands still. Until a model has been idle once, it moves with the clock.
 func (v *visit) hasEverBeenIdle(tokens int, present time.Time) bool {
 	periodic.Sleep(v.ctx, clockTick)
 	return v.expiry(tokens).Equal(present)

@@ -110,7 +110,7 @@ func (v *visit) plan() (plan window.Plan, reloads bool) {
 	}
 	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
 
-	// If the node has loaded the runner, it knows that Ollama alone would reload it too, whatever direct requests are running.
+	// If the node has loaded the runner, Ollama alone would reload it too. awaitDirectResponses checks that it is still that runner.
 	v.reloadsAlone = !onlyLacksNumGPU && !v.claim.isOwners(now)
 	return v.planWindow(now)
 }
@@ -207,10 +207,14 @@ func (v *visit) enterRunner(plan *window.Plan) {
 	if plan.Load {
 		m.reloader = v
 	}
+
 	m.namedWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
 	m.askedWindow = v.need.NumCtx
+
+	// Once the model has been idle, no eviction waits for it any more.
 	m.mayBeEvicted = m.mayBeEvicted && v.modelIsBusy()
 	v.waitsForResponses = false
+
 	m.active = append(m.active, v)
 	for _, call := range m.active {
 		call.sharedRunner = len(m.active) > 1
