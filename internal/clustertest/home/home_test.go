@@ -197,6 +197,10 @@ func (h *home) violate(invariant, format string, args ...any) {
 	h.t.Helper()
 	text := invariant + ": " + fmt.Sprintf(format, args...)
 	h.logf("VIOLATION: %s", text)
+	if len(h.broken) == 0 { // a replay may take another course
+		log := h.cluster.Log()
+		h.t.Logf("before the first violation:\n%s", log[max(0, len(log)-40_000):])
+	}
 	h.broken[invariant]++
 	if h.broken[invariant] <= 2 {
 		h.t.Errorf("%s (%s in the log): %s", date(h.now), time.Now().UTC().Format(time.TimeOnly), text)

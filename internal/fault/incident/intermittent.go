@@ -68,7 +68,7 @@ func (f Facts) awayWhileAlone() (found []*finding) {
 		switch {
 		case n.ID == f.View.Self, n.MayVanish():
 		case !f.missed(n) && !f.isStillUnheard(n):
-		case f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil:
+		case f.isStillDead(n):
 			found = append(found, f.dead(n))
 		default:
 			missed = append(missed, n)

@@ -121,6 +121,16 @@ func (f Facts) dead(n *cluster.Node) *finding {
 	return dead
 }
 
+// isStillDead reports whether a node was found dead, and has not been heard since. Its incident stays open a little longer than that.
+func (f Facts) isStillDead(n *cluster.Node) bool {
+	open := f.Open[incidentID(cluster.NodeDead, string(n.ID))]
+	if open == nil {
+		return false
+	}
+	wasHeard := n.Boot != 0 && n.LastSeen.After(open.Confirmed)
+	return !wasHeard
+}
+
 // missed reports whether a node is away although it should not be. Once missed, it stays so until it is back. After a restart of this
 // node, the View assumes that each node that it has not heard yet has stopped cleanly. A node that is known to stay on is missed anyway.
 func (f Facts) missed(n *cluster.Node) bool {
@@ -128,7 +138,7 @@ func (f Facts) missed(n *cluster.Node) bool {
 		return false
 	}
 	saidGoodbye := n.Leaving && n.Boot != 0
-	if !saidGoodbye && n.Condition != cluster.Alive && (f.inPartition(n) || f.Open[incidentID(cluster.NodeDead, string(n.ID))] != nil) {
+	if !saidGoodbye && n.Condition != cluster.Alive && (f.inPartition(n) || f.isStillDead(n)) {
 		return true
 	}
 	return n.Lost() && (!n.Leaving || (n.Boot == 0 && n.StaysOn))

@@ -1,0 +1,32 @@
+package incident
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestALaptopThatLeavesDoesNotBlameANodeThatHasJustReturned(t *testing.T) {
+	w := newWorld("laptop", "nas", "pc")
+	w.node("laptop").Intermittent = true
+	w.node("laptop").Portable = true
+	w.node("pc").Intermittent = true
+	w.pass(time.Second)
+	w.dies("nas")
+	w.pass(time.Minute)
+	if got := w.open(); got != "node_dead nas" {
+		t.Fatalf("at home: got %q, want the NAS's death", got)
+	}
+
+	w.returns("nas")
+	w.pass(3 * time.Second)
+	w.node("nas").Condition = cluster.Suspect
+	w.node("pc").Condition = cluster.Suspect
+	w.pass(11 * time.Second)
+	w.dies("nas", "pc")
+	w.pass(time.Minute)
+	if got := w.open(); got != "" {
+		t.Errorf("away from home: got %q, want no fault", got)
+	}
+}
