@@ -3,6 +3,7 @@
 unit=/etc/systemd/system/ollamamax.service
 case $1 in remove | 0) ;; *) exit 0 ;; esac
 if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
+	/usr/bin/ollamamax ollama-port return || true
 	systemctl disable --now ollamamax || true
 	rm -f $unit
 	rule=/etc/polkit-1/rules.d/60-ollamamax.rules

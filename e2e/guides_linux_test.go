@@ -86,9 +86,6 @@ func (o *office) run(s step) (string, error) {
 		}
 	}
 	c := o.computers[s.machine]
-	if strings.Contains(s.command, "| sudo tee ") { // the computers have no sudo
-		return c.run("root", strings.Replace(s.command, "sudo ", "", 1))
-	}
 	if command, is := strings.CutPrefix(s.command, "sudo "); is {
 		return c.run("root", "cd /home/alice; "+strings.Replace(command, "-u ollamamax ollamamax", "setpriv --reuid=ollamamax --regid=ollamamax --clear-groups ollamamax", 1))
 	}
@@ -197,12 +194,17 @@ func TestTheGuideForTakingOverOllamasPort(t *testing.T) {
 	o.download(binary)
 	c.root("/home/alice/ollamamax install")
 	o.follow(steps(t, "network.md", "Take over port 11434 so that no client changes"))
-	o.follow([]step{ // neither command needs to be told of the new port
-		{machine: "studio", command: "/opt/ollama/bin/ollama run llama3.2 Hello"},
-		{machine: "studio", command: "ollamamax requests --recent", shows: []string{"… ollama/… llama3.2 done …"}},
-	})
+	c.wantOnPort("Ollama", "at the guide's end")
 
-	c.root("ollamamax uninstall --force && rm /etc/systemd/system/ollama.service.d/port.conf")
-	c.root("systemctl daemon-reload && systemctl restart ollama")
-	o.follow([]step{{machine: "studio", command: "/opt/ollama/bin/ollama list", shows: []string{"llama3.2:latest …"}}})
+	// These were the guide's steps up to 0.6.0.
+	for _, undo := range []string{"ollamamax install --take-port=false", "ollamamax uninstall"} {
+		const dir = "/etc/systemd/system/ollama.service.d"
+		c.root("mkdir -p " + dir + `; printf '[Service]\nEnvironment=OLLAMA_HOST=127.0.0.1:11433\n' >` + dir + "/port.conf")
+		c.restartOllama()
+		c.root("ollamamax install --listen 127.0.0.1:11434 --engine-url http://127.0.0.1:11433 && ollamamax install --take-port")
+		c.wantOnPort("OllamaMax", "after the old guide")
+		c.alice("/opt/ollama/bin/ollama run llama3.2 Hello && ollamamax requests --recent | grep ollama/")
+		c.root(undo)
+		c.wantOnPort("Ollama", "after "+undo)
+	}
 }

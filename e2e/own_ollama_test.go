@@ -19,12 +19,27 @@ func (c *computer) installOllama() {
 	const script = `mkdir -p "$1/bin" && cp -L "$0/bin/ollama" "$1/bin" && cp -a "$0/lib" "$0/sentence.gguf" "$1" && chmod -R a+rX "$1"`
 	c.must(exec.Command("sh", "-c", script, from, to))
 	c.root("useradd -r -U -m -d /usr/share/ollama ollama && usermod -aG ollama alice")
-	c.root("systemd-run -u ollama --uid ollama -p UMask=077 -E OLLAMA_NO_CLOUD=1 /opt/ollama/bin/ollama serve")
+	c.writeOllamaUnit()
 	eventually(c.t, time.Minute, "the Ollama answers", func() bool {
 		_, err := c.run("alice", "/opt/ollama/bin/ollama list")
 		return err == nil
 	})
 	c.alice("echo FROM /opt/ollama/sentence.gguf >Modelfile && /opt/ollama/bin/ollama create llama3.2")
+}
+
+// writeOllamaUnit does with systemd what Ollama's installer does, also for an upgrade.
+func (c *computer) writeOllamaUnit() {
+	const unit = `[Service]
+ExecStart=/opt/ollama/bin/ollama serve
+User=ollama
+Restart=always
+RestartSec=3
+UMask=077
+Environment=OLLAMA_NO_CLOUD=1
+[Install]
+WantedBy=default.target`
+	c.root("echo '" + unit + "' >/etc/systemd/system/ollama.service")
+	c.root("systemctl daemon-reload && systemctl enable ollama && systemctl restart ollama")
 }
 
 // refuses expects a command to fail with some words.
@@ -93,7 +108,7 @@ func (c *computer) asksForTheCache() {
 	c.installsWithoutTheCache(answeringYes("timeout 600 ollamamax install; true")) // timeout makes it a background job
 	c.installsWithoutTheCache(answeringYes("ollamamax install"))
 	c.root("ollamamax uninstall --force")
-	if text := c.root(answeringYes("ollamamax install")); !strings.Contains(text, "[y/N]") || !strings.Contains(text, sharedPrompts) {
+	if text := c.root(answeringYes("ollamamax install --take-port=false")); !strings.Contains(text, "[y/N]") || !strings.Contains(text, sharedPrompts) {
 		c.t.Errorf("a first installation at a terminal:\n%s", text)
 	}
 	if text := c.root("ollamamax install"); strings.Contains(text, "KV cache") {

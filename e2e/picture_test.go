@@ -26,7 +26,7 @@ func TestScreenshots(t *testing.T) {
 	}
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
-	gigabytes := map[string]int64{"gpt-oss:120b": 65, "qwen3:30b": 19, "gemma3:27b": 17, "qwen2.5-coder:14b": 9, "llama3.1:8b": 5}
+	gigabytes := map[string]int64{"qwen3:14b": 9, "qwen3:8b": 5, "gemma3:4b": 3, "qwen2.5-coder:3b": 2, "llama3.2:3b": 2}
 	machine := func(name string, hardware []string, tokenGap string, models ...string) *member {
 		addr, config := freeAddr(t), filepath.Join(t.TempDir(), "config.yaml")
 		args := []string{"-listen", addr, "-slots", "2", "-token-gap", tokenGap, "-first-token", "300ms"}
@@ -42,13 +42,13 @@ func TestScreenshots(t *testing.T) {
 		flags := []string{"--engine-url", "http://" + addr, "--config", config}
 		return &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: flags, env: hardware}
 	}
-	rtx6000 := simulatedGPU{"NVIDIA RTX PRO 6000", 97887, 97280}
-	rtx3090 := simulatedGPU{"NVIDIA GeForce RTX 3090", 24576, 24576}
-	rtx5090 := simulatedGPU{"NVIDIA GeForce RTX 5090", 32607, 32512}
+	rtx4060 := simulatedGPU{"NVIDIA GeForce RTX 4060 Ti", 16380, 16380}
+	rtx3060 := simulatedGPU{"NVIDIA GeForce RTX 3060", 12288, 12288}
+	rtx3050 := simulatedGPU{"NVIDIA GeForce RTX 3050", 8192, 8192}
 	c := form(t,
-		machine("studio", simulatedHardware(t, 64, rtx6000), "25ms", "gpt-oss:120b", "qwen3:30b", "llama3.1:8b"),
-		machine("tower", simulatedHardware(t, 64, rtx3090, rtx3090), "20ms", "qwen3:30b", "gemma3:27b", "qwen2.5-coder:14b"),
-		machine("mini", simulatedHardware(t, 32, rtx5090), "40ms", "gemma3:27b", "qwen2.5-coder:14b", "llama3.1:8b"))
+		machine("studio", simulatedHardware(t, 32, rtx4060), "25ms", "qwen3:14b", "qwen3:8b", "llama3.2:3b"),
+		machine("tower", simulatedHardware(t, 32, rtx3060), "20ms", "qwen3:8b", "gemma3:4b", "qwen2.5-coder:3b"),
+		machine("mini", simulatedHardware(t, 16, rtx3050), "40ms", "gemma3:4b", "qwen2.5-coder:3b", "llama3.2:3b"))
 	link, code := run(t, "ui", "--api", c[0].url)
 	if code != 0 {
 		t.Fatal(link)

@@ -57,6 +57,12 @@ func TestTheFirstHour(t *testing.T) {
 	studio := p.nodes["studio"]
 	h.within(h.network, "ip link set studio up")
 	patiently(t, "studio is back", studio.seesAllWell)
+
+	// The home has no registry, so a pull that is allowed gets as far as this name.
+	text, _ := h.types(h.machines["laptop"], `curl 127.0.0.1:11434/api/pull -d '{"model":"no name"}'`)
+	if !strings.Contains(text, "invalid model name") {
+		t.Errorf("got %s, want the laptop to be allowed to pull", text)
+	}
 	for name, c := range p.nodes {
 		useIt := regexp.MustCompile(`Use it +(.*)ollama list`).FindStringSubmatch(p.screens[name])
 		if useIt == nil {
@@ -110,7 +116,7 @@ func (p *newcomer) run(s step) (string, error) {
 	}
 	p.screens[s.machine] += text
 	p.invitation = invitationLink.FindString(text)
-	if s.command == "ollamamax invite phone" {
+	if strings.HasPrefix(s.command, "ollamamax invite phone") {
 		phone := p.home.machines["phone"]
 		phone.env = append(phone.env, "LINK="+p.invitation)
 		p.phone = p.home.background(phone, "sh -c 'cd "+p.scripts+" && exec node tour.mjs'")
@@ -220,10 +226,11 @@ func TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed(t *testing.T) {
 	c.installOllama()
 	c.root("ln -s /opt/ollama/bin/ollama /usr/bin")
 	c.must(exec.Command("cp", binary, filepath.Join(c.tree, "home/alice")))
-	text, err := c.answering("sudo ./ollamamax install", "n", "n")
-	if err != nil || strings.Count(text, endOfQuestion) != 2 || !strings.Contains(text, "Only clients on this machine") {
+	text, err := c.answering("sudo ./ollamamax install", "n", "n", "n")
+	if err != nil || strings.Count(text, endOfQuestion) != 3 || !strings.Contains(text, "To let other devices connect") {
 		t.Fatalf("%v\n%s", err, text)
 	}
+	c.wantOnPort("Ollama", "after a no")
 	c.refuses("alice", "ollamamax invite phone", "`sudo ollamamax install --listen :11435`")
 	c.refuses("alice", "ollamamax invite phone", "then needs an API key")
 
@@ -240,7 +247,7 @@ func TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed(t *testing.T) {
 		return c.answering(exported + s.command)
 	}}
 	guide := steps(t, "network.md", "Expose a node on the network")
-	user.follow(guide[1:]) // README's lines, which must work whatever the answer was
+	user.follow(guide[1:]) // these must work whatever the answer was
 	before := exported
 	user.follow(guide)
 	if strings.Contains(text, endOfQuestion) || !strings.Contains(text, guide[1].command) {

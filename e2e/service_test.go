@@ -278,7 +278,11 @@ func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 
 	c.turnsTheCacheOnAndOff()
 	c.root("ollamamax cache on")
+	c.root("ollamamax install --take-port")
+	c.root(deb)
+	c.wantOnPort("OllamaMax", "after the package's upgrade")
 	t.Log(c.root("dpkg -r ollamamax"))
+	c.wantOnPort("Ollama", "after the package's removal")
 	c.hasNoCache("the package's removal")
 	if text, _ := c.run("root", "systemctl is-active ollamamax; ls /var/lib/ollamamax"); strings.HasPrefix(text, "active") || !strings.Contains(text, "identity.key") {
 		t.Errorf("after the package's removal:\n%s", text)

@@ -92,7 +92,7 @@ var mayImport = map[string][]string{
 	"internal/config":              {"internal/history", "internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
-	"internal/service":             {"internal/cluster"},
+	"internal/service":             {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
 	"cmd/ollamamax":                {"internal/history", "internal/node", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests with other people's software: the tests in e2e whose names begin with TestField. Then it runs the parity
-# test on simulated GPUs (-run Parity), and TestTheShow, TestRealDocker and TestRealKubernetes, which need root, and are
-# skipped without. The last one also needs the script that WITH_KUBERNETES names, which starts a private Kubernetes.
+# test on simulated GPUs (-run Parity), and TestTheShow and the tests whose names begin with TestReal, which need root, and are
+# skipped without. Kubernetes also needs the script that WITH_KUBERNETES names, which starts a private Kubernetes.
 #
 #   tools/field.sh [FLAG...]   installs what is missing, and runs the tests; the flags go to `go test`, such as -run FieldClients/openai
 #   tools/field.sh --lock      writes the lock files again, after a change to an .in file in e2e/field/packages or to package.json
@@ -48,6 +48,7 @@ main() {
 	run_isolated ./e2e -run '^TestField' "$@" || failed=1
 	if [[ $* != *-run* || $* == *Parity* ]]; then run_isolated ./e2e/parity -parallel 8 -gpu -seeds 8 || failed=1; fi
 	if [[ $* != *-run* || $* == *Show* ]]; then run_as_root TestTheShow "$@" || failed=1; fi
+	if [[ $* != *-run* || $* == *OllamasPort* ]]; then run_as_root TestRealOpenWebUIOnOllamasPort "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *Docker* ]]; then run_as_root TestRealDocker "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *RealKubernetes* ]]; then run_in_kubernetes "$@" || failed=1; fi
 	return $failed
@@ -144,7 +145,7 @@ run_as_root() {
 		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_DEBIAN="$PWD/.cache/debian/root" \
 		OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" OLLAMAMAX_SHOW=1 OLLAMAMAX_DOCKER="$PWD/.cache/containers/docker" \
-		go test ./e2e -count=1 -v -timeout 1h "$@" -run "^$name\$"
+		OLLAMAMAX_FIELD="$into" go test ./e2e -count=1 -v -timeout 1h "$@" -run "^$name\$"
 }
 
 # run_in_kubernetes FLAG... runs TestRealKubernetes in the network of a private Kubernetes. The flags may choose its subtests.

@@ -128,9 +128,7 @@ func showCommand[T any](use, short string, args cobra.PositionalArgs,
 			if err := json.Unmarshal(body, &v); err != nil {
 				return fmt.Errorf("read response of %s: %w: is it an OllamaMax node?", f.api, err)
 			}
-			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-			print(w, v)
-			return w.Flush()
+			return printTables(cmd.OutOrStdout(), func(w *tabwriter.Writer) { print(w, v) })
 		},
 	}
 	f.add(cmd)

@@ -58,6 +58,9 @@ func TestCompletionOffersWhatTheNodeLists(t *testing.T) {
 func TestEachCommandIsInAGroupAndInTheManPage(t *testing.T) {
 	page := manPage(root())
 	for _, cmd := range root().Commands() {
+		if cmd.Hidden {
+			continue
+		}
 		if cmd.GroupID == "" || !strings.Contains(page, roff("ollamamax "+cmd.Use)) {
 			t.Errorf("%s: add it with addGroup", cmd.Name())
 		}

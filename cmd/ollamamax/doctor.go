@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"runtime"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -125,9 +126,22 @@ func examineEngines(ctx context.Context, c *api.Client, status api.Status, here 
 }
 
 func printFindings(out io.Writer, findings []doctor.Finding) {
+	if isTerminal(out) {
+		slices.SortStableFunc(findings, func(a, b doctor.Finding) int { return urgency(b) - urgency(a) })
+	}
 	for _, f := range findings {
 		fmt.Fprintln(out, f)
 	}
+}
+
+func urgency(f doctor.Finding) int {
+	switch {
+	case f.Problem():
+		return 2
+	case f.Warning:
+		return 1
+	}
+	return 0
 }
 
 // examineStopped checks the service, its settings and its ports, after a request to this machine's node has failed.

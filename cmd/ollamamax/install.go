@@ -20,13 +20,15 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
 const (
-	startTimeout = 2 * time.Minute // for the service to start
-	idleTimeout  = 2 * time.Minute // for running responses to end, before the service restarts
+	startTimeout  = 2 * time.Minute  // for the service to start
+	engineTimeout = 15 * time.Second // for the service to find an Ollama that has restarted
+	idleTimeout   = 2 * time.Minute  // for running responses to end, before the service restarts
 )
 
 // thisService returns the service of this machine, installed or not.
@@ -50,8 +52,8 @@ func installCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Install OllamaMax as a service that starts at boot",
-		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed, unless you agree to turn on its persistent KV cache.\n" +
-			"At a terminal, a first installation without --listen asks whether other devices should connect.\n" +
+		Long: "Installs OllamaMax as a service that starts at boot. Ollama is not changed, unless you agree to it.\n" +
+			"At a terminal, a first installation offers to take over Ollama's port, to let other devices connect, and to keep the KV cache.\n" +
 			"Run it again to upgrade the service to this binary, to join a cluster, or to change the listen address or the engine,\n" +
 			"which are both saved in the configuration file. To undo it, run `ollamamax uninstall`.\n" +
 			"With --connect, the service runs `ollamamax connect` instead of a node, and clients at its --listen address need no API key.",
@@ -71,13 +73,28 @@ func installCommand() *cobra.Command {
 		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
 	cmd.Flags().StringVar(&flags.API.Listen, "listen", "",
 		"`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
+	cmd.Flags().Bool(takePortFlag, false,
+		"take over port 11434 from Ollama's systemd service, so that no client needs a change; =false gives it back")
 	engineFlags(cmd, &flags)
 	installConnectFlags(cmd, &connection)
 	return cmd
 }
 
+// installation is one run of `install` for a node.
+type installation struct {
+	cmd     *cobra.Command
+	token   string // of the cluster to join, or ""
+	who     service.InstallingUser
+	service service.Service
+	ask     questions
+
+	// plan sets these.
+	settings []byte // the text of the configuration file
+	cfg      config.Config
+	port     portChange
+}
+
 func install(cmd *cobra.Command, token string, flags config.Config) error {
-	ctx := cmd.Context()
 	if _, err := cluster.ParseToken(token); token != "" && err != nil {
 		return usageError{err}
 	}
@@ -89,27 +106,48 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	if err != nil {
 		return err
 	}
-	s := service.Here(who.Home)
-	if err := s.Able(); err != nil {
+
+	in := installation{cmd: cmd, token: token, who: who, service: service.Here(who.Home)}
+	if err := in.service.Able(); err != nil {
 		return err
 	}
-	var ask questions
+	if err := in.plan(cmd.Context(), desired); err != nil {
+		return err
+	}
+	if err := in.apply(cmd.Context()); err != nil {
+		return err
+	}
+	return in.finish(cmd.Context())
+}
+
+// ownDataDir returns the data directory of the user's own `ollamamax serve`.
+func (in *installation) ownDataDir() string { return filepath.Join(in.who.Home, ".ollamamax") }
+
+// plan asks the user, and checks all that can be checked. It changes nothing.
+func (in *installation) plan(ctx context.Context, desired map[string]string) (err error) {
+	s := &in.service
 	if !s.Installed() {
-		ask = questionsAt(cmd)
+		in.ask = questionsAt(in.cmd)
+		if at := datadir.LocalAPI(in.ownDataDir()); at != "" && responds(ctx, at) {
+			return fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. "+
+				"The service then takes its place in the cluster", at)
+		}
 	}
-	own := filepath.Join(who.Home, ".ollamamax")
-	if at := datadir.LocalAPI(own); !s.Installed() && at != "" && responds(ctx, at) {
-		return fmt.Errorf("\"ollamamax serve\" is running on this machine, at %s: stop it, and run this command again. "+
-			"The service then takes its place in the cluster", at)
-	}
-	if err := offerExposure(ctx, &ask, s, desired); err != nil {
+
+	if err := offerExposure(ctx, &in.ask, *s, desired); err != nil {
 		return err
 	}
-	settings, cfg, err := serviceSettings(s, desired)
-	if err != nil {
+	if in.settings, in.cfg, err = serviceSettings(*s, desired); err != nil {
 		return err
 	}
-	if dir := dataDir(s, cfg); dir != s.Data {
+	if in.port, err = choosePortChange(in.cmd, &in.ask, in.cfg); err != nil {
+		return err
+	}
+	if ctx.Err() != nil {
+		return errors.New("interrupted: nothing was installed")
+	}
+
+	if dir := dataDir(*s, in.cfg); dir != s.Data {
 		if theirs := datadir.Foreign(dir); theirs != "" {
 			return fmt.Errorf("node.data_dir is %s, but %s there does not belong to OllamaMax: choose a dedicated folder, such as %s",
 				dir, theirs, filepath.Join(dir, "ollamamax"))
@@ -117,55 +155,111 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 		s.Data = dir
 	}
 	if s.Installed() {
-		err = waitUntilIdle(ctx, cmd.ErrOrStderr(), s)
-	}
-	if err == nil {
-		err = withOllamaHost(portsFree(s, cfg), cfg)
-	}
-	if err != nil {
-		return err
-	}
-	if own != s.Data && member.IsMember(own) && !s.Installed() && ownedBy(own, who.UID) {
-		if err := takeOver(cmd.OutOrStdout(), own, s); err != nil {
+		if err := waitUntilIdle(ctx, in.cmd.ErrOrStderr(), *s); err != nil {
 			return err
 		}
 	}
-	if err := writeSettings(s.Config, settings); err != nil {
+	return withOllamaHost(portsFree(*s, in.cfg), in.cfg)
+}
+
+// apply installs and starts the service.
+func (in *installation) apply(ctx context.Context) error {
+	s := in.service
+	own := in.ownDataDir()
+	hasOwnNode := own != s.Data && member.IsMember(own) && ownedBy(own, in.who.UID)
+	if hasOwnNode && !s.Installed() {
+		if err := takeOver(in.cmd.OutOrStdout(), own, s); err != nil {
+			return err
+		}
+	}
+	if err := writeSettings(s.Config, in.settings); err != nil {
 		return err
 	}
-	s.Suspends, s.Files = cfg.Sleep.After > 0, datadir.Files()
-	s.StopTime = cfg.Node.StopTime()
-	if err := s.Install(ctx, who); err != nil {
+	if in.port == returnPort {
+		if err := returnOllamaPort(ctx, in.cmd.OutOrStdout(), s); err != nil {
+			return err
+		}
+	}
+
+	s.Suspends = in.cfg.Sleep.After > 0
+	s.Files = datadir.Files()
+	s.StopTime = in.cfg.Node.StopTime()
+	if err := s.Install(ctx, in.who); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}
-	c, at, err := serviceClient(ctx, s)
+	if in.port != takePort {
+		return nil
+	}
+
+	// Ollama gives its port only to a node that is known to start.
+	if _, _, err := serviceClient(ctx, s); err != nil {
+		return err
+	}
+	return takeOllamaPort(ctx, s)
+}
+
+// finish joins the cluster, and tells the user how to go on.
+func (in *installation) finish(ctx context.Context) error {
+	out := in.cmd.OutOrStdout()
+	c, at, err := serviceClient(ctx, in.service)
 	if err != nil {
 		return err
 	}
 	var joined bool
-	if token != "" {
-		if joined, err = join(ctx, c, token); err != nil {
+	if in.token != "" {
+		if joined, err = join(ctx, c, in.token); err != nil {
 			return joinFailure(runtime.GOOS, err)
 		}
 	}
-	var status api.Status
-	if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
+	status, err := in.settledStatus(ctx, c)
+	if err != nil {
 		return err
 	}
-	if token != "" {
-		printMembership(cmd.OutOrStdout(), status, joined)
+
+	cacheStaysOff := offerCache(in.cmd, status, &in.ask)
+	if in.token != "" {
+		printMembership(out, status, joined)
 	}
-	printNextSteps(cmd, s, cfg, status, at, who)
-	if token != "" {
-		printMissingModels(ctx, cmd.OutOrStdout(), c, status)
+	in.printNextSteps(status, at)
+	if cacheStaysOff {
+		fmt.Fprintf(out, "To keep the KV cache when a model is unloaded, run %s.\n", asAdministrator("ollamamax cache on"))
 	}
-	if token == "" && !cfg.LoopbackOnly() && isTerminal(cmd.OutOrStdout()) { // a cluster that the node joins has users already
-		if err := inviteInstaller(cmd, c, who); err != nil {
-			return err
+
+	switch {
+	case in.token != "": // that cluster has users already
+		printMissingModels(ctx, out, c, status)
+	case !in.cfg.LoopbackOnly() && isTerminal(out):
+		return inviteInstaller(in.cmd, c, in.who)
+	}
+	return nil
+}
+
+// settledStatus returns the cluster's status. If Ollama has just restarted, it first gives the node time to find it.
+func (in *installation) settledStatus(ctx context.Context, c *api.Client) (api.Status, error) {
+	end := time.Now().Add(engineTimeout)
+	for {
+		var status api.Status
+		if err := c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
+			return status, err
+		}
+
+		e := selfIn(status).Engine
+		awaitsEngine := in.port != leavePort && e != nil && e.Condition != cluster.EngineReady
+		if !awaitsEngine || time.Now().After(end) {
+			return status, nil
+		}
+		periodic.Sleep(ctx, 200*time.Millisecond)
+	}
+}
+
+// selfIn returns the node that has sent a status, or an empty one if it does not list itself.
+func selfIn(status api.Status) *cluster.Node {
+	for _, n := range status.Nodes {
+		if n.ID == status.Self {
+			return n
 		}
 	}
-	offerCache(cmd, status, &ask)
-	return nil
+	return &cluster.Node{}
 }
 
 // takeOver moves the membership of the user's own `ollamamax serve`, whose data directory is own, to the service.

@@ -12,15 +12,15 @@ import (
 
 // offerCache offers the persistent KV cache if it is off, and would work. Only a first installation at a terminal asks.
 // It never fails the installation.
-func offerCache(cmd *cobra.Command, status api.Status, ask *questions) {
+func offerCache(cmd *cobra.Command, status api.Status, ask *questions) (declined bool) {
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
 	couldWork := func(n *cluster.Node) bool { return n.ID == status.Self && n.CacheOff != nil && n.CacheOff.Why == "" }
 	if !slices.ContainsFunc(status.Nodes, couldWork) {
-		return
+		return false
 	}
 	choice, _, err := chooseCachePlace(ctx, "")
 	if err != nil || len(choice.Notes) > 0 || choice.Usable() {
-		return
+		return false
 	}
 	const explanation = "\nThe persistent KV cache keeps your engine from processing long conversations again after a model is unloaded.\n" +
 		"It adds a setting for llama.cpp, and stores users' prompts on this machine's disk, unencrypted."
@@ -28,8 +28,7 @@ func offerCache(cmd *cobra.Command, status api.Status, ask *questions) {
 		if err := cacheOn(ctx, out, "", false); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "OllamaMax is installed, but the persistent KV cache is still off: %v\n", err)
 		}
-		return
+		return false
 	}
-	fmt.Fprintf(out, "\nTo keep the KV cache of long conversations when a model is unloaded, run %s.\n",
-		asAdministrator("ollamamax cache on"))
+	return true
 }

@@ -49,7 +49,7 @@ func installsConnect(cmd *cobra.Command, installed bool) (bool, error) {
 		}
 		return false, nil
 	}
-	nodeFlags := []string{"join", "engine", "engine-url", "engine-command"}
+	nodeFlags := []string{"join", "engine", "engine-url", "engine-command", takePortFlag}
 	if !given("connect") { // a node's --listen requires API keys, but this service's would share its own key with the network
 		nodeFlags = append(nodeFlags, "listen")
 	}

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"io/fs"
 	"os"
 
@@ -20,7 +18,7 @@ func offerExposure(ctx context.Context, ask *questions, s service.Service, desir
 		return nil
 	}
 	const explanation = "Other devices, such as a phone or a laptop, can connect only if this node is exposed on the network, at port 11435.\n" +
-		"Every client of that port then needs an API key, even on this machine. Ollama's own port stays as it is."
+		"Every client of that port then needs an API key, even on this machine."
 	if ask.agrees(ctx, explanation, "Let other devices connect?") {
 		desired["api.listen"] = ":" + usualPort
 	}
@@ -34,13 +32,4 @@ func offerExposure(ctx context.Context, ask *questions, s service.Service, desir
 func needsKeys(cfg config.Config) bool {
 	mode := cfg.Access.Mode
 	return mode == config.AccessRequired || (mode == config.AccessAuto && !cfg.LoopbackOnly())
-}
-
-// printKeyAdvice says how the user's own clients can keep working with a node that needs API keys. It refers to the lines that
-// printNextSteps prints.
-func printKeyAdvice(out io.Writer) {
-	fmt.Fprint(out, "\nEvery client needs an API key, even on this machine:\n"+
-		"  - For your ollama command, paste the line \"Use it\". It creates a key, so reuse its OLLAMA_HOST in other terminals.\n"+
-		"  - To sign in to the web UI, also in a tab that was open, run `ollamamax ui`.\n"+
-		"  - For any other program, run `ollamamax key create NAME`.\n")
 }

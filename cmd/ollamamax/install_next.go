@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"runtime"
 	"slices"
 
@@ -11,7 +12,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/service"
@@ -45,42 +45,50 @@ func printMissingModels(ctx context.Context, out io.Writer, c *api.Client, statu
 	}
 }
 
-// printNextSteps says what the user can do next with the service, whose URL is at.
-func printNextSteps(cmd *cobra.Command, s service.Service, cfg config.Config, status api.Status, at string, who service.InstallingUser) {
-	out := cmd.OutOrStdout()
+// printNextSteps says what the user can do next with the service, whose URL is at. It leaves room on a screen of 24 lines.
+func (in *installation) printNextSteps(status api.Status, at string) {
+	out := in.cmd.OutOrStdout()
+	self := selfIn(status)
+	_, hasPort := service.TakenPort()
+
+	use := firstLine(runtime.GOOS, "ollamamax", at, needsKeys(in.cfg))
+	if hasPort {
+		use = "ollama list"
+	}
 	fmt.Fprintf(out, `OllamaMax is running and will start at boot.
 
   Use it            %s
   Open the web UI   ollamamax ui
-  List the nodes    ollamamax status
   Add a node        ollamamax token create
   Troubleshoot      ollamamax doctor
   Configuration     %s
-  Log               %s
-`, firstLine(runtime.GOOS, "ollamamax", at, needsKeys(cfg)), s.Config, s.Log)
+
+`, use, in.service.Config)
+
 	if runtime.GOOS == "windows" {
-		fmt.Fprintln(out, "\nOpen a new PowerShell window to use these commands.")
+		fmt.Fprintln(out, "Open a new PowerShell window to use these commands.")
 	}
-	if limits := s.Limits(who); limits != "" {
-		fmt.Fprint(out, "\n"+limits)
-	}
-	if note := readOllamaHost().engineNote(cfg); note != "" {
-		fmt.Fprintf(out, "\n%s.\n", note)
-	}
-	for _, n := range status.Nodes {
-		if note := doctor.DescribeTarget(n.Main()).Note(); n.ID == status.Self && note != "" {
-			fmt.Fprintf(out, "\n%s.\n", note)
-		}
-		if addr, open := n.OnNetwork(); n.ID == status.Self && open {
-			fmt.Fprintf(out, "\nThis node is exposed on the network: other devices connect to %s%s.\n", cluster.Scheme(n.APITLS), addr)
+	fmt.Fprint(out, in.service.Limits(in.who))
+	for _, note := range []string{readOllamaHost().engineNote(in.cfg), doctor.DescribeTarget(self.Main()).Note()} {
+		if note != "" {
+			fmt.Fprintf(out, "%s.\n", note)
 		}
 	}
-	if cfg.LoopbackOnly() {
-		fmt.Fprintf(out, "\nOnly clients on this machine can connect. To expose it on the network, with API keys, run %s.\n",
-			asAdministrator("ollamamax install --listen :11435"))
+
+	if hasPort || hasPortByGuide(in.cfg) {
+		fmt.Fprintln(out, "OllamaMax has port 11434, so the programs that used Ollama now use the cluster.")
+	} else if _, err := findPortToTake(in.cmd.Context(), in.cfg); err == nil {
+		fmt.Fprintln(out, "To serve Ollama's clients unchanged, run `sudo ollamamax install --take-port`.")
 	}
-	if needsKeys(cfg) {
-		printKeyAdvice(out)
+
+	if addr, open := self.OnNetwork(); open {
+		fmt.Fprintf(out, "This node is exposed on the network: other devices connect to %s%s.\n", cluster.Scheme(self.APITLS), addr)
+	}
+	if in.cfg.LoopbackOnly() {
+		fmt.Fprintf(out, "To let other devices connect, run %s.\n", asAdministrator("ollamamax install --listen :11435"))
+	}
+	if needsKeys(in.cfg) {
+		fmt.Fprintf(out, "Every client of port %s needs an API key from `ollamamax key create NAME`.\n", port(in.cfg))
 	}
 }
 
@@ -104,12 +112,12 @@ func inviteInstaller(cmd *cobra.Command, c *api.Client, who service.InstallingUs
 	if err != nil || slices.ContainsFunc(users.Users, func(p api.User) bool { return p.Keys > 0 || p.Invited }) {
 		return err
 	}
-	fmt.Fprintln(out, "\nThis invitation signs you in to the web UI as an admin, on any device. "+
-		"To invite other users, run `ollamamax invite NAME`.")
-	link, err := invite(ctx, cmd, c,
-		api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.RoleAdministrator)})
-	if err == nil {
-		fmt.Fprintln(out, link)
+
+	request := api.InvitationRequest{User: cluster.SimilarName(who.Name, "admin"), Role: string(cluster.RoleAdministrator)}
+	var invitation api.Invitation
+	if err := c.Call(ctx, http.MethodPost, "/api/v1/invitations", request, &invitation); err != nil {
+		return err
 	}
-	return err
+	fmt.Fprintf(out, "\nThis invitation signs you in to the web UI as an admin. It works once:\n%s\n", invitation.Link)
+	return nil
 }

@@ -49,9 +49,21 @@ func printLoaded(w *tabwriter.Writer, l api.Nodes) {
 	printMissing(w, missing)
 }
 
+func hasLoadedModels(n *cluster.Node) bool {
+	for t := range n.Targets() {
+		if len(t.Loaded) > 0 && !t.Standby && !t.IsFallback() {
+			return true
+		}
+	}
+	return false
+}
+
 // offloadText says how much of a model is in VRAM, in the form of `ollama ps`.
 func offloadText(t cluster.Target, m cluster.Loaded) string {
+	held, _ := t.Model(cluster.CanonicalModel(m.Name))
 	switch {
+	case held.Spread != "":
+		return "several nodes"
 	case m.Size <= 0 || !t.Engine.Can().TellsSizes:
 		return "-"
 	case m.VRAM <= 0:

@@ -93,6 +93,7 @@ func root() *cobra.Command {
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
 	addGroup(cmd, "Install and run", demoCommand(), serveCommand(), connectCommand(), installCommand(), uninstallCommand(), configCommand())
+	cmd.AddCommand(ollamaPortCommand())
 	addGroup(cmd, "Monitoring", statusCommand(), uiCommand(), topCommand(), requestsCommand(), historyCommand(), explainCommand(),
 		networkCommand())
 	addGroup(cmd, "Nodes and engines", append(memberCommands(), nodesCommand(), engineCommand(), cacheCommand(), dnsCommand())...)

@@ -16,6 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/service"
 )
 
 const usualPort = "11435"
@@ -106,7 +107,10 @@ func (h ollamaHost) diagnose(s api.Status, at string) []doctor.Finding {
 		engine = self.Engine.Site.Address()
 	}
 	bypasses := ", so `ollama` in this terminal does not use the cluster. To use the cluster, set it to " + own.Host
+	taken, hasPort := service.TakenPort()
 	switch {
+	case hasPort && h.is(taken.Listen):
+		what = "the cluster"
 	case h.is(own.Host) && engine != "" && self.Engine.Cause == cluster.CauseRefused:
 		what = "the cluster. Start Ollama without this variable, or it will try to listen on the same port"
 	case h.is(own.Host) || slices.ContainsFunc(s.Nodes, h.isNode):

@@ -52,6 +52,9 @@ func serveCommand() *cobra.Command {
 					}
 				}
 				setFlags(cmd, &cfg, flags)
+				if asService && err == nil {
+					followTakenPort(&cfg)
+				}
 				return cfg, err
 			}
 			serve := func(ctx context.Context) (err error) {

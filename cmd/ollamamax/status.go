@@ -71,6 +71,13 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 	if s.Removed() {
 		return
 	}
+
+	online := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Dead })
+	if slices.ContainsFunc(online, hasLoadedModels) {
+		fmt.Fprintln(w, "\nLoaded models:")
+		printLoaded(w, api.Nodes{Nodes: online})
+	}
+
 	if s.Problems > 0 {
 		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
 	}

@@ -70,10 +70,10 @@ func (t *top) printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 func freeMemoryText(n *cluster.Node) string {
 	room := n.ForModels()
 	if room.Fast.Total > 0 {
-		return cluster.FormatMemory(room.Fast.Free) + " VRAM"
+		return cluster.FormatSize(room.Fast.Free) + " VRAM"
 	}
 	if ram := cmp.Or(room.All, n.Memory); ram.Total > 0 {
-		return cluster.FormatMemory(ram.Free) + " RAM"
+		return cluster.FormatSize(ram.Free) + " RAM"
 	}
 	return "-"
 }

@@ -5,6 +5,24 @@ import { chromium } from 'playwright-core'
 
 const { LINK: link, BROWSER: executablePath, PICTURES: pictures } = process.env
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+
+/** Takes a picture every 350 ms, which is the pace of the GIF, until the response has ended. */
+async function record(page, ended) {
+  for (let frame = 100, done = false; !done; frame++) {
+    const next = page.waitForTimeout(350)
+    done = await ended.count() > 0
+    await page.evaluate(() => scrollTo(0, 0)) // the picture shows the seam, not the end
+    await page.screenshot({ path: `${pictures}/frame-${frame}.png` })
+    await next
+  }
+}
+
+const caption = (page, text) => page.evaluate((text) => {
+  const line = document.body.appendChild(document.createElement('div'))
+  line.textContent = text
+  line.style.cssText = 'position:fixed;inset:auto 0 0;z-index:9;padding:18px;background:#142024;color:#fff;font:bold 22px sans-serif;text-align:center'
+}, text)
+
 try {
   const context = await browser.newContext({ viewport: { width: 390, height: 600 } }), page = await context.newPage(), problems = []
   page.on('pageerror', (error) => problems.push(error.stack))
@@ -40,27 +58,29 @@ try {
   await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')), null, { timeout: 120000 })
   await page.getByRole('button', { name: 'New chat' }).click()
   if (pictures) await page.locator('#say.on').waitFor({ state: 'detached' })
+  const frames = pictures && record(page, ended)
   await ask()
   const server = async () => (await page.locator('.served span').textContent()).replace('Connected to ', '')
   const had = await text(), served = await server(), at = Date.now()
   console.log(`now ${served}.`)
-  let went = 0, frame = 0
+  if (pictures) await caption(page, `The plug of ${served} is pulled`)
+  let went = 0, length = had.length, grew = at, stall = 0
   for (let done = false; !done; await page.waitForTimeout(300)) {
-    if (pictures && frame < 50) {
-      await page.evaluate(() => scrollTo(0, 0)) // the picture shows the seam, not the end
-      await page.screenshot({ path: `${pictures}/frame-${String(frame++).padStart(2, '0')}.png` })
-    }
+    stall = Math.max(stall, Date.now() - grew)
+    if ((await text()).length > length) [length, grew] = [(await text()).length, Date.now()]
     if (!went && await answer.locator('.seam').count()) went = Date.now() - at
     done = await ended.count() > 0
     assert(Date.now() - at < 180000, `not at its end after 180 s: ${await text()}`)
   }
-  if (pictures) {
-    await page.evaluate(() => scrollTo(0, 0))
-    await page.screenshot({ path: `${pictures}/frame-99.png` })
-  }
+  await frames
+  assert(!pictures || stall <= 8000, `the response stalled for ${stall} ms: record it alone, on an idle machine`)
+  console.log(`the longest stall was ${stall} ms`)
   const whole = await text(), letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
   assert(letters(whole).startsWith(letters(had.slice(0, 60))) && whole.length > had.length + 50, `before: ${had}\nafter: ${whole}`)
   await page.locator('.served', { hasText: 'Connected to ', hasNotText: served }).waitFor()
+  await page.goto(page.url().replace(/#.*/, '#/requests'))
+  await page.locator('.reqs .finished', { hasText: 'failed over' }).first().waitFor({ timeout: 120000 })
+  assert.equal(await page.locator('.reqs .finished', { hasText: 'failed over' }).count(), 1)
   await tab.getByRole('link', { name: 'Chat' }).click()
   await tab.getByLabel('Model').selectOption('story')
   await tab.getByLabel('Message').fill('And then?')

@@ -86,6 +86,7 @@ async function pull(name) {
 
 async function choose() {
   await post(registry + '/publish/gemma4/a/1')
+  await post(registry + '/publish/qwen3:8b/q/1')
   await page.goto(start)
   await page.getByRole('link', { name: 'Pull a model' }).click()
   const gemma = row('gemma4', '.suggestions'), qwen = row('qwen3.5', '.suggestions')
@@ -99,24 +100,25 @@ async function choose() {
   await text('No online node has that much VRAM', qwen)
   await check('suggestions')
   await button('Check fit of gemma4').click()
-  await text('gemma4 fits on 3 of 3 nodes.')
+  await text(/gemma4 (fits on the GPU|would run entirely on the CPU)/)
   await button('Pull gemma4').click()
   await text('2 of 2', row('gemma4'))
 
   await button('Suggest models').click()
   await text('In the cluster', gemma)
   await suggestWith({ status: 404, body: '404 page not found' })
-  await text('recommend no models')
+  await text('A download of', row('qwen3:8b', '.suggestions'))
+  await text('could not be looked up', row('gemma3:4b', '.suggestions'))
   await suggestWith({ json: { recommendations: [{ model: 'big:120b-cloud' }, { model: markup, description: markup }] } })
   await text('does not say how much VRAM', row(markup, '.suggestions'))
-  assert.equal(await page.locator('.suggestions tbody tr').count(), 1)
+  assert.equal(await page.locator('.suggestions tbody tr', { hasText: 'cloud' }).count(), 0)
   await button('Hide suggestions').click()
 }
 
 async function cancel() {
   await post(registry + '/publish/mistake/b/1')
   await post(registry + '/slow')
-  await pull('mistake')
+  await pull('ollama run mistake')
   await text(/Pulling: \d+ % of 3 MB/, row('mistake'))
   await button('Cancel the pull of mistake').click()
   await button('Stop the pull').click()

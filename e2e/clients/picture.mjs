@@ -5,15 +5,15 @@ import { chromium } from 'playwright-core'
 const { LINK: link, BROWSER: executablePath, PICTURES: dir, OLLAMAMAX_SHOTS: shots } = process.env
 /** @type {Record<string, string>} */
 const keys = JSON.parse(process.env.KEYS)
-const clients = [['coding-agent', 'gpt-oss:120b'], ['open-webui', 'qwen3:30b'], ['paperless', 'gemma3:27b'], ['alice', 'qwen2.5-coder:14b'],
-  ['home-assistant', 'llama3.1:8b']]
+const clients = [['coding-agent', 'qwen3:14b'], ['open-webui', 'qwen3:8b'], ['paperless', 'gemma3:4b'], ['alice', 'qwen2.5-coder:3b'],
+  ['home-assistant', 'llama3.2:3b']]
 const over = new AbortController()
 let pauses = true // they make the chart uneven
 
 // The fake engines generate no readable text, so the chat gets this response from the script.
 const reply = ['Any', ' node', ' works.', ' Set', ' the', ' **base URL**', ' and', ' your', ' API', ' key:\n\n', '```python\n',
   'from openai import OpenAI\n\n', 'client = OpenAI(base_url="http://studio:11435/v1", api_key="omx_...")\n',
-  'reply = client.responses.create(model="qwen3:30b", input="Hello")\n', 'print(reply.output_text)\n', '```\n\n',
+  'reply = client.responses.create(model="qwen3:8b", input="Hello")\n', 'print(reply.output_text)\n', '```\n\n',
   'The', ' cluster', ' routes', ' the', ' request', ' to', ' a', ' node', ' that', ' has', ' the', ' model.']
 
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
@@ -56,7 +56,7 @@ async function shoot(name, height) {
 
 /** Replaces what would only distract: the details of a fake model, the path of a temporary file, and warnings about the fakes. */
 async function hideTheFakes() {
-  const details = { family: 'qwen3moe', parameter_size: '30.5B', quantization_level: 'Q4_K_M' }
+  const details = { family: 'qwen3', parameter_size: '8.2B', quantization_level: 'Q4_K_M' }
   await page.route('**/api/show', (route) => route.fulfill({ json: { details, capabilities: ['completion', 'tools', 'thinking'] } }))
   await page.route('**/api/v1/doctor', (route) => route.fulfill({ json: { problems: 0, findings: [] } }))
   await page.route('**/config', async (route) =>
@@ -71,7 +71,7 @@ async function healthyViews() {
   await shoot('nodes', 860)
   await open('models', 'Add replica')
   await shoot('models', 610)
-  await open('models/qwen3%3A30b', 'Family')
+  await open('models/qwen3%3A8b', 'Family')
   await shoot('model', 480)
   await open('access', 'last used today')
   await shoot('access', 720)
@@ -92,7 +92,7 @@ async function chat() {
     window.fetch = async (url, options) =>
       url.endsWith('/api/chat') ? pause(300).then(() => new Response(body, { headers: { 'X-Ollamamax-Node': 'tower' } })) : real(url, options)
   }, reply)
-  await page.getByLabel('Model').selectOption('qwen3:30b')
+  await page.getByLabel('Model').selectOption('qwen3:8b')
   await page.getByLabel('Message').fill('How do I use this cluster from Python?')
   await page.keyboard.press('Enter')
   await page.getByText('first token after').waitFor()

@@ -2,6 +2,9 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { json } from 'node:stream/consumers'
 import { chromium } from 'playwright-core'
 import { checkLooks, watch } from './checks.mjs'
 
@@ -173,9 +176,13 @@ async function theOtherControlsOfANode() {
   await page.getByRole('switch', { name: 'Unavailable on battery' }).click()
   await inEffect('schedule.availability.not_on_battery', true)
   await click('Edit Unavailable during games')
-  await input('Unavailable during games').check()
+  await input('GPU utilization by other programs (%)').fill('60')
   await submit()
-  await inEffect('schedule.availability.not_above_gpu_percent', 50)
+  await inEffect('schedule.availability.not_above_gpu_percent', 60)
+  for (const wakes of [true, false]) {
+    await page.getByRole('switch', { name: 'Wake-on-LAN', checked: !wakes }).click()
+    await inEffect('sleep.wake', wakes)
+  }
   await click('Edit Always on')
   await input('Always on').selectOption('no, it comes and goes')
   await submit()
@@ -212,6 +219,26 @@ async function thePageFollowsARenamedNode() {
   await sees('Every day 00:00–24:00', row(hours))
 }
 
+async function theWebhookCanBeTested() {
+  const calls = []
+  const server = createServer(async (request, response) => {
+    calls.push(await json(request))
+    response.end()
+  }).listen(0, '127.0.0.1').unref()
+  await once(server, 'listening')
+  await api('PATCH', 'cluster/config', { name: 'fault.webhook', value: `http://127.0.0.1:${server.address().port}/secret` })
+  await open('settings')
+  await page.reload()
+  await click('Test Webhook')
+  await sees('The webhook has accepted a test message.')
+  assert.equal(calls.filter((call) => call.text.includes('test message')).length, 1)
+
+  server.close()
+  await click('Test Webhook')
+  await sees('cannot call the webhook')
+  assert.doesNotMatch(await page.locator('#say').innerText(), /secret/)
+}
+
 async function anOperatorHasNoSuchControls() {
   await click('Sign out')
   await signIn(operator)
@@ -228,6 +255,7 @@ try {
   await hoursFromTheCommandLineKeepTheirMeaning()
   await theOtherControlsOfANode()
   await thePageFollowsARenamedNode()
+  await theWebhookCanBeTested()
   await anOperatorHasNoSuchControls()
   assert.deepEqual(problems, [])
 } catch (error) {

@@ -133,7 +133,7 @@ async function fit() {
   const selftest = { method: 'POST', headers: { Authorization: 'Bearer ' + keys.operator }, body: '{"model":"sentence"}' }
   assert.match(await (await fetch(closet + '/api/v1/selftest', selftest)).text(), /"check":"speed"/)
   await ask('ann/small')
-  await text('ann/small fits on 2 of 2 nodes.')
+  await text('ann/small would run entirely on the CPU')
   await text(/context window of up to [\d,]+ tokens; about [\d.,]+–[\d.,]+ tokens\/s, estimated from sentence/, row('studio', '.fit'))
   await text('to get speed estimates') // closet has run no model
   await check('estimates')
@@ -172,7 +172,7 @@ async function loadAndUnload() {
   await text('Loaded', row('studio/llama'))
   assert.deepEqual(await page.locator('main button').allTextContents(), [])
   await link('Overview')
-  await page.locator('.model[title^="fixed in llama, 3.7 GB"]').waitFor()
+  await page.locator('.model[title^="fixed in llama, 4 GB"]').waitFor()
   await page.locator('.machine .name', { hasText: 'studio' }).click()
   await text('Added engines')
   await check('node')

@@ -168,7 +168,7 @@ func TestRoutesForAdministratorsOnly(t *testing.T) {
 		"POST /api/v1/auth/code", "POST /api/v1/backup", "POST /api/v1/cluster/join", "POST /api/v1/cluster/leave", "POST /api/v1/config/reload",
 		"POST /api/v1/engines", "POST /api/v1/invitations",
 		"POST /api/v1/keys", "POST /api/v1/keys/{id}/rotate", "POST /api/v1/nodes/{node}/rename",
-		"POST /api/v1/restore", "POST /api/v1/tokens", "PUT /api/v1/lend",
+		"POST /api/v1/restore", "POST /api/v1/tokens", "POST /api/v1/webhook/test", "PUT /api/v1/lend",
 	}
 	var got []string
 	for pattern, need := range Permissions {

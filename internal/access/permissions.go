@@ -105,6 +105,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 
 	"GET /api/v1/cluster/config":   cluster.RoleAdministrator,
 	"PATCH /api/v1/cluster/config": cluster.RoleAdministrator,
+	"POST /api/v1/webhook/test":    cluster.RoleAdministrator,
 
 	"POST /api/v1/keys/{id}/rotate":   cluster.RoleAdministrator,
 	"POST /api/v1/engines":            cluster.RoleAdministrator,

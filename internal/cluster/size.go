@@ -70,18 +70,5 @@ func FormatSize(bytes int64) string {
 	return fmt.Sprintf("%.1f %cB", number, sizeUnits[unit])
 }
 
-// FormatMemory returns a human-readable amount of RAM or VRAM, such as "16 GB". A GB has 1024³ bytes here, as on the box of a GPU. The
-// web UI does the same in memory-units.js.
-func FormatMemory(bytes int64) string {
-	gigabytes := float64(max(bytes, 0)) / (1 << 30)
-	switch {
-	case gigabytes > 0 && gigabytes < 0.1:
-		return fmt.Sprintf("%.0f MB", math.Ceil(gigabytes*1024))
-	case gigabytes < 10:
-		return fmt.Sprintf("%g GB", math.Round(gigabytes*10)/10)
-	}
-	return fmt.Sprintf("%.0f GB", math.Round(gigabytes))
-}
-
 // MarshalYAML writes the text.
 func (s Size) MarshalYAML() ([]byte, error) { return []byte(s.String()), nil }

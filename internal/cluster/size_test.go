@@ -28,14 +28,3 @@ func TestASizeForUsersIsInThousands(t *testing.T) {
 		}
 	}
 }
-
-func TestMemoryIsFormattedAsInTheWebUI(t *testing.T) {
-	for bytes, want := range map[int64]string{
-		-1: "0 GB", 0: "0 GB", 1: "1 MB", 40 << 20: "40 MB", 512 << 20: "0.5 GB", 8 << 30: "8 GB", 9.5e9: "8.8 GB",
-		10<<30 - 1: "10 GB", 16376 << 20: "16 GB", 16 << 30: "16 GB",
-	} {
-		if got := FormatMemory(bytes); got != want {
-			t.Errorf("%d bytes: got %q, want %q", bytes, got, want)
-		}
-	}
-}

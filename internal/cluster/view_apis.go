@@ -24,20 +24,50 @@ func (v *View) APIs() (all []string) {
 	return all
 }
 
-// LivingURLs returns the URLs of the living members' APIs that the network reaches, this node's first.
+// LivingURLs returns the URLs of the living members' APIs that the network reaches. The first is the one to bookmark: this node's, unless
+// another one in its subnet is more likely to stay on.
 func (v *View) LivingURLs() (urls []string) {
+	var nodes []*Node
 	for _, node := range v.Nodes {
-		addr, ok := node.OnNetwork()
-		if !ok || node.Condition == Dead {
+		if _, isExposed := node.OnNetwork(); !isExposed || node.Condition == Dead {
 			continue
 		}
-		at := len(urls)
+		at := len(nodes)
 		if node.ID == v.Self {
 			at = 0
 		}
-		urls = slices.Insert(urls, at, Scheme(node.APITLS)+addr.String())
+		nodes = slices.Insert(nodes, at, node)
+	}
+
+	for i, node := range nodes {
+		if node.steadiness() > nodes[0].steadiness() && node.sharesSubnet(nodes[0]) {
+			nodes[0], nodes[i] = nodes[i], nodes[0]
+		}
+	}
+
+	for _, node := range nodes {
+		addr, _ := node.OnNetwork()
+		urls = append(urls, Scheme(node.APITLS)+addr.String())
 	}
 	return urls
+}
+
+// steadiness is higher for a node that is more likely to be on.
+func (n *Node) steadiness() int {
+	switch {
+	case n.Intermittent || n.Condition != Alive:
+		return -1
+	case n.StaysOn:
+		return 1
+	}
+	return 0
+}
+
+// sharesSubnet reports whether two exposed nodes are in one IPv4 /24. Whoever reaches one of them then probably reaches the other.
+func (n *Node) sharesSubnet(other *Node) bool {
+	a, _ := n.OnNetwork()
+	b, _ := other.OnNetwork()
+	return a.Addr().Is4() && netip.PrefixFrom(a.Addr(), 24).Contains(b.Addr())
 }
 
 // ServingAddrs returns the addresses at which clients reach the cluster on this node's port.

@@ -98,6 +98,10 @@ type API struct {
 	CORS access.Config `yaml:"cors"`
 	// MaxConnections is the maximum number of open client connections. Default 16384.
 	MaxConnections int `yaml:"max_connections"`
+	// OllamaListen is the address that a service has taken over from Ollama, or "".
+	OllamaListen string `yaml:"-"`
+	// OllamaOrigins are the web origins that Ollama allows at that address.
+	OllamaOrigins []string `yaml:"-"`
 }
 
 // P2P is the listener for other nodes.

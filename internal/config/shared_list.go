@@ -21,7 +21,7 @@ var (
 		"context", "gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",
 		"gateway.timeouts.read", "gateway.timeouts.write", "schedule.background_work",
 	}
-	sharedPerNode = []string{"schedule.availability", "node.labels", "node.always_on"}
+	sharedPerNode = []string{"schedule.availability", "node.labels", "node.always_on", "sleep.wake"}
 )
 
 // Shared describes a setting that the cluster can keep.

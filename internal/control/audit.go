@@ -12,6 +12,7 @@ import (
 var auditTexts = map[string]string{
 	"POST /api/v1/config/reload":             "reload the configuration",
 	"PATCH /api/v1/cluster/config":           "change a setting",
+	"POST /api/v1/webhook/test":              "test the webhook",
 	"POST /api/v1/selftest":                  "run a self-test",
 	"DELETE /api/v1/requests/{id}":           "cancel request {id}",
 	"PUT /api/v1/lend":                       "set the memory for split models",

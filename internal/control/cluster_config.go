@@ -20,6 +20,8 @@ type ClusterConfig struct {
 	CheckNew func(cluster.Setting) error
 	// CheckRename returns an error if a node's configuration file depends on a name that is about to change.
 	CheckRename func(ctx context.Context, from, to string) error
+	// TestWebhook sends a test message to fault.webhook.
+	TestWebhook func(context.Context) error
 }
 
 const (
@@ -35,6 +37,16 @@ func (c *Control) registerClusterConfig(routes *catalog) {
 		}))
 	changes := does("Set or unset a setting of the whole cluster").takes(api.SettingChange{}).gives(200, api.ClusterConfig{})
 	routes.add("PATCH /api/v1/cluster/config", changes, c.handle(c.changeSetting))
+	routes.add("POST /api/v1/webhook/test", does("Send a test message to the webhook").gives(204, nil), c.handle(c.testWebhook))
+}
+
+func (c *Control) testWebhook(r *http.Request) (int, any, error) {
+	if err := c.deps.ClusterConfig.TestWebhook(r.Context()); err != nil {
+		return 0, nil, &api.Error{
+			Code: api.CodeConflict, Message: "cannot call the webhook: " + err.Error(), Hint: "check the setting fault.webhook",
+		}
+	}
+	return http.StatusNoContent, nil, nil
 }
 
 func (c *Control) changeSetting(r *http.Request) (int, any, error) {

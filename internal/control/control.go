@@ -158,7 +158,7 @@ type Deps struct {
 	Plans      func(context.Context) ([]api.Plan, error)
 	Approve    func(ctx context.Context, id string) error
 	CancelPlan func(ctx context.Context, id string) error
-	// Reachable returns the URLs of the cluster's APIs that the network can reach, this node's first.
+	// Reachable returns the URLs of the cluster's APIs that the network can reach, the one to bookmark first.
 	Reachable func() []string
 }
 

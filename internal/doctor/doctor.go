@@ -63,7 +63,7 @@ func (f Finding) String() string {
 // addFunc takes the parts of a Finding from a rule.
 type addFunc func(where, what, remedy string)
 
-// Diagnose checks the nodes of a running cluster. Problems come last, where users look first.
+// Diagnose checks the nodes of a running cluster. Problems come last.
 func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Finding {
 	var found collector
 	add, warn := found.add(""), found.warn("")

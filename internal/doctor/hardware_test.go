@@ -52,7 +52,7 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		"slipped":                      {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"never on the card":            {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log lists the GPUs"},
 		"a driver was updated":         {twoUpdated, nil, 1, "Reboot pc to load the new GPU driver"},
-		"a container":                  {contained, nil, 0, "its container has a memory limit of 8 GB"},
+		"a container":                  {contained, nil, 0, "its container has a memory limit of 8.6 GB"},
 		"named by a fault already":     {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"too much memory":              {overstated, nil, 0, "pc: the engine reports more memory than exists"},
 		"no GPU":                       {noGPU, nil, 0, "no GPU was detected, so models run on the CPU"},
@@ -85,9 +85,9 @@ func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
 	}
 }
 
-func TestAGPUHasTheSizeThatItsBoxSays(t *testing.T) {
+func TestVRAMHasTheSameUnitAsModels(t *testing.T) {
 	gpu := cluster.Accelerator{Name: "RTX 4080", Memory: cluster.Memory{Total: 16 << 30}}
-	if got, want := AcceleratorText(gpu), "RTX 4080, 16 GB of VRAM"; !strings.HasPrefix(got, want) {
+	if got, want := AcceleratorText(gpu), "RTX 4080, 17.2 GB of VRAM"; !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -21,7 +21,7 @@ func acceleratorName(a cluster.Accelerator) string {
 // AcceleratorText describes an accelerator in one line, with the figures that are known.
 func AcceleratorText(a cluster.Accelerator) string {
 	parts := []string{acceleratorName(a)}
-	switch size := cluster.FormatMemory(a.Memory.Total); {
+	switch size := cluster.FormatSize(a.Memory.Total); {
 	case a.Memory.Total > 0 && a.Unified:
 		parts = append(parts, size+" of unified memory")
 	case a.Memory.Total > 0:

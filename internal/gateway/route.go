@@ -125,7 +125,7 @@ func routes() []*route {
 var unknown = &route{path: "/", serve: (*Gateway).forwardUnknown, effect: changes}
 
 // RegisterUnknown lets the own engine serve routes that this gateway does not know, so that a new Ollama's routes work at
-// once. It is only for a listener on loopback, whose clients can reach the engine anyway.
+// once. It is only for listeners whose clients may use all of the engine: on loopback, or on its own former port.
 func (g *Gateway) RegisterUnknown(to Routes) { to.Handle(unknown.path, g.handler(unknown)) }
 
 // withheld are paths that never go to the engine: those of this program, and one through which an Ollama sends requests to a

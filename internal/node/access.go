@@ -23,7 +23,7 @@ func newSessions(key crypto.PrivKey, self cluster.NodeID) (access.Sessions, erro
 	return access.Sessions{Self: self, Key: private, Boot: rand.Text(), PublicKey: mesh.PublicKey}, err
 }
 
-// newGuard returns the guard of the API, which authenticates clients. It records users' changes in the audit log.
+// newGuard returns the guard of the API, which authenticates clients.
 func (n *Node) newGuard() *access.Guard {
 	local, mode := n.cfg.LoopbackOnly(), n.cfg.Access.Mode
 	n.localAdminSecret = cluster.NewSecret()
@@ -31,26 +31,32 @@ func (n *Node) newGuard() *access.Guard {
 	free := mode == config.AccessOpen || (local && !required)
 	return access.NewGuard(access.GuardConfig{
 		FreeClients: free, FreeLocal: free, TrustPrograms: mode == config.AccessTrusted, KeysRequired: required,
-	}, n.sessions, n.localAdminSecret, n.member.State, func(r *http.Request, what string, status int, refused bool) {
-		if refused {
-			n.metrics.refused.Inc()
-		}
-		who, from := cluster.CallerOf(r.Context()), r.RemoteAddr
-		if host, _, err := net.SplitHostPort(from); err == nil {
-			from = host
-		}
-		if r.URL.Path == "/api/v1/invitations/accept" && status == http.StatusCreated {
-			who.Key = "invitation" // counts as a change by a key, so that the audit log always keeps it
-		}
-		n.ledger.Record(api.AuditEntry{
-			User:    who.User,
-			Key:     who.Key,
-			From:    from,
-			Action:  access.Action(r),
-			What:    what,
-			Status:  status,
-			Refused: refused,
-		})
+	}, n.sessions, n.localAdminSecret, n.member.State, n.audit)
+}
+
+// audit records a change or a refused request in the audit log.
+func (n *Node) audit(r *http.Request, what string, status int, refused bool) {
+	if refused {
+		n.metrics.refused.Inc()
+	}
+
+	from := r.RemoteAddr
+	if host, _, err := net.SplitHostPort(from); err == nil {
+		from = host
+	}
+	who := cluster.CallerOf(r.Context())
+	if r.URL.Path == "/api/v1/invitations/accept" && status == http.StatusCreated {
+		who.Key = "invitation" // counts as a change by a key, so that the audit log always keeps it
+	}
+
+	n.ledger.Record(api.AuditEntry{
+		User:    who.User,
+		Key:     who.Key,
+		From:    from,
+		Action:  access.Action(r),
+		What:    what,
+		Status:  status,
+		Refused: refused,
 	})
 }
 

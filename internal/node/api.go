@@ -124,6 +124,7 @@ func (n *Node) openAPI() error {
 		ClusterConfig: control.ClusterConfig{
 			Show: n.clusterConfig, Name: settings.Name, Check: config.CheckShared, CheckNew: config.CheckMeaning,
 			CheckRename: n.checkRename,
+			TestWebhook: func(ctx context.Context) error { return n.webhook.Test(ctx) },
 		},
 		Rename: n.renameAt,
 
@@ -172,6 +173,7 @@ func (n *Node) openAPI() error {
 	n.startGate = newStartGate(n.server.Handler) // outermost: the time to read a body begins after the start
 	n.server.Handler = n.startGate
 	n.server.ConnState = connections.New(n.cfg.API.MaxConnections).Changed
+	n.openOllamaPort()
 	peerRoutes := http.NewServeMux()
 	n.gateway.RegisterLocal(peerRoutes)
 	n.models.RegisterPeers(peerRoutes)
@@ -220,18 +222,22 @@ func (n *Node) removeAPIFiles() {
 func (n *Node) newServer(handler http.Handler) *http.Server {
 	timeouts := n.cfg.Gateway.Timeouts
 	return &http.Server{
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.ContentLength != 0 {
-				// Before it answers, a server waits for the rest of a body that no handler reads. Handlers that read a body
-				// give each piece its own time.
-				deadline := time.Now().Add(n.settings.Now().Gateway.Timeouts.Read)
-				_ = http.NewResponseController(w).SetReadDeadline(deadline) // a connection that cannot have one is closed
-			}
-			handler.ServeHTTP(w, r)
-		}),
+		Handler:           n.limitUnreadBody(handler),
 		ReadHeaderTimeout: timeouts.Header,
 		IdleTimeout:       timeouts.Idle,
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), // handlers that panicked, above all
 	}
+}
+
+// limitUnreadBody limits how long a server waits for the rest of a body that no handler reads. Handlers that read a body give each piece
+// its own time.
+func (n *Node) limitUnreadBody(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength != 0 {
+			deadline := time.Now().Add(n.settings.Now().Gateway.Timeouts.Read)
+			_ = http.NewResponseController(w).SetReadDeadline(deadline) // a connection that cannot have one is closed
+		}
+		next.ServeHTTP(w, r)
+	})
 }

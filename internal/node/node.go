@@ -133,11 +133,13 @@ type Node struct {
 	apiFileRemovers []func()   // remove the files that writeAPIFiles has written
 
 	// The handlers through which a client's request passes, in this order.
-	startGate   *startGate                   // holds requests until the node has started
-	originCheck atomic.Pointer[http.Handler] // applies the CORS and Host rules; replaced when the configuration changes
-	accessGuard *access.Guard                // authenticates the caller, and checks its role
-	gateway     *gateway.Gateway
-	scheduler   *schedule.Scheduler
+	startGate    *startGate   // holds requests until the node has started
+	ollamaServer *http.Server // for the port that the node may have taken over from Ollama
+	ollamaGuard  *access.Guard
+	originCheck  atomic.Pointer[http.Handler] // applies the CORS and Host rules; replaced when the configuration changes
+	accessGuard  *access.Guard                // authenticates the caller, and checks its role
+	gateway      *gateway.Gateway
+	scheduler    *schedule.Scheduler
 
 	// Credentials other than API keys.
 	sessions         access.Sessions

@@ -96,6 +96,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.heartbeats.Run,
 		n.member.Run,
 		n.member.ServeNewcomers,
+		n.serveOllamaPort,
 	}
 	for _, run := range mayFail {
 		group.Go(func() error { return run(ctx) })

@@ -56,7 +56,7 @@ func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	defer context.AfterFunc(ctx, n.disconnectSilent)()
 	var ending sync.WaitGroup
 	defer ending.Wait()
-	for _, s := range []*http.Server{n.server, n.peerHTTP} {
+	for _, s := range []*http.Server{n.server, n.ollamaServer, n.peerHTTP} {
 		ending.Go(func() {
 			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
 				n.log.Warn("aborted the requests that were still running")

@@ -81,7 +81,8 @@ func (n *Node) watchWork() func() bool {
 	var loaded []cluster.Loaded
 	return func() bool {
 		countBefore, loadedBefore := count, loaded
-		count, loaded = n.engines.Served()+n.accessGuard.Posts(), n.engine.Status().Loaded
+		count = n.engines.Served() + n.accessGuard.Posts() + n.ollamaGuard.Posts()
+		loaded = n.engine.Status().Loaded
 		renewed := wake.Renewed(loadedBefore, loaded)
 		return count != countBefore || renewed || !n.engines.Idle() || n.engine.Working() || len(n.gateway.Requests(false)) > 0 ||
 			len(n.split.Loaded()) > 0 || !n.lender.Idle() || wake.IsTransferring(n.View()) || n.stopping.Load()

@@ -9,7 +9,7 @@
 // no models.
 //
 // systemd.go, launchd.go and scm.go have the code for each system. All three are built on every system, so that their tests run everywhere.
-// connect.go has the service of a machine that is only a client. Start reading at Here.
+// connect.go has the service of a machine that is only a client, and port.go takes over Ollama's port. Start reading at Here.
 package service
 
 import (

@@ -81,6 +81,19 @@ func (w *Caller) Run(ctx context.Context) {
 	}
 }
 
+// Test calls the webhook once, with a notice that is about no fault.
+func (w *Caller) Test(ctx context.Context) error {
+	if w.deps.URL() == "" {
+		return errors.New("none is set")
+	}
+
+	const text = "This is a test message from OllamaMax"
+	notice := cluster.Incident{ID: "test", Severity: cluster.Notice, What: text}
+	client := &http.Client{Transport: w.deps.Transport, Timeout: timeout}
+	_, err := w.post(ctx, client, Call{Text: text + ".", Content: text + ".", Over: true, Fault: notice})
+	return err
+}
+
 func newCall(i cluster.Incident, needsApproval bool) Call {
 	text := fmt.Sprintf("%s. %s. What you can do: %s.", i.What, i.Cluster, i.Advice)
 	switch {

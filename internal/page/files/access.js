@@ -6,6 +6,7 @@ import { audit } from './audit.js';
 import { button } from './forms.js';
 import { gaps, loaded } from './loaded.js';
 import { changeKey, changePerson, expired, invite, makeKey, noun, removePerson, revokeKey, rotateKey } from './people.js';
+import { bookmark } from './address.js';
 import { programs } from './programs.js';
 import { dailyTokens, restrictions, roles } from './rights.js';
 import { newSecret } from './secret.js';
@@ -43,6 +44,7 @@ export function access(rest) {
     top('Your role, limits and usage.'),
     own && key && [yours(key, own.value.usage), usage('Your usage', own)],
     may('operator') && usage('Usage of all users', loaded(usagePath), true),
+    bookmark(),
     programs(),
   ];
 }
@@ -76,6 +78,7 @@ function everybody() {
     h('section', { 'data-key': 'people' }, h('h2', {}, 'Users and API keys'),
       gaps(people) || gaps(keys), people.value && keys.value && usersTable(people.value.users, all, used)),
     usage('Usage', use, true),
+    bookmark(),
     programs(),
     h('section', {}, h('h2', {}, 'Audit log'), h('p', { class: 'row audits' },
       h('a', { href: '#/access/changes' }, 'Changes'),

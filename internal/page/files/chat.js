@@ -3,6 +3,7 @@
 import { h, num, tag, tell } from './parts.js';
 import { now, me } from './feed.js';
 import { chatModels, forgetModels } from './chat-models.js';
+import { whyUnavailable } from './availability.js';
 import { newID, readChat, saveChat } from './chat-store.js';
 import { maxPictures, readPicture, thumbnail } from './chat-pictures.js';
 import { Writing } from './chat-stream.js';
@@ -77,10 +78,19 @@ function chatChanged() {
   if (owner !== open.owner) changePerson(owner);
   offerModels();
   setText(system, open.system && 'System prompt: ' + open.system);
-  setText(trouble, now.lost ? 'The chat will continue when the connection is back.' : '');
+  setText(trouble, troubleNow());
   setText(go, current ? 'Stop' : 'Send');
   current?.writing.check();
   current?.draw();
+}
+
+/** Says why a message would get no response now, or ''. @returns {string} */
+function troubleNow() {
+  if (now.lost) return 'The chat will continue when the connection is back.';
+  const first = /** @type {{name: string}[]} */ (now.models)[0];
+  const model = open.model || (chatModels() && first ? tag(first.name) : '');
+  const why = whyUnavailable(model);
+  return why && `${model} is unavailable, because ${why}.`;
 }
 
 /** Leaves nothing of the person before on the page, and opens the chat that this tab had. @param {string} owner */
@@ -108,7 +118,7 @@ function offerModels() {
     pick.replaceChildren(...options.map(([value, label]) => h('option', { value }, label)));
   }
   if (pick.value !== open.model) pick.value = open.model;
-  input.placeholder = offers?.length === 0 ? 'There is no chat model yet. Pull one in the Models view.' : 'Send a message';
+  input.placeholder = offers?.length === 0 && !troubleNow() ? 'There is no chat model yet. Pull one in the Models view.' : 'Send a message';
   addPicture.hidden = !sees();
 }
 

@@ -5,7 +5,7 @@ import { isOn, onOff, plainText } from './controls.js';
 import { button } from './forms.js';
 import { gaps, reload } from './loaded.js';
 import { inFile, nodeConfig } from './node-config.js';
-import { clusterConfig, edit, editEntry, flip, keyOf, unset, valuesOf } from './setting-dialogs.js';
+import { clusterConfig, edit, editEntry, flip, keyOf, testWebhook, unset, valuesOf } from './setting-dialogs.js';
 import { common, inWords, known } from './settingwords.js';
 
 /**
@@ -41,6 +41,7 @@ function single(target) {
   }
   // The keys keep the focus on Edit when Reset appears beside it.
   return line('value', words,
+    name === 'fault.webhook' && old && h('span', { 'data-key': 'test' }, button('Test', testWebhook, label)),
     h('span', { 'data-key': 'reset' }, old && button('Reset', () => unset(target, old), label)),
     h('span', { 'data-key': 'edit' }, button('Edit', () => edit(target), label)));
 }

@@ -120,13 +120,18 @@ export const zeroMeans = (words, control) => ({
   words: text => /^0[a-z]*$/i.test(text) ? words : control.words(text),
 });
 
+/** Whoever types a threshold wants it to apply. @type {(event: {target: {form: HTMLFormElement}}) => void} */
+function turnOn({ target }) {
+  /** @type {HTMLInputElement} */ (target.form.elements.namedItem('on')).checked = true;
+}
+
 /** A switch with a percentage, which is 0 while the switch is off. @type {Control} */
 export const gpuThreshold = {
   words: text => parseInt(text) ? `when other programs use ${parseInt(text)} % of the GPU` : 'off',
   fields: (label, text) => [
     tick(label, 'on', parseInt(text) > 0),
     field('GPU utilization by other programs (%)', 'value',
-      { type: 'number', min: 1, max: 100, required: true, value: parseInt(text) || 50 }),
+      { type: 'number', min: 1, max: 100, required: true, value: parseInt(text) || 50, oninput: turnOn }),
   ],
   read: ({ on, value }) => on ? value : '',
 };

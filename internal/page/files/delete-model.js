@@ -5,7 +5,7 @@ import { call } from './feed.js';
 import { nodes } from './overview.js';
 import { aliasesOf } from './aliases.js';
 import { where } from './engines.js';
-import { path, typed } from './model.js';
+import { path, typed } from './model-parts.js';
 
 /**
  * @typedef {import('./model.js').Model} Model

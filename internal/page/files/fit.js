@@ -5,7 +5,7 @@ import { call, redraw } from './feed.js';
 import { nodes } from './overview.js';
 import { room } from './hardware.js';
 import { memorySize } from './memory-units.js';
-import { path } from './model.js';
+import { path } from './model-parts.js';
 
 /**
  * @typedef {{low: number, high: number, from: string}} SpeedRange
@@ -40,22 +40,38 @@ function details({ on_card, context, speed }) {
   return parts.join('; ');
 }
 
+/** Returns a sign and a few words for the share of a model that is on the GPU. @type {(share: number | null) => [string, string]} */
+function onGPU(share) {
+  if (share === null) return ['unknown', 'May fit'];
+  return share === 100 ? ['fine', 'Fits'] : ['look', `${100 - share} % on the CPU`];
+}
+
 /** @type {(f: NodeFit) => HTMLElement} */
 function row(f) {
   const n = /** @type {import('./model.js').Machine[]} */ (nodes()).find(n => n.name === f.node), memory = n ? room(n) : 0;
-  const refusal = n?.unavailable ? 'Not now' : 'No';
-  const [kind, word] = f.why ? ['look', refusal] : ['fine', f.holds ? 'Has a replica' : memory ? 'Fits' : 'May fit'];
-  return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node),
+  const [kind, word] = f.why ? ['look', n?.unavailable ? 'Reserved' : 'No'] : onGPU(f.on_card);
+  return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node, f.holds && h('small', {}, 'Has a replica')),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
     h('td', {}, f.why ? code(f.why) : details(f)),
     h('td', { class: 'num opt' }, memory ? memorySize(memory) : 'unknown'));
 }
 
-/** @type {(fit: Fit) => string} */
-function verdict(fit) {
-  const count = fit.nodes.filter(f => !f.why).length, name = tag(fit.model);
-  if (count) return `${name} fits on ${count} of ${plural(fit.nodes.length, 'node')}.`;
-  return fit.split ? `${name} does not fit on a single node, but it can be split across several.` : `${name} does not fit on any node.`;
+/** Returns a sign, which is 'fine' if the model fits on a GPU, and what to say after the model's name. @type {(fit: Fit) => [string, string]} */
+export function fitVerdict(fit) {
+  const able = fit.nodes.filter(f => !f.why);
+  const count = able.filter(f => f.on_card === 100).length;
+  if (count) return ['fine', `fits on the GPU of ${count} of ${plural(fit.nodes.length, 'node')}.`];
+
+  const unknown = able.find(f => f.on_card === null);
+  if (unknown) return ['unknown', `may fit on the GPU of ${unknown.node}, whose VRAM is unknown.`];
+
+  const [best] = able.toSorted((a, b) => Number(b.on_card) - Number(a.on_card));
+  if (best?.on_card) return ['look', `would run ${100 - best.on_card} % on the CPU at best, on ${best.node}, which is slower.`];
+  if (best) return ['look', 'would run entirely on the CPU, which is slower than a GPU.'];
+
+  const reserved = /** @type {import('./model.js').Machine[]} */ (nodes()).find(n => n.unavailable);
+  if (reserved) return ['look', `cannot run on any available node, and ${reserved.name} is reserved.`];
+  return ['look', fit.split ? 'does not fit on a single node, but it can be split across several.' : 'does not fit on any node.'];
 }
 
 /** @type {(asked: Asked) => HTMLElement} */
@@ -63,7 +79,7 @@ export function fitSection({ name, at, fit, problem }) {
   const needs = fit && ` It needs ${size(fit.size)} of disk space and at least ${memorySize(fit.memory)} of memory, or more with a large context window.`;
   const unmeasured = fit?.nodes.some(f => f.context && !f.speed);
   return h('section', { class: 'fit', 'data-key': 'fit' },
-    h('p', { role: 'status' }, fit ? [h('b', {}, verdict(fit)), needs] : problem || `Looking up ${name}…`),
+    h('p', { role: 'status' }, fit ? [h('b', {}, `${tag(fit.model)} ${fitVerdict(fit)[1]}`), needs] : problem || `Looking up ${name}…`),
     fit && table('', [['Node'], ['Fits'], ['Details'], ['Memory for models', 'num opt']], fit.nodes.map(row)),
     fit && h('small', {}, 'Checked ', when(at), '.', unmeasured && code(' Run `ollamamax selftest` to get speed estimates.')));
 }

@@ -1,7 +1,8 @@
 // @ts-check
 // The page of an invitation. Only its button uses the invitation up, because messengers open links to show a preview.
 import { h, command } from './parts.js';
-import { call, signIn } from './feed.js';
+import { call, home, now, signIn } from './feed.js';
+import { bookmark, lookUpClusterName } from './address.js';
 import { programs } from './programs.js';
 
 /** @typedef {{invitation: string, key: string, user?: string, role?: string}} Progress */
@@ -52,7 +53,7 @@ function offer(progress) {
   const accept = async () => {
     const { user, role } = await call('POST', '/api/v1/invitations/accept',
       { invitation: progress.invitation, key: progress.key });
-    welcome(keep({ ...progress, user, role }));
+    await welcome(keep({ ...progress, user, role }));
     main.focus();
   };
   main.replaceChildren(
@@ -62,7 +63,9 @@ function offer(progress) {
 }
 
 /** @param {Progress} progress */
-function welcome({ key, user, role }) {
+async function welcome({ key, user, role }) {
+  // Without the list of nodes, the page offers its own address.
+  now.nodes = await call('GET', '/api/v1/cluster/status', undefined, home, key, 3000).catch(() => null);
   const open = async () => {
     await signIn(key); // sets the cookie with which the page signs in
     try { sessionStorage.removeItem('invitation'); } catch { /* nothing was kept */ }
@@ -76,9 +79,17 @@ function welcome({ key, user, role }) {
       h('p', {}, 'Save it now, because it will not be shown again. You need it for API clients and to sign in on other devices. '
         + 'Anyone who has it can use the cluster in your name.'), line),
     step('Open OllamaMax', open),
+    bookmark(),
     programs(key));
 }
 
-const progress = begin();
-if (progress.user) welcome(progress); else offer(progress);
+/** @param {Progress} progress */
+async function start(progress) {
+  if (progress.user) return welcome(progress);
+  const anyNode = await lookUpClusterName();
+  if (anyNode) return location.replace(`${anyNode}/ui/invite${location.hash}`);
+  offer(progress);
+}
+
+start(begin());
 addEventListener('hashchange', () => location.reload()); // another link was opened in this tab

@@ -9,6 +9,7 @@ import { memoryAmount, memorySize } from './memory-units.js';
  * @typedef {import('./hardware.js').Machine & {last_seen?: string}} Machine
  * @typedef {import('./memory-pools.js').Pool} Pool
  * @typedef {{id: string, model: string, engine?: string, rate: number}} Request
+ * @typedef {{vram: number, other: number}} Scales
  */
 
 /** @type {Pool['kind'][]} */
@@ -17,8 +18,15 @@ const kinds = ['VRAM', 'unified', 'RAM', 'memory'];
 /** A bar of unknown size fades out behind its models. @type {(pool: Pool, longest: number) => number} */
 const lengthOf = (pool, longest) => pool.total || Math.min(longest, Math.max(longest / 4, 1.25 * pool.used));
 
-/** The bytes that a bar of the full width stands for. @type {(nodes: Machine[]) => number} */
-export const longestPool = nodes => Math.max(1, ...nodes.flatMap(poolsOf).map(pool => pool.total || pool.used));
+/** VRAM has its own scale, because a GPU would be a sliver beside the RAM. @type {(pool: Pool) => keyof Scales} */
+const scaleOf = pool => pool.kind === 'VRAM' ? 'vram' : 'other';
+
+/** The bytes that a bar of the full width stands for. @type {(nodes: Machine[]) => Scales} */
+export function longestPool(nodes) {
+  const longest = { vram: 1, other: 1 };
+  for (const pool of nodes.flatMap(poolsOf)) longest[scaleOf(pool)] = Math.max(longest[scaleOf(pool)], pool.total || pool.used);
+  return longest;
+}
 
 /** @type {(part: number, whole: number) => {width: string}} */
 const widthOf = (part, whole) => ({ width: `${100 * part / whole}%` });
@@ -71,7 +79,7 @@ function figure({ kind, total, used, parts }) {
 /**
  * Returns the names of a node's GPUs, and a bar with a figure for each of its pools.
  * @param {Machine} n
- * @param {number} longest see longestPool
+ * @param {Scales} longest see longestPool
  * @param {Request[]} requests those that the node is serving
  * @returns {HTMLElement}
  */
@@ -82,7 +90,7 @@ export function memoryBars(n, longest, requests) {
   const bars = pools.map((pool, index) => {
     const minor = index > 0 ? ' minor' : '';
     return [
-      h('div', { class: 'room' + minor }, tank(n, pool, longest, requests), h('div', { class: 'names', 'data-own': '1' }), lastSeen),
+      h('div', { class: 'room' + minor }, tank(n, pool, longest[scaleOf(pool)], requests), h('div', { class: 'names', 'data-own': '1' }), lastSeen),
       h('span', { class: 'mem num' + minor }, gone ? '–' : figure(pool)),
     ];
   });

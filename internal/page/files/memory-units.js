@@ -1,18 +1,18 @@
 // @ts-check
-// Sizes of memory. A GB of memory has 1024³ bytes, as on the box of a GPU. Files and disks are counted in thousands, as in Ollama.
+// Sizes of memory. They are counted in thousands, as in `ollama ps`, so that they compare with the sizes of models.
 import { h, num } from './parts.js';
 
-export const GiB = 2 ** 30;
-const MiB = 2 ** 20;
+const GB = 1e9;
+const MB = 1e6;
 
 /** @type {(bytes: number) => boolean} */
-const isTiny = bytes => bytes > 0 && bytes < GiB / 10;
+const isTiny = bytes => bytes > 0 && bytes < GB / 10;
 
 /** Such as "16 GB" or "40 MB". @type {(bytes: number) => string} */
-export const memorySize = bytes => isTiny(bytes) ? `${Math.ceil(bytes / MiB)} MB` : `${num(bytes / GiB)} GB`;
+export const memorySize = bytes => isTiny(bytes) ? `${Math.ceil(bytes / MB)} MB` : `${num(bytes / GB)} GB`;
 
 /** The first figure in "4.7 of 24 GB". It has a unit of its own if it would round to 0. @type {(bytes: number) => string} */
-export const memoryAmount = bytes => isTiny(bytes) ? memorySize(bytes) : num(bytes / GiB);
+export const memoryAmount = bytes => isTiny(bytes) ? memorySize(bytes) : num(bytes / GB);
 
 /**
  * @param {number} used

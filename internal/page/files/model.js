@@ -6,7 +6,8 @@ import { nodes, looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
 import { memorySize } from './memory-units.js';
-import { cell, coming } from './views.js';
+import { cell } from './views.js';
+import { coming, sizeOf, typed } from './model-parts.js';
 import { button } from './forms.js';
 import { canDelete, deleteModel } from './delete-model.js';
 import { pullOf, pullProgress } from './pulling.js';
@@ -23,16 +24,6 @@ import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicate
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
  *   system?: unknown, template?: unknown, license?: unknown}} Shown what an engine answers to /api/show
  */
-
-/** @type {(name: string) => string} */
-export const path = name => '/api/v1/models/' + encodeURIComponent(name);
-/** @type {(m: Model) => HTMLElement} */
-export const link = m => h('a', { href: '#/models/' + encodeURIComponent(m.name) }, tag(m.name));
-/** @type {(m: Model) => number} */
-export const sizeOf = m => Math.max(0, ...holders(m).map(r => r.size));
-
-/** A model's name for a command. An engine may list any text. @type {(m: Model) => string} */
-export const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
 
 /** A first pull is cancelled instead. @type {(m: Model) => boolean} */
 export const offersDelete = m => may('operator') && canDelete(m) && (m.replicas.length > 0 || !pullOf(m));

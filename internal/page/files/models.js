@@ -4,8 +4,9 @@ import { h, sign, pie, gb, size, sum, head, table, tell, tag, code, when } from 
 import { now, may, call, redraw } from './feed.js';
 import { nodes, dead, looking } from './overview.js';
 import { holders, where } from './engines.js';
-import { cell, coming, kinds, disk } from './views.js';
-import { model, path, link, sizeOf, offersDelete } from './model.js';
+import { cell, kinds, disk } from './views.js';
+import { model, offersDelete } from './model.js';
+import { coming, path, link, sizeOf } from './model-parts.js';
 import { addReplica, canAdd, editReplicas, replicateOnce } from './replicas.js';
 import { fitOf, fitSection } from './fit.js';
 import { checkForUpdates } from './update.js';
@@ -36,18 +37,21 @@ addEventListener('hashchange', () => { [pullProblem, checked, suggesting] = ['',
 /** @type {(form: HTMLFormElement, name: string) => HTMLInputElement} */
 const field = (form, name) => /** @type {HTMLInputElement} */ (form.elements.namedItem(name));
 
+/** A model's page on ollama.com offers a whole command to copy. @type {(input: HTMLInputElement) => string} */
+const modelIn = input => input.value.trim().replace(/^ollama\s+(run|pull)\s+(\S+).*/, '$2');
+
 /** @type {(form: HTMLFormElement) => void} */
 function check(form) {
   const name = field(form, 'model');
-  if (!name.value.trim()) return name.focus();
+  if (!modelIn(name)) return name.focus();
   pullProblem = '';
-  checked = fitOf(name.value.trim());
+  checked = fitOf(modelIn(name));
   redraw();
 }
 
 /** @type {(form: HTMLFormElement) => Promise<void>} */
 async function get(form) {
-  const name = field(form, 'model'), wanted = name.value.trim(), count = field(form, 'replicas').value;
+  const name = field(form, 'model'), wanted = modelIn(name), count = field(form, 'replicas').value;
   if (!wanted) return name.focus();
   pullProblem = '';
   tell(`Looking up ${wanted}…`);
@@ -111,7 +115,7 @@ function onlyCopies(list) {
 
 /** @type {(n: Machine) => [HTMLElement, string]} */
 function column(n) {
-  const note = n.asleep ? 'asleep' : dead(n) ? 'unreachable' : disk(n) < Infinity && gb(disk(n)) + ' free';
+  const note = n.asleep ? 'asleep' : dead(n) ? 'unreachable' : n.unavailable ? 'reserved' : disk(n) < Infinity && gb(disk(n)) + ' free';
   return [h('span', {}, n.name, h('small', { class: 'num' }, note)), n.asleep ? '' : n.condition];
 }
 

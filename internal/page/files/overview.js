@@ -6,6 +6,7 @@ import { longestPool, memoryBars, memoryHead } from './memory-bars.js';
 import { spillsOn, spillSentence, spillWarnings } from './spills.js';
 import { findings, problemsFound } from './findings.js';
 import { enginesOf, holders, where } from './engines.js';
+import { unavailableModels } from './availability.js';
 import { cacheAdvice } from './kv-cache.js';
 import { newNodeAdvice } from './new-nodes.js';
 import { joinCommand } from './join.js';
@@ -96,7 +97,7 @@ function nowList() {
   return h('section', {}, h('h2', {}, 'Active requests ', h('span', { class: 'num' }, h('b', {}, go.length))),
     go.length + wait.length ? h('table', { class: 'now' }, h('thead', { class: 'hide' }, h('tr', {}, ['Client', 'Model', 'Node', 'Speed'].map(t => h('th', { scope: 'col' }, t)))),
       h('tbody', {}, go.slice(0, 6).map(person), rest(go, 6)), wait.length > 0 && h('tbody', { class: 'waits' }, h('tr', {}, h('th', { colspan: 4, scope: 'colgroup' }, 'Queued ', h('span', { class: 'num' }, wait.length))), wait.slice(0, 2).map(person), rest(wait, 2)))
-      : h('p', { class: 'dim' }, 'No requests are running.'));
+      : h('p', { class: 'dim' }, 'No requests are running. Those that a program sends directly to Ollama are not shown.'));
 }
 
 function speedNow() {
@@ -124,7 +125,7 @@ export function overview() {
       h('p', { class: 'advice' }, 'It still serves its own models. ', !now.nodes.quorum && 'Without a quorum, you cannot add nodes or make other configuration changes. ', gone.length > 0 && 'Check its network cable or Wi-Fi, and whether the other machines have power.'));
   }
   else if (gone.length) parts.push(verdict('down', `${online} of ${all.length} nodes ${online === 1 ? 'is' : 'are'} online.`, [link(gone[0]), ' stopped responding ', gone[0].last_seen > '1' ? when(gone[0].last_seen) : '', gone.length > 1 ? `, and so did ${gone.length - 1} more.` : '.'], true),
-    h('p', { class: 'advice' }, 'Its requests fail over to other nodes that have the same models. ', ended(gone[0]) ? 'The machine is on, but OllamaMax is not running there. Start it again. ' : 'Check its power and network connection. ', may('administrator') && ['If it is gone for good, ', h('a', { href: '#/nodes/' + encodeURIComponent(gone[0].name) }, 'remove it'), '.']));
+    h('p', { class: 'advice' }, !unavailableModels() && 'Its requests fail over to other nodes that have the same models. ', ended(gone[0]) ? 'The machine is on, but OllamaMax is not running there. Start it again. ' : 'Check its power and network connection. ', may('administrator') && ['If it is gone for good, ', h('a', { href: '#/nodes/' + encodeURIComponent(gone[0].name) }, 'remove it'), '.']));
   else if (troubles().length) parts.push(verdict(kind(troubles()[0]), troubles()[0].what + '.', troubles().length > 1 && h('a', { href: '#/faults' }, `And ${troubles().length - 1} more.`)), steps(troubles()[0]));
   else if (silent().length) parts.push(verdict('look', [link(silent()[0]), ' is not responding.'], silent().length > 1 && `Neither ${silent().length > 2 ? 'are' : 'is'} ${plural(silent().length - 1, 'other node')}.`));
   else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'The cluster has no quorum.', 'Requests are served, but configuration changes must wait until more nodes are back.'));
@@ -132,7 +133,7 @@ export function overview() {
   else if (toFix) parts.push(verdict('look', `The cluster has ${plural(toFix, 'problem')} to fix.`));
   else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'));
   else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single(), cacheAdvice(all));
-  return [...parts, spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
+  return [...parts, unavailableModels(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }
 
 const noEngine = mine => h('div', { class: 'lone' }, verdict('look', `Ollama was not found on ${mine?.name || 'this node'}.`, 'OllamaMax needs an engine to serve requests.'),

@@ -16,7 +16,7 @@ function summary() {
   if (now.lost) return 'The current state is unknown.';
   const count = troubles().length, names = silent().filter(n => !troubles().some(f => f.machines.some(m => m.id === n.id))).map(n => n.name);
   const who = names.length > 3 ? plural(names.length, 'node') : names.join(', ');
-  return [count > 0 && plural(count, 'active fault') + '.', who && `${who} ${names.length > 1 ? 'are' : 'is'} not responding.`].filter(Boolean).join(' ') || 'No active faults.';
+  return [count > 0 && plural(count, 'active fault') + '.', who && `${who} ${names.length > 1 ? 'are' : 'is'} not responding.`].filter(Boolean).join(' ') || (open().length ? `Nothing needs attention, apart from ${plural(open().length, 'notice')}.` : 'No active faults.');
 }
 
 // began returns when a problem began, or came back.

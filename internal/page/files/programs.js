@@ -1,7 +1,7 @@
 // @ts-check
 // What a person enters in a program, so that it uses the cluster.
 import { h, code, command } from './parts.js';
-import { exposedURL, home, now, self } from './feed.js';
+import { byClusterName, clusterName, isLoopback, steadiestNode, steadiestURL } from './address.js';
 
 const powerShell = navigator.userAgent.includes('Windows');
 
@@ -20,26 +20,17 @@ const program = (title, lines, ...more) => h('details', {}, h('summary', {}, tit
 /** @type {(text: string) => HTMLElement} */
 const remark = text => h('p', { class: 'dim' }, code(text));
 
-/** @type {(url: string) => boolean} */
-const isLoopback = url => /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(url).hostname);
-
-/** Returns the URL of a node that is exposed and online, preferably this one, or '' if none is known. @returns {string} */
-function exposedNode() {
-  const nodes = /** @type {{nodes: {condition: string}[]} | null} */ (now.nodes)?.nodes || [];
-  const online = [self(), ...nodes].filter(n => n?.condition === 'alive');
-  return online.map(exposedURL).find(Boolean) || '';
-}
-
 /** Says from where a base URL works. @type {(url: string) => HTMLElement | false} */
 function reachOf(url) {
   if (isLoopback(url)) {
     return remark('These addresses work only on this machine. For other machines and for containers, expose a node on the network: '
       + 'run `ollamamax install --listen :11435` there, with sudo or as administrator.');
   }
-  const { hostname, origin } = new URL(url);
-  const onLAN = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(hostname) && url === origin;
-  const anyNode = url.replace(hostname, 'ollamamax.local');
-  return onLAN && remark(`On most home networks, \`${anyNode}\` works as long as any exposed node is online.`);
+  if (new URL(url).hostname === clusterName) {
+    return Boolean(steadiestNode()) && remark(`A client that cannot find this name, such as one in a container, needs \`${steadiestNode()}\`.`);
+  }
+  const anyNode = byClusterName(url);
+  return Boolean(anyNode) && remark(`On most home networks, \`${anyNode}\` works as long as any exposed node is online.`);
 }
 
 /** @type {(url: string, secret: string) => HTMLElement} */
@@ -49,7 +40,7 @@ function openWebUI(url, secret) {
       remark('In Docker, Open WebUI cannot reach this address. Expose a node first.'));
   }
   const needsMDNS = new URL(url).hostname.endsWith('.local'); // which containers lack
-  const base = needsMDNS ? exposedNode() || url : url;
+  const base = needsMDNS ? steadiestNode() || url : url;
   const run = [
     'docker run -d -p 3000:8080 --name open-webui -v open-webui:/app/backend/data',
     '-e ' + quote(`OLLAMA_BASE_URL=${base}/key/${secret}`),
@@ -66,7 +57,7 @@ function openWebUI(url, secret) {
  */
 export function programs(key) {
   const secret = key || 'YOUR_KEY';
-  const url = isLoopback(home) ? exposedNode() || home : home; // the lines are often for another machine than the browser's
+  const url = steadiestURL();
   const connection = `${quote(url)} --token ${secret}`;
   return h('section', { class: 'programs' }, h('h2', {}, 'Connect a client'),
     command(url, { said: 'Copied.', note: 'The base URL for Ollama and Anthropic clients.' }),

@@ -2,7 +2,7 @@
 // A pull or update that is running: its progress, and the button that cancels it. Also why a pull has failed.
 import { h, ask, size, tag } from './parts.js';
 import { now, may, call } from './feed.js';
-import { path, typed } from './model.js';
+import { path, typed } from './model-parts.js';
 
 /**
  * @typedef {import('./model.js').Model} Model

@@ -5,7 +5,7 @@ import { now, call } from './feed.js';
 import { nodes, dead } from './overview.js';
 import { usesGPU } from './hardware.js';
 import { choice, fillIn } from './forms.js';
-import { path, typed } from './model.js';
+import { path, typed } from './model-parts.js';
 
 /**
  * @typedef {import('./model.js').Model} Model

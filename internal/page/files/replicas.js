@@ -3,9 +3,8 @@
 import { h, sign, size, sum, plural, ask, tell, tag } from './parts.js';
 import { may, call, redraw } from './feed.js';
 import { nodes, dead } from './overview.js';
-import { coming } from './views.js';
 import { button, choice, fillIn, tick } from './forms.js';
-import { path, sizeOf, typed } from './model.js';
+import { coming, path, sizeOf, typed } from './model-parts.js';
 import { freed } from './delete-model.js';
 
 /**

@@ -107,6 +107,29 @@ export function finished(recent, entries) {
   return all.sort((a, b) => b.start - a.start);
 }
 
+/** A client that fails over to another entry node numbers its requests, as in ID#2. @type {(r: Request) => [string, number]} */
+function responseOf({ listed, user, key }) {
+  const [, id, attempt] = listed?.id.match(/^(.+)#(\d+)$/) || [];
+  return id ? [`${user} ${id}`, Number(attempt)] : [key, 1];
+}
+
+/** Keeps only the last request for each response, and says there if it has failed over. @type {(list: Request[]) => Request[]} */
+export function oneForEachResponse(list) {
+  /** @type {Map<string, Request[]>} */
+  const responses = new Map();
+  for (const r of list) {
+    const [name] = responseOf(r);
+    responses.set(name, [...responses.get(name) || [], r]);
+  }
+
+  return [...responses.values()].map(attempts => {
+    const [last, ...earlier] = attempts.sort((a, b) => responseOf(b)[1] - responseOf(a)[1]);
+    const failed = earlier.find(r => r.entry_node !== last.entry_node)?.entry_node;
+    const lacksSome = attempts.length < responseOf(last)[1]; // a node that is down lists nothing
+    return failed || lacksSome ? { ...last, failed_node: last.failed_node || failed, resumes: (last.resumes || 0) + 1 } : last;
+  });
+}
+
 /** Applies the filters as the history's search does. @type {(r: Request, filters: Record<string, string>) => boolean} */
 export function matches(r, { user, model, node, result }) {
   const is = (/** @type {string} */ wanted, /** @type {string} */ value) => !wanted || wanted.toLowerCase() === value.toLowerCase();

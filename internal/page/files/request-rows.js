@@ -73,7 +73,7 @@ function rows(r, alone) {
         h('small', { class: 'phone' }, tag(r.model), r.node && ` on ${where(r)}`)),
       h('td', { class: 'opt' }, tag(r.model) || '–'),
       h('td', { class: 'opt' }, where(r) || '–', h('small', {}, listed?.error || failover(r) || r.why)),
-      h('td', {}, state(r)),
+      h('td', {}, state(r), failover(r) && h('small', {}, 'failed over')),
       h('td', {}, brief(r.total_ms), h('small', {}, cause(r))),
       h('td', { class: 'num opt' }, when(r.start)),
       h('td', { class: 'num acts' },

@@ -1,12 +1,12 @@
 // @ts-check
-// The view Requests: filters, the history's charts, and one list of running, queued and finished requests.
+// The view Requests: filters, one list of running, queued and finished requests, and the history's charts.
 import { h, code, head, num } from './parts.js';
 import { now, may, me, redraw } from './feed.js';
 import { running, waiting } from './overview.js';
 import { button, choice, field } from './forms.js';
 import { gaps, lacking, loaded } from './loaded.js';
 import { charts, moment, totals } from './history-charts.js';
-import { finished, fromListed, isLive, matches } from './request-records.js';
+import { finished, fromListed, isLive, matches, oneForEachResponse } from './request-records.js';
 import { opened, requestTable, results } from './request-rows.js';
 
 /** @typedef {import('./history-charts.js').Point} Point */
@@ -33,7 +33,7 @@ const mostQueued = 200; // a queue can hold thousands of requests, which are too
 const filters = { period: 'day', by: 'user', user: '', model: '', node: '', result: '' };
 let chosen = 0; // the start of the bar whose requests are listed; 0 for the whole period
 let shown = pageSize;
-let chartsShown = matchMedia('(min-width: 761px)').matches; // on a phone they would push the list off the screen
+let chartsShown = matchMedia('(min-width: 761px)').matches; // on a phone they take several screens
 
 /** @type {(name: string, value: string) => void} */
 function filter(name, value) {
@@ -161,10 +161,11 @@ function missing(recent, history) {
 /** @type {(span: Span, history: Loaded) => HTMLElement} */
 function listSection({ since, until }, history) {
   const recent = recentRequests();
-  const all = finishedIn(recent, history);
+  const attempts = finishedIn(recent, history);
+  const all = oneForEachResponse([...liveIn(recent, attempts, r => opened.has(r.key)), ...attempts]).filter(r => matches(r, filters));
   const inSpan = (/** @type {Request} */ r) => r.start >= since && (!chosen || r.start < until); // a node's clock may be ahead
-  const ended = all.filter(r => inSpan(r) && matches(r, filters));
-  const live = liveIn(recent, all, r => opened.has(r.key)).filter(r => (!chosen || inSpan(r)) && matches(r, filters));
+  const ended = all.filter(r => !isLive(r) && inSpan(r));
+  const live = all.filter(r => isLive(r) && (!chosen || inSpan(r)));
   const queued = live.filter(r => r.result === 'waiting');
   const list = [...live.filter(r => r.result === 'running'), ...queued.slice(0, mostQueued), ...ended.slice(0, shown)];
   const hasMore = Math.max(ended.length, history.value?.total || 0) > shown;
@@ -218,7 +219,7 @@ export function requests(id) {
     !me.role && h('p', { class: 'advice' },
       code('You are not signed in. To see the requests of all users, run `ollamamax ui` on this machine.')),
     form(),
-    chartSection(period, history, listed),
     listSection(span, listed),
+    chartSection(period, history, listed),
   ];
 }

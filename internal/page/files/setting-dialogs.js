@@ -133,3 +133,7 @@ export async function flip(target) {
   tell(await send(target, change).catch(problem => problem.message));
   switching.delete(name);
 }
+
+/** @returns {Promise<void>} */
+export const testWebhook = () => call('POST', '/api/v1/webhook/test')
+  .then(() => tell('The webhook has accepted a test message.'), problem => tell(problem.message));

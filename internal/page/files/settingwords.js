@@ -58,6 +58,7 @@ export const perNode = {
     help: 'The node gets no requests while a game or any other program keeps the GPU utilization at or above this percentage.',
   },
   'schedule.availability.not_on_battery': { label: 'Unavailable on battery', control: onOff },
+  'sleep.wake': { label: 'Wake-on-LAN', control: onOff },
   'node.always_on': {
     label: 'Always on', control: oneOf({ auto: 'detected automatically', on: 'yes, it stays on', off: 'no, it comes and goes' }),
     help: 'The nodes that stay on hold the quorum. A node that comes and goes, such as a PC that is off at night, is expected to be away.',

@@ -3,7 +3,7 @@
 import { h, sign, tag } from './parts.js';
 import { may } from './feed.js';
 import { nodes } from './overview.js';
-import { link } from './model.js';
+import { link } from './model-parts.js';
 
 /**
  * @typedef {import('./model.js').Model} Model

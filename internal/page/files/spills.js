@@ -4,7 +4,7 @@ import { h, sign, plural, sum, tag } from './parts.js';
 import { now } from './feed.js';
 import { inMemory, isLocated, percentOnGPU, usesGPU } from './hardware.js';
 import { hasUnifiedMemory } from './memory-pools.js';
-import { GiB, memorySize } from './memory-units.js';
+import { memorySize } from './memory-units.js';
 
 /**
  * @typedef {import('./hardware.js').Machine & {id: string, name: string}} Machine
@@ -14,7 +14,7 @@ import { GiB, memorySize } from './memory-units.js';
  */
 
 const maxShown = 3;
-const spareVRAM = GiB; // that llama.cpp leaves free on each GPU
+const spareVRAM = 2 ** 30; // that llama.cpp leaves free on each GPU
 const shrink = 'use a smaller model or quantization, or lower the context length (num_ctx) or OLLAMA_NUM_PARALLEL.';
 
 /** Whether an active fault already says that a model has left the GPU. @type {(n: Machine, m: Loaded) => boolean} */

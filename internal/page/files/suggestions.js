@@ -1,13 +1,14 @@
 // @ts-check
-// The models that the engine recommends, and the nodes whose VRAM they fit into. The web UI has no list of its own.
-import { h, sign, gb, table, tag } from './parts.js';
+// The models that the engine recommends, and the nodes whose VRAM they fit into. If none fits, some well-known ones are added.
+import { h, sign, gb, size, table, tag } from './parts.js';
 import { now, call, redraw } from './feed.js';
 import { nodes, dead } from './overview.js';
 import { button } from './forms.js';
-import { link } from './model.js';
+import { fitOf, fitVerdict } from './fit.js';
+import { link } from './model-parts.js';
 
 /**
- * @typedef {{model: string, description?: string, vram_bytes?: number}} Recommendation
+ * @typedef {{model: string, description?: string, vram_bytes?: number, lookUp?: import('./fit.js').Asked}} Recommendation
  * @typedef {{list?: Recommendation[], problem?: string}} Answer
  * @typedef {import('./model.js').Machine} Machine
  * @typedef {{pull: (name: string) => void, checkFit: (name: string) => void}} Actions
@@ -20,7 +21,14 @@ const mostNamed = 3; // nodes
 /** The engine is asked once for each visit, and again if the nodes' engines change. @type {{key: string, answer: Answer} | null} */
 let asked = null;
 
+/** For GPUs of 4 to 16 GB, the largest first. Their sizes come from the registry. */
+const wellKnown = ['gpt-oss:20b', 'gemma3:12b', 'qwen3:8b', 'gemma3:4b', 'llama3.2:3b'];
+
+/** The well-known models, once they have been looked up during this visit. @type {Recommendation[] | null} */
+let lookedUp = null;
+
 export function forgetSuggestions() {
+  lookedUp = null;
   asked = null;
 }
 addEventListener('hashchange', forgetSuggestions);
@@ -70,7 +78,12 @@ function names(list) {
 }
 
 /** Returns a sign and a sentence. The sign is 'fine' if the model fits. @type {(r: Recommendation) => [string, string]} */
-function verdict({ vram_bytes: needs = 0 }) {
+function verdict({ vram_bytes: needs = 0, lookUp }) {
+  if (lookUp?.fit) {
+    const [kind, words] = fitVerdict(lookUp.fit);
+    return [kind, 'It ' + words];
+  }
+  if (lookUp) return ['unknown', lookUp.problem ? 'Its size could not be looked up.' : 'Looking up its size…'];
   if (!(needs > 0)) return ['unknown', 'Ollama does not say how much VRAM it needs.'];
   const all = candidates();
   const fitting = all.filter(n => vram(n) >= needs);
@@ -88,12 +101,22 @@ const fits = r => verdict(r)[0] === 'fine';
 function row(r, { pull, checkFit }) {
   const [kind, sentence] = verdict(r);
   const held = /** @type {import('./model.js').Model[]} */ (now.models).find(m => tag(m.name) === tag(r.model).toLowerCase());
-  const needs = Number(r.vram_bytes) > 0 && `Needs about ${gb(Number(r.vram_bytes))} of VRAM`;
-  const buttons = [fits(r) && button('Pull', () => pull(r.model), r.model), button('Check fit', () => checkFit(r.model), 'of ' + r.model)];
+  const download = r.lookUp?.fit && `A download of ${size(r.lookUp.fit.size)}`;
+  const mayFit = fits(r) || (r.lookUp && kind === 'unknown');
+  const needs = download || Number(r.vram_bytes) > 0 && `Needs about ${gb(Number(r.vram_bytes))} of VRAM`;
+  const buttons = [mayFit && button('Pull', () => pull(r.model), r.model), button('Check fit', () => checkFit(r.model), 'of ' + r.model)];
   return h('tr', { 'data-key': r.model },
     h('th', { scope: 'row' }, held ? link(held) : tag(r.model), h('small', {}, r.description)),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), sentence), needs && h('small', {}, needs)),
     h('td', { class: 'num' }, held ? h('span', { class: 'dim' }, 'In the cluster') : h('span', { class: 'row end' }, buttons)));
+}
+
+/** @type {(recommended: Recommendation[]) => Recommendation[]} */
+function withWellKnown(recommended) {
+  const knowsVRAM = candidates().some(n => vram(n) > 0);
+  if (recommended.some(fits) || !knowsVRAM) return recommended;
+  lookedUp ??= wellKnown.map(model => ({ model, lookUp: fitOf(model) }));
+  return [...lookedUp.filter(known => !recommended.some(r => r.model === known.model)), ...recommended];
 }
 
 /** @type {(list: Recommendation[], actions: Actions) => unknown[]} */
@@ -103,7 +126,7 @@ function suggested(list, actions) {
   const fittingFirst = [...list.filter(fits), ...list.filter(r => !fits(r))];
   return [
     table('', [['Model'], ['Fit'], ['Actions', 'mute']], fittingFirst.map(r => row(r, actions))),
-    h('small', {}, 'These models and their VRAM figures come from Ollama. Check fit estimates from the model’s own files. ',
+    h('small', {}, 'The VRAM figures come from Ollama. Check fit estimates from the model’s own files. ',
       !list.some(fits) && 'Most models also come in smaller sizes. ', byName),
   ];
 }
@@ -114,5 +137,5 @@ export function suggestions(actions) {
   const { list, problem } = hasOllama ? recommendations() : { list: undefined, problem: 'Suggestions come from Ollama, and no online node runs one.' };
   return h('section', { class: 'suggestions', 'data-key': 'suggestions' },
     h('h2', {}, 'Suggested models'),
-    list ? suggested(list, actions) : h('p', { class: 'dim' }, problem || 'Asking the engine…'));
+    list ? suggested(withWellKnown(list), actions) : h('p', { class: 'dim' }, problem || 'Asking the engine…'));
 }

@@ -1,10 +1,11 @@
 // The view Nodes, and the marks that show a model on a machine.
-import { h, gb, head, table, ask, tell, tag } from './parts.js';
+import { h, gb, head, table, ask, tell } from './parts.js';
 import { now, may, call } from './feed.js';
 import { nodes, dead, state, answersOn, joinCommand, looking } from './overview.js';
 import { links } from './links.js';
 import { holders } from './engines.js';
 import { lossesWith, lossNotice, offerReplacement } from './replace-node.js';
+import { coming } from './model-parts.js';
 import { lazy } from './lazy.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
@@ -76,7 +77,6 @@ export function machines(name) {
 
 // Models use the same marks as the shelf: solid for answering, tinted for loaded, an outline for on disk, partly full for being copied.
 export const kinds = { busy: 'Generating', mem: 'Loaded', disk: 'On disk', gone: 'Unreachable', bad: 'Corrupted' };
-export const coming = (m, n) => now.transfers.find(t => t.node === n.name && tag(t.model) === tag(m.name));
 export function cell(m, n) {
   const r = holders(m).find(r => r.node === n.name), t = coming(m, n);
   if (t && !r) { const share = t.size ? t.have / t.size : 0; return h('span', { class: 'cell part' }, h('i', {}, h('i', { css: { width: share * 100 + '%' } })), h('span', { class: 'num' }, `${Math.round(share * 100)} %`)); }

@@ -27,6 +27,7 @@ func run(args []string, stderr io.Writer) error {
 	file := flags.String("o", "", "with -model, the `file` to write")
 	layers := flags.Int("layers", 0, "layers (default 4; 1 for sentence)")
 	width := flags.Int("width", 256, "embedding length of noise and embed, a multiple of 64; 10 * layers * width^2 weights")
+	context := flags.Int("context", 0, "context length in `tokens`, if not the usual one")
 	kind := flags.String("type", "f32", "how weights are stored: f32 or f16")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -42,7 +43,8 @@ func run(args []string, stderr io.Writer) error {
 		}
 	}
 	for _, name := range names {
-		if err := tinymodel.Write(path(name), tinymodel.Spec{Name: name, Layers: *layers, Width: *width, Type: *kind}); err != nil {
+		spec := tinymodel.Spec{Name: name, Layers: *layers, Width: *width, Type: *kind, Context: *context}
+		if err := tinymodel.Write(path(name), spec); err != nil {
 			return err
 		}
 	}

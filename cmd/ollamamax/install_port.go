@@ -1,0 +1,232 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"runtime"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+const takePortFlag = "take-port"
+
+// portChange is what install does with Ollama's port.
+type portChange int
+
+const (
+	leavePort portChange = iota
+	takePort
+	returnPort
+)
+
+// choosePortChange reads --take-port, or else asks the user. It changes nothing.
+func choosePortChange(cmd *cobra.Command, ask *questions, cfg config.Config) (portChange, error) {
+	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	isWanted, _ := cmd.Flags().GetBool(takePortFlag) // fails only for an unknown flag
+	_, hasMoved := service.TakenPort()
+	switch {
+	case cmd.Flags().Changed(takePortFlag) && !isWanted:
+		return returnPort, nil
+	case hasMoved || hasPortByGuide(cfg):
+		return leavePort, nil
+	}
+
+	ollama, err := findPortToTake(ctx, cfg)
+	switch {
+	case isWanted && errors.Is(err, service.ErrNoOllamaService):
+		return leavePort, fmt.Errorf("cannot take port 11434, so nothing was changed: %w.\n%s", err, portStepsByHand(runtime.GOOS))
+	case isWanted && err != nil:
+		return leavePort, fmt.Errorf("cannot take port 11434, so nothing was changed: %w", err)
+	case isWanted:
+		fmt.Fprintln(out, explainPort(ollama))
+		return takePort, nil
+	case err == nil && ask.agrees(ctx, explainPort(ollama), "Take over port 11434?"):
+		return takePort, nil
+	}
+	return leavePort, nil
+}
+
+// hasPortByGuide reports whether the node's own API is on Ollama's port, as the guide of 0.6.0 had it.
+func hasPortByGuide(cfg config.Config) bool {
+	return service.HasOllamaPortByGuide() && port(cfg) == service.OllamaPort
+}
+
+// findPortToTake returns whom Ollama admits, or why a node with these settings cannot take its port.
+func findPortToTake(ctx context.Context, cfg config.Config) (service.Port, error) {
+	ollama, err := service.FindOllamaPort(ctx)
+	if err == nil && !usesOllamaAt(cfg, ollama.Listen) {
+		err = errors.New("this node has another engine: add --engine ollama --engine-url http://" + hostaddr.Local(ollama.Listen))
+	}
+	return ollama, err
+}
+
+// usesOllamaAt reports whether a node's main engine is this machine's Ollama, which listens on an address.
+func usesOllamaAt(cfg config.Config, listen string) bool {
+	u, err := url.Parse(cmp.Or(cfg.Engine.URL, engine.DefaultURL))
+	if err != nil || cfg.Engine.Command != "" || !cfg.Engine.Can().Stores {
+		return false
+	}
+	return u.Host == listen || (isLocal(u.Hostname()) && u.Port() == service.OllamaPort)
+}
+
+func explainPort(ollama service.Port) string {
+	callers := "Whoever can reach " + ollama.Listen + " on your network"
+	if (config.Config{API: config.API{Listen: ollama.Listen}}).LoopbackOnly() {
+		callers = "Every program on this machine"
+	}
+	return "With Ollama's port 11434, OllamaMax gives your programs long prompts and\n" +
+		"failover without any change. Ollama restarts, and moves to port 11433.\n" +
+		callers + " can then use, pull and delete\n" +
+		"the whole cluster's models, as before without an API key."
+}
+
+// portStepsByHand says how to free the port of an Ollama that systemd does not run.
+func portStepsByHand(system string) string {
+	move := "If Ollama runs in Docker, create its container again with -p " + service.MovedOllama + ":11434.\n" +
+		"If you start it yourself, give that command alone OLLAMA_HOST=" + service.MovedOllama + ".\n"
+	if system != "linux" {
+		move = "These steps have not been tested on this system. Quit the Ollama app, and run `ollama serve`\n" +
+			"in a terminal that has OLLAMA_HOST=" + service.MovedOllama + ".\n"
+	}
+	return move + "Then run " + asAdministrator("ollamamax install --listen 127.0.0.1:11434 --engine-url http://"+service.MovedOllama)
+}
+
+// takeOllamaPort has the running service take the port, and gives it back unless that works.
+func takeOllamaPort(ctx context.Context, s service.Service) error {
+	err := s.TakeOllamaPort(ctx)
+	if err == nil {
+		err = awaitTakenPort(ctx)
+	}
+	if err == nil {
+		return nil
+	}
+
+	if failure := service.ReturnOllamaPort(context.WithoutCancel(ctx)); failure != nil {
+		return fmt.Errorf("take port 11434: %w; give it back: %w: run `sudo ollamamax install --take-port=false`", err, failure)
+	}
+	return fmt.Errorf("OllamaMax is installed, but Ollama keeps port 11434: %w: `journalctl -u ollama -u ollamamax` shows why", err)
+}
+
+// awaitTakenPort waits until Ollama responds at its new address, and the node at the old one.
+func awaitTakenPort(ctx context.Context) error {
+	ollama, hasMoved := service.TakenPort()
+	if !hasMoved {
+		return errors.New("it has not moved")
+	}
+	if err := awaitOllamaAPI(ctx, service.MovedOllama); err != nil {
+		return err
+	}
+	return awaitOllamaAPI(ctx, hostaddr.Local(ollama.Listen))
+}
+
+// awaitOllamaAPI waits until an Ollama or a node responds at an address of this machine.
+func awaitOllamaAPI(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address, nil)
+	if err != nil {
+		return err
+	}
+
+	direct := &http.Transport{DialContext: netx.System{}.Dial, DisableKeepAlives: true}
+	for {
+		if response, err := direct.RoundTrip(request); err == nil {
+			return response.Body.Close()
+		}
+		if !periodic.Sleep(ctx, 200*time.Millisecond) {
+			return errors.New("nothing responds at " + address)
+		}
+	}
+}
+
+// returnOllamaPort gives Ollama its port back, if the node has it.
+func returnOllamaPort(ctx context.Context, out io.Writer, s service.Service) error {
+	_, hasMoved := service.TakenPort()
+	byGuide := service.HasOllamaPortByGuide()
+	if !hasMoved && !byGuide && !service.HasOllamaPort() {
+		return nil
+	}
+
+	if byGuide {
+		if err := undoGuideSettings(s); err != nil {
+			return fmt.Errorf("give port 11434 back to Ollama: %w", err)
+		}
+		fmt.Fprintln(out, "Removing port.conf, with which you had moved Ollama's service to port 11433.")
+	}
+	if err := service.ReturnOllamaPort(ctx); err != nil {
+		return fmt.Errorf("give port 11434 back to Ollama: %w", err)
+	}
+	fmt.Fprintln(out, "Ollama has port 11434 again.")
+	return nil
+}
+
+// undoGuideSettings moves the node's API back to its usual port, and its engine to Ollama's.
+func undoGuideSettings(s service.Service) error {
+	cfg, err := config.Load(s.Config)
+	if err != nil {
+		return nil // such a node does not start, and so leaves the port alone
+	}
+
+	desired := map[string]string{}
+	if host, port, _ := net.SplitHostPort(cfg.API.Listen); port == service.OllamaPort {
+		desired["api.listen"] = net.JoinHostPort(host, usualPort)
+	}
+	if cfg.Engine.URL == "http://"+service.MovedOllama {
+		desired["engine.url"] = ""
+	}
+	settings, _, err := serviceSettings(s, desired)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(s.Config, settings, 0o640) // in place, so that the service's group can still read it
+}
+
+// followTakenPort changes the service's settings if Ollama has moved.
+func followTakenPort(cfg *config.Config) {
+	ollama, hasMoved := service.TakenPort()
+	if !hasMoved {
+		return
+	}
+
+	cfg.API.OllamaListen = ollama.Listen
+	cfg.API.OllamaOrigins = ollama.Origins
+	if usesOllamaAt(*cfg, ollama.Listen) {
+		cfg.Engine.URL = "http://" + service.MovedOllama
+		cfg.Sources["engine.url"] = "--" + takePortFlag
+	}
+}
+
+// ollamaPortCommand is for Ollama's drop-in and for the packages' scripts.
+func ollamaPortCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:       "ollama-port move|return",
+		Short:     "Move a starting Ollama off its port, or give the port back",
+		Hidden:    true,
+		ValidArgs: []string{"move", "return"},
+		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] == "return" {
+				return returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), thisService())
+			}
+			if err := service.MoveOllama(cmd.Context()); err != nil {
+				return fmt.Errorf("OllamaMax leaves Ollama on its own port: %w", err)
+			}
+			return nil
+		},
+	}
+}

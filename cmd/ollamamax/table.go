@@ -1,0 +1,158 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/charmbracelet/x/ansi"
+	"golang.org/x/term"
+)
+
+const (
+	columnGap = 2
+	// wrappedWidth is the width down to which a column is wrapped rather than another one hidden.
+	wrappedWidth = 22
+	// narrowestColumn is the width below which wrapping would make a column unreadable.
+	narrowestColumn = 8
+)
+
+// optionalColumns are hidden at a narrow terminal, in this order.
+var optionalColumns = []string{
+	"DIGEST", "UNIQUE SIZE", "ENTRY NODE", "QUEUED", "CONTEXT", "FIRST TOKEN", "DISK FREE", "VERSION", "LAST USED", "CLIENT",
+	"LOAD", "PROMPT", "GENERATE", "CREATED", "KIND",
+}
+
+// printTables aligns the lines of tab-separated cells that print writes. At a terminal, it also fits them to the window.
+func printTables(out io.Writer, print func(*tabwriter.Writer)) error {
+	width := terminalWidth(out)
+	if width == 0 {
+		w := tabwriter.NewWriter(out, 0, 0, columnGap, ' ', 0)
+		print(w)
+		return w.Flush()
+	}
+	_, err := io.WriteString(out, fitTables(width, print))
+	return err
+}
+
+// terminalWidth returns the number of columns of an output, or 0 if it is not a terminal.
+func terminalWidth(out io.Writer) int {
+	if w, ok := out.(adviceWriter); ok {
+		out = w.out
+	}
+	f, ok := out.(*os.File)
+	if !ok {
+		return 0
+	}
+	width, _, err := term.GetSize(int(f.Fd()))
+	if err != nil {
+		return 0
+	}
+	return width
+}
+
+// fitTables returns what print writes, with each table at most so wide. Other lines are left to the terminal, so that commands in them
+// can be copied.
+func fitTables(width int, print func(*tabwriter.Writer)) string {
+	// With tab stops this far apart, the writer leaves exactly one tab after each cell.
+	const farTabs = 1 << 20
+	var raw strings.Builder
+	w := tabwriter.NewWriter(&raw, 0, farTabs, 1, '\t', 0)
+	print(w)
+	_ = w.Flush() // a Builder has no errors
+
+	var text strings.Builder
+	var rows grid
+	for line := range strings.Lines(raw.String()) {
+		if strings.Contains(line, "\t") {
+			rows = append(rows, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
+			continue
+		}
+		text.WriteString(rows.fit(width) + line)
+		rows = nil
+	}
+	return text.String() + rows.fit(width)
+}
+
+// grid is the cells of a table, row by row.
+type grid [][]string
+
+// fit first hides optional columns, and then wraps the widest ones.
+func (g grid) fit(width int) string {
+	if len(g) == 0 {
+		return ""
+	}
+
+	var hidden []string
+	for _, name := range optionalColumns {
+		if column := slices.Index(g[0], name); column >= 0 && tableWidth(g.widths(wrappedWidth)) > width {
+			g.hide(column)
+			hidden = append(hidden, strings.ToLower(name))
+		}
+	}
+	limit := width
+	for limit > narrowestColumn && tableWidth(g.widths(limit)) > width {
+		limit--
+	}
+
+	var text strings.Builder
+	widths := g.widths(limit)
+	for _, row := range g {
+		writeRow(&text, row, widths)
+	}
+	if len(hidden) > 0 {
+		fmt.Fprintln(&text, ansi.Wrap("A wider window also shows: "+strings.Join(hidden, ", ")+".", width, ""))
+	}
+	return text.String()
+}
+
+func (g grid) hide(column int) {
+	for i, row := range g {
+		if column < len(row) {
+			g[i] = slices.Delete(row, column, column+1)
+		}
+	}
+}
+
+// widths returns the width of each column, up to a limit.
+func (g grid) widths(limit int) (widths []int) {
+	for _, row := range g {
+		for column, cell := range row {
+			if column == len(widths) {
+				widths = append(widths, 0)
+			}
+			widths[column] = max(widths[column], min(ansi.StringWidth(cell), limit))
+		}
+	}
+	return widths
+}
+
+func tableWidth(columns []int) int {
+	total := columnGap * (len(columns) - 1)
+	for _, width := range columns {
+		total += width
+	}
+	return total
+}
+
+// writeRow writes as many lines as the row's longest cell needs.
+func writeRow(out io.Writer, row []string, widths []int) {
+	var lines []string
+	start := 0
+	for column, cell := range row {
+		for i, part := range strings.Split(ansi.Wrap(cell, widths[column], ""), "\n") {
+			if i == len(lines) {
+				lines = append(lines, "")
+			}
+			lines[i] += strings.Repeat(" ", max(start-ansi.StringWidth(lines[i]), 0)) + part
+		}
+		start += widths[column] + columnGap
+	}
+
+	for _, line := range lines {
+		fmt.Fprintln(out, strings.TrimRight(line, " "))
+	}
+}

@@ -1,0 +1,80 @@
+// A phone accepts an invitation, chats, and closes its browser. Once the inviting node is unplugged, it opens its bookmark.
+import assert from 'node:assert/strict'
+import dgram from 'node:dgram'
+import { existsSync } from 'node:fs'
+import { setTimeout as pause } from 'node:timers/promises'
+import { chromium } from 'playwright-core'
+import { flaws, watch } from './checks.mjs'
+
+const { LINK: link, BROWSER: executablePath, MDNS: hasMDNS, WANT: want, HOME: home } = process.env
+const problems = []
+
+/** Resolves .local as Android does: it sends the ordinary DNS query to the mDNS group, and takes the first response. */
+function resolveByMDNS() {
+  const server = dgram.createSocket('udp4').bind(53, '127.0.0.1').unref()
+  server.on('message', (query, client) => {
+    const asking = dgram.createSocket('udp4').unref()
+    const noRecords = Buffer.from(query)
+    noRecords.writeUInt16BE(0x8180, 2)
+    const reply = (message) => {
+      clearTimeout(limit)
+      asking.close()
+      server.send(message, client.port, client.address)
+    }
+    const limit = setTimeout(reply, 500, noRecords)
+    asking.once('message', reply).send(query, 5353, '224.0.0.251')
+  })
+}
+
+async function inBrowser(url, use) {
+  const args = ['--no-sandbox', '--no-proxy-server']
+  const browser = await chromium.launchPersistentContext(home + '/profile', { executablePath, args, viewport: { width: 390, height: 844 } })
+  try {
+    const page = await browser.newPage()
+    page.setDefaultTimeout(120_000)
+    watch(page, problems)
+    await page.goto(url)
+    return await use(page)
+  } finally {
+    await browser.close()
+  }
+}
+
+const tap = (page, name) => page.getByRole('button', { name, exact: true }).click()
+
+async function chat(page, message) {
+  await page.getByLabel('Model').selectOption('story')
+  await page.getByLabel('Message').fill(message)
+  await tap(page, 'Send')
+  await page.getByText('first token after').waitFor()
+}
+
+if (hasMDNS) resolveByMDNS()
+const bookmark = await inBrowser(link, async (page) => {
+  await tap(page, 'Get my API key')
+  const offered = await page.locator('.bookmark code').innerText()
+  assert.equal(offered, `http://${want}:11435/ui/`)
+  assert.equal(await page.locator('.programs code').first().innerText(), `http://${want}:11435`)
+  assert.match(await page.locator('.programs code', { hasText: 'docker run' }).textContent(), /OLLAMA_BASE_URL=http:\/\/10\./)
+  assert.deepEqual(await flaws(page), [])
+  await tap(page, 'Open OllamaMax')
+  await chat(page, 'The first question')
+
+  const { errors, data } = await (await page.context().newCDPSession(page)).send('Page.getAppManifest')
+  assert.deepEqual(errors, [])
+  const widthOf = async (file) => (await createImageBitmap(await (await fetch(file)).blob())).width
+  assert.equal(await page.evaluate(widthOf, JSON.parse(data).icons[0].src), 512)
+  return offered
+})
+
+console.log('need lose desk.')
+while (!existsSync(home + '/unplugged')) await pause(50)
+const began = Date.now()
+await inBrowser(bookmark, async (page) => {
+  await page.getByRole('link', { name: 'Chat' }).click()
+  await chat(page, 'The second question')
+  console.log(`${bookmark} led to a response ${Date.now() - began} ms after the plug was pulled`)
+  await tap(page, 'Chat history')
+  await page.getByText('The first question').first().waitFor()
+})
+assert.deepEqual(problems, [])

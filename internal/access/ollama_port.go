@@ -1,0 +1,26 @@
+package access
+
+import (
+	"net/http"
+
+	"github.com/ollamamax/ollamamax/internal/netx"
+)
+
+// AsOllama protects a port that the node has taken over from Ollama. It admits whom Ollama would admit with these origins. API keys
+// mean nothing there, the node's own routes do not exist, and no request goes to a fallback provider.
+func AsOllama(n netx.Network, origins []string, loopback bool, next http.Handler) http.Handler {
+	admitted := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if ownRoute(r.URL.Path) {
+			http.NotFound(w, r)
+			return
+		}
+
+		for _, header := range credentialHeaders {
+			r.Header.Del(header)
+		}
+		r.Header.Del("Sec-Websocket-Protocol") // it may carry a session
+		r.Header.Set("X-Fallback", "no")
+		next.ServeHTTP(w, r)
+	})
+	return KeylessOriginFilter(n, Config{AllowedOrigins: origins}, loopback, admitted)
+}

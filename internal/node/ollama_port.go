@@ -1,0 +1,60 @@
+package node
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/access"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/netx/connections"
+	"github.com/ollamamax/ollamamax/internal/netx/socket"
+)
+
+// openOllamaPort builds the server for the port that the node may have taken over from Ollama. It has only Ollama's routes.
+func (n *Node) openOllamaPort() {
+	n.ollamaGuard = access.NewGuard(access.GuardConfig{FreeClients: true}, n.sessions, n.localAdminSecret, n.member.State, n.audit)
+	n.ollamaServer = n.newServer(nil)
+	n.ollamaServer.ConnState = connections.New(n.cfg.API.MaxConnections).Changed
+}
+
+// serveOllamaPort serves that port until the node stops.
+func (n *Node) serveOllamaPort(ctx context.Context) error {
+	if n.cfg.API.OllamaListen == "" {
+		return nil
+	}
+	listener := n.awaitOllamaPort(ctx)
+	if listener == nil {
+		return nil
+	}
+
+	routes := n.ollamaGuard.Routes(n.gateway.Refuse)
+	n.gateway.Register(routes)
+	n.gateway.RegisterUnknown(routes)
+
+	// Ollama checks a request's Host unless it listens on an address of the network.
+	bound, err := netip.ParseAddrPort(listener.Addr().String())
+	loopback := err != nil || bound.Addr().IsLoopback()
+	n.ollamaServer.Handler = n.limitUnreadBody(access.AsOllama(n.computer.Network, n.cfg.API.OllamaOrigins, loopback, n.ollamaGuard))
+
+	n.log.Info("serving Ollama's port, without API keys", "listen", listener.Addr())
+	return serve(n.ollamaServer, socket.Listen(listener))
+}
+
+// awaitOllamaPort tries to listen until ctx ends, and then returns nil. The address may belong to a VPN or a container bridge that comes
+// up later, and the rest of the node works without it.
+func (n *Node) awaitOllamaPort(ctx context.Context) net.Listener {
+	for attempt := 1; ; attempt++ {
+		listener, err := n.computer.Network.Listen("tcp", n.cfg.API.OllamaListen)
+		if err == nil {
+			return listener
+		}
+		if attempt == 1 {
+			n.log.Warn("cannot listen on Ollama's port yet; trying again every 3s", "err", err)
+		}
+		if !periodic.Sleep(ctx, 3*time.Second) {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,71 @@
+// @ts-check
+// Finds the address that is most likely to stay up. A browser keeps a session and its chats for one address only, so an invitation
+// moves there before it is used.
+import { h, command } from './parts.js';
+import { exposedURL, home, now, self } from './feed.js';
+
+/** @typedef {{name: string, condition: string, stays_on?: boolean, intermittent?: boolean}} Machine */
+
+export const clusterName = 'ollamamax.local';
+const lookUpTakes = 2500; // milliseconds at most
+
+/** @type {(url: string) => boolean} */
+export const isLoopback = url => /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(url).hostname);
+
+/** Returns a URL with the cluster's name, or '' unless it has a plain address of a LAN. @type {(url: string) => string} */
+export function byClusterName(url) {
+  const { hostname, origin } = new URL(url);
+  const onLAN = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(hostname) && url === origin;
+  return onLAN ? url.replace(hostname, clusterName) : '';
+}
+
+/** Returns the page's URL under the cluster's name, or '' unless that leads this browser to the same cluster. @returns {Promise<string>} */
+export async function lookUpClusterName() {
+  const url = byClusterName(home);
+  if (!url) return '';
+  try {
+    const response = await fetch(url + '/ui/nodes.html', { signal: AbortSignal.timeout(lookUpTakes), cache: 'no-store' });
+    const members = (await response.text()).split(/["\s]/);
+    return members.includes(location.host) ? url : '';
+  } catch {
+    return ''; // the browser has no mDNS, or another cluster has the name
+  }
+}
+
+/** @returns {Machine[]} */
+const nodes = () => /** @type {{nodes: Machine[]} | null} */ (now.nodes)?.nodes || [];
+
+/** @type {(n: Machine) => number} */
+const steadiness = n => Number(Boolean(n.stays_on)) - Number(Boolean(n.intermittent));
+
+/** @type {(n: Machine) => string} */
+const subnet = n => exposedURL(n).replace(/\.\d+:\d+$/, '');
+
+/** Returns the URL of the exposed node that is least likely to be turned off, or ''. View.LivingURLs has the same rule. @returns {string} */
+export function steadiestNode() {
+  const online = [self(), ...nodes()].filter(n => n?.condition === 'alive' && exposedURL(n));
+  const [best] = online.filter(n => subnet(n) === subnet(online[0])).sort((a, b) => steadiness(b) - steadiness(a));
+  return best ? exposedURL(best) : '';
+}
+
+/** Returns the address for bookmarks and clients. A host name, a proxy or a floating address is kept. @returns {string} */
+export function steadiestURL() {
+  const isOneNode = isLoopback(home) || nodes().some(n => exposedURL(n) === home);
+  return (isOneNode && steadiestNode()) || home;
+}
+
+/** @type {(url: string) => string} */
+function whenItWorks(url) {
+  if (new URL(url).hostname === clusterName) return 'It works on this network while any exposed node is on.';
+  if (isLoopback(url)) return 'It works only on this machine.';
+  const node = nodes().find(n => exposedURL(n) === url);
+  return node ? `It works while ${node.name} is on.` : '';
+}
+
+/** The section that says which address to bookmark. @returns {HTMLElement} */
+export function bookmark() {
+  const url = isLoopback(home) ? home : steadiestURL();
+  const elsewhere = url === home ? '' : ' You have to sign in there, and your chats stay here.';
+  return h('section', { class: 'bookmark' }, h('h2', {}, 'Bookmark'),
+    command(url + '/ui/', { said: 'Copied.', note: `Bookmark this address, or add it to your home screen. ${whenItWorks(url)}${elsewhere}` }));
+}

@@ -1,0 +1,144 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/netx"
+)
+
+// The node can take over the port of Ollama's systemd service. One drop-in is the whole switch. It runs MoveOllama before each start of
+// Ollama, so the port follows later changes of OLLAMA_HOST and OLLAMA_ORIGINS, and survives Ollama's installer, which rewrites the unit.
+// If that step fails, or our program is gone, Ollama starts on its own port.
+
+const (
+	// OllamaPort is where clients expect Ollama.
+	OllamaPort = "11434"
+	// MovedOllama is where Ollama listens while the node has its port.
+	MovedOllama = "127.0.0.1:11433"
+
+	dropInDir = "/etc/systemd/system/ollama.service.d"
+	// portDropIn sorts after the user's own drop-ins, because the last EnvironmentFile wins.
+	portDropIn = dropInDir + "/zz-ollamamax.conf"
+
+	// The guide of 0.6.0 and earlier had users write this drop-in by hand.
+	guideDropIn = dropInDir + "/port.conf"
+	guideText   = "[Service]\nEnvironment=OLLAMA_HOST=" + MovedOllama
+)
+
+// ErrNoOllamaService says that Ollama runs in some other way, or not at all.
+var ErrNoOllamaService = errors.New("no Ollama is running as the systemd service ollama.service")
+
+// HasOllamaPort reports whether TakeOllamaPort is in force.
+func HasOllamaPort() bool {
+	_, err := os.Stat(portDropIn)
+	return err == nil
+}
+
+// HasOllamaPortByGuide reports whether the user has moved Ollama by hand, as the guide of 0.6.0 said.
+func HasOllamaPortByGuide() bool {
+	text, err := os.ReadFile(guideDropIn)
+	return err == nil && slices.Equal(strings.Fields(string(text)), strings.Fields(guideText))
+}
+
+// FindOllamaPort returns whom Ollama's service admits, or why its port cannot be taken. It changes nothing.
+func FindOllamaPort(ctx context.Context) (Port, error) {
+	environment, err := ollamaEnvironment(ctx)
+	if err != nil {
+		return Port{}, err
+	}
+	port := portIn(environment)
+	return port, port.checkMovable()
+}
+
+// ollamaEnvironment returns the variables of the running service. A unit that starts a container does not count, because it would not
+// pass another address on.
+func ollamaEnvironment(ctx context.Context) ([]string, error) {
+	pid, err := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", "ollama.service").Output()
+	if err != nil {
+		return nil, ErrNoOllamaService
+	}
+	process := "/proc/" + strings.TrimSpace(string(pid))
+	name, err := os.ReadFile(process + "/comm")
+	if err != nil || !strings.Contains(string(name), "ollama") {
+		return nil, ErrNoOllamaService
+	}
+
+	environment, err := os.ReadFile(process + "/environ")
+	if err != nil {
+		return nil, fmt.Errorf("read Ollama's settings: %w", err)
+	}
+	return strings.Split(string(environment), "\x00"), nil
+}
+
+// checkMovable returns an error unless Ollama has its usual port, and its new one is free.
+func (p Port) checkMovable() error {
+	if !strings.HasSuffix(p.Listen, ":"+OllamaPort) {
+		return fmt.Errorf("your Ollama listens on %s: remove the port from its OLLAMA_HOST with `sudo systemctl edit ollama`", p.Listen)
+	}
+	l, err := netx.System{}.Listen("tcp", MovedOllama)
+	if err != nil {
+		return fmt.Errorf("another program uses %s, to which Ollama would move: stop that program", MovedOllama)
+	}
+	return l.Close()
+}
+
+// TakeOllamaPort restarts Ollama on another port. The installed service then restarts, and serves the old one. If this is interrupted,
+// the same happens at Ollama's next start.
+func (s Service) TakeOllamaPort(ctx context.Context) error {
+	dropIn := unitHead + `so that OllamaMax serves Ollama's port. To undo it: sudo ollamamax install --take-port=false
+# Set OLLAMA_HOST and OLLAMA_ORIGINS as usual. OllamaMax applies them whenever Ollama starts.
+[Service]
+ExecStartPre=-+/bin/rm -f ` + movedEnvironment + `
+ExecStartPre=-+` + s.Program + ` ollama-port move
+EnvironmentFile=-` + movedEnvironment + "\n"
+
+	if err := writePublic(portDropIn, []byte(dropIn)); err != nil {
+		return err
+	}
+	if err := run(ctx, "systemctl", "daemon-reload"); err != nil {
+		return err
+	}
+	return run(ctx, "systemctl", "restart", "ollama.service")
+}
+
+// ReturnOllamaPort gives Ollama its port back, and restarts both services if they run. Between its steps nobody serves the port, so
+// systemd runs them, and finishes them even if this program is killed.
+func ReturnOllamaPort(ctx context.Context) error {
+	files := []string{portDropIn, portDir}
+	if HasOllamaPortByGuide() {
+		files = append(files, guideDropIn)
+	}
+	steps := []string{
+		"rm -rf " + strings.Join(files, " ") + " || exit",
+		"rmdir --ignore-fail-on-non-empty " + dropInDir,
+		"systemctl daemon-reload",
+		"systemctl try-restart " + Name,
+		"systemctl cat ollama.service >/dev/null || exit 0", // Ollama may have been uninstalled
+		"systemctl reset-failed ollama.service",             // systemd refuses a service that has started too often
+		"systemctl try-restart ollama.service",
+	}
+	return runWithin(ctx, stopTimeout,
+		"systemd-run", "--quiet", "--collect", "--property=Type=oneshot", "/bin/sh", "-c", strings.Join(steps, "; "))
+}
+
+// writePublic replaces a file that every user may read, whatever the umask is.
+func writePublic(file string, text []byte) error {
+	dir := filepath.Dir(file)
+	if err := os.Mkdir(dir, 0o755); err == nil {
+		if err := os.Chmod(dir, 0o755); err != nil {
+			return err
+		}
+	}
+	if err := atomicfile.Write(file, text); err != nil {
+		return err
+	}
+	return os.Chmod(file, 0o644)
+}

@@ -1,0 +1,90 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/ollama/ollama/envconfig"
+)
+
+// These files describe Ollama's last start. They are in /run, so that no boot finds outdated ones.
+const (
+	portDir = "/run/ollamamax-port"
+	// movedEnvironment has the OLLAMA_HOST that replaces the user's. systemd reads it after MoveOllama has ended.
+	movedEnvironment = portDir + "/ollama.env"
+	// takenPort has a Port for the node: the address in the first line, and an origin in each further one.
+	takenPort = portDir + "/port"
+)
+
+// Port says whom Ollama's own settings admit.
+type Port struct {
+	Listen  string   // from OLLAMA_HOST, as HOST:PORT
+	Origins []string // from OLLAMA_ORIGINS
+}
+
+func (p Port) lines() []string { return append([]string{p.Listen}, p.Origins...) }
+
+// TakenPort returns the port that the node must serve, if Ollama has moved.
+func TakenPort() (port Port, hasMoved bool) {
+	text, err := os.ReadFile(takenPort)
+	if err != nil {
+		return Port{}, false
+	}
+	lines := strings.Split(string(text), "\n")
+	return Port{Listen: lines[0], Origins: lines[1:]}, true
+}
+
+// portIn interprets an environment with Ollama's own code. That reads only this process's variables, so they are replaced meanwhile.
+func portIn(environment []string) Port {
+	for _, name := range []string{"OLLAMA_HOST", "OLLAMA_ORIGINS"} {
+		own := os.Getenv(name)
+		defer func() { _ = os.Setenv(name, own) }() // Setenv fails only for an invalid name
+
+		_ = os.Unsetenv(name)
+		for _, variable := range environment {
+			if value, found := strings.CutPrefix(variable, name+"="); found {
+				_ = os.Setenv(name, value)
+			}
+		}
+	}
+	return Port{Listen: envconfig.Host().Host, Origins: envconfig.AllowedOrigins()}
+}
+
+// MoveOllama runs as root before each start of Ollama's service, with that service's environment. It tells Ollama its new address, and
+// the node the old one. After an error, Ollama keeps its port.
+func MoveOllama(ctx context.Context) error {
+	port := portIn(os.Environ())
+	before, _ := TakenPort()
+
+	// Ollama's installer copies a user's PATH into the unit, and root must not run programs from there.
+	os.Clearenv()
+	_ = os.Setenv("PATH", "/usr/bin:/bin")
+
+	err := recordMove(ctx, port)
+	if err != nil {
+		err = errors.Join(err, os.RemoveAll(portDir))
+	}
+
+	// The node starts after Ollama, so waiting for it here would never end.
+	if now, _ := TakenPort(); !slices.Equal(now.lines(), before.lines()) {
+		err = errors.Join(err, run(ctx, "systemctl", "--no-block", "try-restart", Name))
+	}
+	return err
+}
+
+func recordMove(ctx context.Context, port Port) error {
+	if err := run(ctx, "systemctl", "is-enabled", Name); err != nil {
+		return errors.New("the service " + Name + " is disabled")
+	}
+	if err := port.checkMovable(); err != nil {
+		return err
+	}
+
+	if err := writePublic(takenPort, []byte(strings.Join(port.lines(), "\n"))); err != nil {
+		return err
+	}
+	return writePublic(movedEnvironment, []byte("OLLAMA_HOST="+MovedOllama+"\n"))
+}
