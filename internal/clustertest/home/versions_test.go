@@ -196,8 +196,9 @@ func (h *home) notePending(e *edit) {
 	e.pending = append(e.pending, e)
 	h.checkAgreements(e.model)
 
-	// The entry node may have missed earlier agreements.
-	e.matched = e.matched || e.leadsTo(e.desired)
+	// The entry node may have missed earlier agreements. Even so, a command that changes nothing leaves its replica the cluster's.
+	changesNothing := e.before == e.digest && e.leadsTo(w)
+	e.matched = e.matched || e.leadsTo(e.desired) || changesNothing
 	e.hasMet = e.seen != e.desired.Version && !e.leadsTo(e.desired)
 	for _, earlier := range e.pending {
 		earlier.mayStay = earlier.mayStay || (earlier != e && earlier.entry == e.entry)
