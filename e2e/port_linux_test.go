@@ -128,7 +128,14 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 	if read, refusal := c.tokensRead(); read < 10_000 {
 		t.Errorf("got %d tokens and %q, want the whole prompt", read, refusal)
 	}
-	t.Log(c.alice("ollamamax doctor"))
+	text, _ := c.answering("ollamamax doctor")
+	if !strings.HasPrefix(text, "WARN") || !strings.Contains(text, "without an API key at 10.11.43.2:11434") {
+		t.Errorf("got\n%swant the warnings first, and one about the open port", text)
+	}
+	if text := c.alice("ollamamax status"); !strings.Contains(text, "long:latest") {
+		t.Errorf("got\n%swant the loaded model", text)
+	}
+	c.alice("ollamamax drain studio --for 1h && ollama run llama3.2 Hello && ollamamax undrain studio")
 
 	c.root("ollamamax install && ollamamax install --take-port")
 	c.writeOllamaUnit()
@@ -163,6 +170,9 @@ func TestOllamaKeepsItsPortWhenTakingItFails(t *testing.T) {
 	c.editOllama("OLLAMA_HOST=127.0.0.1:8080")
 	patiently(t, "Ollama has moved", func() bool { _, err := c.run("alice", "curl 127.0.0.1:8080"); return err == nil })
 	c.refuses("root", take, "listens on 127.0.0.1:8080")
+	c.editOllama(`A=b\nIPAddressDeny=192.0.2.0/24`)
+	c.onPort()
+	c.refuses("root", take, "IPAddressDeny")
 	c.editOllama("")
 	c.wantOnPort("Ollama", "with its usual settings")
 	c.refuses("root", take+" --engine none", "another engine")
@@ -202,6 +212,12 @@ exec /usr/bin/${0##*/} "$@"
 	}
 
 	c.root(take)
+	c.root("echo lissten: x >>/etc/ollamamax/config.yaml; systemctl restart ollamamax")
+	c.restartOllama()
+	c.wantOnPort("Ollama", "while the node cannot start")
+	c.root("sed -i /lissten/d /etc/ollamamax/config.yaml && ollamamax install")
+	c.wantOnPort("OllamaMax", "after the repair")
+
 	c.root("systemctl stop ollamamax; rm /usr/local/bin/ollamamax")
 	c.restartOllama()
 	c.wantOnPort("Ollama", "without our program")

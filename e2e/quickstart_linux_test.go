@@ -227,7 +227,7 @@ func TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed(t *testing.T) {
 	c.root("ln -s /opt/ollama/bin/ollama /usr/bin")
 	c.must(exec.Command("cp", binary, filepath.Join(c.tree, "home/alice")))
 	text, err := c.answering("sudo ./ollamamax install", "n", "n", "n")
-	if err != nil || strings.Count(text, endOfQuestion) != 3 || !strings.Contains(text, "To let other devices connect") {
+	if err != nil || strings.Count(text, endOfQuestion) != 3 || !strings.Contains(text, "To invite other devices") {
 		t.Fatalf("%v\n%s", err, text)
 	}
 	c.wantOnPort("Ollama", "after a no")

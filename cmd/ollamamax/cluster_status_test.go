@@ -94,7 +94,7 @@ func TestDrainForAWhile(t *testing.T) {
 		command(t, b, "drain --for 3h", 0, "b is reserved for 3h")
 		time.Sleep(10 * time.Second)
 		command(t, a, "status", 0, "b: m:latest stays loaded, because it may be the owner's: `ollamamax stop m:latest")
-		command(t, a, "nodes", 0, "drained until")
+		command(t, a, "nodes", 0, "reserved until")
 		wantServed(t, b, "m", a)
 		command(t, a, "drain b", 0, "draining b")
 		command(t, a, "undrain b", 0, "b accepts requests again")

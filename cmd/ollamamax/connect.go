@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
+	"github.com/ollamamax/ollamamax/internal/service"
 )
 
 func connectCommand() *cobra.Command {
@@ -123,7 +124,7 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 }
 
 const (
-	ollamaPort    = "11434"
+	ollamaPort    = service.OllamaPort
 	ollamaAddress = "127.0.0.1:" + ollamaPort
 	besideOllama  = "127.0.0.1:11435"
 )

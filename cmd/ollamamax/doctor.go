@@ -17,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+	"github.com/ollamamax/ollamamax/internal/service"
 )
 
 func doctorCommand() *cobra.Command {
@@ -99,6 +100,9 @@ func diagnoseStopped(asking error) []doctor.Finding {
 	if note := readOllamaHost().noNodeNote(); note != "" {
 		finding.Remedy += ". " + note
 	}
+	if _, hasMoved := service.TakenPort(); hasMoved {
+		finding.Remedy += ". Meanwhile nothing serves port 11434: `sudo ollamamax install --take-port=false` gives it back to Ollama"
+	}
 	return []doctor.Finding{finding}
 }
 
@@ -131,6 +135,12 @@ func printFindings(out io.Writer, findings []doctor.Finding) {
 	}
 	for _, f := range findings {
 		fmt.Fprintln(out, f)
+	}
+
+	// They may have scrolled off the screen.
+	urgent := slices.IndexFunc(findings, func(f doctor.Finding) bool { return urgency(f) == 0 })
+	if isTerminal(out) && urgent > 0 {
+		fmt.Fprintf(out, "\nProblems and warnings at the top of this list: %d\n", urgent)
 	}
 }
 

@@ -111,6 +111,14 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	if err := in.service.Able(); err != nil {
 		return err
 	}
+
+	// This comes first, because it is also the way out if the node's settings are broken.
+	if returnsPort(cmd) {
+		if err := returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), in.service); err != nil {
+			return err
+		}
+	}
+
 	if err := in.plan(cmd.Context(), desired); err != nil {
 		return err
 	}
@@ -174,11 +182,6 @@ func (in *installation) apply(ctx context.Context) error {
 	}
 	if err := writeSettings(s.Config, in.settings); err != nil {
 		return err
-	}
-	if in.port == returnPort {
-		if err := returnOllamaPort(ctx, in.cmd.OutOrStdout(), s); err != nil {
-			return err
-		}
 	}
 
 	s.Suspends = in.cfg.Sleep.After > 0

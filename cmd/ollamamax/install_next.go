@@ -49,7 +49,7 @@ func printMissingModels(ctx context.Context, out io.Writer, c *api.Client, statu
 func (in *installation) printNextSteps(status api.Status, at string) {
 	out := in.cmd.OutOrStdout()
 	self := selfIn(status)
-	_, hasPort := service.TakenPort()
+	taken, hasPort := service.TakenPort()
 
 	use := firstLine(runtime.GOOS, "ollamamax", at, needsKeys(in.cfg))
 	if hasPort {
@@ -75,17 +75,17 @@ func (in *installation) printNextSteps(status api.Status, at string) {
 		}
 	}
 
-	if hasPort || hasPortByGuide(in.cfg) {
-		fmt.Fprintln(out, "OllamaMax has port 11434, so the programs that used Ollama now use the cluster.")
-	} else if _, err := findPortToTake(in.cmd.Context(), in.cfg); err == nil {
-		fmt.Fprintln(out, "To serve Ollama's clients unchanged, run `sudo ollamamax install --take-port`.")
+	if hasPort {
+		fmt.Fprintf(out, "Ollama's clients at %s now use the cluster, without API keys.\n", taken.Listen)
+	} else if usesOllamaAt(in.cfg, ollamaAddress) {
+		fmt.Fprintf(out, "To serve Ollama's clients unchanged, run %s.\n", asAdministrator("ollamamax install --take-port"))
 	}
 
 	if addr, open := self.OnNetwork(); open {
 		fmt.Fprintf(out, "This node is exposed on the network: other devices connect to %s%s.\n", cluster.Scheme(self.APITLS), addr)
 	}
 	if in.cfg.LoopbackOnly() {
-		fmt.Fprintf(out, "To let other devices connect, run %s.\n", asAdministrator("ollamamax install --listen :11435"))
+		fmt.Fprintf(out, "To invite other devices, first run %s.\n", asAdministrator("ollamamax install --listen :11435"))
 	}
 	if needsKeys(in.cfg) {
 		fmt.Fprintf(out, "Every client of port %s needs an API key from `ollamamax key create NAME`.\n", port(in.cfg))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -40,7 +41,7 @@ func choosePortChange(cmd *cobra.Command, ask *questions, cfg config.Config) (po
 	isWanted, _ := cmd.Flags().GetBool(takePortFlag) // fails only for an unknown flag
 	_, hasMoved := service.TakenPort()
 	switch {
-	case cmd.Flags().Changed(takePortFlag) && !isWanted:
+	case returnsPort(cmd):
 		return returnPort, nil
 	case hasMoved || hasPortByGuide(cfg):
 		return leavePort, nil
@@ -55,10 +56,18 @@ func choosePortChange(cmd *cobra.Command, ask *questions, cfg config.Config) (po
 	case isWanted:
 		fmt.Fprintln(out, explainPort(ollama))
 		return takePort, nil
+	case err == nil && service.HasOllamaPort(): // an earlier run was interrupted, or the service was disabled meanwhile
+		return takePort, nil
 	case err == nil && ask.agrees(ctx, explainPort(ollama), "Take over port 11434?"):
 		return takePort, nil
 	}
 	return leavePort, nil
+}
+
+// returnsPort reports whether the user has given --take-port=false.
+func returnsPort(cmd *cobra.Command) bool {
+	flag := cmd.Flag(takePortFlag)
+	return flag.Changed && flag.Value.String() == "false"
 }
 
 // hasPortByGuide reports whether the node's own API is on Ollama's port, as the guide of 0.6.0 had it.
@@ -92,18 +101,19 @@ func explainPort(ollama service.Port) string {
 	return "With Ollama's port 11434, OllamaMax gives your programs long prompts and\n" +
 		"failover without any change. Ollama restarts, and moves to port 11433.\n" +
 		callers + " can then use, pull and delete\n" +
-		"the whole cluster's models, as before without an API key."
+		"the whole cluster's models, and still needs no API key."
 }
 
 // portStepsByHand says how to free the port of an Ollama that systemd does not run.
 func portStepsByHand(system string) string {
-	move := "If Ollama runs in Docker, create its container again with -p " + service.MovedOllama + ":11434.\n" +
+	move := "If it is only stopped, run `sudo systemctl start ollama`, and repeat this command.\n" +
+		"If Ollama runs in Docker, create its container again with -p " + service.MovedOllama + ":11434.\n" +
 		"If you start it yourself, give that command alone OLLAMA_HOST=" + service.MovedOllama + ".\n"
 	if system != "linux" {
 		move = "These steps have not been tested on this system. Quit the Ollama app, and run `ollama serve`\n" +
 			"in a terminal that has OLLAMA_HOST=" + service.MovedOllama + ".\n"
 	}
-	return move + "Then run " + asAdministrator("ollamamax install --listen 127.0.0.1:11434 --engine-url http://"+service.MovedOllama)
+	return move + "Once Ollama has moved, run " + asAdministrator("ollamamax install --listen 127.0.0.1:11434 --engine-url http://"+service.MovedOllama)
 }
 
 // takeOllamaPort has the running service take the port, and gives it back unless that works.
@@ -159,19 +169,26 @@ func returnOllamaPort(ctx context.Context, out io.Writer, s service.Service) err
 	_, hasMoved := service.TakenPort()
 	byGuide := service.HasOllamaPortByGuide()
 	if !hasMoved && !byGuide && !service.HasOllamaPort() {
+		if cfg, err := config.Load(s.Config); err == nil && port(cfg) == service.OllamaPort {
+			fmt.Fprintln(out, "You gave port 11434 to OllamaMax with --listen, so you have to move Ollama back there yourself.")
+		}
 		return nil
 	}
 
+	if err := waitUntilIdle(ctx, out, s); err != nil {
+		return err
+	}
 	if byGuide {
 		if err := undoGuideSettings(s); err != nil {
 			return fmt.Errorf("give port 11434 back to Ollama: %w", err)
 		}
-		fmt.Fprintln(out, "Removing port.conf, with which you had moved Ollama's service to port 11433.")
+		fmt.Fprintln(out, "Removing port.conf, with which you had moved Ollama's service to port 11433.\n"+
+			"The node's settings return to port 11435, with the same access.mode. Ollama follows its own OLLAMA_HOST again.")
 	}
 	if err := service.ReturnOllamaPort(ctx); err != nil {
 		return fmt.Errorf("give port 11434 back to Ollama: %w", err)
 	}
-	fmt.Fprintln(out, "Ollama has port 11434 again.")
+	fmt.Fprintln(out, "Port 11434 belongs to Ollama again.")
 	return nil
 }
 
@@ -211,6 +228,16 @@ func followTakenPort(cfg *config.Config) {
 	}
 }
 
+// checkServiceSettings returns the mistakes in the service's configuration file. It cannot judge a file that needs the service's variables.
+func checkServiceSettings() error {
+	file := thisService().Config
+	text, err := os.ReadFile(file)
+	if err == nil && !bytes.Contains(text, []byte("${")) {
+		_, err = config.Parse(file, text)
+	}
+	return err
+}
+
 // ollamaPortCommand is for Ollama's drop-in and for the packages' scripts.
 func ollamaPortCommand() *cobra.Command {
 	return &cobra.Command{
@@ -223,7 +250,7 @@ func ollamaPortCommand() *cobra.Command {
 			if args[0] == "return" {
 				return returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), thisService())
 			}
-			if err := service.MoveOllama(cmd.Context()); err != nil {
+			if err := service.MoveOllama(cmd.Context(), checkServiceSettings); err != nil {
 				return fmt.Errorf("OllamaMax leaves Ollama on its own port: %w", err)
 			}
 			return nil

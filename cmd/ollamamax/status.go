@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
 	"strings"
@@ -78,6 +79,9 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 		printLoaded(w, api.Nodes{Nodes: online})
 	}
 
+	if lost := unavailableModels(s.Nodes); len(lost) > 0 {
+		fmt.Fprintf(w, "\nNo node can serve these models now: %s\n", strings.Join(lost, ", "))
+	}
 	if s.Problems > 0 {
 		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
 	}
@@ -88,6 +92,23 @@ func printStatus(w *tabwriter.Writer, s api.Status) {
 	for _, p := range s.Pending {
 		fmt.Fprintf(w, "%s\t%s\n", cmp.Or(p.Name, "(unnamed)"), cmp.Or(cluster.HostOf(p.Addrs), "on this machine"))
 	}
+}
+
+// unavailableModels returns the models whose nodes are all offline, reserved or drained.
+func unavailableModels(nodes []*cluster.Node) []string {
+	isServed := map[string]bool{}
+	for _, n := range nodes {
+		canWake := n.Asleep && n.NoWake == "" && n.Unavailable == ""
+		for t := range n.Targets() {
+			for _, m := range t.Models {
+				name := cluster.CanonicalModel(m.Name)
+				isServed[name] = isServed[name] || t.Serves() || canWake
+			}
+		}
+	}
+
+	maps.DeleteFunc(isServed, func(_ string, served bool) bool { return served })
+	return slices.Sorted(maps.Keys(isServed))
 }
 
 // printNodes prints a table with a line for each node, and longer explanations below it.

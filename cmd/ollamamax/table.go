@@ -88,18 +88,24 @@ func (g grid) fit(width int) string {
 
 	var hidden []string
 	for _, name := range optionalColumns {
-		if column := slices.Index(g[0], name); column >= 0 && tableWidth(g.widths(wrappedWidth)) > width {
+		if column := slices.Index(g[0], name); column >= 0 && tableWidth(g.widths(wrappedWidth, width/2)) > width {
 			g.hide(column)
 			hidden = append(hidden, strings.ToLower(name))
 		}
 	}
 	limit := width
-	for limit > narrowestColumn && tableWidth(g.widths(limit)) > width {
+	for limit > narrowestColumn && tableWidth(g.widths(limit, width/2)) > width {
 		limit--
 	}
 
+	// A name is broken only as a last resort, because users copy it.
+	nameLimit := width / 2
+	for nameLimit > limit && tableWidth(g.widths(limit, nameLimit)) > width {
+		nameLimit--
+	}
+
 	var text strings.Builder
-	widths := g.widths(limit)
+	widths := g.widths(limit, nameLimit)
 	for _, row := range g {
 		writeRow(&text, row, widths)
 	}
@@ -117,14 +123,17 @@ func (g grid) hide(column int) {
 	}
 }
 
-// widths returns the width of each column, up to a limit.
-func (g grid) widths(limit int) (widths []int) {
+// widths returns the width of each column, up to a limit. A cell of one word may also be as wide as nameLimit.
+func (g grid) widths(limit, nameLimit int) (widths []int) {
 	for _, row := range g {
 		for column, cell := range row {
 			if column == len(widths) {
 				widths = append(widths, 0)
 			}
 			widths[column] = max(widths[column], min(ansi.StringWidth(cell), limit))
+			if !strings.Contains(cell, " ") {
+				widths[column] = max(widths[column], min(ansi.StringWidth(cell), nameLimit))
+			}
 		}
 	}
 	return widths

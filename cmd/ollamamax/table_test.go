@@ -16,7 +16,7 @@ func TestTablesFitTheTerminal(t *testing.T) {
 	print := func(w *tabwriter.Writer) {
 		printRequests(w, []api.Request{{
 			Since: time.Now(), Took: 1e9, Caller: "alice at 192.168.1.20 ollama/0.40.4", EntryNode: "studio", Node: "遊戲", State: "done",
-			Model: "qwen2.5-coder:14b", Why: "the model is loaded there, and it has this conversation's prompt in its cache",
+			Model: "qwen2.5-coder:14b-instruct-q4_k_m", Why: "the model is loaded there, and it has this conversation's prompt in its cache",
 		}})
 		fmt.Fprint(w, "\nA\tB\tC\nempty\t\tcell\n")
 	}
@@ -29,7 +29,7 @@ func TestTablesFitTheTerminal(t *testing.T) {
 	}
 
 	got := fitTables(80, print)
-	for _, want := range []string{"qwen2.5-coder:14b", "遊戲", "cache", "A wider window also shows: entry node", "A      B  C\nempty     cell\n"} {
+	for _, want := range []string{"qwen2.5-coder:14b-instruct-q4_k_m", "遊戲", "cache", "A wider window also shows: entry node", "A      B  C\nempty     cell\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got\n%swant %q in it", got, want)
 		}

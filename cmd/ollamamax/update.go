@@ -158,16 +158,17 @@ func (u *updater) asksAbout(r api.OutdatedReplica) bool {
 }
 
 func printUpdates(out io.Writer, updates []api.Update) {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "MODEL\tSTATE\tDOWNLOAD\tNOTES")
-	for _, m := range updates {
-		download := "-"
-		if m.State == api.UpdateOutdated || m.State == api.UpdateDone {
-			download = cluster.FormatSize(m.DownloadSize)
+	table := func(w *tabwriter.Writer) {
+		fmt.Fprintln(w, "MODEL\tSTATE\tDOWNLOAD\tNOTES")
+		for _, m := range updates {
+			download := "-"
+			if m.State == api.UpdateOutdated || m.State == api.UpdateDone {
+				download = cluster.FormatSize(m.DownloadSize)
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Model, m.State, download, updateNotes(m))
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Model, m.State, download, updateNotes(m))
 	}
-	_ = w.Flush() // there is nowhere to report the error
+	_ = printTables(out, table) // there is nowhere to report the error
 	if reasons := longReasons(updates); len(reasons) > 0 {
 		fmt.Fprintf(out, "\n%s\n", strings.Join(reasons, "\n"))
 	}

@@ -49,7 +49,7 @@ async function realCluster() {
   await shows('.spills li', /46 % of coder runs on the CPU on pc\. (9\.\d|10) GB of the 17 GB of VRAM is in other use.*Close that program/)
   await shows('.machine', /pcModel on CPUNVIDIA GeForce RTX 4080.*16 of 17 GB VRAM.*5\.\d of 34 GB RAM/)
   await shows('.machine', /tower.*2 × NVIDIA GeForce RTX 3090.*0 of 52 GB VRAM.*3\.2 of 69 GB RAM/)
-  const block = page.locator('.model[title^="coder, 12 GB (54 % on the GPU)"]').first()
+  const block = page.locator('.model[title^="coder, 11 GB (54 % on the GPU)"]').first()
   const share = await block.evaluate((e) => e.offsetWidth / e.parentNode.offsetWidth)
   assert(Math.abs(share - 5.75 / 16) < 0.02, `the model has ${share} of its bar`)
 
@@ -181,6 +181,9 @@ async function aReservedNode() {
   await go('chat')
   await shows('.trouble', 'small is unavailable, because nas is reserved.')
   await go('')
+
+  invented = [node('gateway', { engine: undefined }), machines.at(-1)]
+  await shows('h1', 'gateway is running on its own.')
 }
 
 async function problemsOfTheDoctor() {

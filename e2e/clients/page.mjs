@@ -82,7 +82,7 @@ try {
   await page.evaluate(() => { location.hash = '#/nodes/desk' })
   await page.getByRole('button', { name: 'Reserve for 3 hours' }).click()
   await page.getByRole('button', { name: 'Reserve node' }).click()
-  await page.getByText('drained until').waitFor()
+  await page.getByText('reserved until').waitFor()
   await page.getByRole('button', { name: 'Undrain' }).click()
   await page.getByRole('button', { name: 'Reserve for 3 hours' }).waitFor()
 

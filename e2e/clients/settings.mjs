@@ -237,6 +237,7 @@ async function theWebhookCanBeTested() {
   await click('Test Webhook')
   await sees('cannot call the webhook')
   assert.doesNotMatch(await page.locator('#say').innerText(), /secret/)
+  await open('nodes/gaming')
 }
 
 async function anOperatorHasNoSuchControls() {

@@ -3,6 +3,7 @@ package access
 import (
 	"net/http"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
@@ -20,7 +21,7 @@ func AsOllama(n netx.Network, origins []string, loopback bool, next http.Handler
 		}
 		r.Header.Del("Sec-Websocket-Protocol") // it may carry a session
 		r.Header.Set("X-Fallback", "no")
-		next.ServeHTTP(w, r)
+		next.ServeHTTP(w, r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{OnOllamaPort: true})))
 	})
 	return KeylessOriginFilter(n, Config{AllowedOrigins: origins}, loopback, admitted)
 }

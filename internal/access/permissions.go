@@ -82,7 +82,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"/api/me":                                cluster.RoleOperator, // the account belongs to the machine's owner
 	"/api/signout":                           cluster.RoleOperator,
 	"/api/user/keys/{key}":                   cluster.RoleOperator,
-	"/":                                      cluster.RoleOperator, // routes of a newer Ollama; registered on loopback only
+	"/":                                      cluster.RoleOperator, // routes of a newer Ollama; see Gateway.RegisterUnknown
 	"GET /api/v1/models/{model}/fit":         cluster.RoleOperator, // it may ask a registry
 	"POST /api/v1/models/{model}/download":   cluster.RoleOperator,
 	"DELETE /api/v1/models/{model}/download": cluster.RoleOperator,

@@ -267,6 +267,8 @@ type Caller struct {
 	NoFallback bool
 	// Trusted marks a program without a key that access.mode: trusted has let in. It may have been written before there were keys.
 	Trusted bool
+	// OnOllamaPort marks a caller of the port that the node has taken over from Ollama.
+	OnOllamaPort bool
 }
 
 // MachineKey takes the place of a key's id for the user who runs a machine. The State has no such key.

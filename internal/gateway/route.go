@@ -206,7 +206,9 @@ func (g *Gateway) forward(x *exchange) {
 		g.unload(x, req)
 		return
 	}
-	g.dispatch(x, req)
+	if !g.serveByOwnOllama(x, req) {
+		g.dispatch(x, req)
+	}
 }
 
 // forwardHolders sends a request to every main engine with the model.

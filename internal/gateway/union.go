@@ -126,7 +126,7 @@ func (g *Gateway) outagesNow() catalog.Outages {
 // show lets an Ollama describe a model. If only other engines can serve the model, the gateway describes it.
 func (g *Gateway) show(x *exchange) {
 	req := g.read(x)
-	if req == nil {
+	if req == nil || g.serveByOwnOllama(x, req) {
 		return
 	}
 	replicas := g.replicasFor(cmp.Or(g.servingModel(req.Model), req.Model))

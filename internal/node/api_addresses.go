@@ -72,6 +72,15 @@ func (n *Node) keepName(ctx context.Context) {
 	}
 }
 
+// sharedAPI returns the API's address under the cluster's mDNS name, or none. An invitation moves there if the browser finds it.
+func (n *Node) sharedAPI() []string {
+	_, port, err := net.SplitHostPort(n.Addr())
+	if err != nil || n.cfg.LoopbackOnly() || !n.cfg.P2P.MDNS {
+		return nil
+	}
+	return []string{net.JoinHostPort(localname.Name, port)}
+}
+
 func (n *Node) memberAPIs() []string { return n.View().APIs() }
 
 func (n *Node) reachable() []string { return n.View().LivingURLs() }

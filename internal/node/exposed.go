@@ -36,6 +36,11 @@ func (n *Node) exposedEngines(ctx context.Context) []api.ExposedEngine {
 // openAddress returns one of this machine's LAN or VPN addresses at which an engine responds without a key, or "".
 // It sends requests because the list of listening sockets shows neither authentication nor every port that Docker publishes.
 func (n *Node) openAddress(ctx context.Context, e *cluster.Engine) string {
+	port := e.Site.Port
+	if _, taken, err := net.SplitHostPort(n.cfg.API.OllamaListen); err == nil && e.Name == "" {
+		port = taken
+	}
+
 	own := hostaddr.All(n.computer.Network)
 	open := make([]string, len(own))
 	var asking sync.WaitGroup
@@ -43,7 +48,7 @@ func (n *Node) openAddress(ctx context.Context, e *cluster.Engine) string {
 		if a.Kind != hostaddr.LAN && a.Kind != hostaddr.Tunnel {
 			continue
 		}
-		address := net.JoinHostPort(a.Addr().String(), e.Site.Port)
+		address := net.JoinHostPort(a.Addr().String(), port)
 		asking.Go(func() {
 			lists := n.statusWithoutKey(ctx, address, "/v1/models") == http.StatusOK
 			// A llama-server may list its models even if it requires a key.

@@ -67,6 +67,9 @@ func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
 // may come from a hostile page.
 func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
 	machines := n.memberAPIs
+	if r.URL.Path == page.Root+"invite" {
+		machines = n.sharedAPI
+	}
 	if access.UnderForeignName(r) {
 		machines = func() []string { return nil }
 	}

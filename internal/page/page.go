@@ -26,9 +26,6 @@ const Root = "/ui/"
 // policyFrame is the empty document that an open UI loads to get a policy for nodes that appeared later. See files/reach.js.
 const policyFrame = "nodes.html"
 
-// clusterName is the name that package localname announces.
-const clusterName = "ollamamax.local"
-
 // Handler serves the web UI. nodes returns the addresses of the cluster's APIs as HOST:PORT, to which the UI may fail over.
 func Handler(nodes func() []string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -74,9 +71,6 @@ func policy(name string, addrs []string) string {
 			continue // a policy cannot name an IPv6 address, and browsers report one as an error
 		}
 		connect += " http://" + addr + " https://" + addr + " ws://" + addr + " wss://" + addr
-	}
-	if name == "invite.html" { // it checks whether the browser finds the cluster by its name; see files/address.js
-		connect += " " + clusterName + ":*"
 	}
 	ancestors := "'none'"
 	if name == policyFrame {

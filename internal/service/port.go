@@ -55,17 +55,17 @@ func FindOllamaPort(ctx context.Context) (Port, error) {
 		return Port{}, err
 	}
 	port := portIn(environment)
-	return port, port.checkMovable()
+	return port, port.checkMovable(ctx)
 }
 
 // ollamaEnvironment returns the variables of the running service. A unit that starts a container does not count, because it would not
 // pass another address on.
 func ollamaEnvironment(ctx context.Context) ([]string, error) {
-	pid, err := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", "ollama.service").Output()
+	pid, err := ollamaProperty(ctx, "MainPID")
 	if err != nil {
 		return nil, ErrNoOllamaService
 	}
-	process := "/proc/" + strings.TrimSpace(string(pid))
+	process := "/proc/" + pid
 	name, err := os.ReadFile(process + "/comm")
 	if err != nil || !strings.Contains(string(name), "ollama") {
 		return nil, ErrNoOllamaService
@@ -78,8 +78,21 @@ func ollamaEnvironment(ctx context.Context) ([]string, error) {
 	return strings.Split(string(environment), "\x00"), nil
 }
 
-// checkMovable returns an error unless Ollama has its usual port, and its new one is free.
-func (p Port) checkMovable() error {
+func ollamaProperty(ctx context.Context, name string) (string, error) {
+	value, err := exec.CommandContext(ctx, "systemctl", "show", "--property="+name, "--value", "ollama.service").Output()
+	return strings.TrimSpace(string(value)), err
+}
+
+// checkMovable returns an error unless the node could admit the same callers on Ollama's usual port, and Ollama's new port is free.
+func (p Port) checkMovable(ctx context.Context) error {
+	denied, err := ollamaProperty(ctx, "IPAddressDeny")
+	if err != nil {
+		return err
+	}
+	if denied != "" {
+		return errors.New("ollama.service has IPAddressDeny, which would no longer protect the port: use a firewall instead")
+	}
+
 	if !strings.HasSuffix(p.Listen, ":"+OllamaPort) {
 		return fmt.Errorf("your Ollama listens on %s: remove the port from its OLLAMA_HOST with `sudo systemctl edit ollama`", p.Listen)
 	}

@@ -54,8 +54,8 @@ func portIn(environment []string) Port {
 }
 
 // MoveOllama runs as root before each start of Ollama's service, with that service's environment. It tells Ollama its new address, and
-// the node the old one. After an error, Ollama keeps its port.
-func MoveOllama(ctx context.Context) error {
+// the node the old one. After an error, Ollama keeps its port. checkNode returns why the node could not start.
+func MoveOllama(ctx context.Context, checkNode func() error) error {
 	port := portIn(os.Environ())
 	before, _ := TakenPort()
 
@@ -63,7 +63,10 @@ func MoveOllama(ctx context.Context) error {
 	os.Clearenv()
 	_ = os.Setenv("PATH", "/usr/bin:/bin")
 
-	err := recordMove(ctx, port)
+	err := checkNode()
+	if err == nil {
+		err = recordMove(ctx, port)
+	}
 	if err != nil {
 		err = errors.Join(err, os.RemoveAll(portDir))
 	}
@@ -79,7 +82,7 @@ func recordMove(ctx context.Context, port Port) error {
 	if err := run(ctx, "systemctl", "is-enabled", Name); err != nil {
 		return errors.New("the service " + Name + " is disabled")
 	}
-	if err := port.checkMovable(); err != nil {
+	if err := port.checkMovable(ctx); err != nil {
 		return err
 	}
 

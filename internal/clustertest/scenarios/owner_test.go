@@ -324,7 +324,7 @@ func TestOwnersReservationNeedsNoQuorumAndSurvivesARestart(t *testing.T) {
 		}
 		a.Restart()
 		time.Sleep(time.Until(end) - 2*time.Second)
-		if why := a.Sees("a").Unavailable; !strings.HasPrefix(why, "drained until") {
+		if why := a.Sees("a").Unavailable; !strings.HasPrefix(why, "reserved until") {
 			t.Errorf("shortly before the end, the node is unavailable because of %q", why)
 		}
 		c.AwaitWithin(8*time.Second, "the end", func() bool { return a.Sees("a").Unavailable == "" })

@@ -22,7 +22,8 @@ export function byClusterName(url) {
 /** Returns the page's URL under the cluster's name, or '' unless that leads this browser to the same cluster. @returns {Promise<string>} */
 export async function lookUpClusterName() {
   const url = byClusterName(home);
-  if (!url) return '';
+  const isAnnounced = document.querySelector(`meta[name=nodes][content^="${clusterName}"]`);
+  if (!url || !isAnnounced) return '';
   try {
     const response = await fetch(url + '/ui/nodes.html', { signal: AbortSignal.timeout(lookUpTakes), cache: 'no-store' });
     const members = (await response.text()).split(/["\s]/);
@@ -56,7 +57,7 @@ export function steadiestURL() {
 
 /** @type {(url: string) => string} */
 function whenItWorks(url) {
-  if (new URL(url).hostname === clusterName) return 'It works on this network while any exposed node is on.';
+  if (new URL(url).hostname === clusterName) return 'It works while any exposed node is on. Open it only on this network.';
   if (isLoopback(url)) return 'It works only on this machine.';
   const node = nodes().find(n => exposedURL(n) === url);
   return node ? `It works while ${node.name} is on.` : '';

@@ -62,6 +62,10 @@ export function fitVerdict(fit) {
   const count = able.filter(f => f.on_card === 100).length;
   if (count) return ['fine', `fits on the GPU of ${count} of ${plural(fit.nodes.length, 'node')}.`];
 
+  const all = /** @type {import('./model.js').Machine[]} */ (nodes());
+  const reserved = fit.nodes.find(f => f.on_card === 100 && all.some(n => n.name === f.node && n.unavailable));
+  if (reserved) return ['look', `fits on the GPU of ${reserved.node}, but that node is reserved now.`];
+
   const unknown = able.find(f => f.on_card === null);
   if (unknown) return ['unknown', `may fit on the GPU of ${unknown.node}, whose VRAM is unknown.`];
 
@@ -69,9 +73,7 @@ export function fitVerdict(fit) {
   if (best?.on_card) return ['look', `would run ${100 - best.on_card} % on the CPU at best, on ${best.node}, which is slower.`];
   if (best) return ['look', 'would run entirely on the CPU, which is slower than a GPU.'];
 
-  const reserved = /** @type {import('./model.js').Machine[]} */ (nodes()).find(n => n.unavailable);
-  if (reserved) return ['look', `cannot run on any available node, and ${reserved.name} is reserved.`];
-  return ['look', fit.split ? 'does not fit on a single node, but it can be split across several.' : 'does not fit on any node.'];
+  return ['look', fit.split ? 'does not fit on a single node, but it can be split across several.' : 'does not fit on any node' + (all.some(n => n.unavailable) ? ' that is not reserved.' : '.')];
 }
 
 /** @type {(asked: Asked) => HTMLElement} */

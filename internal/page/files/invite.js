@@ -2,7 +2,7 @@
 // The page of an invitation. Only its button uses the invitation up, because messengers open links to show a preview.
 import { h, command } from './parts.js';
 import { call, home, now, signIn } from './feed.js';
-import { bookmark, lookUpClusterName } from './address.js';
+import { bookmark, byClusterName, clusterName, lookUpClusterName } from './address.js';
 import { programs } from './programs.js';
 
 /** @typedef {{invitation: string, key: string, user?: string, role?: string}} Progress */
@@ -80,6 +80,8 @@ async function welcome({ key, user, role }) {
         + 'Anyone who has it can use the cluster in your name.'), line),
     step('Open OllamaMax', open),
     bookmark(),
+    h('p', { class: 'dim' }, byClusterName(home) && `This browser did not find the cluster at ${clusterName}, which works through any node. `
+      + 'It may lack mDNS, or another cluster may have that name.'),
     programs(key));
 }
 

@@ -116,7 +116,7 @@ export function overview() {
   const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !mayVanish(n)), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
   if (now.lost) return [verdict('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
   const online = all.filter(n => !dead(n)).length, engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
-  if (!engines.length && mine?.state !== 'removed') return noEngine(mine);
+  if (!engines.length && mine?.state !== 'removed' && !all.some(n => dead(n) && n.engine)) return noEngine(mine);
   const spills = all.flatMap(spillsOn), toFix = problemsFound();
   if (mine?.state === 'removed') parts.push(verdict('look', `${mine.name} is no longer in a cluster.`, 'It only serves its own models.'));
   else if (now.nodes.apart) parts.push(verdict('look', `${mine.name} serves requests, but cannot take part in configuration changes.`, now.nodes.apart + '.', true));
@@ -132,6 +132,7 @@ export function overview() {
   else if (spills.length) parts.push(verdict('look', ...spillSentence(spills)));
   else if (toFix) parts.push(verdict('look', `The cluster has ${plural(toFix, 'problem')} to fix.`));
   else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'));
+  else if (unavailableModels()) parts.push(verdict('look', 'Some models are unavailable now.'));
   else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single(), cacheAdvice(all));
   return [...parts, unavailableModels(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }

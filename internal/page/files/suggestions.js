@@ -44,7 +44,7 @@ async function askEngine() {
   } catch (problem) {
     const { status, message } = /** @type {Error & {status?: number}} */ (problem);
     const lacksRoute = status === 404 || status === 501;
-    return lacksRoute ? { list: [] } : { problem: `Could not get the engine’s recommendations: ${message}` };
+    return lacksRoute ? { list: [] } : { list: [], problem: `Could not get the engine’s recommendations: ${message}` };
   }
 }
 
@@ -113,8 +113,8 @@ function row(r, { pull, checkFit }) {
 
 /** @type {(recommended: Recommendation[]) => Recommendation[]} */
 function withWellKnown(recommended) {
-  const knowsVRAM = candidates().some(n => vram(n) > 0);
-  if (recommended.some(fits) || !knowsVRAM) return recommended;
+  const anyGPU = candidates().some(n => vram(n) > 0 || hasGPU(n));
+  if (recommended.some(fits) || !anyGPU) return recommended;
   lookedUp ??= wellKnown.map(model => ({ model, lookUp: fitOf(model) }));
   return [...lookedUp.filter(known => !recommended.some(r => r.model === known.model)), ...recommended];
 }
@@ -126,7 +126,7 @@ function suggested(list, actions) {
   const fittingFirst = [...list.filter(fits), ...list.filter(r => !fits(r))];
   return [
     table('', [['Model'], ['Fit'], ['Actions', 'mute']], fittingFirst.map(r => row(r, actions))),
-    h('small', {}, 'The VRAM figures come from Ollama. Check fit estimates from the model’s own files. ',
+    h('small', {}, 'What a model “needs” is Ollama’s own figure. Check fit estimates from the model’s own files. ',
       !list.some(fits) && 'Most models also come in smaller sizes. ', byName),
   ];
 }
@@ -137,5 +137,6 @@ export function suggestions(actions) {
   const { list, problem } = hasOllama ? recommendations() : { list: undefined, problem: 'Suggestions come from Ollama, and no online node runs one.' };
   return h('section', { class: 'suggestions', 'data-key': 'suggestions' },
     h('h2', {}, 'Suggested models'),
+    list && problem && h('p', { class: 'dim' }, problem),
     list ? suggested(withWellKnown(list), actions) : h('p', { class: 'dim' }, problem || 'Asking the engine…'));
 }

@@ -59,5 +59,5 @@ func (h *Hold) Until(now time.Time) time.Time {
 
 // Held returns the reason for a hold that ends at until.
 func Held(until time.Time) cluster.Reason {
-	return cluster.Because("drained until " + until.Format("Jan 2 15:04 MST"))
+	return cluster.Because("reserved until " + until.Format("Jan 2 15:04 MST"))
 }
