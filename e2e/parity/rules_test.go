@@ -152,10 +152,15 @@ var (
 func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	// After a pause, the thinking is counted as part of a prompt, where the scripted runner needs several tokens for </think>.
 	recounted := ours.wasPaused && regexp.MustCompile(`</think>|<\|channel>`).MatchString(lastOfJob(ours).Text)
-	// /v1/completions leaves the thinking out, so no node can count that of the paused attempt.
-	thoughtUnseen := strings.Contains(ours.text, `"text_completion"`) && strings.Contains(lastOfJob(alone).Text, "<|think|>")
-	recounted = recounted || ours.wasPaused && thoughtUnseen
+	// Ollama drops Gemma's thinking on /v1/completions, and on /api/generate without "think". So no node can know that of a paused attempt.
+	isPlain := strings.Contains(alone.text, `"text_completion"`) || strings.Contains(alone.text, `"context":[`)
+	hasThought := strings.Contains(lastOfJob(alone).Text, "<|think|>")
+	thoughtUnseen := ours.wasPaused && isPlain && hasThought && !strings.Contains(alone.text, `"thinking"`)
+	recounted = recounted || thoughtUnseen
 	masked := func(key string) bool {
+		if key == "context" && thoughtUnseen {
+			return true
+		}
 		return varying.MatchString(key) || (!samePrompt && counts.MatchString(key)) || (recounted && outputCounts.MatchString(key))
 	}
 	var ignored []string
