@@ -29,7 +29,7 @@ func TestScreenshots(t *testing.T) {
 	gigabytes := map[string]int64{"qwen3:14b": 9, "qwen3:8b": 5, "gemma3:4b": 3, "qwen2.5-coder:3b": 2, "llama3.2:3b": 2}
 	machine := func(name string, hardware []string, tokenGap string, models ...string) *member {
 		addr, config := freeAddr(t), filepath.Join(t.TempDir(), "config.yaml")
-		args := []string{"-listen", addr, "-slots", "2", "-token-gap", tokenGap, "-first-token", "300ms"}
+		args := []string{"-listen", addr, "-slots", "3", "-token-gap", tokenGap, "-first-token", "300ms"}
 		for _, model := range models {
 			args = append(args, "-model", fmt.Sprintf("%s,size=%d", model, gigabytes[model]*1e9))
 		}

@@ -73,6 +73,11 @@ func TestTheFirstHour(t *testing.T) {
 			return strings.Contains(text, "llama3.2")
 		})
 	}
+
+	said := p.nodes["tower"].root("ollamamax uninstall --force") + p.nodes["mini"].root("ollamamax uninstall --force")
+	if !strings.Contains(said, "`ollama rm` deletes them: llama3.2") {
+		t.Errorf("got\n%swant the replica that stays behind", said)
+	}
 }
 
 // learnsAStory creates a model that tells one story, slowly enough to pull a plug meanwhile. It returns the story.

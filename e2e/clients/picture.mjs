@@ -66,7 +66,8 @@ async function hideTheFakes() {
 async function healthyViews() {
   await open('', 'The cluster is healthy.')
   await page.locator('.now tbody tr', { hasText: /\d\d tok\/s/ }).nth(3).waitFor()
-  await shoot('overview', 830)
+  for (const dismiss of (await page.getByRole('button', { name: 'Dismiss' }).all()).reverse()) await dismiss.click()
+  await shoot('overview', 900)
   await open('nodes', 'direct')
   await shoot('nodes', 860)
   await open('models', 'Add replica')
