@@ -59,6 +59,12 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 	if h == mayHedge && req.mayHedge() {
 		g.watchRequest(req, a)
 	}
+
+	// A prompt waits for minutes, in case a dead node is only swapping. But a description can also come from the View.
+	if req.Path == "/api/show" && !isEntry(a.target) {
+		defer g.abortIfDead(a.target, func() { cancel(errNodeDied) })()
+	}
+
 	failed := a.classify(ctx, req, g.begin(ctx, req, a))
 	stands := failed == nil || failed.kind == failover.Rejected || failed.kind == failover.BadOutput // a hedge would get the same
 	if !stands || a.watch.overtaken() {

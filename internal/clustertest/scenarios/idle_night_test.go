@@ -83,3 +83,14 @@ func TestShowForALoadedModelDoesNotWaitForIdleNodes(t *testing.T) {
 		}
 	})
 }
+
+func TestShowDoesNotWaitForANodeThatHasJustGoneToSleep(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, clustertest.Only("b", clustertest.Models("other")))
+		nodes[0].Generate("other", "hello")
+		nodes[1].Isolate()
+		if r := nodes[0].Ask("POST", "/api/show", `{"model":"other"}`); r.Status != http.StatusOK || r.Took > 20*time.Second {
+			t.Errorf("got status %d after %v, want a description as soon as the node counts as dead", r.Status, r.Took)
+		}
+	})
+}
