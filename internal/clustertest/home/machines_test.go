@@ -27,6 +27,7 @@ type machine struct {
 	started, played time.Time // started also counts a resume and a return
 	term            uint64    // of the leader that it followed at steadySince
 	turnedOff       time.Time
+	departed        time.Time // from the network, in any way
 	reservedUntil   time.Time // at the latest, because of a game
 	suspended, away bool
 	cutOff          bool // a partition separates it from the NAS
@@ -259,6 +260,7 @@ func (h *home) cutPower(m *machine) {
 }
 
 func (h *home) noteDeparture(m *machine) {
+	m.departed = time.Now()
 	m.handedOver = false
 	if m.View().Leader == m.ID() {
 		h.leaderLeft = time.Now()

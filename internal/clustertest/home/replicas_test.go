@@ -170,12 +170,17 @@ func (h *home) checkReplicasFollow(e *edit) {
 		return
 	}
 
+	// Until a silent holder counts as dead, the leader cannot tell whether an outdated replica is spare or must be replaced.
+	isUndecided := slices.ContainsFunc(h.machines, func(m *machine) bool {
+		return e.digest != "" && holds(m) && time.Since(m.departed) < followsWithin
+	})
+
 	h.checkPlacement(e, steady)
 	for _, m := range steady {
 		switch here := m.digest(e.name); {
 		case here == e.digest:
 			h.reached["model: a replica has followed"]++
-		case here != "" && m.mustFollow(e):
+		case here != "" && m.mustFollow(e) && !isUndecided:
 			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, here, e)
 			e.violated = true
 		}
