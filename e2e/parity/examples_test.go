@@ -2,6 +2,7 @@ package parity
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -32,6 +33,7 @@ func TestExamples(t *testing.T) {
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,
 		"a keep_alive does not block a load whose client has left":              keepAliveAfterAbandonedLoad,
+		"a truncation keeps what barely fits the default window":                truncationNearDefaultWindow,
 		"a reload waits for a direct request that has just changed the options": reloadAfterDirectOptions,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -337,5 +339,21 @@ func (d *day) operate(method, route string, body object) {
 	r := d.node.callAsAdmin(method, route, encode(body))
 	if r.status/100 != 2 {
 		d.t.Fatalf("%s %s: %d %s", method, route, r.status, r.text)
+	}
+}
+
+// The turns grow the rest of the conversation towards the default window, in steps that are shorter than a template.
+func truncationNearDefaultWindow(t *testing.T) {
+	c := &client{name: "a client", route: chatRoute, model: qwen}
+	d := beginDay(t, usualSetup)
+	d.follow(
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 70000},
+		turn{client: c, number: 2, kind: question, style: prose, tokens: 10},
+	)
+
+	begun := d.histories[c]
+	for tokens := 3880; tokens < 3970; tokens += 14 {
+		d.histories[c] = slices.Clone(begun)
+		d.follow(turn{client: c, number: 3, kind: question, style: prose, tokens: tokens})
 	}
 }

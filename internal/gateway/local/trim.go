@@ -89,7 +89,6 @@ func (v *visit) engineRefuses() bool {
 
 // fitsWithin reports whether a body of the call's route would fit a smaller window than the loaded one. In doubt, it returns true.
 func (v *visit) fitsWithin(plan window.Plan, tokens int, body []byte) (bool, error) {
-	const markerTokens = 64 // at most, with the template around it
 	giveBack, err := v.borrowToConvert(body, len(body))
 	if err != nil {
 		return true, nil
@@ -106,6 +105,8 @@ func (v *visit) fitsWithin(plan window.Plan, tokens int, body []byte) (bool, err
 			return false, v.ctx.Err()
 		}
 	}
-	fit, err := v.fit(plan, append(text, padding(plan.Tokens-tokens-markerTokens)))
+
+	// The text goes through the template a second time, which Ollama alone would not count.
+	fit, err := v.fit(plan, append(text, padding(plan.Tokens-tokens-templateTokens)))
 	return fit != doesNotFit, err
 }
