@@ -30,3 +30,18 @@ func TestALaptopThatLeavesDoesNotBlameANodeThatHasJustReturned(t *testing.T) {
 		t.Errorf("away from home: got %q, want no fault", got)
 	}
 }
+
+func TestASecondOfSilenceDoesNotConfirmAPartitionThatHasJustEnded(t *testing.T) {
+	w := newWorld("laptop", "nas", "server", "pc")
+	w.pass(time.Second)
+	w.dies("nas", "server")
+	w.pass(time.Minute)
+	w.returns("nas", "server")
+	w.pass(3 * time.Second)
+
+	w.node("nas").Condition = cluster.Suspect
+	w.node("server").Condition = cluster.Suspect
+	if found := w.facts().away(); len(found) > 0 {
+		t.Errorf("got a %s, want no fault yet", found[0].Class)
+	}
+}

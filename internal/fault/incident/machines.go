@@ -121,14 +121,18 @@ func (f Facts) dead(n *cluster.Node) *finding {
 	return dead
 }
 
-// isStillDead reports whether a node was found dead, and has not been heard since. Its incident stays open a little longer than that.
-func (f Facts) isStillDead(n *cluster.Node) bool {
-	open := f.Open[incidentID(cluster.NodeDead, string(n.ID))]
-	if open == nil {
+// isStillMissed reports whether an incident, which may be nil, names a node that has not been heard since. An incident stays open a little
+// longer than that.
+func isStillMissed(n *cluster.Node, open *cluster.Incident) bool {
+	if open == nil || !within(affected(n), open.Machines) {
 		return false
 	}
 	wasHeard := n.Boot != 0 && n.LastSeen.After(open.Confirmed)
 	return !wasHeard
+}
+
+func (f Facts) isStillDead(n *cluster.Node) bool {
+	return isStillMissed(n, f.Open[incidentID(cluster.NodeDead, string(n.ID))])
 }
 
 // missed reports whether a node is away although it should not be. Once missed, it stays so until it is back. After a restart of this
@@ -138,7 +142,8 @@ func (f Facts) missed(n *cluster.Node) bool {
 		return false
 	}
 	saidGoodbye := n.Leaving && n.Boot != 0
-	if !saidGoodbye && n.Condition != cluster.Alive && (f.inPartition(n) || f.isStillDead(n)) {
+	wasMissed := isStillMissed(n, f.Open[string(cluster.Partition)]) || f.isStillDead(n)
+	if !saidGoodbye && n.Condition != cluster.Alive && wasMissed {
 		return true
 	}
 	return n.Lost() && (!n.Leaving || (n.Boot == 0 && n.StaysOn))

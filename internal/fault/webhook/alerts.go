@@ -68,7 +68,10 @@ func (w *Caller) Follow(now time.Time, alarms, all []cluster.Incident) {
 // follow brings an alert up to date, and reports whether it is still needed. The caller holds the lock.
 func (w *Caller) follow(a *alert, v *cluster.View, all []cluster.Incident, now time.Time) bool {
 	lasts := a.Fault.Ended == nil && w.deps.Lasts(a.Fault, all)
-	a.isFresh = slices.ContainsFunc(all, func(i cluster.Incident) bool { return i.ID == a.Fault.ID && i.Confirmed.Equal(now) })
+	a.isFresh = slices.ContainsFunc(all, func(i cluster.Incident) bool {
+		hasBecomeHarmless := i.Severity == cluster.Notice && !a.isNotice() // as when a laptop has left the house
+		return i.ID == a.Fault.ID && i.Confirmed.Equal(now) && !hasBecomeHarmless
+	})
 	switch {
 	case !a.IsOwn:
 		return lasts && a.decide(v, now)
