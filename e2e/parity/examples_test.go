@@ -33,6 +33,7 @@ func TestExamples(t *testing.T) {
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,
 		"a keep_alive does not block a load whose client has left":              keepAliveAfterAbandonedLoad,
+		"a pin does not return after a later model has come and gone":           pinAfterStoppedSuccessor,
 		"a truncation keeps what barely fits the default window":                truncationNearDefaultWindow,
 		"a reload waits for a direct request that has just changed the options": reloadAfterDirectOptions,
 	} {
@@ -356,4 +357,21 @@ func truncationNearDefaultWindow(t *testing.T) {
 		d.histories[c] = slices.Clone(begun)
 		d.follow(turn{client: c, number: 3, kind: question, style: prose, tokens: tokens})
 	}
+}
+
+// An overlap ends by loading another model and stopping it, while the pin that the job has evicted is yet to be restored.
+func pinAfterStoppedSuccessor(t *testing.T) {
+	held := visitor{client: &client{name: "the held request", route: chatRoute, model: coder}, tokens: 20, style: prose}
+	job := visitor{client: &client{name: "a job", route: chatRoute, model: coder}, tokens: 20, style: prose, isJob: true}
+	pinning := visitor{client: &client{name: "a question", route: chatRoute, model: jinja, keepAlive: -1}, tokens: 20, style: prose}
+	owner := visitor{client: &client{name: "the owner", route: chatRoute, model: coder}, tokens: 20, style: prose}
+	owner.directly = true
+	owner.echoes = true
+	owner.leaves = true
+
+	beginDay(t, usualSetup).follow(
+		restartOllama{settings{"OLLAMA_MAX_LOADED_MODELS=1"}},
+		overlap{number: 1, holdIn: inPrefill, before: &held, visitors: []visitor{held, job, owner, pinning}},
+		pause(2*time.Second),
+	)
 }

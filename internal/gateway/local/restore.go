@@ -282,6 +282,7 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 	mayShrink := m.grown > 0 && (l.hadRoom || facts.FitsBeside()) // an unload has reset grown
 	endangersPin := l.keepAlive != forever && facts.Memory.Pinned > 0
 	wasStopped := m.stoppedAt.After(l.at)
+	hadSuccessor := len(t.Loaded) > 0 || e.hasStoppedAnother(l)
 	hasRestarted := l.epoch != e.epoch
 	e.mu.Unlock()
 
@@ -292,7 +293,7 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 
 	// A model that has replaced the detour's since would have replaced the lost one too.
 	_, detourIsLoaded := loadedIn(t, l.detourKey)
-	lostItsPlace := l.kind == lostToDetour && !detourIsLoaded && !loaded && len(t.Loaded) > 0
+	lostItsPlace := l.kind == lostToDetour && !detourIsLoaded && !loaded && hadSuccessor
 	isOver := lostItsPlace || wasStopped || time.Now().After(l.ExpiresAt)
 	switch {
 	case l.kind == lostKeepAlive && (loaded || keepsNone):
@@ -317,6 +318,16 @@ func (e *Engines) restore(ctx context.Context, l loss) error {
 		return e.restoreWithDefault(ctx, l, len(t.Loaded))
 	}
 	return nil
+}
+
+// hasStoppedAnother reports whether a model other than the detour's has been unloaded since a loss. The caller holds the lock.
+func (e *Engines) hasStoppedAnother(l loss) bool {
+	for key, r := range e.runners {
+		if key != l.detourKey && r.stoppedAt.After(l.at) {
+			return true
+		}
+	}
+	return false
 }
 
 // loadAgain loads an evicted model for whoever had loaded it, so that a reserved node still unloads the cluster's.
