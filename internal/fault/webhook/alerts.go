@@ -68,10 +68,12 @@ func (w *Caller) Follow(now time.Time, alarms, all []cluster.Incident) {
 // follow brings an alert up to date, and reports whether it is still needed. The caller holds the lock.
 func (w *Caller) follow(a *alert, v *cluster.View, all []cluster.Incident, now time.Time) bool {
 	lasts := a.Fault.Ended == nil && w.deps.Lasts(a.Fault, all)
-	a.isFresh = slices.ContainsFunc(all, func(i cluster.Incident) bool {
-		hasBecomeHarmless := i.Severity == cluster.Notice && !a.isNotice() // as when a laptop has left the house
-		return i.ID == a.Fault.ID && i.Confirmed.Equal(now) && !hasBecomeHarmless
-	})
+	a.isFresh = slices.ContainsFunc(all, func(i cluster.Incident) bool { return i.ID == a.Fault.ID && i.Confirmed.Equal(now) })
+	isAboutContact := a.Fault.Class == cluster.NodeDead || a.Fault.Class == cluster.Partition
+	if isAboutContact && mayBeAwayFromHome(v) {
+		a.isFresh = false
+	}
+
 	switch {
 	case !a.IsOwn:
 		return lasts && a.decide(v, now)
@@ -84,6 +86,13 @@ func (w *Caller) follow(a *alert, v *cluster.View, all []cluster.Incident, now t
 		w.unsaved = true
 	}
 	return a.Tries < maxTries
+}
+
+// mayBeAwayFromHome reports whether this node is a laptop that hears no other. It then cannot tell whether they are down.
+func mayBeAwayFromHome(v *cluster.View) bool {
+	self := v.SelfNode()
+	isHeard := func(n *cluster.Node) bool { return n != self && n.Condition == cluster.Alive }
+	return self.Portable && self.Intermittent && !slices.ContainsFunc(v.Nodes, isHeard)
 }
 
 // decide makes the alert this node's own, or leaves that open. It returns false if another node is to send it.
