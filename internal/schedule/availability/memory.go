@@ -21,9 +21,9 @@ func (w *Watch) NeedsMemory() bool {
 	return w.looks >= memoryLooks*backoff
 }
 
-// Unloaded notes that models were unloaded because of NeedsMemory.
+// Unloaded notes that models were unloaded because of NeedsMemory. Only the first time in a game counts.
 func (w *Watch) Unloaded() {
-	if w.reserved == 0 {
+	if w.reserved == 0 && w.unloadedAt == 0 {
 		w.unloadedAt = w.looks
 		w.needless = min(w.needless+1, maxNeedless) // followGPU resets it if the unload proves necessary
 	}
