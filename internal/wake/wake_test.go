@@ -136,3 +136,27 @@ func TestTheSystemSaysWhoUsesTheMachine(t *testing.T) {
 		}
 	}
 }
+
+func TestASilentNeighbourIsNotAskedForAPacket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := house()
+		nodes[0].Cards = nodes[2].Cards
+		nodes[2].Condition = cluster.Suspect
+		var view *cluster.View
+		asked := make(chan cluster.NodeID, len(nodes))
+		w := NewWaker(WakerDeps{
+			Log: slog.New(slog.DiscardHandler), View: func() *cluster.View { return view }, Changed: func() {},
+			Kept: func(*node) cluster.Reason { return cluster.Reason{} },
+			Send: func(_ context.Context, by, _ cluster.NodeID) error { asked <- by; return nil },
+		})
+		w.Mark(nodes)
+		view = cluster.NewView("far", time.Now(), nodes)
+
+		go w.Run(t.Context())
+		w.Wake(view.Node("tower"))
+		synctest.Wait()
+		if count := len(asked); count != 1 || <-asked != "far" {
+			t.Errorf("got %d requests, want one to the node that is awake", count)
+		}
+	})
+}
