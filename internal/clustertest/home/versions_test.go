@@ -147,7 +147,9 @@ func (h *home) noteAccepted(e *edit) {
 
 	held := m.replicas[e.name]
 	isOwn := held != nil && held.kind == own && held.deferred == nil
-	if isOwn && e.before == e.digest {
+	w := m.desired(e.name)
+	isOlderOriginal := held != nil && held.kind == original && isPlaced(w) && w.Digest != e.digest
+	if (isOwn || isOlderOriginal) && e.before == e.digest {
 		held.mustFollow = false // the confirmation was for the replica as it was
 		h.reached["model: a command has changed nothing"]++
 		return
