@@ -63,7 +63,7 @@ func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.I
 		e := b.open[f.ID]
 		isNew := e == nil
 		if isNew {
-			first, known := b.pending[f.ID]
+			first, known := b.pending[f.pendingKey()]
 			if !known {
 				first = now
 			}
@@ -72,7 +72,7 @@ func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.I
 				continue
 			case now.Sub(first) < f.after || len(b.open) >= maxOpen || b.hasTooManyModelFailures(now, f):
 				if len(pending) < maxOpen {
-					pending[f.ID] = first
+					pending[f.pendingKey()] = first
 				}
 				continue
 			}
@@ -99,6 +99,15 @@ func (b *book) update(now time.Time, found []*finding) (alarms, over []cluster.I
 	}
 	b.closed = slices.Delete(b.closed, 0, max(0, len(b.closed)-maxClosed))
 	return alarms, over, changed || len(over) > 0
+}
+
+// pendingKey keeps the time that a notice has waited from counting for an alarm with the same id. A laptop that was away has not been
+// missing the NAS at home for that long.
+func (f *finding) pendingKey() string {
+	if f.Severity == cluster.Notice {
+		return "notice " + f.ID
+	}
+	return f.ID
 }
 
 // hasTooManyModelFailures reports whether so many models have recently failed on the finding's node that no further incident is opened.

@@ -45,3 +45,22 @@ func TestASecondOfSilenceDoesNotConfirmAPartitionThatHasJustEnded(t *testing.T) 
 		t.Errorf("got a %s, want no fault yet", found[0].Class)
 	}
 }
+
+func TestALaptopThatReturnsHasTimeToReconnectToEachNode(t *testing.T) {
+	for away := time.Second; away < 30*time.Second; away += time.Second {
+		w := newWorld("laptop", "nas", "pc")
+		w.node("laptop").Intermittent = true
+		w.node("laptop").Portable = true
+		w.node("pc").Intermittent = true
+		w.node("pc").PeerAddrs["id-nas"] = []string{"an address"}
+		w.pass(time.Second)
+		w.dies("nas", "pc")
+		w.pass(away)
+
+		w.returns("pc")
+		w.pass(2 * time.Second)
+		if got := w.open(); got != "" {
+			t.Fatalf("after %v away: got %q, want no fault", away, got)
+		}
+	}
+}
