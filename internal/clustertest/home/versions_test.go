@@ -201,6 +201,10 @@ func (h *home) notePending(e *edit) {
 	// The entry node may have missed earlier agreements. Even so, a command that changes nothing leaves its replica the cluster's.
 	changesNothing := e.before == e.digest && e.leadsTo(w)
 	e.matched = e.matched || e.leadsTo(e.desired) || changesNothing
+	if held := e.entry.replicas[e.name]; held != nil && changesNothing && e.desired.Deleted != nil {
+		held.releasedBy = e.agreed
+	}
+
 	e.hasMet = e.seen != e.desired.Version && !e.leadsTo(e.desired)
 	for _, earlier := range e.pending {
 		earlier.mayStay = earlier.mayStay || (earlier != e && earlier.entry == e.entry)
