@@ -31,6 +31,8 @@ func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 		"house: ollama has not responded for several seconds. It may be busy or stuck, so other nodes are preferred",
 		"attic: ollama is not running, or is listening on a different address: start it, or set its address with --engine-url or engine.url",
 		"",
+		"No node can serve these models now: m:latest",
+		"",
 		"Active faults: 2. Run `ollamamax faults` for details and what to do.",
 		"",
 		"These nodes on the local network are not in the cluster. To add them, run `ollamamax token create`:",
