@@ -55,7 +55,7 @@ func (c *computer) boot() {
 	if err != nil || groups == nil {
 		testenv.Missing(c.t, "cgroup v2", "boot with systemd.unified_cgroup_hierarchy=1")
 	}
-	group := filepath.Join(string(groups[1]), fmt.Sprintf("ollamamax-%s-%d-%d", c.name, os.Getpid(), time.Now().UnixMilli()))
+	group := filepath.Join(string(groups[1]), fmt.Sprintf("ollamamax-%s-%d-%d", c.name, os.Getpid(), time.Now().UnixNano()))
 	if err := os.Mkdir(group, 0o755); err != nil {
 		testenv.Missing(c.t, "a cgroup of its own", asRoot)
 	}

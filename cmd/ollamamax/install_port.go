@@ -210,7 +210,7 @@ func undoGuideSettings(s service.Service) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(s.Config, settings, 0o640) // in place, so that the service's group can still read it
+	return writeSettings(s.Config, settings)
 }
 
 // followTakenPort changes the service's settings if Ollama has moved.

@@ -103,7 +103,7 @@ func clusterReplicas(ctx context.Context, s service.Service) (names []string) {
 	}
 
 	for _, m := range selfIn(status).Models {
-		if m.Placed && !m.Asked {
+		if !m.AddedByUser() && !m.Asked {
 			names = append(names, m.Name)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
-// openOllamaPort builds the server for the port that the node may have taken over from Ollama. It has only Ollama's routes.
+// openOllamaPort builds the server for the port that the node may have taken over from Ollama. serveOllamaPort adds its routes.
 func (n *Node) openOllamaPort() {
 	n.ollamaGuard = access.NewGuard(access.GuardConfig{FreeClients: true}, n.sessions, n.localAdminSecret, n.member.State, n.audit)
 	n.ollamaServer = n.newServer(nil)
