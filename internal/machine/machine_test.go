@@ -157,6 +157,7 @@ func TestVRAMOnACPUWithAMXIsBelievedOnlyIfAGPUMayExist(t *testing.T) {
 		"no GPU":          {linux(64), "64/0", 0},
 		"no driver":       {linux(64).PCI("0000:01:00.0", "0x10de", "nouveau"), "64/0, NVIDIA 0 unused no_driver", 0},
 		"a GPU":           {pretend.WindowsPC(), "40/24, NVIDIA 24 used", 9},
+		"a sidecar's GPU": {linux(64).PCI("0000:01:00.0", "0x10de", "nvidia"), "0/0, NVIDIA 0 used", 9},
 		"WSL":             {linux(64).Write("sys/class/misc/dxg", "dev", "10:127"), "0/0, 0 used", 9},
 		"a remote engine": {linux(64).EngineElsewhere(), "0/0, 0 used", 9},
 	} {
