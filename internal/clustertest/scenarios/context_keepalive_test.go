@@ -63,6 +63,33 @@ func TestAReloadKeepsTheWholeKeepAliveAndNotWhatIsLeftOfIt(t *testing.T) {
 	})
 }
 
+// A node that believes in OLLAMA_KEEP_ALIVE=0 does not check whether a larger window fits on the GPU.
+func TestAnEvictionAfterARefusedPromptIsNotTakenForAKeepAliveOfZero(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, truncating, clustertest.Models("m", "other"), func(s *clustertest.Setup) {
+			s.Engine.MaxLoadedModels = 1
+			s.Engine.MaxContextOnGPU = 7168
+		}, inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, _ []byte) {
+			// The eviction always comes before the node's look at the loaded models.
+			if r.URL.Path == "/api/ps" {
+				time.Sleep(time.Millisecond)
+			}
+			engine.ServeHTTP(w, r)
+		}))[0]
+
+		// This shows that the default window fits, but not the server's keep-alive.
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a","keep_alive":"1m"}`))
+		time.Sleep(2 * time.Minute)
+
+		// Its words are so short that the prompt seems to fit into the default window.
+		long := send(t, a, "long", "/api/generate", `{"model":"m","prompt":"`+strings.Repeat("a ", 5000)+`"}`)
+		time.Sleep(time.Second)
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","keep_alive":"1m"}`))
+		expect(t, 200, long.wait())
+		expectSpill(t, a, false)
+	})
+}
+
 // startGrownAndPinned returns a node whose model m is pinned, in a window that the node has grown.
 func startGrownAndPinned(t *testing.T, c *clustertest.Cluster) *clustertest.Node {
 	t.Helper()

@@ -215,11 +215,15 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	isLoaded := !hasFailed || cluster.SaysTooLong(errorText)
 	responded(isLoaded)
 
+	// A refusal has ended and freed its slot, so any running request is another one, and may evict the model at once.
+	mayBeEvicted := hasFailed && v.e.deps.Busy() > 0
+
 	// A prompt without keep_alive that has loaded the model shows the server's keep-alive. If that seems to be 0, it is checked again with
 	// each load, because a model that another program has evicted looks the same.
 	_, wasLoaded := v.model.loadedIn(before)
 	hasServersKeepAlive := isLoaded && !wasLoaded && !v.setsKeepAlive()
-	if hasServersKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
+	showsKeepAlive := hasServersKeepAlive && !mayBeEvicted
+	if showsKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
 		v.learnKeepAlive(before)
 	}
 
