@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/tidwall/gjson"
@@ -309,8 +310,9 @@ func (s *storm) wasPaused(x *exchange) bool {
 // mayOverflow tells whether a request has waited inside its first engine for longer than the fallback provider's max_wait.
 // It is hedged then, although nothing is wrong.
 func (s *storm) mayOverflow(x *exchange) bool {
-	first, p := x.visits[0], s.plan.provider
-	return p != nil && !x.private && (first.wrote.IsZero() || first.wrote.Sub(x.began) > p.maxWait)
+	p := s.plan.provider
+	inTime := func(v *visit) bool { return v.responds() && v.wrote.Sub(x.began) <= p.maxWait }
+	return p != nil && !x.private && !slices.ContainsFunc(x.visits, inTime)
 }
 
 // checkResponsesEndDuringFault stops the clients, and requires that their responses do not wait for the end of the fault.
@@ -354,4 +356,18 @@ func (s *storm) logAbout(x *exchange) string {
 		}
 	}
 	return b.String()
+}
+
+func TestARenderDoesNotEndTheWaitBeforeAnOverflow(t *testing.T) {
+	s := &storm{plan: &plan{provider: &providerPlan{maxWait: time.Second}}}
+	began := time.Now()
+	for firstToken, want := range map[time.Duration]bool{time.Second / 2: false, 2 * time.Second: true} {
+		x := &exchange{began: began, visits: []*visit{
+			{status: http.StatusOK, wrote: began, body: `{"_debug_render_only":true}`},
+			{status: http.StatusOK, wrote: began.Add(firstToken)},
+		}}
+		if got := s.mayOverflow(x); got != want {
+			t.Errorf("with the first token after %v, a hedge is allowed: %t, want %t", firstToken, got, want)
+		}
+	}
 }
