@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 func TestAFrozenEngineHoldsUpNothingThatOthersCanDo(t *testing.T) {
@@ -61,6 +63,34 @@ func TestWhatTakesLongByNatureHasItsTime(t *testing.T) {
 			})
 			if w := do(h, "POST", path, `{"model":"m"}`); w.Code != 200 {
 				t.Errorf("%s: %d %s", path, w.Code, w.Body)
+			}
+		})
+	}
+}
+
+func TestAnotherVersionStandsInForAnEngineThatFailsItsHealthChecks(t *testing.T) {
+	for _, tc := range []struct {
+		path      string
+		condition cluster.EngineCondition
+		want      string
+	}{
+		{"/v1/completions", cluster.EngineSilent, "b"},
+		{"/v1/completions", cluster.EngineReady, "a"},
+		{"/v1/embeddings", cluster.EngineSilent, "a"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes := testNodes("a", "b")
+			nodes[0].Engine.Condition = tc.condition
+			nodes[1].Models[0].Digest = "other"
+			var asked string
+			h := scheduledGateway(t, nodes, func(node string, _ *http.Request) (*http.Response, error) {
+				asked = node
+				return respond(200, "{}"), nil
+			})
+
+			do(h, "POST", tc.path, `{"model":"m","prompt":"hi","input":"hi"}`)
+			if asked != tc.want {
+				t.Errorf("%s went to %q while a was %s, want %s", tc.path, asked, tc.condition, tc.want)
 			}
 		})
 	}

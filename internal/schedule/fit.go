@@ -31,9 +31,10 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 	meant := round.view.Meaning(&r.Request)
 	isRetry := len(tried) > 0
 	holderIsComing := false
+	hasResponsive := false
 
-	// The first pass takes the holders of the version that the model's name means. Only if none of them can serve the request,
-	// the second pass lets other versions stand in.
+	// The first pass takes the holders of the version that the model's name means. Only if none of them responds and can serve the
+	// request, the second pass lets other versions stand in.
 	for _, fit := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
 		for i := range holders {
 			if meant.Fit(holders[i], &r.Request) != fit {
@@ -49,6 +50,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 					o.rank -= failingPenalty
 				}
 				all = append(all, o)
+				hasResponsive = hasResponsive || o.isResponsive()
 			case notServing:
 				later = later || servesSoon(replica.Target)
 				holderIsComing = holderIsComing || isComing(replica.Target)
@@ -63,7 +65,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 		// A hedge uses no other version, because it runs beside an attempt that may only be slow.
 		isHedge := r.Purpose == cluster.ForHedge
 		waitsForHolder := holderIsComing && r.Infers && r.Purpose != cluster.ForTakeover
-		if len(all) > 0 || isHedge || waitsForHolder {
+		if hasResponsive || isHedge || waitsForHolder {
 			break
 		}
 	}

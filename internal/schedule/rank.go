@@ -32,7 +32,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	o.warm = o.warm && !o.grows
 
 	o.ejectedFor = max(o.stats.breaker.ejectedFor(round.now), o.stats.avoidUntil.Sub(round.now))
-	if o.Engine != nil && o.Engine.Condition != cluster.EngineSilent {
+	if o.isResponsive() {
 		o.rank += rankResponsive
 	}
 	if !n.LastSeen.IsZero() || n.Condition == cluster.Alive {
@@ -47,6 +47,11 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 		o.penalty = unheardPenalty * round.now.Sub(n.LastSeen).Seconds()
 	}
 	return o
+}
+
+// isResponsive reports whether the engine responds to its node.
+func (o *offer) isResponsive() bool {
+	return o.Engine != nil && o.Engine.Condition != cluster.EngineSilent
 }
 
 // saysItFails reports whether the node reports that its engine cannot run the model.
