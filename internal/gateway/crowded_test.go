@@ -132,8 +132,10 @@ func TestARequestWaitsUntilTheEngineHasFreedACancelledRequestsSlot(t *testing.T)
 	for name, refusal := range refusals {
 		synctest.Test(t, func(t *testing.T) {
 			var taken atomic.Bool
+			var refused atomic.Int64
 			h := scheduledGateway(t, testNodes("a"), func(_ string, r *http.Request) (*http.Response, error) {
 				if taken.Swap(true) {
+					refused.Add(1)
 					return refusal(), nil
 				}
 				if err := take(r.Context(), time.Second); err != nil {
@@ -149,6 +151,9 @@ func TestARequestWaitsUntilTheEngineHasFreedACancelledRequestsSlot(t *testing.T)
 
 			if w := do(h, "POST", "/api/chat", shortChat); w.Code != 200 {
 				t.Errorf("%s: got %d %s, want 200", name, w.Code, w.Body)
+			}
+			if n := refused.Load(); n > 11 {
+				t.Errorf("%s: the request was refused %d times in 500 ms, want a pause of 50 ms after each", name, n)
 			}
 		})
 	}
