@@ -34,6 +34,7 @@ type failure struct {
 	response   *attempt      // the engine's error response, still open; nil if there is none
 	window     int           // with TooLong: the engine's context window, or 0
 	retryAfter time.Duration // that the engine has asked for
+	isBusy     bool          // the engine has answered a resume with status 429 or 503
 	next       *continuation // with Overtaken: the hedge's response
 	silent     time.Duration // with Overtaken: how long the engine had sent nothing
 }

@@ -114,8 +114,8 @@ func (s *stream) takeoverClaim() *cluster.Claim {
 	return &c
 }
 
-// firstWindow returns the first engine's context window, or 0. The stream remembers it, because the View forgets it when that engine
-// crashes or unloads the model.
+// firstWindow returns the first engine's context window, or 0. The stream remembers it, because the View learns it only from a
+// heartbeat, and forgets it when that engine crashes or unloads the model.
 func (s *stream) firstWindow() int { return max(s.window, s.g.windowOn(s.firstEngine, &s.req.Request)) }
 
 // continueOn asks a leased engine to resume the response. The continuation ends when ctx does.
@@ -235,5 +235,6 @@ func (r *resumer) closeRejected(next *continuation, failed *failure) *failure {
 		r.refused.Or(uint32(next.method.Set()))
 	}
 	err := fmt.Errorf("returned status %d: %s", status, text)
-	return &failure{kind: kind, err: err, target: next.target, retryAfter: retryAfter(next.resp.Header)}
+	isBusy := status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
+	return &failure{kind: kind, err: err, target: next.target, retryAfter: retryAfter(next.resp.Header), isBusy: isBusy}
 }

@@ -53,7 +53,7 @@ func (j *job) noteBreak(broken *failure) {
 		return
 	}
 
-	s.breaks++
+	s.brokenBy = append(s.brokenBy, broken.target.ID())
 	j.tried.BackOff(broken.target.ID(), now, 0)
 	j.tried.BackOffAgain(now)
 }
@@ -99,6 +99,8 @@ func (j *job) noteSuccessor(failed *failure) {
 		j.search.passed = append(j.search.passed, id)
 	case failed.kind == failover.Rejected:
 		j.tried.Ban(id, time.Now())
+	case failed.kind == failover.Full || failed.isBusy:
+		j.tried.Postpone(id, time.Now(), failed.retryAfter)
 	default:
 		j.tried.BackOff(id, time.Now(), failed.retryAfter)
 	}
@@ -169,6 +171,8 @@ func (j *job) awaitSuccessor() (grant, error) {
 		excluded := j.tried.InBackoff(time.Now())
 		if isOver {
 			excluded = append(excluded, j.search.failed...)
+		} else if j.savesLastResume() {
+			excluded = append(excluded, j.stream.brokenBy...)
 		}
 
 		granted, err := j.g.lease(j.x, j.stream.takeoverClaim(), excluded, ifFree)
@@ -178,6 +182,18 @@ func (j *job) awaitSuccessor() (grant, error) {
 		periodic.Sleep(j.x.ctx, min(failover.FirstBackoff, time.Until(j.searchEnd())))
 	}
 	return grant{}, context.Cause(j.x.ctx)
+}
+
+// savesLastResume reports whether only one resume is left, and should wait for an engine that has not broken the stream. A faulty engine
+// always has a free slot, so it would use up all resumes while the healthy ones are full.
+func (j *job) savesLastResume() bool {
+	s := j.stream
+	if len(s.brokenBy) < j.g.cfg().Resume.Attempts || isEntry(s.firstEngine) {
+		return false
+	}
+	return slices.ContainsFunc(sortHolders(j.g.deps.View(), j.req).fit, func(r cluster.Replica) bool {
+		return r.Serves() && r.Model.IsKin(s.digest()) && !slices.Contains(s.brokenBy, r.ID())
+	})
 }
 
 // offlineWait is how long `ollamamax connect` keeps a broken response waiting while no node responds. Its own network may come back.

@@ -35,11 +35,11 @@ type stream struct {
 
 	engineReason string // why the generation has ended, if an engine has said that
 
-	breaks  int            // how often an engine has failed in the middle
-	window  int            // the first engine's context window, as known at the last break
-	hidden  hiddenErrors   // the times that an Ollama has ended the response without a reason
-	refused *atomic.Uint32 // the resume.Methods that have not worked; hedges share it
-	drain   drainState
+	brokenBy []cluster.EngineID // the engines that have failed in the middle, once for each time
+	window   int                // the first engine's context window, as its response or a heartbeat has reported it
+	hidden   hiddenErrors       // the times that an Ollama has ended the response without a reason
+	refused  *atomic.Uint32     // the resume.Methods that have not worked; hedges share it
+	drain    drainState
 
 	isBackground bool // the response may be paused
 	startsOver   bool // the response is regenerated after each pause, because that was necessary once
@@ -56,6 +56,7 @@ func (g *Gateway) beginStream(x *exchange, req *request, claim *cluster.Claim, a
 		req:          req,
 		claim:        claim,
 		firstEngine:  a.target,
+		window:       a.window,
 		sink:         g.newSink(x, req, a),
 		refused:      new(atomic.Uint32),
 		isBackground: a.pauser != nil,
@@ -86,7 +87,7 @@ func (s *stream) state() failover.State {
 		Sent:       s.sent(),
 		Aggregated: s.sink.aggregates(),
 		Last:       failover.Relay,
-		Breaks:     s.breaks,
+		Breaks:     len(s.brokenBy),
 		MaxResumes: limits.Attempts,
 		MaxBytes:   limits.MaxBytes,
 	}

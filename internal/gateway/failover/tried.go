@@ -33,6 +33,11 @@ func (t *Tried) BackOff(id cluster.EngineID, now time.Time, atLeast time.Duratio
 	e.until = now.Add(max(e.backoff, atLeast))
 }
 
+// Postpone puts an engine that is only busy into a backoff that does not grow, because a slot may become free at any moment.
+func (t *Tried) Postpone(id cluster.EngineID, now time.Time, atLeast time.Duration) {
+	t.entry(id).until = now.Add(max(2*FirstBackoff, atLeast))
+}
+
 // Ban puts an engine into a backoff that outlasts any request.
 func (t *Tried) Ban(id cluster.EngineID, now time.Time) { t.entry(id).until = now.AddDate(1, 0, 0) }
 
