@@ -3,6 +3,8 @@ package gateway
 import (
 	"context"
 	"net/http"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,6 +94,51 @@ func TestAnotherVersionStandsInForAnEngineThatFailsItsHealthChecks(t *testing.T)
 			if asked != tc.want {
 				t.Errorf("%s went to %q while a was %s, want %s", tc.path, asked, tc.condition, tc.want)
 			}
+		})
+	}
+}
+
+// An engine that swaps fails its health checks too. The first request is inside it, and the later ones are queued.
+func TestOnlyAnIdenticalModelStandsInForAUsersOwnOnASilentEngine(t *testing.T) {
+	for _, tc := range []struct {
+		name      string
+		condition cluster.EngineCondition
+		identical bool
+		want      string
+	}{
+		{"another version", cluster.EngineSilent, false, "a"},
+		{"an identical model", cluster.EngineSilent, true, "b"},
+		{"the engine is down", cluster.EngineDown, false, "b"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes := testNodes("a", "b")
+			nodes[0].Engine.Condition = tc.condition
+			nodes[0].Models[0].Tags = []byte(`{"details":{"parent_model":"base:latest"}}`)
+			if !tc.identical {
+				nodes[1].Models[0].Digest = "other"
+			}
+			h := scheduledGateway(t, nodes, func(node string, r *http.Request) (*http.Response, error) {
+				if node == "a" {
+					select {
+					case <-time.After(40 * time.Second):
+					case <-r.Context().Done():
+						return nil, r.Context().Err()
+					}
+				}
+				return respond(200, `{"model":"m","response":"`+node+`","done":true}`+"\n", "Content-Type", "application/x-ndjson"), nil
+			})
+
+			var clients sync.WaitGroup
+			for range 4 {
+				clients.Go(func() {
+					began := time.Now()
+					w := do(h, "POST", "/api/generate", `{"model":"m","prompt":"hi"}`)
+					if !strings.Contains(w.Body.String(), `"response":"`+tc.want+`"`) {
+						t.Errorf("%s: want the response of %s, got after %v: %s", tc.name, tc.want, time.Since(began), w.Body)
+					}
+				})
+			}
+			clients.Wait()
 		})
 	}
 }

@@ -31,10 +31,10 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 	meant := round.view.Meaning(&r.Request)
 	isRetry := len(tried) > 0
 	holderIsComing := false
-	hasResponsive := false
+	hasHolder := false
 
-	// The first pass takes the holders of the version that the model's name means. Only if none of them responds and can serve the
-	// request, the second pass lets other versions stand in.
+	// The first pass takes the holders of the version that the model's name means. Only if none of them is worth waiting for,
+	// the second pass lets other versions stand in.
 	for _, fit := range [...]cluster.Fit{cluster.Shares, cluster.StandsIn} {
 		for i := range holders {
 			if meant.Fit(holders[i], &r.Request) != fit {
@@ -42,6 +42,9 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 			}
 
 			replica := holders[i]
+			isAwaited := isOwnModelOnSilentEngine(replica) && s.whyUnfit(replica, r, nil, meant) == ""
+			hasHolder = hasHolder || isAwaited
+
 			switch s.whyUnfit(replica, r, tried, meant) {
 			case "":
 				o := s.newOffer(round, replica, r)
@@ -50,7 +53,7 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 					o.rank -= failingPenalty
 				}
 				all = append(all, o)
-				hasResponsive = hasResponsive || o.isResponsive()
+				hasHolder = hasHolder || o.isResponsive()
 			case notServing:
 				later = later || servesSoon(replica.Target)
 				holderIsComing = holderIsComing || isComing(replica.Target)
@@ -65,11 +68,17 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 		// A hedge uses no other version, because it runs beside an attempt that may only be slow.
 		isHedge := r.Purpose == cluster.ForHedge
 		waitsForHolder := holderIsComing && r.Infers && r.Purpose != cluster.ForTakeover
-		if hasResponsive || isHedge || waitsForHolder {
+		if hasHolder || isHedge || waitsForHolder {
 			break
 		}
 	}
 	return all, later
+}
+
+// isOwnModelOnSilentEngine reports whether a user has created the model, and its engine may only be swapping. Another version would lack
+// that user's system prompt, so it must not stand in, even for a request that is already inside the engine.
+func isOwnModelOnSilentEngine(r cluster.Replica) bool {
+	return r.Engine != nil && r.Engine.Condition == cluster.EngineSilent && r.Model.IsDerived()
 }
 
 // isComing reports whether an engine that does not serve yet is healthy and on its way: its machine can be woken, or it is
