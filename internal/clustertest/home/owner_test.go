@@ -69,7 +69,7 @@ func (h *home) checkOwnersModel(m *machine) {
 	case !m.hasLoaded:
 		return
 	case m.servedClient.Load(): // it may have evicted the model, or have changed its keep-alive
-	case slices.Contains(m.loaded(), ownModel(m.Name)):
+	case m.Engine.LoadedAs(ownModel(m.Name)) != "":
 		h.reached["owner: the model stayed"]++
 		return
 	default:
@@ -93,7 +93,7 @@ func (h *home) beginGame(m *machine) {
 
 func (h *home) checkVRAMIsFree(m *machine) {
 	isLong := time.Since(m.gameBegan) > freedWithin && time.Since(m.started) > freedWithin/2
-	isOwners := func(name string) bool { return m.keepsModel && name == ownModel(m.Name) }
+	isOwners := func(name string) bool { return m.keepsModel && name+":latest" == m.Engine.LoadedAs(ownModel(m.Name)) }
 	left := slices.DeleteFunc(m.loaded(), isOwners)
 	switch {
 	case !isLong, m.unloadSeemedNeedless:

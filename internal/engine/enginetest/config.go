@@ -132,9 +132,12 @@ type Model struct {
 	Weights string
 }
 
-// sharesRunner reports whether two versions of a model would run in the same process.
+// sharesRunner reports whether two models would run in the same process. Ollama has one for each file of weights, whatever the name.
 func (m Model) sharesRunner(other Model) bool {
-	return m.Name == other.Name && m.Weights == other.Weights
+	if m.Weights == "" {
+		return m.Name == other.Name
+	}
+	return m.Weights == other.Weights
 }
 
 func (c Config) withDefaults() Config {

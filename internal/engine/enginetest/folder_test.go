@@ -234,3 +234,24 @@ func TestANodesInstallerAndRegistryWorkWithTheFake(t *testing.T) {
 		}
 	})
 }
+
+func TestModelsWithTheSameWeightsShareARunner(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, "base", 1000, 1)
+	write(t, dir, "other", 1000, 2)
+	r, stop := start(t, Config{Folder: dir})
+	defer stop()
+	r.post("/api/create", `{"model":"mine","from":"base","system":"Be brief.","stream":false}`)
+
+	for _, name := range []string{"base", "mine", "other"} {
+		r.post("/api/generate", fmt.Sprintf(`{"model":%q}`, name))
+	}
+	if loads, name := r.Stats().Loads, r.LoadedAs("mine"); loads != 2 || name != "base:latest" {
+		t.Errorf("got %d loads and a runner named %q, want 2 and base:latest", loads, name)
+	}
+
+	r.post("/api/generate", `{"model":"mine","keep_alive":0}`)
+	if name := r.LoadedAs("base"); name != "" {
+		t.Errorf("%s is still loaded after an unload by its other name", name)
+	}
+}

@@ -111,7 +111,7 @@ func (m *memory) acquireIfLoaded(model Model, context int) *loadedModel {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, l := range m.current() {
-		if l.Name == model.Name && l.Digest == model.Digest && l.context == context {
+		if l.sharesRunner(model) && l.context == context {
 			l.users++
 			return l
 		}

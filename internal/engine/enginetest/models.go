@@ -173,6 +173,22 @@ func (s *Server) tags() api.ListResponse {
 	return resp
 }
 
+// LoadedAs returns the name under which /api/ps lists the runner of a model, or "" if it has none.
+func (s *Server) LoadedAs(name string) string {
+	stored := s.models.list()
+	i := slices.IndexFunc(stored, named(shortName(name)))
+	if i < 0 {
+		return ""
+	}
+
+	for _, l := range s.memory.list() {
+		if l.sharesRunner(stored[i].Model) {
+			return l.Name
+		}
+	}
+	return ""
+}
+
 // ps lists the loaded models. One whose context is longer than Config.MaxContextOnGPU is reported as being half on the CPU.
 func (s *Server) ps(ex *exchange) {
 	resp := api.ProcessResponse{Models: []api.ProcessModelResponse{}}
