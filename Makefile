@@ -46,6 +46,9 @@ SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fa
   dialect/translate plan/placement lib/tinymodel/testmodels)
 # Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
 SCENARIOS := ./internal/clustertest/scenarios ./internal/clustertest/workloads ./internal/clustertest/home
+# A simulated node would spend much of its time in fsync and in the garbage collector. So its files are in memory, if /dev/shm has 2 GiB free.
+IN_MEMORY = $(shell df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 > 2097152 { print "TMPDIR=/dev/shm GOTMPDIR=/dev/shm" }')
+SIMULATED = -exec 'env GOGC=400 $(IN_MEMORY)'
 # The packages whose tests take longest begin first.
 LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
 # What make test does in the time that its other tests leave. Neither a clock nor the order of goroutines may matter to it.
@@ -86,7 +89,7 @@ inside: concurrent sequential # the tests of the packages
 concurrent: clients
 	$(PARTS) $(TEST) -race -cpu 1 -p 4 -parallel 6 -skip '$(COMPUTING)' $(LONGEST) \
 	  $$($(GO) list ./cmd/... ./internal/... | grep -vxF "$$($(GO) list $(SEQUENTIAL) $(SCENARIOS))")
-	$(PLAIN) $(TEST) $(SCENARIOS)
+	$(PLAIN) $(TEST) $(SIMULATED) $(SCENARIOS)
 	$(PLAIN) $(TEST) -run '$(COMPUTING)' $(COMPUTING_IN)
 
 sequential: clients
@@ -108,7 +111,7 @@ figures: parts                ## the performance measurements; run them on an id
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 20m -run FiguresOfAgents ./internal/schedule
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
-# SEED=7 runs one seed and prints its log, and FIRST=1001 begins with another seed. Data directories are in memory where possible.
+# SEED=7 runs one seed and prints its log, and FIRST=1001 begins with another seed.
 SEEDED = $(if $(SEED),-run OneSeed -seed $(SEED),-run ManySeeds -first $(or $(FIRST),1) -seeds $(SEEDS) -logs $(CURDIR)/.cache/$@)
 storm: SEEDS ?= 1000
 home: SEEDS ?= 100
@@ -117,7 +120,7 @@ home:                         ## a month in each of SEEDS=100 simulated homes; l
 storm home:
 	mkdir -p .cache/$@
 	$(if $(SEED),OLLAMAMAX_TEST_LOG=$${OLLAMAMAX_TEST_LOG:-info}) $(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 \
-	  $(if $(wildcard /dev/shm),-exec 'env TMPDIR=/dev/shm GOTMPDIR=/dev/shm') ./internal/clustertest/$@ $(SEEDED)
+	  $(SIMULATED) ./internal/clustertest/$@ $(SEEDED)
 
 # ONLY=requests or ONLY=commands runs one of the two tests. SEED=7 plays one seed, and STEPS=2,5 only some of its steps. LOGS=1 prints
 # each step and the logs, GPU=1 draws simulated GPUs for the requests, and OLLAMAMAX_BINARY tests another build.
