@@ -65,3 +65,15 @@ func shortTextOfAJobBeforeDirectReload(t *testing.T) {
 		d.follow(overlap{number: number, holdIn: inResponse, visitors: []visitor{job, owner}})
 	}
 }
+
+// The owner's num_ctx happens to be the default from before Ollama's restart.
+func ownersNumCtxLikeOldDefault(t *testing.T) {
+	c := &client{name: "a client", route: chatRoute, model: qwen}
+	beginDay(t, setup{ollama: newOllama, maxWindow: 12288, settings: settings{"OLLAMA_CONTEXT_LENGTH=2048"}}).follow(
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 3000},
+		restartOllama{settings{"OLLAMA_CONTEXT_LENGTH=32768"}},
+		ownerAsks{model: qwen, keepAlive: -1, numCtx: 2048},
+		load{model: qwen, keepAlive: "1s", directly: true},
+		turn{client: c, number: 2, kind: question, style: prose, tokens: 15000},
+	)
+}

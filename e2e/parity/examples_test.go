@@ -29,6 +29,7 @@ func TestExamples(t *testing.T) {
 		"a paused job with keep_alive does not return behind a client's reload": pausedJobBehindReload,
 		"a request shares a runner with a new default window":                   questionBesideNewDefault,
 		"a client's num_ctx is not taken for the default window":                numCtxLikeOldDefault,
+		"a direct num_ctx is not taken for the default":                         ownersNumCtxLikeOldDefault,
 		"a direct eviction costs a prompt that is too long no loads":            evictionBeforeTruncation,
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,

@@ -288,8 +288,8 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 	m.absentAt = time.Time{}
 	m.keepAlive = e.ownKeepAlive(t, loaded, now)
 
-	// Ollama may have restarted with another default, so a window that a call has named confirms nothing.
-	if loaded.ContextLength == m.LastDefault && loaded.ContextLength != m.explicitWindow {
+	// Ollama may have restarted with another default, so only the node's own call without num_ctx confirms the old one.
+	if loaded.ContextLength == m.LastDefault && m.requestedDefault == m.defaultWindow {
 		m.Default = m.LastDefault
 	}
 

@@ -76,6 +76,7 @@ func (e *Engines) newModel(held cluster.Model) *model {
 // forget drops what may differ after a restart of the engine with other settings.
 func (m *model) forget() {
 	m.Default = 0
+	m.requestedDefault = nil
 	m.grown = 0
 	m.details = nil
 	m.counts = counts{}

@@ -221,6 +221,10 @@ func (v *visit) enterRunner(plan *window.Plan) {
 	}
 
 	m.explicitWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
+	m.requestedDefault = nil
+	if m.explicitWindow == 0 {
+		m.requestedDefault = m.defaultWindow
+	}
 	if !v.own {
 		m.clientWindow = cmp.Or(v.need.NumCtx, m.Default)
 	}
