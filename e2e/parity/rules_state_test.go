@@ -184,7 +184,7 @@ func (d *day) loadsForDefault(r request) int {
 	weights := d.weightsOf(r.model)
 	loaded, isLoaded := d.loaded[weights]
 	inherited := d.inherited[weights].window == loaded.window
-	loadedForAnother := isLoaded && (loaded.name != r.model || inherited)
+	loadedForAnother := isLoaded && (loaded.name != r.model || loaded.digest != d.digestOf(r.model) || inherited)
 	if r.directly || d.examined[r.model] || !(keepsNone || loadedForAnother) {
 		return 0
 	}
