@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
@@ -15,6 +16,8 @@ import (
 // replica. Without a number of replicas, each node in Nodes gets one, and each node in Also adds one. If every node is to hold the model,
 // the result lists the nodes that cannot, and why.
 func (m *Models) Place(ctx context.Context, change cluster.Place) (cluster.Placed, error) {
+	m.awaitLeader(ctx)
+
 	// A split model has one replica, on its head node. The leader chooses that node if none is named.
 	if change.Split != nil && *change.Split {
 		change.Replicas = new(cluster.Replicas(1))
@@ -51,6 +54,19 @@ func (m *Models) Place(ctx context.Context, change cluster.Place) (cluster.Place
 	// If the operator has said where the model goes, too few suitable nodes are an error.
 	strict := change.Replicas != nil || change.Nodes != nil || change.Labels != nil
 	return m.deps.Place(ctx, cluster.PlaceRequest{Place: change, Size: size, Strict: strict})
+}
+
+// leaderWait is how long an operator's command waits for a leader, as in an election, or on a laptop that has just come home.
+const leaderWait = 5 * time.Second
+
+// awaitLeader returns when this node knows a leader, or after leaderWait.
+func (m *Models) awaitLeader(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+
+	for m.deps.View().Leader == "" && ctx.Err() == nil {
+		sleep(ctx, 100*time.Millisecond)
+	}
 }
 
 // countReplicas counts the replicas of a name that have a digest, or are a variant of it.

@@ -19,6 +19,7 @@ import (
 func (m *Models) Update(
 	ctx context.Context, req api.UpdateRequest, stopping func() bool, to func(api.UpdateProgress) error,
 ) ([]api.Update, error) {
+	m.awaitLeader(ctx)
 	updates, err := m.checkAll(ctx, req.Models, req.Insecure)
 	if err != nil {
 		return nil, err

@@ -20,9 +20,6 @@ const (
 	placeTimeout = 30 * time.Second
 	retryDelay   = 250 * time.Millisecond
 	originWait   = time.Second // how long the leader waits for the report of the node that has just got a model
-
-	// leaderWait is how long other changes wait for a leader too, as in an election, or on a laptop that has just come home.
-	leaderWait = 5 * time.Second
 )
 
 // RegisterPeers adds the routes that other nodes call while this node is the leader.
@@ -89,14 +86,14 @@ func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (clus
 		}
 	}
 
-	began := time.Now()
 	for {
 		placed, err := p.tryPlace(ctx, request)
 		if !peercall.LeaderLost(err) {
 			return placed, err
 		}
 
-		if errors.Is(err, cluster.ErrNoQuorum) && !p.deps.View().Quorum && time.Since(began) >= leaderWait {
+		// Without a quorum no new leader can be elected, so a retry is pointless.
+		if errors.Is(err, cluster.ErrNoQuorum) && !p.deps.View().Quorum {
 			return placed, err
 		}
 

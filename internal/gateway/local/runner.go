@@ -45,7 +45,7 @@ type runner struct {
 	changed  chan struct{} // closed when one of these three loses a call; nil if nobody waits
 
 	explicitWindow int // the num_ctx of the last call, whether the client or the node has chosen it; 0 if it had none
-	// requestedDefault is the default window that the last call has asked the running engine for; nil if it had a num_ctx.
+	// requestedDefault points to the entry of defaults that the last call has asked the running engine for; nil if it had a num_ctx.
 	requestedDefault *defaultWindow
 	// clientWindow is the window that the last client's call would have given the runner with Ollama alone; 0 if it is unknown.
 	clientWindow int
