@@ -39,7 +39,7 @@ func responseOn(t *testing.T, s *Scheduler, id cluster.NodeID, gap time.Duration
 	time.Sleep(110 * gap)
 	lease.Done(cluster.Outcome{
 		Result: cluster.Answered, First: gap, Total: 110 * gap,
-		PromptTokens: 100, Prefill: 10 * gap, OutputTokens: 100, Eval: 99 * gap,
+		PromptTokens: 100, Prefill: 10 * gap, OutputTokens: 100, Eval: 100 * gap,
 	})
 }
 

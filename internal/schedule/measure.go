@@ -109,9 +109,7 @@ func (a *attempt) generation(outcome cluster.Outcome, now time.Time) work {
 		// The first token comes with the prefill, so nothing was timed.
 		return work{generated: 1}
 	case outcome.Eval > 0 && tokens > 1:
-		// The time covers only the gaps between the tokens.
-		gap := outcome.Eval.Seconds() / (tokens - 1)
-		return work{generated: tokens, took: tokens * gap}
+		return work{generated: tokens, took: outcome.Eval.Seconds()}
 	}
 
 	if gap := outcome.MeanGap.Seconds(); gap > 0 {

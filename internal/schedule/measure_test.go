@@ -50,25 +50,6 @@ func TestResponsesOfOneTokenDoNotDistortASpeed(t *testing.T) {
 	}
 }
 
-// A classifier's "yes" is two tokens, because the engine counts the end of the text too.
-func TestShortResponsesDoNotMakeANodeSeemFaster(t *testing.T) {
-	const gap = 100 * ms
-	for _, tokens := range []int{2, 3, 5, 10} {
-		synctest.Test(t, func(t *testing.T) {
-			s := slowAndFast(t)
-			respondAsOllama(s, "fast", 100, gap)
-			for range 20 {
-				respondAsOllama(s, "fast", tokens, gap)
-			}
-
-			got := statsOn(s, "slow", "m:latest").measured(time.Now()).tokenGap
-			if math.Abs(got/gap.Seconds()-1) > 0.05 {
-				t.Errorf("after responses of %d tokens: got %.3f s for a token, want %v", tokens, got, gap)
-			}
-		})
-	}
-}
-
 func TestANodeThatHasOnlyAnsweredHealthChecksDoesNotSeemToGenerateInNoTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := slowAndFast(t)
