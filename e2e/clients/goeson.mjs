@@ -46,10 +46,33 @@ async function holdNextResponse(records) {
   }
 }
 
+/** Runs in the page before its scripts. window.reportLateHeartbeats has the feed say that each node has been silent for 1.5 s. */
+function tapFeed() {
+  let socket, latest
+  window.WebSocket = class extends WebSocket {
+    constructor(...args) {
+      super(...args)
+      this.addEventListener('message', ({ data }) => {
+        if (JSON.parse(data).type === 'nodes') [socket, latest] = [this, data]
+      })
+    }
+  }
+
+  window.reportLateHeartbeats = () => {
+    const late = JSON.parse(latest)
+    const lastSeen = new Date(Date.parse(late.time) - 1500)
+    for (const node of late.data.nodes) Object.assign(node, { condition: 'suspect', last_seen: lastSeen })
+
+    socket.onmessage({ data: JSON.stringify(late) })
+    socket.onmessage({ data: latest })
+  }
+}
+
 try {
   const context = await browser.newContext({ viewport: { width: 390, height: 600 } }), page = await context.newPage(), problems = []
   page.on('pageerror', (error) => problems.push(error.stack))
   page.on('console', (m) => m.type() === 'error' && m.text().includes('Content Security Policy') && problems.push(m.text()))
+  await page.addInitScript(tapFeed)
   await page.goto(link)
   await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByRole('button', { name: 'Open OllamaMax' }).click()
@@ -64,6 +87,7 @@ try {
     while (await page.locator('.a').count() === before || (await text()).length < 80) await page.waitForTimeout(50)
   }
   await ask()
+  await page.evaluate(() => window.reportLateHeartbeats())
   console.log('away')
   await ended.waitFor({ timeout: 60000 })
   assert.equal(await answer.locator('.seam').count(), 0, 'nothing stopped, and the page says that something did')

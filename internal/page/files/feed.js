@@ -85,6 +85,13 @@ search();
 let asked;
 export const untilGone = () => (asked = { node: now.nodes.self, gone: new AbortController() }).gone.signal;
 
+const unresponsiveAfter = 4000; // milliseconds without a heartbeat, as in the gateway; a busy node is often suspect for a moment
+/** Both times are by the clock of the node that reports. @type {(node: {condition: string, last_seen: string}, time: string) => boolean} */
+function isUnresponsive(node, time) {
+  const silence = Date.parse(time) - Date.parse(node.last_seen);
+  return node.condition === 'dead' || node.condition === 'suspect' && silence > unresponsiveAfter;
+}
+
 let tries = 0, renewed = false;
 async function connect() {
   const all = machines(), at = all[tries % all.length];
@@ -109,12 +116,12 @@ async function connect() {
     if (!heard) { heard = true; tries = 0; renewed = false; base = at; unreachable = false; found(at); }
     if (m.type === 'nodes') now.nodes = m.data;
     allow(exposed().map(n => n.api_addr));
+    if (asked && now.nodes?.nodes.some(n => n.id === asked.node && isUnresponsive(n, m.time))) asked.gone.abort();
     if (m.type === 'time') return;
     if (m.type === 'requests') { now.missing = m.data.missing || []; m.data = rates(m.data.requests); }
     if (m.type === 'transfers') m.data = m.data.transfers;
     if (m.type === 'plans') m.data = m.data.plans || [];
     now[m.type] = m.data;
-    if (asked && now.nodes?.nodes.some(n => n.id === asked.node && n.condition !== 'alive')) asked.gone.abort();
     changed();
   };
 }
