@@ -13,7 +13,7 @@ import (
 // 0.4.0 is the first release whose nodes tell each other how long a prompt is, and how it has fitted.
 func TestLongPromptsPassBetweenThisReleaseAndTheFirstThatGrowsWindows(t *testing.T) {
 	t.Parallel()
-	old := builtOrSkip(t, func() (string, error) { return buildRelease("4e493fa") })
+	old := releaseProgram(t, "4e493fa")
 	t.Run("old entry node", func(t *testing.T) { longPromptsBetween(t, old, binary) })
 	t.Run("old holder", func(t *testing.T) { longPromptsBetween(t, binary, old) })
 }

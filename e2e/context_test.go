@@ -160,7 +160,7 @@ func TestAWindowGrowsFromTheNumCtxOfAModelfile(t *testing.T) {
 // A node of 0.3.0 neither chooses windows nor tells a prompt's length.
 func TestLongPromptsInAClusterWithANodeThatChoosesNoWindows(t *testing.T) {
 	t.Parallel()
-	old := builtOrSkip(t, func() (string, error) { return buildRelease("f829090") })
+	old := releaseProgram(t, "f829090")
 	for name, tc := range map[string]struct {
 		entry, holder string
 		loads         int

@@ -126,7 +126,7 @@ func (o *office) upgrade(name, asked string) {
 func TestTheGuides(t *testing.T) {
 	t.Parallel()
 	o := newOffice(t)
-	old, err := buildOldestPeer()
+	old, err := buildRelease(oldestPeer)
 	if errors.Is(err, errNoHistory) { // the guides are still worth their test
 		t.Log("upgrading from today's program: ", err)
 		old, err = binary, nil

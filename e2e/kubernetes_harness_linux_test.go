@@ -95,7 +95,7 @@ func (k *privateKubernetes) loadTestImage(t *testing.T) {
 // loadOldImage loads an image with an earlier release's program. It needs a tag of its own, because latest has today's program.
 func loadOldImage(t *testing.T, commit, tag string) {
 	t.Helper()
-	old := builtOrSkip(t, func() (string, error) { return buildRelease(commit) })
+	old := releaseProgram(t, commit)
 	image := unpackImage(t, filepath.Join(released(t), imageFile))
 	outputOf(t, "cp", old, image.root+image.entrypoint[0])
 	outputOf(t, "make-image", slices.Concat([]string{tag, image.root}, image.env, image.entrypoint)...)

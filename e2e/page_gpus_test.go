@@ -58,7 +58,7 @@ func TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU(t *testing.T) {
 	pc.env = simulatedHardware(t, 32, simulatedGPU{"NVIDIA GeForce RTX 4080", 16376, int(engine.FreeVRAM() >> 20)})
 
 	tower, rtx3090 := fakeMember(t, "tower", "story"), simulatedGPU{"NVIDIA GeForce RTX 3090", 24576, 24576}
-	tower.executable = builtOrSkip(t, func() (string, error) { return buildRelease(newestPeer) })
+	tower.executable = releaseProgram(t, newestPeer)
 	tower.env = simulatedHardware(t, 64, rtx3090, rtx3090)
 	form(t, pc, tower)
 

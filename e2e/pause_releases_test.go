@@ -17,7 +17,7 @@ const lastWithoutPauses = "7a7be8a"
 // TestABackgroundJobLosesNoWordBesideAReleaseWithoutPauses has one slot on a holder, and a job that enters through another node.
 func TestABackgroundJobLosesNoWordBesideAReleaseWithoutPauses(t *testing.T) {
 	t.Parallel()
-	old := builtOrSkip(t, func() (string, error) { return buildRelease(lastWithoutPauses) })
+	old := releaseProgram(t, lastWithoutPauses)
 	atOnce(t, map[string]func(*testing.T){
 		"old holder": func(t *testing.T) {
 			entry, holder := entryAndHolder(t, binary, old)

@@ -24,18 +24,19 @@ const releases = "testdata/releases"
 
 var errNoHistory = errors.New("needs the git history, which a shallow clone or an archive does not have")
 
-var buildOldestPeer = sync.OnceValues(func() (string, error) { return buildRelease(oldestPeer) })
+// building has a *sync.Mutex for each commit, so that tests which need the same release do not both compile it.
+var building sync.Map
 
 // oldProgram returns the program of oldestPeer, or skips the test.
 func oldProgram(t *testing.T) string {
 	t.Helper()
-	return builtOrSkip(t, buildOldestPeer)
+	return releaseProgram(t, oldestPeer)
 }
 
-// builtOrSkip returns the program of a release, or skips the test if there is no git history.
-func builtOrSkip(t *testing.T, build func() (string, error)) string {
+// releaseProgram returns the program of a release, or skips the test if there is no git history.
+func releaseProgram(t *testing.T, commit string) string {
 	t.Helper()
-	program, err := build()
+	program, err := buildRelease(commit)
 	if errors.Is(err, errNoHistory) {
 		testenv.Missing(t, "the git history", "use a git clone, and run `git fetch --unshallow` if it is shallow")
 	}
@@ -47,6 +48,10 @@ func builtOrSkip(t *testing.T, build func() (string, error)) string {
 
 // buildRelease builds the program of a commit, once, in .cache/releases.
 func buildRelease(commit string) (string, error) {
+	lock, _ := building.LoadOrStore(commit, new(sync.Mutex))
+	lock.(*sync.Mutex).Lock()
+	defer lock.(*sync.Mutex).Unlock()
+
 	cache, err := filepath.Abs("../.cache/releases")
 	if err != nil {
 		return "", err

@@ -9,7 +9,7 @@ import (
 func TestARenameLastsBesideANodeThatCannotBeRenamed(t *testing.T) {
 	t.Parallel()
 	old, current := tuned(t, "old", ""), tuned(t, "current", "")
-	old.executable = builtOrSkip(t, func() (string, error) { return buildRelease("7a7be8a") })
+	old.executable = releaseProgram(t, "7a7be8a")
 	form(t, old, current)
 	current.expect(t, 0, `"leader":"old"`, "status", "--json")
 

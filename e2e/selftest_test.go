@@ -11,7 +11,7 @@ import (
 func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	a, b, c := saver(t, "a", ""), saver(t, "b", ""), saver(t, "c", "")
-	b.executable = builtOrSkip(t, func() (string, error) { return buildRelease("f829090") })
+	b.executable = releaseProgram(t, "f829090")
 	for _, m := range []*member{a, b, c} {
 		m.env = append(m.env, "OLLAMA_CONTEXT_LENGTH=512")
 	}

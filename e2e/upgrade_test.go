@@ -30,7 +30,7 @@ func TestARollingUpgradeLosesNoResponse(t *testing.T) {
 // TestARollingUpgradeFromTheLatestReleaseLosesNoResponse does the same from newestPeer, with one failover in each direction.
 func TestARollingUpgradeFromTheLatestReleaseLosesNoResponse(t *testing.T) {
 	t.Parallel()
-	program := builtOrSkip(t, func() (string, error) { return buildRelease(newestPeer) })
+	program := releaseProgram(t, newestPeer)
 	u, a, b, c := newUpgrade(t, newestPeer, program)
 	u.underLoad(b, a, c)
 	u.breakResponses(a, c, b) // an old node asks: from old to new
@@ -45,7 +45,7 @@ func TestNodesOfDifferentReleasesShowEachOthersSettings(t *testing.T) {
 	for _, release := range []string{"f829090", "4e493fa"} {
 		t.Run(release, func(t *testing.T) {
 			old, current := tuned(t, "old", ""), tuned(t, "current", "")
-			old.executable = builtOrSkip(t, func() (string, error) { return buildRelease(release) })
+			old.executable = releaseProgram(t, release)
 			form(t, old, current)
 			for entry, other := range map[*member]*member{old: current, current: old} {
 				status, text := ask(t, "GET", entry.url+"/api/v1/nodes/"+other.name+"/config", "")
