@@ -112,6 +112,9 @@ func (g *Gateway) handler(rt *route) http.Handler {
 		if !rt.usesOneModel() {
 			x.awaitFreshView(freshWait)
 		}
+
+		releaseBlobs := g.keepBlobs(x)
+		defer releaseBlobs()
 		rt.serve(g, x)
 	})
 }

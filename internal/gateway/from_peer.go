@@ -43,6 +43,9 @@ func (g *Gateway) RegisterPeerRoutes(mux *http.ServeMux) {
 
 			g.traceExchange(x)
 			defer g.endExchangeSpan(x)
+
+			releaseBlobs := g.keepBlobs(x)
+			defer releaseBlobs()
 			g.servePeer(x)
 		})
 	}

@@ -25,6 +25,9 @@ type Models interface {
 	MadeHere(ctx context.Context, before, made cluster.Model, byOwnClient bool) error
 	// MadeOn reports that a client of this node created or copied a model on another node.
 	MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error
+	// KeepBlobs keeps the cluster from removing blobs of this node's engine that a client's create may rely on. Call release when the
+	// request has ended.
+	KeepBlobs(ctx context.Context) (release func())
 	// FetchBase copies a model from another node to this one, so that a model can be created from it here. progress may be nil.
 	FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error
 	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. A replica that
@@ -242,6 +245,15 @@ func whyProtected(own cluster.Target, req *request) string {
 		return "the model '" + name + "' was added by a user of this node, so other nodes cannot change it: send the request to this node"
 	}
 	return ""
+}
+
+// keepBlobs calls Models.KeepBlobs if the request is a part of a create.
+func (g *Gateway) keepBlobs(x *exchange) (release func()) {
+	isPartOfCreate := x.route.path == "/api/create" || x.route.path == "/api/blobs/{digest}"
+	if !isPartOfCreate || g.deps.Models == nil {
+		return func() {}
+	}
+	return g.deps.Models.KeepBlobs(x.ctx)
 }
 
 // create serves /api/create. Normally this node creates the model, because it has the blobs that the client has uploaded. If the request

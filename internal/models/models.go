@@ -267,6 +267,7 @@ type Models struct {
 
 	undos     *undos    // how to restore the placement if a pull is cancelled
 	inventory inventory // its lock must be taken before mu
+	creates   createGuard
 
 	scanRequests    chan struct{}           // triggers a scan of the engine's models
 	publishRequests chan struct{}           // triggers a call of publish

@@ -77,7 +77,7 @@ func (m *Models) removeManaged(ctx context.Context, name, digest string) error {
 	if len(others) == 0 {
 		return remove()
 	}
-	return m.removeUnlessLast(ctx, key, others, remove)
+	return m.removeUnlessLast(ctx, key, others, func() error { return m.creates.removeIfIdle(remove) })
 }
 
 // unloadTimeout is how long a deletion waits for Ollama to unload the model.

@@ -220,6 +220,11 @@ func (c clientModels) MadeOn(ctx context.Context, id cluster.NodeID, made cluste
 	return c.n.member.SpreadAfter(ctx, c.n.models.MadeOn(ctx, id, made))
 }
 
+// KeepBlobs keeps this node's surplus replicas while a client creates a model.
+func (c clientModels) KeepBlobs(ctx context.Context) (release func()) {
+	return c.n.models.KeepBlobs(ctx)
+}
+
 // FetchBase copies a model to this node.
 func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error {
 	if err := c.n.member.Check(); err != nil {
