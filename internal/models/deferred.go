@@ -66,8 +66,10 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 	isProtectedOriginal := desired.Deleted == nil && before.IsUsersWork()
 	clusterKeepsIt := isAgreed || isProtectedOriginal || !known
 	if isUnchanged && before.Placed && clusterKeepsIt {
-		// Its ownership record must still be renewed, because Ollama has changed the modification time by which it is recognized.
-		change.Place.Made = before.Made
+		// A user who creates the cluster's created model has an original of it, whether or not replication was first.
+		change.Place.Made = before.Made || (change.Place.Made && desired.Made)
+
+		// The ownership record must be renewed, because Ollama has changed the modification time by which the replica is recognized.
 		m.adopt(ctx, key, change)
 		return cluster.Placed{}, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
@@ -138,4 +139,22 @@ func TestACreateShowsTheProgressOfCopyingItsBase(t *testing.T) {
 			t.Errorf("got %q, want progress and then success", r.Body)
 		}
 	})
+}
+
+func TestACreatedModelIsKeptEvenIfItsNodeHadAReplicaOfItAlready(t *testing.T) {
+	for _, replicas := range []cluster.Replicas{1, 2} {
+		t.Run(replicas.String(), func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				n := startWithRegistry(t, c, 2, func(s *clustertest.Setup) { s.Config.Models.Replicas = replicas })
+				typeAndRest(t, n[0], "/api/pull", `{"model":"m"}`)
+				for _, entry := range n {
+					typeAndRest(t, entry, "/api/create", `{"model":"test","from":"m","system":"A"}`)
+				}
+				work := digestOn(n[1], "test")
+
+				typeAndRest(t, n[0], "/api/create", `{"model":"test","from":"m","system":"B"}`)
+				wantWork(t, n[1], "test", work)
+			})
+		})
+	}
 }
