@@ -69,6 +69,8 @@ var (
 	ErrNotRenamed = errors.New("node cannot be renamed")
 	// ErrChanged means that the data on which the caller based its request has changed.
 	ErrChanged = errors.New("changed in the meantime")
+	// ErrInUse means that a replica cannot be removed yet, although nothing is wrong.
+	ErrInUse = errors.New("replica is in use")
 )
 
 // ErrNewer means that a newer version wrote the data, and this version cannot read it.
@@ -119,6 +121,7 @@ func codes() []codedError {
 		{"key_expired", ErrKeyExpired},
 		{"key_taken", ErrKeyTaken},
 		{"not_renamed", ErrNotRenamed},
+		{"in_use", ErrInUse},
 	}
 }
 

@@ -10,12 +10,12 @@ import (
 )
 
 // A create relies on blobs that the engine has already: those of its base model, and those that the client need not upload. Ollama
-// deletes a blob with the last model that uses it. So a surplus replica is never removed while a client creates a model on its node.
+// deletes a blob with the last model that uses it. So a surplus replica is not removed while a client creates a model through its node.
 
 // createGap is how long a client may take between the requests of one create: one or two for each blob, and then /api/create.
 const createGap = time.Minute
 
-var errCreating = cluster.Explained(cluster.ErrChanged, "a user is creating a model on the node, and may need this replica's files")
+var errCreating = cluster.Explained(cluster.ErrInUse, "a user is creating a model on the node, and may need this replica's files")
 
 // createGuard keeps creates and the removals of surplus replicas apart.
 type createGuard struct {

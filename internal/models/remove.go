@@ -77,6 +77,11 @@ func (m *Models) removeManaged(ctx context.Context, name, digest string) error {
 	if len(others) == 0 {
 		return remove()
 	}
+
+	// A new version, like a deletion, is a user's command. Only a surplus can wait.
+	if isOutdated := m.deps.State().Models[key].Digest != record.Digest; isOutdated {
+		return m.removeUnlessLast(ctx, key, others, remove)
+	}
 	return m.removeUnlessLast(ctx, key, others, func() error { return m.creates.removeIfIdle(remove) })
 }
 

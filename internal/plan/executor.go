@@ -217,6 +217,7 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 		r.err = err
 	}
 
+	isPostponed := errors.Is(err, cluster.ErrInUse)
 	e.mu.Lock()
 	a.run = nil
 	a.ended = time.Now()
@@ -225,6 +226,9 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	case undesired:
 		// The step has not failed, so the next one needs no backoff.
 		delete(e.last, s.target())
+	case isPostponed:
+		// Nothing is wrong, so the backoff does not grow.
+		a.failed = 1
 	case err != nil:
 		if !isEarlyRetry {
 			a.failed++
@@ -238,7 +242,7 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	}
 	e.mu.Unlock()
 
-	if err != nil && !undesired && ctx.Err() == nil {
+	if err != nil && !undesired && !isPostponed && ctx.Err() == nil {
 		what := "cannot change a node's models; will retry"
 		if s.Kind == Treat {
 			what = "a repair failed"

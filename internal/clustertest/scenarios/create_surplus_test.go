@@ -47,7 +47,7 @@ func TestABlobThatAClientNeedNotUploadStaysForItsCreate(t *testing.T) {
 				r.makeSurplus(t)
 				expect(t, http.StatusOK, r.node.Ask("HEAD", r.blob, ""))
 
-				time.Sleep(5 * time.Minute)
+				time.Sleep(75 * time.Second)
 				expect(t, http.StatusNotFound, r.node.Ask("HEAD", r.blob, ""))
 			})
 		})
@@ -88,5 +88,25 @@ func TestAUsersDeletionDoesNotWaitForACreate(t *testing.T) {
 
 		typeAndRest(t, c.Node("a"), "/api/delete", `{"model":"m"}`)
 		expect(t, http.StatusNotFound, r.node.Ask("HEAD", r.blob, ""))
+	})
+}
+
+func TestAnOutdatedReplicaDoesNotWaitForACreate(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := startWithSpareReplica(t, c)
+		for range 10 {
+			expect(t, http.StatusOK, r.node.Ask("HEAD", r.blob, ""))
+			r.makeSurplus(t)
+		}
+		old := digestOn(r.node, "m")
+
+		if _, err := enginetest.WriteModel(c.Registry().Dir, "m", 1<<16, 10); err != nil {
+			t.Fatal(err)
+		}
+		typeNow(t, c.Node("a"), "/api/pull", `{"model":"m"}`)
+		time.Sleep(15 * time.Second)
+		if digestOn(r.node, "m") == old {
+			t.Error("b still has the old version after 15 s")
+		}
 	})
 }

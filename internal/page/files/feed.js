@@ -85,7 +85,7 @@ search();
 let asked;
 export const untilGone = () => (asked = { node: now.nodes.self, gone: new AbortController() }).gone.signal;
 
-const unresponsiveAfter = 4000; // milliseconds without a heartbeat, as in the gateway; a busy node is often suspect for a moment
+const unresponsiveAfter = 4000; // milliseconds without a heartbeat; a busy node may be suspect for a moment
 /** Both times are by the clock of the node that reports. @type {(node: {condition: string, last_seen: string}, time: string) => boolean} */
 function isUnresponsive(node, time) {
   const silence = Date.parse(time) - Date.parse(node.last_seen);
