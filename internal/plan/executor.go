@@ -242,7 +242,8 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	}
 	e.mu.Unlock()
 
-	if err != nil && !undesired && !isPostponed && ctx.Err() == nil {
+	hasFailed := err != nil && !undesired && !isPostponed
+	if hasFailed && ctx.Err() == nil {
 		what := "cannot change a node's models; will retry"
 		if s.Kind == Treat {
 			what = "a repair failed"
