@@ -171,4 +171,6 @@ type Loaded struct {
 	VRAM          int64           `json:"vram"`           // bytes; 0 when unknown, and for an Ollama without a GPU
 	ExpiresAt     time.Time       `json:"expires_at"`
 	PS            json.RawMessage `json:"ps,omitempty"` // the engine's own description: an element of "models" in /api/ps
+	// OnlyUsedBy is set if all requests since the load have come from Ollama's port of this one other node.
+	OnlyUsedBy NodeID `json:"only_used_by,omitempty"`
 }

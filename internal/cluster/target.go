@@ -14,6 +14,9 @@ type EngineState struct {
 	Standby bool   `json:"standby,omitempty"`
 	// Spare says whether the engine takes speed probes and background loads.
 	Spare Spare `json:"spare,omitempty"`
+	// GuardsPins says that the node keeps requests from Ollama's port of other nodes from shortening a keep-alive on this engine. Only
+	// a main Ollama has it, from version 0.8.0 on.
+	GuardsPins bool `json:"guards_pins,omitempty"`
 }
 
 // Spare says whether a node accepts background work on its engine, which no client has asked for. With "", the engine gets none: its

@@ -29,6 +29,7 @@ type Request struct {
 	Runner    uint64 // the sum of the digests of the options for which Ollama reloads the model; 0 if there are none
 	NumGPU    uint64 // the digest of num_gpu alone
 	Prompt    PromptSize
+	KeepAlive time.Duration // with OwnKeepAlive: Forever for a pin, and negative if Ollama refuses the value
 	traits    Trait
 
 	// The remaining fields are slices of the body. See Detached.
@@ -239,7 +240,8 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 	case "keep_alive":
 		r.set(OwnKeepAlive, string(value) != "null")
 		readsKeepAlive := native || r.Route == ChatCompletionsRoute
-		r.set(NoKeepAlive, readsKeepAlive && isZeroDuration(value))
+		r.KeepAlive = readKeepAlive(value)
+		r.set(NoKeepAlive, readsKeepAlive && r.KeepAlive == 0)
 	case "options":
 		r.readOptions(value)
 	case "raw", "suffix":
@@ -279,20 +281,6 @@ func (r *Request) readStream(value rawjson.Value) {
 	if value.IsNull() && isPointer {
 		r.Stream = streamsByDefault(r.Route)
 	}
-}
-
-// isZeroDuration reports whether Ollama reads a duration as 0.
-func isZeroDuration(value rawjson.Value) bool {
-	if seconds, isNumber := value.Number(); isNumber {
-		nanoseconds := seconds * float64(time.Second)
-		return seconds >= 0 && nanoseconds < 1
-	}
-
-	if len(value) > MaxName {
-		return false
-	}
-	d, err := time.ParseDuration(value.Inside().String())
-	return err == nil && d == 0
 }
 
 // readOptions reads Ollama's options: the token limit, and the options that make an engine load the model again.

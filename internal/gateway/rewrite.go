@@ -18,6 +18,7 @@ import (
 //   - A chat completion for OpenAI or Groq gets their name for the token limit, and loses the thinking of earlier messages.
 //   - A request to a fallback provider loses a keep_alive of 0. For its quota, a stream asks for usage, and the request may
 //     get an output limit and a smaller thinking budget.
+//   - A request on Ollama's port loses a keep_alive that would shorten that of another machine's model.
 //   - A request of a --no-fallback key loses Ollama's built-in web search tool.
 //   - A long non-streaming request is sent as a stream, which is then aggregated into the body that the engine would have sent.
 //   - A request for a split model loses the options that would reload it, such as num_ctx.

@@ -220,7 +220,7 @@ func (g *Gateway) forward(x *exchange) {
 		return
 	}
 	if !g.serveByOwnOllama(x, req) {
-		g.dispatch(x, req)
+		g.dispatch(x, g.keepHereIfShortens(x, req))
 	}
 }
 

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect/translate"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
@@ -30,6 +32,7 @@ func (g *Gateway) call(ctx context.Context, x *exchange, req *request) local.Cal
 		SpeedProbe: x.isSpeedProbe(),
 		SelfTest:   x.isSelfTest(),
 		Detour:     x.detour(),
+		Guest:      x.guest(),
 	}
 
 	// Call.Body is always uncompressed, even if the HTTP request is not.
@@ -65,6 +68,10 @@ func (g *Gateway) send(to cluster.Target, c local.Call) (resp *http.Response, re
 		resp, err = g.sendToFallback(to, c.HTTP)
 		return resp, report, err
 	}
+
+	if cluster.CallerOf(c.HTTP.Context()).OnOllamaPort {
+		g.markAsGuest(to, &c)
+	}
 	return g.roundTrip(to, c)
 }
 
@@ -73,6 +80,9 @@ func (g *Gateway) roundTrip(to cluster.Target, c local.Call) (*http.Response, lo
 	id := to.ID()
 	if id.Node == g.deps.View().Self {
 		resp, report, err := g.deps.Engines.Send(to, c)
+		if errors.Is(err, local.ErrShared) {
+			return jsonResponse(translate.Loaded(c.Request.Path, c.Request.Model, true, time.Now())), report, nil
+		}
 		if errors.Is(err, local.ErrNotSpare) {
 			// The engine is not free for a speed probe or a background load, and has not got the request.
 			err = refusedError(err.Error())

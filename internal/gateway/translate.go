@@ -172,12 +172,7 @@ func (g *Gateway) sendTranslated(
 	// A request that only loads or unloads has no translation, because such an engine manages its models itself. The gateway responds.
 	if t.Body == nil {
 		body := g.withStillLoaded(req, translate.Loaded(req.Path, req.Model, req.has(dialect.NoKeepAlive), time.Now()))
-		return &http.Response{
-			StatusCode:    http.StatusOK,
-			Header:        http.Header{"Content-Type": {jsonType}},
-			ContentLength: int64(len(body)),
-			Body:          io.NopCloser(bytes.NewReader(body)),
-		}, nil
+		return jsonResponse(body), nil
 	}
 
 	a.dropped = t.Dropped
@@ -224,4 +219,14 @@ func (x *exchange) addDroppedHeader(fields []string) {
 	const maxLength = 400
 	names := strings.Join(slices.Concat(x.w.Header()[droppedHeader], fields), ", ")
 	x.w.Header().Set(droppedHeader, sanitize(names, maxLength))
+}
+
+// jsonResponse returns a successful response that the gateway gives in place of an engine.
+func jsonResponse(body []byte) *http.Response {
+	return &http.Response{
+		StatusCode:    http.StatusOK,
+		Header:        http.Header{"Content-Type": {jsonType}},
+		ContentLength: int64(len(body)),
+		Body:          io.NopCloser(bytes.NewReader(body)),
+	}
 }

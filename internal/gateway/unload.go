@@ -18,6 +18,11 @@ import (
 // first of its models that such an engine has.
 func (g *Gateway) unload(x *exchange, req *request) {
 	x.progress.unlisted.Store(req.onlyUnloads())
+	if cluster.CallerOf(x.ctx).OnOllamaPort {
+		g.unloadForThisMachine(x, req)
+		return
+	}
+
 	for _, model := range g.deps.Resolve(req.Model) {
 		if one := req.forModel(model); len(g.targets(one.unloadsOn)) > 0 {
 			req = one
@@ -79,8 +84,10 @@ func (g *Gateway) withStillLoaded(req *request, body []byte) []byte {
 	if !req.isUnload() {
 		return body
 	}
+	return addStillLoaded(body, g.stillLoaded(req))
+}
 
-	names := g.stillLoaded(req)
+func addStillLoaded(body []byte, names []string) []byte {
 	if len(names) == 0 {
 		return body
 	}

@@ -112,6 +112,7 @@ func (n *Node) describeSelf() *cluster.Node {
 	n.describeModels(self)
 	n.describeCache(self)
 	n.local.Describe(self)
+	n.local.DescribeGuests(self, n.member.State().Models)
 	self.LastUsed = n.local.LastUsed()
 	self.Spare = n.spare(self)
 	n.describeSleep(self)

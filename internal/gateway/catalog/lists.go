@@ -125,8 +125,8 @@ func fallbackInTags(r cluster.Replica) json.RawMessage {
 	return tagsRecord(r)
 }
 
-// PS lists the models that are loaded in the cluster, each once.
-func (l Lists) PS() []byte {
+// PS lists the models that are loaded in the cluster and pass isShown, each once.
+func (l Lists) PS(isShown func(cluster.Target, cluster.Loaded) bool) []byte {
 	var records []json.RawMessage
 	seen := map[string]bool{}
 	for _, n := range liveNodes(l.View) {
@@ -136,7 +136,7 @@ func (l Lists) PS() []byte {
 				if seen[key] || !l.MayUse(loaded.Name) || t.Engine.Condition == cluster.EngineDown {
 					continue
 				}
-				if record := psRecord(t, loaded); record != nil {
+				if record := psRecord(t, loaded); record != nil && isShown(t, loaded) {
 					records = append(records, record)
 					seen[key] = true
 				}

@@ -126,10 +126,14 @@ func (v *visit) sendKeepAliveOnce(reloads bool) {
 	}
 }
 
-func (v *visit) dropKeepAlive() {
-	v.Body = rawjson.With(v.object(), field("keep_alive", "null"))
-	v.Fields = v.Fields.Without(dialect.OwnKeepAlive)
-	v.HTTP = post(v.ctx, v.HTTP.URL, v.HTTP.Header.Clone(), v.Body)
+func (c *Call) dropKeepAlive() {
+	c.setFields(field("keep_alive", "null"))
+	c.Fields = c.Fields.Without(dialect.OwnKeepAlive | dialect.NoKeepAlive)
+}
+
+func (c *Call) setFields(fields ...rawjson.Field) {
+	c.Body = rawjson.With(c.object(), fields...)
+	c.HTTP = post(c.HTTP.Context(), c.HTTP.URL, c.HTTP.Header.Clone(), c.Body)
 }
 
 // keepAliveCall is a call that has set its runner's keep-alive.

@@ -20,6 +20,7 @@
 //   - restore.go: a model that a large window has evicted is loaded again, and a lost keep-alive is restored.
 //   - own.go: the node's own loads and unloads.
 //   - ownership.go tells the cluster's models from the owner's, for release.go, which frees the memory, and for speed_probe.go.
+//   - guest.go: a request from Ollama's port of another node shortens nobody else's keep-alive.
 //   - garbage.go: the test prompt and the reload for a model that generates garbage.
 //   - last_used.go: when each model was last used.
 //   - snapshot.go: what the node keeps across its restart.
@@ -126,6 +127,8 @@ type Call struct {
 	SelfTest bool
 	// Detour marks a resumed job or an exploration request, whose evictions the node undoes.
 	Detour cluster.Detour
+	// Guest is the entry node, if that is another node and has received the request on Ollama's port.
+	Guest cluster.NodeID
 	// Parked gives the call's slot back to the scheduler. It is called at most once, when the call begins to wait for a reload,
 	// and may be nil.
 	Parked func()
@@ -190,6 +193,10 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 		}
 	}
 
+	if c.Guest != "" && v.unloadsSharedModel() {
+		return nil, Report{}, ErrShared
+	}
+
 	v.leave = v.enterCacheQueue()
 	resp, err := v.run()
 	if err != nil && v.clientLeft() {
@@ -197,6 +204,7 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 	}
 
 	if err != nil || resp.StatusCode != http.StatusOK {
+		v.hasFailed = true
 		v.end()
 	} else {
 		v.noteUse()

@@ -23,14 +23,16 @@ const (
 
 // ClusterLoad is a model that the cluster has loaded. The node keeps it across a restart.
 type ClusterLoad struct {
-	ExpiresAt  time.Time     `json:"expires_at"`           // as last seen
-	KeepAlive  time.Duration `json:"keep_alive"`           // as the cluster's calls have left it; 0 while that is unknown
-	PromptedAt time.Time     `json:"prompted_at,omitzero"` // when another program last used the model
+	ExpiresAt  time.Time      `json:"expires_at"`             // as last seen
+	KeepAlive  time.Duration  `json:"keep_alive"`             // as the cluster's calls have left it; 0 while that is unknown
+	PromptedAt time.Time      `json:"prompted_at,omitzero"`   // when another program last used the model
+	OnlyUsedBy cluster.NodeID `json:"only_used_by,omitempty"` // see cluster.Loaded
 }
 
 // ownership tracks whether the cluster or the machine's owner has loaded a runner. Engines.mu guards it.
 type ownership struct {
 	ClusterLoad
+	sharing
 	ours         bool      // the cluster has loaded the model
 	calls        int       // the node's running calls for it
 	endedAt      time.Time // when the last call ended
@@ -64,11 +66,16 @@ func (o *ownership) follow(l cluster.Loaded, usual time.Duration, now time.Time)
 			o.ours = false
 		}
 		o.PromptedAt = now
+		o.noteUser("")
 	case expiryMoved:
 		// A call of the node has probably moved the expiry, unless the keep-alive has grown although no call has asked for that.
 		hasGrown := o.KeepAlive > 0 && (keepAlive == forever || keepAlive > max(o.KeepAlive, usual))
 		if hasGrown && !o.setKeepAlive {
 			o.ours = false
+			o.noteUser("")
+		}
+		if o.asked > 0 && l.ExpiresAt.Sub(now)-viewLag > max(o.asked, usual) {
+			o.noteUser("")
 		}
 		o.KeepAlive = keepAlive
 	}
@@ -134,6 +141,7 @@ func (e *Engines) beginCall(t cluster.Target, name string, takesOwnership, setsK
 		o.setKeepAlive = false
 		if takesOwnership && !loaded {
 			*o = ownership{ours: true, ClusterLoad: ClusterLoad{KeepAlive: e.keepAlive.lasts}}
+			o.isUnused = true
 		}
 	}
 
@@ -149,7 +157,7 @@ func (e *Engines) endCall(o *ownership, unloaded bool) {
 	o.calls--
 	o.endedAt = time.Now()
 	if unloaded {
-		*o = ownership{calls: o.calls, unloadedAt: o.endedAt}
+		*o = ownership{calls: o.calls, unloadedAt: o.endedAt, ClusterLoad: ClusterLoad{OnlyUsedBy: o.OnlyUsedBy}}
 	}
 }
 

@@ -50,6 +50,7 @@ const (
 	lostToOwn                     // its own window left no room; it returns with its default, if that fits beside the other models
 	lostKeepAlive                 // a program that uses the engine directly has reloaded it with a smaller window
 	lostToDetour                  // a call with a Detour has evicted it
+	lostToGuest                   // a guest's window or options may have reloaded it; see guest.go
 )
 
 // lossOf describes a model as it is before the loss. The caller holds the lock.
@@ -289,6 +290,10 @@ func (e *Engines) isInUse(l loss) bool {
 
 // restore undoes a loss, if that is still necessary and does no harm.
 func (e *Engines) restore(ctx context.Context, l loss) error {
+	if l.kind == lostToGuest {
+		return e.checkPin(ctx, l.key)
+	}
+
 	e.deps.Refresh(ctx, e.main())
 	t := e.main()
 	held, listed := t.Model(cluster.CanonicalModel(l.Name))

@@ -23,6 +23,8 @@ type visit struct {
 	report    Report
 	leave     func()     // leaves the prompt cache's queue; may be nil
 	ownership *ownership // whether the cluster or the machine's owner has loaded the model
+	pin       *loss      // the keep-alive that a guest has found, and must leave in place
+	hasFailed bool
 
 	// Except for losses, the remaining fields are set only if the node chooses the model's windows.
 	model            *model        // what the node has learned about the model
@@ -59,6 +61,7 @@ func (v *visit) run() (*http.Response, error) {
 	// The engine may have changed while the call waited.
 	v.updateTarget()
 	v.refreshIfNotLoaded()
+	v.refreshForGuest()
 
 	// Another engine already keeps this model pinned, so the request's keep_alive need not apply here.
 	if v.Detour == cluster.ExploresBesidePin && v.renewsKeepAlive() {
@@ -68,6 +71,7 @@ func (v *visit) run() (*http.Response, error) {
 	// The node's own calls may reload one of the owner's models, which must remain the owner's.
 	takesOwnership := !v.own
 	v.ownership = v.e.beginCall(v.target, v.Request.Key(), takesOwnership, v.setsKeepAlive())
+	v.shareModel()
 	choosesWindow := v.begin()
 	if !choosesWindow {
 		return v.sendRestored(v.HTTP, window.Plan{})
@@ -83,6 +87,12 @@ func (v *visit) run() (*http.Response, error) {
 		plan, err := v.decide()
 		if err != nil {
 			return nil, err
+		}
+
+		// Somebody may have pinned the model while the call waited.
+		if v.Guest != "" && v.hasWaited && round == 1 {
+			v.refresh()
+			v.shareModel()
 		}
 
 		resp, err := v.carryOut(plan)
@@ -351,6 +361,7 @@ func (v *visit) end() {
 		v.leaveRunner()
 	}
 	v.noteCount()
+	v.checkPinLater()
 
 	if v.report.Fit.RefusedTokens > 0 && v.losses != nil {
 		// The entry node may send the refused prompt again, and restoring other models now could evict its model.
