@@ -91,6 +91,8 @@ func TestWhatIsUnclearOrCannotWorkIsRefusedWithItsCause(t *testing.T) {
 		"context.max: 32kB":                                                 "such as 32768 or 32k",
 		"context.max: 32.768":                                               "such as 32768 or 32k",
 		"context.max: 999999M":                                              "use 1 to",
+		"models.download_bandwidth: unlimited":                              "or 0 to turn it off",
+		"models.download_bandwidth: off":                                    "or 0 to turn it off",
 		"models.bandwidth: 100M":                                            "bits or bytes",
 		"cluster.voters: 2,5":                                               "not a whole number",
 		"gateway.retry.budget: .nan":                                        "not a number",

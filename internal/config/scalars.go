@@ -172,6 +172,9 @@ func parseBytes(text string, rate bool) (int64, error) {
 	}
 
 	size, err := cluster.ParseSize(amount)
+	if err != nil && rate && !strings.ContainsAny(text, "0123456789") {
+		return 0, fmt.Errorf("%.40q is not a speed: write it like 100Mbit/s or 12MB/s, or 0 to turn it off", text)
+	}
 	if err == nil && rate && !strings.HasSuffix(amount, "B") {
 		return 0, fmt.Errorf("%.40q may be bits or bytes: write it like 100Mbit/s or 12MB/s", text)
 	}
