@@ -42,24 +42,15 @@ func (p *pull) createdElsewhere(digest string) (nodes []*cluster.Node) {
 // checkCreated returns an error if pulling digest would replace a created model that it must not replace. The digest is "" if the
 // registry has not named it.
 func (p *pull) checkCreated(ctx context.Context, digest string) error {
-	// This node may hold a replica of the cluster's created model, or an original that was created in its own Ollama.
 	created, conflicts := p.conflictingCreated(digest)
 	holdsCreatedReplica := conflicts && p.localBefore.Digest == created.Digest
-	holdsOriginal := p.localBefore.Digest != digest && (p.localBefore.Made || p.localBefore.IsDerived())
 
-	// A pull that names no nodes replaces what this node has under the name.
-	replacesCreatedHere := p.req.OpenPlacement && (holdsCreatedReplica || holdsOriginal)
-	isOllamaPull := p.req.Here
-	if !isOllamaPull && (replacesCreatedHere || p.replacesCreated(digest)) {
-		return p.createdError()
-	}
-
-	// A model that was imported from a file looks like one that was pulled. Only the registry can tell them apart.
-	holdsUnmanaged := p.localBefore.Digest != "" && !p.localBefore.Placed
-	changesDigest := digest != "" && digest != p.localBefore.Digest
-	replacesUnmanaged := p.req.OpenPlacement && holdsUnmanaged && changesDigest
-	if !isOllamaPull && replacesUnmanaged && !p.m.cameFromRegistry(ctx, p.name, p.localBefore.Digest) {
-		return p.createdError()
+	if isOllamaPull := p.req.Here; !isOllamaPull {
+		// A pull that names no nodes replaces what this node has under the name.
+		replacesCreatedHere := p.req.OpenPlacement && (holdsCreatedReplica || p.replacesOriginal(ctx, digest))
+		if replacesCreatedHere || p.replacesCreated(digest) {
+			return p.createdError()
+		}
 	}
 
 	// Not even `ollama pull` replaces the last replica of a model that was created through another node.
@@ -70,6 +61,12 @@ func (p *pull) checkCreated(ctx context.Context, digest string) error {
 			"copy it to a new name, or remove it with `ollama rm` first", p.name)
 	}
 	return nil
+}
+
+// replacesOriginal reports whether digest would replace a model that was created in this node's Ollama.
+func (p *pull) replacesOriginal(ctx context.Context, digest string) bool {
+	held := p.localBefore
+	return held.Digest != digest && looksCreated(held) && !p.m.cameFromRegistry(ctx, p.name, held.Digest)
 }
 
 func (p *pull) createdError() error {
@@ -84,10 +81,16 @@ func (p *pull) noteServedVersion(ctx context.Context, latest string) {
 	}
 }
 
-// isCreated reports whether a version of a model is known to be a user's work.
-func (m *Models) isCreated(key, digest string) bool {
+// looksCreated reports whether a replica is marked as created, or is a machine's own and has a parent. Models of Ollama's library may have
+// a parent too, and only cameFromRegistry tells them apart.
+func looksCreated(model cluster.Model) bool {
+	return model.Made || (!model.Placed && model.IsDerived())
+}
+
+// anyReplica reports whether a condition holds for a replica of one version of a model.
+func (m *Models) anyReplica(key, digest string, holds func(cluster.Model) bool) bool {
 	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool {
-		return r.Model.ModelDigest() == digest && (r.Model.Made || r.Model.IsDerived())
+		return r.Model.ModelDigest() == digest && holds(r.Model)
 	})
 }
 
@@ -100,7 +103,8 @@ const (
 // cameFromRegistry reports whether the registry still serves every file of a version that some node has under the name. Replacing
 // such a version loses nobody's work.
 func (m *Models) cameFromRegistry(ctx context.Context, name manifest.Name, digest string) bool {
-	if m.isCreated(cluster.CanonicalModel(name.String()), digest) {
+	isMarkedCreated := func(model cluster.Model) bool { return model.Made }
+	if m.anyReplica(cluster.CanonicalModel(name.String()), digest, isMarkedCreated) {
 		return false
 	}
 

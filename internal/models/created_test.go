@@ -145,3 +145,33 @@ func TestAnOriginalIsRecordedSoThatAnOlderVersionKeepsIt(t *testing.T) {
 		}
 	})
 }
+
+func TestAModelWithAParentCountsAsCreatedUnlessTheRegistryServesItsFiles(t *testing.T) {
+	for name, replace := range map[string]func(*member){
+		"update": (*member).updateAll,
+		"pull": func(n *member) {
+			for _, model := range []string{"library", "mine"} {
+				_ = n.Pull(n.g.t.Context(), Request{Name: model, OpenPlacement: true}, func([]byte) error { return nil })
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a")
+				a := g.start(func(n *member) { n.parent = "library:q4_K_M" })[0]
+				weights := some(3000, 1)
+				g.publish("library", weights, some(300, 2))
+				a.file("library", weights, some(300, 2))
+				work := a.file("mine", weights, some(300, 3))
+				a.refresh(t.Context())
+				a.stock.Rescan(t.Context())
+				latest := g.publish("library", weights, some(300, 4))
+				g.publish("mine", weights, some(300, 5))
+
+				replace(a)
+				a.hasSoon("library", latest)
+				a.holdsStill("mine", work)
+			})
+		})
+	}
+}

@@ -74,6 +74,7 @@ type member struct {
 	os       string            // as runtime.GOOS; its CPU is arm64
 	noOllama bool              // its engine is of another kind
 	ollama   string            // its engine's version; "": unknown
+	parent   string            // of all its models
 	memory   int64             // bytes; 0: unknown
 	engine   *httptest.Server
 	http     *http.Transport
@@ -439,6 +440,11 @@ func (n *member) refresh(ctx context.Context) {
 		name, err := manifest.ParseName(m.Name)
 		return err != nil || name.IsTemporary()
 	})
+	if n.parent != "" {
+		for i := range held {
+			held[i].Tags = fmt.Appendf(nil, `{"details":{"parent_model":%q}}`, n.parent)
+		}
+	}
 	n.g.mu.Lock()
 	defer n.g.mu.Unlock()
 	n.held = held

@@ -228,7 +228,7 @@ func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
 		entry := api.OutdatedReplica{Node: r.Node.Name, Digest: r.Model.ModelDigest(), NeedsConfirmation: m.needsConfirmation(u, r)}
 		if entry.NeedsConfirmation {
 			isMarkedCreated := desired.Made && desired.Digest == entry.Digest
-			entry.Created = m.isCreated(u.Model, entry.Digest) || isMarkedCreated
+			entry.Created = m.anyReplica(u.Model, entry.Digest, looksCreated) || isMarkedCreated
 		}
 
 		switch {
