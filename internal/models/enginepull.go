@@ -39,9 +39,6 @@ func (p *pull) planEnginePull() (*enginePull, error) {
 		Own:       install.Own{Name: p.name, From: from, Runner: p.req.Runner, Patience: engineManifestTimeout},
 		isForUser: p.req.OpenPlacement,
 	}
-	if p.clusterDigest() != "" {
-		direct.Patience = engineManifestTimeoutIfHeld
-	}
 	return direct, nil
 }
 
@@ -71,6 +68,11 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 	direct, err := p.planEnginePull()
 	if err != nil {
 		return false, err
+	}
+
+	// If the node's own attempt has failed, the internet may be down, and the cluster's model will do.
+	if earlierErr != nil && p.clusterDigest() != "" {
+		direct.Patience = engineManifestTimeoutIfHeld
 	}
 
 	// The engine does not try if the registry has asked for a pause, or has sent an empty manifest.
@@ -114,6 +116,9 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 			// If this fails, the call below returns the same error.
 			_ = p.report(notice)
 		}
+		if earlierErr != nil {
+			p.warnIfLimited()
+		}
 		p.onDownloadBegun()
 		return p.report(record)
 	})
@@ -124,9 +129,18 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 	final = gotManifest || isStopped(ctx, err)
 	if engineErr, ok := errors.AsType[*install.EngineError](err); ok && earlierErr == nil {
 		// Nothing else was tried, so the user gets the error that Ollama alone would give.
-		return final, errors.New(plaintext.Line(engineErr.Text))
+		return final, cluster.Explained(err, plaintext.Line(engineErr.Text))
 	}
 	return final, fmt.Errorf("%s: %w", who, err)
+}
+
+// warnIfLimited tells the user once that the engine, which has stepped in for the node's downloader, ignores the download limit.
+func (p *pull) warnIfLimited() {
+	const text = "the download limit (models.download_bandwidth) does not apply, because this node's Ollama has to pull the model itself"
+	if p.m.config.Load().DownloadBandwidth > 0 && !slices.Contains(p.warnings, text) {
+		// If this fails, the next report returns the same error.
+		_ = p.warn(text)
+	}
 }
 
 // anybodyHasFiles reports whether any replica of the name has files. Only a cloud model has none.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
+	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
@@ -96,35 +97,41 @@ func (p *pull) pullHereFirst(ctx context.Context, model stock.Model) error {
 }
 
 // downloadHere gets a model onto this node. Either the engine pulls it from the registry, which is the default, or the node fetches it
-// for the engine. If one of them fails, the other tries.
+// for the engine.
 func (p *pull) downloadHere(ctx context.Context, model stock.Model) error {
 	if p.fromClusterOnly {
 		return p.fetchHere(ctx, model)
 	}
 
-	if p.needsFetch(model) {
-		fetchErr := p.fetchHere(ctx, model)
-		if fetchErr == nil || isStopped(ctx, fetchErr) {
-			return fetchErr
-		}
-		if _, err := p.pullWithEngine(ctx, fetchErr); err != nil {
-			return bothFailed(fetchErr, err)
-		}
-		return nil
+	if _, unable := p.planEnginePull(); unable != nil || p.needsFetch(model) {
+		return p.fetchOrLetEnginePull(ctx, model)
 	}
 
 	// The engine cannot limit its bandwidth, so its pull ends if somebody sets a limit meanwhile.
 	unlimited, cancel := p.m.untilLimited(ctx)
 	_, err := p.pullWithEngine(unlimited, nil)
 	cancel()
-	if err == nil || isStopped(ctx, err) {
-		return err
-	}
 
-	// The node's own downloader may still succeed. It resumes Ollama's partial files, and also reads a mirror that does not redirect as
-	// Ollama expects.
-	p.m.deps.Log.Info("this node takes over a download from its Ollama", "model", p.name, "why", err)
-	return p.fetchHere(ctx, model)
+	switch {
+	case errors.Is(err, errLimited):
+		return p.fetchOrLetEnginePull(ctx, model)
+	case install.CannotRead(err, p.m.upstream.Mirrors(p.name)):
+		p.m.deps.Log.Info("this node takes over a download from its Ollama", "model", p.name, "why", err)
+		return p.fetchHere(ctx, model)
+	}
+	return err
+}
+
+// fetchOrLetEnginePull fetches a model. If that fails, the engine tries, because it may have a login, and needs less disk space.
+func (p *pull) fetchOrLetEnginePull(ctx context.Context, model stock.Model) error {
+	fetchErr := p.fetchHere(ctx, model)
+	if fetchErr == nil || isStopped(ctx, fetchErr) {
+		return fetchErr
+	}
+	if _, err := p.pullWithEngine(ctx, fetchErr); err != nil {
+		return bothFailed(fetchErr, err)
+	}
+	return nil
 }
 
 // isStopped reports whether a pull has ended because its client has left, or a user has cancelled it or deleted the model.

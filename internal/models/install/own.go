@@ -8,11 +8,15 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
 // stalledAfter is how long the engine's own pull may get no byte of a blob. Ollama itself waits for ever.
 const stalledAfter = 5 * time.Minute
+
+// outagePause is the time between two attempts of the engine's own pull.
+const outagePause = 5 * time.Second
 
 // Own is a pull that the engine does by itself, with its own key, proxy and choice of variant.
 type Own struct {
@@ -64,13 +68,47 @@ func (i *Installer) renameFromMirror(ctx context.Context, own Own) error {
 	return i.moveName(ctx, own.Name, old.Digest, own.From)
 }
 
-// download sends the request for a pull, and ends it if the registry is silent.
+// download has the engine pull. After an outage the engine pulls again, which continues its partial files, until stalledAfter has passed
+// without progress.
 func (i *Installer) download(ctx context.Context, own Own, progress func([]byte)) error {
+	progressedAt := time.Now()
+	mostBytes := map[string]int64{}
+	onRecord := func(record []byte) {
+		// Each attempt reports the bytes of the earlier ones again.
+		digest := gjson.GetBytes(record, "digest").Str
+		if completed := gjson.GetBytes(record, "completed").Int(); completed > mostBytes[digest] {
+			mostBytes[digest] = completed
+			progressedAt = time.Now()
+		}
+		progress(record)
+	}
+
+	// A user who is offline from the start gets the error at once.
+	err := i.downloadOnce(ctx, own, onRecord)
+	if lacksManifest(err) {
+		return err
+	}
+
+	for isOutage(err) && time.Since(progressedAt) < stalledAfter {
+		progress(fmt.Appendf(nil, `{"status":%q}`, "waiting for "+own.From.Host+", which is unavailable"))
+		if !periodic.Sleep(ctx, outagePause) {
+			return context.Cause(ctx)
+		}
+		err = i.downloadOnce(ctx, own, onRecord)
+	}
+	if isOutage(err) {
+		return outageError{err}
+	}
+	return err
+}
+
+// downloadOnce sends the request for a pull, and ends it if the registry is silent.
+func (i *Installer) downloadOnce(ctx context.Context, own Own, progress func([]byte)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
 	noManifest := time.AfterFunc(own.Patience, func() {
-		cancel(fmt.Errorf("%s sent no manifest within %v", own.From.Host, own.Patience))
+		cancel(fmt.Errorf("%s %w within %v", own.From.Host, errNoManifest, own.Patience))
 	})
 	defer noManifest.Stop()
 

@@ -55,3 +55,44 @@ func TestTheEnginesOwnPullEndsIfItsRegistryIsSilentButNotIfItIsSlow(t *testing.T
 		})
 	}
 }
+
+// attempts is an engine that plays another script for each request.
+type attempts func() scripted
+
+func (next attempts) RoundTrip(r *http.Request) (*http.Response, error) { return next().RoundTrip(r) }
+
+func TestTheEnginePullsAgainUntilFiveMinutesHavePassedWithoutProgress(t *testing.T) {
+	for text, isRetried := range map[string]bool{
+		"max retries exceeded: unexpected EOF":                                          true,
+		"max retries exceeded: status 503":                                              true,
+		"context deadline exceeded":                                                     true,
+		`pull model manifest: Get "https://x:443/v2": dial tcp: lookup x: no such host`: true,
+		"pull model manifest: 502: Bad Gateway":                                         true,
+		"pull model manifest: 412: The model requires a newer version of Ollama":        false,
+		"max retries exceeded: status 403":                                              false,
+		"write /models/blobs/sha256-a-partial: no space left on device":                 false,
+		"this model requires MLX support, but the MLX runtime is not available":         false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			// For an hour, each attempt gets a byte more.
+			end := time.Now().Add(time.Hour)
+			completed := 0
+			engine := attempts(func() scripted {
+				failure := text
+				if time.Now().Before(end) {
+					completed++
+					failure = "max retries exceeded: EOF"
+				}
+				has := fmt.Sprintf(`{"digest":"sha256:a","total":9999,"completed":%d}`, completed)
+				return scripted{records: []string{has, fmt.Sprintf(`{"error":%q}`, failure)}}
+			})
+
+			m := manifest.Name{Host: "example.com", Namespace: "a", Model: "m", Tag: "1"}
+			err := New(Deps{Engine: engine}).PullOwn(t.Context(), Own{Name: m, From: m, Patience: time.Minute}, func([]byte) {})
+			want := map[bool]time.Duration{true: 5 * time.Minute}[isRetried]
+			if got := time.Since(end).Round(time.Minute); got != want || engineText(err) != text || CannotRead(err, true) {
+				t.Errorf("got %v after %v, want the final error %q after %v", err, got, text, want)
+			}
+		})
+	}
+}
