@@ -56,11 +56,12 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 
 	// A copy is the exception: it creates a model, and so goes to only one node, on which it overwrites no user's model.
 	if name := req.newModel(); name != "" {
-		maker, err := g.chooseMaker(x.ctx, req.Model, name, nil)
+		maker, releaseBase, err := g.chooseMaker(x.ctx, req.Model, name, nil)
 		if err != nil {
 			g.fail(x, err)
 			return
 		}
+		defer releaseBase()
 		targets = []cluster.Target{maker}
 	}
 

@@ -11,16 +11,19 @@ import (
 
 // chooseMaker returns the engine that creates the model name from the base model from. It prefers this node's engine, which first fetches
 // the base if necessary. If this node cannot get the base or run it, another engine that has the base is chosen.
-func (g *Gateway) chooseMaker(ctx context.Context, from, name string, progress func(record []byte) error) (cluster.Target, error) {
+// Unless it fails, the caller must call releaseBase when the request has ended.
+func (g *Gateway) chooseMaker(
+	ctx context.Context, from, name string, progress func(record []byte) error,
+) (maker cluster.Target, releaseBase func(), err error) {
 	v := g.deps.View()
 	self := v.SelfNode()
 	isOwn := func(r cluster.Replica) bool { return r.Node == self && r.Engine.Has("/api/copy") }
 	if slices.ContainsFunc(v.Replicas(from), isOwn) {
-		return self.Main(), nil
+		return self.Main(), func() {}, nil
 	}
 	bases := usableBases(v, from)
 	if len(bases) == 0 {
-		return cluster.Target{}, refuse(http.StatusServiceUnavailable, "no Ollama that has the base model '"+from+"' is online")
+		return cluster.Target{}, nil, refuse(http.StatusServiceUnavailable, "no Ollama that has the base model '"+from+"' is online")
 	}
 
 	// Another node will do only if neither it nor this node has a user's model of the new name. That model would be overwritten there, or
@@ -36,19 +39,19 @@ func (g *Gateway) chooseMaker(ctx context.Context, from, name string, progress f
 	why := "has no Ollama"
 	hasOllama := self != nil && g.deps.Models != nil && self.Engine.Has("/api/copy")
 	if hasOllama && (!hasOther || self.HasMemoryFor(bases[0].Model.Size)) {
-		err := g.deps.Models.FetchBase(ctx, bases[0], progress)
+		releaseBase, err = g.deps.Models.FetchBase(ctx, bases[0], progress)
 		if err == nil {
-			return g.deps.View().SelfNode().Main(), nil
+			return g.deps.View().SelfNode().Main(), releaseBase, nil
 		}
 		why = "cannot get the base model (" + err.Error() + ")"
 	}
 
 	if !hasOther || ctx.Err() != nil {
-		return cluster.Target{}, refuse(http.StatusConflict, fmt.Sprintf(
+		return cluster.Target{}, nil, refuse(http.StatusConflict, fmt.Sprintf(
 			"a user added a model named '%s', so it can only be created from '%s' on this node, which %s: "+
 				"send the request to %s, or choose another name", name, from, why, bases[0].Node.Name))
 	}
-	return bases[other].Target, nil
+	return bases[other].Target, func() {}, nil
 }
 
 // usableBases returns the online replicas of a model. If they differ, it returns only the version that a prompt would get.

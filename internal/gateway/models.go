@@ -29,7 +29,8 @@ type Models interface {
 	// request has ended.
 	KeepBlobs(ctx context.Context) (release func())
 	// FetchBase copies a model from another node to this one, so that a model can be created from it here. progress may be nil.
-	FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error
+	// Unless it fails, call release when the request has ended, which deletes the copy.
+	FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) (release func(), err error)
 	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. A replica that
 	// a user has put on another node stays, and kept names these nodes. The error is cluster.ErrUnknownModel if no node has the model,
 	// and cluster.ErrTheirs if there are only such replicas.
@@ -142,44 +143,6 @@ func (g *Gateway) handlePullError(x *exchange, req *request, pullErr error, writ
 	}
 }
 
-// showByEngine has an engine describe a model. If none can be reached, the model counts as not found for a client that could pull it.
-// `ollama run` then pulls it, and so works while the other nodes are off, as it does with Ollama alone.
-func (g *Gateway) showByEngine(x *exchange, req *request) {
-	err := g.serveAny(x, req)
-	if err == nil {
-		return
-	}
-
-	// A refusal is the gateway's own error, and its status tells the cause. Any other error means that no engine was reached, unless
-	// the request has ended or has hit a rate limit.
-	isUnreachable := x.ctx.Err() == nil && !is[*cluster.LimitError](err)
-	if refused, ok := errors.AsType[*refusal](err); ok {
-		isUnreachable = refused.status == http.StatusServiceUnavailable || refused.status == http.StatusBadGateway
-	}
-	if isUnreachable && g.mayPullHere(x, req) {
-		err = refuse(http.StatusNotFound, err.Error())
-	}
-	g.fail(x, err)
-}
-
-// mayPullHere reports whether the client is Ollama's command, and could pull a model that only other nodes have. Chat UIs ask about
-// every listed model, and pull none.
-func (g *Gateway) mayPullHere(x *exchange, req *request) bool {
-	v := g.deps.View()
-	self := v.SelfNode()
-	isCommand := strings.HasPrefix(x.r.UserAgent(), "ollama/") && req.Path == "/api/show"
-	canPull := self != nil && g.deps.Models != nil && self.Engine.Has("/api/pull")
-	if !isCommand || !canPull || x.isFromPeer {
-		return false
-	}
-
-	_, isHere := self.Model(req.Key())
-	isElsewhere := !isHere && len(v.Replicas(req.Key())) > 0
-	role := cluster.CallerOf(x.ctx).Role
-	needsNoKey := role == ""
-	return isElsewhere && (needsNoKey || role.Includes(cluster.RoleOperator))
-}
-
 // forwardToSelf sends a request to this node's engine. It hides the model from the scheduler, which would choose an engine that has it.
 func (g *Gateway) forwardToSelf(x *exchange, req *request) {
 	d := req.edit()
@@ -282,11 +245,12 @@ func (g *Gateway) create(x *exchange) {
 		x.w = announcing
 		progress = announcing.report
 	}
-	maker, err := g.chooseMaker(x.ctx, from, req.newModel(), progress)
+	maker, releaseBase, err := g.chooseMaker(x.ctx, from, req.newModel(), progress)
 	if err != nil {
 		g.fail(x, err)
 		return
 	}
+	defer releaseBase()
 
 	// Naming the engine bypasses the scheduler, which would avoid a node that its owner has reserved.
 	req = req.onlyFor(maker)

@@ -61,9 +61,9 @@ func (k *keeper) MadeOn(_ context.Context, on cluster.NodeID, made cluster.Model
 	return k.err
 }
 
-func (k *keeper) FetchBase(_ context.Context, base cluster.Replica, _ func([]byte) error) error {
+func (k *keeper) FetchBase(_ context.Context, base cluster.Replica, _ func([]byte) error) (func(), error) {
 	k.said = append(k.said, "fetch "+base.Model.Name+" from "+base.Node.Name)
-	return k.err
+	return func() {}, k.err
 }
 
 func (k *keeper) Delete(_ context.Context, name string) ([]string, error) {

@@ -170,9 +170,8 @@ func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool
 			continue
 		}
 
-		// A node that cannot be woken is passed over if prompts would go to an alias's next model, or if the client can pull the model.
-		hasAlternative := !isLastChoice || g.mayPullHere(x, req)
-		if hasAlternative && !r.Node.Wakeable() {
+		// A node that cannot be woken is passed over if prompts would go to an alias's next model.
+		if !isLastChoice && !r.Node.Wakeable() {
 			continue
 		}
 

@@ -165,7 +165,7 @@ func (g *Gateway) show(x *exchange) {
 	}
 
 	if !byGateway {
-		g.showByEngine(x, req)
+		g.dispatch(x, req)
 		return
 	}
 	x.w.Header().Set("X-Ollamamax-Node", described.Node.Name)

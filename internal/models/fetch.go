@@ -42,6 +42,7 @@ type FetchRequest struct {
 	Version uint64 `json:"version,omitempty"`
 
 	isForUser bool // a user of this node asks, and not the cluster
+	isBase    bool // the model is only borrowed; see base.go
 }
 
 // target identifies a job by the model that it installs.
@@ -103,11 +104,11 @@ func (m *Models) doJob(ctx context.Context, req FetchRequest, direct *enginePull
 			return fmt.Errorf("fetch %s: %w", req.Name, errDeleted)
 		}
 
-		j, joined, err := m.joinJob(model, req, direct)
+		j, busy, err := m.joinJob(model, req, direct)
 		if err != nil {
 			return err
 		}
-		if joined {
+		if busy == nil {
 			defer m.leaveJob(j)
 			if err := j.progress.Follow(ctx, j.done, to); err != nil {
 				return err
@@ -115,30 +116,33 @@ func (m *Models) doJob(ctx context.Context, req FetchRequest, direct *enginePull
 			return j.err
 		}
 
-		// The running job cannot be joined, so a new one starts when it has ended.
+		// A new job starts when the work that is in its way has ended.
 		select {
-		case <-j.done:
+		case <-busy:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// joinJob joins the running job, or starts one. If joined is true, the caller must call leaveJob. A job that is cancelled, or that pulls
-// in a different way, is returned but not joined.
-func (m *Models) joinJob(model target, req FetchRequest, direct *enginePull) (j *job, joined bool, err error) {
+// joinJob joins the running job, or starts one. The caller must then call leaveJob. It returns the channel busy instead if the caller must
+// wait for a borrowed base, or for a job that is cancelled or pulls in a different way.
+func (m *Models) joinJob(model target, req FetchRequest, direct *enginePull) (j *job, busy <-chan struct{}, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
+	if l := m.loans[model.name]; l != nil && !req.isBase {
+		return nil, l.ended, nil
+	}
 	if j := m.jobs[model]; j != nil {
 		pullsAlike := direct == nil || *direct == *j.enginePull
-		joined = !j.cancelled && pullsAlike
-		if joined {
-			j.waiters++
-			j.version = max(j.version, req.Version)
-			j.isPlanned = j.isPlanned || !req.isForUser
+		if j.cancelled || !pullsAlike {
+			return nil, j.done, nil
 		}
-		return j, joined, nil
+		j.waiters++
+		j.version = max(j.version, req.Version)
+		j.isPlanned = j.isPlanned || !req.isForUser
+		return j, nil, nil
 	}
 
 	m.jobCount++
@@ -161,27 +165,20 @@ func (m *Models) joinJob(model target, req FetchRequest, direct *enginePull) (j 
 
 	cancel, running := m.life.Go(func(ctx context.Context) { m.runJob(ctx, j) })
 	if !running {
-		return nil, false, peercall.ErrStopping
+		return nil, nil, peercall.ErrStopping
 	}
 	j.cancel = cancel
 	m.jobs[model] = j
-	return j, true, nil
+	return j, nil, nil
 }
 
 // runJob does a job's work, hands the result to its waiters, and publishes the change to the other nodes.
 func (m *Models) runJob(ctx context.Context, j *job) {
-	m.forgetDeletion(j.name)
-	m.publish()
-
-	var err error
-	if j.enginePull != nil {
-		err = m.runEnginePull(ctx, j)
-	} else {
-		err = m.fetch(ctx, j)
-		if err == nil {
-			err = m.removeIfDeleted(ctx, j)
-		}
+	if !j.request.isBase {
+		m.forgetDeletion(j.name)
 	}
+	m.publish()
+	err := m.getModel(ctx, j)
 
 	// A cancelled job reports the cause. Only the node's shutdown cancels it without one.
 	if err != nil && ctx.Err() != nil {
@@ -213,6 +210,26 @@ func (m *Models) runJob(ctx context.Context, j *job) {
 
 	m.publish()
 	m.Rescan()
+}
+
+// getModel brings a job's model into the engine.
+func (m *Models) getModel(ctx context.Context, j *job) error {
+	if j.request.isBase {
+		return m.fetch(ctx, j)
+	}
+
+	// The new replica must not be mistaken for a base that a crash has left under its name.
+	if err := m.removeBase(ctx, j.name); err != nil {
+		return err
+	}
+
+	if j.enginePull != nil {
+		return m.runEnginePull(ctx, j)
+	}
+	if err := m.fetch(ctx, j); err != nil {
+		return err
+	}
+	return m.removeIfDeleted(ctx, j)
 }
 
 // stop cancels a job. The caller holds the lock.
@@ -389,7 +406,7 @@ func (m *Models) fetchIntoOllama(ctx context.Context, j *job, name manifest.Name
 			m.owners.Claim(j.request.Name, j.digest, owner.Asked)
 			defer m.owners.Unclaim(j.request.Name, j.digest)
 		}
-		if err := m.mayReplace(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {
+		if err := m.mayInstall(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
 // MadeHere is called when a user has created or copied a model on this node. before is what the node had under that name. isEntryNode
@@ -66,23 +65,4 @@ func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 		}
 		m.deps.Refresh(ctx)
 	}
-}
-
-// FetchBase copies a model from other nodes to this one, so that a user can create a model from it here. It stays, like the base
-// model that Ollama alone would pull.
-func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error {
-	request := FetchRequest{Name: base.Model.Name, Digest: base.Model.Digest, From: base.Node.ID, isForUser: true}
-
-	// The claim says who owns the copy once it is installed. Usually the cluster manages it (owner.Asked). But if a user added the base,
-	// and the cluster does not want that version, the copy is this machine's own (owner.Own), and as safe as the original.
-	kind := owner.Asked
-	if desired, _ := m.deps.State().DesiredModel(request.Name); base.Model.AddedByUser() && desired.Digest != request.Digest {
-		kind = owner.Own
-	}
-	m.owners.Claim(request.Name, request.Digest, kind)
-	defer m.owners.Unclaim(request.Name, request.Digest)
-
-	err := m.Fetch(ctx, request, progress)
-	m.deps.Refresh(ctx)
-	return err
 }

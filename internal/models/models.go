@@ -268,6 +268,7 @@ type Models struct {
 	undos     *undos    // how to restore the placement if a pull is cancelled
 	inventory inventory // its lock must be taken before mu
 	creates   createGuard
+	bases     baseRecords
 
 	scanRequests    chan struct{}           // triggers a scan of the engine's models
 	publishRequests chan struct{}           // triggers a call of publish
@@ -285,6 +286,7 @@ type Models struct {
 	mu           sync.Mutex
 	jobCount     int // fetches so far
 	jobs         map[target]*job
+	loans        map[string]*loan // by canonical name
 	pulls        []*runningPull
 	paused       map[string]time.Time // the digests of models whose downloads were stopped, and when
 	repairs      repairs
@@ -316,10 +318,17 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 		filesLock:       make(chan struct{}, 1),
 		pushing:         make(chan struct{}, 1),
 		jobs:            map[target]*job{},
+		loans:           map[string]*loan{},
 		paused:          map[string]time.Time{},
 		repairs:         newRepairs(),
 	}
 	m.Configure(cfg)
+
+	// A borrowed base is no replica, so only the stock sees it.
+	m.deps.EngineModels = func() ([]cluster.Model, bool) {
+		listed, ready := deps.EngineModels()
+		return m.WithoutBases(listed), ready
+	}
 
 	dir := filepath.Join(deps.DataDir, spoolDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -361,6 +370,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
 	m.loadDeferred()
 	m.loadInventory()
+	m.bases.load(deps.Log, filepath.Join(dir, basesFile))
 	m.spool, err = blob.OpenSpool(filepath.Join(dir, blobsDir))
 	if err != nil {
 		return nil, err
@@ -446,8 +456,8 @@ func (m *Models) openRegistry(cfg Config, dir string) error {
 		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
 			return m.registry.Receive(model, wanted...)
 		},
-		MayReplace: m.mayReplace,
-		Named:      m.noteInstalled,
+		MayReplace: m.mayInstall,
+		Named:      m.noteNamed,
 	})
 	m.route.pull = m.install.Probe
 	return nil

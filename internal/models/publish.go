@@ -124,6 +124,7 @@ func (m *Models) watch(ctx context.Context) {
 			// Deletions are checked again, because that needs the engine's folder, which this scan may be the first to find.
 			complete := m.stock.Rescan(ctx)
 			m.noteDeletions()
+			m.removeLeftoverBases(ctx)
 
 			// Retries back off, because a scan is costly if the folder is unreadable: the engine must then push all its models.
 			if complete {

@@ -172,7 +172,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 		engine.NameFiles(&self.EngineState, report.Files)
 	}
 
-	self.Models = slices.Clone(self.Models)
+	self.Models = slices.Clone(n.models.WithoutBases(self.Models))
 	for i := range self.Models {
 		model := &self.Models[i]
 		model.Footprint = cmp.Or(report.Footprints[model.Digest], model.Footprint)
@@ -225,10 +225,10 @@ func (c clientModels) KeepBlobs(ctx context.Context) (release func()) {
 	return c.n.models.KeepBlobs(ctx)
 }
 
-// FetchBase copies a model to this node.
-func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) error {
+// FetchBase copies a model to this node, until release is called.
+func (c clientModels) FetchBase(ctx context.Context, base cluster.Replica, progress func([]byte) error) (release func(), err error) {
 	if err := c.n.member.Check(); err != nil {
-		return err
+		return nil, err
 	}
 	return c.n.models.FetchBase(ctx, base, progress)
 }
