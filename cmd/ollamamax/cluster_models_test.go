@@ -50,10 +50,9 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 		wantExactly(empty.Ask("POST", "/api/copy", `{"source":"m","destination":"taken"}`), 200, "")
 		wantHeld(empty, "taken", "a b")
 		// The client may delete the copy that it made, and no other.
-		wantExactly(remove(empty, "taken"), 409,
-			`{"error":"model 'taken' was deleted, except on b: delete it there, or with ollamamax rm --everywhere","kept":["b"]}`)
+		wantExactly(remove(empty, "taken"), 200, "")
 		wantHeld(empty, "taken", "b")
-		wantExactly(remove(empty, "m"), 409, `{"error":"model 'm' exists only on a, b, and did not come through the cluster: delete it there, or with ollamamax rm --everywhere"}`)
+		wantExactly(remove(empty, "m"), 409, "{\"error\":\"model 'm' stays on a, b, where a user added it: run `ollama rm m` there, or `ollamamax rm m --everywhere`\"}")
 		command(t, a, "rm m", 0, "removed m\nThe replica on b stays: it is the machine's own.")
 		wantHeld(a, "m", "b")
 		wantExactly(remove(a, "nowhere"), 404, `{"error":"model 'nowhere' not found"}`)

@@ -34,7 +34,7 @@ func rmCommand() *cobra.Command {
 	}
 
 	cmd = actionCommand("rm MODEL", "Delete a model from this node, and all replicas that came through the cluster", 1, "one MODEL", remove)
-	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete other machines' own models of that name, after a confirmation")
+	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete the originals on other machines, after a confirmation")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

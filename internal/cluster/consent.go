@@ -37,6 +37,10 @@ func (d Desired) MayReplace(node NodeID, m Model) bool {
 // a user created.
 func (m Model) AddedByUser() bool { return !m.Placed || m.Made }
 
+// IsOriginal reports whether a replica is on the machine where it was created, or where it was without the cluster, even if it has been
+// updated since.
+func (m Model) IsOriginal() bool { return m.AddedByUser() || m.Original }
+
 // IsUsersWork is stricter than AddedByUser: a created model counts only on the node where the user asked for it. Creating a model of the
 // same name on another node does not replace such a replica.
 func (m Model) IsUsersWork() bool { return !m.Placed || (m.Made && m.Asked) }

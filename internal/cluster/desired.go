@@ -396,10 +396,28 @@ func (s *State) DesiredModel(name string) (Desired, bool) {
 	return desired, ok && desired.Deleted == nil
 }
 
-// DeletionCovers reports whether deleting the model also deletes this replica. A replica that did not come through the cluster stays. So does one
-// that a user created, if the cluster had agreed on another digest for the name.
+// unaskedMark begins the Name of a deleted model whose deletion spares the replicas that users asked for on their nodes. It is a part of
+// the name because a new field would lock older releases out of the cluster. To them it is a URL's scheme, which CanonicalModel drops.
+const unaskedMark = "unasked://"
+
+// OnlyUnasked returns the name for a Forget that deletes only the replicas that the cluster has made by itself.
+func OnlyUnasked(name string) string {
+	if _, rest, hasScheme := strings.Cut(name, "://"); hasScheme {
+		name = rest
+	}
+	return unaskedMark + strings.TrimSpace(name)
+}
+
+// DeletionCovers reports whether deleting the model also deletes this replica. A replica that did not come through the cluster stays, and so
+// does an original.
 func (d Desired) DeletionCovers(m Model) bool {
-	return m.Placed && (!m.Made || d.Digest == m.ModelDigest())
+	isSpared := m.Asked && strings.HasPrefix(d.Name, unaskedMark)
+	if !m.Placed || m.Original || isSpared {
+		return false
+	}
+
+	// A node of 0.7.0 or older keeps a created model only if the cluster had agreed on another digest for the name.
+	return !m.Made || d.Digest == m.ModelDigest()
 }
 
 // withoutNode returns the models after the removal of a node.

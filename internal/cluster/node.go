@@ -170,6 +170,9 @@ type Node struct {
 	// Blobs are the files of models that the node can send to other nodes or is fetching.
 	Blobs   []Blob  `json:"blobs,omitempty"`
 	Fetches []Fetch `json:"fetches,omitempty"`
+	// Asks are the models that were asked for through this node. ReportsAsks is false up to 0.7.0.
+	Asks        []Ask `json:"asks,omitempty"`
+	ReportsAsks bool  `json:"reports_asks,omitempty"`
 	// Deletions are the replicas that users have deleted from this node.
 	Deletions []Deletion `json:"deletions,omitempty"`
 	// DeferredDeletions are the replicas that a user has asked to delete while there was no quorum, by CanonicalModel. They are deleted

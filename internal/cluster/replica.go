@@ -72,6 +72,11 @@ type Model struct {
 	Asked bool `json:"asked,omitempty"`
 	// Made says that this placed replica is the original of a model that a user created. Only a deletion or a confirmed update changes it.
 	Made bool `json:"made,omitempty"`
+	// Original says that this placed replica was created here, or is a later version of the machine's own model. No committed deletion
+	// reaches it. Nodes up to 0.7.0 neither report nor respect that.
+	Original bool `json:"original,omitempty"`
+	// Creator is who created the replica on this node; the zero value if nobody did, or if that is unknown.
+	Creator Creator `json:"creator,omitzero"`
 
 	// Spread says how the node runs the model together with others, such as "about 6 tokens a second over studio and closet",
 	// or CannotRunNow and the reason. It is "" for a model that runs on its node alone. See package split.

@@ -28,7 +28,7 @@ func (g *Gateway) RegisterPeerRoutes(mux *http.ServeMux) {
 				route:        rt,
 				id:           requestID(r),
 				began:        time.Now(),
-				ctx:          r.Context(),
+				ctx:          contextWithCreator(r),
 				isFromPeer:   true,
 				writeTimeout: g.cfg().Timeouts.Write,
 			}

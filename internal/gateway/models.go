@@ -31,9 +31,8 @@ type Models interface {
 	// FetchBase copies a model from another node to this one, so that a model can be created from it here. progress may be nil.
 	// Unless it fails, call release when the request has ended, which deletes the copy.
 	FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) (release func(), err error)
-	// Delete deletes a model on this node and the cluster's replicas of it. Replicas on unreachable nodes are deleted later. A replica that
-	// a user has put on another node stays, and kept names these nodes. The error is cluster.ErrUnknownModel if no node has the model,
-	// and cluster.ErrTheirs if there are only such replicas.
+	// Delete deletes those replicas of a model that the caller in ctx may delete, and kept names the nodes of the others. The error is
+	// cluster.ErrUnknownModel if no node has the model, and cluster.ErrTheirs if all replicas must stay.
 	Delete(ctx context.Context, name string) (kept []string, err error)
 }
 
@@ -187,6 +186,7 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 
 	var err error
 	if before.ID == g.deps.View().Self {
+		made.Creator = creatorOf(ctx, before.ID)
 		byOwnClient := req.origin != fromPeer
 		err = g.deps.Models.MadeHere(ctx, previous, made, byOwnClient)
 	} else {
@@ -265,81 +265,4 @@ func (g *Gateway) create(x *exchange) {
 	forBase.Model = from
 	forBase.Canonical = cluster.CanonicalModel(from)
 	g.dispatch(x, forBase.done())
-}
-
-// undeletable returns the engines from which the cluster cannot delete a model. It manages only each node's main engine. There it needs
-// the route /api/delete, unless it has itself copied the model's weights to that engine.
-func undeletable(v *cluster.View, model string) (engines []string) {
-	for _, r := range v.Holders(model) {
-		wasCopiedByCluster := r.Model.Weights != ""
-		canDelete := r.IsMain() && (r.Engine.Has("/api/delete") || wasCopiedByCluster)
-		if !canDelete {
-			engines = append(engines, r.Name())
-		}
-	}
-	return engines
-}
-
-// delete serves /api/delete. It deletes the model on the entry node, and the cluster's replicas everywhere.
-func (g *Gateway) delete(x *exchange) {
-	req := g.read(x)
-	if req == nil {
-		return
-	}
-	if err := g.mustNotBeAlias(req.Model); err != nil {
-		g.fail(x, err)
-		return
-	}
-
-	isMalformed := req.has(dialect.WrongType)
-	if g.deps.Models == nil || isMalformed {
-		g.deleteOnOwnEngine(x, req)
-		return
-	}
-
-	_, wasHere := g.deps.View().SelfNode().Model(req.Key())
-	kept, err := g.deps.Models.Delete(x.ctx, req.Model)
-	kept = append(kept, undeletable(g.deps.View(), req.Key())...)
-	if err == nil && len(kept) > 0 {
-		x.w.Header().Set("X-Ollamamax-Kept", strings.Join(kept, ","))
-	}
-
-	switch {
-	case err == nil && len(kept) > 0 && !wasHere:
-		// Ollama's clients show a text only with an error status, and Ollama alone would have failed here too.
-		text := "model '" + req.Model + "' was deleted, except on " + strings.Join(kept, ", ") +
-			": delete it there, or with ollamamax rm --everywhere"
-		data, _ := json.Marshal(map[string]any{"error": text, "kept": kept})
-		x.respond(http.StatusConflict, jsonType, data)
-	case err == nil:
-		x.respond(http.StatusOK, "", nil)
-	case errors.Is(err, cluster.ErrTheirs):
-		g.fail(x, refuse(http.StatusConflict, err.Error()))
-	case errors.Is(err, cluster.ErrNotMember) || errors.Is(err, cluster.ErrUnknownModel):
-		g.deleteOnOwnEngine(x, req)
-	case errors.Is(err, cluster.ErrNoQuorum):
-		g.fail(x, refuse(http.StatusServiceUnavailable, err.Error()))
-	default:
-		g.fail(x, err)
-	}
-}
-
-// deleteOnOwnEngine passes a deletion that Models has not handled to this node's engine.
-func (g *Gateway) deleteOnOwnEngine(x *exchange, req *request) {
-	v := g.deps.View()
-	self := v.SelfNode()
-	_, isHere := self.Model(req.Key())
-	isInCluster := len(v.Replicas(req.Model)) > 0
-	isOnlyElsewhere := isInCluster && !isHere
-
-	switch {
-	case self.Engine.Has(req.Path) && !isOnlyElsewhere:
-		isOwnEngine := func(t cluster.Target) bool { return t.ID() == self.Main().ID() }
-		g.onEveryEngine(x, req, isOwnEngine)
-	case isInCluster:
-		// Only engines that cannot delete have the model.
-		g.fail(x, noCandidate(v, req))
-	default:
-		g.fail(x, refuse(http.StatusNotFound, "model '"+req.Model+"' not found"))
-	}
 }

@@ -273,7 +273,7 @@ func TestADeletionIsTheClustersAffair(t *testing.T) {
 	}{
 		"done":                               {nil, nil, "m", 200, "", ""},
 		"that other people's copies outlive": {nil, []string{"b", "c"}, "m", 200, "", ""},
-		"of what is only elsewhere, in part": {nil, []string{"b", "c"}, "y", 409, `{"error":"model 'y' was deleted, except on b, c: delete it there, or with ollamamax rm --everywhere","kept":["b","c"]}`, ""},
+		"of what is only elsewhere, in part": {nil, []string{"b", "c"}, "y", 200, "", ""},
 		"of what only other people have":     {cluster.ErrTheirs, nil, "m", 409, `{"error":"` + cluster.ErrTheirs.Error() + `"}`, ""},
 		"that cannot be agreed on":           {cluster.ErrNoQuorum, nil, "m", 503, `{"error":"no quorum"}`, ""},
 		"that failed on a node":              {errors.New("failed on b: no"), nil, "m", 502, `{"error":"failed on b: no"}`, ""},

@@ -92,6 +92,7 @@ func (g *Gateway) roundTrip(to cluster.Target, c local.Call) (*http.Response, lo
 
 	c.HTTP.URL.Host = string(id.Node)
 	setPeerHeaders(to, c)
+	setCreatorHeader(c.HTTP)
 	if c.Parked != nil {
 		c.HTTP = onParked(c.HTTP, c.Parked)
 	}

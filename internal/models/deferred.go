@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,9 +32,13 @@ type deferredChange struct {
 	// otherwise "". Place.Replaces lists the other nodes' replicas that the user meant to delete.
 	cluster.PlaceRequest
 	Deletes bool `json:"deletes,omitempty"`
+	// Retracts marks a deletion on Ollama's port. Place.Replaces lists the replicas that will probably go.
+	Retracts bool `json:"retracts,omitempty"`
 	// Adopts says that the replica becomes the cluster's. In a file of 0.6.0 or older, it stays the machine's own.
-	Adopts  bool `json:"adopts,omitempty"`
-	IsAsked bool `json:"is_asked,omitempty"` // a user asked for the replica on this very node
+	Adopts   bool            `json:"adopts,omitempty"`
+	IsAsked  bool            `json:"is_asked,omitempty"`  // a user asked for the replica on this very node
+	IsPulled bool            `json:"is_pulled,omitempty"` // the replica is no original
+	Creator  cluster.Creator `json:"creator,omitzero"`
 }
 
 const deferredFile = "deferred.json"
@@ -53,10 +58,16 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 
 	// A command that has changed nothing in Ollama changes nothing in the cluster.
 	isUnchanged := before.Digest == *change.Place.Digest
-	_, isDeferred := m.allDeferred()[key]
+	earlier, isDeferred := m.allDeferred()[key]
 	if isUnchanged && !before.Placed && !isDeferred {
 		return cluster.Placed{}, nil
 	}
+
+	// An original stays one when it is updated. A pulled model only looks like the machine's own while it waits for a quorum.
+	isWaiting := earlier.IsPulled && *earlier.Place.Digest == before.Digest
+	wasOriginal := before.Digest != "" && before.IsOriginal() && !isWaiting
+	change.IsPulled = !change.Place.Made && !wasOriginal
+	change.Creator = cmp.Or(change.Creator, before.Creator)
 
 	hasQuorum := m.catchUp(ctx)
 	desired, known := m.deps.State().Models[key]
@@ -146,7 +157,7 @@ func (m *Models) allDeferred() map[string]deferredChange {
 func (m *Models) DeferredDeletions() map[string][]cluster.Consent {
 	deletions := map[string][]cluster.Consent{}
 	for key, change := range m.allDeferred() {
-		if change.Deletes {
+		if change.Deletes || change.Retracts {
 			deletions[key] = change.Place.Replaces
 		}
 	}
@@ -207,6 +218,7 @@ func (m *Models) keepDeferred(ctx context.Context) {
 		if state := m.deps.State(); state.Version != handledVersion {
 			handledVersion = state.Version
 			m.releaseRecreated(ctx, state)
+			m.dropSettledAsks()
 		}
 
 		if m.agreeAllDeferred(ctx) {
@@ -239,9 +251,12 @@ func (m *Models) agreeAllDeferred(ctx context.Context) (ok bool) {
 
 // agreeDeferred commits a deferred change, unless it is outdated, and forgets it. After an error the node must try again.
 func (m *Models) agreeDeferred(ctx context.Context, key string, change deferredChange) (placed cluster.Placed, err error) {
-	if change.Deletes {
+	switch {
+	case change.Deletes:
 		err = m.agreeDeferredDeletion(ctx, key, change)
-	} else {
+	case change.Retracts:
+		err = m.agreeDeferredRetraction(ctx, change.Place.Model)
+	default:
 		placed, err = m.agreeDeferredModel(ctx, key, change)
 	}
 	if err != nil {

@@ -120,6 +120,15 @@ func (m *Models) newDeletions(held map[string]listedReplica, state *cluster.Stat
 			continue
 		}
 
+		// The node knows the reason for its own removals, and must infer any other. A kind of "" means that no user deleted the replica.
+		kind, _ := expectedKind.(cluster.DeletionKind)
+		if !removedByNode {
+			kind = m.inventory.whyGone(previous, held)
+		}
+		if !removedByNode && kind == cluster.ByOwner {
+			m.forgetOwnership(key)
+		}
+
 		// A deletion names the version of the desired state that has lost a replica.
 		var version uint64
 		switch {
@@ -136,11 +145,6 @@ func (m *Models) newDeletions(held map[string]listedReplica, state *cluster.Stat
 			continue
 		}
 
-		// The node knows the reason for its own removals, and must infer any other. A kind of "" means that no user deleted the replica.
-		kind, _ := expectedKind.(cluster.DeletionKind)
-		if !removedByNode {
-			kind = m.inventory.whyGone(previous, held)
-		}
 		if kind != "" {
 			m.deps.Log.Info("a replica was deleted on this node; pull the model to get it back", "model", key, "kind", kind)
 			found = append(found, cluster.Deletion{Name: key, Kind: kind, Version: version, Left: replicasElsewhere(view, key, desired)})

@@ -183,6 +183,7 @@ func (m *Models) runEnginePull(ctx context.Context, j *job) error {
 	if exists && !j.enginePull.isForUser {
 		previous, _ := m.owners.Get(j.name)
 		held.Asked = previous.Asked
+		held.Original = previous.IsOriginal()
 		m.warnUnrecorded(j.name, m.owners.Placed(held, j.request.Version))
 	}
 

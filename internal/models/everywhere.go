@@ -12,16 +12,19 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
 // discardPath is the route to which other nodes POST a discarding.
 const discardPath = "/internal/models/discard"
 
-// discarding asks a node to delete a replica that an operator has confirmed, even if it is a user's own and the last one.
+// discarding asks a node to delete a replica, even if it is the last one.
 type discarding struct {
 	Name   string `json:"name"`
 	Digest string `json:"digest"`
 	DryRun bool   `json:"dry_run,omitempty"`
+	// EvenOriginal says that an operator has confirmed the deletion, or that the model's creator asks for it.
+	EvenOriginal bool `json:"even_original,omitempty"`
 }
 
 // DeleteEverywhere deletes all replicas of a model, including those that users added. It deletes nothing unless each is confirmed.
@@ -102,7 +105,7 @@ func (m *Models) checkConfirmed(ctx context.Context, r cluster.Replica, confirme
 // whyUndeletable returns why a replica cannot be deleted right now, or nil if it can.
 func whyUndeletable(r cluster.Replica) error {
 	switch {
-	case r.Node.Condition == cluster.Dead && r.Model.AddedByUser():
+	case r.Node.Condition == cluster.Dead && r.Model.IsOriginal():
 		return fmt.Errorf("the node is %s, so delete the model again when it is back", r.Node.Unreachable(time.Now()))
 	case r.Node.Condition == cluster.Dead:
 		return fmt.Errorf("the node is %s, and will delete its replica when it is back", r.Node.Unreachable(time.Now()))
@@ -116,8 +119,8 @@ func (m *Models) deleteConfirmed(ctx context.Context, r cluster.Replica) error {
 	if err := whyUndeletable(r); err != nil {
 		return err
 	}
-	if r.Model.AddedByUser() {
-		return m.discardOn(ctx, r.Node.ID, discarding{Name: r.Model.Name, Digest: r.Model.ModelDigest()})
+	if r.Model.IsOriginal() {
+		return m.discardOn(ctx, r.Node.ID, discarding{Name: r.Model.Name, Digest: r.Model.ModelDigest(), EvenOriginal: true})
 	}
 	return m.RemoveOn(ctx, r.Node.ID, r.Model.Name, r.Model.ModelDigest())
 }
@@ -152,6 +155,14 @@ func (m *Models) discardUnlessChanged(ctx context.Context, req discarding) error
 		return nil
 	}
 
-	m.deps.Log.Info("deleting a model everywhere at an operator's request", "model", req.Name)
+	// Nodes up to 0.7.0 never set EvenOriginal. They commit a confirmed deletion first, which tells it from a plain one without a quorum.
+	m.MarkOwnership(&held)
+	if exists && held.IsOriginal() && !req.EvenOriginal {
+		if !m.catchUp(ctx) || m.deps.State().Models[cluster.CanonicalModel(req.Name)].Deleted == nil {
+			return fmt.Errorf("delete %s: %w", req.Name, owner.ErrNotOurs)
+		}
+	}
+
+	m.deps.Log.Info("deleting a model at the request of an operator or of its creator", "model", req.Name)
 	return m.discard(ctx, req.Name)
 }

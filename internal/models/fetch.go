@@ -258,10 +258,12 @@ func (m *Models) removeIfDeleted(ctx context.Context, j *job) error {
 	return errors.Join(errDeleted, m.removeManaged(ctx, j.request.Name, j.digest))
 }
 
-// deletedSince reports whether the cluster agreed after that version of the State that the model is deleted.
+// deletedSince reports whether the cluster agreed after that version of the State that the model is deleted. A deletion that spares this
+// node's replica does not count, so that it stops neither its repair nor its update.
 func (m *Models) deletedSince(key string, version uint64) bool {
 	desired := m.deps.State().Models[key]
-	return desired.Deleted != nil && desired.Version > version
+	record, _ := m.owners.Get(key)
+	return desired.Deleted != nil && desired.Version > version && desired.DeletionCovers(record.Mark(cluster.Model{}))
 }
 
 // leaveJob is called when a caller stops waiting for a job.

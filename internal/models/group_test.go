@@ -396,6 +396,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 			node.Models[i].Placed = there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt)
 			node.Models[i].Made = node.Models[i].Placed && p.Made
 			node.Models[i].Asked = node.Models[i].Placed && p.Asked
+			node.Models[i].Original = node.Models[i].Placed && p.IsOriginal()
 		}
 		told := n.Published()
 		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions

@@ -39,6 +39,7 @@ func (m *Models) pullListed(ctx context.Context) {
 	periodic.Poll(ctx, listedEvery, func() {
 		for _, name := range m.config.Load().Pull {
 			if _, isDesired := m.deps.State().DesiredModel(name); isDesired {
+				m.AskForCluster(name)
 				continue
 			}
 			if missing[name] == nil {

@@ -13,8 +13,14 @@ func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isEnt
 	m.stock.Rescan(ctx)
 	m.publish()
 
+	key := cluster.CanonicalModel(made.Name)
+	m.noteUnknownAskers(key)
+	if isEntryNode {
+		m.askForMachine(key)
+	}
+
 	// The cluster always takes over the management of a created model.
-	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Adopts: true, IsAsked: isEntryNode}
+	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Adopts: true, IsAsked: isEntryNode, Creator: made.Creator}
 	staysUnmanaged := func() bool { return false }
 	_, err := m.announce(ctx, change, before, staysUnmanaged)
 	return err
@@ -23,11 +29,14 @@ func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isEnt
 // MadeOn is called when a user of this node has created or copied a model on another node. That node tells the cluster itself, unless
 // it runs 0.5.0 or older.
 func (m *Models) MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error {
-	if hasQuorum := m.catchUp(ctx); !hasQuorum {
+	key := cluster.CanonicalModel(made.Name)
+	hasQuorum := m.catchUp(ctx)
+	m.askForMachine(key)
+	m.noteUnknownAskers(key)
+	if !hasQuorum {
 		return nil
 	}
 
-	key := cluster.CanonicalModel(made.Name)
 	desired, isDesired := m.deps.State().DesiredModel(key)
 	if isDesired && desired.Digest == made.Digest {
 		return nil

@@ -251,6 +251,7 @@ type Models struct {
 	life     lifetime
 	stock    *stock.Stock     // what the engine holds
 	owners   *owner.Owners    // which replicas came through the cluster
+	asks     *owner.Asks      // which models were asked for through this node
 	supplier *supply.Supplier // blobs on their way into the spool
 	spool    *blob.Spool
 	checker  *check.Checker
@@ -368,6 +369,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 
 	// Pick up the work that an earlier run has left unfinished.
 	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
+	m.asks = owner.OpenAsks(deps.Log, dir, deps.Changed)
 	m.loadDeferred()
 	m.loadInventory()
 	m.bases.load(deps.Log, filepath.Join(dir, basesFile))

@@ -16,7 +16,8 @@ import (
 //   - One with a record came through the cluster. A pull, an update or a deletion through any node reaches it.
 //   - Every other one is the machine's own, and is touched only when a user names or confirms it.
 //
-// A record has two marks. Asked says that a user asked for the replica on this very node, and Made that a user created it here.
+// A record has marks. Asked says that a user asked for the replica on this very node, and Made that a user created it here. A replica that
+// was created here, or that is a later version of the machine's own model, is an original, which no committed deletion reaches.
 //
 // A claim is made before a fetch for a user of this node, and lets the model replace the machine's own. Its kind says whether the new
 // replica gets a record (owner.Asked), or is the machine's own too (owner.Own).
@@ -75,9 +76,11 @@ func (m *Models) noteInstalled(name manifest.Name, installed install.Held) {
 
 	previous, _ := m.owners.Get(key)
 	model := cluster.Model{Name: name.String(), Digest: installed.Digest, ModifiedAt: installed.Modified}
-	model.Asked = claimed == owner.Asked || previous.Asked
+	model.Asked = claimed == owner.Asked || claimed == owner.Original || previous.Asked
+	model.Original = claimed == owner.Original || previous.IsOriginal()
 	// A created model keeps its mark if a repair installs it again.
 	model.Made = previous.Made && previous.Digest == installed.Digest
+	model.Creator = previous.Creator
 	m.warnUnrecorded(key, m.owners.Placed(model, version))
 }
 
@@ -98,8 +101,18 @@ func (m *Models) adopt(ctx context.Context, key string, change deferredChange) {
 
 	held.Asked = change.IsAsked
 	held.Made = change.Place.Made
+	held.Original = !change.IsPulled
+	held.Creator = change.Creator
 	m.warnUnrecorded(key, m.owners.Placed(held, m.deps.State().Version))
 	m.deps.Refresh(ctx)
+}
+
+// forgetOwnership drops what is recorded about a replica that a user has deleted.
+func (m *Models) forgetOwnership(key string) {
+	m.asks.Drop(isMachinesAsk(key))
+	if err := m.owners.Set(key, nil); err != nil {
+		m.deps.Log.Warn("cannot record that a replica was deleted; will retry", "model", key, "err", err)
+	}
 }
 
 func (m *Models) warnUnrecorded(key string, err error) {
@@ -134,17 +147,20 @@ func (m *Models) EngineFolder() string {
 	return m.deps.ModelsDir
 }
 
-// MarkOwnership fills in the fields Placed, Asked and Made of a model of the local Ollama, from its ownership record.
+// MarkOwnership gives a model of the local Ollama the marks of its ownership record.
 func (m *Models) MarkOwnership(model *cluster.Model) {
 	record, placed := m.owners.ReplicaOf(*model)
-	desired := m.deps.State().Models[cluster.CanonicalModel(model.Name)]
+	if !placed {
+		return
+	}
+	model.Creator = record.Creator
 
-	// The View hides the managed replicas of a deleted model. One that is newer than the deletion stays unmarked, and so visible.
-	outlivesDeletion := desired.Deleted != nil && desired.Version <= record.Version
-	if placed && !outlivesDeletion {
-		model.Placed = true
-		model.Asked = record.Asked
-		model.Made = record.Made
+	// A replica that outlives its model's deletion is reported as the machine's own, so that no release hides it or tries to remove it.
+	desired := m.deps.State().Models[cluster.CanonicalModel(model.Name)]
+	marked := record.Mark(*model)
+	isDoomed := desired.Version > record.Version && desired.DeletionCovers(marked)
+	if desired.Deleted == nil || isDoomed {
+		*model = marked
 	}
 }
 
@@ -153,5 +169,6 @@ func (m *Models) Disown() error {
 	m.mu.Lock()
 	m.deferred = map[string]deferredChange{}
 	m.mu.Unlock()
+	m.asks.Drop(func(cluster.Ask) bool { return true })
 	return errors.Join(m.owners.Disown(), Disown(m.deps.DataDir))
 }

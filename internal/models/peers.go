@@ -53,6 +53,7 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 	m.registerWithdrawals(mux)
 
 	mux.HandleFunc("POST "+lastWantedPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Respond(w, struct{}{}, nil) })
+	mux.HandleFunc("POST "+askersPath, m.serveAskers)
 	mux.HandleFunc("POST "+discardPath, m.serveDiscard)
 	mux.HandleFunc("POST "+fetchPath, m.serveFetch)
 	mux.HandleFunc("POST "+removePath, m.serveRemove)

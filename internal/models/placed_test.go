@@ -321,7 +321,7 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		until(t, "the one that was away has deleted it", func() bool { _, left := d.localModel("m:latest"); return !left })
 
 		// What only others have stays, and whoever asks is told so.
-		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' exists only on c, and did not come through the cluster: delete it there, or with ollamamax rm --everywhere" {
+		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' stays on c, where a user added it: run `ollama rm m` there, or `ollamamax rm m --everywhere`" {
 			t.Error(err)
 		}
 		c.holdsStill("m", own)

@@ -55,7 +55,7 @@ func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) e
 	if err != nil {
 		return err
 	}
-	return p.start(ctx, p.resolveAndObtain)
+	return p.start(ctx, p.askAndObtain)
 }
 
 func (m *Models) newPull(req Request, to func(record []byte) error) (*pull, error) {

@@ -16,11 +16,11 @@ import (
 // everything else: only RemoveReplica deletes another machine's own model. If digest is "", any digest matches.
 func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
-	desired := m.deps.State().Models[key]
+	m.dropSettledAsks()
 
 	// A deletion also ends the fetches that began before it, except those that a user of this node has asked for.
 	isObsolete := func(j *job) bool {
-		return desired.Deleted != nil && desired.Version > j.version && !m.owners.Claimed(key, j.digest)
+		return m.deletedSince(key, j.version) && !m.owners.Claimed(key, j.digest)
 	}
 	if err := m.endFetches(ctx, key, isObsolete); err != nil {
 		return err
@@ -114,15 +114,17 @@ func (m *Models) mayRemove(key string, record owner.Replica) (others []cluster.R
 		return nil, errors.New("the replica is newer than the cluster's placement, so it is kept")
 	}
 
-	// A deletion covers a created model only if it names that model's digest.
-	deletionCoversCreated := isDeleted && desired.DeletionCovers(cluster.Model{Placed: true, Made: true, Digest: record.Digest})
-	if record.Made && !deletionCoversCreated {
+	if record.Made {
 		return nil, errors.New("a user created the model on this node, so it is kept until a user deletes it")
 	}
-	if isDeleted {
+
+	// A pull that is still running asks for the replica too.
+	marked := record.Mark(cluster.Model{})
+	marked.Asked = marked.Asked || m.isPulling(key)
+	if isDeleted && desired.DeletionCovers(marked) {
 		return nil, nil
 	}
-	if record.Asked {
+	if isDeleted || record.Asked {
 		return nil, errors.New("a user asked for the model on this node, so it is kept until a user deletes it")
 	}
 
@@ -166,21 +168,17 @@ func (m *Models) discardAs(ctx context.Context, name string, kind cluster.Deleti
 	parsed.PlainHTTP = false
 	key := cluster.CanonicalModel(name)
 
-	// First stop everything that could bring the model back.
-	if err := m.endFetches(ctx, key, func(*job) bool { return true }); err != nil {
-		return err
+	m.stopObtaining(ctx, key)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
-	m.owners.EndClaim(key, "")
-	repairErr := m.giveUpRestoring(key)
 
-	// The model is deleted even if its repair could not be called off.
 	if m.hasLlamaServer() {
-		return errors.Join(repairErr, m.removeFile(ctx, key, ""))
+		return m.removeFile(ctx, key, "")
 	}
-	err = repairErr
 	if held, exists := m.localModel(key); exists {
 		m.inventory.expectRemoval(held, kind)
-		err = errors.Join(repairErr, m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest}))
+		err = m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest})
 	}
 
 	m.deps.Refresh(ctx)
@@ -189,7 +187,18 @@ func (m *Models) discardAs(ctx context.Context, name string, kind cluster.Deleti
 		// The replica is still there, so its ownership record stays.
 		return err
 	}
-	return m.owners.Set(key, nil)
+	m.forgetOwnership(key)
+	return nil
+}
+
+// stopObtaining stops everything that could bring a deleted model back. A failure must not prevent the deletion, which may be the way to
+// free a full disk.
+func (m *Models) stopObtaining(ctx context.Context, key string) {
+	err := m.endFetches(ctx, key, func(*job) bool { return true })
+	m.owners.EndClaim(key, "")
+	if err = errors.Join(err, m.giveUpRestoring(key)); err != nil {
+		m.deps.Log.Warn("cannot stop the download or the repair of a deleted model", "model", key, "err", err)
+	}
 }
 
 // endFetches cancels those fetches of a name for which shouldEnd is true, and waits for them. It calls shouldEnd with m.mu held.

@@ -161,6 +161,8 @@ func (n *Node) describeModels(self *cluster.Node) {
 	self.Blobs = report.Blobs
 	self.Fetches = report.Fetches
 	self.Preload = n.models.Preload()
+	self.Asks = n.models.Asks()
+	self.ReportsAsks = true
 	self.Deletions = report.Deletions
 	self.DeferredDeletions = n.models.DeferredDeletions()
 
@@ -354,6 +356,10 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 	}
 
 	placed, err := n.models.Place(ctx, place)
+	if err == nil {
+		n.models.AskForCluster(name)
+	}
+
 	notes.Warning = strings.Join(placed.Warnings, "; ")
 	for _, r := range placed.Refusals {
 		notes.LeftOut = append(notes.LeftOut, api.LeftOut{Node: r.Name, Why: r.Why})
@@ -365,13 +371,18 @@ func (n *Node) placeModel(ctx context.Context, name string, p api.Placement) (no
 	return notes, n.member.SpreadAfter(ctx, err)
 }
 
-// deleteModel deletes a model for a user at this machine, and returns the names of the nodes that keep their own model of that name.
+// deleteModel deletes a model for a user at this machine, and returns the names of the nodes that keep it.
 func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err error) {
 	if err := n.member.Check(); err != nil {
 		return nil, err
 	}
 
-	n.wakeVoters(ctx)
+	// Deleting this machine's own replica on Ollama's port needs no other node.
+	_, isHere := n.View().SelfNode().Model(cluster.CanonicalModel(name))
+	if !isHere || !cluster.CallerOf(ctx).OnOllamaPort {
+		n.wakeVoters(ctx)
+	}
+
 	kept, err = n.models.Delete(ctx, name)
 	return kept, n.member.SpreadAfter(ctx, err)
 }

@@ -98,7 +98,7 @@ func (h *home) delete(m *machine, mod *model) {
 	e := h.beginEdit(m, mod, "delete")
 	r := h.operate(e, http.MethodDelete, "/api/delete", modelBody(mod.name))
 	isKept := r.Header.Get("X-Ollamamax-Kept") != ""
-	if r.Status != http.StatusOK && !isKept {
+	if r.Status != http.StatusOK {
 		h.noteRefused(e, r, e.before == "" && (!e.hadQuorum || r.Status != http.StatusServiceUnavailable))
 		return
 	}

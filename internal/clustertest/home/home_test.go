@@ -20,8 +20,8 @@
 //   - Ollama's commands act on the entry node. The cluster agrees on each, unless it was deferred and has met another change, or would
 //     replace somebody's work. A refused one changes nothing (versions_test.go).
 //   - An agreed change reaches every replica that came through the cluster, and placement removes none that a user asked for. A machine's
-//     own and a created original change only with a confirmation, or if the registry serves their files. A deleted model does not return
-//     to the machine where it was deleted (replicas_test.go).
+//     own and a created original change only with a confirmation, or if the registry serves their files. No other machine deletes
+//     them, even after an update. A deleted model does not return to the machine where it was deleted (replicas_test.go).
 //   - No alert names a node that was up, and each alert gets its end (alerts_test.go).
 //   - Each command that a fault advises works (advice_test.go).
 //   - Only a client's request evicts what an owner has loaded, and a reserved node frees its VRAM (owner_test.go).

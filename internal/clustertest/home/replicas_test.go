@@ -12,7 +12,7 @@ type replicaKind string
 
 const (
 	own      replicaKind = "the machine's own"
-	original replicaKind = "a created original" // only a deletion of this very model reaches it without a confirmation
+	original replicaKind = "a created original" // nothing reaches it from another machine without a confirmation
 	asked    replicaKind = "asked for"          // it follows every change, but placement never removes it
 )
 
@@ -22,9 +22,28 @@ type replica struct {
 	digest   string
 	deferred *edit // that has put it there, until that is settled
 
+	wasOwn         bool // it is a later version of the machine's own or of a created model, so no other machine may delete it
+	mayHaveBeenOwn bool // it has replaced a replica whose edit was not settled yet
+
 	releasedBy *edit // an update or a deletion that may reach it, whatever its kind
 	mustFollow bool  // that edit
-	superseded bool  // somebody has created another model with the name of this original
+}
+
+// outlivesDeletions reports whether only a command on its own machine may delete the replica.
+func (r *replica) outlivesDeletions() bool {
+	if r.deferred != nil {
+		return r.wasOwn || r.deferred.isCreation()
+	}
+	return r.wasOwn || r.kind != asked
+}
+
+// replacedBy returns next, which has taken the place of r. r is nil if no user had put the model there.
+func (r *replica) replacedBy(next replica) *replica {
+	if r != nil {
+		next.wasOwn = r.outlivesDeletions()
+		next.mayHaveBeenOwn = r.mayHaveBeenOwn || r.deferred != nil
+	}
+	return &next
 }
 
 // reportsPlaced reports whether the machine's node says that its replica came through the cluster.
@@ -43,7 +62,7 @@ func (h *home) noteOnEntryNode(e *edit) {
 	m := e.entry
 	delete(m.deletedAt, e.name)
 	if e.verb != "delete" {
-		m.replicas[e.name] = &replica{kind: own, digest: e.digest, deferred: e}
+		m.replicas[e.name] = m.replicas[e.name].replacedBy(replica{kind: own, digest: e.digest, deferred: e})
 		return
 	}
 
@@ -55,15 +74,15 @@ func (h *home) noteOnEntryNode(e *edit) {
 	// Even without a quorum, a deletion takes the replicas that it can reach.
 	for _, other := range h.machines {
 		held := other.replicas[e.name]
-		if held != nil && !e.mustStay && other.digest(e.name) == "" && held.isTakenWith(m.desired(e.name).Digest) {
+		if held != nil && !e.mustStay && other.digest(e.name) == "" && held.followsDeletions() {
 			delete(other.replicas, e.name)
 		}
 	}
 }
 
-// isTakenWith reports whether the deletion of a model may reach the replica. digest is the cluster's version.
-func (r *replica) isTakenWith(digest string) bool {
-	return r.kind == asked || (r.kind == original && r.digest == digest) || r.mayBeClusters()
+// followsDeletions reports whether a deletion through another node may reach the replica.
+func (r *replica) followsDeletions() bool {
+	return !r.outlivesDeletions() && (r.kind == asked || r.mayBeClusters())
 }
 
 // mayBeClusters reports whether the node may have learned that the cluster has agreed on the replica, before the test has seen that.
@@ -82,17 +101,13 @@ func (h *home) settleReplica(r *replica) {
 		h.violate("a machine's own replica has become the cluster's", "after the %v", e)
 	case e.isCreation():
 		r.kind = original
-		r.superseded = !e.leadsTo(e.desired)
 	default:
 		r.kind = asked
-	}
-	if r.kind == original && e.desired.Deleted != nil {
-		r.releasedBy = e.agreed
 	}
 }
 
 // releaseReplicas notes what the agreement on an edit means for the replicas that users have put on their machines.
-func (h *home) releaseReplicas(e *edit, w cluster.Desired) {
+func (h *home) releaseReplicas(e *edit) {
 	for _, m := range h.machines {
 		// A user who wants the model after its deletion may bring it back.
 		if e.verb != "delete" && e.accepted.After(m.deletedAt[e.name]) {
@@ -101,14 +116,12 @@ func (h *home) releaseReplicas(e *edit, w cluster.Desired) {
 
 		held := m.replicas[e.name]
 		switch {
-		case held == nil:
-		case e.verb != "delete":
-			held.superseded = held.superseded || (e.isCreation() && held.digest != e.digest)
-		case held.kind == asked:
+		case held == nil || e.verb != "delete" || !held.followsDeletions():
+		case held.kind == asked && !held.mayHaveBeenOwn:
 			delete(m.replicas, e.name)
-		case held.isTakenWith(w.Digest):
+		default:
 			held.releasedBy = e
-			held.mustFollow = held.kind == original && !held.superseded
+			held.mustFollow = false
 		}
 	}
 }
@@ -136,9 +149,9 @@ func (h *home) checkUsersReplica(m *machine, mod *model) {
 	mayFollow := held.kind == asked || (held.mayBeClusters() && !held.deferred.isCreation())
 	switch {
 	case here != "" && (isReleased || mayFollow):
-		m.replicas[mod.name] = &replica{kind: asked, digest: here}
+		m.replicas[mod.name] = held.replacedBy(replica{kind: asked, digest: here})
 		return
-	case isReleased:
+	case isReleased && !held.outlivesDeletions():
 	case here == "":
 		h.violate("a user's replica was removed", "%s on %s, %s", mod.name, m.Name, held.kind)
 	default:
@@ -218,5 +231,8 @@ func (h *home) mayOutdatedWait(e *edit) bool {
 // mustFollow reports whether an agreed edit must reach the machine's replica.
 func (m *machine) mustFollow(e *edit) bool {
 	held := m.replicas[e.name]
+	if e.verb == "delete" && held != nil && (held.wasOwn || held.mayHaveBeenOwn) {
+		return false
+	}
 	return held == nil || held.kind == asked || (held.releasedBy == e && held.mustFollow)
 }

@@ -149,8 +149,15 @@ func (h *home) noteAccepted(e *edit) {
 	e.last = e
 
 	held := m.replicas[e.name]
-	isOwn := held != nil && held.kind == own && held.deferred == nil
 	w := m.desired(e.name)
+
+	// A replica that has outlived its model's deletion counts as the machine's own.
+	hasOutlived := held != nil && held.deferred == nil && w.Deleted != nil && (held.outlivesDeletions() || held.mayHaveBeenOwn)
+	if hasOutlived && e.before == e.digest && !m.reportsPlaced(e.name) {
+		held.kind = own
+	}
+
+	isOwn := held != nil && held.kind == own && held.deferred == nil
 	isOlderOriginal := held != nil && held.kind == original && isPlaced(w) && w.Digest != e.digest
 	if (isOwn || isOlderOriginal) && e.before == e.digest {
 		held.mustFollow = false // the confirmation was for the replica as it was
@@ -291,7 +298,7 @@ func (h *home) noteAgreement(mod *model, w cluster.Desired) {
 	case cause != nil:
 		cause.agreedBy = time.Now()
 		mod.agreed = cause
-		h.releaseReplicas(cause, w)
+		h.releaseReplicas(cause)
 	case isForgotten, isListed:
 		mod.agreed = nil
 		for _, m := range h.machines {

@@ -43,8 +43,11 @@ type Replica struct {
 	Version uint64 `json:"version,omitempty"`
 	// Asked says that a user asked for the replica on this very node, so placement never removes it.
 	Asked bool `json:"asked,omitempty"`
-	// Made says that the replica is the original of a model that a user created.
-	Made bool `json:"made,omitempty"`
+	// Pulled says that an Asked replica is no original. 0.7.0 did not record that, so all of its Asked replicas count as originals.
+	Pulled bool `json:"pulled,omitempty"`
+	// Made says that the replica is the original of a model that a user created, and Creator says who that was.
+	Made    bool            `json:"made,omitempty"`
+	Creator cluster.Creator `json:"creator,omitzero"`
 	// Agreed says that a Made replica was created through another node. It is therefore updated if a model of its name is created again.
 	Agreed bool `json:"agreed,omitempty"`
 	// Modified is when the engine last assigned the name, or when the llama-server's file last changed. It may be zero for a file that
@@ -60,6 +63,18 @@ type Replica struct {
 	// Checked is when the file was last verified, and Damaged is set if that check failed.
 	Checked time.Time `json:"checked"`
 	Damaged bool      `json:"damaged,omitempty"`
+}
+
+// IsOriginal returns the value of cluster.Model.Original.
+func (r Replica) IsOriginal() bool { return r.Made || (r.Asked && !r.Pulled) }
+
+// Mark returns the model with the marks of its entry.
+func (r Replica) Mark(m cluster.Model) cluster.Model {
+	m.Placed = true
+	m.Asked = r.Asked
+	m.Made = r.Made
+	m.Original = r.IsOriginal()
+	return m
 }
 
 // Deps is what Owners needs of its node.
@@ -89,8 +104,9 @@ type Kind int
 
 // The kinds of claim.
 const (
-	Own   Kind = iota + 1 // the machine's own
-	Asked                 // it came through the cluster, and a user has asked for it here
+	Own      Kind = iota + 1 // the machine's own
+	Asked                    // it came through the cluster, and a user has asked for it here
+	Original                 // like Asked, but it replaces the machine's own model; only EndClaim returns this kind
 )
 
 // claim records that a user is waiting for a model on this node. That model may replace only the one that had the name when the user asked.
@@ -130,8 +146,10 @@ func (o *Owners) file(name string) string { return filepath.Join(o.deps.Dir, nam
 
 // Disown deletes the entries that are saved in a folder, so that all replicas become the machine's own.
 func Disown(dir string) error {
-	if err := os.Remove(filepath.Join(dir, replicasFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
+	for _, name := range []string{replicasFile, asksFile} {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
+		}
 	}
 	return nil
 }
@@ -171,6 +189,7 @@ func (o *Owners) Release(key, digest string) error {
 	}
 
 	entry.Made = false
+	entry.Creator = cluster.Creator{}
 	o.replicas[key] = entry
 	return o.save()
 }
@@ -254,6 +273,10 @@ func (o *Owners) Placed(m cluster.Model, version uint64) error {
 		Asked:    m.Asked,
 		Made:     m.Made,
 		Agreed:   m.Made && !m.Asked,
+		Pulled:   m.Asked && !m.Original,
+	}
+	if m.Made {
+		entry.Creator = m.Creator
 	}
 	return o.Set(cluster.CanonicalModel(m.Name), &entry)
 }
@@ -264,6 +287,9 @@ func (o *Owners) Claim(name, digest string, kind Kind) {
 	held, _ := o.deps.Held(key)
 	if held.Digest == digest {
 		return
+	}
+	if _, isManaged := o.ReplicaOf(held); kind == Asked && held.Digest != "" && !isManaged {
+		kind = Original
 	}
 
 	o.mu.Lock()

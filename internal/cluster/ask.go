@@ -1,0 +1,41 @@
+package cluster
+
+import "slices"
+
+// Ask records that somebody asked for a model through a node, wherever its replicas went. Nodes report their asks, instead of committing
+// them, because a pull needs no quorum and must not lock older releases out of the State.
+type Ask struct {
+	Name string `json:"name"` // as CanonicalModel returns it
+	// ForCluster says that the model was asked for in the cluster's name, as with `ollamamax pull`, or that nobody knows who asked. Otherwise
+	// the node's machine asked, with one of Ollama's commands.
+	ForCluster bool   `json:"for_cluster,omitempty"`
+	Version    uint64 `json:"version"` // of the State at that time
+}
+
+// AsksFor reports whether a model is still wanted through the node, by its canonical name.
+func (n *Node) AsksFor(key string) bool {
+	held, _ := n.Model(key)
+	return held.Asked || slices.ContainsFunc(n.Asks, func(a Ask) bool { return a.Name == key })
+}
+
+// Creator identifies who sent a create or a copy.
+type Creator struct {
+	Node NodeID `json:"node,omitempty"` // the entry node
+	Key  string `json:"key,omitempty"`  // the id of the API key, if there was one
+}
+
+// CreatorOf returns the Creator for a caller of an entry node.
+func CreatorOf(entry NodeID, caller Caller) Creator {
+	// MachineKey stands for a different user on each machine.
+	if caller.Key == MachineKey {
+		return Creator{Node: entry}
+	}
+	return Creator{Node: entry, Key: caller.Key}
+}
+
+// Is reports whether two creators have the same entry node or the same API key. An unknown creator matches nobody.
+func (c Creator) Is(other Creator) bool {
+	sameNode := c.Node != "" && c.Node == other.Node
+	sameKey := c.Key != "" && c.Key == other.Key
+	return sameNode || sameKey
+}
