@@ -2,7 +2,6 @@ package models
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -43,9 +42,8 @@ func TestPlacingAModelWithVariantsAgreesOnTheOneThatAllMachinesRun(t *testing.T)
 func TestDeletingOneVariantAsksTheClusterToDeleteTheModel(t *testing.T) {
 	state := cluster.NewState()
 	state.Models["q:latest"] = cluster.Desired{Name: "q", Digest: "gguf", Replicas: 2}
-	m, asked := onTheMac(state, true), errors.New("the cluster was asked")
-	m.deps.Apply = func(context.Context, cluster.Command) error { return asked }
-	if _, err := m.Delete(t.Context(), "q"); !errors.Is(err, asked) {
-		t.Error(err)
+	d := onTheMac(state, true).planDeletion(t.Context(), "q", "")
+	if !d.isHere || len(d.covered) != 1 || d.endangersCreated {
+		t.Errorf("got %+v, want a deletion of both variants", d)
 	}
 }
