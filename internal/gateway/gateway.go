@@ -232,6 +232,7 @@ type Gateway struct {
 	outages         atomic.Pointer[catalog.Outages]
 	shows           atomic.Pointer[showCache]
 	stalls          sync.Map     // time.Time by runner; see frozen.go
+	shortening      sync.Map     // a set of models; see preferHereIfShortens
 	modelFacts      sync.Map     // resume.Facts by a model's digest
 	seed            maphash.Seed // for hashes that stay in this process
 

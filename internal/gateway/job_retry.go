@@ -54,6 +54,9 @@ func (j *job) lease(action failover.Action) (grant, error) {
 	if j.req.only != nil {
 		return unscheduled(j.req, *j.req.only), nil
 	}
+	if j.req.prefersHere && action == failover.Begin {
+		return j.leaseHere()
+	}
 
 	switch action {
 	case failover.Begin, failover.Requeue, failover.Fallback:

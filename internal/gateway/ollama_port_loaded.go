@@ -47,20 +47,43 @@ func (g *Gateway) controls(x *exchange, t cluster.Target, l cluster.Loaded) bool
 	return !cluster.CallerOf(x.ctx).OnOllamaPort || g.isOwnOllama(t) || l.OnlyUsedBy == g.deps.View().Self
 }
 
-// keepHereIfShortens binds a request on Ollama's port to this machine's Ollama if it shortens the keep-alive of a model there. Its client
-// wants that memory back, which another node's response would not achieve.
-func (g *Gateway) keepHereIfShortens(x *exchange, req *request) *request {
+// preferHereIfShortens has a request on Ollama's port try this machine's Ollama first if it shortens the keep-alive of a model there. Its
+// client wants that memory back, which another node's response would not achieve. One such request is enough, so the others are balanced
+// as usual until release is called.
+func (g *Gateway) preferHereIfShortens(x *exchange, req *request) (_ *request, release func()) {
 	if !req.HasKeepAlive || !cluster.CallerOf(x.ctx).OnOllamaPort {
-		return req
+		return req, func() {}
 	}
 
 	own := g.deps.View().SelfNode().Main()
 	loaded, isLoaded := own.RunnerOf(req.Key())
 	shortens := isLoaded && req.fields.KeepsLessThan(time.Until(loaded.ExpiresAt))
-	if shortens && holdsAndUnloads(own, req) {
-		return req.onlyFor(own)
+	if !shortens || !own.Serves() || !holdsAndUnloads(own, req) {
+		return req, func() {}
 	}
-	return req
+	if _, isUnderWay := g.shortening.LoadOrStore(req.Key(), true); isUnderWay {
+		return req, func() {}
+	}
+
+	d := req.edit()
+	d.prefersHere = true
+	return d.done(), func() { g.shortening.Delete(req.Key()) }
+}
+
+// leaseHere waits for a slot of this machine's Ollama. If the scheduler refuses that engine, any other will do.
+func (j *job) leaseHere() (grant, error) {
+	var others []cluster.EngineID
+	for _, t := range j.g.targets(func(t cluster.Target) bool { return !j.g.isOwnOllama(t) }) {
+		others = append(others, t.ID())
+	}
+
+	granted, err := j.g.lease(j.x, j.claim, others, withinLimits)
+	if err != nil {
+		return j.g.lease(j.x, j.claim, nil, withinLimits)
+	}
+	// The other engines may still take the request over.
+	granted.excluded = nil
+	return granted, nil
 }
 
 func holdsAndUnloads(t cluster.Target, req *request) bool {

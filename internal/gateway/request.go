@@ -29,6 +29,8 @@ type request struct {
 	turn *cluster.Turn   // nil unless the prompt's KV cache may be saved
 	view *cluster.View   // the View in which the model was looked up, or nil
 	only *cluster.Target // the only engine that may serve the request; nil if the scheduler chooses
+
+	prefersHere bool // see preferHereIfShortens
 }
 
 // origin is who has written a request.

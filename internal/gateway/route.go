@@ -220,7 +220,9 @@ func (g *Gateway) forward(x *exchange) {
 		return
 	}
 	if !g.serveByOwnOllama(x, req) {
-		g.dispatch(x, g.keepHereIfShortens(x, req))
+		req, release := g.preferHereIfShortens(x, req)
+		defer release()
+		g.dispatch(x, req)
 	}
 }
 

@@ -73,7 +73,7 @@ func startTakenPorts(t *testing.T, c *clustertest.Cluster, pcModel string, optio
 	const port = "127.0.0.1:11400"
 	takesPort := func(s *clustertest.Setup) { s.Config.API.OllamaListen = port }
 	server := c.Add(append([]clustertest.Option{clustertest.Models("m"), takesPort}, options...)...)
-	pc := c.Add(clustertest.Models(pcModel), takesPort)
+	pc := c.Add(append([]clustertest.Option{clustertest.Models(pcModel), takesPort}, options...)...)
 	c.AwaitSettled()
 	return takenPorts{
 		server:       door{t, server, "http://" + port},

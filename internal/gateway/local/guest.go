@@ -27,6 +27,8 @@ type sharing struct {
 	asked    time.Duration // the last call's keep_alive, which /api/ps shows only once the model is idle
 	pin      *loss         // the keep-alive that guests have found, until checkPin has seen it again
 	checkAt  time.Time     // when checkPin is due
+	// mayReload says that a guest may have reloaded the model since the last check, even if its window is the same.
+	mayReload bool
 }
 
 // noteUser records a use by a node's guest, or with "" by anybody else.
@@ -124,6 +126,13 @@ func (v *visit) notePin() {
 		if found.keepAlive != 0 && isLongest {
 			o.pin = &found
 		}
+
+		hasOtherOptions := found.options != nil || cluster.CanonicalModel(loaded.Name) != v.Request.Key()
+		// Ollama does not show the options of a direct request.
+		hasUnknownOptions := o.PromptedAt.After(o.endedAt)
+		if hasOtherOptions || hasUnknownOptions || v.asksForReload(loaded) {
+			o.mayReload = o.pin != nil
+		}
 	}
 	v.pin = o.pin
 }
@@ -193,14 +202,18 @@ func (e *Engines) checkPin(ctx context.Context, key string) error {
 		return nil
 	}
 
+	// Without a reload, it was not a guest who has shortened the keep-alive.
+	wasReloaded := o.mayReload || loaded.ContextLength != pin.ContextLength
 	o.pin = nil
+	o.mayReload = false
 	present := e.lossOf(t, loaded, lostToGuest)
 	mayHaveDefault := present.keepAlive == 0 || e.keepAlive.seenAt.IsZero()
 	e.mu.Unlock()
 
 	isShorter := isLoaded && present.keepAlive != forever && loaded.ExpiresAt.Before(pin.ExpiresAt)
 	isStopping := !loaded.ExpiresAt.After(time.Now()) || present.epoch != pin.epoch
-	if !isShorter || !mayHaveDefault || isStopping {
+	wasReset := wasReloaded && isShorter && mayHaveDefault
+	if !wasReset || isStopping {
 		return nil
 	}
 
