@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/progress"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
@@ -28,14 +29,16 @@ type loan struct {
 }
 
 // FetchBase copies a model from other nodes to this one, so that a user can create a model from it here. Unless it fails, the caller must
-// call release when the command has ended.
-func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, progress func(record []byte) error) (release func(), err error) {
+// call release when the command has ended. to receives progress records; it may be nil.
+func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, to func(record []byte) error) (release func(), err error) {
 	key := cluster.CanonicalModel(base.Model.Name)
-	for busy := m.joinLoan(key); busy != nil; busy = m.joinLoan(key) {
-		select {
-		case <-busy:
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+	for {
+		busy, records := m.joinLoan(key)
+		if busy == nil {
+			break
+		}
+		if err := records.Follow(ctx, busy, to); err != nil {
+			return nil, err
 		}
 	}
 
@@ -51,7 +54,7 @@ func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, progress f
 	}
 
 	request := FetchRequest{Name: base.Model.Name, Digest: base.Model.Digest, From: base.Node.ID, isForUser: true, isBase: true}
-	err = m.Fetch(ctx, request, progress)
+	err = m.Fetch(ctx, request, to)
 	m.deps.Refresh(ctx)
 
 	// The fetch does not replace a model that has got the name meanwhile. That one is then the base, as with Ollama alone.
@@ -63,26 +66,26 @@ func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, progress f
 }
 
 // joinLoan joins or begins the loan of a name, and returns nil. If other work has the name, it returns a channel that is closed when that
-// work has ended.
-func (m *Models) joinLoan(key string) (busy <-chan struct{}) {
+// work has ended, and its progress.
+func (m *Models) joinLoan(key string) (busy <-chan struct{}, records *progress.Progress) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	if l := m.loans[key]; l != nil {
 		if l.users == 0 {
-			return l.ended
+			return l.ended, progress.New()
 		}
 		l.users++
-		return nil
+		return nil, nil
 	}
 
 	for _, j := range m.jobs {
 		if j.name == key {
-			return j.done
+			return j.done, j.progress
 		}
 	}
 	m.loans[key] = &loan{users: 1, ended: make(chan struct{})}
-	return nil
+	return nil, nil
 }
 
 // leaveLoan deletes the base and frees its name, unless another command needs it.
@@ -115,7 +118,7 @@ func (m *Models) leaveLoan(ctx context.Context, key string) {
 // removeLeftoverBases deletes the bases that a crash of the node or the engine has left behind.
 func (m *Models) removeLeftoverBases(ctx context.Context) {
 	for key := range m.bases.all() {
-		if busy := m.joinLoan(key); busy == nil {
+		if busy, _ := m.joinLoan(key); busy == nil {
 			m.leaveLoan(ctx, key)
 		}
 	}

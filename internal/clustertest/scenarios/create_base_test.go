@@ -164,3 +164,23 @@ func TestOllamaRunIsNotMadeToPullAModelWhoseNodeIsOff(t *testing.T) {
 		}
 	})
 }
+
+func TestACreateShowsTheProgressOfABaseThatIsAlreadyOnItsWay(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		entry, _ := startBesideBase(t, c)
+		entry.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultFreeze, Path: "/api/pull"})
+		time.AfterFunc(20*time.Second, func() { entry.Engine.SetFault(enginetest.Fault{}) })
+		send(t, entry, "pull", "/api/pull", `{"model":"m"}`)
+		time.Sleep(5 * time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if r := entry.AskContext(ctx, "POST", "/api/create", `{"model":"mine","from":"m"}`); !strings.Contains(r.Body, "pulling") {
+			t.Errorf("after 5 s the create has got %v, want the base's progress", r)
+		}
+
+		expect(t, http.StatusOK, entry.Ask("POST", "/api/create", createFromM))
+		time.Sleep(time.Minute)
+		wantInOllama(t, entry, "m", true)
+	})
+}
