@@ -28,9 +28,10 @@ func (d Desired) HasConsent(node NodeID, m Model) bool {
 }
 
 // MayReplace reports whether the desired version may take the place of a replica: the cluster manages it, or an operator has confirmed
-// it.
+// it. An original follows its registry, but not a model that somebody has created under its name.
 func (d Desired) MayReplace(node NodeID, m Model) bool {
-	return !m.AddedByUser() || d.HasConsent(node, m)
+	isProtected := m.AddedByUser() || (m.Original && d.Made)
+	return !isProtected || d.HasConsent(node, m)
 }
 
 // AddedByUser reports whether a replica may be a user's work: it did not come through the cluster, or it is the original of a model that
@@ -44,6 +45,16 @@ func (m Model) IsOriginal() bool { return m.AddedByUser() || m.Original }
 // IsUsersWork is stricter than AddedByUser: a created model counts only on the node where the user asked for it. Creating a model of the
 // same name on another node does not replace such a replica.
 func (m Model) IsUsersWork() bool { return !m.Placed || (m.Made && m.Asked) }
+
+// YieldsTo reports whether a model that somebody creates through another node may take the place of a replica. Of the originals, only one
+// that the same creator has made through another node does.
+func (m Model) YieldsTo(creator Creator) bool {
+	if wasForwarded := m.Made && !m.Asked; wasForwarded {
+		// Releases up to 0.7.0 did not record the creator.
+		return m.Creator == Creator{} || m.Creator.Is(creator)
+	}
+	return !m.IsOriginal()
+}
 
 func validConsents(all []Consent) bool {
 	isInvalid := func(c Consent) bool { return !validID(string(c.Node)) || !validDigest(c.Digest) }

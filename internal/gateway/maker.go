@@ -30,7 +30,7 @@ func (g *Gateway) chooseMaker(
 	// stay outdated here.
 	isTaken := func(n *cluster.Node) bool {
 		held, there := n.Model(cluster.CanonicalModel(name))
-		return there && held.IsUsersWork()
+		return there && !held.YieldsTo(creatorOf(ctx, v.Self))
 	}
 	other := slices.IndexFunc(bases, func(r cluster.Replica) bool { return !isTaken(r.Node) })
 	hasOther := other >= 0 && (self == nil || !isTaken(self))

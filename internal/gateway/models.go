@@ -198,12 +198,12 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 }
 
 // whyProtected returns why another node's client must not change a model that users put on this node, "" if the client may.
-func whyProtected(own cluster.Target, req *request) string {
+func whyProtected(own cluster.Target, req *request, client cluster.Creator) string {
 	name := req.newModel()
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
 		name = req.Model
 	}
-	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && held.IsUsersWork() {
+	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && !held.YieldsTo(client) {
 		return "the model '" + name + "' was added by a user of this node, so other nodes cannot change it: send the request to this node"
 	}
 	return ""

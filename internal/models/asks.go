@@ -68,6 +68,25 @@ func (p *pull) askAndObtain(ctx context.Context) error {
 	return nil
 }
 
+// copyClusterAsks repeats other nodes' asks for the cluster if this machine asks for the same model. Its deletion would otherwise undo
+// a placement whose entry node has been removed.
+func (m *Models) copyClusterAsks() {
+	isOnlyMachines := map[string]bool{}
+	for _, a := range m.Asks() {
+		_, hasBothKinds := isOnlyMachines[a.Name]
+		isOnlyMachines[a.Name] = !a.ForCluster && !hasBothKinds
+	}
+
+	// An offline node may have missed a deletion.
+	for _, n := range m.deps.View().Nodes {
+		for _, a := range n.Asks {
+			if n.Condition == cluster.Alive && a.ForCluster && isOnlyMachines[a.Name] {
+				m.asks.Add(a)
+			}
+		}
+	}
+}
+
 // dropSettledAsks forgets the asks for models that were deleted since, or that exist nowhere.
 func (m *Models) dropSettledAsks() {
 	state := m.deps.State()

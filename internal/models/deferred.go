@@ -215,9 +215,10 @@ func (m *Models) keepDeferred(ctx context.Context) {
 
 		// The same loop keeps the ownership records up to date.
 		m.owners.RetrySave()
+		m.releaseRecreated(ctx, m.deps.State())
+		m.copyClusterAsks()
 		if state := m.deps.State(); state.Version != handledVersion {
 			handledVersion = state.Version
-			m.releaseRecreated(ctx, state)
 			m.dropSettledAsks()
 		}
 

@@ -24,7 +24,7 @@ func (m *Models) deleteForMachine(ctx context.Context, name string) (kept []stri
 	if err := m.deleteHere(ctx, name); err != nil {
 		return nil, err
 	}
-	if !hasAsked {
+	if !hasAsked || d.endangersCreated {
 		return d.others, nil
 	}
 
@@ -45,7 +45,7 @@ func (m *Models) deleteLandedElsewhere(ctx context.Context, d deletion, hasAsked
 	notHere := cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
 		"model '%s' is not on this machine, and stays on %s: run `ollama rm %s` there, or `ollamamax rm %s --everywhere`",
 		d.name, strings.Join(d.others, ", "), d.name, d.name))
-	if !hasAsked {
+	if !hasAsked || d.endangersCreated {
 		return nil, notHere
 	}
 
@@ -56,6 +56,8 @@ func (m *Models) deleteLandedElsewhere(ctx context.Context, d deletion, hasAsked
 		m.askForMachine(d.key)
 		return nil, fmt.Errorf("delete model '%s' on %s: %w", d.name, strings.Join(d.others, ", "), err)
 	}
+
+	// The ask stays retracted, or else neither of two such machines could ever be the last.
 	if !deletedAny {
 		return nil, notHere
 	}

@@ -2,6 +2,7 @@ package models
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -31,6 +32,8 @@ func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isEnt
 func (m *Models) MadeOn(ctx context.Context, id cluster.NodeID, made cluster.Model) error {
 	key := cluster.CanonicalModel(made.Name)
 	hasQuorum := m.catchUp(ctx)
+
+	// The other node has already looked for earlier askers, so only nodes of older releases count here.
 	m.askForMachine(key)
 	m.noteUnknownAskers(key)
 	if !hasQuorum {
@@ -56,7 +59,7 @@ func requestForMade(made cluster.Model, on cluster.NodeID) cluster.PlaceRequest 
 	}
 }
 
-// releaseRecreated lets the cluster replace a model that was created on this node, if a user has since created it again elsewhere.
+// releaseRecreated lets the cluster replace a model that was created on this node, if its creator has since created it again elsewhere.
 // Such an original is normally protected. It is released only if another node had forwarded the create: the user did not choose this
 // node then, and expects the second create to replace the first.
 func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
@@ -66,6 +69,13 @@ func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 		isSuperseded := desired.Digest != record.Digest && desired.Version > record.Version
 		isRecreated := isDesired && desired.Made && isSuperseded
 		if !wasForwarded || !isRecreated {
+			continue
+		}
+
+		isByCreator := func(r cluster.Replica) bool {
+			return r.Is(desired.Digest) && record.Mark(cluster.Model{}).YieldsTo(r.Model.Creator)
+		}
+		if !slices.ContainsFunc(m.deps.View().Replicas(key), isByCreator) {
 			continue
 		}
 

@@ -43,7 +43,9 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, newDigest stri
 	m.mu.Unlock()
 
 	existing := cluster.Model{Name: name.String(), Digest: old.Digest, ModifiedAt: old.Modified}
-	return m.owners.MayReplace(existing, newDigest, version)
+	desired, _ := m.deps.State().DesiredModel(name.String())
+	isCreated := desired.Made && desired.Digest == newDigest
+	return m.owners.MayReplace(existing, newDigest, isCreated, version)
 }
 
 // hasConsent reports whether an operator has confirmed that a fetch replaces this machine's own model, or a created one.

@@ -231,7 +231,8 @@ func (h *home) mayOutdatedWait(e *edit) bool {
 // mustFollow reports whether an agreed edit must reach the machine's replica.
 func (m *machine) mustFollow(e *edit) bool {
 	held := m.replicas[e.name]
-	if e.verb == "delete" && held != nil && (held.wasOwn || held.mayHaveBeenOwn) {
+	sparesOriginals := e.verb == "delete" || e.isCreation()
+	if sparesOriginals && held != nil && (held.wasOwn || held.mayHaveBeenOwn) {
 		return false
 	}
 	return held == nil || held.kind == asked || (held.releasedBy == e && held.mustFollow)

@@ -111,6 +111,23 @@ func (h house) wantOn(want string) {
 	}
 }
 
+// holderOfOriginal returns the one of a and b on which the model was created, and the other.
+func (h house) holderOfOriginal() (holder, other *clustertest.Node) {
+	if m, _ := h.b.View().SelfNode().Model("m:latest"); m.Made {
+		return h.b, h.a
+	}
+	return h.a, h.b
+}
+
+// hadTheModel gives a machine the registry's first version before the installation.
+func hadTheModel(t *testing.T, node string) clustertest.Option {
+	return clustertest.Only(node, func(s *clustertest.Setup) {
+		if _, err := enginetest.WriteModel(s.Engine.Folder, "m", 4<<20, 1); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func withoutEngine(s *clustertest.Setup) { s.Config.Engine.Kind, s.Config.Engine.URL = "none", "" }
 
 func TestOnOllamasPortTheReplicasGoWithTheLastMachineThatAsked(t *testing.T) {
@@ -271,11 +288,6 @@ func TestAnOriginalOutlivesADeletionForTheCluster(t *testing.T) {
 }
 
 func TestAModelFromBeforeTheInstallationStaysAnOriginalAfterAnUpdate(t *testing.T) {
-	hadIt := clustertest.Only("a", func(s *clustertest.Setup) {
-		if _, err := enginetest.WriteModel(s.Engine.Folder, "m", 4<<20, 1); err != nil {
-			t.Error(err)
-		}
-	})
 	for path, body := range map[string]string{
 		"/api/pull":                 `{"model":"m"}`,
 		"/api/v1/models/m/download": `{}`,
@@ -295,7 +307,7 @@ func TestAModelFromBeforeTheInstallationStaysAnOriginalAfterAnUpdate(t *testing.
 				h.pull(h.b)
 				h.rmForCluster(h.b, 200)
 				h.wantOn("a")
-			}, hadIt)
+			}, hadTheModel(t, "a"))
 		})
 	}
 }
@@ -307,10 +319,7 @@ func TestTheAPIKeyThatCreatedAModelDeletesItThroughAnyNode(t *testing.T) {
 				script := h.newKey("script")
 				other := h.newKey("other")
 				h.create(h.cluster.Node(entry), script...)
-				holder, elsewhere := h.a, h.b
-				if m, _ := h.b.View().SelfNode().Model("m:latest"); m.Made {
-					holder, elsewhere = elsewhere, holder
-				}
+				holder, elsewhere := h.holderOfOriginal()
 
 				h.rmForCluster(elsewhere, 200, other...)
 				h.wantOn(holder.Name)
@@ -344,5 +353,61 @@ func TestADeletionThatFailsHasDeletedNothing(t *testing.T) {
 		}
 		h.a.StartEngine()
 		h.wantOn("abc")
+	})
+}
+
+func TestAnOriginalOutlivesSomebodyElsesCopyToItsName(t *testing.T) {
+	t.Run("created through a node without Ollama", func(t *testing.T) {
+		inHouse(t, func(h house) {
+			h.create(h.c)
+			holder, other := h.holderOfOriginal()
+			work := digestOn(holder, "m")
+			typeAndRest(h.T, other, "/api/copy", `{"source":"big","destination":"m"}`)
+			wantWork(h.T, holder, "m", work)
+		}, clustertest.Only("c", withoutEngine))
+	})
+
+	for _, entry := range []string{"b", "c"} {
+		t.Run("updated, and copied through "+entry, func(t *testing.T) {
+			inHouse(t, func(h house) {
+				if _, err := enginetest.WriteModel(h.cluster.Registry().Dir, "m", 1<<20, 7); err != nil {
+					h.Fatal(err)
+				}
+				h.pull(h.a)
+				work := digestOn(h.a, "m")
+
+				typeAndRest(h.T, h.cluster.Node(entry), "/api/pull", `{"model":"big"}`)
+				typeAndRest(h.T, h.cluster.Node(entry), "/api/copy", `{"source":"big","destination":"m"}`)
+				wantWork(h.T, h.a, "m", work)
+			}, hadTheModel(t, "a"), clustertest.Only("c", withoutEngine))
+		})
+	}
+}
+
+func TestAPlacementOutlivesTheNodeThroughWhichItWasMade(t *testing.T) {
+	inHouse(t, func(h house) {
+		h.pull(h.a)
+		expect(h.T, 200, h.c.Ask("PUT", "/api/v1/models/m/placement", `{"replicas":2}`))
+		time.Sleep(time.Minute)
+		if _, err := h.a.API().Do(h.Context(), "DELETE", "/api/v1/nodes/c", nil); err != nil {
+			h.Fatal(err)
+		}
+
+		h.rm(h.a, 200)
+		h.wantOn("b")
+	}, clustertest.Only("c", withoutEngine))
+}
+
+func TestDeletingAModelOnOllamasPortLeavesTheLastReplicaOfADifferentCreatedOne(t *testing.T) {
+	inHouse(t, func(h house) {
+		h.create(h.a)
+		typeAndRest(h.T, h.c, "/api/create", `{"model":"m","from":"big","system":"other work"}`)
+		h.powerOff(h.c)
+		if _, err := h.a.API().Do(h.Context(), "DELETE", "/api/v1/nodes/c", nil); err != nil {
+			h.Fatal(err)
+		}
+
+		h.rm(h.a, 200)
+		h.wantOn("b")
 	})
 }

@@ -18,8 +18,9 @@ type Asks struct {
 	file    string
 	changed func()
 
-	mu  sync.Mutex
-	all []cluster.Ask // never changed in place
+	mu        sync.Mutex
+	all       []cluster.Ask // never changed in place
+	isUnsaved bool          // the last save has failed
 }
 
 // OpenAsks loads the asks that are saved in a folder. changed is called after each change, and must not block.
@@ -67,13 +68,15 @@ func (a *Asks) edit(f func([]cluster.Ask) []cluster.Ask) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next := f(slices.Clone(a.all))
-	if slices.Equal(next, a.all) {
+	if slices.Equal(next, a.all) && !a.isUnsaved {
 		return
 	}
 
 	a.all = next
 	a.changed()
-	if err := atomicfile.WriteJSON(a.file, next); err != nil {
-		a.log.Warn("cannot save which models were asked for through this node", "err", err)
+	err := atomicfile.WriteJSON(a.file, next)
+	if err != nil && !a.isUnsaved {
+		a.log.Warn("cannot save which models were asked for through this node; will retry", "err", err)
 	}
+	a.isUnsaved = err != nil
 }

@@ -74,6 +74,7 @@ func (r Replica) Mark(m cluster.Model) cluster.Model {
 	m.Asked = r.Asked
 	m.Made = r.Made
 	m.Original = r.IsOriginal()
+	m.Creator = r.Creator
 	return m
 }
 
@@ -342,8 +343,8 @@ func (o *Owners) EndClaim(key, digest string) Kind {
 }
 
 // MayReplace returns an error unless the model with newDigest may replace the one that the engine holds. version is the version of the
-// cluster's state in which the new model was desired.
-func (o *Owners) MayReplace(held cluster.Model, newDigest string, version uint64) error {
+// cluster's state in which the new model was desired, and isCreated says that it comes from a user instead of a registry.
+func (o *Owners) MayReplace(held cluster.Model, newDigest string, isCreated bool, version uint64) error {
 	o.mu.Lock()
 	c := o.claims[cluster.CanonicalModel(held.Name)]
 	o.mu.Unlock()
@@ -354,9 +355,10 @@ func (o *Owners) MayReplace(held cluster.Model, newDigest string, version uint64
 		return nil
 	}
 
-	// The cluster may update the replicas that it manages, except the original of a created model.
+	// The cluster may update the replicas that it manages, as in cluster.Desired.MayReplace.
 	entry, isManaged := o.ReplicaOf(held)
-	if isManaged && !entry.Made && version > entry.Version {
+	isProtected := entry.Made || (entry.IsOriginal() && isCreated)
+	if isManaged && !isProtected && version > entry.Version {
 		return nil
 	}
 	return fmt.Errorf("assign the name %s to model %.12s: %w", held.Name, newDigest, ErrNotOurs)
