@@ -20,6 +20,7 @@ type homeSetup struct {
 	noEngine    string // a machine without an Ollama, or ""
 	directNames bool   // names begin with the registry's host; otherwise models.mirror finds it
 	smallDisks  bool   // each machine has a disk of its own, which a step can fill
+	takeover    bool   // each node with an engine also serves Ollama's port
 	latency     time.Duration
 	earlier     []earlierModel
 }
@@ -31,8 +32,8 @@ type earlierModel struct {
 }
 
 func (s homeSetup) String() string {
-	text := fmt.Sprintf("%s, without an engine: %q, direct names: %t, small disks: %t, latency: %v",
-		strings.Join(s.machines, " and "), s.noEngine, s.directNames, s.smallDisks, s.latency)
+	text := fmt.Sprintf("%s, without an engine: %q, direct names: %t, small disks: %t, takeover: %t, latency: %v",
+		strings.Join(s.machines, " and "), s.noEngine, s.directNames, s.smallDisks, s.takeover, s.latency)
 	for _, e := range s.earlier {
 		text += fmt.Sprintf("\n%s had %s before the installation (%s)", e.machine, e.name, e.version)
 	}
@@ -79,7 +80,7 @@ func drawHome(seed int) (homeSetup, []homeStep) {
 	r.drawSetup()
 
 	var actions []homeAction
-	for count := r.between(6, 8); len(actions) < count; {
+	for count := r.between(7, 9); len(actions) < count; {
 		actions = append(actions, r.drawActions()...)
 	}
 	actions = append(actions, reunion{})
@@ -96,6 +97,7 @@ func (r *homeDice) drawSetup() {
 	s.machines = []string{nas, pc, laptop}[:oneOf(r.dice, 1, 2, 2, 2, 3, 3, 3)]
 	s.directNames = r.chance(0.4)
 	s.smallDisks = r.chance(0.3)
+	s.takeover = r.chance(0.85)
 	if len(s.machines) > 1 && r.chance(0.12) {
 		s.noEngine = oneOf(r.dice, s.machines...)
 	}
@@ -130,27 +132,63 @@ func (r *homeDice) drawActions() []homeAction {
 	}
 
 	switch n := r.IntN(100); {
-	case n < 16:
+	case n < 11:
 		return []homeAction{r.drawPull(r.registryName())}
-	case n < 27:
+	case n < 20:
 		return []homeAction{r.drawPull(r.knownName())}
-	case n < 37:
-		return []homeAction{command{at: r.machine(), verb: "run", name: oneOf(r.dice, r.knownName(), r.knownName(), r.registryName())}}
-	case n < 59:
+	case n < 27:
+		return []homeAction{r.drawCommand("run", oneOf(r.dice, r.knownName(), r.knownName(), r.registryName()))}
+	case n < 44:
 		return []homeAction{r.drawCreation()}
-	case n < 77:
-		return []homeAction{command{at: r.machine(), verb: "rm", name: r.knownName()}}
-	case n < 81:
-		return []homeAction{listing{r.machine()}}
-	case n < 86:
+	case n < 65:
+		return []homeAction{r.drawCommand("rm", r.knownName())}
+	case n < 68:
+		at := r.machine()
+		return []homeAction{listing{at, r.port(at)}}
+	case n < 72:
 		return []homeAction{r.drawDirectCommand()}
+	case n < 75:
+		name := r.registryName()
+		r.names = append(r.names, name)
+		return []homeAction{clusterPull{r.machine(), name}}
+	case n < 90:
+		name := r.knownName()
+		return []homeAction{r.drawPin(name), r.drawUnload(name)}
 	default:
 		return r.drawNewVersion()
 	}
 }
 
+func (r *homeDice) drawCommand(verb, name string) command {
+	at := r.machine()
+	return command{at: at, port: r.port(at), verb: verb, name: name}
+}
+
+func (r *homeDice) drawPin(name string) keepAliveRequest {
+	at := r.machine()
+	k := keepAliveRequest{at, r.port(at), name, oneOf(r.dice, "Hello", ""), oneOf(r.dice, forEver, forEver, time.Hour)}
+	if r.chance(0.15) {
+		k.port = enginePort
+	}
+	return k
+}
+
+// drawUnload draws what ends or shortens a pin with Ollama alone.
+func (r *homeDice) drawUnload(name string) homeAction {
+	at := r.machine()
+	p := r.port(at)
+	return oneOf[homeAction](r.dice,
+		stopping{at, p, ""},
+		stopping{at, p, ""},
+		stopping{at, p, name},
+		keepAliveRequest{at, p, name, "Hello", 0},
+		keepAliveRequest{at, p, name, oneOf(r.dice, "Hello", ""), 20 * time.Minute},
+		command{at: at, port: p, verb: oneOf(r.dice, "rm", "run"), name: name},
+	)
+}
+
 func (r *homeDice) drawPull(name string) command {
-	c := command{at: r.machine(), verb: "pull", name: name}
+	c := r.drawCommand("pull", name)
 	c.hardship = oneOf(r.dice, "", "", "", "", slowLinks, slowLinks, registryDown, shortOutage, ctrlC)
 	if c.hardship == shortOutage && r.chance(0.15) {
 		c.hardship = longOutage
@@ -166,8 +204,8 @@ func (r *homeDice) drawPull(name string) command {
 }
 
 func (r *homeDice) drawCreation() command {
-	c := command{at: r.machine(), verb: oneOf(r.dice, "create", "create", "cp"), base: r.knownName()}
-	c.name = oneOf(r.dice, ownNames[0], ownNames[0], ownNames[1], r.knownName())
+	c := r.drawCommand(oneOf(r.dice, "create", "create", "cp"), oneOf(r.dice, ownNames[0], ownNames[0], ownNames[1], r.knownName()))
+	c.base = r.knownName()
 	c.hardship = oneOf(r.dice, "", "", slowLinks, littleDisk)
 	if c.hardship == littleDisk && !r.setup.smallDisks {
 		c.hardship = ""
@@ -181,7 +219,7 @@ func (r *homeDice) drawCreation() command {
 }
 
 func (r *homeDice) drawDirectCommand() directCommand {
-	c := command{at: r.machine(), verb: "pull", name: r.registryName()}
+	c := command{at: r.machine(), port: enginePort, verb: "pull", name: r.registryName()}
 	if !r.setup.directNames || r.chance(0.5) {
 		c.verb = "create"
 		c.base = r.knownName()
@@ -222,6 +260,13 @@ func (r *homeDice) drawMove() homeAction {
 func (r *homeDice) machine() string {
 	isOff := func(machine string) bool { return r.isOff && machine == r.missing }
 	return oneOf(r.dice, slices.DeleteFunc(slices.Clone(r.setup.machines), isOff)...)
+}
+
+func (r *homeDice) port(machine string) port {
+	if r.setup.takeover && machine != r.setup.noEngine && r.chance(0.75) {
+		return takenPort
+	}
+	return clusterPort
 }
 
 func (r *homeDice) registryName() string { return oneOf(r.dice, registryNames...) }

@@ -20,6 +20,7 @@ func (d departure) play(h *home) {
 		return
 	}
 
+	h.atDeparture = h.look()
 	m := h.machine(d.machine)
 	switch d.way {
 	case shutsDown:
@@ -66,9 +67,12 @@ func (r release) String() string { return "the registry gets a new version of " 
 func (r release) play(h *home) { h.alone.keepVersion(h.registry.publish(r.model)) }
 
 // listing is `ollama list`.
-type listing struct{ at string }
+type listing struct {
+	at   string
+	port port
+}
 
-func (l listing) String() string { return l.at + ": ollama list" }
+func (l listing) String() string { return fmt.Sprintf("%s:%s: ollama list", l.at, l.port) }
 
 func (l listing) play(h *home) {
 	entry := h.machine(l.at)
@@ -76,7 +80,7 @@ func (l listing) play(h *home) {
 		return
 	}
 
-	listed := h.list(entry)
+	listed := h.list(entry.endpoint(l.port), "list")
 	for _, name := range slices.Concat(registryNames, ownNames) {
 		isWithinReach := h.holders(entry, name) != nil && !h.isDeferred(name)
 		mustBeListed := entry.replica(name).exists() || isWithinReach
@@ -93,11 +97,11 @@ func (l listing) play(h *home) {
 	}
 }
 
-// list returns the names that `ollama list` prints through a node.
-func (h *home) list(entry *machine) (names []string) {
-	ended := typeOllama(h.t.Context(), entry.node.process, "list")
+// list returns the names that `ollama list` or `ollama ps` prints through a node.
+func (h *home) list(p *process, verb string) (names []string) {
+	ended := typeOllama(h.t.Context(), p, verb)
 	if !ended.succeeded() {
-		h.broke(otherEnding, "`ollama list` on %s: %s", entry, ended)
+		h.broke(otherEnding, "`ollama %s` ended with %s", verb, ended)
 	}
 
 	for line := range strings.Lines(ended.output) {
@@ -111,8 +115,6 @@ func (h *home) list(entry *machine) (names []string) {
 // directCommand is a pull or a create that goes to a machine's Ollama, past its node.
 type directCommand struct{ command }
 
-func (d directCommand) String() string { return d.command.String() + ", directly in its Ollama" }
-
 func (d directCommand) play(h *home) {
 	m := h.machine(d.at)
 	r := m.replica(d.name)
@@ -124,14 +126,39 @@ func (d directCommand) play(h *home) {
 	_, want := h.playAlone(d.command, r.digest, m.replica(d.base).digest)
 	ended := typeOllama(h.t.Context(), m.engine, h.arguments(d.command, h.fullName(d.name), m.engine)...)
 	if got := h.modelsOf(m)[d.name]; got != want {
-		h.broke(ownTouched, "%s is %s, want %s; the command ended with %s", d.name, h.label(d.name, got), h.label(d.name, want), ended)
+		h.broke(otherModel, "%s is %s, want %s; the command ended with %s", d.name, h.label(d.name, got), h.label(d.name, want), ended)
 	}
 
 	// A node cannot see a command that changes nothing.
 	if want != r.digest {
-		*r = replica{digest: want, origin: machinesOwn, allowed: []string{want}, missed: r.missed}
+		*r = replica{digest: want, origin: machinesOwn, isAsked: true, creator: h.creatorAfter(d.command), allowed: []string{want}, missed: r.missed}
 		delete(h.replicated, d.name)
 	}
+}
+
+// clusterPull is `ollamamax pull` of a model that no machine has.
+type clusterPull struct{ at, name string }
+
+func (p clusterPull) String() string { return p.at + ": ollamamax pull " + p.name }
+
+func (p clusterPull) play(h *home) {
+	if h.anyReplica(p.name, func(m *machine, r *replica) bool { return r.digest != "" || m.isMissing() }) {
+		h.logf("   left out")
+		return
+	}
+
+	entry := h.machine(p.at).node
+	ended := typeCommand(h.t.Context(), entry.process, nodeProgram(), "pull", h.fullName(p.name), "--insecure", "--api", entry.url)
+	h.logf("   node:  %s", ended)
+	if !ended.succeeded() {
+		h.broke(otherEnding, "got %s, want status 0", ended)
+	}
+
+	for _, m := range h.machines {
+		m.replica(p.name).staysAway = false
+	}
+	h.placed[p.name] = true
+	h.spread(change{name: p.name, digest: h.registry.current(p.name)})
 }
 
 // update is `ollamamax update` without --yes.

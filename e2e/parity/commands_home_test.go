@@ -26,9 +26,12 @@ type home struct {
 	registry *registry
 	alone    *reference
 
-	replicated map[string]string // the digest of each name that must have the desired replicas
-	deferred   []*change         // that wait for a quorum
-	afterRest  []func()          // checks and cleanups that the current step has left for the time of rest
+	replicated  map[string]string // the digest of each name that must have the desired replicas
+	placed      map[string]bool   // the names that `ollamamax pull` has placed
+	atDeparture holdings          // when the last machine left
+	expiries    []expiry          // that the current step demands
+	deferred    []*change         // that wait for a quorum
+	afterRest   []func()          // checks and cleanups that the current step has left for the time of rest
 
 	findings []finding
 	history  []string
@@ -37,7 +40,7 @@ type home struct {
 
 func beginHome(t *testing.T, s homeSetup) *home {
 	h := &home{
-		t: t, setup: s, began: time.Now(), replicated: map[string]string{},
+		t: t, setup: s, began: time.Now(), replicated: map[string]string{}, placed: map[string]bool{},
 		links: &links{latency: s.latency, open: map[net.Conn]bool{}}, registry: newRegistry(t), alone: newReference(t),
 	}
 	for _, model := range registryNames {
@@ -95,6 +98,11 @@ func (h *home) fullName(name string) string {
 		return h.registry.directName(name)
 	}
 	return name
+}
+
+// shortName returns the name that steps use.
+func (h *home) shortName(name string) string {
+	return strings.TrimPrefix(name, h.registry.directName(""))
 }
 
 // modelsOf returns the digests in a machine's Ollama, by the names that steps use.

@@ -33,8 +33,11 @@ type machine struct {
 	disk     string   // has Ollama's models and the node's data directory
 	diskView string   // the same folder, as the test sees it
 
-	isOff, isAway bool
-	replicas      map[string]*replica // by name
+	isOff, isAway   bool
+	replicas        map[string]*replica    // by name
+	landedElsewhere map[string]bool        // names that a user asked for here, and that went to another node
+	tidied          map[string]bool        // names that were deleted on its port 11434, of which it need not take a replica
+	runners         map[string]*usedRunner // by the digest of their weights
 }
 
 func (m *machine) String() string { return m.name }
@@ -61,7 +64,10 @@ func serveOllama(p *process, disk string, wrapper ...string) {
 
 // newMachine starts a machine's Ollama, and prepares its node.
 func (h *home) newMachine(name string) *machine {
-	m := &machine{name: name, disk: h.t.TempDir(), replicas: map[string]*replica{}}
+	m := &machine{
+		name: name, disk: h.t.TempDir(), replicas: map[string]*replica{},
+		landedElsewhere: map[string]bool{}, tidied: map[string]bool{}, runners: map[string]*usedRunner{},
+	}
 	m.diskView = m.disk
 	if name != h.setup.noEngine {
 		h.startEngine(m)
@@ -94,6 +100,9 @@ models: {check_rate: 0, disk_reserve_bytes: 500000, mirror: "http://%s"}`, name 
 	}
 
 	m.node.command = append(command, "--engine-url", m.engine.url)
+	if h.setup.takeover {
+		m.takePort()
+	}
 	if h.setup.smallDisks {
 		m.node.command = append([]string{"nsenter", "-m", "-t", strconv.Itoa(m.engine.running.Process.Pid)}, m.node.command...)
 	}
@@ -105,7 +114,7 @@ func (h *home) startEngine(m *machine) {
 	for _, e := range h.setup.earlier {
 		if e.machine == m.name {
 			e.writeTo(h.t, filepath.Join(m.disk, "models"), h.fullName(e.name))
-			*m.replica(e.name) = replica{digest: e.digest(), origin: machinesOwn, allowed: []string{e.digest()}}
+			*m.replica(e.name) = replica{digest: e.digest(), origin: machinesOwn, isAsked: true, creator: m, allowed: []string{e.digest()}}
 		}
 	}
 

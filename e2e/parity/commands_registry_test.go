@@ -71,7 +71,14 @@ func (v version) blobs() []blob {
 
 func (v version) manifest() string {
 	blobs := v.blobs()
-	return encode(manifest{2, manifestType, blobs[0].layer, []layer{blobs[1].layer, blobs[2].layer}})
+	text := encode(manifest{2, manifestType, blobs[0].layer, []layer{blobs[1].layer, blobs[2].layer}})
+
+	// Like many models of Ollama's library, this one was published from another tag, so Ollama reports a parent for it.
+	if v.model == "medium-chat" {
+		size := fmt.Sprintf(`"size":%d`, blobs[1].Size)
+		text = strings.Replace(text, size, size+`,"from":"medium-chat:q4_K_M"`, 1)
+	}
+	return text
 }
 
 func (v version) digest() string { return digestOf(v.manifest()) }

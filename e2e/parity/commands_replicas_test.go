@@ -16,8 +16,13 @@ type replica struct {
 	digest     string // at the last rest
 	origin     origin
 	isAsked    bool // a user asked for it on this machine
-	isOriginal bool // it was created through this machine's node
+	isAuthored bool // it was created through this machine's node
 	isDeleted  bool // a deletion must reach it when its machine is back
+	isSpared   bool // it must survive the last deletion, because somebody else wants the model
+	staysAway  bool // it was deleted on port 11434, and the cluster still has the model
+
+	// creator is set for an original. It is the machine itself, or the entry node of a create that has landed here.
+	creator *machine
 
 	hadNamesake bool // see attempt.hasCreatedNamesake; it held when the replica was deleted
 
@@ -54,6 +59,8 @@ func (r *replica) mayFollow(digest string) {
 type change struct {
 	entry        *machine
 	name, digest string
+	port         port // of a deletion
+	wasAsked     bool // the entry node of a deletion had asked for the model
 	isCreation   bool
 	isOptional   bool // the rules allow it to reach other machines, and do not demand it
 	isOverruled  bool // it was deferred, and the model was then changed with a quorum
@@ -63,6 +70,7 @@ type change struct {
 func (h *home) record(c change) {
 	delete(h.replicated, c.name)
 	for _, m := range h.machines {
+		m.replica(c.name).isSpared = false
 		if m != c.entry && !h.hasQuorum(m) {
 			m.replica(c.name).missed = true
 		}
@@ -85,17 +93,26 @@ func (h *home) isDeferred(name string) bool {
 	return slices.ContainsFunc(h.deferred, func(c *change) bool { return c.name == name })
 }
 
+func (h *home) hasDeferred(m *machine, name string) bool {
+	return slices.ContainsFunc(h.deferred, func(c *change) bool { return c.entry == m && c.name == name })
+}
+
 // spread applies a change to the other machines, also to those that follow later.
 func (h *home) spread(c change) {
+	if c.digest == "" {
+		h.spreadDeletion(c)
+		return
+	}
+
 	others := slices.DeleteFunc(h.engines(), func(m *machine) bool { return m == c.entry })
 	isContested := slices.ContainsFunc(others, func(m *machine) bool { return h.resists(m.replica(c.name), c) })
-	if c.digest != "" && !c.isOptional && !isContested && !h.isDeferred(c.name) {
+	if !c.isOptional && !isContested && !h.isDeferred(c.name) {
 		h.replicated[c.name] = c.digest
 	}
 
 	for _, m := range others {
 		r := m.replica(c.name)
-		hasDeferredChange := slices.ContainsFunc(h.deferred, func(d *change) bool { return d.entry == m && d.name == c.name })
+		hasDeferredChange := h.hasDeferred(m, c.name)
 		replacesPull := c.isCreation && r.exists() && !h.registry.isCreated(c.name, r.digest)
 		isOpen := c.isOptional || r.origin == undecided || hasDeferredChange
 
@@ -103,7 +120,7 @@ func (h *home) spread(c change) {
 		isSuperseded := !slices.Contains(r.allowed, r.digest)
 
 		switch {
-		case r.origin == machinesOwn:
+		case r.origin == machinesOwn || r.staysAway && !c.isCreation:
 			continue
 		case hasDeferredChange && h.registry.isCreated(c.name, r.digest):
 			r.origin = undecided
@@ -113,8 +130,6 @@ func (h *home) spread(c change) {
 			r.origin = undecided
 		case isOpen || replacesPull || c.isCreation && isContested:
 			r.mayFollow(c.digest)
-		case c.digest == "":
-			*r = replica{digest: r.digest, isDeleted: true, allowed: []string{""}, missed: r.missed}
 		default:
 			r.mustFollow(c.digest)
 		}
@@ -127,7 +142,7 @@ func (h *home) isProtected(r *replica, c change) bool {
 		return false
 	}
 	if c.isCreation {
-		return r.isOriginal
+		return r.isAuthored
 	}
 	return h.registry.isCreated(c.name, r.digest)
 }
@@ -180,14 +195,14 @@ func (h *home) anyReplica(name string, holds func(*machine, *replica) bool) bool
 func (h *home) allowedNow(m *machine, name string) []string {
 	r := m.replica(name)
 	if h.hasQuorum(m) {
-		return r.allowed
+		return slices.DeleteFunc(slices.Clone(r.allowed), func(digest string) bool { return digest == "" && r.isSpared })
 	}
 
 	// A node without a quorum keeps what it has, but may follow a change through a node that it reaches.
 	allowed := append([]string{r.digest}, r.begun...)
 	for _, c := range h.deferred {
 		isNear := c.name == name && c.entry != m && c.entry.reaches(m)
-		if isNear && r.origin != machinesOwn && !h.isProtected(r, *c) {
+		if isNear && r.origin != machinesOwn && !h.isProtected(r, *c) && !h.outlives(m, *c) {
 			allowed = append(allowed, c.digest)
 		}
 	}
@@ -204,7 +219,7 @@ func (r *replica) arrive(digest string) {
 		*r = replica{allowed: r.allowed, missed: r.missed}
 	}
 	r.digest = digest
-	r.isOriginal = false
+	r.isAuthored = false
 	if !slices.Contains(r.allowed, digest) {
 		r.allowed = append(r.allowed, digest)
 	}

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// loss marks the rules whose breach takes something from a user.
+const loss = "(LOSS) "
+
 // The rules of the commands. doc.go explains them.
 const (
 	otherEnding    = "the command ends as with Ollama alone"
@@ -15,9 +18,16 @@ const (
 	heldUp         = "no other node holds up a command"
 	notNamed       = "a model that does not fit here goes to a node that the output names"
 	notReached     = "a change reaches the replicas that came through the cluster"
-	ownTouched     = "a machine's own model stays as it is"
-	workLost       = "nobody's work is replaced without a confirmation"
-	askedRemoved   = "a model stays where a user asked for it"
+	ownTouched     = loss + "a machine's own model stays as it is"
+	workLost       = loss + "nobody's work is replaced without a confirmation"
+	askedRemoved   = loss + "a model stays where a user asked for it"
+	originalLost   = loss + "an original is deleted only on its machine, or by its creator"
+	wantedRemoved  = loss + "replicas stay until the last machine that asked for the model deletes it"
+	failedDeleted  = loss + "an rm that fails has deleted nothing"
+	pinShortened   = loss + "a model stays loaded for as long as its users asked"
+	otherExpiry    = "a stop or a keep-alive takes effect on the models that its port reaches"
+	otherPs        = "ps shows the models that its port reaches"
+	noAdvice       = "a refusal names the machine and the command"
 	unasked        = "no model comes to a machine unasked, or returns after its deletion"
 	notReplicated  = "replication follows in the background"
 	stillListed    = "a deleted model is gone from the list at once"
@@ -49,6 +59,13 @@ func (h *home) rest() {
 	isAtRest := eventually(func() bool {
 		now := h.look()
 		wrong = h.judge(now)
+
+		// A lost model counts even if replication brings it back.
+		if slices.ContainsFunc(wrong, finding.isLoss) && maps.EqualFunc(now, seen, maps.Equal) {
+			return true
+		}
+
+		wrong = append(wrong, h.judgeRunners(now)...)
 		if wrong != nil || !maps.EqualFunc(now, seen, maps.Equal) {
 			changed = time.Now()
 		}
@@ -62,6 +79,8 @@ func (h *home) rest() {
 		h.broke(leftBehind, "the nodes are still copying models after %v", homePatience)
 	}
 
+	h.noteRunners()
+	h.logRunners()
 	for m, models := range seen {
 		for _, name := range slices.Concat(registryNames, ownNames) {
 			r := m.replica(name)
@@ -76,6 +95,29 @@ func (h *home) rest() {
 	}
 	h.afterRest = nil
 	h.awaitModelLists()
+}
+
+func (f finding) isLoss() bool { return strings.HasPrefix(f.rule, loss) }
+
+// lookForLosses follows a step that has already broken a rule, so that a lesser fault does not hide a loss.
+func (h *home) lookForLosses() {
+	time.Sleep(listTime)
+	seen := h.look()
+	h.logf("   then: %s", h.describe(seen))
+
+	for _, f := range slices.Concat(h.judge(seen), h.judgeRunners(seen)) {
+		if f.isLoss() {
+			h.findings = append(h.findings, f)
+		}
+	}
+}
+
+// lossesFirst orders findings so that a loss is still there when the steps have been shortened.
+func lossesFirst(found []finding) []finding {
+	if i := slices.IndexFunc(found, finding.isLoss); i > 0 {
+		found[0], found[i] = found[i], found[0]
+	}
+	return found
 }
 
 func (h *home) isCopying() bool {
@@ -104,8 +146,9 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 		}
 	}
 
-	want := min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) })))
 	for name, digest := range h.replicated {
+		want := min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.tidied[name] })))
+
 		// A replica on a machine that is off counts, even if it is of an older version.
 		got := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest || !h.hasQuorum(m) && seen[m][name] != "" }))
 		if got < want {
@@ -133,6 +176,10 @@ func (h *home) ruleAgainst(r *replica, name, got string) string {
 		return ownTouched
 	case !r.exists():
 		return unasked
+	case got == "" && r.creator != nil:
+		return originalLost
+	case got == "" && !r.isAsked:
+		return wantedRemoved
 	case h.registry.isCreated(name, r.digest):
 		return workLost
 	case got == "":

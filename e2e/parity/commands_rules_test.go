@@ -1,78 +1,14 @@
 package parity
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 )
 
-// checkLists checks that a model has left the lists after its deletion.
-func (a *attempt) checkLists() {
-	mayStay := a.anyReplica(a.name, func(m *machine, r *replica) bool {
-		isNamesakeOfOwn := a.here().origin != throughCluster && r.digest != a.here().digest
-		return m != a.entry && r.exists() && (r.origin != throughCluster || isNamesakeOfOwn || a.isDeferred(a.name))
-	})
-	if mayStay || a.hasCreatedNamesake() {
-		return
-	}
-
-	if slices.Contains(a.list(a.entry), a.fullName(a.name)) {
-		a.broke(stillListed, "%s still lists %s", a.entry, a.name)
-	}
-	if !a.hasQuorum(a.entry) {
-		return
-	}
-
-	for _, m := range a.machinesWith(a.hasQuorum) {
-		if !poll(listTime, func() bool { return tags(m.node.process)[a.fullName(a.name)] == "" }) {
-			a.broke(stillListed, "%s still lists %s after %v", m, a.name, listTime)
-		}
-	}
-}
-
-// hasCreatedNamesake reports whether another machine has a created model that differs from the entry node's of that name.
-func (a *attempt) hasCreatedNamesake() bool {
-	return a.here().digest != "" && a.anyReplica(a.name, func(_ *machine, r *replica) bool {
-		return r.exists() && r.digest != a.here().digest && a.registry.isCreated(a.name, r.digest)
-	})
-}
-
-func (a *attempt) judgeDeletion() {
-	isAtHand := a.hasQuorum(a.entry) && slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool {
-		return m.replica(a.name).origin == throughCluster
-	})
-	isAnywhere := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.digest != "" })
-	leavesOwnModel := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() && r.origin != throughCluster })
-	namesOwnModel := (leavesOwnModel || a.here().hadNamesake) && strings.Contains(a.ours.output, "delete it there")
-	mustSucceed := a.theirs.succeeded() || isAtHand && !namesOwnModel
-	maySucceed := isAnywhere || a.isDeferred(a.name) || !a.hasQuorum(a.entry)
-
-	if mustSucceed && !a.ours.succeeded() || a.ours.succeeded() && !maySucceed {
-		a.brokeEnding()
-	}
-	if a.has[a.name] != "" {
-		a.brokeModel(a.name, "")
-	}
-
-	// A deletion that leaves another machine's own model fails like Ollama alone, and may still have reached the cluster's replicas.
-	if !a.ours.succeeded() {
-		if leavesOwnModel {
-			a.record(change{entry: a.entry, name: a.name, isOptional: true})
-		}
-		return
-	}
-
-	// Whether the deletion of a machine's own model is meant for the cluster's model of that name too is left open.
-	isOptional := a.here().origin != throughCluster || !a.hasQuorum(a.entry) && !a.theirs.succeeded()
-	hadNamesake := a.hasCreatedNamesake()
-	*a.here() = replica{allowed: []string{""}, missed: a.here().missed, hadNamesake: hadNamesake}
-	a.record(change{entry: a.entry, name: a.name, isOptional: isOptional || hadNamesake})
-}
-
 func (a *attempt) judgeFailure() {
 	mayLackRoom := a.noRoom && (!a.fitsElsewhere() || a.hasFilledVotersDisk())
 	needsOthers := a.base != "" && a.entry.replica(a.base).digest == "" && !a.hasQuorum(a.entry)
-	isExcused := mayLackRoom || needsOthers || a.wouldReplaceLastCopy(a.hasQuorum)
+	isExcused := mayLackRoom || needsOthers || a.absentHolders() != nil || a.wouldReplaceLastCopy(a.hasQuorum)
 	if a.theirs.succeeded() && !isExcused {
 		a.brokeEnding()
 	}
@@ -80,7 +16,6 @@ func (a *attempt) judgeFailure() {
 	if a.has[a.name] != a.here().digest {
 		a.brokeModel(a.name, a.here().digest)
 	}
-	a.noteCopiedBase()
 }
 
 // hasFilledVotersDisk reports whether a pull has failed as with Ollama alone on a full disk, and says so. An Ollama without models does not
@@ -99,7 +34,7 @@ func (a *attempt) fitsElsewhere() bool {
 // wouldReplaceLastCopy reports whether a pull meets a copy of a created model that none of the machines that count has too.
 func (a *attempt) wouldReplaceLastCopy(counts func(*machine) bool) bool {
 	here := a.here()
-	isCopy := a.registry.isCreated(a.name, here.digest) && !here.isOriginal && here.origin != machinesOwn
+	isCopy := a.registry.isCreated(a.name, here.digest) && !here.isAuthored && here.origin != machinesOwn
 	hasTwin := a.anyReplica(a.name, func(m *machine, r *replica) bool { return m != a.entry && r.digest == here.digest && counts(m) })
 	return a.verb == "pull" && isCopy && !(hasTwin && counts(a.entry))
 }
@@ -127,7 +62,6 @@ func (a *attempt) judgeSuccessHere() {
 		a.brokeModel(a.name, c.digest)
 		return
 	}
-	a.noteCopiedBase()
 
 	if got == here.digest {
 		a.judgeNoChange(c)
@@ -137,11 +71,28 @@ func (a *attempt) judgeSuccessHere() {
 		a.broke(workLost, "the pull has replaced the last replica of a model that was created through another node")
 	}
 
-	*here = replica{digest: got, isAsked: true, isOriginal: c.isCreation, allowed: []string{got}, missed: here.missed}
-	if c.isOptional {
+	// An update leaves an original what it is. Whether a pull over another model of the machine's own makes one is left open.
+	creator := a.creatorAfter(a.command)
+	mayBeOriginal := creator == nil && here.origin != throughCluster
+	*here = replica{digest: got, isAsked: true, isAuthored: c.isCreation, creator: creator, allowed: []string{got}, missed: here.missed}
+	if c.isOptional || mayBeOriginal {
 		here.origin = undecided
 	}
 	a.record(c)
+}
+
+// creatorAfter returns the creator of a machine's model after a command there has replaced it, or nil if it is no original then.
+func (h *home) creatorAfter(c command) *machine {
+	m := h.machine(c.at)
+	r := m.replica(c.name)
+	switch {
+	case c.base != "":
+		return m
+	case h.registry.isCreated(c.name, r.digest):
+		return nil
+	default:
+		return r.creator
+	}
 }
 
 // judgeNoChange notes a command that has left the entry node's model as it was.
@@ -157,43 +108,68 @@ func (a *attempt) judgeNoChange(c change) {
 		return
 	}
 
-	if c.isCreation && !here.isOriginal {
+	if c.isCreation && !here.isAuthored {
 		here.origin = undecided
 	}
-	if !c.isCreation && a.theirs.succeeded() {
-		here.isAsked = true
-		here.allowed = slices.DeleteFunc(here.allowed, func(digest string) bool { return digest == "" && here.origin == throughCluster })
+	if c.isCreation {
+		here.creator = a.entry
 	}
+
+	// The command counts as asking for the model here, even if a deletion is waiting for this machine.
+	here.isAsked = true
+	here.isDeleted = false
+	here.begun = nil
+	here.allowed = append(slices.DeleteFunc(here.allowed, func(digest string) bool { return digest == "" }), here.digest)
 
 	c.isOptional = true
 	a.record(c)
 }
 
-// noteCopiedBase checks that the base of a create or cp is on the entry node, where it must stay.
-func (a *attempt) noteCopiedBase() {
-	base := a.entry.replica(a.base)
-	if a.base == "" || a.base == a.name || base.digest != "" {
+// watchBase checks at rest that a base from another node has not stayed on the entry node.
+func (a *attempt) watchBase() {
+	if a.base == "" || a.base == a.name || a.entry.replica(a.base).digest != "" {
 		return
 	}
 
-	want := a.baseDigests()[0]
-	if a.has[a.base] != want {
-		if a.ours.succeeded() {
-			a.brokeModel(a.base, want)
+	a.afterRest = append(a.afterRest, func() {
+		if a.entry.replica(a.base).digest != "" {
+			a.broke(leftBehind, "%s has the base %s, want only %s", a.entry, a.base, a.name)
 		}
+	})
+}
+
+// absentHolders returns the machines out of reach that have the model of a run as far as the entry node knows, if no other one has it.
+func (a *attempt) absentHolders() []*machine {
+	if a.verb != "run" || a.canUse(sender{a.entry, a.port}, a.name) {
+		return nil
+	}
+
+	return a.machinesWith(func(m *machine) bool {
+		isKnownAsDeleted := m.replica(a.name).isDeleted && a.hasQuorum(a.entry)
+		return !a.entry.reaches(m) && a.atDeparture[m][a.name] != "" && !isKnownAsDeleted
+	})
+}
+
+// judgeRunWithoutHolders checks a run of a model whose nodes are off. It may only succeed if the model was changed since they left.
+func (a *attempt) judgeRunWithoutHolders() {
+	absent := a.absentHolders()
+	if absent == nil {
 		return
 	}
 
-	isOpen := a.anyReplica(a.base, func(_ *machine, r *replica) bool { return r.exists() && r.origin != throughCluster })
-	*base = replica{digest: want, isAsked: true, allowed: []string{want}, missed: base.missed}
-	if isOpen || !a.hasQuorum(a.entry) {
-		base.origin = undecided
+	wasChanged := a.isDeferred(a.name) || a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.missed })
+	namesNode := slices.ContainsFunc(absent, func(m *machine) bool { return a.ours.mentions(m.name) })
+	isRefusal := !a.ours.succeeded() && namesNode && (a.ours.mentions("ollama pull") || a.entry.engine == nil)
+	if !isRefusal && !wasChanged {
+		a.broke(noAdvice, "got %s, want an error that names one of %s and `ollama pull`", a.ours, absent)
 	}
 }
 
 // judgeSuccessElsewhere checks a command whose entry node cannot take the model.
 func (a *attempt) judgeSuccessElsewhere() {
 	c := a.change()
+	a.entry.landedElsewhere[a.name] = true
+	a.here().staysAway = false
 	if !a.theirs.succeeded() {
 		if a.holders(a.entry, a.name) == nil {
 			a.brokeEnding()
@@ -204,7 +180,7 @@ func (a *attempt) judgeSuccessElsewhere() {
 	seen := a.look()
 	wasThere := slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool { return m.replica(a.name).digest == c.digest })
 	named := a.machinesWith(func(m *machine) bool {
-		return seen[m][a.name] == c.digest && regexp.MustCompile(`\b`+m.name+`\b`).MatchString(a.ours.output)
+		return seen[m][a.name] == c.digest && a.ours.mentions(m.name)
 	})
 
 	// `ollama cp` prints nothing that the server sends.
@@ -224,6 +200,9 @@ func (a *attempt) judgeSuccessElsewhere() {
 				r.origin = undecided // it may be the original
 			}
 		}
+		if c.isCreation && len(named) == 1 && !wasThere {
+			named[0].replica(a.name).creator = a.entry
+		}
 	})
 }
 
@@ -232,7 +211,7 @@ func (a *attempt) watchWeights() {
 	lacked := a.machinesWith(func(m *machine) bool { return m != a.entry && m.name != nas && !m.hasWeights(a.weights) })
 	enough := a.machinesWith(func(m *machine) bool {
 		r := m.replica(a.name)
-		canHold := m == a.entry || r.digest == "" || r.origin == throughCluster && !r.isOriginal
+		canHold := m == a.entry || !m.tidied[a.name] && (r.digest == "" || r.origin == throughCluster && !r.isAuthored)
 		return canHold && a.hasQuorum(m) && (m == a.entry && !a.noRoom || m.hasWeights(a.weights))
 	})
 	if len(enough) < 2 || a.verb == "rm" {

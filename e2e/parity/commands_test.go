@@ -10,7 +10,7 @@ func TestOllamasCommandsEndAsWithOllamaAlone(t *testing.T) {
 	install(t, newOllama)
 	forEachSeed(t, func(t *testing.T, seed int) {
 		setup, steps := drawHome(seed)
-		if setup.smallDisks {
+		if setup.smallDisks || setup.takeover {
 			needMountNamespaces(t)
 		}
 
@@ -31,10 +31,12 @@ func playHome(t *testing.T, s homeSetup, steps []homeStep) (found []finding, pla
 			step.play(h)
 			if h.findings == nil {
 				h.rest()
+			} else {
+				h.lookForLosses()
 			}
 
 			if h.findings != nil {
-				found, played = h.findings, steps[:i+1]
+				found, played = lossesFirst(h.findings), steps[:i+1]
 				found[len(found)-1].detail += "\nWhat happened:\n" + strings.Join(h.history, "\n")
 				return
 			}

@@ -20,16 +20,17 @@ const (
 type command struct {
 	at, verb, name string
 	base, system   string // of a create; a cp has only the base
+	port           port
 	hardship       hardship
 }
 
 func (c command) String() string {
-	text := fmt.Sprintf("%s: ollama %s %s", c.at, c.verb, c.name)
+	text := fmt.Sprintf("%s:%s: ollama %s %s", c.at, c.port, c.verb, c.name)
 	switch c.verb {
 	case "create":
 		text += fmt.Sprintf(" (FROM %s, SYSTEM %s)", c.base, c.system)
 	case "cp":
-		text = fmt.Sprintf("%s: ollama cp %s %s", c.at, c.base, c.name)
+		text = fmt.Sprintf("%s:%s: ollama cp %s %s", c.at, c.port, c.base, c.name)
 	}
 
 	if c.hardship != "" {
@@ -69,6 +70,7 @@ type attempt struct {
 
 	ours, theirs ending            // through the node, and with Ollama alone
 	has          map[string]string // the entry node's models after the command
+	listed       []string          // by `ollama list` right after an rm
 	want         string            // the digest that Ollama alone has after it
 	downloaded   int               // bytes of weights
 }
@@ -88,10 +90,10 @@ func (c command) play(h *home) {
 	}
 
 	a.watchWeights()
+	a.watchBase()
+	a.noteKeepAlive()
 	a.typeAtBoth()
-	if h.findings != nil {
-		return
-	}
+	a.judgeRunWithoutHolders()
 
 	switch {
 	case c.verb == "rm":
@@ -170,14 +172,14 @@ func (a *attempt) typeAtBoth() {
 	}
 
 	a.links.slow.Store(a.hardship == slowLinks)
-	a.ours = typeOllama(a.t.Context(), a.entry.node.process, a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
+	a.ours = typeOllama(a.t.Context(), a.entry.endpoint(a.port), a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
 	a.has = a.modelsOf(a.entry)
 	a.links.slow.Store(false)
 	a.logf("   node:  %s", a.ours)
 
 	_, _, a.downloaded = a.registry.state()
 	if a.verb == "rm" && a.ours.succeeded() {
-		a.checkLists()
+		a.listed = a.list(a.entry.endpoint(a.port), "list")
 	}
 
 	base := ""
@@ -207,7 +209,7 @@ func (a *attempt) interrupt() {
 		time.Sleep(time.Second)
 	}()
 
-	a.ours = typeOllama(ctx, a.entry.node.process, a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
+	a.ours = typeOllama(ctx, a.entry.endpoint(a.port), a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
 	a.logf("   node:  %s", a.ours)
 	if ctx.Err() == nil && !a.wouldReplaceLastCopy(a.hasQuorum) {
 		a.broke(otherEnding, "the pull ended before its download, with %s", a.ours)

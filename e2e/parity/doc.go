@@ -29,21 +29,30 @@
 // # Commands
 //
 // The second test types the real `ollama` command on one to three nodes, each with a real Ollama, while machines leave and return and a
-// mock registry gets new versions. Ollama alone gets the entry node's models, and then the same command. These rules hold:
+// mock registry gets new versions. A command enters on the cluster's port 11435, or on port 11434 of a node that has taken it over.
+//
+// After each step, every machine is compared with its own Ollama alone. For the entry node, a real Ollama gets its models and then the
+// same command. The Ollama of any other machine would get no command, so it keeps its models and its runners. These rules hold:
 //
 //  1. After a pull, create, cp or rm, the entry node has what Ollama alone has, the exit status is the same, and no other node has held
-//     the command up. The cluster may succeed where Ollama alone lacks the model. A base from another node stays on the entry node.
-//     If that has no engine or no disk space, the model goes to a node that the output names.
-//  2. A pull, an update or a deletion through any node reaches the replicas that came through the cluster. A machine's own model changes
+//     the command up. The cluster may succeed where Ollama alone lacks the model. If the entry node has no engine or no disk space, the
+//     model goes to a node that the output names. A run of a model whose nodes are off fails, and names one of them and `ollama pull`.
+//  2. A pull, an update or a deletion on port 11435 reaches the replicas that came through the cluster. A machine's own model changes
 //     only by a command that is typed there, or by an update if the registry has served it. Pulling it again copies nothing.
-//  3. Placement never removes a model where a user asked for it. On other machines, a pull replaces no created model, and a create no
-//     original.
-//  4. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
-//     was changed meanwhile, and so does the deletion of a model that a user asked for elsewhere. No deleted model returns by itself.
-//  5. A deleted model leaves the lists at once, also while a machine with a replica is off.
-//  6. At rest a model has two replicas, no machine got weights that two others had unless it stays on, and neither a temporary name nor
-//     a part of a cancelled pull is left on other machines.
+//  3. Placement never removes a model where a user asked for it. On other machines, a pull replaces no created model, and a create none
+//     that was created there. An original is deleted only on its machine or through its creator's entry node, also after an update.
+//  4. An rm on port 11434 deletes that machine's copy, which does not come back. The other replicas go only with the last machine that
+//     asked for the model, and never if `ollamamax pull` placed it. A pull on that port is like one on port 11435.
+//  5. An rm that can delete nothing fails, and names the machine and the command. An rm that fails has deleted nothing.
+//  6. On port 11434, ps, stop and a shorter keep_alive reach that machine's Ollama, and a model elsewhere that only its clients have used
+//     since the load. On port 11435, they reach any node. Nothing else shortens a keep-alive.
+//  7. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
+//     was changed meanwhile. No deleted model returns by itself.
+//  8. A model that is deleted everywhere leaves the lists at once, also while a machine with a replica is off.
+//  9. At rest a model has two replicas, and no machine got weights that two others had unless it stays on. No temporary name is left, no
+//     base that a create or cp has fetched, and on other machines no part of a cancelled pull.
 //
-// Where the rules allow several results, the test accepts each. Start reading at commands_draw_test.go, and then at
-// commands_rules_test.go and commands_replicas_test.go.
+// Where the rules allow several results, the test accepts each. A failure that takes a model or a pin from a user is printed as
+// "BROKEN (LOSS)". Start reading at commands_draw_test.go, and then at commands_rules_test.go, commands_deletions_test.go and
+// commands_runners_test.go.
 package parity

@@ -1,0 +1,166 @@
+package parity
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+)
+
+// forEver is the keep-alive of a pin.
+const forEver = -time.Second
+
+// keepAliveRequest is a request with a keep_alive. Without a prompt, it only loads the model.
+type keepAliveRequest struct {
+	at           string
+	port         port
+	name, prompt string
+	keepAlive    time.Duration
+}
+
+func (k keepAliveRequest) String() string {
+	return fmt.Sprintf("%s:%s: %s gets the prompt %q with keep_alive %v", k.at, k.port, k.name, k.prompt, k.keepAlive)
+}
+
+func (k keepAliveRequest) play(h *home) {
+	c := sender{h.machine(k.at), k.port}
+	if !h.canUse(c, k.name) {
+		h.logf("   left out")
+		return
+	}
+
+	h.allowShortening(c, k.name)
+	body := object{"model": h.fullName(k.name), "prompt": k.prompt, "keep_alive": k.keepAlive.Seconds(), "stream": false}
+	got := call(http.MethodPost, c.entry.endpoint(k.port).url+generateRoute, encode(body))
+	if got.status != http.StatusOK {
+		h.broke(otherEnding, "got %d %s, want a response", got.status, got.text)
+		return
+	}
+
+	server := c.entry
+	if name := got.header.Get("X-Ollamamax-Node"); name != "" {
+		server = h.machine(name)
+	}
+	h.logf("   served by %s", server)
+
+	weights := h.weightsOn(server, k.name)
+	if server.runners[weights] == nil {
+		server.runners[weights] = &usedRunner{}
+	}
+	r := server.runners[weights]
+	h.expiries = append(h.expiries, expiry{server, weights, k.keepAlive, !c.mustReach(server, r)})
+	if !slices.Contains(r.users, c.entry) {
+		r.users = append(r.users, c.entry)
+	}
+	r.names = append(r.names, k.name)
+}
+
+// canUse reports whether a client surely finds a model.
+func (h *home) canUse(c sender, name string) bool {
+	isElsewhere := c.port != enginePort && h.holders(c.entry, name) != nil && !h.isDeferred(name)
+	return !c.entry.isOff && (c.entry.replica(name).exists() || isElsewhere)
+}
+
+// stopping is `ollama ps`, and then `ollama stop`. Without a name, it stops all that is shown, as before a game.
+type stopping struct {
+	at   string
+	port port
+	name string
+}
+
+func (s stopping) String() string {
+	if s.name == "" {
+		return fmt.Sprintf("%s:%s: ollama ps, and ollama stop for each model", s.at, s.port)
+	}
+	return fmt.Sprintf("%s:%s: ollama ps, and ollama stop %s", s.at, s.port, s.name)
+}
+
+func (s stopping) play(h *home) {
+	c := sender{h.machine(s.at), s.port}
+	if c.entry.isOff {
+		return
+	}
+
+	var names []string
+	var wrong []finding
+	poll(commandTime, func() bool {
+		h.noteRunners()
+		names = h.list(c.entry.endpoint(s.port), "ps")
+		wrong = h.judgePs(c, names)
+		return wrong == nil
+	})
+	h.logf("   ps:    %q", names)
+	h.findings = append(h.findings, wrong...)
+
+	if s.name != "" {
+		names = []string{s.name}
+	}
+	for _, name := range names {
+		h.stop(c, h.shortName(name))
+	}
+}
+
+// judgePs returns the rules that the names in `ollama ps` break.
+func (h *home) judgePs(c sender, shown []string) (wrong []finding) {
+	unexplained := slices.Clone(shown)
+	for _, m := range h.engines() {
+		for _, r := range m.runners {
+			name := h.fullName(r.name)
+			if c.mayReach(m, r) {
+				unexplained = slices.DeleteFunc(unexplained, func(other string) bool { return other == name })
+			}
+
+			isKnown := m == c.entry || m.replica(r.name).exists() && !h.isDeferred(r.name)
+			if c.mustReach(m, r) && isKnown && !slices.Contains(shown, name) {
+				wrong = append(wrong, finding{otherPs, fmt.Sprintf("got %q, want %s of %s among them", shown, r.name, m)})
+			}
+		}
+	}
+
+	if len(unexplained) > 0 {
+		wrong = append(wrong, finding{otherPs, fmt.Sprintf("got %q, want them without %s", shown, strings.Join(unexplained, " and "))})
+	}
+	return wrong
+}
+
+func (h *home) stop(c sender, name string) {
+	h.allowShortening(c, name)
+	ended := typeOllama(h.t.Context(), c.entry.endpoint(c.port), "stop", h.fullName(name))
+	h.logf("   node:  %s", ended)
+
+	// Ollama alone succeeds for each model that it has, loaded or not.
+	mustSucceed := c.entry.replica(name).exists()
+	for _, m := range h.engines() {
+		weights := h.weightsOn(m, name)
+		if r := m.runners[weights]; r != nil && c.mustReach(m, r) && h.canUse(c, name) {
+			h.expiries = append(h.expiries, expiry{machine: m, weights: weights})
+			mustSucceed = true
+		}
+	}
+	if mustSucceed && !ended.succeeded() {
+		h.broke(otherEnding, "`ollama stop %s` ended with %s, want status 0", name, ended)
+	}
+}
+
+// noteKeepAlive notes the keep-alive of 0 that `ollama rm` and this test's `ollama run` send.
+func (a *attempt) noteKeepAlive() {
+	if a.verb != "rm" && a.verb != "run" {
+		return
+	}
+	c := sender{a.entry, a.port}
+	a.allowShortening(c, a.name)
+	if a.verb == "rm" {
+		return
+	}
+
+	// The command may pull its model first, and does not tell which node has responded.
+	for _, m := range a.engines() {
+		for weights, r := range m.runners {
+			if weights == a.weights.Digest || weights == a.weightsOn(m, a.name) {
+				r.mayShorten = c.mayReach(m, r)
+				r.isUnsure = true
+			}
+		}
+	}
+}
