@@ -67,7 +67,7 @@ history: {age: 18250d}
 func TestRecordWhatIsStored(t *testing.T) {
 	release := toRecord(t)
 	registry := registrytest.New(t.TempDir())
-	for _, model := range []string{"shared", "pinned", "personal", "deleted", "updated"} {
+	for _, model := range []string{"shared", "pinned", "personal", "deleted"} {
 		if _, err := registry.Add(model, []byte("the weights of "+model), []byte(`{"model_format":"gguf"}`)); err != nil {
 			t.Fatal(err)
 		}
@@ -149,10 +149,10 @@ func (r *room) addModels() {
 	})
 }
 
-// addUpdatedModel confirms an update that replaces a user's replica. That needs State format 12.
+// addUpdatedModel confirms an update that replaces a model that a user created. That needs State format 12.
 func (r *room) addUpdatedModel(registry *registrytest.Registry) {
 	const replicas = `models.#(name=="updated:latest").replicas`
-	r.must("curl", "-sf", "http://"+roomAPI("tower")+"/api/pull", "-d", `{"model":"updated"}`)
+	r.must("curl", "-sf", "http://"+roomAPI("tower")+"/api/copy", "-d", `{"source":"personal","destination":"updated"}`)
 	r.at("tower", "place updated --nodes tower")
 	r.until("studio lists the user's replica", func() bool { return r.shows("studio", "models", replicas+".#").Int() == 1 })
 	old := r.shows("studio", "models", replicas+".0.digest").Str
