@@ -185,6 +185,8 @@ type Node struct {
 	LastUsed []Use `json:"last_used,omitempty"`
 	// Preload are the models that the node keeps loaded while it holds them, by CanonicalModel. Its owner chose them.
 	Preload []string `json:"preload,omitempty"`
+	// ManualModels is the node's models.manual. None of its replicas is Placed then. Versions up to 0.7.0 neither report nor read it.
+	ManualModels bool `json:"manual_models,omitempty"`
 
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.
 	Unavailable      string `json:"unavailable,omitempty"`

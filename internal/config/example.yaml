@@ -409,6 +409,10 @@ models:
   # immediately. Default 10m. Takes effect at once.
   repair_after: 10m0s
 
+  # manual keeps the cluster from adding, replacing or deleting models on this node, even for a repair or an update. Only
+  # commands that are sent to this node change them. It still serves its models, and other nodes can copy them. Default false. Takes effect at once.
+  manual: false
+
   # pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
   # Remove a model from the list before you delete it. Default none. Takes effect at once.
   pull: []

@@ -32,7 +32,7 @@ func (g *Gateway) chooseMaker(
 		held, there := n.Model(cluster.CanonicalModel(name))
 		return there && !held.YieldsTo(creatorOf(ctx, v.Self))
 	}
-	other := slices.IndexFunc(bases, func(r cluster.Replica) bool { return !isTaken(r.Node) })
+	other := slices.IndexFunc(bases, func(r cluster.Replica) bool { return !isTaken(r.Node) && !r.Node.ManualModels })
 	hasOther := other >= 0 && (self == nil || !isTaken(self))
 
 	// This node fetches the base if it can run the model, or if there is no other choice.
@@ -46,6 +46,10 @@ func (g *Gateway) chooseMaker(
 		why = "cannot get the base model (" + err.Error() + ")"
 	}
 
+	if holder := bases[0].Node; other < 0 && holder.ManualModels {
+		return cluster.Target{}, nil, refuse(http.StatusConflict,
+			fmt.Sprintf("this node %s, and %s %s", why, holder.Name, cluster.ManualOnly))
+	}
 	if !hasOther || ctx.Err() != nil {
 		return cluster.Target{}, nil, refuse(http.StatusConflict, fmt.Sprintf(
 			"a user added a model named '%s', so it can only be created from '%s' on this node, which %s: "+

@@ -199,6 +199,10 @@ func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.
 
 // whyProtected returns why another node's client must not change a model that users put on this node, "" if the client may.
 func whyProtected(own cluster.Target, req *request, client cluster.Creator) string {
+	if own.Node.ManualModels && cluster.WritesModels(req.Path) {
+		return own.Node.Name + " " + cluster.ManualOnly
+	}
+
 	name := req.newModel()
 	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
 		name = req.Model

@@ -178,6 +178,7 @@ func whyNoHolder(v *cluster.View, req *request) error {
 		return t.Node.Condition != cluster.Dead && t.Engine.Condition == cluster.EngineStarting
 	}
 	hasRoute := func(t cluster.Target) bool { return t.IsMain() && t.Engine.Has(req.Path) }
+	manual := slices.IndexFunc(engines, func(t cluster.Target) bool { return hasRoute(t) && !t.Node.TakesChangesFrom(v.Self) })
 
 	switch {
 	case !slices.ContainsFunc(engines, cluster.Target.Serves) || slices.ContainsFunc(engines, starts):
@@ -187,6 +188,8 @@ func whyNoHolder(v *cluster.View, req *request) error {
 			"'"+req.Model+"' is an Ollama cloud model, and no Ollama is available to forward the request: run `ollamamax status` to see why")
 	case req.Model != "" && !req.route.changes():
 		return req.notFound(v)
+	case manual >= 0 && cluster.WritesModels(req.Path):
+		return refuse(http.StatusConflict, "no Ollama can take this request: "+engines[manual].Node.Name+" "+cluster.ManualOnly)
 	case slices.ContainsFunc(engines, hasRoute):
 		return errNoEngine
 	}

@@ -27,6 +27,9 @@ type enginePull struct {
 
 // planEnginePull returns how the engine would pull the model, or why it cannot.
 func (p *pull) planEnginePull() (*enginePull, error) {
+	if p.m.isManual() && !p.req.OpenPlacement && !p.namesThisNode() {
+		return nil, errors.New("this node's Ollama was not tried, because models.manual is set")
+	}
 	if _, isOllama := p.m.deps.EngineModels(); !isOllama {
 		return nil, errors.New("this node has no running Ollama that could try with its own registry key and proxy: " + p.m.whereToPull())
 	}

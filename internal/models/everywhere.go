@@ -86,7 +86,7 @@ func (m *Models) checkConfirmed(ctx context.Context, r cluster.Replica, confirme
 	}
 
 	// Only a user's replica needs a further check. One that cannot be deleted now does not stop the rest, and is reported as kept.
-	if !current.AddedByUser || whyUndeletable(r) != nil {
+	if !current.AddedByUser || m.whyUndeletable(r) != nil {
 		return nil
 	}
 
@@ -103,8 +103,10 @@ func (m *Models) checkConfirmed(ctx context.Context, r cluster.Replica, confirme
 }
 
 // whyUndeletable returns why a replica cannot be deleted right now, or nil if it can.
-func whyUndeletable(r cluster.Replica) error {
+func (m *Models) whyUndeletable(r cluster.Replica) error {
 	switch {
+	case !r.Node.TakesChangesFrom(m.deps.Self):
+		return cluster.ManualError("the node")
 	case r.Node.Condition == cluster.Dead && r.Model.IsOriginal():
 		return fmt.Errorf("the node is %s, so delete the model again when it is back", r.Node.Unreachable(time.Now()))
 	case r.Node.Condition == cluster.Dead:
@@ -116,7 +118,7 @@ func whyUndeletable(r cluster.Replica) error {
 }
 
 func (m *Models) deleteConfirmed(ctx context.Context, r cluster.Replica) error {
-	if err := whyUndeletable(r); err != nil {
+	if err := m.whyUndeletable(r); err != nil {
 		return err
 	}
 	if r.Model.IsOriginal() {
@@ -137,6 +139,11 @@ func (m *Models) discardOn(ctx context.Context, id cluster.NodeID, req discardin
 }
 
 func (m *Models) serveDiscard(w http.ResponseWriter, r *http.Request) {
+	if m.isManual() {
+		peercall.Respond(w, struct{}{}, m.manualError())
+		return
+	}
+
 	var req discarding
 	if peercall.Read(w, r, peercall.Small, &req) {
 		peercall.Respond(w, struct{}{}, m.discardUnlessChanged(r.Context(), req))

@@ -145,6 +145,10 @@ func (m *Models) joinJob(model target, req FetchRequest, direct *enginePull) (j 
 		return j, nil, nil
 	}
 
+	if m.isManual() && !req.isForUser {
+		return nil, nil, m.manualError()
+	}
+
 	m.jobCount++
 	idPrefix := model.digest
 	if idPrefix == "" {

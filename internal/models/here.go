@@ -213,9 +213,13 @@ func (p *pull) fetchHere(ctx context.Context, model stock.Model) error {
 	// The claim lets the fetch replace a model that a user added, and keeps the new replica unmanaged until the cluster has agreed.
 	p.m.owners.Claim(p.req.Name, model.Model, owner.Own)
 	defer p.m.owners.Unclaim(p.req.Name, model.Model)
+	return p.fetchForUser(ctx, model.Model)
+}
 
+// fetchForUser fetches a model without the leader, and reports the progress to the pull's client.
+func (p *pull) fetchForUser(ctx context.Context, digest string) error {
 	p.onDownloadBegun()
-	request := FetchRequest{Name: p.nameForNodes(), Digest: model.Model, isForUser: true}
+	request := FetchRequest{Name: p.nameForNodes(), Digest: digest, isForUser: true}
 	return p.m.Fetch(ctx, request, func(record []byte) error {
 		// The pull itself reports when it begins and ends.
 		if text := gjson.GetBytes(record, "status").Str; text == "pulling manifest" || text == "success" {

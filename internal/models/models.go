@@ -64,6 +64,9 @@ type Config struct {
 	// An expected absence may last 30 days, or one if no other node has the model. An operator's changes are applied
 	// immediately. Default 10m.
 	RepairAfter time.Duration `yaml:"repair_after"`
+	// Manual keeps the cluster from adding, replacing or deleting models on this node, even for a repair or an update. Only
+	// commands that are sent to this node change them. It still serves its models, and other nodes can copy them. Default false.
+	Manual bool `yaml:"manual"`
 	// Pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
 	// Remove a model from the list before you delete it. Default none.
 	Pull []string `yaml:"pull"`
@@ -473,6 +476,9 @@ func (m *Models) hasLlamaServer() bool { return m.deps.Files != nil }
 func (m *Models) Configure(cfg Config) {
 	cfg.Preload = canonicals(cfg.Preload)
 	m.config.Store(&cfg)
+	if cfg.Manual {
+		m.stopOrderedFetches()
+	}
 }
 
 // Close releases what Open took.

@@ -79,7 +79,7 @@ func (m *Models) serveRemove(w http.ResponseWriter, r *http.Request) {
 	peercall.CatchUp(r.Context(), m.deps.State, req.Version)
 
 	remove := m.Remove
-	if req.Explicit {
+	if req.Explicit && !m.isManual() {
 		remove = m.discardReplica
 	}
 	peercall.Respond(w, struct{}{}, remove(r.Context(), req.Name, req.Digest))

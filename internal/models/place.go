@@ -53,7 +53,7 @@ func (m *Models) Place(ctx context.Context, change cluster.Place) (cluster.Place
 
 	// If the operator has said where the model goes, too few suitable nodes are an error.
 	strict := change.Replicas != nil || change.Nodes != nil || change.Labels != nil
-	return m.deps.Place(ctx, cluster.PlaceRequest{Place: change, Size: size, Strict: strict})
+	return m.placeIncludingSelf(ctx, cluster.PlaceRequest{Place: change, Size: size, Strict: strict}, desired)
 }
 
 // leaderWait is how long an operator's command waits for a leader, as in an election, or on a laptop that has just come home.
@@ -119,7 +119,9 @@ func (m *Models) addReplicas(change *cluster.Place, desired cluster.Desired) {
 	// An empty list allows all nodes. Any other list limits the number of replicas.
 	limited := len(allowed) > 0
 	for _, id := range change.Also {
-		if !slices.Contains(desired.Also, id) && !m.deps.View().Holds(id, change.Model, desired.Digest) {
+		// A manual node may be the only place for a replica that is desired already.
+		fillsGap := id == m.deps.Self && m.isManual() && countReplicas(m.deps.View(), change.Model, desired.Digest) < replicas
+		if !slices.Contains(desired.Also, id) && !m.deps.View().Holds(id, change.Model, desired.Digest) && !fillsGap {
 			replicas++
 		}
 		if !slices.Contains(allowed, id) {

@@ -428,8 +428,14 @@ func (p *pull) warnOfOtherVersions(model stock.Model) error {
 		isComparable := r.Model.Digest != "" && r.Model.MLX() == isMLX
 		stays := !desired.MayReplace(r.Node.ID, r.Model) || (hasCreated && r.Is(created.Digest))
 		hasOtherVersion := isComparable && !isCurrent
-		if hasOtherVersion && stays && !isPulledHere {
+		if !hasOtherVersion || !stays || isPulledHere {
+			continue
+		}
+
+		if r.Node.TakesChangesFrom(p.m.deps.Self) {
 			names = append(names, r.Node.Name)
+		} else if err := p.warn(fmt.Sprintf("another version of %s stays on %s, which %s", p.name, r.Node.Name, cluster.ManualOnly)); err != nil {
+			return err
 		}
 	}
 	if len(names) == 0 {

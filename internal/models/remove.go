@@ -18,6 +18,10 @@ func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
 	m.dropSettledAsks()
 
+	if m.isManual() {
+		return m.refuseRemoval(key)
+	}
+
 	// A deletion also ends the fetches that began before it, except those that a user of this node has asked for.
 	isObsolete := func(j *job) bool {
 		return m.deletedSince(key, j.version) && !m.owners.Claimed(key, j.digest)

@@ -42,6 +42,8 @@ var (
 	errLastReplica = errors.New("no node has an intact replica: the corrupted one is kept, and serves requests until there is a better one")
 	// errVariants is returned if a repair would delete other variants of the model: an Ollama deletes all variants of a name together.
 	errVariants = errors.New("the model has several variants, and a repair would delete all of them: delete the model and pull it again")
+	// errManualRepair is returned instead of a repair, which would delete models and install them again.
+	errManualRepair = errors.New("models.manual is set: delete the model on this node, and pull it again")
 	// errChanged is returned for a repair that is no longer the right one.
 	errChanged = errors.New("the engine's models changed during the repair")
 )
@@ -222,6 +224,9 @@ func (m *Models) repair(ctx context.Context, digest string) error {
 		// No model uses the blob.
 		return nil
 	}
+	if m.isManual() {
+		return errManualRepair
+	}
 	if m.hasVariants(plan) {
 		return errVariants
 	}
@@ -322,6 +327,9 @@ func (m *Models) spoolAndDelete(ctx context.Context, plan repairPlan, all []mani
 		return err
 	}
 
+	if m.isManual() {
+		return errManualRepair
+	}
 	if err := m.setDeleted(plan.names); err != nil {
 		return err
 	}

@@ -65,6 +65,8 @@ func removableReplica(view *cluster.View, name string, id cluster.NodeID) (clust
 	isStandIn := func(other cluster.Replica) bool { return canStandIn(other, r) }
 	isOtherVersion := func(other cluster.Replica) bool { return !other.Is(r.Model.ModelDigest()) }
 	switch {
+	case !r.Node.TakesChangesFrom(view.Self):
+		return r, conflict(r.Node.Name+" "+cluster.ManualOnly, "run the same command on "+r.Node.Name)
 	case r.Node.Condition == cluster.Dead:
 		return r, conflict(r.Node.Name+" is "+r.Node.Unreachable(time.Now()), "try again when the node is back")
 	case !engineCanDelete(r):

@@ -152,6 +152,9 @@ func (m *Models) reinstall(ctx context.Context, d deletedName) error {
 		m.owners.Claim(d.Name, d.Digest, owner.Own)
 	}
 
+	// What a repair has deleted comes back even if models.manual has been set since.
+	d.isForUser = true
+
 	// Only a deletion gives the model up. Any other error, even a cancellation, leaves it on the list.
 	err := m.Fetch(ctx, d.FetchRequest, nil)
 	if errors.Is(err, errDeleted) {

@@ -39,6 +39,10 @@ func (p *pull) placeAndWait(ctx context.Context, model stock.Model) outcome {
 		defer m.owners.Unclaim(p.req.Name, digest)
 	}
 
+	if err := p.fetchIfManual(ctx, digest); err != nil {
+		return outcome{err: err}
+	}
+
 	// The earlier desired state is kept, so that a cancelled pull can restore it.
 	before := m.deps.State().Models[p.key]
 	m.noteDigest(p.running, digest)

@@ -68,6 +68,10 @@ func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAn
 			continue
 		}
 
+		if !r.Node.TakesChangesFrom(m.deps.Self) {
+			continue
+		}
+
 		isConfirmed := slices.ContainsFunc(confirmed, func(c api.ConfirmedUpdate) bool {
 			return cluster.CanonicalModel(c.Model) == u.Model && c.Node == r.Node.Name && c.Digest == r.Model.ModelDigest()
 		})

@@ -232,6 +232,8 @@ func (m *Models) outdatedReplicas(u *update) []api.OutdatedReplica {
 		}
 
 		switch {
+		case !r.Node.TakesChangesFrom(m.deps.Self):
+			entry.Why = "the node " + cluster.ManualOnly
 		case r.Model.MLX() != u.isMLX:
 			entry.Why = "it is the variant for another runner: pull the model on that node"
 		case r.Node.Engine.TooOldFor(u.requires):
@@ -254,6 +256,8 @@ func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
 	switch {
 	case r.Model.MLX() != u.isMLX:
 		// The variant for another runner is never replaced.
+		return false
+	case !r.Node.TakesChangesFrom(m.deps.Self):
 		return false
 	case u.fromRegistry[r.Model.ModelDigest()]:
 		return false

@@ -158,6 +158,7 @@ func (n *Node) engineChanged() {
 // describeModels adds the state of this node's models to its description.
 func (n *Node) describeModels(self *cluster.Node) {
 	report := n.models.Published()
+	self.ManualModels = n.settings.Current().Models.Manual
 	self.Blobs = report.Blobs
 	self.Fetches = report.Fetches
 	self.Preload = n.models.Preload()
@@ -181,6 +182,7 @@ func (n *Node) describeModels(self *cluster.Node) {
 		model.Damaged = report.Damaged[model.Digest]
 		model.Shared = report.Shared[model.Digest]
 		n.models.MarkOwnership(model)
+		model.Placed = model.Placed && !self.ManualModels
 		model.Spread, model.CannotRun = n.split.Describe(cluster.CanonicalModel(model.Name))
 	}
 }
@@ -384,7 +386,7 @@ func (n *Node) deleteModel(ctx context.Context, name string) (kept []string, err
 	}
 
 	kept, err = n.models.Delete(ctx, name)
-	return kept, n.member.SpreadAfter(ctx, err)
+	return kept, n.member.SpreadAfter(ctx, n.models.ExplainManual(name, err))
 }
 
 func (n *Node) deleteEverywhere(ctx context.Context, name string, confirmed []api.ConfirmedReplica) (api.DeletedEverywhere, error) {

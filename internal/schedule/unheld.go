@@ -25,6 +25,9 @@ func engineFor(v *cluster.View, r *cluster.Claim, tried []cluster.EngineID, clou
 		if !t.Serves() || !t.Engine.Has(r.Path) {
 			return false
 		}
+		if !t.Node.TakesChangesFrom(v.Self) && cluster.WritesModels(r.Path) {
+			return false
+		}
 		lacksCloud := cloud && !t.Engine.Can().Cloud
 		return !lacksCloud && !slices.Contains(tried, t.ID())
 	}

@@ -68,23 +68,27 @@ func countNodes(view *cluster.View, condition cluster.Condition) (count int) {
 
 // countUnderReplicated counts the models with fewer living replicas than desired.
 func countUnderReplicated(state *cluster.State, view *cluster.View) (count int) {
-	// A placement on all nodes asks for one replica on each node that can store models.
+	// A placement on all nodes asks for one replica on each node that can store models. A manual node counts only if it has one.
 	storingNodes := 0
 	for _, n := range view.Nodes {
-		if n.Engine.Can().Stores && n.Condition != cluster.Dead {
+		if n.Engine.Can().Stores && n.Condition != cluster.Dead && !n.ManualModels {
 			storingNodes++
 		}
 	}
 
 	for name, placement := range state.Models {
 		living := 0
+		eligible := storingNodes
 		for _, r := range view.Replicas(name) {
 			if r.Model.Digest != "" && r.Is(placement.Digest) && !r.Node.Lost() {
 				living++
+				if r.Node.ManualModels {
+					eligible++
+				}
 			}
 		}
 
-		desired := max(1, placement.Replicas.Of(storingNodes))
+		desired := max(1, placement.Replicas.Of(eligible))
 		if placement.Deleted == nil && living < desired {
 			count++
 		}

@@ -20,7 +20,7 @@ import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicate
  * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean, last_used?: string,
  *   suggested_nodes?: string[],
  *   wanted: {digest?: string, replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
- * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean, unavailable?: string}} Machine
+ * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean, unavailable?: string, manual_models?: boolean}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
  *   system?: unknown, template?: unknown, license?: unknown}} Shown what an engine answers to /api/show
  */

@@ -131,7 +131,8 @@ function place(m, n) {
 /** @type {(m: Model, all: Machine[]) => HTMLElement} */
 function copies(m, all) {
   const has = available(m);
-  const wanted = m.wanted?.replicas === 'all' ? all.length : m.wanted?.replicas || 0;
+  const eligible = all.filter(n => !n.manual_models || m.replicas.some(r => r.node === n.name));
+  const wanted = m.wanted?.replicas === 'all' ? eligible.length : m.wanted?.replicas || 0;
   const few = has < wanted && (all.some(n => coming(m, n)) ? pie(0.5) : sign('look', 'fewer than desired'));
   const elsewhere = !m.replicas.length && !wanted && m.in_other_engines;
   const count = [h('b', {}, elsewhere ? '–' : has), wanted > 0 && ` of ${wanted}`];

@@ -57,6 +57,8 @@ func Kept(cfg Config, in Input, desired cluster.Desired) (kept []Leftover) {
 func whyKept(r cluster.Replica, desired cluster.Desired, ollamaKeepsOne bool) (why string, removable bool) {
 	isOwn := !r.Model.Placed
 	switch {
+	case r.Node.ManualModels:
+		return "its node " + cluster.ManualOnly, false
 	case r.Model.Made && !r.Is(desired.Digest):
 		return "it is a different version of the model, which a user created there", false
 	case isOwn && !r.Is(desired.Digest):

@@ -27,6 +27,9 @@ func (w *world) check(in placement.Input, a placement.Action, before []placement
 	if !ready(n) && !(a.Kind == placement.Fetch && takes(n)) {
 		fail("the engine is not ready")
 	}
+	if n.ManualModels && a.Kind != placement.Load {
+		fail("the node has models.manual set")
+	}
 	if w.calm {
 		id := summary([]placement.Action{{Kind: a.Kind, Node: a.Node, Name: a.Name}})[0]
 		if w.count[id]++; w.count[id] > 1 {
@@ -173,7 +176,7 @@ func (w *world) checkAskedAreCurrent(view *cluster.View, desired cluster.Desired
 	}
 	for _, r := range view.Replicas(desired.Name) {
 		n := r.Node
-		isAvailable := ready(n) && n.State == cluster.Active && n.Unavailable == ""
+		isAvailable := ready(n) && n.State == cluster.Active && n.Unavailable == "" && !n.ManualModels
 		hasRoom := n.DiskFree >= 2*r.Model.Size+reserve && n.Memory.Total >= 2*r.Model.Size
 		if r.Model.Asked && isAvailable && hasRoom && r.Model.ModelDigest() != desired.Digest {
 			w.t.Errorf("%s on %s has the digest %s, want %s", desired.Name, n.ID, r.Model.ModelDigest(), desired.Digest)

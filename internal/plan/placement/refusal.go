@@ -86,6 +86,10 @@ func (p *planner) conditionRefusal(n *cluster.Node, model string, hasReplica boo
 // fetchRefusal is the part of refusal that checks whether the node may fetch the model now.
 func (p *planner) fetchRefusal(model string, desired cluster.Desired, c *candidate) string {
 	n := c.node
+	if n.ManualModels {
+		return cluster.ManualOnly
+	}
+
 	deletion := n.Deletion(model).Kind
 	ownerMayHaveDeleted := deletion == cluster.ByOwner || deletion == cluster.InDoubt
 	if ownerMayHaveDeleted && !p.in.Requested {

@@ -62,11 +62,12 @@ func newWorld(t *testing.T, seed uint64) *world {
 		case 2, 3:
 			ownLlama(n)
 		}
+		n.ManualModels = w.r.IntN(8) == 0
 		for m := range models {
 			if ollama(n) && w.r.IntN(3) == 0 {
 				w.give(n, m, digestOf(m, w.r.IntN(2)))
 				got := &n.Models[len(n.Models)-1]
-				got.Placed = w.r.IntN(3) > 0
+				got.Placed = w.r.IntN(3) > 0 && !n.ManualModels
 				got.Asked = got.Placed && w.r.IntN(3) == 0
 			}
 		}
@@ -204,6 +205,7 @@ func (w *world) pullOn(n *cluster.Node, model int) {
 
 	w.give(n, model, digest)
 	n.Models[len(n.Models)-1].Asked = true
+	n.Models[len(n.Models)-1].Placed = !n.ManualModels
 }
 
 // advance simulates one second.

@@ -11,7 +11,7 @@ import (
 
 // isOutdated reports whether the node has another version under the name, which the desired one may replace.
 func (p *planner) isOutdated(c *candidate, desired cluster.Desired) bool {
-	if c.replica == nil || c.replica.Is(desired.Digest) {
+	if c.replica == nil || c.replica.Is(desired.Digest) || c.node.ManualModels {
 		return false
 	}
 
