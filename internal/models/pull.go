@@ -434,7 +434,10 @@ func (p *pull) warnOfOtherVersions(model stock.Model) error {
 
 		if r.Node.TakesChangesFrom(p.m.deps.Self) {
 			names = append(names, r.Node.Name)
-		} else if err := p.warn(fmt.Sprintf("another version of %s stays on %s, which %s", p.name, r.Node.Name, cluster.ManualOnly)); err != nil {
+			continue
+		}
+		text := fmt.Sprintf("another version of %s stays on %s, which %s", p.name, r.Node.Name, cluster.ManualOnly)
+		if err := p.warn(text); err != nil {
 			return err
 		}
 	}
