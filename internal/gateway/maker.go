@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -23,7 +24,8 @@ func (g *Gateway) chooseMaker(
 	}
 	bases := usableBases(v, from)
 	if len(bases) == 0 {
-		return cluster.Target{}, nil, refuse(http.StatusServiceUnavailable, "no Ollama that has the base model '"+from+"' is online")
+		why := cmp.Or(v.Away(from), "no Ollama that has the base model '"+from+"' is online")
+		return cluster.Target{}, nil, refuse(http.StatusServiceUnavailable, why+pullAdvice(v, from))
 	}
 
 	// Another node will do only if neither it nor this node has a user's model of the new name. That model would be overwritten there, or

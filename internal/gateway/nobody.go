@@ -66,7 +66,7 @@ func sortHolders(v *cluster.View, req *request) sortedHolders {
 // noCandidate returns the error that explains why no engine can serve a request.
 func noCandidate(v *cluster.View, req *request) error {
 	if onlyOnOfflineNodes := v.Away(req.Model); onlyOnOfflineNodes != "" {
-		return refuse(http.StatusServiceUnavailable, onlyOnOfflineNodes+pullAdvice(v, req))
+		return refuse(http.StatusServiceUnavailable, onlyOnOfflineNodes+pullAdvice(v, req.Model))
 	}
 
 	h := sortHolders(v, req)
@@ -84,17 +84,17 @@ func noCandidate(v *cluster.View, req *request) error {
 }
 
 // pullAdvice returns a suffix for the error about a model whose nodes are offline, or "" if a pull cannot bring the model to this node.
-func pullAdvice(v *cluster.View, req *request) string {
+func pullAdvice(v *cluster.View, model string) string {
 	self := v.SelfNode()
 	canPull := self != nil && self.Engine.Has("/api/pull")
 
-	replicas := v.Replicas(req.Key())
+	replicas := v.Replicas(model)
 	hasManifest := slices.ContainsFunc(replicas, func(r cluster.Replica) bool { return r.Model.ModelDigest() != "" })
 	isCreated := slices.ContainsFunc(replicas, func(r cluster.Replica) bool { return r.Model.Made })
 	if !canPull || !hasManifest || isCreated {
 		return ""
 	}
-	return ": `ollama pull " + cluster.Quote("", req.Model) + "` would put the registry's version on this node"
+	return ": `ollama pull " + cluster.Quote("", model) + "` would put the registry's version on this node"
 }
 
 // whyUnavailable says why an engine with the model and the route gets no request. The text follows the engine's name.

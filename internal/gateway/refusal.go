@@ -118,7 +118,7 @@ func (g *Gateway) allFailed(req *request, failed *failure, tried int) error {
 
 	v := g.deps.View()
 	if onlyOnOfflineNodes := v.Away(req.Model); onlyOnOfflineNodes != "" {
-		return refuse(http.StatusServiceUnavailable, onlyOnOfflineNodes+pullAdvice(v, req))
+		return refuse(http.StatusServiceUnavailable, onlyOnOfflineNodes+pullAdvice(v, req.Model))
 	}
 
 	// The text also names the engines that have another version of the model.

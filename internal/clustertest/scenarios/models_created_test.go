@@ -160,3 +160,16 @@ func TestACreatedModelIsKeptEvenIfItsNodeHadAReplicaOfItAlready(t *testing.T) {
 		})
 	}
 }
+
+func TestACreateWhoseBaseIsOfflineNamesTheNodeAndThePull(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := startWithRegistry(t, c, 2, hadTheModel(t, "b"))
+		n[1].PowerOff()
+		time.Sleep(time.Minute)
+
+		r := expect(t, 503, n[0].Ask("POST", "/api/create", `{"model":"test","from":"m","stream":false}`))
+		if !strings.Contains(r.Body, "only on b") || !strings.Contains(r.Body, "ollama pull m") {
+			t.Errorf("got %v, want the node and the command", r)
+		}
+	})
+}
