@@ -27,7 +27,7 @@ type Asks struct {
 func OpenAsks(log *slog.Logger, dir string, changed func()) *Asks {
 	a := &Asks{log: log, file: filepath.Join(dir, asksFile), changed: changed}
 	if err := atomicfile.ReadJSON(a.file, &a.all); err != nil {
-		log.Warn("cannot read which models were asked for through this node; `ollamamax rm` deletes their replicas", "err", err)
+		log.Warn("cannot read which models were asked for through this node; `ollamamax rm MODEL` deletes their replicas", "err", err)
 	}
 	return a
 }
