@@ -131,7 +131,8 @@ func (d directCommand) play(h *home) {
 
 	// A node cannot see a command that changes nothing.
 	if want != r.digest {
-		*r = replica{digest: want, origin: machinesOwn, isAsked: true, creator: h.creatorAfter(d.command), allowed: []string{want}, missed: r.missed}
+		creator := h.creatorAfter(d.command)
+		*r = replica{digest: want, origin: machinesOwn, isAsked: true, creator: creator, allowed: []string{want}, missed: r.missed}
 		delete(h.replicated, d.name)
 	}
 }

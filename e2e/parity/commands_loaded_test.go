@@ -44,6 +44,12 @@ func (k keepAliveRequest) play(h *home) {
 	}
 	h.logf("   served by %s", server)
 
+	// A shorter keep-alive reaches the machine's own Ollama, whichever node responds.
+	own := h.weightsOn(c.entry, k.name)
+	if r := c.entry.runners[own]; r != nil && k.port == takenPort && k.keepAlive >= 0 && k.keepAlive < time.Until(r.expiresAt) {
+		h.expiries = append(h.expiries, expiry{machine: c.entry, weights: own, keepAlive: k.keepAlive})
+	}
+
 	weights := h.weightsOn(server, k.name)
 	if server.runners[weights] == nil {
 		server.runners[weights] = &usedRunner{}
@@ -54,6 +60,9 @@ func (k keepAliveRequest) play(h *home) {
 		r.users = append(r.users, c.entry)
 	}
 	r.names = append(r.names, k.name)
+
+	// Port 11435 speaks for the cluster, so its client need not count as one of that machine's.
+	r.isUnsure = r.isUnsure || k.port == clusterPort
 }
 
 // canUse reports whether a client surely finds a model.
