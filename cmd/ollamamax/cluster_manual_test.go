@@ -175,3 +175,22 @@ func TestACommandIsNotForwardedToAManualNode(t *testing.T) {
 		}
 	})
 }
+
+func TestTheConfirmationSaysThatAManualNodeKeepsItsReplica(t *testing.T) {
+	simulateManual(t, func(t *testing.T, c manualCluster) {
+		for entry, want := range map[*clustertest.Node]int{c.a: 1, c.b: 0} {
+			if got := command(t, entry, "rm m --everywhere", 1); strings.Count(got, "stays") != want {
+				t.Errorf("on %s: got %q, want %d replicas that stay", entry.Name, got, want)
+			}
+		}
+	})
+}
+
+func TestARefusedDeletionGivesItsAdviceOnce(t *testing.T) {
+	simulateManual(t, func(t *testing.T, c manualCluster) {
+		command(t, c.a, "rm m", 0)
+		if got := command(t, c.a, "rm m", 1, "stays on b"); strings.Count(got, "run `") != 1 {
+			t.Errorf("got %q, want one command to run", got)
+		}
+	})
+}

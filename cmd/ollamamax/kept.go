@@ -95,3 +95,18 @@ func holders(ctx context.Context, c *api.Client, model string) (all []holder) {
 	}
 	return all
 }
+
+// otherManualNodes names the nodes that refuse this command because of models.manual. Like holders, it returns none after an error.
+func otherManualNodes(ctx context.Context, c *api.Client) (names []string) {
+	var status api.Status
+	if c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
+		return nil
+	}
+
+	for _, n := range status.Nodes {
+		if !n.TakesChangesFrom(status.Self) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -26,27 +27,30 @@ func rmCommand() *cobra.Command {
 		if err := c.Get(ctx, modelPath(args[0], ""), &m); err != nil {
 			return "", err
 		}
-		printDeletion(cmd.ErrOrStderr(), m)
+		printDeletion(cmd.ErrOrStderr(), m, otherManualNodes(ctx, c))
 		if !yes && !agreesToDelete(cmd) {
 			return "", errors.New("nothing was deleted: answer y, or add --yes")
 		}
 		return deleteEverywhere(ctx, c, m)
 	}
 
-	cmd = actionCommand("rm MODEL", "Delete a model from this node, and all replicas that came through the cluster", 1, "one MODEL", remove)
+	cmd = actionCommand("rm MODEL", "Delete a model from all nodes, except the originals on other machines", 1, "one MODEL", remove)
 	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete the originals on other machines, after a confirmation")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
 // printDeletion lists the replicas that `rm --everywhere` would delete, and where each came from.
-func printDeletion(out io.Writer, m api.Model) {
+func printDeletion(out io.Writer, m api.Model, manualNodes []string) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "This deletes %s from all nodes:\n", m.Name)
 	for _, r := range m.Replicas {
 		whose := "came through the cluster"
 		if r.AddedByUser {
 			whose = "the machine's own, or created there"
+		}
+		if slices.Contains(manualNodes, r.Node) {
+			whose = "stays, because the node has models.manual set"
 		}
 		fmt.Fprintf(w, "  %s\t%s\t%s\n", r.Node, shortDigest(r.ModelDigest()), whose)
 	}

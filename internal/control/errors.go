@@ -97,7 +97,8 @@ func classifyError(err error) (status int, code, hint string) {
 		return http.StatusForbidden, code,
 			"an admin can create a new one with `ollamamax key create --name NAME` or `ollamamax invite NAME`"
 	case is(cluster.ErrTheirs):
-		return http.StatusConflict, code, "run `ollamamax rm MODEL` on that node"
+		// The message already names the node and the command.
+		return http.StatusConflict, code, ""
 	case is(cluster.ErrContradiction):
 		return http.StatusConflict, code, "name more nodes, or ask for fewer replicas; --nodes '' allows all nodes"
 	case is(cluster.ErrChanged):

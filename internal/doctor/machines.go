@@ -120,6 +120,7 @@ func diagnoseDisk(n *cluster.Node, add addFunc) {
 		add(n.Name, "the disk with OllamaMax's data directory is almost full: "+size+" free",
 			"Free up space on it. Deleting models will not help, because they are on another disk")
 	default:
-		add(n.Name, "its disk is almost full: "+size+" free", "Delete models with `ollamamax rm MODEL`, or other files")
+		add(n.Name, "its disk is almost full: "+size+" free",
+			"Delete models there with `ollamamax place MODEL --remove "+n.Name+"`, or other files")
 	}
 }

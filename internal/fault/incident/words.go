@@ -111,7 +111,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		what:     "A disk on {machine} is full",
 		cause:    "Models take up a lot of disk space",
 		cluster:  "{machine} still serves requests, but gets no new replicas",
-		advice:   "Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`",
+		advice:   "Free up disk space on {machine}, or delete models there with `ollamamax place MODEL --remove {machine}`",
 	},
 	cluster.DiskFailing: {
 		severity: cluster.Critical,

@@ -40,7 +40,7 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.DiskFull: {
 		what:    "A disk on {machine} will fill up",
 		cluster: "{machine} gets no new replicas that do not fit on its disk",
-		advice:  "Free up disk space on {machine}, or delete models with `ollamamax rm MODEL`",
+		advice:  "Free up disk space on {machine}, or delete models there with `ollamamax place MODEL --remove {machine}`",
 	},
 	cluster.Overheating: {
 		what:    "{machine} will overheat",

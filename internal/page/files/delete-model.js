@@ -1,7 +1,7 @@
 // @ts-check
 // Deleting a model: what that frees, and the dialog that lists the replicas.
 import { h, ask, size, sum, table, tag } from './parts.js';
-import { call } from './feed.js';
+import { call, self } from './feed.js';
 import { nodes } from './overview.js';
 import { aliasesOf } from './aliases.js';
 import { where } from './engines.js';
@@ -21,12 +21,16 @@ function isDeletable(r) {
   return Boolean(r.weights || hasEveryRoute || engine?.routes?.includes('/api/delete'));
 }
 
+/** Whether the replica is on another node that has models.manual set. @type {(r: Replica) => boolean} */
+const isManual = r => r.node !== self()?.name
+  && nodes().some((/** @type {import('./model.js').Machine} */ n) => n.name === r.node && n.manual_models);
+
 /** The most that deleting a replica frees. Some nodes cannot tell which files other models share. @type {(r: Replica) => number} */
 const uniqueSize = r => r.size - (r.shared_size || 0);
 
 /** What deleting these replicas frees, in words. @type {(replicas: Replica[]) => string} */
 export function freed(replicas) {
-  const bytes = sum(replicas.filter(isDeletable), uniqueSize);
+  const bytes = sum(replicas.filter(r => isDeletable(r) && !isManual(r)), uniqueSize);
   return bytes > 0 ? 'up to ' + size(bytes) : 'no space';
 }
 
@@ -37,6 +41,7 @@ export const canDelete = m => Boolean(m.wanted) || m.replicas.some(isDeletable);
 function outcome(r) {
   if (r.engine) return ['Stays', 'The cluster never changes an added engine.'];
   if (!isDeletable(r)) return ['Stays', 'Its engine cannot delete models.'];
+  if (isManual(r)) return ['Stays', 'The node has models.manual set, so delete the model on that machine.'];
   const away = r.asleep ? 'asleep' : 'offline';
   if (r.condition === 'dead' && r.added_by_user) {
     return ['Not deleted now', `It is the machine's own, and the node is ${away}. Delete the model again when the node is back.`];
