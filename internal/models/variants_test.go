@@ -18,10 +18,12 @@ func onTheMac(state *cluster.State, placedOnPC bool) *Models {
 		holder("pc", cluster.Model{Name: "q", Digest: "gguf", Placed: placedOnPC}),
 	})
 	view.Leader = "mac"
-	return &Models{deps: Deps{
+	m := &Models{deps: Deps{
 		Self: "mac", View: func() *cluster.View { return view }, State: func() *cluster.State { return state },
 		CatchUp: func(context.Context) error { return nil },
 	}}
+	m.config.Store(new(Default()))
+	return m
 }
 
 func TestPlacingAModelWithVariantsAgreesOnTheOneThatAllMachinesRun(t *testing.T) {
