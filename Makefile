@@ -1,4 +1,4 @@
-# make demo shows a cluster at work. Run make quick before a commit, and make test before you send a change.
+# make demo shows a cluster at work. Run make test before a commit, and make test-all before you send a change.
 # make help lists the other targets, and CONTRIBUTING.md says how long they take.
 GO ?= go
 
@@ -9,17 +9,10 @@ demo: build                   ## a real cluster on this machine
 	bin/ollamamax demo
 
 help:                         ## lists these targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build:                        ## builds bin/ollamamax
 	CGO_ENABLED=0 $(GO) build $(BUILD) -o bin/ollamamax ./cmd/ollamamax
-
-quick: formatted              ## before a commit: go vet, and the tests of the changed packages without the race detector
-	$(PLAIN) $(GO) vet ./...
-	$(PLAIN) $(TEST) -skip '$(COMPUTING)' $(sort $(CHANGED:/=) $(ALWAYS))
-
-test:                         ## every test and linter; ends with a list of those that this machine cannot run
-	@tools/skips.sh $(MAKE) --no-print-directory everything
 
 lint: formatted lint-workflows .cache/bin/staticcheck .cache/bin/gocognit ## the linters and type checkers alone
 	$(PLAIN) $(GO) vet ./...
@@ -36,29 +29,13 @@ lint: formatted lint-workflows .cache/bin/staticcheck .cache/bin/gocognit ## the
 clean:                        ## deletes bin, dist and .cache
 	rm -rf bin dist .cache
 
-# How the tests are divided and run.
+# How tests are run. tools/tiers.mk divides them.
 
-# Tests that only compute, and would take minutes under the race detector.
-COMPUTING := TenThousandWaiting|PlainProxy|WaitLessThanWithFewest|OrdinaryDay|NoPromptIsTruncatedThatAMachine|EightNodesCopy|LowOwnRateLimit|CostsAtMost|ItsErrorInBoundedMemory
-COMPUTING_IN := $(addprefix ./internal/,schedule clustertest/ordinary gateway models/exchange)
-# Packages that compute for long, and have no goroutines for the race detector to watch.
-SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
-  dialect/translate plan/placement lib/tinymodel/testmodels)
-# Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
-SCENARIOS := ./internal/clustertest/scenarios ./internal/clustertest/workloads ./internal/clustertest/home
-# A simulated node would spend much of its time in fsync and in the garbage collector. So its files are in memory, if /dev/shm has 2 GiB free.
-IN_MEMORY = $(shell df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 > 2097152 { print "TMPDIR=/dev/shm GOTMPDIR=/dev/shm" }')
+# A simulated node would spend much of its time in fsync and in the garbage collector. So its files are in memory, if /dev/shm has 2 GiB free
+# and can hold programs.
+IN_MEMORY = $(shell grep -qs '/dev/shm.*noexec' /proc/mounts || df -Pk /dev/shm 2>/dev/null | \
+  awk 'NR == 2 && $$4 > 2097152 { print "TMPDIR=/dev/shm GOTMPDIR=/dev/shm" }')
 SIMULATED = -exec 'env GOGC=400 $(IN_MEMORY)'
-# The packages whose tests take longest begin first.
-LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
-# What make test does in the time that its other tests leave. Neither a clock nor the order of goroutines may matter to it.
-MEANWHILE := sequential lint
-# The packages with Go files that differ from the upstream branch, committed or not.
-CHANGED = $(sort $(dir $(wildcard $(addprefix ./,$(filter cmd/%.go internal/%.go,$(shell \
-  git diff --name-only $$(git merge-base HEAD '@{upstream}' 2>/dev/null || git merge-base HEAD origin/HEAD 2>/dev/null || echo HEAD); \
-  git ls-files --others --exclude-standard))))))
-# What make quick tests after any change: the laws, the commands and the manual, and a simulated cluster.
-ALWAYS := ./internal ./cmd/ollamamax ./internal/clustertest
 # make lint runs go vet. The settings of the developer's own Ollama must not reach a test.
 TEST = env $(addprefix -u ,$(filter OLLAMA_% LLAMA_%,$(.VARIABLES))) $(GO) test -vet=off -timeout 30m
 # With the packages' -trimpath, tests and tools share what was compiled. The compiler and the linker save a sixth of their time
@@ -72,36 +49,11 @@ PLAIN := CGO_ENABLED=0
 PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.cache/clients OLLAMAMAX_DEBIAN=$(CURDIR)/.cache/debian/root \
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 
-.PHONY: demo help build quick test lint clean everything inside concurrent sequential outside
+.PHONY: demo help build lint clean
 .PHONY: figures storm home parity workloads chaos fuzz field bench idle
-.PHONY: parts chromium trained engine debian clients formatted lint-workflows govulncheck lint-windows
+.PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-windows
 
-everything:
-	$(MAKE) -j 4 parts
-# What runs meanwhile prints last.
-	log=$$(mktemp); nice -n 19 $(MAKE) $(MEANWHILE) >$$log 2>&1 & rest=$$!; trap 'kill $$rest 2>/dev/null; rm $$log' EXIT; \
-	  $(MAKE) concurrent && $(MAKE) outside && { wait $$rest; status=$$?; rest=; cat $$log; exit $$status; }
-
-inside: concurrent sequential # the tests of the packages
-
-# Go's race detector crashes when two threads fire timers of one synctest bubble at once (golang/go#78156), so each package gets
-# one thread. The detector finds races by missing synchronization, and does not need goroutines to run at the same moment.
-concurrent: clients
-	$(PARTS) $(TEST) -race -cpu 1 -p 4 -parallel 6 -skip '$(COMPUTING)' $(LONGEST) \
-	  $$($(GO) list ./cmd/... ./internal/... | grep -vxF "$$($(GO) list $(SEQUENTIAL) $(SCENARIOS))")
-	$(PLAIN) $(TEST) $(SIMULATED) $(SCENARIOS)
-	$(PLAIN) $(TEST) -run '$(COMPUTING)' $(COMPUTING_IN)
-
-sequential: clients
-	$(PARTS) $(PLAIN) $(TEST) $(SEQUENTIAL)
-	$(PLAIN) $(GO) test -C tools ./...
-	$(PLAIN) $(GO) test -C bench ./...
-
-# Tests the built program from outside.
-outside: parts
-	$(MAKE) package PLATFORMS=linux/amd64
-	$(PARTS) $(PLAIN) $(TEST) -parallel 8 ./e2e
-	$(PARTS) $(PLAIN) $(TEST) -parallel 8 ./e2e/parity
+include tools/tiers.mk
 
 # Simulations, measurements and other long runs.
 
@@ -129,7 +81,7 @@ PARITY_requests = -parallel 8 -run NeverWorse
 PARITY_commands = -parallel 12 -run Commands
 PARITY_ = -parallel 8
 parity: engine                ## SEEDS=100 random days of requests and of commands, through nodes and against a real Ollama alone
-	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
+	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
 	  ./e2e/parity $(if $(LOGS),-v -logs) $(if $(GPU),-gpu) \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),100)) $(if $(STEPS),-steps $(STEPS) -replays 0)
 
@@ -158,7 +110,10 @@ idle: engine                  ## what three idle nodes cost; needs root
 
 # What the tests download or build.
 
-parts: engine clients debian chromium
+parts: engine clients debian chromium releases
+
+releases:                     ## the earlier releases, in .cache/releases
+	tools/releases.sh
 
 chromium:                     ## a browser for the tests of the web UI, in .cache/chromium
 	tools/chromium.sh
@@ -205,7 +160,7 @@ govulncheck: .cache/bin/govulncheck  ## known vulnerabilities that the program c
 	$(PLAIN) $(GO) build -C tools/$* -ldflags '-s -w' -o ../../$@ tool
 	touch $@
 
-# Not a part of make test, because it compiles everything once more. .ci/run does that anyway, for the Windows package.
+# Not a part of make lint, because it compiles everything once more. .ci/run does that anyway, for the Windows package.
 lint-windows:
 	$(PLAIN) GOOS=windows $(GO) vet ./cmd/... ./internal/...
 

@@ -92,7 +92,7 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 	t.Parallel()
 	o := narrowOllama(t, newest(t))
 	if _, text := ask(t, "GET", o.url+"/api/version", ""); semver.Compare("v"+gjson.Get(text, "version").Str, "v0.40.0") < 0 {
-		testenv.Missing(t, "Ollama 0.40 or later", "install it from https://ollama.com/download, and run `make test`")
+		testenv.Missing(t, "Ollama 0.40 or later", "install it from https://ollama.com/download, and run `make test-all`")
 	}
 	node := o.nodeWithManifest(t)
 	staysOnV1 := func() {

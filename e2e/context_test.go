@@ -18,7 +18,7 @@ import (
 var varying = regexp.MustCompile(`"(id|item_id|request_id)":"[^"]*"|"(created|created_at|completed_at|cached_tokens|cache_read_input_tokens|input_tokens)":\d+|"timings":\{[^}]*\}`)
 
 // The node's Ollama has a window that is too small for the prompts. A second Ollama has a large one, and shows what is right.
-func TestAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
+func TestSmokeAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
 	t.Parallel()
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 1024})
 	small, large := startOllamaWith(t, []string{"OLLAMA_CONTEXT_LENGTH=512"}), startOllama(t)

@@ -161,7 +161,7 @@ func TestFieldSavedPromptsBesideReading(t *testing.T) {
 
 // TestFieldAHundredBadFilesGiveNoWrongText uses the model noise, whose response depends on each byte of its cache.
 func TestFieldAHundredBadFilesGiveNoWrongText(t *testing.T) {
-	trainedDir(t) // it is too slow for `make test`
+	trainedDir(t) // it is too slow for `make test-all`
 	a, b := saver(t, "a", ""), saver(t, "b", "")
 	c := form(t, a, b)
 	c.share(t, filepath.Join(engineDir(t), "noise.gguf"))

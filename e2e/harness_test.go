@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -25,8 +26,9 @@ import (
 )
 
 var (
-	binary     string // the ollamamax under test
-	fakeBinary string // the fake engine
+	binary       string // the ollamamax under test
+	fakeBinary   string // the fake engine
+	modelsBinary string // writes tiny models
 )
 
 // quiet is true for `make figures`: nothing else runs on the machine, so tests may check how fast things are.
@@ -65,6 +67,12 @@ func atOnce(t *testing.T, tests map[string]func(t *testing.T)) {
 }
 
 func TestMain(m *testing.M) {
+	flag.Parse()
+	if !testenv.RunsLong() && flag.Lookup("test.list").Value.String() == "" {
+		fmt.Println("`make test` and `make test-all` run these tests, and -run chooses some")
+		return
+	}
+
 	testenv.ClearSettings()
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "ollamamax-e2e-")
@@ -74,7 +82,12 @@ func TestMain(m *testing.M) {
 		}
 		defer os.RemoveAll(dir)
 		binary, fakeBinary = filepath.Join(dir, "ollamamax"), filepath.Join(dir, "fakeengine")
-		for out, pkg := range map[string]string{binary: "../cmd/ollamamax", fakeBinary: "../internal/engine/enginetest/fakeengine"} {
+		modelsBinary = filepath.Join(dir, "testmodels")
+		for out, pkg := range map[string]string{
+			binary:       "../cmd/ollamamax",
+			fakeBinary:   "../internal/engine/enginetest/fakeengine",
+			modelsBinary: "../internal/lib/tinymodel/testmodels",
+		} {
 			// The flags are those of `make package`, so that its compiled packages are reused.
 			build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w -X main.engineSearch=off", "-o", out, pkg)
 			if text, err := build.CombinedOutput(); err != nil {
@@ -139,7 +152,7 @@ func older(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(engineDir(t), "bin", "ollama-0.33")
 	if _, err := os.Stat(file); err != nil {
-		testenv.Missing(t, "Ollama 0.33", "run `make test` on Linux for amd64, with a C compiler")
+		testenv.Missing(t, "Ollama 0.33", "run `make test-all` on Linux for amd64, with a C compiler")
 	}
 	return file
 }

@@ -133,7 +133,7 @@ func runOllama(t *testing.T, m *member, args ...string) (string, error) {
 	return string(out), err
 }
 
-func TestTheRegistryIsAskedForAModelOnce(t *testing.T) {
+func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
 	t.Parallel()
 	registry, mirror, model := upstreamOf(t, "far:v1", "noise.gguf")
 	members := []*member{realMember(t, "a"), realMember(t, "b"), realMember(t, "c")}

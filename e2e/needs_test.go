@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	asRoot        = "run `make test` as root, in a virtual machine or a privileged container"
-	onDebian      = "run `make test` on Debian for amd64, with a working apt source"
-	builtOnDebian = "run `make test BUILD_OLLAMA=1` on Debian for amd64"
+	asRoot        = "run `make test-all` as root, in a virtual machine or a privileged container"
+	onDebian      = "run `make test-all` on Debian for amd64, with a working apt source"
+	builtOnDebian = "run `make test-all BUILD_OLLAMA=1` on Debian for amd64"
 )
 
 // needsRoot skips the test unless it may have networks and mounts of its own.

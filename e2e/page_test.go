@@ -26,7 +26,7 @@ func browser(t *testing.T) string {
 	t.Helper()
 	path := os.Getenv("OLLAMAMAX_BROWSER")
 	if _, err := os.Stat(path); err != nil {
-		testenv.Missing(t, "a browser", "install Chromium or Chrome, and run `make test`")
+		testenv.Missing(t, "a browser", "install Chromium or Chrome, and run `make test-all`")
 	}
 	return path
 }

@@ -46,7 +46,7 @@ func releaseProgram(t *testing.T, commit string) string {
 	return program
 }
 
-// buildRelease builds the program of a commit, once, in .cache/releases.
+// buildRelease builds the program of a commit, in .cache/releases, unless `make releases` has done that.
 func buildRelease(commit string) (string, error) {
 	lock, _ := building.LoadOrStore(commit, new(sync.Mutex))
 	lock.(*sync.Mutex).Lock()
@@ -63,21 +63,10 @@ func buildRelease(commit string) (string, error) {
 	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		return "", fmt.Errorf("build the release %s: %w", commit, errNoHistory)
 	}
-	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return "", err
-	}
-	source, err := os.MkdirTemp(cache, "source-")
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(source)
-	// With the flags of `make package`, most packages are compiled already.
-	const script = `git -C .. archive "$1" go.mod go.sum cmd internal | tar -x -C "$2" && cd "$2" &&
-		CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$1 -X main.commit=$1" -o built ./cmd/ollamamax`
-	if text, err := exec.Command("sh", "-c", script, "sh", commit, source).CombinedOutput(); err != nil {
+	if text, err := exec.Command("../tools/releases.sh", commit).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the release %s: %w\n%s", commit, err, text)
 	}
-	return program, os.Rename(filepath.Join(source, "built"), program)
+	return program, nil
 }
 
 // eachRelease runs a subtest with the folder of each release.

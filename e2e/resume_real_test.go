@@ -50,17 +50,36 @@ func tellerOf(t *testing.T, name, ollama string) *member {
 // realCluster is three nodes with a real Ollama each, one of them older. All have the model noise loaded, and share requests evenly.
 func realCluster(t *testing.T) testCluster {
 	t.Helper()
-	c := testCluster{realTeller(t, "a"), realTeller(t, "b"), tellerOf(t, "c", older(t))}
+	return replicateNoise(t, realTeller(t, "a"), realTeller(t, "b"), tellerOf(t, "c", older(t)))
+}
+
+// replicateNoise forms a cluster in which each member has the model noise loaded.
+func replicateNoise(t *testing.T, c ...*member) testCluster {
+	t.Helper()
 	for _, m := range c { // each keeps the model
 		m.args = append(m.args, "--config", configured(t, fmt.Sprintf("engine: {slots: %d}\nmodels: {replicas: 3}\nschedule: {policy: weighted}\n", realSlots)+unfrozen))
 	}
 	form(t, c...)
-	create(t, c[2].url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
+	create(t, c[len(c)-1].url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	if text, code := run(t, "pull", "noise", "--replicas", "all", "--api", c[0].url); code != 0 { // made by each, it would be two models
 		t.Fatalf("pull: %d %s", code, text)
 	}
 	loadEverywhere(t, c[0], "noise", c...)
 	return c
+}
+
+func TestSmokeStreamsSurviveTheDeathOfOneOfTwoNodes(t *testing.T) {
+	t.Parallel()
+	c := replicateNoise(t, realTeller(t, "a"), realTeller(t, "b"))
+	prompts := clienttest.Mixed(len(clienttest.Routes), "noise", 200)
+	want := undisturbed(t, c[0].url, prompts)
+
+	var all tally
+	all.add(killing(t, c[0], prompts, 20, c[1]), want, 0)
+	all.report(t, "one of two nodes killed")
+	if _, n := resumes(t, c[0]); n == 0 {
+		t.Error("got no resumed stream, want those of the killed node")
+	}
 }
 
 func TestStreamsOfARealEngineSurviveTheDeathOfTheirNode(t *testing.T) {

@@ -139,7 +139,7 @@ func storyModel(t *testing.T) string {
 func testModel(t *testing.T, flags ...string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "model.gguf")
-	if text, err := exec.Command("go", append([]string{"run", "-trimpath", "../internal/lib/tinymodel/testmodels", "-o", file}, flags...)...).CombinedOutput(); err != nil {
+	if text, err := exec.Command(modelsBinary, append([]string{"-o", file}, flags...)...).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
 	return file

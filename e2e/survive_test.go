@@ -26,7 +26,7 @@ const openTemplate = `{{ range .Tools }}{{ . }}{{ end }}{{ range $i, $m := .Mess
 	`{{ if .ToolCalls }}<tool_call>{{ range .ToolCalls }}{"name": "{{ .Function.Name }}", "arguments": {{ .Function.Arguments }}}{{ end }}</tool_call>{{ end }}` +
 	`{{ if not $last }}[end]{{ else if ne .Role "assistant" }}[end][assistant]{{ end }}{{ end }}`
 
-// families has the first two for `make test`. docs/reference/tested.md lists them all.
+// families has the first two for `make test-all`. docs/reference/tested.md lists them all.
 var families = []family{
 	{name: "qwen3.5", renderer: "qwen3.5", parser: "qwen3.5", think: thinkTags, call: xmlCall},
 	{

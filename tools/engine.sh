@@ -8,6 +8,7 @@
 #   {sentence,noise,embed}.gguf              small models of internal/lib/tinymodel
 #
 # BUILD_OLLAMA=1 ignores the Ollama on the PATH. With --demo, the script stops after the first Ollama, and fails if there is none.
+# With --short, it leaves out only the older Ollama.
 #
 # It writes nothing else except Go's caches. It does not need root, and needs a network only the first time. parts.sh says when a part is built again.
 set -euo pipefail
@@ -39,10 +40,11 @@ main() {
 		return
 	fi
 	[[ ${1-} != --demo ]] || return 0
+	part models write_models embed.gguf "$(cat internal/lib/tinymodel/*.go)"
+	[[ ${1-} != --short ]] || return 0
 	if can_build; then
 		module=tools program=ollama-0.33 part ollama-0.33 build_ollama bin/ollama-0.33 "$(cat tools/go.mod tools/go.sum)"
 	fi
-	part models write_models embed.gguf "$(cat internal/lib/tinymodel/*.go)"
 }
 
 # find_ollama looks on the PATH for an Ollama that is new enough and has its helpers, and sets $found, $found_version and $helpers.

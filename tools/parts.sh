@@ -13,7 +13,7 @@ say() {
 	echo "$target: $*"
 }
 
-# missing CHECK PART REMEDY adds a check to the list of skips.sh. If CI is set, it fails instead.
+# missing CHECK PART REMEDY adds a check to the list of summary.sh. If CI is set, it fails instead.
 missing() {
 	[[ -z ${CI-} ]] || fail "CI may not skip $1, which needs $2: $3"
 	say "skipped $1, which needs $2: $3"

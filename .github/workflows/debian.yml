@@ -25,6 +25,13 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v6
         with: {node-version: 22}
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+            .cache
+          key: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'tools/*.sh', 'e2e/clients/package-lock.json') }}
       - run: make "$TARGET"
         env:
           TARGET: ${{ inputs.target }}

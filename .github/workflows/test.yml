@@ -11,8 +11,13 @@ permissions:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, lint, test-race, test-sim, test-e2e, test-browser, test-releases, test-parity]
     uses: ./.github/workflows/debian.yml
-    with: {target: test}
+    with:
+      target: ${{ matrix.target }}
 
   govulncheck:
     runs-on: ubuntu-latest

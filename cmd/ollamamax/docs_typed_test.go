@@ -89,7 +89,7 @@ func followedSections(t *testing.T) map[pageSection]bool {
 
 // excusedLines returns the beginnings of the lines that CONTRIBUTING.md lists with a reason.
 func excusedLines(t *testing.T) (beginnings []string) {
-	_, table, _ := strings.Cut(textsOf(t, "CONTRIBUTING.md")["CONTRIBUTING.md"], "# Lines that `make test` does not type\n")
+	_, table, _ := strings.Cut(textsOf(t, "CONTRIBUTING.md")["CONTRIBUTING.md"], "# Lines that `make test-all` does not type\n")
 	table, _, _ = strings.Cut(table, "\n#")
 	for _, row := range regexp.MustCompile(`(?m)^\| ([^|]+) \| [^|]+ \|`).FindAllStringSubmatch(table, -1) {
 		for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row[1], -1) {

@@ -33,6 +33,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
 
@@ -58,8 +59,15 @@ type Cluster struct {
 }
 
 // Run calls f in a bubble, with a Cluster that has no nodes yet. Then it stops everything, and fails if a goroutine remains.
-// Call t.Run and t.Parallel before Run: a bubble allows neither.
+// Call t.Run and t.Parallel before Run: a bubble allows neither. The test counts as a long one: see testenv.Long.
 func Run(t *testing.T, f func(t *testing.T, c *Cluster)) {
+	t.Helper()
+	testenv.Long(t)
+	RunShort(t, f)
+}
+
+// RunShort is Run for the few tests that `make test` runs too.
+func RunShort(t *testing.T, f func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &Cluster{Net: memnet.New(), t: t, ctx: context.WithoutCancel(t.Context()), dir: t.TempDir(), log: newLog()}

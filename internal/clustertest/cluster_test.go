@@ -53,7 +53,7 @@ func TestAStreamAndTheClusterSurviveTheLossOfTheLeader(t *testing.T) {
 		"powered off": {(*Node).PowerOff, (*Node).Start},
 	} {
 		t.Run(name, func(t *testing.T) {
-			Run(t, func(t *testing.T, c *Cluster) {
+			RunShort(t, func(t *testing.T, c *Cluster) {
 				c.Start(3, func(s *Setup) { s.Engine.TokenGap = 100 * time.Millisecond })
 				leader, followers := c.Leader(), c.Followers()
 				want := streamChat(t, leader, nil)
@@ -85,7 +85,7 @@ func TestAStreamAndTheClusterSurviveTheLossOfTheLeader(t *testing.T) {
 }
 
 func TestAKilledNodeKeepsItsFilesAsTheyWere(t *testing.T) {
-	Run(t, func(t *testing.T, c *Cluster) {
+	RunShort(t, func(t *testing.T, c *Cluster) {
 		n := c.Add(func(s *Setup) { s.Config.Node.RunDir = s.Config.Node.DataDir })
 		id := n.ID()
 		n.Kill()
@@ -107,7 +107,7 @@ func TestAKilledNodeKeepsItsFilesAsTheyWere(t *testing.T) {
 }
 
 func TestOnlyTheLargerSideOfAPartitionHasAQuorum(t *testing.T) {
-	Run(t, func(t *testing.T, c *Cluster) {
+	RunShort(t, func(t *testing.T, c *Cluster) {
 		nodes := c.Start(5)
 		c.Partition(nodes[:2]...)
 		time.Sleep(20 * time.Second)
@@ -125,7 +125,7 @@ func TestOnlyTheLargerSideOfAPartitionHasAQuorum(t *testing.T) {
 }
 
 func TestAModelIsPulledFromTheRegistryAndCopied(t *testing.T) {
-	Run(t, func(t *testing.T, c *Cluster) {
+	RunShort(t, func(t *testing.T, c *Cluster) {
 		if _, err := enginetest.WriteModel(c.Registry().Dir, "m", 1<<20, 1); err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +142,7 @@ func TestAModelIsPulledFromTheRegistryAndCopied(t *testing.T) {
 }
 
 func TestAClientOnAnotherHostIsNoAdministrator(t *testing.T) {
-	Run(t, func(t *testing.T, c *Cluster) {
+	RunShort(t, func(t *testing.T, c *Cluster) {
 		n := c.Add(func(s *Setup) { s.Config.API.Listen = "0.0.0.0:11435" })
 		_, err := n.APIFrom(c.Net.AddHost("laptop"), "").Do(t.Context(), "POST", "/api/v1/tokens", api.TokenRequest{})
 		if !errors.As(err, new(*api.Error)) {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestCallersOnOllamasPortUseTheClusterButCannotHarmIt(t *testing.T) {
-	Run(t, func(t *testing.T, c *Cluster) {
+	RunShort(t, func(t *testing.T, c *Cluster) {
 		const port = "127.0.0.1:11400"
 		provider := c.Provider(enginetest.Config{Models: []enginetest.Model{{Name: "paid"}}})
 		pc := c.Add(Models("mine"), func(s *Setup) {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestTheOfficialSDKsAccumulateTranslatedStreams(t *testing.T) {
+	testenv.Computes(t)
 	t.Parallel()
 	clients := testenv.Clients(t)
 	type stream struct{ Route, Stream string }

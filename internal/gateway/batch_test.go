@@ -20,6 +20,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // embedder is an engine with one slot. The vector of a text begins with the number that the text begins with.
@@ -394,6 +395,7 @@ func TestABatchIsTranslatedPieceByPiece(t *testing.T) {
 }
 
 func TestOneTextThatNoEngineTakesGivesItsErrorInBoundedMemory(t *testing.T) {
+	testenv.Computes(t)
 	const refusal = `{"error":"the input length exceeds the context length"}`
 	texts := numberedTexts(100_000)
 	texts[99_000] += strings.Repeat(" a", 10_000)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // shape is a kind of body: a part that is repeated between a beginning and an end.
@@ -87,6 +88,7 @@ func discarding(t *testing.T) http.Handler {
 }
 
 func TestARequestCostsAtMostFiveTimesItsSize(t *testing.T) {
+	testenv.Computes(t)
 	everybody := discarding(t)
 	restricted := as(cluster.Caller{User: "ann", Models: []string{"*"}}, everybody)
 	worst := 0.0
@@ -112,6 +114,7 @@ func TestARequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 }
 
 func TestACompressedRequestCostsAtMostFiveTimesItsText(t *testing.T) {
+	testenv.Computes(t)
 	for _, s := range []shape{emptyMessages, longMessage, manyTools} {
 		body := s.of(4 << 20)
 		var small bytes.Buffer
@@ -133,6 +136,7 @@ func TestACompressedRequestCostsAtMostFiveTimesItsText(t *testing.T) {
 }
 
 func TestAFormCostsAtMostFiveTimesItsSize(t *testing.T) {
+	testenv.Computes(t)
 	const model = "--x\r\nContent-Disposition: form-data; name=model\r\n\r\nm\r\n"
 	for name, tc := range map[string]struct {
 		form   string
@@ -169,6 +173,7 @@ func TestABodyPastALimitIsRefusedWithTheLimit(t *testing.T) {
 }
 
 func TestAContinuedRequestCostsAtMostFiveTimesItsSize(t *testing.T) {
+	testenv.Computes(t)
 	const size = 8 << 20
 	nodes := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 20 })
 	streams := map[string]string{}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // team is the work of coding agents: conversations with one long system prompt, which grow by a tool's output in each turn.
@@ -295,6 +296,7 @@ func moreTeams() (more []*team) {
 // Each team takes one of the three ways through the cluster. The sticky proxy's results vary by chance, so only the
 // measurement of figures compares with it.
 func TestAgentsWaitLessThanWithFewestConnections(t *testing.T) {
+	testenv.Computes(t)
 	for i, tm := range slices.Concat(teams, badTeams) {
 		t.Run(tm.name, func(t *testing.T) {
 			ours, theirs := tm.measure(t, i%viaSticky, max(tm.runs, 1)), tm.measure(t, viaLeast, max(tm.runs, 1))

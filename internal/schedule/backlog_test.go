@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestTenThousandWaitingRequestsKeepAllNodesBusy(t *testing.T) {
+	testenv.Computes(t)
 	synctest.Test(t, func(t *testing.T) {
 		const requests = 10_000
 		takes := map[cluster.NodeID]time.Duration{"fast": time.Second, "slow": 4 * time.Second}

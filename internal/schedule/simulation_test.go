@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // workload is a cluster and its requests. mean and p99 are limits for the scheduler's times, as multiples of those of a
@@ -322,6 +323,7 @@ func (f *figures) summary() (mean, p99, first float64) {
 }
 
 func TestResponsesComeSoonerThanThroughAPlainProxy(t *testing.T) {
+	testenv.Computes(t)
 	lines := make([]string, len(workloads))
 	t.Run("simulated", func(t *testing.T) {
 		for i, w := range workloads {

@@ -38,6 +38,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // fixedSeeds run in every test run. Each has found a fault in the product.
@@ -58,6 +59,7 @@ var mechanisms = []string{
 }
 
 func TestHome(t *testing.T) {
+	testenv.Long(t)
 	total := seeds.Reach{}
 	for _, seed := range fixedSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.Add(runSeed(t, seed)) })

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // contextCluster has machines whose engines differ in their contexts, and truncate or refuse long prompts. No context grows.
@@ -76,6 +77,7 @@ var promptForms = []struct{ path, body string }{
 }
 
 func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
+	testenv.Computes(t)
 	contexts := []int{4096, 32768, 131072}
 	random := rand.New(rand.NewPCG(28, 3))
 	answered := map[string]int{}

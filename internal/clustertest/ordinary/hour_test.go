@@ -3,6 +3,8 @@ package ordinary
 import (
 	"slices"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // An hour in which much is slow, and nothing is broken. The last machine is a laptop that sleeps for five minutes. The first one makes a
@@ -27,6 +29,7 @@ var hour = day{
 }
 
 func TestAnHourOfOrdinaryDaysMarksNoNodeDeadAndAbortsNoResponse(t *testing.T) {
+	testenv.Computes(t)
 	t.Parallel()
 	const machines = 3
 	alone := hour.run(t, 0)

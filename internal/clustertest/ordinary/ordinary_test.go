@@ -20,6 +20,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // day is a situation. With the zero values, the model m is loaded and has answered before.
@@ -269,6 +271,7 @@ var days = []day{
 }
 
 func TestNothingBreaksOnAnOrdinaryDay(t *testing.T) {
+	testenv.Computes(t)
 	for _, d := range days {
 		t.Run(d.promise, func(t *testing.T) {
 			t.Parallel()

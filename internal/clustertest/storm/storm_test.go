@@ -21,12 +21,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // fixedSeeds run in every test run. They are cheap, and together they have most kinds of engines and faults.
 var fixedSeeds = []uint64{2, 3, 13, 32, 33}
 
 func TestStorm(t *testing.T) {
+	testenv.Long(t)
 	total := seeds.Reach{}
 	for _, seed := range fixedSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.Add(runSeed(t, seed)) })

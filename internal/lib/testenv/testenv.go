@@ -1,6 +1,6 @@
 // Package testenv fits tests to the machine that runs them. Only tests import it.
 //
-// A test calls Missing if the machine lacks something that CI has. A plain t.Skip is for tests that `make test` is not meant to
+// A test calls Missing if the machine lacks something that CI has. A plain t.Skip is for tests that `make test-all` is not meant to
 // run, such as those of `make field` or of another operating system.
 package testenv
 
@@ -16,7 +16,7 @@ import (
 )
 
 // Missing skips a test because the machine lacks a part, such as a program. The remedy says how to get it. The test is added to the list
-// that tools/skips.sh prints. If the variable CI is set, the test fails instead.
+// that tools/summary.sh prints. If the variable CI is set, the test fails instead.
 func Missing(t testing.TB, part, remedy string) {
 	t.Helper()
 	reason := part + ": " + remedy
@@ -24,8 +24,6 @@ func Missing(t testing.TB, part, remedy string) {
 		t.Fatal("CI may not skip this test, which needs " + reason)
 	}
 
-	// Go reuses a result only if the variables that the tests read are unchanged. Each run has a list with a new name, so a
-	// package with such a skip is never taken from the cache.
 	if list := os.Getenv("OLLAMAMAX_SKIPS"); list != "" {
 		err := appendLine(list, reason+"\t"+t.Name())
 		if err != nil {
@@ -60,7 +58,7 @@ func Clients(t testing.TB) string {
 	t.Helper()
 	dir := os.Getenv("OLLAMAMAX_CLIENTS")
 	if _, err := os.Stat(dir); err != nil {
-		Missing(t, "the npm clients", "install Node.js 20 or later with npm, and run `make test`")
+		Missing(t, "the npm clients", "install Node.js 20 or later with npm, and run `make test-all`")
 	}
 	return dir
 }

@@ -9,41 +9,50 @@ import (
 	"testing"
 )
 
-const sampleTests = `package testenv
-
-import "testing"
-
-func TestPart(t *testing.T)  { Missing(t, "a part", "get it") }
-func TestOptIn(t *testing.T) { t.Skip("takes long") }
-`
+// TestSampleWithAMissingPart is run by the next test, in a process of its own.
+func TestSampleWithAMissingPart(t *testing.T) {
+	if os.Getenv("SAMPLE") == "" {
+		t.Skip("only a sample")
+	}
+	Missing(t, "a part", "get it")
+}
 
 func TestEveryRunListsItsMissingPartsAndCIFails(t *testing.T) {
 	dir := checkout(t)
-	source, err := os.ReadFile("testenv.go")
+	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, dir, map[string]string{"go.mod": "module sample\ngo 1.26\n", "testenv.go": string(source), "a_test.go": sampleTests})
-	const tests = "tools/skips.sh go test -vet=off ."
-	for range 2 { // the second result could come from Go's cache
-		text, err := shell(dir, tests)
-		list, _, _ := strings.Cut(text, "\nAll tests and checks that this machine can run have passed, in ")
-		if err != nil || list == text || !strings.HasSuffix(list, "Needs a part: get it\n    TestPart\n") || strings.Contains(text, "OptIn") {
-			t.Errorf("%v:\n%s", err, text)
+	tests := "tools/summary.sh '" + program + "' -test.run Sample"
+
+	const list = "Needs a part: get it\n    TestSampleWithAMissingPart\n\n0 tests passed in "
+	if text, err := shell(dir, "SAMPLE=1 "+tests); err != nil || !strings.Contains(text, list) {
+		t.Errorf("got %q (%v), want the list of missing parts", text, err)
+	}
+	if text, err := shell(dir, "CI=1 "+tests); err != nil || strings.Contains(text, "Sample") {
+		t.Errorf("got %q (%v), want a plain skip to pass unlisted", text, err)
+	}
+	text, err := shell(dir, "SAMPLE=1 CI=1 "+tests)
+	if err == nil || !strings.Contains(text, "FAIL: TestSample") || !strings.Contains(text, "\nFailed after ") {
+		t.Errorf("got %q (%v), want a failure in CI", text, err)
+	}
+}
+
+func TestTheSummaryCountsEachTestOnceAndMissesNone(t *testing.T) {
+	dir := checkout(t)
+	for _, tc := range []struct {
+		results, then, want string
+		fails               bool
+	}{
+		{"left p TestA pass p TestA pass p TestA pass p TestA/sub pass q TestA", "true", "\n2 tests passed in ", false},
+		{"left p TestA pass q TestA", "true", "tiers.go.\n\n    p TestA\n", true},
+		{"fail p TestA", "false", "output is above.\n\n    p TestA\n", true},
+	} {
+		tests := `printf "%s\t%s\t%s\n" ` + tc.results + ` >$OLLAMAMAX_RESULTS; ` + tc.then
+		text, err := shell(dir, "tools/summary.sh --all tools/summary.sh sh -c '"+tests+"'")
+		if (err != nil) != tc.fails || !strings.Contains(text, tc.want) {
+			t.Errorf("%s: got %q (%v), want %q", tc.results, text, err, tc.want)
 		}
-	}
-	text, err := shell(dir, "CI=1 "+tests)
-	if err == nil || !strings.Contains(text, "FAIL: TestPart") || strings.Contains(text, "OptIn") {
-		t.Errorf("in CI: %v:\n%s", err, text)
-	}
-	if _, summary, _ := strings.Cut(text, "These tests failed"); !strings.Contains(summary, "FAIL: TestPart") {
-		t.Errorf("got no list of the failed tests at the end:\n%s", text)
-	}
-	if !strings.Contains(text, "\nFailed after ") {
-		t.Errorf("got %q, want it to end with the verdict", text)
-	}
-	if text, err := shell(dir, "tools/skips.sh true"); err != nil || !strings.HasPrefix(text, "\nAll tests and checks have passed, in ") {
-		t.Errorf("got %q (%v), want only the verdict", text, err)
 	}
 }
 
@@ -83,7 +92,7 @@ func TestTheDevelopersSettingsAreCleared(t *testing.T) {
 func checkout(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	for _, name := range []string{"apt", "chromium", "debian", "engine", "parts", "skips"} {
+	for _, name := range []string{"apt", "chromium", "debian", "engine", "parts", "summary"} {
 		path := "tools/" + name + ".sh"
 		text, err := os.ReadFile("../../../" + path)
 		if err != nil {
@@ -108,7 +117,7 @@ func write(t *testing.T, dir string, files map[string]string) {
 func shell(dir, script string) (string, error) {
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Dir = dir
-	cmd.Env = append(cmd.Environ(), "CI=", "BUILD_OLLAMA=", "CGO_ENABLED=0")
+	cmd.Env = append(cmd.Environ(), "CI=", "OLLAMAMAX_SKIPS=", "OLLAMAMAX_RESULTS=", "BUILD_OLLAMA=", "CGO_ENABLED=0")
 	text, err := cmd.CombinedOutput()
 	return string(text), err
 }

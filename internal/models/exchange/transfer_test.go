@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
 
@@ -213,6 +214,7 @@ func TestASlowConnectionIsNoFailure(t *testing.T) {
 
 // The fetching node serves inference at the same time, so its own rate limit is low.
 func TestALowOwnRateLimitIsNotTheSourcesFault(t *testing.T) {
+	testenv.Computes(t)
 	for name, c := range map[string]struct {
 		in      int64
 		sources int

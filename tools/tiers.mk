@@ -1,0 +1,112 @@
+# The tiers of the tests. The Makefile includes this file, so paths start at the repository's root.
+#
+# A test chooses its tier itself: see internal/lib/testenv/tiers.go. Each tier NAME has two steps, so that nothing is compiled while a test
+# with a deadline runs: prepare-NAME downloads and compiles, and run-NAME tests.
+TIERS := race sim e2e browser releases parity
+
+test:                         ## every package's short tests, a simulated cluster, and the built program with a real Ollama
+	@tools/summary.sh $(STEPS_IN_TURN) prepare-short run-short
+	@echo '`make test-all` adds the race detector, the long simulations, the end-to-end and browser tests, old releases, parity and the linters.'
+
+test-all:                     ## make test, make lint and the six tiers below
+	@tools/summary.sh --all $(STEPS_IN_TURN) prepare-short run-short slower-tiers
+
+test-race:                    ## the packages that have goroutines, with their long tests, under the race detector
+test-sim:                     ## the long simulations and computations
+test-e2e:                     ## the built program and its packages with real engines, services and networks
+test-browser:                 ## the web UI in Chromium
+test-releases:                ## upgrades from earlier releases, and clusters with them
+test-parity:                  ## some seeded days through nodes and against a real Ollama alone
+$(TIERS:%=test-%): test-%:
+	@tools/summary.sh $(STEPS_IN_TURN) prepare-$* run-$*
+
+STEPS_IN_TURN = $(MAKE) --no-print-directory -j 1
+.PHONY: test test-all slower-tiers $(TIERS:%=test-%) $(foreach tier,short $(TIERS),prepare-$(tier) run-$(tier))
+
+# The simulations have a virtual clock, so they can use the time in which the tests of real programs wait.
+slower-tiers:
+	@$(MAKE) --no-print-directory -j 2 lint $(TIERS:%=prepare-%)
+	@log=$$(mktemp); nice -n 19 $(STEPS_IN_TURN) -k run-sim >$$log 2>&1 & simulating=$$!; trap 'kill $$simulating 2>/dev/null; rm $$log' EXIT; \
+	  $(STEPS_IN_TURN) -k $(filter-out run-sim,$(TIERS:%=run-%)); status=$$?; \
+	  wait $$simulating || status=$$?; simulating=; cat $$log; exit $$status
+
+REPORT = .cache/bin/testreport $(TEST) -json -count=1
+LONG := OLLAMAMAX_LONG=1
+# This compiles packages and their tests without linking them.
+COMPILE = $(GO) list -export -deps -test -f '{{""}}'
+
+# e2e runs by itself, because it links the program first.
+PACKAGES := ./cmd/... ./internal/...
+# The packages whose tests take longest begin first.
+LONGEST := ./cmd/ollamamax $(addprefix ./internal/,node gateway models schedule mesh)
+# Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
+SCENARIOS := $(addprefix ./internal/clustertest/,scenarios workloads home)
+# Packages that compute for long, and have no goroutines for the race detector to watch.
+SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
+  dialect/translate plan/placement lib/tinymodel/testmodels)
+# $(call folders_with,PATTERN) lists the packages whose source matches a pattern.
+folders_with = $(sort $(patsubst %/,./%,$(dir $(shell grep -rlE --include='*.go' --exclude-dir=testdata '$(1)' cmd internal))))
+CONCURRENT = $(filter-out $(SEQUENTIAL) $(SCENARIOS),$(call folders_with,^\s*go |\bchan\b|\.Parallel|"(sync|context|net|os/exec)|synctest|clustertest))
+COMPUTING = $(filter-out $(SCENARIOS),$(call folders_with,testenv\.Computes))
+
+# The tests of e2e that are in none of these groups belong to test-e2e.
+SMOKE := ^TestSmoke
+IN_BROWSER = $(shell tools/tests-that-call.sh browser e2e)
+WITH_RELEASES = $(shell tools/tests-that-call.sh 'oldProgram|releaseProgram|buildRelease|eachRelease' e2e)
+END_TO_END = $(LONG) $(PARTS) $(PLAIN) $(REPORT) -parallel 8
+
+prepare-short: .cache/bin/testreport
+	@echo '== Setting up an Ollama, and compiling the tests'
+	@tools/engine.sh --short & engine=$$!; $(PLAIN) $(COMPILE) ./... && wait $$engine
+
+run-short:
+	@echo '== Testing the packages'
+	@$(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(LONGEST) $(PACKAGES) ./e2e/parity/...
+	@$(PLAIN) .cache/bin/testreport $(GO) test -C tools -vet=off -json -count=1 ./...
+	@$(PLAIN) .cache/bin/testreport $(GO) test -C bench -vet=off -json -count=1 ./...
+	@echo '== Testing the program with a real Ollama'
+	@$(END_TO_END) -run '$(SMOKE)' ./e2e
+
+prepare-race: .cache/bin/testreport
+	@$(COMPILE) -race $(CONCURRENT)
+
+# Go's race detector crashes when two threads fire timers of one synctest bubble at once (golang/go#78156), so each package gets
+# one thread. The detector finds races by missing synchronization, and does not need goroutines to run at the same moment.
+run-race:
+	@echo '== Testing under the race detector'
+	@$(LONG) $(REPORT) $(SIMULATED) -race -cpu 1 -p 4 -parallel 6 $(LONGEST) $(CONCURRENT)
+
+prepare-sim: .cache/bin/testreport clients
+	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING)
+
+run-sim:
+	@echo '== Running the long simulations'
+	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) -timeout 80m $(SCENARIOS)
+	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh testenv.Computes cmd internal)' $(COMPUTING)
+
+prepare-browser prepare-releases: prepare-e2e
+prepare-e2e: prepare-parity parts
+	@$(MAKE) --no-print-directory package PLATFORMS=linux/amd64
+
+run-e2e:
+	@echo '== Testing end to end'
+	@$(END_TO_END) -skip '$(SMOKE)|$(IN_BROWSER)|$(WITH_RELEASES)' ./e2e
+
+run-browser:
+	@echo '== Testing in a browser'
+	@$(END_TO_END) -run '$(IN_BROWSER)' ./e2e
+
+run-releases:
+	@echo '== Testing with earlier releases'
+	@$(END_TO_END) -run '$(WITH_RELEASES)' -skip '$(IN_BROWSER)' ./e2e
+
+prepare-parity: .cache/bin/testreport engine
+	@$(PLAIN) $(COMPILE) ./cmd/... ./e2e/...
+
+run-parity:
+	@echo '== Comparing with Ollama alone'
+	@$(END_TO_END) ./e2e/parity
+
+.cache/bin/testreport: tools/testreport/main.go
+	@$(PLAIN) $(GO) build -C tools -o ../$@ ./testreport
+	@touch $@
