@@ -81,10 +81,11 @@ var debugLines = regexp.MustCompile(`.* level=DEBUG .*\n`)
 
 // install fills the folder programs. An Ollama looks for its runner beside its own file, so it is copied.
 func install(t *testing.T, ollamas ...string) {
+	testenv.Long(t)
 	engine := os.Getenv("OLLAMAMAX_ENGINE")
 	for _, name := range ollamas {
 		if _, err := os.Stat(filepath.Join(engine, "bin", name)); err != nil {
-			testenv.Missing(t, "Ollama 0.33 and a newer one", "run `make test` on Linux for amd64, with a C compiler")
+			testenv.Missing(t, "Ollama 0.33 and a newer one", "run `make test-all` on Linux for amd64, with a C compiler")
 		}
 		run(t, "install", "-D", filepath.Join(engine, "bin", name), filepath.Join(programs, "bin", name))
 	}

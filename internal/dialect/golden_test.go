@@ -13,6 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // broken is a response of which the client has the first n records.
@@ -68,6 +70,7 @@ func factsOf(c capture, recs [][]byte) (f facts) {
 // TestBrokenResponsesEndAsIfTheyHadNotBroken cuts each capture at every record, and writes the rest
 // from raw pieces, and from a replay with other ids and other cuts.
 func TestBrokenResponsesEndAsIfTheyHadNotBroken(t *testing.T) {
+	testenv.Computes(t)
 	all := captures(t)
 	llama := realReplies(t)["chatcompletions-llama-tool.stream"]
 	for _, to := range []Form{Chat, Responses, Messages} { // the gateway repairs translated streams too

@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // wholeBody reads a body without what differs between two responses to the same request: ids and times,
@@ -56,6 +57,7 @@ func (h *testCluster) resumed(t *testing.T, method string) (n float64) {
 }
 
 func TestABrokenResponseThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
+	testenv.Long(t)
 	h := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)

@@ -19,6 +19,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // script is what a model generates.
@@ -353,6 +354,7 @@ func (s script) failurePoints(t *testing.T, form dialect.Form) (points [][]strin
 }
 
 func TestAFailedResponseIsResumedOrReportedAsFailed(t *testing.T) {
+	testenv.Long(t)
 	for _, s := range scripts {
 		for _, w := range allWays(s) {
 			t.Run(s.name+" "+w.String(), func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/mesh/dnstest"
 )
 
@@ -113,6 +114,7 @@ func TestALiarWastesOnlyItsOwnTurns(t *testing.T) {
 }
 
 func TestOneHonestMemberIsEnoughInADHTFullOfLiars(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	c, outsider := scatter(t, 12), openHost(t, loopbackTCP, Deps{})
 	a, honest, known, moved := c.hosts[0], c.hosts[1], c.hosts[2], c.hosts[3]

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
 
@@ -300,6 +301,7 @@ func TestDisconnectDoesNotWaitForASilentPeer(t *testing.T) {
 }
 
 func TestARequestPassesABulkTransfer(t *testing.T) {
+	testenv.Long(t)
 	for _, write := range []int{16 << 10, 64 << 10, 1 << 20} {
 		for _, streams := range []int{1, 4} {
 			t.Run(fmt.Sprintf("%d streams write %d KiB", streams, write>>10), func(t *testing.T) {

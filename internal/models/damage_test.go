@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/check"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -202,6 +203,7 @@ func TestADamagedBlobIsReplacedFromAMemberWithEveryNameThatUsesIt(t *testing.T) 
 }
 
 func TestACrashInTheMiddleOfARepairLosesNoModel(t *testing.T) {
+	testenv.Long(t)
 	for _, at := range []string{"delete m:latest", "delete twin:latest", "copy to m:latest"} {
 		t.Run(at, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // rotate sends each session's requests through all entry nodes in turn, as round-robin DNS or a Kubernetes service does.
@@ -17,6 +18,7 @@ func (d *draw) rotate() *draw {
 }
 
 func TestOneUserLosesNothingByChangingTheEntryNode(t *testing.T) {
+	testenv.Long(t)
 	d := fixedDraw(1, gpus(1, 2, 3)).add(clients{count: 1, requests: 200, pause: 0.05}).rotate()
 	alone := *d
 	alone.machines = d.machines[:1]

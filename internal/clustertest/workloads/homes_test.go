@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // situation is what else goes on at the machines of one user.
@@ -82,6 +83,7 @@ func oneUserSeeds(first uint64, count int) []uint64 {
 }
 
 func TestOneUserFindsAMuchFasterMachineUnlessItIsOffLimits(t *testing.T) {
+	testenv.Long(t)
 	const requests = 300
 	for _, s := range situations {
 		d := fixedDraw(1, gpus(3, 1)).add(clients{count: 1, requests: requests, pause: 10})

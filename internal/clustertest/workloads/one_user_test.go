@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // withSystemPrompt puts the same system prompt before all prompts.
@@ -22,6 +23,7 @@ func (d *draw) withSystemPrompt(tokens int) *draw {
 }
 
 func TestOneUserDoesNotGetStuckOnASlowerNode(t *testing.T) {
+	testenv.Long(t)
 	questions := clients{count: 1, requests: 100, pause: 10}
 	chat := func(requests, turns int, pause float64) clients {
 		return clients{count: 1, requests: requests, turns: turns, pause: pause, promptTokens: 200}
