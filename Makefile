@@ -82,7 +82,7 @@ PARITY_commands = -parallel 12 -run Commands
 PARITY_ = -parallel 8
 parity: engine                ## SEEDS=100 random days of requests and of commands, through nodes and against a real Ollama alone
 	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
-	  ./e2e/parity $(if $(LOGS),-v -logs) $(if $(GPU),-gpu) \
+	  ./e2e/parity -v $(if $(LOGS),-logs) $(if $(GPU),-gpu) \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),100)) $(if $(STEPS),-steps $(STEPS) -replays 0)
 
 # FIRST=1 begins with the seeds for tuning. NODES=1 runs whole nodes instead of only their schedulers, which takes far longer.

@@ -148,7 +148,8 @@ var mayImport = map[string][]string{
 	"internal/lib/tinymodel":                {},
 	"internal/lib/tinymodel/testmodels":     {"internal/lib/tinymodel"},
 	"internal/engine/enginetest":            {"internal/engine/runner"},
-	"internal/clustertest/seeds":            {},
+	"internal/clustertest/exemption":        {},
+	"internal/clustertest/seeds":            {"internal/clustertest/exemption"},
 	"internal/clustertest/clienttest":       {},
 	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
 }

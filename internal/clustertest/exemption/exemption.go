@@ -45,6 +45,9 @@ func (e *Exemption) Applies(condition bool) bool {
 	return condition
 }
 
+// Grant counts one excused violation, for an exemption that was chosen before the violation was known. It returns false for nil.
+func Grant(e *Exemption) bool { return e.Applies(e != nil) }
+
 // Counts says how often each exemption has applied, by name. Processes exchange it as JSON.
 type Counts map[string]int64
 

@@ -21,14 +21,23 @@ func (h *home) followAdvice(m *machine) {
 			continue
 		}
 		time.Sleep(2 * time.Second) // the quorum may have gone just now
-		if !m.View().Quorum && strings.Contains(strings.Join(h.advice(m), "\n"), command) {
+		if adviceDuringElection.Applies(m.View().Quorum) {
+			continue
+		}
+		isAdvised := strings.Contains(strings.Join(h.advice(m), "\n"), command)
+		if !adviceWithdrawn.Applies(!isAdvised) {
 			h.violate("advice that fails", "`%s` on %s: %v", command, m.Name, err)
 		}
 	}
 }
 
 func (h *home) advice(m *machine) (commands []string) {
-	for _, f := range h.faults(m) {
+	faults := h.faults(m)
+	if h.expectsCalm() && !h.hasNAS() {
+		h.judgeFaults(m, faults)
+	}
+
+	for _, f := range faults {
 		for _, found := range advisedCommand.FindAllStringSubmatch(f.Advice, -1) {
 			if isOpen(f) {
 				commands = append(commands, found[1])

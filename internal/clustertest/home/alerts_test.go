@@ -53,13 +53,11 @@ func (h *home) checkAlerts() {
 	h.checkDeathIsReported()
 }
 
-// checkBlame allows an alert about a machine that was down a moment ago. A machine may also say that it has lost all others.
+// checkBlame allows an alert about a machine that was down a moment ago.
 func (h *home) checkBlame(c call) {
 	const noticedWithin = 15 * time.Second
 	recently := c.at.Add(-noticedWithin)
-	if h.accepted != nil || h.divided.After(recently) {
-		return
-	}
+	isDivided := h.accepted != nil || h.divided.After(recently)
 	const firstNights = 4 // two for each machine
 	if !h.hasNAS() && h.intact() {
 		if h.pairAlerts++; h.pairAlerts > firstNights {
@@ -69,15 +67,15 @@ func (h *home) checkBlame(c call) {
 	wasUp := func(m *machine) bool { return m != c.from && m.isAtHome() && m.started.Before(recently) }
 	for _, m := range h.machines {
 		isNamed := slices.ContainsFunc(c.Fault.Machines, func(a cluster.Affected) bool { return a.Name == m.Name })
-		switch {
-		case !isNamed:
-		case wasUp(m), m == c.from && slices.ContainsFunc(h.machines, wasUp):
+		isWrong := isNamed && (wasUp(m) || m == c.from)
+		isAlone := m == c.from && !slices.ContainsFunc(h.machines, wasUp)
+		if isWrong && !alertAboutItself.Applies(isAlone) && !alertDuringPartition.Applies(isDivided) {
 			h.violate("alert about a node that was up", "%s says: %s", c.from.Name, c.Fault.What)
 		}
 	}
 }
 
-// checkDeathIsReported needs a witness. A laptop alone is none, because it cannot know that it is at home.
+// checkDeathIsReported needs a witness.
 func (h *home) checkDeathIsReported() {
 	if h.died.IsZero() {
 		return
@@ -91,7 +89,8 @@ func (h *home) checkDeathIsReported() {
 		}
 	}
 	for _, m := range h.atHome() {
-		if m.kind != laptop && time.Since(m.started) > reportedWithin && time.Since(h.died) > reportedWithin {
+		isOverdue := time.Since(m.started) > reportedWithin && time.Since(h.died) > reportedWithin
+		if isOverdue && !laptopIsNoWitness.Applies(m.kind == laptop) {
 			h.violate("death without an alert", "%s has been on since %s", m.Name, m.started.UTC().Format(time.TimeOnly))
 			h.died = time.Time{}
 			return

@@ -44,9 +44,8 @@ func (h *home) pull(m *machine, mod *model) {
 	e.freeGPUs = h.freeGPUs(mod.name)
 	r := h.operate(e, http.MethodPost, "/api/pull", fmt.Sprintf(`{"model":%q,"insecure":true,"stream":false}`, mod.name))
 	if r.Status != http.StatusOK {
-		// Only the last replica of a model that was created on another machine is safe from a pull.
 		isCreated := e.before != "" && !mod.everServed[e.before]
-		h.noteRefused(e, r, isCreated && strings.Contains(r.Body, "has the last replica"))
+		h.noteRefused(e, r, pullOverLastReplica.Applies(isCreated && strings.Contains(r.Body, "has the last replica")))
 		return
 	}
 	e.digest = mod.published
@@ -82,7 +81,7 @@ func (h *home) overwrite(m *machine, mod *model, base, verb, body string) bool {
 		hasLeft := func(other *machine) bool {
 			return !other.isUp() && strings.Contains(r.Body, "node "+other.Name+" failed")
 		}
-		h.noteRefused(e, r, slices.ContainsFunc(h.machines, hasLeft)) // the entry node could not know that yet
+		h.noteRefused(e, r, baseNodeLeft.Applies(slices.ContainsFunc(h.machines, hasLeft)))
 		return false
 	}
 
@@ -99,15 +98,15 @@ func (h *home) delete(m *machine, mod *model) {
 	r := h.operate(e, http.MethodDelete, "/api/delete", modelBody(mod.name))
 	isKept := r.Header.Get("X-Ollamamax-Kept") != ""
 	if r.Status != http.StatusOK {
-		h.noteRefused(e, r, e.before == "" && (!e.hadQuorum || r.Status != http.StatusServiceUnavailable))
+		h.noteRefused(e, r, e.before == "" && (r.Status != http.StatusServiceUnavailable || deleteWithoutQuorum.Applies(!e.hadQuorum)))
 		return
 	}
 
-	// A node may not know yet that it has no quorum.
 	isDeferred := m.desired(mod.name).Deleted == nil
-	mayBeListed := isKept || (isDeferred && m.View().Quorum)
+	hasStaleQuorum := isDeferred && m.View().Quorum
 	tags := m.Ask(http.MethodGet, "/api/tags", "", "Authorization", "Bearer "+m.Secret())
-	if !mayBeListed && slices.Contains(modelNames(tags.Body), mod.name) {
+	isListed := slices.Contains(modelNames(tags.Body), mod.name)
+	if isListed && !deletedButKept.Applies(isKept) && !deletedWithStaleQuorum.Applies(hasStaleQuorum) {
 		h.violate("a deleted model is listed", "after the %v", e)
 	}
 	h.noteAccepted(e)

@@ -103,12 +103,19 @@ func (h *home) criticalFaults(m *machine) []cluster.Incident {
 	return slices.DeleteFunc(h.faults(m), func(f cluster.Incident) bool { return f.Severity != cluster.Critical })
 }
 
+func (h *home) expectsCalm() bool { return h.now >= learning && !h.failing }
+
+// checkFaults asks only in a home with a NAS. Asking takes time, so other homes are judged by the lists that advice has fetched.
 func (h *home) checkFaults(m *machine) {
-	if h.now < learning || h.failing || !h.hasNAS() { // the machines of a pair seldom miss each other, so they learn late
-		return
+	if h.expectsCalm() && h.hasNAS() {
+		h.judgeFaults(m, h.faults(m))
 	}
-	for _, f := range h.criticalFaults(m) {
-		if f.Noticed.After(h.learned) && f.Noticed.After(h.repaired.Add(electionTime)) {
+}
+
+func (h *home) judgeFaults(m *machine, faults []cluster.Incident) {
+	for _, f := range faults {
+		hasNoCause := f.Noticed.After(h.learned) && f.Noticed.After(h.repaired.Add(electionTime))
+		if f.Severity == cluster.Critical && hasNoCause && !criticalFaultInPair.Applies(!h.hasNAS()) {
 			h.violate("critical fault without a failure", "%s at %s: %s", m.Name, f.Noticed.UTC().Format(time.TimeOnly), f.What)
 		}
 	}

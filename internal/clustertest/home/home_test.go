@@ -26,7 +26,7 @@
 //   - Each command that a fault advises works (advice_test.go).
 //   - Only a client's request evicts what an owner has loaded, and a reserved node frees its VRAM (owner_test.go).
 //
-// Start reading at home.run, and then at drawPlan.
+// The exceptions to these rules are in exemptions_test.go. Start reading at home.run, and then at drawPlan.
 package home_test
 
 import (
@@ -38,7 +38,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
-	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // fixedSeeds run in every test run. Each has found a fault in the product.
@@ -58,14 +57,7 @@ var mechanisms = []string{
 	"prompt: served", "key: revoked", "key: rejected after its revocation", "alert: the dead NAS was reported",
 }
 
-func TestHome(t *testing.T) {
-	testenv.Long(t)
-	total := seeds.Reach{}
-	for _, seed := range fixedSeeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.Add(runSeed(t, seed)) })
-	}
-	t.Log("\n", total)
-}
+func TestHome(t *testing.T) { seeds.Fixed(t, fixedSeeds, runSeed) }
 
 func TestOneSeed(t *testing.T) { seeds.One(t, "home", runSeed) }
 

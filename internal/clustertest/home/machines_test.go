@@ -39,9 +39,10 @@ type machine struct {
 	lastPacket time.Time
 	prompted   bool // a prompt began the current series of Wake-on-LAN packets
 
-	held    []string        // the models at the last check
-	copied  map[string]bool // since the model's last pull
-	removed map[string]bool // by its owner, likewise
+	held        []string        // the models at the last check
+	copied      map[string]bool // since the model's last pull
+	removed     map[string]bool // by its owner, likewise
+	wasOutdated map[string]bool // when its owner removed it, unless it has arrived again
 
 	folder      string               // of its Ollama
 	replicas    map[string]*replica  // that users have put here
@@ -56,9 +57,10 @@ func (h *home) install() {
 	}
 	for _, habits := range h.habits {
 		m := &machine{habits: habits, copied: map[string]bool{}, removed: map[string]bool{}}
+		m.wasOutdated = map[string]bool{}
 		m.replicas = map[string]*replica{}
 		m.deletedAt = map[string]time.Time{}
-		m.Node = h.cluster.New(func(s *clustertest.Setup) { h.setUp(m, s) })
+		m.Node = h.cluster.New(h.cluster.SeededIdentity(h.seed), func(s *clustertest.Setup) { h.setUp(m, s) })
 		m.OnWakePacket = func(from *clustertest.Node) { h.packets <- packet{from, m, time.Now()} }
 		m.held = m.models()
 		h.machines = append(h.machines, m)

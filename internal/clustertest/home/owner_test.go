@@ -96,10 +96,10 @@ func (h *home) checkVRAMIsFree(m *machine) {
 	isOwners := func(name string) bool { return m.keepsModel && name+":latest" == m.Engine.LoadedAs(ownModel(m.Name)) }
 	left := slices.DeleteFunc(m.loaded(), isOwners)
 	switch {
-	case !isLong, m.unloadSeemedNeedless:
-	case len(left) == 0:
+	case !isLong:
+	case len(left) == 0 && !m.unloadSeemedNeedless:
 		h.reached["owner: the VRAM was freed"]++
-	default:
+	case len(left) > 0 && !slowUnloadAfterShortGame.Applies(m.unloadSeemedNeedless):
 		h.violate("a reserved node keeps its VRAM", "%s has %v after %v: %q", m.Name, left, time.Since(m.gameBegan), m.View().SelfNode().StillLoaded)
 	}
 }

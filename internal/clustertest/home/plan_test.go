@@ -54,6 +54,7 @@ type habits struct {
 
 // plan is what a seed fixes beforehand.
 type plan struct {
+	seed        uint64
 	habits      []habits
 	founder     int
 	repairAfter time.Duration
@@ -70,7 +71,7 @@ func drawSpan(random *rand.Rand, from, least, most int) span {
 
 func drawPlan(seed uint64) *plan {
 	random := rand.New(rand.NewPCG(seed, 0))
-	p := &plan{repairAfter: oneOf(random, hour, 3*hour)}
+	p := &plan{seed: seed, repairAfter: oneOf(random, hour, 3*hour)}
 	p.holiday = drawSpan(random, (11+random.IntN(3))*day, 4*day, 7*day)
 	for _, k := range drawKinds(random) {
 		p.habits = append(p.habits, p.drawHabits(random, k))

@@ -75,7 +75,7 @@ func (h *home) browse(m *machine) {
 		r := h.ask(m, http.MethodPost, "/api/show", modelBody(name))
 		if r.Status == http.StatusOK {
 			h.reached["model: described"]++
-		} else if promised && slices.Contains(listed(), name) {
+		} else if promised && !unlistedMeanwhile.Applies(!slices.Contains(listed(), name)) {
 			h.violate("listed model without a description", "%s on %s: %v", name, m.Name, r)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
 // replicaKind says what the cluster may do to a replica that a user has put on a machine.
@@ -97,7 +98,7 @@ func (h *home) settleReplica(r *replica) {
 	isClusters := e.entry.reportsPlaced(e.name)
 	switch {
 	case !isClusters:
-	case !e.matched && !isUnmanaged && r.releasedBy == nil:
+	case !e.matched && !pullOfUnmanagedModel.Applies(isUnmanaged) && !releasedWhilePending.Applies(r.releasedBy != nil):
 		h.violate("a machine's own replica has become the cluster's", "after the %v", e)
 	case e.isCreation():
 		r.kind = original
@@ -146,9 +147,9 @@ func (h *home) checkUsersReplica(m *machine, mod *model) {
 	}
 
 	isReleased := held.releasedBy != nil && here == held.releasedBy.digest
-	mayFollow := held.kind == asked || (held.mayBeClusters() && !held.deferred.isCreation())
+	isPendingPull := held.mayBeClusters() && !held.deferred.isCreation()
 	switch {
-	case here != "" && (isReleased || mayFollow):
+	case here != "" && (isReleased || held.kind == asked || followedWhilePending.Applies(isPendingPull)):
 		m.replicas[mod.name] = held.replacedBy(replica{kind: asked, digest: here})
 		return
 	case isReleased && !held.outlivesDeletions():
@@ -171,7 +172,7 @@ func (h *home) checkStaysDeleted(m *machine, mod *model) {
 func (h *home) checkReplicasFollow(e *edit) {
 	holds := func(m *machine) bool { return m.digest(e.name) == e.digest }
 	hasArrived := e.digest != "" && e.verb != "update" // an update may wait for a node that is off
-	if hasArrived && !e.removed && !slices.ContainsFunc(h.machines, holds) {
+	if hasArrived && !slices.ContainsFunc(h.machines, holds) && !lostAfterRemoval.Applies(e.removed) {
 		h.violate("lost model", "no machine has the result of the %v", e)
 		e.violated = true
 	}
@@ -183,13 +184,12 @@ func (h *home) checkReplicasFollow(e *edit) {
 		return
 	}
 
-	mayWait := h.mayOutdatedWait(e)
 	h.checkPlacement(e, steady)
 	for _, m := range steady {
 		switch here := m.digest(e.name); {
 		case here == e.digest:
 			h.reached["model: a replica has followed"]++
-		case here != "" && m.mustFollow(e) && !mayWait:
+		case here != "" && m.mustFollow(e) && !exemption.Grant(m.excuseNotToFollow(e)) && !h.mayOutdatedWait(e):
 			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, here, e)
 			e.violated = true
 		}
@@ -216,24 +216,37 @@ func (h *home) mayOutdatedWait(e *edit) bool {
 		return false
 	}
 
-	// The leader replaces or removes one replica at a time, so the time for each step counts from the previous one.
-	if time.Since(e.changedAt) < followsWithin {
+	if outdatedAwaitsTurn.Applies(time.Since(e.changedAt) < followsWithin) {
 		return true
 	}
 
-	// A replica that leaves or returns may change which one is next. Until a silent node counts as dead, the leader cannot even tell
-	// whether an outdated replica is spare or must be replaced.
-	return slices.ContainsFunc(h.machines, func(m *machine) bool {
+	// Until a silent node counts as dead, the leader cannot even tell whether an outdated replica is spare or must be replaced.
+	return outdatedWhileHolderMoves.Applies(slices.ContainsFunc(h.machines, func(m *machine) bool {
 		return m.digest(e.name) != "" && min(time.Since(m.departed), time.Since(m.started)) < followsWithin
-	})
+	}))
 }
 
 // mustFollow reports whether an agreed edit must reach the machine's replica.
 func (m *machine) mustFollow(e *edit) bool {
 	held := m.replicas[e.name]
-	sparesOriginals := e.verb == "delete" || e.isCreation()
-	if sparesOriginals && held != nil && (held.wasOwn || held.mayHaveBeenOwn) {
-		return false
+	if held == nil {
+		return true
 	}
-	return held == nil || held.kind == asked || (held.releasedBy == e && held.mustFollow)
+	isSpared := e.sparesOriginals() && held.wasOwn
+	return !isSpared && (held.kind == asked || held.releasedBy == e)
 }
+
+// excuseNotToFollow returns the exemption of a replica that must follow an edit, or nil.
+func (m *machine) excuseNotToFollow(e *edit) *exemption.Exemption {
+	switch held := m.replicas[e.name]; {
+	case held == nil:
+		return nil
+	case e.sparesOriginals() && held.mayHaveBeenOwn:
+		return outdatedMaybeOwn
+	case held.kind != asked && !held.mustFollow:
+		return outdatedUnseenByEdit
+	}
+	return nil
+}
+
+func (e *edit) sparesOriginals() bool { return e.verb == "delete" || e.isCreation() }

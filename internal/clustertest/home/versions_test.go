@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
 // The test reads the order of agreements from the replicated State. Each one must be the result of an edit that has met no other change,
@@ -48,10 +49,13 @@ type edit struct {
 	accepted  time.Time
 
 	seen     uint64 // the version of the model that the entry node knew at the end
-	mayStay  bool   // on the entry node, although it meets no other change
-	mustStay bool   // likewise
+	mayStay  bool   // on the entry node, because it has failed or a later command there has replaced it
+	mustStay bool   // on the entry node, although it meets no other change
 	hasMet   bool   // the cluster has agreed on something else that the entry node did not know
 	matched  bool   // the cluster has had the same result for a while, so the entry node's replica may have become the cluster's
+
+	excuseToStay  *exemption.Exemption // applies if the cluster never agrees on it
+	excuseToAgree *exemption.Exemption // applies if the cluster does
 
 	agreedBy time.Time
 	removed  bool // a user has deleted or overwritten a replica since
@@ -184,7 +188,11 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		e.mustStay = isCreated && slices.ContainsFunc(others, func(m *machine) bool { return m.digest(e.name) == w.Digest })
 		wasElsewhere := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.ID != e.entry.ID() && r.Is(w.Digest) })
 		isUnmanaged := w.Version == 0 && e.before == e.digest
-		e.mayStay = (isCreated && wasElsewhere) || isUnmanaged
+		if isCreated && wasElsewhere {
+			e.excuseToStay = pullBesideCreatedModel
+		} else if isUnmanaged {
+			e.excuseToStay = pullOfUnmanagedModel
+		}
 
 		// The user has just deleted the created model through this node, although the cluster has yet to agree on that.
 		isOwnDeletion := func(earlier *edit) bool {
@@ -192,12 +200,17 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		}
 		if e.mustStay && slices.ContainsFunc(e.pending, isOwnDeletion) {
 			e.mustStay = false
-			e.mayStay = true
+			e.excuseToStay = pullAfterOwnDeletion
+			e.excuseToAgree = pullAfterOwnDeletion
 		}
 	case "delete": // it spares a different model that somebody has created
 		isOther := isCreated && e.before != "" && e.before != w.Digest
 		e.mustStay = isOther && (held == nil || !held.mayBeClusters())
-		e.mayStay = isOther || !isPlaced(w)
+		if isOther {
+			e.excuseToStay = deletionOfOtherVersion
+		} else if !isPlaced(w) {
+			e.excuseToStay = deletionOfUnplacedModel
+		}
 	}
 }
 
@@ -231,7 +244,7 @@ func (h *home) noteRefused(e *edit, r clustertest.Response, allowed bool) {
 
 	here := e.entry.digest(e.name)
 	hasFollowed := here == "" || here == e.entry.desired(e.name).Digest
-	if here != e.before && !hasFollowed {
+	if here != e.before && !followedDuringRefusal.Applies(hasFollowed) {
 		h.violate("a refusal has changed a model", "%v: from %.12s to %.12s: %v", e, e.before, here, r)
 	}
 	if strings.Contains(r.Body, cluster.ErrUncertain.Error()) {
@@ -243,6 +256,7 @@ func (h *home) noteRefused(e *edit, r clustertest.Response, allowed bool) {
 func (h *home) noteUncertain(e *edit) {
 	e.accepted = time.Now()
 	e.mayStay = true
+	e.excuseToAgree = uncertainEditAgreed
 	h.notePending(e)
 }
 
@@ -290,21 +304,27 @@ func (h *home) noteAgreement(mod *model, w cluster.Desired) {
 		}
 	}
 
-	isForgotten := w.Version == 0 // its owners have deleted it, or an update has released it
+	isForgotten := w.Version == 0
 	isMissing := !isPlaced(mod.desired) || mod.isAbandoned
 	isListed := mod.name == registryModels[0] && isMissing
+	isNew := mod.agreed == nil || !mod.agreed.leadsTo(w)
 	mod.isAbandoned = false
 	switch {
 	case cause != nil:
+		if isNew {
+			exemption.Grant(cause.excuseToAgree)
+		}
 		cause.agreedBy = time.Now()
 		mod.agreed = cause
 		h.releaseReplicas(cause)
 	case isForgotten, isListed:
+		modelForgotten.Applies(isNew && isForgotten)
+		listedModelPulled.Applies(isNew && !isForgotten)
 		mod.agreed = nil
 		for _, m := range h.machines {
 			delete(m.deletedAt, mod.name)
 		}
-	case mod.agreed == nil || !mod.agreed.leadsTo(w):
+	case isNew:
 		h.violate("an agreement that no edit may cause", "%s is %.12s (deleted: %v) after the %v; pending: %v",
 			mod.name, w.Digest, w.Deleted != nil, mod.agreed, mod.pending)
 		mod.agreed = nil
@@ -321,9 +341,9 @@ func (h *home) settleEdits(mod *model) {
 			return false
 		}
 
-		mayStay := e.mayStay || e.mustStay || e.hasMet || h.wasAskedAnew(e)
+		isMissing := !isAgreed && !e.mayStay && !e.mustStay && !e.hasMet
 		switch {
-		case !isAgreed && !mayStay:
+		case isMissing && !exemption.Grant(e.excuseToStay) && !deletionMetNewRequest.Applies(h.wasAskedAnew(e)):
 			h.violate("an edit has not reached the cluster", "the %v, but the last agreement is the %v", e, mod.agreed)
 		case e.hasMet && !e.matched:
 			h.reached["model: a deferred change has stayed on its node"]++

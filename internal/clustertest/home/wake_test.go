@@ -31,9 +31,11 @@ func (h *home) deliver(p packet, duringPrompt bool) {
 	}
 	m.lastPacket = p.sent
 	sender := h.machines[slices.Index(h.cluster.Nodes(), p.from)]
-	// A node may get an earlier request for a packet when it resumes.
-	isLate := p.sent.Sub(sender.started) < time.Second && !m.prompted
-	if isLate || m.isUp() || h.lacksPower(m) || !sender.isAtHome() || sender.cutOff != m.cutOff {
+	if m.isUp() || h.lacksPower(m) || !sender.isAtHome() || sender.cutOff != m.cutOff {
+		return
+	}
+	if isLate := p.sent.Sub(sender.started) < time.Second && !m.prompted; isLate {
+		lateWakePacket.Applies(h.now >= learning)
 		return
 	}
 	if m.prompted {

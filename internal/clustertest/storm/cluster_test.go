@@ -50,7 +50,7 @@ func (s *storm) startCluster() {
 	for i, n := range s.plan.nodes {
 		m := &member{nodePlan: n, index: i, out: n.joinsLater}
 		s.members = append(s.members, m)
-		m.Node = s.cluster.New(func(setup *clustertest.Setup) { s.setUp(m, setup) })
+		m.Node = s.cluster.New(s.cluster.SeededIdentity(s.plan.seed), func(setup *clustertest.Setup) { s.setUp(m, setup) })
 		if s.plan.warm {
 			s.loadModels(m)
 		}

@@ -81,7 +81,7 @@ func (o *operator) change() {
 	switch {
 	case err == nil:
 		o.reached["change: acknowledged"]++
-	case len(o.periodsDuring(began, time.Now())) == 0:
+	case len(o.periodsDuring(began, time.Now())) == 0 && !refusedDuringRemoval.Applies(isStillRemoving(err)):
 		o.t.Errorf("without any fault, %s has failed at %s: %v", what, clock(time.Now()), err)
 	default:
 		o.reached["change: failed"]++
@@ -131,13 +131,21 @@ func (o *operator) changeModel(entry *member, send sender) (err error) {
 		m.replicas = 0
 		err = send(http.MethodDelete, path, nil, nil)
 	}
-	// Two refusals are not failures: only users' replicas exist, or a node that is needed is still removing its replica.
-	if hasCode(err, "theirs") || err != nil && strings.Contains(err.Error(), "is currently removing the model") {
+
+	switch {
+	case hasCode(err, "theirs"): // only users' replicas exist, so the refusal is right
 		*m = before
 		return nil
+	case isStillRemoving(err):
+		*m = before
+	default:
+		m.inDoubt = err != nil
 	}
-	m.inDoubt = err != nil
 	return err
+}
+
+func isStillRemoving(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "is currently removing the model")
 }
 
 // operate sends a request of the management API to the first node from a number on that runs.

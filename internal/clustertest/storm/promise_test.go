@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -22,8 +23,11 @@ func (s *storm) periodsDuring(began, ended time.Time) []*period {
 // disturbed tells whether a request overlaps a round of faults.
 func (s *storm) disturbed(x *exchange) bool { return len(s.periodsDuring(x.began, x.ended)) > 0 }
 
-// mustSucceed tells whether a request met no fault, or only one that failover covers.
-func (s *storm) mustSucceed(x *exchange) bool {
+// mustSucceed tells whether a request is promised success, and no exemption takes that back.
+func (s *storm) mustSucceed(x *exchange) bool { return s.isPromised(x) && s.excuseToFail(x) == nil }
+
+// isPromised tells whether a request met no fault, or only one that failover covers.
+func (s *storm) isPromised(x *exchange) bool {
 	periods := s.periodsDuring(x.began, x.ended)
 	switch {
 	case len(periods) == 0:
@@ -40,15 +44,28 @@ func (s *storm) mustSucceed(x *exchange) bool {
 		return false
 	case x.model == remoteModel:
 		return s.providerSurvives(f, x)
-	case x.stream && x.turns > 0: // no other node may have as large a context window just now
-		return false
-	case x.turns > 3 && slices.ContainsFunc(x.visits, (*visit).streams): // an aggregated stream starts over only on a new node
-		return slices.ContainsFunc(survivors(p, x), x.hasNotVisited)
 	case x.stream:
 		return s.identicalModelsSurvive(p, x)
 	}
 	// Any replica can start the response over, but only an identical model may embed.
 	return slices.ContainsFunc(survivors(p, x), func(m *member) bool { return x.texts == 0 || m.kind == s.embeddingKind(x) })
+}
+
+// excuseToFail returns the exemption of a conversation that is promised success, or nil.
+func (s *storm) excuseToFail(x *exchange) *exemption.Exemption {
+	periods := s.periodsDuring(x.began, x.ended)
+	if len(periods) == 0 || periods[0].faults[0].kind.harm == harmless {
+		return nil
+	}
+
+	wasAggregated := x.turns > 3 && slices.ContainsFunc(x.visits, (*visit).streams)
+	switch {
+	case x.stream && x.turns > 0:
+		return streamedConversation
+	case wasAggregated && !slices.ContainsFunc(survivors(periods[0], x), x.hasNotVisited):
+		return noFreshNode
+	}
+	return nil
 }
 
 func (x *exchange) hasNotVisited(m *member) bool {
@@ -65,17 +82,29 @@ func (s *storm) embeddingKind(x *exchange) enginetest.Kind {
 	return x.entry.kind
 }
 
-// mustNotWait tells whether a request has to succeed even if its fault never ends. A hung engine may be generating a tool call, so
-// requests with tools wait for up to ten minutes. A long prompt may fit no other node.
+// mustNotWait tells whether a running request has to succeed even if its fault never ends.
 func (s *storm) mustNotWait(x *exchange) bool {
-	if !s.mustSucceed(x) || x.tools || x.turns > 0 || s.hedgeGaveWay(x) {
-		return false
+	return s.isPromised(x) && (x.model == remoteModel || s.identicalModelsSurvive(s.periodsDuring(x.began, x.ended)[0], x))
+}
+
+// excuseToWait returns the exemption of a request that must not wait, or nil.
+func (s *storm) excuseToWait(x *exchange) *exemption.Exemption {
+	p := s.periodsDuring(x.began, x.ended)[0]
+	switch {
+	case x.tools:
+		return waitWithTools
+	case x.turns > 0:
+		return waitWithLongPrompt
+	case s.hedgeGaveWay(x):
+		return waitAfterCancelledHedge
+	case x.model == remoteModel:
+		return nil
+	case hedgeNeedsALoad(p, x):
+		return waitWithoutLoadedReplica
+	case s.waitsForItsKind(p, x):
+		return waitForSameKind
 	}
-	periods := s.periodsDuring(x.began, x.ended)
-	if x.model == remoteModel {
-		return true
-	}
-	return s.identicalModelsSurvive(periods[0], x) && !hedgeNeedsALoad(periods[0], x) && !s.waitsForItsKind(periods[0], x)
+	return nil
 }
 
 // waitsForItsKind tells whether a request is queued for a faulty engine that passes its health checks, while only other kinds of

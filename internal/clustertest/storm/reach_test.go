@@ -114,18 +114,23 @@ func (s *storm) retriesForCapacity() (retries int) {
 
 // checkNothingActed requires that a cluster without faults has seen no failure, and has repaired nothing.
 func (s *storm) checkNothingActed() {
-	for what, allowed := range map[string]int{"attempts: failed": s.retriesForCapacity(), "resumed": 0} {
-		if n := s.reached[what]; n > allowed {
-			s.t.Errorf("without any fault, the metrics count %d of %q, want at most %d", n, what, allowed)
-		}
+	allowed := s.retriesForCapacity()
+	if n := s.reached["attempts: failed"]; n > 0 && !retryAfterFullQueue.Applies(n <= allowed) {
+		s.t.Errorf("without any fault, the metrics count %d failed attempts, want at most %d", n, allowed)
 	}
+	if n := s.reached["resumed"]; n > 0 {
+		s.t.Errorf("without any fault, the metrics count %d resumes, want none", n)
+	}
+
 	for _, m := range s.inCluster() {
 		var faults api.Faults
 		if err := s.operate(m.index, http.MethodGet, "/api/v1/faults", nil, &faults); err != nil {
 			s.t.Errorf("get the faults of %s: %v", m.name, err)
 		}
 		if s.reached["response: to a truncated prompt"] > 0 {
-			faults.Faults = slices.DeleteFunc(faults.Faults, func(f cluster.Incident) bool { return f.ID == "prompt_cut" })
+			faults.Faults = slices.DeleteFunc(faults.Faults, func(f cluster.Incident) bool {
+				return truncationListedAsFault.Applies(f.ID == "prompt_cut")
+			})
 		}
 		if len(faults.Faults)+len(faults.Remedies)+len(faults.Down) > 0 {
 			s.t.Errorf("without any fault, %s reports %+v", m.name, faults)

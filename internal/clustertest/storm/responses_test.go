@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -47,8 +48,9 @@ func (s *storm) judge(x *exchange) error {
 		return fmt.Errorf("the response is malformed: %w", err)
 	}
 	want := s.undisturbed(x, got)
-	if x.turns > 3 && s.reportsTruncation(x) { // which messages are left depends on the node
+	if excuse := s.excuseForTruncation(x); excuse != nil {
 		s.reached["response: to a truncated prompt"]++
+		excuse.Applies(got.contradicts(want))
 		want = got
 	} else if x.turns > 3 && got.succeeded() {
 		s.reached["response: to a whole long prompt"]++
@@ -60,7 +62,6 @@ func (s *storm) judge(x *exchange) error {
 	if !got.begins(want) {
 		return fmt.Errorf("the response %+v is not the beginning of %+v", got, want)
 	}
-	late := x.deadline > 0 && x.ended.Sub(x.began) >= x.deadline
 	switch {
 	case errors.Is(x.err, errHungUp):
 		s.reached["response: the client hung up"]++
@@ -72,28 +73,58 @@ func (s *storm) judge(x *exchange) error {
 		return nil
 	case got.failure == "":
 		return errors.New("the response ends without its last record, and without an error")
-	case strings.Contains(got.failure, "deadline") && (late || x.deadline > 0 && x.status == http.StatusServiceUnavailable):
-		s.reached["response: the deadline passed"]++
-		return nil
-	case late && x.status == http.StatusServiceUnavailable && strings.Contains(got.failure, "server busy"):
-		s.reached["response: the deadline passed after an engine's refusal"]++
-		return nil
-	case s.disturbed(x) && x.blamesModel(got.failure):
-		s.reached["response: honest error that blames the model"]++
-		return nil
-	case noEngineLeft.MatchString(got.failure) && s.crowdedOut(x):
-		s.reached["response: requests for other models filled the engine's queue"]++
-		return x.retriable(got.failure)
-	case s.mustSucceed(x):
-		return fmt.Errorf("the request had to succeed: %s", got.failure)
 	}
-	s.reached["response: honest error"]++
-	return x.retriable(got.failure)
+	return s.judgeError(x, got.failure)
 }
 
-// reportsTruncation tells whether the node has said that a prompt was truncated. After a pause, a stream's header has been sent.
-func (s *storm) reportsTruncation(x *exchange) bool {
-	return x.cut || x.stream && strings.Contains(s.logAbout(x), "cannot get its context window back")
+// judgeError requires that a request may fail, and that its client would retry.
+func (s *storm) judgeError(x *exchange, failure string) error {
+	isLate := x.deadline > 0 && x.ended.Sub(x.began) >= x.deadline
+	namesDeadline := x.deadline > 0 && strings.Contains(failure, "deadline")
+	if isLate && namesDeadline {
+		s.reached["response: the deadline passed"]++
+		return nil
+	}
+
+	err := x.retriable(failure)
+	if err == nil && !s.isPromised(x) {
+		s.reached["response: honest error"]++
+		return nil
+	}
+
+	isRefused := x.status == http.StatusServiceUnavailable
+	switch {
+	case refusedForDeadline.Applies(isRefused && namesDeadline),
+		busyAtDeadline.Applies(isRefused && isLate && strings.Contains(failure, "server busy")),
+		modelBlamed.Applies(s.disturbed(x) && x.blamesModel(failure)):
+		return nil
+	case err != nil:
+		return err
+	case queueFullOfOtherModels.Applies(noEngineLeft.MatchString(failure) && s.crowdedOut(x)), exemption.Grant(s.excuseToFail(x)):
+		return nil
+	}
+	return fmt.Errorf("the request had to succeed: %s", failure)
+}
+
+// excuseForTruncation returns an exemption if the node has said that a long prompt was truncated, or nil.
+func (s *storm) excuseForTruncation(x *exchange) *exemption.Exemption {
+	switch {
+	case x.turns <= 3:
+		return nil
+	case x.cut:
+		return truncationReported
+	case x.stream && strings.Contains(s.logAbout(x), "cannot get its context window back"):
+		return truncationOnlyLogged
+	}
+	return nil
+}
+
+// contradicts tells whether a response, as far as it has come, differs from the whole one.
+func (r response) contradicts(whole response) bool {
+	if !r.succeeded() {
+		return !r.begins(whole)
+	}
+	return !r.equals(whole) || r.prompt != whole.prompt || r.output != whole.output
 }
 
 func (r response) succeeded() bool { return r.ended && r.failure == "" }
@@ -224,25 +255,26 @@ func (s *storm) compare(x *exchange, got, want response) error {
 	if x.route == responsesRoute && !x.stream && x.calls && got.text == "" {
 		want.text = ""
 	}
-	if got.prompt == 0 && got.output == x.limit && s.disturbed(x) { // the stream broke after its last token, and the gateway ended it
-		want.prompt = 0
-	}
-	if s.keepsFirstEstimate(x) {
-		want.prompt = got.prompt
-	}
 	switch {
 	case x.err != nil && !errors.Is(x.err, errHungUp) && !s.entryWentAway(x):
 		return errors.New("the connection broke after the last record")
-	case !slices.EqualFunc(got.vectors, want.vectors, sameVector):
+	case !slices.Equal(got.vectors, want.vectors) && !normalizedVectors.Applies(slices.EqualFunc(got.vectors, want.vectors, sameVector)):
 		return fmt.Errorf("the %d vectors are not the %d of an engine alone", len(got.vectors), len(want.vectors))
 	case !got.equals(want):
 		return fmt.Errorf("the response is\n%+v, and not\n%+v", got, want)
-	case s.countsAreEstimates(x, got):
-		return nil
-	case got.prompt != want.prompt || got.output != want.output:
+	case (got.prompt != want.prompt || got.output != want.output) && !s.excuseCounts(x, got, want):
 		return fmt.Errorf("the response counts %d + %d tokens, and not %d + %d", got.prompt, got.output, want.prompt, want.output)
 	}
 	return nil
+}
+
+// excuseCounts tells whether an exemption applies to a response with wrong token counts.
+func (s *storm) excuseCounts(x *exchange, got, want response) bool {
+	isOutputRight := got.output == want.output
+	brokeAtTheEnd := got.prompt == 0 && got.output == x.limit && s.disturbed(x)
+	return promptCountMissing.Applies(isOutputRight && brokeAtTheEnd) ||
+		promptCountEstimated.Applies(isOutputRight && s.keepsFirstEstimate(x)) ||
+		toolCountsEstimated.Applies(s.countsAreEstimates(x, got))
 }
 
 // countsAreEstimates tells whether a response has tools, and was resumed, or ended by the gateway after a call.
@@ -283,21 +315,32 @@ func (s *storm) judgeVisits(x *exchange) error {
 	if x.deadline > 0 && x.ended.Sub(x.began) > x.deadline+2*time.Second {
 		return errors.New("the request outlived its deadline")
 	}
-	worked := 0
+	var attempts []*visit
 	for _, v := range x.visits {
 		if x.private && v.engine == providerIndex {
 			return errors.New("a private prompt has left the cluster")
 		}
 		measures := (x.turns > 0 || x.low) && v.measures()
-		failedToLoad := s.plan.gpus && v.status == http.StatusInternalServerError
-		if !measures && !failedToLoad && v.status != http.StatusServiceUnavailable && v.engine != providerIndex {
-			worked++
+		if !measures && v.status != http.StatusServiceUnavailable {
+			attempts = append(attempts, v)
 		}
 	}
-	if len(s.plan.rounds) == 0 && x.texts == 0 && worked > 1 && !s.mayOverflow(x) && !s.waitedForOtherModels(x) && !s.wasPaused(x) {
+	isRepeated := x.texts == 0 && len(attempts) > 1
+	if len(s.plan.rounds) == 0 && isRepeated && !s.excuseAttempts(x, attempts) {
 		return errors.New("the request was sent twice, although nothing was wrong")
 	}
 	return nil
+}
+
+// excuseAttempts tells whether an exemption applies to a request that was sent several times without a fault.
+func (s *storm) excuseAttempts(x *exchange, attempts []*visit) bool {
+	loaded := slices.DeleteFunc(attempts, func(v *visit) bool { return s.plan.gpus && v.status == http.StatusInternalServerError })
+	inCluster := slices.DeleteFunc(slices.Clone(loaded), func(v *visit) bool { return v.engine == providerIndex })
+	return resentAfterFailedLoad.Applies(len(loaded) <= 1) ||
+		resentAfterPause.Applies(s.wasPaused(x)) ||
+		resentAfterMaxWait.Applies(s.mayOverflow(x)) ||
+		resentBehindOtherModels.Applies(s.waitedForOtherModels(x)) ||
+		resentToProvider.Applies(len(inCluster) <= 1)
 }
 
 // pauseMessage is what a node logs for each pause.
@@ -323,7 +366,7 @@ func (s *storm) checkResponsesEndDuringFault() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, x := range s.exchanges {
-			if x.ended.IsZero() && s.mustNotWait(x) {
+			if x.ended.IsZero() && s.mustNotWait(x) && s.excuseToWait(x) == nil {
 				waiting = x
 				return fmt.Errorf("%v\n%s", x, s.logAbout(x))
 			}
@@ -332,6 +375,15 @@ func (s *storm) checkResponsesEndDuringFault() {
 	})
 	if err != nil {
 		s.t.Errorf("a response has waited for 90 s, although another replica is idle: %v\n%s", err, s.explain(waiting))
+	}
+
+	// Counting comes last, so that a request counts once and not at each poll.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, x := range s.exchanges {
+		if x.ended.IsZero() && s.mustNotWait(x) {
+			exemption.Grant(s.excuseToWait(x))
+		}
 	}
 }
 

@@ -7,13 +7,14 @@
 //   - No prompt is truncated silently, loads are few, and no render or preload shrinks a context window (windows_test.go).
 //   - The cluster converges after each round of faults (cluster_test.go).
 //
+// The exceptions to these rules are in exemptions_test.go.
+//
 // A seed fixes the cluster, the requests and the faults, but not the order of goroutines. So a failure may need several runs of its
 // seed to come back. Start reading at storm.run, and then at drawPlan.
 package storm_test
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -21,20 +22,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
-	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // fixedSeeds run in every test run. They are cheap, and together they have most kinds of engines and faults.
 var fixedSeeds = []uint64{2, 3, 13, 32, 33}
 
-func TestStorm(t *testing.T) {
-	testenv.Long(t)
-	total := seeds.Reach{}
-	for _, seed := range fixedSeeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { total.Add(runSeed(t, seed)) })
-	}
-	t.Log("\n", total)
-}
+func TestStorm(t *testing.T) { seeds.Fixed(t, fixedSeeds, runSeed) }
 
 func TestOneSeed(t *testing.T) { seeds.One(t, "storm", runSeed) }
 

@@ -17,6 +17,8 @@ func (t tally) exceeds(other tally) bool {
 	return t.requests > other.requests || t.prompt > other.prompt || t.output > other.output
 }
 
+func (t tally) isBetween(least, most tally) bool { return !least.exceeds(t) && !t.exceeds(most) }
+
 // checkUsage requires that each request was booked once, with the counts that its client got.
 func (s *storm) checkUsage() {
 	var list api.UsageList
@@ -27,27 +29,39 @@ func (s *storm) checkUsage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.clients {
-		var booked, least, most tally
+		var booked tally
 		for _, u := range list.Usage {
 			if u.Key == c.key.ID {
 				booked.add(tally{int(u.Requests), int(u.PromptTokens), int(u.OutputTokens)})
 			}
 		}
-		for _, x := range s.exchanges {
-			if x.client == c {
-				low, high := s.cost(x)
-				least.add(low)
-				most.add(high)
-			}
-		}
-		if least.exceeds(booked) || booked.exceeds(most) {
+
+		least, most := s.totalCost(c, leeway{losses: true, estimates: true})
+		if !booked.isBetween(least, most) {
 			s.t.Errorf("client %d has the usage %+v, which is not between %+v and %+v", c.index, booked, least, most)
+		} else if !booked.isBetween(s.totalCost(c, leeway{})) {
+			needsEstimates := usageEstimated.Applies(!booked.isBetween(s.totalCost(c, leeway{losses: true})))
+			usageLostWithNode.Applies(!needsEstimates || !booked.isBetween(s.totalCost(c, leeway{estimates: true})))
 		}
 	}
 }
 
+// leeway says which exemptions widen the bounds of the usage.
+type leeway struct{ losses, estimates bool }
+
+func (s *storm) totalCost(c *client, allowed leeway) (least, most tally) {
+	for _, x := range s.exchanges {
+		if x.client == c {
+			low, high := s.cost(x, allowed)
+			least.add(low)
+			most.add(high)
+		}
+	}
+	return least, most
+}
+
 // cost returns the least and the most that may be booked for a request. They are equal for most complete responses.
-func (s *storm) cost(x *exchange) (least, most tally) {
+func (s *storm) cost(x *exchange, allowed leeway) (least, most tally) {
 	const estimatedCall = 10 // tokens
 	most = tally{1, len(x.request.body()), max(x.limit, s.plan.model.length) + estimatedCall}
 	got, _ := x.read(x.request) // checkResponses reports the error
@@ -55,12 +69,12 @@ func (s *storm) cost(x *exchange) (least, most tally) {
 		return tally{}, most
 	}
 	least = tally{requests: 1}
-	isExact := !s.countsAreEstimates(x, got) && !s.keepsFirstEstimate(x)
-	if isExact && got.prompt > 0 && x.err == nil {
+	isEstimate := allowed.estimates && (got.prompt == 0 || s.countsAreEstimates(x, got) || s.keepsFirstEstimate(x))
+	if !isEstimate && x.err == nil {
 		least = tally{1, got.prompt, got.output}
 		most = least
 	}
-	if !x.began.After(x.entry.forgotten) { // a crash loses the last minute
+	if allowed.losses && !x.began.After(x.entry.forgotten) {
 		least = tally{}
 	}
 	return least, most

@@ -152,16 +152,19 @@ func (s *storm) checkLoads(m *member) {
 	}
 	for id, windows := range byRequest {
 		s.count(fmt.Sprint("loads for a request: ", len(windows)))
-		calls := 1
-		if x := s.exchanges[id]; x != nil && (s.disturbed(x) || s.wasPaused(x)) {
-			calls = 3 // a resume renders, counts and continues
-		} else if x != nil && s.exceededGPU(x) {
-			calls = 2 // the node refuses the prompt, and gets it again if no other node has more room
-		}
-		if len(windows) > calls*maxLoads {
+		if len(windows) > maxLoads && !s.excuseLoads(s.exchanges[id], len(windows)) {
 			s.t.Errorf("%s has made %s load the windows %v", id, m.name, windows)
 		}
 	}
+}
+
+// excuseLoads tells whether an exemption allows a request the loads of several calls.
+func (s *storm) excuseLoads(x *exchange, loads int) bool {
+	if x == nil {
+		return false
+	}
+	return loadsAfterResume.Applies(loads <= 3*maxLoads && (s.disturbed(x) || s.wasPaused(x))) ||
+		loadsBeyondGPU.Applies(loads <= 2*maxLoads && s.exceededGPU(x))
 }
 
 // exceededGPU tells whether a node has found no window on its GPU for a prompt.

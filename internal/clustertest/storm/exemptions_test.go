@@ -1,0 +1,82 @@
+package storm_test
+
+import "github.com/ollamamax/ollamamax/internal/clustertest/exemption"
+
+// These excuse an error where failover promises success, or one that a client would not retry.
+var (
+	streamedConversation = exemption.New("streamed-conversation",
+		"A streamed conversation need not survive a fault, because no other node may have as large a context window.")
+	noFreshNode = exemption.New("no-fresh-node",
+		"A long conversation without streaming starts over only on a node that it has not visited.")
+	refusedForDeadline = exemption.New("refused-for-deadline",
+		"A request that cannot meet its deadline is refused before the deadline has passed.")
+	busyAtDeadline = exemption.New("busy-at-deadline",
+		"A request that has waited until its deadline gets an engine's earlier refusal.")
+	modelBlamed = exemption.New("model-blamed",
+		"On /v1, two early ends of a faulty Ollama look like a model's malformed tool calls.")
+	queueFullOfOtherModels = exemption.New("queue-full-of-other-models",
+		"Requests for other models have filled the engine that a fault has left.")
+)
+
+// These excuse a response that differs from that of an engine alone.
+var (
+	truncationReported = exemption.New("truncation-reported",
+		"The client was told of a truncation, and which messages are left depends on the node.")
+	truncationOnlyLogged = exemption.New("truncation-only-logged",
+		"Only the node's log reports the truncation of a paused stream, whose header was already sent.")
+	normalizedVectors = exemption.New("normalized-vectors",
+		"A translation to /api/embed scales vectors to length 1, as Ollama does.")
+	promptCountMissing = exemption.New("prompt-count-missing",
+		"The stream broke after its last token, so the gateway ended it without the prompt's count.")
+	promptCountEstimated = exemption.New("prompt-count-estimated",
+		"The log says that the gateway ended a response on /v1/messages, so Ollama's first estimate remains.")
+	toolCountsEstimated = exemption.New("tool-counts-estimated",
+		"A response with tools has estimated counts after a resume, or if the gateway ended it.")
+)
+
+// These excuse a request from ending while its fault lasts. The storm does not wait for such a request, so they count those that
+// still ran when all others had ended. Some of them would have ended in time.
+var (
+	waitWithTools = exemption.New("wait-with-tools",
+		"A hung engine may be generating a tool call, which may take ten minutes.")
+	waitWithLongPrompt = exemption.New("wait-with-long-prompt",
+		"A long prompt may fit no other node.")
+	waitAfterCancelledHedge = exemption.New("wait-after-cancelled-hedge",
+		"An engine whose hedge was cancelled gets no second one.")
+	waitWithoutLoadedReplica = exemption.New("wait-without-loaded-replica",
+		"Silence before the first token is no reason to load the model on another node.")
+	waitForSameKind = exemption.New("wait-for-same-kind",
+		"Other kinds of engines get /v1/completions and /api/generate only after a failure.")
+)
+
+// These excuse what happens although there is no fault.
+var (
+	resentAfterFailedLoad = exemption.New("resent-after-failed-load",
+		"A context window that is too large fails to load, so the request is sent again.")
+	resentAfterMaxWait = exemption.New("resent-after-max-wait",
+		"A request without a token within the fallback provider's max_wait is hedged.")
+	resentBehindOtherModels = exemption.New("resent-behind-other-models",
+		"A request is hedged after 10 s of silence while other models hold the VRAM or the slots.")
+	resentAfterPause = exemption.New("resent-after-pause",
+		"The log says that a background job was paused, so it is sent again.")
+	resentToProvider = exemption.New("resent-to-provider",
+		"An attempt at the fallback provider is allowed in addition to one in the cluster.")
+	retryAfterFullQueue = exemption.New("retry-after-full-queue",
+		"Several models together can overfill a short queue, and the log says that the retry was for capacity.")
+	truncationListedAsFault = exemption.New("truncation-listed-as-fault",
+		"A truncated prompt is listed among the faults.")
+	refusedDuringRemoval = exemption.New("refused-during-removal",
+		"A change is refused while a node that it needs is still removing its replica.")
+)
+
+// These excuse too many loads, and usage that differs from what the clients got.
+var (
+	loadsAfterResume = exemption.New("loads-after-resume",
+		"A request that meets a fault or a logged pause may cause 18 loads, since a resume makes three calls.")
+	loadsBeyondGPU = exemption.New("loads-beyond-gpu",
+		"A prompt that the log calls too long for the GPU may cause 12 loads, since it is refused and sent again.")
+	usageLostWithNode = exemption.New("usage-lost-with-node",
+		"A node that crashes or is removed may lose the usage that it has booked.")
+	usageEstimated = exemption.New("usage-estimated",
+		"A response with estimated or missing counts may be booked with other counts.")
+)
