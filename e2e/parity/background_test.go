@@ -127,6 +127,7 @@ func (b backgroundJob) play(d *day) {
 			return
 		}
 		d.t.Logf("the question has waited: %s", b)
+		d.excused(pauseForgone, try < pauseTries-1)
 	}
 	explained := d.entry.callAsAdmin(http.MethodPost, "/api/v1/schedule/explain", encode(object{"model": b.job.model}))
 	d.broke(notPaused, "in %d tries. The node explains %s", pauseTries, explained.text)
@@ -144,9 +145,7 @@ func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
 	var heldFor time.Duration
 	ours.response, reply.response, heldFor = d.interrupt(id, job, question, b.piecesBeforeHold())
 	gaveWay = heldFor < questionWait
-	if d.isSpoiled() {
-		d.t.SkipNow()
-	}
+	d.skipIfSpoiled()
 	d.skew = max(d.skew, ours.ended.Sub(alone.ended))
 	alone.add(d.alone.newRecords())
 	ours.add(d.behind.newRecords())
@@ -230,15 +229,13 @@ func (d *day) checkContinuation(alone, ours record) {
 		d.broke(otherPrompt, "%s", contrast(alone.Text, ours.Text))
 		return
 	}
-	// A continuation has only the rest of the limit. It may be a raw prompt, for which no parser needs special tokens.
-	mayDiffer := []string{"n_predict", "preserved_tokens"}
-	// A grammar cannot start in the middle of a document.
-	if strings.Contains(ours.Text[len(alone.Text):], "{") {
-		mayDiffer = append(mayDiffer, "grammar", "json_schema", "response_format")
-	}
+
 	for _, sampling := range []object{alone.Sampling, ours.Sampling} {
-		maps.DeleteFunc(sampling, func(name string, value any) bool { return value == nil || slices.Contains(mayDiffer, name) })
+		maps.DeleteFunc(sampling, func(_ string, value any) bool { return value == nil })
 	}
+	isInDocument := strings.Contains(ours.Text[len(alone.Text):], "{")
+	d.excuseSampling(continuationSampling, true, alone, ours, "n_predict", "preserved_tokens")
+	d.excuseSampling(continuationWithoutGrammar, isInDocument, alone, ours, "grammar", "json_schema", "response_format")
 	d.checkSampling(alone, ours)
 }
 

@@ -3,6 +3,8 @@ package parity
 import (
 	"regexp"
 	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
 // judgeDeletion checks how an rm has ended. One that fails is not recorded, so every machine must keep what it has.
@@ -20,13 +22,14 @@ func (a *attempt) judgeDeletion() {
 		a.brokeModel(a.name, "")
 	}
 
-	// Whether the deletion of a machine's own model is meant for the cluster's model of that name too is left open.
-	hadNamesake := a.hasCreatedNamesake()
-	c.isOptional = here.origin != throughCluster || hadNamesake || !a.hasQuorum(a.entry) && !a.theirs.succeeded()
 	if a.port == takenPort {
-		c.isOptional = c.isOptional || !a.isLastToAsk(c)
+		c.isOptional = !a.isLastToAsk(c)
 		a.entry.tidied[a.name] = true
 	}
+	hadNamesake := a.hasCreatedNamesake()
+	c.makeOptional(ownModelDeleted, here.origin != throughCluster)
+	c.makeOptional(createdNamesake, hadNamesake)
+	c.makeOptional(unknownWithoutQuorum, !a.hasQuorum(a.entry) && !a.theirs.succeeded())
 	a.checkLists(c)
 
 	staysAway := a.port == takenPort && here.exists() && here.origin == throughCluster
@@ -42,7 +45,12 @@ func (a *attempt) mayDelete(c change) bool {
 	}
 
 	isCovered := a.anyReplica(a.name, func(m *machine, r *replica) bool { return r.digest != "" && !a.outlives(m, c) })
-	return a.theirs.succeeded() || isCovered || a.isDeferred(a.name) || !a.hasQuorum(a.entry)
+	return a.theirs.succeeded() || isCovered || a.excusedByQuorum(a.entry, a.name)
+}
+
+// excusedByQuorum reports whether a node cannot know what the other machines have under a name.
+func (h *home) excusedByQuorum(entry *machine, name string) bool {
+	return h.excused(unknownWithoutQuorum, !h.hasQuorum(entry) || h.isDeferred(name))
 }
 
 func (a *attempt) mustDelete(c change) bool {
@@ -50,7 +58,7 @@ func (a *attempt) mustDelete(c change) bool {
 		return m.replica(a.name).origin == throughCluster && !a.outlives(m, c)
 	})
 	speaksForAll := a.port == clusterPort || a.isLastToAsk(c)
-	return a.theirs.succeeded() || isAtHand && speaksForAll && !a.here().hadNamesake
+	return a.theirs.succeeded() || isAtHand && speaksForAll && !a.excused(namesakeDeletedBefore, a.here().hadNamesake)
 }
 
 func (a *attempt) judgeRefusedDeletion() {
@@ -63,12 +71,13 @@ func (a *attempt) judgeRefusedDeletion() {
 		}
 	})
 
-	if a.holders(a.entry, a.name) == nil || !a.hasQuorum(a.entry) || a.isDeferred(a.name) {
+	if a.holders(a.entry, a.name) == nil {
 		return
 	}
 
 	namesMachine := a.anyReplica(a.name, func(m *machine, r *replica) bool { return r.digest != "" && a.ours.mentions(m.name) })
-	if !namesMachine || !a.ours.mentions("rm") {
+	hasAdvice := namesMachine && a.ours.mentions("rm")
+	if !hasAdvice && !a.excusedByQuorum(a.entry, a.name) {
 		a.broke(noAdvice, "got %s, want a machine that has %s, and the command that deletes it", a.ours, a.name)
 	}
 }
@@ -79,17 +88,18 @@ func (e ending) mentions(words string) bool {
 
 // checkLists checks that a model has left the lists after its deletion.
 func (a *attempt) checkLists(c change) {
-	mayStay := a.anyReplica(a.name, func(m *machine, r *replica) bool {
-		isNamesakeOfOwn := a.here().origin != throughCluster && r.digest != a.here().digest
-		mayBeWanted := a.port == takenPort && (c.isOptional || !a.hasQuorum(a.entry))
-		isOpen := r.origin != throughCluster || isNamesakeOfOwn || a.isDeferred(a.name)
-		return m != a.entry && r.exists() && (isOpen || mayBeWanted || a.outlives(m, c))
-	})
-	if mayStay || a.hasCreatedNamesake() {
+	mayBeWanted := a.port == takenPort && (c.isOptional || !a.hasQuorum(a.entry))
+	if a.anyOtherReplica(func(m *machine, _ *replica) bool { return mayBeWanted || a.outlives(m, c) }) {
 		return
 	}
 
-	if slices.Contains(a.listed, a.fullName(a.name)) {
+	isListed := slices.Contains(a.listed, a.fullName(a.name))
+	if e := a.exemptionFromLists(); e != nil {
+		a.excused(e, isListed)
+		return
+	}
+
+	if isListed {
 		a.broke(stillListed, "%s still lists %s", a.entry, a.name)
 	}
 	if !a.hasQuorum(a.entry) {
@@ -101,6 +111,27 @@ func (a *attempt) checkLists(c change) {
 			a.broke(stillListed, "%s still lists %s after %v", m, a.name, listTime)
 		}
 	}
+}
+
+// exemptionFromLists returns the exemption by which a deleted model may stay listed, or nil.
+func (a *attempt) exemptionFromLists() *exemption.Exemption {
+	here := a.here()
+	switch {
+	case a.anyOtherReplica(func(_ *machine, r *replica) bool { return r.origin != throughCluster }):
+		return unclearOrigin
+	case a.anyOtherReplica(func(_ *machine, r *replica) bool { return here.origin != throughCluster && r.digest != here.digest }):
+		return ownModelDeleted
+	case a.anyOtherReplica(func(*machine, *replica) bool { return a.isDeferred(a.name) }):
+		return conflictingChanges
+	case a.hasCreatedNamesake():
+		return createdNamesake
+	default:
+		return nil
+	}
+}
+
+func (a *attempt) anyOtherReplica(holds func(*machine, *replica) bool) bool {
+	return a.anyReplica(a.name, func(m *machine, r *replica) bool { return m != a.entry && r.exists() && holds(m, r) })
 }
 
 // hasCreatedNamesake reports whether another machine has a created model that differs from the entry node's of that name.
@@ -162,9 +193,7 @@ func (h *home) spreadDeletion(c change) {
 			if r.origin == throughCluster {
 				r.origin = undecided
 			}
-		case c.isOptional || r.origin == undecided || h.hasDeferred(m, c.name):
-			r.mayFollow("")
-		default:
+		case !h.waive(m, c):
 			*r = replica{digest: r.digest, isDeleted: true, allowed: []string{""}, missed: r.missed}
 		}
 

@@ -16,6 +16,7 @@ var ownNames = []string{"mine", "draft"}
 
 // homeSetup is what a home has before its first step.
 type homeSetup struct {
+	seed        int // decides the identities of the nodes
 	machines    []string
 	noEngine    string // a machine without an Ollama, or ""
 	directNames bool   // names begin with the registry's host; otherwise models.mirror finds it
@@ -77,6 +78,7 @@ type homeDice struct {
 
 func drawHome(seed int) (homeSetup, []homeStep) {
 	r := &homeDice{dice: dice{rand.New(rand.NewPCG(uint64(seed), 1))}}
+	r.setup.seed = seed
 	r.drawSetup()
 
 	var actions []homeAction

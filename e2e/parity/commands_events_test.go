@@ -82,16 +82,15 @@ func (l listing) play(h *home) {
 
 	listed := h.list(entry.endpoint(l.port), "list")
 	for _, name := range slices.Concat(registryNames, ownNames) {
-		isWithinReach := h.holders(entry, name) != nil && !h.isDeferred(name)
-		mustBeListed := entry.replica(name).exists() || isWithinReach
+		isHere := entry.replica(name).exists()
+		mustBeListed := isHere || h.holders(entry, name) != nil
 		isAnywhere := h.anyReplica(name, func(_ *machine, r *replica) bool { return r.exists() })
-		mayBeListed := isAnywhere || !h.hasQuorum(entry) || h.isDeferred(name)
 
 		isListed := slices.Contains(listed, h.fullName(name))
-		if mustBeListed && !isListed {
+		if mustBeListed && !isListed && !h.excused(unknownWithoutQuorum, !isHere && h.isDeferred(name)) {
 			h.broke(notListed, "%s lists %q, want %s among them", entry, listed, name)
 		}
-		if isListed && !mayBeListed {
+		if isListed && !isAnywhere && !h.excusedByQuorum(entry, name) {
 			h.broke(stillListed, "%s lists %s, which no machine should have", entry, name)
 		}
 	}
@@ -211,8 +210,13 @@ func (h *home) expectUpdate(name string) (mayAsk bool) {
 	isAtHand := func(m *machine, r *replica) bool {
 		return isOutdated(m, r) && r.origin == throughCluster && h.hasQuorum(m)
 	}
-	isOptional := h.anyReplica(name, isWork) || !h.anyReplica(name, isAtHand) || h.isDeferred(name)
-	mayAsk = isOptional || h.anyReplica(name, isOpen)
+
+	// An update has no entry node whose replica it treats differently.
+	c := change{entry: &machine{isOff: true}, name: name, digest: current}
+	c.makeOptional(createdNamesake, h.anyReplica(name, isWork))
+	c.makeOptional(conflictingChanges, h.isDeferred(name))
+	c.makeOptional(nothingToUpdate, !h.anyReplica(name, isAtHand))
+	mayAsk = c.isOptional || h.anyReplica(name, isOpen)
 
 	// The registry still serves all blobs of its old versions, so an update may replace a machine's own copy of one.
 	for _, m := range h.engines() {
@@ -221,12 +225,10 @@ func (h *home) expectUpdate(name string) (mayAsk bool) {
 		}
 	}
 
-	// An update has no entry node whose replica it treats differently.
-	nobody := &machine{isOff: true}
 	for _, m := range h.machines {
 		m.replica(name).missed = !h.hasQuorum(m)
 	}
 	delete(h.replicated, name)
-	h.spread(change{entry: nobody, name: name, digest: current, isOptional: isOptional})
+	h.spread(c)
 	return mayAsk
 }

@@ -29,8 +29,9 @@ func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
 				steps = append(steps, homeStep{i + 1, action})
 			}
 
-			found, _ := playHome(t, setup, steps)
-			for _, f := range found {
+			r := playHome(t, setup, steps)
+			r.excuses.count()
+			for _, f := range r.found {
 				t.Errorf("BROKEN %s: %s", f.rule, f.detail)
 			}
 		})

@@ -33,6 +33,9 @@ type home struct {
 	deferred    []*change         // that wait for a quorum
 	afterRest   []func()          // checks and cleanups that the current step has left for the time of rest
 
+	excuses
+	waived map[*replica]waiver
+
 	findings []finding
 	history  []string
 	began    time.Time
@@ -40,7 +43,7 @@ type home struct {
 
 func beginHome(t *testing.T, s homeSetup) *home {
 	h := &home{
-		t: t, setup: s, began: time.Now(), replicated: map[string]string{}, placed: map[string]bool{},
+		t: t, setup: s, began: time.Now(), replicated: map[string]string{}, placed: map[string]bool{}, waived: map[*replica]waiver{},
 		links: &links{latency: s.latency, open: map[net.Conn]bool{}}, registry: newRegistry(t), alone: newReference(t),
 	}
 	for _, model := range registryNames {
@@ -83,13 +86,15 @@ func (h *home) logf(format string, args ...any) {
 	}
 }
 
-// isSpoiled reports whether a runner's port was taken; see day.isSpoiled.
-func (h *home) isSpoiled() bool {
+// skipIfSpoiled is like day.skipIfSpoiled.
+func (h *home) skipIfSpoiled() {
 	logs := h.alone.log()
 	for _, m := range h.engines() {
 		logs += m.engine.log()
 	}
-	return strings.Contains(logs, "address already in use")
+	if h.findings == nil && strings.Contains(logs, "address already in use") {
+		h.t.Skip("a runner's port was taken")
+	}
 }
 
 // fullName returns a model's name as the users of this home type it.

@@ -34,6 +34,7 @@ func (k keepAliveRequest) play(h *home) {
 	body := object{"model": h.fullName(k.name), "prompt": k.prompt, "keep_alive": k.keepAlive.Seconds(), "stream": false}
 	got := call(http.MethodPost, c.entry.endpoint(k.port).url+generateRoute, encode(body))
 	if got.status != http.StatusOK {
+		h.skipIfSpoiled()
 		h.broke(otherEnding, "got %d %s, want a response", got.status, got.text)
 		return
 	}
@@ -55,7 +56,7 @@ func (k keepAliveRequest) play(h *home) {
 		server.runners[weights] = &usedRunner{}
 	}
 	r := server.runners[weights]
-	h.expiries = append(h.expiries, expiry{server, weights, k.keepAlive, !c.mustReach(server, r)})
+	h.expiries = append(h.expiries, expiry{server, weights, k.keepAlive, !c.shouldReach(server, r), c.isUnsureOf(server, r)})
 	if !slices.Contains(r.users, c.entry) {
 		r.users = append(r.users, c.entry)
 	}
@@ -93,12 +94,12 @@ func (s stopping) play(h *home) {
 
 	var names []string
 	var wrong []finding
-	poll(commandTime, func() bool {
+	poll(commandTime, h.lastTry(func() bool {
 		h.noteRunners()
 		names = h.list(c.entry.endpoint(s.port), "ps")
 		wrong = h.judgePs(c, names)
 		return wrong == nil
-	})
+	}))
 	h.logf("   ps:    %q", names)
 	h.findings = append(h.findings, wrong...)
 
@@ -120,8 +121,7 @@ func (h *home) judgePs(c sender, shown []string) (wrong []finding) {
 				unexplained = slices.DeleteFunc(unexplained, func(other string) bool { return other == name })
 			}
 
-			isKnown := m == c.entry || m.replica(r.name).exists() && !h.isDeferred(r.name)
-			if c.mustReach(m, r) && isKnown && !slices.Contains(shown, name) {
+			if c.shouldReach(m, r) && !slices.Contains(shown, name) && !h.isExcusedFromPs(c, m, r) {
 				wrong = append(wrong, finding{otherPs, fmt.Sprintf("got %q, want %s of %s among them", shown, r.name, m)})
 			}
 		}
@@ -133,6 +133,15 @@ func (h *home) judgePs(c sender, shown []string) (wrong []finding) {
 	return wrong
 }
 
+func (h *home) isExcusedFromPs(c sender, m *machine, r *usedRunner) bool {
+	if m == c.entry {
+		return false
+	}
+	return h.excused(unsureOfUsers, c.isUnsureOf(m, r)) ||
+		h.excused(runnerOfDeletedModel, !m.replica(r.name).exists()) ||
+		h.excused(unknownWithoutQuorum, h.isDeferred(r.name))
+}
+
 func (h *home) stop(c sender, name string) {
 	h.allowShortening(c, name)
 	ended := typeOllama(h.t.Context(), c.entry.endpoint(c.port), "stop", h.fullName(name))
@@ -142,9 +151,9 @@ func (h *home) stop(c sender, name string) {
 	mustSucceed := c.entry.replica(name).exists()
 	for _, m := range h.engines() {
 		weights := h.weightsOn(m, name)
-		if r := m.runners[weights]; r != nil && c.mustReach(m, r) && h.canUse(c, name) {
-			h.expiries = append(h.expiries, expiry{machine: m, weights: weights})
-			mustSucceed = true
+		if r := m.runners[weights]; r != nil && c.shouldReach(m, r) && h.canUse(c, name) {
+			h.expiries = append(h.expiries, expiry{machine: m, weights: weights, isUnsure: c.isUnsureOf(m, r)})
+			mustSucceed = mustSucceed || !c.isUnsureOf(m, r)
 		}
 	}
 	if mustSucceed && !ended.succeeded() {

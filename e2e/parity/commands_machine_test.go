@@ -69,6 +69,7 @@ func (h *home) newMachine(name string) *machine {
 		landedElsewhere: map[string]bool{}, tidied: map[string]bool{}, runners: map[string]*usedRunner{},
 	}
 	m.diskView = m.disk
+	writeIdentity(h.t, filepath.Join(m.disk, "data"), h.setup.seed, name)
 	if name != h.setup.noEngine {
 		h.startEngine(m)
 	}

@@ -1,6 +1,10 @@
 package parity
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
+)
 
 // origin says whether commands through other nodes reach a replica.
 type origin int
@@ -64,6 +68,42 @@ type change struct {
 	isCreation   bool
 	isOptional   bool // the rules allow it to reach other machines, and do not demand it
 	isOverruled  bool // it was deferred, and the model was then changed with a quorum
+
+	optionalBy *exemption.Exemption // nil if a rule itself makes it optional
+}
+
+// makeOptional lets other machines ignore the change if a condition holds. The first reason for that is the one that counts.
+func (c *change) makeOptional(e *exemption.Exemption, condition bool) {
+	if condition && !c.isOptional {
+		c.isOptional = true
+		c.optionalBy = e
+	}
+}
+
+// waiver is a digest that a replica would have to follow without an exemption.
+type waiver struct {
+	exemption *exemption.Exemption
+	digest    string
+}
+
+// waive allows a replica to follow a change if that is optional for it, and reports whether it is.
+func (h *home) waive(m *machine, c change) bool {
+	r := m.replica(c.name)
+	c.makeOptional(unclearOrigin, r.origin == undecided)
+	c.makeOptional(conflictingChanges, h.hasDeferred(m, c.name))
+	if c.isOptional {
+		r.mayFollow(c.digest)
+		h.waived[r] = waiver{c.optionalBy, c.digest}
+	}
+	return c.isOptional
+}
+
+// settleWaiver notes whether a replica that is at rest with a quorum has needed its waiver.
+func (h *home) settleWaiver(r *replica) {
+	if w := h.waived[r]; w.exemption != nil {
+		h.excused(w.exemption, r.digest != "" && r.digest != w.digest)
+	}
+	delete(h.waived, r)
 }
 
 // record notes a change that has taken effect on its entry node, and works out what the other machines may have from now on.
@@ -106,15 +146,12 @@ func (h *home) spread(c change) {
 
 	others := slices.DeleteFunc(h.engines(), func(m *machine) bool { return m == c.entry })
 	isContested := slices.ContainsFunc(others, func(m *machine) bool { return h.resists(m.replica(c.name), c) })
-	if !c.isOptional && !isContested && !h.isDeferred(c.name) {
-		h.replicated[c.name] = c.digest
-	}
+	h.expectReplication(c, isContested)
 
 	for _, m := range others {
 		r := m.replica(c.name)
 		hasDeferredChange := h.hasDeferred(m, c.name)
 		replacesPull := c.isCreation && r.exists() && !h.registry.isCreated(c.name, r.digest)
-		isOpen := c.isOptional || r.origin == undecided || hasDeferredChange
 
 		// Its author has replaced such a version while the machine was off.
 		isSuperseded := !slices.Contains(r.allowed, r.digest)
@@ -128,12 +165,33 @@ func (h *home) spread(c change) {
 			r.mayFollow(c.digest)
 		case h.isProtected(r, c):
 			r.origin = undecided
-		case isOpen || replacesPull || c.isCreation && isContested:
-			r.mayFollow(c.digest)
 		default:
-			r.mustFollow(c.digest)
+			forReplica := c
+			forReplica.makeOptional(createdNamesake, replacesPull || c.isCreation && isContested)
+			if !h.waive(m, forReplica) {
+				r.mustFollow(c.digest)
+			}
 		}
 	}
+}
+
+// expectReplication demands the desired replicas after a change, or notes at rest which exemption has excused their lack.
+func (h *home) expectReplication(c change, isContested bool) {
+	c.makeOptional(contestedName, isContested)
+	c.makeOptional(conflictingChanges, h.isDeferred(c.name))
+	if !c.isOptional {
+		h.replicated[c.name] = c.digest
+		return
+	}
+
+	h.afterRest = append(h.afterRest, func() {
+		got := len(h.machinesWith(func(m *machine) bool { return m.replica(c.name).digest == c.digest }))
+		h.excused(c.optionalBy, c.optionalBy != nil && got > 0 && got < h.desiredReplicas(c.name))
+	})
+}
+
+func (h *home) desiredReplicas(name string) int {
+	return min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.tidied[name] })))
 }
 
 // isProtected reports whether a replica is somebody's work, which a change through another node must not replace.
@@ -157,9 +215,7 @@ func (h *home) spreadDeferred() {
 	for _, c := range h.deferred {
 		here := c.entry.replica(c.name)
 		hasRival := slices.ContainsFunc(h.deferred, func(other *change) bool { return other != c && other.name == c.name })
-		if hasRival || here.missed {
-			c.isOptional = true
-		}
+		c.makeOptional(conflictingChanges, hasRival || here.missed)
 	}
 
 	waiting := h.deferred
@@ -168,9 +224,7 @@ func (h *home) spreadDeferred() {
 		isOpenElsewhere := h.anyReplica(c.name, func(m *machine, r *replica) bool {
 			return m != c.entry && r.exists() && r.origin != throughCluster
 		})
-		if c.digest == "" && isOpenElsewhere {
-			c.isOptional = true
-		}
+		c.makeOptional(unclearOrigin, c.digest == "" && isOpenElsewhere)
 
 		if !c.isOverruled {
 			h.spread(*c)

@@ -56,7 +56,7 @@ func (h *home) rest() {
 	var seen holdings
 	var wrong []finding
 	changed := time.Now()
-	isAtRest := eventually(func() bool {
+	isAtRest := eventually(h.lastTry(func() bool {
 		now := h.look()
 		wrong = h.judge(now)
 
@@ -71,7 +71,7 @@ func (h *home) rest() {
 		}
 		seen = now
 		return time.Since(changed) >= quietTime && !h.isCopying()
-	})
+	}))
 
 	h.logf("   at rest: %s", h.describe(seen))
 	h.findings = append(h.findings, wrong...)
@@ -84,9 +84,11 @@ func (h *home) rest() {
 	for m, models := range seen {
 		for _, name := range slices.Concat(registryNames, ownNames) {
 			r := m.replica(name)
+			h.excused(changeWithoutQuorum, wrong == nil && !h.hasQuorum(m) && models[name] != r.digest)
 			r.arrive(models[name])
 			if h.hasQuorum(m) {
 				r.begun = slices.Clone(r.allowed)
+				h.settleWaiver(r)
 			}
 		}
 	}
@@ -139,7 +141,7 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 		for _, name := range names {
 			got, want := seen[m][name], h.allowedNow(m, name)
 			keepsLastVersion := got == m.replica(name).digest && h.isOutOfReach(seen, name, want)
-			if !slices.Contains(want, got) && !keepsLastVersion {
+			if !slices.Contains(want, got) && !h.excused(sourceOutOfReach, keepsLastVersion) {
 				detail := fmt.Sprintf("%s on %s is %s, want %s", name, m, h.label(name, got), h.label(name, want...))
 				wrong = append(wrong, finding{h.ruleAgainst(m.replica(name), name, got), detail})
 			}
@@ -147,11 +149,10 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 	}
 
 	for name, digest := range h.replicated {
-		want := min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.tidied[name] })))
-
-		// A replica on a machine that is off counts, even if it is of an older version.
+		want := h.desiredReplicas(name)
+		current := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest }))
 		got := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest || !h.hasQuorum(m) && seen[m][name] != "" }))
-		if got < want {
+		if current < want && !h.excused(oldReplicaAway, got >= want) {
 			wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, got, want)})
 		}
 	}

@@ -6,16 +6,20 @@ import (
 )
 
 func (a *attempt) judgeFailure() {
-	mayLackRoom := a.noRoom && (!a.fitsElsewhere() || a.hasFilledVotersDisk())
-	needsOthers := a.base != "" && a.entry.replica(a.base).digest == "" && !a.hasQuorum(a.entry)
-	isExcused := mayLackRoom || needsOthers || a.absentHolders() != nil || a.wouldReplaceLastCopy(a.hasQuorum)
-	if a.theirs.succeeded() && !isExcused {
+	if a.theirs.succeeded() && a.absentHolders() == nil && !a.isFailureExcused() {
 		a.brokeEnding()
 	}
 
 	if a.has[a.name] != a.here().digest {
 		a.brokeModel(a.name, a.here().digest)
 	}
+}
+
+func (a *attempt) isFailureExcused() bool {
+	return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) ||
+		a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk()) ||
+		a.excused(baseNeedsQuorum, a.base != "" && a.entry.replica(a.base).digest == "" && !a.hasQuorum(a.entry)) ||
+		a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum))
 }
 
 // hasFilledVotersDisk reports whether a pull has failed as with Ollama alone on a full disk, and says so. An Ollama without models does not
@@ -55,7 +59,7 @@ func (a *attempt) judgeSuccessHere() {
 			return
 		}
 		c.digest = got
-		c.isOptional = true
+		c.makeOptional(unchangedOnEntry, true)
 	}
 
 	if got != c.digest {
@@ -121,7 +125,7 @@ func (a *attempt) judgeNoChange(c change) {
 	here.begun = nil
 	here.allowed = append(slices.DeleteFunc(here.allowed, func(digest string) bool { return digest == "" }), here.digest)
 
-	c.isOptional = true
+	c.makeOptional(unchangedOnEntry, true)
 	a.record(c)
 }
 
@@ -159,8 +163,8 @@ func (a *attempt) judgeRunWithoutHolders() {
 
 	wasChanged := a.isDeferred(a.name) || a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.missed })
 	namesNode := slices.ContainsFunc(absent, func(m *machine) bool { return a.ours.mentions(m.name) })
-	isRefusal := !a.ours.succeeded() && namesNode && (a.ours.mentions("ollama pull") || a.entry.engine == nil)
-	if !isRefusal && !wasChanged {
+	isRefusal := !a.ours.succeeded() && namesNode && (a.ours.mentions("ollama pull") || a.excused(noEngineToPull, a.entry.engine == nil))
+	if !isRefusal && !a.excused(changedSinceDeparture, wasChanged) {
 		a.broke(noAdvice, "got %s, want an error that names one of %s and `ollama pull`", a.ours, absent)
 	}
 }
@@ -183,12 +187,12 @@ func (a *attempt) judgeSuccessElsewhere() {
 		return seen[m][a.name] == c.digest && a.ours.mentions(m.name)
 	})
 
-	// `ollama cp` prints nothing that the server sends.
-	if named == nil && !wasThere && a.verb != "cp" {
+	if named == nil && !a.excused(alreadyElsewhere, wasThere) && !a.excused(silentCopy, a.verb == "cp") {
 		a.broke(notNamed, "the machines have %s, and the command ended with %s", a.describe(seen), a.ours)
 	}
 
-	c.isOptional = wasThere || !a.fitsElsewhere()
+	c.makeOptional(unchangedOnEntry, wasThere)
+	c.makeOptional(noOtherRoom, !a.fitsElsewhere())
 	a.record(c)
 
 	// The entry node may get a replica when it has room again.
@@ -219,13 +223,9 @@ func (a *attempt) watchWeights() {
 	}
 
 	a.afterRest = append(a.afterRest, func() {
-		// `ollama run` pulls nothing if another node serves the model.
-		if a.verb == "run" && len(enough) == 2 && slices.Contains(enough, a.entry) && !a.entry.hasWeights(a.weights) {
-			return
-		}
-
+		pulledNothing := a.verb == "run" && len(enough) == 2 && slices.Contains(enough, a.entry) && !a.entry.hasWeights(a.weights)
 		for _, m := range lacked {
-			if m.hasWeights(a.weights) {
+			if m.hasWeights(a.weights) && !a.excused(runServedElsewhere, pulledNothing) {
 				a.broke(needlessCopy, "%s got the weights of %s, which %s have", m, a.name, enough)
 			}
 		}

@@ -36,9 +36,13 @@ func (c sender) mayReach(m *machine, r *usedRunner) bool {
 	}
 }
 
-func (c sender) mustReach(m *machine, r *usedRunner) bool {
-	isClear := m == c.entry || c.port == clusterPort || !r.isUnsure
-	return c.mayReach(m, r) && c.entry.reaches(m) && isClear
+func (c sender) shouldReach(m *machine, r *usedRunner) bool {
+	return c.mayReach(m, r) && c.entry.reaches(m)
+}
+
+// isUnsureOf is the condition of unsureOfUsers.
+func (c sender) isUnsureOf(m *machine, r *usedRunner) bool {
+	return m != c.entry && c.port != clusterPort && r.isUnsure
 }
 
 // sender is a client on a machine.
@@ -53,6 +57,7 @@ type expiry struct {
 	weights     string
 	keepAlive   time.Duration
 	mayBeLonger bool
+	isUnsure    bool // see sender.isUnsureOf
 }
 
 func (e expiry) isMetBy(r runner) bool {
@@ -104,8 +109,8 @@ func (h *home) judgeRunners(seen holdings) (wrong []finding) {
 			now := loaded[weights]
 			isInUse := slices.ContainsFunc(was.names, func(name string) bool { return seen[m][name] != "" })
 			isShorter := !now.isPinned() && now.expiresAt.Before(was.expiresAt.Add(-expirySlack))
-			mustStay := isInUse && !was.mayShorten && time.Until(was.expiresAt) > homePatience
-			if mustStay && isShorter {
+			mustStay := len(was.names) > 0 && !was.mayShorten && time.Until(was.expiresAt) > homePatience
+			if mustStay && isShorter && !h.excused(runnerOfDeletedModel, !isInUse) {
 				detail := fmt.Sprintf("%s has %s, want %s, which the clients of %s use", m, describeRunner(now), was.runner, was.users)
 				wrong = append(wrong, finding{pinShortened, detail})
 			}
@@ -113,7 +118,9 @@ func (h *home) judgeRunners(seen holdings) (wrong []finding) {
 	}
 
 	for _, e := range h.expiries {
-		if now := h.runnersOf(e.machine)[e.weights]; !e.isMetBy(now) {
+		now := h.runnersOf(e.machine)[e.weights]
+		orLonger := expiry{keepAlive: e.keepAlive, mayBeLonger: true}
+		if !e.isMetBy(now) && !h.excused(unsureOfUsers, e.isUnsure && orLonger.isMetBy(now)) {
 			detail := fmt.Sprintf("%s has %s, want a keep-alive of %v", e.machine, describeRunner(now), e.keepAlive)
 			wrong = append(wrong, finding{otherExpiry, detail})
 		}

@@ -15,19 +15,19 @@ func TestOllamasCommandsEndAsWithOllamaAlone(t *testing.T) {
 		}
 
 		replay := fmt.Sprintf("ONLY=commands SEED=%d", seed)
-		check(t, setup, steps, replay, func(steps []homeStep) ([]finding, []homeStep) { return playHome(t, setup, steps) })
+		check(t, setup, steps, replay, func(steps []homeStep) result { return playHome(t, setup, steps) })
 	})
 }
 
 // playHome is the player of the commands. Each step begins and ends with the cluster at rest.
-func playHome(t *testing.T, s homeSetup, steps []homeStep) (found []finding, played []homeStep) {
-	spoiled := false
-	t.Run("play", func(t *testing.T) { // its end stops the programs
+func playHome(t *testing.T, s homeSetup, steps []homeStep) result {
+	return playUnspoiled(t, func(t *testing.T, r *result) {
 		h := beginHome(t, s)
-		defer func() { spoiled = h.isSpoiled() }()
+		defer func() { r.found, r.excuses = h.findings, h.excuses }()
 
-		for i, step := range steps {
+		for _, step := range steps {
 			h.logf("%d. %s", step.number, step)
+			r.played++
 			step.play(h)
 			if h.findings == nil {
 				h.rest()
@@ -36,15 +36,11 @@ func playHome(t *testing.T, s homeSetup, steps []homeStep) (found []finding, pla
 			}
 
 			if h.findings != nil {
-				found, played = lossesFirst(h.findings), steps[:i+1]
-				found[len(found)-1].detail += "\nWhat happened:\n" + strings.Join(h.history, "\n")
+				h.findings = lossesFirst(h.findings)
+				h.findings[len(h.findings)-1].detail += "\nWhat happened:\n" + strings.Join(h.history, "\n")
 				return
 			}
+			h.skipIfSpoiled()
 		}
 	})
-
-	if spoiled {
-		return playHome(t, s, steps)
-	}
-	return found, played
 }

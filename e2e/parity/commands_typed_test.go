@@ -188,9 +188,12 @@ func (a *attempt) typeAtBoth() {
 	}
 	a.registry.setMood(mood{down: a.hardship == registryDown})
 	a.theirs, a.want = a.playAlone(a.command, a.here().digest, base)
+	if a.verb == "run" && a.ours.succeeded() != a.theirs.succeeded() {
+		a.skipIfSpoiled()
+	}
 
 	// Ollama doubles its pauses between attempts, so it may go on only after twice the outage.
-	if limit := a.theirs.took + commandTime + 2*outage; a.ours.took > limit && !a.noRoom {
+	if limit := a.theirs.took + commandTime + 2*outage; a.ours.took > limit && !a.excused(slowWithoutRoom, a.noRoom) {
 		a.broke(heldUp, "the command took %.1f s, want at most %.1f s", a.ours.took.Seconds(), limit.Seconds())
 	}
 }
@@ -211,7 +214,7 @@ func (a *attempt) interrupt() {
 
 	a.ours = typeOllama(ctx, a.entry.endpoint(a.port), a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
 	a.logf("   node:  %s", a.ours)
-	if ctx.Err() == nil && !a.wouldReplaceLastCopy(a.hasQuorum) {
+	if ctx.Err() == nil && !a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum)) {
 		a.broke(otherEnding, "the pull ended before its download, with %s", a.ours)
 	}
 

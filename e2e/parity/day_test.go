@@ -17,6 +17,9 @@ type day struct {
 	setup    setup
 	settings settings
 	findings []finding
+	excuses
+
+	isRepeatable bool // it is played again if it is spoiled, which an example is not
 
 	alone, behind *ollama // behind is the node's
 	node, entry   *node   // they may be the same
@@ -82,10 +85,12 @@ func (d *day) awaitManifests() {
 	}
 }
 
-// isSpoiled reports whether a runner's port was taken. Ollama chooses it before it starts the runner, so two Ollamas on one machine
-// can choose the same. Such a day is played again.
-func (d *day) isSpoiled() bool {
-	return strings.Contains(d.alone.log()+d.behind.log(), "address already in use")
+// skipIfSpoiled ends a day on which a runner's port was taken, unless a rule is already broken. Ollama chooses the port before it
+// starts the runner, so two Ollamas on one machine can choose the same.
+func (d *day) skipIfSpoiled() {
+	if d.findings == nil && strings.Contains(d.alone.log()+d.behind.log(), "address already in use") {
+		d.t.Skip("a runner's port was taken")
+	}
 }
 
 // weightsOf returns the model of the library whose runner serves a name.
@@ -165,8 +170,8 @@ func (d *day) send(r request) (alone, ours outcome) {
 	both.Go(func() { alone.response = call(r.method, d.alone.url+r.route, r.body) })
 	both.Go(func() { ours.response = call(r.method, url+r.route, r.body) })
 	both.Wait()
-	if alone.status != http.StatusOK && d.isSpoiled() {
-		d.t.SkipNow()
+	if alone.status != http.StatusOK {
+		d.skipIfSpoiled()
 	}
 	d.skew = max(d.skew, alone.ended.Sub(ours.ended).Abs())
 	if alone.status == 0 || alone.status >= http.StatusInternalServerError && !alone.saysTooLong() {

@@ -55,4 +55,9 @@
 // Where the rules allow several results, the test accepts each. A failure that takes a model or a pin from a user is printed as
 // "BROKEN (LOSS)". Start reading at commands_draw_test.go, and then at commands_rules_test.go, commands_deletions_test.go and
 // commands_runners_test.go.
+//
+// # Exemptions
+//
+// exemptions_test.go and commands_exemptions_test.go name the conditions that excuse a broken rule. A run ends with how often each has
+// applied, and how many seeds have failed. If all pass, `go test` shows that only with -v, or in this folder without a package argument.
 package parity

@@ -13,6 +13,7 @@ const newOllama, oldOllama = "ollama", "ollama-0.33"
 
 // setup is what stays the same for a day, apart from the settings that Ollama begins with.
 type setup struct {
+	seed       int // decides the identities of the nodes
 	ollama     string
 	settings   settings
 	maxWindow  int  // context.max
@@ -71,7 +72,7 @@ func drawDay(seed int, gpu bool) (setup, []step) {
 	r := dice{rand.New(rand.NewPCG(uint64(seed), 0))}
 	s := setup{
 		ollama: oneOf(r, newOllama, newOllama, oldOllama), settings: r.settings(), maxWindow: oneOf(r, 12288, 16384, 16384, 16384, 32768, 32768, 65536),
-		container: r.chance(0.25), entryApart: r.chance(0.3),
+		seed: seed, container: r.chance(0.25), entryApart: r.chance(0.3),
 	}
 	models := chatModels
 	if gpu {

@@ -132,7 +132,7 @@ func (r remove) play(d *day) {
 	if d.digestOf(derived) == "" { // through the node, that would delete the cluster's record of the model
 		return
 	}
-	if loaded := d.loaded[d.base]; !r.directly && loaded.name == derived { // the node unloads it first, as `ollama rm` does
+	if loaded := d.loaded[d.base]; d.excused(avoidsUnloadByDeletion, !r.directly && loaded.name == derived) {
 		call(http.MethodPost, d.alone.url+generateRoute, load{model: derived, keepAlive: 0}.request().body)
 		d.awaitLoaded()
 	}
@@ -192,7 +192,7 @@ func (restartNode) String() string { return "the node restarts" }
 func (restartNode) play(d *day) {
 	// A new node cannot tell the weights of a runner whose model was changed or removed since its load, and may load them again.
 	for weights, r := range d.loaded {
-		if r.name == derived && r.digest != d.digestOf(derived) {
+		if d.excused(avoidsStaleRunner, r.name == derived && r.digest != d.digestOf(derived)) {
 			d.ask(load{model: weights, keepAlive: 0}.request())
 		}
 	}

@@ -310,6 +310,8 @@ func (d *day) follow(actions ...action) {
 	d.t.Helper()
 	for _, a := range actions {
 		a.play(d)
+		d.excuses.count()
+		d.excuses = nil
 		if d.findings != nil {
 			d.t.Fatalf("%s: %v", a, d.findings)
 		}

@@ -60,16 +60,15 @@ func (n *node) showGPUOf(o *ollama) {
 }
 
 // loadsForGPU is loadsForWindows on a GPU, where a window may spill, and may evict other models.
-func (d *day) loadsForGPU(r request, alone outcome) int {
+func (d *day) loadsForGPU(r request, alone outcome) (needed int, more []allowance) {
 	weights := d.weightsOf(r.model)
 	window, windowAlone := d.loaded[weights].window, d.loadedAlone[weights].window
-	needed := 0
 	if window != windowAlone { // it goes back to a smaller window, or was evicted
-		needed++
+		more = append(more, allowance{loadsToReturnToGPU, 1})
 	}
 	for other, loaded := range d.loaded {
 		if other != weights && d.isOwnersPin(loaded) { // it may be evicted, and is then loaded again
-			needed++
+			more = append(more, allowance{loadsToReturnToGPU, 1})
 		}
 	}
 	if len(alone.loads) > 0 {
@@ -77,7 +76,7 @@ func (d *day) loadsForGPU(r request, alone outcome) int {
 	}
 	const mostTries = 5
 	if !r.directly && 2*max(len(r.body), alone.counted) > windowAlone {
-		needed += mostTries
+		return 1, append(more, allowance{loadsToFitGPU, mostTries - 1})
 	}
-	return needed
+	return 0, more
 }

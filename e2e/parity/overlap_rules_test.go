@@ -17,7 +17,10 @@ const longestIdle = 6 * time.Second
 // checkWaiting checks rule 9, while the first request is still held.
 func (m *overlapRun) checkWaiting() {
 	for _, p := range m.pairs[1:] {
-		if m.findings == nil && m.mustEndMeanwhile(p) && !within(patience, p.ours.hasEnded) {
+		if m.findings != nil || !m.mustEndMeanwhile(p) || p.ours.hasEnded() {
+			continue
+		}
+		if !m.excused(heldOnlyByNode, m.pairs[0].alone.hasEnded()) && !within(patience, p.ours.hasEnded) {
 			m.broke(waitsNewly, "%s has ended with Ollama alone. The node lists %s", p.name, m.listed(p.id))
 		}
 	}
@@ -26,18 +29,15 @@ func (m *overlapRun) checkWaiting() {
 // mustEndMeanwhile reports whether a request must not wait for the held one.
 func (m *overlapRun) mustEndMeanwhile(p *pair) bool {
 	first := m.pairs[0]
-	holdsNothing := first.alone.hasEnded() // Ollama alone has refused it as too long
 	needsGrowth := p.model == first.model && p.mayOutgrow()
-	return p.alone.hasEnded() && !p.leaves && !holdsNothing && !needsGrowth
+	return p.alone.hasEnded() && !p.leaves && !needsGrowth
 }
 
 // checkEnd checks all other rules, after the first request was released and Ollama alone has served all.
 func (m *overlapRun) checkEnd() {
 	allEnd := m.awaitAll(func(p *pair) *flight { return p.ours })
 	m.readLogs()
-	if m.isSpoiled() {
-		m.t.SkipNow()
-	}
+	m.skipIfSpoiled()
 	if !allEnd {
 		m.broke(neverEnds, "Ollama has %v, and the node lists %s", m.runners(m.behind.process), m.running())
 		return
@@ -117,7 +117,7 @@ func (m *overlapRun) checkIdling() {
 
 var outputCount = regexp.MustCompile(`"(?:eval_count|completion_tokens|output_tokens)":(\d+)`)
 
-// checkLeaks checks rule 12. A client that has left may be booked for tokens that it did not get.
+// checkLeaks checks rule 12.
 func (m *overlapRun) checkLeaks() {
 	var sum int64
 	somebodyLeft := false
@@ -129,7 +129,7 @@ func (m *overlapRun) checkLeaks() {
 		}
 	}
 	booked := m.usageAtRest() - m.usageBefore
-	if booked < sum || booked > sum && !somebodyLeft {
+	if booked < sum || booked > sum && !m.excused(bookedAfterLeaving, somebodyLeft) {
 		m.broke(leaks, "%d output tokens are booked, but the responses have %d", booked, sum)
 	}
 }
@@ -195,7 +195,11 @@ func (m *overlapRun) checkKeepAlives() {
 		alone := m.runners(m.alone.process)[model]
 		wasSpared := m.before != nil && m.before.model == model && m.reloadedAloneBefore
 		mayKeepLonger := wasLoaded && (wasSpared || before.window != alone.window || m.wasLoadedAlone[model].window != alone.window)
-		if !m.sharesRunner(requests) || len(asked) > 1 || mayNotArrive || onlyLeavers {
+		if !m.sharesRunner(requests) || len(asked) > 1 {
+			continue
+		}
+		if mayNotArrive || onlyLeavers {
+			m.excused(cancelledBeforeArrival, !m.sameExpiry(alone, m.runners(m.behind.process)[model]))
 			continue
 		}
 
@@ -203,7 +207,7 @@ func (m *overlapRun) checkKeepAlives() {
 		agree := within(patience, func() bool {
 			ours = m.runners(m.behind.process)[model]
 			keptItsOwn := mayKeepLonger && len(asked) == 0 && ours.name != "" && ours.isPinned() == before.isPinned()
-			return m.sameExpiry(alone, ours) || keptItsOwn
+			return m.sameExpiry(alone, ours) || m.excused(reloadSpared, keptItsOwn)
 		})
 		if !agree {
 			m.broke(leavesTrace, "alone %v; through the node %v, after %v", alone, ours, before)
@@ -230,6 +234,7 @@ func (o *ollama) gpuLayersOf(model string) string {
 func (m *overlapRun) checkLoads() {
 	keepsNone := m.settings.get("OLLAMA_KEEP_ALIVE") == "0"
 	allowed := 0
+	var allowances []allowance
 	for _, requests := range m.requestsFor() {
 		if m.sharesRunner(requests) && !keepsNone {
 			allowed++
@@ -238,39 +243,38 @@ func (m *overlapRun) checkLoads() {
 		}
 		for _, p := range requests {
 			allowed += m.loadsForPause(outcome{wasPaused: m.listed(p.id).Get("pauses").Int() > 0})
-			allowed += m.loadsBeyondOwn(p)
+			if p.mayOutgrow() {
+				allowed++
+			}
+			allowances = append(allowances, m.loadsBeyondOwn(p)...)
 		}
 	}
 	var ours outcome
 	ours.add(m.log)
-	if len(ours.loads) > allowed {
-		m.broke(moreLoads, "%v, of which %d are allowed", windowsOf(ours.loads), allowed)
+	if surplus := m.excuseLoads(len(ours.loads)-allowed, allowances...); surplus > 0 {
+		m.broke(moreLoads, "%v, of which %d are allowed", windowsOf(ours.loads), len(ours.loads)-surplus)
 	}
 }
 
-// loadsBeyondOwn returns how many loads a request may cost in addition to the one that it may need with Ollama alone.
-func (m *overlapRun) loadsBeyondOwn(p *pair) (loads int) {
+// loadsBeyondOwn returns the loads that a request may cost beyond one as with Ollama alone, and one for a larger window.
+func (m *overlapRun) loadsBeyondOwn(p *pair) (more []allowance) {
 	const (
-		byDefaultEstimateAndCount = 3
-		ofPinnedNeighbors         = 2
+		byDefaultAndEstimate = 2
+		ofPinnedNeighbors    = 2
 	)
 	if p.mayOutgrow() {
-		loads += byDefaultEstimateAndCount
+		more = append(more, allowance{loadAfterEstimate, byDefaultAndEstimate})
 	}
 	if m.setup.vram > 0 {
-		loads += ofPinnedNeighbors
+		more = append(more, allowance{loadsToReturnToGPU, ofPinnedNeighbors})
 	}
-
-	// No node can keep a direct request from evicting a model between its load and its prompt.
 	if p.directly && m.mayEvict() {
-		loads++
+		more = append(more, allowance{loadAfterDirectEviction, 1})
 	}
-
-	// A job that was paused for another model, or for other options, may have to load its own again.
 	if !m.sharesRunner(m.pairs) || len(m.requestsFor()) > 1 {
-		loads += int(m.listed(p.id).Get("pauses").Int())
+		more = append(more, allowance{loadAfterPause, int(m.listed(p.id).Get("pauses").Int())})
 	}
-	return loads
+	return more
 }
 
 // checkNextLoad checks the second half of rule 8.

@@ -93,8 +93,7 @@ func (o overlap) play(d *day) {
 		}
 	}
 
-	// Ollama alone can hang too (ollama/ollama#17408), and then nothing can be compared.
-	if !aloneEnds || !d.alone.canLoad() {
+	if d.excused(ollamaAloneHangs, !aloneEnds || !d.alone.canLoad()) {
 		d.t.Logf("Ollama alone hangs: %s", o)
 		m.cancelAll()
 		d.findings = nil
@@ -147,7 +146,9 @@ func (m *overlapRun) send(v visitor, word string) *pair {
 
 	// A direct request reloads a model that the node has grown, which the manual lists as a difference.
 	url := m.entry.url
-	v.directly = v.directly && !m.mayDiffer(v.model) && !m.mayOvertakeKeepAlive(v.model)
+	v.directly = v.directly &&
+		!m.excused(avoidsDirectReload, m.mayDiffer(v.model)) &&
+		!m.excused(avoidsOvertakenKeepAlive, m.mayOvertakeKeepAlive(v.model))
 	if v.directly {
 		url = m.behind.url
 	}

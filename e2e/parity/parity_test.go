@@ -36,6 +36,7 @@ func TestMain(m *testing.M) {
 	}
 	defer os.RemoveAll(programs)
 	m.Run()
+	printReport()
 }
 
 func TestANodeIsNeverWorseThanOllamaAlone(t *testing.T) {
@@ -48,33 +49,34 @@ func TestANodeIsNeverWorseThanOllamaAlone(t *testing.T) {
 			replay += " GPU=1"
 		}
 
-		check(t, setup, steps, replay, func(steps []step) ([]finding, []step) { return play(t, setup, steps) })
+		check(t, setup, steps, replay, func(steps []step) result { return play(t, setup, steps) })
 	})
 }
 
-// play plays steps until one breaks a rule. It returns what that step has broken, and the steps up to it.
-func play(t *testing.T, s setup, steps []step) (found []finding, played []step) {
-	spoiled := false
-	t.Run("play", func(t *testing.T) { // its end stops the programs
+// play is the player of the requests.
+func play(t *testing.T, s setup, steps []step) result {
+	return playUnspoiled(t, func(t *testing.T, r *result) {
 		d := beginDay(t, s)
-		defer func() { spoiled = d.isSpoiled() }()
-		for i := 0; i < len(steps) && found == nil; i++ {
+		d.isRepeatable = true
+		defer func() { r.found, r.excuses = d.findings, d.excuses }()
+
+		for _, step := range steps {
 			if *verbose {
-				t.Logf("%d. %s", steps[i].number, steps[i].action)
+				t.Logf("%d. %s", step.number, step.action)
 			}
 			logged := len(d.node.log())
-			steps[i].play(d)
-			found, played = d.findings, steps[:i+1]
-			if found != nil {
-				found[len(found)-1].detail += fmt.Sprint("\nOllama runs with ", d.settings)
-				found[len(found)-1].detail += "\nThe node logged:\n" + debugLines.ReplaceAllString(d.node.log()[logged:], "")
+			r.played++
+			step.play(d)
+
+			if d.findings != nil {
+				last := &d.findings[len(d.findings)-1]
+				last.detail += fmt.Sprint("\nOllama runs with ", d.settings)
+				last.detail += "\nThe node logged:\n" + debugLines.ReplaceAllString(d.node.log()[logged:], "")
+				return
 			}
+			d.skipIfSpoiled()
 		}
 	})
-	if spoiled {
-		return play(t, s, steps)
-	}
-	return found, played
 }
 
 var debugLines = regexp.MustCompile(`.* level=DEBUG .*\n`)
@@ -89,6 +91,18 @@ func install(t *testing.T, ollamas ...string) {
 		}
 		run(t, "install", "-D", filepath.Join(engine, "bin", name), filepath.Join(programs, "bin", name))
 	}
+
+	if !isBuilt {
+		build(t)
+		isBuilt = true
+	}
+}
+
+// isBuilt needs no lock, because only subtests run in parallel.
+var isBuilt bool
+
+// build compiles what any of the tests needs, so that nothing is compiled once the first has begun to play.
+func build(t *testing.T) {
 	run(t, "go", "build", "-trimpath", "-o", filepath.Join(programs, "lib", "ollama", "llama-server"), "./scripted")
 	if os.Getenv("OLLAMAMAX_BINARY") == "" {
 		run(t, "go", "build", "-trimpath", "-ldflags", "-s -w -X main.engineSearch=off", "-o", nodeProgram(), "../../cmd/ollamamax")

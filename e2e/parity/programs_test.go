@@ -3,6 +3,8 @@ package parity
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -18,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/tidwall/gjson"
 )
 
@@ -221,14 +224,31 @@ context: {max: %d}`, s.maxWindow))
 		"--listen", n.address(), "--p2p-listen", "/ip4/" + host + "/tcp/11502",
 	}
 	if engine == nil {
+		writeIdentity(t, filepath.Join(n.folder, "data"), s.seed, "entry")
 		n.command = append(n.command, "--name", "entry", "--engine", "none")
 		return n
 	}
+	writeIdentity(t, filepath.Join(n.folder, "data"), s.seed, "pc")
 	n.command = append(n.command, "--name", "pc", "--engine-url", engine.url)
 	if s.vram > 0 {
 		n.showGPUOf(engine)
 	}
 	return n
+}
+
+// writeIdentity gives a node the same key, and so the same id, in each play of a seed.
+func writeIdentity(t *testing.T, dataDir string, seed int, name string) {
+	secret := sha256.Sum256(fmt.Appendf(nil, "%d %s", seed, name))
+	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(secret[:]))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	encoded, err := crypto.MarshalPrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, filepath.Join(dataDir, "identity.key"), string(encoded))
 }
 
 func (n *node) serve(args ...string) { n.start("/readyz", n.env, slices.Concat(n.command, args)...) }

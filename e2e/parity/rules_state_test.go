@@ -60,15 +60,15 @@ func (d *day) checkAfter(r request, alone, ours outcome) {
 		d.awaitLoaded()
 	}
 	ours.add(d.behind.newRecords()) // the node may have loaded a model by itself
-	allowed := len(alone.loads) + d.loadsForWindows(r, alone, ours) + d.loadsForPause(ours)
-	if d.sparedLoad[weights] { // the node may make it later
-		allowed++
+
+	needed, allowances := d.loadsForWindows(r, alone, ours)
+	if d.sparedLoad[weights] {
+		allowances = append(allowances, allowance{loadMadeLater, 1})
 	}
 	d.sparedLoad[weights] = len(ours.loads) == 0 && (d.sparedLoad[weights] || len(alone.loads) > 0)
-	if len(ours.loads) > allowed {
-		allowed += d.loadsForDefault(r)
-	}
-	if len(ours.loads) > allowed {
+
+	surplus := d.excuseLoads(len(ours.loads)-len(alone.loads)-needed-d.loadsForPause(ours), allowances...)
+	if surplus > 0 && !d.excused(loadsToSeeDefault, surplus <= d.loadsForDefault(r)) {
 		d.broke(moreLoads, "alone %v after %v; through the node %v after %v", windowsOf(alone.loads), d.loadedAlone, windowsOf(ours.loads), d.loaded)
 	}
 	d.loaded, d.loadedAlone = loaded, loadedAlone
@@ -98,26 +98,32 @@ func (d *day) checkLoaded(r request, reloadedAlone bool) (ours, alone map[string
 	if r.directly && wasGrown {
 		d.grownUntil[asked] = time.Now()
 	}
-	wasGrown = wasGrown || !wasLoaded && time.Since(d.grownUntil[asked]) < patience/2
+	wasJustStopped := !wasLoaded && time.Since(d.grownUntil[asked]) < patience/2
 
-	if r.directly && wasGrown {
+	if r.directly && (wasGrown || wasJustStopped) {
 		time.Sleep(2 * time.Second) // the node may restore the keep-alive
 	}
+	var repaired excuses
 	agree := within(patience, func() bool {
 		alone, ours = d.runners(d.alone.process), d.runners(d.behind.process)
 		// A reload for another num_ctx resets the keep-alive. The node avoids or undoes that, so the model keeps what it had.
 		otherNumCtx := reloadedAlone && d.loadedAlone[asked].window != alone[asked].window
 		_, stays := ours[asked]
 		spared := otherNumCtx && wasLoaded && stays && before.isPinned() == ours[asked].isPinned()
-		// After a direct request's reload, the node shortens no keep-alive.
-		staysLonger := r.directly && wasGrown && ours[asked].expiresAt.After(alone[asked].expiresAt)
-		// On a GPU, a larger window may have evicted an idle model, with its keep-alive.
+		staysLonger := r.directly && ours[asked].expiresAt.After(alone[asked].expiresAt)
 		evicted := d.setup.vram > 0 && !wasLoaded && !reloadedAlone
-		if (spared || staysLonger || evicted) && !d.sameExpiry(alone[asked], ours[asked]) {
+		isExcused := func() bool {
+			return repaired.excused(reloadSpared, spared) ||
+				repaired.excused(longerAfterDirectReload, staysLonger && wasGrown) ||
+				repaired.excused(directAfterStop, staysLonger && wasJustStopped) ||
+				repaired.excused(evictedFromGPU, evicted)
+		}
+		if !d.sameExpiry(alone[asked], ours[asked]) && isExcused() {
 			d.keepAsAlone(r.model, alone[asked])
 		}
-		return d.agree(alone, ours)
+		return maps.EqualFunc(alone, ours, d.sameExpiry) || d.excused(evictedFromGPU, d.setup.vram > 0 && d.agreeOnGPU(alone, ours))
 	})
+	d.excuses = append(d.excuses, slices.Compact(repaired)...)
 	if !agree {
 		d.broke(otherLoaded, "alone %v; through the node %v", alone, ours)
 	}
@@ -138,11 +144,8 @@ func (d *day) keepAsAlone(model string, alone runner) {
 	d.behind.newRecords()
 }
 
-func (d *day) agree(alone, ours map[string]runner) bool {
-	if d.setup.vram == 0 {
-		return maps.EqualFunc(alone, ours, d.sameExpiry)
-	}
-	// On a GPU, a larger window may evict an idle model, or leave no room for another one.
+// agreeOnGPU reports whether both machines have the same pins, and the same keep-alive for each model that both have loaded.
+func (d *day) agreeOnGPU(alone, ours map[string]runner) bool {
 	for weights, o := range ours {
 		if _, loaded := alone[weights]; !loaded && d.isOwnersPin(o) && !d.isOwnersPin(d.loaded[weights]) {
 			return false
@@ -166,16 +169,16 @@ func (d *day) isOwnersPin(r runner) bool {
 	return r.isPinned() && d.settings.get("OLLAMA_KEEP_ALIVE") != "-1"
 }
 
-// isLimited reports whether a limit of the manual keeps a model's window from growing.
-func (d *day) isLimited(model string) bool {
+// excusedByLimit reports whether a limit of the manual keeps a model's window from growing.
+func (d *day) excusedByLimit(model string) bool {
 	own := d.weightsOf(model)
 	for weights, r := range d.loaded {
 		inTheWay := d.isOwnersPin(r) || time.Since(d.usedAt[weights]) < time.Minute
-		if d.setup.vram > 0 && weights != own && inTheWay {
+		if d.excused(neighborOnGPU, d.setup.vram > 0 && weights != own && inTheWay) {
 			return true
 		}
 	}
-	return d.setbacks[own] >= 3
+	return d.excused(windowKeepsShrinking, d.setbacks[own] >= 3)
 }
 
 // loadsForDefault returns how many loads the node may need to see the model's default window. Otherwise Ollama's own load shows it.
@@ -208,29 +211,29 @@ func (d *day) loadsForPause(ours outcome) int {
 	return renderings + tokenCounts + continuation + renderingsForText
 }
 
-// loadsForWindows returns how many of a step's loads a larger window may have needed.
-func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int) {
+// loadsForWindows returns how many of a step's loads a larger window may have needed, and which further ones are excused.
+func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int, more []allowance) {
 	weights := d.weightsOf(r.model)
 	window, windowAlone := d.loaded[weights].window, d.loadedAlone[weights].window
 	if d.setup.vram > 0 {
 		return d.loadsForGPU(r, alone)
 	}
-	if r.directly && window != windowAlone { // Ollama goes back to the window that the request asks for
-		return 1
+	if r.directly && window != windowAlone {
+		return 0, []allowance{{loadForDirectRequest, 1}}
 	}
-	if window > 0 && window < windowAlone { // Ollama alone has made this load earlier
-		needed++
+	if window > 0 && window < windowAlone {
+		more = append(more, allowance{loadMadeLater, 1})
 	}
 	if len(alone.loads) > 0 {
 		window, windowAlone = 0, alone.loads[0].Window
 	}
-	if r.imageRoom > 0 && max(alone.counted, ours.counted)+r.imageRoom >= max(window, windowAlone) { // only a small window may drop a photo
-		needed++
+	if r.imageRoom > 0 && max(alone.counted, ours.counted)+r.imageRoom >= max(window, windowAlone) {
+		more = append(more, allowance{loadForPhoto, 1})
 	}
 	exceeds := alone.saysTooLong() || max(alone.counted, ours.read().Tokens)+r.imageRoom >= windowAlone
-	if exceeds && (r.unloads || d.settings.get("OLLAMA_KEEP_ALIVE") == "0") { // each window that refuses the prompt is unloaded
-		const ownGrownAndLargest = 3
-		return needed + ownGrownAndLargest
+	if exceeds && (r.unloads || d.settings.get("OLLAMA_KEEP_ALIVE") == "0") {
+		const ownAndLargest = 2
+		return 1, append(more, allowance{loadsWithoutKeepAlive, ownAndLargest})
 	}
 	window, grown := max(window, windowAlone), 0
 	for _, l := range ours.loads {
@@ -241,8 +244,10 @@ func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int) {
 			grown++
 		}
 	}
-	const byEstimateAndByCount = 2
-	return needed + min(grown, byEstimateAndByCount)
+	if grown > 1 {
+		more = append(more, allowance{loadAfterEstimate, 1})
+	}
+	return min(grown, 1), more
 }
 
 // checkModelList compares the names and digests that clients see, and notes the advertised lengths.
@@ -264,8 +269,8 @@ func (d *day) checkModelList() {
 	}
 	d.advertised = d.advertisedNow()
 	for name, tokens := range d.advertised {
-		hasRoom := d.setup.vram == 0 && name != embedder && !d.isLimited(name)
-		if hasRoom && tokens < d.setup.maxWindow {
+		hasRoom := d.setup.vram == 0 && name != embedder
+		if hasRoom && tokens < d.setup.maxWindow && !d.excusedByLimit(name) {
 			d.broke(offersLess, "%d tokens for %s, although memory is plentiful", tokens, name)
 		}
 	}

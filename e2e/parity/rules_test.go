@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
 // The ways to break a rule, with its number from the package's comment.
@@ -43,6 +45,9 @@ func (d *day) checkStatus(alone, ours outcome) {
 	if alone.status == ours.status || ours.status == http.StatusOK && alone.saysTooLong() {
 		return
 	}
+	if d.isRepeatable && max(alone.status, ours.status) >= http.StatusInternalServerError {
+		d.skipIfSpoiled()
+	}
 	d.broke(otherStatus, "alone %d %.200s; through the node %d %.300s", alone.status, alone.text, ours.status, ours.text)
 }
 
@@ -66,11 +71,7 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 	if lost := without(readAlone, read); len(lost) > 0 {
 		d.broke(readsLess, "it lacks %d of %d markers. Alone: %s. Through the node: %s", len(lost), len(readAlone), &alone, &ours)
 	}
-	passes := 1
-	if c.format != nil { // Ollama 0.33 has the model think first, and then asks again with the grammar
-		passes++
-	}
-	if len(ours.prompts) > passes {
+	if len(ours.prompts) > 1 && !d.excused(secondPassForFormat, c.format != nil && len(ours.prompts) == 2) {
 		d.broke(moreWork, "the model has read %d prompts; the first had %d tokens in a window of %d: %.200q. Then %s",
 			len(ours.prompts), ours.prompts[0].Tokens, ours.prompts[0].Window, ours.prompts[0].Text, &ours)
 	}
@@ -87,11 +88,23 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 		d.broke(truncatedThoughForbidden, "%s", &ours)
 	case !saysTruncated:
 		d.broke(truncatedSilently, "of %d tokens: %s", length, &ours)
-	case d.choseWindow(c), d.isLimited(c.model):
-	case length < d.readWhole[c.model]:
-		d.broke(truncatedNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[c.model], length, &ours)
-	case length < min(d.advertised[c.model], d.advertisedNow()[c.model]):
-		d.broke(truncatedEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[c.model], length, &ours)
+	case !d.choseWindow(c):
+		d.checkTruncation(c.model, length, ours)
+	}
+}
+
+// checkTruncation checks that a truncated prompt was longer than what the node has read whole before, and than what it advertises.
+func (d *day) checkTruncation(model string, length int, ours outcome) {
+	wasReadWhole := length < d.readWhole[model]
+	shouldFit := wasReadWhole || length < min(d.advertised[model], d.advertisedNow()[model])
+	if !shouldFit || d.excusedByLimit(model) {
+		return
+	}
+
+	if wasReadWhole {
+		d.broke(truncatedNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[model], length, &ours)
+	} else {
+		d.broke(truncatedEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[model], length, &ours)
 	}
 }
 
@@ -125,15 +138,21 @@ func without(all, some []string) []string {
 }
 
 func (d *day) checkSampling(alone, ours record) {
-	if alone.Sampling["seed"] == -1.0 { // the node draws one, for a failover
-		ours.Sampling["seed"] = -1.0
-	}
-	if alone.Sampling["n_predict"] == float64(10*alone.Window) { // Ollama's own limit grows with the window
-		delete(alone.Sampling, "n_predict")
-		delete(ours.Sampling, "n_predict")
-	}
+	d.excuseSampling(drawnSeed, alone.Sampling["seed"] == -1.0, alone, ours, "seed")
+	d.excuseSampling(limitGrowsWithWindow, alone.Sampling["n_predict"] == float64(10*alone.Window), alone, ours, "n_predict")
 	if diff := cmp.Diff(alone.Sampling, ours.Sampling); diff != "" {
 		d.broke(otherSampling, "(-alone +node)\n%s", diff)
+	}
+}
+
+// excuseSampling removes some sampling parameters from both records if they differ and the exemption's condition holds.
+func (d *day) excuseSampling(e *exemption.Exemption, condition bool, alone, ours record, names ...string) {
+	differs := func(name string) bool { return !cmp.Equal(alone.Sampling[name], ours.Sampling[name]) }
+	if slices.ContainsFunc(names, differs) && d.excused(e, condition) {
+		for _, name := range names {
+			delete(alone.Sampling, name)
+			delete(ours.Sampling, name)
+		}
 	}
 }
 
@@ -151,42 +170,66 @@ var (
 
 // checkResponse compares all fields but ids and times. If the models have read different prompts, their counts may differ too.
 func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
-	// After a pause, the thinking is counted as part of a prompt, where the scripted runner needs several tokens for </think>.
 	recounted := ours.wasPaused && regexp.MustCompile(`</think>|<\|channel>`).MatchString(lastOfJob(ours).Text)
 	// Ollama drops Gemma's thinking on /v1/completions, and on /api/generate without "think". So no node can know that of a paused attempt.
 	isPlain := strings.Contains(alone.text, `"text_completion"`) || strings.Contains(alone.text, `"context":[`)
 	hasThought := strings.Contains(lastOfJob(alone).Text, "<|think|>")
 	thoughtUnseen := ours.wasPaused && isPlain && hasThought && !strings.Contains(alone.text, `"thinking"`)
-	recounted = recounted || thoughtUnseen
-	masked := func(key string) bool {
-		if key == "context" && thoughtUnseen {
-			return true
-		}
-		return varying.MatchString(key) || (!samePrompt && counts.MatchString(key)) || (recounted && outputCounts.MatchString(key))
+	c := comparison{samePrompt: samePrompt, wasPaused: ours.wasPaused, granted: map[*exemption.Exemption]bool{
+		keepAliveLines: true, convertedFields: d.setup.ollama == oldOllama, thinkingRecounted: recounted, thinkingUnseen: thoughtUnseen,
+	}}
+	if want, got := c.describe(alone), c.describe(ours); want != got {
+		d.broke(otherResponse, "%s", contrast(want, got))
+		return
 	}
+
+	// An exemption has applied if the responses differ without it.
+	for _, e := range []*exemption.Exemption{keepAliveLines, convertedFields, thinkingUnseen, thinkingRecounted} {
+		if c.granted[e] {
+			c.granted[e] = false
+			c.granted[e] = d.excused(e, c.describe(alone) != c.describe(ours))
+		}
+	}
+}
+
+// comparison says which parts of two responses may differ.
+type comparison struct {
+	samePrompt, wasPaused bool
+	granted               map[*exemption.Exemption]bool
+}
+
+func (c comparison) masks(key string) bool {
+	if key == "context" && c.granted[thinkingUnseen] {
+		return true
+	}
+	recounted := c.granted[thinkingRecounted] || c.granted[thinkingUnseen]
+	return varying.MatchString(key) || (!c.samePrompt && counts.MatchString(key)) || (recounted && outputCounts.MatchString(key))
+}
+
+// describe returns the parts of a response that must be equal.
+func (c comparison) describe(o outcome) string {
 	var ignored []string
-	if d.setup.ollama == oldOllama {
+	if c.granted[convertedFields] {
 		ignored = append(ignored, newFields...)
 	}
-	if ours.wasPaused {
+	if c.wasPaused {
 		ignored = append(ignored, lostByPause...)
 	}
-	describe := func(o outcome) string {
-		lines := []string{o.header.Get("Content-Type")}
-		for line := range strings.Lines(withoutKeepAlives.Replace(o.text)) {
-			var value any
-			if json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &value) == nil {
-				line = encode(mask(value, ignored, masked))
-			}
-			if line = strings.TrimSpace(line); line != "" {
-				lines = append(lines, line)
-			}
+	if c.granted[keepAliveLines] {
+		o.text = withoutKeepAlives.Replace(o.text)
+	}
+
+	lines := []string{o.header.Get("Content-Type")}
+	for line := range strings.Lines(o.text) {
+		var value any
+		if json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &value) == nil {
+			line = encode(mask(value, ignored, c.masks))
 		}
-		return strings.Join(lines, "\n")
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
 	}
-	if want, got := describe(alone), describe(ours); want != got {
-		d.broke(otherResponse, "%s", contrast(want, got))
-	}
+	return strings.Join(lines, "\n")
 }
 
 func mask(value any, ignored []string, masked func(key string) bool) any {

@@ -1,0 +1,67 @@
+package parity
+
+import "github.com/ollamamax/ollamamax/internal/clustertest/exemption"
+
+// These excuse how a command has ended.
+var (
+	noOtherRoom = exemption.New("commands/no-other-room",
+		"The entry node has no room, and no other node can surely take the model.")
+	votersDiskFull = exemption.New("commands/voters-disk-full",
+		"A pull has filled the only voter's disk, so the cluster cannot choose another node.")
+	baseNeedsQuorum = exemption.New("commands/base-needs-quorum",
+		"A base on another node cannot be fetched without a quorum.")
+	lastCopyOfCreation = exemption.New("commands/last-copy-of-creation",
+		"A pull is refused if it would replace the last copy of a created model within reach.")
+	slowWithoutRoom = exemption.New("commands/slow-without-room",
+		"A command whose model goes to another node has to wait for that node.")
+	changedSinceDeparture = exemption.New("commands/changed-since-departure",
+		"A run need not be refused if its model was changed after its nodes had left.")
+	noEngineToPull = exemption.New("commands/no-engine-to-pull",
+		"A node without an engine need not suggest `ollama pull`.")
+	alreadyElsewhere = exemption.New("commands/already-elsewhere",
+		"The output need not name a node that had the model before.")
+	silentCopy = exemption.New("commands/silent-copy",
+		"`ollama cp` prints nothing that the server sends, so it names no node.")
+	namesakeDeletedBefore = exemption.New("commands/namesake-deleted-before",
+		"After the deletion of a namesake, a second rm may leave another machine's created model.")
+	unknownWithoutQuorum = exemption.New("commands/unknown-without-quorum",
+		"Without a quorum, or while a change waits for one, a node cannot know which models the others have.")
+)
+
+// These excuse a replica that has not followed a change, or a model that is still listed.
+var (
+	unchangedOnEntry = exemption.New("commands/unchanged-on-entry",
+		"A command that brings no new version, or only another member's, need not reach the other replicas.")
+	ownModelDeleted = exemption.New("commands/own-model-deleted",
+		"The deletion of a machine's own model need not be meant for the cluster's model of that name.")
+	createdNamesake = exemption.New("commands/created-namesake",
+		"A model that was created under the same name may keep a change from the other replicas.")
+	conflictingChanges = exemption.New("commands/conflicting-changes",
+		"The rules leave open which of two changes wins if one of them had no quorum.")
+	unclearOrigin = exemption.New("commands/unclear-origin",
+		"The rules leave open whether this replica is the machine's own or the cluster's.")
+	nothingToUpdate = exemption.New("commands/nothing-to-update",
+		"An update may leave a model alone if no outdated replica of the cluster's is within reach.")
+	sourceOutOfReach = exemption.New("commands/source-out-of-reach",
+		"A replica cannot follow a creation that no running machine has.")
+	changeWithoutQuorum = exemption.New("commands/change-without-quorum",
+		"A node without a quorum may follow a change that had begun, or that a node within reach has made.")
+)
+
+// These excuse the number of replicas.
+var (
+	contestedName = exemption.New("commands/contested-name",
+		"A model need not be replicated while another machine has its own model of that name.")
+	oldReplicaAway = exemption.New("commands/old-replica-away",
+		"A replica on a machine without a quorum counts, even if it is of an older version.")
+	runServedElsewhere = exemption.New("commands/run-served-elsewhere",
+		"`ollama run` pulls nothing if another node serves the model, so a third may get the second replica.")
+)
+
+// These excuse what is loaded.
+var (
+	unsureOfUsers = exemption.New("commands/unsure-of-users",
+		"A node may count further users of a runner, or may have forgotten them.")
+	runnerOfDeletedModel = exemption.New("commands/runner-of-deleted-model",
+		"A runner need not stay or be shown after its model was deleted.")
+)

@@ -1,0 +1,91 @@
+package parity
+
+import "github.com/ollamamax/ollamamax/internal/clustertest/exemption"
+
+// These excuse a response or a prompt that differs from that of Ollama alone.
+var (
+	drawnSeed = exemption.New("requests/drawn-seed",
+		"The node draws a seed for a request without one, so that a failover can repeat it.")
+	limitGrowsWithWindow = exemption.New("requests/limit-grows-with-window",
+		"Ollama's own limit on output tokens is ten times the context window.")
+	keepAliveLines = exemption.New("requests/keep-alive-lines",
+		"The node sends keep-alives before a slow response.")
+	convertedFields = exemption.New("requests/converted-fields",
+		"A converted response has the fields of a newer Ollama than 0.33.")
+	thinkingRecounted = exemption.New("requests/thinking-recounted",
+		"After a pause, the thinking counts as prompt, where its end takes several tokens.")
+	thinkingUnseen = exemption.New("requests/thinking-unseen",
+		"Ollama drops Gemma's thinking on some routes, so no node knows that of a paused job.")
+	secondPassForFormat = exemption.New("requests/second-pass-for-format",
+		"Ollama 0.33 has the model think first, and then asks again with the grammar.")
+	continuationSampling = exemption.New("requests/continuation-sampling",
+		"A continuation has only the rest of the limit, and may be a raw prompt.")
+	continuationWithoutGrammar = exemption.New("requests/continuation-without-grammar",
+		"A grammar cannot start in the middle of a document.")
+	windowKeepsShrinking = exemption.New("requests/window-keeps-shrinking",
+		"The node stops growing a window after three loads by direct requests.")
+	neighborOnGPU = exemption.New("requests/neighbor-on-gpu",
+		"A window does not grow at the cost of a model that is pinned or was used in the last minute.")
+)
+
+// These excuse other loaded models or keep-alives.
+var (
+	reloadSpared = exemption.New("requests/reload-spared",
+		"The node spares a reload with which Ollama alone loses the keep-alive.")
+	longerAfterDirectReload = exemption.New("requests/longer-after-direct-reload",
+		"The node shortens no keep-alive after a direct request has reloaded a grown model.")
+	directAfterStop = exemption.New("requests/direct-after-stop",
+		"A direct request right after `ollama stop` of a grown model looks like a reload.")
+	evictedFromGPU = exemption.New("requests/evicted-from-gpu",
+		"A larger window may evict an idle model with its keep-alive, or leave no room for another.")
+	cancelledBeforeArrival = exemption.New("requests/cancelled-before-arrival",
+		"A request whose client leaves may never reach Ollama with its keep-alive.")
+)
+
+// These excuse more loads than those of Ollama alone and one for a larger window.
+var (
+	loadMadeLater = exemption.New("requests/load-made-later",
+		"The node makes a load that Ollama alone has made in an earlier step.")
+	loadAfterEstimate = exemption.New("requests/load-after-estimate",
+		"The node may load the default window and an estimated one before it has counted the prompt.")
+	loadForDirectRequest = exemption.New("requests/load-for-direct-request",
+		"A direct request takes a grown model back to the window that it asks for.")
+	loadForPhoto = exemption.New("requests/load-for-photo",
+		"Only a small window may drop a photo.")
+	loadsWithoutKeepAlive = exemption.New("requests/loads-without-keep-alive",
+		"With a keep-alive of 0, each window that refuses the prompt is unloaded.")
+	loadsToSeeDefault = exemption.New("requests/loads-to-see-default",
+		"The node must see a model's default window once if Ollama's own load does not show it.")
+	loadAfterDirectEviction = exemption.New("requests/load-after-direct-eviction",
+		"A direct request can evict a model between its load and its prompt.")
+	loadAfterPause = exemption.New("requests/load-after-pause",
+		"A job that was paused for another model or other options must load its own again.")
+	loadsToFitGPU = exemption.New("requests/loads-to-fit-gpu",
+		"A window may spill from the GPU, so the node tries up to five.")
+	loadsToReturnToGPU = exemption.New("requests/loads-to-return-to-gpu",
+		"A model that a larger window has evicted is loaded again.")
+)
+
+// These excuse waiting and accounting.
+var (
+	pauseForgone = exemption.New("requests/pause-forgone",
+		"A node forgoes a pause if Ollama renders the prompt slowly, so a job gets three tries.")
+	heldOnlyByNode = exemption.New("requests/held-only-by-node",
+		"Ollama alone has refused the first request as too long, so nobody waits for it there.")
+	bookedAfterLeaving = exemption.New("requests/booked-after-leaving",
+		"A client that has left may be booked for tokens that it did not get.")
+	ollamaAloneHangs = exemption.New("requests/ollama-alone-hangs",
+		"Ollama alone has hung too (ollama/ollama#17408), so the overlap is not judged.")
+)
+
+// These change a step before it can break a rule. They count the changed steps, since the violation is never seen.
+var (
+	avoidsOvertakenKeepAlive = exemption.New("requests/avoids-overtaken-keep-alive",
+		"Known fault: Ollama hangs if a direct request overtakes a keep_alive that waits in the node.")
+	avoidsDirectReload = exemption.New("requests/avoids-direct-reload",
+		"A direct request in an overlap would reload a grown model, so it goes through the node.")
+	avoidsStaleRunner = exemption.New("requests/avoids-stale-runner",
+		"A restarted node cannot tell the weights of a runner whose model has changed, so it is unloaded first.")
+	avoidsUnloadByDeletion = exemption.New("requests/avoids-unload-by-deletion",
+		"The node unloads a model before it deletes it, so the test does that for Ollama alone.")
+)
