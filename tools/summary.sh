@@ -37,7 +37,11 @@ if [[ -n $all ]] && ((status == 0)); then
 	fi
 fi
 
-passed=$(awk -F '\t' '$1 == "pass" && $3 !~ "/" && !seen[$0]++ { count++ } END { print count + 0 }' "$results")
+# Subtests do not count, and neither does a test whose subtests are still left to another tier.
+passed=$(awk -F '\t' '{ split($3, names, "/"); test = $2 " " names[1] }
+	$1 == "left" && $3 ~ "/" { partial[test] = 1 }
+	$3 !~ "/" { if ($1 == "pass" && !partial[test] && !seen[test]++) count++; partial[test] = 0 }
+	END { print count + 0 }' "$results")
 took="$((SECONDS / 60)) min $((SECONDS % 60)) s"
 if ((status == 0)); then
 	printf '\n%d tests passed in %s.\n' "$passed" "$took"

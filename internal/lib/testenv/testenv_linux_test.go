@@ -46,6 +46,7 @@ func TestTheSummaryCountsEachTestOnceAndMissesNone(t *testing.T) {
 	}{
 		{"left p TestA pass p TestA pass p TestA pass p TestA/sub pass q TestA", "true", "\n2 tests passed in ", false},
 		{"left p TestA pass q TestA", "true", "tiers.go.\n\n    p TestA\n", true},
+		{"left p TestA/sub pass p TestA", "true", "in which 0 tests passed", true},
 		{"fail p TestA", "false", "output is above.\n\n    p TestA\n", true},
 	} {
 		tests := `printf "%s\t%s\t%s\n" ` + tc.results + ` >$OLLAMAMAX_RESULTS; ` + tc.then
