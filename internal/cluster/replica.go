@@ -64,7 +64,7 @@ type Model struct {
 	// Damaged says that a file of the model no longer matches its digest.
 	Damaged bool `json:"damaged,omitempty"`
 
-	// Placed says that the replica came through the cluster, so a pull, an update or a deletion through any node applies to it. Every
+	// Placed says that the replica came through the cluster, so a pull, an update or a deletion through any node may reach it. Every
 	// other replica belongs to the machine's owner.
 	Placed bool `json:"placed,omitempty"`
 	// Asked says that a user asked for this placed replica on this very node, so placement never removes it. Nodes up to 0.6.0 report

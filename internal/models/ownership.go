@@ -13,7 +13,7 @@ import (
 
 // There are two kinds of replica in the local engine, and package owner stores the records:
 //
-//   - One with a record came through the cluster. A pull, an update or a deletion through any node reaches it.
+//   - One with a record came through the cluster. A pull, an update or a deletion through any node may reach it.
 //   - Every other one is the machine's own, and is touched only when a user names or confirms it.
 //
 // A record has marks. Asked says that a user asked for the replica on this very node, and Made that a user created it here. A replica that
