@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -40,7 +41,9 @@ func (c *computer) restartOllama() {
 	c.root("systemctl daemon-reload; systemctl reset-failed ollama; systemctl restart ollama")
 }
 
-// onPort waits until a prompt to port 11434 gets a response, and returns who has that port: Ollama or OllamaMax.
+const bypass = "Ollama behind the proxy"
+
+// onPort waits until a prompt to port 11434 gets a response, and returns from whom: Ollama, OllamaMax or bypass.
 func (c *computer) onPort() string {
 	c.t.Helper()
 	var text string
@@ -51,12 +54,20 @@ func (c *computer) onPort() string {
 	if strings.Contains(text, "X-Ollamamax-Node") {
 		return "OllamaMax"
 	}
+	if strings.Contains(text, "X-Ollamamax-Bypass") {
+		return bypass
+	}
 	return "Ollama"
 }
 
 func (c *computer) wantOnPort(want, when string) {
 	c.t.Helper()
-	if got := c.onPort(); got != want {
+	// A node that starts is bypassed meanwhile.
+	got := c.onPort()
+	for deadline := time.Now().Add(time.Minute); got == bypass && want == "OllamaMax" && time.Now().Before(deadline); got = c.onPort() {
+		time.Sleep(200 * time.Millisecond)
+	}
+	if got != want {
 		c.t.Fatalf("%s: got %s on port 11434, want %s\n%s", when, got, want, c.root("journalctl -n 40 -t ollamamax -t systemd"))
 	}
 }
@@ -70,12 +81,19 @@ func (c portOwner) admitted() string {
 		"/api/tags -H 'Origin: https://app.example'", "/api/tags -H 'Origin: https://other.example'",
 		"/api/tags -H 'Origin: https://other.example' -H 'X-Page-Half: 1'", "/api/chat -X OPTIONS -H 'Origin: https://app.example'",
 		"/api/tags -H 'Host: host.docker.internal'", "/api/tags -H 'Host: other.example' -H 'Authorization: Bearer x'",
+		"/api/tags -H 'Host: nas.example' -H 'Origin: http://nas.example'", "/api/tags -H 'Host: nas.example' -H 'Origin: ftp://other.example'",
+		"/api/codex/_health", "/api/%63odex/_health", "/api/codex/_health -H 'Origin: https://other.example'",
+		"/api/codex/_health -H 'Host: other.example'",
+		"/api/codex/_health -H 'X-Forwarded-For: 127.0.0.1' -H 'X-Ollamamax-Port-Caller: 127.0.0.1:1 HTTP/1.1 network'",
+		"/api/tags -H 'Host: other.example' -H 'X-Ollamamax-Port-Caller: 127.0.0.1:1 HTTP/1.1 network'",
 		"/ui/", "/metrics", "/healthz", "/api/v1/health", "/api/v1/nodes", "/api/v1/keys -d {}", "/api/v1/schedule/explain -d {}",
 	} {
 		local, _ := c.run("alice", curl+"127.0.0.1:11434"+request)
 		remote, _ := c.home.types(c.laptop, curl+portOnLAN+request)
 		fmt.Fprintf(&all, "%s here, %s from the laptop: %s\n", local, remote, request)
 	}
+	overIPv6, _ := c.run("alice", curl+"'[::1]:11434/api/tags'")
+	fmt.Fprintf(&all, "%s over IPv6\n", overIPv6)
 	return all.String()
 }
 
@@ -137,6 +155,10 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 	}
 	c.alice("ollamamax drain studio --for 1h && ollama run llama3.2 Hello && ollamamax undrain studio")
 
+	c.root("systemctl stop ollamamax")
+	c.wantOnPort(bypass, "without the node")
+	clientsWork("without the node")
+
 	c.root("ollamamax install && ollamamax install --take-port")
 	c.writeOllamaUnit()
 	c.wantOnPort("OllamaMax", "after upgrades of both")
@@ -146,8 +168,14 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 	c.wantOnPort("OllamaMax", "after a power cut")
 
 	c.editOllama("")
-	patiently(t, "the port follows Ollama's new settings", func() bool { return c.admitted() == closed })
-	c.wantOnPort("OllamaMax", "with the new settings")
+	for _, path := range [][2]string{{"true", "OllamaMax"}, {"systemctl stop ollamamax", bypass}} {
+		c.root(path[0])
+		c.wantOnPort(path[1], "with the new settings")
+		if got := c.admitted(); got != closed {
+			t.Errorf("on loopback, from %s: got\n%swant\n%s", path[1], got, closed)
+		}
+	}
+	c.root("systemctl start ollamamax")
 	c.editOllama("OLLAMA_HOST=0.0.0.0 OLLAMA_ORIGINS=https://app.example")
 	patiently(t, "the port is open again", func() bool { return c.admitted() == open })
 
@@ -204,23 +232,40 @@ exec /usr/bin/${0##*/} "$@"
 			patiently(t, "systemd has finished", func() bool { return c.root("pgrep 'systemctl|systemd-run'; systemctl -q list-jobs") == "" })
 			c.onPort()
 			c.restartOllama()
-			if c.onPort() == change.want {
+			if (c.onPort() == "Ollama") == (change.want == "Ollama") {
 				c.root(change.undo)
 			}
 		}
 		c.wantOnPort(change.want, "after "+change.command)
 	}
 
-	c.root(take)
-	c.root("echo lissten: x >>/etc/ollamamax/config.yaml; systemctl restart ollamamax")
-	c.restartOllama()
-	c.wantOnPort("Ollama", "while the node cannot start")
-	c.root("sed -i /lissten/d /etc/ollamamax/config.yaml && ollamamax install")
-	c.wantOnPort("OllamaMax", "after the repair")
+	const dropIns = "/etc/systemd/system/ollama.service.d"
+	c.root("mount -o bind,ro " + dropIns + " " + dropIns)
+	c.refuses("root", take, "make "+dropIns+" writable")
+	c.wantOnPort("Ollama", "with a read-only folder")
+	c.root("umount " + dropIns)
 
-	c.root("systemctl stop ollamamax; rm /usr/local/bin/ollamamax")
-	c.restartOllama()
-	c.wantOnPort("Ollama", "without our program")
+	c.root(take)
+	c.editOllama("OLLAMA_HOST=127.0.0.1:8080")
+	c.refuses("alice", "curl 127.0.0.1:11434", "(7)")
+	other = listenIn(t, c.pid, "127.0.0.1:11434")
+	c.editOllama("")
+	other.Close()
+	c.onPort()
+	if log := c.root("journalctl -u ollama"); !strings.Contains(log, "cannot listen on 127.0.0.1:11434, which another program may use") {
+		t.Errorf("got\n%swant the reason why the port was not taken", log)
+	}
+
+	for _, byHand := range []string{
+		"rm /usr/local/bin/ollamamax; systemctl restart ollama",
+		"rm /usr/local/bin/ollamamax; systemctl kill ollamamax-port.service",
+		"rm " + dropIns + "/zz-ollamamax.conf; systemctl daemon-reload; systemctl restart ollama",
+	} {
+		c.root("systemctl reset-failed; " + take)
+		c.wantOnPort("OllamaMax", "before "+byHand)
+		c.root("systemctl stop ollamamax; " + byHand)
+		patiently(t, "Ollama has its port after "+byHand, func() bool { return c.onPort() == "Ollama" })
+	}
 }
 
 // TestRealOpenWebUIOnOllamasPort has one Open WebUI on another machine chat before, during and after a take-over.

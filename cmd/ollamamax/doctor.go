@@ -17,7 +17,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
-	"github.com/ollamamax/ollamamax/internal/service"
 )
 
 func doctorCommand() *cobra.Command {
@@ -63,6 +62,10 @@ func runDoctor(cmd *cobra.Command, f *clientFlags) error {
 	default:
 		// This machine's own node does not respond, so the cause can be looked for here.
 		findings = diagnoseStopped(err)
+	}
+	if !f.remote {
+		findings = append(findings, examineMovedOllama(selfIn(status))...)
+		findings = append(findings, examineTakenPort(cmd.Context())...)
 	}
 
 	result := doctor.NewResult(findings)
@@ -113,9 +116,6 @@ func diagnoseStopped(requestErr error) []doctor.Finding {
 
 	if note := readOllamaHost().noNodeNote(); note != "" {
 		finding.Remedy += ". " + note
-	}
-	if _, hasMoved := service.TakenPort(); hasMoved {
-		finding.Remedy += ". Meanwhile nothing serves port 11434: `sudo ollamamax install --take-port=false` gives it back to Ollama"
 	}
 	return []doctor.Finding{finding}
 }

@@ -203,11 +203,6 @@ func (in *installation) apply(ctx context.Context) error {
 	if in.portAction != takePort {
 		return nil
 	}
-
-	// Ollama gives its port only to a node that is known to start.
-	if _, _, err := serviceClient(ctx, s); err != nil {
-		return err
-	}
 	return takeOllamaPort(ctx, s)
 }
 

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"runtime"
 	"time"
 
@@ -69,7 +67,7 @@ func choosePortChange(cmd *cobra.Command, ask *questions, cfg config.Config) (po
 	if err != nil {
 		return leavePort, nil
 	}
-	// The takeover may be set up although Ollama has not moved: an earlier run was interrupted, or the service was disabled meanwhile.
+	// The takeover may be set up although Ollama has not moved: an earlier run was interrupted, or a port was in use.
 	if service.HasOllamaPort() {
 		return takePort, nil
 	}
@@ -153,16 +151,12 @@ func takeOllamaPort(ctx context.Context, s service.Service) error {
 	return fmt.Errorf("OllamaMax is installed, but Ollama keeps port 11434: %w: `journalctl -u ollama -u ollamamax` shows why", err)
 }
 
-// awaitTakenPort waits until Ollama responds at its new address, and the node at the old one.
+// awaitTakenPort waits until Ollama responds at its new address. It has moved only if the proxy serves the old one.
 func awaitTakenPort(ctx context.Context) error {
-	ollama, hasMoved := service.TakenPort()
-	if !hasMoved {
+	if _, hasMoved := service.TakenPort(); !hasMoved {
 		return errors.New("it has not moved")
 	}
-	if err := awaitOllamaAPI(ctx, service.MovedOllama); err != nil {
-		return err
-	}
-	return awaitOllamaAPI(ctx, hostaddr.Local(ollama.Listen))
+	return awaitOllamaAPI(ctx, service.MovedOllama)
 }
 
 // awaitOllamaAPI waits until an Ollama or a node responds at an address of this machine.
@@ -247,39 +241,11 @@ func followTakenPort(cfg *config.Config) {
 
 	cfg.API.OllamaListen = ollama.Listen
 	cfg.API.OllamaOrigins = ollama.Origins
+	if service.HasProxy() {
+		cfg.API.OllamaSocket = service.NodeSocket
+	}
 	if usesOllamaAt(*cfg, ollama.Listen) {
 		cfg.Engine.URL = "http://" + service.MovedOllama
 		cfg.Sources["engine.url"] = "--" + takePortFlag
-	}
-}
-
-// checkServiceSettings returns the mistakes in the service's configuration file. It skips a file that has a ${VARIABLE}, because only
-// the service has the environment to expand it.
-func checkServiceSettings() error {
-	file := thisService().Config
-	text, err := os.ReadFile(file)
-	if err == nil && !bytes.Contains(text, []byte("${")) {
-		_, err = config.Parse(file, text)
-	}
-	return err
-}
-
-// ollamaPortCommand returns a hidden command, which Ollama's systemd drop-in and the packages' scripts run.
-func ollamaPortCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:       "ollama-port move|return",
-		Short:     "Move a starting Ollama off its port, or give the port back",
-		Hidden:    true,
-		ValidArgs: []string{"move", "return"},
-		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "return" {
-				return returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), thisService())
-			}
-			if err := service.MoveOllama(cmd.Context(), checkServiceSettings); err != nil {
-				return fmt.Errorf("OllamaMax leaves Ollama on its own port: %w", err)
-			}
-			return nil
-		},
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"runtime"
@@ -18,7 +19,19 @@ import (
 )
 
 func statusCommand() *cobra.Command {
-	return listCommand("status", "Show the status of the cluster and its nodes", "/api/v1/cluster/status", printStatus)
+	var cmd *cobra.Command
+	fetch := func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
+		body, err := f.get(ctx, "/api/v1/cluster/status")
+		if !f.remote {
+			for _, finding := range examineTakenPort(ctx) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "%s. %s.\n", finding.What, finding.Remedy)
+			}
+		}
+		return body, err
+	}
+
+	cmd = showCommand("status", "Show the status of the cluster and its nodes", listArgs, fetch, printStatus)
+	return cmd
 }
 
 func nodesCommand() *cobra.Command {

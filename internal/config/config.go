@@ -100,6 +100,8 @@ type API struct {
 	MaxConnections int `yaml:"max_connections"`
 	// OllamaListen is the address that a service has taken over from Ollama, or "".
 	OllamaListen string `yaml:"-"`
+	// OllamaSocket is the Unix socket on which a proxy passes on the requests to that address. With "", the node listens there itself.
+	OllamaSocket string `yaml:"-"`
 	// OllamaOrigins are the web origins that Ollama allows at that address.
 	OllamaOrigins []string `yaml:"-"`
 }

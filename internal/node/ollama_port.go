@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net"
+	"net/http"
 	"net/netip"
 	"time"
 
@@ -24,22 +25,27 @@ func (n *Node) serveOllamaPort(ctx context.Context) error {
 	if n.cfg.API.OllamaListen == "" {
 		return nil
 	}
+	routes := n.ollamaGuard.Routes(n.gateway.Refuse)
+	n.gateway.Register(routes)
+	n.gateway.RegisterUnknown(routes)
+	if n.cfg.API.OllamaSocket != "" {
+		return n.serveBehindProxy()
+	}
+
 	listener := n.awaitOllamaPort(ctx)
 	if listener == nil {
 		return nil
 	}
-
-	routes := n.ollamaGuard.Routes(n.gateway.Refuse)
-	n.gateway.Register(routes)
-	n.gateway.RegisterUnknown(routes)
-
-	// Ollama checks a request's Host unless it listens on an address of the network.
 	bound, err := netip.ParseAddrPort(listener.Addr().String())
-	loopback := err != nil || bound.Addr().IsLoopback()
-	n.ollamaServer.Handler = n.limitUnreadBody(access.AsOllama(n.computer.Network, n.cfg.API.OllamaOrigins, loopback, n.ollamaGuard))
+	n.ollamaServer.Handler = n.ollamaHandler(err != nil || bound.Addr().IsLoopback())
 
 	n.log.Info("serving Ollama's port, without API keys", "listen", listener.Addr())
 	return serve(n.ollamaServer, socket.Listen(listener))
+}
+
+// ollamaHandler returns the handler of that port. Like Ollama, it checks a request's Host only if the port is on loopback.
+func (n *Node) ollamaHandler(loopback bool) http.Handler {
+	return n.limitUnreadBody(access.AsOllama(n.computer.Network, n.cfg.API.OllamaOrigins, loopback, n.ollamaGuard))
 }
 
 // awaitOllamaPort tries to listen until ctx ends, and then returns nil. The address may belong to a VPN or a container bridge that comes

@@ -42,6 +42,12 @@ func HasOllamaPort() bool {
 	return err == nil
 }
 
+// IsTakeoverRemoved reports whether the drop-in is certainly gone. Only root may be allowed to see it.
+func IsTakeoverRemoved() bool {
+	_, err := os.Stat(portDropIn)
+	return errors.Is(err, os.ErrNotExist)
+}
+
 // HasOllamaPortByGuide reports whether the user has moved Ollama by hand, as the guide of 0.6.0 said.
 func HasOllamaPortByGuide() bool {
 	text, err := os.ReadFile(guideDropIn)
@@ -61,7 +67,7 @@ func FindOllamaPort(ctx context.Context) (Port, error) {
 // ollamaEnvironment returns the variables of the running service. A unit that starts a container does not count, because it would not
 // pass another address on.
 func ollamaEnvironment(ctx context.Context) ([]string, error) {
-	pid, err := ollamaProperty(ctx, "MainPID")
+	pid, err := property(ctx, "ollama.service", "MainPID")
 	if err != nil {
 		return nil, ErrNoOllamaService
 	}
@@ -78,14 +84,21 @@ func ollamaEnvironment(ctx context.Context) ([]string, error) {
 	return strings.Split(string(environment), "\x00"), nil
 }
 
-func ollamaProperty(ctx context.Context, name string) (string, error) {
-	value, err := exec.CommandContext(ctx, "systemctl", "show", "--property="+name, "--value", "ollama.service").Output()
+// IsOllamaRunning reports whether Ollama's service has started.
+func IsOllamaRunning(ctx context.Context) bool { return isActive(ctx, "ollama.service") }
+
+func isActive(ctx context.Context, unit string) bool {
+	return run(ctx, "systemctl", "is-active", unit) == nil
+}
+
+func property(ctx context.Context, unit, name string) (string, error) {
+	value, err := exec.CommandContext(ctx, "systemctl", "show", "--property="+name, "--value", unit).Output()
 	return strings.TrimSpace(string(value)), err
 }
 
 // checkMovable returns an error unless the node could admit the same callers on Ollama's usual port, and Ollama's new port is free.
 func (p Port) checkMovable(ctx context.Context) error {
-	denied, err := ollamaProperty(ctx, "IPAddressDeny")
+	denied, err := property(ctx, "ollama.service", "IPAddressDeny")
 	if err != nil {
 		return err
 	}
@@ -97,36 +110,52 @@ func (p Port) checkMovable(ctx context.Context) error {
 		return fmt.Errorf("your Ollama listens on %s: remove the port from its OLLAMA_HOST with `sudo systemctl edit ollama`", p.Listen)
 	}
 
-	l, err := netx.System{}.Listen("tcp", MovedOllama)
-	if err != nil {
+	if !isFree(MovedOllama) {
 		return fmt.Errorf("another program uses %s, to which Ollama would move: stop that program", MovedOllama)
 	}
-	return l.Close()
+	return nil
 }
 
-// TakeOllamaPort restarts Ollama on another port. The installed service then restarts, and serves the old one. If this is interrupted,
-// the same happens at Ollama's next start.
+func isFree(address string) bool {
+	l, err := netx.System{}.Listen("tcp", address)
+	return err == nil && l.Close() == nil
+}
+
+// TakeOllamaPort restarts Ollama on another port, and the proxy then serves the old one. If this is interrupted, the same happens at
+// Ollama's next start.
 func (s Service) TakeOllamaPort(ctx context.Context) error {
+	if err := s.writeDropIn(ctx); err != nil {
+		return err
+	}
+	if err := run(ctx, "systemctl", "restart", "ollama.service"); err != nil {
+		return err
+	}
+
+	// The move has begun a restart of the node, and this waits for it.
+	return runWithin(ctx, stopTimeout, "systemctl", "start", Name)
+}
+
+// writeDropIn makes each later start of Ollama run MoveOllama.
+func (s Service) writeDropIn(ctx context.Context) error {
 	dropIn := unitHead + `so that OllamaMax serves Ollama's port. To undo it: sudo ollamamax install --take-port=false
 # Set OLLAMA_HOST and OLLAMA_ORIGINS as usual. OllamaMax applies them whenever Ollama starts.
 [Service]
 ExecStartPre=-+/bin/rm -f ` + movedEnvironment + `
 ExecStartPre=-+` + s.Program + ` ollama-port move
+# If that has failed, or the program is gone, Ollama needs its own port.
+ExecStartPre=-+/bin/sh -c 'test -e ` + movedEnvironment + ` || { ` + stopProxy + `; ` + removeProxy + `; }'
 EnvironmentFile=-` + movedEnvironment + "\n"
 
 	if err := writePublic(portDropIn, []byte(dropIn)); err != nil {
-		return err
+		return fmt.Errorf("cannot change ollama.service: make %s writable: %w", dropInDir, err)
 	}
-	if err := run(ctx, "systemctl", "daemon-reload"); err != nil {
-		return err
-	}
-	return run(ctx, "systemctl", "restart", "ollama.service")
+	return run(ctx, "systemctl", "daemon-reload")
 }
 
 // ReturnOllamaPort gives Ollama its port back, and restarts both services if they run. Between its steps nobody serves the port, so
 // systemd runs them, and finishes them even if this program is killed.
 func ReturnOllamaPort(ctx context.Context) error {
-	files := []string{portDropIn, portDir}
+	files := []string{portDropIn}
 	if HasOllamaPortByGuide() {
 		files = append(files, guideDropIn)
 	}
@@ -135,7 +164,10 @@ func ReturnOllamaPort(ctx context.Context) error {
 		"rm -rf " + strings.Join(files, " ") + " || exit",
 		"rmdir --ignore-fail-on-non-empty " + dropInDir,
 		"systemctl daemon-reload",
+		removeProxy,
+		// The proxy still serves the port while the node finishes its responses.
 		"systemctl try-restart " + Name,
+		stopProxy,
 		// Ollama may have been uninstalled.
 		"systemctl cat ollama.service >/dev/null || exit 0",
 		// Without this, systemd refuses a service that has started too often.

@@ -55,9 +55,9 @@ func portIn(environment []string) Port {
 	return Port{Listen: envconfig.Host().Host, Origins: envconfig.AllowedOrigins()}
 }
 
-// MoveOllama runs as root before each start of Ollama's service, with that service's environment. It tells Ollama its new address, and
-// the node the old one. After an error, Ollama keeps its port. checkNode returns why the node could not start.
-func MoveOllama(ctx context.Context, checkNode func() error) error {
+// MoveOllama runs as root before each start of Ollama's service, with that service's environment. It starts the proxy on Ollama's address,
+// and tells Ollama its new one. After an error, Ollama keeps its port.
+func (s Service) MoveOllama(ctx context.Context) error {
 	port := portIn(os.Environ())
 	before, _ := TakenPort()
 
@@ -65,27 +65,23 @@ func MoveOllama(ctx context.Context, checkNode func() error) error {
 	os.Clearenv()
 	_ = os.Setenv("PATH", "/usr/bin:/bin")
 
-	err := checkNode()
-	if err == nil {
-		err = recordMove(ctx, port)
-	}
+	err := s.move(ctx, port)
 	if err != nil {
-		err = errors.Join(err, os.RemoveAll(portDir))
+		err = errors.Join(err, run(ctx, "/bin/sh", "-c", stopProxy+"; "+removeProxy))
 	}
 
-	// The node must restart if its port has changed. It starts after Ollama, so waiting for it here would never end.
 	if now, _ := TakenPort(); !slices.Equal(now.lines(), before.lines()) {
-		err = errors.Join(err, run(ctx, "systemctl", "--no-block", "try-restart", Name))
+		err = errors.Join(err, restartNode(ctx))
 	}
 	return err
 }
 
-// recordMove checks that the node can take the port, and writes the files from which the node and Ollama learn their addresses.
-func recordMove(ctx context.Context, port Port) error {
-	if err := run(ctx, "systemctl", "is-enabled", Name); err != nil {
-		return errors.New("the service " + Name + " is disabled")
-	}
+// move starts the proxy, and then writes the files from which the node and Ollama learn their addresses.
+func (s Service) move(ctx context.Context, port Port) error {
 	if err := port.checkMovable(ctx); err != nil {
+		return err
+	}
+	if err := startProxy(ctx, s.Program, port.Listen); err != nil {
 		return err
 	}
 
@@ -93,4 +89,9 @@ func recordMove(ctx context.Context, port Port) error {
 		return err
 	}
 	return writePublic(movedEnvironment, []byte("OLLAMA_HOST="+MovedOllama+"\n"))
+}
+
+// restartNode has a running node read these files again. It does not wait, because the node starts only after Ollama.
+func restartNode(ctx context.Context) error {
+	return run(ctx, "systemctl", "--no-block", "try-restart", Name)
 }

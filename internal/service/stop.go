@@ -15,8 +15,12 @@ const (
 )
 
 // ExtendStop tells systemd that the current stop may take d from now, whatever the unit's TimeoutStopSec says.
-// It does nothing in a process that systemd does not listen to. See sd_notify(3).
 func ExtendStop(d time.Duration) error {
+	return notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", d.Microseconds()))
+}
+
+// notify sends a message to systemd. It does nothing in a process that systemd does not listen to. See sd_notify(3).
+func notify(message string) error {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
 		return nil
@@ -27,7 +31,7 @@ func ExtendStop(d time.Duration) error {
 		return fmt.Errorf("notify systemd: %w", err)
 	}
 	defer conn.Close()
-	if _, err := fmt.Fprintf(conn, "EXTEND_TIMEOUT_USEC=%d", d.Microseconds()); err != nil {
+	if _, err := fmt.Fprint(conn, message); err != nil {
 		return fmt.Errorf("notify systemd: %w", err)
 	}
 	return nil

@@ -115,7 +115,10 @@ func (m systemd) install(ctx context.Context, s Service, who InstallingUser) err
 	if err := allowSleep(ruleFile, s); err != nil {
 		return fmt.Errorf("set the service's sleep permissions: %w", err)
 	}
-	return m.start(ctx, s, unit(s, who))
+
+	// The proxy comes first, so that it serves the port while the node restarts. The node is upgraded even if that fails.
+	portErr := s.upgradeOllamaPort(ctx)
+	return errors.Join(portErr, m.start(ctx, s, unit(s, who)))
 }
 
 // start writes the unit file, and enables and restarts the service.

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/signal"
+	"runtime"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/portproxy"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+// ollamaPortCommand returns a hidden group of commands, which systemd and the packages' scripts run.
+func ollamaPortCommand() *cobra.Command {
+	step := func(use, short string, run func(*cobra.Command) error) *cobra.Command {
+		return &cobra.Command{
+			Use:    use,
+			Short:  short,
+			Hidden: true,
+			Args:   noArgs,
+			RunE:   func(cmd *cobra.Command, _ []string) error { return run(cmd) },
+		}
+	}
+
+	move := step("move", "Move a starting Ollama off its port", func(cmd *cobra.Command) error {
+		if err := thisService().MoveOllama(cmd.Context()); err != nil {
+			return fmt.Errorf("OllamaMax leaves Ollama on its own port: %w", err)
+		}
+		return nil
+	})
+	giveBack := step("return", "Give the port back to Ollama", func(cmd *cobra.Command) error {
+		return returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), thisService())
+	})
+	convert := step("convert", "Have this program's proxy serve the port", func(cmd *cobra.Command) error {
+		return thisService().ConvertOllamaPort(cmd.Context())
+	})
+
+	var cfg portproxy.Config
+	proxy := step("proxy", "Pass the port's requests to the node, or else to Ollama", func(cmd *cobra.Command) error {
+		return runPortProxy(cmd.Context(), cfg)
+	})
+	proxy.Flags().StringVar(&cfg.NodeSocket, "node", service.NodeSocket, "`PATH` of the node's socket")
+	proxy.Flags().StringVar(&cfg.Ollama, "ollama", service.MovedOllama, "`HOST:PORT` of Ollama")
+
+	group := groupCommand("ollama-port", "Serve Ollama's port under systemd", move, giveBack, convert, proxy)
+	group.Hidden = true
+	return group
+}
+
+var errTakeoverRemoved = errors.New("the takeover was removed from ollama.service, so Ollama gets port 11434 back")
+
+// runPortProxy serves the port that systemd has opened. It reads neither the node's settings nor its data.
+func runPortProxy(ctx context.Context, cfg portproxy.Config) error {
+	// The proxy only copies bytes. Further threads would spend more time on waking each other.
+	runtime.GOMAXPROCS(1)
+
+	reload, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGHUP)
+	defer stop()
+	listener, err := service.ProxyListener()
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	bound, err := netip.ParseAddrPort(listener.Addr().String())
+	cfg.OnLoopback = err != nil || bound.Addr().IsLoopback()
+	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	// Whoever deletes our files by hand may not know of this process, which would keep Ollama from starting.
+	cfg.Unserved = func() {
+		if service.IsTakeoverRemoved() {
+			cancel(errTakeoverRemoved)
+		}
+	}
+
+	err = portproxy.New(cfg).Serve(ctx, listener, reload.Done())
+	if errors.Is(context.Cause(ctx), errTakeoverRemoved) {
+		return errTakeoverRemoved
+	}
+	return err
+}

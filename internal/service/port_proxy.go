@@ -1,0 +1,172 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// A systemd socket holds Ollama's port, and a proxy serves it whether or not the node runs. Both units are written when Ollama starts. They
+// are in /run, so after a boot nothing holds the port unless our program works. They outlive a stop of Ollama, so that its responses fail over.
+const (
+	proxySocket  = "ollamamax-port.socket"
+	proxyService = "ollamamax-port.service"
+	proxyUnits   = proxySocket + " " + proxyService
+
+	runtimeUnits = "/run/systemd/system/"
+
+	// NodeSocket is where the proxy offers requests to the node.
+	NodeSocket = "/run/ollamamax/port.sock"
+
+	// These shell commands free the port without our program.
+	stopProxy   = "/bin/systemctl stop " + proxyUnits + " 2>/dev/null"
+	removeProxy = "/bin/rm -rf " + portDir + " " + runtimeUnits + proxySocket + " " + runtimeUnits + proxyService
+)
+
+// HasProxy reports whether the proxy has Ollama's port. After an upgrade from 0.7.0, the node itself has it until ConvertOllamaPort has run.
+func HasProxy() bool {
+	_, err := os.Stat(runtimeUnits + proxySocket)
+	return err == nil
+}
+
+// socketUnit returns a unit that listens where Ollama would with this address.
+func socketUnit(listen string) (string, error) {
+	address, err := net.ResolveTCPAddr("tcp", listen)
+	if err != nil {
+		return "", fmt.Errorf("check Ollama's OLLAMA_HOST: %w", err)
+	}
+
+	// For Ollama, 0.0.0.0 includes IPv6 if the machine has that. A port alone means the same to systemd.
+	stream := address.String()
+	if address.IP == nil || address.IP.IsUnspecified() {
+		stream = strconv.Itoa(address.Port)
+	}
+
+	return unitHead + `at Ollama's start. It follows Ollama's OLLAMA_HOST.
+[Unit]
+Description=Ollama's port, held for OllamaMax
+StartLimitIntervalSec=0
+
+[Socket]
+ListenStream=` + stream + `
+BindIPv6Only=both
+# The address may belong to a VPN or a container bridge that comes up later.
+FreeBind=yes
+`, nil
+}
+
+// proxyUnit returns the unit of the proxy.
+func proxyUnit(program string) string {
+	giveBack := "/bin/systemctl --no-block stop " + proxyUnits + "; " + removeProxy +
+		"; /bin/systemctl --no-block try-restart ollama.service " + Name + ".service"
+
+	return unitHead + `at Ollama's start.
+[Unit]
+Description=Ollama's port: passes requests to OllamaMax, or else to Ollama
+Requires=` + proxySocket + `
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+ExecStart=` + program + ` ollama-port proxy
+ExecReload=/bin/kill -HUP $MAINPID
+# If the program is gone or gives up, Ollama gets its port back.
+ExecStopPost=-+/bin/sh -c 'test $$SERVICE_RESULT = exit-code -a -e ` + movedEnvironment + ` || exit 0; ` + giveBack + `'
+Restart=always
+TimeoutStartSec=30
+User=` + Name + `
+LimitNOFILE=65536
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=yes
+InaccessiblePaths=-/etc/ollamamax -/var/lib/ollamamax
+`
+}
+
+// startProxy makes the proxy serve an address, and returns when it does. A proxy that has that address already keeps running.
+func startProxy(ctx context.Context, program, listen string) error {
+	socket, err := socketUnit(listen)
+	if err != nil {
+		return err
+	}
+	_, hasMoved := TakenPort()
+	nodeHasPort := hasMoved && !isActive(ctx, proxySocket)
+
+	if HasProxy() && !fileHas(runtimeUnits+proxySocket, socket) {
+		if err := run(ctx, "systemctl", "stop", proxySocket, proxyService); err != nil {
+			return err
+		}
+	}
+	if err := writeUnits(ctx, socket, proxyUnit(program)); err != nil {
+		return err
+	}
+
+	if nodeHasPort {
+		if err := restartNode(ctx); err != nil {
+			return err
+		}
+		awaitFree(ctx, listen)
+	}
+
+	if err := run(ctx, "systemctl", "start", proxySocket); err != nil {
+		return fmt.Errorf("cannot listen on %s, which another program may use: %w", listen, err)
+	}
+	return run(ctx, "systemctl", "start", proxyService)
+}
+
+// writeUnits writes the proxy's units, and has systemd read them if it knows other ones.
+func writeUnits(ctx context.Context, socket, service string) error {
+	if fileHas(runtimeUnits+proxySocket, socket) && fileHas(runtimeUnits+proxyService, service) {
+		return nil
+	}
+
+	if err := writePublic(runtimeUnits+proxyService, []byte(service)); err != nil {
+		return err
+	}
+	if err := writePublic(runtimeUnits+proxySocket, []byte(socket)); err != nil {
+		return err
+	}
+
+	// A reload can take seconds, which would delay every boot.
+	for _, unit := range []string{proxySocket, proxyService} {
+		if needsReload, _ := property(ctx, unit, "NeedDaemonReload"); needsReload != "no" {
+			return run(ctx, "systemctl", "daemon-reload")
+		}
+	}
+	return nil
+}
+
+func fileHas(file, text string) bool {
+	content, err := os.ReadFile(file)
+	return err == nil && string(content) == text
+}
+
+// awaitFree waits until a stopping node has closed the port, but not so long that systemd gives up on Ollama's start.
+func awaitFree(ctx context.Context, listen string) {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	for !isFree(listen) && ctx.Err() == nil {
+		periodic.Sleep(ctx, 20*time.Millisecond)
+	}
+}
+
+// ProxyListener returns the port that systemd has passed to the proxy, and tells systemd that the proxy is ready. See sd_listen_fds(3).
+func ProxyListener() (net.Listener, error) {
+	if os.Getenv("LISTEN_FDS") != "1" {
+		return nil, errors.New("only systemd can start the proxy: run `sudo ollamamax install --take-port`")
+	}
+
+	inherited := os.NewFile(3, proxySocket)
+	defer inherited.Close()
+	l, err := net.FileListener(inherited)
+	if err != nil {
+		return nil, err
+	}
+	return l, notify("READY=1")
+}
