@@ -28,10 +28,11 @@ const (
 	ollamamax = "OllamaMax"
 	second    = "OllamaMax, two nodes" // the entry node lacks the model, and forwards each request to another node
 	nginxHash = "nginx hash"           // keeps each conversation on one engine
+	takenPort = "OllamaMax, port 11434"
 	unpaused  = "OllamaMax without pausing"
 )
 
-var gateways = []string{direct, ollamamax, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
+var gateways = []string{direct, ollamamax, takenPort, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
 
 // All configurations use one worker or thread where possible, buffer and log nothing, keep enough connections open, and choose the engine
 // with the fewest connections.
@@ -159,6 +160,8 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	case direct, alone:
 	case herd:
 		err = s.herd(ctx, g, engines, w)
+	case takenPort:
+		err = s.behindProxy(ctx, g, engines)
 	case ollamamax, second, unpaused:
 		err = s.cluster(g, engines, w.name == slowStreams)
 	default:
@@ -189,6 +192,9 @@ func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 		args := []string{
 			"serve", "--config", "config.yaml", "--listen", addr, "--engine-url", "http://" + engine,
 			"--p2p-listen", "/ip4/127.0.0.1/tcp/0", "--data-dir", "data", "--name", fmt.Sprint("node-", i), "--log-level", "error",
+		}
+		if g.name == takenPort {
+			args = append(args, "--service")
 		}
 		if i == 0 {
 			g.addr = addr

@@ -16,16 +16,16 @@ const isolatedName = "bench-isolated"
 // runIsolated runs this program again in a network namespace with only a loopback interface. There, no gateway can announce
 // itself on the LAN, send telemetry or find the machine's own Ollama.
 func runIsolated(ctx context.Context) error {
-	const capNetAdmin = 12
+	const capNetAdmin, capSysAdmin = 12, 21
 	const user = 1000 // as root, nginx would give its folders to a user that the namespace lacks
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0], cmd.Stdout, cmd.Stderr = isolatedName, os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET,
+		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: user, HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: user, HostID: os.Getgid(), Size: 1}},
-		AmbientCaps: []uintptr{capNetAdmin},
+		AmbientCaps: []uintptr{capNetAdmin, capSysAdmin},
 		Pdeathsig:   syscall.SIGKILL,
 	}
 	if err := cmd.Start(); err != nil {

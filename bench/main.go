@@ -223,6 +223,8 @@ func (w workload) measures(gateway string) bool {
 	switch gateway {
 	case direct, second:
 		return !w.choice
+	case takenPort:
+		return busy(w)
 	case herd:
 		return w.choice
 	case alone:

@@ -65,7 +65,8 @@ has a response. With "fastest machine alone", the clients talk directly to the f
 
 ` + herdCaveat
 	delayMethod = `Median milliseconds to a complete response. Lower is better. The engine responds instantly, with 16 tokens if it does not
-stream and 64 if it does. With "two nodes", the entry node lacks the model and forwards each request to another node.`
+stream and 64 if it does. With "two nodes", the entry node lacks the model and forwards each request to another node.
+With "port 11434", each request first passes the proxy that holds Ollama's port under systemd.`
 	throughputMethod = "Complete responses per second from the same engine, with more clients. Higher is better."
 	memoryMethod     = "KB of memory that the gateway's processes use per open stream. Lower is better. The engine generates one token per second."
 )
@@ -134,7 +135,7 @@ func render(all results, tables []table) string {
 					ratios = append(ratios, t.of(rounds[ollamamax][i])/t.of(f))
 				}
 				fmt.Fprintf(&rows, " %s (%s – %s)", number(median(values)), number(slices.Min(values)), number(slices.Max(values)))
-				if t.compared && name != direct && name != ollamamax && name != second {
+				if t.compared && name != direct && !strings.HasPrefix(name, ollamamax) {
 					fmt.Fprintf(&rows, ", **× %.2f**", median(ratios))
 				}
 				rows.WriteString(" |")

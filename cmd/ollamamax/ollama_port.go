@@ -41,13 +41,9 @@ func ollamaPortCommand() *cobra.Command {
 	convert := step("convert", "Have this program's proxy serve the port", func(cmd *cobra.Command) error {
 		return thisService().ConvertOllamaPort(cmd.Context())
 	})
-
-	var cfg portproxy.Config
 	proxy := step("proxy", "Pass the port's requests to the node, or else to Ollama", func(cmd *cobra.Command) error {
-		return runPortProxy(cmd.Context(), cfg)
+		return runPortProxy(cmd.Context())
 	})
-	proxy.Flags().StringVar(&cfg.NodeSocket, "node", service.NodeSocket, "`PATH` of the node's socket")
-	proxy.Flags().StringVar(&cfg.Ollama, "ollama", service.MovedOllama, "`HOST:PORT` of Ollama")
 
 	group := groupCommand("ollama-port", "Serve Ollama's port under systemd", move, giveBack, convert, proxy)
 	group.Hidden = true
@@ -57,7 +53,7 @@ func ollamaPortCommand() *cobra.Command {
 var errTakeoverRemoved = errors.New("the takeover was removed from ollama.service, so Ollama gets port 11434 back")
 
 // runPortProxy serves the port that systemd has opened. It reads neither the node's settings nor its data.
-func runPortProxy(ctx context.Context, cfg portproxy.Config) error {
+func runPortProxy(ctx context.Context) error {
 	// The proxy only copies bytes. Further threads would spend more time on waking each other.
 	runtime.GOMAXPROCS(1)
 
@@ -71,16 +67,20 @@ func runPortProxy(ctx context.Context, cfg portproxy.Config) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	bound, err := netip.ParseAddrPort(listener.Addr().String())
-	cfg.OnLoopback = err != nil || bound.Addr().IsLoopback()
-	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil))
-	// Whoever deletes our files by hand may not know of this process, which would keep Ollama from starting.
-	cfg.Unserved = func() {
-		if service.IsTakeoverRemoved() {
-			cancel(errTakeoverRemoved)
-		}
-	}
+	proxy := portproxy.New(portproxy.Config{
+		Log:        slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		NodeSocket: service.NodeSocket,
+		Ollama:     service.MovedOllama,
+		OnLoopback: err != nil || bound.Addr().IsLoopback(),
+		// Whoever deletes our files by hand may not know of this process, which would keep Ollama from starting.
+		Unserved: func() {
+			if service.IsTakeoverRemoved() {
+				cancel(errTakeoverRemoved)
+			}
+		},
+	})
 
-	err = portproxy.New(cfg).Serve(ctx, listener, reload.Done())
+	err = proxy.Serve(ctx, listener, reload.Done())
 	if errors.Is(context.Cause(ctx), errTakeoverRemoved) {
 		return errTakeoverRemoved
 	}

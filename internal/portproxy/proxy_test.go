@@ -117,7 +117,8 @@ func TestEachRequestIsActedOnOnceWhateverBecomesOfTheNode(t *testing.T) {
 			node.Close()
 		case "crashes before accepting":
 			node.Close()
-			node = p.startNode(p.echo("node"), func(func()) { panic(http.ErrAbortHandler) })
+			started := make(chan *http.Server, 1)
+			started <- p.startNode(p.echo("node"), func(func()) { (<-started).Close() })
 		case "is frozen":
 			node.Close()
 			thawed := make(chan struct{})
