@@ -33,7 +33,12 @@ func (c *computer) write(file, text string) {
 }
 
 func (c *computer) addSteadyClient() {
-	c.write("opt/steady", steadyClient)
+	// Beside other tests, so many prompts would only pile up.
+	script := steadyClient
+	if !quiet {
+		script = strings.Replace(script, "/api/generate", "/api/show", 1)
+	}
+	c.write("opt/steady", script)
 	c.write("etc/systemd/system/steady.service", "[Service]\nExecStart=/bin/sh /opt/steady\n[Install]\nWantedBy=multi-user.target\n")
 	c.root("systemctl daemon-reload")
 }
@@ -178,7 +183,7 @@ func TestAnUpgradeConvertsTheTakeoverOfRelease070(t *testing.T) {
 	}
 
 	// This stands in for systemctl, and kills the conversion before its nth call that changes something.
-	c.write("usr/local/sbin/systemctl", `#!/bin/sh
+	c.write("usr/local/bin/systemctl", `#!/bin/sh
 if grep -q convert /proc/$PPID/cmdline && [ $1 != show -a $1 != is-active ]; then
   echo >>/run/calls
   [ $(wc -l </run/calls) != $(cat /run/kill-at) ] || exec kill -9 $PPID
