@@ -24,7 +24,17 @@ type questions struct {
 func questionsAt(cmd *cobra.Command) questions {
 	in := cmd.InOrStdin()
 	out := cmd.OutOrStdout()
-	return questions{in: in, out: out, attended: isTerminal(in) && isTerminal(out) && inForeground()}
+
+	// The command that users paste to join a cluster has its token on standard input.
+	if wasPiped(cmd, "join") && isTerminal(out) {
+		if terminal, err := os.OpenFile(terminalPath, os.O_RDWR, 0); err == nil {
+			in = terminal
+		}
+	}
+
+	terminal, isFile := in.(*os.File)
+	atTerminal := isFile && isTerminal(terminal) && isTerminal(out)
+	return questions{in: in, out: out, attended: atTerminal && claimTerminal(terminal)}
 }
 
 // agrees prints an explanation and a question, and reports whether the user answers yes.

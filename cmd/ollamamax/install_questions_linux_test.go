@@ -1,8 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
+	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -61,5 +65,38 @@ func TestInputThatWasTypedAheadIsLeftForTheScript(t *testing.T) {
 	ask := questions{in: terminal, out: answering{keyboard, "y\n"}, attended: true}
 	if !ask.agrees(t.Context(), "", "") {
 		t.Error("a yes after the question does not count")
+	}
+}
+
+// The test starts itself again, because only a new session can have a terminal of its own.
+func TestAPipedJoinTokenLeavesTheQuestionsToTheTerminal(t *testing.T) {
+	if join := os.Getenv("TEST_JOIN_FLAG"); join != "" {
+		cmd := installCommand()
+		cmd.SetContext(t.Context())
+		if err := errors.Join(cmd.Flags().Set("join", join), readPipedSecret(cmd, nil)); err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprint(os.Stderr, "asks: ", questionsAt(cmd).attended)
+		return
+	}
+
+	for _, tc := range []struct {
+		name, join        string
+		hasTerminal, want bool
+	}{
+		{"the pasted command", "-", true, true},
+		{"a script without a terminal", "-", false, false},
+		{"a script that is piped into a shell", "omx1-token", true, false},
+	} {
+		_, terminal := openTerminal(t)
+		var said strings.Builder
+		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		child.Env = append(os.Environ(), "TEST_JOIN_FLAG="+tc.join)
+		child.Stdin, child.Stdout, child.Stderr = strings.NewReader("omx1-token\n"), terminal, &said
+		child.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: tc.hasTerminal, Ctty: 1}
+		err := child.Run()
+		if want := fmt.Sprint("asks: ", tc.want); err != nil || !strings.Contains(said.String(), want) {
+			t.Errorf("%s: got %q (%v), want %q", tc.name, said.String(), err, want)
+		}
 	}
 }

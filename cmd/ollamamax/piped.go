@@ -45,7 +45,15 @@ func readPipedSecret(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	return cmd.Flags().Set(name, secret)
+	return errors.Join(cmd.Flags().Set(name, secret), cmd.Flags().SetAnnotation(name, pipedAnnotation, []string{"true"}))
+}
+
+const pipedAnnotation = "piped"
+
+// wasPiped reports whether a flag has got its value from standard input.
+func wasPiped(cmd *cobra.Command, name string) bool {
+	flag := cmd.Flags().Lookup(name)
+	return flag != nil && flag.Annotations[pipedAnnotation] != nil
 }
 
 // pipedSecret returns standard input as the value of a flag. At a terminal, it asks for one line.

@@ -8,8 +8,11 @@ import (
 // user's own account.
 func ownedBy(string, int) bool { return true }
 
-// inForeground always returns true, because Windows has no background jobs that share a console.
-func inForeground() bool { return true }
+// terminalPath opens this process's console, wherever standard input comes from.
+const terminalPath = "CONIN$"
+
+// claimTerminal always returns true, because Windows has no background jobs that share a console.
+func claimTerminal(*os.File) bool { return true }
 
 // hasInput always returns false. A console's input queue also holds mouse and window events, so its length does not show whether the user
 // has typed.
