@@ -64,7 +64,7 @@ func loadMembership(dir string) (*membershipFile, error) {
 			ClusterID string `json:"cluster_id"`
 		} `json:"trust"`
 	}
-	if err := errors.Join(json.Unmarshal(data, &old), json.Unmarshal(data, &f.membership)); err != nil {
+	if err := cmp.Or(json.Unmarshal(data, &old), json.Unmarshal(data, &f.membership)); err != nil {
 		return nil, fmt.Errorf("read membership %s: %w: restore it from a backup, "+
 			"or delete identity.key, membership.json and raft there and join again with a token", f.path, err)
 	}

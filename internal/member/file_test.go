@@ -25,8 +25,8 @@ func TestWhatIsKeptIsReadAgain(t *testing.T) {
 	if err := atomicfile.Write(filepath.Join(dir, "membership.json"), []byte("{")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := loadMembership(dir); err == nil || !strings.Contains(err.Error(), "backup") {
-		t.Errorf("half a file: %v", err)
+	if _, err := loadMembership(dir); err == nil || !strings.Contains(err.Error(), "backup") || strings.Contains(err.Error(), "\n") {
+		t.Errorf("half a file: got %q, want one line with advice", err)
 	}
 }
 

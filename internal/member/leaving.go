@@ -33,7 +33,9 @@ func (m *Member) noteRemoval(why string) {
 		return
 	}
 
-	m.log.Warn("this node is no longer a member of the cluster and serves requests only from its own engine. To rejoin, start it with --join and a new token", "why", why)
+	m.log.Warn("this node is no longer a member of the cluster and serves requests only from its own engine. "+
+		"To rejoin with a new token, run `ollamamax uninstall` and then `ollamamax install --join TOKEN`, both as an administrator. "+
+		"Without the service, run `ollamamax serve --join TOKEN`", "why", why)
 	if err := m.deps.Disown(); err != nil {
 		m.log.Error("cannot release the replicas that the cluster managed on this node", "err", err)
 	}
