@@ -51,7 +51,7 @@ func (a nodeAddr) String() string { return string(a) }
 func (c *conn) Read(b []byte) (int, error) {
 	if !c.gotReply.Load() {
 		if err := c.readReply(); err != nil {
-			return 0, c.standardError(err)
+			return 0, err
 		}
 	}
 	if len(b) == 0 {
@@ -84,10 +84,10 @@ func (c *conn) readReply() error {
 		n, err := c.s.Read(buf)
 		c.reply = append(c.reply, buf[:n]...)
 		if n == 0 && err == io.EOF {
-			return io.ErrUnexpectedEOF
+			return c.standardError(io.ErrUnexpectedEOF)
 		}
 		if n == 0 && err != nil {
-			return err
+			return c.standardError(err)
 		}
 	}
 	return c.refusal
@@ -157,5 +157,11 @@ func (c *conn) standardError(err error) error {
 	case errors.As(err, &ne) && ne.Timeout():
 		return os.ErrDeadlineExceeded
 	}
-	return err
+	return lostError{err}
 }
+
+// lostError is any other error of a stream. Users get its text, to whom libp2p's error codes mean nothing.
+type lostError struct{ cause error }
+
+func (e lostError) Error() string { return "connection reset" }
+func (e lostError) Unwrap() error { return e.cause }

@@ -2,6 +2,7 @@ package peercall
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"time"
@@ -24,7 +25,7 @@ func NewTransport(mesh func(ctx context.Context, id cluster.NodeID, protocol str
 	dial := func(ctx context.Context, id string) (net.Conn, error) {
 		conn, err := mesh(ctx, cluster.NodeID(id), Protocol)
 		if err != nil {
-			return nil, &net.OpError{Op: "dial", Net: "mesh", Err: err}
+			return nil, unreachableError{&net.OpError{Op: "dial", Net: "mesh", Err: err}}
 		}
 
 		// A node that is writing a response must notice when nobody reads it any more, or it keeps the engine's slot.
@@ -49,6 +50,18 @@ func NewTransport(mesh func(ctx context.Context, id cluster.NodeID, protocol str
 			DisableKeepAlives:  true,
 		},
 	}
+}
+
+// unreachableError is a failed dial. Users get its text, so that leaves out libp2p's list of ids and addresses.
+type unreachableError struct{ *net.OpError }
+
+func (e unreachableError) Unwrap() error { return e.OpError }
+
+func (e unreachableError) Error() string {
+	if errors.Is(e.Err, cluster.ErrOldRelease) {
+		return cluster.ErrOldRelease.Error()
+	}
+	return "cannot connect to the node"
 }
 
 // RoundTrip sends a request to the node whose id is the URL's host.
