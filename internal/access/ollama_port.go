@@ -9,8 +9,16 @@ import (
 
 // AsOllama protects a port that the node has taken over from Ollama. It admits the requests that Ollama would admit with these origins.
 // On this port API keys are ignored, the management API does not exist, and no request goes to a fallback provider.
-func AsOllama(n netx.Network, origins []string, loopback bool, next http.Handler) http.Handler {
+// direct gets the requests that only this machine's Ollama can serve, with their credentials.
+func AsOllama(n netx.Network, origins []string, loopback bool, next, direct http.Handler) http.Handler {
 	admitted := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if RefuseUnlessLoopback(w, r) {
+			return
+		}
+		if IsLoopbackOnly(r) || r.URL.Path == "/metrics" {
+			direct.ServeHTTP(w, r)
+			return
+		}
 		if isManagementRoute(r.URL.Path) {
 			http.NotFound(w, r)
 			return

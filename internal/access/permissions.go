@@ -84,6 +84,8 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"/api/copy":                              cluster.RoleOperator,
 	"/api/delete":                            cluster.RoleOperator,
 	"/api/me":                                cluster.RoleOperator, // the account belongs to the machine's owner
+	"/api/usage":                             cluster.RoleOperator,
+	"/api/balance":                           cluster.RoleOperator,
 	"/api/signout":                           cluster.RoleOperator,
 	"/api/user/keys/{key}":                   cluster.RoleOperator,
 	"/":                                      cluster.RoleOperator, // routes of a newer Ollama; see Gateway.RegisterUnknown

@@ -23,6 +23,8 @@ type Request struct {
 	Unloads bool
 	// HasKeepAlive says that the request names a keep_alive, instead of leaving that to the engine.
 	HasKeepAlive bool
+	// OnOllamaPort makes the entry node's own Ollama the last resort, because the client has called that Ollama's port.
+	OnOllamaPort bool
 
 	// The gateway has a memory budget for large request bodies. Held is the number of bytes that this request takes from it.
 	Held int64

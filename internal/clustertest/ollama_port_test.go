@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -27,7 +28,10 @@ func TestCallersOnOllamasPortUseTheClusterButCannotHarmIt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			response.Body.Close()
+			defer response.Body.Close()
+			if text, _ := io.ReadAll(response.Body); strings.Contains(string(text), "API key") {
+				t.Errorf("%s of %s: got %s, want no API key to be blamed", url, model, text)
+			}
 			servedBy = response.Header.Get("X-Ollamamax-Node")
 			return response.StatusCode
 		}
@@ -50,6 +54,7 @@ func TestCallersOnOllamasPortUseTheClusterButCannotHarmIt(t *testing.T) {
 			want                int
 		}{
 			{"POST", "/api/generate", "paid", 404},
+			{"POST", "/v1/messages/count_tokens", "large:cloud", 404},
 			{"POST", "/api/v1/tokens", "", 404},
 			{"DELETE", "/api/delete", "theirs", 409},
 			{"POST", "/api/generate", "theirs", 200},

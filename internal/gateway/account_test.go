@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -17,6 +18,8 @@ func TestAnAccountIsThatOfTheAskedNodesEngine(t *testing.T) {
 		status      int
 	}{
 		{name: "well", route: signOut, asked: "a", status: 200},
+		{name: "usage", route: "GET /api/usage", asked: "a", status: 200},
+		{name: "balance", route: "GET /api/balance", asked: "a", status: 200},
 		{name: "draining", route: signOut, self: func(n *cluster.Node) { n.State = cluster.Draining }, asked: "a", status: 200},
 		{name: "kept by its owner", route: me, self: func(n *cluster.Node) { n.Unavailable = "on battery" }, asked: "a", status: 200},
 		{name: "down", route: key, self: func(n *cluster.Node) { n.Engine.Condition = cluster.EngineDown }, serve: refusedDial, asked: "a", status: 502},
@@ -40,10 +43,7 @@ func TestAnAccountIsThatOfTheAskedNodesEngine(t *testing.T) {
 				}
 				return respond(200, `{}`), nil
 			})
-			method, path := "POST", tc.route[5:]
-			if tc.route == key {
-				method, path = "DELETE", tc.route[7:]
-			}
+			method, path, _ := strings.Cut(tc.route, " ")
 			if w := do(h, method, path, "{}"); asked != tc.asked || w.Code != tc.status {
 				t.Errorf("asked %q, %d %s", asked, w.Code, w.Body)
 			}

@@ -70,7 +70,9 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 
 	// A prompt keeps waiting for a node that seems dead, because that may only be swapping. /api/show gives up, because the gateway can
 	// also describe the model itself. `ollamamax connect`, whose target is an entry node, leaves that to the cluster.
-	if req.Path == "/api/show" && !isEntry(a.target) {
+	// A load on Ollama's port gives up too. It is never hedged, and would keep `ollama run` from this machine's Ollama.
+	givesUp := req.Path == "/api/show" || (req.Loads && req.OnOllamaPort)
+	if givesUp && !isEntry(a.target) {
 		stop := g.abortIfDead(a.target, func() { cancel(errNodeDied) })
 		defer stop()
 	}

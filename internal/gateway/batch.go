@@ -90,6 +90,8 @@ func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 
 	b.claim.Piece = true
 	b.claim.Prefix = nil
+	// Like a fallback provider, the last resort of Ollama's port gets only the whole batch.
+	b.claim.OnOllamaPort = false
 	b.claim.FallbackPolicy = cluster.NeverFallBack
 	// This size is a placeholder, because a piece's real size is chosen only when its engine is known.
 	b.claim.PromptBytes = min(req.PromptBytes, minBatchWeight)

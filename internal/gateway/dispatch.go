@@ -63,7 +63,8 @@ func (g *Gateway) serve(x *exchange, req *request, isLastChoice bool) error {
 
 	// A request for a model's description, such as /api/show, should not wake a sleeping node. So it is served from the cache, unless
 	// an engine with the model accepts requests.
-	described := g.describeFromCache(x, j.req, isLastChoice, cluster.Replica.Serves)
+	accepts := func(r cluster.Replica) bool { return r.Serves() || g.isLastResort(req, r.Target) }
+	described := g.describeFromCache(x, j.req, isLastChoice, accepts)
 	if described {
 		return nil
 	}

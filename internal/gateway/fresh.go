@@ -83,7 +83,7 @@ func (g *Gateway) recheckOwnEngine(x *exchange, model string) {
 	}
 
 	if g.needsRecheck(x, view, own, model) {
-		g.recheck(x, own)
+		g.recheck(x.ctx, own)
 	}
 }
 
@@ -114,13 +114,13 @@ func (g *Gateway) needsRecheck(x *exchange, view *cluster.View, own cluster.Targ
 }
 
 // recheck probes an engine. Requests that come meanwhile share that probe.
-func (g *Gateway) recheck(x *exchange, own cluster.Target) {
+func (g *Gateway) recheck(ctx context.Context, own cluster.Target) {
 	probed := g.rechecks.DoChan("", func() (any, error) {
-		g.deps.Refresh(context.WithoutCancel(x.ctx), own)
+		g.deps.Refresh(context.WithoutCancel(ctx), own)
 		return nil, nil
 	})
 	select {
 	case <-probed:
-	case <-x.ctx.Done():
+	case <-ctx.Done():
 	}
 }

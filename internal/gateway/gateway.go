@@ -43,6 +43,7 @@
 //   - speed_probe.go: the scheduler measures an engine with a synthetic prompt.
 //   - sleepers.go: a model is described while its node sleeps.
 //   - fresh.go: the first request after an idle period waits for a fresh View.
+//   - ollama_port.go: the port that the node has taken over falls back on this machine's Ollama.
 //   - relay.go: the same loop outside the cluster, for `ollamamax connect`.
 //   - requests.go, requests_error.go: operators see the request and its error.
 package gateway

@@ -158,6 +158,9 @@ func (j *job) resume() *failure {
 	next, failed := j.stream.resumer().continueOn(j.x.ctx, granted, mayHedge)
 	if failed != nil {
 		j.search.failed = append(j.search.failed, granted.ID())
+		if j.g.hasLostLastResort(j.req, failed) {
+			failed.kind = failover.CannotResume
+		}
 		return failed
 	}
 	return j.switchTo(next)

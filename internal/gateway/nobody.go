@@ -35,8 +35,12 @@ func (req *request) notFound(v *cluster.View) error {
 	if !req.barredFromModel(v) {
 		return modelNotFound(req.Model)
 	}
-	message := "model '" + req.Model + "' not found: only a fallback provider has it, and this request must stay inside the cluster, " +
-		"because of its API key (--no-fallback), a header such as X-Fallback, or :local"
+
+	why := "this request must stay inside the cluster, because of its API key (--no-fallback), a header such as X-Fallback, or :local"
+	if req.OnOllamaPort {
+		why = "requests on Ollama's port never go to one: use OllamaMax's own port, which is 11435 by default"
+	}
+	message := "model '" + req.Model + "' not found: only a fallback provider has it, and " + why
 	return &refusal{status: http.StatusNotFound, fromAPI: true, message: message}
 }
 
@@ -183,6 +187,8 @@ func whyNoHolder(v *cluster.View, req *request) error {
 	switch {
 	case !slices.ContainsFunc(engines, cluster.Target.Serves) || slices.ContainsFunc(engines, starts):
 		return errNoEngine
+	case cluster.CloudModel(req.Model) && req.route.extra:
+		return refuse(noRouteStatus(req), "Ollama's cloud models do not support "+req.Path)
 	case cluster.CloudModel(req.Model):
 		return refuse(http.StatusServiceUnavailable,
 			"'"+req.Model+"' is an Ollama cloud model, and no Ollama is available to forward the request: run `ollamamax status` to see why")

@@ -58,6 +58,7 @@ type draft struct{ request }
 func newDraft(x *exchange) *draft {
 	d := &draft{request{route: x.route}}
 	d.Path = x.r.URL.Path
+	d.OnOllamaPort = cluster.CallerOf(x.r.Context()).OnOllamaPort
 	if x.isFromPeer {
 		d.origin = fromPeer
 	}

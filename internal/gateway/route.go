@@ -59,15 +59,15 @@ var (
 	post    = []string{http.MethodPost}
 )
 
-// routes returns the routes of Ollama 0.33, those of 0.40 that use a model, three other names of such routes under /api/v1, and the
-// routes of other engines that name a model.
+// routes returns the routes of Ollama 0.33, those of 0.40 that use a model or the account, three other names of such routes under
+// /api/v1, and the routes of other engines that name a model.
 func routes() []*route {
 	return append(extraRoutes(), []*route{
-		{path: "/{$}", methods: getHead, serve: (*Gateway).root},
-		{path: "/api/version", methods: getHead, serve: (*Gateway).version},
-		{path: "/api/tags", methods: getHead, serve: (*Gateway).tags},
-		{path: "/api/ps", methods: get, serve: (*Gateway).ps},
-		{path: "/v1/models", methods: get, serve: (*Gateway).v1Models},
+		{path: "/{$}", methods: getHead, serve: fromView((*Gateway).root)},
+		{path: "/api/version", methods: getHead, serve: fromView((*Gateway).version)},
+		{path: "/api/tags", methods: getHead, serve: fromView((*Gateway).tags)},
+		{path: "/api/ps", methods: get, serve: fromView((*Gateway).ps)},
+		{path: "/v1/models", methods: get, serve: fromView((*Gateway).v1Models)},
 
 		{path: "/api/generate", methods: post, serve: (*Gateway).forward, effect: infers, missing: emptyModelNotFound},
 		{path: "/api/chat", methods: post, serve: (*Gateway).forward, effect: infers, missing: modelRequired},
@@ -110,6 +110,8 @@ func routes() []*route {
 		// An account belongs to one engine.
 		{path: "/api/status", methods: get, serve: (*Gateway).forwardOwn},
 		{path: "/api/me", methods: post, serve: (*Gateway).forwardOwn, takes: optionalBody, effect: changes},
+		{path: "/api/usage", methods: get, serve: (*Gateway).forwardOwn},
+		{path: "/api/balance", methods: get, serve: (*Gateway).forwardOwn},
 		{path: "/api/signout", methods: post, serve: (*Gateway).changeAccount, takes: optionalBody, effect: changes},
 		{
 			path: "/api/user/keys/{key}", methods: []string{http.MethodDelete}, serve: (*Gateway).changeAccount, takes: optionalBody,
@@ -219,7 +221,7 @@ func (g *Gateway) forward(x *exchange) {
 		g.unload(x, req)
 		return
 	}
-	if !g.serveByOwnOllama(x, req) {
+	if !g.serveWithOwnAccount(x, req) {
 		req, release := g.preferHereIfShortens(x, req)
 		defer release()
 		g.dispatch(x, req)

@@ -71,6 +71,11 @@ func (g *Gateway) send(to cluster.Target, c local.Call) (resp *http.Response, re
 
 	if cluster.CallerOf(c.HTTP.Context()).OnOllamaPort {
 		g.markAsGuest(to, &c)
+		if g.isOwnOllama(to) {
+			if err := g.awaitOwnOllama(c.HTTP.Context()); err != nil {
+				return nil, report, err
+			}
+		}
 	}
 	return g.roundTrip(to, c)
 }

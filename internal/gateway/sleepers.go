@@ -164,7 +164,7 @@ func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool
 	for _, r := range holders {
 		mayStandIn := r.Model.Digest != "" && !req.Pinned
 		isMeantVersion := meant.Fit(r, &req.Request) == cluster.Shares
-		mayDescribe := isMeantVersion || mayStandIn
+		mayDescribe := (isMeantVersion || mayStandIn) && !g.isLastResort(req, r.Target)
 		listed := g.outagesNow().StillListed(r.Target, time.Now())
 		if !listed || r.Engine == nil || !mayDescribe {
 			continue

@@ -145,7 +145,7 @@ func (g *Gateway) outagesNow() catalog.Outages {
 // show lets an Ollama describe a model. If only other engines can serve the model, the gateway describes it.
 func (g *Gateway) show(x *exchange) {
 	req := g.read(x)
-	if req == nil || g.serveByOwnOllama(x, req) {
+	if req == nil || g.serveWithOwnAccount(x, req) {
 		return
 	}
 
@@ -153,7 +153,7 @@ func (g *Gateway) show(x *exchange) {
 	replicas := g.replicasFor(cmp.Or(g.servingModel(req.Model), req.Model))
 	described, byGateway := catalog.ReplicaToDescribe(replicas)
 	for r := range replicas {
-		if r.Engine.Has(req.Path) && r.Serves() {
+		if r.Engine.Has(req.Path) && (r.Serves() || g.isLastResort(req, r.Target)) {
 			byGateway = false
 		}
 	}

@@ -45,7 +45,7 @@ func (n *Node) serveOllamaPort(ctx context.Context) error {
 
 // ollamaHandler returns the handler of that port. Like Ollama, it checks a request's Host only if the port is on loopback.
 func (n *Node) ollamaHandler(loopback bool) http.Handler {
-	return n.limitUnreadBody(access.AsOllama(n.computer.Network, n.cfg.API.OllamaOrigins, loopback, n.ollamaGuard))
+	return n.limitUnreadBody(access.AsOllama(n.computer.Network, n.cfg.API.OllamaOrigins, loopback, n.ollamaGuard, n.gateway.Direct()))
 }
 
 // awaitOllamaPort tries to listen until ctx ends, and then returns nil. The address may belong to a VPN or a container bridge that comes

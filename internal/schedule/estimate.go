@@ -109,6 +109,11 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 	}
 
 	all, later = s.holderOffers(all, round, r, tried)
+	if own, found := s.lastResort(round, r, tried, all); found {
+		round.sleepers = round.sleepers[:0]
+		return append(all[:0], own), false
+	}
+
 	fit := s.narrowByWindow(round, bestRank(all), r)
 	if !r.Infers && !r.Loads {
 		return fit, later

@@ -18,6 +18,7 @@
 //   - slots.go, overlap.go, crowded.go: each engine's concurrency is learned from its responses and refusals.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - fallback.go: a request goes to a fallback provider only if no engine in the cluster can take it in time.
+//   - ollama_port.go: a request on Ollama's port goes to this machine's Ollama if no other engine can serve it.
 //   - queue.go: the queue is fair between callers.
 //   - pause.go: a background job gives way to a request of higher priority.
 //   - admit.go: each node can refuse requests of other gateways while its own engine is busy.

@@ -125,6 +125,8 @@ type Call struct {
 	SpeedProbe bool
 	// SelfTest marks a request of the self-test, which does not count as a use of its model.
 	SelfTest bool
+	// Monitors marks a health check or a scrape of the main engine. It does not count as a use, which would keep the machine awake.
+	Monitors bool
 	// Detour marks a resumed job or an exploration request, whose evictions the node undoes.
 	Detour cluster.Detour
 	// Guest is the entry node, if that is another node and has received the request on Ollama's port.
@@ -182,7 +184,11 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 	c.HTTP.URL.Host = to.ID().Name
 	runsModel := c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
 	if !runsModel {
-		resp, err := e.deps.Engines.RoundTrip(c.HTTP)
+		transport := e.deps.Engines
+		if c.Monitors {
+			transport = e.deps.Own
+		}
+		resp, err := transport.RoundTrip(c.HTTP)
 		return resp, Report{}, err
 	}
 

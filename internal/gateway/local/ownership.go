@@ -150,6 +150,18 @@ func (e *Engines) beginCall(t cluster.Target, name string, takesOwnership, setsK
 	return o
 }
 
+// noteOwnersCall makes the model the owner's if a reserved node serves a client of Ollama's port. The node would otherwise unload it after
+// each response.
+func (v *visit) noteOwnersCall() {
+	if v.target.Node.Unavailable == "" || !cluster.CallerOf(v.ctx).OnOllamaPort {
+		return
+	}
+
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	v.ownership.ours = false
+}
+
 // endCall ends a call of beginCall. If the call has unloaded the model, the model is no longer the cluster's.
 func (e *Engines) endCall(o *ownership, unloaded bool) {
 	e.mu.Lock()

@@ -71,6 +71,7 @@ func (v *visit) run() (*http.Response, error) {
 	// The node's own calls may reload one of the owner's models, which must remain the owner's.
 	takesOwnership := !v.own
 	v.ownership = v.e.beginCall(v.target, v.Request.Key(), takesOwnership, v.setsKeepAlive())
+	v.noteOwnersCall()
 	v.shareModel()
 	choosesWindow := v.begin()
 	if !choosesWindow {
