@@ -194,7 +194,7 @@ func TestOllamaKeepsItsPortWhenTakingItFails(t *testing.T) {
 	const take = "/home/alice/ollamamax install --take-port"
 
 	c.root("systemctl stop ollama")
-	c.refuses("root", take, "-p 127.0.0.1:11433:11434")
+	c.refuses("root", take, "sudo systemctl start ollama")
 	c.editOllama("OLLAMA_HOST=127.0.0.1:8080")
 	patiently(t, "Ollama has moved", func() bool { _, err := c.run("alice", "curl 127.0.0.1:8080"); return err == nil })
 	c.refuses("root", take, "listens on 127.0.0.1:8080")

@@ -87,14 +87,15 @@ var mayImport = map[string][]string{
 	"internal/split/lend":          {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/machine", "internal/mesh/peercall", "internal/lib/process", "internal/netx/socket"},
 	"internal/selftest":            {"internal/cluster", "internal/api"},
 	"internal/window":              {"internal/cluster"},
+	"internal/portkeeper":          {"internal/cluster", "internal/netx/hostaddr"},
 	"internal/wake":                {"internal/cluster"},
 	"internal/view":                {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/config":              {"internal/history", "internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
+	"internal/config":              {"internal/history", "internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/portkeeper", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
 	"internal/service":             {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/doctor":              {"internal/cluster", "internal/api"}, // values only
-	"cmd/ollamamax":                {"internal/history", "internal/node", "internal/portproxy", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
+	"cmd/ollamamax":                {"internal/history", "internal/node", "internal/portkeeper", "internal/portproxy", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
 
 	// A client of a cluster, with the gateway's failover loop.
 	"internal/connect": {"internal/cluster", "internal/api", "internal/access", "internal/gateway", "internal/lib/atomicfile", "internal/lib/input", "internal/netx/socket"},

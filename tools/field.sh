@@ -51,6 +51,7 @@ main() {
 	if [[ $* != *-run* || $* == *Show* ]]; then run_as_root TestTheShow "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *OllamasPort* ]]; then run_as_root TestRealOpenWebUIOnOllamasPort "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *Docker* ]]; then run_as_root TestRealDocker "$@" || failed=1; fi
+	if [[ $* != *-run* || $* == *Docker* ]]; then run_as_root TestRealDockerBehindPort11434 "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *RealKubernetes* ]]; then run_in_kubernetes "$@" || failed=1; fi
 	return $failed
 }

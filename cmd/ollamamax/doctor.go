@@ -62,6 +62,7 @@ func runDoctor(cmd *cobra.Command, f *clientFlags) error {
 	default:
 		// This machine's own node does not respond, so the cause can be looked for here.
 		findings = diagnoseStopped(err)
+		findings[0].Remedy += closedPortNote(cmd.Context())
 	}
 	if !f.remote {
 		findings = append(findings, examineMovedOllama(selfIn(status))...)
@@ -87,7 +88,7 @@ func runDoctor(cmd *cobra.Command, f *clientFlags) error {
 func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, status api.Status, findings []doctor.Finding) []doctor.Finding {
 	findings = append(findings, examineEngines(ctx, c, status, f.onThisMachine())...)
 	if f.onThisMachine() {
-		findings = append(readOllamaHost().diagnose(status, f.api), findings...)
+		findings = append(diagnoseOllamasClients(ctx, c, status, f.api), findings...)
 	}
 
 	// If this request fails, some warnings are missing. Only admins may read the settings, and an older node has none.

@@ -78,8 +78,8 @@ func installCommand() *cobra.Command {
 		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
 	cmd.Flags().StringVar(&flags.API.Listen, "listen", "",
 		"`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
-	cmd.Flags().Bool(takePortFlag, false,
-		"take over port 11434 from Ollama's systemd service, so that no client needs a change; =false gives it back")
+	addTakePortFlag(cmd, "take over Ollama's port 11434, so that no client needs a change; =false gives it back; "+
+		"=0.0.0.0 exposes it if you have moved Ollama yourself")
 	engineFlags(cmd, &flags)
 	installConnectFlags(cmd, &connection)
 	return cmd
@@ -149,6 +149,9 @@ func (in *installation) plan(ctx context.Context, desired map[string]string) (er
 		}
 	}
 
+	if err := planTakePort(in.cmd, *s, desired); err != nil {
+		return err
+	}
 	if err := offerExposure(ctx, &in.ask, *s, desired); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+	"github.com/ollamamax/ollamamax/internal/portkeeper"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
@@ -50,7 +52,9 @@ func printMissingModels(ctx context.Context, out io.Writer, c *api.Client, statu
 func (in *installation) printNextSteps(status api.Status, apiURL string) {
 	out := in.cmd.OutOrStdout()
 	self := selfIn(status)
-	taken, servesOllamaPort := service.TakenPort()
+	taken, _ := service.TakenPort()
+	ollamaListen := cmp.Or(taken.Listen, in.cfg.API.TakePort)
+	servesOllamaPort := ollamaListen != ""
 
 	example := ollamaListExample(runtime.GOOS, "ollamamax", apiURL, needsKeys(in.cfg))
 	if servesOllamaPort {
@@ -79,9 +83,13 @@ func (in *installation) printNextSteps(status api.Status, apiURL string) {
 	}
 
 	if servesOllamaPort {
-		fmt.Fprintf(out, "Ollama's clients at %s now use the cluster, without API keys.\n", taken.Listen)
+		fmt.Fprintf(out, "Ollama's clients at %s now use the cluster, without API keys.\n", ollamaListen)
 	} else if usesOllamaAt(in.cfg, ollamaAddress) {
 		fmt.Fprintf(out, "To serve Ollama's clients unchanged, run %s.\n", asAdministrator("ollamamax install --take-port"))
+	}
+
+	if in.cfg.API.TakePort == portkeeper.Usual {
+		fmt.Fprintln(out, "If other machines or containers have used this Ollama, repeat this with --take-port=0.0.0.0.")
 	}
 
 	if addr, exposed := self.OnNetwork(); exposed {

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,7 +22,7 @@ import (
 )
 
 // `install --take-port` lets Ollama's clients use the cluster without any change. A systemd drop-in moves Ollama's service to port 11433,
-// and the node serves port 11434 in addition to its own.
+// and the node serves port 11434 in addition to its own. take_port.go has the way without systemd.
 //
 // The guide of version 0.6.0 had users do this by hand, with a drop-in named port.conf and the node's own API on port 11434.
 // Names with "Guide" refer to that setup, which --take-port=false undoes too.
@@ -46,16 +45,12 @@ func choosePortChange(cmd *cobra.Command, ask *questions, cfg config.Config) (po
 	switch {
 	case returnsPort(cmd):
 		return returnPort, nil
-	case hasMoved || hasPortByGuide(cfg):
+	case hasMoved || hasPortByGuide(cfg) || cfg.API.TakePort != "":
 		return leavePort, nil
 	}
 
 	ollama, err := findPortToTake(ctx, cfg)
-	requested, _ := cmd.Flags().GetBool(takePortFlag)
-	if requested {
-		if errors.Is(err, service.ErrNoOllamaService) {
-			return leavePort, fmt.Errorf("cannot take port 11434, so nothing was changed: %w.\n%s", err, portStepsByHand(runtime.GOOS))
-		}
+	if takesPort(cmd) {
 		if err != nil {
 			return leavePort, fmt.Errorf("cannot take port 11434, so nothing was changed: %w", err)
 		}
@@ -121,20 +116,6 @@ func explainPort(ollama service.Port) string {
 		"the whole cluster's models, and still needs no API key."
 }
 
-// portStepsByHand says how to free the port of an Ollama that systemd does not run.
-func portStepsByHand(system string) string {
-	move := "If it is only stopped, run `sudo systemctl start ollama`, and repeat this command.\n" +
-		"If Ollama runs in Docker, create its container again with -p " + service.MovedOllama + ":11434.\n" +
-		"If you start it yourself, give that command alone OLLAMA_HOST=" + service.MovedOllama + ".\n"
-	if system != "linux" {
-		move = "These steps have not been tested on this system. Quit the Ollama app, and run `ollama serve`\n" +
-			"in a terminal that has OLLAMA_HOST=" + service.MovedOllama + ".\n"
-	}
-
-	command := "ollamamax install --listen 127.0.0.1:11434 --engine-url http://" + service.MovedOllama
-	return move + "Once Ollama has moved, run " + asAdministrator(command)
-}
-
 // takeOllamaPort makes the running service take the port. If that fails, Ollama gets the port back.
 func takeOllamaPort(ctx context.Context, s service.Service) error {
 	err := s.TakeOllamaPort(ctx)
@@ -181,6 +162,10 @@ func awaitOllamaAPI(ctx context.Context, address string) error {
 
 // returnOllamaPort gives Ollama its port back, if the node has it.
 func returnOllamaPort(ctx context.Context, out io.Writer, s service.Service) error {
+	if err := removeTakePort(ctx, out, s); err != nil {
+		return err
+	}
+
 	_, hasMoved := service.TakenPort()
 	byGuide := service.HasOllamaPortByGuide()
 	canReturn := hasMoved || byGuide || service.HasOllamaPort()
@@ -239,6 +224,7 @@ func followTakenPort(cfg *config.Config) {
 		return
 	}
 
+	cfg.API.TakePort = ""
 	cfg.API.OllamaListen = ollama.Listen
 	cfg.API.OllamaOrigins = ollama.Origins
 	if service.HasProxy() {

@@ -24,6 +24,7 @@ import (
 func flagSettings(c config.Config) map[string]string {
 	return map[string]string{
 		"api.listen":     c.API.Listen,
+		takePortSetting:  c.API.TakePort,
 		"engine.kind":    string(c.Engine.Kind),
 		"engine.url":     c.Engine.URL,
 		"engine.command": c.Engine.Command,

@@ -64,7 +64,7 @@ func (h ollamaHost) flag(name string) string {
 func (h ollamaHost) engineNote(cfg config.Config) string {
 	isOllama := cfg.Engine.Can().Stores
 	usesDefaultEngine := isOllama && cfg.Engine.URL == "" && cfg.Engine.Command == ""
-	if h.URL == nil || !usesDefaultEngine {
+	if h.URL == nil || !usesDefaultEngine || cfg.API.TakePort != "" {
 		return ""
 	}
 

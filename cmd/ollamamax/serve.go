@@ -58,6 +58,7 @@ func serveCommand() *cobra.Command {
 		"`MULTIADDR` on which to listen for other nodes; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&r.flags.Cluster.Join, "join", "",
 		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
+	addTakePortFlag(cmd, "also serve port 11434, once you have moved Ollama to port 11433; =0.0.0.0 exposes it without API keys")
 	engineFlags(cmd, &r.flags)
 	f.StringVar(&r.flags.Telemetry.LogLevel, "log-level", "", "log `LEVEL`: debug, info, warn or error")
 	return cmd
@@ -88,6 +89,12 @@ func (r *nodeRunner) serve(ctx context.Context) (err error) {
 	cfg, err := r.loadConfig()
 	if err != nil {
 		return err
+	}
+	// The setting alone is not checked, because a node may start before its Ollama.
+	if takesPort(r.cmd) {
+		if err := checkOllamaHasMoved(ctx, cfg.API.TakePort, false); err != nil {
+			return err
+		}
 	}
 
 	level := new(slog.LevelVar)
@@ -151,6 +158,7 @@ func (r *nodeRunner) loadConfig() (config.Config, error) {
 	if r.asService && err == nil {
 		followTakenPort(&cfg)
 	}
+	cfg.ApplyTakePort()
 	return cfg, err
 }
 
@@ -226,6 +234,7 @@ func setFlags(cmd *cobra.Command, cfg *config.Config, flags config.Config) {
 		{"name", "node.name", func() { cfg.Node.Name = flags.Node.Name }},
 		{"data-dir", "node.data_dir", func() { cfg.Node.DataDir = flags.Node.DataDir }},
 		{"listen", "api.listen", func() { cfg.API.Listen = flags.API.Listen }},
+		{takePortFlag, takePortSetting, func() { cfg.API.TakePort = takePortAddress(cmd, cfg.API.TakePort) }},
 		{"p2p-listen", "p2p.listen", func() { cfg.P2P.Listen = flags.P2P.Listen }},
 		{"join", "cluster.join", func() { cfg.Cluster.Join = flags.Cluster.Join }},
 		{"engine", "engine.kind", func() { cfg.Engine.Kind = flags.Engine.Kind }},

@@ -92,6 +92,10 @@ type API struct {
 	// Listen is the address of the API and the web UI, as HOST:PORT. ":11435" exposes the node on the network.
 	// Default 127.0.0.1:11435.
 	Listen string `yaml:"listen"`
+	// TakePort makes the node also serve port 11434, without API keys, in place of an Ollama that you have moved to port 11433.
+	// true serves only this machine, and an address such as 0.0.0.0 exposes the port on the network. Default false.
+	// If Ollama is a systemd service, use `ollamamax install --take-port` instead, which also moves it.
+	TakePort string `yaml:"take_port"`
 	// TLS turns on HTTPS. Default: plain HTTP.
 	TLS access.TLS `yaml:"tls"`
 	// CORS controls which web origins may call the API from a browser.

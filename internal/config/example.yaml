@@ -31,6 +31,11 @@ api:
   # Default 127.0.0.1:11435.
   listen: "127.0.0.1:11435"
 
+  # take_port makes the node also serve port 11434, without API keys, in place of an Ollama that you have moved to port 11433.
+  # true serves only this machine, and an address such as 0.0.0.0 exposes the port on the network. Default false.
+  # If Ollama is a systemd service, use `ollamamax install --take-port` instead, which also moves it.
+  take_port: ""
+
   # tls turns on HTTPS. Default: plain HTTP.
   tls:
 

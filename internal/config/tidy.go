@@ -69,6 +69,7 @@ func (c *Config) Tidy() {
 
 	c.Cluster.Founders = splitAtCommas(c.Cluster.Founders)
 	c.API.Listen = ListenAddress(c.API.Listen, "11435")
+	c.API.TakePort = TakePortAddress(c.API.TakePort)
 	if addr, err := netip.ParseAddr(c.P2P.DNSServer); err == nil {
 		const dnsPort = 53
 		c.P2P.DNSServer = netip.AddrPortFrom(addr, dnsPort).String()

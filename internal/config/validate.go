@@ -78,6 +78,7 @@ func (c Config) mistakes() []error {
 	c.validateStop(&f)
 	c.validateCluster(&f)
 	c.validateListeners(&f)
+	c.validateTakePort(&f)
 	c.validateRanges(&f)
 
 	f.join(

@@ -39,6 +39,9 @@ func howToClose(e *cluster.Engine, port uint16) string {
 		remedy = fmt.Sprintf("Restart Ollama with OLLAMA_HOST=127.0.0.1:%d, or turn off network access in the Ollama app's settings", port)
 	}
 
+	if e.Site != nil && e.Site.Port != fmt.Sprint(port) {
+		remedy += ". If you have exposed this port with --take-port or api.take_port, set that to 127.0.0.1 instead"
+	}
 	if e.Site != nil && e.Site.IP != "127.0.0.1" {
 		remedy += ". Then use 127.0.0.1 in the engine's URL"
 	}

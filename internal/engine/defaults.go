@@ -31,3 +31,14 @@ func (e *Engine) probeDefaults(ctx context.Context, full bool) (*Status, error) 
 	e.resetProbeState()
 	return nil, fmt.Errorf("%w (also tried %s)", err, alternate)
 }
+
+// MoveTo sends all further requests to another port of the same host, given as HOST:PORT, at which the engine has restarted.
+func (e *Engine) MoveTo(address string) {
+	base := *e.baseURL.Load()
+	base.Host = address
+	e.baseURL.Store(&base)
+	e.atAlternateURL.Store(true)
+
+	e.noteRestart()
+	e.deps.Changed()
+}

@@ -66,8 +66,9 @@ func (e *Engine) listener(ctx context.Context) int32 {
 		return 0
 	}
 
+	// The node itself may listen on the same port of another address.
 	for _, c := range all {
-		if c.Status == "LISTEN" && strconv.Itoa(int(c.Laddr.Port)) == base.Port() {
+		if c.Status == "LISTEN" && int(c.Pid) != os.Getpid() && strconv.Itoa(int(c.Laddr.Port)) == base.Port() {
 			return c.Pid
 		}
 	}

@@ -100,7 +100,7 @@ type Engine struct {
 	connections
 	baseURL        atomic.Pointer[url.URL]      // nil without an engine, and while a supervised one is not running
 	omitsV1        atomic.Bool                  // baseURL takes the place of the prefix /v1 in routes; see findList
-	atAlternateURL atomic.Bool                  // the engine was found at alternateURL
+	atAlternateURL atomic.Bool                  // the engine was found at alternateURL, or has moved
 	onInternet     atomic.Bool                  // it has an https address outside the local network; see detectInternet
 	resolvedSite   atomic.Pointer[cluster.Site] // its IP address and machine; nil until findSite has resolved them
 	lookupIP       func(ctx context.Context, network, host string) ([]netip.Addr, error)

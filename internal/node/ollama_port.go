@@ -31,6 +31,10 @@ func (n *Node) serveOllamaPort(ctx context.Context) error {
 	if n.cfg.API.OllamaSocket != "" {
 		return n.serveBehindProxy()
 	}
+	if n.cfg.API.TakePort != "" {
+		n.serveBesideMovedOllama(ctx)
+		return nil
+	}
 
 	listener := n.awaitOllamaPort(ctx)
 	if listener == nil {

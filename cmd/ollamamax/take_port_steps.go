@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
+	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/portkeeper"
+	"github.com/ollamamax/ollamamax/internal/service"
+)
+
+// ollamaSetup is one way to run Ollama, with the steps that move it to port 11433 and back.
+type ollamaSetup struct{ move, moveBack string }
+
+const (
+	restartApp = ", then quit the Ollama app and open it again"
+	// With this setting, the app ignores OLLAMA_HOST.
+	unexposeApp = `. "Expose Ollama to the network" must be off in its settings`
+
+	setOnMac    = "Run `launchctl setenv OLLAMA_HOST localhost:11433`"
+	unsetOnMac  = "Run `launchctl unsetenv OLLAMA_HOST`"
+	restartBrew = " and `brew services restart ollama`"
+)
+
+var (
+	windowsApp = ollamaSetup{
+		move:     "Run `setx OLLAMA_HOST localhost:11433`" + restartApp + " from the Start menu" + unexposeApp,
+		moveBack: "Run `setx OLLAMA_HOST 127.0.0.1:11434`" + restartApp + " from the Start menu",
+	}
+	macApp          = ollamaSetup{move: setOnMac + restartApp + unexposeApp, moveBack: unsetOnMac + restartApp}
+	homebrewService = ollamaSetup{move: setOnMac + restartBrew, moveBack: unsetOnMac + restartBrew}
+
+	ollamaSnap = ollamaSetup{
+		move:     "Run `sudo snap set ollama host=127.0.0.1:11433`",
+		moveBack: "Run `sudo snap set ollama host=127.0.0.1:11434`",
+	}
+	ollamaContainer = ollamaSetup{
+		move:     "Create Ollama's container again with the same volume, and with -p 127.0.0.1:11433:11434 as its only port",
+		moveBack: "Create Ollama's container again with the same volume, and with its earlier port, such as -p 127.0.0.1:11434:11434",
+	}
+	ollamaUnit = ollamaSetup{
+		move: "Set OLLAMA_HOST=127.0.0.1:11433 in Ollama's service, and restart it. " +
+			"Or run `sudo systemctl start ollama`, and let `sudo ollamamax install --take-port` move it for you",
+		moveBack: "Remove port 11433 from the OLLAMA_HOST of Ollama's service, and restart it",
+	}
+	ollamaByHand = ollamaSetup{
+		move:     "Start `ollama serve` with OLLAMA_HOST=localhost:11433 from now on",
+		moveBack: "Start `ollama serve` without OLLAMA_HOST=localhost:11433 from now on",
+	}
+)
+
+// ollamaSigns are what a machine shows of its Ollama.
+type ollamaSigns struct {
+	system, home string
+	exists       func(path string) bool
+	isOnPath     func(program string) bool
+	isContained  bool // an Ollama responds, but no process with this machine's files runs it
+}
+
+// findOllamaSetup returns how this machine most likely runs Ollama.
+func findOllamaSetup(ctx context.Context) ollamaSetup {
+	hasOllama := func(address string) bool {
+		return portkeeper.Identify(ctx, netx.System{}, address) == portkeeper.Ollama
+	}
+	responds := hasOllama(portkeeper.Moved) || hasOllama(portkeeper.Usual)
+
+	return ollamaSigns{
+		system:      runtime.GOOS,
+		home:        installersHome(),
+		isContained: responds && !slotfolder.SeesEngine(ctx),
+		exists: func(path string) bool {
+			_, err := os.Stat(path)
+			return err == nil
+		},
+		isOnPath: func(program string) bool {
+			_, err := exec.LookPath(program)
+			return err == nil
+		},
+	}.setup()
+}
+
+func (s ollamaSigns) setup() ollamaSetup {
+	hasAny := func(paths ...string) bool { return slices.ContainsFunc(paths, s.exists) }
+	hasApp := hasAny(service.OllamaApplication(s.system, s.home)...)
+	hasContainers := s.isOnPath("docker") || s.isOnPath("podman")
+
+	switch {
+	case hasAny("/snap/ollama/current"):
+		return ollamaSnap
+	case hasContainers && s.isContained:
+		return ollamaContainer
+	case s.system == "windows":
+		return windowsApp
+	case hasApp:
+		return macApp
+	case s.system == "darwin" && hasAny("/opt/homebrew/opt/ollama", "/usr/local/opt/ollama"):
+		return homebrewService
+	case hasAny("/etc/systemd/system/ollama.service", "/usr/lib/systemd/system/ollama.service"):
+		return ollamaUnit
+	case hasContainers && !s.isOnPath("ollama"):
+		return ollamaContainer
+	}
+	return ollamaByHand
+}

@@ -1,0 +1,202 @@
+// Package portkeeper holds port 11434 for a node whose user has moved Ollama to port 11433, as is necessary without systemd.
+//
+// Nothing guarantees that such an Ollama stays there. A desktop app that has lost its OLLAMA_HOST tries to listen on port 11434 every
+// second, and is useless until that works. The Keeper therefore releases the port now and then while Ollama is missing, and tells the
+// node where Ollama is.
+//
+// Start reading at Keeper.Run.
+package portkeeper
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
+)
+
+const (
+	// Usual is where Ollama listens by default.
+	Usual = "127.0.0.1:11434"
+	// Moved is where the user has moved it.
+	Moved = "127.0.0.1:11433"
+	// AppClients is where the app's chat window and the ollama command connect first if OLLAMA_HOST is localhost:11433.
+	// With the same variable, Ollama's server listens only on Moved, so these clients fall back to it while the node is stopped.
+	AppClients = "[::1]:11433"
+)
+
+const (
+	checkInterval     = time.Second
+	idleCheckInterval = 5 * time.Second
+	releaseInterval   = time.Minute
+	releaseTime       = 3 * time.Second
+)
+
+// Deps are the values and functions that a Keeper needs from its node.
+type Deps struct {
+	Log     *slog.Logger
+	Network netx.Network
+	// Serve serves a listener until that is closed. The connections that it has accepted must outlive it.
+	Serve func(net.Listener)
+	// UseOllamaAt tells the node the new address of its Ollama, which is Moved at first.
+	UseOllamaAt func(address string)
+	// MayBeApp reports whether the running Ollama may belong to a desktop app.
+	MayBeApp func(context.Context) bool
+}
+
+// Keeper opens and closes the node's listeners on Ollama's ports.
+type Keeper struct {
+	deps       Deps
+	port       port
+	appClients port
+	serving    sync.WaitGroup
+
+	ollamaAt    string    // Moved or Usual. While it is Usual, the node has no listeners, and so cannot call itself.
+	mayBeApp    bool      // about the last Ollama that was running
+	nextRelease time.Time // zero while Ollama is running at Moved
+	hasReleased bool      // since Ollama went missing
+}
+
+// port is an address on which the node should listen.
+type port struct {
+	address   string
+	warning   string       // is logged if the node cannot listen
+	listener  net.Listener // nil while the node does not listen
+	hasWarned bool
+}
+
+// New returns a Keeper for an address with port 11434.
+func New(listen string, deps Deps) *Keeper {
+	return &Keeper{
+		deps:       deps,
+		port:       port{address: listen, warning: "cannot listen on Ollama's port; trying again until that works"},
+		appClients: port{address: AppClients, warning: "clients with OLLAMA_HOST=localhost:11433 bypass the cluster"},
+		ollamaAt:   Moved,
+		mayBeApp:   true,
+	}
+}
+
+// Run keeps the port until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	ticker := periodic.PaceOf(ctx).NewTicker(checkInterval, idleCheckInterval)
+	defer ticker.Stop()
+	defer k.closePorts()
+
+	k.deps.Log.Info("taking over Ollama's port, where clients need no API key", "listen", k.port.address)
+	k.nextRelease = time.Now().Add(releaseInterval)
+	for {
+		if accepts(ctx, k.deps.Network, Moved) {
+			k.noteOllama(ctx)
+		} else if k.ollamaAt == Moved {
+			k.lookForOllama(ctx)
+		}
+
+		// An Ollama that has taken its port back also keeps it while it is stopped, because it will need it at its next start.
+		if k.ollamaAt == Moved && ctx.Err() == nil {
+			k.open(ctx, &k.port)
+			k.open(ctx, &k.appClients)
+		}
+		if !ticker.Wait(ctx) {
+			return
+		}
+	}
+}
+
+// noteOllama is called while Ollama is running at Moved.
+func (k *Keeper) noteOllama(ctx context.Context) {
+	if !k.nextRelease.IsZero() {
+		k.mayBeApp = k.deps.MayBeApp(ctx)
+		k.nextRelease = time.Time{}
+		k.hasReleased = false
+	}
+
+	if k.ollamaAt != Moved {
+		k.deps.Log.Info("Ollama has moved to port 11433 again, so the node takes over port 11434")
+		k.useOllamaAt(Moved)
+		// A request that is just connecting to Ollama's old address must not reach the node.
+		periodic.Sleep(ctx, checkInterval)
+	}
+}
+
+// lookForOllama is called while Ollama is missing. It gives Ollama the chance to take its port back, and follows it there.
+func (k *Keeper) lookForOllama(ctx context.Context) {
+	if k.nextRelease.IsZero() {
+		k.nextRelease = time.Now().Add(releaseInterval)
+	}
+	if k.mayBeApp && !time.Now().Before(k.nextRelease) {
+		k.release(ctx)
+	}
+
+	if k.port.listener == nil && Identify(ctx, k.deps.Network, Usual) == Ollama {
+		k.deps.Log.Warn("Ollama is back on port 11434, so its clients bypass the cluster. The node uses it there; " +
+			"`ollamamax doctor` says how to move it again")
+		k.closePorts()
+		k.useOllamaAt(Usual)
+	}
+}
+
+// release leaves the ports free for long enough that a desktop app tries them.
+func (k *Keeper) release(ctx context.Context) {
+	if !k.hasReleased {
+		k.deps.Log.Info("Ollama has been missing from port 11433 for a minute; " +
+			"releasing port 11434 for 3s each minute, in case it has lost its OLLAMA_HOST")
+	}
+	k.hasReleased = true
+	k.nextRelease = time.Now().Add(releaseInterval)
+
+	k.closePorts()
+	periodic.Sleep(ctx, releaseTime)
+}
+
+func (k *Keeper) useOllamaAt(address string) {
+	k.ollamaAt = address
+	k.deps.UseOllamaAt(address)
+}
+
+// open starts to serve a port if it is free.
+func (k *Keeper) open(ctx context.Context, p *port) {
+	if p.listener != nil {
+		return
+	}
+
+	listener, err := Listen(ctx, k.deps.Network, p.address)
+	if err != nil {
+		if !p.hasWarned {
+			k.deps.Log.Warn(p.warning, "err", err)
+		}
+		p.hasWarned = true
+		return
+	}
+
+	if p.hasWarned {
+		k.deps.Log.Info("the address has become available", "listen", p.address)
+	}
+	p.hasWarned = false
+	p.listener = listener
+	k.serving.Go(func() { k.deps.Serve(listener) })
+}
+
+func (k *Keeper) closePorts() {
+	for _, p := range []*port{&k.port, &k.appClients} {
+		if p.listener != nil {
+			// Close fails only if the node's server has already closed the listener.
+			_ = p.listener.Close()
+			p.listener = nil
+		}
+	}
+	k.serving.Wait()
+}
+
+// Listen listens on an address unless another program accepts connections there. Windows and macOS would let one program listen on
+// loopback and another on all addresses, and the first would then get the other's clients.
+func Listen(ctx context.Context, n netx.Network, address string) (net.Listener, error) {
+	if accepts(ctx, n, hostaddr.Local(address)) {
+		return nil, errors.New("another program uses " + address)
+	}
+	return n.Listen("tcp", address)
+}
