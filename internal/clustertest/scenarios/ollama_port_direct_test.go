@@ -57,6 +57,9 @@ func TestOllamasLoopbackRoutesAreOnlyForThisMachineOnItsPort(t *testing.T) {
 			{pc, pc.URL() + codex, "Authorization", "Bearer " + pc.Secret(), 404},
 		} {
 			request, _ := http.NewRequest("POST", tc.url, strings.NewReader("packed"))
+			if tc.header == "Upgrade" {
+				request, _ = http.NewRequest("GET", tc.url, nil)
+			}
 			request.Header = http.Header{"Authorization": {"Bearer mine"}, "Content-Encoding": {"zstd"}, "Connection": {"Upgrade"}}
 			request.Header.Set(tc.header, tc.value)
 			request.Host = request.Header.Get("Host")
