@@ -162,7 +162,7 @@ govulncheck: .cache/bin/govulncheck  ## known vulnerabilities that the program c
 
 # Not a part of make lint, because it compiles everything once more. .ci/run does that anyway, for the Windows package.
 lint-windows:
-	$(PLAIN) GOOS=windows $(GO) vet ./cmd/... ./internal/...
+	$(PLAIN) GOOS=windows $(GO) vet $(PACKAGE_FLAGS) ./cmd/... ./internal/...
 
 .cache/bin/staticcheck: TOOL_PACKAGE := honnef.co/go/tools/cmd/staticcheck
 .cache/bin/gofumpt: TOOL_PACKAGE := mvdan.cc/gofumpt

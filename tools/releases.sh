@@ -17,7 +17,8 @@ for commit in "${@##*/}"; do
 	echo "releases: building $commit"
 	mkdir "$work/$commit"
 	git archive "$commit" go.mod go.sum cmd internal | tar -x -C "$work/$commit"
+	# Without inlining, the compiler takes a third less time.
 	CGO_ENABLED=0 go build -C "$work/$commit" -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$commit -X main.commit=$commit" \
-		-o built ./cmd/ollamamax
+		-gcflags='./...=-l -dwarf=false' -o built ./cmd/ollamamax
 	mv "$work/$commit/built" "$into/ollamamax-$commit"
 done

@@ -2,13 +2,13 @@
 #
 # A test chooses its tier itself: see internal/lib/testenv/tiers.go. Each tier NAME has two steps, so that nothing is compiled while a test
 # with a deadline runs: prepare-NAME downloads and compiles, and run-NAME tests.
-TIERS := race sim e2e browser releases parity
+TIERS := race sim e2e browser releases parity tools
 
 test:                         ## every package's short tests, a simulated cluster, and the built program with a real Ollama
 	@tools/summary.sh $(STEPS_IN_TURN) prepare-short run-short
-	@echo '`make test-all` adds the race detector, the long simulations, the end-to-end and browser tests, old releases, parity and the linters.'
+	@echo '`make test-all` adds the race detector, the long simulations, the end-to-end and browser tests, old releases, parity, the build tools and the linters.'
 
-test-all:                     ## make test, make lint and the six tiers below
+test-all:                     ## make test, make lint and the tiers below
 	@tools/summary.sh --all $(STEPS_IN_TURN) prepare-short run-short slower-tiers
 
 test-race:                    ## the packages that have goroutines, with their long tests, under the race detector
@@ -17,6 +17,7 @@ test-e2e:                     ## the built program and its packages with real en
 test-browser:                 ## the web UI in Chromium
 test-releases:                ## upgrades from earlier releases, and clusters with them
 test-parity:                  ## some seeded days through nodes and against a real Ollama alone
+test-tools:                   ## the modules of the build tools and the benchmark
 $(TIERS:%=test-%): test-%:
 	@tools/summary.sh $(STEPS_IN_TURN) prepare-$* run-$*
 
@@ -62,19 +63,19 @@ prepare-short: .cache/bin/testreport
 run-short:
 	@echo '== Testing the packages'
 	@$(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(LONGEST) $(PACKAGES) ./e2e/parity/...
-	@$(PLAIN) .cache/bin/testreport $(GO) test -C tools -vet=off -json -count=1 ./...
-	@$(PLAIN) .cache/bin/testreport $(GO) test -C bench -vet=off -json -count=1 ./...
 	@echo '== Testing the program with a real Ollama'
 	@$(END_TO_END) -run '$(SMOKE)' ./e2e
 
+# A test binary has no debug information, so compiling that would be wasted.
+RACE := -race -gcflags=all=-dwarf=false
 prepare-race: .cache/bin/testreport
-	@$(COMPILE) -race $(CONCURRENT)
+	@$(COMPILE) $(RACE) $(CONCURRENT)
 
 # Go's race detector crashes when two threads fire timers of one synctest bubble at once (golang/go#78156), so each package gets
 # one thread. The detector finds races by missing synchronization, and does not need goroutines to run at the same moment.
 run-race:
 	@echo '== Testing under the race detector'
-	@$(LONG) $(REPORT) $(SIMULATED) -race -cpu 1 -p 4 -parallel 6 $(LONGEST) $(CONCURRENT)
+	@$(LONG) $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 6 $(LONGEST) $(CONCURRENT)
 
 prepare-sim: .cache/bin/testreport clients
 	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING)
@@ -106,6 +107,15 @@ prepare-parity: .cache/bin/testreport engine
 run-parity:
 	@echo '== Comparing with Ollama alone'
 	@$(END_TO_END) ./e2e/parity
+
+prepare-tools: .cache/bin/testreport
+	@cd tools && $(PLAIN) $(COMPILE) ./...
+	@cd bench && $(PLAIN) $(COMPILE) ./...
+
+run-tools:
+	@echo '== Testing the build tools'
+	@cd tools && $(PLAIN) ../$(REPORT) ./...
+	@cd bench && $(PLAIN) ../$(REPORT) ./...
 
 .cache/bin/testreport: tools/testreport/main.go
 	@$(PLAIN) $(GO) build -C tools -o ../$@ ./testreport

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestOnlyAProgramThatDoesNothingHangs(t *testing.T) {
@@ -109,6 +110,7 @@ func TestASlowResponseIsNoHang(t *testing.T) {
 }
 
 func TestASlowLenderIsNoHang(t *testing.T) {
+	testenv.Long(t)
 	program(t, "--model", "m", "--port", "1")
 	lenders := func(work float64, gpus bool) func(*Engine) {
 		total := 0.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func nodeName() string { return "node" }
@@ -200,6 +201,7 @@ func TestABurstWithinTheLimitWaitsInsteadOfFailing(t *testing.T) {
 }
 
 func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
+	testenv.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		all := threeLedgers(ctx, t, Config{})

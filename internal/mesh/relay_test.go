@@ -18,6 +18,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // relayedPair returns two members that have no working address of each other, and their relays in the order in which they are tried. b
@@ -115,6 +116,7 @@ func TestAStreamGoesOnThroughTheRelayWhenADirectConnectionComes(t *testing.T) {
 }
 
 func TestARelayThatDropsEverythingIsPassedOver(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	a, b, relays := relayedPair(t, 2)
 	relays[0].p2p.SetStreamHandler(proto.ProtoIDv2Hop, func(s network.Stream) { io.Copy(io.Discard, s) })

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -17,6 +18,7 @@ func limitDownloads(bytesPerSecond int64, nodes ...*member) {
 }
 
 func TestNodesShareTheDownloadLimit(t *testing.T) {
+	testenv.Long(t)
 	for name, hasLeader := range map[string]bool{"with a leader": true, "without a leader": false} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 )
 
 func TestChecksBeginMinutesAfterTheStartAndComeAgainAfterADay(t *testing.T) {
+	testenv.Long(t)
 	daily := func(c *Config) { c.CheckEvery = 24 * time.Hour }
 	synctest.Test(t, func(t *testing.T) {
 		w, s, dir := newStores(t), newShelf(t), t.TempDir()
@@ -139,6 +140,7 @@ func TestALastDamagedReplicaIsReportedAndNotServedAndNeverDeleted(t *testing.T) 
 }
 
 func TestADamagedBlobIsReplacedFromAMemberWithEveryNameThatUsesIt(t *testing.T) {
+	testenv.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		w, good, bad := newStores(t), newShelf(t), newShelf(t)
 		weights, adapter, config, shared := random(1, 9<<20), random(2, 5<<20), []byte("{}"), random(3, 2<<20)

@@ -17,12 +17,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 func TestEightNodesGetAModelThatTheRegistrySendsOnce(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c", "d", "e", "f", "g", "h")
 		m := g.publish("m", some(9<<20, 1), some(2000, 2))
@@ -66,6 +68,7 @@ func TestCallersOfSeveralNodesShareOneTransfer(t *testing.T) {
 }
 
 func TestModelOfOneNodeReachesTheOthersThoughItsHolderDies(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c", "d")
 		g.cfg.Bandwidth = 24 << 20

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -32,6 +33,7 @@ func breakOff(r *registrytest.Registry) {
 }
 
 func TestADownloadOutlastsAnOutageOfMinutes(t *testing.T) {
+	testenv.Long(t)
 	weights := random(1, 13<<20)
 	withDownload(t, weights, func(t *testing.T, n *member, r *registrytest.Registry, req FetchRequest) {
 		breakOff(r)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
@@ -56,6 +57,7 @@ func TestASlowOllamaWithTwoSlotsGetsNoLongQueue(t *testing.T) {
 }
 
 func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
+	testenv.Long(t)
 	for _, a := range kindsOfResponses {
 		t.Run(a.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestARequestWaitsOnlyForAStartingEngineThatCouldServeIt(t *testing.T) {
+	testenv.Long(t)
 	starting := func(n *cluster.Node) *cluster.Node {
 		n.Engine.Condition = cluster.EngineStarting
 		return n

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // responses describes equal responses of an engine that does not report its concurrency limit.
@@ -165,6 +166,7 @@ var (
 )
 
 func TestAnEngineIsUsedFullyInItsFirstMinute(t *testing.T) {
+	testenv.Long(t)
 	const seen = 15 * time.Second // the rest of the minute is like the end of this time
 	test := func(t *testing.T, e *pool, gateway *Scheduler) {
 		share := e.run(gateway, cap(e.slots), seen)
@@ -179,6 +181,7 @@ func TestAnEngineIsUsedFullyInItsFirstMinute(t *testing.T) {
 }
 
 func TestMoreClientsThanSlotsKeepAllSlotsBusy(t *testing.T) {
+	testenv.Long(t)
 	inPool(t, bothKinds, 6, kindsOfResponses, func(t *testing.T, e *pool, gateway *Scheduler) {
 		share := e.run(gateway, 16, 40*time.Second)
 		e.most.Store(0)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // size returns the bytes of all incidents as JSON.
@@ -75,6 +76,7 @@ func TestAPeerThatInventsModelsHidesNoOtherFault(t *testing.T) {
 }
 
 func TestTenThousandIncidentsInAMinuteAreBounded(t *testing.T) {
+	testenv.Computes(t)
 	t.Parallel()
 	names := make([]string, 20)
 	for i := range names {

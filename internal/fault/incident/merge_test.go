@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestAnEngineThatCrashesAgainAndAgainIsNoUpdate(t *testing.T) {
@@ -37,6 +38,7 @@ func TestNothingIsOverOrNewBecauseThisMachineSlept(t *testing.T) {
 
 // TestManySymptomsAreOneIncident shows what is open after each step, and how many incidents there were in the end.
 func TestManySymptomsAreOneIncident(t *testing.T) {
+	testenv.Computes(t)
 	t.Parallel()
 	type step struct {
 		do   func(*world)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // engine simulates the speed of an engine that serves one prompt after the other.
@@ -65,6 +66,7 @@ func (e *engine) pace(usual float64) []cluster.Pace {
 // TestOneEngineOfEightThatIsTwiceAsSlowIsFound runs clusters of unequal machines for ten minutes each. In every second cluster, one engine
 // becomes twice as slow.
 func TestOneEngineOfEightThatIsTwiceAsSlowIsFound(t *testing.T) {
+	testenv.Computes(t)
 	t.Parallel()
 	const clusters = 120
 	random := rand.New(rand.NewPCG(14, 5))

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The gate has its own generator, with which nothing was tuned. The whole way to the limit is 1. Ordinary days are made of events, which
@@ -97,6 +99,7 @@ var shapes = []struct {
 
 // TestFaultsArePredicted is the gate: 600 faults that take from ten minutes to a day, and 600 ordinary days.
 func TestFaultsArePredicted(t *testing.T) {
+	testenv.Computes(t)
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	var all []story

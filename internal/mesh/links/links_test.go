@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
 
@@ -148,6 +149,7 @@ func (l *line) copyTo(m *Meter, nodes int, pause time.Duration) {
 }
 
 func TestTransfersFillALinkButNotItsBuffer(t *testing.T) {
+	testenv.Long(t)
 	for name, c := range map[string]struct {
 		rate        float64
 		trip, queue time.Duration

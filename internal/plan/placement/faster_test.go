@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
@@ -147,6 +148,7 @@ func mayGetReplica(n *cluster.Node) bool {
 }
 
 func TestRandomHomesUseTheirBestGPUAndNeverCopyBack(t *testing.T) {
+	testenv.Computes(t)
 	const homes, hours, calmHours = 1000, 60, 8
 	forBetterGPU := 0
 	for seed := range uint64(homes) {
