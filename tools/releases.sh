@@ -9,9 +9,10 @@ mkdir -p "$into"
 work=$(mktemp -d "$into/source-XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
+cannot_join=56f18c2 # 0.1.0
 (($# > 0)) || set -- e2e/testdata/releases/*
 for commit in "${@##*/}"; do
-	[[ $commit != 56f18c2 && ! -e $into/ollamamax-$commit ]] || continue
+	[[ $commit != "$cannot_join" && ! -e $into/ollamamax-$commit ]] || continue
 	git cat-file -e "$commit^{commit}" 2>/dev/null || continue
 
 	echo "releases: building $commit"

@@ -23,13 +23,18 @@ $(TIERS:%=test-%): test-%:
 
 STEPS_IN_TURN = $(MAKE) --no-print-directory -j 1
 .PHONY: test test-all slower-tiers $(TIERS:%=test-%) $(foreach tier,short $(TIERS),prepare-$(tier) run-$(tier))
+.PHONY: short-engine short-compile tiers-in-turn sim-meanwhile
 
 # The simulations have a virtual clock, so they can use the time in which the tests of real programs wait.
 slower-tiers:
 	@$(MAKE) --no-print-directory -j 2 lint $(TIERS:%=prepare-%)
-	@log=$$(mktemp); nice -n 19 $(STEPS_IN_TURN) -k run-sim >$$log 2>&1 & simulating=$$!; trap 'kill $$simulating 2>/dev/null; rm $$log' EXIT; \
-	  $(STEPS_IN_TURN) -k $(filter-out run-sim,$(TIERS:%=run-%)); status=$$?; \
-	  wait $$simulating || status=$$?; simulating=; cat $$log; exit $$status
+	@$(MAKE) --no-print-directory -k -j 2 tiers-in-turn sim-meanwhile
+
+tiers-in-turn:
+	@$(STEPS_IN_TURN) $(filter-out run-sim,$(TIERS:%=run-%))
+
+sim-meanwhile:
+	@log=$$(nice -n 19 $(STEPS_IN_TURN) run-sim 2>&1); status=$$?; printf '%s\n' "$$log" | grep -v 'passed so far$$'; exit $$status
 
 REPORT = .cache/bin/testreport $(TEST) -json -count=1
 LONG := OLLAMAMAX_LONG=1
@@ -47,8 +52,10 @@ SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fa
   dialect/translate plan/placement lib/tinymodel/testmodels)
 # $(call folders_with,PATTERN) lists the packages whose source matches a pattern.
 folders_with = $(sort $(patsubst %/,./%,$(dir $(shell grep -rlE --include='*.go' --exclude-dir=testdata '$(1)' cmd internal))))
-CONCURRENT = $(filter-out $(SEQUENTIAL) $(SCENARIOS),$(call folders_with,^\s*go |\bchan\b|\.Parallel|"(sync|context|net|os/exec)|synctest|clustertest))
-COMPUTING = $(filter-out $(SCENARIOS),$(call folders_with,testenv\.Computes))
+CONCURRENT = $(filter-out $(SEQUENTIAL) $(SCENARIOS),$(call folders_with,^func (Test|Fuzz|Example)))
+# test-sim runs the long tests that test-race leaves out.
+COMPUTING = $(filter $(CONCURRENT),$(call folders_with,testenv\.Computes))
+SEQUENTIAL_LONG = $(filter $(SEQUENTIAL),$(call folders_with,testenv\.(Long|Computes)))
 
 # The tests of e2e that are in none of these groups belong to test-e2e.
 SMOKE := ^TestSmoke
@@ -58,7 +65,13 @@ END_TO_END = $(LONG) $(PARTS) $(PLAIN) $(REPORT) -parallel 8
 
 prepare-short: .cache/bin/testreport
 	@echo '== Setting up an Ollama, and compiling the tests'
-	@tools/engine.sh --short & engine=$$!; $(PLAIN) $(COMPILE) ./... && wait $$engine
+	@$(MAKE) --no-print-directory -j 2 short-engine short-compile
+
+short-engine:
+	@tools/engine.sh --short
+
+short-compile:
+	@$(PLAIN) $(COMPILE) ./...
 
 run-short:
 	@echo '== Testing the packages'
@@ -78,12 +91,13 @@ run-race:
 	@$(LONG) $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 6 $(LONGEST) $(CONCURRENT)
 
 prepare-sim: .cache/bin/testreport clients
-	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING)
+	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING) $(SEQUENTIAL_LONG)
 
 run-sim:
 	@echo '== Running the long simulations'
 	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) -timeout 80m $(SCENARIOS)
 	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh testenv.Computes cmd internal)' $(COMPUTING)
+	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh 'testenv.Long|testenv.Computes' internal)' $(SEQUENTIAL_LONG)
 
 prepare-browser prepare-releases: prepare-e2e
 prepare-e2e: prepare-parity parts

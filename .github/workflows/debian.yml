@@ -31,7 +31,8 @@ jobs:
             /go/pkg/mod
             ~/.cache/go-build
             .cache
-          key: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'tools/*.sh', 'e2e/clients/package-lock.json') }}
+          key: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'tools/*.sh', 'e2e/clients/package-lock.json') }}-${{ github.sha }}
+          restore-keys: ${{ inputs.target }}-${{ hashFiles('**/go.sum', 'tools/*.sh', 'e2e/clients/package-lock.json') }}
       - run: make "$TARGET"
         env:
           TARGET: ${{ inputs.target }}

@@ -139,6 +139,11 @@ func (r *reporter) endPackage(e event) {
 			fmt.Fprint(r.out, line.Output)
 		}
 	}
+
+	// After a timeout or a panic in a goroutine, no single test has failed.
+	if e.Action == "fail" {
+		fmt.Fprintf(r.results, "fail\t%s\t\n", e.Package)
+	}
 	delete(r.pending, e.Package)
 	r.shownAt = e.Time
 }

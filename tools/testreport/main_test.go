@@ -22,7 +22,7 @@ no JSON`
 	if want := "got 1, want 2\npanic: test timed out\nq.go:1: undefined\nno JSON"; out.String() != want {
 		t.Errorf("got the output %q, want %q", &out, want)
 	}
-	if want := "pass\tp\tTestGood\nfail\tp\tTestBad\nleft\tp\tTestLong\n"; results.String() != want {
+	if want := "pass\tp\tTestGood\nfail\tp\tTestBad\nleft\tp\tTestLong\nfail\tp\t\n"; results.String() != want {
 		t.Errorf("got the results %q, want %q", &results, want)
 	}
 }

@@ -76,7 +76,7 @@ func TestAPeerThatInventsModelsHidesNoOtherFault(t *testing.T) {
 }
 
 func TestTenThousandIncidentsInAMinuteAreBounded(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Long(t)
 	t.Parallel()
 	names := make([]string, 20)
 	for i := range names {

@@ -23,8 +23,8 @@ func Long(t testing.TB) {
 	}
 }
 
-// Computes is like Long, for a test that would take minutes under the race detector, or whose package never runs under it. Call it in the
-// test function itself, because `make test-sim` finds such tests in the source.
+// Computes is like Long, for a test that would take minutes under the race detector. Call it in the test function itself,
+// because `make test-sim` finds such tests in the source.
 func Computes(t testing.TB) {
 	t.Helper()
 	if hasRaceDetector {

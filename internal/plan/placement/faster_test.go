@@ -148,7 +148,7 @@ func mayGetReplica(n *cluster.Node) bool {
 }
 
 func TestRandomHomesUseTheirBestGPUAndNeverCopyBack(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Long(t)
 	const homes, hours, calmHours = 1000, 60, 8
 	forBetterGPU := 0
 	for seed := range uint64(homes) {
