@@ -123,6 +123,7 @@ func TestLosingTheNodeLeavesOllamaOnItsPort(t *testing.T) {
 	if seen := c.during("a crash of the proxy", func() { c.root("systemctl kill -s KILL ollamamax-port.service") }); seen.refused > 0 {
 		t.Errorf("a crash of the proxy: got %+v, want no refusal", seen)
 	}
+	c.root("systemctl isolate default.target")
 	c.wantOnPort("OllamaMax", "in the end")
 	if now := c.root("systemctl show -P MainPID ollama"); now != ollama {
 		t.Errorf("got Ollama's process %s, want still %s", now, ollama)

@@ -259,11 +259,12 @@ exec /usr/bin/${0##*/} "$@"
 	for _, byHand := range []string{
 		"rm /usr/local/bin/ollamamax; systemctl restart ollama",
 		"rm /usr/local/bin/ollamamax; systemctl kill ollamamax-port.service",
-		"rm " + dropIns + "/zz-ollamamax.conf; systemctl daemon-reload; systemctl restart ollama",
+		"systemctl revert ollama; systemctl restart ollama",
+		"sed -i 's,ExecStart=,&/usr/bin/env OLLAMA_HOST=0.0.0.0 ,' /etc/systemd/system/ollama.service; systemctl daemon-reload; systemctl restart ollama",
 	} {
 		c.root("systemctl reset-failed; " + take)
 		c.wantOnPort("OllamaMax", "before "+byHand)
-		c.root("systemctl stop ollamamax; " + byHand)
+		c.root(byHand)
 		patiently(t, "Ollama has its port after "+byHand, func() bool { return c.onPort() == "Ollama" })
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -50,8 +49,6 @@ func ollamaPortCommand() *cobra.Command {
 	return group
 }
 
-var errTakeoverRemoved = errors.New("the takeover was removed from ollama.service, so Ollama gets port 11434 back")
-
 // runPortProxy serves the port that systemd has opened. It reads neither the node's settings nor its data.
 func runPortProxy(ctx context.Context) error {
 	// The proxy only copies bytes. Further threads would spend more time on waking each other.
@@ -64,25 +61,12 @@ func runPortProxy(ctx context.Context) error {
 		return err
 	}
 
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	bound, err := netip.ParseAddrPort(listener.Addr().String())
 	proxy := portproxy.New(portproxy.Config{
 		Log:        slog.New(slog.NewTextHandler(os.Stderr, nil)),
 		NodeSocket: service.NodeSocket,
 		Ollama:     service.MovedOllama,
 		OnLoopback: err != nil || bound.Addr().IsLoopback(),
-		// Whoever deletes our files by hand may not know of this process, which would keep Ollama from starting.
-		Unserved: func() {
-			if service.IsTakeoverRemoved() {
-				cancel(errTakeoverRemoved)
-			}
-		},
 	})
-
-	err = proxy.Serve(ctx, listener, reload.Done())
-	if errors.Is(context.Cause(ctx), errTakeoverRemoved) {
-		return errTakeoverRemoved
-	}
-	return err
+	return proxy.Serve(ctx, listener, reload.Done())
 }

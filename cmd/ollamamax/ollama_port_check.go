@@ -50,7 +50,7 @@ func examineTakenPort(ctx context.Context) []doctor.Finding {
 func probeTakenPort(ctx context.Context, address string) (*http.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodHead, "http://"+address+"/api/v1/health", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+address+"/api/v1/health", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func probeTakenPort(ctx context.Context, address string) (*http.Response, error)
 }
 
 const startMovedOllama = "Run `sudo systemctl start ollama`. Port 11434 stays taken, so an Ollama in a terminal needs " +
-	"`OLLAMA_HOST=" + service.MovedOllama + " ollama serve`"
+	"`OLLAMA_HOST=" + service.MovedOllama + " ollama serve`. If Ollama needs its port back, run `sudo ollamamax install --take-port=false`"
 
 // examineMovedOllama says how to start this machine's Ollama, if it has moved and is not running.
 func examineMovedOllama(self *cluster.Node) []doctor.Finding {

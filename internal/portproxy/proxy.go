@@ -21,7 +21,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/netx"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // BypassHeader marks a response that the node had no part in. Its value is "1".
@@ -34,8 +33,6 @@ type Config struct {
 	NodeSocket, Ollama string
 	// OnLoopback says that the port is open on a loopback address only. Ollama checks a request's Host only then.
 	OnLoopback bool
-	// Unserved is called when neither the node nor Ollama takes a request.
-	Unserved func()
 }
 
 // Proxy is the handler of Ollama's port.
@@ -52,8 +49,9 @@ func New(cfg Config) *Proxy {
 	p := &Proxy{
 		cfg:  cfg,
 		node: newNodeClient(cfg.NodeSocket, 3*time.Second),
-		// A Transport may repeat a request, but only on a connection that it has reused.
-		ollama: &http.Transport{DialContext: netx.System{}.Dial, DisableKeepAlives: true, DisableCompression: true},
+		// A Transport may repeat a request, but only on a connection that it has reused. With DisableKeepAlives, Ollama would close the
+		// connection so soon after an early response to an upload that this response would be lost.
+		ollama: &http.Transport{DialContext: netx.System{}.Dial, MaxIdleConnsPerHost: -1, DisableCompression: true},
 	}
 	p.reverse = &httputil.ReverseProxy{
 		Rewrite:      p.rewrite,
@@ -135,7 +133,12 @@ var (
 )
 
 // fail responds to a request that has got no response.
-func (p *Proxy) fail(w http.ResponseWriter, _ *http.Request, err error) {
+func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, err error) {
+	// A script that waits for Ollama may take any response for success, because Ollama alone refuses the connection.
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		panic(http.ErrAbortHandler)
+	}
+
 	status := http.StatusBadGateway
 	message := "OllamaMax has stopped during this request: send it again"
 	switch {
@@ -150,9 +153,6 @@ func (p *Proxy) fail(w http.ResponseWriter, _ *http.Request, err error) {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(map[string]string{"error": message})
-	if socket.Refused(err) {
-		p.cfg.Unserved()
-	}
 }
 
 type roundTripper func(*http.Request) (*http.Response, error)

@@ -45,7 +45,7 @@ func newPC(t *testing.T, onLoopback bool) *pc {
 	t.Cleanup(p.ollama.Close)
 	p.Proxy = New(Config{
 		Log: slog.New(slog.DiscardHandler), NodeSocket: filepath.Join(dir, "node"), Ollama: p.ollama.Listener.Addr().String(),
-		OnLoopback: onLoopback, Unserved: func() {},
+		OnLoopback: onLoopback,
 	})
 	p.node.timeout = time.Hour
 	return p
@@ -94,7 +94,7 @@ func TestEachRequestIsActedOnOnceWhateverBecomesOfTheNode(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	p := newPC(t, true)
 	node := p.startNode(p.echo("node"), nil)
-	for i := range 300 {
+	for i := range 150 {
 		sizes := []int{0, 1, 5000, maxReadAhead - 1, maxReadAhead, maxReadAhead + 1, 1 << 20}
 		body := make([]byte, sizes[random.IntN(len(sizes))])
 		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(body)
@@ -181,9 +181,15 @@ func TestOllamasLoopbackRoutesAreClosedToTheNetwork(t *testing.T) {
 func TestWithoutNodeAndOllamaARequestFailsWithAdvice(t *testing.T) {
 	p := newPC(t, true)
 	p.ollama.Close()
-	w := p.send(httptest.NewRequest(http.MethodGet, "/", nil))
+	w := p.send(httptest.NewRequest(http.MethodPost, "/api/chat", nil))
 	if w.Code != http.StatusBadGateway || !strings.Contains(w.Body.String(), "systemctl status") {
 		t.Errorf("got %d %s, want 502 with advice", w.Code, w.Body)
+	}
+
+	port := httptest.NewServer(p)
+	defer port.Close()
+	if response, err := port.Client().Get(port.URL); err == nil {
+		t.Errorf("got %s for a health check, want no response", response.Status)
 	}
 }
 

@@ -42,12 +42,6 @@ func HasOllamaPort() bool {
 	return err == nil
 }
 
-// IsTakeoverRemoved reports whether the drop-in is certainly gone. Only root may be allowed to see it.
-func IsTakeoverRemoved() bool {
-	_, err := os.Stat(portDropIn)
-	return errors.Is(err, os.ErrNotExist)
-}
-
 // HasOllamaPortByGuide reports whether the user has moved Ollama by hand, as the guide of 0.6.0 said.
 func HasOllamaPortByGuide() bool {
 	text, err := os.ReadFile(guideDropIn)
@@ -104,6 +98,10 @@ func (p Port) checkMovable(ctx context.Context) error {
 	}
 	if denied != "" {
 		return errors.New("ollama.service has IPAddressDeny, which would no longer protect the port: use a firewall instead")
+	}
+
+	if command, _ := property(ctx, "ollama.service", "ExecStart"); strings.Contains(command, "OLLAMA_HOST=") {
+		return errors.New("ollama.service sets OLLAMA_HOST in its ExecStart, so Ollama cannot move: set it with Environment= instead")
 	}
 
 	if !strings.HasSuffix(p.Listen, ":"+OllamaPort) {

@@ -88,7 +88,15 @@ func (s Service) move(ctx context.Context, port Port) error {
 	if err := writePublic(takenPort, []byte(strings.Join(port.lines(), "\n"))); err != nil {
 		return err
 	}
-	return writePublic(movedEnvironment, []byte("OLLAMA_HOST="+MovedOllama+"\n"))
+	if err := writePublic(movedEnvironment, []byte("OLLAMA_HOST="+MovedOllama+"\n")); err != nil {
+		return err
+	}
+
+	// The port may have been given back meanwhile, which begins with the drop-in.
+	if !HasOllamaPort() {
+		return errTakeoverRemoved
+	}
+	return nil
 }
 
 // restartNode has a running node read these files again. It does not wait, because the node starts only after Ollama.

@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -35,7 +34,7 @@ func HasProxy() bool {
 	return err == nil
 }
 
-// socketUnit returns a unit that listens where Ollama would with this address.
+// socketUnit returns a unit that listens where Ollama would with this address. A change of its text ends the running responses.
 func socketUnit(listen string) (string, error) {
 	address, err := net.ResolveTCPAddr("tcp", listen)
 	if err != nil {
@@ -52,6 +51,7 @@ func socketUnit(listen string) (string, error) {
 [Unit]
 Description=Ollama's port, held for OllamaMax
 StartLimitIntervalSec=0
+IgnoreOnIsolate=yes
 
 [Socket]
 ListenStream=` + stream + `
@@ -71,6 +71,7 @@ func proxyUnit(program string) string {
 Description=Ollama's port: passes requests to OllamaMax, or else to Ollama
 Requires=` + proxySocket + `
 StartLimitIntervalSec=0
+IgnoreOnIsolate=yes
 
 [Service]
 Type=notify
@@ -154,19 +155,4 @@ func awaitFree(ctx context.Context, listen string) {
 	for !isFree(listen) && ctx.Err() == nil {
 		periodic.Sleep(ctx, 20*time.Millisecond)
 	}
-}
-
-// ProxyListener returns the port that systemd has passed to the proxy, and tells systemd that the proxy is ready. See sd_listen_fds(3).
-func ProxyListener() (net.Listener, error) {
-	if os.Getenv("LISTEN_FDS") != "1" {
-		return nil, errors.New("only systemd can start the proxy: run `sudo ollamamax install --take-port`")
-	}
-
-	inherited := os.NewFile(3, proxySocket)
-	defer inherited.Close()
-	l, err := net.FileListener(inherited)
-	if err != nil {
-		return nil, err
-	}
-	return l, notify("READY=1")
 }
