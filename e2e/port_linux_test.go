@@ -207,7 +207,9 @@ func TestOllamaKeepsItsPortWhenTakingItFails(t *testing.T) {
 	other := listenIn(t, c.pid, "127.0.0.1:11433")
 	c.refuses("root", take, "another program uses 127.0.0.1:11433")
 	other.Close()
-	c.root("test ! -e /etc/ollamamax")
+	c.root("mount -o bind,ro /etc/systemd/system /etc/systemd/system")
+	c.refuses("root", take, "is read-only, as on NixOS")
+	c.root("umount /etc/systemd/system && test ! -e /etc/ollamamax")
 
 	// These stand in for systemd's commands, and kill the installer at its nth call. That call may still take effect.
 	const shim = `#!/bin/sh

@@ -37,6 +37,7 @@ var mayUseSystemNetwork = []exception{
 	{"internal/lib/process/", "net.Listen", "it finds a free port for a child process"},
 	{"internal/service/stop.go", "net.Dial", "systemd listens on a Unix socket"},
 	{"internal/service/port_proxy.go", "net.ResolveTCPAddr", "systemd listens where Ollama would"},
+	{"internal/service/port_listener.go", "net.Dial", "the proxy looks for Ollama's service"},
 	{"internal/portproxy/", "", "the proxy and the node talk over a Unix socket"},
 	{"internal/split/lend/", "", "llama.cpp's processes lend and borrow the memory"},
 	{"internal/engine/runner/", "net.Dialer", "a runner is found in the table of processes"},

@@ -45,6 +45,9 @@ func choosePortChange(cmd *cobra.Command, ask *questions, cfg config.Config) (po
 	switch {
 	case returnsPort(cmd):
 		return returnPort, nil
+	case hasMoved && takesPort(cmd) && !service.HasOllamaPort():
+		// The drop-in was deleted after Ollama had moved.
+		return takePort, nil
 	case hasMoved || hasPortByGuide(cfg) || cfg.API.TakePort != "":
 		return leavePort, nil
 	}

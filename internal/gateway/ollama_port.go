@@ -71,15 +71,25 @@ func fromView(serve func(*Gateway, *exchange)) func(*Gateway, *exchange) {
 			g.fail(x, refuse(http.StatusLoopDetected, errLoop.Error()))
 		case !own.Engine.Can().AnyRoute || len(g.targets(g.replacesOwnOllama)) > 0:
 			serve(g, x)
-		case !g.knowsOwnOllama():
-			g.dispatch(x, newDraft(x).done().onlyFor(own))
 		default:
-			if err := g.pingOwnOllama(x.ctx); err != nil {
-				g.fail(x, err)
-				return
-			}
-			serve(g, x)
+			g.followOwnOllama(x, serve)
 		}
+	}
+}
+
+// followOwnOllama serves a health check or a list once this machine's Ollama responds.
+func (g *Gateway) followOwnOllama(x *exchange, serve func(*Gateway, *exchange)) {
+	err := g.pingOwnOllama(x.ctx)
+	switch {
+	case errors.Is(err, errLoop):
+		g.fail(x, err)
+	case err != nil:
+		// A script that waits for Ollama may take any response for success, because Ollama alone refuses the connection.
+		panic(http.ErrAbortHandler)
+	case g.knowsOwnOllama():
+		serve(g, x)
+	default:
+		g.dispatch(x, newDraft(x).done().onlyFor(g.deps.View().SelfNode().Main()))
 	}
 }
 

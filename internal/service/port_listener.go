@@ -1,12 +1,9 @@
 package service
 
 import (
-	"context"
 	"errors"
 	"net"
 	"os"
-
-	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
 var errTakeoverRemoved = errors.New("the takeover was removed from ollama.service, so Ollama gets port 11434 back")
@@ -46,7 +43,7 @@ func needsPortBack() bool {
 		return false
 	}
 
-	conn, err := netx.System{}.Dial(context.Background(), "tcp", MovedOllama)
+	conn, err := net.Dial("tcp", MovedOllama)
 	if err == nil {
 		_ = conn.Close()
 	}

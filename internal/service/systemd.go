@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -56,6 +57,12 @@ func (systemd) able(s Service) error {
 	}
 	if os.Geteuid() != 0 {
 		return errors.New("only root can do this: repeat the command with sudo")
+	}
+
+	// This changes nothing, and fails only on a read-only file system.
+	unitDir := filepath.Dir(unitFile(s))
+	if err := os.Chown(unitDir, -1, -1); errors.Is(err, syscall.EROFS) {
+		return errors.New(unitDir + " is read-only, as on NixOS: add a service that runs `ollamamax serve` to your system's configuration")
 	}
 
 	defaults := systemdService()

@@ -26,12 +26,19 @@ var portRequests = [][3]string{
 	{"GET", "/v1/models", ""},
 }
 
+// withoutOllama stands for no response to a GET, and status 502 for other requests.
+const withoutOllama = 0
+
 // wantAll sends the portRequests at once, and checks that each ends with the status, at most a second after the wait.
 func (d door) wantAll(when string, status int, wait time.Duration) {
 	var running sync.WaitGroup
 	began := time.Now()
 	for _, r := range portRequests {
 		running.Go(func() {
+			status := status
+			if status == withoutOllama && r[0] != "GET" {
+				status = 502
+			}
 			got, text := d.call(r[0], r[1], r[2])
 			if took := time.Since(began); got != status || took < wait || took > wait+time.Second {
 				d.t.Errorf("%s, %s: got status %d after %v (%.200s), want %d after %v", when, r[1], got, took, text, status, wait)
@@ -75,7 +82,7 @@ func TestOllamasPortFailsAndWaitsAsItsOnlyOllamaDoes(t *testing.T) {
 			for _, discovery := range []time.Duration{0, 12 * time.Second} {
 				pc.node.StopEngine()
 				happen()
-				pc.wantAll("during a "+event, 502, 0)
+				pc.wantAll("during a "+event, withoutOllama, 0)
 
 				readyAt.Store(time.Now().Add(discovery).UnixNano())
 				pc.node.StartEngine()

@@ -20,12 +20,13 @@ type door struct {
 	url  string
 }
 
+// call returns the status and the body of a response, or else 0 and the error.
 func (d door) call(method, path, body string) (int, string) {
 	d.t.Helper()
 	request, _ := http.NewRequest(method, d.url+path, strings.NewReader(body))
 	response, err := d.node.HTTP().Do(request)
 	if err != nil {
-		d.t.Fatal(err)
+		return 0, err.Error()
 	}
 	defer response.Body.Close()
 	text, _ := io.ReadAll(response.Body)
@@ -51,7 +52,10 @@ func (d door) generate(fields string) string {
 func (d door) wantPS(when, want string) {
 	d.t.Helper()
 	time.Sleep(8 * time.Second)
-	_, list := d.call("GET", "/api/ps", "")
+	status, list := d.call("GET", "/api/ps", "")
+	if status != http.StatusOK {
+		d.t.Fatalf("%s: got status %d (%s), want a list", when, status, list)
+	}
 	expiry := gjson.Get(list, "models.0.expires_at")
 	left := time.Until(expiry.Time())
 
