@@ -72,10 +72,14 @@ func TestServeTakesThePortOfADesktopAppAndGivesItBack(t *testing.T) {
 	app.stop(t)
 	// The app starts late, because each of its failed starts costs CPU time.
 	time.Sleep(55 * time.Second)
+	if got := shows("ollamamax doctor", "Start Ollama. If it is not on port 11433: "); strings.Count(got, "not running") != 1 {
+		t.Errorf("got %s, want one finding about the stopped Ollama", got)
+	}
 	app = startApp("")
 	eventually(t, 3*time.Minute, "the app gets its port", func() bool { return strings.Contains(node.output.String(), "Ollama is back") })
 	shows(strings.Replace(promptOnPort, "11434", "11435", 1), `"done":true`)
 	shows("ollamamax doctor", "FIX   pc: Ollama is back on port 11434")
+	shows("ollamamax status", "bypass the cluster")
 
 	app.stop(t)
 	startApp(moved)
@@ -111,10 +115,17 @@ func TestInstallTakesThePortOfAnOllamaThatTheUserHasMoved(t *testing.T) {
 	onLaptop := func(command string) (string, error) { return c.home.types(c.laptop, command) }
 	awaitOutput(t, onLaptop, "curl "+portOnLAN+"/api/tags 10.11.43.2:11435; echo status $?", "llama3.2", "status 7")
 	says("ollamamax doctor; true", "clients at 0.0.0.0:11434 use the cluster")
+	says("ollamamax doctor; true", "  Set --take-port or api.take_port to 127.0.0.1")
 	says("systemctl stop ollamamax; ollamamax doctor; true", "nothing serves port 11434")
 
-	says(install+"--take-port=false", "Remove port 11433")
+	got := c.root(install + "--take-port=false")
+	if !strings.HasSuffix(strings.TrimSpace(got), "Ollama's service, and restart it.") || strings.Contains(got, "--engine-url") {
+		t.Errorf("got %s, want the step back at the end, and no other advice about Ollama", got)
+	}
 	c.root("! grep -e take_port -e 11433 /etc/ollamamax/config.yaml && ! curl 127.0.0.1:11434")
+	c.root(install + "--take-port && echo 'typo: 1' >>/etc/ollamamax/config.yaml")
+	c.refuses("root", install+"--take-port=false", "keeps port 11434 until it stops")
+	c.root("sed -i /^typo/d /etc/ollamamax/config.yaml && systemctl stop ollamamax")
 	says(install+"--take-port && ollamamax uninstall", "Remove port 11433")
 	c.editOllama("")
 	c.wantOnPort("Ollama", "after the step back")

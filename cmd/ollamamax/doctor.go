@@ -88,7 +88,7 @@ func runDoctor(cmd *cobra.Command, f *clientFlags) error {
 func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, status api.Status, findings []doctor.Finding) []doctor.Finding {
 	findings = append(findings, examineEngines(ctx, c, status, f.onThisMachine())...)
 	if f.onThisMachine() {
-		findings = append(diagnoseOllamasClients(ctx, c, status, f.api), findings...)
+		findings = withOllamasClients(ctx, c, status, f.api, findings)
 	}
 
 	// If this request fails, some warnings are missing. Only admins may read the settings, and an older node has none.

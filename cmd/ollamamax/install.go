@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -87,11 +88,12 @@ func installCommand() *cobra.Command {
 
 // installation is one run of `install` for a node.
 type installation struct {
-	cmd     *cobra.Command
-	token   string // of the cluster to join, or ""
-	user    service.InstallingUser
-	service service.Service
-	ask     questions
+	cmd      *cobra.Command
+	token    string // of the cluster to join, or ""
+	user     service.InstallingUser
+	service  service.Service
+	ask      questions
+	moveBack string // the step that --take-port=false leaves to the user, or ""
 
 	// The method plan sets these.
 	settings   []byte // the text of the configuration file
@@ -120,14 +122,21 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 
 	// Ollama gets its port back first, so that --take-port=false works even if the node's settings are broken.
 	if returnsPort(cmd) {
+		in.moveBack = moveBackStep(cmd.Context(), in.service)
 		if err := returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), in.service); err != nil {
 			return err
 		}
 	}
 
 	if err := in.plan(cmd.Context(), desired); err != nil {
+		if in.moveBack != "" {
+			return fmt.Errorf("%w\nThe service keeps port 11434 until it stops, so correct this and repeat the command first.\n%s",
+				err, strings.TrimSuffix(in.moveBack, "\n"))
+		}
 		return err
 	}
+
+	defer fmt.Fprint(cmd.OutOrStdout(), in.moveBack)
 	if err := in.apply(cmd.Context()); err != nil {
 		return err
 	}
@@ -250,7 +259,7 @@ func (in *installation) finish(ctx context.Context) error {
 
 // settledStatus returns the cluster's status. If Ollama has just restarted, it first gives the node time to find it.
 func (in *installation) settledStatus(ctx context.Context, c *api.Client) (api.Status, error) {
-	ollamaRestarted := in.portAction != leavePort
+	ollamaRestarted := in.portAction != leavePort && in.moveBack == ""
 	deadline := time.Now().Add(engineTimeout)
 	for {
 		var status api.Status

@@ -77,14 +77,14 @@ func (in *installation) printNextSteps(status api.Status, apiURL string) {
 	hostNote := readOllamaHost().engineNote(in.cfg)
 	engineNote := doctor.DescribeTarget(self.Main()).Note()
 	for _, note := range []string{hostNote, engineNote} {
-		if note != "" {
+		if note != "" && in.moveBack == "" {
 			fmt.Fprintf(out, "%s.\n", note)
 		}
 	}
 
 	if servesOllamaPort {
 		fmt.Fprintf(out, "Ollama's clients at %s now use the cluster, without API keys.\n", ollamaListen)
-	} else if usesOllamaAt(in.cfg, ollamaAddress) {
+	} else if usesOllamaAt(in.cfg, ollamaAddress) && in.portAction != returnPort {
 		fmt.Fprintf(out, "To serve Ollama's clients unchanged, run %s.\n", asAdministrator("ollamamax install --take-port"))
 	}
 

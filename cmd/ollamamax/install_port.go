@@ -115,8 +115,8 @@ func explainPort(ollama service.Port) string {
 	}
 	return "With Ollama's port 11434, OllamaMax gives your programs long prompts and\n" +
 		"failover without any change. Ollama restarts, and moves to port 11433.\n" +
-		callers + " can then use, pull and delete\n" +
-		"the whole cluster's models, and still needs no API key."
+		callers + " can then use and pull\n" +
+		"the cluster's models and delete this machine's, still without an API key."
 }
 
 // takeOllamaPort makes the running service take the port. If that fails, Ollama gets the port back.

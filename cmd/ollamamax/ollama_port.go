@@ -35,6 +35,8 @@ func ollamaPortCommand() *cobra.Command {
 		return nil
 	})
 	giveBack := step("return", "Give the port back to Ollama", func(cmd *cobra.Command) error {
+		moveBack := moveBackStep(cmd.Context(), thisService())
+		defer fmt.Fprint(cmd.OutOrStdout(), moveBack)
 		return returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), thisService())
 	})
 	convert := step("convert", "Have this program's proxy serve the port", func(cmd *cobra.Command) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"runtime"
 	"slices"
 	"strings"
@@ -21,9 +22,14 @@ import (
 func statusCommand() *cobra.Command {
 	var cmd *cobra.Command
 	fetch := func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
-		body, err := f.get(ctx, "/api/v1/cluster/status")
+		var body []byte
+		c, err := f.client(ctx)
+		if err == nil {
+			body, err = c.Do(ctx, http.MethodGet, "/api/v1/cluster/status", nil)
+		}
+
 		if !f.remote {
-			for _, finding := range examineTakenPort(ctx) {
+			for _, finding := range append(examineTakenPort(ctx), examineLostPort(ctx, c, body)...) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "%s. %s.\n", finding.What, finding.Remedy)
 			}
 		}

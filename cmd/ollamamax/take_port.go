@@ -142,8 +142,8 @@ func findPortObstacle(ctx context.Context, n netx.Network, address string, repla
 // takePortLines match api.take_port and the URL of the moved Ollama, as setSetting writes them.
 var takePortLines = regexp.MustCompile(`(?m)^  (take_port:|url: "?http://(127\.0\.0\.1|localhost):11433\b).*\n?`)
 
-// removeTakePort removes api.take_port from the service's settings, and says how to move Ollama back. The caller must restart or stop
-// the service. The line is deleted, because earlier releases refuse a file that has it.
+// removeTakePort removes api.take_port from the service's settings. The caller must restart or stop the service.
+// The line is deleted, because earlier releases refuse a file that has it.
 func removeTakePort(ctx context.Context, out io.Writer, s service.Service) error {
 	// Without a file, there is nothing to remove.
 	text, _ := os.ReadFile(s.Config)
@@ -159,12 +159,18 @@ func removeTakePort(ctx context.Context, out io.Writer, s service.Service) error
 	if setsTakePort(text) {
 		fmt.Fprintf(out, "This command cannot change api.take_port in %s. Remove it there, and run `%s` if the service stays installed.\n",
 			s.Config, s.Restart)
-	} else if err := writeSettings(s.Config, text); err != nil {
-		return err
+		return nil
 	}
+	return writeSettings(s.Config, text)
+}
 
-	fmt.Fprintf(out, "One step is left to move Ollama back to port 11434.\n%s.\n\n", findOllamaSetup(ctx).moveBack)
-	return nil
+// moveBackStep returns the paragraph that ends the output of a command which removes api.take_port, or "" if that is not set.
+func moveBackStep(ctx context.Context, s service.Service) string {
+	text, _ := os.ReadFile(s.Config)
+	if !setsTakePort(input.Text(text)) {
+		return ""
+	}
+	return "\nOne step is left to move Ollama back to port 11434.\n" + findOllamaSetup(ctx).moveBack + ".\n"
 }
 
 // takePortValuePattern finds the value of api.take_port outside comments.

@@ -2,52 +2,81 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"os"
+	"slices"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 )
 
-// diagnoseOllamasClients says whether Ollama's clients on this machine reach the cluster.
-func diagnoseOllamasClients(ctx context.Context, c *api.Client, status api.Status, apiURL string) []doctor.Finding {
-	// Only admins may read the settings, so others get no findings about api.take_port.
+// fetchTakePort returns a node's api.take_port. Only admins may read the settings, so others get "".
+func fetchTakePort(ctx context.Context, c *api.Client) string {
 	var settings api.Settings
 	_ = c.Get(ctx, "/api/v1/config", &settings)
-	address := gjson.GetBytes(settings.Config, takePortSetting).Str
+	return gjson.GetBytes(settings.Config, takePortSetting).Str
+}
 
+// withOllamasClients adds to the other findings whether Ollama's clients on this machine reach the cluster.
+func withOllamasClients(ctx context.Context, c *api.Client, status api.Status, apiURL string, others []doctor.Finding) []doctor.Finding {
+	address := fetchTakePort(ctx, c)
 	host := readOllamaHost()
 	self := selfIn(status)
 	if address == "" || self.Engine == nil {
-		return host.diagnose(status, apiURL)
+		return append(host.diagnose(status, apiURL), others...)
+	}
+
+	// The usual advice for a stopped Ollama does not know that it has moved.
+	if self.Engine.Cause == cluster.CauseRefused {
+		stopped := doctor.Finding{Where: self.Name, What: doctor.DescribeTarget(self.Main()).What}
+		stopped.Remedy = "Start Ollama. If it is not on port 11433: " + findOllamaSetup(ctx).move
+		isUsual := func(f doctor.Finding) bool { return f.Where == stopped.Where && f.What == stopped.What }
+		return append(slices.DeleteFunc(others, isUsual), stopped)
 	}
 
 	findings := diagnoseTakenPort(ctx, self, address)
 	if host.URL == nil || host.pointsTo(address) {
-		return findings
+		return append(findings, others...)
 	}
 	if host.Host == "localhost:11433" {
-		return append(findings, diagnoseAppClients(ctx, self)...)
+		return slices.Concat(findings, diagnoseAppClients(ctx, self), others)
 	}
-	return append(findings, host.diagnose(status, apiURL)...)
+	return slices.Concat(findings, host.diagnose(status, apiURL), others)
+}
+
+// examineLostPort returns a finding if Ollama has taken its port back from the node that has sent this status.
+func examineLostPort(ctx context.Context, c *api.Client, statusJSON []byte) []doctor.Finding {
+	var status api.Status
+	if json.Unmarshal(statusJSON, &status) != nil || !hasOllamaOnItsPort(selfIn(status)) {
+		return nil
+	}
+	if address := fetchTakePort(ctx, c); address != "" {
+		return diagnoseTakenPort(ctx, selfIn(status), address)
+	}
+	return nil
+}
+
+func hasOllamaOnItsPort(n *cluster.Node) bool {
+	return n.Engine != nil && n.Engine.Site.Address() == portkeeper.Usual
 }
 
 // diagnoseTakenPort says who serves the address in api.take_port.
 func diagnoseTakenPort(ctx context.Context, self *cluster.Node, address string) []doctor.Finding {
 	finding := doctor.Finding{Where: self.Name}
 	switch {
-	case self.Engine.Site.Address() == portkeeper.Usual:
+	case hasOllamaOnItsPort(self):
 		finding.What = "Ollama is back on port 11434, so its clients bypass the cluster"
+		if !(config.Config{API: config.API{Listen: address}}).LoopbackOnly() {
+			finding.What += ", and other machines cannot connect unless Ollama itself is exposed"
+		}
 		finding.Remedy = findOllamaSetup(ctx).move
-	case self.Engine.Cause == cluster.CauseRefused:
-		finding.What = "OllamaMax has taken over port 11434, so Ollama must start on port 11433"
-		finding.Remedy = findOllamaSetup(ctx).move
-		finding.Warning = true
 	case portkeeper.Identify(ctx, netx.System{}, hostaddr.Local(address)) == portkeeper.Node:
 		finding.What = "Ollama's clients at " + address + " use the cluster"
 	default:

@@ -20,6 +20,8 @@ const (
 	restartApp = ", then quit the Ollama app and open it again"
 	// With this setting, the app ignores OLLAMA_HOST.
 	unexposeApp = `. "Expose Ollama to the network" must be off in its settings`
+	// That command writes the address in OLLAMA_HOST into a program's settings.
+	launchAgain = ". Run `ollama launch` again for the programs that you have set up with it"
 
 	setOnMac    = "Run `launchctl setenv OLLAMA_HOST localhost:11433`"
 	unsetOnMac  = "Run `launchctl unsetenv OLLAMA_HOST`"
@@ -29,9 +31,9 @@ const (
 var (
 	windowsApp = ollamaSetup{
 		move:     "Run `setx OLLAMA_HOST localhost:11433`" + restartApp + " from the Start menu" + unexposeApp,
-		moveBack: "Run `setx OLLAMA_HOST 127.0.0.1:11434`" + restartApp + " from the Start menu",
+		moveBack: "Run `setx OLLAMA_HOST 127.0.0.1:11434`, or set its earlier value" + restartApp + " from the Start menu" + launchAgain,
 	}
-	macApp          = ollamaSetup{move: setOnMac + restartApp + unexposeApp, moveBack: unsetOnMac + restartApp}
+	macApp          = ollamaSetup{move: setOnMac + restartApp + unexposeApp, moveBack: unsetOnMac + restartApp + launchAgain}
 	homebrewService = ollamaSetup{move: setOnMac + restartBrew, moveBack: unsetOnMac + restartBrew}
 
 	ollamaSnap = ollamaSetup{
@@ -39,7 +41,8 @@ var (
 		moveBack: "Run `sudo snap set ollama host=127.0.0.1:11434`",
 	}
 	ollamaContainer = ollamaSetup{
-		move:     "Create Ollama's container again with the same volume, and with -p 127.0.0.1:11433:11434 as its only port",
+		move: "Create Ollama's container again with the same volume, and with -p 127.0.0.1:11433:11434 as its only port. " +
+			"If it had -p 11434:11434, use --take-port=0.0.0.0",
 		moveBack: "Create Ollama's container again with the same volume, and with its earlier port, such as -p 127.0.0.1:11434:11434",
 	}
 	ollamaUnit = ollamaSetup{
@@ -58,6 +61,7 @@ type ollamaSigns struct {
 	system, home string
 	exists       func(path string) bool
 	isOnPath     func(program string) bool
+	isNative     bool // a process with this machine's files runs an engine
 	isContained  bool // an Ollama responds, but no process with this machine's files runs it
 }
 
@@ -67,11 +71,13 @@ func findOllamaSetup(ctx context.Context) ollamaSetup {
 		return portkeeper.Identify(ctx, netx.System{}, address) == portkeeper.Ollama
 	}
 	responds := hasOllama(portkeeper.Moved) || hasOllama(portkeeper.Usual)
+	isNative := slotfolder.SeesEngine(ctx)
 
 	return ollamaSigns{
 		system:      runtime.GOOS,
 		home:        installersHome(),
-		isContained: responds && !slotfolder.SeesEngine(ctx),
+		isNative:    isNative,
+		isContained: responds && !isNative,
 		exists: func(path string) bool {
 			_, err := os.Stat(path)
 			return err == nil
@@ -101,7 +107,7 @@ func (s ollamaSigns) setup() ollamaSetup {
 		return homebrewService
 	case hasAny("/etc/systemd/system/ollama.service", "/usr/lib/systemd/system/ollama.service"):
 		return ollamaUnit
-	case hasContainers && !s.isOnPath("ollama"):
+	case hasContainers && !s.isNative && !s.isOnPath("ollama"):
 		return ollamaContainer
 	}
 	return ollamaByHand

@@ -94,10 +94,11 @@ func TestTakePortPrintsTheStepForThisKindOfOllama(t *testing.T) {
 		"linux docker /etc/systemd/system/ollama.service":                  ollamaUnit,
 		"linux podman":        ollamaContainer,
 		"linux docker ollama": ollamaByHand,
+		"linux docker native": ollamaByHand,
 	} {
 		words := strings.Fields(signs)
 		has := func(word string) bool { return slices.Contains(words, word) }
-		got := ollamaSigns{system: words[0], exists: has, isOnPath: has, isContained: has("contained")}.setup()
+		got := ollamaSigns{system: words[0], exists: has, isOnPath: has, isNative: has("native"), isContained: has("contained")}.setup()
 		if got != want {
 			t.Errorf("%s: got %q, want %q", signs, got.move, want.move)
 		}

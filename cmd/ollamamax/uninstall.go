@@ -92,9 +92,11 @@ func uninstall(cmd *cobra.Command, replicate, force bool) error {
 			leaveErr)
 	}
 
+	moveBack := moveBackStep(ctx, s)
 	if err := returnOllamaPort(ctx, out, s); err != nil {
 		return err
 	}
+	defer fmt.Fprint(out, moveBack)
 	if err := removeService(ctx, out, s, cfg, files); err != nil {
 		return err
 	}

@@ -33,15 +33,15 @@ func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine) (warnings [
 func howToClose(e *cluster.Engine, port uint16) string {
 	remedy := "Make the engine listen only on 127.0.0.1"
 	switch {
+	case e.Site != nil && e.Site.Port != fmt.Sprint(port):
+		remedy = "Set --take-port or api.take_port to 127.0.0.1, " +
+			"or, if OllamaMax has moved Ollama's systemd service, restart that with OLLAMA_HOST=127.0.0.1:11434"
 	case e.Contained:
 		remedy = fmt.Sprintf("Publish the container's port only on loopback, with -p 127.0.0.1:%d:11434", port)
 	case e.Can().Stores:
 		remedy = fmt.Sprintf("Restart Ollama with OLLAMA_HOST=127.0.0.1:%d, or turn off network access in the Ollama app's settings", port)
 	}
 
-	if e.Site != nil && e.Site.Port != fmt.Sprint(port) {
-		remedy += ". If you have exposed this port with --take-port or api.take_port, set that to 127.0.0.1 instead"
-	}
 	if e.Site != nil && e.Site.IP != "127.0.0.1" {
 		remedy += ". Then use 127.0.0.1 in the engine's URL"
 	}

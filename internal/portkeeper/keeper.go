@@ -1,8 +1,8 @@
 // Package portkeeper holds port 11434 for a node whose user has moved Ollama to port 11433, as is necessary without systemd.
 //
 // Nothing guarantees that such an Ollama stays there. A desktop app that has lost its OLLAMA_HOST tries to listen on port 11434 every
-// second, and is useless until that works. The Keeper therefore releases the port now and then while Ollama is missing, and tells the
-// node where Ollama is.
+// second, and is useless until that works. The Keeper therefore takes the port only once it has seen Ollama on port 11433, releases it
+// now and then while Ollama is missing, and tells the node where Ollama is.
 //
 // Start reading at Keeper.Run.
 package portkeeper
@@ -31,10 +31,21 @@ const (
 )
 
 const (
+	bootCheckInterval = 250 * time.Millisecond // until Ollama is seen, because its clients are refused meanwhile
 	checkInterval     = time.Second
 	idleCheckInterval = 5 * time.Second
 	releaseInterval   = time.Minute
 	releaseTime       = 3 * time.Second
+)
+
+// ollamaState is what a Keeper knows of Ollama. The node listens only while it is running or missing.
+type ollamaState int
+
+const (
+	unseen  ollamaState = iota // since the node's start, so it may need either port
+	running                    // at Moved
+	missing                    // from Moved
+	back                       // at Usual, which it also keeps while it is stopped, because it will need it at its next start
 )
 
 // Deps are the values and functions that a Keeper needs from its node.
@@ -56,9 +67,9 @@ type Keeper struct {
 	appClients port
 	serving    sync.WaitGroup
 
-	ollamaAt    string    // Moved or Usual. While it is Usual, the node has no listeners, and so cannot call itself.
+	ollama      ollamaState
 	mayBeApp    bool      // about the last Ollama that was running
-	nextRelease time.Time // zero while Ollama is running at Moved
+	nextRelease time.Time // while Ollama is missing
 	hasReleased bool      // since Ollama went missing
 }
 
@@ -76,8 +87,6 @@ func New(listen string, deps Deps) *Keeper {
 		deps:       deps,
 		port:       port{address: listen, warning: "cannot listen on Ollama's port; trying again until that works"},
 		appClients: port{address: AppClients, warning: "clients with OLLAMA_HOST=localhost:11433 bypass the cluster"},
-		ollamaAt:   Moved,
-		mayBeApp:   true,
 	}
 }
 
@@ -87,45 +96,46 @@ func (k *Keeper) Run(ctx context.Context) {
 	defer ticker.Stop()
 	defer k.closePorts()
 
-	k.deps.Log.Info("taking over Ollama's port, where clients need no API key", "listen", k.port.address)
-	k.nextRelease = time.Now().Add(releaseInterval)
-	for {
+	k.deps.Log.Info("taking over Ollama's port once Ollama runs on port 11433; clients need no API key there", "listen", k.port.address)
+	for ctx.Err() == nil {
 		if accepts(ctx, k.deps.Network, Moved) {
 			k.noteOllama(ctx)
-		} else if k.ollamaAt == Moved {
+		} else if k.ollama != back {
 			k.lookForOllama(ctx)
 		}
 
-		// An Ollama that has taken its port back also keeps it while it is stopped, because it will need it at its next start.
-		if k.ollamaAt == Moved && ctx.Err() == nil {
+		if k.ollama == unseen {
+			periodic.Sleep(ctx, bootCheckInterval)
+			continue
+		}
+		if k.ollama != back && ctx.Err() == nil {
 			k.open(ctx, &k.port)
 			k.open(ctx, &k.appClients)
 		}
-		if !ticker.Wait(ctx) {
-			return
-		}
+		ticker.Wait(ctx)
 	}
 }
 
 // noteOllama is called while Ollama is running at Moved.
 func (k *Keeper) noteOllama(ctx context.Context) {
-	if !k.nextRelease.IsZero() {
+	if k.ollama != running {
 		k.mayBeApp = k.deps.MayBeApp(ctx)
-		k.nextRelease = time.Time{}
-		k.hasReleased = false
 	}
 
-	if k.ollamaAt != Moved {
+	if k.ollama == back {
 		k.deps.Log.Info("Ollama has moved to port 11433 again, so the node takes over port 11434")
-		k.useOllamaAt(Moved)
+		k.deps.UseOllamaAt(Moved)
 		// A request that is just connecting to Ollama's old address must not reach the node.
 		periodic.Sleep(ctx, checkInterval)
 	}
+	k.ollama = running
 }
 
-// lookForOllama is called while Ollama is missing. It gives Ollama the chance to take its port back, and follows it there.
+// lookForOllama is called while Ollama is unseen or missing. It gives Ollama the chance to take its port back, and follows it there.
 func (k *Keeper) lookForOllama(ctx context.Context) {
-	if k.nextRelease.IsZero() {
+	if k.ollama == running {
+		k.ollama = missing
+		k.hasReleased = false
 		k.nextRelease = time.Now().Add(releaseInterval)
 	}
 	if k.mayBeApp && !time.Now().Before(k.nextRelease) {
@@ -136,7 +146,8 @@ func (k *Keeper) lookForOllama(ctx context.Context) {
 		k.deps.Log.Warn("Ollama is back on port 11434, so its clients bypass the cluster. The node uses it there; " +
 			"`ollamamax doctor` says how to move it again")
 		k.closePorts()
-		k.useOllamaAt(Usual)
+		k.ollama = back
+		k.deps.UseOllamaAt(Usual)
 	}
 }
 
@@ -151,11 +162,6 @@ func (k *Keeper) release(ctx context.Context) {
 
 	k.closePorts()
 	periodic.Sleep(ctx, releaseTime)
-}
-
-func (k *Keeper) useOllamaAt(address string) {
-	k.ollamaAt = address
-	k.deps.UseOllamaAt(address)
 }
 
 // open starts to serve a port if it is free.

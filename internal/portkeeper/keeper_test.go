@@ -165,27 +165,39 @@ func runLogins(t *testing.T, random *rand.Rand) {
 		d.change(d.log.Reset)
 		stopOllama()
 
-		switch random.IntN(4) {
+		switch random.IntN(5) {
 		case 0:
 			d.want("closed while Ollama restarts", d.closedTime(upTo(time.Minute)), time.Duration(0))
 		case 1:
 			d.staysAway(time.Duration(1 + random.IntN(3)))
 		case 2:
 			// After a reboot, either of the two may start first.
+			within := 65 * time.Second
 			if !d.isApp || random.IntN(2) == 0 {
 				stopNode()
 				stopNode = d.startNode()
+				within = time.Second / 2
 			}
 			time.Sleep(upTo(2*time.Minute) * time.Duration(random.IntN(2)))
-			d.losesItsVariable(anyAddress(), retry)
+			d.losesItsVariable(anyAddress(), retry, within)
 		case 3:
 			stopNode()
 			_, stopOther := d.startProgram(anyAddress(), retry, respondWith("a web site"))
+			_, stopOllama = d.startProgram(Moved, retry, respondWith(ollamaVersion))
 			synctest.Wait()
 			stopNode = d.startNode()
-			time.Sleep(time.Second + upTo(70*time.Second))
+			time.Sleep(time.Second)
+			stopOllama()
+			time.Sleep(upTo(70 * time.Second))
 			d.wantEngine(Moved, "another program uses")
 			stopOther()
+		case 4:
+			stopNode()
+			stopNode = d.startNode()
+			d.want("closed until Ollama's first start", d.closedTime(70*time.Second), 70*time.Second)
+			_, stopOllama = d.startProgram(Moved, retry, respondWith(ollamaVersion))
+			d.want("closed after Ollama's first start", d.closedTime(time.Second), time.Duration(0))
+			stopOllama()
 		}
 	}
 }
@@ -200,9 +212,9 @@ func (d *desktop) staysAway(minutes time.Duration) {
 	d.wantEngine(Moved, "releasing port 11434")
 }
 
-func (d *desktop) losesItsVariable(address string, retry time.Duration) {
+func (d *desktop) losesItsVariable(address string, retry, within time.Duration) {
 	listens, stop := d.startProgram(address, retry, respondWith(ollamaVersion))
-	time.Sleep(65 * time.Second)
+	time.Sleep(within)
 	d.want("Ollama has its port back", listens.Load(), true)
 	d.wantEngine(Usual, "Ollama is back on port 11434")
 
