@@ -62,7 +62,10 @@ var errUnsplit = errors.New("the request is not split into sub-batches")
 // serveInPieces serves a large batch of embeddings. It returns errUnsplit for other requests, and if pieces do not work.
 func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 	v := g.deps.View()
-	if !req.mayBeBatch() || len(v.Holders(req.Key())) == 0 || req.mayNeedFallback(v) {
+	if !req.mayBeBatch() || len(v.Holders(req.Key())) == 0 {
+		return errUnsplit
+	}
+	if req.mayNeedFallback(v) || g.mayNeedLastResort(v, req) {
 		return errUnsplit
 	}
 	texts := dialect.ReadBatch(req.Path, req.text)

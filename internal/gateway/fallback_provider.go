@@ -98,12 +98,17 @@ func (g *Gateway) onlyInFallback(x *exchange, name string) (cluster.Replica, boo
 }
 
 // aliasRequests returns a request for each model of an alias, in the order to try them. A request falls back for lack of a node only
-// after all models of the alias were tried inside the cluster.
+// after all models of the alias were tried inside the cluster. The same holds for the last resort of Ollama's port.
 func (g *Gateway) aliasRequests(req *request, models []string) (all []*request) {
 	v := g.deps.View()
-	var atFallback []*request
+	var atLastResort, atFallback []*request
 	for _, model := range models {
 		one := req.forModel(model)
+		if g.needsLastResort(v, one) {
+			atLastResort = append(atLastResort, one)
+			continue
+		}
+
 		inFallback := len(v.InFallbacks(one.Key())) > 0
 		if inFallback && req.FallbackPolicy != cluster.NeverFallBack {
 			atFallback = append(atFallback, req.forModel(model))
@@ -115,7 +120,7 @@ func (g *Gateway) aliasRequests(req *request, models []string) (all []*request) 
 			all = append(all, inCluster.done())
 		}
 	}
-	all = append(all, atFallback...)
+	all = slices.Concat(all, atLastResort, atFallback)
 
 	// If no model is left, a request for the last one tells the client that it is missing.
 	if len(all) == 0 {

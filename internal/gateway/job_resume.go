@@ -101,6 +101,9 @@ func (j *job) noteSuccessor(failed *failure) {
 		j.tried.Ban(id, time.Now())
 	case failed.kind == failover.Full || failed.isBusy:
 		j.tried.Postpone(id, time.Now(), failed.retryAfter)
+	case failed.kind == failover.Unreachable && j.g.isLastResort(j.req, failed.target):
+		// This engine is asked even while it is down, so a growing backoff would miss its restart.
+		j.tried.Postpone(id, time.Now(), 0)
 	default:
 		j.tried.BackOff(id, time.Now(), failed.retryAfter)
 	}
@@ -158,9 +161,6 @@ func (j *job) resume() *failure {
 	next, failed := j.stream.resumer().continueOn(j.x.ctx, granted, mayHedge)
 	if failed != nil {
 		j.search.failed = append(j.search.failed, granted.ID())
-		if j.g.hasLostLastResort(j.req, failed) {
-			failed.kind = failover.CannotResume
-		}
 		return failed
 	}
 	return j.switchTo(next)

@@ -47,13 +47,15 @@ func (g *Gateway) replacesOwnOllama(t cluster.Target) bool {
 	return (t.Serves() && wasHeard) || t.Node.Wakeable()
 }
 
-// hasLostLastResort reports whether this machine's Ollama has refused the connection for a request that no other engine can serve.
-func (g *Gateway) hasLostLastResort(req *request, failed *failure) bool {
-	if !failed.fromEngine() || !g.isLastResort(req, failed.target) || !neverSent(failed.err) {
-		return false
-	}
-	holders := sortHolders(g.deps.View(), req).fit
-	return !slices.ContainsFunc(holders, func(r cluster.Replica) bool { return g.replacesOwnOllama(r.Target) })
+// mayNeedLastResort reports whether this machine's Ollama has the model, but would get the request only as the last resort.
+func (g *Gateway) mayNeedLastResort(v *cluster.View, req *request) bool {
+	return slices.ContainsFunc(v.Holders(req.Key()), func(r cluster.Replica) bool { return g.isLastResort(req, r.Target) && !r.Serves() })
+}
+
+// needsLastResort reports whether only the last resort is left for a request.
+func (g *Gateway) needsLastResort(v *cluster.View, req *request) bool {
+	replaces := func(r cluster.Replica) bool { return g.replacesOwnOllama(r.Target) }
+	return g.mayNeedLastResort(v, req) && !slices.ContainsFunc(v.Holders(req.Key()), replaces)
 }
 
 // fromView wraps a route that is served without an engine. If Ollama's port has only this machine's Ollama behind it, the route fails and

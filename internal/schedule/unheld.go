@@ -15,10 +15,16 @@ func inCloud(v *cluster.View, r *cluster.Claim) bool {
 // engineFor chooses the engine for a request whose model no engine runs, and returns false if there is none. That engine returns the
 // right error, or uses Ollama's cloud. This node's engine comes first, so that it behaves as it would alone, and uses its own account.
 func engineFor(v *cluster.View, r *cluster.Claim, tried []cluster.EngineID, cloud bool) (cluster.Target, bool) {
-	if own, found := ownOllama(v, r); found {
+	// If this machine's Ollama has failed, another one may say that the model is missing, so that `ollama run` pulls it.
+	retriesShow := r.Path == "/api/show" && !cloud && len(tried) > 0
+	if own, found := ownOllama(v, r); found && !retriesShow {
 		return own, !slices.Contains(tried, own.ID())
 	}
+	return firstAbleEngine(v, r, tried, cloud)
+}
 
+// firstAbleEngine is engineFor without the last resort of Ollama's port.
+func firstAbleEngine(v *cluster.View, r *cluster.Claim, tried []cluster.EngineID, cloud bool) (cluster.Target, bool) {
 	continuesResponse := r.Pinned && !r.Waits()
 	if continuesResponse && !cloud && len(v.InFallbacks(r.Key())) > 0 {
 		// A llama-server would resume the fallback provider's response with its own model.

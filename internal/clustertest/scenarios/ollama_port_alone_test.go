@@ -106,17 +106,83 @@ func TestOllamasPortFailsOverWhileItCanAndThenFailsAtOnce(t *testing.T) {
 			}
 		}
 
+		// `ollama run` pulls a model only after this status.
+		if status, text := h.pc.call("POST", "/api/show", `{"model":"new"}`); status != 404 {
+			t.Errorf("an unknown model beside another node: got status %d (%s), want 404", status, text)
+		}
+
 		// Some of these requests are streaming when the last Ollama stops, and the others are queued.
 		time.AfterFunc(time.Second, h.server.node.StopEngine)
 		began := time.Now()
 		var running sync.WaitGroup
+		var refused atomic.Int64
 		for range 8 {
-			running.Go(func() { h.server.call("POST", "/api/generate", portPrompt) })
+			running.Go(func() {
+				status, text := h.server.call("POST", "/api/generate", portPrompt)
+				if strings.Contains(text, `"response"`) {
+					return
+				}
+				refused.Add(1)
+				if took := time.Since(began); status != 502 || took > 2*time.Second {
+					t.Errorf("without output: got status %d after %v, want 502 within 2s", status, took)
+				}
+			})
 		}
 		running.Wait()
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("the requests ended after %v, want at most 2s", took)
+		if refused.Load() == 0 {
+			t.Error("got output for every request, want some to be queued")
 		}
+	})
+}
+
+func TestAResponseOnOllamasPortSurvivesARestartOfItsOnlyOllama(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		pc := addWithPort(t, c, slowTokens)
+		for _, outage := range []time.Duration{3 * time.Second, pc.node.Config.Gateway.Resume.Wait - 3*time.Second} {
+			pc.generate(`"prompt":"Hi"`)
+			time.AfterFunc(time.Second, pc.node.StopEngine)
+			time.AfterFunc(time.Second+outage, pc.node.StartEngine)
+			if text := pc.generate(`"prompt":"Hi"`); !strings.Contains(text, `"done":true`) {
+				t.Errorf("after an outage of %v: got %s, want a complete response", outage, text)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+func TestAReservedPCEmbedsItsOwnersBatchWhenTheOtherNodeVanishes(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startTakenPorts(t, c, "m")
+		h.pc.reserve(c)
+		batch := `"input":[` + strings.Repeat(`"some words",`, 99) + `"the end"]`
+		h.pc.post("/api/embed", batch)
+		h.pcOllama.wantPS("while the other node serves", "nothing")
+
+		h.server.node.Isolate()
+		began := time.Now()
+		h.pc.post("/api/embed", batch)
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("got the vectors after %v, want them within 10s", took)
+		}
+	})
+}
+
+func TestAReservedPCComesAfterEveryModelOfAnAlias(t *testing.T) {
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		alias := func(s *clustertest.Setup) { s.Config.Schedule.Aliases = map[string][]string{"chat": {"big", "m"}} }
+		h := startTakenPorts(t, c, "big", alias)
+		wantModel := func(when, want string) {
+			_, text := h.pc.call("POST", "/api/generate", `{"model":"chat","prompt":"Hi"}`)
+			if !strings.Contains(text, `"model":"`+want+`"`) {
+				t.Errorf("%s: got %.200s, want a response of %s", when, text, want)
+			}
+		}
+
+		wantModel("before the reservation", "big")
+		h.pc.reserve(c)
+		wantModel("while the other node serves", "m")
+		h.server.node.StopEngine()
+		wantModel("without the other node", "big")
 	})
 }
 
