@@ -132,7 +132,7 @@ func (d directCommand) play(h *home) {
 	if want != r.digest {
 		creator := h.creatorAfter(d.command)
 		*r = replica{digest: want, origin: machinesOwn, isAsked: true, creator: creator, allowed: []string{want}, missed: r.missed}
-		delete(h.replicated, d.name)
+		h.waiveReplication(contestedName, d.name)
 	}
 }
 
@@ -192,7 +192,7 @@ func (u update) play(h *home) {
 			mayAsk = true
 		}
 	}
-	if !mayAsk && !ended.succeeded() {
+	if !ended.succeeded() && !h.excused(updateMayAsk, mayAsk) {
 		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
 	}
 }

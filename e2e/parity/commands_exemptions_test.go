@@ -20,6 +20,8 @@ var (
 		"A node without an engine need not suggest `ollama pull`.")
 	alreadyElsewhere = exemption.New("commands/already-elsewhere",
 		"The output need not name a node that had the model before.")
+	updateMayAsk = exemption.New("commands/update-may-ask",
+		"An update may fail for want of a confirmation if a replica may be somebody's own, or cannot follow now.")
 	silentCopy = exemption.New("commands/silent-copy",
 		"`ollama cp` prints nothing that the server sends, so it names no node.")
 	namesakeDeletedBefore = exemption.New("commands/namesake-deleted-before",
@@ -28,7 +30,7 @@ var (
 		"Without a quorum, or while a change waits for one, a node cannot know which models the others have.")
 )
 
-// These excuse a replica that has not followed a change, or a model that is still listed.
+// These excuse a replica that has or has not followed a change, or a model that is still listed.
 var (
 	unchangedOnEntry = exemption.New("commands/unchanged-on-entry",
 		"A command that brings no new version, or only another member's, need not reach the other replicas.")
@@ -42,6 +44,8 @@ var (
 		"The rules leave open whether this replica is the machine's own or the cluster's.")
 	nothingToUpdate = exemption.New("commands/nothing-to-update",
 		"An update may leave a model alone if no outdated replica of the cluster's is within reach.")
+	supersededCreation = exemption.New("commands/superseded-creation",
+		"A change may replace a created model that its author has replaced while the machine was off.")
 	sourceOutOfReach = exemption.New("commands/source-out-of-reach",
 		"A replica cannot follow a creation that no running machine has.")
 	changeWithoutQuorum = exemption.New("commands/change-without-quorum",
@@ -52,6 +56,10 @@ var (
 var (
 	contestedName = exemption.New("commands/contested-name",
 		"A model need not be replicated while another machine has its own model of that name.")
+	unreplicatedWithoutRoom = exemption.New("commands/unreplicated-without-room",
+		"A model that has gone to another node for lack of room need not get its second replica yet.")
+	deletedThereBefore = exemption.New("commands/deleted-there-before",
+		"A machine need not take a replica of a name that was once deleted on its port 11434.")
 	oldReplicaAway = exemption.New("commands/old-replica-away",
 		"A replica on a machine without a quorum counts, even if it is of an older version.")
 	runServedElsewhere = exemption.New("commands/run-served-elsewhere",

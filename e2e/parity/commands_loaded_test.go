@@ -149,14 +149,16 @@ func (h *home) stop(c sender, name string) {
 
 	// Ollama alone succeeds for each model that it has, loaded or not.
 	mustSucceed := c.entry.replica(name).exists()
+	isSure := mustSucceed
 	for _, m := range h.engines() {
 		weights := h.weightsOn(m, name)
 		if r := m.runners[weights]; r != nil && c.shouldReach(m, r) && h.canUse(c, name) {
 			h.expiries = append(h.expiries, expiry{machine: m, weights: weights, isUnsure: c.isUnsureOf(m, r)})
-			mustSucceed = mustSucceed || !c.isUnsureOf(m, r)
+			mustSucceed = true
+			isSure = isSure || !c.isUnsureOf(m, r)
 		}
 	}
-	if mustSucceed && !ended.succeeded() {
+	if mustSucceed && !ended.succeeded() && !h.excused(unsureOfUsers, !isSure) {
 		h.broke(otherEnding, "`ollama stop %s` ended with %s, want status 0", name, ended)
 	}
 }

@@ -82,8 +82,9 @@ func (c *change) makeOptional(e *exemption.Exemption, condition bool) {
 
 // waiver is a digest that a replica would have to follow without an exemption.
 type waiver struct {
-	exemption *exemption.Exemption
-	digest    string
+	exemption   *exemption.Exemption
+	digest      string
+	isForbidden bool // on the contrary, it may follow only with the exemption
 }
 
 // waive allows a replica to follow a change if that is optional for it, and reports whether it is.
@@ -93,7 +94,7 @@ func (h *home) waive(m *machine, c change) bool {
 	c.makeOptional(conflictingChanges, h.hasDeferred(m, c.name))
 	if c.isOptional {
 		r.mayFollow(c.digest)
-		h.waived[r] = waiver{c.optionalBy, c.digest}
+		h.waived[r] = waiver{exemption: c.optionalBy, digest: c.digest}
 	}
 	return c.isOptional
 }
@@ -101,7 +102,8 @@ func (h *home) waive(m *machine, c change) bool {
 // settleWaiver notes whether a replica that is at rest with a quorum has needed its waiver.
 func (h *home) settleWaiver(r *replica) {
 	if w := h.waived[r]; w.exemption != nil {
-		h.excused(w.exemption, r.digest != "" && r.digest != w.digest)
+		hasFollowed := r.digest == w.digest
+		h.excused(w.exemption, r.digest != "" && hasFollowed == w.isForbidden)
 	}
 	delete(h.waived, r)
 }
@@ -163,6 +165,7 @@ func (h *home) spread(c change) {
 			r.origin = undecided
 		case h.isProtected(r, c) && isSuperseded:
 			r.mayFollow(c.digest)
+			h.waived[r] = waiver{exemption: supersededCreation, digest: c.digest, isForbidden: true}
 		case h.isProtected(r, c):
 			r.origin = undecided
 		default:
@@ -184,9 +187,22 @@ func (h *home) expectReplication(c change, isContested bool) {
 		return
 	}
 
+	h.excuseReplication(c.optionalBy, c.name, c.digest)
+}
+
+// waiveReplication takes back the demand for a model's desired replicas, if there is one.
+func (h *home) waiveReplication(e *exemption.Exemption, name string) {
+	if digest, isDemanded := h.replicated[name]; isDemanded {
+		delete(h.replicated, name)
+		h.excuseReplication(e, name, digest)
+	}
+}
+
+// excuseReplication notes an exemption if a model lacks replicas at the next rest.
+func (h *home) excuseReplication(e *exemption.Exemption, name, digest string) {
 	h.afterRest = append(h.afterRest, func() {
-		got := len(h.machinesWith(func(m *machine) bool { return m.replica(c.name).digest == c.digest }))
-		h.excused(c.optionalBy, c.optionalBy != nil && got > 0 && got < h.desiredReplicas(c.name))
+		got := len(h.machinesWith(func(m *machine) bool { return m.replica(name).digest == digest }))
+		h.excused(e, e != nil && got > 0 && got < h.desiredReplicas(name))
 	})
 }
 

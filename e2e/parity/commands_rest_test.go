@@ -155,6 +155,9 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 		if current < want && !h.excused(oldReplicaAway, got >= want) {
 			wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, got, want)})
 		}
+
+		eligible := slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.replica(name).staysAway })
+		h.excused(deletedThereBefore, got >= want && got < min(2, len(eligible)))
 	}
 	return wrong
 }

@@ -13,13 +13,13 @@
 //     that docs/reference/context.md names.
 //  4. A prompt that was read whole is read whole again under the same conditions.
 //  5. The keep-alive, the model list and the owner's pinned models are as with Ollama alone.
-//  6. Beyond Ollama's own loads, there are only those that a larger window needs, and those of a pause if Ollama keeps no model.
-//  7. A background job gives way to a question, and its response still equals that of Ollama alone, except for the fields in lostByPause.
+//  6. Beyond Ollama's own loads, there are only those that a larger window needs.
+//  7. A background job gives way to a question, and its response still equals that of Ollama alone.
 //
 // In some steps requests overlap: the runner holds one while others arrive (overlap_test.go). Each must keep rules 1 to 3, and:
 //
 //  8. Every request ends, and Ollama can still load a model afterwards.
-//  9. What ends with Ollama alone while the first request is held also ends through the node, unless it needs a larger window.
+//  9. What ends with Ollama alone while the first request is held also ends through the node.
 //  10. Where the order of the requests does not matter, a model keeps its keep-alive and its options, also after a cancellation.
 //  11. The runner does not idle for more than a few seconds while a request waits.
 //  12. At rest the node lists no request, and its usage is the sum of the responses.

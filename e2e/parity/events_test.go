@@ -129,7 +129,8 @@ type remove struct{ directly bool }
 func (r remove) String() string { return fmt.Sprintf("%s is removed %s", derived, way(r.directly)) }
 
 func (r remove) play(d *day) {
-	if d.digestOf(derived) == "" { // through the node, that would delete the cluster's record of the model
+	if d.digestOf(derived) == "" {
+		d.excused(avoidsDeletingMissingModel, !r.directly)
 		return
 	}
 	if loaded := d.loaded[d.base]; d.excused(avoidsUnloadByDeletion, !r.directly && loaded.name == derived) {

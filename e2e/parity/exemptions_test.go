@@ -12,6 +12,8 @@ var (
 		"The node sends keep-alives before a slow response.")
 	convertedFields = exemption.New("requests/converted-fields",
 		"A converted response has the fields of a newer Ollama than 0.33.")
+	fieldsLostByPause = exemption.New("requests/fields-lost-by-pause",
+		"A paused response may lack its timings and its count of cached tokens.")
 	thinkingRecounted = exemption.New("requests/thinking-recounted",
 		"After a pause, the thinking counts as prompt, where its end takes several tokens.")
 	thinkingUnseen = exemption.New("requests/thinking-unseen",
@@ -22,14 +24,20 @@ var (
 		"A continuation has only the rest of the limit, and may be a raw prompt.")
 	continuationWithoutGrammar = exemption.New("requests/continuation-without-grammar",
 		"A grammar cannot start in the middle of a document.")
+	clientChoseWindow = exemption.New("requests/client-chose-window",
+		"A window does not grow for a client that sets num_ctx or asks for truncation.")
+	advertisedLengthFell = exemption.New("requests/advertised-length-fell",
+		"The node may learn from a prompt that it has advertised too much, and then advertises less.")
 	windowKeepsShrinking = exemption.New("requests/window-keeps-shrinking",
 		"The node stops growing a window after three loads by direct requests.")
 	neighborOnGPU = exemption.New("requests/neighbor-on-gpu",
 		"A window does not grow at the cost of a model that is pinned or was used in the last minute.")
 )
 
-// These excuse other loaded models or keep-alives.
+// These excuse other models, keep-alives or options.
 var (
+	temporaryName = exemption.New("requests/temporary-name",
+		"To read a model's manifest from a container, the node gives the model a second name for a moment.")
 	reloadSpared = exemption.New("requests/reload-spared",
 		"The node spares a reload with which Ollama alone loses the keep-alive.")
 	longerAfterDirectReload = exemption.New("requests/longer-after-direct-reload",
@@ -38,6 +46,8 @@ var (
 		"A direct request right after `ollama stop` of a grown model looks like a reload.")
 	evictedFromGPU = exemption.New("requests/evicted-from-gpu",
 		"A larger window may evict an idle model with its keep-alive, or leave no room for another.")
+	optionsWithoutPin = exemption.New("requests/options-without-pin",
+		"A model that is not pinned may end an overlap with another num_gpu.")
 	cancelledBeforeArrival = exemption.New("requests/cancelled-before-arrival",
 		"A request whose client leaves may never reach Ollama with its keep-alive.")
 )
@@ -46,6 +56,8 @@ var (
 var (
 	loadMadeLater = exemption.New("requests/load-made-later",
 		"The node makes a load that Ollama alone has made in an earlier step.")
+	loadForHeadroom = exemption.New("requests/load-for-headroom",
+		"The node may grow a window that holds the prompt, by an estimate or to leave room for the response.")
 	loadAfterEstimate = exemption.New("requests/load-after-estimate",
 		"The node may load the default window and an estimated one before it has counted the prompt.")
 	loadForDirectRequest = exemption.New("requests/load-for-direct-request",
@@ -60,6 +72,8 @@ var (
 		"A direct request can evict a model between its load and its prompt.")
 	loadAfterPause = exemption.New("requests/load-after-pause",
 		"A job that was paused for another model or other options must load its own again.")
+	loadsToResume = exemption.New("requests/loads-to-resume",
+		"With OLLAMA_KEEP_ALIVE=0, each of the up to eight calls that resume a paused job loads the model.")
 	loadsToFitGPU = exemption.New("requests/loads-to-fit-gpu",
 		"A window may spill from the GPU, so the node tries up to five.")
 	loadsToReturnToGPU = exemption.New("requests/loads-to-return-to-gpu",
@@ -70,6 +84,8 @@ var (
 var (
 	pauseForgone = exemption.New("requests/pause-forgone",
 		"A node forgoes a pause if Ollama renders the prompt slowly, so a job gets three tries.")
+	waitsForLargerWindow = exemption.New("requests/waits-for-larger-window",
+		"A prompt that may need a larger window waits until the model's running response has ended.")
 	heldOnlyByNode = exemption.New("requests/held-only-by-node",
 		"Ollama alone has refused the first request as too long, so nobody waits for it there.")
 	bookedAfterLeaving = exemption.New("requests/booked-after-leaving",
@@ -86,6 +102,8 @@ var (
 		"A direct request in an overlap would reload a grown model, so it goes through the node.")
 	avoidsStaleRunner = exemption.New("requests/avoids-stale-runner",
 		"A restarted node cannot tell the weights of a runner whose model has changed, so it is unloaded first.")
+	avoidsDeletingMissingModel = exemption.New("requests/avoids-deleting-missing-model",
+		"The deletion of a missing model is left out, because the node would delete the cluster's record of it.")
 	avoidsUnloadByDeletion = exemption.New("requests/avoids-unload-by-deletion",
 		"The node unloads a model before it deletes it, so the test does that for Ollama alone.")
 )

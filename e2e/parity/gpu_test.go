@@ -75,8 +75,13 @@ func (d *day) loadsForGPU(r request, alone outcome) (needed int, more []allowanc
 		windowAlone = alone.loads[0].Window
 	}
 	const mostTries = 5
-	if !r.directly && 2*max(len(r.body), alone.counted) > windowAlone {
-		return 1, append(more, allowance{loadsToFitGPU, mostTries - 1})
+	furtherTries := allowance{loadsToFitGPU, mostTries - 1}
+	switch {
+	case r.directly || 2*max(len(r.body), alone.counted) <= windowAlone:
+		return 0, more
+	case !alone.saysTooLong() && alone.counted+r.imageRoom < windowAlone:
+		return 0, append(more, allowance{loadForHeadroom, 1}, furtherTries)
+	default:
+		return 1, append(more, furtherTries)
 	}
-	return 0, more
 }

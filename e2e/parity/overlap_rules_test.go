@@ -16,21 +16,19 @@ const longestIdle = 6 * time.Second
 
 // checkWaiting checks rule 9, while the first request is still held.
 func (m *overlapRun) checkWaiting() {
+	first := m.pairs[0]
 	for _, p := range m.pairs[1:] {
-		if m.findings != nil || !m.mustEndMeanwhile(p) || p.ours.hasEnded() {
+		waitsOnlyHere := p.alone.hasEnded() && !p.leaves && !p.ours.hasEnded()
+		if m.findings != nil || !waitsOnlyHere || p.mayWait {
 			continue
 		}
-		if !m.excused(heldOnlyByNode, m.pairs[0].alone.hasEnded()) && !within(patience, p.ours.hasEnded) {
+
+		p.mayWait = m.excused(waitsForLargerWindow, p.model == first.model && p.mayOutgrow()) ||
+			m.excused(heldOnlyByNode, first.alone.hasEnded())
+		if !p.mayWait && !within(patience, p.ours.hasEnded) {
 			m.broke(waitsNewly, "%s has ended with Ollama alone. The node lists %s", p.name, m.listed(p.id))
 		}
 	}
-}
-
-// mustEndMeanwhile reports whether a request must not wait for the held one.
-func (m *overlapRun) mustEndMeanwhile(p *pair) bool {
-	first := m.pairs[0]
-	needsGrowth := p.model == first.model && p.mayOutgrow()
-	return p.alone.hasEnded() && !p.leaves && !needsGrowth
 }
 
 // checkEnd checks all other rules, after the first request was released and Ollama alone has served all.
@@ -213,7 +211,8 @@ func (m *overlapRun) checkKeepAlives() {
 			m.broke(leavesTrace, "alone %v; through the node %v, after %v", alone, ours, before)
 		}
 		m.readLogs()
-		if layers, want := m.behind.gpuLayersOf(model), m.alone.gpuLayersOf(model); alone.isPinned() && layers != want {
+		layers, want := m.behind.gpuLayersOf(model), m.alone.gpuLayersOf(model)
+		if alone.name != "" && layers != want && !m.excused(optionsWithoutPin, !alone.isPinned()) {
 			m.broke(leavesTrace, "%s has num_gpu %q through the node, and %q alone", model, layers, want)
 		}
 	}
@@ -242,7 +241,6 @@ func (m *overlapRun) checkLoads() {
 			allowed += len(requests)
 		}
 		for _, p := range requests {
-			allowed += m.loadsForPause(outcome{wasPaused: m.listed(p.id).Get("pauses").Int() > 0})
 			if p.mayOutgrow() {
 				allowed++
 			}
@@ -271,8 +269,10 @@ func (m *overlapRun) loadsBeyondOwn(p *pair) (more []allowance) {
 	if p.directly && m.mayEvict() {
 		more = append(more, allowance{loadAfterDirectEviction, 1})
 	}
+	pauses := int(m.listed(p.id).Get("pauses").Int())
+	more = append(more, allowance{loadsToResume, m.loadsForPause(outcome{wasPaused: pauses > 0})})
 	if !m.sharesRunner(m.pairs) || len(m.requestsFor()) > 1 {
-		more = append(more, allowance{loadAfterPause, int(m.listed(p.id).Get("pauses").Int())})
+		more = append(more, allowance{loadAfterPause, pauses})
 	}
 	return more
 }

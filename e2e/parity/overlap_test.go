@@ -48,6 +48,7 @@ type pair struct {
 	sent        request
 	id          string
 	alone, ours *flight
+	mayWait     bool // an exemption has excused that, and is not counted again
 }
 
 // overlapRun is an overlap while it is played.

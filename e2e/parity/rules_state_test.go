@@ -62,12 +62,13 @@ func (d *day) checkAfter(r request, alone, ours outcome) {
 	ours.add(d.behind.newRecords()) // the node may have loaded a model by itself
 
 	needed, allowances := d.loadsForWindows(r, alone, ours)
+	allowances = append(allowances, allowance{loadsToResume, d.loadsForPause(ours)})
 	if d.sparedLoad[weights] {
 		allowances = append(allowances, allowance{loadMadeLater, 1})
 	}
 	d.sparedLoad[weights] = len(ours.loads) == 0 && (d.sparedLoad[weights] || len(alone.loads) > 0)
 
-	surplus := d.excuseLoads(len(ours.loads)-len(alone.loads)-needed-d.loadsForPause(ours), allowances...)
+	surplus := d.excuseLoads(len(ours.loads)-len(alone.loads)-needed, allowances...)
 	if surplus > 0 && !d.excused(loadsToSeeDefault, surplus <= d.loadsForDefault(r)) {
 		d.broke(moreLoads, "alone %v after %v; through the node %v after %v", windowsOf(alone.loads), d.loadedAlone, windowsOf(ours.loads), d.loaded)
 	}
@@ -236,6 +237,7 @@ func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int, more 
 		return 1, append(more, allowance{loadsWithoutKeepAlive, ownAndLargest})
 	}
 	window, grown := max(window, windowAlone), 0
+	didFit := !exceeds || max(alone.counted, ours.counted)+r.imageRoom < window
 	for _, l := range ours.loads {
 		// The node may grow a window on an estimate, and leaves up to half of it for the response.
 		mayOutgrow := 2*(max(len(r.body), alone.counted, ours.read().Tokens)+r.imageRoom) > window
@@ -246,6 +248,9 @@ func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int, more 
 	}
 	if grown > 1 {
 		more = append(more, allowance{loadAfterEstimate, 1})
+	}
+	if didFit {
+		return 0, append(more, allowance{loadForHeadroom, min(grown, 1)})
 	}
 	return min(grown, 1), more
 }
@@ -263,8 +268,8 @@ func (d *day) checkModelList() {
 	if !within(patience, func() bool { got = names(d.entry.list("/api/tags")); return slices.Equal(got, want) }) {
 		d.broke(otherList, "only alone %v; only through the node %v", without(want, got), without(got, want))
 	}
-	// To read a model's manifest from a container, the node gives it a second name for a moment.
-	if !within(patience, func() bool { got = names(d.behind.list("/api/tags")); return slices.Equal(got, want) }) {
+	ollamaAgrees := func() bool { got = names(d.behind.list("/api/tags")); return slices.Equal(got, want) }
+	if !ollamaAgrees() && !d.excused(temporaryName, within(patience, ollamaAgrees)) {
 		d.broke(otherList, "the node's Ollama lacks %v, and has %v", without(want, got), without(got, want))
 	}
 	d.advertised = d.advertisedNow()

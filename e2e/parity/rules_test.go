@@ -88,22 +88,23 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 		d.broke(truncatedThoughForbidden, "%s", &ours)
 	case !saysTruncated:
 		d.broke(truncatedSilently, "of %d tokens: %s", length, &ours)
-	case !d.choseWindow(c):
-		d.checkTruncation(c.model, length, ours)
+	default:
+		d.checkTruncation(c, length, ours)
 	}
 }
 
 // checkTruncation checks that a truncated prompt was longer than what the node has read whole before, and than what it advertises.
-func (d *day) checkTruncation(model string, length int, ours outcome) {
+func (d *day) checkTruncation(c *client, length int, ours outcome) {
+	model := c.model
 	wasReadWhole := length < d.readWhole[model]
-	shouldFit := wasReadWhole || length < min(d.advertised[model], d.advertisedNow()[model])
-	if !shouldFit || d.excusedByLimit(model) {
+	shouldFit := wasReadWhole || length < d.advertised[model]
+	if !shouldFit || d.excused(clientChoseWindow, d.choseWindow(c)) || d.excusedByLimit(model) {
 		return
 	}
 
 	if wasReadWhole {
 		d.broke(truncatedNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[model], length, &ours)
-	} else {
+	} else if !d.excused(advertisedLengthFell, length >= d.advertisedNow()[model]) {
 		d.broke(truncatedEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[model], length, &ours)
 	}
 }
@@ -175,8 +176,9 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	isPlain := strings.Contains(alone.text, `"text_completion"`) || strings.Contains(alone.text, `"context":[`)
 	hasThought := strings.Contains(lastOfJob(alone).Text, "<|think|>")
 	thoughtUnseen := ours.wasPaused && isPlain && hasThought && !strings.Contains(alone.text, `"thinking"`)
-	c := comparison{samePrompt: samePrompt, wasPaused: ours.wasPaused, granted: map[*exemption.Exemption]bool{
-		keepAliveLines: true, convertedFields: d.setup.ollama == oldOllama, thinkingRecounted: recounted, thinkingUnseen: thoughtUnseen,
+	c := comparison{samePrompt: samePrompt, granted: map[*exemption.Exemption]bool{
+		keepAliveLines: true, convertedFields: d.setup.ollama == oldOllama,
+		fieldsLostByPause: ours.wasPaused, thinkingRecounted: recounted, thinkingUnseen: thoughtUnseen,
 	}}
 	if want, got := c.describe(alone), c.describe(ours); want != got {
 		d.broke(otherResponse, "%s", contrast(want, got))
@@ -184,7 +186,7 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	}
 
 	// An exemption has applied if the responses differ without it.
-	for _, e := range []*exemption.Exemption{keepAliveLines, convertedFields, thinkingUnseen, thinkingRecounted} {
+	for _, e := range []*exemption.Exemption{keepAliveLines, convertedFields, fieldsLostByPause, thinkingUnseen, thinkingRecounted} {
 		if c.granted[e] {
 			c.granted[e] = false
 			c.granted[e] = d.excused(e, c.describe(alone) != c.describe(ours))
@@ -194,8 +196,8 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 
 // comparison says which parts of two responses may differ.
 type comparison struct {
-	samePrompt, wasPaused bool
-	granted               map[*exemption.Exemption]bool
+	samePrompt bool
+	granted    map[*exemption.Exemption]bool
 }
 
 func (c comparison) masks(key string) bool {
@@ -212,7 +214,7 @@ func (c comparison) describe(o outcome) string {
 	if c.granted[convertedFields] {
 		ignored = append(ignored, newFields...)
 	}
-	if c.wasPaused {
+	if c.granted[fieldsLostByPause] {
 		ignored = append(ignored, lostByPause...)
 	}
 	if c.granted[keepAliveLines] {
