@@ -21,11 +21,7 @@ func (h *home) followAdvice(m *machine) {
 			continue
 		}
 		time.Sleep(2 * time.Second) // the quorum may have gone just now
-		if adviceDuringElection.Applies(m.View().Quorum) {
-			continue
-		}
-		isAdvised := strings.Contains(strings.Join(h.advice(m), "\n"), command)
-		if !adviceWithdrawn.Applies(!isAdvised) {
+		if !adviceDuringElection.Applies(m.View().Quorum) {
 			h.violate("advice that fails", "`%s` on %s: %v", command, m.Name, err)
 		}
 	}

@@ -16,8 +16,6 @@ var (
 		"A laptop need not report the dead NAS, because it cannot know that it is at home.")
 	adviceDuringElection = exemption.New("advice-during-election",
 		"An advised command has timed out or found no quorum, but there is a quorum two seconds later.")
-	adviceWithdrawn = exemption.New("advice-withdrawn",
-		"The quorum has just gone, and the advice that failed is withdrawn two seconds later.")
 )
 
 // These excuse what a client or an owner sees.
@@ -32,13 +30,11 @@ var (
 		"A deleted model stays listed if the response says that another machine keeps it.")
 	deletedWithStaleQuorum = exemption.New("deleted-with-stale-quorum",
 		"A deleted model stays listed on a node that does not know yet that it has no quorum.")
-	lateWakePacket = exemption.New("late-wake-packet",
-		"A node that resumes may get an earlier request for a Wake-on-LAN packet.")
 	slowUnloadAfterShortGame = exemption.New("slow-unload-after-short-game",
 		"A game has ended right after an unload, so the node waits longer until its restart.")
 )
 
-// These excuse a refused command, or what has changed in spite of the refusal.
+// These excuse a refused command, or what was agreed in spite of the refusal.
 var (
 	pullOverLastReplica = exemption.New("pull-over-last-replica",
 		"A pull may not overwrite the last replica of a model that was created on another machine.")
@@ -46,33 +42,23 @@ var (
 		"The node with the base model has left, and the entry node could not know that yet.")
 	deleteWithoutQuorum = exemption.New("delete-without-quorum",
 		"Without a quorum, deleting a model that the entry node lacks may give 503 instead of 404.")
-	followedDuringRefusal = exemption.New("followed-during-refusal",
-		"A replica has followed the cluster while a command was being refused.")
 	uncertainEditAgreed = exemption.New("uncertain-edit-agreed",
 		"An edit that has failed without a quorum may still have reached the leader.")
 )
 
 // These excuse an edit without an agreement, or an agreement without an edit.
 var (
-	pullBesideCreatedModel = exemption.New("pull-beside-created-model",
-		"A pull stays on an entry node which believes that another node has a created model of that name.")
-	pullOfUnmanagedModel = exemption.New("pull-of-unmanaged-model",
-		"A pull that changes nothing may or may not hand an unmanaged model to the cluster.")
 	pullAfterOwnDeletion = exemption.New("pull-after-own-deletion",
 		"A pull may or may not replace a created model whose deletion through the same node is pending.")
 	deletionOfOtherVersion = exemption.New("deletion-of-other-version",
 		"Deleting a replica whose own edit is pending may spare a different created model.")
-	deletionOfUnplacedModel = exemption.New("deletion-of-unplaced-model",
-		"The deletion of a model that the entry node does not know as placed needs no agreement.")
-	deletionMetNewRequest = exemption.New("deletion-met-new-request",
-		"A deferred deletion yields to a replica that a user has asked for meanwhile.")
 	modelForgotten = exemption.New("model-forgotten",
 		"The cluster forgets a model that its owners have deleted, or that an update has released.")
 	listedModelPulled = exemption.New("listed-model-pulled",
 		"The setting models.pull brings back a model that the cluster lacks.")
 )
 
-// These excuse a replica that is missing, outdated, changed or copied again.
+// These excuse a replica that is missing or outdated.
 var (
 	lostAfterRemoval = exemption.New("lost-after-removal",
 		"A user has deleted or overwritten a replica, which may have been the only one of its version.")
@@ -90,12 +76,4 @@ var (
 		"A replica that leaves or returns may change which one the leader replaces next.")
 	outdatedMaybeOwn = exemption.New("outdated-maybe-own",
 		"A replica that has replaced one with a pending edit may be the machine's own, which is spared.")
-	outdatedUnseenByEdit = exemption.New("outdated-unseen-by-edit",
-		"An edit that may reach a user's replica need not, if the entry node has not seen it as it is now.")
-	releasedWhilePending = exemption.New("released-while-pending",
-		"An update or a deletion has made a replica the cluster's while its own edit was pending.")
-	followedWhilePending = exemption.New("followed-while-pending",
-		"A node may learn before the test that its pulled replica is the cluster's, and let it follow.")
-	outdatedCopiedAgain = exemption.New("outdated-copied-again",
-		"The leader may replace an outdated replica before its node notices that the owner has removed it.")
 )

@@ -39,10 +39,9 @@ type machine struct {
 	lastPacket time.Time
 	prompted   bool // a prompt began the current series of Wake-on-LAN packets
 
-	held        []string        // the models at the last check
-	copied      map[string]bool // since the model's last pull
-	removed     map[string]bool // by its owner, likewise
-	wasOutdated map[string]bool // when its owner removed it, unless it has arrived again
+	held    []string        // the models at the last check
+	copied  map[string]bool // since the model's last pull
+	removed map[string]bool // by its owner, likewise
 
 	folder      string               // of its Ollama
 	replicas    map[string]*replica  // that users have put here
@@ -57,7 +56,6 @@ func (h *home) install() {
 	}
 	for _, habits := range h.habits {
 		m := &machine{habits: habits, copied: map[string]bool{}, removed: map[string]bool{}}
-		m.wasOutdated = map[string]bool{}
 		m.replicas = map[string]*replica{}
 		m.deletedAt = map[string]time.Time{}
 		m.Node = h.cluster.New(h.cluster.SeededIdentity(h.seed), func(s *clustertest.Setup) { h.setUp(m, s) })

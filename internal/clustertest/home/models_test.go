@@ -66,14 +66,11 @@ func modelBody(name string) string { return fmt.Sprintf(`{"model":%q}`, name) }
 // removeAsOwner runs `ollama rm` on the machine's own Ollama.
 func (h *home) removeAsOwner(m *machine, name string) {
 	h.checkModels()
-	agreed := h.models[name].agreed
-	isOutdated := agreed != nil && m.mustFollow(agreed) && m.excuseNotToFollow(agreed) == nil && m.digest(name) != agreed.digest
 	w := m.askOllama(http.MethodDelete, "/api/delete", modelBody(name))
 	h.logf("ollama rm %s on %s: %d", name, m.Name, w.Code)
 	if w.Code == http.StatusOK {
 		h.checkCopies(m)
 		m.copied[name] = true
-		m.wasOutdated[name] = isOutdated
 		m.removed[name] = true
 		h.allowListedPull(name)
 		h.noteRemoval(m, name)
@@ -108,11 +105,10 @@ func (h *home) checkCopies(m *machine) {
 		if mayBeRepair && !m.removed[name] {
 			continue
 		}
-		if m.copied[name] && !outdatedCopiedAgain.Applies(m.wasOutdated[name]) {
+		if m.copied[name] {
 			h.violate("model copied twice", "%s to %s", name, m.Name)
 		}
 		m.copied[name] = h.now >= learning
-		delete(m.wasOutdated, name)
 	}
 }
 

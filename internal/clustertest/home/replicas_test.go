@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
 // replicaKind says what the cluster may do to a replica that a user has put on a machine.
@@ -26,8 +25,7 @@ type replica struct {
 	wasOwn         bool // it is a later version of the machine's own or of a created model, so no other machine may delete it
 	mayHaveBeenOwn bool // it has replaced a replica whose edit was not settled yet
 
-	releasedBy *edit // an update or a deletion that may reach it, whatever its kind
-	mustFollow bool  // that edit
+	releasedBy *edit // an update or a deletion that reaches it, whatever its kind
 }
 
 // outlivesDeletions reports whether only a command on its own machine may delete the replica.
@@ -94,11 +92,10 @@ func (h *home) settleReplica(r *replica) {
 	e := r.deferred
 	r.deferred = nil
 
-	isUnmanaged := e.desired.Version == 0 && e.before == e.digest
 	isClusters := e.entry.reportsPlaced(e.name)
 	switch {
 	case !isClusters:
-	case !e.matched && !pullOfUnmanagedModel.Applies(isUnmanaged) && !releasedWhilePending.Applies(r.releasedBy != nil):
+	case !e.matched:
 		h.violate("a machine's own replica has become the cluster's", "after the %v", e)
 	case e.isCreation():
 		r.kind = original
@@ -122,7 +119,6 @@ func (h *home) releaseReplicas(e *edit) {
 			delete(m.replicas, e.name)
 		default:
 			held.releasedBy = e
-			held.mustFollow = false
 		}
 	}
 }
@@ -147,9 +143,8 @@ func (h *home) checkUsersReplica(m *machine, mod *model) {
 	}
 
 	isReleased := held.releasedBy != nil && here == held.releasedBy.digest
-	isPendingPull := held.mayBeClusters() && !held.deferred.isCreation()
 	switch {
-	case here != "" && (isReleased || held.kind == asked || followedWhilePending.Applies(isPendingPull)):
+	case here != "" && (isReleased || held.kind == asked):
 		m.replicas[mod.name] = held.replacedBy(replica{kind: asked, digest: here})
 		return
 	case isReleased && !held.outlivesDeletions():
@@ -189,7 +184,7 @@ func (h *home) checkReplicasFollow(e *edit) {
 		switch here := m.digest(e.name); {
 		case here == e.digest:
 			h.reached["model: a replica has followed"]++
-		case here != "" && m.mustFollow(e) && !exemption.Grant(m.excuseNotToFollow(e)) && !h.mayOutdatedWait(e):
+		case here != "" && m.mustFollow(e) && !outdatedMaybeOwn.Applies(m.mayBeSpared(e)) && !h.mayOutdatedWait(e):
 			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, here, e)
 			e.violated = true
 		}
@@ -236,17 +231,10 @@ func (m *machine) mustFollow(e *edit) bool {
 	return !isSpared && (held.kind == asked || held.releasedBy == e)
 }
 
-// excuseNotToFollow returns the exemption of a replica that must follow an edit, or nil.
-func (m *machine) excuseNotToFollow(e *edit) *exemption.Exemption {
-	switch held := m.replicas[e.name]; {
-	case held == nil:
-		return nil
-	case e.sparesOriginals() && held.mayHaveBeenOwn:
-		return outdatedMaybeOwn
-	case held.kind != asked && !held.mustFollow:
-		return outdatedUnseenByEdit
-	}
-	return nil
+// mayBeSpared reports whether an edit may take the machine's replica for an original.
+func (m *machine) mayBeSpared(e *edit) bool {
+	held := m.replicas[e.name]
+	return held != nil && held.mayHaveBeenOwn && e.sparesOriginals()
 }
 
 func (e *edit) sparesOriginals() bool { return e.verb == "delete" || e.isCreation() }

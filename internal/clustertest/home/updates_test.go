@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // update checks for a model's new version, and updates it. The user confirms about half of the replicas that need it.
@@ -60,8 +59,8 @@ func (h *home) checkForUpdate(m *machine, mod *model) (_ api.Update, found bool)
 	return check.Models[i], true
 }
 
-// noteUpdate follows an accepted update. It may replace a user's replica that was confirmed, or whose files the registry still serves. It
-// must replace the one that the entry node has seen, unless it cannot ask that machine for the files' names, and so wants a confirmation.
+// noteUpdate follows an accepted update. It must replace a user's replica that was confirmed, or whose files the registry still serves,
+// unless it cannot ask that machine for the files' names, and so wants a confirmation.
 func (h *home) noteUpdate(e *edit, confirmed []api.ConfirmedUpdate, left []api.OutdatedReplica) {
 	for _, m := range h.machines {
 		held := m.replicas[e.name]
@@ -81,9 +80,6 @@ func (h *home) noteUpdate(e *edit, confirmed []api.ConfirmedUpdate, left []api.O
 		}
 
 		held.releasedBy = e
-		held.mustFollow = slices.ContainsFunc(e.known, func(r cluster.Replica) bool {
-			return r.Node.ID == m.ID() && r.Model.Digest == held.digest && r.Model.AddedByUser()
-		})
 		h.reached["update: a user's replica confirmed"]++
 	}
 

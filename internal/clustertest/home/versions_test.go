@@ -42,10 +42,9 @@ type edit struct {
 	hour      int
 	entry     *machine
 	hadQuorum bool
-	freeGPUs  []*machine        // before the first pull
-	known     []cluster.Replica // to the entry node, before the edit
-	before    string            // the entry node's digest
-	digest    string            // "" after a deletion
+	freeGPUs  []*machine // before the first pull
+	before    string     // the entry node's digest
+	digest    string     // "" after a deletion
 	accepted  time.Time
 
 	seen     uint64 // the version of the model that the entry node knew at the end
@@ -99,7 +98,7 @@ func (h *home) beginEdit(m *machine, mod *model, verb string) *edit {
 
 	return &edit{
 		model: mod, verb: verb, hour: h.now, entry: m, hadQuorum: h.promisesQuorum(m),
-		known: m.View().Replicas(mod.name), before: m.digest(mod.name),
+		before: m.digest(mod.name),
 	}
 }
 
@@ -164,7 +163,6 @@ func (h *home) noteAccepted(e *edit) {
 	isOwn := held != nil && held.kind == own && held.deferred == nil
 	isOlderOriginal := held != nil && held.kind == original && isPlaced(w) && w.Digest != e.digest
 	if (isOwn || isOlderOriginal) && e.before == e.digest {
-		held.mustFollow = false // the confirmation was for the replica as it was
 		h.reached["model: a command has changed nothing"]++
 		return
 	}
@@ -186,13 +184,6 @@ func (h *home) noteLimits(e *edit, held *replica) {
 	switch e.verb {
 	case "pull": // it replaces a created model on no other machine
 		e.mustStay = isCreated && slices.ContainsFunc(others, func(m *machine) bool { return m.digest(e.name) == w.Digest })
-		wasElsewhere := slices.ContainsFunc(e.known, func(r cluster.Replica) bool { return r.Node.ID != e.entry.ID() && r.Is(w.Digest) })
-		isUnmanaged := w.Version == 0 && e.before == e.digest
-		if isCreated && wasElsewhere {
-			e.excuseToStay = pullBesideCreatedModel
-		} else if isUnmanaged {
-			e.excuseToStay = pullOfUnmanagedModel
-		}
 
 		// The user has just deleted the created model through this node, although the cluster has yet to agree on that.
 		isOwnDeletion := func(earlier *edit) bool {
@@ -208,8 +199,6 @@ func (h *home) noteLimits(e *edit, held *replica) {
 		e.mustStay = isOther && (held == nil || !held.mayBeClusters())
 		if isOther {
 			e.excuseToStay = deletionOfOtherVersion
-		} else if !isPlaced(w) {
-			e.excuseToStay = deletionOfUnplacedModel
 		}
 	}
 }
@@ -243,8 +232,7 @@ func (h *home) noteRefused(e *edit, r clustertest.Response, allowed bool) {
 	}
 
 	here := e.entry.digest(e.name)
-	hasFollowed := here == "" || here == e.entry.desired(e.name).Digest
-	if here != e.before && !followedDuringRefusal.Applies(hasFollowed) {
+	if here != e.before {
 		h.violate("a refusal has changed a model", "%v: from %.12s to %.12s: %v", e, e.before, here, r)
 	}
 	if strings.Contains(r.Body, cluster.ErrUncertain.Error()) {
@@ -343,7 +331,7 @@ func (h *home) settleEdits(mod *model) {
 
 		isMissing := !isAgreed && !e.mayStay && !e.mustStay && !e.hasMet
 		switch {
-		case isMissing && !exemption.Grant(e.excuseToStay) && !deletionMetNewRequest.Applies(h.wasAskedAnew(e)):
+		case isMissing && !exemption.Grant(e.excuseToStay):
 			h.violate("an edit has not reached the cluster", "the %v, but the last agreement is the %v", e, mod.agreed)
 		case e.hasMet && !e.matched:
 			h.reached["model: a deferred change has stayed on its node"]++
@@ -353,16 +341,6 @@ func (h *home) settleEdits(mod *model) {
 		}
 		return true
 	})
-}
-
-// wasAskedAnew reports whether a deferred deletion has met a replica that a user asked for, and that its entry node did not know.
-func (h *home) wasAskedAnew(e *edit) bool {
-	isNew := func(now cluster.Replica) bool {
-		return now.Model.Asked && !slices.ContainsFunc(e.known, func(was cluster.Replica) bool {
-			return was.Node.ID == now.Node.ID && was.Model.Placed && was.Model.ModifiedAt.Equal(now.Model.ModifiedAt)
-		})
-	}
-	return e.verb == "delete" && slices.ContainsFunc(e.entry.View().Replicas(e.name), isNew)
 }
 
 // noteSteady tracks since when a machine has been at home and available, with a quorum.

@@ -34,10 +34,6 @@ func (h *home) deliver(p packet, duringPrompt bool) {
 	if m.isUp() || h.lacksPower(m) || !sender.isAtHome() || sender.cutOff != m.cutOff {
 		return
 	}
-	if isLate := p.sent.Sub(sender.started) < time.Second && !m.prompted; isLate {
-		lateWakePacket.Applies(h.now >= learning)
-		return
-	}
 	if m.prompted {
 		h.reached["machine: woken by a prompt"]++
 	} else if h.now >= learning {

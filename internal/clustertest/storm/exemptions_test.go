@@ -30,8 +30,6 @@ var (
 		"The stream broke after its last token, so the gateway ended it without the prompt's count.")
 	promptCountEstimated = exemption.New("prompt-count-estimated",
 		"The log says that the gateway ended a response on /v1/messages, so Ollama's first estimate remains.")
-	toolCountsEstimated = exemption.New("tool-counts-estimated",
-		"A response with tools has estimated counts after a resume, or if the gateway ended it.")
 )
 
 // These excuse a request from ending while its fault lasts. The storm does not wait for such a request, so they count those that
@@ -59,8 +57,6 @@ var (
 		"A request is hedged after 10 s of silence while other models hold the VRAM or the slots.")
 	resentAfterPause = exemption.New("resent-after-pause",
 		"The log says that a background job was paused, so it is sent again.")
-	resentToProvider = exemption.New("resent-to-provider",
-		"An attempt at the fallback provider is allowed in addition to one in the cluster.")
 	retryAfterFullQueue = exemption.New("retry-after-full-queue",
 		"Several models together can overfill a short queue, and the log says that the retry was for capacity.")
 	truncationListedAsFault = exemption.New("truncation-listed-as-fault",

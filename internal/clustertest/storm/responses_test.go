@@ -273,8 +273,7 @@ func (s *storm) excuseCounts(x *exchange, got, want response) bool {
 	isOutputRight := got.output == want.output
 	brokeAtTheEnd := got.prompt == 0 && got.output == x.limit && s.disturbed(x)
 	return promptCountMissing.Applies(isOutputRight && brokeAtTheEnd) ||
-		promptCountEstimated.Applies(isOutputRight && s.keepsFirstEstimate(x)) ||
-		toolCountsEstimated.Applies(s.countsAreEstimates(x, got))
+		promptCountEstimated.Applies(isOutputRight && s.keepsFirstEstimate(x))
 }
 
 // countsAreEstimates tells whether a response has tools, and was resumed, or ended by the gateway after a call.
@@ -335,12 +334,10 @@ func (s *storm) judgeVisits(x *exchange) error {
 // excuseAttempts tells whether an exemption applies to a request that was sent several times without a fault.
 func (s *storm) excuseAttempts(x *exchange, attempts []*visit) bool {
 	loaded := slices.DeleteFunc(attempts, func(v *visit) bool { return s.plan.gpus && v.status == http.StatusInternalServerError })
-	inCluster := slices.DeleteFunc(slices.Clone(loaded), func(v *visit) bool { return v.engine == providerIndex })
 	return resentAfterFailedLoad.Applies(len(loaded) <= 1) ||
 		resentAfterPause.Applies(s.wasPaused(x)) ||
 		resentAfterMaxWait.Applies(s.mayOverflow(x)) ||
-		resentBehindOtherModels.Applies(s.waitedForOtherModels(x)) ||
-		resentToProvider.Applies(len(inCluster) <= 1)
+		resentBehindOtherModels.Applies(s.waitedForOtherModels(x))
 }
 
 // pauseMessage is what a node logs for each pause.
