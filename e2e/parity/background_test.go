@@ -13,13 +13,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-const (
-	// questionWait is how long a job is held for a question that gets no response.
-	questionWait = 5 * time.Second
-	// pauseTries is how often a job runs until it must have been paused. A node rightly forgoes a pause if Ollama takes two seconds to
-	// render the prompt, which can happen on a busy machine.
-	pauseTries = 3
-)
+// questionWait is how long a job is held for a question that gets no response.
+const questionWait = 5 * time.Second
 
 // More ways to break rule 7.
 const (
@@ -121,20 +116,17 @@ func (b backgroundJob) piecesBeforeHold() int64 {
 }
 
 func (b backgroundJob) play(d *day) {
-	for try := range pauseTries {
-		gaveWay := b.playOnce(d, fmt.Sprintf("job-%d-%d", b.number, try))
-		if gaveWay || d.findings != nil {
-			return
-		}
-		d.t.Logf("the question has waited: %s", b)
-		d.excused(pauseForgone, try < pauseTries-1)
+	gaveWay := b.playAndCheck(d, fmt.Sprint("job-", b.number))
+	if gaveWay || d.findings != nil {
+		return
 	}
+
 	explained := d.entry.callAsAdmin(http.MethodPost, "/api/v1/schedule/explain", encode(object{"model": b.job.model}))
-	d.broke(notPaused, "in %d tries. The node explains %s", pauseTries, explained.text)
+	d.broke(notPaused, "the node explains %s", explained.text)
 }
 
-// playOnce checks all rules. It reports whether the job was paused for the question, or has left it a second slot.
-func (b backgroundJob) playOnce(d *day, id string) (gaveWay bool) {
+// playAndCheck checks all rules. It reports whether the job was paused for the question, or has left it a second slot.
+func (b backgroundJob) playAndCheck(d *day, id string) (gaveWay bool) {
 	p := &pen{step: b.number}
 	job := b.request(p)
 	question := requestOf(b.asker, message{role: user, text: p.text(prose, 1)})

@@ -186,27 +186,23 @@ func (u update) play(h *home) {
 	ended := typeCommand(h.t.Context(), entry.node.process, nodeProgram(), "update", "--insecure", "--api", entry.node.url)
 	h.logf("   node:  %s", ended)
 
-	mayAsk := false
 	for _, name := range registryNames {
-		if h.expectUpdate(name) {
-			mayAsk = true
-		}
+		h.expectUpdate(name)
 	}
-	if !ended.succeeded() && !h.excused(updateMayAsk, mayAsk) {
+	if !ended.succeeded() {
 		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
 	}
 }
 
-// expectUpdate notes what an update does to a model, and reports whether it may leave a replica as it is.
-func (h *home) expectUpdate(name string) (mayAsk bool) {
+// expectUpdate notes what an update does to a model.
+func (h *home) expectUpdate(name string) {
 	current := h.registry.current(name)
 	isOutdated := func(_ *machine, r *replica) bool { return r.digest != "" && r.digest != current }
 	if !h.anyReplica(name, isOutdated) && !h.isDeferred(name) {
-		return false
+		return
 	}
 
 	isWork := func(_ *machine, r *replica) bool { return h.registry.isCreated(name, r.digest) }
-	isOpen := func(_ *machine, r *replica) bool { return r.digest != "" && r.origin != throughCluster }
 	isAtHand := func(m *machine, r *replica) bool {
 		return isOutdated(m, r) && r.origin == throughCluster && h.hasQuorum(m)
 	}
@@ -216,7 +212,6 @@ func (h *home) expectUpdate(name string) (mayAsk bool) {
 	c.makeOptional(createdNamesake, h.anyReplica(name, isWork))
 	c.makeOptional(conflictingChanges, h.isDeferred(name))
 	c.makeOptional(nothingToUpdate, !h.anyReplica(name, isAtHand))
-	mayAsk = c.isOptional || h.anyReplica(name, isOpen)
 
 	// The registry still serves all blobs of its old versions, so an update may replace a machine's own copy of one.
 	for _, m := range h.engines() {
@@ -230,5 +225,4 @@ func (h *home) expectUpdate(name string) (mayAsk bool) {
 	}
 	delete(h.replicated, name)
 	h.spread(c)
-	return mayAsk
 }

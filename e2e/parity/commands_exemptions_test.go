@@ -8,22 +8,8 @@ var (
 		"The entry node has no room, and no other node can surely take the model.")
 	votersDiskFull = exemption.New("commands/voters-disk-full",
 		"A pull has filled the only voter's disk, so the cluster cannot choose another node.")
-	baseNeedsQuorum = exemption.New("commands/base-needs-quorum",
-		"A base on another node cannot be fetched without a quorum.")
 	lastCopyOfCreation = exemption.New("commands/last-copy-of-creation",
 		"A pull is refused if it would replace the last copy of a created model within reach.")
-	slowWithoutRoom = exemption.New("commands/slow-without-room",
-		"A command whose model goes to another node has to wait for that node.")
-	changedSinceDeparture = exemption.New("commands/changed-since-departure",
-		"A run need not be refused if its model was changed after its nodes had left.")
-	noEngineToPull = exemption.New("commands/no-engine-to-pull",
-		"A node without an engine need not suggest `ollama pull`.")
-	alreadyElsewhere = exemption.New("commands/already-elsewhere",
-		"The output need not name a node that had the model before.")
-	updateMayAsk = exemption.New("commands/update-may-ask",
-		"An update may fail for want of a confirmation if a replica may be somebody's own, or cannot follow now.")
-	silentCopy = exemption.New("commands/silent-copy",
-		"`ollama cp` prints nothing that the server sends, so it names no node.")
 	namesakeDeletedBefore = exemption.New("commands/namesake-deleted-before",
 		"After the deletion of a namesake, a second rm may leave another machine's created model.")
 	unknownWithoutQuorum = exemption.New("commands/unknown-without-quorum",
@@ -56,20 +42,12 @@ var (
 var (
 	contestedName = exemption.New("commands/contested-name",
 		"A model need not be replicated while another machine has its own model of that name.")
-	unreplicatedWithoutRoom = exemption.New("commands/unreplicated-without-room",
-		"A model that has gone to another node for lack of room need not get its second replica yet.")
-	deletedThereBefore = exemption.New("commands/deleted-there-before",
-		"A machine need not take a replica of a name that was once deleted on its port 11434.")
-	oldReplicaAway = exemption.New("commands/old-replica-away",
-		"A replica on a machine without a quorum counts, even if it is of an older version.")
 	runServedElsewhere = exemption.New("commands/run-served-elsewhere",
 		"`ollama run` pulls nothing if another node serves the model, so a third may get the second replica.")
 )
 
-// These excuse what is loaded.
+// This excuses what is loaded.
 var (
 	unsureOfUsers = exemption.New("commands/unsure-of-users",
 		"A node may count further users of a runner, or may have forgotten them.")
-	runnerOfDeletedModel = exemption.New("commands/runner-of-deleted-model",
-		"A runner need not stay or be shown after its model was deleted.")
 )

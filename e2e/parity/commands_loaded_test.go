@@ -60,7 +60,6 @@ func (k keepAliveRequest) play(h *home) {
 	if !slices.Contains(r.users, c.entry) {
 		r.users = append(r.users, c.entry)
 	}
-	r.names = append(r.names, k.name)
 
 	// Port 11435 speaks for the cluster, so its client need not count as one of that machine's.
 	r.isUnsure = r.isUnsure || k.port == clusterPort
@@ -138,7 +137,6 @@ func (h *home) isExcusedFromPs(c sender, m *machine, r *usedRunner) bool {
 		return false
 	}
 	return h.excused(unsureOfUsers, c.isUnsureOf(m, r)) ||
-		h.excused(runnerOfDeletedModel, !m.replica(r.name).exists()) ||
 		h.excused(unknownWithoutQuorum, h.isDeferred(r.name))
 }
 

@@ -207,7 +207,7 @@ func (h *home) excuseReplication(e *exemption.Exemption, name, digest string) {
 }
 
 func (h *home) desiredReplicas(name string) int {
-	return min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.tidied[name] })))
+	return min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.replica(name).staysAway })))
 }
 
 // isProtected reports whether a replica is somebody's work, which a change through another node must not replace.

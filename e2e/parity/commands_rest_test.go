@@ -65,7 +65,7 @@ func (h *home) rest() {
 			return true
 		}
 
-		wrong = append(wrong, h.judgeRunners(now)...)
+		wrong = append(wrong, h.judgeRunners()...)
 		if wrong != nil || !maps.EqualFunc(now, seen, maps.Equal) {
 			changed = time.Now()
 		}
@@ -107,7 +107,7 @@ func (h *home) lookForLosses() {
 	seen := h.look()
 	h.logf("   then: %s", h.describe(seen))
 
-	for _, f := range slices.Concat(h.judge(seen), h.judgeRunners(seen)) {
+	for _, f := range slices.Concat(h.judge(seen), h.judgeRunners()) {
 		if f.isLoss() {
 			h.findings = append(h.findings, f)
 		}
@@ -150,14 +150,10 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 
 	for name, digest := range h.replicated {
 		want := h.desiredReplicas(name)
-		current := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest }))
-		got := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest || !h.hasQuorum(m) && seen[m][name] != "" }))
-		if current < want && !h.excused(oldReplicaAway, got >= want) {
+		got := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest }))
+		if got < want {
 			wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, got, want)})
 		}
-
-		eligible := slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.replica(name).staysAway })
-		h.excused(deletedThereBefore, got >= want && got < min(2, len(eligible)))
 	}
 	return wrong
 }

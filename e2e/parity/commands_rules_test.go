@@ -18,7 +18,6 @@ func (a *attempt) judgeFailure() {
 func (a *attempt) isFailureExcused() bool {
 	return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) ||
 		a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk()) ||
-		a.excused(baseNeedsQuorum, a.base != "" && a.entry.replica(a.base).digest == "" && !a.hasQuorum(a.entry)) ||
 		a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum))
 }
 
@@ -154,17 +153,16 @@ func (a *attempt) absentHolders() []*machine {
 	})
 }
 
-// judgeRunWithoutHolders checks a run of a model whose nodes are off. It may only succeed if the model was changed since they left.
+// judgeRunWithoutHolders checks a run of a model whose nodes are off.
 func (a *attempt) judgeRunWithoutHolders() {
 	absent := a.absentHolders()
 	if absent == nil {
 		return
 	}
 
-	wasChanged := a.isDeferred(a.name) || a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.missed })
 	namesNode := slices.ContainsFunc(absent, func(m *machine) bool { return a.ours.mentions(m.name) })
-	isRefusal := !a.ours.succeeded() && namesNode && (a.ours.mentions("ollama pull") || a.excused(noEngineToPull, a.entry.engine == nil))
-	if !isRefusal && !a.excused(changedSinceDeparture, wasChanged) {
+	isRefusal := !a.ours.succeeded() && namesNode && a.ours.mentions("ollama pull")
+	if !isRefusal {
 		a.broke(noAdvice, "got %s, want an error that names one of %s and `ollama pull`", a.ours, absent)
 	}
 }
@@ -187,7 +185,7 @@ func (a *attempt) judgeSuccessElsewhere() {
 		return seen[m][a.name] == c.digest && a.ours.mentions(m.name)
 	})
 
-	if named == nil && !a.excused(alreadyElsewhere, wasThere) && !a.excused(silentCopy, a.verb == "cp") {
+	if named == nil {
 		a.broke(notNamed, "the machines have %s, and the command ended with %s", a.describe(seen), a.ours)
 	}
 
@@ -196,7 +194,6 @@ func (a *attempt) judgeSuccessElsewhere() {
 	a.record(c)
 
 	// The entry node may get a replica when it has room again.
-	a.waiveReplication(unreplicatedWithoutRoom, a.name)
 	a.here().mayFollow(c.digest)
 	a.afterRest = append(a.afterRest, func() {
 		for _, m := range a.machines {

@@ -14,7 +14,6 @@ const expirySlack = 2 * time.Minute
 type usedRunner struct {
 	runner
 	users    []*machine // whose clients have used it
-	names    []string   // under which they have
 	isUnsure bool       // its node may count further users, or may have forgotten them
 
 	mayShorten bool // the current step reaches it
@@ -102,15 +101,14 @@ func (h *home) allowShortening(c sender, name string) {
 
 // judgeRunners returns the rules that the loaded models break. A machine's Ollama alone gets no command that is typed elsewhere, so it
 // keeps its runners. There are only three weights, and Ollama keeps three runners, so nothing is ever evicted.
-func (h *home) judgeRunners(seen holdings) (wrong []finding) {
+func (h *home) judgeRunners() (wrong []finding) {
 	for _, m := range h.machinesWith(func(m *machine) bool { return len(m.runners) > 0 }) {
 		loaded := h.runnersOf(m)
 		for weights, was := range m.runners {
 			now := loaded[weights]
-			isInUse := slices.ContainsFunc(was.names, func(name string) bool { return seen[m][name] != "" })
 			isShorter := !now.isPinned() && now.expiresAt.Before(was.expiresAt.Add(-expirySlack))
-			mustStay := len(was.names) > 0 && !was.mayShorten && time.Until(was.expiresAt) > homePatience
-			if mustStay && isShorter && !h.excused(runnerOfDeletedModel, !isInUse) {
+			mustStay := len(was.users) > 0 && !was.mayShorten && time.Until(was.expiresAt) > homePatience
+			if mustStay && isShorter {
 				detail := fmt.Sprintf("%s has %s, want %s, which the clients of %s use", m, describeRunner(now), was.runner, was.users)
 				wrong = append(wrong, finding{pinShortened, detail})
 			}

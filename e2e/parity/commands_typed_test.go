@@ -193,7 +193,7 @@ func (a *attempt) typeAtBoth() {
 	}
 
 	// Ollama doubles its pauses between attempts, so it may go on only after twice the outage.
-	if limit := a.theirs.took + commandTime + 2*outage; a.ours.took > limit && !a.excused(slowWithoutRoom, a.noRoom) {
+	if limit := a.theirs.took + commandTime + 2*outage; a.ours.took > limit {
 		a.broke(heldUp, "the command took %.1f s, want at most %.1f s", a.ours.took.Seconds(), limit.Seconds())
 	}
 }

@@ -26,15 +26,13 @@ var (
 		"A grammar cannot start in the middle of a document.")
 	clientChoseWindow = exemption.New("requests/client-chose-window",
 		"A window does not grow for a client that sets num_ctx or asks for truncation.")
-	advertisedLengthFell = exemption.New("requests/advertised-length-fell",
-		"The node may learn from a prompt that it has advertised too much, and then advertises less.")
 	windowKeepsShrinking = exemption.New("requests/window-keeps-shrinking",
 		"The node stops growing a window after three loads by direct requests.")
 	neighborOnGPU = exemption.New("requests/neighbor-on-gpu",
 		"A window does not grow at the cost of a model that is pinned or was used in the last minute.")
 )
 
-// These excuse other models, keep-alives or options.
+// These excuse other models or keep-alives.
 var (
 	temporaryName = exemption.New("requests/temporary-name",
 		"To read a model's manifest from a container, the node gives the model a second name for a moment.")
@@ -46,10 +44,6 @@ var (
 		"A direct request right after `ollama stop` of a grown model looks like a reload.")
 	evictedFromGPU = exemption.New("requests/evicted-from-gpu",
 		"A larger window may evict an idle model with its keep-alive, or leave no room for another.")
-	optionsWithoutPin = exemption.New("requests/options-without-pin",
-		"A model that is not pinned may end an overlap with another num_gpu.")
-	cancelledBeforeArrival = exemption.New("requests/cancelled-before-arrival",
-		"A request whose client leaves may never reach Ollama with its keep-alive.")
 )
 
 // These excuse more loads than those of Ollama alone and one for a larger window.
@@ -70,8 +64,6 @@ var (
 		"The node must see a model's default window once if Ollama's own load does not show it.")
 	loadAfterDirectEviction = exemption.New("requests/load-after-direct-eviction",
 		"A direct request can evict a model between its load and its prompt.")
-	loadAfterPause = exemption.New("requests/load-after-pause",
-		"A job that was paused for another model or other options must load its own again.")
 	loadsToResume = exemption.New("requests/loads-to-resume",
 		"With OLLAMA_KEEP_ALIVE=0, each of the up to eight calls that resume a paused job loads the model.")
 	loadsToFitGPU = exemption.New("requests/loads-to-fit-gpu",
@@ -80,16 +72,12 @@ var (
 		"A model that a larger window has evicted is loaded again.")
 )
 
-// These excuse waiting and accounting.
+// These excuse waiting.
 var (
-	pauseForgone = exemption.New("requests/pause-forgone",
-		"A node forgoes a pause if Ollama renders the prompt slowly, so a job gets three tries.")
 	waitsForLargerWindow = exemption.New("requests/waits-for-larger-window",
 		"A prompt that may need a larger window waits until the model's running response has ended.")
 	heldOnlyByNode = exemption.New("requests/held-only-by-node",
 		"Ollama alone has refused the first request as too long, so nobody waits for it there.")
-	bookedAfterLeaving = exemption.New("requests/booked-after-leaving",
-		"A client that has left may be booked for tokens that it did not get.")
 	ollamaAloneHangs = exemption.New("requests/ollama-alone-hangs",
 		"Ollama alone has hung too (ollama/ollama#17408), so the overlap is not judged.")
 )

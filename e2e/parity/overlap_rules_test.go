@@ -118,16 +118,14 @@ var outputCount = regexp.MustCompile(`"(?:eval_count|completion_tokens|output_to
 // checkLeaks checks rule 12.
 func (m *overlapRun) checkLeaks() {
 	var sum int64
-	somebodyLeft := false
 	for _, p := range m.pairs {
-		somebodyLeft = somebodyLeft || p.leaves
 		if counts := outputCount.FindAllStringSubmatch(p.ours.text, -1); counts != nil && !p.directly {
 			tokens, _ := strconv.ParseInt(counts[len(counts)-1][1], 10, 64) // it has only digits
 			sum += tokens
 		}
 	}
 	booked := m.usageAtRest() - m.usageBefore
-	if booked < sum || booked > sum && !m.excused(bookedAfterLeaving, somebodyLeft) {
+	if booked != sum {
 		m.broke(leaks, "%d output tokens are booked, but the responses have %d", booked, sum)
 	}
 }
@@ -180,24 +178,18 @@ func (m *overlapRun) sharesRunner(requests []*pair) bool {
 func (m *overlapRun) checkKeepAlives() {
 	for model, requests := range m.requestsFor() {
 		asked := map[any]bool{}
-		mayNotArrive := false
 		for _, p := range requests {
 			if p.keepAlive != nil {
 				asked[p.keepAlive] = true
-				mayNotArrive = mayNotArrive || p.leaves
 			}
 		}
-		onlyLeavers := !slices.ContainsFunc(requests, func(p *pair) bool { return !p.leaves })
+
 		// The node spares some of the reloads with which Ollama alone loses a keep-alive.
 		before, wasLoaded := m.wasLoaded[model]
 		alone := m.runners(m.alone.process)[model]
 		wasSpared := m.before != nil && m.before.model == model && m.reloadedAloneBefore
 		mayKeepLonger := wasLoaded && (wasSpared || before.window != alone.window || m.wasLoadedAlone[model].window != alone.window)
 		if !m.sharesRunner(requests) || len(asked) > 1 {
-			continue
-		}
-		if mayNotArrive || onlyLeavers {
-			m.excused(cancelledBeforeArrival, !m.sameExpiry(alone, m.runners(m.behind.process)[model]))
 			continue
 		}
 
@@ -212,7 +204,7 @@ func (m *overlapRun) checkKeepAlives() {
 		}
 		m.readLogs()
 		layers, want := m.behind.gpuLayersOf(model), m.alone.gpuLayersOf(model)
-		if alone.name != "" && layers != want && !m.excused(optionsWithoutPin, !alone.isPinned()) {
+		if alone.name != "" && layers != want {
 			m.broke(leavesTrace, "%s has num_gpu %q through the node, and %q alone", model, layers, want)
 		}
 	}
@@ -269,12 +261,8 @@ func (m *overlapRun) loadsBeyondOwn(p *pair) (more []allowance) {
 	if p.directly && m.mayEvict() {
 		more = append(more, allowance{loadAfterDirectEviction, 1})
 	}
-	pauses := int(m.listed(p.id).Get("pauses").Int())
-	more = append(more, allowance{loadsToResume, m.loadsForPause(outcome{wasPaused: pauses > 0})})
-	if !m.sharesRunner(m.pairs) || len(m.requestsFor()) > 1 {
-		more = append(more, allowance{loadAfterPause, pauses})
-	}
-	return more
+	wasPaused := m.listed(p.id).Get("pauses").Int() > 0
+	return append(more, allowance{loadsToResume, m.loadsForPause(outcome{wasPaused: wasPaused})})
 }
 
 // checkNextLoad checks the second half of rule 8.

@@ -104,7 +104,7 @@ func (d *day) checkTruncation(c *client, length int, ours outcome) {
 
 	if wasReadWhole {
 		d.broke(truncatedNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[model], length, &ours)
-	} else if !d.excused(advertisedLengthFell, length >= d.advertisedNow()[model]) {
+	} else {
 		d.broke(truncatedEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[model], length, &ours)
 	}
 }
