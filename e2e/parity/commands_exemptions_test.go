@@ -42,6 +42,8 @@ var (
 var (
 	contestedName = exemption.New("commands/contested-name",
 		"A model need not be replicated while another machine has its own model of that name.")
+	unreplicatedWithoutRoom = exemption.New("commands/unreplicated-without-room",
+		"A model that has gone to another node for lack of room need not get its second replica yet.")
 	runServedElsewhere = exemption.New("commands/run-served-elsewhere",
 		"`ollama run` pulls nothing if another node serves the model, so a third may get the second replica.")
 )

@@ -194,6 +194,7 @@ func (a *attempt) judgeSuccessElsewhere() {
 	a.record(c)
 
 	// The entry node may get a replica when it has room again.
+	a.waiveReplication(unreplicatedWithoutRoom, a.name)
 	a.here().mayFollow(c.digest)
 	a.afterRest = append(a.afterRest, func() {
 		for _, m := range a.machines {
