@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"os"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // A proxy may keep running for a while after an upgrade, so later nodes must still understand these.
@@ -27,19 +29,19 @@ func describeCaller(r *http.Request, onLoopback bool) string {
 }
 
 // Listen opens the node's socket. Only the node's own user may connect, because the node believes what it is told there about a caller.
-func Listen(socket string) (net.Listener, error) {
-	if err := os.Remove(socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func Listen(path string) (net.Listener, error) {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 
-	l, err := net.Listen("unix", socket)
+	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Chmod(socket, 0o600); err != nil {
+	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	return l, nil
+	return socket.Listen(l), nil
 }
 
 type connKey struct{}

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // errNotAccepted says that the node has not acted on a request, and never will.
@@ -32,8 +34,8 @@ type nodeClient struct {
 	hasMissed atomic.Bool
 }
 
-func newNodeClient(socket string, timeout time.Duration) *nodeClient {
-	return &nodeClient{socket: socket, idle: make(chan *nodeConn, maxIdle), timeout: timeout}
+func newNodeClient(path string, timeout time.Duration) *nodeClient {
+	return &nodeClient{socket: path, idle: make(chan *nodeConn, maxIdle), timeout: timeout}
 }
 
 // nodeConn is a connection to the node, for one request at a time.
@@ -77,7 +79,8 @@ func (n *nodeClient) connect() (conn *nodeConn, wasIdle bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
-	return &nodeConn{UnixConn: raw, in: bufio.NewReader(raw), out: bufio.NewWriter(raw)}, false, nil
+	direct := socket.Direct(raw)
+	return &nodeConn{UnixConn: raw, in: bufio.NewReader(direct), out: bufio.NewWriter(direct)}, false, nil
 }
 
 // offerOn offers a request on one connection. It closes that after an error, and when the client leaves.

@@ -1,4 +1,4 @@
-// Package socket makes small reads and writes on TCP connections cheaper, by system calls without Go's scheduler.
+// Package socket makes small reads and writes on connections cheaper, by system calls without Go's scheduler.
 //
 // Go's runtime expects that every system call may block. If a call takes longer than about 20 µs, the runtime wakes another thread
 // to run the other goroutines. A small write to a non-blocking socket takes about that long, because the kernel delivers the packet
@@ -8,7 +8,7 @@
 // They delay the other goroutines of the same thread by a few microseconds.
 //
 // Everything else works as in package net: waiting, deadlines, closing, errors and large pieces. In addition,
-// connections have a method Quiet, which package roundtrip needs to reuse them.
+// TCP connections have a method Quiet, which package roundtrip needs to reuse them.
 //
 // Start reading at Direct.
 package socket

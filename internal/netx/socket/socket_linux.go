@@ -9,27 +9,41 @@ import (
 	"syscall"
 )
 
-// Direct returns the connection with cheaper small reads and writes. It returns any connection other than TCP unchanged.
+// Direct returns a TCP or Unix connection with cheaper small reads and writes, and any other connection unchanged.
 func Direct(c net.Conn) net.Conn {
-	tcp, ok := c.(*net.TCPConn)
-	if !ok {
-		return c
+	// SyscallConn fails only for a closed connection, whose next use returns an error.
+	switch c := c.(type) {
+	case *net.TCPConn:
+		if raw, err := c.SyscallConn(); err == nil {
+			return &direct{c, newRawStream(c, raw)}
+		}
+	case *net.UnixConn:
+		if raw, err := c.SyscallConn(); err == nil {
+			return &directUnix{c, newRawStream(c, raw)}
+		}
 	}
-	raw, err := tcp.SyscallConn()
-	if err != nil {
-		// The connection is closed, so its next use returns an error.
-		return c
-	}
-
-	d := &direct{TCPConn: tcp, raw: raw, yields: runtime.GOMAXPROCS(0) == 1}
-	d.in.call = d.in.read
-	d.out.call = d.out.write
-	return d
+	return c
 }
 
-// direct is a TCP connection whose small reads and writes are raw system calls, which bypass Go's scheduler.
 type direct struct {
 	*net.TCPConn
+	*rawStream
+}
+
+func (c *direct) Read(p []byte) (int, error)  { return c.read(p) }
+func (c *direct) Write(p []byte) (int, error) { return c.write(p) }
+
+type directUnix struct {
+	*net.UnixConn
+	*rawStream
+}
+
+func (c *directUnix) Read(p []byte) (int, error)  { return c.read(p) }
+func (c *directUnix) Write(p []byte) (int, error) { return c.write(p) }
+
+// rawStream does a connection's small reads and writes by raw system calls, which bypass Go's scheduler.
+type rawStream struct {
+	conn    net.Conn
 	raw     syscall.RawConn
 	in, out direction
 
@@ -37,6 +51,13 @@ type direct struct {
 	// write wakes the receiving process, which then takes over the core and its caches. It is set only if Go has a single thread:
 	// with several, yielding would merely wake another one.
 	yields bool
+}
+
+func newRawStream(conn net.Conn, raw syscall.RawConn) *rawStream {
+	s := &rawStream{conn: conn, raw: raw, yields: runtime.GOMAXPROCS(0) == 1}
+	s.in.call = s.in.read
+	s.out.call = s.out.write
+	return s
 }
 
 // direction is the reading or the writing side of a connection. A syscall.RawConn does its I/O through a callback. A new closure for
@@ -85,9 +106,9 @@ func (d *direction) transfer(p []byte, rawIO func(func(fd uintptr) bool) error) 
 	return d.n, nil
 }
 
-func (c *direct) Read(p []byte) (int, error) {
+func (c *rawStream) read(p []byte) (int, error) {
 	if len(p) == 0 {
-		return c.TCPConn.Read(p)
+		return c.conn.Read(p)
 	}
 
 	c.in.mu.Lock()
@@ -102,13 +123,13 @@ func (c *direct) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *direct) Write(p []byte) (int, error) {
+func (c *rawStream) write(p []byte) (int, error) {
 	// As in package net, the lock is held until all of p is written, so that concurrent writes do not mix.
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 
 	if len(p) > maxDirect {
-		return c.TCPConn.Write(p)
+		return c.conn.Write(p)
 	}
 
 	if c.yields {
@@ -129,7 +150,7 @@ func (c *direct) Write(p []byte) (int, error) {
 }
 
 // netError turns an error of transfer into the one that package net would return.
-func (c *direct) netError(op string, err error) error {
+func (c *rawStream) netError(op string, err error) error {
 	// An HTTP server ends one read of each request with a deadline, so this must be cheap. A type switch is enough, because transfer does
 	// not wrap errors.
 	switch cause := err.(type) {
@@ -138,5 +159,6 @@ func (c *direct) netError(op string, err error) error {
 	case syscall.Errno:
 		err = os.NewSyscallError(op, cause)
 	}
-	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
+	local := c.conn.LocalAddr()
+	return &net.OpError{Op: op, Net: local.Network(), Source: local, Addr: c.conn.RemoteAddr(), Err: err}
 }
