@@ -56,7 +56,7 @@ func recordTakeover(addr string) error {
 		return fmt.Errorf("mount a private /run: %w", err)
 	}
 
-	for file, text := range map[string]string{"/run/ollamamax-port/port": addr, "/run/systemd/system/ollamamax-port.socket": ""} {
+	for file, text := range map[string]string{"/run/ollamamax-port/port": addr, "/run/ollamamax-port/proxy": ""} {
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			return err
 		}

@@ -137,11 +137,15 @@ func (s Service) TakeOllamaPort(ctx context.Context) error {
 func (s Service) writeDropIn(ctx context.Context) error {
 	dropIn := unitHead + `so that OllamaMax serves Ollama's port. To undo it: sudo ollamamax install --take-port=false
 # Set OLLAMA_HOST and OLLAMA_ORIGINS as usual. OllamaMax applies them whenever Ollama starts.
+[Unit]
+Wants=` + proxySocket + `
+After=` + proxySocket + `
+
 [Service]
 ExecStartPre=-+/bin/rm -f ` + movedEnvironment + `
 ExecStartPre=-+` + s.Program + ` ollama-port move
 # If that has failed, or the program is gone, Ollama needs its own port.
-ExecStartPre=-+/bin/sh -c 'test -e ` + movedEnvironment + ` || { ` + stopProxy + `; ` + removeProxy + `; }'
+ExecStartPre=-+/bin/sh -c 'test -e ` + movedEnvironment + ` || { ` + removeProxy + `; }'
 EnvironmentFile=-` + movedEnvironment + "\n"
 
 	if err := writePublic(portDropIn, []byte(dropIn)); err != nil {
@@ -153,7 +157,7 @@ EnvironmentFile=-` + movedEnvironment + "\n"
 // ReturnOllamaPort gives Ollama its port back, and restarts both services if they run. Between its steps nobody serves the port, so
 // systemd runs them, and finishes them even if this program is killed.
 func ReturnOllamaPort(ctx context.Context) error {
-	files := []string{portDropIn}
+	files := []string{portDropIn, portDir}
 	if HasOllamaPortByGuide() {
 		files = append(files, guideDropIn)
 	}
@@ -162,10 +166,9 @@ func ReturnOllamaPort(ctx context.Context) error {
 		"rm -rf " + strings.Join(files, " ") + " || exit",
 		"rmdir --ignore-fail-on-non-empty " + dropInDir,
 		"systemctl daemon-reload",
-		removeProxy,
 		// The proxy still serves the port while the node finishes its responses.
 		"systemctl try-restart " + Name,
-		stopProxy,
+		removeProxy,
 		// Ollama may have been uninstalled.
 		"systemctl cat ollama.service >/dev/null || exit 0",
 		// Without this, systemd refuses a service that has started too often.

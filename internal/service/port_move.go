@@ -67,7 +67,7 @@ func (s Service) MoveOllama(ctx context.Context) error {
 
 	err := s.move(ctx, port)
 	if err != nil {
-		err = errors.Join(err, run(ctx, "/bin/sh", "-c", stopProxy+"; "+removeProxy))
+		err = errors.Join(err, run(ctx, "/bin/sh", "-c", removeProxy))
 	}
 
 	if now, _ := TakenPort(); !slices.Equal(now.lines(), before.lines()) {

@@ -11,26 +11,30 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// A systemd socket holds Ollama's port, and a proxy serves it whether or not the node runs. Both units are written when Ollama starts. They
-// are in /run, so after a boot nothing holds the port unless our program works. They outlive a stop of Ollama, so that its responses fail over.
+// A systemd socket holds Ollama's port, and a proxy serves it whether or not the node runs. Each start of Ollama brings both units up to
+// date. Only Ollama's drop-in wants them at boot, and they outlive a stop of Ollama, so that its responses fail over.
 const (
 	proxySocket  = "ollamamax-port.socket"
 	proxyService = "ollamamax-port.service"
 	proxyUnits   = proxySocket + " " + proxyService
 
-	runtimeUnits = "/run/systemd/system/"
+	socketFile  = "/etc/systemd/system/" + proxySocket
+	serviceFile = "/etc/systemd/system/" + proxyService
+	// proxyMark tells the node not to listen on the port itself.
+	proxyMark = portDir + "/proxy"
 
 	// NodeSocket is where the proxy offers requests to the node.
 	NodeSocket = "/run/ollamamax/port.sock"
 
 	// These shell commands free the port without our program.
 	stopProxy   = "/bin/systemctl stop " + proxyUnits + " 2>/dev/null"
-	removeProxy = "/bin/rm -rf " + portDir + " " + runtimeUnits + proxySocket + " " + runtimeUnits + proxyService
+	removeProxy = stopProxy + "; /bin/rm -rf " + portDir + " " + serviceFile + "; ! /bin/rm " + socketFile + " 2>/dev/null || " +
+		"/bin/systemctl daemon-reload"
 )
 
 // HasProxy reports whether the proxy has Ollama's port. After an upgrade from 0.7.0, the node itself has it until ConvertOllamaPort has run.
 func HasProxy() bool {
-	_, err := os.Stat(runtimeUnits + proxySocket)
+	_, err := os.Stat(proxyMark)
 	return err == nil
 }
 
@@ -63,8 +67,8 @@ FreeBind=yes
 
 // proxyUnit returns the unit of the proxy.
 func proxyUnit(program string) string {
-	giveBack := "/bin/systemctl --no-block stop " + proxyUnits + "; " + removeProxy +
-		"; /bin/systemctl --no-block try-restart ollama.service " + Name + ".service"
+	giveBack := `/bin/systemd-run --no-block --collect --unit=ollamamax-port-return /bin/sh -c "` + removeProxy +
+		`; /bin/systemctl --no-block try-restart ollama.service ` + Name + `.service"`
 
 	return unitHead + `at Ollama's start.
 [Unit]
@@ -97,14 +101,18 @@ func startProxy(ctx context.Context, program, listen string) error {
 		return err
 	}
 	_, hasMoved := TakenPort()
-	nodeHasPort := hasMoved && !isActive(ctx, proxySocket)
+	isListening := isActive(ctx, proxySocket)
+	nodeHasPort := hasMoved && !isListening
 
-	if HasProxy() && !fileHas(runtimeUnits+proxySocket, socket) {
+	if isListening && !fileHas(socketFile, socket) {
 		if err := run(ctx, "systemctl", "stop", proxySocket, proxyService); err != nil {
 			return err
 		}
 	}
 	if err := writeUnits(ctx, socket, proxyUnit(program)); err != nil {
+		return err
+	}
+	if err := writePublic(proxyMark, nil); err != nil {
 		return err
 	}
 
@@ -121,26 +129,19 @@ func startProxy(ctx context.Context, program, listen string) error {
 	return run(ctx, "systemctl", "start", proxyService)
 }
 
-// writeUnits writes the proxy's units, and has systemd read them if it knows other ones.
+// writeUnits writes the proxy's units, if they have changed.
 func writeUnits(ctx context.Context, socket, service string) error {
-	if fileHas(runtimeUnits+proxySocket, socket) && fileHas(runtimeUnits+proxyService, service) {
+	if fileHas(socketFile, socket) && fileHas(serviceFile, service) {
 		return nil
 	}
 
-	if err := writePublic(runtimeUnits+proxyService, []byte(service)); err != nil {
+	if err := writePublic(serviceFile, []byte(service)); err != nil {
 		return err
 	}
-	if err := writePublic(runtimeUnits+proxySocket, []byte(socket)); err != nil {
+	if err := writePublic(socketFile, []byte(socket)); err != nil {
 		return err
 	}
-
-	// A reload can take seconds, which would delay every boot.
-	for _, unit := range []string{proxySocket, proxyService} {
-		if needsReload, _ := property(ctx, unit, "NeedDaemonReload"); needsReload != "no" {
-			return run(ctx, "systemctl", "daemon-reload")
-		}
-	}
-	return nil
+	return run(ctx, "systemctl", "daemon-reload")
 }
 
 func fileHas(file, text string) bool {

@@ -17,8 +17,8 @@ func (s Service) upgradeOllamaPort(ctx context.Context) error {
 	}
 
 	// Between two steps of a conversion nobody serves the port. So systemd runs them, and if they are killed, it restarts Ollama, whose
-	// start does the same work.
-	ifKilled := `ExecStopPost=/bin/sh -c 'test "$$EXIT_CODE" = exited || /bin/systemctl --no-block try-restart ollama.service'`
+	// start does the same work. This command has no dollar sign, whose escaping a daemon-reload changes in a transient unit.
+	ifKilled := `ExecStopPost=/bin/sh -c 'printenv EXIT_CODE | grep -qx exited || /bin/systemctl --no-block try-restart ollama.service'`
 	err := run(ctx, "systemd-run", "--quiet", "--collect", "--property=Type=oneshot", "--property="+ifKilled,
 		s.Program, "ollama-port", "convert")
 	if err != nil {
@@ -43,7 +43,7 @@ func (s Service) ConvertOllamaPort(ctx context.Context) error {
 	case err != nil && !hadProxy:
 		// These fail if the units were never written.
 		_ = run(ctx, "/bin/sh", "-c", stopProxy)
-		_ = os.Remove(runtimeUnits + proxySocket)
+		_ = os.Remove(proxyMark)
 		return errors.Join(err, restartNode(ctx))
 	}
 	return err
