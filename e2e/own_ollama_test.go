@@ -35,7 +35,7 @@ User=ollama
 Restart=always
 RestartSec=3
 UMask=077
-Environment=OLLAMA_NO_CLOUD=1
+Environment=OLLAMA_NO_CLOUD=1 LLAMA_ARG_THREADS=1
 [Install]
 WantedBy=default.target`
 	c.root("echo '" + unit + "' >/etc/systemd/system/ollama.service")

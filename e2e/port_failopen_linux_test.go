@@ -70,7 +70,7 @@ func (c *computer) during(name string, event func()) (seen outage) {
 
 // beginStream starts a response that does not end by itself, with a model of its own.
 func (c *computer) beginStream() *program {
-	const curl = `exec curl -sN 127.0.0.1:11434/api/generate -d '{"model":"noise","prompt":"Hi","options":{"num_predict":1000000,"num_thread":1}}'`
+	const curl = `exec curl -sN 127.0.0.1:11434/api/generate -d '{"model":"noise","prompt":"Hi","options":{"num_predict":1000000}}'`
 	stream := start(c.t, nil, "nsenter", c.command("alice", "echo $$ >stream; "+curl).Args[1:]...)
 	patiently(c.t, "the stream has begun", func() bool { return strings.Contains(stream.output.String(), "response") })
 	return stream

@@ -79,8 +79,9 @@ run-short:
 	@echo '== Testing the program with a real Ollama'
 	@$(END_TO_END) -run '$(SMOKE)' ./e2e
 
-# A test binary has no debug information, so compiling that would be wasted.
-RACE := -race -gcflags=all=-dwarf=false
+# A test binary has no debug information, so compiling that would be wasted. Races are detected in all code, and the misuse of unsafe
+# pointers in ours.
+RACE := -race -gcflags='all=-dwarf=false -d=checkptr=0' -gcflags=./...=-dwarf=false
 prepare-race: .cache/bin/testreport
 	@$(COMPILE) $(RACE) $(CONCURRENT)
 
