@@ -16,7 +16,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
-	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
@@ -147,15 +146,10 @@ func awaitTakenPort(ctx context.Context) error {
 func awaitOllamaAPI(ctx context.Context, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address, nil)
-	if err != nil {
-		return err
-	}
 
-	direct := &http.Transport{DialContext: netx.System{}.Dial, DisableKeepAlives: true}
 	for {
-		if response, err := direct.RoundTrip(request); err == nil {
-			return response.Body.Close()
+		if _, err := requestHeader(ctx, http.MethodGet, "http://"+address); err == nil {
+			return nil
 		}
 		if !periodic.Sleep(ctx, startPollInterval) {
 			return errors.New("nothing responds at " + address)

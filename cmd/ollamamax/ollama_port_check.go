@@ -50,7 +50,12 @@ func examineTakenPort(ctx context.Context) []doctor.Finding {
 func probeTakenPort(ctx context.Context, address string) (*http.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+address+"/api/v1/health", nil)
+	return requestHeader(ctx, http.MethodPost, "http://"+address+"/api/v1/health")
+}
+
+// requestHeader sends an empty request on a new connection, ignoring HTTP_PROXY, and closes the response's body.
+func requestHeader(ctx context.Context, method, url string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -26,7 +26,8 @@ const (
 	// NodeSocket is where the proxy offers requests to the node.
 	NodeSocket = "/run/ollamamax/port.sock"
 
-	// These shell commands free the port without our program.
+	// These shell commands free the port without our program. They reload systemd only if the socket's unit existed, because they
+	// run at each start of an Ollama that has not moved.
 	stopProxy   = "/bin/systemctl stop " + proxyUnits + " 2>/dev/null"
 	removeProxy = stopProxy + "; /bin/rm -rf " + portDir + " " + serviceFile + "; ! /bin/rm " + socketFile + " 2>/dev/null || " +
 		"/bin/systemctl daemon-reload"

@@ -59,7 +59,7 @@ func (systemd) able(s Service) error {
 		return errors.New("only root can do this: repeat the command with sudo")
 	}
 
-	// This changes nothing, and fails only on a read-only file system.
+	// Keeping the owner as it is shows whether the file system is read-only.
 	unitDir := filepath.Dir(unitFile(s))
 	if err := os.Chown(unitDir, -1, -1); errors.Is(err, syscall.EROFS) {
 		return errors.New(unitDir + " is read-only, as on NixOS: add a service that runs `ollamamax serve` to your system's configuration")
