@@ -107,11 +107,7 @@ func (s *stage) run(addr, program, config string, data any, args ...string) (int
 
 // command returns a command for a program in .cache/bench/bin.
 func (s *stage) command(program string, args ...string) *exec.Cmd {
-	path, err := filepath.Abs(filepath.Join(".cache/bench/bin", program))
-	if err != nil {
-		panic(err) // only if the working folder is gone
-	}
-	cmd := exec.Command(path, args...)
+	cmd := exec.Command(absolute(filepath.Join(".cache/bench/bin", program)), args...)
 	cmd.Env = []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH")}
 	// Linux shares the CPU among sessions. In a single one, a busy gateway would delay the engines of the others.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}

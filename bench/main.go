@@ -101,10 +101,11 @@ type figures struct {
 // results has the figures of each round, by workload and gateway.
 type results map[string]map[string][]figures
 
+var only = flag.String("only", "", "measure only rows and sections that match `REGEXP`, and rewrite only complete sections")
+
 func main() {
 	log.SetFlags(0)
 	rounds := flag.Int("rounds", 3, "how many `ROUNDS` to measure; 1 is a quick look, and writes no file")
-	only := flag.String("only", "", "measure only rows and sections that match `REGEXP`, and rewrite only complete sections")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -113,7 +114,7 @@ func main() {
 		log.Fatal("-only: ", err)
 	}
 	rows := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool { return !w.matches(chosen) })
-	others := slices.DeleteFunc(slices.Clone(sections), func(s section) bool { return !chosen.MatchString(s.title) })
+	others := slices.DeleteFunc(slices.Clone(sections), func(s section) bool { return !s.matches(chosen) })
 	isIsolated := os.Args[0] == isolatedName
 	switch {
 	case *rounds < 1:
@@ -132,7 +133,8 @@ func main() {
 		if s.isolated != isIsolated {
 			continue
 		}
-		if err := s.measure(ctx, *rounds > 1); err != nil {
+		isForPage := *rounds > 1 && chosen.MatchString(s.title) && *dayBinary == ""
+		if err := s.measure(ctx, isForPage); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -4,6 +4,7 @@
 #   bin/{nginx,haproxy,caddy}          links to the programs on the PATH, or else unpacked from Debian's packages
 #   bin/{herd,herd-node}               ollama-herd from PyPI, in the versions of bench/ollama-herd.txt
 #   bin/{ollamamax,fakeengine,runner}  built from this checkout
+#   bin/scripted                       the scripted llama-server of e2e/parity
 #
 # It writes nothing else except the caches of Go and pip. It does not need root, and needs a network only the first time.
 # parts.sh says when a part is built again.
@@ -21,7 +22,7 @@ main() {
 	proxy haproxy sbin -v
 	proxy caddy bin version
 	part herd install_herd bin/herd "$(cat bench/ollama-herd.txt)"
-	CGO_ENABLED=0 go build -trimpath -o "$into/bin/" ./cmd/ollamamax ./internal/engine/enginetest/fakeengine
+	CGO_ENABLED=0 go build -trimpath -o "$into/bin/" ./cmd/ollamamax ./internal/engine/enginetest/fakeengine ./e2e/parity/scripted
 	go build -C bench -o "$into/bin/runner" .
 }
 

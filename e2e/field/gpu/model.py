@@ -1,6 +1,7 @@
-"""Puts a model for the simulated GPU into an Ollama's folder.  model.py FOLDER NAME SHAPE
+"""Puts a model for the simulated GPU into an Ollama's folder.  model.py FOLDER NAME SHAPE [TEMPLATE]
 
-Its weights are a hole in the file, but it has every tensor and a tokenizer, so llama.cpp loads it. " the" is one token."""
+Its weights are a hole in the file, but it has every tensor and a tokenizer, so llama.cpp loads it. " the" is one token.
+A model with a chat template is for the scripted runner, which ends its responses by itself."""
 
 import hashlib
 import json
@@ -11,13 +12,15 @@ import sys
 
 SHAPES = {  # architecture, layers, width, feed-forward length, heads, KV heads, length of a head, further metadata
     "small": ("llama", 8, 512, 2048, 4, 2, 128, {}),
+    "embedding": ("llama", 12, 1024, 4096, 8, 8, 128, {"pooling_type": 1, "context_length": 2048}),
+    "1.5b": ("llama", 28, 1536, 8960, 12, 2, 128, {}),
     "8b": ("llama", 32, 4096, 14336, 32, 8, 128, {}),
     "14b": ("qwen3", 40, 5120, 17408, 40, 8, 128, {}),
     "sliding": ("gemma3", 48, 3840, 15360, 16, 8, 256, {"attention.sliding_window": 1024}),
 }
 F32, Q4_K, Q6_K = (0, 1024), (12, 144), (14, 210)  # ggml's number for the type, and the bytes of 256 weights
 VOCABULARY = 32768
-folder, name, shape = sys.argv[1:]
+folder, name, shape = sys.argv[1:4]
 arch, layers, width, inner, heads, kv_heads, head, more = SHAPES[shape]
 
 # All logits are equal, so the sampler takes the first tokens. Those are words, and a response ends only at its limit.
@@ -109,10 +112,15 @@ place = f"{folder}/manifests/registry.ollama.ai/library/{name}"
 for path in place, folder + "/blobs":
     os.makedirs(path, exist_ok=True)
 config = {"model_format": "gguf", "model_family": arch, "model_families": [arch], "file_type": "Q4_K_M"}
+template = b"{{ range .Messages }}{{ .Content }}{{ end }}"
+params = b'{"num_thread":1,"num_predict":8,"use_mmap":true,"repeat_penalty":1.1}'
+if len(sys.argv) > 4:
+    template = sys.argv[4].encode()
+    params = b'{"use_mmap":true}'
 parts = [
     blob("ollama.image.model", header, weights),
-    blob("ollama.image.template", b"{{ range .Messages }}{{ .Content }}{{ end }}"),
-    blob("ollama.image.params", b'{"num_thread":1,"num_predict":8,"use_mmap":true,"repeat_penalty":1.1}'),
+    blob("ollama.image.template", template),
+    blob("ollama.image.params", params),
 ]
 with open(place + "/latest", "w") as f:
     json.dump(

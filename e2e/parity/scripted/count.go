@@ -39,6 +39,11 @@ func count(text string, hasGrammar bool) []string {
 		whole = slices.Concat([]string{"<|channel>thought\n"}, thoughts, []string{"\n<channel|>"}, whole)
 	}
 
+	return restOf(whole, text)
+}
+
+// restOf returns the tokens of a response that follow those with which the prompt ends.
+func restOf(whole []string, text string) []string {
 	for done := len(whole); done > 0; done-- {
 		if strings.HasSuffix(text, strings.Join(whole[:done], "")) {
 			return whole[done:]

@@ -4,7 +4,9 @@
 // refuses a prompt that does not fit its context window.
 //
 // With SCRIPTED_REAL, it first starts that llama-server with the same arguments. The real one only takes memory, and tells Ollama
-// where the model is loaded. Embedding models get no real server.
+// where the model is loaded. Embedding models get no real server, unless they are paced.
+//
+// With SCRIPTED_PACE, loads and tokens take time, and the prompt sets the length of the response; see pace.go.
 package main
 
 import (
@@ -39,13 +41,16 @@ func main() {
 	}
 	total, _ := strconv.Atoi(argument(args, "-c")) // Ollama writes numbers here
 	slots, _ := strconv.Atoi(argument(args, "-np"))
-	s := &server{window: total / max(slots, 1), log: json.NewEncoder(file), pieces: map[int]string{}}
+	s := &server{window: total / max(slots, 1), log: json.NewEncoder(file), pieces: map[int]string{}, pace: newPace(argument(args, "--model"))}
 	s.record(entry{Event: "load", Weights: argument(args, "--model"), GPULayers: argument(args, "-ngl")})
 	s.holdLoad()
-	if realServer == "" || slices.Contains(args, "--embedding") {
+	if realServer == "" || (slices.Contains(args, "--embedding") && s.pace == nil) {
 		log.Print("load_tensors: CPU model buffer size = 20.00 MiB")
-	} else if err := load(realServer, args); err != nil {
+	} else if err := load(realServer, args, s.pace); err != nil {
 		log.Fatal(err)
+	}
+	if s.pace != nil {
+		time.Sleep(time.Until(s.pace.loadedAt))
 	}
 	s.record(entry{Event: "ready"})
 	log.Fatal(http.Serve(listener, s.routes()))
@@ -61,6 +66,7 @@ func argument(args []string, name string) string {
 
 type server struct {
 	window int
+	pace   *pace // nil without SCRIPTED_PACE
 
 	mu     sync.Mutex
 	log    *json.Encoder

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"syscall"
@@ -18,7 +19,7 @@ func become(program string, args []string) error {
 }
 
 // load starts a real llama-server on another address, and returns when it has loaded the model. Each process ends with the other.
-func load(program string, args []string) error {
+func load(program string, args []string, paced *pace) error {
 	// This process holds its port on 127.0.0.1, so no other runner can choose it.
 	const host = "127.0.0.2"
 	address := net.JoinHostPort(host, argument(args, "--port"))
@@ -33,6 +34,13 @@ func load(program string, args []string) error {
 
 	command := exec.Command(program, args...)
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
+	if paced != nil {
+		command.Stderr = paced
+
+		// A node finds a runner by the path of its model. It must not find the real server, which is always idle.
+		model := &command.Args[slices.Index(command.Args, "--model")+1]
+		command.Dir, *model = filepath.Split(*model)
+	}
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	go func() {
 		runtime.LockOSThread() // the signal comes when this thread ends

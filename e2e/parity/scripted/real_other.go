@@ -8,4 +8,4 @@ var errNoRealServer = errors.New("SCRIPTED_REAL needs Linux")
 
 func become(string, []string) error { return errNoRealServer }
 
-func load(string, []string) error { return errNoRealServer }
+func load(string, []string, *pace) error { return errNoRealServer }

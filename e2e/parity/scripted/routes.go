@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -36,7 +37,11 @@ func (s *server) routes() http.Handler {
 		send(w, object{"content": s.decode(idsOf(q.Get("tokens")))})
 	})
 	handle("POST /apply-template", func(w http.ResponseWriter, q gjson.Result) { send(w, object{"prompt": render(q).text}) })
-	handle("POST /completion", s.complete)
+	mux.HandleFunc("POST /completion", func(w http.ResponseWriter, r *http.Request) {
+		if body, err := io.ReadAll(r.Body); err == nil {
+			s.complete(r.Context(), w, gjson.ParseBytes(body))
+		}
+	})
 	handle("POST /v1/chat/completions", s.chat)
 	handle("POST /v1/embeddings", s.embed)
 	return mux
@@ -130,11 +135,14 @@ func (s *server) accept(w http.ResponseWriter, q gjson.Result, p prompt) int {
 func (s *server) embed(w http.ResponseWriter, q gjson.Result) {
 	text := q.Get("input").Str
 	if tokens := s.accept(w, q, prompt{text: text}); tokens > 0 {
+		if s.pace != nil {
+			time.Sleep(s.pace.timeFor(tokens, embeddingSpeedup*s.pace.prefill))
+		}
 		send(w, object{"data": []object{{"embedding": []int{tokens, len(text), 1, -2}}}, "usage": object{"prompt_tokens": tokens}})
 	}
 }
 
-func (s *server) complete(w http.ResponseWriter, q gjson.Result) {
+func (s *server) complete(ctx context.Context, w http.ResponseWriter, q gjson.Result) {
 	if q.Get("response_fields").Exists() { // Ollama asks for the conversion of a schema
 		send(w, object{"generation_settings/grammar": `root ::= "x"`})
 		return
@@ -152,6 +160,10 @@ func (s *server) complete(w http.ResponseWriter, q gjson.Result) {
 	}
 	tokens := s.accept(w, q, p)
 	if tokens == 0 {
+		return
+	}
+	if s.pace != nil {
+		s.completeAtPace(ctx, w, q, p.text)
 		return
 	}
 	words, limited := respond(q, p.text)

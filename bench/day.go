@@ -1,0 +1,173 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// This section plays a household's workloads against a real Ollama, alone and through nodes.
+//
+//   - day.go: the run and its tables.
+//   - day_workloads.go, day_client.go: what the clients send, and how.
+//   - day_machine.go: an Ollama and a node on simulated hardware.
+//   - day_records.go: what has reached the models.
+
+const dayTitle = "An ordinary day"
+
+const dayMethod = `Imitated clients play each workload against a real Ollama alone, and at the same time through nodes with default routing and
+context settings. Ollama's runner is scripted, and llama.cpp places the models on a simulated GPU of 8 or 12 GiB. The speeds and lengths
+are our own choice. The GPU loads an 8B model in 5 s, processes 1,500 prompt tokens/s, and generates 33 tokens/s in each slot. The NAS
+has no GPU: it takes 15 s, processes 30 and generates 3.3. Both machines have all models, and each workload runs once, on a new cluster.
+
+The total time is the sum of the seconds that each client waits, without its pauses. Lower is better. Parentheses show the model loads
+on all machines. A prompt counts as truncated unless the runner has recorded all its messages. Where Ollama's default context window
+truncates prompts, the workload has a second row, in which only Ollama alone has a window that was set by hand to hold them.`
+
+var (
+	dayParallel = flag.Int("parallel", 3, "how many `WORKLOADS` of the ordinary day run at once")
+	dayBinary   = flag.String("binary", "", "play the ordinary day with another OllamaMax `PROGRAM`, and write no file")
+	dayLogs     = flag.String("logs", "", "keep the ordinary day's logs in `FOLDER`")
+)
+
+// setup is what the clients of a workload talk to. They use its first machine.
+type setup struct {
+	name     string
+	machines []hardware
+	hasNodes bool
+}
+
+var (
+	ollamaAlone = &setup{name: "Ollama alone", machines: []hardware{pc}}
+	setByHand   = &setup{name: "window set by hand", machines: []hardware{pc}}
+	oneNode     = &setup{name: "one node", machines: []hardware{pc}, hasNodes: true}
+	twoGPUs     = &setup{name: "two GPUs", machines: []hardware{pc, pc}, hasNodes: true}
+	gpuAndNAS   = &setup{name: "GPU and NAS", machines: []hardware{pc, nas}, hasNodes: true}
+)
+
+// dayResult is the result of one workload on one setup.
+type dayResult struct {
+	waited                    time.Duration
+	loads, prompts, truncated int
+}
+
+// chosenDay returns the workloads that a pattern chooses, by their names or by the section's title.
+func chosenDay(chosen *regexp.Regexp) []dayWorkload {
+	isLeftOut := func(w dayWorkload) bool { return !chosen.MatchString(w.name) && !chosen.MatchString(dayTitle) }
+	return slices.DeleteFunc(slices.Clone(dayWorkloads), isLeftOut)
+}
+
+// measureDay returns the section's table. If a workload fails, it prints the rows of the others.
+func measureDay(ctx context.Context) (string, error) {
+	s, err := newStage()
+	if err != nil {
+		return "", err
+	}
+	defer s.close()
+	if err := installDay(ctx, s.dir); err != nil {
+		log.Printf("%q was not measured; it needs a C compiler and `make engine BUILD_OLLAMA=1`: %v", dayTitle, err)
+		return "", nil
+	}
+
+	chosen := chosenDay(regexp.MustCompile(*only)) // main has checked it
+	rows := make([]string, len(chosen))
+	errs := make([]error, len(chosen))
+	places := make(chan struct{}, max(*dayParallel, 1))
+	var running sync.WaitGroup
+	for i, w := range chosen {
+		places <- struct{}{}
+		running.Go(func() {
+			defer func() { <-places }()
+			rows[i], errs[i] = w.measure(ctx, s.dir)
+			log.Printf("%s: ended", w.name)
+		})
+	}
+	running.Wait()
+
+	table := "| Workload | Ollama alone, s | One node ÷ Ollama alone | Two GPUs ÷ one node | GPU and NAS ÷ one node | Truncated prompts |\n" +
+		"|---|---:|---:|---:|---:|---|\n" + strings.Join(rows, "")
+	if err := errors.Join(errs...); err != nil {
+		fmt.Print(table)
+		return "", err
+	}
+	return table, nil
+}
+
+// measure plays the workload on all setups at the same time, and returns its rows.
+func (w dayWorkload) measure(ctx context.Context, installed string) (string, error) {
+	setups := []*setup{ollamaAlone, oneNode, twoGPUs, gpuAndNAS}
+	if w.windowByHand > 0 {
+		setups = append(setups, setByHand)
+	}
+
+	var homes []*household
+	for _, s := range setups {
+		h := newHousehold(installed, w, s)
+		defer h.stop()
+		if err := h.start(ctx); err != nil {
+			return "", fmt.Errorf("%s: start %s: %w", w.name, s.name, err)
+		}
+		homes = append(homes, h)
+	}
+	sleep(ctx, 5*time.Second) // the nodes exchange their models and hardware
+
+	results := map[*setup]*dayResult{}
+	errs := make([]error, len(homes))
+	var running sync.WaitGroup
+	for i, h := range homes {
+		result := &dayResult{}
+		results[h.setup] = result
+		running.Go(func() {
+			defer h.stop()
+			if err := h.play(ctx, result); err != nil {
+				errs[i] = fmt.Errorf("%s: %s: %w", w.name, h.setup.name, err)
+			}
+		})
+	}
+	running.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return "", err
+	}
+
+	rows := dayRow(w.name, ollamaAlone, results)
+	if w.windowByHand > 0 {
+		rows += dayRow(fmt.Sprintf("the same, beside `OLLAMA_CONTEXT_LENGTH=%d`", w.windowByHand), setByHand, results)
+	}
+	return rows, nil
+}
+
+// dayRow compares one node with a baseline, and two nodes with one.
+func dayRow(name string, baseline *setup, results map[*setup]*dayResult) string {
+	ratio := func(s, divisor *setup) string {
+		return fmt.Sprintf("%.2f (%d)", results[s].waited.Seconds()/results[divisor].waited.Seconds(), results[s].loads)
+	}
+
+	var truncated []string
+	for _, s := range []*setup{baseline, oneNode, twoGPUs, gpuAndNAS} {
+		if r := results[s]; r.truncated > 0 {
+			truncated = append(truncated, fmt.Sprintf("%s: %d of %d", s.name, r.truncated, r.prompts))
+		}
+	}
+	if truncated == nil {
+		truncated = []string{"none"}
+	}
+
+	return fmt.Sprintf("| %s | %.1f (%d) | %s | %s | %s | %s |\n", name, results[baseline].waited.Seconds(), results[baseline].loads,
+		ratio(oneNode, baseline), ratio(twoGPUs, oneNode), ratio(gpuAndNAS, oneNode), strings.Join(truncated, "; "))
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
