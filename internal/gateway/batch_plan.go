@@ -54,6 +54,7 @@ type plan struct {
 // batchEngine is an engine that can take pieces of the batch.
 type batchEngine struct {
 	id     cluster.EngineID
+	holder cluster.Replica
 	pace   pace
 	loaded bool
 	busy   bool // with a piece of this batch
@@ -75,7 +76,7 @@ func (b *batch) plan() plan {
 			continue
 		}
 
-		e := batchEngine{id: id, pace: b.g.paces.of(b.paceKey(id)), busy: b.runsOn(id)}
+		e := batchEngine{id: id, holder: holder, pace: b.g.paces.of(b.paceKey(id)), busy: b.runsOn(id)}
 		e.loaded = holder.Loaded != nil || e.busy || b.embedded[id] > 0
 		switch {
 		case e.loaded && e.pace.known():
@@ -94,14 +95,26 @@ func (b *batch) runsOn(id cluster.EngineID) bool {
 
 // isBetterUnsplit reports whether splitting would cost much time and gain nothing, because there is only one engine and its overhead
 // may be high. If the model is not loaded, the engine may be an Ollama that loads it again for each piece. A background job takes that
-// risk, because it can yield to higher priorities only between pieces.
+// risk, because it can yield to higher priorities only between pieces, unless each yield would cost two loads.
 func (p plan) isBetterUnsplit() bool {
 	if len(p.engines) != 1 {
 		return false
 	}
 	only := p.engines[0]
-	givesWay := p.req.Priority == cluster.Low && p.g.cfg().Resume.Pause
+	givesWay := p.req.Priority == cluster.Low && p.g.cfg().Resume.Pause && !only.mustEvict()
 	return (!only.loaded && !givesWay) || only.pace.overhead > pieceTime
+}
+
+// mustEvict reports whether the model does not fit into the VRAM beside the loaded ones. It returns false if the VRAM is unknown.
+func (e batchEngine) mustEvict() bool {
+	total := e.holder.Machine().ForModels().Fast.Total
+	var used int64
+	for _, other := range e.holder.Target.Loaded {
+		used += other.VRAM
+	}
+
+	// Ollama loads a further model only if it takes at most four fifths of the free VRAM.
+	return total > 0 && used > 0 && e.holder.Model.Size > (total-used)*4/5
 }
 
 // hasWork reports whether a further engine could get texts.

@@ -122,6 +122,34 @@ func TestABatchGivesWayEvenIfItsModelWasNotLoaded(t *testing.T) {
 	}
 }
 
+func TestABatchGivesWayOnlyIfItsModelFitsBesideTheLoadedOnes(t *testing.T) {
+	t.Parallel()
+	for gib, wantLoads := range map[int64]int{8: 3, 16: 2} {
+		t.Run(fmt.Sprint(gib, " GiB"), func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				n := c.Start(1, plainOllama, clustertest.GPU(gib), func(s *clustertest.Setup) {
+					s.Engine.Models = []enginetest.Model{{Name: "m", Size: 4418 << 20}, {Name: "e", Embedding: true, Size: 4 << 30}}
+					s.Engine.Prefill = 200
+				})[0]
+				c.Load("m", n)
+				const text = `"a b c d e f g h i j"`
+				job := sendJob(t, n, "/api/embed", `{"model":"e","input":[`+strings.Repeat(text+",", 600)+text+`]}`)
+				for range 3 {
+					time.Sleep(5 * time.Second)
+					if took := askQuestion(t, n); gib == 16 && took > quickResponse {
+						t.Errorf("the question took %v, want at most %v", took, quickResponse)
+					}
+				}
+
+				expect(t, 200, job.wait())
+				if got := len(n.Engine.Loads()); got != wantLoads {
+					t.Errorf("got %d loads, want %d as with Ollama alone", got, wantLoads)
+				}
+			})
+		})
+	}
+}
+
 // With Ollama alone, the job would end first, and the question's model would then stay.
 func TestAPinnedModelReturnsAfterThePausedJobThatHasEvictedIt(t *testing.T) {
 	t.Parallel()
