@@ -42,7 +42,7 @@ const (
 
 This page compares the built program with nginx, HAProxy, Caddy and ollama-herd 0.11.4, a model-aware router. Each gateway
 runs in front of the same mock engines, which simulate an engine's timing and run no model. The three proxies use
-least-connections load balancing, without connection limits.
+least-connections load balancing, without connection limits. [An ordinary day](#an-ordinary-day) compares nodes with a real Ollama alone.
 
 ` + "`make bench`" + ` measures these figures on one Linux machine. Gateways, engines and clients share its cores, so
 **compare the gateways with each other**; the absolute figures say little.
