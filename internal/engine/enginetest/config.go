@@ -81,7 +81,7 @@ type Config struct {
 
 	// LoadTime is how long it takes to load a model. One model is loaded at a time.
 	LoadTime time.Duration
-	// MaxLoadedModels is how many models can be loaded; 0 means all. An idle model makes room for the next one.
+	// MaxLoadedModels is how many models can be loaded; 0 means all. Package sched says which one is evicted.
 	MaxLoadedModels int
 	// Prefill is how many tokens of a prompt are prefilled per second; 0 means that the prefill takes no time. What the slot has
 	// in its cache is not prefilled again.
@@ -132,13 +132,10 @@ type Model struct {
 	Weights string
 }
 
-// sharesRunner reports whether two models would run in the same process. Ollama has one for each file of weights, whatever the name.
-func (m Model) sharesRunner(other Model) bool {
-	if m.Weights == "" {
-		return m.Name == other.Name
-	}
-	return m.Weights == other.Weights
-}
+// runnerKey identifies the process that runs a model. Ollama has one for each file of weights, whatever the name.
+func (m Model) runnerKey() string { return cmp.Or(m.Weights, m.Name) }
+
+func (m Model) sharesRunner(other Model) bool { return m.runnerKey() == other.runnerKey() }
 
 func (c Config) withDefaults() Config {
 	c.Kind = cmp.Or(c.Kind, KindOllama)

@@ -29,7 +29,7 @@ func (s *Server) fitPrompt(ex *exchange, m Model, req *request, text string) (st
 	if s.cfg.Kind != KindOllama || forbidsTruncation(req.Truncate) {
 		// A real engine has to load the model before it can count the tokens.
 		if l, err := s.load(ex, m, req); err == nil {
-			s.memory.release(l, s.keepAlive(req))
+			s.memory.release(l)
 		}
 		ex.fail(http.StatusBadRequest,
 			fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens)", countTokens(text), context))

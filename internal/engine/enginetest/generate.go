@@ -11,9 +11,25 @@ import (
 	"github.com/ollama/ollama/api"
 )
 
-// infer waits for a slot, loads the model and prefills the text. Then it calls respond, which may append to the slot's cached text.
+// infer loads the model, waits for a slot and prefills the text. Then it calls respond, which may append to the slot's cached text.
 func (s *Server) infer(ex *exchange, m Model, req *request, text string, respond func(*slot, api.Metrics) error) error {
 	began := time.Now()
+
+	// A frozen request holds its model and a slot. Other faults strike before anything is loaded.
+	if !s.hasFault(FaultFreeze) {
+		if err := ex.applyFault(); err != nil {
+			return err
+		}
+	}
+
+	// As in Ollama, a request that waits for a load holds no slot, and one that waits for a slot keeps its model busy.
+	l, err := s.load(ex, m, req)
+	if err != nil {
+		return err
+	}
+	defer s.memory.release(l)
+	loadTime := time.Since(began)
+
 	sl, err := s.slots.acquire(ex.r.Context(), m.Digest, text)
 	if err != nil {
 		return err
@@ -22,13 +38,6 @@ func (s *Server) infer(ex *exchange, m Model, req *request, text string, respond
 	if err := ex.applyFault(); err != nil {
 		return err
 	}
-
-	loadBegan := time.Now()
-	l, err := s.load(ex, m, req)
-	if err != nil {
-		return err
-	}
-	defer s.memory.release(l, s.keepAlive(req))
 
 	prefillBegan := time.Now()
 	if s.cfg.CacheTokens > 0 {
@@ -61,16 +70,17 @@ func (s *Server) infer(ex *exchange, m Model, req *request, text string, respond
 
 	return respond(sl, api.Metrics{
 		PromptEvalCount:    promptTokens,
-		LoadDuration:       prefillBegan.Sub(loadBegan),
+		LoadDuration:       loadTime,
 		PromptEvalDuration: time.Since(prefillBegan),
 		TotalDuration:      time.Since(began),
 	})
 }
 
 // load loads the model with the context length that the request asks for, unless it is loaded already. The caller must release it.
-func (s *Server) load(ex *exchange, m Model, req *request) (*loadedModel, error) {
+func (s *Server) load(ex *exchange, m Model, req *request) (*call, error) {
 	context := s.contextLength(m, req)
-	return s.memory.acquire(ex.r.Context(), m, context, s.keepAlive(req), func(replaces int) error {
+	c := &call{model: m, context: context, keepAlive: req.KeepAlive, requestID: ex.r.Header.Get("X-Request-Id")}
+	return c, s.memory.acquire(ex.r.Context(), c, func() error {
 		s.count.loads.Add(1)
 		if s.hasFault(FaultRepeatUntilLoad) {
 			s.SetFault(Fault{})
@@ -79,8 +89,8 @@ func (s *Server) load(ex *exchange, m Model, req *request) (*loadedModel, error)
 			At:        time.Now(),
 			Model:     m.Name,
 			Context:   context,
-			Replaces:  replaces,
-			RequestID: ex.r.Header.Get("X-Request-Id"),
+			Replaces:  c.replaces,
+			RequestID: c.requestID,
 			Renders:   req.DebugRenderOnly,
 		})
 

@@ -1,6 +1,10 @@
 package enginetest
 
-import "time"
+import (
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest/sched"
+)
 
 // GPU is the memory of an Ollama's machine, in bytes. A model's size grows with its context window. What does not fit into the VRAM
 // spills into the RAM, and if it does not fit there either, the load fails.
@@ -25,23 +29,23 @@ type Load struct {
 
 // Loads returns the attempts so far, in their order.
 func (s *Server) Loads() []Load {
-	s.memory.mu.Lock()
+	s.memory.lock()
 	defer s.memory.mu.Unlock()
 	return append([]Load(nil), s.memory.history...)
 }
 
 // TakeVRAM sets how much VRAM other programs use, such as a game. Loaded models stay where they are.
 func (s *Server) TakeVRAM(bytes int64) {
-	s.memory.mu.Lock()
+	s.memory.lock()
 	defer s.memory.mu.Unlock()
 	s.memory.taken = bytes
 }
 
 // FreeVRAM returns what the GPU's driver would report.
 func (s *Server) FreeVRAM() int64 {
-	s.memory.mu.Lock()
+	s.memory.lock()
 	defer s.memory.mu.Unlock()
-	return s.memory.freeVRAM()
+	return s.memory.freeVRAM(s.memory.sched.List())
 }
 
 func (m *memory) recordLoad(l Load) {
@@ -54,9 +58,9 @@ func (m *memory) recordLoad(l Load) {
 
 // The caller of the following methods holds the lock.
 
-func (m *memory) freeVRAM() int64 {
+func (m *memory) freeVRAM(loaded []sched.Runner) int64 {
 	free := m.gpu.VRAM - m.taken
-	for _, l := range m.current() {
+	for _, l := range m.describe(loaded) {
 		free -= l.vram + driverVRAM
 	}
 	return max(free, 0)
@@ -69,12 +73,9 @@ func (m *memory) sizeOf(model Model, context int) int64 {
 	return model.Size + cache + computeBuffers
 }
 
-// isFull reports whether another model must be evicted before this one loads. Ollama wants a fifth of the free VRAM to be left over.
-func (m *memory) isFull(model Model, context int) bool {
-	if m.gpu != nil && len(m.loaded) > 0 && m.sizeOf(model, context) > m.freeVRAM()*4/5 {
-		return true
-	}
-	return m.maxModels > 0 && len(m.loaded) >= m.maxModels
+// fits reports whether a model can load without an eviction. Ollama wants a fifth of the free VRAM to be left over.
+func (m *memory) fits(req sched.Request, loaded []sched.Runner) bool {
+	return m.gpu == nil || m.sizeOf(m.calls[req.ID].model, req.Window) <= m.freeVRAM(loaded)*4/5
 }
 
 // place divides a model between the VRAM and the RAM, and gives it a KV cache.
@@ -85,7 +86,7 @@ func (m *memory) place(l *loadedModel) error {
 	}
 
 	l.Size = m.sizeOf(l.Model, l.context)
-	usable := max(m.freeVRAM()-driverVRAM-spareVRAM, 0)
+	usable := max(m.freeVRAM(m.sched.List())-driverVRAM-spareVRAM, 0)
 	l.vram = min(l.Size, usable)
 	if l.Size-l.vram > m.gpu.RAM {
 		return errNoMemory

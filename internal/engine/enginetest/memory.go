@@ -7,200 +7,207 @@ import (
 	"time"
 
 	"github.com/ollama/ollama/api"
+
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest/sched"
 )
 
-const (
-	// defaultKeepAlive is how long an idle model stays loaded if no request has set keep_alive.
-	defaultKeepAlive = 5 * time.Minute
-	// evictionRetry is how often a load checks whether the models in its way have become idle.
-	evictionRetry = 5 * time.Millisecond
-)
+// defaultKeepAlive is how long an idle model stays loaded if no request has set keep_alive.
+const defaultKeepAlive = 5 * time.Minute
 
-// memory keeps track of the loaded models, and evicts them as Ollama's scheduler does.
+// memory keeps track of the loaded models. Package sched decides what is loaded and evicted, so it can deadlock as Ollama does.
 type memory struct {
-	maxModels int           // number of models that may be loaded at once; 0 means any
-	gpu       *GPU          // nil if the VRAM is unlimited
-	slots     int           // number of requests that are served at once
-	loading   chan struct{} // a lock that is held while a model loads
+	gpu   *GPU // nil if the VRAM is unlimited
+	slots int  // number of requests that are served at once
 
-	mu      sync.Mutex
-	loaded  []*loadedModel
-	taken   int64 // bytes of VRAM that other programs use
-	history []Load
+	mu        sync.Mutex
+	sched     *sched.Scheduler
+	changed   chan struct{} // closed and replaced when the waiting requests should look at sched again
+	lastID    int
+	calls     map[int]*call // by ID; a cancelled call stays, because sched may still evict for it
+	loaded    []loadedModel // in the order of their loads; sched says which of them are still there
+	taken     int64         // bytes of VRAM that other programs use
+	history   []Load
+	deadlocks []Deadlock
 }
 
-// loadedModel is a model in memory. It is unloaded when it expires and nobody uses it.
+// loadedModel is a model in memory.
 type loadedModel struct {
 	Model
-	context   int // context length in tokens
-	vram      int64
-	cache     *kvCache      // nil without a GPU
-	users     int           // number of requests that use the model
-	keepAlive time.Duration // how long it stays loaded after each use
-	expires   time.Time
+	context int // context length in tokens
+	vram    int64
+	cache   *kvCache  // nil without a GPU
+	expires time.Time // as listed in /api/ps
 }
 
-// listedExpiry returns the expiry in /api/ps. As in Ollama, it moves with the clock until the model has been idle once.
-func (l *loadedModel) listedExpiry() time.Time {
-	if l.expires.IsZero() {
-		return time.Now().Add(l.keepAlive)
-	}
-	return l.expires
+// call is a request's claim on a model.
+type call struct {
+	model     Model
+	context   int
+	keepAlive *api.Duration
+	requestID string
+
+	// memory.acquire sets these.
+	id       int
+	replaces int // see Load.Replaces
+	cache    *kvCache
 }
 
 func newMemory(cfg Config) *memory {
-	return &memory{maxModels: cfg.MaxLoadedModels, gpu: cfg.GPU, slots: cfg.Slots, loading: make(chan struct{}, 1)}
+	m := &memory{gpu: cfg.GPU, slots: cfg.Slots, changed: make(chan struct{}), calls: map[int]*call{}}
+	rules := sched.Config{KeepAlive: defaultKeepAlive, MaxRunners: cfg.MaxLoadedModels, Fits: m.fits, OnEvict: m.noteReplaced}
+	if cfg.Unloads {
+		rules.KeepAlive = 0
+	}
+	m.sched = sched.New(rules, time.Now())
+	return m
 }
 
-// acquire returns the model, loaded with that context length. The caller must release it. If the model is not in memory yet, the
-// function load is called to simulate the loading. Its argument is the context length that the model loses by this, or 0.
-func (m *memory) acquire(
-	ctx context.Context, model Model, context int, keep *api.Duration, load func(replaces int) error,
-) (*loadedModel, error) {
-	if l := m.acquireIfLoaded(model, context); l != nil {
-		return l, nil
-	}
-
-	select {
-	case m.loading <- struct{}{}:
-		defer func() { <-m.loading }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-
-	// Another request may have loaded the model while this one waited for the lock.
-	if l := m.acquireIfLoaded(model, context); l != nil {
-		return l, nil
-	}
-
-	// An earlier load counts as replaced only if it is wholly on the GPU and was meant to stay.
-	replaces := 0
-	for _, l := range m.list() {
-		if l.Name == model.Name && l.vram == l.Size && l.keepAlive != 0 {
-			replaces = l.context
-		}
-	}
-
-	for !m.makeRoom(model, context) {
-		select {
-		case <-time.After(evictionRetry):
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-	if err := load(replaces); err != nil {
-		return nil, err
-	}
-
-	l := &loadedModel{Model: model, context: context, users: 1, keepAlive: defaultKeepAlive}
-	if keep != nil {
-		l.keepAlive = keep.Duration
-	}
-
+// lock takes the lock and brings the scheduler up to date.
+func (m *memory) lock() {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err := m.place(l); err != nil {
-		return nil, err
-	}
-	m.loaded = append(m.loaded, l)
-	return l, nil
+	m.sched.Advance(time.Now())
+	m.noteEndOfDeadlock()
 }
 
-// acquireIfLoaded is like acquire, but returns nil instead of loading the model.
-func (m *memory) acquireIfLoaded(model Model, context int) *loadedModel {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, l := range m.current() {
-		if l.sharesRunner(model) && l.context == context {
-			l.users++
-			return l
+// unlockAndWake releases the lock after a change that may concern the waiting requests.
+func (m *memory) unlockAndWake() {
+	m.noteEndOfDeadlock()
+	close(m.changed)
+	m.changed = make(chan struct{})
+	m.mu.Unlock()
+}
+
+// acquire waits until the call's model is loaded with its context length. The caller must release it. If the model is not in memory
+// yet, the function load is called to simulate the loading.
+func (m *memory) acquire(ctx context.Context, c *call, load func() error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	m.lock()
+	defer m.unlockAndWake()
+	m.submit(c)
+
+	for m.sched.State(c.id) != sched.Running {
+		var err error
+		if m.sched.State(c.id) == sched.Loading {
+			err = m.runLoad(loadedModel{Model: c.model, context: c.context}, load)
+		} else {
+			err = m.awaitChange(ctx)
+		}
+		if err != nil {
+			m.sched.End(c.id)
+			return err
 		}
 	}
+
+	delete(m.calls, c.id)
+	c.cache = m.loaded[slices.IndexFunc(m.loaded, runs(c.model))].cache
 	return nil
 }
 
-// current returns the loaded models, without those that have expired. The caller holds the lock.
-func (m *memory) current() []*loadedModel {
-	now := time.Now()
-	m.loaded = slices.DeleteFunc(m.loaded, func(l *loadedModel) bool { return l.users == 0 && !now.Before(l.expires) })
-	return m.loaded
+func (m *memory) release(c *call) {
+	m.lock()
+	defer m.unlockAndWake()
+	m.sched.End(c.id)
 }
 
-// makeRoom unloads the model if it is loaded with another context length, and evicts idle models until it fits.
-// It returns false if a model that has to go is still in use.
-func (m *memory) makeRoom(model Model, context int) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	if slices.ContainsFunc(m.current(), func(l *loadedModel) bool { return l.sharesRunner(model) && l.users > 0 }) {
-		return false
-	}
-	m.loaded = slices.DeleteFunc(m.loaded, func(l *loadedModel) bool { return l.sharesRunner(model) })
-
-	for m.isFull(model, context) {
-		var oldest *loadedModel
-		for _, l := range m.loaded {
-			if l.users == 0 && (oldest == nil || l.expires.Before(oldest.expires)) {
-				oldest = l
-			}
-		}
-		if oldest == nil {
-			return false
-		}
-		m.loaded = slices.DeleteFunc(m.loaded, func(l *loadedModel) bool { return l == oldest })
-	}
-	return true
-}
-
-// release ends a use of the model, which then stays loaded for the time keep. If keep is nil, the model's previous keep-alive applies.
-func (m *memory) release(l *loadedModel, keep *api.Duration) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	l.users--
-	if keep != nil {
-		l.keepAlive = keep.Duration
-	}
-
-	// Ollama moves an expiry only when the model becomes idle.
-	if l.users == 0 || l.expires.IsZero() {
-		l.expires = time.Now().Add(l.keepAlive)
-	}
-}
-
-// keepAlive returns how long the model of a request stays loaded; nil means the usual time.
-func (s *Server) keepAlive(req *request) *api.Duration {
-	if req.KeepAlive == nil && s.cfg.Unloads {
-		return &api.Duration{}
-	}
-	return req.KeepAlive
-}
-
-// unload unloads a model if it is idle. On a GPU, a busy model is unloaded when its requests have ended. If the model is not loaded
-// with these weights and orByName is set, any model of the same name is unloaded instead.
+// unload unloads a model once it is idle. If the model is not loaded with these weights and orByName is set, any model of the same
+// name is unloaded instead.
 func (m *memory) unload(model Model, orByName bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.lock()
+	defer m.unlockAndWake()
 
-	isMeant := func(l *loadedModel) bool { return l.sharesRunner(model) }
-	if orByName && !slices.ContainsFunc(m.current(), isMeant) {
-		isMeant = func(l *loadedModel) bool { return l.Name == model.Name }
-	}
-
-	m.loaded = slices.DeleteFunc(m.loaded, func(l *loadedModel) bool { return isMeant(l) && l.users == 0 })
-	for _, l := range m.loaded {
-		if isMeant(l) && m.gpu != nil {
-			l.keepAlive = 0
+	loaded := m.describe(m.sched.List())
+	byName := orByName && !slices.ContainsFunc(loaded, runs(model))
+	for _, l := range loaded {
+		if l.sharesRunner(model) || byName && l.Name == model.Name {
+			m.sched.Unload(l.runnerKey())
 		}
 	}
 }
 
 // list returns copies of the loaded models.
-func (m *memory) list() (all []loadedModel) {
-	m.mu.Lock()
+func (m *memory) list() []loadedModel {
+	m.lock()
 	defer m.mu.Unlock()
-	for _, l := range m.current() {
-		all = append(all, *l)
+	return m.describe(m.sched.List())
+}
+
+func (m *memory) isLoaded(model Model, context int) bool {
+	return slices.ContainsFunc(m.list(), func(l loadedModel) bool { return l.sharesRunner(model) && l.context == context })
+}
+
+func runs(model Model) func(loadedModel) bool {
+	return func(l loadedModel) bool { return l.sharesRunner(model) }
+}
+
+// The caller of the following methods holds the lock.
+
+func (m *memory) submit(c *call) {
+	m.lastID++
+	c.id = m.lastID
+	m.calls[c.id] = c
+
+	req := sched.Request{ID: c.id, Model: c.model.runnerKey(), Window: c.context}
+	if c.keepAlive != nil {
+		req.KeepAlive = &c.keepAlive.Duration
+	}
+	m.sched.Arrive(req)
+	m.noteDeadlock(c)
+}
+
+// awaitChange gives up the lock until another request has changed something, or a model expires.
+func (m *memory) awaitChange(ctx context.Context) error {
+	var expired <-chan time.Time
+	if at, ok := m.sched.NextExpiry(); ok {
+		expired = time.After(time.Until(at))
+	}
+	changed := m.changed
+
+	m.mu.Unlock()
+	defer m.lock()
+	select {
+	case <-changed:
+	case <-expired:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// runLoad carries out the scheduler's pending load. It gives up the lock while it calls load.
+func (m *memory) runLoad(l loadedModel, load func() error) error {
+	m.mu.Unlock()
+	err := load()
+	m.lock()
+	if err != nil {
+		return err
+	}
+
+	if err := m.place(&l); err != nil {
+		return err
+	}
+	m.loaded = append(m.describe(m.sched.List()), l)
+	m.sched.FinishLoad()
+	return nil
+}
+
+// noteReplaced records the context length that a reload takes from a model that is wholly on the GPU and was meant to stay.
+func (m *memory) noteReplaced(req sched.Request, victim sched.Runner) {
+	c := m.calls[req.ID]
+	l := m.describe([]sched.Runner{victim})[0]
+	if l.Name == c.model.Name && l.vram == l.Size && victim.KeepAlive != 0 {
+		c.replaces = l.context
+	}
+}
+
+// describe returns the models of the scheduler's runners.
+func (m *memory) describe(runners []sched.Runner) (all []loadedModel) {
+	for _, l := range m.loaded {
+		if i := slices.IndexFunc(runners, func(r sched.Runner) bool { return r.Model == l.runnerKey() }); i >= 0 {
+			l.expires = runners[i].ExpiresAt
+			all = append(all, l)
+		}
 	}
 	return all
 }

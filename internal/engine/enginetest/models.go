@@ -204,7 +204,7 @@ func (s *Server) ps(ex *exchange) {
 			Size:          l.Size,
 			Digest:        l.Digest,
 			Details:       l.details(),
-			ExpiresAt:     l.listedExpiry(),
+			ExpiresAt:     l.expires,
 			SizeVRAM:      vram,
 			ContextLength: l.context,
 		})

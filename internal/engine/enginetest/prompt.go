@@ -74,18 +74,14 @@ func (s *Server) servePrompt(ex *exchange, req *request) {
 
 // renderOnly responds with the rendered prompt instead of generating. With a GPU it behaves like Ollama 0.40, which loads the model
 // for this and drops the messages that do not fit.
-func (s *Server) renderOnly(ex *exchange, m Model, req *request, text string) (err error) {
-	l := s.memory.acquireIfLoaded(m, s.contextLength(m, req))
-	if l == nil && s.cfg.GPU != nil {
-		l, err = s.load(ex, m, req)
-	}
-	if err != nil {
-		return err
-	}
-
+func (s *Server) renderOnly(ex *exchange, m Model, req *request, text string) error {
 	// As in Ollama, the request's keep_alive replaces the model's.
-	if l != nil {
-		s.memory.release(l, s.keepAlive(req))
+	if s.cfg.GPU != nil || s.memory.isLoaded(m, s.contextLength(m, req)) {
+		l, err := s.load(ex, m, req)
+		if err != nil {
+			return err
+		}
+		s.memory.release(l)
 	}
 
 	if s.cfg.GPU != nil && !forbidsTruncation(req.Truncate) {
@@ -114,7 +110,7 @@ func (s *Server) loadOnly(ex *exchange, m Model, req *request) error {
 		if err != nil {
 			return err
 		}
-		s.memory.release(l, s.keepAlive(req))
+		s.memory.release(l)
 	}
 
 	return ex.sendWhole(ex.format.body(api.ChatResponse{

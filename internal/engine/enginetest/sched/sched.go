@@ -29,6 +29,8 @@ type Config struct {
 	MaxRunners int
 	// Fits reports whether a request's model fits beside the loaded ones, of which there is at least one; nil means always.
 	Fits func(req Request, loaded []Runner) bool
+	// OnEvict, if set, is called just before a request unloads or marks a runner.
+	OnEvict func(req Request, victim Runner)
 }
 
 // Request asks for a runner. To model an empty request with keep_alive 0, call Unload instead.
@@ -194,6 +196,9 @@ func (s *Scheduler) schedule() {
 // makeRoom evicts the idle runners in a request's way. If it meets a busy one, it marks it and returns its model.
 func (s *Scheduler) makeRoom(req Request) (awaited string) {
 	for r := s.victim(req); r != nil; r = s.victim(req) {
+		if s.cfg.OnEvict != nil {
+			s.cfg.OnEvict(req, *r)
+		}
 		if r.Users > 0 {
 			r.KeepAlive = 0
 			return r.Model
