@@ -81,6 +81,8 @@ type Status struct {
 	Models []cluster.Model
 	Loaded []cluster.Loaded
 	Slots  int // number of requests that the engine serves at once; 0 means unknown
+
+	shown map[string]showDetails // the results of Ollama's /api/show, by digest
 }
 
 // Engine is one of this node's inference servers.
@@ -115,6 +117,7 @@ type Engine struct {
 
 	// What the node has learned about the models.
 	contexts  *contexts              // their default context lengths
+	slots     runnerSlots            // their concurrency in an Ollama
 	digests   runner.Digests         // the digests of a llama-server's model files
 	lastModel atomic.Pointer[string] // the model of the last response; only set if the kind has loadsLast
 

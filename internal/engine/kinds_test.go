@@ -271,7 +271,7 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 			}
 			tc.want.Engine.Condition = cluster.EngineReady
 			ignored := cmp.Options{cmpopts.IgnoreFields(cluster.Engine{}, "Abilities"), cmpopts.IgnoreFields(cluster.Model{}, "V1", "Tags")}
-			if diff := cmp.Diff(&tc.want, got, ignored, cmpopts.EquateEmpty()); diff != "" {
+			if diff := cmp.Diff(&tc.want, got, ignored, cmpopts.IgnoreUnexported(Status{}), cmpopts.EquateEmpty()); diff != "" {
 				t.Error(diff)
 			}
 			if can := got.Engine.Can(); can.Continues != tc.way || can.CheapSeed != (got.Engine.Kind != cluster.OpenAI) {

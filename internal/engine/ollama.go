@@ -130,6 +130,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 
 	// If there was no time to ask /api/show about all models, the next full probe must see a change, so that it asks about the rest.
 	complete := e.addShowDetails(ctx, next.Models, next.Loaded)
+	next.shown = e.showCache
 	if !complete {
 		responses.tags = nil
 	}

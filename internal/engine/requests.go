@@ -106,6 +106,12 @@ func (e *Engine) sendAndAwait(r *http.Request) (*http.Response, error) {
 	e.awaited.Add(1)
 	defer e.awaited.Add(-1)
 
+	if prompt := cluster.RequestOf(r.Context()); prompt != nil {
+		model := prompt.Key()
+		e.slots.beginWait(model)
+		defer e.slots.endWait(model)
+	}
+
 	idleIntervals := e.stuck.beginWait()
 	resp, err := e.sendMasked(r)
 	e.stuck.endWait(idleIntervals, err == nil)

@@ -258,7 +258,7 @@ func (e *Engine) state() cluster.EngineState {
 	description.Site = e.site()
 	return cluster.EngineState{
 		Engine: &description,
-		Models: status.Models,
+		Models: e.slots.addTo(status.Models),
 		Loaded: status.Loaded,
 		Slots:  cluster.Slots{Total: e.Slots()},
 	}

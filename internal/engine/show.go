@@ -31,6 +31,7 @@ type showDetails struct {
 	ownOptions uint64             // checksum of the Modelfile's other settings for which Ollama reloads the weights
 	context    int                // default context length, if the Modelfile determines it
 	blob       string             // beginning of the digest of the weights
+	file       string             // path of the weights
 	requires   string             // oldest version of Ollama that runs the model
 	footprint  *cluster.Footprint // the memory that the model needs, and its greatest context length
 	retryAt    time.Time          // set if the engine has failed to show the model
@@ -99,7 +100,7 @@ var (
 	contextParameter = regexp.MustCompile(`(?m)^num_ctx +(\S+)`)
 	runnerParameter  = regexp.MustCompile(`(?m)^(num_batch|num_gpu|main_gpu|use_mmap|num_thread|draft_num_predict) .*`)
 	// fileLine matches the files in a Modelfile. The first one has the weights.
-	fileLine = regexp.MustCompile(`(?m)^(?:FROM|ADAPTER|DRAFT) .*sha256-([0-9a-f]{12})[0-9a-f]{52}\r?$`)
+	fileLine = regexp.MustCompile(`(?m)^(?:FROM|ADAPTER|DRAFT) (.*sha256-([0-9a-f]{12})[0-9a-f]{52})\r?$`)
 )
 
 // showModel asks an Ollama about a model. It returns false if a later probe should try again. A refusal is final, and the model is then
@@ -156,9 +157,10 @@ func parseShowResponse(body []byte) showDetails {
 	options := runnerParameter.FindAllString(parameters, -1)
 	for _, file := range fileLine.FindAllStringSubmatch(gjson.GetBytes(body, "modelfile").Str, -1) {
 		if m.blob == "" {
-			m.blob = file[1]
+			m.file = file[1]
+			m.blob = file[2]
 		} else {
-			options = append(options, file[1])
+			options = append(options, file[2])
 		}
 	}
 

@@ -87,7 +87,8 @@ func TestProbeOfALlamaServer(t *testing.T) {
 		Loaded: []cluster.Loaded{{Name: "noise", ContextLength: 1024}},
 		Slots:  2,
 	}
-	if diff := cmp.Diff(want, got, cmp.FilterPath(func(p cmp.Path) bool { return p.Last().String() == ".V1" }, cmp.Ignore())); diff != "" {
+	ignoreV1 := cmp.FilterPath(func(p cmp.Path) bool { return p.Last().String() == ".V1" }, cmp.Ignore())
+	if diff := cmp.Diff(want, got, ignoreV1, cmp.AllowUnexported(Status{})); diff != "" {
 		t.Error(diff)
 	}
 	if e.Slots() != 2 || !strings.HasPrefix(string(got.Models[0].V1), `{"id":"noise","created":`) {

@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -81,7 +80,7 @@ func (s *Scheduler) announceFreeSlot(a *attempt) {
 	}
 
 	busy := a.stats.busy
-	limit := cmp.Or(a.stats.engineSlots, a.stats.limit+a.stats.extra)
+	limit := a.stats.limit + a.stats.extra
 	if own, ok := s.view.Target(a.engine.id); ok && own.Slots.Total > 0 {
 		// All models of this engine share its slots.
 		busy = len(a.engine.running)

@@ -248,7 +248,7 @@ func (s *Scheduler) networkTime(id cluster.NodeID, r *cluster.Claim) float64 {
 func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (slowdown float64) {
 	stats := o.stats
 	engine := o.state
-	engineReportsLimit := o.countSlots(round)
+	o.countSlots(round)
 	held := round.heldSlots[stats]
 	busy := o.busy + held
 	o.free = busy < o.limit && !o.crowded && !o.awaitsHeartbeat(round)
@@ -283,7 +283,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	isNextAndUnloads := r.Unloads && busy == o.limit
 	o.free = (isOnlyOwnRequest && nodeMayAccept) || isNextAndUnloads
 
-	needsTrial := !o.free && !engineReportsLimit && o.busy >= o.limit
+	needsTrial := !o.free && o.knownSlots() == 0 && o.busy >= o.limit
 	o.trial = needsTrial && o.busy < stats.maxInFlight() && engine.mayTrial(stats, round.now)
 	return slowdown
 }
@@ -301,10 +301,10 @@ func (o *offer) slotsHeldFor(now time.Time) time.Duration {
 	return 0
 }
 
-// countSlots sets the offer's busy, limit and crowded. It returns whether the engine reports its concurrency limit, which
-// otherwise has to be learned by trials.
-func (o *offer) countSlots(round *round) (engineReportsLimit bool) {
+// countSlots sets the offer's busy, limit and crowded.
+func (o *offer) countSlots(round *round) {
 	stats := o.stats
+	stats.limit = cmp.Or(o.model.Slots, stats.limit)
 	o.limit = stats.slots(round.now)
 	if stats.reported {
 		o.busy = stats.busy + stats.others
@@ -313,15 +313,10 @@ func (o *offer) countSlots(round *round) (engineReportsLimit bool) {
 		o.busy = stats.busy + o.state.foreign
 	}
 
-	stats.engineSlots = o.model.Slots
 	modelsShareSlots := o.Slots.Total > 0
-	modelHasOwnSlots := stats.engineSlots > 0
-	switch {
-	case modelsShareSlots:
+	if modelsShareSlots {
 		o.limit = o.Slots.Total
 		o.busy = o.state.requests()
-	case modelHasOwnSlots:
-		o.limit = stats.engineSlots
 	}
 
 	requestCap := stats.requestCap(round.now)
@@ -330,8 +325,10 @@ func (o *offer) countSlots(round *round) (engineReportsLimit bool) {
 		round.recheckIn = min(round.recheckIn, stats.relaxEvery)
 	}
 	o.limit = min(o.limit, max(requestCap, 1))
-	return modelsShareSlots || modelHasOwnSlots
 }
+
+// knownSlots returns the configured or reported concurrency limit, or 0 if it has to be learned by trials.
+func (o *offer) knownSlots() int { return cmp.Or(o.Slots.Total, o.model.Slots) }
 
 // backlog returns the seconds by which a request that waits for this engine delays the requests behind it. That delay lasts
 // until the engine has a spare slot again. The longer it has had none, the longer that is expected to take.

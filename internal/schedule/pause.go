@@ -115,9 +115,9 @@ func (o *offer) pauseJobs(r *cluster.Claim) {
 }
 
 // pauseIfSlotIsMissing sets a timer for a request that seems to have a slot beside a running job. If its first token is overdue, the
-// job is paused after all. The number of an Ollama's slots is only inferred, and without a slot the request would wait for the whole job.
+// job is paused after all. A learned number of slots may be too high, and without a slot the request would wait for the whole job.
 func (s *Scheduler) pauseIfSlotIsMissing(a *attempt, o *offer) {
-	slotIsInferred := a.hasSlot && o.Slots.Total == 0 && a.stats.limit <= fewSlots
+	slotIsInferred := a.hasSlot && o.busy >= o.knownSlots() && a.stats.limit <= fewSlots
 	if !slotIsInferred || !pausesJobs(a.r) || a.engine.pausable(a.stats) == 0 {
 		return
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Most engines do not report their concurrency, so the scheduler learns it for each model in each engine. This file decides how many
+// Where an engine's concurrency is neither configured nor reported, the scheduler learns it for each model. This file decides how many
 // requests an engine gets at once. It uses these terms:
 //
 //   - A slot is the engine's room for one request. A request that finds no free slot waits inside the engine.
@@ -68,10 +68,9 @@ const (
 
 // capacity is what is known about the number of requests for one model that an engine takes at once.
 type capacity struct {
-	limit       int // number of requests that the engine is proven to serve at once
-	extra       int // number of trials that may run at once; 0 also allows one
-	engineSlots int // number of slots for the model, if the engine itself reports it
-	unproven    int // consecutive responses of the full engine that have proven at most half of the limit
+	limit    int // number of requests that the engine is proven or reported to serve at once
+	extra    int // number of trials that may run at once; 0 also allows one
+	unproven int // consecutive responses of the full engine that have proven at most half of the limit
 
 	fruitless       float64       // number of trials that have proven nothing, each weighted by how much it could have proven
 	trialAt         time.Time     // end of the pause of the trials

@@ -449,3 +449,32 @@ func TestAnEngineWithManySlotsThatHasLongBeenFullIsNotTriedBesideAFreeOne(t *tes
 		}
 	})
 }
+
+func TestAModelsReportedSlotsNeedNoTrialAndDoNotThrottleQuickResponses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := loaded(ready("a", "m"), "m", 0)
+		node.Models[0].Slots = 4
+		s := scheduler(t, Default(), node)
+		fill := func(takes time.Duration) int {
+			var inside []*cluster.Lease
+			for lease := s.Try(prompt(1), nil); lease != nil; lease = s.Try(prompt(1), nil) {
+				inside = append(inside, lease)
+			}
+			time.Sleep(takes)
+			for _, lease := range inside {
+				lease.Done(cluster.Outcome{Result: cluster.Answered, First: takes, OutputTokens: 1})
+			}
+			return len(inside)
+		}
+
+		for round := range 30 {
+			if got := fill(4 * time.Second); got != 4 {
+				t.Fatalf("round %d of silent responses: got %d requests at once, want 4", round, got)
+			}
+		}
+		fill(time.Millisecond)
+		if got := fill(time.Millisecond); got <= 4 {
+			t.Errorf("after quick responses: got %d requests at once, want more than 4", got)
+		}
+	})
+}
