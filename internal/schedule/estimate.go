@@ -61,7 +61,7 @@ type offer struct {
 
 	// See invest.go.
 	repaid       float64 // seconds that the load should save the next requests, less what the evicted models lose
-	disturbs     bool    // the load would evict a model that is in use or pinned
+	disturbs     bool    // the load would evict a model that is in use, or whose pin the request must respect
 	explores     bool    // the offer is taken to measure the engine's speed; see explore.go
 	investReason string  // why the offer is taken although another one is quicker
 

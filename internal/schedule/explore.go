@@ -73,17 +73,16 @@ func (o *offer) dueAfter(round *round, best *offer) float64 {
 	otherDelay := o.total() - best.total() - slowerBy
 	forDelay := priceOfDelay(otherDelay, round.peers.known)
 
-	// A measured engine counts as at least one response slower, because equal engines would otherwise take turns. An engine with hidden
-	// hardware is only assumed to be slow, so that does not count against it.
+	// The other engines share one budget. A measured engine counts as at least one response slower, because equal engines would otherwise
+	// take turns. A mere guess counts as at most one response, because a hidden GPU would otherwise stay unused for hundreds of them.
+	response := request.at(best.speed)
+	others := float64(len(round.eligible) - 1)
+	loss := min(slowerBy*others, response)
 	isMeasured := o.state.factor.isKnown()
 	if isMeasured {
-		slowerBy = max(slowerBy, request.at(best.speed))
-	} else if o.hidesHardware() {
-		slowerBy = 0
+		loss = max(slowerBy, response) * others
 	}
-	forSlowness := slowerBy * slowerMultiple * float64(len(round.eligible)-1)
-
-	due := forDelay + forSlowness
+	due := forDelay + slowerMultiple*loss
 
 	// An Ollama may be limited to one model, so any load may evict the model that its owner uses. A few quick responses are not worth that.
 	mayEvictOwnersModel := o.Spare == cluster.NeededByOwner && !o.warm
@@ -116,8 +115,8 @@ func (o *offer) mayBeExplored(best *offer, now time.Time) bool {
 		return false
 	}
 
-	isInUse := func(victim *modelStats) bool { return now.Sub(victim.usedAt) < keepAlive }
-	return !o.disturbs && !slices.ContainsFunc(o.victims, isInUse) && !o.burdensOwner(now)
+	isWanted := func(victim *modelStats) bool { return victim.pinned || now.Sub(victim.usedAt) < keepAlive }
+	return !o.disturbs && !slices.ContainsFunc(o.victims, isWanted) && !o.burdensOwner(now)
 }
 
 // hidesHardware reports whether the engine's node cannot see its machine, as with a container that has a network of its own. Such an engine

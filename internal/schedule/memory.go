@@ -285,8 +285,8 @@ func (round *round) waitedByVariant(q *queue) map[variant]float64 {
 }
 
 // mustKeep reports whether a victim of the offer's load should stay loaded even while it is idle. isSpare says that another
-// engine has the victim loaded too.
-func (o *offer) mustKeep(victim *modelStats, isSpare bool, all *peers) bool {
+// engine has the victim loaded too, and pinHolds that the victim has a pin which this request must respect.
+func (o *offer) mustKeep(victim *modelStats, isSpare, pinHolds bool, all *peers) bool {
 	// If the window grows, the victim is the model itself, and its node carries the keep-alive over the reload.
 	if o.grows {
 		return false
@@ -297,7 +297,7 @@ func (o *offer) mustKeep(victim *modelStats, isSpare bool, all *peers) bool {
 	// the requested model is loaded nowhere.
 	isConfirmed := o.stats.pinned || (isSpare && all.loaded == 0)
 	enginePinsAll := victim.defaultKeepAlive && isConfirmed && victim != o.stats
-	pinnedByUser := victim.pinned && !enginePinsAll
+	pinnedByUser := pinHolds && !enginePinsAll
 
 	// A victim that no View shows yet may be pinned too.
 	mayBePinned := victim.loaded == nil && all.loaded > 0
@@ -397,10 +397,20 @@ func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waite
 
 	// If loads are slow in a busy cluster, a model that was just used is kept for the requests that are on their way.
 	keepsJustUsed := round.peers.busy > 0 && o.load > slowLoadFactor*(o.prefill+o.generation)
+	enteredHere := o.Node.ID == round.view.Self && r.Gateway == ""
 	for _, victim := range o.victims {
 		reload := cmp.Or(victim.loadTime, o.load)
 		worth := victim.worthNow(round.now)
 		demand := s.model(victim.name).inDemand(round.now)
+		leastCost := fade(recentUseShare*reload, victim.usedAt, round.now, keepAlive)
+
+		// A request that entered at the pin's own node may evict it, as with Ollama alone. The model is expected back however long
+		// it has been idle, so that costs its reload.
+		pinHolds := victim.pinned
+		if pinHolds && enteredHere {
+			pinHolds = false
+			leastCost = reload
+		}
 
 		// Evicting a spare replica costs less, because its requests need not wait for a load.
 		maxCost := reload
@@ -409,8 +419,7 @@ func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waite
 			maxCost = spareShare * reload
 		}
 		costByDemand := demand * min(worth+reload/2, maxCost)
-		costByRecency := fade(recentUseShare*reload, victim.usedAt, round.now, keepAlive)
-		o.eviction += max(costByDemand, costByRecency)
+		o.eviction += max(costByDemand, min(leastCost, maxCost))
 		o.repaid -= demand * (worth + reload)
 
 		// If the victim is the requested model with other options, the request's own variant does not count as waiting for it.
@@ -425,10 +434,10 @@ func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waite
 		mayBeQueuedElsewhere := demand >= 1 && waited < loadsPerQueue*float64(s.otherQueues)*reload
 		awaited := queuedVariants > 0 || mayBeQueuedElsewhere || s.isBetweenTurns(round, o, victim)
 		isActive := running || justUsed || awaited
-		inUse = inUse || isActive || o.mustKeep(victim, isSpare, &round.peers)
+		inUse = inUse || isActive || o.mustKeep(victim, isSpare, pinHolds, &round.peers)
 
 		usedByOthers := round.now.Sub(victim.renewedAt) < keepAlive && idleFor > keepAlive
-		if inUse || victim.pinned || usedByOthers {
+		if inUse || pinHolds || usedByOthers {
 			o.disturbs = true
 		}
 	}

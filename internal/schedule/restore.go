@@ -17,14 +17,16 @@ type Speed struct {
 	Tries      int     `json:"tries,omitempty"`
 }
 
-// Speeds returns the usual speeds of the cluster's present nodes, in any order.
+// Speeds returns the usual speeds of the cluster's present nodes, in any order. An engine that awaits its first exploration
+// has a Token of 0. It is listed because an entry node that restarts daily might otherwise never earn that exploration.
 func (s *Scheduler) Speeds() (speeds []Speed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for id, engine := range s.engines {
 		for _, stats := range engine.models {
-			if stats.tokenGap > 0 && s.deps.View().Node(id.Node) != nil {
+			awaitsExploration := !stats.speed.isKnown() && stats.untriedFor > 0
+			if (stats.tokenGap > 0 || awaitsExploration) && s.deps.View().Node(id.Node) != nil {
 				speeds = append(speeds, Speed{
 					Node:       id.Node,
 					Engine:     id.Name,
@@ -46,17 +48,18 @@ func (s *Scheduler) Speeds() (speeds []Speed) {
 func (s *Scheduler) Restore(speeds []Speed) {
 	const maxLoad = 3600 // seconds
 	for _, old := range speeds {
+		stats := s.engineState(cluster.EngineID{Node: old.Node, Name: old.Engine}).statsOf(old.Model)
+		stats.exploration = exploration{untriedFor: max(old.UntriedFor, 0), tries: max(old.Tries, 0)}
+
 		saved := speed{tokenGap: old.Token, prefill: old.Prefill}
 		outOfRange := min(old.Prefill, old.Load, old.OnCPU) < 0 || old.Load > maxLoad || old.OnCPU > 1
 		if outOfRange || saved.tokenGap < fastestToken || !saved.plausible() {
 			continue
 		}
 
-		stats := s.engineState(cluster.EngineID{Node: old.Node, Name: old.Engine}).statsOf(old.Model)
 		stats.speed = saved
 		stats.loadTime = old.Load
 		stats.onCPU = old.OnCPU
-		stats.exploration = exploration{untriedFor: max(old.UntriedFor, 0), tries: max(old.Tries, 0)}
 		stats.fitFactors(s.model(old.Model))
 	}
 }
