@@ -49,7 +49,7 @@ func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best
 		if o == best || !o.mayBeExplored(best, round.now) {
 			continue
 		}
-		if s.loadsInBackground(r) && o.isKeptUpToDate(best, round.now) {
+		if s.loadsInBackground(r) && o.isLeftToProbes(best, round.now) {
 			continue
 		}
 		if overdue := o.stats.untriedFor / o.dueAfter(round, best); overdue > mostOverdue {

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +46,31 @@ func TestHiddenHardwareIsExploredWithinTheBudgetAlsoAcrossRestarts(t *testing.T)
 
 			if requests < 30 || requests > 50 {
 				t.Errorf("with a restart every %d requests, the node was passed over %d times, want 30 to 50", perRun, requests)
+			}
+		})
+	}
+}
+
+func TestNoClientWaitsForALoadWhereTheFirstSpeedProbeCanRun(t *testing.T) {
+	for result, explores := range map[cluster.Result]bool{cluster.Answered: false, cluster.Abandoned: true} {
+		synctest.Test(t, func(t *testing.T) {
+			spare := withGPU("spare", 12e9)
+			spare.Room.Fast.Free = 12e9
+			spare.Spare = cluster.IsSpare
+
+			s := scheduler(t, Default(), running(withGPU("self", 12e9), 10e9), spare)
+			statsOn(s, "self", "m:latest").loadTime = 3
+			s.deps.Lifetime = t.Context
+			s.deps.Measure = func(context.Context, cluster.Target, *cluster.Request) cluster.Outcome {
+				time.Sleep(2 * time.Second)
+				return cluster.Outcome{Result: result, First: 2 * time.Second, OutputTokens: probeTokens, MeanGap: 60 * ms}
+			}
+			// This response has been long enough to pay for an exploration.
+			requestsBefore(t, s, "spare", 1, 50*ms)
+			statsOn(s, "spare", "m:latest").untriedFor = 60
+
+			if n := requestsBefore(t, s, "spare", 3, 50*ms); (n < 3) != explores {
+				t.Errorf("with the probe's result %v, %d of 3 requests stayed; want an exploration: %t", result, n, explores)
 			}
 		})
 	}

@@ -139,10 +139,12 @@ func (o *offer) expectsProbe() bool {
 	return o.Spare == cluster.IsSpare && !o.state.refusedLoad() && !o.state.eludesProbes()
 }
 
-// isKeptUpToDate reports whether probes have measured an engine, and nothing stands in the way of the next one.
-func (o *offer) isKeptUpToDate(taken *offer, now time.Time) bool {
+// isLeftToProbes reports whether no probe has failed to measure an engine, and nothing stands in the way of the next one.
+func (o *offer) isLeftToProbes(taken *offer, now time.Time) bool {
+	awaitsFirst := o.state.interval == 0
 	wasMeasured := o.state.hadProbe && o.state.factor.isKnown()
-	return wasMeasured && o.takesBackgroundWork(now) && o.mayBeProbed(taken, now)
+	probesSuffice := awaitsFirst || wasMeasured
+	return probesSuffice && o.takesBackgroundWork(now) && o.mayBeProbed(taken, now)
 }
 
 // refusedLoad reports whether the engine's node has refused the last background load, so that only a client's request can load there.
