@@ -30,6 +30,10 @@ type Claim struct {
 	Purpose Purpose
 	// MinContext allows only engines that have loaded the model with at least this context window, or would load it so. 0 allows any.
 	MinContext int
+	// FirstWindow is set if the claim resumes a response. It is the context window in which that began; see CanConfirm.
+	FirstWindow int
+	// LeavesDrained marks a takeover from a drained node, where the response could also stay.
+	LeavesDrained bool
 	// Gateway is the entry node, if that is not this one.
 	Gateway NodeID
 	// Idle lets a hedge also use an idle node, if loading the model there evicts no other model.
@@ -52,6 +56,13 @@ type Claim struct {
 
 // Waits reports whether the claim may wait in the queue for any engine that can serve it.
 func (c *Claim) Waits() bool { return c.Purpose == ForFirstAttempt || c.Purpose == ForRetry }
+
+// CanConfirm reports whether the claim resumes a response, and the node with this replica tells if it has processed the whole prompt.
+// MinContext is only an estimate then, which the node's report replaces.
+func (c *Claim) CanConfirm(replica Model) bool {
+	nodeChoosesWindow := replica.MaxContext > 0 && c.Grows && !c.OneVariant
+	return c.FirstWindow > 0 && nodeChoosesWindow
+}
 
 // WasPaused reports whether the claim is for a background job that has given way.
 func (c *Claim) WasPaused() bool { return !c.YieldsUntil.IsZero() }

@@ -18,12 +18,13 @@ import (
 
 // Response is what a client has got for a request.
 type Response struct {
-	Status int // 0 if no response came
-	Header http.Header
-	Body   string
-	Node   string        // the node that served it
-	Took   time.Duration // time until the response ended
-	Err    error         // error of sending the request or reading the response
+	Status  int // 0 if no response came
+	Header  http.Header
+	Trailer http.Header
+	Body    string
+	Node    string        // the node that served it
+	Took    time.Duration // time until the response ended
+	Err     error         // error of sending the request or reading the response
 }
 
 func (r Response) String() string {
@@ -69,12 +70,13 @@ func (n *Node) AskContext(ctx context.Context, method, path, body string, header
 
 	text, err := io.ReadAll(resp.Body)
 	return Response{
-		Status: resp.StatusCode,
-		Header: resp.Header,
-		Body:   string(text),
-		Node:   resp.Header.Get("X-Ollamamax-Node"),
-		Took:   time.Since(began),
-		Err:    err,
+		Status:  resp.StatusCode,
+		Header:  resp.Header,
+		Trailer: resp.Trailer,
+		Body:    string(text),
+		Node:    resp.Header.Get("X-Ollamamax-Node"),
+		Took:    time.Since(began),
+		Err:     err,
 	}
 }
 

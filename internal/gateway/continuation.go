@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -58,7 +59,7 @@ type resumer struct {
 	mayStartOver bool   // the client has nothing yet
 	onLoaded     func() // is called when the engine has rendered a prompt, for which it loads the model; may be nil
 
-	neededWindow int // the context window that holds the prompt and the response
+	neededWindow int // in a smaller context window, the present engine must confirm the whole prompt
 	truncatedTo  int // the smaller window to which the present engine has truncated the prompt, or 0
 }
 
@@ -94,7 +95,8 @@ const (
 func (s *stream) takeoverClaim() *cluster.Claim {
 	c := *s.claim
 
-	// The engine needs as large a context window as the first one had, or less if the prompt and the response surely fit.
+	// An engine that cannot confirm a whole prompt needs as large a context window as the first one had, or less if the prompt and the
+	// response surely fit.
 	window := s.firstWindow()
 	if c.NumCtx > 0 {
 		window = min(window, c.NumCtx)
@@ -103,6 +105,9 @@ func (s *stream) takeoverClaim() *cluster.Claim {
 	promptTokens := max((c.PromptBytes+c.ImageBytes)/minBytesPerToken, knownTooSmall)
 	responseTokens := cmp.Or(c.MaxTokens, s.tokens+defaultRest)
 	c.MinContext = min(window, promptTokens+responseTokens)
+
+	// If the first window is unknown, no other one counts as equally large.
+	c.FirstWindow = cmp.Or(window, math.MaxInt)
 
 	c.Purpose = cluster.ForTakeover
 	c.Pinned = true
@@ -127,7 +132,7 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	memory := reservation{budget: &r.g.bodies}
 	defer memory.release()
 
-	r.neededWindow = granted.claim.MinContext
+	r.neededWindow = neededWindow(granted.claim, granted.Target)
 	r.truncatedTo = 0
 	plan, err := r.plan(ctx, granted.Lease, &memory)
 	// A truncated prompt is accepted only on the engine where a background job was paused.

@@ -131,6 +131,7 @@ func (j *job) askToMove() (*continuation, *failure) {
 	// The drained node still works, so there is no reason to use a fallback provider.
 	claim := j.stream.takeoverClaim()
 	claim.FallbackPolicy = cluster.NeverFallBack
+	claim.LeavesDrained = true
 	excluded := append(slices.Clip(j.search.passed), j.cause.target.ID())
 	granted, err := j.g.lease(j.x, claim, excluded, ifFree)
 	if err != nil {

@@ -109,7 +109,7 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 // accepted only on the engine where a background job was paused.
 func (g *Gateway) sendUnlessShortened(ctx context.Context, req *request, a *attempt) (*http.Response, error) {
 	resp, err := g.sendAttempt(ctx, req, a)
-	mustMoveOn := a.x.losesPrompt(a.fit, a.claim.MinContext) && a.target.ID() != a.claim.PausedOn
+	mustMoveOn := a.x.losesPrompt(a.fit, neededWindow(a.claim, a.target)) && a.target.ID() != a.claim.PausedOn
 	if err == nil && resp.StatusCode == http.StatusOK && mustMoveOn {
 		_ = resp.Body.Close()
 		return nil, errSmallWindow
@@ -117,11 +117,19 @@ func (g *Gateway) sendUnlessShortened(ctx context.Context, req *request, a *atte
 	return resp, err
 }
 
+// neededWindow returns the smallest context window that is trusted to hold a prompt which the engine's node has not confirmed as whole.
+func neededWindow(c *cluster.Claim, t cluster.Target) int {
+	if replica, _ := t.Model(c.Key()); c.CanConfirm(replica) {
+		return c.FirstWindow
+	}
+	return c.MinContext
+}
+
 // losesPrompt reports whether a resumed response would lose a part of a prompt that the first engine processed in full. A node may grant
 // a smaller context window than it advertises, for example while another model is busy.
 func (x *exchange) losesPrompt(fit local.Fit, neededWindow int) bool {
 	isTooSmall := fit.Window > 0 && fit.Window < neededWindow
-	wasTruncatedBefore := x.progress.truncating.Load() != 0
+	wasTruncatedBefore := x.progress.truncated.Load() != 0
 	return !fit.Whole && isTooSmall && !wasTruncatedBefore
 }
 

@@ -172,6 +172,7 @@ func (g *Gateway) fetch(
 	}
 	defer resp.Body.Close()
 	x.noteRestored(report.Restored)
+	x.takeTruncation(to, resp.Header)
 
 	// The buffer gets its expected size only if the response turns out to be large.
 	const trustAfter = 2 * freeBody

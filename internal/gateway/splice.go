@@ -21,6 +21,7 @@ type splicer interface {
 
 // splice makes a continuation the source of the next records.
 func (s *stream) splice(next *continuation) {
+	s.x.takeTruncation(next.target, next.resp.Header)
 	s.earlier.add(s.current, s.gaps)
 	if next.method != resume.Replay {
 		c := &continued{

@@ -41,6 +41,9 @@ func (s *stream) end() {
 
 	// `ollamamax connect` passes its entry node's trailers on.
 	if isEntry(a.target) {
+		// A truncation must reach the client even if no keep-alive has begun its response.
+		s.x.takeTruncation(a.target, a.resp.Trailer)
+		a.resp.Trailer.Del(truncationHeader)
 		s.x.takeEntryHeaders(a.resp.Trailer)
 	}
 	if len(a.unconsumed()) > 0 {

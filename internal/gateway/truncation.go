@@ -109,7 +109,8 @@ func isHalved(tokens, window int) bool {
 	return tokens == kept(numKeep) || tokens == kept(numKeep+1)
 }
 
-// setTruncation marks the prompt as truncated in the list of requests, and in the response's header unless that has been sent.
+// setTruncation marks the prompt as truncated in the list of requests, and in the response's header. If that has been sent,
+// reportTruncation adds a trailer.
 func (x *exchange) setTruncation(window int) {
 	x.progress.truncated.Store(int64(window))
 	if x.status == 0 {
@@ -117,14 +118,31 @@ func (x *exchange) setTruncation(window int) {
 	}
 }
 
-// reportTruncation tells Deps.NoteTruncation of a finished exchange whose prompt was truncated against the client's will.
+// takeTruncation notes a truncation that an entry node reports to `ollamamax connect` in a header or trailer.
+func (x *exchange) takeTruncation(from cluster.Target, header http.Header) {
+	if !isEntry(from) {
+		return
+	}
+	if window, err := strconv.Atoi(header.Get(truncationHeader)); err == nil {
+		x.setTruncation(window)
+	}
+}
+
+// reportTruncation ends an exchange whose prompt may have been truncated. It tells the client, unless the header has done so, and
+// Deps.NoteTruncation, unless the client has asked for it.
 func (g *Gateway) reportTruncation(x *exchange) {
 	if !x.clientLeft && !x.aborted {
 		x.detectTruncation(int(x.spent.prompt.Load()))
 	}
-
 	window := int(x.progress.truncated.Load())
-	if window > 0 && x.truncation.unwanted && g.deps.NoteTruncation != nil {
+	if window <= 0 {
+		return
+	}
+
+	if header := x.w.Header(); header.Get(truncationHeader) == "" {
+		header.Set(http.TrailerPrefix+truncationHeader, strconv.Itoa(window))
+	}
+	if x.truncation.unwanted && g.deps.NoteTruncation != nil {
 		tokens := int(x.spent.bytes.Load() / dialect.BytesPerToken)
 		g.deps.NoteTruncation(cluster.CanonicalModel(x.model), tokens, window, x.truncation.numCtx)
 	}

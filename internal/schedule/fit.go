@@ -126,11 +126,20 @@ func (s *Scheduler) isExcludedByWeight(n *cluster.Node, r *cluster.Claim) bool {
 	return isNewInference && s.settings.Load().Policy == Weighted && s.nodeWeight(n) == 0
 }
 
-// hasLessContext reports whether the request would get a smaller context window than its MinContext on the node.
+// hasLessContext reports whether the request would get a smaller context window on the node than it needs.
 func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bool {
+	needed := r.MinContext
+	if r.CanConfirm(replica.Model) {
+		// A try can cost a reload and a prefill. If the response would be lost otherwise, it is worth that whatever the odds.
+		if r.Purpose == cluster.ForTakeover && !r.LeavesDrained {
+			return false
+		}
+		needed = min(needed, s.model(r.Key()).likelyTokens(r))
+	}
+
 	o := offer{Target: replica.Target, model: replica.Model, stats: s.engineState(replica.ID()).statsOf(r.Key())}
 	context := cmp.Or(windowOf(&o, r, time.Now()).tokens, o.stats.defaultCtx)
-	return context > 0 && context < r.MinContext
+	return context > 0 && context < needed
 }
 
 // hasLabels reports whether a node has all the given labels.

@@ -137,3 +137,19 @@ func TestConnectResumesAnAliasWithTheSameModelAfterALongQueue(t *testing.T) {
 		s.Engine.Slots, s.Config.Engine.Slots = 1, 1
 	}, clustertest.Only("a", clustertest.Models("other")), clustertest.Only("c", clustertest.Models("big")))
 }
+
+func TestConnectReportsThatTheRestOfAResponseHadATruncatedPrompt(t *testing.T) {
+	withLaptop(t, func(t *testing.T, c *clustertest.Cluster, l *laptop) {
+		defer l.connect()()
+		time.AfterFunc(2*time.Second, c.Node("a").Kill)
+		got := l.ask("/api/chat", longChat(9000, ""))
+		if before, after := got.Header.Get("X-Ollamamax-Cut"), truncationOf(got); before != "" || after != "4096" {
+			t.Errorf("X-Ollamamax-Cut is %q at first and %q in the end, want none and 4096", before, after)
+		}
+	}, func(s *clustertest.Setup) {
+		s.Engine.Truncates = true
+		if s.Config.Node.Name != "a" {
+			s.Config.Context.Max = 4096
+		}
+	})
+}

@@ -83,7 +83,9 @@ func (l *laptop) ask(path, body string, header ...string) (got clustertest.Respo
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	return clustertest.Response{Status: resp.StatusCode, Header: resp.Header, Body: string(text), Took: time.Since(began), Err: err}
+	return clustertest.Response{
+		Status: resp.StatusCode, Header: resp.Header, Trailer: resp.Trailer, Body: string(text), Took: time.Since(began), Err: err,
+	}
 }
 
 func (l *laptop) want(status int, part, path, body string, header ...string) clustertest.Response {

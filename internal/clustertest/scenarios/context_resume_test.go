@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,76 @@ func TestAWholePromptIsNotResumedInAWindowThatTruncatesIt(t *testing.T) {
 		got := a.Ask("POST", "/api/chat", body)
 		if !strings.Contains(got.Body, `"error"`) || len(windowsOf(nodes[1])) < 2 {
 			t.Errorf("b has loaded %v, and the response ends in %s", windowsOf(nodes[1]), got.Body[max(len(got.Body)-400, 0):])
+		}
+	})
+}
+
+// truncationOf returns what a header or trailer says about a truncated prompt.
+func truncationOf(r clustertest.Response) string {
+	return cmp.Or(r.Trailer.Get("X-Ollamamax-Cut"), r.Header.Get("X-Ollamamax-Cut"))
+}
+
+func TestASmallerWindowResumesAChatOnlyIfItsNodeConfirmsTheWholePrompt(t *testing.T) {
+	grows := func(s *clustertest.Setup) { s.Config.Context.Max = 16384 }
+	cannotConfirm := func(s *clustertest.Setup) {
+		s.Config.Context.Enabled = false
+		s.Engine.Context = 16384
+	}
+	for name, tc := range map[string]struct {
+		route, body string
+		successor   clustertest.Option
+		resumes     bool
+	}{
+		"it fits":             {"/api/chat", longChat(12_000, ""), grows, true},
+		"it fits on /v1":      {"/v1/chat/completions", longChat(12_000, `"stream":true,`), grows, true},
+		"it is too long":      {"/api/chat", longChat(20_000, ""), grows, false},
+		"one byte a token":    {"/api/chat", strings.ReplaceAll(longChat(17_000, ""), " the", " "), grows, false},
+		"nobody can confirm":  {"/api/chat", longChat(12_000, ""), cannotConfirm, false},
+		"truncated on either": {"/api/chat", longChat(40_000, ""), grows, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, onGPU(12), tokenGap(time.Second), func(s *clustertest.Setup) {
+					s.Engine.Length = 40
+					s.Engine.Context = 32768
+					s.Config.Context.Max = 32768
+				})[0]
+
+				// The successor joins when the response has begun.
+				response := make(chan clustertest.Response, 1)
+				go func() { response <- a.Ask("POST", tc.route, tc.body) }()
+				time.Sleep(5 * time.Second)
+				b := c.New(onGPU(12), tc.successor, func(s *clustertest.Setup) { s.Engine.Length = 40 })
+				b.Start()
+				c.Load("m", b)
+				time.Sleep(10 * time.Second)
+				a.StopEngine()
+
+				got := <-response
+				if resumed := !strings.Contains(got.Body, `"error"`); resumed != tc.resumes || a.Metric("ollamamax_resumes_total") != 1 {
+					t.Errorf("the response ends in %s, want it resumed: %t", got.Body[max(len(got.Body)-400, 0):], tc.resumes)
+				}
+			})
+		})
+	}
+}
+
+func TestATruncatedChatSurvivesTwoFailures(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		small := func(s *clustertest.Setup) {
+			s.Engine.Length = 100
+			s.Config.Context.Max = map[string]int{"a": 16384, "b": 12288, "c": 8192}[s.Config.Node.Name]
+		}
+		nodes := c.Start(3, onGPU(12), tokenGap(time.Second), small)
+		c.Load("m", nodes...)
+		time.AfterFunc(30*time.Second, nodes[0].StopEngine)
+		time.AfterFunc(70*time.Second, nodes[1].StopEngine)
+
+		got := nodes[0].Ask("POST", "/api/chat", longChat(20_000, ""))
+		resumes := nodes[0].Metric("ollamamax_resumes_total")
+		if strings.Contains(got.Body, `"error"`) || resumes != 2 || truncationOf(got) == "" {
+			t.Errorf("got %v resumes, %v and the end %s; want two, X-Ollamamax-Cut and no error",
+				resumes, got.Header, got.Body[max(len(got.Body)-400, 0):])
 		}
 	})
 }

@@ -60,6 +60,9 @@ func pauseJobDuringGame(t *testing.T, c *clustertest.Cluster, fields string, ram
 	if job.Pauses != 1 || (read < promptTokens) != mustTruncate || (job.Truncated > 0) != mustTruncate {
 		t.Errorf("%d tokens were read, and the job is %+v; want one pause, and truncated: %t", read, job, mustTruncate)
 	}
+	if told := truncationOf(response); (told != "") != mustTruncate {
+		t.Errorf("got X-Ollamamax-Cut %q, want one: %t", told, mustTruncate)
+	}
 }
 
 // With Ollama alone, the question's model would be loaded and pinned only after the job.
