@@ -4,10 +4,8 @@ import "github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 
 // These excuse an error where failover promises success, or one that a client would not retry.
 var (
-	streamedConversation = exemption.New("streamed-conversation",
-		"A streamed conversation need not survive a fault, because no other node may have as large a context window.")
 	noFreshNode = exemption.New("no-fresh-node",
-		"A long conversation without streaming starts over only on a node that it has not visited.")
+		"A long conversation without streaming that no survivor can hold starts over only on a node that it has not visited.")
 	refusedForDeadline = exemption.New("refused-for-deadline",
 		"A request that cannot meet its deadline is refused before the deadline has passed.")
 	busyAtDeadline = exemption.New("busy-at-deadline",
@@ -22,14 +20,12 @@ var (
 var (
 	truncationReported = exemption.New("truncation-reported",
 		"The client was told of a truncation, and which messages are left depends on the node.")
-	truncationOnlyLogged = exemption.New("truncation-only-logged",
-		"Only the node's log reports the truncation of a paused stream, whose header was already sent.")
 	normalizedVectors = exemption.New("normalized-vectors",
 		"A translation to /api/embed scales vectors to length 1, as Ollama does.")
 	promptCountMissing = exemption.New("prompt-count-missing",
 		"The stream broke after its last token, so the gateway ended it without the prompt's count.")
 	promptCountEstimated = exemption.New("prompt-count-estimated",
-		"The log says that the gateway ended a response on /v1/messages, so Ollama's first estimate remains.")
+		"A stream on /v1/messages broke after its last token or its call, so Ollama's first estimate remains.")
 )
 
 // These excuse a request from ending while its fault lasts. The storm does not wait for such a request, so they count those that
@@ -38,7 +34,7 @@ var (
 	waitWithTools = exemption.New("wait-with-tools",
 		"A hung engine may be generating a tool call, which may take ten minutes.")
 	waitWithLongPrompt = exemption.New("wait-with-long-prompt",
-		"A long prompt may fit no other node.")
+		"No other node can hold the whole prompt.")
 	waitAfterCancelledHedge = exemption.New("wait-after-cancelled-hedge",
 		"An engine whose hedge was cancelled gets no second one.")
 	waitWithoutLoadedReplica = exemption.New("wait-without-loaded-replica",
@@ -56,9 +52,9 @@ var (
 	resentBehindOtherModels = exemption.New("resent-behind-other-models",
 		"A request is hedged after 10 s of silence while other models hold the VRAM or the slots.")
 	resentAfterPause = exemption.New("resent-after-pause",
-		"The log says that a background job was paused, so it is sent again.")
+		"A background job held a slot while a request of higher priority needed one, so it is sent again.")
 	retryAfterFullQueue = exemption.New("retry-after-full-queue",
-		"Several models together can overfill a short queue, and the log says that the retry was for capacity.")
+		"Several models together can overfill a short queue, so the engine refuses a request.")
 	truncationListedAsFault = exemption.New("truncation-listed-as-fault",
 		"A truncated prompt is listed among the faults.")
 	refusedDuringRemoval = exemption.New("refused-during-removal",

@@ -45,7 +45,7 @@ func (s *storm) isPromised(x *exchange) bool {
 	case x.model == remoteModel:
 		return s.providerSurvives(f, x)
 	case x.stream:
-		return s.identicalModelsSurvive(p, x)
+		return s.identicalModelsSurvive(p, x) && slices.ContainsFunc(survivors(p, x), x.fitsOn)
 	}
 	// Any replica can start the response over, but only an identical model may embed.
 	return slices.ContainsFunc(survivors(p, x), func(m *member) bool { return x.texts == 0 || m.kind == s.embeddingKind(x) })
@@ -58,11 +58,9 @@ func (s *storm) excuseToFail(x *exchange) *exemption.Exemption {
 		return nil
 	}
 
-	wasAggregated := x.turns > 3 && slices.ContainsFunc(x.visits, (*visit).streams)
-	switch {
-	case x.stream && x.turns > 0:
-		return streamedConversation
-	case wasAggregated && !slices.ContainsFunc(survivors(periods[0], x), x.hasNotVisited):
+	wasAggregated := !x.stream && x.turns > 3 && slices.ContainsFunc(x.visits, (*visit).streams)
+	left := survivors(periods[0], x)
+	if wasAggregated && !slices.ContainsFunc(left, x.fitsOn) && !slices.ContainsFunc(left, x.hasNotVisited) {
 		return noFreshNode
 	}
 	return nil
@@ -93,7 +91,7 @@ func (s *storm) excuseToWait(x *exchange) *exemption.Exemption {
 	switch {
 	case x.tools:
 		return waitWithTools
-	case x.turns > 0:
+	case !slices.ContainsFunc(survivors(p, x), x.fitsOn) && x.turns > 0:
 		return waitWithLongPrompt
 	case s.hedgeGaveWay(x):
 		return waitAfterCancelledHedge

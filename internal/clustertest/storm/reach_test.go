@@ -21,6 +21,7 @@ var mechanisms = []string{
 	"resumed by: raw", "resumed by: probe", "resumed by: prefill", "resumed by: replay",
 	"batch: split over engines", "batch: repeated a text",
 	"response: to a whole long prompt", "response: to a truncated prompt", "request: named a manifest", "request: KV cache restored",
+	"long stream: had to survive", "long stream: changed its engine",
 	"window: grew", "memory: load", "memory: unload", "memory: VRAM changed",
 }
 
@@ -60,7 +61,12 @@ func (s *storm) collectMetrics(m *member) {
 // countMechanisms counts what the engines have seen of a request, and no metric tells.
 func (s *storm) countMechanisms(x *exchange) {
 	happened := map[string]bool{"request: had to succeed during a fault": s.mustSucceed(x) && s.disturbed(x)}
-	happened["request: paused"] = s.wasPaused(x)
+	happened["request: paused"] = !s.disturbed(x) && s.wasPaused(x)
+	if x.stream && x.turns > 3 && s.disturbed(x) {
+		happened["long stream: met a fault"] = true
+		happened["long stream: had to survive"] = s.mustSucceed(x)
+		happened["long stream: changed its engine"] = x.changedEngine()
+	}
 	embedded := map[string]bool{}
 	for _, v := range x.visits {
 		first := x.visits[0]
@@ -97,16 +103,23 @@ func (s *storm) countMechanisms(x *exchange) {
 	}
 }
 
-// retriesForCapacity counts the requests that have moved on from a full engine with requests for other models. The scheduler counts
+// changedEngine tells whether two engines have streamed a part of the response.
+func (x *exchange) changedEngine() bool {
+	first := slices.IndexFunc(x.visits, (*visit).streams)
+	return slices.ContainsFunc(x.visits, func(v *visit) bool { return v.streams() && v.engine != x.visits[first].engine })
+}
+
+// retriesForCapacity counts the refusals of engines that were full, and had requests for other models. The scheduler counts
 // slots for each model, so several models together can overfill a short queue.
 func (s *storm) retriesForCapacity() (retries int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for _, x := range s.exchanges {
-		isRefused := func(v *visit) bool { return v.status == http.StatusServiceUnavailable && s.otherModelsInside(x, v) > 0 }
-		if slices.ContainsFunc(x.visits, isRefused) {
-			retries += strings.Count(s.logAbout(x), `why="is at capacity"`)
+		for _, v := range x.visits {
+			if v.status == http.StatusServiceUnavailable && s.otherModelsInside(x, v) > 0 {
+				retries++
+			}
 		}
 	}
 	return retries

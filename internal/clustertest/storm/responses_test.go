@@ -48,9 +48,9 @@ func (s *storm) judge(x *exchange) error {
 		return fmt.Errorf("the response is malformed: %w", err)
 	}
 	want := s.undisturbed(x, got)
-	if excuse := s.excuseForTruncation(x); excuse != nil {
+	if x.turns > 3 && x.cut {
 		s.reached["response: to a truncated prompt"]++
-		excuse.Applies(got.contradicts(want))
+		truncationReported.Applies(got.contradicts(want))
 		want = got
 	} else if x.turns > 3 && got.succeeded() {
 		s.reached["response: to a whole long prompt"]++
@@ -104,19 +104,6 @@ func (s *storm) judgeError(x *exchange, failure string) error {
 		return nil
 	}
 	return fmt.Errorf("the request had to succeed: %s", failure)
-}
-
-// excuseForTruncation returns an exemption if the node has said that a long prompt was truncated, or nil.
-func (s *storm) excuseForTruncation(x *exchange) *exemption.Exemption {
-	switch {
-	case x.turns <= 3:
-		return nil
-	case x.cut:
-		return truncationReported
-	case x.stream && strings.Contains(s.logAbout(x), "cannot get its context window back"):
-		return truncationOnlyLogged
-	}
-	return nil
 }
 
 // contradicts tells whether a response, as far as it has come, differs from the whole one.
@@ -273,19 +260,21 @@ func (s *storm) excuseCounts(x *exchange, got, want response) bool {
 	isOutputRight := got.output == want.output
 	brokeAtTheEnd := got.prompt == 0 && got.output == x.limit && s.disturbed(x)
 	return promptCountMissing.Applies(isOutputRight && brokeAtTheEnd) ||
-		promptCountEstimated.Applies(isOutputRight && s.keepsFirstEstimate(x))
+		promptCountEstimated.Applies(isOutputRight && s.keepsFirstEstimate(x, got))
 }
 
 // countsAreEstimates tells whether a response has tools, and was resumed, or ended by the gateway after a call.
 func (s *storm) countsAreEstimates(x *exchange, got response) bool {
-	lacksCount := got.prompt == 0 || s.keepsFirstEstimate(x)
+	lacksCount := got.prompt == 0 || s.keepsFirstEstimate(x, got)
 	return x.tools && s.disturbed(x) && (len(x.visits) > 1 || len(got.calls) > 0 && lacksCount)
 }
 
-// keepsFirstEstimate tells whether the gateway has ended a response on /v1/messages. The prompt's length may then be the estimate
-// with which Ollama begins that stream.
-func (s *storm) keepsFirstEstimate(x *exchange) bool {
-	return x.route == messagesRoute && s.disturbed(x) && strings.Contains(s.logAbout(x), "method=finish")
+// keepsFirstEstimate tells whether a response on /v1/messages has the prompt's length with which an engine began its stream, and is one
+// that the gateway can end by itself after a fault.
+func (s *storm) keepsFirstEstimate(x *exchange, got response) bool {
+	needsNoEngine := got.output == x.limit || len(got.calls) > 0
+	hasEstimated := func(v *visit) bool { return v.estimate > 0 && v.estimate == got.prompt }
+	return needsNoEngine && s.disturbed(x) && slices.ContainsFunc(x.visits, hasEstimated)
 }
 
 // sameVector tells whether a vector is the expected one, perhaps scaled to length 1. Translation does that for /api/embed, as Ollama does.
@@ -340,11 +329,27 @@ func (s *storm) excuseAttempts(x *exchange, attempts []*visit) bool {
 		resentBehindOtherModels.Applies(s.waitedForOtherModels(x))
 }
 
-// pauseMessage is what a node logs for each pause.
-const pauseMessage = "paused a background job"
-
+// wasPaused tells whether a background job held a slot while a request of higher priority needed one, and was then sent again.
+// The engine may have finished before it noticed the pause.
 func (s *storm) wasPaused(x *exchange) bool {
-	return x.low && strings.Contains(s.logAbout(x), pauseMessage)
+	return x.low && slices.ContainsFunc(x.visits, func(v *visit) bool {
+		heldSlot := v.status < http.StatusBadRequest && !v.measures()
+		return heldSlot && v != x.visits[len(x.visits)-1] && s.foregroundWaitedDuring(v)
+	})
+}
+
+// foregroundWaitedDuring tells whether a request of normal priority waited for its last response to begin during a visit.
+func (s *storm) foregroundWaitedDuring(v *visit) bool {
+	for _, x := range s.exchanges {
+		waitedUntil := x.ended
+		if n := len(x.visits); n > 0 && x.visits[n-1].responds() {
+			waitedUntil = x.visits[n-1].wrote
+		}
+		if !x.low && !x.began.After(v.ended) && !waitedUntil.Before(v.began) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayOverflow tells whether a request has waited inside its first engine for longer than the fallback provider's max_wait.
@@ -394,7 +399,7 @@ func (s *storm) explain(x *exchange) string {
 	return fmt.Sprintf("%s explains: %s", x.entry.name, got)
 }
 
-// logAbout returns the lines of the nodes' logs that name a request.
+// logAbout returns the lines of the nodes' logs that name a request. They explain a failure, and must never excuse one.
 func (s *storm) logAbout(x *exchange) string {
 	var b strings.Builder
 	for _, m := range s.members {

@@ -69,7 +69,7 @@ func (s *storm) cost(x *exchange, allowed leeway) (least, most tally) {
 		return tally{}, most
 	}
 	least = tally{requests: 1}
-	isEstimate := allowed.estimates && (got.prompt == 0 || s.countsAreEstimates(x, got) || s.keepsFirstEstimate(x))
+	isEstimate := allowed.estimates && (got.prompt == 0 || s.countsAreEstimates(x, got) || s.keepsFirstEstimate(x, got))
 	if !isEstimate && x.err == nil {
 		least = tally{1, got.prompt, got.output}
 		most = least

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/tidwall/gjson"
 )
 
 // visit is a request that an engine got on behalf of a client's request.
@@ -17,6 +19,8 @@ type visit struct {
 	path   string
 	body   string
 	status int
+
+	estimate int // of the prompt's tokens, with which a stream on /v1/messages began
 
 	began, wrote, ended time.Time // zero before it has happened
 }
@@ -64,6 +68,11 @@ func (w *watchedWriter) WriteHeader(status int) {
 
 func (w *watchedWriter) Write(b []byte) (int, error) {
 	w.note(http.StatusOK)
+	if w.visit.path == messagesRoute && bytes.Contains(b, []byte(`"message_start"`)) {
+		w.storm.mu.Lock()
+		w.visit.estimate = int(gjson.GetBytes(b, "message.usage.input_tokens").Int())
+		w.storm.mu.Unlock()
+	}
 	return w.ResponseWriter.Write(b)
 }
 

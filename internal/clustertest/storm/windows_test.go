@@ -53,12 +53,12 @@ func (s *storm) setUpGPU(m *member, setup *clustertest.Setup) {
 		setup.Engine.GPU.RAM = 1 << 30
 	}
 	for i, model := range setup.Engine.Models {
-		setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = 2<<30, 128<<10/int64(m.slots)
+		setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = weightBytes, bytesPerToken/int64(m.slots)
 		if model.Embedding {
-			setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = 200<<20, 1<<10
+			setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = embeddingBytes, 1<<10
 		}
 	}
-	setup.Config.Context.Max = 24576
+	setup.Config.Context.Max = maxWindow
 	if m.gpu.preloads {
 		setup.Config.Models.Preload = []string{plainModel}
 	}
@@ -115,7 +115,7 @@ func (s *storm) disturbMemory() {
 			taken := oneOf(random, 0, entry.gpu.vram-4) // the default window still loads
 			s.cluster.Logf("a game takes %d GiB on %s", taken, entry.name)
 			s.count("memory: VRAM changed")
-			entry.Engine.TakeVRAM(taken << 30)
+			s.startGame(entry, taken<<30)
 			continue
 		}
 		keepAlive, began := oneOf(random, 0, 0, 300, 300, -1), time.Now()
