@@ -76,6 +76,18 @@ func (p *pull) checkEngineDisk(ctx context.Context, model stock.Model) error {
 	return nil
 }
 
+// asDiskError returns the error for the user if a download has failed for lack of disk space, and otherwise nil. checkEngineDisk
+// cannot always predict that, because an Ollama without models does not tell where its folder is.
+func asDiskError(err error) error {
+	switch {
+	case install.IsDiskFull(err):
+		return fmt.Errorf("not enough disk space: %w; free up some space or choose another node", err)
+	case errors.As(err, new(*blob.NoRoomError)):
+		return err
+	}
+	return nil
+}
+
 // missingBlobs returns the files of a model that this node's engine lacks.
 func (m *Models) missingBlobs(model stock.Model) []manifest.Blob {
 	isMissing := map[string]bool{}

@@ -14,7 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
-	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
@@ -238,10 +237,10 @@ func (p *pull) obtain(ctx context.Context, model stock.Model) error {
 	// If this node's disk turns out to be too small, another node may still have room.
 	if p.beginsHere(ctx, model) {
 		err := p.pullHereFirst(ctx, model)
-		if !errors.As(err, new(*blob.NoRoomError)) {
+		p.diskErr = asDiskError(err)
+		if p.diskErr == nil {
 			return err
 		}
-		p.diskErr = err
 	}
 	if err := p.checkCreated(ctx, model.Model); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -66,4 +67,26 @@ func TestTheRecordsOfReplicasAreSavedWhenTheDiskWorksAgain(t *testing.T) {
 			t.Errorf("after a restart the replica is %q, want asked", kind)
 		}
 	})
+}
+
+func TestAPullGoesToAnotherNodeIfOllamaFindsItsDiskFull(t *testing.T) {
+	for _, text := range []string{"no space left on device", "disk quota exceeded", "There is not enough space on the disk."} {
+		t.Run(text, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				g := newGroup(t, "a", "b")
+				a := g.countBlobs(new(atomic.Int32))[0]
+				a.stop()
+				a.proxy = failingFor{a.proxy, "blobs", text, time.Now().Add(time.Hour)}
+				g.open(a)
+				g.lead(a)
+				g.publish("m", some(3000, 1), some(300, 2))
+
+				err := a.pullHere("m")
+				time.Sleep(time.Minute)
+				if digest, _ := a.desiredAndHeld("m:latest"); err != nil || !a.deps.View().Holds("b", "m:latest", digest) {
+					t.Errorf("after %q: got the error %v, want a replica on b", text, err)
+				}
+			})
+		})
+	}
 }

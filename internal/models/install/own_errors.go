@@ -25,6 +25,9 @@ var (
 	wrongRedirect = regexp.MustCompile(`no Location header|unexpected status code [23]`)
 	// unsuitedMirror matches if a mirror redirects into the LAN, ignores ranges, or has a port, which older Ollamas cannot store on Windows.
 	unsuitedMirror = regexp.MustCompile(`blocked redirect|redirect target not allowed|digest mismatch|^mkdir `)
+
+	// fullDisk matches the messages of Linux, macOS and Windows.
+	fullDisk = regexp.MustCompile(`no space left on device|dis[ck] quota exceeded|not enough space on the disk|The disk is full`)
 )
 
 // statusNeedsNewerOllama is how a registry refuses an Ollama that is too old for a model.
@@ -41,6 +44,9 @@ func CannotRead(err error, isMirror bool) bool {
 	failsAtMirror := lacksAccess || unsuitedMirror.MatchString(text)
 	return wrongRedirect.MatchString(text) || (isMirror && failsAtMirror)
 }
+
+// IsDiskFull reports whether the engine has run out of disk space.
+func IsDiskFull(err error) bool { return fullDisk.MatchString(engineText(err)) }
 
 // isOutage reports whether a pull has failed because of the network, or because the registry is unavailable.
 func isOutage(err error) bool {
