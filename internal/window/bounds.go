@@ -49,6 +49,12 @@ func (f *Facts) bounds() bounds {
 	}
 	allowed := min(f.Setting, f.Trained)
 
+	// Rivals are loaded only because the window has left room for them, so they must not keep it from growing again.
+	others := f.Memory.protected()
+	if f.takesTurns() {
+		others = 0
+	}
+
 	for _, s := range f.Samples {
 		switch s.Result {
 		case Fitted:
@@ -62,7 +68,7 @@ func (f *Facts) bounds() bounds {
 		case Crashed:
 			allowed = min(allowed, f.allowedAfterHarm(s.Tokens))
 		case Evicted:
-			if others := f.Memory.protected(); others > 0 {
+			if others > 0 {
 				allowed = min(allowed, max(f.allowedAfterHarm(s.Tokens), f.provenBeside(others)))
 			}
 		}
@@ -88,7 +94,7 @@ func (f *Facts) bounds() bounds {
 	inFreeRAM := max(f.largestWithin(b.cost, f.Memory.All.Free), inVRAM)
 	inAllRAM := max(f.largestWithin(b.cost, f.Memory.All.Total), inVRAM)
 	besidePinned := f.limitBeside(b.cost, f.Memory.Pinned)
-	besideBusy := f.limitBeside(b.cost, f.Memory.protected())
+	besideBusy := f.limitBeside(b.cost, others)
 	if f.Loaded == 0 {
 		// If two models take turns in the memory, each gets back the window that it had.
 		besideBusy = max(besideBusy, b.largestFitted)
@@ -203,10 +209,7 @@ func (f *Facts) provenBeside(others int64) (tokens int) {
 
 // largestBeside returns the largest window that is not expected to evict other models, which take so many bytes.
 func (f *Facts) largestBeside(c Cost, others int64) int {
-	total := f.Memory.All.Total
-	if f.Memory.GPU {
-		total = f.Memory.VRAM
-	}
+	total := f.Memory.shared()
 	if others == 0 || total == 0 {
 		return unbounded
 	}

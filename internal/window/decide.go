@@ -13,6 +13,8 @@ const (
 	responseRoom = 1024
 	// maxMisses is the number of misses after which a request takes only a window that has worked.
 	maxMisses = 4
+	// triesTake is how long that many slow loads may take.
+	triesTake = 3 * time.Minute
 )
 
 // Decide returns the context window for a request, in three steps:
@@ -45,17 +47,19 @@ const (
 //	  proven           8,192  largestFitted: it is known to work
 //	  safe            14,336  expected: it should work. After maxMisses misses, it is the same as proven
 //
-// Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example.
+// Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example. It gets less if that ends
+// its turns with another model; see turns.go.
 func Decide(f Facts, n Need, now time.Time) Plan {
 	d := decision{
 		Facts:  &f,
 		Need:   n,
 		bounds: f.bounds(),
 		asked:  min(cmp.Or(n.NumCtx, f.Default), f.Trained),
+		now:    now,
 	}
 	best, why := d.best()
 	loadedIsSlower := d.loadedIsSlowerThan(best)
-	tokens, why := d.choose(best, why, loadedIsSlower, now)
+	tokens, why := d.choose(best, why, loadedIsSlower)
 	changesWindow := tokens != f.Loaded
 
 	p := Plan{Tokens: tokens, Why: why, Largest: d.advertised}
@@ -89,6 +93,7 @@ type decision struct {
 	Need
 	bounds
 	asked int // the window that Ollama alone would give the request
+	now   time.Time
 }
 
 // best returns the window that suits the request, without regard to the cost of a reload. 0 means Ollama's default window.
@@ -109,7 +114,12 @@ func (d *decision) best() (int, Reason) {
 	if d.Default == 0 || anyLoadMayEvict {
 		return 0, ShowsDefault
 	}
-	return d.grown()
+
+	tokens, why := d.grown()
+	if preferred := d.preferred(); preferred < tokens {
+		return preferred, LeavesRoom
+	}
+	return tokens, why
 }
 
 // grown returns the window for a prompt that outgrows the default window.
@@ -150,7 +160,7 @@ func (d *decision) grown() (int, Reason) {
 }
 
 // choose returns either the best window or the loaded one.
-func (d *decision) choose(best int, why Reason, loadedIsSlower bool, now time.Time) (int, Reason) {
+func (d *decision) choose(best int, why Reason, loadedIsSlower bool) (int, Reason) {
 	// Before a risky load, the prompt goes to the loaded window, whose refusal tells its exact length.
 	if best > d.safe() && d.loadedCanCount() {
 		return d.Loaded, Counts
@@ -160,7 +170,7 @@ func (d *decision) choose(best int, why Reason, loadedIsSlower bool, now time.Ti
 	}
 
 	// The loaded window would do. It is given up only if it is slow and no response has needed it for a while.
-	unneeded := now.Sub(d.NeededAt) >= d.keepsSlowWindowFor(now)
+	unneeded := d.now.Sub(d.NeededAt) >= d.keepsSlowWindowFor(d.now)
 	shrinks := loadedIsSlower && unneeded && d.Freedom != Any
 
 	// The plan keeps these two reasons, whichever window it gets.
@@ -199,10 +209,21 @@ func (d *decision) isCareful() bool {
 
 // safe returns the largest window that is expected to work.
 func (d *decision) safe() int {
-	if d.Misses >= maxMisses {
+	// The misses of other calls count too, or a prompt that comes back after a refusal would get all its tries again.
+	if max(d.Misses, d.recentMisses()) >= maxMisses {
 		return d.proven()
 	}
 	return max(min(d.expected, d.ceiling), d.Default)
+}
+
+// recentMisses returns how many windows have just missed, for any request. Spills do not count if the model always spills.
+func (d *decision) recentMisses() (misses int) {
+	for _, s := range d.Samples {
+		if s.Missed() && s.Tokens >= d.smallestMissed && d.now.Sub(s.At) < triesTake {
+			misses++
+		}
+	}
+	return misses
 }
 
 // proven returns the largest window that is known to work.

@@ -46,6 +46,7 @@ type Runner struct {
 	// LastSpill outlasts an unload, unlike the misses in Samples, so that clients are not told to ask for that window again.
 	// It limits only the advertised length. It is zero if there is none.
 	LastSpill Sample
+	Rivals    Rivals
 }
 
 // Memory is what the machine has for the model. It includes what the loaded models take, because Ollama can evict them.
@@ -61,6 +62,14 @@ type Memory struct {
 
 // protected returns the size of all other models that a larger window must not evict.
 func (m Memory) protected() int64 { return m.Pinned + m.Busy }
+
+// shared returns the size of the memory for which the models compete.
+func (m Memory) shared() int64 {
+	if m.GPU {
+		return m.VRAM
+	}
+	return m.All.Total
+}
 
 func (m Memory) hasUnknownVRAM() bool { return m.GPU && m.VRAM == 0 }
 
@@ -115,6 +124,7 @@ const (
 	Shared       Reason = "the loaded window is large enough"
 	Rising       Reason = "the client keeps raising num_ctx"
 	Grows        Reason = "the prompt and its response need more room"
+	LeavesRoom   Reason = "a larger window would take turns with another model"
 	Counts       Reason = "a window that may spill needs the exact length, which the refusal in the loaded window has"
 	Smallest     Reason = "this is the smallest window that holds the prompt"
 	Promised     Reason = "the prompt is within the advertised length, so a partial offload is accepted"

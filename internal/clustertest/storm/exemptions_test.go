@@ -63,10 +63,6 @@ var (
 
 // These excuse too many loads, and usage that differs from what the clients got.
 var (
-	loadsAfterResume = exemption.New("loads-after-resume",
-		"A request that meets a fault or a logged pause may cause 18 loads, since a resume makes three calls.")
-	loadsBeyondGPU = exemption.New("loads-beyond-gpu",
-		"A prompt that the log calls too long for the GPU may cause 12 loads, since it is refused and sent again.")
 	usageLostWithNode = exemption.New("usage-lost-with-node",
 		"A node that crashes or is removed may lose the usage that it has booked.")
 	usageEstimated = exemption.New("usage-estimated",

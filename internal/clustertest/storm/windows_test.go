@@ -15,7 +15,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // Every third seed has GPUs and long conversations, while somebody loads and unloads models, and plays games. A response follows
@@ -132,7 +131,8 @@ func (s *storm) disturbMemory() {
 	}
 }
 
-// maxLoads is what one call may cause in one engine: the default, four windows that miss, and one that works.
+// maxLoads is what one prompt may cause in one engine, however often it is refused and sent again: the default window,
+// four windows that miss, and one that works.
 const maxLoads = 6
 
 // checkLoads requires that no request causes many loads, and that neither a render nor a preload shrinks a window that is on the GPU.
@@ -152,25 +152,26 @@ func (s *storm) checkLoads(m *member) {
 	}
 	for id, windows := range byRequest {
 		s.count(fmt.Sprint("loads for a request: ", len(windows)))
-		if len(windows) > maxLoads && !s.excuseLoads(s.exchanges[id], len(windows)) {
-			s.t.Errorf("%s has made %s load the windows %v", id, m.name, windows)
+		if most := maxLoads + s.resumesOn(m, id); len(windows) > most {
+			s.t.Errorf("%s has made %s load the windows %v, want at most %d", id, m.name, windows, most)
 		}
 	}
 }
 
-// excuseLoads tells whether an exemption allows a request the loads of several calls.
-func (s *storm) excuseLoads(x *exchange, loads int) bool {
+// resumesOn returns how many responses an engine has begun for a request after its first one. Each may find its model evicted.
+func (s *storm) resumesOn(m *member, id string) int {
+	x := s.exchanges[id]
 	if x == nil {
-		return false
+		return 0
 	}
-	return loadsAfterResume.Applies(loads <= 3*maxLoads && (s.disturbed(x) || s.wasPaused(x))) ||
-		loadsBeyondGPU.Applies(loads <= 2*maxLoads && s.exceededGPU(x))
-}
 
-// exceededGPU tells whether a node has found no window on its GPU for a prompt.
-func (s *storm) exceededGPU(x *exchange) bool {
-	log := s.logAbout(x)
-	return strings.Contains(log, string(window.TooLong)) || strings.Contains(log, string(window.Promised))
+	responses := 0
+	for _, v := range x.visits {
+		if v.engine == m.index && v.responds() {
+			responses++
+		}
+	}
+	return max(responses-1, 0)
 }
 
 // checkModelList requires that an Ollama lists only the models that somebody has added.

@@ -84,14 +84,22 @@ func (m *model) forget() {
 	clear(m.manifests)
 }
 
-// factsOf returns all that window.Decide needs to know of a model. The caller holds the lock.
+// factsOf returns all that window.Decide needs to know of a model, after it has updated its rivals. The caller holds the lock.
 func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now time.Time) window.Facts {
+	var others int64
+	for _, l := range t.Loaded {
+		if keyIn(t, l) != m.key {
+			others += l.Size
+		}
+	}
+	m.FollowRivals(m.grown, others, now)
+
 	f := window.Facts{
 		Setting:     e.config.MaxFor(held),
 		Trained:     m.trained,
 		Default:     m.Default,
 		LastDefault: m.LastDefault,
-		Cost:        window.CostOf(held, t.Slots.Total),
+		Cost:        window.CostOf(held, cmp.Or(t.Slots.Total, held.Slots)),
 		Runner:      m.Runner,
 		Promised:    m.promised,
 		Contested:   now.Before(m.directReloads.until),

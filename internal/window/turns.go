@@ -1,0 +1,65 @@
+package window
+
+import "time"
+
+// A grown window may leave no room for a second model. Each of them then evicts the other, so they take turns. Once the node has seen
+// that, it prefers a window with which both can stay loaded. That is never a limit: a prompt that needs more still gets it.
+
+// rivalReturnsWithin is how long room is left for other models after they were last loaded.
+const rivalReturnsWithin = 5 * time.Minute
+
+// Rivals are the other models that have evicted a model with a grown window.
+type Rivals struct {
+	Size   int64
+	Tokens int       // the window that left no room for them
+	SeenAt time.Time // when other models were last loaded
+}
+
+// FollowRivals updates Rivals. others is the size of the other loaded models. grown is the window that the node has given the model,
+// or 0 if it has not grown, has expired or was stopped.
+func (r *Runner) FollowRivals(grown int, others int64, now time.Time) {
+	if now.Sub(r.Rivals.SeenAt) >= harmLasts {
+		r.Rivals = Rivals{}
+	}
+	if others == 0 {
+		return
+	}
+	r.Rivals.SeenAt = now
+
+	// A model that returns after the window has evicted it starts no turns, because that eviction limits the window.
+	wasEvicted := grown > 0 && r.Loaded == 0
+	isLimited := r.Rivals.Tokens == 0 && r.Has(grown, Evicted)
+	if wasEvicted && !isLimited {
+		r.Rivals.Size = others
+		r.Rivals.Tokens = grown
+	}
+}
+
+// besideRivals returns the largest window beside which the rivals may be able to load. It is more than largestBeside, because
+// Ollama wants room to spare only for the model that it loads last.
+func (f *Facts) besideRivals(c Cost) int {
+	total := f.Memory.shared()
+	if total == 0 {
+		return f.Rivals.Tokens
+	}
+	return min(f.Rivals.Tokens, c.tokensIn(float64(total)-float64(f.Rivals.Size)/sharedPart))
+}
+
+// takesTurns reports whether the model has rivals for which a smaller window may leave room. Beside a pinned model it does not try
+// that, because any eviction would then keep the smaller window from growing again.
+func (f *Facts) takesTurns() bool {
+	return f.Memory.Pinned == 0 && f.besideRivals(f.Cost.corrected(f.Samples)) > f.baseline()
+}
+
+// preferred returns the largest window that a growing prompt should get, for the sake of the rivals. It is unbounded if no window
+// holds the prompt and a short response beside them.
+func (d *decision) preferred() int {
+	smallest := roundUp(d.Prompt + responseRoom)
+	largest := d.besideRivals(d.cost)
+	if !d.takesTurns() || smallest > largest || d.now.Sub(d.Rivals.SeenAt) >= rivalReturnsWithin {
+		return unbounded
+	}
+
+	// The middle leaves room both for the next turns and for an error in the estimate. Another eviction halves the range.
+	return max(roundDown((smallest+largest)/2), d.provenBeside(d.Rivals.Size))
+}
