@@ -50,3 +50,20 @@ func TestARefusedPromptGetsNoNewTriesWhenItComesBack(t *testing.T) {
 		t.Errorf("one prompt has loaded the windows %v, want at most %d misses and one that works", worst, maxMisses)
 	}
 }
+
+func TestAPromptDoesNotTryEveryWindowThatFittedBeforeAGame(t *testing.T) {
+	for _, tokens := range []int{9000, 20000, 70000} {
+		for _, inRAM := range []int{4096, 12288, unbounded} {
+			f := factsWith()
+			for fitted := 6144; fitted <= 32768; fitted += 2048 {
+				loaded(fitted, Fitted)(&f)
+			}
+			unloaded(&f)
+
+			need := Need{Freedom: MayGrow, Prompt: tokens, MayRefuse: true}
+			if loads := loadsFor(&f, need, 4096, inRAM); len(loads) > maxMisses+2 {
+				t.Errorf("%d tokens have loaded %v, want at most %d misses, a proven window and the default", tokens, loads, maxMisses)
+			}
+		}
+	}
+}

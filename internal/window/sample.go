@@ -95,6 +95,14 @@ func (r *Runner) FollowSpills(s Sample) {
 
 // Record adds a sample, and removes the older ones that it contradicts.
 func Record(samples []Sample, s Sample) []Sample {
+	// If a window that had fitted misses, another program has taken the memory, so the smaller ones prove nothing either. The smallest
+	// stays for the estimate of the cost.
+	hadFitted := func(old Sample) bool { return old.Result == Fitted && old.Tokens >= s.Tokens }
+	if s.Missed() && slices.ContainsFunc(samples, hadFitted) {
+		smallest := samples[0].Tokens
+		samples = slices.DeleteFunc(samples, func(old Sample) bool { return old.Result == Fitted && old.Tokens > smallest })
+	}
+
 	samples = slices.DeleteFunc(samples, s.supersedes)
 	if len(samples) == maxSamples {
 		oldest := slices.MinFunc(samples, func(a, b Sample) int { return a.At.Compare(b.At) })

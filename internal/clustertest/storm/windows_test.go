@@ -131,9 +131,9 @@ func (s *storm) disturbMemory() {
 	}
 }
 
-// maxLoads is what one prompt may cause in one engine, however often it is refused and sent again: the default window,
-// four windows that miss, and one that works.
-const maxLoads = 6
+// maxLoads is what one prompt may cause in one engine, however often it is refused and sent again: the load that shows the
+// default window or counts the prompt, four windows that miss, one that fitted before a game began, and the default window.
+const maxLoads = 7
 
 // checkLoads requires that no request causes many loads, and that neither a render nor a preload shrinks a window that is on the GPU.
 func (s *storm) checkLoads(m *member) {
