@@ -17,33 +17,34 @@ const ours = "github.com/ollamamax/ollamamax/"
 // mayImport lists which of our packages each package may import. Components share only data types. Package node
 // gives each one what it needs of the others.
 var mayImport = map[string][]string{
-	"internal/cluster":           {},
-	"internal/netx":              {},
-	"internal/lib/atomicfile":    {}, // files only
-	"internal/engine/slotfolder": {"internal/lib/atomicfile"},
-	"internal/lib/input":         {}, // text only
-	"internal/lib/bounded":       {},
-	"internal/lib/plaintext":     {},
-	"internal/lib/periodic":      {},
-	"internal/netx/hostaddr":     {},
-	"internal/config/settings":   {"internal/api", "internal/cluster", "internal/config"},
-	"internal/api":               {"internal/cluster"},
-	"internal/access":            {"internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
-	"internal/split":             {"internal/cluster", "internal/engine", "internal/lib/rawjson"}, // a split model has an engine of its own
-	"internal/engine/runner":     {},
-	"internal/promptcache/delta": {},
-	"internal/promptcache":       {"internal/cluster", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/promptcache/delta", "internal/engine/runner", "internal/engine/slotfolder"},
-	"internal/engine":            {"internal/lib/logfile", "internal/cluster", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/netx/roundtrip", "internal/netx/socket"},
-	"internal/fallback":          {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
-	"internal/netx/localname":    {}, // mDNS only
-	"internal/history":           {"internal/cluster", "internal/mesh/peercall", "internal/api"},
-	"internal/ledger":            {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},
-	"internal/gateway":           {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/lib/rawjson", "internal/dialect/translate", "internal/gateway/failover", "internal/gateway/resume", "internal/gateway/local", "internal/gateway/catalog"},
-	"internal/gateway/catalog":   {"internal/cluster", "internal/lib/rawjson"},
-	"internal/gateway/local":     {"internal/cluster", "internal/lib/rawjson", "internal/gateway/resume", "internal/dialect/native", "internal/window"},
-	"internal/gateway/failover":  {"internal/cluster"},
-	"internal/control":           {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup", "internal/doctor"},
-	"internal/schedule":          {"internal/cluster"},
+	"internal/cluster":                 {},
+	"internal/netx":                    {},
+	"internal/lib/atomicfile":          {}, // files only
+	"internal/engine/slotfolder":       {"internal/lib/atomicfile"},
+	"internal/lib/input":               {}, // text only
+	"internal/lib/bounded":             {},
+	"internal/lib/plaintext":           {},
+	"internal/lib/periodic":            {},
+	"internal/netx/hostaddr":           {},
+	"internal/config/settings":         {"internal/api", "internal/cluster", "internal/config"},
+	"internal/api":                     {"internal/cluster"},
+	"internal/access":                  {"internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
+	"internal/split":                   {"internal/cluster", "internal/engine", "internal/lib/rawjson"}, // a split model has an engine of its own
+	"internal/engine/runner":           {},
+	"internal/promptcache/delta":       {},
+	"internal/promptcache":             {"internal/cluster", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/promptcache/delta", "internal/engine/runner", "internal/engine/slotfolder"},
+	"internal/engine":                  {"internal/lib/logfile", "internal/cluster", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/netx/roundtrip", "internal/netx/socket"},
+	"internal/fallback":                {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
+	"internal/netx/localname":          {}, // mDNS only
+	"internal/history":                 {"internal/cluster", "internal/mesh/peercall", "internal/api"},
+	"internal/ledger":                  {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},
+	"internal/gateway":                 {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/lib/rawjson", "internal/dialect/translate", "internal/gateway/failover", "internal/gateway/resume", "internal/gateway/local", "internal/gateway/catalog"},
+	"internal/gateway/catalog":         {"internal/cluster", "internal/lib/rawjson"},
+	"internal/gateway/local":           {"internal/cluster", "internal/lib/rawjson", "internal/gateway/resume", "internal/dialect/native", "internal/window", "internal/gateway/local/residency"},
+	"internal/gateway/local/residency": {"internal/cluster"},
+	"internal/gateway/failover":        {"internal/cluster"},
+	"internal/control":                 {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup", "internal/doctor"},
+	"internal/schedule":                {"internal/cluster"},
 	// The wire forms of responses, and how the rest of one is asked for: values only.
 	"internal/lib/rawjson":    {},
 	"internal/dialect":        {"internal/lib/rawjson"},

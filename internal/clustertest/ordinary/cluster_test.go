@@ -74,6 +74,7 @@ func openCluster(t *testing.T, d *day, engines []*memoryListener) ([]*machine, f
 		running.Go(func() { m.keepView(ctx) })
 		running.Go(func() { m.health.Run(ctx) })
 		running.Go(func() { m.gateway.Run(ctx) })
+		running.Go(func() { m.windows.Run(ctx) })
 		running.Go(func() { m.signals.Run(ctx) })
 		clients, peers := http.NewServeMux(), http.NewServeMux()
 		m.gateway.Register(clients)
@@ -113,7 +114,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	}
 	cfg.Context.Max = cmp.Or(m.day.maxContext, dayContext)
 	m.windows = local.New(cfg.Context, local.Deps{
-		Log: log, View: m.view.Load, Engines: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
+		Log: log, View: m.view.Load, Engines: m.engine, Own: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
 		Manifest: func(string) []byte { return nil }, HasOtherClients: func(context.Context) bool { return true },
 		MayBeLoading: func(context.Context) bool { return true },
 	})

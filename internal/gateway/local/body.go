@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/dialect/native"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -186,15 +187,6 @@ func inWindow(body []byte, plan window.Plan, mustFit bool) rawjson.Pieces {
 	return rawjson.With(body, fields...)
 }
 
-// keepAliveFields returns the keep_alive for the requests that prepare the call. That is the call's own, or else the one that a
-// reload would lose.
-func (v *visit) keepAliveFields() []rawjson.Field {
-	if v.setsKeepAlive() && !v.Fields.Has(dialect.NoKeepAlive) {
-		return []rawjson.Field{{Name: "keep_alive", Value: rawjson.Pieces{v.object().Get("keep_alive")}}}
-	}
-	return keepAliveField(v.keepAlive)
-}
-
 // runnerFields returns the call's fields for which Ollama loads the model again if they differ.
 func (v *visit) runnerFields() (fields []rawjson.Field) {
 	if !v.isNative() {
@@ -281,10 +273,10 @@ func optionsField(options rawjson.Value, numCtx int) []rawjson.Field {
 // keepAliveField returns the "keep_alive" field. A negative duration means for ever, and 0 gives no field.
 func keepAliveField(keepAlive time.Duration) []rawjson.Field {
 	switch {
-	case keepAlive < 0:
+	case keepAlive < 0, keepAlive == residency.Forever:
 		return []rawjson.Field{field("keep_alive", "-1")}
 	case keepAlive > 0:
-		return []rawjson.Field{field("keep_alive", strconv.Quote(keepAlive.Round(time.Second).String()))}
+		return []rawjson.Field{field("keep_alive", strconv.Quote(keepAlive.String()))}
 	}
 	return nil
 }

@@ -47,9 +47,6 @@ func (v *visit) checkLength(plan window.Plan, out *outgoing) error {
 	if size > maxConverted {
 		return v.noteTooLong(plan, 0, 0)
 	}
-	if err := v.awaitOtherModels(true); err != nil {
-		return err
-	}
 
 	giveBack, err := v.Memory.Borrow(int64(copiesToCount * size))
 	if err != nil {
@@ -97,9 +94,7 @@ func (v *visit) checkText(plan window.Plan, text rawjson.Pieces, out *outgoing) 
 
 	// Only a refusal tells the exact length, so the text is now sent as a real prompt. That may wait long for a slot, and calls for other
 	// models must not be held back meanwhile.
-	v.e.mu.Lock()
-	v.releaseOtherModels(arrivesWithin)
-	v.e.mu.Unlock()
+	v.releaseOthers()
 	body := inWindow(forOneToken(v.behindMarker(text)), plan, true)
 	status, reply, err := v.ask(v.request(dialect.ChatRoute, body, plan), maxErrorBytes)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -32,22 +33,6 @@ const (
 	firstPause     = 30 * time.Minute
 	longestPause   = cluster.PerDay
 )
-
-// use says when a loaded model last responded. The node sees that from the model's expiry, which moves with each response, even if
-// another program has asked the engine directly.
-type use struct {
-	expiresAt     time.Time
-	at            time.Time // when the node first saw this expiry
-	loadedAtStart bool      // the model was loaded when the node started
-}
-
-// lastUse returns when a loaded model last responded. The caller holds the lock.
-func (e *Engines) lastUse(t cluster.Target, l cluster.Loaded, now time.Time) use {
-	if last := e.uses[keyIn(t, l)]; last.expiresAt.Equal(l.ExpiresAt) && !last.at.IsZero() {
-		return last
-	}
-	return use{expiresAt: l.ExpiresAt, at: now, loadedAtStart: e.uses == nil}
-}
 
 // vram is the VRAM that other programs leave to the engine.
 type vram struct {
@@ -77,7 +62,7 @@ func (e *Engines) Describe(self *cluster.Node) {
 	now := time.Now()
 	t := self.Main()
 	stopped := isStopped(t)
-	firstLook := e.uses == nil
+	firstLook := e.entries == nil && !stopped
 
 	restarted := t.Engine.Restarts != e.restarts && !e.hasOldRunner(t)
 	if stopped || restarted {
@@ -91,9 +76,9 @@ func (e *Engines) Describe(self *cluster.Node) {
 	}
 
 	if !stopped {
-		e.followUses(t, now)
+		e.entries = e.entriesOf(t)
+		e.step(residency.Listed{Entries: e.entries})
 	}
-	e.followOwnerships(t, now)
 	e.followMemory(t, now)
 
 	listed := map[string]bool{}
@@ -106,9 +91,9 @@ func (e *Engines) Describe(self *cluster.Node) {
 		m := e.modelOf(*held)
 		listed[m.digest] = true
 		listed[m.key] = true
-		if firstLook && !stopped {
+		if firstLook {
 			loaded, _ := m.loadedIn(t)
-			e.adopt(m, loaded, *held, now)
+			e.adopt(m, loaded, *held)
 		}
 		e.followModel(m, t, now)
 		m.noteDefault(*held)
@@ -118,9 +103,19 @@ func (e *Engines) Describe(self *cluster.Node) {
 	}
 
 	if t.Engine.Condition == cluster.EngineReady {
-		maps.DeleteFunc(e.models, func(digest string, m *model) bool { return !listed[digest] && !m.hasCalls() })
-		maps.DeleteFunc(e.runners, func(key string, r *runner) bool { return !listed[key] && !r.hasCalls() })
+		maps.DeleteFunc(e.models, func(digest string, m *model) bool { return !listed[digest] && e.state.Status(m.key, now).Calls == 0 })
+		maps.DeleteFunc(e.runners, func(key string, _ *runner) bool { return !listed[key] && !e.state.Status(key, now).MayBeLoaded })
 	}
+}
+
+// entriesOf returns the loaded models for residency.Listed.
+func (e *Engines) entriesOf(t cluster.Target) []residency.Entry {
+	entries := make([]residency.Entry, len(t.Loaded))
+	for i, l := range t.Loaded {
+		onCPU := t.Machine().Accelerated() && l.Size > 0 && l.VRAM == 0
+		entries[i] = residency.Entry{Key: keyIn(t, l), Loaded: l, OnCPU: onCPU, Before: e.remembered(l)}
+	}
+	return entries
 }
 
 // hasLocalRunner reports whether Ollama runs a model on this machine alone, in a runner that takes a context window.
@@ -148,63 +143,18 @@ func isStopped(t cluster.Target) bool {
 // hasOldRunner reports whether some model is still loaded with the same expiry as before. If so, the engine has not restarted, and
 // it was only a proxy that closed a connection.
 func (e *Engines) hasOldRunner(t cluster.Target) bool {
-	return slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return e.uses[keyIn(t, l)].expiresAt.Equal(l.ExpiresAt) })
+	return slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool {
+		return e.state.Status(keyIn(t, l), time.Now()).ExpiresAt.Equal(l.ExpiresAt)
+	})
 }
 
 // forgetEngine drops what was learned of an engine that has stopped or restarted, because its settings may have changed.
 func (e *Engines) forgetEngine() {
-	e.epoch++
-	e.keepAlive = serverKeepAlive{}
-	e.capacity = capacity{}
+	e.step(residency.Restarted{})
 	for _, m := range e.models {
 		m.forget()
+		m.idleDefault = 0
 		m.LastSpill = window.Sample{}
-		m.trustList()
-	}
-}
-
-// followUses notes which models are in use.
-func (e *Engines) followUses(t cluster.Target, now time.Time) {
-	uses := make(map[string]use, len(t.Loaded))
-	for _, l := range t.Loaded {
-		_, wasLoaded := e.uses[keyIn(t, l)]
-		if !wasLoaded {
-			e.noteNewcomer(t, keyIn(t, l))
-		}
-		uses[keyIn(t, l)] = e.lastUse(t, l, now)
-	}
-
-	e.noteDisplaced(uses)
-	e.uses = uses
-	e.capacity.follow(len(t.Loaded))
-}
-
-// noteDisplaced marks the models that have been unloaded since the last list, if a grown window may have evicted them.
-func (e *Engines) noteDisplaced(loaded map[string]use) {
-	hasGrown := false
-	for _, r := range e.runners {
-		hasGrown = hasGrown || r.grown > 0 || r.reloader != nil
-	}
-
-	for key, r := range e.runners {
-		_, isLoaded := loaded[key]
-		last, wasLoaded := e.uses[key]
-		switch {
-		case isLoaded:
-			r.displacedUntil = time.Time{}
-		case wasLoaded && hasGrown && r.stoppedAt.Before(last.at):
-			r.displacedUntil = last.expiresAt
-		}
-	}
-}
-
-// noteNewcomer assumes that a newly loaded model has evicted all models that are no longer loaded. It forgets their keep-alives,
-// which they would have lost with Ollama alone too.
-func (e *Engines) noteNewcomer(t cluster.Target, newcomer string) {
-	for key, r := range e.runners {
-		if _, stays := r.loadedIn(t); !stays && key != newcomer {
-			r.keepAlive = 0
-		}
 	}
 }
 
@@ -218,10 +168,7 @@ func (e *Engines) followMemory(t cluster.Target, now time.Time) {
 
 	// A model of unknown size would count as another program.
 	changing := taken != e.vram.taken || slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return l.Size == 0 })
-	for _, r := range e.runners {
-		changing = changing || r.loads > 0
-	}
-	if changing {
+	if changing || e.state.IsLoading() {
 		e.vram.taken = taken
 		e.vram.changedAt = now
 	}
@@ -234,59 +181,30 @@ func (e *Engines) followMemory(t cluster.Target, now time.Time) {
 	}
 }
 
-// followModel updates a model from the engine's list of loaded models, unless a request has just made that list outdated.
+// followModel updates a model from its runner, and from the engine's list if that is current.
 func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
-	loaded, isLoaded := m.loadedIn(t)
-	// The list of a stopped engine dates from before it stopped.
-	if isStopped(t) {
-		loaded = cluster.Loaded{}
-		isLoaded = false
-	}
-
-	if !isLoaded && len(m.active) == 0 && now.Sub(m.usedAt) > forgetsAfter {
+	runner := e.state.Status(m.key, now)
+	if !runner.MayBeLoaded && now.Sub(m.usedAt) > forgetsAfter {
 		m.forget()
 	}
-	if !isLoaded && m.absentAt.IsZero() {
-		m.absentAt = now
-	}
 	m.Age(e.vram.available, now)
-	if !isLoaded && now.After(m.expiresAt) {
-		m.grown = 0
-	}
 
-	shrunkByOtherProgram := loaded.ContextLength > 0 && loaded.ContextLength < m.grown
-	if shrunkByOtherProgram {
-		e.restoreKeepAlive(m, t, loaded, now)
-		e.noteSetback(m, loaded.Name, now)
-		m.trustList()
+	// A model's misses are forgotten only if it leaves the engine empty, so that two models that take turns do not repeat them.
+	if m.Loaded > 0 && runner.Calls == 0 && !runner.MayBeLoaded && len(t.Loaded) == 0 {
+		m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)
 	}
+	m.Loaded = runner.Window
 
-	switch {
-	case m.isChanging(now) || m.reloader != nil:
-		listHasCaughtUp := isLoaded && m.loads == 0 && loaded.ContextLength == m.Loaded
-		if listHasCaughtUp {
-			e.observe(m, t, loaded, now)
-			m.trustList()
-		}
-	case isLoaded:
-		m.Loaded = loaded.ContextLength
+	// The list of a stopped engine dates from before it stopped.
+	loaded, isLoaded := m.loadedIn(t)
+	if isLoaded && runner.IsCurrent && !isStopped(t) {
 		e.observe(m, t, loaded, now)
-	case len(m.active) == 0:
-		// The model is gone, and no active call will make the engine load its window again. Its misses are forgotten only if the engine is
-		// empty, so that two models that take turns do not repeat them.
-		if m.Loaded > 0 && len(t.Loaded) == 0 {
-			m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)
-		}
-		m.Loaded = 0
 	}
 }
 
-// observe records a loaded model's expiry and keep-alive, and whether it fits on the GPU with its window.
+// observe records whether a loaded model fits on the GPU with its window.
 func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now time.Time) {
 	m.usedAt = now
-	m.expiresAt = loaded.ExpiresAt
-	m.absentAt = time.Time{}
-	m.keepAlive = e.ownKeepAlive(t, loaded, now)
 
 	// Ollama may have restarted with another default, so only the node's own call without num_ctx confirms the old one.
 	if loaded.ContextLength == m.LastDefault && m.requestedDefault == m.defaultWindow {
@@ -364,35 +282,13 @@ func (m *model) promise(tokens int, now time.Time) {
 	}
 }
 
-// restoreKeepAlive gives a grown model its keep-alive back after another program has reloaded it, if there would have been no
-// reload with Ollama alone.
-func (e *Engines) restoreKeepAlive(m *model, t cluster.Target, loaded cluster.Loaded, now time.Time) {
-	reloadsAlone := m.clientWindow > 0 && m.clientWindow != loaded.ContextLength
-	if reloadsAlone {
-		return
-	}
-
-	// Any other keep-alive than the server's default is that program's own choice. It may even have asked for exactly the default, so the
-	// keep-alive is only ever extended.
-	lasts := keepAliveAt(loaded, e.lastUse(t, loaded, now).at)
-	isUsual := lasts == e.usualKeepAlive()
-	isShorter := lasts != forever && (m.keepAlive == forever || lasts < m.keepAlive)
-
-	// A model that was away for longer than a reload takes has been stopped in between.
-	wasStopped := !m.absentAt.IsZero() && now.Sub(m.absentAt) > 2*m.loadTook+viewLag
-	if isShorter && isUsual && !wasStopped {
-		e.restoreLater(loss{Loaded: loaded, key: m.key, keepAlive: m.keepAlive, kind: lostKeepAlive, epoch: e.epoch})
-	}
-}
-
 // noteSetback counts a reload by another program. It pauses the growth if that program and the node keep undoing each other's loads.
-func (e *Engines) noteSetback(m *model, name string, now time.Time) {
-	reloads := &m.directReloads
+func (e *Engines) noteSetback(r *runner, name string, now time.Time) {
+	reloads := &r.directReloads
 	if now.Sub(reloads.at) > setbacksWithin+reloads.pause {
 		*reloads = directReloads{}
 	}
 
-	m.grown = 0
 	reloads.setbacks++
 	reloads.at = now
 	if reloads.setbacks < maxSetbacks {

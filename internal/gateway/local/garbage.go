@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
@@ -30,10 +31,10 @@ const (
 // options and its keep-alive. With mayLoad, an empty engine loads the model for this prompt only.
 func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (isGarbage bool, err error) {
 	// A model that is about to be unloaded is still listed for a moment.
-	e.deps.Refresh(ctx, e.main())
-	if l, isLoaded := e.main().RunnerOf(model); isLoaded && time.Until(l.ExpiresAt) < idleLag {
-		periodic.Sleep(ctx, 2*idleLag)
-		e.deps.Refresh(ctx, e.main())
+	e.refresh(ctx)
+	if l, isLoaded := e.main().RunnerOf(model); isLoaded && time.Until(l.ExpiresAt) < residency.IdleLag {
+		periodic.Sleep(ctx, 2*residency.IdleLag)
+		e.refresh(ctx)
 	}
 
 	t := e.main()
@@ -42,13 +43,14 @@ func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (i
 	if !t.Serves() || !t.Engine.Can().Stores || !runsHere {
 		return false, errors.New("the model does not run in an Ollama that serves requests")
 	}
-	fields, err := e.testFields(t, model, mayLoad)
+	own := ownCall{model: model, options: e.status(keyOf(held)).Options}
+	fields, err := e.testFields(t, own, mayLoad)
 	if err != nil {
 		return false, err
 	}
 
-	records, err := e.askOwn(ctx, dialect.GenerateRoute, model, fields...)
-	e.deps.Refresh(ctx, e.main())
+	records, err := e.askOwn(ctx, dialect.GenerateRoute, own, fields...)
+	e.refresh(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -56,11 +58,9 @@ func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (i
 }
 
 // testFields returns the body of the test prompt, or why it must not be sent now.
-func (e *Engines) testFields(t cluster.Target, model string, mayLoad bool) ([]rawjson.Field, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	held, _ := t.Model(model)
-	l, isLoaded := t.RunnerOf(model)
+func (e *Engines) testFields(t cluster.Target, own ownCall, mayLoad bool) ([]rawjson.Field, error) {
+	held, _ := t.Model(own.model)
+	l, isLoaded := t.RunnerOf(own.model)
 
 	// Only a load into an empty engine is sure to evict nothing.
 	loadIsHarmless := mayLoad && len(t.Loaded) == 0
@@ -69,13 +69,13 @@ func (e *Engines) testFields(t cluster.Target, model string, mayLoad bool) ([]ra
 	}
 
 	// The options of another program are unknown, and a prompt without them would reload the model.
-	o := e.ownershipOf(keyOf(held))
-	otherProgramWasLast := o.calls == 0 && o.PromptedAt.After(o.endedAt)
+	runner := e.status(keyOf(held))
+	otherProgramWasLast := runner.Calls == 0 && runner.PromptedAt.After(runner.EndedAt)
 	if isLoaded && otherProgramWasLast {
 		return nil, errors.New("another program was the last to use the model")
 	}
 
-	options := e.optionsOf(t, l)
+	options := own.object().Get("options")
 	if options == nil {
 		options = rawjson.Value("{}")
 	}
@@ -87,8 +87,8 @@ func (e *Engines) testFields(t cluster.Target, model string, mayLoad bool) ([]ra
 
 	if !isLoaded {
 		fields = append(fields, field("keep_alive", "0"))
-	} else if KeepAliveOf(l, time.Now()) == forever {
-		fields = append(fields, keepAliveField(forever)...)
+	} else if keepAliveLeft(l) == residency.Forever {
+		fields = append(fields, keepAliveField(residency.Forever)...)
 	}
 
 	// A raw prompt bypasses the model's template and its parser, which might hold the tokens back.
@@ -128,18 +128,9 @@ func (e *Engines) ReloadUnlessOwners(ctx context.Context, model string) error {
 		return nil
 	}
 
-	e.mu.Lock()
-	options := e.optionsOf(e.main(), l)
-	e.mu.Unlock()
+	own := ownCall{model: l.Name, options: e.status(keyOf(held)).OptionsForLoad(), forCluster: true}
 	if err := e.Unload(ctx, l.Name); err != nil {
 		return err
 	}
-
-	// The unload has ended the cluster's ownership. It is renewed, or the model would stay loaded when the owner reserves the node.
-	o := e.beginCall(e.main(), model, true, true)
-	defer e.endCall(o, false)
-	e.mu.Lock()
-	o.ours = true
-	e.mu.Unlock()
-	return e.load(ctx, l.Name, l.ContextLength, KeepAliveOf(l, time.Now()), options)
+	return e.load(ctx, own, l.ContextLength, KeepAliveOf(l, time.Now()))
 }

@@ -2,8 +2,10 @@ package local
 
 import (
 	"context"
+	"sync"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -23,16 +25,15 @@ const (
 
 // awaitIdle waits until Ollama could begin a reload at once. It is called before a reload that the client has not asked for, once the
 // node's other calls for the model have ended. If the wait takes too long, the call does without a larger context window, as it would
-// with Ollama alone. The caller holds the lock, which is released meanwhile.
-func (v *visit) awaitIdle(plan window.Plan) error {
-	tokens := v.presentWindow()
+// with Ollama alone.
+func (v *visit) awaitIdle(plan window.Plan) {
 	began := time.Now()
-	v.e.mu.Unlock()
+	// The reload would lose a keep-alive that the list does not show yet.
+	defer v.refresh()
 
-	// /api/ps needs a moment to show a keep-alive that those other calls have set. An earlier reload would lose it.
-	if v.hasWaited {
-		periodic.Sleep(v.ctx, idleLag)
-	}
+	v.e.mu.Lock()
+	tokens := v.presentWindow(v.e.state.Status(v.model.key, began))
+	v.e.mu.Unlock()
 
 	isIdle := true
 	if plan.Evicts {
@@ -42,24 +43,23 @@ func (v *visit) awaitIdle(plan window.Plan) error {
 		isIdle = v.awaitDirectResponses(tokens, began)
 	}
 
-	v.e.mu.Lock()
-	v.report.Fit.Loading += time.Since(began)
-	v.sawIdle = true
-	v.awaitsIdle = false
-
 	if !isIdle && v.ctx.Err() == nil {
 		v.e.deps.Log.Warn("a context window cannot grow, because Ollama has not been idle", "id", v.Request.ID, "for", idleTimeout)
 		v.need.Freedom = min(v.need.Freedom, window.MayShare)
 		v.need.MayRefuse = false
 	}
-	return context.Cause(v.ctx)
 }
 
 // poll reports whether a condition comes true within idleTimeout. Other requests go on meanwhile.
 func (v *visit) poll(began time.Time, holds func() bool) bool {
+	letOthersOvertake := sync.OnceFunc(func() {
+		v.e.deps.Log.Info("a reload waits for a direct request, or for a model that it may evict", "id", v.Request.ID, "model", v.held.Name)
+		v.parkIfAsked(v.e.tell(residency.Stalled{Call: v.call}))
+	})
+
 	for pause := clockTick; !holds(); pause = min(2*pause, maxPollInterval) {
-		if pause >= idleLag {
-			v.letLaterCallsOvertake()
+		if pause >= residency.IdleLag {
+			letOthersOvertake()
 		}
 		slept := periodic.Sleep(v.ctx, pause)
 		if !slept || time.Since(began) > idleTimeout {
@@ -71,7 +71,7 @@ func (v *visit) poll(began time.Time, holds func() bool) bool {
 
 // mayHaveOtherClients is Deps.HasOtherClients with a time limit, because listing a busy machine's connections can take seconds.
 func (v *visit) mayHaveOtherClients() bool {
-	ctx, cancel := context.WithTimeout(v.ctx, idleLag)
+	ctx, cancel := context.WithTimeout(v.ctx, residency.IdleLag)
 	defer cancel()
 	connected := make(chan bool, 1)
 	go func() { connected <- v.e.deps.HasOtherClients(ctx) }()
@@ -95,12 +95,15 @@ func (v *visit) awaitDirectResponses(tokens int, began time.Time) bool {
 	// This call's options differ from those with which the node has loaded the model, so even without a prompt it would cause a reload.
 	// It therefore sends nothing, and waits only for a runner that has never been idle. Such a runner is not the node's: a direct request
 	// has just loaded it, perhaps with these very options.
-	if v.optionsDiffer {
+	v.e.mu.Lock()
+	onlyLacksNumGPU := v.optionsHash() == v.model.optionsWithoutNumGPU
+	v.e.mu.Unlock()
+	if v.optionsDiffer && !onlyLacksNumGPU && !v.e.status(v.model.key).IsOwners(began) {
 		return v.poll(began, func() bool { return v.hasEverBeenIdle(tokens, v.expiry(tokens)) })
 	}
 
 	// A model that is about to expire gets no call, because that might load it again. It is gone as soon as it is idle.
-	if time.Until(before) > viewLag {
+	if time.Until(before) > residency.ListLag {
 		periodic.Sleep(v.ctx, clockTick)
 		// The result does not matter, because after an error the model is gone.
 		request := v.loadRequest(window.Plan{Tokens: tokens, NumCtx: tokens})
@@ -129,17 +132,4 @@ func (v *visit) expiry(tokens int) time.Time {
 		return time.Time{}
 	}
 	return loaded.ExpiresAt
-}
-
-// letLaterCallsOvertake lets other requests go on while the call waits in awaitIdle.
-func (v *visit) letLaterCallsOvertake() {
-	v.e.mu.Lock()
-	if !v.awaitsIdle {
-		v.awaitsIdle = true
-		v.stopBlockingOthers()
-		v.model.notify()
-		v.e.deps.Log.Info("a reload waits for a direct request, or for a model that it may evict", "id", v.Request.ID, "model", v.held.Name)
-	}
-	v.e.mu.Unlock()
-	v.park()
 }

@@ -29,7 +29,8 @@ func (v *visit) savesCaches() bool {
 // enterCacheQueue lets the prompt cache save the engine's KV caches before the call loads or unloads a model, or overwrites one of them.
 // Call leave after the response, unless it is nil.
 func (v *visit) enterCacheQueue() (leave func()) {
-	if !v.savesCaches() {
+	// A call that is already admitted must not wait here for one that waits for it.
+	if !v.savesCaches() || v.isAdmitted {
 		return nil
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -29,32 +30,27 @@ func (v *visit) load(plan window.Plan) error {
 	}
 
 	v.refresh()
-	if err := v.awaitOtherModels(true); err != nil {
-		return err
-	}
-
 	before := v.target
 	began := time.Now()
-	own, neighbors := v.beginLoad(plan)
+	v.e.mu.Lock()
+	neighbors := v.neighbors(began)
+	wasKnownToSpill := v.model.Has(plan.Tokens, window.Spilled)
+	v.e.mu.Unlock()
+
 	status, text, err := v.askToLoad(plan)
 
 	// If the client has left, the load may still finish, and the next call must see its result.
 	if err != nil && v.clientLeft() {
 		periodic.Sleep(context.WithoutCancel(v.ctx), cancelsWithin)
 	}
-	v.e.deps.Refresh(context.WithoutCancel(v.ctx), v.target)
+	v.e.tell(residency.Responded{Call: v.call, IsLoaded: status == http.StatusOK})
+	v.e.refresh(context.WithoutCancel(v.ctx))
 	v.updateTarget()
 	v.report.Fit.Loading += time.Since(began)
 	v.loads++
 
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	v.model.endLoad(status == http.StatusOK, time.Now())
-	// After a failed load, the prompt may never follow. So a model that was pinned is restored when the call ends.
-	if status != http.StatusOK && own.keepAlive == forever {
-		v.losses = append(v.losses, own)
-	}
-
 	switch {
 	case err != nil:
 		if plan.NumCtx > 0 && !v.clientLeft() && hasDied(before, v.target) {
@@ -62,8 +58,7 @@ func (v *visit) load(plan window.Plan) error {
 		}
 		return err
 	case status == http.StatusOK:
-		v.model.loadTook = max(v.model.loadTook, time.Since(began))
-		v.measure(plan)
+		v.measure(plan, wasKnownToSpill)
 	case isTransient(status):
 		// The next request may get through. An unchanged prompt would then shrink the window, and be truncated.
 		return busyError{status: status, message: dialect.ErrorMessage(status, text)}
@@ -111,7 +106,7 @@ func (v *visit) awaitUnload() {
 	)
 	for range maxPauses {
 		loaded, listed := v.model.loadedIn(v.target)
-		isUnloading := listed && keepAliveAt(loaded, time.Now()) == 0
+		isUnloading := listed && keepAliveLeft(loaded) == residency.AtOnce
 		if !isUnloading {
 			return
 		}
@@ -130,68 +125,28 @@ func hasDied(before, after cluster.Target) bool {
 	return before.Engine.Condition == cluster.EngineReady && (isStopped(after) || after.Engine.Restarts != before.Engine.Restarts)
 }
 
-// mustLoad reports whether the model still has to be loaded with the plan's window, for a step that needs it loaded.
-func (v *visit) mustLoad(plan window.Plan) bool {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-
-	loaded, listed := v.model.loadedIn(v.target)
+// mustLoad reports whether the model still has to be loaded with the round's window, for a step that needs it loaded.
+func (v *visit) mustLoad() bool {
 	// A running response of another call keeps the model beyond its expiry.
-	isOnlyCall := v.ownership.calls == 1
-	expires := listed && isOnlyCall && keepAliveAt(loaded, time.Now()) == 0
-
-	// Another program may have evicted the model a moment ago.
-	isGone := !listed && len(v.model.active) == 1
-	hasWindow := plan.Tokens != 0 && plan.Tokens == v.model.Loaded && !isGone
-	return v.loads == 0 && (!hasWindow || expires)
-}
-
-// beginLoad notes that a load begins, and returns what may have to be restored afterwards: the model as it is now, and the other
-// models that must stay loaded.
-func (v *visit) beginLoad(plan window.Plan) (own loss, neighbors []loss) {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	if loaded, isLoaded := v.model.loadedIn(v.target); isLoaded {
-		own = v.e.lossOf(v.target, loaded, lostToOther)
-	}
-
-	// While other calls use the runner, this load does not replace it, and must not overwrite a keep-alive that they have set.
-	if v.keepAlive == 0 && len(v.model.active) == 1 {
-		v.keepAlive = own.keepAlive
-		v.isRemainder = own.isRemainder
-	}
-	v.ownership.setKeepAlive = v.ownership.setKeepAlive || v.keepAlive != 0
-
-	neighbors = v.neighbors(time.Now())
-	v.model.beginLoad(plan)
-	return own, neighbors
+	loaded, _ := v.model.loadedIn(v.target)
+	isLeaving := keepAliveLeft(loaded) == residency.AtOnce && v.e.status(v.model.key).Active == 1
+	return v.loads == 0 && (v.round.Loads || isLeaving)
 }
 
 // measure records what /api/ps shows after a successful load, and counts a new spill as a miss. The caller holds the lock.
-func (v *visit) measure(plan window.Plan) {
+func (v *visit) measure(plan window.Plan, wasKnownToSpill bool) {
 	m := v.model
 	now := time.Now()
-	loaded, listed := m.loadedIn(v.target)
+	loaded, _ := m.loadedIn(v.target)
 
 	// A load without num_ctx shows the current default window, which may differ from the one that the node remembers.
-	withoutNumCtx := plan.NumCtx == 0 && v.need.NumCtx == 0
-	usedDefault := listed && withoutNumCtx && len(m.active) == 1
-	if (plan.Tokens == 0 || usedDefault) && m.loads == 0 {
+	if m.requestedDefault == m.defaultWindow && plan.NumCtx == 0 && v.need.NumCtx == 0 {
 		v.e.setDefault(m, loaded.ContextLength)
-		m.Loaded = loaded.ContextLength
 	}
-	if !listed || loaded.ContextLength != m.Loaded {
-		return
-	}
-
-	if plan.NumCtx > 0 {
-		m.grown = plan.Tokens
-	}
-	wasKnown := m.Has(plan.Tokens, window.Spilled)
-	v.e.observe(m, v.target, loaded, now)
+	v.e.followModel(m, v.target, now)
 
 	// A spill is the accepted price of a window that was advertised to clients.
-	isNewSpill := !wasKnown && m.Has(plan.Tokens, window.Spilled)
+	isNewSpill := !wasKnownToSpill && m.Has(plan.Tokens, window.Spilled)
 	spillIsAccepted := plan.Why == window.Promised
 	if plan.NumCtx > 0 && isNewSpill && !spillIsAccepted {
 		v.need.Misses++
@@ -220,7 +175,6 @@ func (v *visit) blameUntriedWindow(plan window.Plan) bool {
 		return false
 	}
 
-	m.Loaded = loaded.ContextLength
 	v.recordMiss(plan, window.Failed, "the engine failed to load it")
 	return true
 }
@@ -232,40 +186,12 @@ func (v *visit) learnFromRefusal(plan window.Plan, tokens int) int {
 	defer v.e.mu.Unlock()
 
 	m := v.model
-	loaded, listed := m.loadedIn(v.target)
+	loaded, _ := m.loadedIn(v.target)
 	tokens = cmp.Or(tokens, loaded.ContextLength)
 	if plan.NumCtx == 0 && v.need.NumCtx == 0 {
 		v.e.setDefault(m, tokens)
-		m.Loaded = tokens
-	}
-
-	if listed {
-		v.e.observe(m, v.target, loaded, time.Now())
 	}
 	return tokens
-}
-
-// beginPrompt notes that the prompt is about to be sent, which may make the engine reload the model. Once the engine has responded,
-// the caller must call the returned function, and tell it whether the model is loaded.
-func (v *visit) beginPrompt(plan window.Plan) (responded func(loaded bool)) {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-
-	m := v.model
-	v.needsWindow = plan.NeedsLoaded && !v.own
-	if plan.Why == window.Promised {
-		m.promisedAt = time.Now()
-	}
-
-	if plan.Tokens != 0 && plan.Tokens == m.Loaded {
-		return func(bool) {}
-	}
-	m.beginLoad(plan)
-	return func(loaded bool) {
-		v.e.mu.Lock()
-		defer v.e.mu.Unlock()
-		m.endLoad(loaded, time.Now())
-	}
 }
 
 // clientLeft reports whether the call was cancelled or its deadline has passed. A dial may notice the deadline before the context

@@ -12,14 +12,15 @@
 //
 //   - kvcache.go: a request waits for its turn, and KV caches are saved and restored around it.
 //   - visit.go, load.go: the request gets its window.
-//   - order.go, idle.go: a reload waits until the model's responses have ended. other_models.go orders calls of different models.
-//   - model.go, runner.go, follow.go, keepalive.go: what is known of each model, and how /api/ps updates that.
+//   - order.go, actions.go: package residency decides when the request may go, and what is restored afterwards.
+//   - idle.go: a reload waits for the responses to other programs.
+//   - model.go, runner.go, follow.go, keepalive.go: what has been learned about each model and about the engine.
 //   - body.go, manifest.go: how a request asks for a window, also on /v1.
 //   - bound.go, count.go, tally.go: whether a prompt fits its window.
 //   - trim.go, conversation.go: a conversation that fits nowhere loses its oldest messages.
-//   - restore.go: a model that a large window has evicted is loaded again, and a lost keep-alive is restored.
+//   - evictions.go: which evictions are the cluster's doing.
 //   - own.go: the node's own loads and unloads.
-//   - ownership.go tells the cluster's models from the owner's, for release.go, which frees the memory, and for speed_probe.go.
+//   - release.go frees the memory for the machine's owner, and speed_probe.go keeps background work out of the owner's way.
 //   - guest.go: a request from Ollama's port of another node shortens nobody else's keep-alive.
 //   - garbage.go: the test prompt and the reload for a model that generates garbage.
 //   - last_used.go: when each model was last used.
@@ -36,6 +37,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -50,7 +52,7 @@ type Deps struct {
 	Own http.RoundTripper
 	// Refresh reads the lists of an engine again. It returns when the View shows them.
 	Refresh func(context.Context, cluster.Target)
-	// Prompts may be nil.
+	// Prompts may be nil if no pinned model is ever evicted, as in some tests.
 	Prompts Prompts
 	// Manifest returns the manifest of a model of the main engine, or nil.
 	Manifest func(digest string) []byte
@@ -69,38 +71,35 @@ type Deps struct {
 
 // Engines sends requests to this node's engines. It is safe for concurrent use.
 type Engines struct {
-	deps   Deps
-	losses chan loss // models for Run to restore
+	deps      Deps
+	timer     *time.Timer   // for residency.WakeAt
+	needsList chan struct{} // for residency.List
 
-	mu            sync.Mutex
+	mu      sync.Mutex
+	state   residency.State
+	entries []residency.Entry // the latest list of loaded models; nil before the first
+	retry   chan struct{}     // closed and replaced for residency.Retry
+	loads   []residency.Load  // the result of the latest check
+
 	config        window.Config
-	models        map[string]*model     // by digest
-	runners       map[string]*runner    // by runner key; see keyOf
-	uses          map[string]use        // of the loaded models, by runner key; nil before the engine has listed them
-	ownerships    map[string]*ownership // who has loaded each runner, by its key
-	beforeRestart Snapshot              // what was known before the node's restart
-	lastUsed      []cluster.Use         // the latest first
-	restarts      int64                 // the last value of cluster.Engine.Restarts
-	epoch         int                   // rises whenever the engine is seen to have stopped or restarted
-	arrivals      int                   // the number of calls so far
-	keepAlive     serverKeepAlive
-	capacity      capacity
+	models        map[string]*model  // by digest
+	runners       map[string]*runner // by runner key; see keyOf
+	beforeRestart Snapshot           // what was known before the node's restart
+	lastUsed      []cluster.Use      // the latest first
+	restarts      int64              // the last value of cluster.Engine.Restarts
 	vram          vram
-	// preparing has a channel for each call that has begun to load its model or to count its prompt. The channel is closed once
-	// the prompt has had time to reach the engine; see awaitOtherModels.
-	preparing map[chan struct{}]*runner
 }
 
 // New returns the Engines. cfg must be valid.
 func New(cfg window.Config, deps Deps) *Engines {
 	return &Engines{
-		deps:       deps,
-		config:     cfg.Canonical(),
-		losses:     make(chan loss, maxLosses),
-		models:     map[string]*model{},
-		runners:    map[string]*runner{},
-		preparing:  map[chan struct{}]*runner{},
-		ownerships: map[string]*ownership{},
+		deps:      deps,
+		timer:     time.NewTimer(0),
+		needsList: make(chan struct{}, 1),
+		retry:     make(chan struct{}),
+		config:    cfg.Canonical(),
+		models:    map[string]*model{},
+		runners:   map[string]*runner{},
 	}
 }
 
@@ -135,7 +134,9 @@ type Call struct {
 	// and may be nil.
 	Parked func()
 
-	own bool // the node itself makes the call, as in Engines.Load
+	own        bool // the node itself makes the call, as in Engines.Load
+	forCluster bool // see ownCall
+	isAdmitted bool // see ownCall
 }
 
 // Budget bounds the memory of all request bodies.
@@ -205,12 +206,7 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 
 	v.leave = v.enterCacheQueue()
 	resp, err := v.run()
-	if err != nil && v.clientLeft() {
-		v.noteAbandonedLoad()
-	}
-
 	if err != nil || resp.StatusCode != http.StatusOK {
-		v.hasFailed = true
 		v.end()
 	} else {
 		v.noteUse()

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	ollama "github.com/ollama/ollama/types/model"
 	"github.com/tidwall/gjson"
@@ -78,10 +77,10 @@ func (v *visit) manifestFor(plan window.Plan) (name string, staysOnV1 bool) {
 // forgetManifests makes later calls upload the manifests again, because the engine has pruned them. It prunes when it starts, so the
 // model is no longer loaded either.
 func (v *visit) forgetManifests() {
+	v.refresh()
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	clear(v.model.manifests)
-	v.model.markGone(time.Now())
 }
 
 // sizeInName matches the sizes that Ollama looks for in a model's name to choose Gemma's prompt format. A digest that stands in for

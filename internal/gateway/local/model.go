@@ -32,6 +32,7 @@ type model struct {
 type defaultWindow struct {
 	Default     int // 0 while it is unknown
 	LastDefault int // the last known value, which a restart of the engine may have made outdated
+	idleDefault int // the same, but only if no restart was noticed
 }
 
 // modelOf returns what is known of a replica. The caller holds the lock.
@@ -53,11 +54,7 @@ func (e *Engines) modelOf(held cluster.Model) *model {
 
 // newModel returns a model that shares its runner with all others that have the same weights. The caller holds the lock.
 func (e *Engines) newModel(held cluster.Model) *model {
-	r := e.runners[keyOf(held)]
-	if r == nil {
-		r = &runner{key: keyOf(held), defaults: map[int]*defaultWindow{}}
-		e.runners[r.key] = r
-	}
+	r := e.runnerOf(keyOf(held))
 	if r.defaults[held.OwnContext] == nil {
 		r.defaults[held.OwnContext] = &defaultWindow{}
 	}
@@ -73,14 +70,33 @@ func (e *Engines) newModel(held cluster.Model) *model {
 	return m
 }
 
+// usePlan records the plan of a call that has this num_ctx of its own.
+func (m *model) usePlan(plan window.Plan, numCtx int) {
+	m.explicitWindow = cmp.Or(plan.NumCtx, numCtx)
+	m.requestedDefault = nil
+	if m.explicitWindow == 0 {
+		m.requestedDefault = m.defaultWindow
+	}
+
+	if plan.Tokens != m.Loaded {
+		m.NeededAt = time.Time{}
+	}
+	switch plan.Why {
+	case window.GoesBack:
+		m.GaveUpAt = time.Now()
+	case window.Promised:
+		m.promisedAt = time.Now()
+	}
+}
+
 // forget drops what may differ after a restart of the engine with other settings.
 func (m *model) forget() {
+	m.idleDefault = cmp.Or(m.Default, m.idleDefault)
 	m.Default = 0
 	m.requestedDefault = nil
-	m.grown = 0
 	m.details = nil
 	m.counts = counts{}
-	m.forgetSamples()
+	m.Samples = lastingSamples(m.Samples)
 	clear(m.manifests)
 }
 
@@ -106,7 +122,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 	}
 
 	// A window that is in use counts as needed, so that no request waits for a response only to make the window smaller.
-	if len(m.active) > 0 {
+	if e.state.Status(m.key, now).Active > 0 {
 		f.NeededAt = now
 	}
 
@@ -123,11 +139,11 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 			size = l.VRAM
 		}
 
-		isOther := keyIn(t, l) != m.key
-		switch {
-		case isOther && e.isPinned(l, now):
+		switch key := keyIn(t, l); {
+		case key == m.key:
+		case e.state.IsPinned(key):
 			f.Memory.Pinned += size
-		case isOther && e.isBusy(t, l, now):
+		case e.isBusy(key, now):
 			f.Memory.Busy += size
 		}
 
@@ -138,6 +154,6 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 }
 
 // isBusy reports whether a loaded model was used recently, or may be in use now. The caller holds the lock.
-func (e *Engines) isBusy(t cluster.Target, l cluster.Loaded, now time.Time) bool {
-	return e.deps.Busy() > 0 || now.Sub(e.lastUse(t, l, now).at) < busyFor
+func (e *Engines) isBusy(key string, now time.Time) bool {
+	return e.deps.Busy() > 0 || now.Sub(e.state.Status(key, now).UsedAt) < busyFor
 }

@@ -6,337 +6,232 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// This file orders the calls for one runner, which is Ollama's process for a loaded model. A call that needs another context window or
-// other options makes Ollama replace the runner. That is a reload.
-//
-// A reload that waits inside Ollama cannot be withdrawn, blocks every other load, and waits for ever if a request with keep_alive
-// reaches the model meanwhile (ollama/ollama#17408). So it waits here instead, by these rules:
-//
-//  1. A reload waits until the model's responses have ended. If only the node wants the reload, it also waits for the responses to
-//     programs that use Ollama directly (idle.go).
-//  2. While an earlier response is running, the reload cannot begin anyway. So later calls that can use the loaded runner overtake
-//     it, as they would in Ollama.
-//  3. Once the earlier responses have ended, the runner drains: new calls wait, so that they cannot starve the reload.
-//  4. If the drain takes too long, the responses that are still running count as earlier ones, and rule 2 applies again.
+// This file describes each round of a call to package residency, and waits until that lets it begin.
 
-const (
-	// maxParked is the number of waiting calls for one model that give their slots back. Without a limit, all long prompts would leave
-	// the scheduler's queue, which is fair and can send them to other nodes.
-	maxParked = 3
-	// firstDrain is how long a runner drains at first. Each further try is twice as long, so one of them outlasts any responses.
-	firstDrain = 10 * time.Second
-)
-
-// waiter is a call's place among the other calls for its runner. Engines.mu guards it.
-type waiter struct {
-	number        int           // the call's position in the order of arrival
-	earlierBelow  int           // calls with a number below this count as earlier ones too; see rule 4
-	drainTime     time.Duration // the time limit of the last drain
-	drainTimer    *time.Timer   // nil unless the runner drains for the call
-	hasWaited     bool          // it has waited for other calls of the node
-	awaitsIdle    bool          // it waits in awaitIdle, and all calls may overtake it
-	sawIdle       bool          // awaitIdle has ended since the call last waited for others
-	optionsDiffer bool          // its options differ from those with which the node has loaded the runner
-	sharedRunner  bool          // another call has been active during this round
-
-	// waitsForResponses makes the call wait like a reload, even if it could share the runner.
-	waitsForResponses bool
+// newCall returns the call as package residency sees it.
+func (v *visit) newCall() *residency.Call {
+	return &residency.Call{
+		Key:        keyOf(v.held),
+		Model:      v.held.Name,
+		KeepAlive:  v.keepAlive(),
+		Stops:      v.unloads(),
+		ForCluster: !v.own || v.forCluster,
+		// A reserved node would otherwise unload the model after each response to its owner.
+		ForOwner: v.target.Node.Unavailable != "" && cluster.CallerOf(v.ctx).OnOllamaPort,
+		IsUse:    !v.SpeedProbe && (!v.own || v.setsKeepAlive()),
+		Guest:    v.Guest,
+	}
 }
 
-// decide returns the call's window, as soon as the call may use the runner or replace it. The call is then active, until leaveRunner.
+// decide returns the call's window, as soon as the call may use the runner or replace it.
 func (v *visit) decide() (window.Plan, error) {
-	m := v.model
+	sawIdle := false
+	for {
+		plan, answer, retry := v.arrive(sawIdle)
+		began := time.Now()
+		sawIdle = false
+
+		switch answer := answer.(type) {
+		case residency.Send:
+			v.beginRound(answer)
+			return plan, nil
+		case residency.AwaitIdle:
+			v.awaitIdle(plan)
+			sawIdle = true
+		default:
+			v.parkIfAsked(answer)
+			select {
+			case <-retry:
+			case <-v.ctx.Done():
+			}
+		}
+
+		// The wait is reported as loading time, as it would be inside the engine.
+		v.report.Fit.Loading += time.Since(began)
+		if v.ctx.Err() != nil {
+			return window.Plan{}, context.Cause(v.ctx)
+		}
+	}
+}
+
+// arrive plans a round and asks for it. retry is closed when a call that has to wait should ask again.
+func (v *visit) arrive(sawIdle bool) (plan window.Plan, answer residency.Action, retry <-chan struct{}) {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	defer v.stopWaiting()
 
-	for {
-		plan, reloads := v.plan()
-		reloads = reloads || (v.waitsForResponses && len(m.active) > 0)
-		if reloads {
-			v.beginWaiting()
-		}
+	v.updateTarget()
+	plan, round := v.planRound(time.Now())
+	round.AwaitsIdle = round.AwaitsIdle && !sawIdle
+	answer = v.e.step(residency.Arrived{Call: v.call, Round: round})
 
-		// A reload that the client has asked for would meet the same direct requests with Ollama alone.
-		isOurReload := reloads && (plan.NumCtx > 0 || plan.Load)
-		var err error
-		switch {
-		case !m.admits(v, reloads):
-			err = v.awaitChange(reloads)
-		case isOurReload && !v.sawIdle:
-			err = v.awaitIdle(plan)
-		case v.mayBlockEviction():
-			err = v.awaitEviction()
-		default:
-			v.sendKeepAliveOnce(reloads)
-			v.enterRunner(&plan)
-			return plan, nil
-		}
-		if err != nil {
-			return window.Plan{}, err
-		}
+	if _, begins := answer.(residency.Send); begins {
+		v.notePlan(plan)
 	}
+	return plan, answer, v.e.retry
 }
 
-// plan chooses the call's window, and reports whether that needs another runner. If the call has other options than the runner and
-// may replace it now, they become the runner's. The caller holds the lock.
-func (v *visit) plan() (plan window.Plan, reloads bool) {
+// planRound chooses the call's window. The caller holds the lock.
+func (v *visit) planRound(now time.Time) (window.Plan, residency.Round) {
 	m := v.model
-	now := time.Now()
-	v.updateTarget()
 	v.e.followModel(m, v.target, now)
 	m.usedAt = now
+	runner := v.e.state.Status(m.key, now)
+	v.unloadsAtOnce = v.staysUnloaded(runner)
 
-	plan, reloads = v.planWindow(now)
-
-	// Both values are hashes: one of the request's options, and one of the model's own.
-	options := v.Request.Runner + v.held.OwnOptions
-	if v.own || options == m.options {
-		return plan, reloads
-	}
-
-	// A call that waits to replace the runner has reset Loaded, but the runner is still there.
-	_, isListed := m.loadedIn(v.target)
-	awaitsReplacement := isListed && len(m.waiting) > 0
-	hasRunner := len(m.active) > 0 || m.Loaded > 0 || awaitsReplacement
+	facts := v.facts(now)
+	plan := v.planWindow(facts, now)
+	reloads := v.changesWindow(plan, runner)
 
 	// A request without num_gpu takes a runner with any number of layers on the GPU.
-	onlyLacksNumGPU := options == m.optionsWithoutNumGPU
-	if onlyLacksNumGPU && hasRunner && !reloads {
-		return plan, false
+	sharesNumGPU := v.optionsHash() == m.optionsWithoutNumGPU && runner.MayBeLoaded && !reloads
+	v.optionsDiffer = !v.own && v.optionsHash() != m.options && !sharesNumGPU
+	options := v.options
+	if sharesNumGPU {
+		options = cmp.Or(runner.Options, options)
 	}
 
-	// What is known of the runner holds for its present options, so it is dropped only when nobody uses them any more.
-	if !m.admits(v, true) {
-		return window.Plan{}, true
+	// What is known of the runner holds only for its present options.
+	if v.optionsDiffer {
+		facts.Loaded = 0
+		facts.Samples = lastingSamples(slices.Clone(facts.Samples))
+		plan = v.planWindow(facts, now)
+		reloads = runner.MayBeLoaded || plan.Evicts
 	}
-	m.useOptions(options, v.Fields.NumGPU, dialect.RunnerOptions(v.object().Get("options")))
 
-	// If the node has loaded the runner, Ollama alone would reload it too. awaitDirectResponses checks that it is still that runner.
-	v.optionsDiffer = !onlyLacksNumGPU && !v.ownership.isOwners(now)
-	return v.planWindow(now)
+	nodeChoseWindow := plan.NumCtx > 0 || plan.Load
+	leavesGrownWindow := runner.Grown > 0 && !v.optionsDiffer && (v.need.NumCtx == 0 || v.prompted)
+	return plan, residency.Round{
+		Window:       plan.Tokens,
+		Options:      options,
+		ClientWindow: cmp.Or(v.need.NumCtx, m.Default),
+		Reloads:      reloads,
+		MayReload:    plan.Tokens == 0 || plan.Tokens != runner.Window,
+		LoadsFirst:   plan.Load,
+		Grows:        plan.NumCtx > 0,
+		ByNode:       nodeChoseWindow || leavesGrownWindow,
+		// A reload that the client has asked for would meet the same direct requests with Ollama alone.
+		AwaitsIdle: reloads && nodeChoseWindow,
+		Threat:     v.threat(plan, now),
+	}
 }
 
-// planWindow chooses the call's window, and reports whether that needs another runner. It ignores the call's other options.
-func (v *visit) planWindow(now time.Time) (plan window.Plan, reloads bool) {
-	v.unloadsAtOnce = v.staysUnloaded(now)
+// facts is Engines.factsOf for this call. The caller holds the lock.
+func (v *visit) facts(now time.Time) window.Facts {
 	facts := v.e.factsOf(v.model, v.target, v.held, now)
 	facts.Unlisted = v.unloadsAtOnce
-	if v.takesMemoryBack() {
+	if v.takesMemoryBack {
 		facts.Memory.Pinned = 0
 	}
-	facts.MayBeFull = v.loads == 0 && v.e.fullness(v.target, now) == mayBeFull && v.fitsBesidePinned(now)
+	facts.MayBeFull = v.loads == 0 && v.e.state.Fullness() == residency.MayBeFull && v.fitsBesidePinned(now)
+	return facts
+}
 
-	plan = window.Decide(facts, v.need, now)
-	// If one load has not revealed the default window, only the refusal of a prompt can.
-	if plan.Why == window.ShowsDefault && v.loads > 0 {
-		plan.Load = false
+// planWindow calls window.Decide, and spares a load that would only show the default window. The caller holds the lock.
+func (v *visit) planWindow(facts window.Facts, now time.Time) window.Plan {
+	plan := window.Decide(facts, v.need, now)
+	if plan.Why != window.ShowsDefault {
+		return plan
 	}
 
+	// The default from before an idle hour may choose a window that the request then names, and that holds the prompt.
+	facts.Default = v.model.idleDefault
+	if grown := window.Decide(facts, v.need, now); grown.NumCtx > v.need.Prompt {
+		return grown
+	}
+
+	// If one load has not revealed the default window, only the refusal of a prompt can.
+	plan.Load = plan.Load && v.loads == 0
+	return plan
+}
+
+// changesWindow reports whether a plan needs another runner. The caller holds the lock.
+func (v *visit) changesWindow(plan window.Plan, runner residency.Status) bool {
 	// If either window is Ollama's unknown default, a prompt does not count as a reload, and is sent as it would be with Ollama alone.
 	wanted := cmp.Or(plan.Tokens, v.model.LastDefault)
-	present := v.presentWindow()
-	differs := wanted > 0 && present > 0 && wanted != present
+	present := v.presentWindow(runner)
+	differs := wanted > 0 && wanted != present
 
 	// A separate load does count as one if its window may differ from the present one.
 	replacesExplicitWindow := plan.Tokens == 0 && v.model.explicitWindow > 0
-	mayDiffer := wanted == 0 || replacesExplicitWindow
-	loadsUnknownWindow := plan.Load && present > 0 && mayDiffer
-	return plan, differs || loadsUnknownWindow || plan.Evicts
+	mayDiffer := plan.Load && (wanted == 0 || replacesExplicitWindow)
+	return plan.Evicts || (present > 0 && (differs || mayDiffer))
 }
 
 // presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.
-func (v *visit) presentWindow() int {
+func (v *visit) presentWindow(runner residency.Status) int {
+	if runner.Active > 0 {
+		return cmp.Or(runner.Window, v.model.LastDefault)
+	}
+	listed, _ := v.model.loadedIn(v.target)
+	return cmp.Or(runner.Window, listed.ContextLength)
+}
+
+// notePlan records the plan of a round that begins. The caller holds the lock.
+func (v *visit) notePlan(plan window.Plan) {
 	m := v.model
-
-	// A call's plan counts only until the engine shows the runner, because Ollama's default may have changed.
-	isSettled := m.loads == 0 && m.Loaded > 0
-	if len(m.active) > 0 && !isSettled {
-		last := m.active[len(m.active)-1]
-		return cmp.Or(last.report.Fit.Window, last.model.LastDefault)
+	if v.optionsDiffer {
+		m.useOptions(v.optionsHash(), v.Fields.NumGPU)
 	}
-	listed, _ := m.loadedIn(v.target)
-	return cmp.Or(m.Loaded, listed.ContextLength)
-}
+	m.usePlan(plan, v.need.NumCtx)
 
-// admits reports whether a call may go to the engine now.
-func (r *runner) admits(v *visit, reloads bool) bool {
-	// A reload needs the runner for itself, and keeps it until its prompt is sent.
-	if reloads && len(r.active) > 0 {
-		return false
-	}
-	if r.reloader != nil {
-		return r.reloader == v
-	}
-
-	earlierCallWaits := len(r.waiting) > 0 && r.waiting[0].number < v.number
-	if !earlierCallWaits {
-		return true
-	}
-
-	return !reloads && !r.drainsFor(r.waiting[0])
-}
-
-// drainsFor reports whether a call waits only for responses that have overtaken it.
-func (r *runner) drainsFor(v *visit) bool {
-	isEarlier := func(other *visit) bool { return other.number < max(v.number, v.earlierBelow) }
-	return !v.awaitsIdle && !slices.ContainsFunc(r.active, isEarlier)
-}
-
-// beginWaiting adds the call to those that need another runner. The caller holds the lock.
-func (v *visit) beginWaiting() {
-	m := v.model
-	if !slices.Contains(m.waiting, v) {
-		m.waiting = append(m.waiting, v)
-		slices.SortFunc(m.waiting, func(a, b *visit) int { return cmp.Compare(a.number, b.number) })
-	}
-}
-
-// stopWaiting undoes beginWaiting. The caller holds the lock.
-func (v *visit) stopWaiting() {
-	m := v.model
-	if v.drainTimer != nil {
-		v.drainTimer.Stop()
-		v.drainTimer = nil
-	}
-
-	if at := slices.Index(m.waiting, v); at >= 0 {
-		m.waiting = slices.Delete(m.waiting, at, at+1)
-		m.notify()
-	}
-}
-
-// enterRunner counts the call among those that use the runner. The caller holds the lock.
-func (v *visit) enterRunner(plan *window.Plan) {
-	m := v.model
-	v.carryKeepAlive(plan)
-
-	// Later calls wait until the prompt is sent, and so never get a window that turns out not to fit.
-	if plan.Load {
-		m.reloader = v
-	}
-
-	m.explicitWindow = cmp.Or(plan.NumCtx, v.need.NumCtx)
-	m.requestedDefault = nil
-	if m.explicitWindow == 0 {
-		m.requestedDefault = m.defaultWindow
-	}
-	if !v.own {
-		m.clientWindow = cmp.Or(v.need.NumCtx, m.Default)
-	}
-
-	// Once the model has been idle, no eviction waits for it any more.
-	m.mayBeEvicted = m.mayBeEvicted && v.modelIsBusy()
-	v.waitsForResponses = false
-
-	m.active = append(m.active, v)
-	for _, call := range m.active {
-		call.sharedRunner = len(m.active) > 1
-	}
 	v.report.Fit.Window = plan.Tokens
 	v.report.Fit.Default = m.Default
 }
 
-// leaveRunner notes that the call's round or its response is over.
-func (v *visit) leaveRunner() {
+// arriveUnordered begins the only round of a call whose window the node does not choose.
+func (v *visit) arriveUnordered() {
+	loaded, isLoaded := v.target.RunnerOf(v.Request.Key())
+
 	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	v.model.active = slices.DeleteFunc(v.model.active, func(other *visit) bool { return other == v })
-	v.model.notify()
-}
-
-// stopReloading lets the calls go on that have waited for this one's load. The caller holds the lock.
-func (v *visit) stopReloading() {
-	if v.model.reloader == v {
-		v.model.reloader = nil
-		v.model.notify()
-	}
-}
-
-// awaitChange waits until another call has left the runner, or has stopped waiting for it. The caller holds the lock, which is
-// released meanwhile.
-func (v *visit) awaitChange(reloads bool) error {
-	m := v.model
-	v.stopBlockingOthers()
-	v.sawIdle = false
-	v.optionsDiffer = false
-	v.hasWaited = true
-
-	if m.changed == nil {
-		m.changed = make(chan struct{})
-	}
-	changed := m.changed
-
-	waitsForResponse := reloads && len(m.active) > 0 && m.reloader == nil
-	if waitsForResponse {
-		v.limitDrain()
-	}
-
+	hasOtherOptions := v.options != v.e.state.Status(v.call.Key, time.Now()).Options
+	answer := v.e.step(residency.Arrived{Call: v.call, Round: residency.Round{
+		Window:    v.Request.NumCtx,
+		Options:   v.options,
+		Unordered: true,
+		MayReload: isLoaded && (hasOtherOptions || cmp.Or(v.Request.NumCtx, v.held.Context, loaded.ContextLength) != loaded.ContextLength),
+		Threat:    v.threat(window.Plan{}, time.Now()),
+	}})
 	v.e.mu.Unlock()
-	defer v.e.mu.Lock()
-	if waitsForResponse {
-		v.park()
+	v.beginRound(answer.(residency.Send))
+}
+
+func (v *visit) beginRound(round residency.Send) {
+	v.round = round
+	if round.WithoutKeepAlive && v.keepAlive() != 0 {
+		v.dropKeepAlive()
+		v.dropConversion()
 	}
-	return v.waitFor(changed)
 }
 
-// limitDrain ends the draining of the runner after a while, if it drains for this waiting call. The caller holds the lock.
-func (v *visit) limitDrain() {
-	isDraining := v.model.waiting[0] == v && v.model.drainsFor(v)
-	if !isDraining || v.drainTimer != nil {
-		return
-	}
-
-	v.drainTime = max(firstDrain, 2*v.drainTime)
-	v.drainTimer = time.AfterFunc(v.drainTime, func() {
-		v.e.mu.Lock()
-		defer v.e.mu.Unlock()
-		v.drainTimer = nil
-		v.earlierBelow = v.e.arrivals + 1
-		v.model.notify()
-	})
-}
-
-// stopBlockingOthers stops holding back other calls before a wait, or two calls could wait for each other. The caller holds the lock.
-func (v *visit) stopBlockingOthers() {
-	v.stopReloading()
-	v.releaseOtherModels(0)
-
-	// Those calls may change the keep-alive, so the next load has to read it again.
-	v.keepAlive = 0
-}
-
-// park gives the call's slot back to the scheduler, so that other requests can use the runner meanwhile.
-func (v *visit) park() {
-	v.e.mu.Lock()
-	mayPark := v.Parked != nil && slices.Index(v.model.waiting, v) < maxParked
-	v.e.mu.Unlock()
-	if mayPark {
+// parkIfAsked gives the call's slot back to the scheduler, so that other requests can use the runner meanwhile.
+func (v *visit) parkIfAsked(answer residency.Action) {
+	if answer == (residency.Park{}) && v.Parked != nil {
 		v.Parked()
 		v.Parked = nil
 	}
 }
 
-// notify wakes the calls that wait in awaitChange. The caller holds the lock.
-func (r *runner) notify() {
-	if r.changed != nil {
-		close(r.changed)
-		r.changed = nil
-	}
-}
+// optionsHash is the sum of two hashes: one of the request's options, and one of the model's own.
+func (v *visit) optionsHash() uint64 { return v.Request.Runner + v.held.OwnOptions }
 
-// waitFor waits until a channel is closed. The wait is reported as loading time, as it would be inside the engine.
-func (v *visit) waitFor(closed <-chan struct{}) error {
-	began := time.Now()
-	select {
-	case <-closed:
-		v.report.Fit.Loading += time.Since(began)
-		return nil
-	case <-v.ctx.Done():
-		return context.Cause(v.ctx)
+// runnerOptions returns the value for residency.Round.Options.
+func (v *visit) runnerOptions() string {
+	if v.Fields.Runner == 0 {
+		return ""
 	}
+
+	fields := v.runnerFields()
+	for i, f := range fields {
+		if f.Name == "options" {
+			fields[i] = field(f.Name, cmp.Or(string(dialect.RunnerOptions(f.Value.Bytes())), "{}"))
+		}
+	}
+	return string(rawjson.With([]byte("{}"), fields...).Bytes())
 }

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -16,21 +17,32 @@ import (
 // LoadTimeout is how long an engine may take to load a model.
 const LoadTimeout = 10 * time.Minute
 
+// ownCall is a call that the node itself makes.
+type ownCall struct {
+	model   string
+	options string // see residency.Round
+	// forCluster makes a model that it loads the cluster's. Other calls may reload one of the owner's models, which must remain the owner's.
+	forCluster bool
+	isAdmitted bool // it carries out a residency.Load
+}
+
+// object returns the body to which the call's other fields are added.
+func (own ownCall) object() rawjson.Value {
+	return rawjson.With([]byte(cmp.Or(own.options, "{}")), field("stream", "false")).Bytes()
+}
+
 // Load has the main engine load a model and keep it for a time: for ever if that is negative, and as usual if it is 0.
 // A model that is loaded keeps its context window.
 func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duration) error {
 	// An earlier load whose connection broke may have succeeded.
-	e.deps.Refresh(ctx, e.main())
+	e.refresh(ctx)
 	loaded, _ := e.main().LoadedModel(cluster.CanonicalModel(model))
-
-	o := e.beginCall(e.main(), cluster.CanonicalModel(model), true, keepAlive != 0)
-	defer e.endCall(o, false)
-	return e.load(ctx, model, loaded.ContextLength, keepAlive, nil)
+	return e.load(ctx, ownCall{model: model, forCluster: true}, loaded.ContextLength, keepAlive)
 }
 
 // Unload has the main engine unload a model.
 func (e *Engines) Unload(ctx context.Context, model string) error {
-	return e.sendOwn(ctx, dialect.GenerateRoute, model, field("keep_alive", "0"))
+	return e.sendOwn(ctx, dialect.GenerateRoute, ownCall{model: model}, field("keep_alive", "0"))
 }
 
 // Reload has the main engine unload a model and load it again, with the same window and for as long as it would have stayed.
@@ -44,28 +56,25 @@ func (e *Engines) Reload(ctx context.Context, l cluster.Loaded) error {
 	if err := e.Unload(ctx, l.Name); err != nil {
 		return err
 	}
-	return e.load(ctx, l.Name, l.ContextLength, keepAlive, nil)
+	return e.load(ctx, ownCall{model: l.Name}, l.ContextLength, keepAlive)
 }
 
 func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main() }
 
-// load loads a model with a window of so many tokens, or with its default if that is 0. options may be nil.
-func (e *Engines) load(ctx context.Context, model string, tokens int, keepAlive time.Duration, options rawjson.Value) error {
+// load loads a model with a window of so many tokens, or with its default if that is 0.
+func (e *Engines) load(ctx context.Context, own ownCall, tokens int, keepAlive time.Duration) error {
 	fields := keepAliveField(keepAlive)
-	held, _ := e.main().Model(cluster.CanonicalModel(model))
-	if tokens != 0 && tokens != held.Context {
-		fields = append(fields, optionsField(options, tokens)...)
-	} else if options != nil {
-		fields = append(fields, field("options", string(options)))
+	if held, _ := e.main().Model(cluster.CanonicalModel(own.model)); tokens != held.Context || own.isAdmitted {
+		fields = append(fields, optionsField(own.object().Get("options"), tokens)...)
 	}
 
-	err := e.sendOwn(ctx, dialect.GenerateRoute, model, fields...)
+	err := e.sendOwn(ctx, dialect.GenerateRoute, own, fields...)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
 	// An embedding model refuses /api/generate, but an empty embedding request loads any model. Either error may name the cause.
-	embedErr := e.sendOwn(ctx, dialect.EmbedRoute, model, append(fields, field("input", "[]"))...)
+	embedErr := e.sendOwn(ctx, dialect.EmbedRoute, own, append(fields, field("input", "[]"))...)
 	if embedErr != nil {
 		return fmt.Errorf("%w; second attempt: %w", err, embedErr)
 	}
@@ -73,8 +82,8 @@ func (e *Engines) load(ctx context.Context, model string, tokens int, keepAlive 
 }
 
 // sendOwn sends a call without a prompt.
-func (e *Engines) sendOwn(ctx context.Context, route, model string, fields ...rawjson.Field) error {
-	_, err := e.askOwn(ctx, route, model, fields...)
+func (e *Engines) sendOwn(ctx context.Context, route string, own ownCall, fields ...rawjson.Field) error {
+	_, err := e.askOwn(ctx, route, own, fields...)
 	return err
 }
 
@@ -82,17 +91,17 @@ func (e *Engines) sendOwn(ctx context.Context, route, model string, fields ...ra
 const maxOwnResponse = 32 << 10
 
 // askOwn sends a call of the node itself, and returns the response's body.
-func (e *Engines) askOwn(ctx context.Context, route, model string, fields ...rawjson.Field) ([]byte, error) {
+func (e *Engines) askOwn(ctx context.Context, route string, own ownCall, fields ...rawjson.Field) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, LoadTimeout)
 	defer cancel()
 
-	body := bodyFor(model, fields...)
+	body := rawjson.With(own.object(), append(fields, modelField(own.model))...)
 	read, err := dialect.ReadRequest(route, body.Bytes())
 	if err != nil {
 		return nil, err
 	}
 
-	r := &cluster.Request{Path: route, Model: model, Infers: true, NumCtx: read.NumCtx}
+	r := &cluster.Request{Path: route, Model: own.model, Infers: true, NumCtx: read.NumCtx}
 	r.DefaultContext = !read.Has(dialect.OwnContext)
 	// With the request in its context, a load of a model that is split across nodes reaches that model's own engine. An unload goes
 	// without it, because only the main engine unloads.
@@ -101,7 +110,8 @@ func (e *Engines) askOwn(ctx context.Context, route, model string, fields ...raw
 	}
 
 	out := post(ctx, &url.URL{Scheme: "http", Path: route}, http.Header{}, body)
-	resp, _, err := e.Send(e.main(), Call{HTTP: out, Request: r, Fields: &read, Body: body, own: true})
+	call := Call{HTTP: out, Request: r, Fields: &read, Body: body, own: true, forCluster: own.forCluster, isAdmitted: own.isAdmitted}
+	resp, _, err := e.Send(e.main(), call)
 	if err != nil {
 		return nil, err
 	}

@@ -3,21 +3,24 @@ package local
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // When a machine's owner reserves it, the node frees its memory. It unloads the models that the cluster has loaded, and leaves those
 // that the owner has loaded or is using.
 
-const (
-	// A model that expires within expiresSoon is left to expire, because the node's call to it might load it again.
-	expiresSoon = 5 * time.Second
-	// idleLag is how long after a response Ollama may take to move the model's expiry.
-	idleLag = 250 * time.Millisecond
-)
+// A model that expires within expiresSoon is left to expire, because the node's call to it might load it again.
+const expiresSoon = 5 * time.Second
+
+// HoldsOwnersModel reports whether the main engine has a model loaded that its owner may have loaded, or is using.
+func (e *Engines) HoldsOwnersModel(t cluster.Target) bool {
+	return slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return e.status(keyIn(t, l)).IsOwners(time.Now()) })
+}
 
 // Release unloads the cluster's models from the main engine, and reports whether there were any. kept says why each other one stays.
 func (e *Engines) Release(ctx context.Context) (released bool, kept []string) {
@@ -54,21 +57,21 @@ func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	o := e.ownershipOf(keyIn(t, l))
+	runner := e.state.Status(keyIn(t, l), time.Now())
 	switch {
 	case !listed:
 		return "stays loaded until its keep-alive ends, because Ollama cannot unload a model that was deleted"
-	case o.ignoresUnload:
+	case e.runnerOf(keyIn(t, l)).ignoresUnload:
 		return "stays loaded until its keep-alive ends, because this Ollama cannot unload a version that was replaced; Ollama 0.40 can"
 	case isReplaced(t, l) && currentIsLoaded:
 		// An unload by name would hit the new version.
 		return "stays loaded in its old version until the new one is unloaded"
-	case !o.ours:
+	case !runner.IsClusters:
 		return fmt.Sprintf("stays loaded, because it may be the owner's: `ollamamax stop %s` unloads it", l.Name)
-	case busy || o.calls > 0:
+	case busy || runner.Calls > 0:
 		return "stays loaded until the running responses have moved or finished"
-	case o.isOwners(time.Now()):
-		return fmt.Sprintf("stays loaded until another program has not prompted it for %.0f minutes", ownerPause.Minutes())
+	case runner.IsOwners(time.Now()):
+		return fmt.Sprintf("stays loaded until another program has not prompted it for %.0f minutes", residency.OwnerPause.Minutes())
 	case time.Until(l.ExpiresAt) < expiresSoon:
 		return "stays loaded until it is idle, because its keep-alive is ending anyway"
 	}
@@ -117,13 +120,13 @@ func (e *Engines) hasIgnoredUnload(ctx context.Context, key string, before clust
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ownershipOf(key).ignoresUnload = ignored
+	e.runnerOf(key).ignoresUnload = ignored
 	return ignored
 }
 
 // recheck reads /api/ps again, and returns a runner's entry and the reason to keep it. l is zero if it is no longer loaded.
 func (e *Engines) recheck(ctx context.Context, key string) (l cluster.Loaded, whyKept string) {
-	e.deps.Refresh(ctx, e.main())
+	e.refresh(ctx)
 	t := e.main()
 	l, loaded := loadedIn(t, key)
 	if !loaded {
@@ -142,25 +145,22 @@ func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster
 
 	held, _ := e.main().Model(cluster.CanonicalModel(l.Name))
 	e.mu.Lock()
-	r := e.runners[key]
 	// If the runner has other options than the model's own, the call would reload it. Another program's prompt would have
 	// reloaded it too, so none is running.
-	reloads := r != nil && r.options != held.OwnOptions
+	reloads := e.runnerOf(key).options != held.OwnOptions
 	e.mu.Unlock()
 	if reloads {
 		return nil
 	}
 
-	if err := e.load(ctx, l.Name, l.ContextLength, 0, nil); err != nil {
+	if err := e.load(ctx, ownCall{model: l.Name}, l.ContextLength, 0); err != nil {
 		return err
 	}
 
-	periodic.Sleep(ctx, idleLag)
+	periodic.Sleep(ctx, residency.IdleLag)
 	after, _ := e.recheck(ctx, key)
 	if after.ExpiresAt.Equal(l.ExpiresAt) {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.ownershipOf(key).PromptedAt = time.Now()
+		e.tell(residency.UsedDirectly{Key: key})
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 )
 
 // Snapshot is what the node keeps across its own restart. The engine keeps running meanwhile, but cannot be asked for these facts.
@@ -20,6 +21,29 @@ type Snapshot struct {
 	ServerKeepAlive *time.Duration `json:"server_keep_alive,omitempty"`
 }
 
+// ClusterLoad is a model that the cluster has loaded.
+type ClusterLoad struct {
+	ExpiresAt  time.Time      `json:"expires_at"`             // as last seen
+	KeepAlive  time.Duration  `json:"keep_alive"`             // as the cluster's calls have left it
+	PromptedAt time.Time      `json:"prompted_at,omitzero"`   // when another program last used the model
+	OnlyUsedBy cluster.NodeID `json:"only_used_by,omitempty"` // see cluster.Loaded
+}
+
+// toStored converts a keep-alive of package residency for a Snapshot, in which -1 means for ever, and 0 not at all.
+func toStored(keepAlive time.Duration) time.Duration {
+	if keepAlive == residency.Forever {
+		return -1
+	}
+	return max(keepAlive, 0)
+}
+
+func fromStored(keepAlive time.Duration) time.Duration {
+	if keepAlive < 0 {
+		return residency.Forever
+	}
+	return keepAlive
+}
+
 // Snapshot returns what to keep. known is false while the engine does not list its models.
 func (e *Engines) Snapshot() (s Snapshot, known bool) {
 	t := e.main()
@@ -29,23 +53,24 @@ func (e *Engines) Snapshot() (s Snapshot, known bool) {
 	s.Loads = map[string]ClusterLoad{}
 	s.Grown = map[string]int{}
 	for _, l := range t.Loaded {
-		if o := e.ownershipOf(keyIn(t, l)); o.ours {
-			s.Loads[l.Name] = o.ClusterLoad
+		r := e.state.Status(keyIn(t, l), time.Now())
+		if r.IsClusters {
+			s.Loads[l.Name] = ClusterLoad{r.ExpiresAt, toStored(r.KeepAlive), r.PromptedAt, r.OnlyUsedBy}
 		}
-		if r := e.runners[keyIn(t, l)]; r != nil && r.grown > 0 {
-			s.Grown[l.Name] = r.grown
+		if r.Grown > 0 {
+			s.Grown[l.Name] = r.Grown
 		}
 	}
 
 	s.Defaults = map[string]int{}
 	for digest, m := range e.models {
-		if m.grown > 0 && m.Default > 0 {
+		if e.state.Status(m.key, time.Now()).Grown > 0 && m.Default > 0 {
 			s.Defaults[digest] = m.Default
 		}
 	}
 
-	if server := e.keepAlive; !server.seenAt.IsZero() && len(s.Grown) > 0 {
-		s.ServerKeepAlive = &server.lasts
+	if server := e.state.ServerKeepAlive(); server != 0 && len(s.Grown) > 0 {
+		s.ServerKeepAlive = new(toStored(server))
 	}
 	return s, t.Engine != nil && t.Engine.Condition == cluster.EngineReady
 }
@@ -57,15 +82,30 @@ func (e *Engines) Resume(s Snapshot) {
 	e.beforeRestart = s
 }
 
+// remembered returns what still holds of a runner from before the node's restart. The caller holds the lock.
+func (e *Engines) remembered(l cluster.Loaded) (r residency.Runner) {
+	if before, had := e.beforeRestart.Loads[l.Name]; had && before.ExpiresAt.Equal(l.ExpiresAt) {
+		r.IsClusters = true
+		r.ExpiresAt = before.ExpiresAt
+		r.KeepAlive = fromStored(before.KeepAlive)
+		r.PromptedAt = before.PromptedAt
+		r.OnlyUsedBy = before.OnlyUsedBy
+	}
+
+	if isFirstList := e.entries == nil; isFirstList && e.beforeRestart.Grown[l.Name] == l.ContextLength {
+		r.Grown = l.ContextLength
+	}
+	return r
+}
+
 // adopt restores what was known of a model that is already loaded when the node starts. If it still has the window that the node has
 // grown, the engine has kept running, and so has the same defaults. The caller holds the lock.
-func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model, now time.Time) {
-	if grown := e.beforeRestart.Grown[loaded.Name]; grown > 0 && grown == loaded.ContextLength {
+func (e *Engines) adopt(m *model, loaded cluster.Loaded, held cluster.Model) {
+	if e.state.Status(m.key, time.Now()).Grown > 0 {
 		m.Default = cmp.Or(e.beforeRestart.Defaults[held.Digest], m.Default)
 		m.LastDefault = cmp.Or(m.Default, m.LastDefault)
-		m.grown = grown
 		if lasts := e.beforeRestart.ServerKeepAlive; lasts != nil {
-			e.keepAlive = serverKeepAlive{lasts: *lasts, seenAt: now}
+			e.step(residency.KeepAliveSeen{KeepAlive: cmp.Or(fromStored(*lasts), residency.AtOnce)})
 		}
 	}
 

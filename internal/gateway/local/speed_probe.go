@@ -3,7 +3,6 @@ package local
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -69,9 +68,7 @@ func (v *visit) admitSpeedProbe() error {
 	}
 
 	held, _ := v.target.Model(v.Request.Key())
-	v.e.mu.Lock()
-	afterOwnCall := !v.e.ownershipOf(keyOf(held)).isSettled(time.Now())
-	v.e.mu.Unlock()
+	afterOwnCall := !v.e.status(keyOf(held)).IsSettled
 
 	p := Probe{Model: v.Request.Key(), Loads: v.lacksPrompt(), IsIdle: v.e.deps.IsIdle(v.ctx, afterOwnCall)}
 	p.MayBeLoading = p.Loads && v.e.deps.MayBeLoading(v.ctx)

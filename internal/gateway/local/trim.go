@@ -36,11 +36,8 @@ func (v *visit) trim(plan window.Plan) error {
 	}
 
 	// The engine has to render parts of the conversation now, for which the model must be loaded. After a load, the call starts over.
-	if v.mustLoad(plan) {
+	if v.mustLoad() {
 		return v.load(plan)
-	}
-	if err := v.awaitOtherModels(true); err != nil {
-		return err
 	}
 
 	// Shorten the block until Ollama alone, in its default window, would drop the block's last message too.

@@ -27,7 +27,6 @@ func (o overflow) trim(t *testing.T) string {
 	t.Helper()
 	v := new(renderer).visit(t, o.route, "m", o.fields)
 	v.target = (&cluster.Node{EngineState: cluster.EngineState{Engine: &cluster.Engine{Version: o.version}}}).Main()
-	v.ownership = &ownership{}
 	v.model.Default = o.usual
 	v.loads = 1 // it has loaded the grown window
 	v.tokens = v.Body.Len() / 4

@@ -11,42 +11,43 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/dialect/native"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // visit is the state of one call, from Engines.Send until the end of its response.
 type visit struct {
 	Call
-	e         *Engines
-	ctx       context.Context
-	target    cluster.Target
-	report    Report
-	leave     func()     // leaves the prompt cache's queue; may be nil
-	ownership *ownership // whether the cluster or the machine's owner has loaded the model
-	pin       *loss      // the keep-alive that a guest has found, and must leave in place
-	hasFailed bool
+	e      *Engines
+	ctx    context.Context
+	target cluster.Target
+	report Report
+	leave  func()        // leaves the prompt cache's queue; may be nil
+	held   cluster.Model // the model as the engine lists it
 
-	// Except for losses, the remaining fields are set only if the node chooses the model's windows.
-	model            *model        // what the node has learned about the model
-	held             cluster.Model // the model as the engine lists it
-	need             window.Need   // what the call asks of its context window
-	needsWindow      bool          // the response needs the loaded window, which keeps that from shrinking
-	promptSent       chan struct{} // the call's key in Engines.preparing, or nil
-	loads            int           // how often the call has loaded the model before its prompt
-	keepAlive        time.Duration // the keep-alive that a reload would lose; negative means for ever
-	isRemainder      bool          // keepAlive may be only what is left of the server's default
-	tokens           int           // the length of the prompt in Body
-	counted          bool          // the engine has counted tokens; otherwise it is an estimate
-	overheadTokens   int           // what the model adds to each prompt, such as its own system prompt
-	trimmed          bool          // trim has dropped messages from Body
-	converted        *native.Call  // Body in Ollama's own API; nil until it is needed
-	giveBack         func()        // returns the memory of converted to the Budget
-	prompted         bool          // an earlier round has already sent the prompt
-	carriedKeepAlive bool          // carryKeepAlive has already asked for a load
-	unloadsAtOnce    bool          // the engine unloads the model after each request; see staysUnloaded
-	tally            tally
-	losses           []loss // the models to restore after the response
-	waiter
+	// These fields are set only for a model in the main Ollama.
+	call    *residency.Call
+	round   residency.Send // the permission for the present round
+	options string         // see residency.Round
+	// takesMemoryBack says that the call resumes a job whose model was evicted. With Ollama alone, a model that was pinned meanwhile would
+	// have waited for the job. So it does not limit the job's window, and is restored afterwards.
+	takesMemoryBack bool
+
+	// These fields are set only if the node chooses the model's windows.
+	model          *model       // what the node has learned about the model
+	need           window.Need  // what the call asks of its context window
+	needsWindow    bool         // the response needs the loaded window, which keeps that from shrinking
+	optionsDiffer  bool         // its options differ from those of the node's last call for the runner
+	loads          int          // how often the call has loaded the model before its prompt
+	tokens         int          // the length of the prompt in Body
+	counted        bool         // the engine has counted tokens; otherwise it is an estimate
+	overheadTokens int          // what the model adds to each prompt, such as its own system prompt
+	trimmed        bool         // trim has dropped messages from Body
+	converted      *native.Call // Body in Ollama's own API; nil until it is needed
+	giveBack       func()       // returns the memory of converted to the Budget
+	prompted       bool         // an earlier round has already sent the prompt
+	unloadsAtOnce  bool         // the engine unloads the model after each request; see staysUnloaded
+	tally          tally
 }
 
 // maxRounds bounds the loads and refusals of one call.
@@ -55,32 +56,49 @@ const maxRounds = 12
 // errAgain says that a round has added a fact, so that the window is decided again. Its text reaches a client only after maxRounds.
 var errAgain = errors.New("the model is reloaded too often for this prompt: try again")
 
-// run sends the call with the context window that it needs. Each round decides on a window and takes one step: it loads the model,
-// counts the prompt or sends it. A step that has learned something new returns errAgain, and the next round begins.
+// run sends the call.
 func (v *visit) run() (*http.Response, error) {
 	// The engine may have changed while the call waited.
 	v.updateTarget()
-	v.refreshIfNotLoaded()
-	v.refreshForGuest()
+	v.held, _ = v.target.Model(v.Request.Key())
 
 	// Another engine already keeps this model pinned, so the request's keep_alive need not apply here.
-	if v.Detour == cluster.ExploresBesidePin && v.renewsKeepAlive() {
+	if v.Detour == cluster.ExploresBesidePin && v.keepAlive() > 0 {
 		v.dropKeepAlive()
 	}
 
-	// The node's own calls may reload one of the owner's models, which must remain the owner's.
-	takesOwnership := !v.own
-	v.ownership = v.e.beginCall(v.target, v.Request.Key(), takesOwnership, v.setsKeepAlive())
-	v.noteOwnersCall()
-	v.shareModel()
-	choosesWindow := v.begin()
-	if !choosesWindow {
+	inMainOllama := v.held.Name != "" && v.target.IsMain() && v.target.Engine.Can().Truncates && v.held.RemoteHost() == ""
+	if !inMainOllama || v.isAdmitted {
 		return v.sendRestored(v.HTTP, window.Plan{})
 	}
-	defer v.releaseOthers(0)
-	defer v.dropConversion()
 
-	v.notePossibleDeadlock()
+	if v.needsList() {
+		v.refresh()
+		v.held, _ = v.target.Model(v.Request.Key())
+	}
+	v.call = v.newCall()
+	v.options = v.runnerOptions()
+	if choosesWindow := v.begin(); choosesWindow {
+		return v.runRounds()
+	}
+
+	v.arriveUnordered()
+	resp, err := v.sendRestored(v.HTTP, window.Plan{})
+	v.e.tell(residency.Responded{Call: v.call, IsLoaded: err == nil})
+	return resp, err
+}
+
+// needsList reports whether the engine's lists must be read again before the call.
+func (v *visit) needsList() bool {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	return !v.unloads() && (v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin())
+}
+
+// runRounds sends the call with the context window that it needs. Each round decides on a window and takes one step: it loads the model,
+// counts the prompt or sends it. A step that has learned something new returns errAgain, and the next round begins.
+func (v *visit) runRounds() (*http.Response, error) {
+	defer v.dropConversion()
 	for round := 1; ; round++ {
 		if round == maxRounds {
 			v.need.Freedom = window.Fixed
@@ -90,12 +108,6 @@ func (v *visit) run() (*http.Response, error) {
 			return nil, err
 		}
 
-		// Somebody may have pinned the model while the call waited.
-		if v.Guest != "" && v.hasWaited && round == 1 {
-			v.refresh()
-			v.shareModel()
-		}
-
 		resp, err := v.carryOut(plan)
 		if busy, found := errors.AsType[busyError](err); found {
 			return v.busyResponse(busy), nil
@@ -103,7 +115,7 @@ func (v *visit) run() (*http.Response, error) {
 		if !errors.Is(err, errAgain) || round == maxRounds {
 			return resp, err
 		}
-		v.leaveRunner()
+		v.e.tell(residency.Repeats{Call: v.call})
 	}
 }
 
@@ -113,19 +125,17 @@ func (v *visit) begin() bool {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 
-	v.notePinned()
 	if !ChoosesWindows(v.target, r.Key()) || v.Fields.Has(dialect.WrongType) {
 		return false
 	}
 
-	v.held, _ = v.target.Model(r.Key())
 	v.model = v.e.modelOf(v.held)
-	v.e.arrivals++
-	v.number = v.e.arrivals
 	if v.unloads() {
-		v.model.unload(time.Now())
+		v.model.noteStop(time.Now())
 		return false
 	}
+	runner := v.e.state.Status(v.model.key, time.Now())
+	v.takesMemoryBack = v.Detour == cluster.ResumesJob && !runner.MayBeLoaded
 
 	// If the entry node has sent no length, it is estimated from the size. At worst, each byte is a token.
 	if v.Length.Most == 0 {
@@ -153,7 +163,7 @@ func (v *visit) begin() bool {
 
 	// Embedding requests get no window, with one exception: a node of version 0.3.0 measures a prompt by having its model embed
 	// it, and that must not shrink a window that this node has grown.
-	embedsWithGrownModel := r.Path == dialect.EmbedRoute && v.model.grown > 0
+	embedsWithGrownModel := r.Path == dialect.EmbedRoute && runner.Grown > 0
 	return !dialect.Embeds(r.Path) || embedsWithGrownModel
 }
 
@@ -191,7 +201,7 @@ func (v *visit) carryOut(plan window.Plan) (*http.Response, error) {
 		return nil, errAgain
 	}
 
-	loadsFirst := plan.Load || (out.needsLoaded && v.mustLoad(plan))
+	loadsFirst := plan.Load || (out.needsLoaded && v.mustLoad())
 	if loadsFirst {
 		return nil, v.load(plan)
 	}
@@ -207,10 +217,9 @@ func (v *visit) carryOut(plan window.Plan) (*http.Response, error) {
 func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	v.prompted = true
 	before := v.target
-	responded := v.beginPrompt(plan)
+	v.needsWindow = plan.NeedsLoaded && !v.own
 	resp, err := v.sendRestored(out.Request, plan)
 	if err != nil {
-		responded(false)
 		return nil, err
 	}
 
@@ -224,16 +233,14 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 		errorText = Peek(resp)
 	}
 	isLoaded := !hasFailed || cluster.SaysTooLong(errorText)
-	responded(isLoaded)
+	v.e.tell(residency.Responded{Call: v.call, IsLoaded: isLoaded})
 
 	// A refusal has ended and freed its slot, so any running request is another one, and may evict the model at once.
 	mayBeEvicted := hasFailed && v.e.deps.Busy() > 0
 
 	// A prompt without keep_alive that has loaded the model shows the server's keep-alive. If that seems to be 0, it is checked again with
 	// each load, because a model that another program has evicted looks the same.
-	_, wasLoaded := v.model.loadedIn(before)
-	hasServersKeepAlive := isLoaded && !wasLoaded && !v.setsKeepAlive()
-	showsKeepAlive := hasServersKeepAlive && !mayBeEvicted
+	showsKeepAlive := isLoaded && !mayBeEvicted && !v.setsKeepAlive() && v.keepAliveFields() == nil
 	if showsKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
 		v.learnKeepAlive(before)
 	}
@@ -335,50 +342,40 @@ func (v *visit) mustFit(plan window.Plan) bool {
 
 // end does the bookkeeping after the response, or after the call has failed.
 func (v *visit) end() {
-	v.e.endCall(v.ownership, v.Fields.Has(dialect.NoKeepAlive))
+	v.e.mu.Lock()
+	if v.needsWindow {
+		v.model.NeededAt = time.Now()
+	}
+	if v.call != nil {
+		v.e.step(residency.Ended{Call: v.call})
+	}
+	v.e.mu.Unlock()
+
 	if v.leave != nil {
 		v.leave()
 	}
-	if v.needsWindow {
-		v.e.mu.Lock()
-		v.model.NeededAt = time.Now()
-		v.e.mu.Unlock()
-	}
-
-	engineUnloadsModel := v.Fields.Has(dialect.NoKeepAlive) || v.unloadsAtOnce
-	if v.model != nil && engineUnloadsModel && !v.unloads() {
-		v.updateTarget()
-		v.e.mu.Lock()
-		// If the runner was shared, another call may still use the model, or may have given it a keep-alive.
-		if !v.sharedRunner {
-			v.model.markGone(time.Now())
-		}
-		// The model may have come and gone, and evicted others, without ever appearing in /api/ps.
-		v.e.noteNewcomer(v.target, v.model.key)
-		v.e.mu.Unlock()
-	}
-
-	if v.model != nil {
-		v.leaveRunner()
-	}
 	v.noteCount()
-	v.checkPinLater()
+}
 
-	if v.report.Fit.RefusedTokens > 0 && v.losses != nil {
-		// The entry node may send the refused prompt again, and restoring other models now could evict its model.
-		time.AfterFunc(returnsWithin, func() { v.e.restoreLater(v.losses...) })
-		return
+// sendPrompt sends the call itself, and lets the calls go on that have waited for it.
+func (v *visit) sendPrompt(out *http.Request) (*http.Response, error) {
+	v.releaseOthers()
+	return v.roundTrip(out)
+}
+
+func (v *visit) releaseOthers() {
+	if v.call != nil {
+		v.e.tell(residency.Prompted{Call: v.call})
 	}
-	v.e.restoreLater(v.losses...)
 }
 
-// refresh reads the engine's lists again.
-func (v *visit) refresh() {
-	v.e.deps.Refresh(v.ctx, v.target)
-	v.updateTarget()
+// refresh is Engines.refresh for this call.
+func (v *visit) refresh() bool {
+	defer v.updateTarget()
+	return v.e.refresh(v.ctx)
 }
 
-// updateTarget sets v.to to the engine's state in the latest View.
+// updateTarget sets v.target to the engine's state in the latest View.
 func (v *visit) updateTarget() {
 	if latest, ok := v.e.deps.View().Target(v.target.ID()); ok {
 		v.target = latest

@@ -1,0 +1,144 @@
+package local
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+)
+
+// This file connects package residency to the clock and to the engine.
+
+// listTimeout is no longer than the time after which Deps.Refresh gives up, so that an old list is not taken for a new one.
+const listTimeout = 2900 * time.Millisecond
+
+// step applies an event, and carries out its actions. It returns the one that is meant for the event's call, or nil. The caller holds
+// the lock.
+func (e *Engines) step(event residency.Event) (answer residency.Action) {
+	now := time.Now()
+	for _, action := range e.state.Step(now, event) {
+		switch a := action.(type) {
+		case residency.Retry:
+			close(e.retry)
+			e.retry = make(chan struct{})
+		case residency.WakeAt:
+			e.timer.Reset(a.At.Sub(now))
+		case residency.List:
+			select {
+			case e.needsList <- struct{}{}:
+			default:
+			}
+		case residency.Load:
+			e.loads = append(e.loads, a)
+		case residency.NoteUse:
+			e.recordUse(cluster.CanonicalModel(a.Model), now)
+		case residency.NoteShrunk:
+			e.noteSetback(e.runnerOf(a.Key), a.Model, now)
+		default:
+			answer = a
+		}
+	}
+	return answer
+}
+
+// tell is step for a caller that does not hold the lock.
+func (e *Engines) tell(event residency.Event) residency.Action {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.step(event)
+}
+
+// status returns what is known of a runner, for a caller that does not hold the lock.
+func (e *Engines) status(key string) residency.Status {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.Status(key, time.Now())
+}
+
+// Run does the work that no request waits for, until ctx ends.
+func (e *Engines) Run(ctx context.Context) {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer close(e.needsList)
+
+	workers.Go(func() {
+		for range e.needsList {
+			for _, load := range e.check(ctx) {
+				workers.Go(func() { e.restore(ctx, load) })
+			}
+		}
+	})
+
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.timer.C:
+			e.tell(residency.Tick{})
+		}
+	}
+}
+
+// refresh reads the main engine's lists again, and reports whether they have come in time.
+func (e *Engines) refresh(ctx context.Context) bool {
+	e.mu.Lock()
+	changes := e.state.Changes()
+	e.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	e.deps.Refresh(ctx, e.main())
+	if ctx.Err() != nil {
+		return false
+	}
+
+	// Describe has seen the new list, but could not tell when it was asked for.
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.step(residency.Listed{Entries: e.entries, Changes: changes})
+	return true
+}
+
+// check answers a residency.List, and returns the loads that follow from it.
+func (e *Engines) check(ctx context.Context) []residency.Load {
+	began := time.Now()
+	if !e.refresh(ctx) {
+		return nil
+	}
+	// The advertised lengths follow from the windows that the list has confirmed.
+	e.deps.Changed()
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.loads = nil
+	e.step(residency.Checked{Began: began, MayLoad: e.main().Serves(), Fits: e.fitsAgain})
+	return e.loads
+}
+
+// restore carries out a residency.Load.
+func (e *Engines) restore(ctx context.Context, load residency.Load) {
+	c := load.Call
+	defer e.tell(residency.Ended{Call: c})
+
+	// If the name now stands for other weights, the call would load those.
+	held, _ := e.main().Model(cluster.CanonicalModel(c.Model))
+	if keyOf(held) != c.Key {
+		return
+	}
+
+	message := "setting a model's keep-alive"
+	if !load.IsLoaded {
+		message = "loading a pinned model again"
+		e.deps.Prompts.MakeWay(ctx, "", cluster.CanonicalModel(c.Model), false)
+	}
+	e.deps.Log.Info(message, "model", c.Model, "why", load.Why)
+
+	own := ownCall{model: c.Model, options: load.Options, isAdmitted: true}
+	err := e.load(ctx, own, load.Window, c.KeepAlive)
+	e.tell(residency.Responded{Call: c, IsLoaded: err == nil})
+	if err != nil && ctx.Err() == nil {
+		e.deps.Log.Warn("cannot restore a model's keep-alive", "model", c.Model, "err", err)
+	}
+}

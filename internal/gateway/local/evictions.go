@@ -1,0 +1,100 @@
+package local
+
+import (
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/window"
+)
+
+// This file estimates which evictions are the cluster's doing, and not Ollama's. All of it runs under Engines.mu.
+
+// threat returns why a round's load may evict a pinned model that Ollama alone would keep, or "".
+func (v *visit) threat(plan window.Plan, now time.Time) residency.Cause {
+	switch {
+	case v.Detour != "":
+		return residency.ByDetour
+	case plan.NumCtx > 0 && v.hasRoomBesidePinned(now):
+		return residency.ByWindow
+	case v.e.state.HasGrownModel() && !v.evictsForLimit(now):
+		return residency.ByGrownModel
+	}
+	return ""
+}
+
+// hasRoomBesidePinned reports whether Ollama alone would keep the pinned models beside the call's.
+func (v *visit) hasRoomBesidePinned(now time.Time) bool {
+	_, isLoaded := v.model.loadedIn(v.target)
+	return isLoaded || (v.fitsBesidePinned(now) && v.e.state.Fullness() != residency.Full)
+}
+
+// fitsBesidePinned reports whether the model, with its default window, is expected to fit beside the pinned models.
+func (v *visit) fitsBesidePinned(now time.Time) bool {
+	facts := v.e.factsOf(v.model, v.target, v.held, now)
+	facts.Memory.Busy = 0
+	return facts.FitsBeside()
+}
+
+// evictsForLimit reports whether only Ollama's limit on the number of models could make the call evict a pinned one.
+func (v *visit) evictsForLimit(now time.Time) bool {
+	facts := v.e.factsOf(v.e.modelOf(v.held), v.target, v.held, now)
+	unknownVRAM := facts.Memory.GPU && facts.Memory.VRAM == 0
+	return v.e.state.Fullness() != residency.NotFull && !unknownVRAM && facts.FitsBeside()
+}
+
+// fitsAgain reports whether a model, with its default window, is expected to fit beside those that are pinned or in use.
+func (e *Engines) fitsAgain(model string) bool {
+	t := e.main()
+	held, _ := t.Model(cluster.CanonicalModel(model))
+	facts := e.factsOf(e.modelOf(held), t, held, time.Now())
+
+	// A grown model may be evicted to make room.
+	if e.state.HasGrownModel() {
+		facts.Memory.Busy = 0
+	}
+	return facts.FitsBeside()
+}
+
+// neighbor is a model that Ollama alone would not evict for a call's model.
+type neighbor struct {
+	cluster.Loaded
+	key     string
+	wasBusy bool // otherwise it was pinned
+}
+
+// neighbors returns the neighbors of the call's model, before its load.
+func (v *visit) neighbors(now time.Time) (others []neighbor) {
+	if v.takesMemoryBack || !v.hasRoomBesidePinned(now) {
+		return nil
+	}
+
+	_, wasLoaded := v.model.loadedIn(v.target)
+	for _, l := range v.target.Loaded {
+		key := keyIn(v.target, l)
+		wasBusy := wasLoaded && v.e.isBusy(key, now)
+		if key != v.model.key && (wasBusy || v.e.state.IsPinned(key)) {
+			others = append(others, neighbor{l, key, wasBusy})
+		}
+	}
+	return others
+}
+
+// noteEvictions blames a plan's window for the neighbors that its load has evicted.
+func (v *visit) noteEvictions(plan window.Plan, neighbors []neighbor, began time.Time) {
+	// The load may have shown that an unlimited keep-alive is the server's default, and so no pin.
+	hasPins := v.e.state.ServerKeepAlive() != residency.Forever
+
+	for _, n := range neighbors {
+		_, stays := loadedIn(v.target, n.key)
+		wasEvicted := !stays && !v.e.runnerOf(n.key).stoppedAt.After(began) && time.Now().Before(n.ExpiresAt)
+		switch {
+		case !wasEvicted || !(n.wasBusy || hasPins):
+		case plan.NumCtx == 0:
+			// The node has not changed the window, so Ollama alone would have evicted the model too.
+			v.e.step(residency.LimitSeen{})
+		default:
+			v.recordMiss(plan, window.Evicted, "it evicted "+n.Name)
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package residency
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// Call is a request that loads, uses or unloads a model.
+type Call struct {
+	Key       string // identifies the runner
+	Model     string
+	KeepAlive time.Duration // its keep_alive, AtOnce or Forever; 0 if it has none
+	Stops     bool          // it only unloads the model
+
+	ForCluster bool // a model that it loads becomes the cluster's
+	ForOwner   bool // the model becomes the owner's in any case
+	IsUse      bool // false for probes and the like, which do not count in Runner.OnlyUsedBy
+	// Guest is the entry node, if that is another node and has received the request on Ollama's port.
+	Guest cluster.NodeID
+
+	round  Round
+	runner *runner
+	number int // the position in the order of arrival
+	stage  stage
+	place  place
+
+	loads      bool // the round may load the model, and has no response yet
+	prepares   bool // it has surely loaded the model, so that no other load may come before the prompt
+	sentAt     time.Time
+	promptedAt time.Time
+}
+
+type stage uint8
+
+const (
+	betweenRounds stage = iota
+	waiting
+	active // from Send until the round or the response is over
+)
+
+// Round is what a call is about to ask of Ollama.
+type Round struct {
+	Window  int    // the context window in tokens; 0 stands for Ollama's default while that is unknown
+	Options string // the request's other fields for which Ollama reloads a model, as a JSON object or ""
+	// ClientWindow is the window that the call would get with Ollama alone; 0 if that is unknown.
+	ClientWindow int
+
+	Unordered  bool // the node chooses no window for the call, so it never waits
+	Reloads    bool // it cannot use the present runner
+	MayReload  bool // nobody knows whether it can
+	LoadsFirst bool // it only loads the model, and keeps the runner for its next round
+	Grows      bool // the node has chosen a larger window than ClientWindow
+	ByNode     bool // Ollama alone would not reload the model for it
+	AwaitsIdle bool // it must not be sent before an AwaitIdle
+
+	// Threat says why it may evict a pinned model that Ollama alone would keep, or is "".
+	Threat Cause
+}
+
+// join adds a new call to its runner.
+func (s *State) join(c *Call, now time.Time) {
+	r := s.record(c.Key)
+	s.noteCaller(r, c, now)
+
+	s.arrivals++
+	s.calls++
+	c.number = s.arrivals
+	c.runner = r
+	r.calls = append(r.calls, c)
+}
+
+// send begins a round.
+func (s *State) send(c *Call, now time.Time) Send {
+	r := c.runner
+	isNew := !s.mayBeLoaded(r)
+	startsRunner := isNew || c.round.Reloads
+	c.loads = !c.Stops && (startsRunner || c.round.MayReload)
+	c.prepares = c.prepares || isNew || c.round.LoadsFirst
+	c.sentAt = now
+	c.promptedAt = time.Time{}
+
+	if isNew {
+		s.newRunnerAt = now
+		r.beginAnew()
+	}
+	heldBack := s.passKeepAlive(c, startsRunner, now)
+	if c.loads {
+		s.watchPins(c)
+		r.beginLoad(c)
+	}
+
+	r.Options = c.round.Options
+	r.clientWindow = c.round.ClientWindow
+	c.stage = active
+	return Send{WithoutKeepAlive: heldBack, StartsRunner: startsRunner, Loads: c.loads}
+}
+
+func (e Prompted) apply(s *State, now time.Time) {
+	e.Call.promptedAt = now
+	s.releaseRunner(e.Call)
+}
+
+func (e Responded) apply(s *State, now time.Time) {
+	c := e.Call
+	r := c.runner
+	if !c.loads {
+		return
+	}
+	c.loads = false
+	s.noteChange(r)
+
+	switch {
+	case !e.IsLoaded:
+		// Only the next list tells whether the old runner is still there.
+		r.Window = 0
+		r.holdsWindow = false
+		if r.owed != nil {
+			r.owed.evictor = r
+		}
+	case c.round.LoadsFirst && c.round.Grows:
+		r.Grown = c.round.Window
+		r.loadTook = max(r.loadTook, now.Sub(c.sentAt))
+	}
+}
+
+func (e Repeats) apply(s *State, now time.Time) {
+	Responded{Call: e.Call}.apply(s, now)
+	e.Call.stage = betweenRounds
+	s.do(Retry{})
+}
+
+func (e Ended) apply(s *State, now time.Time) {
+	c := e.Call
+	r := c.runner
+	Repeats(e).apply(s, now)
+	s.releaseRunner(c)
+	r.calls = slices.DeleteFunc(r.calls, func(other *Call) bool { return other == c })
+
+	s.calls--
+	s.endedAt = now
+	r.EndedAt = now
+	r.settlesAt = now.Add(expiryLag)
+
+	isUnloaded := s.keepAliveOf(r) == AtOnce && r.firstIn(active) == nil
+	if isUnloaded {
+		s.noteChange(r)
+		r.Window = 0
+		r.Grown = 0
+		r.IsClusters = false
+		r.settlesAt = now
+	}
+}

@@ -1,0 +1,97 @@
+package residency
+
+import (
+	"cmp"
+	"math"
+	"time"
+)
+
+// Ollama keeps a runner for as long as the last request with a keep_alive has asked. A request without that field changes nothing, and a
+// reload returns to the server's default.
+
+// A keep-alive is one of these, or a positive duration. 0 means that there is none, or that it is unknown.
+const (
+	AtOnce  time.Duration = -1 // keep_alive: 0
+	Forever time.Duration = math.MaxInt64
+)
+
+// ListLag is how long the list may take to show a change.
+const ListLag = 2 * time.Second
+
+// Rounded returns the keep-alive of a model that has so much time left just after a response. The node sees an expiry with a delay, so it
+// cannot be more exact.
+func Rounded(left time.Duration) time.Duration {
+	const month = 30 * 24 * time.Hour
+	switch {
+	case left > month:
+		return Forever
+	case left < ListLag:
+		return AtOnce
+	case left > time.Minute:
+		return left.Round(time.Minute)
+	}
+	return left.Round(time.Second)
+}
+
+// keepAliveOf returns the keep-alive that a runner has inside Ollama.
+func (s *State) keepAliveOf(r *runner) time.Duration {
+	return cmp.Or(r.sent, r.KeepAlive, s.server.usual())
+}
+
+// wantedBy returns the keep-alive that a runner will have once nothing is owed.
+func (s *State) wantedBy(r *runner) time.Duration { return cmp.Or(s.owedTo(r), s.keepAliveOf(r)) }
+
+// passKeepAlive records what a round does to its runner's keep-alive, and reports whether it must go without its keep_alive.
+func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (heldBack bool) {
+	r := c.runner
+
+	// With Ollama alone, a guest would never have come to this machine. So it shortens nobody else's keep-alive.
+	isBoundGuest := c.Guest != "" && c.Guest != r.OnlyUsedBy
+	if isBoundGuest && c.KeepAlive < s.wantedBy(r) {
+		c.KeepAlive = 0
+	}
+	s.noteReload(c, isBoundGuest)
+
+	mayBeBusy := r.firstIn(active) != nil || (now.Sub(r.EndedAt) < IdleLag && !startsRunner)
+	switch {
+	case c.KeepAlive == 0:
+		return true
+	case mayBeBusy && c.KeepAlive != AtOnce:
+		r.owed = s.debtOf(r, HeldBack, c.KeepAlive)
+		c.KeepAlive = 0
+		return true
+	}
+
+	// The round may fail, so the old keep-alive stays owed if the call only repeats it.
+	if s.owedTo(r) != c.KeepAlive {
+		r.forgetKeepAlive()
+	}
+	r.sent = c.KeepAlive
+	r.mostSent = max(r.mostSent, Rounded(c.KeepAlive))
+	return false
+}
+
+// noteReload records that a round may reset the runner's keep-alive. That is undone later, unless Ollama alone would reset it too.
+func (s *State) noteReload(c *Call, isBoundGuest bool) {
+	r := c.runner
+	present := cmp.Or(r.sent, r.KeepAlive)
+	// Ollama does not show the options of a direct request.
+	mayReload := c.loads || r.PromptedAt.After(r.EndedAt)
+
+	switch {
+	case c.round.Reloads && !c.round.ByNode && !isBoundGuest:
+		r.forgetKeepAlive()
+	case s.owedTo(r) > 0:
+	case c.round.Reloads && c.round.ByNode:
+		r.owed = s.debtOf(r, ByWindow, present)
+	case isBoundGuest && mayReload:
+		r.owed = s.debtOf(r, ByGuest, present)
+	}
+}
+
+// forgetKeepAlive cancels all that may be owed to a runner.
+func (r *runner) forgetKeepAlive() {
+	r.owed = nil
+	r.atRisk = nil
+	r.sent = 0
+}

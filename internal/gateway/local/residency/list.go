@@ -1,0 +1,94 @@
+package residency
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// /api/ps arrives late. So loads and unloads are counted, and a list tells a runner's window only if it was asked for after the last one.
+
+// Changes returns the value for Listed.Changes.
+func (s *State) Changes() int { return s.changes }
+
+// noteChange records that a load or an unload has ended.
+func (s *State) noteChange(r *runner) {
+	s.changes++
+	r.changed = s.changes
+}
+
+func (s *State) isCurrent(r *runner) bool { return r.changed <= s.listed && !r.isLoading() }
+
+// NeedsList reports whether a call should wait for a new list, because its model may not be loaded. The owner may have loaded it a moment
+// ago, or pinned one that a larger window would evict.
+func (s *State) NeedsList(key string) bool {
+	r := s.find(key)
+	mayHaveEvicted := func(other *runner) bool { return other != r && (other.changed > s.listed || other.reloader != nil) }
+	return !r.isListed() || s.keepAliveOf(r) == AtOnce || slices.ContainsFunc(s.runners, mayHaveEvicted)
+}
+
+func (e Listed) apply(s *State, now time.Time) {
+	s.runners = slices.DeleteFunc(s.runners, func(r *runner) bool { return s.isGoneForGood(r, now) })
+	s.listed = max(s.listed, e.Changes)
+	s.server.mostLoaded = max(s.server.mostLoaded, len(e.Entries))
+
+	for _, r := range s.loaded() {
+		if !slices.ContainsFunc(e.Entries, func(entry Entry) bool { return entry.Key == r.key }) {
+			r.ExpiresAt = time.Time{}
+			r.absentAt = now
+		}
+	}
+	for _, entry := range e.Entries {
+		s.follow(s.record(entry.Key), entry, now)
+	}
+	for _, r := range s.runners {
+		s.followRisk(r)
+	}
+	s.hasList = true
+}
+
+// isGoneForGood reports whether a runner was stopped or evicted, or has expired. During another program's reload, it is absent too.
+func (s *State) isGoneForGood(r *runner, now time.Time) bool {
+	mayBeReloading := now.Sub(r.absentAt) <= 2*r.loadTook+ListLag && s.newRunnerAt.Before(r.absentAt)
+	return !s.mayBeLoaded(r) && len(r.calls) == 0 && r.owed == nil && !mayBeReloading
+}
+
+// follow updates a runner from its entry in the list.
+func (s *State) follow(r *runner, entry Entry, now time.Time) {
+	if r.Model == "" {
+		r.Runner = entry.Before
+		r.UsedAt = now
+		s.newRunnerAt = now
+	}
+	r.Model = entry.Name
+	r.onCPU = entry.OnCPU
+	wanted := s.wantedBy(r)
+
+	// Another engine may list no expiry.
+	expiresAt := cmp.Or(entry.ExpiresAt, time.Unix(0, 0))
+	if !expiresAt.Equal(r.ExpiresAt) {
+		s.followExpiry(r, expiresAt, now)
+	}
+	if !s.isCurrent(r) || r.holdsWindow {
+		return
+	}
+
+	r.Window = entry.ContextLength
+	if r.Window > 0 && r.Window < r.Grown {
+		s.noteDirectReload(r, wanted)
+	}
+}
+
+// noteDirectReload records that another program has replaced a grown window, and with it the keep-alive.
+func (s *State) noteDirectReload(r *runner, lost time.Duration) {
+	r.Grown = 0
+	r.Options = ""
+	r.owed = nil
+	s.do(NoteShrunk{Key: r.key, Model: r.Model})
+
+	// Any other keep-alive than the server's is that program's own choice.
+	sharesRunnerAlone := cmp.Or(r.clientWindow, r.Window) == r.Window
+	if sharesRunnerAlone && r.KeepAlive == s.server.usual() {
+		r.owed = s.debtOf(r, ByDirectReload, lost)
+	}
+}

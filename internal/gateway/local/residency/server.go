@@ -1,0 +1,66 @@
+package residency
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// DefaultKeepAlive is that of an Ollama without settings.
+const DefaultKeepAlive = 5 * time.Minute
+
+// server is what loads have shown of Ollama's settings, which no route tells. 0 means unknown.
+type server struct {
+	keepAlive time.Duration // OLLAMA_KEEP_ALIVE
+	// OLLAMA_MAX_LOADED_MODELS is at least mostLoaded.
+	mostLoaded, maxLoaded int
+}
+
+// usual returns the server's keep-alive, or a guess.
+func (s server) usual() time.Duration { return cmp.Or(s.keepAlive, DefaultKeepAlive) }
+
+// ServerKeepAlive returns OLLAMA_KEEP_ALIVE, or 0 if it is unknown.
+func (s *State) ServerKeepAlive() time.Duration { return s.server.keepAlive }
+
+func (e KeepAliveSeen) apply(s *State, _ time.Time) {
+	// The setting changes only with a restart. So if Ollama has kept a model since then, one that is gone at once was evicted.
+	if e.KeepAlive != AtOnce || s.server.keepAlive == 0 {
+		s.server.keepAlive = e.KeepAlive
+	}
+}
+
+func (LimitSeen) apply(s *State, _ time.Time) { s.server.maxLoaded = len(s.loaded()) }
+
+func (s *State) loaded() []*runner {
+	return slices.DeleteFunc(slices.Clone(s.runners), func(r *runner) bool { return !r.isListed() })
+}
+
+// IsPinned reports whether somebody has asked to keep a runner for ever. A server-wide keep-alive pins nothing.
+func (s *State) IsPinned(key string) bool { return s.isPinned(s.find(key)) }
+
+func (s *State) isPinned(r *runner) bool {
+	return s.wantedBy(r) == Forever && s.server.keepAlive != Forever
+}
+
+// Fullness says whether one more model would evict a pinned one, only because Ollama limits the number of loaded models.
+type Fullness uint8
+
+// The degrees of fullness.
+const (
+	NotFull Fullness = iota
+	MayBeFull
+	Full
+)
+
+// Fullness returns the present Fullness. Ollama evicts pinned models last.
+func (s *State) Fullness() Fullness {
+	loaded := s.loaded()
+	isUnpinned := func(r *runner) bool { return !s.isPinned(r) }
+	if len(loaded) < max(s.server.mostLoaded, 1) || slices.ContainsFunc(loaded, isUnpinned) {
+		return NotFull
+	}
+	if len(loaded) == s.server.maxLoaded {
+		return Full
+	}
+	return MayBeFull
+}

@@ -1,0 +1,83 @@
+// Package residency owns what a node knows of the models in its Ollama's memory: which are loaded, who uses them and who waits. It is a
+// state machine without a lock, a clock or I/O. Package local passes it Events, and carries out the Actions that it returns.
+//
+// A runner is Ollama's process for a loaded model. A call that needs another context window or other options makes Ollama replace the
+// runner, which is a reload. A model is pinned if a request has asked to keep it loaded for ever.
+//
+// To evict or reload a busy runner, Ollama sets its keep-alive to 0, and loads nothing else until it is gone. If a request with
+// keep_alive reaches that runner meanwhile, Ollama waits for ever (ollama/ollama#17408). Two rules avoid that:
+//
+//   - A reload waits here, and not inside Ollama (order.go).
+//   - A call to a busy runner goes without its keep_alive, which is set once the runner is idle (keepalive.go).
+//
+// restore.go sets such keep-alives, and loads the pinned models that the cluster has evicted. list.go follows /api/ps, and ownership.go
+// tells the cluster's models from those of the machine's owner.
+package residency
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// IdleLag is how long after a response Ollama may still count its runner as busy.
+	IdleLag = 250 * time.Millisecond
+	// tickInterval is how often a Tick is asked for while anything is pending.
+	tickInterval = IdleLag / 2
+)
+
+// State is what is known of one Ollama. The zero value is ready for use.
+type State struct {
+	runners  []*runner
+	arrivals int // the number of calls so far
+	calls    int // the number of those that have not ended
+
+	changes int  // the number of loads and unloads that have ended
+	listed  int  // the number of those that the latest list shows
+	hasList bool // Ollama has listed its models since the node's start
+
+	newRunnerAt time.Time // when a model was last loaded that had no runner
+	endedAt     time.Time // when the last call ended
+	server      server
+
+	tickIsDue bool     // a WakeAt has not been answered yet
+	actions   []Action // the result of the running Step
+}
+
+// Step applies an event, and returns what to do.
+func (s *State) Step(now time.Time, e Event) []Action {
+	s.actions = nil
+	e.apply(s, now)
+
+	if !s.tickIsDue && slices.ContainsFunc(s.runners, s.isPending) {
+		s.tickIsDue = true
+		s.do(WakeAt{now.Add(tickInterval)})
+	}
+	return s.actions
+}
+
+func (s *State) do(a Action) { s.actions = append(s.actions, a) }
+
+// isPending reports whether something may have to be done for a runner even if no other event arrives.
+func (s *State) isPending(r *runner) bool {
+	return r.firstIn(waiting) != nil || r.owed != nil || r.changed > s.listed
+}
+
+func (Tick) apply(s *State, now time.Time) {
+	s.tickIsDue = false
+	s.do(Retry{})
+
+	needsList := func(r *runner) bool { return r.changed > s.listed || s.isDue(r, now) }
+	if slices.ContainsFunc(s.runners, needsList) {
+		s.do(List{})
+	}
+}
+
+// With Ollama alone, no model outlasts a restart either, and the settings may have changed.
+func (Restarted) apply(s *State, _ time.Time) {
+	s.server = server{}
+	for _, r := range s.runners {
+		r.forgetKeepAlive()
+		r.Grown = 0
+	}
+}
