@@ -84,8 +84,6 @@ var (
 
 // These change a step before it can break a rule. They count the changed steps, since the violation is never seen.
 var (
-	avoidsOvertakenKeepAlive = exemption.New("requests/avoids-overtaken-keep-alive",
-		"Known fault: Ollama hangs if a direct request overtakes a keep_alive that waits in the node.")
 	avoidsDirectReload = exemption.New("requests/avoids-direct-reload",
 		"A direct request in an overlap would reload a grown model, so it goes through the node.")
 	avoidsStaleRunner = exemption.New("requests/avoids-stale-runner",

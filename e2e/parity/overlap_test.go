@@ -147,9 +147,7 @@ func (m *overlapRun) send(v visitor, word string) *pair {
 
 	// A direct request reloads a model that the node has grown, which the manual lists as a difference.
 	url := m.entry.url
-	v.directly = v.directly &&
-		!m.excused(avoidsDirectReload, m.mayDiffer(v.model)) &&
-		!m.excused(avoidsOvertakenKeepAlive, m.mayOvertakeKeepAlive(v.model))
+	v.directly = v.directly && !m.excused(avoidsDirectReload, m.mayDiffer(v.model))
 	if v.directly {
 		url = m.behind.url
 	}
@@ -163,17 +161,6 @@ func (m *overlapRun) send(v visitor, word string) *pair {
 	p.ours = launch(url, p.sent, header...)
 	m.pairs = append(m.pairs, p)
 	return p
-}
-
-// mayOvertakeKeepAlive reports whether a direct request could reach Ollama before an earlier one with keep_alive for another model,
-// which still waits in the node. Ollama deadlocks in that order, and the manual lists it as a difference.
-func (m *overlapRun) mayOvertakeKeepAlive(model string) bool {
-	if len(m.pairs) < 2 {
-		return false
-	}
-	return slices.ContainsFunc(m.pairs[1:], func(p *pair) bool {
-		return !p.directly && p.keepAlive != nil && p.model != model && !p.ours.hasEnded()
-	})
 }
 
 // mayDiffer reports whether a model has another window on the node's machine, or may be getting one.

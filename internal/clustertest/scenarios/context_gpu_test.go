@@ -214,12 +214,16 @@ func TestWithUnknownVRAMOneTryMayEvictAModelWhichThenReturns(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				a := c.Start(1, onGPU(12), unknownVRAM)[0]
 				expectReadWhole(t, a, 100)
-				for range 4 {
+				for turn := range 4 {
 					expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","keep_alive":`+keep+`}`))
 					time.Sleep(news)
 					chatOf(t, a, 30_000)
 					time.Sleep(20 * time.Second)
-					expectResidence(t, a, "other", residence{window: 4096, pinned: keep == "-1"})
+
+					// A model that is not pinned returns with its next request.
+					if keep == "-1" || turn > 0 {
+						expectResidence(t, a, "other", residence{window: 4096, pinned: keep == "-1"})
+					}
 				}
 				// The default, the smallest window that holds the prompt, and one that leaves room.
 				if w := windowsOf(a); len(w) != 3 || w[1] > 34_000 || w[2] <= 4096 {

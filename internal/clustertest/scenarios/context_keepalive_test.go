@@ -136,3 +136,16 @@ func TestAWindowIsNotBlamedForAnEvictionIfOllamaKeepsOnlyOneModel(t *testing.T) 
 		}
 	})
 }
+
+func TestALongPromptAfterAnIdleHourCostsOneLoad(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, onGPU(12))[0]
+		expectReadWhole(t, a, 100)
+		time.Sleep(2 * time.Hour)
+
+		for _, tokens := range []int{5000, 100, 5200} {
+			expectReadWhole(t, a, tokens)
+		}
+		expectFewLoads(t, a, 2)
+	})
+}

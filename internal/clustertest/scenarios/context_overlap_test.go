@@ -216,38 +216,37 @@ func TestAPinOutlastsACancelledReloadBesideABusyModel(t *testing.T) {
 	})
 }
 
-// A real Ollama would then never load the other model (ollama/ollama#17408).
+// If the keep_alive reached the busy model, Ollama would never load the other one (ollama/ollama#17408).
 func TestAKeepAliveDoesNotReachABusyModelThatOllamaIsAboutToEvict(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		var arrivedAt atomic.Pointer[time.Time] // of the first request with keep_alive
-		checksOrder := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
-			if gjson.GetBytes(body, "keep_alive").Exists() {
-				arrivedAt.CompareAndSwap(nil, new(time.Now()))
-			}
-			engine.ServeHTTP(w, r)
-		})
-		a := c.Start(1, withFourSlots, checksOrder, func(s *clustertest.Setup) {
-			s.Engine.Models = []enginetest.Model{{Name: "m"}, {Name: "other"}}
-			s.Engine.MaxLoadedModels = 1
-		})[0]
+	for name, maxLoaded := range map[string]int{"it is evicted": 1, "both fit": 2} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, withFourSlots, loadsIn(30*time.Second), func(s *clustertest.Setup) {
+					s.Engine.Models = []enginetest.Model{{Name: "m"}, {Name: "other"}}
+					s.Engine.MaxLoadedModels = maxLoaded
+				})[0]
+				chat := send(t, a, "chat", "/api/chat", chatLasting(120))
+				time.Sleep(40 * time.Second)
+				other := send(t, a, "other", "/api/generate", `{"model":"other","prompt":"a","options":{"num_predict":1}}`)
+				time.Sleep(15 * time.Second)
 
-		var clients sync.WaitGroup
-		defer clients.Wait()
-		clients.Go(func() {
-			expect(t, 200, a.Ask("POST", "/api/chat", chatLasting(120)))
+				voice := expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a","keep_alive":-1,"options":{"num_predict":1}}`))
+				if want := 3 * time.Second; voice.Took > want {
+					t.Errorf("the request with keep_alive has taken %v, want at most %v", voice.Took, want)
+				}
+				expect(t, 200, chat.wait())
+				if took, want := expect(t, 200, other.wait()).Took, 3*time.Minute; took > want {
+					t.Errorf("the other model has responded after %v, want at most %v", took, want)
+				}
 
-			// The node may send it at the very moment at which the chat ends, before this client has noticed the end.
-			if at := arrivedAt.Load(); at != nil && at.Before(time.Now()) {
-				t.Errorf("the request with keep_alive has reached Ollama %v before the end of the chat, want it sent afterwards", time.Since(*at))
-			}
+				time.Sleep(time.Minute)
+				expectResidence(t, a, "other", residence{window: 4096})
+				if got, want := residenceOf(t, a, "m").pinned, maxLoaded == 2; got != want {
+					t.Errorf("the model is pinned: %t, want %t", got, want)
+				}
+			})
 		})
-		time.Sleep(20 * time.Second)
-		clients.Go(func() {
-			expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","options":{"num_predict":1}}`))
-		})
-		time.Sleep(20 * time.Second)
-		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a","keep_alive":-1,"options":{"num_predict":1}}`))
-	})
+	}
 }
 
 func TestAPromptThatSharesAWindowWhichCameAfterItsRefusalIsNotCalledTruncated(t *testing.T) {

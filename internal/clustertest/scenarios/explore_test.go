@@ -10,10 +10,10 @@ import (
 )
 
 // No route shows OLLAMA_MAX_LOADED_MODELS=1, so the model seems to fit beside the owner's.
-func TestAnOwnersModelThatAnExploringRequestEvictsIsRestoredAndThenLeftAlone(t *testing.T) {
+func TestAPinnedModelThatAnExploringRequestEvictsIsRestoredAndThenLeftAlone(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		fast, slow := fastAndSlow(c, holdsOneModel, gpuAt("3"))
-		askEngine(slow, "POST", "/api/generate", `{"model":"other","keep_alive":"24h"}`)
+		askEngine(slow, "POST", "/api/generate", `{"model":"other","keep_alive":-1}`)
 		time.Sleep(time.Minute)
 
 		tries, before := 0, slow.Engine.Stats().PromptTokens

@@ -69,26 +69,29 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 	if !expiresAt.Equal(r.ExpiresAt) {
 		s.followExpiry(r, expiresAt, now)
 	}
-	if !s.isCurrent(r) || r.holdsWindow {
+	if !s.isCurrent(r) {
 		return
 	}
 
-	r.Window = entry.ContextLength
-	if r.Window > 0 && r.Window < r.Grown {
-		s.noteDirectReload(r, wanted)
+	if entry.ContextLength > 0 && entry.ContextLength < r.Grown {
+		s.noteDirectReload(r, entry.ContextLength, wanted)
+	}
+	if !r.holdsWindow {
+		r.Window = entry.ContextLength
 	}
 }
 
 // noteDirectReload records that another program has replaced a grown window, and with it the keep-alive.
-func (s *State) noteDirectReload(r *runner, lost time.Duration) {
+func (s *State) noteDirectReload(r *runner, window int, lost time.Duration) {
 	r.Grown = 0
 	r.Options = ""
 	r.owed = nil
 	s.do(NoteShrunk{Key: r.key, Model: r.Model})
 
 	// Any other keep-alive than the server's is that program's own choice.
-	sharesRunnerAlone := cmp.Or(r.clientWindow, r.Window) == r.Window
+	sharesRunnerAlone := cmp.Or(r.clientWindow, window) == window
 	if sharesRunnerAlone && r.KeepAlive == s.server.usual() {
 		r.owed = s.debtOf(r, ByDirectReload, lost)
+		r.owed.Window = window
 	}
 }
