@@ -34,7 +34,7 @@ func TestExamples(t *testing.T) {
 		"a direct eviction is not taken for a keep-alive of 0 for long":         evictionLooksLikeNoKeepAlive,
 		"a keep_alive that shares a window does not block a direct request":     sharedWindowBesideDirectEviction,
 		"a keep_alive does not block a load whose client has left":              keepAliveAfterAbandonedLoad,
-		"a pin does not return after a later model has come and gone":           pinAfterStoppedSuccessor,
+		"a pin does not return after a stop":                                    pinAfterStop,
 		"a truncation keeps what barely fits the default window":                truncationNearDefaultWindow,
 		"a reload waits for a direct request that has just changed the options": reloadAfterDirectOptions,
 		"a prompt that exactly fills the largest window is served":              promptFillsLargestWindow,
@@ -365,8 +365,8 @@ func truncationNearDefaultWindow(t *testing.T) {
 	}
 }
 
-// An overlap ends by loading another model and stopping it, while the pin that the job has evicted is yet to be restored.
-func pinAfterStoppedSuccessor(t *testing.T) {
+// An overlap ends by stopping all models, while the pin that the job has evicted is yet to be restored.
+func pinAfterStop(t *testing.T) {
 	held := visitor{client: &client{name: "the held request", route: chatRoute, model: coder}, tokens: 20, style: prose}
 	job := visitor{client: &client{name: "a job", route: chatRoute, model: coder}, tokens: 20, style: prose, isJob: true}
 	pinning := visitor{client: &client{name: "a question", route: chatRoute, model: jinja, keepAlive: -1}, tokens: 20, style: prose}

@@ -3,6 +3,7 @@ package parity
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -273,6 +274,11 @@ func (m *overlapRun) cancelAll() {
 
 // unloadAll unloads all models, so that the rules for single requests find both machines in the same state.
 func (m *overlapRun) unloadAll() {
+	// A pinned model that is about to be restored is not listed.
+	for _, model := range slices.AppendSeq(slices.Collect(maps.Keys(m.wasLoaded)), maps.Keys(m.requestsFor())) {
+		call(http.MethodPost, m.node.url+generateRoute, encode(object{"model": model, "keep_alive": 0}))
+	}
+
 	for url, o := range map[string]*ollama{m.alone.url: m.alone, m.node.url: m.behind} {
 		isEmpty := within(patience, func() bool {
 			loaded := m.runners(o.process)

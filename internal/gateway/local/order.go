@@ -102,7 +102,10 @@ func (v *visit) planRound(now time.Time) (window.Plan, residency.Round) {
 		facts.Loaded = 0
 		facts.Samples = lastingSamples(slices.Clone(facts.Samples))
 		plan = v.planWindow(facts, now)
-		reloads = runner.MayBeLoaded || plan.Evicts
+
+		// Another program may have loaded the runner with these very options.
+		hasOurOptions := runner.Active > 0 || runner.EndedAt.After(runner.PromptedAt)
+		reloads = hasOurOptions || v.changesWindow(plan, runner)
 	}
 
 	nodeChoseWindow := plan.NumCtx > 0 || plan.Load

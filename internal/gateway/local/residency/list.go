@@ -69,14 +69,14 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 	if !expiresAt.Equal(r.ExpiresAt) {
 		s.followExpiry(r, expiresAt, now)
 	}
-	if !s.isCurrent(r) {
+	if r.changed > s.listed {
 		return
 	}
 
 	if entry.ContextLength > 0 && entry.ContextLength < r.Grown {
 		s.noteDirectReload(r, entry.ContextLength, wanted)
 	}
-	if !r.holdsWindow {
+	if !r.holdsWindow && !r.isLoading() {
 		r.Window = entry.ContextLength
 	}
 }

@@ -140,14 +140,13 @@ func (r *runner) firstIn(stage stage) *Call {
 func (r *runner) beginAnew() {
 	r.KeepAlive = 0
 	r.sent = 0
-	r.Grown = 0
 }
 
 // beginLoad records that a call loads the model with its window.
 func (r *runner) beginLoad(c *Call) {
 	r.Model = c.Model
 	r.Window = c.round.Window
-	if r.Window != r.Grown {
+	if r.Window != r.Grown || !c.round.Grows {
 		r.Grown = 0
 	}
 }
