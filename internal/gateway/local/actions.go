@@ -130,7 +130,7 @@ func (e *Engines) restore(ctx context.Context, load residency.Load) {
 
 	message := "setting a model's keep-alive"
 	if !load.IsLoaded {
-		message = "loading a pinned model again"
+		message = "loading a model again"
 		e.deps.Prompts.MakeWay(ctx, "", cluster.CanonicalModel(c.Model), false)
 	}
 	e.deps.Log.Info(message, "model", c.Model, "why", load.Why)

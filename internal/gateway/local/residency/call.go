@@ -116,7 +116,7 @@ func (e Responded) apply(s *State, now time.Time) {
 		// Only the next list tells whether the old runner is still there.
 		r.Window = 0
 		r.holdsWindow = false
-		if r.owed != nil {
+		if r.owed != nil && r.owed.isListed() {
 			r.owed.evictor = r
 		}
 	case c.round.LoadsFirst && c.round.Grows:

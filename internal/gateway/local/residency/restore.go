@@ -8,7 +8,8 @@ import (
 // would not have had. One rule pays all such debts, once, when the runner is idle and a new list has come:
 //
 //   - A runner that is loaded gets the keep-alive from a call without a prompt.
-//   - A pinned model that is gone is loaded again when the whole engine is idle, with its default window if only that fits.
+//   - A pinned model that is gone is loaded again when the whole engine is idle, with its default window if only that fits. So is a
+//     model that Ollama has unloaded only because its keep_alive was held back.
 //
 // A newer keep_alive, a stop and Ollama's restart cancel a debt. A reserved node loads nothing.
 
@@ -120,7 +121,8 @@ func (r *runner) lacks(owed time.Duration) bool { return owed > 0 && Rounded(owe
 // mayReturn reports whether a model that is gone is loaded again.
 func (s *State) mayReturn(r *runner, e Checked) bool {
 	d := r.owed
-	if !e.MayLoad || d.evictor == nil || !s.isPinned(r) {
+	wasAskedFor := s.isPinned(r) || d.cause == HeldBack
+	if !e.MayLoad || d.evictor == nil || !wasAskedFor {
 		return false
 	}
 

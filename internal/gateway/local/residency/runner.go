@@ -122,7 +122,7 @@ func (s *State) mayBeLoaded(r *runner) bool {
 	return r.isListed() || !s.isCurrent(r) || r.reloader != nil || r.firstIn(active) != nil
 }
 
-func (r *runner) isListed() bool { return !r.ExpiresAt.IsZero() }
+func (r Runner) isListed() bool { return !r.ExpiresAt.IsZero() }
 
 func (r *runner) isLoading() bool {
 	return slices.ContainsFunc(r.calls, func(c *Call) bool { return c.loads })
