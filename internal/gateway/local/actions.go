@@ -138,7 +138,7 @@ func (e *Engines) restore(ctx context.Context, load residency.Load) {
 	own := ownCall{model: c.Model, options: load.Options, isAdmitted: true}
 	err := e.load(ctx, own, load.Window, c.KeepAlive)
 	e.tell(residency.Responded{Call: c, IsLoaded: err == nil})
-	if err != nil && ctx.Err() == nil {
+	if err != nil {
 		e.deps.Log.Warn("cannot restore a model's keep-alive", "model", c.Model, "err", err)
 	}
 }

@@ -8,9 +8,9 @@ import (
 // AsLoaded edits a request body of Ollama's own API so that it keeps the window of a loaded model. The num_ctx goes into the body
 // itself, because the engine may belong to an older node, or to one that chooses no windows.
 func AsLoaded(t cluster.Target, model string, body []byte) []byte {
-	loaded, isLoaded := t.RunnerOf(model)
+	loaded, _ := t.RunnerOf(model)
 	held, _ := t.Model(model)
-	if !isLoaded || !t.Engine.Can().Truncates || loaded.ContextLength == held.Context {
+	if !t.Engine.Can().Truncates || loaded.ContextLength == held.Context {
 		return body
 	}
 	return WithWindow(body, loaded.ContextLength)

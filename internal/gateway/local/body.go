@@ -273,10 +273,10 @@ func optionsField(options rawjson.Value, numCtx int) []rawjson.Field {
 // keepAliveField returns the "keep_alive" field. A negative duration means for ever, and 0 gives no field.
 func keepAliveField(keepAlive time.Duration) []rawjson.Field {
 	switch {
-	case keepAlive < 0, keepAlive == residency.Forever:
+	case keepAlive < 0 || keepAlive == residency.Forever:
 		return []rawjson.Field{field("keep_alive", "-1")}
 	case keepAlive > 0:
-		return []rawjson.Field{field("keep_alive", strconv.Quote(keepAlive.String()))}
+		return []rawjson.Field{field("keep_alive", strconv.Quote(max(keepAlive.Round(time.Second), time.Second).String()))}
 	}
 	return nil
 }

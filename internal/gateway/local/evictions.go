@@ -88,13 +88,16 @@ func (v *visit) noteEvictions(plan window.Plan, neighbors []neighbor, began time
 	for _, n := range neighbors {
 		_, stays := loadedIn(v.target, n.key)
 		wasEvicted := !stays && !v.e.runnerOf(n.key).stoppedAt.After(began) && time.Now().Before(n.ExpiresAt)
-		switch {
-		case !wasEvicted || !(n.wasBusy || hasPins):
-		case plan.NumCtx == 0:
+		wasProtected := n.wasBusy || hasPins
+		if !wasEvicted || !wasProtected {
+			continue
+		}
+
+		if plan.NumCtx > 0 {
+			v.recordMiss(plan, window.Evicted, "it evicted "+n.Name)
+		} else {
 			// The node has not changed the window, so Ollama alone would have evicted the model too.
 			v.e.step(residency.LimitSeen{})
-		default:
-			v.recordMiss(plan, window.Evicted, "it evicted "+n.Name)
 		}
 	}
 }

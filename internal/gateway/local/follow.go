@@ -62,7 +62,7 @@ func (e *Engines) Describe(self *cluster.Node) {
 	now := time.Now()
 	t := self.Main()
 	stopped := isStopped(t)
-	firstLook := e.entries == nil && !stopped
+	firstLook := e.entries == nil
 
 	restarted := t.Engine.Restarts != e.restarts && !e.hasOldRunner(t)
 	if stopped || restarted {
@@ -103,7 +103,7 @@ func (e *Engines) Describe(self *cluster.Node) {
 	}
 
 	if t.Engine.Condition == cluster.EngineReady {
-		maps.DeleteFunc(e.models, func(digest string, m *model) bool { return !listed[digest] && e.state.Status(m.key, now).Calls == 0 })
+		maps.DeleteFunc(e.models, func(digest string, _ *model) bool { return !listed[digest] })
 		maps.DeleteFunc(e.runners, func(key string, _ *runner) bool { return !listed[key] && !e.state.Status(key, now).MayBeLoaded })
 	}
 }
@@ -120,10 +120,12 @@ func (e *Engines) entriesOf(t cluster.Target) []residency.Entry {
 
 // hasLocalRunner reports whether Ollama runs a model on this machine alone, in a runner that takes a context window.
 func hasLocalRunner(held *cluster.Model) bool {
-	if held.Digest == "" || held.MLX() {
-		return false
-	}
-	return held.Spread == "" && held.RemoteHost() == ""
+	return held.Digest != "" && !held.MLX() && runsHere(held.Name, *held)
+}
+
+// runsHere reports whether a model is neither split across nodes nor in a cloud.
+func runsHere(name string, held cluster.Model) bool {
+	return held.Spread == "" && held.RemoteHost() == "" && !cluster.CloudModel(name)
 }
 
 // advertiseWindows writes a model's default window and its largest one into held.
@@ -190,14 +192,14 @@ func (e *Engines) followModel(m *model, t cluster.Target, now time.Time) {
 	m.Age(e.vram.available, now)
 
 	// A model's misses are forgotten only if it leaves the engine empty, so that two models that take turns do not repeat them.
-	if m.Loaded > 0 && runner.Calls == 0 && !runner.MayBeLoaded && len(t.Loaded) == 0 {
+	if m.Loaded > 0 && !runner.MayBeLoaded && len(t.Loaded) == 0 {
 		m.Samples = slices.DeleteFunc(m.Samples, window.Sample.Missed)
 	}
 	m.Loaded = runner.Window
 
 	// The list of a stopped engine dates from before it stopped.
-	loaded, isLoaded := m.loadedIn(t)
-	if isLoaded && runner.IsCurrent && !isStopped(t) {
+	loaded, _ := m.loadedIn(t)
+	if loaded.ContextLength > 0 && runner.IsCurrent && !isStopped(t) {
 		e.observe(m, t, loaded, now)
 	}
 }
@@ -212,15 +214,14 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 	}
 
 	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now, Available: e.vram.available}
-	hasGPU := loaded.VRAM > 0 || t.Machine().Accelerated()
-	if hasGPU && loaded.VRAM < loaded.Size {
+	if hasSpilled(t, loaded) {
 		s.Result = window.Spilled
 	} else {
 		m.Stranded = 0
 	}
 
 	// A stranded window has spilled for lack of VRAM that is now free again, so that spill is not recorded anew.
-	if s.Tokens > 0 && s.Tokens != m.Stranded && !m.Has(s.Tokens, s.Result) {
+	if s.Tokens != m.Stranded && !m.Has(s.Tokens, s.Result) {
 		e.record(m, s)
 
 		// A request's own options, such as num_gpu, say nothing about what other clients get.
@@ -231,17 +232,20 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 	}
 
 	beside := sizeBeside(t, m.key)
-	if s.Tokens > 0 && s.Result == window.Fitted && beside > 0 {
+	if s.Result == window.Fitted && beside > 0 {
 		e.record(m, window.Sample{Tokens: s.Tokens, Result: window.Coexisted, Beside: beside, At: now})
 	}
 }
 
+func hasSpilled(t cluster.Target, l cluster.Loaded) bool {
+	hasGPU := l.VRAM > 0 || t.Machine().Accelerated()
+	return hasGPU && l.VRAM < l.Size
+}
+
 // sizeBeside returns the size of the other loaded models. One that has spilled does not count, because there was no room for it.
 func sizeBeside(t cluster.Target, key string) (size int64) {
-	hasGPU := t.Machine().Accelerated()
 	for _, l := range t.Loaded {
-		hasSpilled := hasGPU && l.VRAM < l.Size
-		if keyIn(t, l) != key && !hasSpilled {
+		if keyIn(t, l) != key && !hasSpilled(t, l) {
 			size += l.Size
 		}
 	}
@@ -264,14 +268,6 @@ func (m *model) noteDefault(held cluster.Model) {
 		m.LastDefault = held.Context
 	}
 	m.reportedDefaults[name] = held.Context
-}
-
-func (e *Engines) setDefault(m *model, tokens int) {
-	if tokens > 0 && tokens != m.Default {
-		m.Default = tokens
-		m.LastDefault = tokens
-		e.deps.Changed()
-	}
 }
 
 // promise records a window that is advertised to clients. A smaller one replaces it only after promiseLasts.

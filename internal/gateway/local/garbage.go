@@ -39,8 +39,7 @@ func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (i
 
 	t := e.main()
 	held, _ := t.Model(model)
-	runsHere := held.Spread == "" && held.RemoteHost() == "" && !cluster.CloudModel(model)
-	if !t.Serves() || !t.Engine.Can().Stores || !runsHere {
+	if !t.Serves() || !t.Engine.Can().Stores || !runsHere(model, held) {
 		return false, errors.New("the model does not run in an Ollama that serves requests")
 	}
 	own := ownCall{model: model, options: e.status(keyOf(held)).Options}
@@ -81,14 +80,12 @@ func (e *Engines) testFields(t cluster.Target, own ownCall, mayLoad bool) ([]raw
 	}
 	sampling := rawjson.With(options, field("num_predict", testTokens), field("temperature", "0"))
 	fields := []rawjson.Field{{Name: "options", Value: sampling}}
-	if l.ContextLength != 0 && l.ContextLength != held.Context {
+	if l.ContextLength != 0 {
 		fields = optionsField(sampling.Bytes(), l.ContextLength)
 	}
 
 	if !isLoaded {
 		fields = append(fields, field("keep_alive", "0"))
-	} else if keepAliveLeft(l) == residency.Forever {
-		fields = append(fields, keepAliveField(residency.Forever)...)
 	}
 
 	// A raw prompt bypasses the model's template and its parser, which might hold the tokens back.
@@ -129,8 +126,5 @@ func (e *Engines) ReloadUnlessOwners(ctx context.Context, model string) error {
 	}
 
 	own := ownCall{model: l.Name, options: e.status(keyOf(held)).OptionsForLoad(), forCluster: true}
-	if err := e.Unload(ctx, l.Name); err != nil {
-		return err
-	}
-	return e.load(ctx, own, l.ContextLength, KeepAliveOf(l, time.Now()))
+	return e.reload(ctx, own, l.ContextLength, KeepAliveOf(l, time.Now()))
 }

@@ -61,7 +61,7 @@ func (c *Call) asksForReload(l cluster.Loaded) bool {
 // SpareKeepAlive edits a guest's call on its entry node, for an Ollama without cluster.EngineState.GuardsPins. Nobody knows who has used
 // the model there, so the call may only extend its keep-alive.
 func (c *Call) SpareKeepAlive(to cluster.Target) {
-	if c.Request == nil || !c.Request.Infers || c.Request.Path == showRoute {
+	if !c.runsModel() {
 		return
 	}
 

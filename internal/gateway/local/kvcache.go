@@ -23,7 +23,7 @@ type Prompts interface {
 }
 
 func (v *visit) savesCaches() bool {
-	return v.e.deps.Prompts != nil && v.target.Node.PromptCache != nil && !v.target.IsFallback()
+	return v.target.Node.PromptCache != nil && !v.target.IsFallback()
 }
 
 // enterCacheQueue lets the prompt cache save the engine's KV caches before the call loads or unloads a model, or overwrites one of them.
@@ -41,8 +41,7 @@ func (v *visit) enterCacheQueue() (leave func()) {
 
 	name := v.Request.Key()
 	held, _ := v.target.Model(name)
-	runsElsewhere := cluster.CloudModel(name) || held.RemoteHost() != "" || held.Spread != ""
-	if runsElsewhere {
+	if !runsHere(name, held) {
 		return nil
 	}
 

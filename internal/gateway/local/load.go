@@ -40,7 +40,7 @@ func (v *visit) load(plan window.Plan) error {
 	status, text, err := v.askToLoad(plan)
 
 	// If the client has left, the load may still finish, and the next call must see its result.
-	if err != nil && v.clientLeft() {
+	if err != nil && v.ctx.Err() != nil {
 		periodic.Sleep(context.WithoutCancel(v.ctx), cancelsWithin)
 	}
 	v.e.tell(residency.Responded{Call: v.call, IsLoaded: status == http.StatusOK})
@@ -53,7 +53,7 @@ func (v *visit) load(plan window.Plan) error {
 	defer v.e.mu.Unlock()
 	switch {
 	case err != nil:
-		if plan.NumCtx > 0 && !v.clientLeft() && hasDied(before, v.target) {
+		if plan.NumCtx > 0 && hasDied(before, v.target) {
 			v.recordMiss(plan, window.Crashed, "the engine died")
 		}
 		return err
@@ -129,7 +129,7 @@ func hasDied(before, after cluster.Target) bool {
 func (v *visit) mustLoad() bool {
 	// A running response of another call keeps the model beyond its expiry.
 	loaded, _ := v.model.loadedIn(v.target)
-	isLeaving := keepAliveLeft(loaded) == residency.AtOnce && v.e.status(v.model.key).Active == 1
+	isLeaving := keepAliveLeft(loaded) == residency.AtOnce && v.e.status(v.model.key).Calls == 1
 	return v.loads == 0 && (v.round.Loads || isLeaving)
 }
 
@@ -139,10 +139,7 @@ func (v *visit) measure(plan window.Plan, wasKnownToSpill bool) {
 	now := time.Now()
 	loaded, _ := m.loadedIn(v.target)
 
-	// A load without num_ctx shows the current default window, which may differ from the one that the node remembers.
-	if m.requestedDefault == m.defaultWindow && plan.NumCtx == 0 && v.need.NumCtx == 0 {
-		v.e.setDefault(m, loaded.ContextLength)
-	}
+	v.learnDefault(plan, loaded.ContextLength)
 	v.e.followModel(m, v.target, now)
 
 	// A spill is the accepted price of a window that was advertised to clients.
@@ -185,21 +182,18 @@ func (v *visit) learnFromRefusal(plan window.Plan, tokens int) int {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 
-	m := v.model
-	loaded, _ := m.loadedIn(v.target)
+	loaded, _ := v.model.loadedIn(v.target)
 	tokens = cmp.Or(tokens, loaded.ContextLength)
-	if plan.NumCtx == 0 && v.need.NumCtx == 0 {
-		v.e.setDefault(m, tokens)
-	}
+	v.learnDefault(plan, tokens)
 	return tokens
 }
 
-// clientLeft reports whether the call was cancelled or its deadline has passed. A dial may notice the deadline before the context
-// does.
-func (v *visit) clientLeft() bool {
-	deadline, limited := v.ctx.Deadline()
-	if v.ctx.Err() != nil {
-		return true
+// learnDefault records the window that a round has got. Without num_ctx that is the current default, which may differ from the one that
+// the node remembers. The caller holds the lock.
+func (v *visit) learnDefault(plan window.Plan, tokens int) {
+	if plan.NumCtx == 0 && v.need.NumCtx == 0 && tokens > 0 {
+		v.model.Default = tokens
+		v.model.LastDefault = tokens
+		v.e.deps.Changed()
 	}
-	return limited && !time.Now().Before(deadline)
 }

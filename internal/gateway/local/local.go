@@ -52,7 +52,6 @@ type Deps struct {
 	Own http.RoundTripper
 	// Refresh reads the lists of an engine again. It returns when the View shows them.
 	Refresh func(context.Context, cluster.Target)
-	// Prompts may be nil if no pinned model is ever evicted, as in some tests.
 	Prompts Prompts
 	// Manifest returns the manifest of a model of the main engine, or nil.
 	Manifest func(digest string) []byte
@@ -183,8 +182,7 @@ const LeastWindow = 512
 // Send sends a call to an engine of this node. The call counts as running until its response's body is read to the end or closed.
 func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error) {
 	c.HTTP.URL.Host = to.ID().Name
-	runsModel := c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
-	if !runsModel {
+	if !c.runsModel() {
 		transport := e.deps.Engines
 		if c.Monitors {
 			transport = e.deps.Own

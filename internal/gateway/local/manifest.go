@@ -177,10 +177,6 @@ func (v *visit) fetchDetails(name string) (*modelDetails, error) {
 // manifest's name if the model was unloaded just before a request for that manifest arrived. The caller holds the lock.
 func (e *Engines) renameManifests(self *cluster.Node) {
 	for i, l := range self.Loaded {
-		if !strings.HasPrefix(l.Name, digestPrefix) {
-			continue
-		}
-
 		manifest := strings.TrimSuffix(l.Name, ":latest")
 		for _, held := range self.Models {
 			m := e.models[held.Digest]

@@ -122,7 +122,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 	}
 
 	// A window that is in use counts as needed, so that no request waits for a response only to make the window smaller.
-	if e.state.Status(m.key, now).Active > 0 {
+	if e.state.Status(m.key, now).IsActive {
 		f.NeededAt = now
 	}
 
@@ -139,13 +139,13 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 			size = l.VRAM
 		}
 
-		switch key := keyIn(t, l); {
-		case key == m.key:
-		case e.state.IsPinned(key):
+		if key := keyIn(t, l); key != m.key {
+		if e.state.IsPinned(key) {
 			f.Memory.Pinned += size
-		case e.isBusy(key, now):
+		} else if e.isBusy(key, now) {
 			f.Memory.Busy += size
 		}
+}
 
 		// Ollama can evict a loaded model, so its memory counts as free.
 		f.Memory.All.Free = min(f.Memory.All.Free+l.Size, f.Memory.All.Total)

@@ -104,12 +104,12 @@ func (v *visit) planRound(now time.Time) (window.Plan, residency.Round) {
 		plan = v.planWindow(facts, now)
 
 		// Another program may have loaded the runner with these very options.
-		hasOurOptions := runner.Active > 0 || runner.EndedAt.After(runner.PromptedAt)
+		hasOurOptions := runner.IsActive || runner.EndedAt.After(runner.PromptedAt)
 		reloads = hasOurOptions || v.changesWindow(plan, runner)
 	}
 
 	nodeChoseWindow := plan.NumCtx > 0 || plan.Load
-	leavesGrownWindow := runner.Grown > 0 && !v.optionsDiffer && (v.need.NumCtx == 0 || v.prompted)
+	leavesGrownWindow := runner.Grown > 0 && !v.optionsDiffer
 	return plan, residency.Round{
 		Window:       plan.Tokens,
 		Options:      options,
@@ -164,12 +164,13 @@ func (v *visit) changesWindow(plan window.Plan, runner residency.Status) bool {
 	// A separate load does count as one if its window may differ from the present one.
 	replacesExplicitWindow := plan.Tokens == 0 && v.model.explicitWindow > 0
 	mayDiffer := plan.Load && (wanted == 0 || replacesExplicitWindow)
-	return plan.Evicts || (present > 0 && (differs || mayDiffer))
+	replacesRunner := present > 0 && (differs || mayDiffer)
+	return replacesRunner || plan.Evicts
 }
 
 // presentWindow returns the context window that the runner has or is getting; 0 if there is none, or if it is unknown.
 func (v *visit) presentWindow(runner residency.Status) int {
-	if runner.Active > 0 {
+	if runner.IsActive {
 		return cmp.Or(runner.Window, v.model.LastDefault)
 	}
 	listed, _ := v.model.loadedIn(v.target)
@@ -190,7 +191,8 @@ func (v *visit) notePlan(plan window.Plan) {
 
 // arriveUnordered begins the only round of a call whose window the node does not choose.
 func (v *visit) arriveUnordered() {
-	loaded, isLoaded := v.target.RunnerOf(v.Request.Key())
+	loaded, _ := v.target.RunnerOf(v.Request.Key())
+	hasOtherWindow := cmp.Or(v.Request.NumCtx, v.held.Context, loaded.ContextLength) != loaded.ContextLength
 
 	v.e.mu.Lock()
 	hasOtherOptions := v.options != v.e.state.Status(v.call.Key, time.Now()).Options
@@ -198,7 +200,7 @@ func (v *visit) arriveUnordered() {
 		Window:    v.Request.NumCtx,
 		Options:   v.options,
 		Unordered: true,
-		MayReload: isLoaded && (hasOtherOptions || cmp.Or(v.Request.NumCtx, v.held.Context, loaded.ContextLength) != loaded.ContextLength),
+		MayReload: hasOtherOptions || hasOtherWindow,
 		Threat:    v.threat(window.Plan{}, time.Now()),
 	}})
 	v.e.mu.Unlock()
@@ -230,11 +232,7 @@ func (v *visit) runnerOptions() string {
 		return ""
 	}
 
-	fields := v.runnerFields()
-	for i, f := range fields {
-		if f.Name == "options" {
-			fields[i] = field(f.Name, cmp.Or(string(dialect.RunnerOptions(f.Value.Bytes())), "{}"))
-		}
-	}
-	return string(rawjson.With([]byte("{}"), fields...).Bytes())
+	all := rawjson.Value(rawjson.With([]byte("{}"), v.runnerFields()...).Bytes())
+	options := cmp.Or(string(dialect.RunnerOptions(all.Get("options"))), "{}")
+	return string(rawjson.With(all, field("options", options)).Bytes())
 }

@@ -52,22 +52,21 @@ func (e *Engines) Reload(ctx context.Context, l cluster.Loaded) error {
 		// No more than Ollama's default is left. The model gets that rest, but at least a minute.
 		keepAlive = max(time.Until(l.ExpiresAt), time.Minute)
 	}
+	return e.reload(ctx, ownCall{model: l.Name}, l.ContextLength, keepAlive)
+}
 
-	if err := e.Unload(ctx, l.Name); err != nil {
+func (e *Engines) reload(ctx context.Context, own ownCall, tokens int, keepAlive time.Duration) error {
+	if err := e.Unload(ctx, own.model); err != nil {
 		return err
 	}
-	return e.load(ctx, ownCall{model: l.Name}, l.ContextLength, keepAlive)
+	return e.load(ctx, own, tokens, keepAlive)
 }
 
 func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main() }
 
 // load loads a model with a window of so many tokens, or with its default if that is 0.
 func (e *Engines) load(ctx context.Context, own ownCall, tokens int, keepAlive time.Duration) error {
-	fields := keepAliveField(keepAlive)
-	if held, _ := e.main().Model(cluster.CanonicalModel(own.model)); tokens != held.Context || own.isAdmitted {
-		fields = append(fields, optionsField(own.object().Get("options"), tokens)...)
-	}
-
+	fields := append(keepAliveField(keepAlive), optionsField(own.object().Get("options"), tokens)...)
 	err := e.sendOwn(ctx, dialect.GenerateRoute, own, fields...)
 	if err == nil || ctx.Err() != nil {
 		return err

@@ -64,7 +64,7 @@ func (e *Engines) Snapshot() (s Snapshot, known bool) {
 
 	s.Defaults = map[string]int{}
 	for digest, m := range e.models {
-		if e.state.Status(m.key, time.Now()).Grown > 0 && m.Default > 0 {
+		if e.state.Status(m.key, time.Now()).Grown > 0 {
 			s.Defaults[digest] = m.Default
 		}
 	}

@@ -84,7 +84,7 @@ func (v *visit) noteCount() {
 	// Images and web searches do not discredit the bound: an image that is larger than expected is refused, and a search adds its results.
 	hasOnlyItsText := v.Request.Images == 0 && !v.Fields.Has(dialect.WebSearch)
 	exceedsBound := v.tally.bound > 0 && tokens > v.tally.bound
-	if exceedsBound && hasOnlyItsText && !c.boundFailed {
+	if exceedsBound && hasOnlyItsText {
 		c.boundFailed = true
 		v.e.deps.Log.Info("a model's template adds much to its prompts, so each one on /v1 is counted first", "model", v.held.Name)
 	}

@@ -67,8 +67,9 @@ func (v *visit) run() (*http.Response, error) {
 		v.dropKeepAlive()
 	}
 
-	inMainOllama := v.held.Name != "" && v.target.IsMain() && v.target.Engine.Can().Truncates && v.held.RemoteHost() == ""
-	if !inMainOllama || v.isAdmitted {
+	isMainOllama := v.target.IsMain() && v.target.Engine.Can().Truncates
+	hasWeights := v.held.Name != "" && v.held.RemoteHost() == ""
+	if !isMainOllama || !hasWeights || v.isAdmitted {
 		return v.sendRestored(v.HTTP, window.Plan{})
 	}
 
@@ -92,7 +93,7 @@ func (v *visit) run() (*http.Response, error) {
 func (v *visit) needsList() bool {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	return !v.unloads() && (v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin())
+	return v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin()
 }
 
 // runRounds sends the call with the context window that it needs. Each round decides on a window and takes one step: it loads the model,
@@ -240,14 +241,13 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 
 	// A prompt without keep_alive that has loaded the model shows the server's keep-alive. If that seems to be 0, it is checked again with
 	// each load, because a model that another program has evicted looks the same.
-	showsKeepAlive := isLoaded && !mayBeEvicted && !v.setsKeepAlive() && v.keepAliveFields() == nil
+	hasKeepAlive := v.setsKeepAlive() || v.keepAliveFields() != nil
+	showsKeepAlive := isLoaded && !mayBeEvicted && !hasKeepAlive
 	if showsKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
 		v.learnKeepAlive(before)
 	}
 
-	if hasFailed {
-		err = v.learnFromError(plan, out, resp.StatusCode, errorText)
-	}
+	err = v.learnFromError(plan, out, resp.StatusCode, errorText)
 	resp.Body = v.tally.watch(resp.Body)
 	if err == nil && out.editResponse != nil {
 		err = out.editResponse(resp)
@@ -294,7 +294,7 @@ func (v *visit) mayFitOriginalWindow(plan window.Plan, promptTokens int) bool {
 	fillsWindow := promptTokens >= plan.Tokens && promptTokens <= plan.Tokens+specialTokens
 	droppedTooFew := v.Request.Images > 0 || fillsWindow
 	truncates := !v.Fields.Has(dialect.NoTruncation) && !v.engineRefuses()
-	nodeChoseWindow := plan.NumCtx > 0 && v.need.Freedom != window.Fixed
+	nodeChoseWindow := plan.NumCtx > 0
 	return truncates && droppedTooFew && nodeChoseWindow
 }
 
@@ -380,6 +380,10 @@ func (v *visit) updateTarget() {
 	if latest, ok := v.e.deps.View().Target(v.target.ID()); ok {
 		v.target = latest
 	}
+}
+
+func (c *Call) runsModel() bool {
+return c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
 }
 
 // isNative reports whether the call uses Ollama's own API.
