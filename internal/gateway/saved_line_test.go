@@ -113,11 +113,13 @@ func TestARequestThatHasWaitedGetsTheContextWindowThatIsLoadedNow(t *testing.T) 
 		var view atomic.Pointer[cluster.View]
 		view.Store(cluster.NewView("a", time.Time{}, withWindow(4096)))
 		var windows []int64
+		var g *Gateway
 		g, h, _ := withLine(t, withWindow(4096), func(_ string, r *http.Request) (*http.Response, error) {
 			body, _ := io.ReadAll(r.Body)
 			tokens := gjson.GetBytes(body, "options.num_ctx").Int()
 			windows = append(windows, tokens)
 			view.Store(cluster.NewView("a", time.Time{}, withWindow(max(int(tokens), 4096))))
+			g.deps.Engines.(*local.Engines).Describe(withWindow(max(int(tokens), 4096))[0])
 			stream, engine := io.Pipe()
 			go func() {
 				_, _ = io.WriteString(engine, `{"response":"ok","done":false}`+"\n")

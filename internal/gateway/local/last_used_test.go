@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
@@ -19,10 +20,12 @@ func TestAModelThatIsBeingUnloadedIsNotInUse(t *testing.T) {
 		e := New(window.Config{}, Deps{})
 		usesAfterLook := func(expiresIn time.Duration) int {
 			node.Loaded = []cluster.Loaded{{Name: "m:latest", ExpiresAt: time.Now().Add(expiresIn)}}
-			e.followOwnerships(node.Main(), time.Now())
+			e.Describe(node)
 			return len(e.LastUsed())
 		}
-		e.endCall(e.beginCall(node.Main(), "m:latest", true, true), true)
+		stop := &residency.Call{Key: "1", KeepAlive: residency.AtOnce, Stops: true}
+		e.tell(residency.Arrived{Call: stop})
+		e.tell(residency.Ended{Call: stop})
 		if usesAfterLook(5*time.Minute) > 0 {
 			t.Fatal("the cluster's unload counts as a use")
 		}

@@ -140,12 +140,12 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 		}
 
 		if key := keyIn(t, l); key != m.key {
-		if e.state.IsPinned(key) {
-			f.Memory.Pinned += size
-		} else if e.isBusy(key, now) {
-			f.Memory.Busy += size
+			if e.state.IsPinned(key) {
+				f.Memory.Pinned += size
+			} else if e.isBusy(key, now) {
+				f.Memory.Busy += size
+			}
 		}
-}
 
 		// Ollama can evict a loaded model, so its memory counts as free.
 		f.Memory.All.Free = min(f.Memory.All.Free+l.Size, f.Memory.All.Total)

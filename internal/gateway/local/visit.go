@@ -383,7 +383,7 @@ func (v *visit) updateTarget() {
 }
 
 func (c *Call) runsModel() bool {
-return c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
+	return c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
 }
 
 // isNative reports whether the call uses Ollama's own API.

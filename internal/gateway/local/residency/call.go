@@ -126,6 +126,7 @@ func (e Responded) apply(s *State, now time.Time) {
 }
 
 func (e Repeats) apply(s *State, now time.Time) {
+	// A load that is still without a response has failed.
 	Responded{Call: e.Call}.apply(s, now)
 	e.Call.stage = betweenRounds
 	s.do(Retry{})
@@ -149,6 +150,6 @@ func (e Ended) apply(s *State, now time.Time) {
 		r.Window = 0
 		r.Grown = 0
 		r.IsClusters = false
-		r.settlesAt = now
+		r.OnlyUsedBy = ""
 	}
 }

@@ -22,7 +22,7 @@ type (
 	Stalled struct{ Call *Call }
 	// Prompted says that the call's preparations are over, and that its prompt is being sent.
 	Prompted struct{ Call *Call }
-	// Responded says that Ollama has answered the round's load or prompt.
+	// Responded says that Ollama has responded to the round's load or prompt.
 	Responded struct {
 		Call     *Call
 		IsLoaded bool
@@ -74,7 +74,7 @@ type Entry struct {
 }
 
 // Action is something for the caller of Step to do. It has one of the following types.
-type Action any
+type Action interface{ isAction() }
 
 // The actions for the call that the event is about.
 type (
@@ -111,3 +111,13 @@ type (
 	// NoteShrunk records that another program has reloaded a grown model with a smaller window.
 	NoteShrunk struct{ Key, Model string }
 )
+
+func (Send) isAction()       {}
+func (AwaitIdle) isAction()  {}
+func (Park) isAction()       {}
+func (Retry) isAction()      {}
+func (List) isAction()       {}
+func (WakeAt) isAction()     {}
+func (Load) isAction()       {}
+func (NoteUse) isAction()    {}
+func (NoteShrunk) isAction() {}

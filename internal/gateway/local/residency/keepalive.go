@@ -78,14 +78,21 @@ func (s *State) noteReload(c *Call, isBoundGuest bool) {
 	// Ollama does not show the options of a direct request.
 	mayReload := c.loads || r.PromptedAt.After(r.EndedAt)
 
+	var reset *debt
 	switch {
-	case c.round.Reloads && !c.round.ByNode && !isBoundGuest:
-		r.forgetKeepAlive()
-	case s.owedTo(r) > 0:
-	case c.round.Reloads && c.round.ByNode:
-		r.owed = s.debtOf(r, ByWindow, present)
 	case isBoundGuest && mayReload:
-		r.owed = s.debtOf(r, ByGuest, present)
+		reset = s.debtOf(r, ByGuest, present)
+	case !c.round.Reloads:
+		return
+	case c.round.ByNode:
+		reset = s.debtOf(r, ByWindow, present)
+	default:
+		r.forgetKeepAlive()
+	}
+
+	// A keep-alive that is already pending is newer than the present one.
+	if s.owedTo(r) == 0 {
+		r.owed = reset
 	}
 }
 

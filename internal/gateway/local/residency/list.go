@@ -50,12 +50,12 @@ func (e Listed) apply(s *State, now time.Time) {
 // isGoneForGood reports whether a runner was stopped or evicted, or has expired. During another program's reload, it is absent too.
 func (s *State) isGoneForGood(r *runner, now time.Time) bool {
 	mayBeReloading := now.Sub(r.absentAt) <= 2*r.loadTook+ListLag && s.newRunnerAt.Before(r.absentAt)
-	return !s.mayBeLoaded(r) && len(r.calls) == 0 && r.owed == nil && !mayBeReloading
+	return !s.mayBeLoaded(r) && !mayBeReloading && r.isUnwanted()
 }
 
 // follow updates a runner from its entry in the list.
 func (s *State) follow(r *runner, entry Entry, now time.Time) {
-	if r.Model == "" {
+	if isNew := r.Model == ""; isNew {
 		r.Runner = entry.Before
 		r.UsedAt = now
 		s.newRunnerAt = now

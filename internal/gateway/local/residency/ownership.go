@@ -32,7 +32,7 @@ func (s *State) noteCaller(r *runner, c *Call, now time.Time) {
 	}
 
 	isGone := !s.mayBeLoaded(r) || r.KeepAlive == AtOnce
-	if isGone && len(r.calls) == 0 && r.owed == nil {
+	if isGone && r.isUnwanted() {
 		r.IsClusters = c.ForCluster
 		r.PromptedAt = time.Time{}
 		r.isUnused = true
@@ -79,9 +79,9 @@ func (s *State) followExpiry(r *runner, expiresAt, now time.Time) {
 	if isOwnersChoice {
 		r.IsClusters = false
 		r.noteUser("")
-	}
-	if isOwnersChoice && keepAlive > s.server.usual() {
-		r.forgetKeepAlive()
+		if keepAlive > s.server.usual() {
+			r.forgetKeepAlive()
+		}
 	}
 
 	if r.firstIn(active) == nil {

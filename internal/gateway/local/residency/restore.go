@@ -21,9 +21,9 @@ type Cause string
 
 // The causes.
 const (
-	HeldBack       Cause = "a request has asked for it while the model was busy"
+	HeldBack       Cause = "a request with keep_alive has arrived while the model was busy"
 	ByWindow       Cause = "the node has loaded another context window"
-	ByGrownModel   Cause = "a larger context window has left no room for another model"
+	ByGrownModel   Cause = "a larger context window has left too little memory for another model"
 	ByDetour       Cause = "a resumed job or an exploration request has evicted the model"
 	ByGuest        Cause = "another node's request has reloaded the model"
 	ByDirectReload Cause = "a direct request has reloaded the model with a smaller context window"
@@ -48,7 +48,7 @@ func (s *State) debtOf(r *runner, cause Cause, keepAlive time.Duration) *debt {
 	d.onlyExtends = !isExact
 
 	// Such a runner is unloaded before the debt can be paid.
-	if min(r.sent, s.server.keepAlive) == AtOnce {
+	if r.sent == AtOnce || s.server.keepAlive == AtOnce {
 		d.evictor = r
 	}
 	return d
@@ -57,16 +57,17 @@ func (s *State) debtOf(r *runner, cause Cause, keepAlive time.Duration) *debt {
 // owedTo returns the keep-alive that a runner is owed, or 0.
 func (s *State) owedTo(r *runner) time.Duration {
 	d := r.owed
-	if d == nil || d.KeepAlive == AtOnce || (d.onlyExtends && d.KeepAlive <= s.server.usual()) {
+	if d == nil || (d.onlyExtends && d.KeepAlive <= s.server.usual()) {
 		return 0
 	}
-	return d.KeepAlive
+	return max(d.KeepAlive, 0)
 }
 
 // watchPins marks the pinned models that a round puts at risk. The next lists show whether it has evicted them.
 func (s *State) watchPins(c *Call) {
 	for _, r := range s.runners {
-		if c.round.Threat != "" && r != c.runner && s.mayBeLoaded(r) && s.isPinned(r) {
+		isOtherPin := r != c.runner && s.mayBeLoaded(r) && s.isPinned(r)
+		if isOtherPin && c.round.Threat != "" {
 			r.atRisk = s.debtOf(r, c.round.Threat, Forever)
 			r.atRisk.evictor = c.runner
 		}
@@ -75,8 +76,11 @@ func (s *State) watchPins(c *Call) {
 
 // followRisk turns a risk into a debt if the runner is gone, and drops it if the runner has outlasted the load.
 func (s *State) followRisk(r *runner) {
+	if r.atRisk == nil {
+		return
+	}
+
 	switch {
-	case r.atRisk == nil:
 	case !r.isListed():
 		r.owed = r.atRisk
 		r.atRisk = nil
@@ -92,9 +96,9 @@ func (s *State) isDue(r *runner, now time.Time) bool {
 	}
 
 	// A load that has to evict a busy model would wait inside Ollama.
-	mayLoad := !r.ExpiresAt.After(now) && r.owed.evictor != nil
+	needsLoad := !r.ExpiresAt.After(now) && r.owed.evictor != nil
 	engineIsIdle := s.calls == 0 && now.Sub(s.endedAt) >= returnsWithin
-	return !mayLoad || engineIsIdle
+	return !needsLoad || engineIsIdle
 }
 
 func (e Checked) apply(s *State, now time.Time) {
@@ -105,10 +109,11 @@ func (e Checked) apply(s *State, now time.Time) {
 
 		d := r.owed
 		load := Load{Call: &Call{Key: r.key, KeepAlive: s.owedTo(r)}, Why: d.cause, IsLoaded: r.ExpiresAt.After(now)}
-		switch {
-		case load.IsLoaded && r.lacks(load.Call.KeepAlive):
-			s.pay(load, r.Runner, now)
-		case !load.IsLoaded && s.mayReturn(r, e):
+		if load.IsLoaded {
+			if r.lacks(load.Call.KeepAlive) {
+				s.pay(load, r.Runner, now)
+			}
+		} else if s.mayReturn(r, e) {
 			s.pay(load, d.asRestored(), now)
 		}
 		r.owed = nil

@@ -62,7 +62,7 @@ type runner struct {
 type Status struct {
 	Runner
 	Calls       int  // including those that wait
-	Active      int  // the calls that use it
+	IsActive    bool // a call uses it
 	MayBeLoaded bool // it is there, or will be because of a call that was already sent
 	IsCurrent   bool // the latest list is newer than its last load
 	IsSettled   bool // the node has not used it for a few seconds
@@ -76,15 +76,11 @@ func (s *State) Status(key string, now time.Time) Status {
 	status := Status{
 		Runner:      r.Runner,
 		Calls:       len(r.calls),
+		IsActive:    r.firstIn(active) != nil,
 		MayBeLoaded: s.mayBeLoaded(r),
 		IsCurrent:   s.isCurrent(r),
 		IsSettled:   r.isSettled(now),
 		Owed:        s.owedTo(r),
-	}
-	for _, c := range r.calls {
-		if c.stage == active {
-			status.Active++
-		}
 	}
 	if !status.MayBeLoaded {
 		status.Window = 0
@@ -119,10 +115,14 @@ func (s *State) record(key string) *runner {
 
 // mayBeLoaded reports whether a runner is there, or will be because of a call that was already sent.
 func (s *State) mayBeLoaded(r *runner) bool {
-	return r.isListed() || !s.isCurrent(r) || r.reloader != nil || r.firstIn(active) != nil
+	isInUse := r.reloader != nil || r.firstIn(active) != nil
+	return r.isListed() || !s.isCurrent(r) || isInUse
 }
 
 func (r Runner) isListed() bool { return !r.ExpiresAt.IsZero() }
+
+// isUnwanted reports whether no call needs the runner, and nothing is to be restored.
+func (r *runner) isUnwanted() bool { return len(r.calls) == 0 && r.owed == nil }
 
 func (r *runner) isLoading() bool {
 	return slices.ContainsFunc(r.calls, func(c *Call) bool { return c.loads })
