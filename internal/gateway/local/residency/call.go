@@ -113,8 +113,10 @@ func (e Responded) apply(s *State, now time.Time) {
 
 	switch {
 	case !e.IsLoaded:
-		// Only the next list tells whether the old runner is still there.
-		r.Window = 0
+		// Only the next list tells whether the old runner is still there. But a call that has followed this one loads the same window.
+		if !slices.ContainsFunc(r.calls, func(other *Call) bool { return other != c && other.stage == active }) {
+			r.Window = 0
+		}
 		r.holdsWindow = false
 		if r.owed != nil && r.owed.isListed() {
 			r.owed.evictor = r
@@ -144,7 +146,7 @@ func (e Ended) apply(s *State, now time.Time) {
 	r.EndedAt = now
 	r.settlesAt = now.Add(expiryLag)
 
-	isUnloaded := s.keepAliveOf(r) == AtOnce && r.firstIn(active) == nil
+	isUnloaded := s.wantedBy(r) == AtOnce && r.firstIn(active) == nil
 	if isUnloaded {
 		s.noteChange(r)
 		r.Window = 0

@@ -58,6 +58,7 @@ func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (heldBa
 		return true
 	case mayBeBusy && c.KeepAlive != AtOnce:
 		r.owed = s.debtOf(r, HeldBack, c.KeepAlive)
+		r.owed.Model = c.Model
 		c.KeepAlive = 0
 		return true
 	}

@@ -23,8 +23,9 @@ func (s *State) isCurrent(r *runner) bool { return r.changed <= s.listed && !r.i
 // ago, or pinned one that a larger window would evict.
 func (s *State) NeedsList(key string) bool {
 	r := s.find(key)
-	mayHaveEvicted := func(other *runner) bool { return other != r && (other.changed > s.listed || other.reloader != nil) }
-	return !r.isListed() || s.keepAliveOf(r) == AtOnce || slices.ContainsFunc(s.runners, mayHaveEvicted)
+	mayHaveEvicted := func(other *runner) bool { return other != r && (!s.isCurrent(other) || other.reloader != nil) }
+	mayBeGone := !r.isListed() || s.keepAliveOf(r) == AtOnce || r.atRisk != nil
+	return mayBeGone || slices.ContainsFunc(s.runners, mayHaveEvicted)
 }
 
 func (e Listed) apply(s *State, now time.Time) {
@@ -36,13 +37,17 @@ func (e Listed) apply(s *State, now time.Time) {
 		if !slices.ContainsFunc(e.Entries, func(entry Entry) bool { return entry.Key == r.key }) {
 			r.ExpiresAt = time.Time{}
 			r.absentAt = now
+			// The runner that replaces it does not inherit its keep-alive.
+			if r.isLoading() {
+				r.KeepAlive = 0
+			}
 		}
 	}
 	for _, entry := range e.Entries {
 		s.follow(s.record(entry.Key), entry, now)
 	}
 	for _, r := range s.runners {
-		s.followRisk(r)
+		s.followRisk(r, now)
 	}
 	s.hasList = true
 }

@@ -47,6 +47,9 @@ func (s *State) debtOf(r *runner, cause Cause, keepAlive time.Duration) *debt {
 	isExact := cause == HeldBack || (cause == ByWindow && !r.mayBeRemainder)
 	d.onlyExtends = !isExact
 
+	if r.owed != nil {
+		d.evictor = r.owed.evictor
+	}
 	// Such a runner is unloaded before the debt can be paid.
 	if r.sent == AtOnce || s.server.keepAlive == AtOnce {
 		d.evictor = r
@@ -74,8 +77,9 @@ func (s *State) watchPins(c *Call) {
 	}
 }
 
-// followRisk turns a risk into a debt if the runner is gone, and drops it if the runner has outlasted the load.
-func (s *State) followRisk(r *runner) {
+// followRisk turns a risk into a debt if the runner is gone, and drops it if the runner has outlasted the load. A cancelled load
+// that waits for a busy runner still evicts it.
+func (s *State) followRisk(r *runner, now time.Time) {
 	if r.atRisk == nil {
 		return
 	}
@@ -84,7 +88,7 @@ func (s *State) followRisk(r *runner) {
 	case !r.isListed():
 		r.owed = r.atRisk
 		r.atRisk = nil
-	case s.isCurrent(r.atRisk.evictor):
+	case s.isCurrent(r.atRisk.evictor) && (r.atRisk.evictor.isListed() || r.isSettled(now)):
 		r.atRisk = nil
 	}
 }
