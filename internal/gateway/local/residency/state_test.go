@@ -1,0 +1,98 @@
+package residency
+
+import (
+	"testing"
+	"time"
+)
+
+// script is a State with a clock.
+type script struct {
+	State
+	now time.Time
+}
+
+func (s *script) tell(e Event) []Action { return s.Step(s.now, e) }
+
+// list delivers a new list that has one model.
+func (s *script) list(model string, keepAlive time.Duration) {
+	s.tell(Listed{Entries: []Entry{entryOf(model, defaultWindow, s.now.Add(keepAlive))}, Changes: s.Changes()})
+}
+
+// serve runs a call from its arrival to its end.
+func (s *script) serve(c *Call, round Round) {
+	c.Model = c.Key
+	for _, e := range []Event{Arrived{c, round}, Prompted{c}, Responded{c, true}, Ended{c}} {
+		s.tell(e)
+	}
+}
+
+// restores returns the keep-alive that the node sends once the engine is idle, or 0.
+func (s *script) restores(mayLoad bool) time.Duration {
+	s.now = s.now.Add(returnsWithin)
+	for _, a := range s.tell(Checked{Began: s.now, MayLoad: mayLoad, Fits: func(string) bool { return true }}) {
+		if load, ok := a.(Load); ok {
+			return load.Call.KeepAlive
+		}
+	}
+	return 0
+}
+
+func TestAnEvictedPinReturnsExceptAfterARestartAStopOrAReservation(t *testing.T) {
+	for name, tc := range map[string]struct {
+		meanwhile func(*script)
+		want      time.Duration
+	}{
+		"nothing": {func(*script) {}, Forever},
+		"restart": {func(s *script) { s.tell(Restarted{}) }, 0},
+		"stop":    {func(s *script) { s.serve(&Call{Key: "a", KeepAlive: AtOnce, Stops: true}, Round{Unordered: true}) }, 0},
+		"reservation": {func(s *script) {
+			if got := s.restores(false); got != 0 {
+				t.Errorf("got a load with the keep-alive %v on a reserved node, want none", got)
+			}
+		}, 0},
+	} {
+		s := &script{now: epoch}
+		s.list("a", Forever)
+		s.serve(&Call{Key: "b"}, Round{Window: defaultWindow, Threat: ByDetour})
+		s.list("b", DefaultKeepAlive)
+
+		tc.meanwhile(s)
+		s.list("b", DefaultKeepAlive)
+		if got := s.restores(true); got != tc.want {
+			t.Errorf("%s: got the keep-alive %v restored, want %v", name, got, tc.want)
+		}
+	}
+}
+
+func TestAHeldBackKeepAliveYieldsToAnotherProgramsLaterPin(t *testing.T) {
+	for listed, want := range map[time.Duration]time.Duration{DefaultKeepAlive: time.Hour, Forever: 0} {
+		s := &script{now: epoch}
+		s.list("a", DefaultKeepAlive)
+		running := &Call{Key: "a", Model: "a"}
+		s.tell(Arrived{running, Round{Window: defaultWindow}})
+		s.serve(&Call{Key: "a", KeepAlive: time.Hour}, Round{Window: defaultWindow})
+		s.tell(Ended{running})
+
+		s.now = s.now.Add(IdleLag)
+		s.list("a", listed)
+		if got := s.restores(true); got != want {
+			t.Errorf("with %v in the list: got the keep-alive %v sent, want %v", listed, got, want)
+		}
+	}
+}
+
+func TestAnOutdatedListDoesNotChangeTheWindow(t *testing.T) {
+	s := &script{now: epoch}
+	outdated := Listed{Entries: []Entry{entryOf("a", defaultWindow, epoch.Add(time.Hour))}, Changes: s.Changes()}
+	s.tell(outdated)
+	s.serve(&Call{Key: "a"}, Round{Window: otherWindow, Reloads: true})
+
+	s.tell(outdated)
+	if got := s.Status("a", s.now).Window; got != otherWindow {
+		t.Errorf("got the window %d after an outdated list, want %d", got, otherWindow)
+	}
+	s.list("a", time.Hour)
+	if got := s.Status("a", s.now).Window; got != defaultWindow {
+		t.Errorf("got the window %d after a new list, want %d", got, defaultWindow)
+	}
+}
