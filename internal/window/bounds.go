@@ -166,7 +166,7 @@ func (f *Facts) largestWithin(c Cost, bytes int64) int {
 	case f.Memory.All.Total == 0:
 		// The size of the RAM is unknown, so the KV cache may take as much as the model itself, or blindGrowth if that is more.
 		return c.tokensIn(c.Fixed + max(c.Fixed, blindGrowth))
-	case f.Memory.hasUnknownVRAM():
+	case f.Memory.HasUnknownVRAM():
 		// The GPU is assumed to hold the weights.
 		return c.tokensIn(c.Fixed + ramPart*float64(bytes))
 	}

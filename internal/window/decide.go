@@ -203,7 +203,7 @@ func (d *decision) isCareful() bool {
 	// If the model always spills, only a failed load matters.
 	missesMatter := !d.alwaysSpills || d.smallestFailed < unbounded
 	hasMissed := d.Misses > 0 && missesMatter
-	mayEvict := d.Memory.hasUnknownVRAM() && d.Memory.protected() > 0
+	mayEvict := d.Memory.HasUnknownVRAM() && d.Memory.protected() > 0
 	return hasMissed || mayEvict
 }
 

@@ -71,7 +71,8 @@ func (m Memory) shared() int64 {
 	return m.All.Total
 }
 
-func (m Memory) hasUnknownVRAM() bool { return m.GPU && m.VRAM == 0 }
+// HasUnknownVRAM reports whether the machine has a GPU whose size the node cannot see.
+func (m Memory) HasUnknownVRAM() bool { return m.GPU && m.VRAM == 0 }
 
 // Freedom says how a request's window may be changed.
 type Freedom uint8

@@ -10,12 +10,12 @@ import (
 
 // This file estimates which evictions are the cluster's doing, and not Ollama's. All of it runs under Engines.mu.
 
-// threat returns why a round's load may evict a pinned model that Ollama alone would keep, or "".
-func (v *visit) threat(plan window.Plan, now time.Time) residency.Cause {
+// evictionCause returns why a round's load may evict a pinned model that Ollama alone would keep, or "".
+func (v *visit) evictionCause(plan window.Plan, now time.Time) residency.Cause {
 	switch {
 	case v.Detour != "":
 		return residency.ByDetour
-	case plan.NumCtx > 0 && v.hasRoomBesidePinned(now):
+	case plan.NumCtx > 0 && v.coexistsWithPins(now):
 		return residency.ByWindow
 	case v.e.state.HasGrownModel() && !v.evictsForLimit(now):
 		return residency.ByGrownModel
@@ -23,24 +23,26 @@ func (v *visit) threat(plan window.Plan, now time.Time) residency.Cause {
 	return ""
 }
 
-// hasRoomBesidePinned reports whether Ollama alone would keep the pinned models beside the call's.
-func (v *visit) hasRoomBesidePinned(now time.Time) bool {
+// coexistsWithPins reports whether Ollama alone would keep the pinned models beside the call's.
+func (v *visit) coexistsWithPins(now time.Time) bool {
 	_, isLoaded := v.model.loadedIn(v.target)
-	return isLoaded || (v.fitsBesidePinned(now) && v.e.state.Fullness() != residency.Full)
+	return isLoaded || v.fullness(now) != residency.Full
 }
 
-// fitsBesidePinned reports whether the model, with its default window, is expected to fit beside the pinned models.
-func (v *visit) fitsBesidePinned(now time.Time) bool {
+// fullness returns whether loading the model with its default window would evict a pinned one, for lack of memory or for Ollama's limit.
+func (v *visit) fullness(now time.Time) residency.Fullness {
 	facts := v.e.factsOf(v.model, v.target, v.held, now)
 	facts.Memory.Busy = 0
-	return facts.FitsBeside()
+	if !facts.FitsBeside() {
+		return residency.Full
+	}
+	return v.e.state.Fullness()
 }
 
 // evictsForLimit reports whether only Ollama's limit on the number of models could make the call evict a pinned one.
 func (v *visit) evictsForLimit(now time.Time) bool {
 	facts := v.e.factsOf(v.e.modelOf(v.held), v.target, v.held, now)
-	unknownVRAM := facts.Memory.GPU && facts.Memory.VRAM == 0
-	return v.e.state.Fullness() != residency.NotFull && !unknownVRAM && facts.FitsBeside()
+	return v.e.state.Fullness() != residency.NotFull && !facts.Memory.HasUnknownVRAM() && facts.FitsBeside()
 }
 
 // fitsAgain reports whether a model, with its default window, is expected to fit beside those that are pinned or in use.
@@ -65,7 +67,7 @@ type neighbor struct {
 
 // neighbors returns the neighbors of the call's model, before its load.
 func (v *visit) neighbors(now time.Time) (others []neighbor) {
-	if v.takesMemoryBack || !v.hasRoomBesidePinned(now) {
+	if v.takesMemoryBack || !v.coexistsWithPins(now) {
 		return nil
 	}
 

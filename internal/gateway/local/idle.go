@@ -39,7 +39,7 @@ func (v *visit) awaitIdle(plan window.Plan) {
 	if plan.Evicts {
 		isIdle = v.poll(began, func() bool { return v.e.deps.Busy() == 0 })
 	}
-	if isIdle && tokens > 0 && v.mayHaveOtherClients() {
+	if isIdle && v.mayHaveOtherClients() {
 		isIdle = v.awaitDirectResponses(tokens, began)
 	}
 

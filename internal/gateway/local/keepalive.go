@@ -87,11 +87,7 @@ func (v *visit) learnKeepAlive(before cluster.Target) {
 	was, wasLoaded := v.model.loadedIn(before)
 	loaded, _ := v.model.loadedIn(v.target)
 	wasAlreadyLoaded := wasLoaded && was.ContextLength == loaded.ContextLength
-
-	// Another call may have unloaded or evicted the model.
-	keepAlive := keepAliveLeft(loaded)
-	othersInterfered := keepAlive == residency.AtOnce && v.e.deps.Busy() > 1
-	if !wasAlreadyLoaded && !othersInterfered {
-		v.e.tell(residency.KeepAliveSeen{KeepAlive: keepAlive})
+	if !wasAlreadyLoaded {
+		v.e.tell(residency.KeepAliveSeen{KeepAlive: keepAliveLeft(loaded)})
 	}
 }

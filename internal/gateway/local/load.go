@@ -40,7 +40,7 @@ func (v *visit) load(plan window.Plan) error {
 	status, text, err := v.askToLoad(plan)
 
 	// If the client has left, the load may still finish, and the next call must see its result.
-	if err != nil && v.ctx.Err() != nil {
+	if v.ctx.Err() != nil {
 		periodic.Sleep(context.WithoutCancel(v.ctx), cancelsWithin)
 	}
 	v.e.tell(residency.Responded{Call: v.call, IsLoaded: status == http.StatusOK})
@@ -111,10 +111,7 @@ func (v *visit) awaitUnload() {
 			return
 		}
 
-		slept := periodic.Sleep(v.ctx, pause)
-		if !slept {
-			return
-		}
+		periodic.Sleep(v.ctx, pause)
 		v.refresh()
 	}
 }

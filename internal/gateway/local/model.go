@@ -102,28 +102,14 @@ func (m *model) forget() {
 
 // factsOf returns all that window.Decide needs to know of a model, after it has updated its rivals. The caller holds the lock.
 func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now time.Time) window.Facts {
-	var others int64
-	for _, l := range t.Loaded {
-		if keyIn(t, l) != m.key {
-			others += l.Size
-		}
-	}
-	m.FollowRivals(m.grown, others, now)
-
 	f := window.Facts{
 		Setting:     e.config.MaxFor(held),
 		Trained:     m.trained,
 		Default:     m.Default,
 		LastDefault: m.LastDefault,
 		Cost:        window.CostOf(held, cmp.Or(t.Slots.Total, held.Slots)),
-		Runner:      m.Runner,
 		Promised:    m.promised,
 		Contested:   now.Before(m.directReloads.until),
-	}
-
-	// A window that is in use counts as needed, so that no request waits for a response only to make the window smaller.
-	if e.state.Status(m.key, now).IsActive {
-		f.NeededAt = now
 	}
 
 	machine := t.Machine()
@@ -132,6 +118,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 		f.Memory.VRAM = e.vram.available
 	}
 
+	var others int64
 	for _, l := range t.Loaded {
 		// A model counts even if its size is unknown.
 		size := max(l.Size, 1)
@@ -140,6 +127,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 		}
 
 		if key := keyIn(t, l); key != m.key {
+			others += l.Size
 			if e.state.IsPinned(key) {
 				f.Memory.Pinned += size
 			} else if e.isBusy(key, now) {
@@ -149,6 +137,15 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 
 		// Ollama can evict a loaded model, so its memory counts as free.
 		f.Memory.All.Free = min(f.Memory.All.Free+l.Size, f.Memory.All.Total)
+	}
+
+	runner := e.state.Status(m.key, now)
+	m.FollowRivals(runner.Grown, others, now)
+	f.Runner = m.Runner
+
+	// A window that is in use counts as needed, so that no request waits for a response only to make the window smaller.
+	if runner.IsActive {
+		f.NeededAt = now
 	}
 	return f
 }

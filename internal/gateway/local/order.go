@@ -120,8 +120,8 @@ func (v *visit) planRound(now time.Time) (window.Plan, residency.Round) {
 		Grows:        plan.NumCtx > 0,
 		ByNode:       nodeChoseWindow || leavesGrownWindow,
 		// A reload that the client has asked for would meet the same direct requests with Ollama alone.
-		AwaitsIdle: reloads && nodeChoseWindow,
-		Threat:     v.threat(plan, now),
+		AwaitsIdle:    reloads && nodeChoseWindow,
+		EvictionCause: v.evictionCause(plan, now),
 	}
 }
 
@@ -132,7 +132,7 @@ func (v *visit) facts(now time.Time) window.Facts {
 	if v.takesMemoryBack {
 		facts.Memory.Pinned = 0
 	}
-	facts.MayBeFull = v.loads == 0 && v.e.state.Fullness() == residency.MayBeFull && v.fitsBesidePinned(now)
+	facts.MayBeFull = v.loads == 0 && v.fullness(now) == residency.MayBeFull
 	return facts
 }
 
@@ -197,11 +197,11 @@ func (v *visit) arriveUnordered() {
 	v.e.mu.Lock()
 	hasOtherOptions := v.options != v.e.state.Status(v.call.Key, time.Now()).Options
 	answer := v.e.step(residency.Arrived{Call: v.call, Round: residency.Round{
-		Window:    v.Request.NumCtx,
-		Options:   v.options,
-		Unordered: true,
-		MayReload: hasOtherOptions || hasOtherWindow,
-		Threat:    v.threat(window.Plan{}, time.Now()),
+		Window:        v.Request.NumCtx,
+		Options:       v.options,
+		Unordered:     true,
+		MayReload:     hasOtherOptions || hasOtherWindow,
+		EvictionCause: v.evictionCause(window.Plan{}, time.Now()),
 	}})
 	v.e.mu.Unlock()
 	v.beginRound(answer.(residency.Send))

@@ -74,7 +74,7 @@ func (v *visit) run() (*http.Response, error) {
 	}
 
 	if v.needsList() {
-		v.refresh()
+		v.refreshBeforeCall()
 		v.held, _ = v.target.Model(v.Request.Key())
 	}
 	v.call = v.newCall()
@@ -94,6 +94,20 @@ func (v *visit) needsList() bool {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	return v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin()
+}
+
+// refreshBeforeCall reads the engine's lists again. Ollama lists nothing while it loads a model with MLX, and that must not hold up a call
+// whose model is probably loaded.
+func (v *visit) refreshBeforeCall() {
+	patience := listTimeout
+	if _, isLoaded := v.target.RunnerOf(v.Request.Key()); isLoaded {
+		patience = 500 * time.Millisecond
+	}
+
+	ctx, cancel := context.WithTimeout(v.ctx, patience)
+	defer cancel()
+	v.e.refresh(ctx)
+	v.updateTarget()
 }
 
 // runRounds sends the call with the context window that it needs. Each round decides on a window and takes one step: it loads the model,
@@ -236,13 +250,10 @@ func (v *visit) prompt(plan window.Plan, out outgoing) (*http.Response, error) {
 	isLoaded := !hasFailed || cluster.SaysTooLong(errorText)
 	v.e.tell(residency.Responded{Call: v.call, IsLoaded: isLoaded})
 
-	// A refusal has ended and freed its slot, so any running request is another one, and may evict the model at once.
-	mayBeEvicted := hasFailed && v.e.deps.Busy() > 0
-
 	// A prompt without keep_alive that has loaded the model shows the server's keep-alive. If that seems to be 0, it is checked again with
 	// each load, because a model that another program has evicted looks the same.
 	hasKeepAlive := v.setsKeepAlive() || v.keepAliveFields() != nil
-	showsKeepAlive := isLoaded && !mayBeEvicted && !hasKeepAlive
+	showsKeepAlive := isLoaded && !hasKeepAlive
 	if showsKeepAlive && (!v.knowsKeepAlive() || v.unloadsAtOnce) {
 		v.learnKeepAlive(before)
 	}

@@ -55,8 +55,8 @@ type Round struct {
 	ByNode     bool // Ollama alone would not reload the model for it
 	AwaitsIdle bool // it must not be sent before an AwaitIdle
 
-	// Threat says why it may evict a pinned model that Ollama alone would keep, or is "".
-	Threat Cause
+	// EvictionCause says why it may evict a pinned model that Ollama alone would keep, or is "".
+	EvictionCause Cause
 }
 
 // join adds a new call to its runner.

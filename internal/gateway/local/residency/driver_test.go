@@ -132,11 +132,11 @@ func (w *world) plan(v *visit) Round {
 
 	switch {
 	case v.kind.isDetour:
-		r.Threat = ByDetour
+		r.EvictionCause = ByDetour
 	case r.Grows && (listed > 0 || w.room != forOne):
-		r.Threat = ByWindow
+		r.EvictionCause = ByWindow
 	case w.state.HasGrownModel():
-		r.Threat = ByGrownModel
+		r.EvictionCause = ByGrownModel
 	}
 	return r
 }

@@ -35,7 +35,7 @@ func Rounded(left time.Duration) time.Duration {
 
 // keepAliveOf returns the keep-alive that a runner has inside Ollama.
 func (s *State) keepAliveOf(r *runner) time.Duration {
-	return cmp.Or(r.sent, r.KeepAlive, s.server.usual())
+	return cmp.Or(r.sent, r.KeepAlive, s.server.defaultKeepAlive())
 }
 
 // wantedBy returns the keep-alive that a runner will have once nothing is owed.
@@ -45,12 +45,12 @@ func (s *State) wantedBy(r *runner) time.Duration { return cmp.Or(s.owedTo(r), s
 func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (heldBack bool) {
 	r := c.runner
 
-	// With Ollama alone, a guest would never have come to this machine. So it shortens nobody else's keep-alive.
-	isBoundGuest := c.Guest != "" && c.Guest != r.OnlyUsedBy
-	if isBoundGuest && c.KeepAlive < s.wantedBy(r) {
+	// With Ollama alone, a guest would never have come to this node. So it shortens nobody else's keep-alive.
+	mayOnlyExtend := c.Guest != "" && c.Guest != r.OnlyUsedBy
+	if mayOnlyExtend && c.KeepAlive < s.wantedBy(r) {
 		c.KeepAlive = 0
 	}
-	s.noteReload(c, isBoundGuest)
+	s.noteReload(c, mayOnlyExtend)
 
 	mayBeBusy := r.firstIn(active) != nil || (now.Sub(r.EndedAt) < IdleLag && !startsRunner)
 	switch {
@@ -73,7 +73,7 @@ func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (heldBa
 }
 
 // noteReload records that a round may reset the runner's keep-alive. That is undone later, unless Ollama alone would reset it too.
-func (s *State) noteReload(c *Call, isBoundGuest bool) {
+func (s *State) noteReload(c *Call, mayOnlyExtend bool) {
 	r := c.runner
 	present := cmp.Or(r.sent, r.KeepAlive)
 	// Ollama does not show the options of a direct request.
@@ -81,7 +81,7 @@ func (s *State) noteReload(c *Call, isBoundGuest bool) {
 
 	var reset *debt
 	switch {
-	case isBoundGuest && mayReload:
+	case mayOnlyExtend && mayReload:
 		reset = s.debtOf(r, ByGuest, present)
 	case !c.round.Reloads:
 		return

@@ -52,10 +52,9 @@ func (e Listed) apply(s *State, now time.Time) {
 	s.hasList = true
 }
 
-// isGoneForGood reports whether a runner was stopped or evicted, or has expired. During another program's reload, it is absent too.
+// isGoneForGood reports whether a runner has expired, or would have by now. Until then, its Grown shows which window was evicted.
 func (s *State) isGoneForGood(r *runner, now time.Time) bool {
-	mayBeReloading := now.Sub(r.absentAt) <= 2*r.loadTook+ListLag && s.newRunnerAt.Before(r.absentAt)
-	return !s.mayBeLoaded(r) && !mayBeReloading && r.isUnwanted()
+	return !s.mayBeLoaded(r) && r.isUnwanted() && now.Sub(r.UsedAt) > r.KeepAlive
 }
 
 // follow updates a runner from its entry in the list.
@@ -63,7 +62,9 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 	if isNew := r.Model == ""; isNew {
 		r.Runner = entry.Before
 		r.UsedAt = now
-		s.newRunnerAt = now
+	}
+	if !r.isListed() {
+		s.noteReturn(r, now)
 	}
 	r.Model = entry.Name
 	r.onCPU = entry.OnCPU
@@ -86,6 +87,16 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 	}
 }
 
+// noteReturn records that the list shows a runner which it did not show before.
+func (s *State) noteReturn(r *runner, now time.Time) {
+	// A runner is absent during another program's reload too. Otherwise it was stopped or evicted, and that has ended its keep-alive.
+	wasReloading := now.Sub(r.absentAt) <= 2*r.loadTook+ListLag && s.newRunnerAt.Before(r.absentAt)
+	if !wasReloading {
+		r.KeepAlive = 0
+	}
+	s.newRunnerAt = now
+}
+
 // noteDirectReload records that another program has replaced a grown window, and with it the keep-alive.
 func (s *State) noteDirectReload(r *runner, window int, lost time.Duration) {
 	r.Grown = 0
@@ -95,7 +106,7 @@ func (s *State) noteDirectReload(r *runner, window int, lost time.Duration) {
 
 	// Any other keep-alive than the server's is that program's own choice.
 	sharesRunnerAlone := cmp.Or(r.clientWindow, window) == window
-	if sharesRunnerAlone && r.KeepAlive == s.server.usual() {
+	if sharesRunnerAlone && r.KeepAlive == s.server.defaultKeepAlive() {
 		r.owed = s.debtOf(r, ByDirectReload, lost)
 		r.owed.Window = window
 	}

@@ -60,7 +60,7 @@ func (s *State) debtOf(r *runner, cause Cause, keepAlive time.Duration) *debt {
 // owedTo returns the keep-alive that a runner is owed, or 0.
 func (s *State) owedTo(r *runner) time.Duration {
 	d := r.owed
-	if d == nil || (d.onlyExtends && d.KeepAlive <= s.server.usual()) {
+	if d == nil || (d.onlyExtends && d.KeepAlive <= s.server.defaultKeepAlive()) {
 		return 0
 	}
 	return max(d.KeepAlive, 0)
@@ -70,8 +70,8 @@ func (s *State) owedTo(r *runner) time.Duration {
 func (s *State) watchPins(c *Call) {
 	for _, r := range s.runners {
 		isOtherPin := r != c.runner && s.mayBeLoaded(r) && s.isPinned(r)
-		if isOtherPin && c.round.Threat != "" {
-			r.atRisk = s.debtOf(r, c.round.Threat, Forever)
+		if isOtherPin && c.round.EvictionCause != "" {
+			r.atRisk = s.debtOf(r, c.round.EvictionCause, Forever)
 			r.atRisk.evictor = c.runner
 		}
 	}

@@ -35,12 +35,12 @@ func (w *world) expectRequest(v *visit, r *request) {
 	// The node watches only the pins that exist when it sends a load. So a pin need not return if it is newer than that, if the load has
 	// queued behind another one inside Ollama, or if such a queue has unloaded the model of a call that expects no load.
 	if _, queues := w.ollama.Pending(); queues || !v.call.loads {
-		r.round.Threat = ""
+		r.round.EvictionCause = ""
 	}
 	pinsAnew := r.asked == Forever && (e.keepAlive != Forever || r.keepAlive == Forever)
 	for i := range w.requests {
 		if pinsAnew && w.requests[i].model != r.model {
-			w.requests[i].round.Threat = ""
+			w.requests[i].round.EvictionCause = ""
 		}
 	}
 
@@ -143,7 +143,7 @@ func (r *request) owes(model int, keepAlive time.Duration) bool {
 	if r.model == model {
 		return r.round.ByNode
 	}
-	return keepAlive == Forever && (r.round.Threat == ByWindow || r.round.Threat == ByDetour)
+	return keepAlive == Forever && (r.round.EvictionCause == ByWindow || r.round.EvictionCause == ByDetour)
 }
 
 func (w *world) checkLoad(load Load) {

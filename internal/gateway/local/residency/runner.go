@@ -34,7 +34,7 @@ func (r Runner) OptionsForLoad() string {
 	return r.Options
 }
 
-// runner is the one record of a runner. It lasts a little longer than the process.
+// runner is the one record of a runner. It may outlast the process; see isGoneForGood.
 type runner struct {
 	Runner
 	key string
@@ -146,7 +146,7 @@ func (r *runner) beginAnew() {
 func (r *runner) beginLoad(c *Call) {
 	r.Model = c.Model
 	r.Window = c.round.Window
-	if r.Window != r.Grown || !c.round.Grows {
+	if r.Window != r.Grown {
 		r.Grown = 0
 	}
 }

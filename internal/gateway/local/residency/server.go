@@ -9,22 +9,23 @@ import (
 // DefaultKeepAlive is that of an Ollama without settings.
 const DefaultKeepAlive = 5 * time.Minute
 
-// server is what loads have shown of Ollama's settings, which no route tells. 0 means unknown.
+// server is what loads have shown of Ollama's settings, which no route reports. 0 means unknown.
 type server struct {
 	keepAlive time.Duration // OLLAMA_KEEP_ALIVE
 	// OLLAMA_MAX_LOADED_MODELS is at least mostLoaded.
 	mostLoaded, maxLoaded int
 }
 
-// usual returns the server's keep-alive, or a guess.
-func (s server) usual() time.Duration { return cmp.Or(s.keepAlive, DefaultKeepAlive) }
+// defaultKeepAlive returns the server's keep-alive, or a guess.
+func (s server) defaultKeepAlive() time.Duration { return cmp.Or(s.keepAlive, DefaultKeepAlive) }
 
 // ServerKeepAlive returns OLLAMA_KEEP_ALIVE, or 0 if it is unknown.
 func (s *State) ServerKeepAlive() time.Duration { return s.server.keepAlive }
 
 func (e KeepAliveSeen) apply(s *State, _ time.Time) {
-	// The setting changes only with a restart. So if Ollama has kept a model since then, one that is gone at once was evicted.
-	if e.KeepAlive != AtOnce || s.server.keepAlive == 0 {
+	// A model that is gone at once may have been evicted for another call. It surely was if Ollama has kept a model since its start.
+	mayBeEvicted := s.calls > 1 || s.server.keepAlive != 0
+	if e.KeepAlive != AtOnce || !mayBeEvicted {
 		s.server.keepAlive = e.KeepAlive
 	}
 }

@@ -53,7 +53,7 @@ func TestAnEvictedPinReturnsExceptAfterARestartAStopOrAReservation(t *testing.T)
 	} {
 		s := &script{now: epoch}
 		s.list("a", Forever)
-		s.serve(&Call{Key: "b"}, Round{Window: defaultWindow, Threat: ByDetour})
+		s.serve(&Call{Key: "b"}, Round{Window: defaultWindow, EvictionCause: ByDetour})
 		s.list("b", DefaultKeepAlive)
 
 		tc.meanwhile(s)
