@@ -72,7 +72,7 @@ func (c *Call) SpareKeepAlive(to cluster.Target) {
 		c.dropKeepAlive()
 	}
 
-	if left > residency.DefaultKeepAlive && c.asksForReload(loaded) && !c.setsKeepAlive() {
+	if c.asksForReload(loaded) && !c.setsKeepAlive() {
 		c.setFields(keepAliveField(KeepAliveOf(loaded, time.Now()))...)
 	}
 }

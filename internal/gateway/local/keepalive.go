@@ -54,8 +54,11 @@ func (c *Call) setFields(fields ...rawjson.Field) {
 // keepAliveFields returns the keep_alive for a request that loads the call's model. That is the call's own, or else the one that the
 // model is owed. Only a new runner gets it, because any other may be busy.
 func (v *visit) keepAliveFields() []rawjson.Field {
-	if own := v.keepAlive(); own > 0 || !v.round.StartsRunner {
-		return keepAliveField(max(own, 0))
+	if v.keepAlive() > 0 {
+		return []rawjson.Field{field("keep_alive", string(v.object().Get("keep_alive")))}
+	}
+	if !v.round.StartsRunner {
+		return nil
 	}
 	return keepAliveField(v.e.status(v.call.Key).Owed)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -19,7 +20,7 @@ func TestABackgroundLoadIsRefusedWhileTheOwnerMayBeLoadingAModel(t *testing.T) {
 	}
 	for mayBeLoading, want := range map[bool]error{false: nil, true: ErrNotSpare} {
 		e := New(window.Config{}, Deps{
-			View:         func() *cluster.View { return &cluster.View{} },
+			View:         func() *cluster.View { return cluster.NewView(self.ID, time.Now(), []*cluster.Node{self}) },
 			Refresh:      func(context.Context, cluster.Target) {},
 			IsIdle:       func(context.Context, bool) bool { return true },
 			MayBeLoading: func(context.Context) bool { return mayBeLoading },

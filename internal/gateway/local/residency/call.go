@@ -118,7 +118,7 @@ func (e Responded) apply(s *State, now time.Time) {
 			r.Window = 0
 		}
 		r.holdsWindow = false
-		if r.owed != nil && r.owed.isListed() {
+		if r.owed != nil && c.round.Reloads {
 			r.owed.evictor = r
 		}
 	case c.round.LoadsFirst && c.round.Grows:

@@ -113,7 +113,7 @@ func (w *world) plan(v *visit) Round {
 	status := w.state.Status(v.call.Key, w.now)
 	listed := w.listed[indexOf(v.call.Key)]
 	present := cmp.Or(status.Window, listed)
-	if status.Active > 0 {
+	if status.IsActive {
 		present = cmp.Or(status.Window, defaultWindow)
 	}
 

@@ -68,7 +68,7 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 	}
 	r.Model = entry.Name
 	r.onCPU = entry.OnCPU
-	wanted := s.wantedBy(r)
+	wanted := cmp.Or(s.owedTo(r), r.KeepAlive)
 
 	// Another engine may list no expiry.
 	expiresAt := cmp.Or(entry.ExpiresAt, time.Unix(0, 0))

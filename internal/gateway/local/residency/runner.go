@@ -119,7 +119,7 @@ func (s *State) mayBeLoaded(r *runner) bool {
 	return r.isListed() || !s.isCurrent(r) || isInUse
 }
 
-func (r Runner) isListed() bool { return !r.ExpiresAt.IsZero() }
+func (r *runner) isListed() bool { return !r.ExpiresAt.IsZero() }
 
 // isUnwanted reports whether no call needs the runner, and nothing is to be restored.
 func (r *runner) isUnwanted() bool { return len(r.calls) == 0 && r.owed == nil }
