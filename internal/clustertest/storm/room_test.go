@@ -6,7 +6,6 @@ import "time"
 
 const (
 	defaultWindow = 4096
-	maxWindow     = 24576
 
 	weightBytes    = 2 << 30 // of each model that generates
 	bytesPerToken  = 128 << 10
@@ -36,7 +35,7 @@ func (m *member) largestWindow(x *exchange) int {
 	// Ollama loads a further model only into four fifths of the free VRAM.
 	free := m.gpu.vram<<30 - m.takenDuring(x) - otherModels
 	tokens := int((free*4/5 - weightBytes - buffers) / bytesPerToken)
-	return min(max(tokens/step*step, defaultWindow), maxWindow)
+	return min(max(tokens/step*step, defaultWindow), m.gpu.maxWindow)
 }
 
 // takenDuring returns the most VRAM that a game has taken during a request.

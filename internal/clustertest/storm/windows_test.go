@@ -22,6 +22,7 @@ import (
 
 type gpuPlan struct {
 	vram        int64 // GiB; 0 without a GPU
+	maxWindow   int   // context.max
 	spills      bool  // otherwise little RAM is left, and a window that is too large fails to load
 	preloads    bool
 	savesCaches bool
@@ -44,6 +45,13 @@ func (p *plan) drawGPUs(random *rand.Rand) {
 	for i := range p.rounds {
 		p.rounds[i].pause *= 8
 	}
+
+	// In some clusters, a conversation that has begun on the first node can only be resumed in a smaller window.
+	ofOthers := oneOf(random, 24576, 14336)
+	for i := range p.nodes {
+		p.nodes[i].gpu.maxWindow = ofOthers
+	}
+	p.nodes[0].gpu.maxWindow = 24576
 }
 
 func (s *storm) setUpGPU(m *member, setup *clustertest.Setup) {
@@ -57,7 +65,7 @@ func (s *storm) setUpGPU(m *member, setup *clustertest.Setup) {
 			setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = embeddingBytes, 1<<10
 		}
 	}
-	setup.Config.Context.Max = maxWindow
+	setup.Config.Context.Max = m.gpu.maxWindow
 	if m.gpu.preloads {
 		setup.Config.Models.Preload = []string{plainModel}
 	}
