@@ -69,11 +69,12 @@ func (s *storm) idle(m *member) error {
 
 var (
 	bubbleID     = regexp.MustCompile(`synctest bubble \d+\]`)
-	nodeLoop     = regexp.MustCompile(`\)\.(Run|CacheShows)\(`)
+	nodeLoop     = regexp.MustCompile(`\)\.(Run|CacheShows)\(|local\.\(\*Engines\)\.Run\.func1\(`)
 	requestFrame = regexp.MustCompile(`internal/(gateway|schedule|dialect)[./]`)
 )
 
-// noRequestGoroutines returns nil if the only goroutines of this bubble in the packages that serve requests are their Run methods.
+// noRequestGoroutines returns nil if the only goroutines of this bubble in the packages that serve requests are their Run methods,
+// and the loop that reads the engine's lists.
 func noRequestGoroutines() error {
 	buffer := make([]byte, 16<<20)
 	stacks := strings.Split(string(buffer[:runtime.Stack(buffer, true)]), "\n\n")
