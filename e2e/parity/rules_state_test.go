@@ -142,7 +142,7 @@ func (d *day) keepAsAlone(model string, alone runner) {
 	}
 	body := object{"model": model, "keep_alive": keepAlive, "options": object{"num_ctx": alone.window}}
 	call(http.MethodPost, d.node.url+generateRoute, encode(body))
-	time.Sleep(time.Second) // it may apply only once the model has been idle for a moment
+	time.Sleep(2 * time.Second) // it may apply only once the model has been idle for a moment
 	d.behind.newRecords()
 }
 

@@ -77,6 +77,7 @@ const (
 	RawPrompt                        // the prompt of /api/generate is a text to complete: it is raw, or has a suffix
 	OwnContext                       // num_ctx, with any value
 	Variant                          // the request names a runner
+	Shift                            // it has the field "shift", for which Ollama may reload the model
 	Truncation                       // the client asks to truncate a prompt that is too long
 	NoTruncation                     // the client forbids that, or only wants the prompt rendered
 	NoKeepAlive                      // the engine is to unload the model afterwards
@@ -248,6 +249,8 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 		r.add(RawPrompt, !value.IsEmpty())
 	case "template":
 		r.set(OwnTemplate, value.IsString() && !value.IsEmpty())
+	case "shift":
+		r.set(Shift, !value.IsNull())
 	case "runner":
 		r.set(Variant, !value.IsEmpty())
 	case "truncate":

@@ -35,7 +35,7 @@ func (v *visit) checkWorstCase(plan window.Plan) (surelyFits bool) {
 	}
 
 	windowTokens := cmp.Or(plan.Tokens, LeastWindow)
-	bound := v.boundFromSize(windowTokens)
+	bound := v.boundFromSize()
 	isPromptOnV1 := !v.isNative() && v.generates() && !v.compacts()
 	if !isPromptOnV1 {
 		return bound < windowTokens
@@ -62,17 +62,11 @@ func (v *visit) checkWorstCase(plan window.Plan) (surelyFits bool) {
 	return surelyFits
 }
 
-// boundFromSize returns the most tokens that a prompt of this size can have. It skips the search for escaped bytes if the result reaches
-// windowTokens without them.
-func (v *visit) boundFromSize(windowTokens int) int {
+// boundFromSize returns the most tokens that a prompt of this size can have.
+func (v *visit) boundFromSize() int {
 	const bytesPerToken = 1
-	bound := v.Request.Tokens(bytesPerToken) + v.overheadTokens
-	if bound >= windowTokens {
-		return bound
-	}
-
 	addedByEscapes := worstCase(v.text()) - len(v.text())
-	return bound + addedByEscapes
+	return v.Request.Tokens(bytesPerToken) + v.overheadTokens + addedByEscapes
 }
 
 // fingerprint shows whether one prompt continues another, without keeping their text.

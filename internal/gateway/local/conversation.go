@@ -76,9 +76,9 @@ func (c conversation) blockToDrop(windowTokens int) (b block, helps bool) {
 	endsInLongMessage := blockBytes > minBytes+stepBytes
 	smallerBlockIsEnough := int(float64(smallerBytes)/c.bytesPerToken) > excessTokens
 	if endsInLongMessage && smallerBlockIsEnough {
-		b, blockBytes, _ = c.firstBlock(smallerBytes)
+		b, _, _ = c.firstBlock(smallerBytes)
 	}
-	return b, blockBytes > 0 && c.tokensWithout(b) < windowTokens
+	return b, c.tokensWithout(b) < windowTokens
 }
 
 // firstBlock returns the smallest block that drops at least minBytes and ends before a user's message or an agent's step. If there is

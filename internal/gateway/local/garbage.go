@@ -32,7 +32,7 @@ const (
 func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (isGarbage bool, err error) {
 	// A model that is about to be unloaded is still listed for a moment.
 	e.refresh(ctx)
-	if l, isLoaded := e.main().RunnerOf(model); isLoaded && time.Until(l.ExpiresAt) < residency.IdleLag {
+	if l, _ := e.main().RunnerOf(model); time.Until(l.ExpiresAt) < residency.IdleLag {
 		periodic.Sleep(ctx, 2*residency.IdleLag)
 		e.refresh(ctx)
 	}

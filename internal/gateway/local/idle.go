@@ -18,9 +18,6 @@ const (
 	clockTick = 20 * time.Millisecond
 	// maxPollInterval is the longest time between two checks of a model that is responding.
 	maxPollInterval = 500 * time.Millisecond
-	// idleTimeout is how long a reload waits for the model to become idle. Responses that always overlap never leave it idle, and a
-	// server that imitates Ollama may never move an expiry.
-	idleTimeout = 5 * time.Minute
 )
 
 // awaitIdle waits until Ollama could begin a reload at once. It is called before a reload that the client has not asked for, once the
@@ -44,13 +41,13 @@ func (v *visit) awaitIdle(plan window.Plan) {
 	}
 
 	if !isIdle && v.ctx.Err() == nil {
-		v.e.deps.Log.Warn("a context window cannot grow, because Ollama has not been idle", "id", v.Request.ID, "for", idleTimeout)
+		v.e.deps.Log.Warn("a context window cannot grow, because Ollama has not been idle", "id", v.Request.ID, "for", residency.IdleTimeout)
 		v.need.Freedom = min(v.need.Freedom, window.MayShare)
 		v.need.MayRefuse = false
 	}
 }
 
-// poll reports whether a condition comes true within idleTimeout. Other requests go on meanwhile.
+// poll reports whether a condition comes true within residency.IdleTimeout. Other requests go on meanwhile.
 func (v *visit) poll(began time.Time, holds func() bool) bool {
 	letOthersOvertake := sync.OnceFunc(func() {
 		v.e.deps.Log.Info("a reload waits for a direct request, or for a model that it may evict", "id", v.Request.ID, "model", v.held.Name)
@@ -62,7 +59,7 @@ func (v *visit) poll(began time.Time, holds func() bool) bool {
 			letOthersOvertake()
 		}
 		slept := periodic.Sleep(v.ctx, pause)
-		if !slept || time.Since(began) > idleTimeout {
+		if !slept || time.Since(began) > residency.IdleTimeout {
 			return false
 		}
 	}
@@ -95,10 +92,7 @@ func (v *visit) awaitDirectResponses(tokens int, began time.Time) bool {
 	// This call's options differ from those with which the node has loaded the model, so even without a prompt it would cause a reload.
 	// It therefore sends nothing, and waits only for a runner that has never been idle. Such a runner is not the node's: a direct request
 	// has just loaded it, perhaps with these very options.
-	v.e.mu.Lock()
-	onlyLacksNumGPU := v.optionsHash() == v.model.optionsWithoutNumGPU
-	v.e.mu.Unlock()
-	if v.optionsDiffer && !onlyLacksNumGPU && !v.e.status(v.model.key).IsOwners(began) {
+	if v.optionsDiffer && !v.e.status(v.model.key).IsOwners(began) {
 		return v.poll(began, func() bool { return v.hasEverBeenIdle(tokens, v.expiry(tokens)) })
 	}
 

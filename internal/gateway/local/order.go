@@ -228,7 +228,7 @@ func (v *visit) optionsHash() uint64 { return v.Request.Runner + v.held.OwnOptio
 
 // runnerOptions returns the value for residency.Round.Options.
 func (v *visit) runnerOptions() string {
-	if v.Fields.Runner == 0 {
+	if v.Fields.Runner == 0 && !v.Fields.Has(dialect.Shift|dialect.Variant) {
 		return ""
 	}
 

@@ -69,7 +69,7 @@ func (e *Engines) Snapshot() (s Snapshot, known bool) {
 		}
 	}
 
-	if server := e.state.ServerKeepAlive(); server != 0 && len(s.Grown) > 0 {
+	if server := e.state.ServerKeepAlive(); server != 0 {
 		s.ServerKeepAlive = new(toStored(server))
 	}
 	return s, t.Engine != nil && t.Engine.Condition == cluster.EngineReady

@@ -62,14 +62,14 @@ func (p Probe) IsHarmless(to cluster.Target) bool {
 
 // admitSpeedProbe returns ErrNotSpare unless the call is a harmless probe.
 func (v *visit) admitSpeedProbe() error {
-	// A node of version 0.5.0 sends an unload after its probe, which is refused too.
-	if !v.target.IsMain() || v.unloads() {
+	if !v.target.IsMain() {
 		return ErrNotSpare
 	}
 
 	held, _ := v.target.Model(v.Request.Key())
 	afterOwnCall := !v.e.status(keyOf(held)).IsSettled
 
+	// A node of version 0.5.0 sends an unload after its probe. That counts as a load, so it reaches only an empty engine.
 	p := Probe{Model: v.Request.Key(), Loads: v.lacksPrompt(), IsIdle: v.e.deps.IsIdle(v.ctx, afterOwnCall)}
 	p.MayBeLoading = p.Loads && v.e.deps.MayBeLoading(v.ctx)
 

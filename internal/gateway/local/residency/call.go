@@ -28,7 +28,6 @@ type Call struct {
 
 	loads      bool // the round may load the model, and has no response yet
 	prepares   bool // it has surely loaded the model, so that no other load may come before the prompt
-	sentAt     time.Time
 	promptedAt time.Time
 }
 
@@ -78,7 +77,7 @@ func (s *State) send(c *Call, now time.Time) Send {
 	startsRunner := isNew || c.round.Reloads
 	c.loads = !c.Stops && (startsRunner || c.round.MayReload)
 	c.prepares = c.prepares || isNew || c.round.LoadsFirst
-	c.sentAt = now
+	r.sentAt = now
 	c.promptedAt = time.Time{}
 
 	if isNew {
@@ -123,7 +122,7 @@ func (e Responded) apply(s *State, now time.Time) {
 		}
 	case c.round.LoadsFirst && c.round.Grows:
 		r.Grown = c.round.Window
-		r.loadTook = max(r.loadTook, now.Sub(c.sentAt))
+		r.loadTook = max(r.loadTook, now.Sub(r.sentAt))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 //  4. If the drain takes too long, the responses that are still running count as earlier ones, and rule 2 applies again.
 //  5. No call gets between a load and its prompt. One for the same model could get a window that turns out not to fit, and one that loads
 //     another model could evict this one.
+//  6. A load waits a moment for the keep-alive that an idle runner is about to get.
 
 const (
 	// maxParked is the number of waiting calls for one model that give their slots back. Without a limit, all long prompts would leave
@@ -77,7 +78,9 @@ func (s *State) mustWait(c *Call, now time.Time) bool {
 	if ahead := r.reloadsBefore(c); len(ahead) > 0 && (c.round.Reloads || r.drainsFor(ahead[0])) {
 		return true
 	}
-	return !s.mayBeLoaded(r) && slices.ContainsFunc(s.runners, func(other *runner) bool { return other.awaitsPrompt(now) })
+
+	goesFirst := func(other *runner) bool { return other.awaitsPrompt(now) || s.awaitsKeepAlive(other, now) }
+	return !s.mayBeLoaded(r) && slices.ContainsFunc(s.runners, goesFirst)
 }
 
 // reloadsBefore returns the waiting reloads that have arrived before a call.

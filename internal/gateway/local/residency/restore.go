@@ -99,10 +99,26 @@ func (s *State) isDue(r *runner, now time.Time) bool {
 		return false
 	}
 
+	// The runner may still be responding to another program. A server that only imitates Ollama may never move an expiry.
+	if r.ExpiresAt.After(now) {
+		return !r.lacks(s.owedTo(r)) || r.hasBeenIdle() || now.Sub(r.EndedAt) > IdleTimeout
+	}
+
 	// A load that has to evict a busy model would wait inside Ollama.
-	needsLoad := !r.ExpiresAt.After(now) && r.owed.evictor != nil
 	engineIsIdle := s.calls == 0 && now.Sub(s.endedAt) >= returnsWithin
-	return !needsLoad || engineIsIdle
+	return engineIsIdle || r.owed.evictor == nil
+}
+
+// hasBeenIdle reports whether the runner's expiry has moved with the end of the node's last call, or since. A move that was seen just
+// after that call began may be from an earlier one.
+func (r *runner) hasBeenIdle() bool {
+	earliest := min(ListLag, r.EndedAt.Sub(r.sentAt)-IdleLag)
+	return r.UsedAt.Sub(r.sentAt) >= earliest
+}
+
+// awaitsKeepAlive reports whether an idle runner is about to get another keep-alive, by which Ollama chooses what to evict.
+func (s *State) awaitsKeepAlive(r *runner, now time.Time) bool {
+	return len(r.calls) == 0 && r.lacks(s.owedTo(r)) && now.Sub(r.EndedAt) < ListLag
 }
 
 func (e Checked) apply(s *State, now time.Time) {
@@ -161,6 +177,7 @@ func (s *State) pay(load Load, like Runner, now time.Time) {
 	r := c.runner
 	c.round = Round{Window: like.Window, Options: like.Options, ClientWindow: r.clientWindow, Unordered: true}
 	s.send(c, now)
+	c.prepares = true
 	c.promptedAt = now
 	r.Grown = like.Grown
 	r.IsClusters = like.IsClusters

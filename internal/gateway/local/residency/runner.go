@@ -53,6 +53,7 @@ type runner struct {
 
 	clientWindow int           // see Round.ClientWindow
 	loadTook     time.Duration // the longest that the load of a larger window has taken
+	sentAt       time.Time     // when the last round began
 	absentAt     time.Time     // when the list last stopped showing it
 	settlesAt    time.Time     // from then on, the node's calls no longer explain a change of its expiry
 	isUnused     bool          // the cluster has loaded it, and no client has used it yet

@@ -22,6 +22,8 @@ import (
 const (
 	// IdleLag is how long after a response Ollama may still count its runner as busy.
 	IdleLag = 250 * time.Millisecond
+	// IdleTimeout is how long the node waits for a runner to become idle. Responses that always overlap never leave it idle.
+	IdleTimeout = 5 * time.Minute
 	// tickInterval is how often a Tick is asked for while anything is pending.
 	tickInterval = IdleLag / 2
 )

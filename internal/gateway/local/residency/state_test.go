@@ -96,3 +96,36 @@ func TestAnOutdatedListDoesNotChangeTheWindow(t *testing.T) {
 		t.Errorf("got the window %d after a new list, want %d", got, defaultWindow)
 	}
 }
+
+// holdBackPin sends a call with keep_alive -1 right after another one.
+func holdBackPin() *script {
+	s := &script{now: epoch}
+	s.list("a", DefaultKeepAlive)
+	s.now = s.now.Add(time.Minute)
+	s.serve(&Call{Key: "a"}, Round{Window: defaultWindow})
+	s.serve(&Call{Key: "a", KeepAlive: Forever}, Round{Window: defaultWindow})
+	return s
+}
+
+func TestAHeldBackKeepAliveWaitsForAnotherProgramsResponse(t *testing.T) {
+	s := holdBackPin()
+	if got := s.restores(true); got != 0 {
+		t.Errorf("got the keep-alive %v sent before the expiry has moved, want none", got)
+	}
+	s.list("a", DefaultKeepAlive)
+	if got := s.restores(true); got != Forever {
+		t.Errorf("got the keep-alive %v sent to the idle runner, want the pin", got)
+	}
+}
+
+func TestAnotherModelsLoadWaitsAMomentForAHeldBackKeepAlive(t *testing.T) {
+	s := holdBackPin()
+	other := Arrived{&Call{Key: "b", Model: "b"}, Round{Window: defaultWindow}}
+	if s.tell(other); other.Call.stage != waiting {
+		t.Error("got the load sent before Ollama knows of the pin, want it to wait")
+	}
+	s.now = s.now.Add(ListLag)
+	if s.tell(other); other.Call.stage != active {
+		t.Errorf("got a load that still waits after %v, want it sent", ListLag)
+	}
+}
