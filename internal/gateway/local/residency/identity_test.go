@@ -125,7 +125,7 @@ func (id *identity) addRunner(r *runner) {
 		id.durations(max(r.mostSent, 0))
 	}
 	id.flags(r.Model == "", r.isListed(), r.ExpiresAt.After(id.now), r.holdsWindow, r.mayBeRemainder, id.state.isGoneForGood(r, id.now))
-	id.flags(id.isRecent(r.EndedAt), r.isSettled(id.now), r.changed > id.state.listed)
+	id.flags(id.isRecent(r.EndedAt), r.owed != nil && r.hasBeenIdle(), r.isSettled(id.now), r.changed > id.state.listed)
 	id.flags(id.lateList != nil && r.changed > id.lateList.Changes)
 
 	for _, d := range []*debt{r.owed, r.atRisk} {
