@@ -49,7 +49,8 @@ func (f *Facts) bounds() bounds {
 	}
 	allowed := min(f.Setting, f.Trained)
 
-	// Rivals are loaded only because the window has left room for them, so they must not keep it from growing again.
+	// Rivals are loaded only because the window has left room for them, so they must not keep it from growing again. Any other busy
+	// model may owe its place to that too.
 	others := f.Memory.protected()
 	if f.takesTurns() {
 		others = 0

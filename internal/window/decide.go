@@ -298,8 +298,11 @@ func (d *decision) loadedIsRuledOut(best int) bool {
 
 // reloadGainsLittle reports whether the best window, which is larger than the loaded one, is not worth a reload.
 func (d *decision) reloadGainsLittle(best int, why Reason) bool {
-	shortResponse := min(cmp.Or(d.Output, responseRoom), responseRoom)
-	holdsPrompt := d.Prompt+shortResponse <= d.Loaded
+	response := min(cmp.Or(d.Output, responseRoom), responseRoom)
+	if why == LeavesRoom {
+		response = d.roomBesideRivals()
+	}
+	holdsPrompt := d.Prompt+response <= d.Loaded
 
 	// Growth is costly if it would take yet another load after a miss, or move more layers to the CPU.
 	growthIsCostly := d.Misses > 0 || why == Promised

@@ -51,10 +51,23 @@ func (f *Facts) takesTurns() bool {
 	return f.Memory.Pinned == 0 && f.besideRivals(f.Cost.corrected(f.Samples)) > f.baseline()
 }
 
+// roomBesideRivals returns the tokens that the response keeps when a window leaves room for the rivals.
+func (n Need) roomBesideRivals() int {
+	// This is the most that cluster.Outgrows reserves.
+	const longResponse = 4096
+	return min(max(n.Output, responseRoom), longResponse)
+}
+
 // preferred returns the largest window that a growing prompt should get, for the sake of the rivals. It is unbounded if no window
-// holds the prompt and a short response beside them.
+// holds the prompt and its response beside them.
 func (d *decision) preferred() int {
-	smallest := roundUp(d.Prompt + responseRoom)
+	// If both fit with room to spare, the eviction had another cause, such as OLLAMA_MAX_LOADED_MODELS.
+	together := d.cost.bytesFor(d.Rivals.Tokens) + float64(d.Rivals.Size)
+	if together <= sharedPart*float64(d.Memory.shared()) {
+		return unbounded
+	}
+
+	smallest := roundUp(d.Prompt + d.roomBesideRivals())
 	largest := d.besideRivals(d.cost)
 	if !d.takesTurns() || smallest > largest || d.now.Sub(d.Rivals.SeenAt) >= rivalReturnsWithin {
 		return unbounded

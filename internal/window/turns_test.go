@@ -30,10 +30,32 @@ func TestAWindowLeavesRoomForAModelThatHasEvictedIt(t *testing.T) {
 		"a longer prompt":                {facts{small, loaded(11264, Fitted), busy(1)}, 11_500, 13312},
 		"after growth has evicted it":    {facts{small, loaded(11264, Evicted), loaded(11264, Fitted), busy(1)}, 11_500, 13312},
 		"a prompt that leaves no room":   {facts{small, loaded(11264, Fitted), busy(1)}, 15_000, 21504},
+		"beside a third, busy model":     {facts{small, loaded(11264, Fitted), busy(2)}, 15_000, 21504},
+		"when both clearly fit":          {facts{vram(12), small, busy(1)}, 7000, 16384},
 	} {
 		f := factsWith(append(facts{vram(8), loaded(14336, Fitted)}, tc.facts...)...)
 		if got := Decide(f, prompt(tc.prompt), now).Tokens; got != tc.want {
 			t.Errorf("%s: %d tokens get a window of %d, want %d", name, tc.prompt, got, tc.want)
+		}
+	}
+}
+
+func TestAWindowBesideARivalHoldsTheResponseThatTheClientAllows(t *testing.T) {
+	for _, tc := range []struct{ evictedAt, loaded, output, want int }{
+		{12288, 0, 0, 10240},
+		{12288, 0, 4000, 11264},
+		{12288, 0, 32_000, 11264},
+		{12288, 10240, 4000, 11264},
+		{9216, 0, 4000, 14336},
+	} {
+		f := factsWith(vram(8), loaded(14336, Fitted), unloaded)
+		f.FollowRivals(tc.evictedAt, gib, now)
+		f.Loaded = tc.loaded
+
+		need := prompt(7000)
+		need.Output = tc.output
+		if got := Decide(f, need, now).Tokens; got != tc.want {
+			t.Errorf("%+v: got a window of %d, want %d", tc, got, tc.want)
 		}
 	}
 }
