@@ -33,7 +33,7 @@ func (req *request) withLength(l local.Length) *request {
 
 // lengthOn returns what is known about the length of the client's prompt.
 func (x *exchange) lengthOn(lease *cluster.Lease) local.Length {
-	length := local.Length{Most: lease.Context.MostTokens, Likely: lease.Context.LikelyTokens}
+	length := local.Length{Most: lease.Context.MostTokens, Likely: max(lease.Context.LikelyTokens, int(x.counted.Load()))}
 	if p := x.selfTest; p != nil && p.promptTokens > 0 {
 		length = local.Length{Most: p.promptTokens, Likely: p.promptTokens}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
@@ -35,6 +36,10 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	timeout := r.g.cfg().Stall.Floor
 	if r.isPaused {
 		timeout = r.g.cfg().Resume.Wait
+	}
+	// Giving up would cancel a load that the continuation needs too, and lose the exact length from which its window was chosen.
+	if r.mustGrow {
+		timeout = local.LoadTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

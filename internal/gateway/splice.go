@@ -22,6 +22,11 @@ type splicer interface {
 // splice makes a continuation the source of the next records.
 func (s *stream) splice(next *continuation) {
 	s.x.takeTruncation(next.target, next.resp.Header)
+	// A prompt that was already truncated loses more in a smaller window.
+	if next.window > 0 && int64(next.window) < s.x.progress.truncated.Load() {
+		s.x.setTruncation(next.window)
+	}
+
 	s.earlier.add(s.current, s.gaps)
 	if next.method != resume.Replay {
 		c := &continued{

@@ -128,7 +128,7 @@ func (x *exchange) takeTruncation(from cluster.Target, header http.Header) {
 	}
 }
 
-// reportTruncation ends an exchange whose prompt may have been truncated. It tells the client, unless the header has done so, and
+// reportTruncation ends an exchange whose prompt may have been truncated. It tells the client, unless the header has that window, and
 // Deps.NoteTruncation, unless the client has asked for it.
 func (g *Gateway) reportTruncation(x *exchange) {
 	if !x.clientLeft && !x.aborted {
@@ -139,7 +139,7 @@ func (g *Gateway) reportTruncation(x *exchange) {
 		return
 	}
 
-	if header := x.w.Header(); header.Get(truncationHeader) == "" {
+	if header := x.w.Header(); header.Get(truncationHeader) != strconv.Itoa(window) {
 		header.Set(http.TrailerPrefix+truncationHeader, strconv.Itoa(window))
 	}
 	if x.truncation.unwanted && g.deps.NoteTruncation != nil {

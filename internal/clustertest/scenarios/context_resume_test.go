@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
@@ -87,11 +89,60 @@ func TestATruncatedChatSurvivesTwoFailures(t *testing.T) {
 		time.AfterFunc(30*time.Second, nodes[0].StopEngine)
 		time.AfterFunc(70*time.Second, nodes[1].StopEngine)
 
-		got := nodes[0].Ask("POST", "/api/chat", longChat(20_000, ""))
+		got := nodes[0].Ask("POST", "/api/chat", longChat(20_000, ""), "X-Request-Id", "job")
+		if told, listed := truncationOf(got), finishedJob(t, nodes[0]).Truncated; told != "8192" || listed != 8192 {
+			t.Errorf("X-Ollamamax-Cut is %q and the history has %d, want the last window of 8192", told, listed)
+		}
 		resumes := nodes[0].Metric("ollamamax_resumes_total")
 		if strings.Contains(got.Body, `"error"`) || resumes != 2 || truncationOf(got) == "" {
 			t.Errorf("got %v resumes, %v and the end %s; want two, X-Ollamamax-Cut and no error",
 				resumes, got.Header, got.Body[max(len(got.Body)-400, 0):])
 		}
 	})
+}
+
+func TestASuccessorLeavesRoomForTheResponseAfterAnUnderestimatedPrompt(t *testing.T) {
+	for name, tc := range map[string]struct {
+		vram   int64
+		loaded string
+	}{
+		"the count needs a slow load":     {8, "4096"},
+		"the loaded window just holds it": {12, "25600"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := c.Start(1, onGPU(12), tokenGap(time.Second), func(s *clustertest.Setup) {
+					s.Engine.Length = 100
+					s.Engine.Context = 32768
+				})[0]
+				body := strings.Replace(longChat(24_800, ""), " the", " a", 6000)
+				response := make(chan clustertest.Response, 1)
+				go func() { response <- a.Ask("POST", "/api/chat", body) }()
+				time.Sleep(5 * time.Second)
+
+				b := c.New(onGPU(tc.vram), func(s *clustertest.Setup) {
+					s.Config.Node.Labels = map[string]string{"role": "spare"}
+					s.Config.Context.Max = 28672
+					s.Engine.Length = 100
+					s.Engine.LoadTime = 3 * time.Second
+					s.Engine.GPU.RAM = 28 << 30
+				})
+				b.Start()
+				for _, options := range []string{`{}`, `{"num_ctx":` + tc.loaded + `}`} {
+					short := `{"model":"m","prompt":"hi","options":` + options + `}`
+					expect(t, 200, b.Ask("POST", "/api/generate", short, "X-Require-Label", "role=spare"))
+					time.Sleep(news)
+				}
+				time.Sleep(10 * time.Second)
+				a.StopEngine()
+
+				got := <-response
+				read := int(gjson.Get(got.Body, "..#(done==true).prompt_eval_count").Int())
+				windows := windowsOf(b)
+				if read < 24_800 || windows[len(windows)-1] < read+1024 {
+					t.Errorf("%d tokens were read after the loads %v, want all, and room for 1,024 more", read, windows)
+				}
+			})
+		})
+	}
 }
