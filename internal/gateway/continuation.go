@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
 
@@ -62,7 +63,7 @@ type resumer struct {
 	neededWindow int // in a smaller context window, the present engine must confirm the whole prompt
 	truncatedTo  int // the smaller window to which the present engine has truncated the prompt, or 0
 
-	mustGrow bool // the last side request has kept the whole prompt, in a window that is probably too small to process it
+	lastFit local.Fit // of the latest side request
 }
 
 // resumer returns a resumer for what the client has now. The stream only appends to the text, so both can share it.

@@ -82,7 +82,7 @@ func (r *resumer) fetch(ctx context.Context, lease *cluster.Lease, req *request,
 	text, fit, err := r.g.fetch(ctx, r.x, lease.Target, req.withLength(length), limit, expected)
 	if err == nil {
 		r.noteTruncation(fit)
-		r.mustGrow = fit.Whole && fit.Window > 0 && fit.Window <= length.Likely
+		r.lastFit = fit
 	}
 	return text, err
 }

@@ -37,8 +37,11 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	if r.isPaused {
 		timeout = r.g.cfg().Resume.Wait
 	}
-	// Giving up would cancel a load that the continuation needs too, and lose the exact length from which its window was chosen.
-	if r.mustGrow {
+
+	// If the prompt was rendered in too small a window, the count loads a larger one. Giving up would cancel that load, and lose the exact
+	// length from which its window was chosen.
+	rendered := r.lastFit
+	if rendered.Whole && rendered.Window > 0 && rendered.Window <= r.x.lengthOn(lease).Likely {
 		timeout = local.LoadTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
