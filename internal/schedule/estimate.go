@@ -266,7 +266,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	}
 
 	placeInQueue := max(busy-o.limit, 0) + 1
-	o.wait = meanResponse * slowdown * float64(placeInQueue) / float64(o.limit)
+	o.wait = meanResponse * slowdown * float64(placeInQueue) / float64(o.likelySlots())
 
 	// A response that has taken long will probably go on for as long again.
 	o.wait = max(o.wait, o.slotsHeldFor(round.now).Seconds())
@@ -329,6 +329,16 @@ func (o *offer) countSlots(round *round) {
 
 // knownSlots returns the configured or reported concurrency limit, or 0 if it has to be learned by trials.
 func (o *offer) knownSlots() int { return cmp.Or(o.Slots.Total, o.model.Slots) }
+
+// likelySlots returns the number of slots by which a wait is estimated. An engine cannot show its slots before a model's first load.
+// Hoping for a few costs at most that load's time, but a request that has gone to a much slower engine cannot come back.
+func (o *offer) likelySlots() int {
+	isFirstLoad := !o.stats.loadingSince.IsZero() && o.stats.servedAt.IsZero()
+	if isFirstLoad {
+		return cmp.Or(o.knownSlots(), max(o.limit, fewSlots))
+	}
+	return o.limit
+}
 
 // backlog returns the seconds by which a request that waits for this engine delays the requests behind it. That delay lasts
 // until the engine has a spare slot again. The longer it has had none, the longer that is expected to take.

@@ -14,7 +14,7 @@ import (
 // of the engine's conversations in their next turns.
 
 const (
-	// horizon is the number of turns for which a conversation is expected to go on.
+	// horizon is the greatest number of turns for which a conversation is expected to go on.
 	horizon = 8
 	// growthTurns is the number of turns by which prompts will have grown, on average, within the horizon.
 	growthTurns = horizon / 2
@@ -64,10 +64,11 @@ type tenant struct {
 
 // pace is how fast an otherwise idle engine serves turns.
 type pace struct {
-	prefill   float64 // seconds to process a byte of a prompt
-	response  float64 // seconds to generate an average response
-	slots     int
-	cacheSize float64 // the size of the KV cache, in bytes of prompts; 0 means unknown
+	prefill    float64 // seconds to process a byte of a prompt
+	response   float64 // seconds to generate an average response
+	slots      int
+	contention float64 // see engineState.slowdown
+	cacheSize  float64 // the size of the KV cache, in bytes of prompts; 0 means unknown
 }
 
 // affinity is the part of an offer that only turns of conversations have.
@@ -96,6 +97,7 @@ func (s *Scheduler) estimateAffinity(round *round, o *offer, c *conversation, at
 	}
 
 	at.cacheSize = h.size(round.now)
+	at.contention = o.state.contention
 	tenants := make([]tenant, 0, 16)
 	othersWeight := 0.0
 	for _, other := range h.residents {
@@ -124,7 +126,8 @@ func (s *Scheduler) estimateAffinity(round *round, o *offer, c *conversation, at
 		delay += o.idlePrefill * o.idlePrefill / (longPrefill * max(at.response, leastResponse))
 	}
 
-	turns := horizon * c.activity()
+	// Many conversations are short, so one is expected to go on for only twice the turns that it has had.
+	turns := float64(min(2*c.turns, horizon)) * c.activity()
 	o.futureCost = turns*(with-without) + delay
 }
 
@@ -165,8 +168,8 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 			ownInside := t.weight * t.inside
 			concurrent := min(1+turnsInside-ownInside, float64(at.slots))
 
-			// An engine's throughput is assumed to grow with the square root of its concurrent requests; see guessContention.
-			took := (t.work + workInside - ownInside*t.work) / math.Sqrt(concurrent)
+			throughput := math.Pow(concurrent, 1-at.contention)
+			took := (t.work + workInside - ownInside*t.work) / throughput
 			t.inside = took / (took + t.pause)
 			sum += t.weight * took
 		}
