@@ -261,3 +261,19 @@ func TestASlowResponseThroughOneNodeMakesAnotherProbe(t *testing.T) {
 		}
 	})
 }
+
+func TestASpeedProbesModelDoesNotLimitTheWindowOfAnother(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, onGPU(12), loadsIn(5*time.Second), tokenGap(50*time.Millisecond))
+		used, probed := nodes[0], nodes[1]
+		c.Load("other", used)
+		c.Await("a speed probe", func() bool {
+			expect(t, 200, used.Ask("POST", "/api/generate", `{"model":"other","prompt":"a title"}`))
+			return hasLoadedModel(probed)
+		})
+		time.Sleep(10 * time.Second)
+
+		used.Stop()
+		expectReadWhole(t, probed, 30_000)
+	})
+}

@@ -152,5 +152,6 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 
 // isBusy reports whether a loaded model was used recently, or may be in use now. The caller holds the lock.
 func (e *Engines) isBusy(key string, now time.Time) bool {
-	return e.deps.Busy() > 0 || now.Sub(e.state.Status(key, now).UsedAt) < busyFor
+	runner := e.state.Status(key, now)
+	return e.deps.Busy() > 0 || (!runner.IsUnused && now.Sub(runner.UsedAt) < busyFor)
 }

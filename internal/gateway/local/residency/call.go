@@ -27,7 +27,7 @@ type Call struct {
 	place  place
 
 	loads      bool // the round may load the model, and has no response yet
-	prepares   bool // it has surely loaded the model, so that no other load may come before the prompt
+	prepares   bool // it has loaded the model or counts its prompt, so that no other load may come before the prompt
 	promptedAt time.Time
 }
 
@@ -95,6 +95,8 @@ func (s *State) send(c *Call, now time.Time) Send {
 	c.stage = active
 	return Send{WithoutKeepAlive: heldBack, StartsRunner: startsRunner, Loads: c.loads}
 }
+
+func (e Counts) apply(*State, time.Time) { e.Call.prepares = true }
 
 func (e Prompted) apply(s *State, now time.Time) {
 	e.Call.promptedAt = now

@@ -67,6 +67,7 @@ type Status struct {
 	MayBeLoaded bool // it is there, or will be because of a call that was already sent
 	IsCurrent   bool // the latest list is newer than its last load
 	IsSettled   bool // the node has not used it for a few seconds
+	IsUnused    bool // no client has used it since its load, as after a speed probe
 	// Owed is the keep-alive that it is yet to get, or 0.
 	Owed time.Duration
 }
@@ -79,6 +80,7 @@ func (s *State) Status(key string, now time.Time) Status {
 		Calls:       len(r.calls),
 		IsActive:    r.firstIn(active) != nil,
 		MayBeLoaded: s.mayBeLoaded(r),
+		IsUnused:    r.isUnused,
 		IsCurrent:   s.isCurrent(r),
 		IsSettled:   r.isSettled(now),
 		Owed:        s.owedTo(r),
