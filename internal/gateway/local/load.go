@@ -29,10 +29,11 @@ func (v *visit) load(plan window.Plan) error {
 			"id", v.Request.ID, "model", v.held.Name, "tokens", plan.Tokens, "prompt", v.need.Prompt, "why", plan.Why)
 	}
 
-	v.refresh()
+	v.updateTarget()
 	before := v.target
 	began := time.Now()
 	v.e.mu.Lock()
+	v.e.step(residency.Prepares{Call: v.call})
 	neighbors := v.neighbors(began)
 	wasKnownToSpill := v.model.Has(plan.Tokens, window.Spilled)
 	v.e.mu.Unlock()

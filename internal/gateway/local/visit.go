@@ -221,7 +221,7 @@ func (v *visit) carryOut(plan window.Plan) (*http.Response, error) {
 		return nil, v.load(plan)
 	}
 	if out.needsCount {
-		v.e.tell(residency.Counts{Call: v.call})
+		v.e.tell(residency.Prepares{Call: v.call})
 		if err := v.checkLength(plan, &out); err != nil {
 			return nil, err
 		}

@@ -76,7 +76,7 @@ func (s *State) send(c *Call, now time.Time) Send {
 	isNew := !s.mayBeLoaded(r)
 	startsRunner := isNew || c.round.Reloads
 	c.loads = !c.Stops && (startsRunner || c.round.MayReload)
-	c.prepares = c.prepares || isNew || c.round.LoadsFirst
+	c.prepares = c.prepares || isNew
 	r.sentAt = now
 	c.promptedAt = time.Time{}
 
@@ -96,7 +96,7 @@ func (s *State) send(c *Call, now time.Time) Send {
 	return Send{WithoutKeepAlive: heldBack, StartsRunner: startsRunner, Loads: c.loads}
 }
 
-func (e Counts) apply(*State, time.Time) { e.Call.prepares = true }
+func (e Prepares) apply(*State, time.Time) { e.Call.prepares = true }
 
 func (e Prompted) apply(s *State, now time.Time) {
 	e.Call.promptedAt = now

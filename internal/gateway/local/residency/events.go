@@ -20,8 +20,8 @@ type (
 	}
 	// Stalled says that AwaitIdle takes long, so that later calls may overtake this one.
 	Stalled struct{ Call *Call }
-	// Counts says that the call has Ollama count its prompt, for which the model must stay loaded until Prompted.
-	Counts struct{ Call *Call }
+	// Prepares says that the call loads its model or has its prompt counted, so that the model must stay loaded until Prompted.
+	Prepares struct{ Call *Call }
 	// Prompted says that the call's preparations are over, and that its prompt is being sent.
 	Prompted struct{ Call *Call }
 	// Responded says that Ollama has responded to the round's load or prompt.

@@ -51,6 +51,7 @@ func (e Arrived) apply(s *State, now time.Time) {
 	default:
 		s.do(s.send(c, now))
 		if e.LoadsFirst {
+			c.prepares = true
 			c.runner.reloader = c
 			c.runner.holdsWindow = e.Grows
 		}

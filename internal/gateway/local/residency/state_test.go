@@ -129,3 +129,21 @@ func TestAnotherModelsLoadWaitsAMomentForAHeldBackKeepAlive(t *testing.T) {
 		t.Errorf("got a load that still waits after %v, want it sent", ListLag)
 	}
 }
+
+func TestNoLoadGetsBetweenTheCountOfAPromptAndThatPrompt(t *testing.T) {
+	s := &script{now: epoch}
+	s.list("a", DefaultKeepAlive)
+	counting := &Call{Key: "a", Model: "a"}
+	s.tell(Arrived{counting, Round{Window: defaultWindow}})
+	s.tell(Prepares{counting})
+
+	other := Arrived{&Call{Key: "b", Model: "b"}, Round{Window: defaultWindow}}
+	if s.tell(other); other.Call.stage != waiting {
+		t.Error("got the load sent during the count, want it to wait")
+	}
+	s.tell(Prompted{counting})
+	s.now = s.now.Add(arrivesWithin)
+	if s.tell(other); other.Call.stage != active {
+		t.Error("got a load that still waits after the prompt, want it sent")
+	}
+}
