@@ -19,11 +19,17 @@ type splicer interface {
 	add(record []byte, e dialect.Event) error
 }
 
+// losesMoreIn reports whether a successor's context window holds less of the prompt than the client has been told. That is so if the
+// prompt was already truncated, or if it exceeds the client's num_ctx and was whole only because it shared a larger window.
+func (s *stream) losesMoreIn(window int) bool {
+	exceedsNumCtx := s.req.NumCtx > 0 && s.req.Tokens(dialect.BytesPerToken) > window
+	return int64(window) < s.x.progress.truncated.Load() || (exceedsNumCtx && window < s.firstWindow())
+}
+
 // splice makes a continuation the source of the next records.
 func (s *stream) splice(next *continuation) {
 	s.x.takeTruncation(next.target, next.resp.Header)
-	// A prompt that was already truncated loses more in a smaller window.
-	if next.window > 0 && int64(next.window) < s.x.progress.truncated.Load() {
+	if next.window > 0 && s.losesMoreIn(next.window) {
 		s.x.setTruncation(next.window)
 	}
 

@@ -146,3 +146,22 @@ func TestASuccessorLeavesRoomForTheResponseAfterAnUnderestimatedPrompt(t *testin
 		})
 	}
 }
+
+func TestASuccessorThatTruncatesAtTheClientsNumCtxIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(2, onGPU(12), tokenGap(tokenTime), func(s *clustertest.Setup) { s.Engine.Length = 40 })[0]
+		body := longChat(6000, `"options":{"num_ctx":4096},`)
+		askDirectly(t, a, "/api/generate", `{"model":"m","options":{"num_ctx":16384}}`)
+		time.Sleep(news)
+		shared := a.Ask("POST", "/api/chat", body)
+		if shared.Node != "a" || truncationOf(shared) != "" {
+			t.Fatalf("got a response from %s that is truncated to %q, want it whole from a", shared.Node, truncationOf(shared))
+		}
+
+		time.AfterFunc(20*tokenTime, a.StopEngine)
+		got := a.Ask("POST", "/api/chat", body)
+		if truncationOf(got) != "4096" {
+			t.Errorf("got the truncation %q, want 4096; the response ends in %s", truncationOf(got), got.Body[max(len(got.Body)-300, 0):])
+		}
+	})
+}
