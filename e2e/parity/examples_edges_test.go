@@ -77,3 +77,15 @@ func ownersNumCtxLikeOldDefault(t *testing.T) {
 		turn{client: c, number: 2, kind: question, style: prose, tokens: 15000},
 	)
 }
+
+// No load shows whether the model evicts the pinned one, so only the prompt's first round may try that.
+func growthBesidePinWithoutKeepAlive(t *testing.T) {
+	c := &client{name: "a client", route: chatCompletionsRoute, model: plain}
+	d := beginDay(t, setup{ollama: newOllama, maxWindow: 32768, settings: settings{"OLLAMA_KEEP_ALIVE=0"}})
+	d.follow(
+		turn{client: c, number: 1, kind: question, style: prose, tokens: 20},
+		load{model: embedder, keepAlive: -1},
+		turn{client: c, number: 2, kind: question, style: prose, tokens: 9000},
+	)
+	d.expectReadWhole(plain, 9000)
+}

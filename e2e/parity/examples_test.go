@@ -38,6 +38,7 @@ func TestExamples(t *testing.T) {
 		"a truncation keeps what barely fits the default window":                truncationNearDefaultWindow,
 		"a reload waits for a direct request that has just changed the options": reloadAfterDirectOptions,
 		"a prompt that exactly fills the largest window is served":              promptFillsLargestWindow,
+		"a window grows beside a pin although Ollama keeps no other model":      growthBesidePinWithoutKeepAlive,
 		"a pin ends with a direct request for another window":                   pinEndsWithOwnersNumCtx,
 		"a job that has just ended does not load its model again":               shortTextOfAJobBeforeDirectReload,
 	} {

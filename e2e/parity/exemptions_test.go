@@ -44,6 +44,8 @@ var (
 		"A direct request right after `ollama stop` of a grown model looks like a reload.")
 	evictedFromGPU = exemption.New("requests/evicted-from-gpu",
 		"A larger window may evict an idle model with its keep-alive, or leave no room for another.")
+	cancelledBeforeArrival = exemption.New("requests/cancelled-before-arrival",
+		"A request whose client leaves may never reach Ollama with its keep-alive.")
 )
 
 // These excuse more loads than those of Ollama alone and one for a larger window.

@@ -193,6 +193,14 @@ func (m *overlapRun) checkKeepAlives() {
 			continue
 		}
 
+		// The state may be that of the step with or without a cancelled request.
+		mayNotArrive := slices.ContainsFunc(requests, func(p *pair) bool { return p.leaves && p.keepAlive != nil })
+		onlyLeavers := !slices.ContainsFunc(requests, func(p *pair) bool { return !p.leaves })
+		if mayNotArrive || onlyLeavers {
+			m.excused(cancelledBeforeArrival, !m.sameExpiry(alone, m.runners(m.behind.process)[model]))
+			continue
+		}
+
 		var ours runner
 		agree := within(patience, func() bool {
 			ours = m.runners(m.behind.process)[model]

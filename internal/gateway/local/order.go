@@ -132,7 +132,7 @@ func (v *visit) facts(now time.Time) window.Facts {
 	if v.takesMemoryBack {
 		facts.Memory.Pinned = 0
 	}
-	facts.MayBeFull = v.loads == 0 && v.fullness(now) == residency.MayBeFull
+	facts.MayBeFull = v.roundNumber == 1 && v.fullness(now) == residency.MayBeFull
 	return facts
 }
 

@@ -38,6 +38,7 @@ type visit struct {
 	need           window.Need  // what the call asks of its context window
 	needsWindow    bool         // the response needs the loaded window, which keeps that from shrinking
 	optionsDiffer  bool         // its options differ from those of the node's last call for the runner
+	roundNumber    int          // from 1 to maxRounds
 	loads          int          // how often the call has loaded the model before its prompt
 	tokens         int          // the length of the prompt in Body
 	counted        bool         // the engine has counted tokens; otherwise it is an estimate
@@ -114,8 +115,8 @@ func (v *visit) refreshBeforeCall() {
 // counts the prompt or sends it. A step that has learned something new returns errAgain, and the next round begins.
 func (v *visit) runRounds() (*http.Response, error) {
 	defer v.dropConversion()
-	for round := 1; ; round++ {
-		if round == maxRounds {
+	for v.roundNumber = 1; ; v.roundNumber++ {
+		if v.roundNumber == maxRounds {
 			v.need.Freedom = window.Fixed
 		}
 		plan, err := v.decide()
@@ -127,7 +128,7 @@ func (v *visit) runRounds() (*http.Response, error) {
 		if busy, found := errors.AsType[busyError](err); found {
 			return v.busyResponse(busy), nil
 		}
-		if !errors.Is(err, errAgain) || round == maxRounds {
+		if !errors.Is(err, errAgain) || v.roundNumber == maxRounds {
 			return resp, err
 		}
 		v.e.tell(residency.Repeats{Call: v.call})
