@@ -187,7 +187,8 @@ func (s *storm) undisturbed(x *exchange, got response) response {
 	var want response
 	for _, kind := range kinds {
 		want = s.askAlone(kind, x.request)
-		if got.begins(want) {
+		hasItsCalls := len(got.calls) == 0 || sameCalls(got.calls, want.calls)
+		if got.begins(want) && hasItsCalls {
 			break
 		}
 	}
