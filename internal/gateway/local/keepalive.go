@@ -52,7 +52,7 @@ func (c *Call) setFields(fields ...rawjson.Field) {
 }
 
 // keepAliveFields returns the keep_alive for a request that loads the call's model. That is the call's own, or else the one that the
-// model is owed. Only a new runner gets it, because any other may be busy.
+// model is yet to get. Only a new runner gets it, because any other may be busy.
 func (v *visit) keepAliveFields() []rawjson.Field {
 	if v.keepAlive() > 0 {
 		return []rawjson.Field{field("keep_alive", string(v.object().Get("keep_alive")))}
@@ -60,14 +60,14 @@ func (v *visit) keepAliveFields() []rawjson.Field {
 	if !v.round.StartsRunner {
 		return nil
 	}
-	return keepAliveField(v.e.status(v.call.Key).Owed)
+	return keepAliveField(v.e.status(v.call.Key).PendingKeepAlive)
 }
 
 // staysUnloaded reports whether the engine would unload the model after each request that prepares the call. The caller holds the
 // lock.
 func (v *visit) staysUnloaded(runner residency.Status) bool {
 	loaded, _ := v.model.loadedIn(v.target)
-	isKept := max(v.keepAlive(), runner.Owed, keepAliveLeft(loaded)) > 0
+	isKept := max(v.keepAlive(), runner.PendingKeepAlive, keepAliveLeft(loaded)) > 0
 	return v.e.state.ServerKeepAlive() == residency.AtOnce && !isKept
 }
 

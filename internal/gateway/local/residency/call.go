@@ -84,7 +84,7 @@ func (s *State) send(c *Call, now time.Time) Send {
 		s.newRunnerAt = now
 		r.beginAnew()
 	}
-	heldBack := s.passKeepAlive(c, startsRunner, now)
+	goesWithout := s.passKeepAlive(c, startsRunner, now)
 	if c.loads {
 		s.watchPins(c)
 		r.beginLoad(c)
@@ -93,7 +93,7 @@ func (s *State) send(c *Call, now time.Time) Send {
 	r.Options = c.round.Options
 	r.clientWindow = c.round.ClientWindow
 	c.stage = active
-	return Send{WithoutKeepAlive: heldBack, StartsRunner: startsRunner, Loads: c.loads}
+	return Send{WithoutKeepAlive: goesWithout, StartsRunner: startsRunner, Loads: c.loads}
 }
 
 func (e Prepares) apply(*State, time.Time) { e.Call.prepares = true }
@@ -119,8 +119,8 @@ func (e Responded) apply(s *State, now time.Time) {
 			r.Window = 0
 		}
 		r.holdsWindow = false
-		if r.owed != nil && c.round.Reloads {
-			r.owed.evictor = r
+		if r.pending != nil && c.round.Reloads {
+			r.pending.evictor = r
 		}
 	case c.round.LoadsFirst && c.round.Grows:
 		r.Grown = c.round.Window

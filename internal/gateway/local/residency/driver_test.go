@@ -103,7 +103,7 @@ func (w *world) arrive(v *visit) {
 		w.step(Prompted{v.call})
 	}
 	if round.LoadsFirst && send.StartsRunner {
-		keepAlive = w.state.Status(v.call.Key, w.now).Owed
+		keepAlive = w.state.Status(v.call.Key, w.now).PendingKeepAlive
 	}
 	w.submit(v, round, keepAlive)
 }

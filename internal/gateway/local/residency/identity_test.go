@@ -26,7 +26,7 @@ func (w *world) clone() *world {
 		}
 		return r
 	}
-	copyDebt := func(d *debt) *debt {
+	copyDebt := func(d *pendingKeepAlive) *pendingKeepAlive {
 		if d != nil {
 			d = new(*d)
 			d.evictor = copyOf(d.evictor)
@@ -34,7 +34,7 @@ func (w *world) clone() *world {
 		return d
 	}
 	for _, r := range c.state.runners {
-		r.owed = copyDebt(r.owed)
+		r.pending = copyDebt(r.pending)
 		r.atRisk = copyDebt(r.atRisk)
 	}
 
@@ -125,10 +125,10 @@ func (id *identity) addRunner(r *runner) {
 		id.durations(max(r.mostSent, 0))
 	}
 	id.flags(r.Model == "", r.isListed(), r.ExpiresAt.After(id.now), r.holdsWindow, r.mayBeRemainder, id.state.isGoneForGood(r, id.now))
-	id.flags(id.isRecent(r.EndedAt), r.owed != nil && r.hasBeenIdle(), r.isSettled(id.now), r.changed > id.state.listed)
+	id.flags(id.isRecent(r.EndedAt), r.pending != nil && r.hasBeenIdle(), r.isSettled(id.now), r.changed > id.state.listed)
 	id.flags(id.lateList != nil && r.changed > id.lateList.Changes)
 
-	for _, d := range []*debt{r.owed, r.atRisk} {
+	for _, d := range []*pendingKeepAlive{r.pending, r.atRisk} {
 		id.flags(d != nil)
 		if d != nil {
 			id.add(d.Window, d.Grown, slices.Index(id.state.runners, d.evictor))

@@ -38,11 +38,12 @@ func (s *State) keepAliveOf(r *runner) time.Duration {
 	return cmp.Or(r.sent, r.KeepAlive, s.server.defaultKeepAlive())
 }
 
-// wantedBy returns the keep-alive that a runner will have once nothing is owed.
-func (s *State) wantedBy(r *runner) time.Duration { return cmp.Or(s.owedTo(r), s.keepAliveOf(r)) }
+// wantedBy returns the keep-alive that a runner will have once nothing is pending.
+func (s *State) wantedBy(r *runner) time.Duration { return cmp.Or(s.pendingFor(r), s.keepAliveOf(r)) }
 
-// passKeepAlive records what a round does to its runner's keep-alive, and reports whether it must go without its keep_alive.
-func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (heldBack bool) {
+// passKeepAlive records what a round does to its runner's keep-alive, and reports whether it goes without a keep_alive. A value
+// that is held back moves from the call to its runner, so that the call's later rounds go without it too.
+func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (goesWithout bool) {
 	r := c.runner
 
 	// With Ollama alone, a guest would never have come to this node. So it shortens nobody else's keep-alive.
@@ -57,14 +58,14 @@ func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (heldBa
 	case c.KeepAlive == 0:
 		return true
 	case mayBeBusy && c.KeepAlive != AtOnce:
-		r.owed = s.debtOf(r, HeldBack, c.KeepAlive)
-		r.owed.Model = c.Model
+		r.pending = s.newPending(r, HeldBack, c.KeepAlive)
+		r.pending.Model = c.Model
 		c.KeepAlive = 0
 		return true
 	}
 
-	// The round may fail, so the old keep-alive stays owed if the call only repeats it.
-	if s.owedTo(r) != c.KeepAlive {
+	// The round may fail, so the old keep-alive stays pending if the call only repeats it.
+	if s.pendingFor(r) != c.KeepAlive {
 		r.forgetKeepAlive()
 	}
 	r.sent = c.KeepAlive
@@ -79,27 +80,27 @@ func (s *State) noteReload(c *Call, mayOnlyExtend bool) {
 	// Ollama does not show the options of a direct request.
 	mayReload := c.loads || r.PromptedAt.After(r.EndedAt)
 
-	var reset *debt
+	var reset *pendingKeepAlive
 	switch {
 	case mayOnlyExtend && mayReload:
-		reset = s.debtOf(r, ByGuest, present)
+		reset = s.newPending(r, ByGuest, present)
 	case !c.round.Reloads:
 		return
 	case c.round.ByNode:
-		reset = s.debtOf(r, ByWindow, present)
+		reset = s.newPending(r, ByWindow, present)
 	default:
 		r.forgetKeepAlive()
 	}
 
 	// A keep-alive that is already pending is newer than the present one.
-	if s.owedTo(r) == 0 {
-		r.owed = reset
+	if s.pendingFor(r) == 0 {
+		r.pending = reset
 	}
 }
 
-// forgetKeepAlive cancels all that may be owed to a runner.
+// forgetKeepAlive cancels all that may be restored for a runner.
 func (r *runner) forgetKeepAlive() {
-	r.owed = nil
+	r.pending = nil
 	r.atRisk = nil
 	r.sent = 0
 }

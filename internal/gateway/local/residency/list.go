@@ -68,7 +68,7 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 	}
 	r.Model = entry.Name
 	r.onCPU = entry.OnCPU
-	wanted := cmp.Or(s.owedTo(r), r.KeepAlive)
+	wanted := cmp.Or(s.pendingFor(r), r.KeepAlive)
 
 	// Another engine may list no expiry.
 	expiresAt := cmp.Or(entry.ExpiresAt, time.Unix(0, 0))
@@ -101,13 +101,13 @@ func (s *State) noteReturn(r *runner, now time.Time) {
 func (s *State) noteDirectReload(r *runner, window int, lost time.Duration) {
 	r.Grown = 0
 	r.Options = ""
-	r.owed = nil
+	r.pending = nil
 	s.do(NoteShrunk{Key: r.key, Model: r.Model})
 
 	// Any other keep-alive than the server's is that program's own choice.
 	sharesRunnerAlone := cmp.Or(r.clientWindow, window) == window
 	if sharesRunnerAlone && r.KeepAlive == s.server.defaultKeepAlive() {
-		r.owed = s.debtOf(r, ByDirectReload, lost)
-		r.owed.Window = window
+		r.pending = s.newPending(r, ByDirectReload, lost)
+		r.pending.Window = window
 	}
 }

@@ -64,7 +64,7 @@ func (s *State) followExpiry(r *runner, expiresAt, now time.Time) {
 
 	// While the node has calls, only a keep-alive that is longer than any of them explains shows another program.
 	isComparable := r.KeepAlive != 0 || r.mostSent > 0 || s.server.keepAlive != 0
-	isOwnersChoice := isComparable && keepAlive > max(r.KeepAlive, r.mostSent, s.owedTo(r), s.server.defaultKeepAlive())
+	isOwnersChoice := isComparable && keepAlive > max(r.KeepAlive, r.mostSent, s.pendingFor(r), s.server.defaultKeepAlive())
 
 	if r.isSettled(now) {
 		isOwnersChoice = keepAlive != r.KeepAlive || !r.isListed()

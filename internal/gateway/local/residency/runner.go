@@ -48,8 +48,8 @@ type runner struct {
 	mostSent time.Duration // the longest one since its calls began
 	// mayBeRemainder says that it was loaded before the node started, so that KeepAlive is only what was left then.
 	mayBeRemainder bool
-	owed           *debt // what to restore when it is idle
-	atRisk         *debt // what is owed if another model's load turns out to evict it
+	pending        *pendingKeepAlive // what to restore when it is idle
+	atRisk         *pendingKeepAlive // what becomes pending if another model's load turns out to evict it
 
 	clientWindow int           // see Round.ClientWindow
 	loadTook     time.Duration // the longest that the load of a larger window has taken
@@ -68,22 +68,22 @@ type Status struct {
 	IsCurrent   bool // the latest list is newer than its last load
 	IsSettled   bool // the node has not used it for a few seconds
 	IsUnused    bool // no client has used it since its load, as after a speed probe
-	// Owed is the keep-alive that it is yet to get, or 0.
-	Owed time.Duration
+	// PendingKeepAlive is the keep-alive that it is yet to get, or 0.
+	PendingKeepAlive time.Duration
 }
 
 // Status returns what is known of a runner.
 func (s *State) Status(key string, now time.Time) Status {
 	r := s.find(key)
 	status := Status{
-		Runner:      r.Runner,
-		Calls:       len(r.calls),
-		IsActive:    r.firstIn(active) != nil,
-		MayBeLoaded: s.mayBeLoaded(r),
-		IsUnused:    r.isUnused,
-		IsCurrent:   s.isCurrent(r),
-		IsSettled:   r.isSettled(now),
-		Owed:        s.owedTo(r),
+		Runner:           r.Runner,
+		Calls:            len(r.calls),
+		IsActive:         r.firstIn(active) != nil,
+		MayBeLoaded:      s.mayBeLoaded(r),
+		IsUnused:         r.isUnused,
+		IsCurrent:        s.isCurrent(r),
+		IsSettled:        r.isSettled(now),
+		PendingKeepAlive: s.pendingFor(r),
 	}
 	if !status.MayBeLoaded {
 		status.Window = 0
@@ -125,7 +125,7 @@ func (s *State) mayBeLoaded(r *runner) bool {
 func (r *runner) isListed() bool { return !r.ExpiresAt.IsZero() }
 
 // isUnwanted reports whether no call needs the runner, and nothing is to be restored.
-func (r *runner) isUnwanted() bool { return len(r.calls) == 0 && r.owed == nil }
+func (r *runner) isUnwanted() bool { return len(r.calls) == 0 && r.pending == nil }
 
 func (r *runner) isLoading() bool {
 	return slices.ContainsFunc(r.calls, func(c *Call) bool { return c.loads })

@@ -51,7 +51,7 @@ func (s *State) Step(now time.Time, e Event) []Action {
 	s.actions = nil
 	e.apply(s, now)
 
-	if !s.tickIsDue && slices.ContainsFunc(s.runners, s.isPending) {
+	if !s.tickIsDue && slices.ContainsFunc(s.runners, s.needsTick) {
 		s.tickIsDue = true
 		s.do(WakeAt{now.Add(tickInterval)})
 	}
@@ -60,9 +60,9 @@ func (s *State) Step(now time.Time, e Event) []Action {
 
 func (s *State) do(a Action) { s.actions = append(s.actions, a) }
 
-// isPending reports whether something may have to be done for a runner even if no other event arrives.
-func (s *State) isPending(r *runner) bool {
-	return r.firstIn(waiting) != nil || r.owed != nil || r.changed > s.listed
+// needsTick reports whether something may have to be done for a runner even if no other event arrives.
+func (s *State) needsTick(r *runner) bool {
+	return r.firstIn(waiting) != nil || r.pending != nil || r.changed > s.listed
 }
 
 func (Tick) apply(s *State, now time.Time) {
