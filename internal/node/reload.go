@@ -58,6 +58,8 @@ func (n *Node) configureOriginCheck(cfg config.Config) {
 
 // serveAPI serves a request to the API. It redirects browsers from / to the web UI. Other programs get Ollama's usual response there.
 func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
+	page.CloseUnderClusterName(w, r)
+
 	isUIWithoutSlash := r.URL.Path+"/" == page.Root
 	isBrowserAtRoot := r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html")
 	if (isUIWithoutSlash || isBrowserAtRoot) && r.Method == http.MethodGet {
