@@ -28,8 +28,7 @@ async function signIn() {
   await click('Get my API key')
   await click('Open OllamaMax')
   await page.getByText('Connected to mini').waitFor()
-  await open('settings') // some views load their files on first use
-  await page.getByText('api.listen').waitFor()
+  await page.waitForFunction(() => [...document.fonts].some((font) => font.status === 'loaded')) // the last file
   await open('access')
   await page.locator('.people').waitFor()
 }
@@ -53,6 +52,23 @@ async function failOverToANewNode() {
   await click('Send')
   await page.getByText('first token after').waitFor()
   await warning.waitFor({ state: 'hidden' })
+}
+
+/** Nothing of this was used while mini, which served the files, was up. */
+async function everythingStillLoads() {
+  for (const [view, part] of [['settings', '.set'], ['nodes/studio/logs', '.log-entries'], ['nodes/studio', '.facts'], ['models', '.matrix']]) {
+    await open(view)
+    await page.locator(part).first().waitFor()
+  }
+
+  await page.evaluate(async () => {
+    const text = (await import('./markdown.js')).markdown(() => '')
+    text.el.id = 'sample'
+    document.body.append(text.el)
+    text.show('$$x^2$$\n\n```python\nimport os # TODO\n```', [], true)
+  })
+  for (const part of ['math', '.is-kwd', '.is-err']) await page.locator('#sample ' + part).waitFor()
+  await page.locator('#sample').evaluate((sample) => sample.remove())
 }
 
 async function aRowStaysOpen() {
@@ -93,7 +109,7 @@ async function loseContact() {
 }
 
 try {
-  for (const step of [signIn, aRefreshFails, failOverToANewNode, aRowStaysOpen, loseContact]) await step()
+  for (const step of [signIn, aRefreshFails, failOverToANewNode, aRowStaysOpen, everythingStillLoads, loseContact]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
   console.log(problems, (await page.locator('body').innerText()).replace(/\s+/g, ' '))

@@ -32,9 +32,9 @@ try {
   await page.waitForFunction(() => performance.getEntriesByName('first-contentful-paint').length) // reported only after the frame is on the screen
   const paint = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0].startTime)
   const bytes = await page.evaluate(() => {
-    // After a second the page loads other views ahead of time, and a busy machine gets here later than that.
+    // The page loads the other views as soon as the first one is drawn.
     const files = [...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')]
-    const ahead = Math.min(...files.filter((e) => /\/(chat|models|requests)\.(js|css)$/.test(e.name)).map((e) => e.startTime))
+    const ahead = Math.min(...files.filter((e) => /\/(chat|models|requests|logs|node)\.(js|css)$/.test(e.name)).map((e) => e.startTime))
     return files.filter((e) => e.startTime < ahead).reduce((sum, e) => sum + e.encodedBodySize, 0)
   })
   assert((!quiet || paint < 1000) && bytes < 150_000, `first paint after ${paint} ms, ${bytes} bytes`)

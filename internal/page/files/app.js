@@ -5,11 +5,11 @@ import { overview, fitNames } from './overview.js';
 import { machines } from './views.js';
 import { problems, troubles } from './problems.js';
 import { lazy } from './lazy.js';
+import { preload } from './preload.js';
 import { showContact } from './contact.js';
 
 const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
 const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
-setTimeout(() => { models.get(); requests.get(); }, 3000); // people need these views most when the page's own machine has failed
 const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
 const routes = [['', 'Overview', overview], ['nodes', 'Nodes', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
@@ -32,7 +32,6 @@ function draw() {
   document.body.classList.toggle('out', me.out);
   if (!me.out && !now.nodes) return showContact();
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;
-  if (!shown) setTimeout(chat.get, 1000); // loads it now, so that a person can chat after this machine has failed
   shown = name;
   const kids = [me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
   main.className = 'v-' + name;
@@ -42,6 +41,7 @@ function draw() {
   document.title = (rest && ['nodes', 'models'].includes(route) ? decodeURIComponent(rest) : title) + ' · OllamaMax';
   showContact();
   fitNames();
+  if (!me.out) preload();
 }
 
 // door returns the form to sign in with a key. Invitations have their own page.

@@ -63,9 +63,6 @@ document.addEventListener('visibilitychange', () => { if (current && document.hi
 // An answer goes on while the person looks at another view, or signs in again.
 setInterval(() => { if (current) chatChanged(); }, 1000);
 
-// The largest file comes after the page is drawn.
-setTimeout(loadMarkdown, 500);
-
 export function chat() {
   if (!root.isConnected) dialog.close();
   chatChanged();

@@ -41,3 +41,9 @@ export async function highlight(text, grammar) {
   queue = pieces.catch(() => {});
   return pieces;
 }
+
+/** Starts the worker, and has it load every grammar. */
+export async function loadGrammars() {
+  const usedByOthers = ['jsdoc', 'regex', 'todo'];
+  for (const grammar of [...grammars.map(([own]) => own), ...usedByOthers]) await highlight('', grammar);
+}

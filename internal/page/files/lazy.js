@@ -1,5 +1,5 @@
 // @ts-check
-// Views that the page loads when somebody first opens them.
+// Views whose files do not delay the first view. preload.js loads them right after it.
 import { h } from './parts.js';
 import { redraw } from './feed.js';
 
@@ -9,26 +9,41 @@ import { redraw } from './feed.js';
 export const styles = href => new Promise((onload, onerror) =>
   document.head.append(h('link', { rel: 'stylesheet', href, onload, onerror })));
 
+/** For each view, the function that loads it. @type {(() => void)[]} */
+const loaders = [];
+let pending = 0;
+
+export const loadViews = () => loaders.forEach(begin => begin());
+export const isLoading = () => pending > 0;
+
 /**
- * Returns a view that shows only its title until its files are there. Its method get begins to load them earlier.
+ * Returns a view that shows only its title until its files are there.
  * @param {string} title
  * @param {() => Promise<View>} load
  * @param {string} css
- * @returns {View & {get: () => View}}
+ * @returns {View}
  */
 export function lazy(title, load, css) {
-  /** @type {View | undefined} */
-  let view;
+  /** @type {View} */
+  let view = () => h('h1', {}, title);
+  let hasBegun = false;
   const failed = () => [h('h1', {}, title),
     h('p', {}, 'This view cannot be loaded, because the node that served the web UI is not responding. ',
       'Reload the page, or open the web UI on another node.')];
-  const waiting = () => h('h1', {}, title);
-  const get = () => {
-    if (!view) {
-      view = waiting;
-      Promise.all([load(), styles(css)]).then(([loaded]) => { view = loaded; }, () => { view = failed; }).then(redraw);
-    }
-    return view;
+
+  async function begin() {
+    if (hasBegun) return;
+    hasBegun = true;
+
+    pending++;
+    view = await Promise.all([load(), styles(css)]).then(([loaded]) => loaded, () => failed);
+    pending--;
+    redraw();
+  }
+
+  loaders.push(begin);
+  return rest => {
+    begin();
+    return view(rest);
   };
-  return Object.assign((/** @type {string} */ rest) => get()(rest), { get });
 }

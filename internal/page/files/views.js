@@ -11,7 +11,6 @@ import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-l
 
 const logs = lazy('Logs', async () => (await import('./logs.js')).logs, 'logs.css');
 const nodePage = lazy('Node', async () => (await import('./node.js')).nodePage, 'settings.css');
-setTimeout(nodePage.get, 3000); // it must be there when the node that serves the UI has failed
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
   run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
