@@ -183,7 +183,7 @@ async function aReservedNode() {
   await go('')
 
   invented = [node('gateway', { engine: undefined }), machines.at(-1)]
-  await shows('h1', 'gateway is running on its own.')
+  await shows('h1', 'pc is away.')
 }
 
 async function problemsOfTheDoctor() {

@@ -39,7 +39,7 @@ try {
   })
   assert((!quiet || paint < 1000) && bytes < 150_000, `first paint after ${paint} ms, ${bytes} bytes`)
   await page.reload() // still signed in
-  await text('Add a node')
+  await text('Sign out')
 
   // The links between the machines: all have a round trip, and those that were measured have a speed.
   await view('nodes')
@@ -93,14 +93,13 @@ try {
   await page.locator('tr', { hasText: 'studio' }).getByText('Drained').waitFor()
 
   // One is added.
-  await view('')
   await page.getByRole('button', { name: 'For Windows' }).click()
   await page.waitForFunction(() => /omx1-\w{20}.*ollamamax\.exe install/.test(document.querySelector('.join code').textContent))
   await page.getByRole('button', { name: 'Copy' }).click()
   await page.waitForFunction(() => /omx1-\w{20}.* sudo /.test(document.querySelector('.join code').textContent))
   const token = (await page.locator('.join code').textContent()).match(/omx1-[\w-]+/)[0]
   child = spawn(fourth[0], [...fourth.slice(1), '--join', token], { stdio: 'ignore' })
-  await page.locator('.machine', { hasText: 'attic' }).waitFor()
+  await page.locator('.nodes tr', { hasText: 'attic' }).waitFor()
 
   // The machine that writes is killed: the sentence goes on.
   await view('chat')

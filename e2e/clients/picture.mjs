@@ -113,7 +113,7 @@ async function failures() {
 
 try {
   await page.goto(link)
-  await page.getByText('Add a node').waitFor()
+  await page.getByText('Sign out').waitFor()
   await page.goto('about:blank') // the cookie keeps the session
   const asking = Promise.all(clients.map(keepAsking)).catch((problem) => over.signal.aborted || console.log(problem))
   await sleep(4 * 60 * 1000)

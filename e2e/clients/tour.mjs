@@ -22,6 +22,7 @@ try {
   await tap('Get my API key')
   await tap('Open OllamaMax')
   await page.getByText('Connected to studio').waitFor({ state: 'attached' })
+  await page.getByRole('link', { name: 'Nodes', exact: true }).click()
   await page.getByText('Add a node').waitFor() // only admins see this
   await page.getByRole('link', { name: 'Chat' }).click()
   await page.getByLabel('Message').fill('Tell me a story.')

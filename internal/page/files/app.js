@@ -1,6 +1,6 @@
 // Chooses and draws the view.
 import { h, morphKids, tell } from './parts.js';
-import { now, me, watch, self, signIn, signOut, back } from './feed.js';
+import { now, me, hasData, watch, self, signIn, signOut, back } from './feed.js';
 import { overview, fitNames } from './overview.js';
 import { machines } from './views.js';
 import { problems, troubles } from './problems.js';
@@ -30,7 +30,7 @@ function draw() {
   morphKids(document.getElementById('nav'), [...routes.map(link), opener]);
   morphKids(document.getElementById('served'), me.out || !self() ? [] : [h('span', {}, now.lost ? 'Disconnected' : 'Connected to ' + self().name), me.token && [me.user && h('b', {}, me.user), h('button', { type: 'button', class: 'plain', onclick: () => signOut().catch(problem => tell(problem.message)) }, 'Sign out')]].flat().filter(Boolean));
   document.body.classList.toggle('out', me.out);
-  if (!me.out && !now.nodes) return showContact();
+  if (!me.out && !hasData()) return showContact();
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;
   shown = name;
   const kids = [me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);

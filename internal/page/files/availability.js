@@ -3,40 +3,96 @@
 import { h, sign, tag } from './parts.js';
 import { now } from './feed.js';
 import { holders } from './engines.js';
+import { isAway, nodes } from './members.js';
 
 /**
  * @typedef {import('./engines.js').Model} Model
- * @typedef {{name: string, state: string, unavailable?: string, no_wake?: string}} Machine
+ * @typedef {import('./members.js').Presence & {state: string, unavailable?: string, no_wake?: string}} Machine
+ * @typedef {{subject: string, state: string}} Obstacle what keeps a replica from serving, such as "pc" and "reserved"
+ * @typedef {{subjects: string[], state: string, models: string[]}} Outage
  */
 
-const mostNamed = 5; // models
+const maxNames = 5;
+const maxSentences = 3;
+const withAnd = new Intl.ListFormat('en-GB');
 
-/** Says what keeps a replica from serving, or ''. @type {(r: import('./engines.js').Replica & {down?: boolean}) => string} */
+const models = () => /** @type {Model[]} */ (now.models);
+
+/** Lists the first names, and counts the rest. @type {(names: string[]) => string} */
+function listOf(names) {
+  const rest = names.length - maxNames;
+  return withAnd.format(rest > 1 ? [...names.slice(0, maxNames), `${rest} more`] : names);
+}
+
+/** @type {(names: string[]) => string} */
+const isOrAre = names => names.length === 1 ? 'is' : 'are';
+
+/** Returns a clause such as "pc and tower are away". @type {(names: string[], state: string) => string} */
+export const clause = (names, state) => `${listOf(names)} ${isOrAre(names)} ${state}`;
+
+/** @type {(r: import('./engines.js').Replica & {down?: boolean}) => Obstacle | undefined} */
 function obstacle(r) {
-  const node = /** @type {Machine[]} */ (/** @type {any} */ (now).nodes.nodes).find(n => n.name === r.node);
+  /** @type {Machine | undefined} */
+  const node = nodes().find(n => n.name === r.node);
   const canWake = r.asleep && !node?.no_wake;
-  if (r.condition === 'dead' && !canWake) return `${r.node} is offline`;
-  if (node?.unavailable) return `${r.node} is reserved`;
-  if (node && node.state !== 'active') return `${r.node} is drained`;
-  return r.down && !canWake ? `the engine of ${r.node} is offline` : '';
+
+  if (r.condition === 'dead' && !canWake) return { subject: r.node, state: node && isAway(node) ? 'away' : 'offline' };
+  if (node?.unavailable) return { subject: r.node, state: 'reserved' };
+  if (node && node.state !== 'active') return { subject: r.node, state: 'drained' };
+  if (r.down && !canWake) return { subject: `the engine of ${r.node}`, state: 'offline' };
+  return undefined;
+}
+
+/** Returns no obstacle if any replica can serve. @type {(m: Model) => Obstacle[]} */
+function obstaclesOf(m) {
+  const all = holders(m).map(obstacle);
+  return all.every(found => found !== undefined) ? all : [];
+}
+
+/** Groups the unavailable models by node. Nodes with the same state and models share an entry. @type {(list: Model[]) => Outage[]} */
+function outages(list) {
+  const lost = list.flatMap(m => obstaclesOf(m).map(found => ({ ...found, model: tag(m.name) })));
+  const states = new Map(lost.map(({ subject, state }) => [subject, state]));
+
+  /** @type {Map<string, Outage>} */
+  const merged = new Map();
+  for (const [subject, state] of states) {
+    const names = new Set(lost.filter(found => found.subject === subject).map(found => found.model));
+    const key = JSON.stringify([state, ...names]);
+
+    /** @type {Outage} */
+    const outage = merged.get(key) ?? { subjects: [], state, models: [...names] };
+    outage.subjects.push(subject);
+    merged.set(key, outage);
+  }
+  return [...merged.values()];
 }
 
 /** Says why no node can serve a model, or ''. @type {(name: string) => string} */
 export function whyUnavailable(name) {
-  const model = /** @type {Model[]} */ (now.models).find(m => tag(m.name) === tag(name).toLowerCase());
-  return model ? obstaclesOf(model) : '';
+  const named = models().filter(m => tag(m.name) === tag(name).toLowerCase());
+  return outages(named).map(({ subjects, state }) => clause(subjects, state)).join(' and ');
 }
 
-/** @type {(m: Model) => string} */
-function obstaclesOf(m) {
-  const all = holders(m).map(obstacle);
-  return all.every(Boolean) ? [...new Set(all)].join(' and ') : '';
+/** Whether a model is unavailable for another reason than that its nodes are away. */
+export const hasUnexpectedOutage = () => models().flatMap(obstaclesOf).some(found => found.state !== 'away');
+
+/** Names the models that a node can serve now. @returns {HTMLElement | false} */
+export function availableModels() {
+  const names = models().filter(m => holders(m).some(r => !obstacle(r))).map(m => tag(m.name));
+  return names.length > 0 && h('p', { class: 'advice available', 'data-key': 'available' },
+    h('b', {}, listOf(names)), ` ${isOrAre(names)} available.`);
 }
+
+/** @type {(outage: Outage) => unknown[]} */
+const sentence = ({ subjects, state, models }) =>
+  [' ', h('b', {}, listOf(models)), ` ${isOrAre(models)} unavailable, because ${clause(subjects, state)}.`];
 
 /** Names the models that no node can serve now. @returns {HTMLElement | false} */
 export function unavailableModels() {
-  const lost = /** @type {Model[]} */ (now.models).filter(obstaclesOf);
-  const sentences = lost.slice(0, mostNamed).map(m => [' ', h('b', {}, tag(m.name)), ` is unavailable, because ${obstaclesOf(m)}.`]);
-  const rest = lost.length > mostNamed && [' ', h('a', { href: '#/models' }, `See ${lost.length - mostNamed} more.`)];
-  return lost.length > 0 && h('p', { class: 'advice unavailable', 'data-key': 'unavailable' }, sign('look'), sentences, rest);
+  const all = outages(models());
+  return all.length > 0 && h('p', { class: 'advice unavailable', 'data-key': 'unavailable' },
+    hasUnexpectedOutage() && sign('look'),
+    all.slice(0, maxSentences).map(sentence),
+    all.length > maxSentences && [' ', h('a', { href: '#/models' }, 'See all models.')]);
 }

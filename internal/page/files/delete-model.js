@@ -2,7 +2,7 @@
 // Deleting a model: what that frees, and the dialog that lists the replicas.
 import { h, ask, size, sum, table, tag } from './parts.js';
 import { call, self } from './feed.js';
-import { nodes } from './overview.js';
+import { nodes } from './members.js';
 import { aliasesOf } from './aliases.js';
 import { where } from './engines.js';
 import { path, typed } from './model-parts.js';

@@ -1,5 +1,6 @@
 // Gets the UI's data over one WebSocket. If the node fails, the UI fails over to another one.
 import { allow, realmFor } from './reach.js';
+import { rateMeter } from './rates.js';
 
 const staleAfter = 6000; // milliseconds without a message; a node sends one at least every 2 s
 let unreachable = false; // every node has been tried
@@ -8,6 +9,9 @@ let unreachable = false; // every node has been tried
 export const now = { nodes: null, models: [], requests: [], transfers: [], faults: [], plans: [], predictions: { predictions: [] }, speed: [], links: [], at: 0,
   missing: [], // the nodes whose requests are not in the list
   get lost() { return unreachable || this.at > 0 && Date.now() - this.at > staleAfter; } };
+const received = new Set(); // the topics that have arrived
+// hasData reports whether a view can be drawn. Before that, it would say that there are no models.
+export const hasData = () => received.has('nodes') && received.has('models');
 // me is the person who is signed in. The token is '' if nobody is; a page on the machine itself can still read.
 export const me = { token: '', user: '', role: '', out: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];
@@ -106,6 +110,7 @@ async function connect() {
   let heard = false, over = false;
   const end = () => { if (over) return; over = true; clearInterval(watching); socket.close(); if (heard) search(); again(); };
   const since = Date.now(), watching = setInterval(() => { if (Date.now() - Math.max(now.at, since) > 4500) end(); }, 500); // a machine sends a message at least every 2 s
+  const withRates = rateMeter();
   socket.onclose = end;
   socket.onmessage = event => {
     if (over) return;
@@ -118,10 +123,11 @@ async function connect() {
     allow(exposed().map(n => n.api_addr));
     if (asked && now.nodes?.nodes.some(n => n.id === asked.node && isUnresponsive(n, m.time))) asked.gone.abort();
     if (m.type === 'time') return;
-    if (m.type === 'requests') { now.missing = m.data.missing || []; m.data = rates(m.data.requests); }
+    if (m.type === 'requests') { now.missing = m.data.missing || []; m.data = withRates(m.data.requests, m.time); }
     if (m.type === 'transfers') m.data = m.data.transfers;
     if (m.type === 'plans') m.data = m.data.plans || [];
     now[m.type] = m.data;
+    received.add(m.type);
     changed();
   };
 }
@@ -133,16 +139,3 @@ function again() {
 }
 // back connects after a person has signed in.
 export const back = () => { tries = 0; connect(); };
-
-// rates calculates the tokens a second of each answer, from the difference to the last message.
-let before = new Map();
-function rates(list) {
-  const at = performance.now(), next = new Map();
-  for (const r of list) {
-    const old = before.get(r.id), rate = old ? Math.max(0, (r.pieces - old.pieces) / (at - old.at) * 1000) : 0;
-    r.rate = old?.rate ? old.rate * 0.6 + rate * 0.4 : rate;
-    next.set(r.id, { pieces: r.pieces, at, rate: r.rate });
-  }
-  before = next;
-  return list;
-}

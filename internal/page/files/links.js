@@ -1,7 +1,7 @@
 // The links between the machines, as a matrix.
 import { h, sign, num, table } from './parts.js';
 import { now } from './feed.js';
-import { nodes, dead } from './overview.js';
+import { nodes, dead } from './members.js';
 
 const most = 8; // with more machines, each machine's page shows its own links
 const lossy = 0.02;

@@ -1,20 +1,17 @@
 // The first screen: whether all is well, which machine has which models in memory, who gets answers, and how fast.
-import { h, sign, num, plural, sum, when, chart, command, tag } from './parts.js';
+import { h, sign, num, sum, chart, command, tag } from './parts.js';
 import { now, me, may, self, call } from './feed.js';
-import { kind, steps, troubles, silent, mayVanish } from './problems.js';
+import { kind, troubles } from './problems.js';
 import { longestPool, memoryBars, memoryHead } from './memory-bars.js';
-import { spillsOn, spillSentence, spillWarnings } from './spills.js';
-import { findings, problemsFound } from './findings.js';
-import { enginesOf, holders, where } from './engines.js';
-import { unavailableModels } from './availability.js';
-import { cacheAdvice } from './kv-cache.js';
+import { spillsOn, spillWarnings } from './spills.js';
+import { findings } from './findings.js';
+import { enginesOf, where } from './engines.js';
+import { dead, isAway, isSingleNode, nodes } from './members.js';
+import { headline, verdict } from './verdict.js';
 import { newNodeAdvice } from './new-nodes.js';
 import { joinCommand } from './join.js';
 
-export const nodes = () => now.nodes.nodes;
-export const dead = n => n.condition === 'dead';
-// ended reports whether a dead node's machine is on: it refuses connections.
-const ended = n => n.cause === 'refused';
+export { nodes, dead };
 export const running = () => now.requests.filter(r => r.state === 'running' && r.model);
 export const waiting = () => now.requests.filter(r => r.state === 'waiting');
 // answersOn returns the requests that a machine is answering now.
@@ -27,7 +24,8 @@ export function how(n) {
   if (now.lost) return ['unknown', 'Unknown'];
   if (n.state === 'removed') return ['rest', 'Removed'];
   if (n.asleep) return ['rest', 'Asleep'];
-  if (dead(n)) return n.leaving ? ['rest', 'Offline'] : mayVanish(n) ? ['rest', 'Away'] : ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
+  if (isAway(n)) return ['rest', n.leaving ? 'Offline' : 'Away'];
+  if (dead(n)) return ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
   if (n.condition === 'suspect') return ['look', 'Not responding'];
   if (n.leaving) return ['rest', 'Stopping'];
   if (n.state !== 'active') return ['rest', 'Drained'];
@@ -44,9 +42,6 @@ export function how(n) {
 }
 export const state = n => { const [kind, word] = how(n); return h('span', { class: 'state ' + kind }, sign(kind), word); };
 
-// With alarm, sub says what needs attention and stands out. Otherwise sub reassures and stays quiet.
-const verdict = (kind, title, sub, alarm) => h('div', { class: `verdict ${kind}${alarm ? ' alarm' : ''}` }, sign(kind), h('h1', {}, title, sub && [' ', h('span', {}, sub)]));
-
 // shelf draws a row for each node, with its GPUs, its memory and its speed.
 function shelf() {
   const all = nodes(), longest = longestPool(all);
@@ -60,13 +55,11 @@ function shelf() {
   });
   return h('section', { 'data-key': 'shelf', class: 'shelf' + (all.length > 8 ? ' many' : '') },
     memoryHead(all.filter(n => !dead(n))),
-    h('ul', {}, rows, may('administrator') && now.nodes.quorum && h('li', { class: 'machine join', 'data-key': 'join' }, h('span', { class: 'name' }, h('b', {}, 'Add a node')), joinCommand())));
+    h('ul', {}, rows, isSingleNode() && may('administrator') && now.nodes.quorum && h('li', { class: 'machine join', 'data-key': 'join' }, h('span', { class: 'name' }, h('b', {}, 'Add a node')), joinCommand())));
 }
 
 // looking tells a person who can read without signing in how to get the right to change things.
 export const looking = () => !me.role && h('p', { class: 'advice' }, 'You are not signed in, so you can only view the cluster and chat. To make changes, run ', h('code', {}, 'ollamamax ui'), ' on this machine.');
-
-export { joinCommand };
 
 // fitNames moves a model's name out of a block that is too short for it: behind the last block, else behind the machine's end, else below. It measures
 // everything before it changes anything, because the browser calculates the layout again after each change.
@@ -106,38 +99,16 @@ function speedNow() {
     chart({ points, label: 'Tokens per second over the last 15 minutes', axis: [[0, '15 min ago'], [33.3, '10'], [66.7, '5'], [100, 'now']] }));
 }
 
-// single warns of the models that only one machine has.
-function single() {
-  const count = now.models.filter(m => m.only_copy).length;
-  return count > 0 && h('p', { class: 'advice' }, sign('look'), count === 1 ? ' One model has only one replica. ' : ` ${count} models have only one replica. `, h('a', { href: '#/models' }, 'See Models'), '.');
-}
-
 export function overview() {
-  const all = nodes(), mine = self(), gone = all.filter(n => dead(n) && !n.asleep && !n.leaving && !mayVanish(n)), parts = [], link = n => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name);
-  if (now.lost) return [verdict('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
-  const online = all.filter(n => !dead(n)).length, engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
+  const all = nodes(), mine = self();
+  if (now.lost) return [headline('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
+  const engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
   if (!engines.length && mine?.state !== 'removed' && !all.some(n => dead(n) && n.engine)) return noEngine(mine);
-  const spills = all.flatMap(spillsOn), toFix = problemsFound();
-  if (mine?.state === 'removed') parts.push(verdict('look', `${mine.name} is no longer in a cluster.`, 'It only serves its own models.'));
-  else if (now.nodes.apart) parts.push(verdict('look', `${mine.name} serves requests, but cannot take part in configuration changes.`, now.nodes.apart + '.', true));
-  else if (all.length > 1 && all.every(n => dead(n) && !n.asleep && !ended(n) || n.id === mine?.id)) {
-    parts.push(gone.length ? verdict('down', `${mine.name} cannot reach the other nodes.`, 'It is running on its own for now.') : verdict('look', `${mine.name} is running on its own.`, 'The other nodes are offline.'),
-      h('p', { class: 'advice' }, 'It still serves its own models. ', !now.nodes.quorum && 'Without a quorum, you cannot add nodes or make other configuration changes. ', gone.length > 0 && 'Check its network cable or Wi-Fi, and whether the other machines have power.'));
-  }
-  else if (gone.length) parts.push(verdict('down', `${online} of ${all.length} nodes ${online === 1 ? 'is' : 'are'} online.`, [link(gone[0]), ' stopped responding ', gone[0].last_seen > '1' ? when(gone[0].last_seen) : '', gone.length > 1 ? `, and so did ${gone.length - 1} more.` : '.'], true),
-    h('p', { class: 'advice' }, !unavailableModels() && 'Its requests fail over to other nodes that have the same models. ', ended(gone[0]) ? 'The machine is on, but OllamaMax is not running there. Start it again. ' : 'Check its power and network connection. ', may('administrator') && ['If it is gone for good, ', h('a', { href: '#/nodes/' + encodeURIComponent(gone[0].name) }, 'remove it'), '.']));
-  else if (troubles().length) parts.push(verdict(kind(troubles()[0]), troubles()[0].what + '.', troubles().length > 1 && h('a', { href: '#/faults' }, `And ${troubles().length - 1} more.`)), steps(troubles()[0]));
-  else if (silent().length) parts.push(verdict('look', [link(silent()[0]), ' is not responding.'], silent().length > 1 && `Neither ${silent().length > 2 ? 'are' : 'is'} ${plural(silent().length - 1, 'other node')}.`));
-  else if (!now.nodes.quorum && !all.some(n => n.asleep && !n.no_wake && n.role === 'voter')) parts.push(verdict('look', 'The cluster has no quorum.', 'Requests are served, but configuration changes must wait until more nodes are back.'));
-  else if (spills.length) parts.push(verdict('look', ...spillSentence(spills)));
-  else if (toFix) parts.push(verdict('look', `The cluster has ${plural(toFix, 'problem')} to fix.`));
-  else if (!now.models.some(m => holders(m).length)) parts.push(verdict('fine', `${mine.name} is ready.`, 'It has no models yet.'), h('p', { class: 'advice' }, h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'));
-  else if (unavailableModels()) parts.push(verdict('look', 'Some models are unavailable now.'));
-  else parts.push(verdict('fine', 'The cluster is healthy.', `${plural(all.length, 'node')}, ${plural(now.models.length, 'model')}.`), single(), cacheAdvice(all));
-  return [...parts, unavailableModels(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
+  const spills = all.flatMap(spillsOn);
+  return [verdict(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }
 
-const noEngine = mine => h('div', { class: 'lone' }, verdict('look', `Ollama was not found on ${mine?.name || 'this node'}.`, 'OllamaMax needs an engine to serve requests.'),
+const noEngine = mine => h('div', { class: 'lone' }, headline('look', `Ollama was not found on ${mine?.name || 'this node'}.`, 'OllamaMax needs an engine to serve requests.'),
   h('ol', { class: 'ways' },
     h('li', {}, h('h2', {}, 'If Ollama is installed'), h('p', {}, 'Start it. This view updates as soon as Ollama responds.'), command('ollama serve')),
     h('li', {}, h('h2', {}, 'If it is not installed'), h('p', {}, 'Download it from ', h('a', { href: 'https://ollama.com/download' }, 'ollama.com'), ', then come back here.')),

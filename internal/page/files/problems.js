@@ -1,6 +1,7 @@
 // The view Faults: what is wrong now, and what is over.
 import { h, sign, span, when, head, code, exact, clock, tell, plural } from './parts.js';
 import { call, may, now } from './feed.js';
+import { isAway } from './members.js';
 
 const day = 24 * 3600 * 1000;
 export const kind = f => ({ critical: 'down', warning: 'look' })[f.severity] || 'rest';
@@ -9,7 +10,7 @@ const open = () => now.faults.filter(f => !f.ended);
 export const troubles = () => open().filter(f => f.severity !== 'notice');
 
 // silent returns the nodes that should respond and do not. The cluster waits a while before it reports that as a fault.
-export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !n.asleep && !n.leaving && !mayVanish(n));
+export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !isAway(n));
 
 // summary says what is wrong now.
 function summary() {
@@ -77,6 +78,3 @@ export function problems() {
     over.length > 0 && h('section', { 'data-key': 'over' }, h('h2', {}, 'Resolved'), over.map(problem)),
   ];
 }
-
-/** Whether any silence of a node is expected. @type {(n: {intermittent?: boolean, sleep?: object, portable?: boolean}) => boolean} */
-export const mayVanish = n => Boolean(n.intermittent && (!n.sleep || n.portable));

@@ -2,7 +2,7 @@
 // What the removal of a node means for the placements that name it, and the dialog that names another node instead.
 import { tag } from './parts.js';
 import { now, call } from './feed.js';
-import { nodes, dead } from './overview.js';
+import { nodes, dead } from './members.js';
 import { usesGPU } from './hardware.js';
 import { choice, fillIn } from './forms.js';
 import { path, typed } from './model-parts.js';

@@ -2,7 +2,7 @@
 // The dialogs that change a model's replicas, and the replicas that stay although the placement excludes them.
 import { h, sign, size, sum, plural, ask, tell, tag } from './parts.js';
 import { may, call, redraw } from './feed.js';
-import { nodes, dead } from './overview.js';
+import { nodes, dead } from './members.js';
 import { button, choice, fillIn, tick } from './forms.js';
 import { coming, path, sizeOf, typed } from './model-parts.js';
 import { freed } from './delete-model.js';

@@ -1,7 +1,9 @@
 // The view Nodes, and the marks that show a model on a machine.
 import { h, gb, head, table, ask, tell } from './parts.js';
 import { now, may, call } from './feed.js';
-import { nodes, dead, state, answersOn, joinCommand, looking } from './overview.js';
+import { state, answersOn, looking } from './overview.js';
+import { nodes, dead } from './members.js';
+import { joinCommand } from './join.js';
 import { links } from './links.js';
 import { holders } from './engines.js';
 import { lossesWith, lossNotice, offerReplacement } from './replace-node.js';
@@ -69,7 +71,7 @@ export function machines(name) {
       versionCell(n),
       h('td', { class: 'num acts' }, acts(n))))),
     links(),
-    may('administrator') && h('section', {}, h('h2', {}, near.length ? 'Discovered on your network' : 'Add a node'),
+    may('administrator') && h('section', { class: 'join', 'data-key': 'join' }, h('h2', {}, near.length ? 'Discovered on your network' : 'Add a node'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'an unnamed node').join(', ')), near.length > 1 ? ' run OllamaMax but are' : ' runs OllamaMax but is', ' not in this cluster.'), joinCommand()),
   ];
 }

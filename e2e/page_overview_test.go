@@ -1,0 +1,33 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"regexp"
+	"testing"
+)
+
+// The script invents the feed, so the node only serves the files and the session.
+func TestTheOverviewIsCalmAtNightAndWarnsOfFaults(t *testing.T) {
+	t.Parallel()
+	nas := fakeMember(t, "nas", "small")
+	form(t, nas)
+
+	browseAsOwner(t, nas, "overview.mjs")
+}
+
+// browseAsOwner runs a browser script with a link from `ollamamax ui`.
+func browseAsOwner(t *testing.T, m *member, script string, env ...string) {
+	t.Helper()
+	chromium := browser(t)
+	npm := newNPMClients(t)
+	link := regexp.MustCompile(`http\S+`).FindString(m.expect(t, 0, "omx_once_", "ui"))
+
+	cmd := exec.CommandContext(t.Context(), "node", script)
+	cmd.Dir = npm.dir
+	cmd.Env = append(os.Environ(), "LINK="+link, "BROWSER="+chromium, "HOME="+homeDir(t))
+	cmd.Env = append(cmd.Env, env...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
