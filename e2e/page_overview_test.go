@@ -16,6 +16,22 @@ func TestTheOverviewIsCalmAtNightAndWarnsOfFaults(t *testing.T) {
 	browseAsOwner(t, nas, "overview.mjs")
 }
 
+func TestTheWebUIOfASingleNodeHidesWhatNeedsTwo(t *testing.T) {
+	t.Parallel()
+	studio := fakeMember(t, "studio", "story")
+
+	// The harness would otherwise set models.replicas, and a setting that is set stays visible.
+	studio.models = `mirror: "http://` + freeAddr(t) + `"`
+	form(t, studio)
+	browseAsOwner(t, studio, "single-node.mjs", "NODES=1")
+
+	tower := fakeMember(t, "tower", "story")
+	tower.start(t, "--join", newToken(t, studio))
+	tower.up(t)
+	testCluster{studio, tower}.settled(t)
+	browseAsOwner(t, studio, "single-node.mjs", "NODES=2")
+}
+
 // browseAsOwner runs a browser script with a link from `ollamamax ui`.
 func browseAsOwner(t *testing.T, m *member, script string, env ...string) {
 	t.Helper()

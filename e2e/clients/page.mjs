@@ -80,11 +80,11 @@ try {
 
   // An owner reserves a node, and gives it back.
   await page.evaluate(() => { location.hash = '#/nodes/desk' })
-  await page.getByRole('button', { name: 'Reserve for 3 hours' }).click()
+  await page.getByRole('button', { name: 'Reserve…' }).click()
   await page.getByRole('button', { name: 'Reserve node' }).click()
   await page.getByText('reserved until').waitFor()
   await page.getByRole('button', { name: 'Undrain' }).click()
-  await page.getByRole('button', { name: 'Reserve for 3 hours' }).waitFor()
+  await page.getByRole('button', { name: 'Reserve…' }).waitFor()
 
   // A node is drained, which serves this page: others answer.
   await view('nodes')

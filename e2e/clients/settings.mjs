@@ -244,7 +244,7 @@ async function anOperatorHasNoSuchControls() {
   await click('Sign out')
   await signIn(operator)
   await sees('zone: ' + markup, page.locator('.facts'))
-  assert.deepEqual(await page.locator('main button').allTextContents(), ['Reserve for 3 hours', 'Drain'])
+  assert.deepEqual(await page.locator('main button').allTextContents(), ['Reserve…', 'Drain'])
 }
 
 try {

@@ -9,7 +9,10 @@ import (
 )
 
 func TestNoScriptsImportEachOtherInACircle(t *testing.T) {
-	imports := regexp.MustCompile(`(?m)^import [^;]* from '\./([\w-]+\.js)'`)
+	// A script that is loaded on demand counts too. A type in a JSDoc comment does not.
+	imports := regexp.MustCompile(`\b(?:from |import |import\()'\./([\w-]+\.js)'`)
+	jsdoc := regexp.MustCompile(`(?s)/\*\*.*?\*/`)
+
 	checked := map[string]bool{}
 	var follow func(name string, from []string)
 	follow = func(name string, from []string) {
@@ -24,7 +27,7 @@ func TestNoScriptsImportEachOtherInACircle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, match := range imports.FindAllSubmatch(text, -1) {
+		for _, match := range imports.FindAllSubmatch(jsdoc.ReplaceAll(text, nil), -1) {
 			follow(string(match[1]), append(from, name))
 		}
 	}

@@ -2,7 +2,7 @@
 import { h, morphKids, tell } from './parts.js';
 import { now, me, hasData, watch, self, signIn, signOut, back } from './feed.js';
 import { overview, fitNames } from './overview.js';
-import { machines } from './views.js';
+import { nodeRoutes } from './node-routes.js';
 import { problems, troubles } from './problems.js';
 import { lazy } from './lazy.js';
 import { preload } from './preload.js';
@@ -11,7 +11,7 @@ import { showContact } from './contact.js';
 const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
 const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
 const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
-const routes = [['', 'Overview', overview], ['nodes', 'Nodes', machines], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
+const routes = [['', 'Overview', overview], ['nodes', 'Nodes', nodeRoutes], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
 const rare = ['requests', 'faults', 'access', 'settings']; // a phone shows these behind More

@@ -6,7 +6,7 @@ import { button } from './forms.js';
 import { gaps, reload } from './loaded.js';
 import { inFile, nodeConfig } from './node-config.js';
 import { clusterConfig, edit, editEntry, flip, keyOf, testWebhook, unset, valuesOf } from './setting-dialogs.js';
-import { common, inWords, known } from './settingwords.js';
+import { common, inWords, isRelevant, known } from './settingwords.js';
 
 /**
  * @typedef {import('./setting-dialogs.js').Config} Config
@@ -81,8 +81,14 @@ function row(target, machine) {
     h('dd', {}, content, ignored && h('small', {}, sign('look', 'Warning'), ` ${machine.name} does not use this value: ${ignored}`)));
 }
 
+/** @type {(target: Target, machine: Machine) => boolean} */
+const isSet = (target, machine) => target.values.length > 0 || Boolean(inFile(machine, target.name));
+
 /** @type {(list: Target[], machine: Machine) => HTMLElement} */
-const rows = (list, machine) => h('dl', { 'data-key': 'rows' }, list.map(target => row(target, machine)));
+function rows(list, machine) {
+  const shown = list.filter(target => isRelevant(target.name) || isSet(target, machine));
+  return h('dl', { 'data-key': 'rows' }, shown.map(target => row(target, machine)));
+}
 
 /** @type {(conflict: Conflict) => HTMLElement} */
 const warning = ({ what, remedy }) => h('p', {}, sign('look', 'Warning'), ` ${what}. `, code(remedy + '.'));
@@ -100,7 +106,7 @@ export function clusterSettings(machine) {
   const all = targets(config);
   const isCommon = (/** @type {Target} */ target) => target.name in common;
   const others = all.filter(target => !isCommon(target));
-  const changed = others.filter(target => target.values.length > 0 || inFile(machine, target.name)).length;
+  const changed = others.filter(target => isSet(target, machine)).length;
   return section('Cluster settings', [gaps(entry), config.conflicts.map(warning)], [
     rows(all.filter(isCommon), machine),
     h('details', { 'data-key': 'advanced' },

@@ -2,7 +2,7 @@
 // Deleting a model: what that frees, and the dialog that lists the replicas.
 import { h, ask, size, sum, table, tag } from './parts.js';
 import { call, self } from './feed.js';
-import { nodes } from './members.js';
+import { isSingleNode, nodes } from './members.js';
 import { aliasesOf } from './aliases.js';
 import { where } from './engines.js';
 import { path, typed } from './model-parts.js';
@@ -48,7 +48,7 @@ function outcome(r) {
   }
   if (r.condition === 'dead') return ['Deleted when the node is back', `The node is ${away}.`];
   const notes = [
-    r.added_by_user && "This replica is the machine's own.",
+    r.added_by_user && !isSingleNode() && "This replica is the machine's own.",
     Boolean(r.shared_size) && `Other models still use ${size(r.shared_size || 0)} of it.`,
   ];
   return [`Deleted, which frees ${freed([r])}`, notes.filter(Boolean).join(' ')];
@@ -67,7 +67,7 @@ async function deleteAsShown(m) {
   /** @type {{deleted: string[], kept: {node: string, why: string}[]}} */
   const { deleted, kept } = await call('POST', path(m.name) + '/delete', { replicas });
   if (replicas.length === 0) return `The cluster no longer keeps ${name}.`;
-  const done = deleted.length > 0 ? `Deleted ${name} from ${deleted.join(', ')}.` : `No replica of ${name} was deleted.`;
+  const done = deleted.length > 0 ? `Deleted ${name} from ${deleted.join(', ')}.` : `${name} was not deleted.`;
   return [done, ...kept.map(k => `It is still on ${k.node}: ${k.why}.`)].join(' ');
 }
 
@@ -81,10 +81,10 @@ export function deleteModel(m) {
     danger: true,
     same: `ollamamax rm ${typed(m)} --everywhere`,
     text: [
-      m.replicas.length > 0 ? 'This cannot be undone.' : 'No node has a replica. The cluster stops trying to get one.',
+      m.replicas.length > 0 ? 'This cannot be undone.' : 'No node has this model. The cluster stops trying to get it.',
       m.replicas.some(r => r.added_by_user) && 'If a user created this model, it cannot be pulled again.',
       aliases.length > 0 && `These aliases can no longer use it: ${aliases.join(', ')}.`,
-      rows.length > 0 && table('outcomes', [['Node'], ['Replica']], rows),
+      rows.length > 0 && table('outcomes', [['Node'], ['Result']], rows),
       m.replicas.length > 1 && 'To delete only one replica, open the model and choose Remove.',
     ],
     run: () => deleteAsShown(m),

@@ -2,7 +2,8 @@
 // One model: its details, its replicas, and what users can do with it.
 import { h, sign, num, size, factList, table, ask, tell, tag, when } from './parts.js';
 import { may, call, redraw } from './feed.js';
-import { nodes, looking } from './overview.js';
+import { isSingleNode, nodes } from './members.js';
+import { looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
 import { memorySize } from './memory-units.js';
@@ -12,7 +13,7 @@ import { button } from './forms.js';
 import { canDelete, deleteModel } from './delete-model.js';
 import { pullOf, pullProgress } from './pulling.js';
 import { shortage } from './shortage.js';
-import { addReplica, canAdd, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
+import { addReplica, canAdd, editPreload, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
 
 /**
  * @typedef {import('./engines.js').Replica & {digest?: string, weights?: string, spread?: string, down?: boolean,
@@ -81,9 +82,12 @@ function loadOrUnload(m) {
 }
 
 /** @type {(m: Model) => HTMLElement} */
+const placementButton = m => isSingleNode() ? button('Preload…', () => editPreload(m)) : button('Replicas…', () => editReplicas(m));
+
+/** @type {(m: Model) => HTMLElement} */
 const actions = m => h('span', { class: 'row end' },
   may('user') && loadOrUnload(m),
-  may('operator') && m.replicas.length > 0 && button('Replicas…', () => editReplicas(m)),
+  may('operator') && m.replicas.length > 0 && placementButton(m),
   offersDelete(m) && button('Delete…', () => deleteModel(m)));
 
 /** The details of the model that was shown last. @type {{name?: string, key?: string, shown?: Shown, problem?: string}} */
@@ -107,7 +111,7 @@ function facts(m, { details, model_info: info, capabilities }) {
     ['Size', sizeOf(m) > 0 && size(sizeOf(m))], ['Family', details?.family], ['Parameters', details?.parameter_size],
     ['Quantization', details?.quantization_level], ['Context length', typeof context === 'number' && num(context) + ' tokens'],
     ['Capabilities', Array.isArray(capabilities) && capabilities.join(', ')], ['Last used', m.last_used ? when(m.last_used) : 'unknown'],
-    ['Desired replicas', m.wanted?.replicas], ['Preload', m.wanted && (m.wanted.preload ? 'on' : 'off')],
+    ['Desired replicas', !isSingleNode() && m.wanted?.replicas], ['Preload', m.wanted && (m.wanted.preload ? 'on' : 'off')],
   ];
   return factList(all.filter(([, value]) => value));
 }
@@ -139,7 +143,8 @@ function replicaTable(m) {
   const vacant = /** @type {Machine[]} */ (nodes()).filter(n => !m.replicas.some(r => r.node === n.name));
   const rows = [...holders(m).map(r => replicaRow(m, r)), ...vacant.filter(n => canAdd(m, n) || coming(m, n)).map(n => vacantRow(m, n))];
   const columns = [['Node'], ['State'], ['Memory', 'opt'], ['Digest', 'opt'], ['Actions', 'mute']];
-  return rows.length > 0 && h('section', { 'data-key': 'replicas' }, h('h2', {}, 'Replicas'), table('replicas', columns, rows));
+  const title = isSingleNode() ? 'Status' : 'Replicas';
+  return rows.length > 0 && h('section', { 'data-key': 'replicas' }, h('h2', {}, title), table('replicas', columns, rows));
 }
 
 /** @type {(m: Model) => HTMLElement | false | undefined} */

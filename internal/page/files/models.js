@@ -2,7 +2,8 @@
 // The view Models: what lies where, and how to get more. model.js has the page of one model.
 import { h, sign, pie, gb, size, sum, head, table, tell, tag, code, when } from './parts.js';
 import { now, may, call, redraw } from './feed.js';
-import { nodes, dead, looking } from './overview.js';
+import { dead, isSingleNode, nodes } from './members.js';
+import { looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { cell, kinds, disk } from './views.js';
 import { model, offersDelete } from './model.js';
@@ -51,7 +52,7 @@ function check(form) {
 
 /** @type {(form: HTMLFormElement) => Promise<void>} */
 async function get(form) {
-  const name = field(form, 'model'), wanted = modelIn(name), count = field(form, 'replicas').value;
+  const name = field(form, 'model'), wanted = modelIn(name), count = field(form, 'replicas')?.value;
   if (!wanted) return name.focus();
   pullProblem = '';
   tell(`Looking up ${wanted}…`);
@@ -95,7 +96,8 @@ function pullForm(machines, suggests) {
   };
   return h('form', { class: 'pull', 'data-key': 'pull', onsubmit },
     h('label', {}, 'Pull a model', h('input', { name: 'model', placeholder: 'llama3.2', autocomplete: 'off', spellcheck: 'false' })),
-    h('label', {}, 'Replicas', h('select', { name: 'replicas' }, counts.map(([value, text]) => h('option', { value }, text)))),
+    !isSingleNode() && h('label', {}, 'Replicas',
+      h('select', { name: 'replicas' }, counts.map(([value, text]) => h('option', { value }, text)))),
     h('button', { class: 'main' }, 'Pull'),
     h('button', { type: 'button', onclick }, 'Check fit'),
     h('button', { type: 'button', 'aria-expanded': String(suggests), onclick: toggle }, suggests ? 'Hide suggestions' : 'Suggest models'),
@@ -155,7 +157,7 @@ function row(m, all) {
       onPhone, pullProgress(m)),
     h('td', { class: 'num dim opt' }, held && size(sizeOf(m))),
     all.length > most ? h('td', {}, names()) : all.map(n => place(m, n)),
-    copies(m, all),
+    !isSingleNode() && copies(m, all),
     h('td', { class: 'num dim opt usage' }, holders(m).length > 0 && lastUse()),
     h('td', { class: 'num dim opt usage' }, held && freed(m.replicas)),
     h('td', { class: 'num opt' }, remove));
@@ -174,10 +176,13 @@ export function models(name) {
   const all = nodes(), list = listed();
   const one = list.find(m => m.name === name);
   if (one) return model(one);
-  const columns = [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Nodes']] : all.map(column), ['Replicas', 'num'],
+  const columns = [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Nodes']] : all.map(column),
+    ...isSingleNode() ? [] : [['Replicas', 'num']],
     ['Last used', 'num opt usage'], ['Deleting frees', 'num opt usage'], ['Actions', 'mute opt']];
   const suggests = suggesting ?? list.length === 0;
-  const title = head('Models', 'Each model is pulled once and then replicated between the nodes. Open a model to manage its replicas.');
+  const title = head('Models', isSingleNode()
+    ? 'Open a model to see its details, or to keep it loaded.'
+    : 'Each model is pulled once and then replicated between the nodes. Open a model to manage its replicas.');
   if (may('operator') && list.some(m => m.replicas.length > 0)) title.append(button('Check for updates', checkForUpdates));
   const legend = Object.entries(kinds).filter(([kind]) => kind !== 'bad').map(([kind, word]) => h('span', { class: 'cell ' + kind }, h('i', {}), word));
   return [

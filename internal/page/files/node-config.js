@@ -2,7 +2,7 @@
 // What a node's configuration file and flags set. The web UI can only show it.
 import { h, code } from './parts.js';
 import { gaps, loaded } from './loaded.js';
-import { fileOnly, inWords, known } from './settingwords.js';
+import { fileOnly, inWords, isRelevant, known } from './settingwords.js';
 
 /**
  * @typedef {{id: string, name: string, bad_settings?: string}} Machine
@@ -42,7 +42,7 @@ function lists(machine, settings, elsewhere) {
   const labelledFirst = new Set([...Object.keys(fileOnly), ...values.keys()]);
   const paths = [...labelledFirst].filter(path => values.has(path) && path !== 'engines' && !elsewhere.includes(path));
   const changed = paths.filter(path => inFile(machine, path));
-  const others = paths.filter(path => !changed.includes(path));
+  const others = paths.filter(path => !changed.includes(path) && isRelevant(path));
   const row = (/** @type {string} */ path) => {
     const local = inFile(machine, path);
     return h('div', { 'data-key': path },

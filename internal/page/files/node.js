@@ -7,8 +7,9 @@ import { called, otherEngines } from './engines.js';
 import { button, field, fillIn } from './forms.js';
 import { accelerators, lies, loaded, room } from './hardware.js';
 import { links } from './links.js';
+import { dead, isSingleNode, nodes } from './members.js';
 import { memorySize } from './memory-units.js';
-import { answersOn, dead, nodes, state } from './overview.js';
+import { answersOn, state } from './overview.js';
 import { quoted } from './rights.js';
 import { acts, cell, disk, machines } from './views.js';
 
@@ -32,10 +33,13 @@ function follow(name) {
   return shown;
 }
 
+/** @type {(n: Machine) => boolean} */
+const showsLending = n => !isSingleNode() || Boolean(n.lends);
+
 /** @type {(name: string) => unknown} */
 export function nodePage(name) {
   const n = follow(name);
-  if (!n) return machines('');
+  if (!n) return machines();
   const manages = may('administrator');
   const remarks = [n.why, n.engine?.why, n.unavailable].filter(Boolean).join('. ');
   return [
@@ -52,7 +56,7 @@ export function nodePage(name) {
     otherEngines(n, now.models),
     accelerators(n),
     links(n),
-    manages && lending(n),
+    manages && showsLending(n) && lending(n),
   ];
 }
 
@@ -78,13 +82,13 @@ function facts(n, manages) {
     ['Version', n.version || '–'],
     ['Engine', n.engine ? called(n.engine) : 'none'],
     ['Memory for models', room(n) ? memorySize(room(n)) : '–'],
-    ['Lent to split models', n.lends ? gb(n.lends.total) : 'none'],
+    showsLending(n) && ['Lent to split models', n.lends ? gb(n.lends.total) : 'none'],
     ['Presence', n.intermittent ? 'intermittent' : 'always on'],
     ['Free disk', !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'],
-    ['Quorum role', n.role === 'voter' ? voter : 'non-voter'],
+    !isSingleNode() && ['Quorum role', n.role === 'voter' ? voter : 'non-voter'],
   ];
   if (labels && !manages) list.push(['Labels', labels]);
-  return factList(list);
+  return factList(list.filter(fact => fact !== false));
 }
 
 /** The node's models, the largest first. @type {(n: Machine) => HTMLElement} */

@@ -101,6 +101,15 @@ export function editReplicas(m) {
   });
 }
 
+/** Sets only whether a model is preloaded. @type {(m: Model) => void} */
+export const editPreload = m => fillIn({
+  title: `Preload ${tag(m.name)}`,
+  yes: 'Save',
+  fields: [tick('Keep the model loaded', 'preload', Boolean(m.wanted?.preload))],
+  same: values => `ollamamax place ${typed(m)} --preload${'preload' in values ? '' : '=false'}`,
+  run: values => place(m, { preload: 'preload' in values, version: m.wanted?.version }, 'Saved.'),
+});
+
 /** Gives each model a second replica. @type {(list: Model[]) => Promise<void>} */
 export const replicateOnce = list => replicateEach(list, { replicas: 2 });
 

@@ -2,6 +2,7 @@
 // The label, the control and the explanation of each setting.
 import { duration, gpuThreshold, limits, number, oneOf, onOff, plainText, secretURL, size, zeroMeans } from './controls.js';
 import { hours } from './hours.js';
+import { isSingleNode } from './members.js';
 
 /**
  * @typedef {object} Setting
@@ -61,7 +62,8 @@ export const perNode = {
   'sleep.wake': { label: 'Wake-on-LAN', control: onOff },
   'node.always_on': {
     label: 'Always on', control: oneOf({ auto: 'detected automatically', on: 'yes, it stays on', off: 'no, it comes and goes' }),
-    help: 'The nodes that stay on hold the quorum. A node that comes and goes, such as a PC that is off at night, is expected to be away.',
+    help: 'Configuration changes need the nodes that stay on. '
+      + 'A node that comes and goes, such as a PC that is off at night, is expected to be away.',
   },
   'node.labels': {
     label: 'Labels', control: plainText, entry: { noun: 'label', key: 'Label name', value: 'Label value' },
@@ -132,6 +134,14 @@ export const fileOnly = {
 
 /** @type {Record<string, Setting | undefined>} */
 export const known = { ...common, ...perNode, ...advanced, ...fileOnly };
+
+/** The settings for quorum, replicas, lending and Wake-on-LAN. */
+const forSeveralNodes = [
+  'cluster.voters', 'models.replicas', 'models.repair_after', 'models.bandwidth', 'engine.lend', 'sleep.wake', 'sleep.wake_timeout',
+];
+
+/** Whether a setting is shown even if nobody has set it. @type {(path: string) => boolean} */
+export const isRelevant = path => !isSingleNode() || !forSeveralNodes.includes(path);
 
 /**
  * Describes a value: the text of a cluster setting, or a part of a node's configuration.

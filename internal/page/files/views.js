@@ -2,27 +2,18 @@
 import { h, gb, head, table, ask, tell } from './parts.js';
 import { now, may, call } from './feed.js';
 import { state, answersOn, looking } from './overview.js';
-import { nodes, dead } from './members.js';
+import { nodes, dead, isSingleNode } from './members.js';
 import { joinCommand } from './join.js';
 import { links } from './links.js';
 import { holders } from './engines.js';
 import { lossesWith, lossNotice, offerReplacement } from './replace-node.js';
 import { coming } from './model-parts.js';
-import { lazy } from './lazy.js';
+import { reserve } from './node-reserve.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
-const logs = lazy('Logs', async () => (await import('./logs.js')).logs, 'logs.css');
-const nodePage = lazy('Node', async () => (await import('./node.js')).nodePage, 'settings.css');
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
 const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
   run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
-/** @type {(n: {name: string}) => void} */
-const reserve = n => ask({
-  title: `Reserve ${n.name} for 3 hours?`, yes: 'Reserve node', same: `ollamamax drain ${n.name} --for 3h`,
-  text: ['Running responses finish or move to another node. Then the models that the cluster has loaded leave its memory.',
-    'Models that only this node has are unavailable meanwhile. Choose Undrain to end the reservation early.'],
-  run: () => call('POST', path(n) + '/reserve', { for: '3h' }).then(() => `${n.name} is reserved for 3 hours.`),
-});
 /** @param {{name: string}} n */
 function remove(n) {
   const losses = lossesWith(n.name);
@@ -50,14 +41,12 @@ const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} 
 export const acts = (n, all) => h('span', { class: 'row end' },
   all && may('administrator') && h('a', { href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'),
   all && !dead(n) && may('operator') && n.engine && n.state === 'active' && !n.reserved_until &&
-    h('button', { type: 'button', onclick: () => reserve(n) }, 'Reserve for 3 hours'),
+    h('button', { type: 'button', onclick: () => reserve(n) }, 'Reserve…'),
   !dead(n) && may('operator') && (n.state === 'active' && !n.reserved_until ? h('button', { type: 'button', onclick: () => pause(n) }, 'Drain') : n.state !== 'removed' && h('button', { type: 'button', onclick: () => goOn(n) }, 'Undrain')),
-  (all || dead(n)) && may('administrator') && nodes().length > 1 && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'));
+  (all || dead(n)) && may('administrator') && !isSingleNode() && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'));
 export const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x => x > 0));
 
-export function machines(name) {
-  if (name.endsWith('/logs')) return logs(name.slice(0, -'/logs'.length));
-  if (name) return nodePage(name);
+export function machines() {
   const near = now.nodes.pending || [];
   const columns = [['Node'], ['GPU'], ['VRAM', 'num'], ['RAM', 'num'], ['Free disk', 'num opt'], ['Requests', 'num opt'], ['Versions'],
     ['Actions', 'mute']];
@@ -81,7 +70,7 @@ export const kinds = { busy: 'Generating', mem: 'Loaded', disk: 'On disk', gone:
 export function cell(m, n) {
   const r = holders(m).find(r => r.node === n.name), t = coming(m, n);
   if (t && !r) { const share = t.size ? t.have / t.size : 0; return h('span', { class: 'cell part' }, h('i', {}, h('i', { css: { width: share * 100 + '%' } })), h('span', { class: 'num' }, `${Math.round(share * 100)} %`)); }
-  if (!r) return h('span', { class: 'cell none' }, h('i', {}), h('span', { class: 'hide' }, 'no replica'));
+  if (!r) return h('span', { class: 'cell none' }, h('i', {}), h('span', { class: 'hide' }, 'not on this node'));
   const v = n.asleep ? 'disk' : dead(n) || r.down ? 'gone' : r.damaged ? 'bad' : answersOn(n.name, m.name).length ? 'busy' : r.loaded ? 'mem' : 'disk';
   return h('span', { class: 'cell ' + v }, h('i', {}), kinds[v], r.engine && ` in ${r.engine}`);
 }
