@@ -2,7 +2,7 @@
 // Where a model would fit, before it is downloaded.
 import { h, sign, size, plural, when, code, table, tag } from './parts.js';
 import { call, redraw } from './feed.js';
-import { nodes } from './overview.js';
+import { nodes } from './members.js';
 import { room } from './hardware.js';
 import { memorySize } from './memory-units.js';
 import { path } from './model-parts.js';

@@ -11,7 +11,6 @@ import { headline, verdict } from './verdict.js';
 import { newNodeAdvice } from './new-nodes.js';
 import { joinCommand } from './join.js';
 
-export { nodes, dead };
 export const running = () => now.requests.filter(r => r.state === 'running' && r.model);
 export const waiting = () => now.requests.filter(r => r.state === 'waiting');
 // answersOn returns the requests that a machine is answering now.

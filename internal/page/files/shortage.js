@@ -2,7 +2,7 @@
 // The warning that models have too few replicas because nodes are offline.
 import { h, sign, tag } from './parts.js';
 import { may } from './feed.js';
-import { nodes } from './overview.js';
+import { nodes } from './members.js';
 import { link } from './model-parts.js';
 
 /**

@@ -2,7 +2,7 @@
 // The models that the engine recommends, and the nodes whose VRAM they fit into. If none fits, some well-known ones are added.
 import { h, sign, gb, size, table, tag } from './parts.js';
 import { now, call, redraw } from './feed.js';
-import { nodes, dead } from './overview.js';
+import { nodes, dead } from './members.js';
 import { button } from './forms.js';
 import { fitOf, fitVerdict } from './fit.js';
 import { link } from './model-parts.js';
