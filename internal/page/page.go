@@ -45,7 +45,8 @@ func Handler(nodes func() []string) http.Handler {
 
 		h := w.Header()
 		addrs := nodes()
-		if path.Ext(name) == ".html" {
+		isDocument := path.Ext(name) == ".html"
+		if isDocument {
 			data = listNodes(data, addrs)
 		}
 		data = compress(h, r, name, data)
@@ -54,10 +55,13 @@ func Handler(nodes func() []string) http.Handler {
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")
 
-		// Browsers may keep a file, but must check for a new version each time.
-		sum := sha256.Sum256(data)
+		// Browsers may keep a file, but must check for a new version each time. A document is small, and describes the node that
+		// serves it, so it is always sent whole.
 		h.Set("Cache-Control", "no-cache")
-		h.Set("ETag", `"`+base64.RawURLEncoding.EncodeToString(sum[:12])+`"`)
+		if !isDocument {
+			sum := sha256.Sum256(data)
+			h.Set("ETag", `"`+base64.RawURLEncoding.EncodeToString(sum[:12])+`"`)
+		}
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(data))
 	})
 }

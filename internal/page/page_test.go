@@ -45,12 +45,16 @@ func TestThePolicyAllowsOnlyTheNodesThatTheDocumentLists(t *testing.T) {
 }
 
 func TestABrowserDoesNotKeepThePolicyOfOtherNodes(t *testing.T) {
-	tag := func(nodes ...string) string {
-		w := httptest.NewRecorder()
-		Handler(func() []string { return nodes }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, Root+policyFrame, nil))
-		return w.Header().Get("ETag")
-	}
-	if tag("10.0.0.1:11435") == tag("10.0.0.2:11435") {
-		t.Error("the ETag stays the same when a node changes its address")
+	for name, want := range map[string]int{"": http.StatusOK, policyFrame: http.StatusOK, "app.js": http.StatusNotModified} {
+		handler := Handler(func() []string { return nil })
+		r := httptest.NewRequest(http.MethodGet, Root+name, nil)
+		first, second := httptest.NewRecorder(), httptest.NewRecorder()
+
+		handler.ServeHTTP(first, r)
+		r.Header.Set("If-None-Match", first.Header().Get("ETag"))
+		handler.ServeHTTP(second, r)
+		if second.Code != want {
+			t.Errorf("%q: got status %d at the second visit, want %d", name, second.Code, want)
+		}
 	}
 }
