@@ -68,5 +68,7 @@ export function bookmark() {
   const url = isLoopback(home) ? home : steadiestURL();
   const elsewhere = url === home ? '' : ' You have to sign in there, and your chats stay here.';
   return h('section', { class: 'bookmark' }, h('h2', {}, 'Bookmark'),
-    command(url + '/ui/', { said: 'Copied.', note: `Bookmark this address, or add it to your home screen. ${whenItWorks(url)}${elsewhere}` }));
+    command(url + '/ui/', { said: 'Copied.', note: `Bookmark this address, or add it to your home screen. ${whenItWorks(url)}${elsewhere}` }),
+    !isLoopback(url) && h('p', { class: 'dim' }, 'On an iPhone or iPad, turn off “Open as Web App” when you add it, so that you stay signed in. '
+      + 'If the icon asks you to sign in, paste your API key there once.'));
 }

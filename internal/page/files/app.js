@@ -51,7 +51,9 @@ const door = () => h('form', { class: 'door', onsubmit: async event => {
 } }, h('h1', {}, 'Sign in'),
   h('label', {}, 'Your key', h('input', { type: 'password', name: 'key', autocomplete: 'current-password', required: true, placeholder: 'omx_…' })),
   h('button', { class: 'main' }, 'Sign in'),
-  h('p', { class: 'dim' }, 'Enter your API key. If you have none, ask an admin for an invitation, or run ', h('code', {}, 'ollamamax ui'), ' on one of the nodes.'));
+  h('p', { class: 'dim' }, 'Enter your API key. If you have none, ask an admin for an invitation, or run ', h('code', {}, 'ollamamax ui'), ' on one of the nodes.'),
+  h('p', { class: 'dim' }, 'A home screen icon on an iPhone or iPad needs your key once, even if Safari is signed in. ',
+    'If you did not save the key, open this page in Safari, and add it to the home screen again with “Open as Web App” turned off.'));
 
 // soon draws the page again. Drawing takes at most a tenth of the time, even with many machines.
 // The pause is at most 2 s, because the computer may have stalled or slept in the middle of a frame.
