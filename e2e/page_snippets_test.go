@@ -41,7 +41,10 @@ func TestTheWebUIsSnippetsWorkFromAnotherMachine(t *testing.T) {
 			t.Errorf("want %q in %s", want, exposed.Get("join"))
 		}
 	}
-	section := strings.ReplaceAll(exposed.Get("section").Str, "YOUR_KEY", types("studio", "ollamamax key create laptop"))
+	section := strings.NewReplacer(
+		"YOUR_KEY", types("studio", "ollamamax key create laptop"),
+		"OPEN_WEBUI_KEY", types("studio", "ollamamax key create --name open-webui"),
+	).Replace(exposed.Get("section").Str)
 	if strings.Contains(section, "127.0.0.1") {
 		t.Errorf("an address works only on the node:\n%s", section)
 	}

@@ -82,7 +82,7 @@ async function welcome({ key, user, role }) {
     bookmark(),
     h('p', { class: 'dim' }, byClusterName(home) && `This browser did not find the cluster at ${clusterName}, which works through any node. `
       + 'It may lack mDNS, or another cluster may have that name.'),
-    programs(key));
+    programs(key, role));
 }
 
 /** @param {Progress} progress */

@@ -1,6 +1,7 @@
 // @ts-check
 // What a person enters in a program, so that it uses the cluster.
 import { h, code, command } from './parts.js';
+import { me } from './feed.js';
 import { byClusterName, clusterName, isLoopback, steadiestNode, steadiestURL } from './address.js';
 
 const powerShell = navigator.userAgent.includes('Windows');
@@ -33,10 +34,18 @@ function reachOf(url) {
   return Boolean(anyNode) && remark(`On most home networks, \`${anyNode}\` works as long as any exposed node is online.`);
 }
 
-/** @type {(url: string, secret: string) => HTMLElement} */
-function openWebUI(url, secret) {
+/**
+ * All users of an Open WebUI share its key, so it never gets one that can manage the cluster.
+ * @type {(url: string, ownKey: string, role?: string) => HTMLElement}
+ */
+function openWebUI(url, ownKey, role) {
+  const managesCluster = role === 'operator' || role === 'administrator';
+  const secret = managesCluster ? 'OPEN_WEBUI_KEY' : ownKey;
+  const advice = managesCluster && remark('Replace OPEN_WEBUI_KEY with a separate API key, because yours can manage the cluster. '
+    + 'An admin creates one in the Access view, or with `ollamamax key create --name open-webui`.');
+
   if (isLoopback(url)) {
-    return program('Open WebUI', [set('OLLAMA_BASE_URL', `${url}/key/${secret}`), 'open-webui serve'],
+    return program('Open WebUI', [set('OLLAMA_BASE_URL', `${url}/key/${secret}`), 'open-webui serve'], advice,
       remark('In Docker, Open WebUI cannot reach this address. Expose a node first.'));
   }
   const needsMDNS = new URL(url).hostname.endsWith('.local'); // which containers lack
@@ -46,16 +55,17 @@ function openWebUI(url, secret) {
     '-e ' + quote(`OLLAMA_BASE_URL=${base}/key/${secret}`),
     'ghcr.io/open-webui/open-webui:main',
   ];
-  return program('Open WebUI', [run.join(' ')],
+  return program('Open WebUI', [run.join(' ')], advice,
     remark(`In an existing Open WebUI, add an Ollama connection with \`${base}\` and the API key in the admin settings instead.`));
 }
 
 /**
  * The section with the address and the lines for each kind of program.
  * @param {string} [key] only while it is new; else the lines have a placeholder
+ * @param {string} [role] of the person
  * @returns {HTMLElement}
  */
-export function programs(key) {
+export function programs(key, role = me.role) {
   const secret = key || 'YOUR_KEY';
   const url = steadiestURL();
   const connection = `${quote(url)} --token ${secret}`;
@@ -68,7 +78,7 @@ export function programs(key) {
         ' without a key, even if a node fails. Ask your admin for the ollamamax binary. To start it at boot, run this instead',
         powerShell ? ', as administrator:' : ':'),
       command(`${powerShell ? '' : 'sudo '}ollamamax install --connect ${connection}`)),
-    openWebUI(url, secret),
+    openWebUI(url, secret, role),
     program('OpenAI-compatible clients', [set('OPENAI_BASE_URL', url + '/v1'), set('OPENAI_API_KEY', secret)]),
     program('Claude Code and other Anthropic-compatible clients',
       [set('ANTHROPIC_BASE_URL', url), set('ANTHROPIC_API_KEY', secret)]),
