@@ -92,24 +92,14 @@ func asJSON(t *testing.T, v any) string {
 	return string(text)
 }
 
-// TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower uses the web UI on a phone. With OLLAMAMAX_PICTURES=DIR it records the
-// phone's screen, with a model whose text is human-readable.
-func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) {
-	t.Parallel()
-	chromium, npm := browser(t), newNPMClients(t)
+// homeWithPhone starts three exposed nodes, and gives a phone a browser and an invitation to mini. Their engines must have the model "story".
+func homeWithPhone(t *testing.T, chromium string, startEngine func(*home, *machine)) (*home, *machine) {
+	t.Helper()
 	h := newHome(t, "mini", "studio", "tower", "phone")
-	pictures, story := "", ""
-	if os.Getenv("OLLAMAMAX_PICTURES") != "" {
-		pictures, story = t.TempDir(), readableStory(t)
-	}
 	token := ""
 	for _, name := range []string{"mini", "studio", "tower"} {
 		m := h.machines[name]
-		if story == "" {
-			h.background(m, fakeBinary+" -listen 127.0.0.1:11434 -model story -token-gap 60ms -length 180")
-		} else {
-			h.ownOllama(m, "story", "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 200\n")
-		}
+		startEngine(h, m)
 		if text, err := h.types(m, "ollamamax serve --listen :11435"+token); err != nil {
 			t.Fatalf("%v\n%s", err, text)
 		}
@@ -124,7 +114,17 @@ func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) 
 		t.Fatalf("%v\n%s", err, link)
 	}
 	phone := h.machines["phone"]
-	phone.env = append(phone.env, "LINK="+strings.TrimSpace(link), "BROWSER="+chromium, "PICTURES="+pictures)
+	phone.env = append(phone.env, "LINK="+strings.TrimSpace(link), "BROWSER="+chromium)
+	return h, phone
+}
+
+// TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower uses the web UI on a phone.
+func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) {
+	t.Parallel()
+	chromium, npm := browser(t), newNPMClients(t)
+	h, phone := homeWithPhone(t, chromium, func(h *home, m *machine) {
+		h.background(m, fakeBinary+" -listen 127.0.0.1:11434 -model story -token-gap 60ms -length 180")
+	})
 	page := h.background(phone, "sh -c 'cd "+npm.dir+" && exec node goeson.mjs'")
 	eventually(t, 60*time.Second, "the first answer is being written", func() bool { return strings.Contains(page.output.String(), "away\n") })
 	h.within(h.network, "ip link set phone down")
@@ -142,9 +142,32 @@ func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) 
 		t.Fatalf("%v\n%s", page.err, page.output)
 	}
 	t.Log(page.output)
-	if pictures != "" {
-		record(t, pictures, filepath.Join(os.Getenv("OLLAMAMAX_PICTURES"), "failover.gif"))
+}
+
+// TestRecordAFailover records failover.gif with OLLAMAMAX_PICTURES=DIR. The Ollamas are real, and their test model always tells one story.
+func TestRecordAFailover(t *testing.T) {
+	dir := os.Getenv("OLLAMAMAX_PICTURES")
+	if dir == "" {
+		t.Skip("only records a picture: set OLLAMAMAX_PICTURES=DIR")
 	}
+	chromium, npm, story := browser(t), newNPMClients(t), readableStory(t)
+	h, phone := homeWithPhone(t, chromium, func(h *home, m *machine) {
+		h.ownOllama(m, "story", "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 200\n")
+	})
+
+	// Only mini has the model loaded, so it begins the response.
+	h.within(h.machines["mini"].pid, `curl -sf 127.0.0.1:11434/api/generate -d '{"model": "story"}'`)
+
+	frames := t.TempDir()
+	phone.env = append(phone.env, "FRAMES="+frames)
+	page := h.background(phone, "sh -c 'cd "+npm.dir+" && exec node recording.mjs'")
+	page.needs(t, 0)
+	h.within(h.network, "ip link set mini down")
+	if <-page.exited; page.err != nil {
+		t.Fatalf("%v\n%s", page.err, page.output)
+	}
+	t.Log(page.output)
+	record(t, frames, filepath.Join(dir, "failover.gif"))
 }
 
 // record makes an animated GIF of the pictures in a folder.

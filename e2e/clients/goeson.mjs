@@ -3,25 +3,8 @@
 import assert from 'node:assert/strict'
 import { chromium } from 'playwright-core'
 
-const { LINK: link, BROWSER: executablePath, PICTURES: pictures } = process.env
+const { LINK: link, BROWSER: executablePath } = process.env
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
-
-/** Takes a picture every 350 ms, which is the pace of the GIF, until the response has ended. */
-async function record(page, ended) {
-  for (let frame = 100, done = false; !done; frame++) {
-    const next = page.waitForTimeout(350)
-    done = await ended.count() > 0
-    await page.evaluate(() => scrollTo(0, 0)) // the picture shows the seam, not the end
-    await page.screenshot({ path: `${pictures}/frame-${frame}.png` })
-    await next
-  }
-}
-
-const caption = (page, text) => page.evaluate((text) => {
-  const line = document.body.appendChild(document.createElement('div'))
-  line.textContent = text
-  line.style.cssText = 'position:fixed;inset:auto 0 0;z-index:9;padding:18px;background:#142024;color:#fff;font:bold 22px sans-serif;text-align:center'
-}, text)
 
 /**
  * Runs in the page. The next response falls silent after some records, so it cannot end before the plug is pulled, however late that is.
@@ -104,14 +87,11 @@ try {
   await tab.goto(page.url().replace(/#.*/, '#/'))
   await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')), null, { timeout: 120000 })
   await page.getByRole('button', { name: 'New chat' }).click()
-  if (pictures) await page.locator('#say.on').waitFor({ state: 'detached' })
   await page.evaluate(holdNextResponse, 90) // about half of the story
-  const frames = pictures && record(page, ended)
   await ask()
   const server = async () => (await page.locator('.served span').textContent()).replace('Connected to ', '')
   const had = await text(), served = await page.evaluate(() => window.entry), at = Date.now()
   console.log(`now ${served}.`)
-  if (pictures) await caption(page, `The plug of ${served} is pulled`)
   let went = 0, length = had.length, grew = at, stall = 0
   for (let done = false; !done; await page.waitForTimeout(300)) {
     stall = Math.max(stall, Date.now() - grew)
@@ -120,8 +100,6 @@ try {
     done = await ended.count() > 0
     assert(Date.now() - at < 180000, `not at its end after 180 s: ${await text()}`)
   }
-  await frames
-  assert(!pictures || stall <= 8000, `the response stalled for ${stall} ms: record it alone, on an idle machine`)
   console.log(`the longest stall was ${stall} ms`)
   const whole = await text(), letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
   assert(letters(whole).startsWith(letters(had.slice(0, 60))) && whole.length > had.length + 50, `before: ${had}\nafter: ${whole}`)
