@@ -99,7 +99,7 @@ var mayImport = map[string][]string{
 	"cmd/ollamamax":                {"internal/netx/socket", "internal/history", "internal/node", "internal/portkeeper", "internal/portproxy", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
 
 	// A client of a cluster, with the gateway's failover loop.
-	"internal/connect": {"internal/cluster", "internal/api", "internal/access", "internal/gateway", "internal/lib/atomicfile", "internal/lib/input", "internal/netx/socket"},
+	"internal/connect": {"internal/cluster", "internal/api", "internal/access", "internal/gateway", "internal/lib/atomicfile", "internal/lib/input", "internal/netx/hostaddr", "internal/netx/socket"},
 
 	// The process that holds Ollama's port. It must work without the node's settings and data.
 	"internal/portproxy": {"internal/access", "internal/netx/connections", "internal/netx/socket"},

@@ -63,9 +63,12 @@ func mayBeWebUI(r *http.Request) bool {
 		return false
 	}
 
-	hasSession := strings.HasPrefix(r.Header.Get("Authorization"), "Bearer "+sessionPrefix) ||
-		strings.HasPrefix(socketSession(r), sessionPrefix)
-	return hasSession || hasPageSecret(r) || beforeSignIn(r)
+	return hasSession(r) || hasPageSecret(r) || beforeSignIn(r)
+}
+
+// hasSession reports whether a page has put a session into a request. Unlike a cookie, a browser never adds one by itself.
+func hasSession(r *http.Request) bool {
+	return strings.HasPrefix(r.Header.Get("Authorization"), "Bearer "+sessionPrefix) || strings.HasPrefix(socketSession(r), sessionPrefix)
 }
 
 // hasPageSecret reports whether a request has the secret that the web UI sends along with its session cookie.

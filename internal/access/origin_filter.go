@@ -141,8 +141,13 @@ func (f *originFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if origin := r.Header.Get("Origin"); origin != "" && !sameOrigin(origin, r.Host) {
+		isAllowed := f.isAllowedOrigin(origin, management)
+		if !isAllowed && !f.loopback {
+			r, isAllowed = admitNamedWebUI(r, f.members())
+		}
+
 		switch {
-		case f.isAllowedOrigin(origin, management):
+		case isAllowed:
 			setCORSHeaders(w, r, f.anyOrigin)
 			if r.Method == http.MethodOptions {
 				w.WriteHeader(http.StatusNoContent)

@@ -106,6 +106,8 @@ type Node struct {
 	Name    string `json:"name"`
 	Version string `json:"version"`
 	APIAddr string `json:"api_addr"`
+	// VPNAddrs are the API's other addresses, in VPNs such as Tailscale. Versions up to 0.7.0 do not report them.
+	VPNAddrs []string `json:"api_vpn_addrs,omitempty"`
 	// DesiredName is the name that the node asks for, if it was given another one. It takes that name at a later start, if it is free
 	// then.
 	DesiredName string `json:"wanted_name,omitempty"`

@@ -14,12 +14,29 @@ func Scheme(tls bool) string {
 	return "http://"
 }
 
-// APIs returns the HOST:PORT of each member's API that is exposed on the network.
-func (v *View) APIs() (all []string) {
-	for _, node := range v.Nodes {
-		if addr, ok := node.OnNetwork(); ok {
+// APIs returns each HOST:PORT at which other machines may reach the node's API, beginning with APIAddr.
+func (n *Node) APIs() []string {
+	first, isExposed := n.OnNetwork()
+	if !isExposed {
+		return nil
+	}
+
+	all := []string{first.String()}
+	for _, text := range n.VPNAddrs[:min(len(n.VPNAddrs), maxVPNAddrs)] {
+		if addr, err := netip.ParseAddrPort(text); err == nil && addr.Addr().IsGlobalUnicast() {
 			all = append(all, addr.String())
 		}
+	}
+	return all
+}
+
+// maxVPNAddrs bounds how many of a node's VPN addresses clients try.
+const maxVPNAddrs = 4
+
+// APIs returns each HOST:PORT of the members' APIs that are exposed on the network.
+func (v *View) APIs() (all []string) {
+	for _, node := range v.Nodes {
+		all = append(all, node.APIs()...)
 	}
 	return all
 }

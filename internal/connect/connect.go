@@ -52,6 +52,7 @@ type Connection struct {
 	saved     saved
 	entry     address        // the node that gets all requests, or the zero value if one must be found
 	checkedAt time.Time      // when entry last showed its id, by the wall clock, which goes on while a laptop sleeps
+	route     route          // over which it did so
 	calls     map[*call]bool // the requests in progress
 }
 

@@ -29,6 +29,7 @@ type address struct{ url, name string }
 // probeResult is the result of asking one address who it is.
 type probeResult struct {
 	address
+	route route
 	ready bool // it is not stopping, and reaches an engine
 	err   error
 }
@@ -40,6 +41,8 @@ func (c *Connection) Choose(ctx context.Context, tried []cluster.EngineID) (clus
 	for _, id := range tried {
 		except = append(except, string(id.Node))
 	}
+
+	c.dropEntryIfMoved()
 
 	// The periodic update of the node list also checks the entry node. If that is overdue, as after a sleep, search again.
 	c.mu.Lock()
@@ -75,6 +78,7 @@ func (c *Connection) findEntry(ctx context.Context, except []string) (address, e
 		c.cfg.Log.Info("requests now go through "+found.name, "url", found.url)
 	}
 	c.entry = found.address
+	c.route = found.route
 	// Round(0) strips the monotonic clock, which may stop while the machine sleeps.
 	c.checkedAt = time.Now().Round(0)
 	return c.entry, nil
@@ -134,11 +138,12 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 		q.key = known.Key
 	}
 	var health api.Health
-	status, err := c.callAPI(ctx, q, &health)
+	var taken route
+	status, err := c.callAPI(c.recordRoute(ctx, &taken), q, &health)
 
 	// A node that refuses a revoked key still gets the requests, so that it can tell the client why.
 	if q.key != "" && status == http.StatusForbidden {
-		return probeResult{address: address{url: url, name: url}}
+		return probeResult{address: address{url: url, name: url}, route: taken}
 	}
 
 	i := slices.IndexFunc(known.Nodes, func(n node) bool { return n.ID == health.NodeID })
@@ -153,7 +158,7 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 			return probeResult{err: refusal}
 		}
 	}
-	return probeResult{address: address{url: url, name: plaintext.Line(known.Nodes[i].Name)}, ready: err == nil}
+	return probeResult{address: address{url: url, name: plaintext.Line(known.Nodes[i].Name)}, route: taken, ready: err == nil}
 }
 
 // dropEntry makes the next request look for an entry node, if the present one has this URL.

@@ -54,19 +54,21 @@ type node struct {
 	ID          cluster.NodeID `json:"id"`
 	Name        string         `json:"name"`
 	Addr        string         `json:"api_addr"`
+	VPNAddrs    []string       `json:"api_vpn_addrs,omitempty"`
 	TLS         bool           `json:"api_tls,omitempty"`
 	Fingerprint string         `json:"api_fingerprint,omitempty"`
 }
 
-// urls returns the addresses that may get the API key.
+// urls returns the addresses that may get the API key, once a probe has found a member there.
 func (s saved) urls() []string {
 	urls := []string{s.URL}
 	for _, n := range s.Nodes {
-		addr, exposed := (&cluster.Node{APIAddr: n.Addr}).OnNetwork()
-		url := cluster.Scheme(n.TLS) + addr.String()
 		wouldDowngrade := isHTTPS(s.URL) && !n.TLS
-		if exposed && !wouldDowngrade && !slices.Contains(urls, url) {
-			urls = append(urls, url)
+		for _, addr := range (&cluster.Node{APIAddr: n.Addr, VPNAddrs: n.VPNAddrs}).APIs() {
+			url := cluster.Scheme(n.TLS) + addr
+			if !wouldDowngrade && !slices.Contains(urls, url) {
+				urls = append(urls, url)
+			}
 		}
 	}
 	return urls

@@ -78,6 +78,7 @@ func (n *Node) describeSelf() *cluster.Node {
 		Name:         n.member.WantedName(),
 		Version:      n.version,
 		APIAddr:      hostaddr.OnNetwork(n.computer.Network, n.Addr()),
+		VPNAddrs:     hostaddr.InVPNs(hostaddr.All(n.computer.Network), n.Addr()),
 		APITLS:       n.cfg.API.TLS.On(),
 		StateFormat:  cluster.StateFormat,
 		Incarnation:  n.member.Incarnation(),

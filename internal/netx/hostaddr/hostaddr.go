@@ -28,6 +28,25 @@ func OnNetwork(n netx.Network, listen string) string {
 	return listen
 }
 
+// InVPNs returns where the machines of VPNs reach a listener, as HOST:PORT, apart from the address of OnNetwork. own comes from All.
+func InVPNs(own []Address, listen string) (addrs []string) {
+	_, port, all := onAllAddresses(listen)
+	if !all || len(own) == 0 {
+		return nil
+	}
+
+	for _, a := range own[1:] {
+		// A tunnel with a public address leads to the internet, over which no client should send its key unasked.
+		// IPv6 is left out because the web UI's Content-Security-Policy cannot name it.
+		ip := a.Addr()
+		isPrivate := ip.IsPrivate() || InVPNRange(ip)
+		if a.Kind == Tunnel && isPrivate && ip.Is4() {
+			addrs = append(addrs, net.JoinHostPort(ip.String(), port))
+		}
+	}
+	return addrs
+}
+
 // onAllAddresses splits a listener's HOST:PORT, and reports whether the host is a wildcard such as 0.0.0.0.
 func onAllAddresses(listen string) (host, port string, all bool) {
 	// After an error the host is empty, which ParseAddr refuses.

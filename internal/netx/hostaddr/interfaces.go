@@ -91,6 +91,15 @@ func Towards(n netx.Network, ip netip.Addr) (Address, bool) {
 	return Address{}, false
 }
 
+// Source returns the address from which this machine would send to ip now, or the zero value. Unlike Towards, it uses no cache.
+func Source(n netx.Network, ip netip.Addr) netip.Addr {
+	if netx.IsSystem(n) {
+		return source(ip)
+	}
+	own, _ := Towards(n, ip)
+	return own.Addr()
+}
+
 // source returns the address from which the operating system would send to ip, or the zero value if it has no route there.
 func source(ip netip.Addr) netip.Addr {
 	// Dialing UDP sends nothing. It only looks up the route.

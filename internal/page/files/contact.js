@@ -1,7 +1,7 @@
 // @ts-check
 // Warns when what is on the screen is out of date. It covers every view and dialog, so they need no code for that.
 import { h, sign, code, morphKids } from './parts.js';
-import { now, me, self, exposedURL } from './feed.js';
+import { now, me, self, exposedURL, nearestURL } from './feed.js';
 import { outdated } from './loaded.js';
 
 /** @typedef {{id: string, name: string, condition: string}} Node */
@@ -40,7 +40,7 @@ function lostConnection() {
   const all = /** @type {Node[]} */ (/** @type {any} */ (now).nodes.nodes);
   const others = all.filter(n => n !== node && n.condition !== 'dead'), exposed = others.filter(exposedURL);
   const links = exposed.slice(0, maxLinks).map((n, i) =>
-    [i > 0 && ', ', h('a', { href: exposedURL(n) + '/ui/' + location.hash }, n.name)]);
+    [i > 0 && ', ', h('a', { href: nearestURL(n) + '/ui/' + location.hash }, n.name)]);
   return [
     h('b', {}, 'Connection lost.'), ` What you see is from ${timeOf(now.at)} and may no longer be true. `,
     `${node.name} stopped responding, or this device is offline. ${whyNoFailover(others, exposed)} Retrying…`,

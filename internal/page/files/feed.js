@@ -1,6 +1,7 @@
 // Gets the UI's data over one WebSocket. If the node fails, the UI fails over to another one.
 import { allow, realmFor } from './reach.js';
 import { rateMeter } from './rates.js';
+import { addressesOf, failoverURLs, isMember, urlsOf } from './failover.js';
 
 const staleAfter = 6000; // milliseconds without a message; a node sends one at least every 2 s
 let unreachable = false; // every node has been tried
@@ -27,18 +28,31 @@ const open = n => n.api_addr && !/^(127\.|localhost|\[::)/.test(n.api_addr);
 // exposedURL returns the URL of a node's API, or '' if the node is not exposed on the network.
 export const exposedURL = n => open(n) ? scheme(n) + n.api_addr : '';
 const exposed = () => (now.nodes?.nodes || []).filter(open);
-// machines returns the URLs of the nodes' APIs, beginning with the current one. Nodes that were down come last: they may be back.
-const machines = () => [...new Set([base, home, ...exposed().filter(n => n.condition !== 'dead').map(exposedURL), ...exposed().map(exposedURL)])];
-export const urlOf = name => { const n = now.nodes?.nodes.find(x => x.name === name); return n && n.id !== now.nodes.self && open(n) ? scheme(n) + n.api_addr : base; };
+// machines returns the URLs of the nodes' APIs, beginning with the current one.
+const machines = () => [...new Set([base, home, ...failoverURLs(exposed(), self(), base)])];
+// nearestURL returns the URL of an exposed node in the network that the browser is using.
+export const nearestURL = n => urlsOf(n, exposed(), base)[0];
+export const urlOf = name => { const n = now.nodes?.nodes.find(x => x.name === name); return n && n.id !== now.nodes.self && open(n) ? nearestURL(n) : base; };
+
+// mayGetSession reports whether a URL is known to lead to this cluster. A name or a proxy that the person has opened is taken on trust.
+async function mayGetSession(url) {
+  const isConnected = url === base && !now.lost;
+  if (isConnected) return true;
+
+  const isListed = failoverURLs(exposed(), self(), base).includes(url);
+  return (url === home && !isListed) || isMember(url, now.nodes.nodes);
+}
+const notResponding = () => new Error('The node is not responding. Try again in a moment.');
 
 // call sends a request to the operators' API. Its errors say what to do.
 export async function call(method, path, body, at = base, token = me.token, patience = 30000) {
+  if (!await mayGetSession(at)) throw notResponding();
   const headers = {};
   if (at === home && path.startsWith('/api/v1/auth/')) headers['X-Page-Half'] = half();
   if (token) headers.Authorization = 'Bearer ' + token;
   if (body !== undefined) headers['Content-Type'] = 'application/json';
   let answer;
-  try { answer = await realmFor(at).fetch(at + path, { method, headers, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(patience) }); } catch { throw new Error('The node is not responding. Try again in a moment.'); }
+  try { answer = await realmFor(at).fetch(at + path, { method, headers, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(patience) }); } catch { throw notResponding(); }
   const text = await answer.text();
   let value;
   try { value = text ? JSON.parse(text) : null; } catch { value = null; }
@@ -120,7 +134,7 @@ async function connect() {
     if (!heard && now.nodes && me.token) signIn().catch(forgetSession).then(changed);
     if (!heard) { heard = true; tries = 0; renewed = false; base = at; unreachable = false; found(at); }
     if (m.type === 'nodes') now.nodes = m.data;
-    allow(exposed().map(n => n.api_addr));
+    allow(exposed().flatMap(addressesOf));
     if (asked && now.nodes?.nodes.some(n => n.id === asked.node && isUnresponsive(n, m.time))) asked.gone.abort();
     if (m.type === 'time') return;
     if (m.type === 'requests') { now.missing = m.data.missing || []; m.data = withRates(m.data.requests, m.time); }
