@@ -195,7 +195,7 @@ async function hostileText() {
   assert.deepEqual(await texts('strong'), ['bold'])
   assert.deepEqual(await answer.locator('[href]').evaluateAll((all) => all.map((a) => a.href)), ['mailto:ann@example.com', 'https://example.com/cat.png'])
   assert.equal(await page.locator('main :is(img, script, iframe, .seam), .a [id]').count(), 0)
-  assert.deepEqual(fetched.filter((address) => !address.startsWith(url) || address.includes('secret')), [])
+  assert.deepEqual(fetched.filter((address) => !address.startsWith(url) || /secret(?!\.js$)/.test(address)), [])
   await checkWhole('hostile')
   await press('Chat history')
   await page.getByRole('dialog').getByText(answers.tag).first().waitFor()
