@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -18,10 +19,18 @@ import (
 func usageCommand() *cobra.Command {
 	days := 7
 	fetch := func(ctx context.Context, f *clientFlags, _ []string) ([]byte, error) {
-		return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d", days))
+		return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d&gains", days))
 	}
 
-	cmd := showCommand("usage", "Show requests and tokens by day, user, API key and model", noArgs, fetch, printUsage)
+	var gains *api.WeeklyGains
+	printTable := func(w *tabwriter.Writer, l api.UsageList) {
+		gains = l.Gains
+		printUsage(w, l)
+	}
+	cmd := showCommand("usage", "Show requests and tokens by day, user, API key and model", noArgs, fetch, printTable)
+
+	// The gains go to standard error, so that a script which reads the table finds no other rows.
+	cmd.PostRun = func(cmd *cobra.Command, _ []string) { printGains(cmd.ErrOrStderr(), gains) }
 	cmd.Flags().Var((*intFlag)(&days), "days", "show this many `DAYS`, including today")
 	return cmd
 }
@@ -44,6 +53,27 @@ func printUsage(w *tabwriter.Writer, l api.UsageList) {
 		endLine(u.ToFallback)
 	}
 	printMissing(w, l.Missing)
+}
+
+// printGains prints what OllamaMax has gained over Ollama alone. gains is nil if the node is too old to count them.
+func printGains(w io.Writer, gains *api.WeeklyGains) {
+	if gains == nil {
+		return
+	}
+
+	total := gains.Total
+	fmt.Fprintln(w, "\nIn the last 7 days:")
+	fmt.Fprintln(w, "  Prompts read whole that exceeded Ollama's default context window:", total.LongPrompts)
+	if gains.Nodes > 1 || total.Failovers > 0 {
+		fmt.Fprintln(w, "  Responses that survived a failure:", total.Failovers)
+	}
+	if gains.Nodes > 1 || total.OtherNodes > 0 {
+		fmt.Fprintln(w, "  Requests that another node served:", total.OtherNodes)
+	}
+
+	for _, gap := range gains.Gaps {
+		fmt.Fprintf(w, "Requests sent to %s may be missing: %s\n", gap.Node, gap.Reason)
+	}
 }
 
 func auditCommand() *cobra.Command {

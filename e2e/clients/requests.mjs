@@ -72,7 +72,7 @@ async function aRequestFromBeforeTheRestart() {
 async function recentRequests() {
   await explains(row('uma'), '50 % of the model ran on the CPU of studio')
   await explains(row('unstored'), /Generating 10 tokens took/, /Entry node\s*closet/)
-  await explains(row('Rejected'), /absent.*\(status 404\)/)
+  await explains(row('Rejected'), /absent.*\(status 404\)/, 'no node lists this model')
 }
 
 async function chartsAndFilters() {
@@ -190,11 +190,12 @@ async function roles() {
   await signIn(keys.user, '#/requests')
   await text('They count your own finished requests.')
   await explains(row('uma'), /Generating 10 tokens/)
-  assert.doesNotMatch(await explains(row('unstored'), 'Routed to studio'), /10 tokens/, "another user's token counts")
+  await page.waitForResponse('**/api/v1/requests?recent*')
+  assert.equal(await row('unstored').count(), 0, "another user's recent request")
   assert.equal(await row('mostly loading the model').count(), 0, "another user's history")
 
   await signIn(keys.viewer, '#/requests')
-  await row('uma').waitFor()
+  await text('No requests match.')
   await open('#/nodes/closet/logs')
   await text('Only admins can read logs.')
 }

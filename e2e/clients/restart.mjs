@@ -17,7 +17,7 @@ function nodeRuns() {
 
 try {
   await page.goto(link)
-  await page.getByRole('link', { name: 'Requests' }).click()
+  await page.getByRole('link', { name: 'Requests', exact: true }).click()
   await page.getByText('No requests are running.').waitFor()
   await page.getByRole('button', { name: 'Sign out' }).waitFor()
 

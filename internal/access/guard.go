@@ -194,13 +194,13 @@ func (g *Guard) recordChanges(need cluster.UserRole, next http.Handler) http.Han
 		}
 
 		// The handler describes its change through the context.
-		description := ""
+		var note cluster.AuditNote
 		recorder := &statusWriter{ResponseWriter: w, status: http.StatusOK}
-		next.ServeHTTP(recorder, r.WithContext(cluster.WithNote(r.Context(), &description)))
+		next.ServeHTTP(recorder, r.WithContext(cluster.WithNote(r.Context(), &note)))
 
 		// Anybody can call a public route, so a failure there is listed as a refusal and not as a change.
 		refused := need == everybody && recorder.status >= http.StatusBadRequest
-		g.note(r, description, recorder.status, refused)
+		g.note(r, note.Text, cmp.Or(note.Status, recorder.status), refused)
 	})
 }
 

@@ -45,6 +45,9 @@ type HistoryEntry struct {
 	WakeMS     int64  `json:"wake_ms,omitempty"`
 	CPUPercent int64  `json:"cpu_percent,omitempty"`
 	TimedBy    string `json:"timed_by,omitempty"` // TimedByEngine or ""
+
+	// Gains has a 1 for each gain of this request.
+	Gains Gains `json:"gains,omitzero"`
 }
 
 // TimedByEngine says that the engine has reported the times of the prompt and of the generation. Otherwise they were measured from
@@ -87,6 +90,7 @@ type History struct {
 	Entries []HistoryEntry `json:"entries"` // the newest first
 	Points  []HistoryPoint `json:"points"`  // only with ?by; the oldest first
 	Gaps    []HistoryGap   `json:"gaps"`
+	Gains   *Gains         `json:"gains,omitempty"` // only with ?gain; the sums over all matching requests
 }
 
 // HistoryGap names a node whose requests are missing, wholly or in part.

@@ -21,6 +21,8 @@ type UsageList struct {
 	Usage []Usage `json:"usage"`
 	// Missing has the names of the nodes that did not respond.
 	Missing []string `json:"missing"`
+	// Gains is set only with ?gains.
+	Gains *WeeklyGains `json:"gains,omitempty"`
 }
 
 // AuditEntry is a change, or an attempt that was refused.
@@ -32,7 +34,7 @@ type AuditEntry struct {
 	From   string    `json:"from"`   // the client's address
 	Action string    `json:"action"` // method and path
 	What   string    `json:"what"`   // what was changed, if Action does not say it
-	Status int       `json:"status"` // HTTP status
+	Status int       `json:"status"` // HTTP status, or that of the error with which a stream has ended
 	// Refused is true if the caller was not allowed to do this.
 	Refused bool `json:"refused"`
 }

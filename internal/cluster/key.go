@@ -356,15 +356,28 @@ type callerKey struct{}
 
 type noteKey struct{}
 
-// WithNote returns a context in which Note writes to *text.
-func WithNote(ctx context.Context, text *string) context.Context {
-	return context.WithValue(ctx, noteKey{}, text)
+// AuditNote is what a handler tells the audit log about its request.
+type AuditNote struct {
+	Text   string
+	Status int // replaces the response's status, unless it is 0
+}
+
+// WithNote returns a context in which Note and NoteFailure write to note.
+func WithNote(ctx context.Context, note *AuditNote) context.Context {
+	return context.WithValue(ctx, noteKey{}, note)
 }
 
 // Note describes the change that a request makes for the audit log, such as "invited alice as user".
 func Note(ctx context.Context, text string) {
-	if note, ok := ctx.Value(noteKey{}).(*string); ok {
-		*note = text
+	if note, ok := ctx.Value(noteKey{}).(*AuditNote); ok {
+		note.Text = text
+	}
+}
+
+// NoteFailure gives the audit log the status of an error that has come after a stream began with status 200.
+func NoteFailure(ctx context.Context, status int) {
+	if note, ok := ctx.Value(noteKey{}).(*AuditNote); ok {
+		note.Status = status
 	}
 }
 

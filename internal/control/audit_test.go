@@ -22,11 +22,11 @@ func TestTheAuditLogDescribesEveryChangeInWords(t *testing.T) {
 	routes := http.NewServeMux()
 	routes.HandleFunc(pattern, audited(pattern, func(http.ResponseWriter, *http.Request) {}))
 	for model, want := range map[string]string{"me%2Fstory:1b": "place me/story:1b", cluster.KeyPrefix + "secret": "place …"} {
-		var note string
+		var note cluster.AuditNote
 		r := httptest.NewRequest(http.MethodPut, "/api/v1/models/"+model+"/placement", nil)
 		routes.ServeHTTP(httptest.NewRecorder(), r.WithContext(cluster.WithNote(r.Context(), &note)))
-		if note != want {
-			t.Errorf("the audit log says %q, want %q", note, want)
+		if note.Text != want {
+			t.Errorf("the audit log says %q, want %q", note.Text, want)
 		}
 	}
 }

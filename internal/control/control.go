@@ -257,7 +257,7 @@ func (c *Control) registerStatus(routes *catalog) {
 // registerRequests adds the routes about the requests that the gateways are serving.
 func (c *Control) registerRequests(routes *catalog) {
 	routes.add("GET /api/v1/requests", does("List the running and queued requests").gives(200, api.Requests{}).
-		query("recent", "boolean", "Include recently finished requests.").
+		query("recent", "boolean", "Include recently finished requests. API keys below operator get only those of their user.").
 		query("all", "boolean", "Include the requests of the other nodes."), c.handle(c.requests))
 	routes.add("DELETE /api/v1/requests/{id}", does("Cancel a request").gives(204, nil).
 		query("node", "string", "The entry node of the request. Default: this node."), c.handle(c.cancelRequest))
@@ -348,7 +348,7 @@ func (c *Control) requests(r *http.Request) (int, any, error) {
 	}
 
 	list, missing := c.deps.Requests(r.Context(), params["recent"], params["all"])
-	list = withoutOthersErrors(cluster.CallerOf(r.Context()), list)
+	list = withoutOthersFinished(cluster.CallerOf(r.Context()), list)
 	return http.StatusOK, api.Requests{Requests: list, Missing: missing}, nil
 }
 

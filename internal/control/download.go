@@ -132,7 +132,12 @@ func (c *Control) endStream(s *stream, err error) {
 		c.failWith(s.w, s.r, err)
 		return
 	default:
-		_, e := explainTo(cluster.CallerOf(s.r.Context()), err)
+		status, e := explainTo(cluster.CallerOf(s.r.Context()), err)
+		// If the client has only stopped watching, the change itself may still succeed.
+		if s.r.Context().Err() == nil {
+			cluster.NoteFailure(s.r.Context(), status)
+		}
+
 		// The write fails only if the client is gone.
 		_ = s.write(marshal(c.errorBody(e)))
 	}

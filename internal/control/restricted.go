@@ -64,7 +64,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		// The sums are safe, because the search has counted only the caller's models.
 		entries := filterAllowed(who, v.Entries, func(e api.HistoryEntry) string { return e.Model })
 		entries = mapSlice(entries, safeHistoryEntry)
-		return api.History{Since: v.Since, Until: v.Until, Total: v.Total, Entries: entries, Points: v.Points, Gaps: v.Gaps}, true
+		return api.History{Since: v.Since, Until: v.Until, Total: v.Total, Entries: entries, Points: v.Points, Gaps: v.Gaps, Gains: v.Gains}, true
 	case api.Transfers:
 		return api.Transfers{Transfers: transfersFor(who, v.Transfers), Missing: v.Missing}, true
 	case api.Transfer:
@@ -84,7 +84,7 @@ func shownTo(who cluster.Caller, v any) (any, bool) {
 		return api.Me{Key: v.Key, Usage: mapSlice(usage, safeUsage), Missing: v.Missing}, true
 	case api.UsageList:
 		usage := filterAllowed(who, v.Usage, func(u api.Usage) string { return u.Model })
-		return api.UsageList{Usage: mapSlice(usage, safeUsage), Missing: v.Missing}, true
+		return api.UsageList{Usage: mapSlice(usage, safeUsage), Missing: v.Missing, Gains: v.Gains}, true
 	}
 	return nil, false
 }
@@ -335,7 +335,7 @@ func safeHistoryEntry(e api.HistoryEntry) api.HistoryEntry {
 		PromptTokens: e.PromptTokens, OutputTokens: e.OutputTokens, Context: e.Context, Loads: e.Loads, QueueMS: e.QueueMS,
 		LoadMS: e.LoadMS, PromptMS: e.PromptMS, GenerateMS: e.GenerateMS, FirstTokenMS: e.FirstTokenMS, TotalMS: e.TotalMS,
 		EntryNode: e.EntryNode, Engine: e.Engine, Why: e.Why, FailedNode: e.FailedNode, Resumes: e.Resumes,
-		Pauses: e.Pauses, WakeMS: e.WakeMS, CPUPercent: e.CPUPercent, TimedBy: e.TimedBy,
+		Pauses: e.Pauses, WakeMS: e.WakeMS, CPUPercent: e.CPUPercent, TimedBy: e.TimedBy, Gains: e.Gains,
 	}
 }
 

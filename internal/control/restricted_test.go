@@ -135,6 +135,9 @@ func newTalkative() *talkative {
 		Predictions: func() api.Predictions { return filled[api.Predictions](hidden) },
 		Requests: func(ctx, bool, bool) ([]api.Request, []string) {
 			list := both[api.Request]()
+			for i := range list {
+				list[i].State = api.RequestRunning
+			}
 			list[1].ID = "y"
 			return list, nil
 		},

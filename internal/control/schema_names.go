@@ -37,6 +37,8 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.Faults]():            "Faults",
 	reflect.TypeFor[api.Fit]():               "Fit",
 	reflect.TypeFor[api.Health]():            "Health",
+	reflect.TypeFor[api.Gains]():             "Gains",
+	reflect.TypeFor[api.WeeklyGains]():       "WeeklyGains",
 	reflect.TypeFor[api.History]():           "History",
 	reflect.TypeFor[api.HistoryEntry]():      "HistoryEntry",
 	reflect.TypeFor[api.HistoryGap]():        "HistoryGap",

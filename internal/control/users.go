@@ -44,7 +44,8 @@ func (c *Control) registerUsers(routes *catalog) {
 		}))
 
 	routes.add("GET /api/v1/usage", does("Get the usage by user and model").gives(200, api.UsageList{}).
-		query("days", "integer", "How many days to list. Default 7."), c.handle(c.usage))
+		query("days", "integer", "How many days to list. Default 7.").
+		query("gains", "boolean", "Also count what OllamaMax has gained over Ollama alone in the last seven days."), c.handle(c.usage))
 	routes.add("GET /api/v1/audit", does("Get the audit log").gives(200, api.Audit{}).
 		query("refused", "string", "With any value but false or 0: list the refused requests instead."), c.handle(c.audit))
 
@@ -375,8 +376,17 @@ func (c *Control) usage(r *http.Request) (int, any, error) {
 		}
 	}
 
+	params, err := boolParams(r.URL.Query(), "gains")
+	if err != nil {
+		return 0, nil, err
+	}
+
 	usage, missing := c.deps.Usage(r.Context(), days)
-	return http.StatusOK, api.UsageList{Usage: usage, Missing: missing}, nil
+	list := api.UsageList{Usage: usage, Missing: missing}
+	if params["gains"] {
+		list.Gains = c.weeklyGains(r)
+	}
+	return http.StatusOK, list, nil
 }
 
 // audit lists the last changes, or with ?refused the last refused requests.

@@ -146,6 +146,9 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 		a.askForSlot(c.HTTP)
 		a.markBackground(c.HTTP)
 	}
+	if isEntry(a.target) && a.x.isFailingOver() {
+		c.HTTP.Header.Set(stepHeader, stepResume)
+	}
 
 	resp, report, err := g.send(a.target, c)
 	a.noteFit(report.Fit)

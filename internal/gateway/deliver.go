@@ -101,6 +101,7 @@ func (g *Gateway) copy(x *exchange, req *request, a *attempt) {
 		}
 
 		if a.err == io.EOF {
+			x.passTrailerTokens(a)
 			return
 		}
 		if a.err != nil {

@@ -19,6 +19,8 @@ type phases struct {
 	window                 int              // the window that the engine used
 	first                  time.Duration    // from the arrival to the first token, which may come after the headers
 	request                *cluster.Request // with the model behind an alias
+	grownFrom              int              // see attempt.grownFrom
+	trailerTokens          int              // the length of the prompt, if the response itself has no counts
 }
 
 func (a *attempt) phases(req *request) phases {
@@ -32,6 +34,9 @@ func (a *attempt) phases(req *request) phases {
 		generate: a.outcome.Eval,
 		window:   a.window,
 		request:  &req.Request,
+
+		grownFrom:     a.grownFrom(req),
+		trailerTokens: a.trailerTokens(),
 	}
 	if a.outcome.First > 0 {
 		p.first = a.sent.Add(a.outcome.First).Sub(a.x.began)
@@ -98,7 +103,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		Result: x.result(),
 		Status: int64(x.status),
 
-		PromptTokens: spent.PromptTokens,
+		PromptTokens: cmp.Or(int64(p.trailerTokens), spent.PromptTokens),
 		OutputTokens: spent.OutputTokens,
 		Context:      cmp.Or(x.progress.window.Load(), int64(p.window)),
 
@@ -109,6 +114,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		FirstTokenMS: ms(first),
 		TotalMS:      ms(took),
 
+		EntryNode:  g.selfName(g.deps.View()),
 		Engine:     listed.Engine,
 		Why:        listed.Why,
 		FailedNode: listed.FailedNode,
@@ -137,5 +143,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 	if e.LoadMS >= minLoadMS || (unreported && ms(first-queue) >= minLoadMS) {
 		e.Loads = 1
 	}
+
+	e.Gains = g.gainsOf(x, &e)
 	return e
 }

@@ -225,7 +225,7 @@ func (j *job) switchTo(next *continuation) *failure {
 
 	// The number of resumes is published last, so that whoever sees it also sees the other fields.
 	p := &j.x.progress
-	if broken.kind != failover.Drained {
+	if !broken.isDeliberate() {
 		p.setFailed(broken.target)
 	}
 	p.broke.Store(new(broken.label()))
@@ -237,6 +237,11 @@ func (j *job) switchTo(next *continuation) *failure {
 	j.logResume(next.method, next.target.Name(), gap)
 	s.splice(next)
 	return j.relay()
+}
+
+// isDeliberate reports whether the gateway itself has stopped a stream, for a drain or around a pause. Its engine has not failed then.
+func (f *failure) isDeliberate() bool {
+	return f.kind == failover.Drained || f.kind == failover.Paused || f.kind == failover.MethodFailed
 }
 
 // logResume counts a resume and logs it.
@@ -262,7 +267,9 @@ func (j *job) dropStream(action failover.Action) {
 	// A fallback provider may be tried again.
 	j.fallback.ownError = nil
 
-	j.x.progress.setFailed(broken.target)
+	if !broken.isDeliberate() {
+		j.x.progress.setFailed(broken.target)
+	}
 	j.x.w.Header().Del(engineHeader)
 	j.x.w.Header().Del(otherVersionHeader)
 

@@ -133,6 +133,7 @@ func (g *Gateway) handlePullError(x *exchange, req *request, pullErr error, writ
 		// It is too late for an error status, so the error becomes the last record.
 		data, _ := json.Marshal(map[string]string{"error": reason.Error()})
 		_ = write(data)
+		cluster.NoteFailure(x.ctx, http.StatusInternalServerError)
 	case wasInterrupted:
 		// fail chooses the status for a deadline or a cancellation.
 		g.fail(x, reason)

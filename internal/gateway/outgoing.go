@@ -83,7 +83,7 @@ func copyHeader(to, from http.Header) {
 			"Proxy-Authenticate", "Proxy-Authorization":
 			continue
 		}
-		if strings.HasPrefix(key, "X-Ollamamax-") {
+		if strings.HasPrefix(key, "X-Ollamamax-") || key == stepHeader {
 			continue
 		}
 		to[key] = values

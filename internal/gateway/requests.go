@@ -279,7 +279,16 @@ func (g *Gateway) recordFinished(x *exchange, took time.Duration) {
 	}
 	r.CPUPercent = g.cpuPercent(x, model)
 
+	// The scheduler gives no reason if it had no replica to choose.
+	isUnknownModel := x.status == http.StatusNotFound && len(g.deps.View().Holders(cluster.CanonicalModel(model))) == 0
+	if isUnknownModel && r.Node != "" {
+		r.Why = cmp.Or(r.Why, "no node lists this model, so the engine was asked for it anyway")
+	}
+
 	e := g.historyEntry(x, &r)
+	if x.onlyPreparedFailover(&e) {
+		return
+	}
 	r.Result = e.Result
 	r.Timings = &api.Timings{
 		PromptTokens: e.PromptTokens,

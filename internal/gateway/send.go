@@ -165,6 +165,9 @@ func (g *Gateway) fetch(
 	if req.body.Len() == 0 {
 		c.HTTP.Method = http.MethodGet
 	}
+	if isEntry(to) {
+		c.HTTP.Header.Set(stepHeader, stepPrepare)
+	}
 
 	resp, report, err := g.send(to, c)
 	if err != nil {

@@ -39,8 +39,11 @@ func basicFields(e *api.HistoryEntry) fields {
 // detailFields returns the fields of the optional record, which version 0.5.0 does not know. It has detailsMark in place of a time.
 func detailFields(e *api.HistoryEntry) fields {
 	return fields{
-		numbers: [11]*int64{&e.Resumes, &e.WakeMS, &e.CPUPercent, &e.Pauses},
-		texts:   [5]*string{&e.Engine, &e.Why, &e.FailedNode, &e.TimedBy},
+		numbers: [11]*int64{
+			&e.Resumes, &e.WakeMS, &e.CPUPercent, &e.Pauses,
+			&e.Gains.LongPrompts, &e.Gains.Failovers, &e.Gains.OtherNodes,
+		},
+		texts: [5]*string{&e.Engine, &e.Why, &e.FailedNode, &e.TimedBy, &e.EntryNode},
 	}
 }
 

@@ -25,7 +25,7 @@ func (c Cluster) RegisterPeers(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+searchPath, func(w http.ResponseWriter, r *http.Request) {
 		var q Query
 		if peercall.Read(w, r, peercall.Small, &q) {
-			peercall.Respond(w, c.Own.Search(r.Context(), q), nil)
+			peercall.Respond(w, c.searchOwn(r.Context(), q), nil)
 		}
 	})
 }
@@ -42,7 +42,7 @@ func (c Cluster) Search(ctx context.Context, q Query) api.History {
 		var part api.History
 		var err error
 		if node.ID == view.Self {
-			part = c.Own.Search(ctx, q)
+			part = c.searchOwn(ctx, q)
 		} else {
 			err = c.Peers.Call(ctx, node.ID, http.MethodPost, searchPath, q, &part)
 		}
@@ -52,6 +52,9 @@ func (c Cluster) Search(ctx context.Context, q Query) api.History {
 		}
 		if err != nil {
 			part = api.History{Gaps: []api.HistoryGap{{Node: node.Name, Reason: "it sent no history, and may need an upgrade"}}}
+		} else if q.Gain != "" && part.Gains == nil {
+			// An older node has ignored the filter, and sent all its requests.
+			part = api.History{Gaps: []api.HistoryGap{{Node: node.Name, Reason: "it needs an upgrade to count them"}}}
 		}
 
 		for i := range part.Entries {
@@ -68,4 +71,15 @@ func (c Cluster) Search(ctx context.Context, q Query) api.History {
 		found.addGap(node, "it did not respond")
 	}
 	return found.finish()
+}
+
+// searchOwn returns this node's part of the history.
+func (c Cluster) searchOwn(ctx context.Context, q Query) api.History {
+	view := c.View()
+	for _, node := range view.Nodes {
+		if node.ID != view.Self {
+			q.otherNodes = append(q.otherNodes, node.Name)
+		}
+	}
+	return c.Own.Search(ctx, q)
 }

@@ -177,6 +177,7 @@ func (s *Store) Search(ctx context.Context, q Query) api.History {
 		q.Since = oldest
 	}
 	visit := func(e *api.HistoryEntry) {
+		deriveOlderGains(e, q.otherNodes)
 		if q.matches(e) {
 			found.add(e)
 		}

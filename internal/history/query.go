@@ -36,10 +36,13 @@ type Query struct {
 	Model  string        `json:"model"`
 	Node   string        `json:"node"`
 	Result string        `json:"result"`
+	Gain   string        `json:"gain"`  // versions up to 0.7.0 ignore it
 	Limit  int           `json:"limit"` // number of entries to list
 	By     string        `json:"by"`    // "node", "model" or "user" also sums the requests by that field
 	Step   time.Duration `json:"step"`  // divides the sums into steps of this length; 0 means one step for the whole period
 	Owner  *Owner        `json:"owner"`
+
+	otherNodes []string // the names of all nodes but the one that searches
 }
 
 // Owner limits a Query to the caller's own requests. Callers without a user are told apart by their address.
@@ -61,6 +64,7 @@ func ParseQuery(v url.Values, now time.Time) (q Query, err error) {
 		Model:  cluster.CanonicalModel(v.Get("model")),
 		Node:   v.Get("node"),
 		Result: v.Get("result"),
+		Gain:   v.Get("gain"),
 		By:     v.Get("by"),
 	}
 
@@ -83,6 +87,8 @@ func ParseQuery(v url.Values, now time.Time) (q Query, err error) {
 		return q, fmt.Errorf("step is %q: use a duration such as 1h that gives at most %d steps", v.Get("step"), maxSteps)
 	case q.Result != "" && !slices.Contains(results, q.Result):
 		return q, fmt.Errorf("result is %q: use one of %s", q.Result, strings.Join(results, ", "))
+	case q.Gain != "" && !slices.Contains(gainFilters, q.Gain):
+		return q, fmt.Errorf("gain is %q: use one of %s", q.Gain, strings.Join(gainFilters, ", "))
 	case !slices.Contains([]string{"", "node", "model", "user"}, q.By):
 		return q, fmt.Errorf("cannot group by %q: use node, model or user", q.By)
 	}
@@ -163,7 +169,7 @@ func (q *Query) matches(e *api.HistoryEntry) bool {
 
 	passes := func(filter, value string) bool { return filter == "" || strings.EqualFold(filter, value) }
 	namesMatch := passes(q.User, cmp.Or(e.User, e.Client)) && passes(q.Model, e.Model) && passes(q.Node, e.Node)
-	if !namesMatch {
+	if !namesMatch || !hasGain(e.Gains, q.Gain) {
 		return false
 	}
 	return passes(q.Result, e.Result) || (q.Result == api.AnyError && isError(e))

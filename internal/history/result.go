@@ -32,6 +32,9 @@ func newResult(q Query) *result {
 	r.Entries = []api.HistoryEntry{}
 	r.Points = []api.HistoryPoint{}
 	r.Gaps = []api.HistoryGap{}
+	if q.Gain != "" {
+		r.Gains = &api.Gains{}
+	}
 	return r
 }
 
@@ -46,6 +49,7 @@ func (r *result) add(e *api.HistoryEntry) {
 	e.Model = cluster.HideKeys(e.Model)
 
 	r.Total++
+	r.addGains(&e.Gains)
 	if r.q.Limit > 0 && e.At.After(r.cutoff) {
 		r.listEntry(*e)
 	}
@@ -140,6 +144,7 @@ func (r *result) addPoint(p api.HistoryPoint) {
 // merge adds the result of one node.
 func (r *result) merge(part api.History) {
 	r.Total += part.Total
+	r.addGains(part.Gains)
 	r.Entries = append(r.Entries, part.Entries...)
 	r.Gaps = append(r.Gaps, part.Gaps...)
 	for _, p := range part.Points {

@@ -208,7 +208,7 @@ func (e *Engines) Send(to cluster.Target, c Call) (*http.Response, Report, error
 		v.end()
 	} else {
 		v.noteUse()
-		resp.Body = &visitBody{ReadCloser: resp.Body, visit: v}
+		resp.Body = &visitBody{ReadCloser: resp.Body, visit: v, resp: resp}
 	}
 	return resp, v.report, err
 }
@@ -223,12 +223,14 @@ func ChoosesWindows(t cluster.Target, model string) bool {
 type visitBody struct {
 	io.ReadCloser
 	visit *visit
+	resp  *http.Response
 	once  sync.Once
 }
 
 func (b *visitBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
+		b.visit.setTokensTrailer(b.resp)
 		b.once.Do(b.visit.end)
 	}
 	return n, err

@@ -2,8 +2,10 @@ package local
 
 import (
 	"io"
+	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -54,10 +56,27 @@ func (t *tally) tokens() int {
 	return dialect.FindPromptTokens(t.tail)
 }
 
-// lacksUsage reports whether the response would not have the count that the next turn needs, unless the node asks for it.
+// lacksUsage reports whether the response would not have the count that the next turn or the history needs, unless the node asks for it.
 func (v *visit) lacksUsage() bool {
 	isChatStream := v.Request.Path == dialect.ChatCompletionsRoute && v.Fields.Stream
-	return isChatStream && v.tally.fingerprint.pieces != nil && !v.Fields.Has(dialect.StreamUsage)
+	mayExceedDefault := v.held.Context > 0 && v.tally.bound > v.held.Context
+	needsCount := v.tally.fingerprint.pieces != nil || mayExceedDefault
+	return isChatStream && needsCount && !v.Fields.Has(dialect.StreamUsage)
+}
+
+// TokensTrailer tells the gateway the engine's count of a prompt's tokens, if the client has not asked for it. No client gets it.
+const TokensTrailer = "X-Ollamamax-Prompt-Tokens"
+
+// setTokensTrailer adds TokensTrailer to a response that has been read to its end.
+func (v *visit) setTokensTrailer(resp *http.Response) {
+	if !v.tally.isWhole || !v.lacksUsage() {
+		return
+	}
+
+	// The tail is in Ollama's own format if the request was converted.
+	v.tally.mu.Lock()
+	defer v.tally.mu.Unlock()
+	resp.Trailer = http.Header{TokensTrailer: {strconv.Itoa(dialect.FindInputTokens(v.tally.tail))}}
 }
 
 var usageChunk = regexp.MustCompile(`(?m)^data: \{.*"choices":\[\].*\n\n?`)

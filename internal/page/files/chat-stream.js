@@ -138,6 +138,7 @@ export class Writing {
   async #post(at, body) {
     const dead = new AbortController();
     this.#id = `${this.#name}#${++this.#requests}`;
+    if (this.#requests > 1) this.#id += '_debug_render_only' in body ? '-prepare' : '-resume'; // for the node's history
     this.#asked = { machine: self(), link: connected, dead };
     [this.#heard, this.#before, this.#resumes] = [performance.now(), this.#starts.length, 0];
     const response = await realmFor(at).fetch(at + '/api/chat', {

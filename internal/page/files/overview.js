@@ -4,6 +4,7 @@ import { now, me, may, self, call } from './feed.js';
 import { kind, troubles } from './problems.js';
 import { longestPool, memoryBars, memoryHead } from './memory-bars.js';
 import { spillsOn, spillWarnings } from './spills.js';
+import { gains } from './gains.js';
 import { findings } from './findings.js';
 import { enginesOf, where } from './engines.js';
 import { dead, isAway, isSingleNode, nodes } from './members.js';
@@ -104,7 +105,7 @@ export function overview() {
   const engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
   if (!engines.length && mine?.state !== 'removed' && !all.some(n => dead(n) && n.engine)) return noEngine(mine);
   const spills = all.flatMap(spillsOn);
-  return [verdict(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
+  return [verdict(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), gains(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }
 
 const noEngine = mine => h('div', { class: 'lone' }, headline('look', `Ollama was not found on ${mine?.name || 'this node'}.`, 'OllamaMax needs an engine to serve requests.'),

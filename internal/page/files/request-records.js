@@ -17,7 +17,8 @@ import { who } from './overview.js';
  * @typedef {{at: string, user: string, client: string, model: string, node: string, result: string, status?: number,
  *   queue_ms: number, total_ms: number, first_token_ms: number, load_ms?: number, prompt_ms?: number, generate_ms?: number,
  *   prompt_tokens?: number, output_tokens?: number, context?: number, loads?: number, timed_by?: string, entry_node?: string,
- *   engine?: string, why?: string, failed_node?: string, resumes?: number, wake_ms?: number, cpu_percent?: number}} Entry
+ *   engine?: string, why?: string, failed_node?: string, resumes?: number, wake_ms?: number, cpu_percent?: number,
+ *   gains?: {failovers: number}}} Entry
  */
 
 /**
@@ -107,9 +108,9 @@ export function finished(recent, entries) {
   return all.sort((a, b) => b.start - a.start);
 }
 
-/** A client that fails over to another entry node numbers its requests, as in ID#2. @type {(r: Request) => [string, number]} */
+/** A client that fails over to another entry node numbers its requests: ID#2-resume. @type {(r: Request) => [string, number]} */
 function responseOf({ listed, user, key }) {
-  const [, id, attempt] = listed?.id.match(/^(.+)#(\d+)$/) || [];
+  const [, id, attempt] = listed?.id.match(/^(.+)#(\d+)(-prepare|-resume)?$/) || [];
   return id ? [`${user} ${id}`, Number(attempt)] : [key, 1];
 }
 

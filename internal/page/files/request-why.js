@@ -105,8 +105,9 @@ function dominant(r) {
 }
 
 /** Says in a few words that a request failed over, or "". @type {(r: Request) => string} */
-export function failover({ resumes, failed_node: failed }) {
-  if (!failed) return resumes ? 'resumed from another node' : '';
+export function failover({ resumes, failed_node: failed, gains }) {
+  if (!failed && resumes) return 'resumed from another node';
+  if (!failed) return gains?.failovers ? 'the client reconnected after a failure' : '';
   return `${resumes ? 'resumed' : 'retried'} after ${failed} failed`;
 }
 

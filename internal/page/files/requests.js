@@ -7,6 +7,7 @@ import { button, choice, field } from './forms.js';
 import { gaps, lacking, loaded } from './loaded.js';
 import { charts, moment, totals } from './history-charts.js';
 import { finished, fromListed, isLive, matches, oneForEachResponse } from './request-records.js';
+import { gainSearch, gainTitles, uncounted } from './request-gains.js';
 import { opened, requestTable, results } from './request-rows.js';
 
 /** @typedef {import('./history-charts.js').Point} Point */
@@ -53,6 +54,11 @@ function choose(at) {
 
 /** @type {(event: {target: HTMLInputElement}) => void} */
 const onchange = ({ target }) => filter(target.name, target.value);
+
+function showMore() {
+  shown += pageSize;
+  redraw();
+}
 
 function form() {
   const anyResult = [['', 'All'], ['error', 'Any error']];
@@ -175,10 +181,6 @@ function listSection({ since, until }, history) {
   const queued = live.filter(r => r.result === 'waiting');
   const list = [...live.filter(r => r.result === 'running'), ...queued.slice(0, mostQueued), ...ended.slice(0, shown)];
   const hasMore = Math.max(ended.length, history.value?.total || 0) > shown;
-  const showMore = () => {
-    shown += pageSize;
-    redraw();
-  };
   const title = chosen ? `${moment(since)} to ${moment(until)}` : 'The last ' + filters.period;
   return h('section', { class: 'found', 'data-key': 'found' },
     h('h2', {}, title, ' ', chosen > 0 && button('Show the whole period', () => choose(0))),
@@ -208,8 +210,31 @@ function oneRequest(id) {
   ];
 }
 
+/** Shows the requests behind a number on the Overview. @type {(gain: string) => unknown[]} */
+function requestsWithGain(gain) {
+  const history = loaded(gainSearch(gain, mostFinished), minute);
+  const heading = h('div', { class: 'head' },
+    h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/requests' }, 'All requests')), h('h1', {}, gainTitles.get(gain))));
+  if (!history.value) return [heading, gaps(history)];
+  if (!history.value.gains) return [heading, h('p', { class: 'dim' }, 'This node needs an upgrade to list these requests.')];
+
+  const { total, entries } = history.value;
+  const list = finished([], entries.slice(0, shown));
+  const more = list.length < entries.length ? button('Show more', showMore) : `These are the newest ${num(list.length)} requests.`;
+  return [
+    heading,
+    h('section', { class: 'found', 'data-key': 'gain' },
+      h('h2', {}, `${num(total)} in the last 7 days`),
+      uncounted(history.value.gaps),
+      list.length > 0 && requestTable(list),
+      list.length < total && h('p', { 'data-key': 'more' }, more)),
+  ];
+}
+
 /** @type {(id: string) => unknown[]} */
 export function requests(id) {
+  const gain = [...gainTitles.keys()].find(name => id === '?gain=' + name);
+  if (gain) return requestsWithGain(gain);
   if (id) return oneRequest(id);
   const { step, steps } = periods[filters.period];
   const until = Math.ceil(Date.now() / step) * step;
@@ -219,7 +244,7 @@ export function requests(id) {
   const listed = chosen ? search(span, chosen) : history;
   const isBusy = running().length + waiting().length > 0;
   const activity = isBusy ? `${running().length} running, ${waiting().length} queued.` : 'No requests are running.';
-  const scope = may('operator') ? '' : ' Of older requests, you see only your own.';
+  const scope = may('operator') ? '' : ` Of ${me.user ? 'finished' : 'older'} requests, you see only your own.`;
   return [
     head('Requests', activity + scope),
     !me.role && h('p', { class: 'advice' },

@@ -9,12 +9,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestOnlyItsSenderAndOperatorsSeeARequestsErrorAndTimings(t *testing.T) {
+func TestOnlyItsSenderAndOperatorsSeeAFinishedRequest(t *testing.T) {
 	n := newTalkative()
 	n.control.deps.Requests = func(context.Context, bool, bool) ([]api.Request, []string) {
 		return []api.Request{{
 			ID: "1", Model: "llama3", Caller: "anna at 10.0.0.2 curl", Error: "cannot process my pin 4711",
-			Timings: &api.Timings{PromptTokens: 815},
+			Timings: &api.Timings{PromptTokens: 815}, State: api.RequestFailed,
+		}, {
+			ID: "2", Model: "llama3", Caller: "carl at 10.0.0.3 curl", State: api.RequestRunning,
 		}}, nil
 	}
 	for _, tc := range []struct {
@@ -31,6 +33,9 @@ func TestOnlyItsSenderAndOperatorsSeeARequestsErrorAndTimings(t *testing.T) {
 		_, text := n.ask(cluster.Caller{User: tc.user, Role: tc.role}, "GET /api/v1/requests?recent", "")
 		if !strings.Contains(text, "llama3") || strings.Contains(text, "4711") != tc.sees {
 			t.Errorf("%+v gets %s", tc, text)
+		}
+		if got := strings.Contains(text, "anna"); got != tc.sees {
+			t.Errorf("%s as %s sees anna's finished request: got %t, want %t", tc.user, tc.role, got, tc.sees)
 		}
 		if strings.Contains(text, "815") != tc.sees {
 			t.Errorf("%+v gets these timings: %s", tc, text)

@@ -1,0 +1,23 @@
+package api
+
+// The values of the history's filter ?gain. All but AnyGain name a field of Gains.
+const (
+	GainLongPrompts = "long_prompts"
+	GainFailovers   = "failovers"
+	GainOtherNodes  = "other_nodes"
+	AnyGain         = "any"
+)
+
+// Gains counts the finished responses that have gained something over Ollama alone. One response may count in several fields.
+type Gains struct {
+	LongPrompts int64 `json:"long_prompts"` // the prompt exceeded Ollama's default context window, and was not truncated
+	Failovers   int64 `json:"failovers"`    // the response was resumed, or the request retried, after a failure
+	OtherNodes  int64 `json:"other_nodes"`  // another node than the entry node has served the request
+}
+
+// WeeklyGains has the gains of the last seven days.
+type WeeklyGains struct {
+	Total Gains        `json:"total"`
+	Nodes int          `json:"nodes"` // the size of the cluster
+	Gaps  []HistoryGap `json:"gaps"`
+}

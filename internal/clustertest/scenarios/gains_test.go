@@ -1,0 +1,115 @@
+package scenarios
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// getAsOwner decodes what the management API tells the owner of a node, once the last request has been recorded.
+func getAsOwner[T any](t *testing.T, n *clustertest.Node, path string) (value T) {
+	t.Helper()
+	time.Sleep(time.Second)
+	if err := n.API().Call(t.Context(), "GET", path, nil, &value); err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+func expectLastGains(t *testing.T, n *clustertest.Node, what string, want api.Gains) {
+	t.Helper()
+	if got := getAsOwner[api.History](t, n, "/api/v1/history").Entries[0]; got.Gains != want {
+		t.Errorf("%s on %s: got %+v, want the gains %+v", what, n.Name, got, want)
+	}
+}
+
+func TestALongPromptIsAGainOnlyIfTheNodeHasMadeRoomForAllOfIt(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, truncating, clustertest.Only("b", clustertest.Models("other")))
+		for i, n := range nodes {
+			for _, tc := range []struct {
+				path, fields string
+				tokens       int
+				want         int64
+			}{
+				{"/api/chat", ``, 9000, 1},
+				{"/api/chat", ``, 3900, 0},
+				{"/api/chat", `"options":{"num_ctx":16384},`, 9000, 0},
+				{"/v1/messages", `"stream":true,"max_tokens":2,`, 9000, 1},
+				{"/v1/chat/completions", ``, 9000, 1},
+				{"/v1/chat/completions", `"stream":true,`, 9000, 1},
+				{"/api/chat", ``, 200_000, 0},
+				{"/v1/chat/completions", `"stream":true,`, 5000, 1},
+				{"/v1/chat/completions", `"stream":true,`, 3900, 0},
+			} {
+				body := fmt.Sprintf(`{"model":"m",%s"messages":[{"role":"user","content":%q}]}`, tc.fields, strings.Repeat("and ", tc.tokens))
+				expect(t, 200, n.Ask("POST", tc.path, body))
+				expectLastGains(t, n, fmt.Sprint(tc), api.Gains{LongPrompts: tc.want, OtherNodes: int64(i)})
+			}
+
+			expect(t, 200, n.Ask("POST", "/api/chat", `{"model":"m","messages":[]}`))
+			expectLastGains(t, n, "a load", api.Gains{})
+		}
+
+		nodes[1].Stop()
+		time.Sleep(90 * time.Minute)
+		expect(t, 200, askLong(nodes[0], 0, 9000))
+		expectLastGains(t, nodes[0], "after an idle hour", api.Gains{LongPrompts: 1})
+	})
+}
+
+func TestAResumedResponseIsAGain(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(2, plainOllama)
+		c.Load("m", nodes[0])
+		time.AfterFunc(3*jobGap, nodes[0].StopEngine)
+		expect(t, 200, nodes[0].Generate("m", "hello"))
+		expectLastGains(t, nodes[0], "a resumed response", api.Gains{Failovers: 1, OtherNodes: 1})
+	})
+}
+
+func TestTheFailoverOfAnEntryNodeIsOneEntryAndAGain(t *testing.T) {
+	withLaptop(t, func(t *testing.T, c *clustertest.Cluster, l *laptop) {
+		defer l.connect()()
+		l.streamed("/api/chat", laptopChat)
+		if got := getAsOwner[api.History](t, c.Node("b"), "/api/v1/history?gain=failovers"); got.Total != 0 {
+			t.Errorf("got %+v, want no failover yet", got)
+		}
+
+		l.survives(laptopChat, c.Node("a").Kill)
+		got := getAsOwner[api.History](t, c.Node("b"), "/api/v1/history")
+		if got.Total != 1 || got.Entries[0].Gains.Failovers != 1 || len(got.Gaps) != 1 {
+			t.Errorf("got %+v, want one response that has failed over, and a gap for a", got)
+		}
+	})
+}
+
+func TestAClientCannotKeepAResponseOutOfTheHistory(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1)[0]
+		for _, id := range []string{"ticket#2-prepare", "ticket#42"} {
+			expect(t, 200, a.Ask("POST", "/api/chat", laptopChat, "X-Request-Id", id))
+		}
+		expectLastGains(t, a, "a numbered ID", api.Gains{})
+		if got := getAsOwner[api.History](t, a, "/api/v1/history").Total; got != 2 {
+			t.Errorf("got %d entries, want 2", got)
+		}
+	})
+}
+
+func TestAPausedJobHasSurvivedNoFailure(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, plainOllama)[0]
+		time.AfterFunc(10*time.Second, func() { a.Generate("m", "a question") })
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"a job","options":{"num_predict":600}}`, "X-Priority", "low"))
+
+		job := getAsOwner[api.History](t, a, "/api/v1/history").Entries[1]
+		if job.Pauses != 1 || job.Gains != (api.Gains{}) {
+			t.Errorf("got %+v, want one pause and no gain", job)
+		}
+	})
+}

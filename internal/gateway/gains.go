@@ -1,0 +1,74 @@
+package gateway
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"strconv"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
+)
+
+// gainsOf returns what a finished request has gained over Ollama alone. In doubt it has gained nothing.
+func (g *Gateway) gainsOf(x *exchange, e *api.HistoryEntry) (gains api.Gains) {
+	at := x.progress.target.Load()
+	onlyLoaded := x.phases.request != nil && x.phases.request.Loads
+	hasResponse := at != nil && e.Result == api.ResultDone && !onlyLoaded
+	if !hasResponse || x.isSelfTest() {
+		return gains
+	}
+
+	// After the loss of an entry node, the prompt also holds the response so far, so its own length is unknown.
+	hasLostEntryNode := x.failoverStep() == stepResume
+	if x.exceededDefaultWindow() && !hasLostEntryNode {
+		gains.LongPrompts = 1
+	}
+	if e.FailedNode != "" || hasLostEntryNode {
+		gains.Failovers = 1
+	}
+
+	ranInCluster := !at.IsFallback() && !cluster.CloudModel(e.Model)
+	if ranInCluster && at.Node.ID != g.deps.View().Self {
+		gains.OtherNodes = 1
+	}
+	return gains
+}
+
+// exceededDefaultWindow reports whether the engine has counted more tokens in the whole prompt than Ollama's default window holds.
+func (x *exchange) exceededDefaultWindow() bool {
+	tokens := cmp.Or(int(x.spent.prompt.Load()), x.phases.trailerTokens)
+	grownFrom := x.phases.grownFrom
+	return grownFrom > 0 && tokens > grownFrom && x.progress.truncated.Load() == 0
+}
+
+// grownFrom returns Ollama's default window if the node has chosen a larger one that holds the whole prompt, and otherwise 0.
+func (a *attempt) grownFrom(req *request) int {
+	model, _ := a.target.Model(req.Key())
+	userChoseWindow := req.has(dialect.OwnContext) || model.OwnContext > 0
+
+	// After an idle hour, the node reports no default window with its response, but its list of models still has the last one.
+	defaultWindow := cmp.Or(a.fit.Default, model.Context)
+	if userChoseWindow || !a.fit.Whole || a.fit.Window <= defaultWindow {
+		return 0
+	}
+	return defaultWindow
+}
+
+// trailerTokens returns the number in local.TokensTrailer, or 0.
+func (a *attempt) trailerTokens() int {
+	if a.err != io.EOF || a.resp == nil || len(a.resp.Trailer) == 0 {
+		return 0
+	}
+	tokens, _ := strconv.Atoi(a.resp.Trailer.Get(local.TokensTrailer))
+	return tokens
+}
+
+// passTrailerTokens passes local.TokensTrailer on to the entry node.
+func (x *exchange) passTrailerTokens(a *attempt) {
+	if tokens := a.trailerTokens(); tokens > 0 && x.isFromPeer {
+		x.w.Header().Set(http.TrailerPrefix+local.TokensTrailer, strconv.Itoa(tokens))
+	}
+}
