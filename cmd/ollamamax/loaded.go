@@ -48,7 +48,7 @@ func printLoaded(w *tabwriter.Writer, l api.Nodes) {
 func printLoadedModel(w *tabwriter.Writer, t cluster.Target, m cluster.Loaded) {
 	size := "-"
 	if m.Size > 0 {
-		size = cluster.FormatSize(m.Size)
+		size = cluster.FormatMemory(m.Size)
 	}
 	window := "-"
 	if m.ContextLength > 0 {

@@ -9,11 +9,11 @@ import (
 func TestPsListsWhatIsLoadedWhere(t *testing.T) {
 	out, _, err := startFakeNode(t, 200, `{"nodes":[
 		{"name":"pc","condition":"alive","engine":{"kind":"ollama"},
-			"loaded":[{"name":"big","size":4000,"vram":3000,"context_length":8192,"expires_at":"2319-01-01T00:00:00Z"}],
+			"loaded":[{"name":"big","size":4000000000,"vram":3000000000,"context_length":8192,"expires_at":"2319-01-01T00:00:00Z"}],
 			"other_engines":[{"engine":{"kind":"openai","name":"vllm"},"loaded":[{"name":"m"}]}]},
 		{"name":"mini","condition":"dead","engine":{"kind":"ollama"},"loaded":[{"name":"old"}]}]}`).run(t, "ps")
 	want := []string{
-		"MODEL NODE SIZE RUNS ON CONTEXT UNTIL", "big pc 4.0 kB 25%/75% CPU/GPU 8192 forever", "m pc/vllm - - - -", "", "No response from: mini",
+		"MODEL NODE SIZE RUNS ON CONTEXT UNTIL", "big pc 3.7 GiB 25%/75% CPU/GPU 8192 forever", "m pc/vllm - - - -", "", "No response from: mini",
 	}
 	if err != nil || !slices.Equal(table(out), want) {
 		t.Errorf("%v\n%s", err, out)

@@ -30,7 +30,7 @@ func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 		"4 nodes, 3 up, leader: house",
 		"",
 		"NAME STATE ENGINE MODELS DISK FREE VERSION ADDRESS",
-		"desktop-pc healthy not running 1 812.4 GB 0.9.1 192.168.178.101",
+		"desktop-pc healthy not running 1 812 GB 0.9.1 192.168.178.101",
 		"house healthy slow 0 1 B 0.9.1 127.0.0.1:11445",
 		"laptop unreachable since Jun 1 - 0 - 0.9.1 -",
 		"attic drained not running 0 - 0.9.1 -",
@@ -75,7 +75,7 @@ func TestStatusNamesEachAccelerator(t *testing.T) {
 	n.Accelerators = []cluster.Accelerator{{Name: "RTX 4090", Memory: cluster.Memory{Total: 24 << 30}, Use: cluster.Used, Busy: new(40), Heat: new(60)}}
 	n.Accelerators = append(n.Accelerators, cluster.Accelerator{Name: "RTX\x1b[2J\n3060", Cause: cluster.CauseGPUGone, Why: "it is gone"})
 	out := strings.Join(printedLines(printNodes, []*cluster.Node{n}), "\n")
-	if !strings.Contains(out, "\npc: RTX 4090, 25.8 GB of VRAM, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
+	if !strings.Contains(out, "\npc: RTX 4090, 24 GiB of VRAM, 40 % busy, 60 °C, used by the engine\n") || !strings.HasSuffix(out, "3060: it is gone") ||
 		strings.Contains(out, "\x1b") || strings.Contains(out, "\n3060") {
 		t.Errorf("%q", out)
 	}

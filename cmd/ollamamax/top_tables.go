@@ -81,10 +81,10 @@ func (t *top) printLoad(w *tabwriter.Writer, nodes []*cluster.Node) {
 func freeMemoryText(n *cluster.Node) string {
 	memory := n.ForModels()
 	if vram := memory.Fast; vram.Total > 0 {
-		return cluster.FormatSize(vram.Free) + " VRAM"
+		return cluster.FormatMemory(vram.Free) + " VRAM"
 	}
 	if ram := cmp.Or(memory.All, n.Memory); ram.Total > 0 {
-		return cluster.FormatSize(ram.Free) + " RAM"
+		return cluster.FormatMemory(ram.Free) + " RAM"
 	}
 	return "-"
 }

@@ -131,7 +131,7 @@ func TestTopShowsTheRateAndTheModelsIn80Columns(t *testing.T) {
 		old.Pieces += 60
 		s.requests.value.Requests = []api.Request{old, fresh}
 		screen := strings.Join(table(ansi.Strip(s.View().Content)), "\n")
-		for _, want := range []string{"2 of 4 0 42 12.9 GB VRAM llama3.2", "desktop-pc running 30 1m0s llama3.2 ann", "running 12 3s"} {
+		for _, want := range []string{"2 of 4 0 42 12 GiB VRAM llama3.2", "desktop-pc running 30 1m0s llama3.2 ann", "running 12 3s"} {
 			if !strings.Contains(screen, want) {
 				t.Errorf("no %q in\n%s", want, screen)
 			}

@@ -85,11 +85,11 @@ try {
 
   // A machine's cards.
   await page.evaluate(() => { location.hash = '#/nodes/machine-0' })
-  assert.match(await page.locator('.gpus tbody tr').first().innerText(), /RTX 4090\s+In use\s+21 of 26 GB\s+40 %\s+60 °C/)
-  await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('80 GB').waitFor()
+  assert.match(await page.locator('.gpus tbody tr').first().innerText(), /RTX 4090\s+In use\s+20 of 24 GiB\s+40 %\s+60 °C/)
+  await page.locator('.facts div', { hasText: 'Memory for models' }).getByText('75 GiB').waitFor()
   assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
   await page.evaluate(() => { location.hash = '#/' })
-  await page.locator('.model[title*="11 GB (3 % on the GPU)"]').first().waitFor()
+  await page.locator('.model[title*="10 GiB (3 % on the GPU)"]').first().waitFor()
 
   // Few machines, or one; names of 200 letters stay inside, also on a phone.
   for (count of [40, 1]) {
@@ -124,7 +124,7 @@ try {
     await page.getByText('machine-1 is not responding.').waitFor()
     assert.doesNotMatch(await page.locator('main').innerText(), /No active faults|is healthy/)
   }
-  await page.locator('.machine').getByText('12 MB of 52 GB VRAM').waitFor()
+  await page.locator('.machine').getByText('12 MiB of 48 GiB VRAM').waitFor()
 
   // The persistent KV cache is advised only where it is worth it, and can work.
   const offs = [{ seconds: 900, costly: true, why: 'in a container' }, { seconds: 5 }, { seconds: 40, costly: true }, { seconds: 240, costly: true }]

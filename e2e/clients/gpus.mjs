@@ -46,10 +46,10 @@ const check = (name) => checkLooks(page, 'gpus-' + name, '.scroll:has(.nodes)', 
 async function realCluster() {
   await open(keys.operator)
   await shows('h1', 'coder runs partly on the CPU on pc.')
-  await shows('.spills li', /46 % of coder runs on the CPU on pc\. (9\.\d|10) GB of the 17 GB of VRAM is in other use.*Close that program/)
-  await shows('.machine', /pcModel on CPUNVIDIA GeForce RTX 4080.*16 of 17 GB VRAM.*5\.\d of 34 GB RAM/)
-  await shows('.machine', /tower.*2 × NVIDIA GeForce RTX 3090.*0 of 52 GB VRAM.*3\.2 of 69 GB RAM/)
-  const block = page.locator('.model[title^="coder, 11 GB (54 % on the GPU)"]').first()
+  await shows('.spills li', /46 % of coder runs on the CPU on pc\. 9(\.\d)? GiB of the 16 GiB of VRAM is in other use.*Close that program/)
+  await shows('.machine', /pcModel on CPUNVIDIA GeForce RTX 4080.*15 of 16 GiB VRAM.*4\.\d of 32 GiB RAM/)
+  await shows('.machine', /tower.*2 × NVIDIA GeForce RTX 3090.*0 of 48 GiB VRAM.*3 of 64 GiB RAM/)
+  const block = page.locator('.model[title^="coder, 11 GiB (54 % on the GPU)"]').first()
   const share = await block.evaluate((e) => e.offsetWidth / e.parentNode.offsetWidth)
   assert(Math.abs(share - 5.75 / 16) < 0.02, `the model has ${share} of its bar`)
 
@@ -60,11 +60,11 @@ async function realCluster() {
 
   await go('nodes')
   await shows('.head', 'No node is exposed on the network')
-  await shows('.nodes tr', new RegExp(`${new URL(pc).host} \\(not exposed\\)NVIDIA GeForce RTX 408016 of 17 GB5\\.\\d of 34 GB`))
+  await shows('.nodes tr', new RegExp(`${new URL(pc).host} \\(not exposed\\)NVIDIA GeForce RTX 408015 of 16 GiB5\\.\\d of 32 GiB`))
   await shows('.nodes tr', /tower.*2 × NVIDIA GeForce RTX 3090.*OllamaMax \S+.*ollama \d/i)
   await check('nodes')
   await go('nodes/pc')
-  await shows('.gpus tr', /RTX 4080In use16 of 17 GB/)
+  await shows('.gpus tr', /RTX 4080In use15 of 16 GiB/)
 }
 
 /** Lets a minute pass for the page, and waits until it has drawn itself again. */
@@ -86,7 +86,7 @@ async function whoAsksTheDoctor() {
   assert.equal(doctorCalls, 0, 'a user asks')
 
   await open(keys.restricted)
-  await shows('.machine', /pc.*16 of 17 GB VRAM/)
+  await shows('.machine', /pc.*15 of 16 GiB VRAM/)
   assert.doesNotMatch(await page.locator('main').innerText(), /No GPU/)
   if (doctorCalls === 0) await page.waitForRequest('**/api/v1/doctor') // an Overview whose data is late does not ask yet
   await aMinuteLater()
@@ -140,19 +140,19 @@ async function kindsOfMachine() {
   await open(keys.operator, inventTheFeed)
   await shows('h1', 'The cluster is healthy.')
   for (const row of [
-    /^nas.*No GPU detected.*2\.1 of 34 GB RAM0 tok/,
-    /^mac.*Apple M4 Max.*30 of 69 GB unified0 tok/,
-    /^mixed.*RTX 4090, 26 GB<img.*, 8\.6 GBadded in vllm.*\? of 34 GB VRAM/,
-    /^unsized.*NVIDIA GPU.*2\.1 of \? GB VRAM0 of 34 GB RAM/,
-    /^idle.*RX 580 \(not used\)0 of 34 GB RAM/,
+    /^nas.*No GPU detected.*2 of 32 GiB RAM0 tok/,
+    /^mac.*Apple M4 Max.*28 of 64 GiB unified0 tok/,
+    /^mixed.*RTX 4090, 24 GiB<img.*, 8 GiBadded in vllm.*\? of 32 GiB VRAM/,
+    /^unsized.*NVIDIA GPU.*2 of \? GiB VRAM0 of 32 GiB RAM/,
+    /^idle.*RX 580 \(not used\)0 of 32 GiB RAM/,
     /^remote.*Engine on another machinememory unknown0 tok/,
-    /^oldest.*AMD GPUVRAM unknown0 of 34 GB RAM/,
+    /^oldest.*AMD GPUVRAM unknown0 of 32 GiB RAM/,
     /^pcOfflineRTX 4080last seen/,
   ]) await shows('.machine', row)
   await check('kinds')
   await go('nodes')
-  await shows('.nodes tr', /^mac.*30 of 69 GBunified memory/)
-  await shows('.nodes tr', /^unsized.*2\.1 GB in use, size unknown/)
+  await shows('.nodes tr', /^mac.*28 of 64 GiBunified memory/)
+  await shows('.nodes tr', /^unsized.*2 GiB in use, size unknown/)
   await check('kinds-nodes')
   await go('')
 }
@@ -160,10 +160,10 @@ async function kindsOfMachine() {
 async function causes() {
   const unsized = { ...machines[3], loaded: [model('m', 10, 5)] }
   for (const [machine, cause] of [
-    [desktop(1, model('m', 20, 15)), 'It needs 21 GB with a context window of 8,192 tokens. The node has 17 GB of VRAM'],
-    [desktop(1, model('m', 10, 5), model('other', 10, 10)), 'Other models take 11 GB of the 17 GB of VRAM.'],
+    [desktop(1, model('m', 20, 15)), 'It needs 20 GiB with a context window of 8,192 tokens. The node has 16 GiB of VRAM'],
+    [desktop(1, model('m', 10, 5), model('other', 10, 10)), 'Other models take 10 GiB of the 16 GiB of VRAM.'],
     [desktop(11, model('m', 10, 5)), 'It would fit now.'],
-    [desktop(0.5, model('m', 10, 0)), '100 % of m runs on the CPU on pc. 17 GB of the 17 GB of VRAM is in other use'],
+    [desktop(0.5, model('m', 10, 0)), '100 % of m runs on the CPU on pc. 16 GiB of the 16 GiB of VRAM is in other use'],
     [unsized, 'The size of the VRAM is unknown.'],
   ]) {
     invented = [machine]

@@ -119,7 +119,7 @@ async function cancel() {
   await post(registry + '/publish/mistake/b/1')
   await post(registry + '/slow')
   await pull('ollama run mistake')
-  await text(/Pulling: \d+ % of 3 MB/, row('mistake'))
+  await text(/Pulling: \d+ % of 2\.4 MB/, row('mistake'))
   await button('Cancel the pull of mistake').click()
   await button('Stop the pull').click()
   await row('mistake').waitFor({ state: 'detached' })
@@ -199,11 +199,11 @@ async function aliases() {
 /** A user has made a model in the Ollama of another node than the page's. It shares all its files with coder. */
 async function freeSpace() {
   const owner = Object.keys(await onDisk('coder')).find((node) => node !== 'studio')
-  await text('up to 5 MB', row('coder'))
+  await text('up to 4.8 MB', row('coder'))
   await post(engines[owner] + '/api/copy', { source: 'coder', destination: 'mine' })
-  await text('up to 3 MB', row('coder'))
+  await text('up to 2.4 MB', row('coder'))
   await button('Delete… mine').click()
-  await text(/Deleted, which frees no space.*This replica is the machine's own. Other models still use 3 MB/, row(owner, 'dialog'))
+  await text(/Deleted, which frees no space.*This replica is the machine's own. Other models still use 2\.4 MB/, row(owner, 'dialog'))
   await check('delete')
 
   const other = Object.keys(await onDisk('coder')).find((node) => node !== owner)

@@ -74,9 +74,9 @@ try {
 
   // The owner lends memory.
   await view('nodes/studio')
-  await page.getByLabel('Memory in GB').fill('1')
+  await page.getByLabel('Memory in GiB').fill('1')
   await page.getByRole('button', { name: 'Lend' }).click()
-  await page.locator('.facts div', { hasText: 'Lent' }).getByText('1 GB').waitFor()
+  await page.locator('.facts div', { hasText: 'Lent' }).getByText('1 GiB').waitFor()
 
   // An owner reserves a node, and gives it back.
   await page.evaluate(() => { location.hash = '#/nodes/desk' })

@@ -199,7 +199,7 @@ async function theOtherControlsOfANode() {
   await sees('The label zone already exists', dialog)
   await submit('Cancel')
   await inEffect('node.labels', { zone: markup })
-  assert.match(await page.locator('.node-models').innerText(), /large\s.*\s9 GB\s+small\s.*\s0\.7 GB/s)
+  assert.match(await page.locator('.node-models').innerText(), /large\s.*\s9\.0 GB\s+small\s.*\s700 MB/s)
   await check('node')
 }
 

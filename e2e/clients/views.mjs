@@ -126,7 +126,7 @@ async function fit() {
   const ask = async (name) => { await page.getByLabel('Pull a model').fill(name); await button('Check fit').click() }
   await link('Models')
   await button('Suggest models').click() // a real Ollama's built-in list, which has cloud models too
-  await text(/Needs about [\d.]+ GB of VRAM/, page.locator('.suggestions'))
+  await text(/Needs about [\d.]+ GiB of VRAM/, page.locator('.suggestions'))
   assert.doesNotMatch(await page.locator('.suggestions').innerText(), /cloud/)
   await check('suggestions')
   await button('Hide suggestions').click()
@@ -143,7 +143,7 @@ async function fit() {
   await text("is not a valid model name")
   await ask('giant')
   await text('giant does not fit on any node.')
-  await text('needs 9000.0 GB of memory', row('closet', '.fit'))
+  await text('needs 8381.9 GiB of memory', row('closet', '.fit'))
   await check('models')
   await button('Pull').click()
   await text('giant', page.locator('.pull .problem'))
@@ -172,7 +172,7 @@ async function loadAndUnload() {
   await text('Loaded', row('studio/llama'))
   assert.deepEqual(await page.locator('main button').allTextContents(), [])
   await link('Overview')
-  await page.locator('.model[title^="fixed in llama, 4 GB"]').waitFor()
+  await page.locator('.model[title^="fixed in llama, 3.7 GiB"]').waitFor()
   await page.locator('.machine .name', { hasText: 'studio' }).click()
   await text('Added engines')
   await check('node')

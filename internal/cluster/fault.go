@@ -46,7 +46,7 @@ type Symptom struct {
 	Model string     `json:"model,omitempty"` // if the symptom is about one model
 	Since time.Time  `json:"since"`
 	Cause Cause      `json:"cause,omitempty"`
-	// Text is the evidence in plain words, such as "a model needs 12 GB and 9 GB are free". It seldom changes, because each change is
+	// Text is the evidence in plain words, such as "a model needs 12 GiB and 9 GiB are free". It seldom changes, because each change is
 	// sent to all nodes.
 	Text string `json:"text"`
 }

@@ -74,20 +74,47 @@ func (s Size) String() string {
 	return fmt.Sprintf("%d%cB", int64(s), sizeUnits[power-1])
 }
 
-// FormatSize returns a human-readable number of bytes, such as "4.9 GB". A GB has 1,000,000,000 bytes, as in Ollama's own texts.
+// FormatSize formats the bytes of a file, a disk or a transfer with the digits of `ollama list`, such as "4.9 GB" or "274 MB".
+// A GB has 1,000,000,000 bytes, and from 10 on the decimals are cut off.
 func FormatSize(bytes int64) string {
+	number, unit := inThousands(bytes)
+	if number < 10 {
+		return FormatPreciseSize(bytes)
+	}
+	return fmt.Sprintf("%d %s", int64(number), unit)
+}
+
+// FormatPreciseSize is FormatSize with one decimal, for a sentence that compares sizes which may be close.
+func FormatPreciseSize(bytes int64) string {
 	if bytes < 1000 {
 		return fmt.Sprintf("%d B", max(bytes, 0))
 	}
+	number, unit := inThousands(bytes)
+	return fmt.Sprintf("%.1f %s", number, unit)
+}
 
-	// A number from 999.95 on would be printed as 1000.0, so it takes the next unit. The largest one is GB.
-	number := float64(bytes) / 1000
-	unit := 0
-	for number >= 999.95 && sizeUnits[unit] != 'G' {
+// inThousands converts bytes to the largest decimal unit of which they make at least one.
+func inThousands(bytes int64) (number float64, unit string) {
+	number = float64(bytes)
+	unit = "B"
+	for _, prefix := range sizeUnits {
+		if number < 1000 {
+			break
+		}
 		number /= 1000
-		unit++
+		unit = string(prefix) + "B"
 	}
-	return fmt.Sprintf("%.1f %cB", number, sizeUnits[unit])
+	return number, unit
+}
+
+// FormatMemory formats bytes of VRAM or RAM in the binary units in which they are sold, such as "12 GiB", "4.7 GiB" or "300 MiB".
+func FormatMemory(bytes int64) string {
+	mebibytes := math.Ceil(float64(max(bytes, 0)) / (1 << 20))
+	if mebibytes < 1000 {
+		return fmt.Sprintf("%.0f MiB", mebibytes)
+	}
+	number := fmt.Sprintf("%.1f", float64(bytes)/(1<<30))
+	return strings.TrimSuffix(number, ".0") + " GiB"
 }
 
 // MarshalYAML writes the text.

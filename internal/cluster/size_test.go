@@ -22,10 +22,26 @@ func TestASizeIsReadAsUsersWriteIt(t *testing.T) {
 	}
 }
 
-func TestASizeForUsersIsInThousands(t *testing.T) {
-	for bytes, want := range map[int64]string{-1: "0 B", 999: "999 B", 1000: "1.0 kB", 999_999: "1.0 MB", 16 << 30: "17.2 GB", 4e12: "4000.0 GB"} {
+func TestAFileHasTheSizeThatOllamaLists(t *testing.T) {
+	for bytes, want := range map[int64]string{
+		-1: "0 B", 7: "7 B", 999: "999 B", 1000: "1.0 kB", 999_999: "999 kB", 274_302_450: "274 MB",
+		2_019_393_189: "2.0 GB", 19_851_349_856: "19 GB", 4.2e12: "4.2 TB",
+	} {
 		if got := FormatSize(bytes); got != want {
-			t.Errorf("%d bytes are %q, want %q", bytes, got, want)
+			t.Errorf("%d bytes: got %q, want %q", bytes, got, want)
+		}
+	}
+}
+
+func TestMemoryIsShownInBinaryUnitsThatASettingAccepts(t *testing.T) {
+	for mebibytes, want := range map[int64]string{
+		-1: "0 MiB", 300: "300 MiB", 1023: "1 GiB", 4813: "4.7 GiB", 8188: "8 GiB", 12288: "12 GiB", 16380: "16 GiB", 20480: "20 GiB",
+	} {
+		if got := FormatMemory(mebibytes << 20); got != want {
+			t.Errorf("%d MiB: got %q, want %q", mebibytes, got, want)
+		}
+		if parsed, err := ParseSize(want); err != nil || FormatMemory(int64(parsed)) != want {
+			t.Errorf("%q as a setting: got %d bytes and the error %v, want the same size", want, parsed, err)
 		}
 	}
 }

@@ -73,12 +73,12 @@ func whyGPUMayBeUnused(n *cluster.Node) string {
 }
 
 func memoryText(room cluster.Room) string {
-	text := cluster.FormatSize(room.All.Total) + " of memory for models"
+	text := nominalSize(room.All.Total) + " of memory for models"
 	if room.Fast.Total > 0 {
-		text += ", of which " + cluster.FormatSize(room.Fast.Total) + " is GPU memory (VRAM)"
+		text += ", of which " + nominalSize(room.Fast.Total) + " is GPU memory (VRAM)"
 	}
 	if room.Container > 0 {
-		text += "; its container has a memory limit of " + cluster.FormatSize(room.Container)
+		text += "; its container has a memory limit of " + cluster.FormatMemory(room.Container)
 	}
 	return text
 }

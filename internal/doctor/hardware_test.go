@@ -51,12 +51,12 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 		want   string
 	}{
 		"wholly":                       {pcWith(rtx(cluster.Used), 10e9), nil, 0, "m is fully offloaded to the GPU"},
-		"a sliver":                     {pcWith(rtx(cluster.Used), 3e8), nil, 0, "WARN  pc: m is only partly offloaded to the GPU: 3 % of its 10.0 GB is in VRAM"},
+		"a sliver":                     {pcWith(rtx(cluster.Used), 3e8), nil, 0, "WARN  pc: m is only partly offloaded to the GPU: 3 % of its 9.3 GiB is in VRAM"},
 		"on the processor on purpose":  {pcWith(rtx(cluster.Used), 0), nil, 0, "ok    pc: m runs on the CPU, with nothing offloaded"},
 		"slipped":                      {pcWith(rtx(cluster.Used), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"never on the card":            {pcWith(rtx(cluster.Unused), 0), nil, 1, "Ollama's log lists the GPUs"},
 		"a driver was updated":         {twoUpdated, nil, 1, "Reboot pc to load the new GPU driver"},
-		"a container":                  {contained, nil, 0, "its container has a memory limit of 8.6 GB"},
+		"a container":                  {contained, nil, 0, "its container has a memory limit of 8 GiB"},
 		"named by a fault already":     {pcWith(rtx(cluster.Expected), 0), slipped, 1, "FIX   pc: m has slipped"},
 		"too much memory":              {overstated, nil, 0, "pc: the engine reports more memory than exists"},
 		"no GPU":                       {noGPU, nil, 0, "no GPU was detected, so models run on the CPU"},
@@ -89,9 +89,11 @@ func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
 	}
 }
 
-func TestVRAMHasTheSameUnitAsModels(t *testing.T) {
-	gpu := cluster.Accelerator{Name: "RTX 4080", Memory: cluster.Memory{Total: 16 << 30}}
-	if got, want := AcceleratorText(gpu), "RTX 4080, 17.2 GB of VRAM"; !strings.HasPrefix(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+func TestAGPUHasTheSizeOnItsBox(t *testing.T) {
+	for mebibytes, size := range map[int64]string{8188: "8 GiB", 12288: "12 GiB", 16303: "16 GiB", 16380: "16 GiB", 32607: "32 GiB"} {
+		gpu := cluster.Accelerator{Name: "RTX", Memory: cluster.Memory{Total: mebibytes << 20}}
+		if got, want := AcceleratorText(gpu), "RTX, "+size+" of VRAM"; got != want {
+			t.Errorf("%d MiB: got %q, want %q", mebibytes, got, want)
+		}
 	}
 }

@@ -18,19 +18,20 @@ func diagnoseLending(n *cluster.Node, add addFunc) {
 	room := n.ForModels()
 	switch {
 	case lends.Version == "":
-		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+
+		add(n.Name, "it is set to lend "+cluster.FormatMemory(lends.Total)+
 			" of memory to split models, but ggml-rpc-server is missing or does not start",
 			"Install a release of llama.cpp there, which includes this program, in a folder on OllamaMax's PATH. "+
 				"On Debian 14 it is in llama.cpp-tools-extra and libggml0-backend-rpc")
 	case room.All.Total > 0 && lends.Total > room.All.Total:
-		add(n.Name, "it is set to lend "+cluster.FormatSize(lends.Total)+" of memory, but has only "+cluster.FormatSize(room.All.Total)+
+		add(n.Name, "it is set to lend "+cluster.FormatMemory(lends.Total)+" of memory, but has only "+cluster.FormatMemory(room.All.Total)+
 			" for models",
 			"Lower engine.lend in its configuration file, or raise engine.memory if that is set")
 	case room.Fast.Total > 0 && lends.GPUs == 0:
-		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory, but its ggml-rpc-server finds no GPU, so it runs on the CPU. "+
+		add(n.Name, "it lends "+cluster.FormatMemory(lends.Total)+
+			" of memory, but its ggml-rpc-server finds no GPU, so it runs on the CPU. "+
 			"A build of llama.cpp for its GPU (CUDA, ROCm, Metal or Vulkan) would be faster", "")
 	default:
-		add(n.Name, "it lends "+cluster.FormatSize(lends.Total)+" of memory to split models, as a worker node", "")
+		add(n.Name, "it lends "+cluster.FormatMemory(lends.Total)+" of memory to split models, as a worker node", "")
 	}
 }
 

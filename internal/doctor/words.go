@@ -18,10 +18,19 @@ func acceleratorName(a cluster.Accelerator) string {
 	return plaintext.Line(cmp.Or(a.Name, "unknown GPU"))
 }
 
+// nominalSize formats the size of a memory as it is sold. A driver keeps a part for itself, so a GPU of 32 GiB may report 31.8.
+func nominalSize(bytes int64) string {
+	const gibibyte = 1 << 30
+	if bytes < 10*gibibyte {
+		return cluster.FormatMemory(bytes)
+	}
+	return fmt.Sprintf("%.0f GiB", float64(bytes)/gibibyte)
+}
+
 // AcceleratorText describes an accelerator in one line, with the figures that are known.
 func AcceleratorText(a cluster.Accelerator) string {
 	parts := []string{acceleratorName(a)}
-	switch size := cluster.FormatSize(a.Memory.Total); {
+	switch size := nominalSize(a.Memory.Total); {
 	case a.Memory.Total > 0 && a.Unified:
 		parts = append(parts, size+" of unified memory")
 	case a.Memory.Total > 0:
@@ -61,7 +70,7 @@ func whereLoaded(l cluster.Loaded) string {
 
 	percent := min(max(1, int(100*float64(l.VRAM)/float64(l.Size))), 99)
 	return fmt.Sprintf("%s is only partly offloaded to the GPU: %d %% of its %s is in VRAM, and the rest runs on the CPU, which is slower",
-		l.Name, percent, cluster.FormatSize(l.Size))
+		l.Name, percent, cluster.FormatMemory(l.Size))
 }
 
 // StateText describes the state of a node. It writes times in the time zone of now.

@@ -71,7 +71,7 @@ func (ev *evidence) countLoaded(e Engine, gpus []gpu, ceiling int64) {
 		if hasImpossibleSize(model, ceiling-ev.onGPUs) {
 			ev.overstated = fmt.Sprintf(
 				"the engine reports %s of memory for a model, which is more than this machine has; the figure is ignored",
-				cluster.FormatSize(max(model.VRAM, model.Size, 0)))
+				cluster.FormatMemory(max(model.VRAM, model.Size, 0)))
 			continue
 		}
 

@@ -94,7 +94,7 @@ func (n *Node) setLent(ctx context.Context, to api.Lend) error {
 	if err := n.lendOffer.Set(to); err != nil {
 		return err
 	}
-	cluster.Note(ctx, "offer "+cfg.Lend.String()+" of memory to split models")
+	cluster.Note(ctx, "offer "+cluster.FormatMemory(to.Bytes)+" of memory to split models")
 	n.publishView()
 	return nil
 }

@@ -28,7 +28,7 @@ func TestPlacingAModelThatFitsNowhereExplainsHowToSplitIt(t *testing.T) {
 	})
 	two, other := cluster.Replicas(2), strings.Repeat("e", 64)
 	_, err := p.Place(t.Context(), cluster.PlaceRequest{Place: cluster.Place{Model: "big", Digest: &other, Replicas: &two}, Size: 24e9})
-	want := "big needs 24.0 GB of memory: studio has 16.0 GB of memory, and no other node lends it memory; closet has 16.0 GB of memory, and no other node lends it memory. " +
+	want := "big needs 22.4 GiB of memory: studio has 14.9 GiB of memory, and no other node lends it memory; closet has 14.9 GiB of memory, and no other node lends it memory. " +
 		"It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 	if !errors.Is(err, cluster.ErrTooLarge) || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)

@@ -91,7 +91,7 @@ func onGPU(_ context.Context, s *subject) api.Check {
 	// An Ollama that has found no GPU reports 0 for both sizes.
 	switch {
 	case loaded.VRAM > 0 && loaded.VRAM >= loaded.Size:
-		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatSize(loaded.VRAM))
+		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatMemory(loaded.VRAM))
 	case loaded.VRAM > 0:
 		return failed(fmt.Sprintf("only %d%% of the model is on the GPU", 100*loaded.VRAM/loaded.Size),
 			"Use a smaller model or context length, or close other programs that use VRAM")

@@ -55,7 +55,7 @@ func TestAModelThatFillsUnifiedMemoryIsSpread(t *testing.T) {
 		head := MachineOf(&cluster.Node{ID: "lead", Name: "lead", Machine: spark.Machine(t.Context())})
 		plan, err := Choose(Input{Model: "big", Layout: llama70B(), Head: "lead", Machines: []Machine{head, LenderOf(withGPUs("lender", 2), 0)}})
 		if plan.Whole != whole {
-			t.Errorf("%d GiB, of which %s are free: %s: %v", gib, cluster.FormatSize(head.Free), plan.Text, err)
+			t.Errorf("%d GiB, of which %s are free: %s: %v", gib, cluster.FormatMemory(head.Free), plan.Text, err)
 		}
 	}
 }

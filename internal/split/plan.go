@@ -338,14 +338,14 @@ func (s *search) plan(last *stage) Plan {
 func (s *search) noPlanError() error {
 	lenders := s.lenders[:min(len(s.lenders), maxLenders)]
 	has := s.head.Free
-	offers := []string{fmt.Sprintf("%s has %s free", s.head.Name, cluster.FormatSize(s.head.Free))}
+	offers := []string{fmt.Sprintf("%s has %s free", s.head.Name, cluster.FormatMemory(s.head.Free))}
 	for _, m := range lenders {
 		has += m.Lendable
-		offers = append(offers, fmt.Sprintf("%s lends %s", m.Name, cluster.FormatSize(m.Lendable)))
+		offers = append(offers, fmt.Sprintf("%s lends %s", m.Name, cluster.FormatMemory(m.Lendable)))
 	}
 
 	needs := s.headOverhead() + s.memoryOfAllLayers() + int64(max(1, len(lenders)))*s.lenderOverhead()
-	text := fmt.Sprintf("%s needs %s of memory with a context window of %d tokens", s.Model, cluster.FormatSize(needs), s.Context)
+	text := fmt.Sprintf("%s needs %s of memory with a context window of %d tokens", s.Model, cluster.FormatMemory(needs), s.Context)
 	if len(s.lenders) > maxLenders {
 		text += fmt.Sprintf(", from at most %d nodes", 1+maxLenders)
 	}
@@ -356,7 +356,7 @@ func (s *search) noPlanError() error {
 	case has >= needs:
 		return fmt.Errorf("%s; %s: that is enough in total, but the model's layers cannot be divided to fit", text, joinNames(offers))
 	}
-	return fmt.Errorf("%s; %s: that is %s too little", text, joinNames(offers), cluster.FormatSize(needs-has))
+	return fmt.Errorf("%s; %s: that is %s too little", text, joinNames(offers), cluster.FormatMemory(needs-has))
 }
 
 func formatSpeed(tokens float64) string {

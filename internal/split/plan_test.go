@@ -13,7 +13,7 @@ import (
 
 const gb = 1e9
 
-// llama70B is about Llama 3.1 70B with 4 bits a weight: 42.5 GB.
+// llama70B is about Llama 3.1 70B with 4 bits a weight: 39.6 GiB.
 func llama70B() cluster.Layout {
 	l := cluster.Layout{Rest: cluster.Layer{Weights: 1.5 * gb, Read: 0.9 * gb}, Width: 8192, Vocabulary: 128256}
 	for range 80 {
@@ -83,12 +83,12 @@ func TestARefusalHasTheNumbers(t *testing.T) {
 		machines []Machine
 		want     string
 	}{
-		{"too small together", []Machine{head, lender}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free and closet lends 12.0 GB: that is 12.4 GB too little"},
-		{"nobody lends", []Machine{head}, "big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)"},
+		{"too small together", []Machine{head, lender}, "big needs 41.3 GiB of memory with a context window of 4096 tokens; studio has 18.6 GiB free and closet lends 11.2 GiB: that is 11.5 GiB too little"},
+		{"nobody lends", []Machine{head}, "big needs 41.3 GiB of memory with a context window of 4096 tokens; studio has 18.6 GiB free, and no other node is lending memory right now (see engine.lend)"},
 		{
 			"the lead lends only itself",
 			[]Machine{{ID: "s", Name: "studio", Free: 20 * gb, Lendable: 30 * gb}},
-			"big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 20.0 GB free, and no other node is lending memory right now (see engine.lend)",
+			"big needs 41.3 GiB of memory with a context window of 4096 tokens; studio has 18.6 GiB free, and no other node is lending memory right now (see engine.lend)",
 		},
 		{
 			"slower than people read",
@@ -99,7 +99,7 @@ func TestARefusalHasTheNumbers(t *testing.T) {
 		{
 			"parts smaller than a layer",
 			[]Machine{{ID: "s", Name: "studio", Free: 44 * gb}, {ID: "c", Name: "closet", Lendable: 0.7 * gb}},
-			"big needs 44.4 GB of memory with a context window of 4096 tokens; studio has 44.0 GB free and closet lends 700.0 MB: that is enough in total, but the model's layers cannot be divided to fit",
+			"big needs 41.3 GiB of memory with a context window of 4096 tokens; studio has 41 GiB free and closet lends 668 MiB: that is enough in total, but the model's layers cannot be divided to fit",
 		},
 	} {
 		if plan, err := Choose(Input{Model: "big", Layout: llama70B(), Machines: tc.machines, Head: "s"}); err == nil || err.Error() != tc.want {

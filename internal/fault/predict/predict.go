@@ -52,7 +52,7 @@ var signals = [...]signal{
 		read:      func(r Reading) (value, limit float64) { return r.MemoryFree, r.Memory / 32 },
 		valueText: "%s of RAM is free",
 		rateText:  "falling by %s",
-		format:    size,
+		format:    memorySize,
 	},
 	{
 		class:     cluster.DiskFull,
@@ -93,6 +93,8 @@ func (s *signal) evidence(value, rate float64) string {
 	fall := fmt.Sprintf(s.rateText, s.format(rate*unitSeconds))
 	return s.describe(value) + ", " + fall + " per " + unitName
 }
+
+func memorySize(bytes float64) string { return cluster.FormatMemory(int64(bytes)) }
 
 func size(bytes float64) string { return cluster.FormatSize(int64(bytes)) }
 

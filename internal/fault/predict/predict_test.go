@@ -61,7 +61,7 @@ func TestASignalThatGetsUnusuallyBadIsAClueForAWhile(t *testing.T) {
 	}
 	free = 2 * gb
 	pass(0.1, signal)
-	if got := w.Unusual(); len(got) != 1 || !strings.HasSuffix(got[0], "GB of RAM is free, which is unusual") {
+	if got := w.Unusual(); len(got) != 1 || !strings.HasSuffix(got[0], "GiB of RAM is free, which is unusual") {
 		t.Errorf("memory that is suddenly gone: %q", got)
 	}
 	pass(0.5, signal)

@@ -18,7 +18,7 @@ type NoRoomError struct {
 
 func (e *NoRoomError) Error() string {
 	return fmt.Sprintf("not enough disk space: %s is needed in %s, but only %s is free; free up some space or choose another node",
-		cluster.FormatSize(e.Need), e.Dir, cluster.FormatSize(e.Free))
+		cluster.FormatPreciseSize(e.Need), e.Dir, cluster.FormatPreciseSize(e.Free))
 }
 
 // CheckRoom returns a *NoRoomError unless the folder's disk has space for more bytes and diskReserve.

@@ -78,7 +78,7 @@ export function fitVerdict(fit) {
 
 /** @type {(asked: Asked) => HTMLElement} */
 export function fitSection({ name, at, fit, problem }) {
-  const needs = fit && ` It needs ${size(fit.size)} of disk space and at least ${memorySize(fit.memory)} of memory, or more with a large context window.`;
+  const needs = fit && ` It needs ${size(fit.size)} of disk space. Once loaded, it takes at least ${memorySize(fit.memory)} of memory, or more with a large context window.`;
   const unmeasured = fit?.nodes.some(f => f.context && !f.speed);
   return h('section', { class: 'fit', 'data-key': 'fit' },
     h('p', { role: 'status' }, fit ? [h('b', {}, `${tag(fit.model)} ${fitVerdict(fit)[1]}`), needs] : problem || `Looking up ${name}…`),

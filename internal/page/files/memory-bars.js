@@ -69,9 +69,9 @@ function tank(n, pool, longest, requests) {
     h('span', { class: 'rest', 'data-key': ' rest', 'data-own': '1' }));
 }
 
-/** Such as "5.3 of 16 GB VRAM". @type {(pool: Pool) => unknown} */
+/** Such as "5.3 of 16 GiB VRAM". @type {(pool: Pool) => unknown} */
 function figure({ kind, total, used, parts }) {
-  if (!total) return used ? [h('b', {}, memoryAmount(used)), ` of ? GB ${kind}`] : `${kind} unknown`;
+  if (!total) return used ? [h('b', {}, memoryAmount(used)), ` of ? GiB ${kind}`] : `${kind} unknown`;
   const isUnknown = !used && parts.length > 0;
   return [h('b', {}, isUnknown ? '?' : memoryAmount(used)), ` of ${memorySize(total)} ${kind}`];
 }

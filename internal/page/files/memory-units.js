@@ -1,18 +1,18 @@
 // @ts-check
-// Sizes of memory. They are counted in thousands, as in `ollama ps`, so that they compare with the sizes of models.
+// Sizes of memory. They have binary units, as in `nvidia-smi`, so that a GPU has the size that is printed on its box.
 import { h, num } from './parts.js';
 
-const GB = 1e9;
-const MB = 1e6;
+export const GiB = 2 ** 30;
+const MiB = 2 ** 20;
 
 /** @type {(bytes: number) => boolean} */
-const isTiny = bytes => bytes > 0 && bytes < GB / 10;
+const isTiny = bytes => bytes > 0 && bytes < GiB / 10;
 
-/** Such as "16 GB" or "40 MB". @type {(bytes: number) => string} */
-export const memorySize = bytes => isTiny(bytes) ? `${Math.ceil(bytes / MB)} MB` : `${num(bytes / GB)} GB`;
+/** Such as "16 GiB" or "40 MiB". @type {(bytes: number) => string} */
+export const memorySize = bytes => isTiny(bytes) ? `${Math.ceil(bytes / MiB)} MiB` : `${num(bytes / GiB)} GiB`;
 
-/** The first figure in "4.7 of 24 GB". It has a unit of its own if it would round to 0. @type {(bytes: number) => string} */
-export const memoryAmount = bytes => isTiny(bytes) ? memorySize(bytes) : num(bytes / GB);
+/** The first figure in "4.7 of 24 GiB". It has a unit of its own if it would round to 0. @type {(bytes: number) => string} */
+export const memoryAmount = bytes => isTiny(bytes) ? memorySize(bytes) : num(bytes / GiB);
 
 /**
  * @param {number} used

@@ -1,6 +1,6 @@
 // @ts-check
 // The view Models: what lies where, and how to get more. model.js has the page of one model.
-import { h, sign, pie, gb, size, sum, head, table, tell, tag, code, when } from './parts.js';
+import { h, sign, pie, size, sum, head, table, tell, tag, code, when } from './parts.js';
 import { now, may, call, redraw } from './feed.js';
 import { dead, isSingleNode, nodes } from './members.js';
 import { looking } from './overview.js';
@@ -117,7 +117,7 @@ function onlyCopies(list) {
 
 /** @type {(n: Machine) => [HTMLElement, string]} */
 function column(n) {
-  const note = n.asleep ? 'asleep' : dead(n) ? 'unreachable' : n.unavailable ? 'reserved' : disk(n) < Infinity && gb(disk(n)) + ' free';
+  const note = n.asleep ? 'asleep' : dead(n) ? 'unreachable' : n.unavailable ? 'reserved' : disk(n) < Infinity && size(disk(n)) + ' free';
   return [h('span', {}, n.name, h('small', { class: 'num' }, note)), n.asleep ? '' : n.condition];
 }
 

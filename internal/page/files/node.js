@@ -1,6 +1,6 @@
 // @ts-check
 // A node's page: its state, its controls, its models and its hardware.
-import { h, factList, gb, num, size, sum, table, tag, tell } from './parts.js';
+import { h, factList, num, size, sum, table, tag, tell } from './parts.js';
 import { call, may, now, self } from './feed.js';
 import { nodeSettings } from './cluster-settings.js';
 import { called, otherEngines } from './engines.js';
@@ -8,7 +8,7 @@ import { button, field, fillIn } from './forms.js';
 import { accelerators, lies, loaded, room } from './hardware.js';
 import { links } from './links.js';
 import { dead, isSingleNode, nodes } from './members.js';
-import { memorySize } from './memory-units.js';
+import { GiB, memorySize } from './memory-units.js';
 import { answersOn, state } from './overview.js';
 import { quoted } from './rights.js';
 import { acts, cell, disk, machines } from './views.js';
@@ -82,9 +82,9 @@ function facts(n, manages) {
     ['Version', n.version || '–'],
     ['Engine', n.engine ? called(n.engine) : 'none'],
     ['Memory for models', room(n) ? memorySize(room(n)) : '–'],
-    showsLending(n) && ['Lent to split models', n.lends ? gb(n.lends.total) : 'none'],
+    showsLending(n) && ['Lent to split models', n.lends ? memorySize(n.lends.total) : 'none'],
     ['Presence', n.intermittent ? 'intermittent' : 'always on'],
-    ['Free disk', !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'],
+    ['Free disk', !dead(n) && disk(n) < Infinity ? size(disk(n)) : '–'],
     !isSingleNode() && ['Quorum role', n.role === 'voter' ? voter : 'non-voter'],
   ];
   if (labels && !manages) list.push(['Labels', labels]);
@@ -116,10 +116,10 @@ function models(n) {
 async function lend(event) {
   event.preventDefault();
   const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-  const bytes = Math.round(Number(form.get('gigabytes')) * 1e9);
+  const bytes = Math.round(Number(form.get('gigabytes')) * GiB);
   try {
     await call('PUT', '/api/v1/lend', { bytes });
-    tell(bytes ? `This node now lends ${gb(bytes)} to split models.` : 'This node no longer lends memory.');
+    tell(bytes ? `This node now lends ${memorySize(bytes)} to split models.` : 'This node no longer lends memory.');
   } catch (problem) {
     tell(/** @type {Error} */ (problem).message);
   }
@@ -129,7 +129,7 @@ async function lend(event) {
 function lending(n) {
   const lacksProgram = n.lends && !n.lends.version;
   const form = h('form', { class: 'pull', onsubmit: lend },
-    h('label', {}, 'Memory in GB', h('input', { name: 'gigabytes', type: 'number', min: '0', step: 'any', required: true })),
+    h('label', {}, 'Memory in GiB', h('input', { name: 'gigabytes', type: 'number', min: '0', step: 'any', required: true })),
     h('button', {}, 'Lend'));
   return h('section', { 'data-key': 'lending' }, h('h2', {}, 'Lend memory to split models'),
     h('p', { class: 'dim' }, 'A model that fits on no single node can be split across worker nodes that lend their memory. ',

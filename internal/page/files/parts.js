@@ -39,12 +39,16 @@ export function morphKids(old, kids) {
 
 // Numbers as text.
 export const num = n => n.toLocaleString('en', { maximumFractionDigits: n < 10 ? 1 : 0 });
-const GB = 1e9;
-export const gb = bytes => { const n = bytes / GB; return num(n >= 10 ? Math.round(n) : Math.round(n * 10) / 10) + ' GB'; };
-// size is gb for things that may be far smaller than a gigabyte, such as embedding models.
-export const size = bytes => bytes >= 1e8 ? gb(bytes) : num(Math.ceil(bytes / 1e6)) + ' MB';
-// amount is the first figure in "4.7 of 25 GB". It has a unit of its own if it would round to 0.
-export const amount = bytes => bytes > 0 && bytes < 1e8 ? size(bytes) : gb(bytes).replace(' GB', '');
+
+/** The size of a file or a disk, with the digits of `ollama list`. For memory, see memory-units.js. @type {(bytes: number) => string} */
+export function size(bytes) {
+  const units = ['B', 'kB', 'MB', 'GB', 'TB'];
+  const power = Math.max(0, units.findLastIndex((_, i) => bytes >= 1000 ** i));
+  const number = bytes / 1000 ** power;
+  const hasDecimal = power > 0 && number < 10;
+  return `${hasDecimal ? number.toFixed(1) : Math.floor(number)} ${units[power]}`;
+}
+
 export const plural = (n, word) => `${n} ${word}${n === 1 ? '' : 's'}`;
 export const sum = (list, f) => list.reduce((a, x) => a + f(x), 0);
 export function span(ms) {
@@ -82,7 +86,6 @@ export const head = (title, text) => h('div', { class: 'head' }, h('div', {}, h(
 export const factList = list => h('dl', { class: 'facts' },
   list.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value instanceof Node ? value : String(value)))));
 export const table = (cls, cols, rows) => h('div', { class: 'scroll' }, h('table', { class: cls }, h('thead', {}, h('tr', {}, cols.map(c => h('th', { scope: 'col', class: c[1] }, c[0])))), h('tbody', {}, rows)));
-export const meter = (v, max) => h('span', { class: 'meter' + (max && v / max > 0.97 ? ' near' : '') }, h('span', { class: 'num' }, amount(v), h('span', { class: 'dim' }, ` of ${gb(max)}`)), h('i', {}, h('i', { css: { width: Math.min(100, v / max * 100) + '%' } })));
 
 // chart draws a line over time. Its labels are HTML, because text in the SVG would be stretched.
 export function chart({ points, axis, label }) {

@@ -1,10 +1,11 @@
 // @ts-check
 // The models that the engine recommends, and the nodes whose VRAM they fit into. If none fits, some well-known ones are added.
-import { h, sign, gb, size, table, tag } from './parts.js';
+import { h, sign, size, table, tag } from './parts.js';
 import { now, call, redraw } from './feed.js';
 import { nodes, dead } from './members.js';
 import { button } from './forms.js';
 import { fitOf, fitVerdict } from './fit.js';
+import { memorySize } from './memory-units.js';
 import { link } from './model-parts.js';
 
 /**
@@ -21,7 +22,7 @@ const mostNamed = 3; // nodes
 /** The engine is asked once for each visit, and again if the nodes' engines change. @type {{key: string, answer: Answer} | null} */
 let asked = null;
 
-/** For GPUs of 4 to 16 GB, the largest first. Their sizes come from the registry. */
+/** For GPUs of 4 to 16 GiB, the largest first. Their sizes come from the registry. */
 const wellKnown = ['gpt-oss:20b', 'gemma3:12b', 'qwen3:8b', 'gemma3:4b', 'llama3.2:3b'];
 
 /** The well-known models, once they have been looked up during this visit. @type {Recommendation[] | null} */
@@ -103,7 +104,7 @@ function row(r, { pull, checkFit }) {
   const held = /** @type {import('./model.js').Model[]} */ (now.models).find(m => tag(m.name) === tag(r.model).toLowerCase());
   const download = r.lookUp?.fit && `A download of ${size(r.lookUp.fit.size)}`;
   const mayFit = fits(r) || (r.lookUp && kind === 'unknown');
-  const needs = download || Number(r.vram_bytes) > 0 && `Needs about ${gb(Number(r.vram_bytes))} of VRAM`;
+  const needs = download || Number(r.vram_bytes) > 0 && `Needs about ${memorySize(Number(r.vram_bytes))} of VRAM`;
   const buttons = [mayFit && button('Pull', () => pull(r.model), r.model), button('Check fit', () => checkFit(r.model), 'of ' + r.model)];
   return h('tr', { 'data-key': r.model },
     h('th', { scope: 'row' }, held ? link(held) : tag(r.model), h('small', {}, r.description)),

@@ -1,5 +1,5 @@
 // The view Nodes, and the marks that show a model on a machine.
-import { h, gb, head, table, ask, tell } from './parts.js';
+import { h, size, head, table, ask, tell } from './parts.js';
 import { now, may, call } from './feed.js';
 import { state, answersOn, looking } from './overview.js';
 import { nodes, dead, isSingleNode } from './members.js';
@@ -55,7 +55,7 @@ export function machines() {
     table('list nodes', columns, nodes().map(n => h('tr', { 'data-key': n.id },
       h('th', { scope: 'row' }, h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, n.name), state(n), address(n)),
       hardwareCells(n),
-      h('td', { class: 'num opt' }, !dead(n) && disk(n) < Infinity ? gb(disk(n)) : '–'),
+      h('td', { class: 'num opt' }, !dead(n) && disk(n) < Infinity ? size(disk(n)) : '–'),
       h('td', { class: 'num opt' }, answersOn(n.name).length || '–'),
       versionCell(n),
       h('td', { class: 'num acts' }, acts(n))))),

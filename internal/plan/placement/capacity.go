@@ -42,10 +42,10 @@ func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	case total <= 0 || need <= total-headroom:
 		return ""
 	case need > total:
-		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatSize(need), cluster.FormatSize(total))
+		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatMemory(need), cluster.FormatMemory(total))
 	}
 	return fmt.Sprintf("needs %s of memory, has %s, of which %s is kept free",
-		cluster.FormatSize(need), cluster.FormatSize(total), cluster.FormatSize(headroom))
+		cluster.FormatMemory(need), cluster.FormatMemory(total), cluster.FormatMemory(headroom))
 }
 
 // diskRefusal says why the node has too little disk space to fetch a model besides its running fetches, or returns "" if it has enough.
@@ -56,9 +56,10 @@ func (p *planner) diskRefusal(n *cluster.Node, digest string) string {
 		return ""
 	case s.modelsDisk:
 		return fmt.Sprintf("needs %s including headroom on the disk with the engine's models, has %s free",
-			cluster.FormatSize(s.need), cluster.FormatSize(s.free))
+			cluster.FormatPreciseSize(s.need), cluster.FormatPreciseSize(s.free))
 	}
-	return fmt.Sprintf("needs %s of disk space including headroom, has %s free", cluster.FormatSize(s.need), cluster.FormatSize(s.free))
+	return fmt.Sprintf("needs %s of disk space including headroom, has %s free",
+		cluster.FormatPreciseSize(s.need), cluster.FormatPreciseSize(s.free))
 }
 
 // shortage describes a disk that is too small for a fetch, in bytes.
@@ -128,7 +129,7 @@ func (p *planner) fitsNoDisk(desired cluster.Desired, all []*candidate) error {
 		return nil
 	}
 
-	size := cluster.FormatSize
+	size := cluster.FormatPreciseSize
 	return cluster.Explained(cluster.ErrTooLarge, fmt.Sprintf(
 		"no available node has enough disk space for %s (%s): %s comes closest, with %s free of the %s that the download needs; "+
 			"free up %s there, or choose a smaller model",

@@ -23,7 +23,7 @@ func TestAModelThatFitsNoDiskIsRefusedInOneSentence(t *testing.T) {
 			t.Errorf("%v replicas: %v", replicas, err)
 		}
 	}
-	if err := choose(want(1), a, node("b", memory(8*gb, gb))); err == nil || !strings.Contains(err.Error(), "b: needs 40.0 GB of memory") {
+	if err := choose(want(1), a, node("b", memory(8*gb, gb))); err == nil || !strings.Contains(err.Error(), "b: needs 37.3 GiB of memory") {
 		t.Errorf("one node has the disk space: %v", err)
 	}
 	if err := choose(want(1, only("a")), a, node("b")); err == nil || !strings.Contains(err.Error(), "a: needs 81.0 GB of disk space") {

@@ -17,7 +17,7 @@ func TestFitSaysWhyAMachineCannotHoldAModel(t *testing.T) {
 	for _, v := range verdicts {
 		got = append(got, v.Node.Name+": "+v.Why)
 	}
-	if diff := cmp.Diff([]string{"a: ", "b: needs 20.0 GB of memory, has 16.0 GB"}, got); diff != "" || need != 20*gb {
+	if diff := cmp.Diff([]string{"a: ", "b: needs 18.6 GiB of memory, has 14.9 GiB"}, got); diff != "" || need != 20*gb {
 		t.Errorf("it needs %d; verdicts (-want +got):\n%s", need, diff)
 	}
 }

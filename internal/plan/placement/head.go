@@ -24,7 +24,7 @@ func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footpri
 	need := p.memoryNeeded(desired.Digest)
 	if err := d.footprint.CannotSpread(desired.Name); err != nil {
 		return "", cluster.Explained(cluster.ErrTooLarge,
-			fmt.Sprintf("%s needs %s of memory. %v", desired.Name, cluster.FormatSize(need), err))
+			fmt.Sprintf("%s needs %s of memory. %v", desired.Name, cluster.FormatMemory(need), err))
 	}
 
 	// The best node with enough memory wins. The reasons against the others make up the error if there is none.
@@ -50,13 +50,13 @@ func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footpri
 			return n.ID, nil
 		}
 
-		why := fmt.Sprintf("%s has %s of memory, and %s", n.Name, cluster.FormatSize(own), describeWorkers(lent, workers))
+		why := fmt.Sprintf("%s has %s of memory, and %s", n.Name, cluster.FormatMemory(own), describeWorkers(lent, workers))
 		reasons = append(reasons, why)
 		kind = cluster.ErrTooLarge
 		advice = ". It can be split across nodes if they lend memory: see engine.lend in `ollamamax config example`"
 	}
 	return "", cluster.Explained(kind,
-		fmt.Sprintf("%s needs %s of memory: %s%s", desired.Name, cluster.FormatSize(need), strings.Join(reasons, "; "), advice))
+		fmt.Sprintf("%s needs %s of memory: %s%s", desired.Name, cluster.FormatMemory(need), strings.Join(reasons, "; "), advice))
 }
 
 // workerMemory returns the bytes that other nodes can lend to a head node, and the number of nodes that offer any.
@@ -81,7 +81,7 @@ func workerMemory(view *cluster.View, head *cluster.Node) (lent int64, workers i
 func describeWorkers(lent int64, workers int) string {
 	text := "no other node lends it memory"
 	if lent > 0 {
-		text = "other nodes lend " + cluster.FormatSize(lent)
+		text = "other nodes lend " + cluster.FormatMemory(lent)
 	}
 	if workers > cluster.MaxLenders {
 		text += fmt.Sprintf(" (a model can use at most %d worker nodes)", cluster.MaxLenders)

@@ -29,7 +29,7 @@ func TestAModelThatFitsNowhereGetsAHeadNodeWithEnoughLentMemory(t *testing.T) {
 		{"the cards of the lead count", []*cluster.Node{node("a", small, withGPU), node("b", small, lends(12*gb))}, "a", ""},
 		{"nobody lends", []*cluster.Node{node("a", small), node("b", small)}, "", "no other node lends it memory"},
 		{"a dead machine lends nothing", []*cluster.Node{node("a", small), node("b", small, lends(40*gb), condition(cluster.Dead))}, "", "no other node lends it memory"},
-		{"too little together", []*cluster.Node{node("a", small, lends(12*gb)), node("b", small, lends(12*gb))}, "", "a has 16.0 GB of memory, and other nodes lend 12.0 GB"},
+		{"too little together", []*cluster.Node{node("a", small, lends(12*gb)), node("b", small, lends(12*gb))}, "", "a has 14.9 GiB of memory, and other nodes lend 11.2 GiB"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			view := cluster.NewView("a", now, tc.nodes)

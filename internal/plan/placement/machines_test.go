@@ -48,7 +48,7 @@ func TestReplicasGoWhereTheModelRunsFastest(t *testing.T) {
 	if diff := cmp.Diff([]cluster.NodeID{"studio", "playing", "older", "half", "sliver", "server"}, got); diff != "" || err != nil {
 		t.Errorf("chosen (-want +got):\n%s%v", diff, err)
 	}
-	if len(refusals) != 1 || refusals[0].Why != "needs 20.0 GB of memory, has 16.0 GB" {
+	if len(refusals) != 1 || refusals[0].Why != "needs 18.6 GiB of memory, has 14.9 GiB" {
 		t.Errorf("refusals: %v", refusals)
 	}
 }

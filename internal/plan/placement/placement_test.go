@@ -357,10 +357,10 @@ func TestAModelTooLargeForEveryNodeIsRefusedWithTheNumbers(t *testing.T) {
 	if len(got) != 0 || !errors.As(err, &e) {
 		t.Fatalf("chosen %v, error %v", got, err)
 	}
-	text := "place model M: desired replicas: 2, nodes that can hold one: 0: a: needs 41.2 GB of memory, has 16.0 GB; " +
+	text := "place model M: desired replicas: 2, nodes that can hold one: 0: a: needs 38.4 GiB of memory, has 14.9 GiB; " +
 		"b: needs 83.0 GB of disk space including headroom, has 20.0 GB free; c: is draining; d: is unreachable; e: its engine is down; " +
 		"f: its engine is llama-server, which cannot receive models; g: has no engine; h: is reserved by its owner: it runs on its battery; " +
-		"i: needs 41.2 GB of memory, has 44.0 GB, of which 4.4 GB is kept free"
+		"i: needs 38.4 GiB of memory, has 41 GiB, of which 4.1 GiB is kept free"
 	if err.Error() != text {
 		t.Errorf("error:\n%s\nwant:\n%s", err, text)
 	}
@@ -374,7 +374,7 @@ func TestAModelTooLargeForEveryNodeIsRefusedWithTheNumbers(t *testing.T) {
 	if got, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, append(nodes, node("z")))}, want(cluster.EveryNode), 40*gb, footprint); err != nil || len(got) != 1 {
 		t.Errorf("chosen %v, error %v", got, err)
 	}
-	if _, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, nodes[:2])}, want(cluster.EveryNode), 40*gb, footprint); err == nil || !strings.Contains(err.Error(), "no node can hold it: a: needs 41.2 GB") {
+	if _, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, nodes[:2])}, want(cluster.EveryNode), 40*gb, footprint); err == nil || !strings.Contains(err.Error(), "no node can hold it: a: needs 38.4 GiB") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -386,7 +386,7 @@ func TestWithoutAFootprintTheSizeMustFitIntoMemory(t *testing.T) {
 		t.Errorf("chosen (-want +got):\n%s%v", diff, err)
 	}
 	_, _, err = placement.Choose(placement.Config{}, placement.Input{View: cluster.NewView("a", now, nodes[:1])}, want(1), 200*gb, nil)
-	if err == nil || !strings.Contains(err.Error(), "a: needs 200.0 GB of memory, has 64.0 GB") {
+	if err == nil || !strings.Contains(err.Error(), "a: needs 186.3 GiB of memory, has 59.6 GiB") {
 		t.Errorf("error %v", err)
 	}
 }

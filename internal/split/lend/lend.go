@@ -397,10 +397,10 @@ func (l *Lender) checkCapacity(ctx context.Context, loan *loan) error {
 		return fmt.Errorf("this node already lends memory to %d models", maxLoans)
 	case loan.bytes < 0 || loan.bytes > left:
 		return fmt.Errorf("this node lends %s, of which %s is left, but %s was requested",
-			cluster.FormatSize(total), cluster.FormatSize(left), cluster.FormatSize(loan.bytes))
+			cluster.FormatMemory(total), cluster.FormatMemory(left), cluster.FormatMemory(loan.bytes))
 	case ramKnown && loan.bytes-loan.onGPUs > freeRAM:
 		return fmt.Errorf("this node has %s of free memory right now, but %s was requested",
-			cluster.FormatSize(freeRAM+loan.onGPUs), cluster.FormatSize(loan.bytes))
+			cluster.FormatMemory(freeRAM+loan.onGPUs), cluster.FormatMemory(loan.bytes))
 	}
 	return nil
 }

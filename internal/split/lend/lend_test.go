@@ -210,8 +210,8 @@ func TestNobodyGetsMoreMemoryThanThereIs(t *testing.T) {
 			t.Errorf("%d bytes: %v", bytes, err)
 		}
 	}
-	refused(8e9, "lends 10.0 GB, of which 7.0 GB is left, but 8.0 GB was requested")
-	refused(6e9, "has 5.0 GB of free memory right now, but 6.0 GB was requested")
+	refused(8e9, "lends 9.3 GiB, of which 6.5 GiB is left, but 7.5 GiB was requested")
+	refused(6e9, "has 4.7 GiB of free memory right now, but 5.6 GiB was requested")
 	refused(-1, "greater than 0")
 	mini.closed.Store("it is draining")
 	refused(1e9, "draining")
@@ -237,7 +237,7 @@ func TestAnOwnerGetsTheMemoryBack(t *testing.T) {
 	loan := borrow(t, studio, "big", 3e9)
 	mini.memory.Store(1)
 	<-loan.Lost
-	if err := loan.Err(); !strings.Contains(err.Error(), "requested 3.0 GB") {
+	if err := loan.Err(); !strings.Contains(err.Error(), "requested 2.8 GiB") {
 		t.Error(err)
 	}
 }

@@ -64,7 +64,7 @@ func CheckOffer(to api.Lend, byOwner bool, configured cluster.Size, m cluster.Ma
 	case totalKnown && to.Bytes > total:
 		return &api.Error{
 			Code:    api.CodeBadRequest,
-			Message: "this machine has only " + cluster.FormatSize(total) + " of memory",
+			Message: "this machine has only " + cluster.FormatMemory(total) + " of memory",
 			Hint:    "choose a smaller amount",
 		}
 	}

@@ -310,7 +310,7 @@ func (l *Lender) checkLoans() {
 
 	if total := l.deps.Memory(); float64(used) > tolerance*float64(total) {
 		worst.end(fmt.Errorf("it uses %s and requested %s, but this node lends %s in total",
-			cluster.FormatSize(worst.used()), cluster.FormatSize(worst.bytes), cluster.FormatSize(total)))
+			cluster.FormatMemory(worst.used()), cluster.FormatMemory(worst.bytes), cluster.FormatMemory(total)))
 	}
 }
 
