@@ -60,7 +60,7 @@ async function realCluster() {
 
   await go('nodes')
   await shows('.head', 'No node is exposed on the network')
-  await shows('.nodes tr', new RegExp(`${new URL(pc).host} \\(not exposed\\)NVIDIA GeForce RTX 408015 of 16 GiB5\\.\\d of 32 GiB`))
+  await shows('.nodes tr', new RegExp(`${new URL(pc).host} \\(not exposed\\)NVIDIA GeForce RTX 408015 of 16 GiB4\\.\\d of 32 GiB`))
   await shows('.nodes tr', /tower.*2 × NVIDIA GeForce RTX 3090.*OllamaMax \S+.*ollama \d/i)
   await check('nodes')
   await go('nodes/pc')
@@ -164,6 +164,8 @@ async function causes() {
     [desktop(1, model('m', 10, 5), model('other', 10, 10)), 'Other models take 10 GiB of the 16 GiB of VRAM.'],
     [desktop(11, model('m', 10, 5)), 'It would fit now.'],
     [desktop(0.5, model('m', 10, 0)), '100 % of m runs on the CPU on pc. 16 GiB of the 16 GiB of VRAM is in other use'],
+    [desktop(1, { ...model('m', 20, 15), overgrown: { fits: 4096 } }), /OllamaMax raised its context window to 8,192 .*set context\.max 4096/],
+    [desktop(1, { ...model('m', 20, 15), overgrown: { fits: 4096, has_own_max: true } }), 'lower its entry in context.models'],
     [unsized, 'The size of the VRAM is unknown.'],
   ]) {
     invented = [machine]

@@ -178,4 +178,7 @@ type Loaded struct {
 	PS            json.RawMessage `json:"ps,omitempty"` // the engine's own description: an element of "models" in /api/ps
 	// OnlyUsedBy is set if all requests since the load have come from Ollama's port of this one other node.
 	OnlyUsedBy NodeID `json:"only_used_by,omitempty"`
+	// Overgrown is set if the node's own choice of ContextLength has moved a part of the model to the CPU. Nodes up to 0.7.0 do not
+	// report it.
+	Overgrown *Overgrown `json:"overgrown,omitempty"`
 }

@@ -188,6 +188,7 @@ func engineFor(who cluster.Caller, state cluster.EngineState) cluster.EngineStat
 	shown.Loaded = mapSlice(loaded, func(l cluster.Loaded) cluster.Loaded {
 		return cluster.Loaded{
 			Name: l.Name, Digest: l.Digest, ContextLength: l.ContextLength, Size: l.Size, VRAM: l.VRAM, ExpiresAt: l.ExpiresAt,
+			Overgrown: l.Overgrown,
 		}
 	})
 	return shown

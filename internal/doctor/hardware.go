@@ -103,6 +103,10 @@ func diagnoseLoaded(n *cluster.Node, hasRemedy bool, add, warn addFunc) {
 			add(n.Name, l.Name+" runs on the CPU: the NVIDIA GPU is not used, and nothing is offloaded to its VRAM", howToUseTheGPU(n))
 			return
 		}
+		if l.Overgrown != nil {
+			warn(n.Name, whereLoaded(l)+". "+l.Overgrown.Cause(l.ContextLength), l.Overgrown.Remedy())
+			continue
+		}
 		if 0 < l.VRAM && l.VRAM < l.Size {
 			warn(n.Name, whereLoaded(l), howToFitIntoVRAM)
 			continue

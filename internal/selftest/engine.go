@@ -92,6 +92,8 @@ func onGPU(_ context.Context, s *subject) api.Check {
 	switch {
 	case loaded.VRAM > 0 && loaded.VRAM >= loaded.Size:
 		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatMemory(loaded.VRAM))
+	case loaded.Overgrown != nil:
+		return failed("the model runs partly on the CPU: "+loaded.Overgrown.Cause(loaded.ContextLength), loaded.Overgrown.Remedy())
 	case loaded.VRAM > 0:
 		return failed(fmt.Sprintf("only %d%% of the model is on the GPU", 100*loaded.VRAM/loaded.Size),
 			"Use a smaller model or context length, or close other programs that use VRAM")

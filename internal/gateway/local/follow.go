@@ -102,6 +102,10 @@ func (e *Engines) Describe(self *cluster.Node) {
 		}
 	}
 
+	for i, l := range self.Loaded {
+		self.Loaded[i].Overgrown = e.overgrown(t, l, now)
+	}
+
 	if t.Engine.Condition == cluster.EngineReady {
 		maps.DeleteFunc(e.models, func(digest string, _ *model) bool { return !listed[digest] })
 		maps.DeleteFunc(e.runners, func(key string, _ *runner) bool { return !listed[key] && !e.state.Status(key, now).MayBeLoaded })

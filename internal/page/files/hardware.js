@@ -5,7 +5,8 @@ import { memoryMeter, memorySize } from './memory-units.js';
 
 /**
  * @typedef {{total: number, free: number}} Memory
- * @typedef {{name: string, size?: number, vram: number, context_length?: number, engine?: string}} Loaded
+ * @typedef {{fits: number, has_own_max?: boolean}} Overgrown
+ * @typedef {{name: string, size?: number, vram: number, context_length?: number, engine?: string, overgrown?: Overgrown}} Loaded
  * @typedef {{maker: string, name: string, memory: Memory, unified?: boolean, use: string, busy?: number, heat?: number, asleep?: boolean,
  *   why?: string}} Accelerator
  * @typedef {{kind: string, condition?: string, abilities?: {tells_sizes?: boolean}, site?: {ip?: string, machine?: string}}} Engine

@@ -70,6 +70,7 @@ type Status struct {
 	IsUnused    bool // no client has used it since its load, as after a speed probe
 	// PendingKeepAlive is the keep-alive that it is yet to get, or 0.
 	PendingKeepAlive time.Duration
+	ClientWindow     int // that of the last call; see Round
 }
 
 // Status returns what is known of a runner.
@@ -84,6 +85,7 @@ func (s *State) Status(key string, now time.Time) Status {
 		IsCurrent:        s.isCurrent(r),
 		IsSettled:        r.isSettled(now),
 		PendingKeepAlive: s.pendingFor(r),
+		ClientWindow:     r.clientWindow,
 	}
 	if !status.MayBeLoaded {
 		status.Window = 0

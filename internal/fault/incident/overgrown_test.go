@@ -1,0 +1,30 @@
+package incident
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+func TestASlowdownFromAGrownWindowBlamesNoOtherProgram(t *testing.T) {
+	w := newWorld("a", "b")
+	b := w.node("b")
+	b.Paces = []cluster.Pace{{Model: "shared:latest", Now: 10, Usual: 40}}
+	b.Loaded = []cluster.Loaded{{Name: "shared", ContextLength: 32768, Overgrown: &cluster.Overgrown{Fits: 8192}}}
+	w.pass(slowAloneFor)
+
+	for _, when := range []string{"while the model is loaded", "after its unload"} {
+		w.pass(time.Minute)
+		if got := w.open(); got != "slow b" {
+			t.Fatalf("%s: got the incidents %q, want slow b", when, got)
+		}
+
+		got := w.book.list()[0]
+		if !strings.Contains(got.Cause, "OllamaMax raised") || !strings.Contains(got.Advice, "context.max 8192") {
+			t.Errorf("%s: got %q and %q, want OllamaMax as the cause and context.max as the remedy", when, got.Cause, got.Advice)
+		}
+		b.Loaded = nil
+	}
+}
