@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -51,6 +52,7 @@ func asAdministrator(command string) string { return cluster.AsAdministrator(run
 
 func installCommand() *cobra.Command {
 	var token string
+	var alwaysOn bool
 	var flags config.Config
 	var connection connect.Config
 	cmd := &cobra.Command{
@@ -71,6 +73,10 @@ func installCommand() *cobra.Command {
 			if isClient {
 				return installConnect(cmd, connection, config.ListenAddress(flags.API.Listen, ollamaPort))
 			}
+
+			if cmd.Flags().Changed("always-on") {
+				flags.Node.AlwaysOn = strconv.FormatBool(alwaysOn)
+			}
 			return install(cmd, token, flags)
 		},
 	}
@@ -79,6 +85,8 @@ func installCommand() *cobra.Command {
 		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
 	cmd.Flags().StringVar(&flags.API.Listen, "listen", "",
 		"`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
+	cmd.Flags().BoolVar(&alwaysOn, "always-on", false,
+		"this machine stays on, so it keeps the quorum and replicas while the others sleep; saved as node.always_on")
 	addTakePortFlag(cmd, "take over Ollama's port 11434, so that no client needs a change; =false gives it back; "+
 		"=0.0.0.0 exposes it if you have moved Ollama yourself")
 	engineFlags(cmd, &flags)

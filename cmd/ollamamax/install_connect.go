@@ -53,7 +53,7 @@ func installsConnect(cmd *cobra.Command, installed bool) (bool, error) {
 		return false, nil
 	}
 
-	nodeFlags := []string{"join", "engine", "engine-url", "engine-command", takePortFlag}
+	nodeFlags := []string{"join", "always-on", "engine", "engine-url", "engine-command", takePortFlag}
 	if !given("connect") {
 		// The user may mean a node's --listen, which requires API keys. This service would share its own key with the network instead.
 		nodeFlags = append(nodeFlags, "listen")

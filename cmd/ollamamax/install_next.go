@@ -92,6 +92,9 @@ func (in *installation) printNextSteps(status api.Status, apiURL string) {
 		fmt.Fprintln(out, "If other machines or containers have used this Ollama, repeat this with --take-port=0.0.0.0.")
 	}
 
+	if in.cmd.Flags().Changed("always-on") && self.IsSetAlwaysOn() {
+		fmt.Fprintln(out, "This node is always on. New nodes without --always-on can sleep without raising an alert.")
+	}
 	if addr, exposed := self.OnNetwork(); exposed {
 		fmt.Fprintf(out, "This node is exposed on the network: other devices connect to %s%s.\n", cluster.Scheme(self.APITLS), addr)
 	}

@@ -28,6 +28,7 @@ func flagSettings(c config.Config) map[string]string {
 		"engine.kind":    string(c.Engine.Kind),
 		"engine.url":     c.Engine.URL,
 		"engine.command": c.Engine.Command,
+		"node.always_on": c.Node.AlwaysOn,
 	}
 }
 
@@ -126,10 +127,10 @@ func setSetting(text []byte, path, value string) []byte {
 	return slices.Concat(bytes.TrimSuffix(text, []byte("\n")), []byte("\n"+section+":\n"+line+"\n"))
 }
 
-// isInitialSettings reports whether a file is still as install first wrote it, apart from the listen address.
+// isInitialSettings reports whether a file is still as install first wrote it, apart from the listen address and node.always_on.
 func isInitialSettings(s service.Service, text []byte) bool {
-	withoutListen := func(text []byte) []byte { return setSetting(text, "api.listen", "") }
-	return bytes.Equal(withoutListen(text), withoutListen(initialSettings(s)))
+	blanked := func(text []byte) []byte { return setSetting(setSetting(text, "api.listen", ""), "node.always_on", "") }
+	return bytes.Equal(blanked(text), blanked(initialSettings(s)))
 }
 
 // initialSettings returns the configuration file of a new installation.

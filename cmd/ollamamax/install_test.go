@@ -46,6 +46,28 @@ func TestInstallWithAnotherAddressChangesOnlyThatSetting(t *testing.T) {
 	}
 }
 
+func TestInstallSavesAlwaysOnAndKeepsItWithoutTheFlag(t *testing.T) {
+	s := service.Here(t.TempDir())
+	s.Config = filepath.Join(t.TempDir(), "config.yaml")
+	for _, run := range []struct{ flag, want string }{{"", "auto"}, {"true", "on"}, {"", "on"}, {"false", "off"}} {
+		desired, err := desiredSettings(config.Config{Node: config.Node{AlwaysOn: run.flag}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, cfg, err := serviceSettings(s, desired)
+		if err != nil || cfg.Node.AlwaysOn != run.want {
+			t.Fatalf("--always-on=%s: got %q and error %v, want %q", run.flag, cfg.Node.AlwaysOn, err, run.want)
+		}
+
+		if !isInitialSettings(s, text) {
+			t.Errorf("got a file that uninstall keeps, want one that it removes:\n%s", text)
+		}
+		if err := writeSettings(s.Config, text); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestInstallWritesTheEnginesFlagsIntoTheSettings(t *testing.T) {
 	s := service.Here(t.TempDir())
 	s.Config = filepath.Join(t.TempDir(), "config.yaml")

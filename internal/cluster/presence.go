@@ -1,5 +1,7 @@
 package cluster
 
+import "slices"
+
 // PresenceSource is what decides whether a node is intermittent, which means that it comes and goes as a laptop does.
 type PresenceSource string
 
@@ -9,12 +11,16 @@ const (
 	FromWake    PresenceSource = "wake"    // sleep.wake
 	FromBattery PresenceSource = "battery"
 	FromHistory PresenceSource = "history" // its absences, or the lack of them
+	FromNewness PresenceSource = "new"     // it is yet to run for days, and node.always_on names another node
 )
 
 // IsTakenForIntermittent reports whether the node counts as intermittent, although no setting says so.
 func (n *Node) IsTakenForIntermittent() bool {
-	return n.Intermittent && (n.PresenceFrom == FromBattery || n.PresenceFrom == FromHistory)
+	return n.Intermittent && slices.Contains([]PresenceSource{FromBattery, FromHistory, FromNewness}, n.PresenceFrom)
 }
+
+// IsSetAlwaysOn reports whether the node's setting node.always_on is true.
+func (n *Node) IsSetAlwaysOn() bool { return n.PresenceFrom == FromSetting && !n.Intermittent }
 
 // MayVanish reports whether the node may become unreachable without that being a fault. It is false for a desktop with sleep.wake, which
 // may sleep, but must wake when it is asked to.

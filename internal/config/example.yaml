@@ -15,7 +15,8 @@ node:
   labels: {}
 
   # always_on is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
-  # Default auto: a battery, sleep.wake or repeated absences mean false. Takes effect at once.
+  # Default auto: a battery, sleep.wake or repeated absences mean false. If another node has true, a new node also counts as
+  # false until it has run for three days. Takes effect at once.
   always_on: auto
 
   # stop_delay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.
@@ -178,7 +179,7 @@ engine:
 
   # kind is ollama (the default), llama-server, openai or none. openai means any other OpenAI-compatible server. The
   # node translates requests between API formats if its engine lacks a route. With none, the node forwards all requests
-  # to other nodes, and is never a voter.
+  # to other nodes, and votes only if node.always_on is true or no node with an engine stays on.
   kind: ""
 
   # url is the address of a running engine. The default is http://127.0.0.1:11434 for ollama, and port 8080 or 9931

@@ -12,7 +12,7 @@ import (
 // PresenceText says why a node counts as intermittent or as always on. It returns "" for a node that simply has not been off.
 func PresenceText(n *cluster.Node) string {
 	switch {
-	case !n.Intermittent && n.PresenceFrom == cluster.FromSetting:
+	case n.IsSetAlwaysOn():
 		return "always on (node.always_on is true)"
 	case !n.Intermittent:
 		return ""
@@ -20,6 +20,8 @@ func PresenceText(n *cluster.Node) string {
 		return "intermittent (node.always_on is false)"
 	case n.PresenceFrom == cluster.FromHistory:
 		return "intermittent (it was suspended or shut down repeatedly)"
+	case n.PresenceFrom == cluster.FromNewness:
+		return "intermittent (it is new, and another node is set to be always on)"
 	case n.Portable:
 		return "intermittent (it has a battery)"
 	}

@@ -19,7 +19,7 @@ const minLend = 100e6
 type Config struct {
 	// Kind is ollama (the default), llama-server, openai or none. openai means any other OpenAI-compatible server. The
 	// node translates requests between API formats if its engine lacks a route. With none, the node forwards all requests
-	// to other nodes, and is never a voter.
+	// to other nodes, and votes only if node.always_on is true or no node with an engine stays on.
 	Kind cluster.EngineKind `yaml:"kind"`
 	// URL is the address of a running engine. The default is http://127.0.0.1:11434 for ollama, and port 8080 or 9931
 	// for llama-server. openai has no default. For an engine behind a reverse proxy with basic authentication, use

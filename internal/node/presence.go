@@ -66,6 +66,9 @@ func (n *Node) describePresence(self *cluster.Node) {
 	case self.Portable:
 		self.Intermittent = true
 		self.PresenceFrom = cluster.FromBattery
+	case habit.IsPresumedIntermittent:
+		self.Intermittent = true
+		self.PresenceFrom = cluster.FromNewness
 	default:
 		self.Intermittent = habit.Intermittent
 		self.PresenceFrom = cluster.FromHistory

@@ -173,7 +173,7 @@ func (b *Builder) setEntry(id cluster.NodeID, stamp Stamp, entry cluster.Node) c
 // samePresence reports whether two entries agree on whether the node is always on, and on whether it can be woken.
 func samePresence(a, b *cluster.Node) bool {
 	sameHabit := a.Intermittent == b.Intermittent && a.NewlyIntermittent == b.NewlyIntermittent && a.StaysOn == b.StaysOn
-	return sameHabit && (a.Sleep == nil) == (b.Sleep == nil)
+	return sameHabit && a.PresenceFrom == b.PresenceFrom && (a.Sleep == nil) == (b.Sleep == nil)
 }
 
 // Forget drops what a removed node has reported. It returns whether there was anything.
@@ -211,8 +211,7 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	}
 
 	// Version 0.5.0 does not report StaysOn, so it is derived from that node's setting.
-	configuredAlwaysOn := node.PresenceFrom == cluster.FromSetting && !node.Intermittent
-	if configuredAlwaysOn && node.Boot != 0 {
+	if node.IsSetAlwaysOn() && node.Boot != 0 {
 		node.StaysOn = true
 	}
 

@@ -43,7 +43,7 @@ func (h *home) change(m *machine, method, path string, body, result any) bool {
 
 // promisesQuorum reports whether a machine at home must accept a change now.
 func (h *home) promisesQuorum(m *machine) bool {
-	hasQuorum := h.hasNAS() && h.now >= learning && h.intact() && time.Since(h.leaderLeft) > electionTime
+	hasQuorum := h.hasNAS() && h.now >= h.knownFrom() && h.intact() && time.Since(h.leaderLeft) > electionTime
 	return hasQuorum || len(h.machines) == 1 || m.handedOver
 }
 
@@ -99,7 +99,7 @@ func (h *home) revoke(m *machine, k *key) {
 // checkKey uses a key. A node must know of a change once it has had time to hear from the NAS, and must never forget a revocation.
 func (h *home) checkKey(m *machine, k *key) {
 	wasThere := m.started.Before(k.changed) && h.repaired.Before(k.changed)
-	knows := h.hasNAS() && h.intact() && h.now >= learning && (wasThere || time.Since(m.started) > electionTime)
+	knows := h.hasNAS() && h.intact() && h.now >= h.knownFrom() && (wasThere || time.Since(m.started) > electionTime)
 	r := m.Ask(http.MethodGet, "/api/tags", "", "Authorization", "Bearer "+k.Key.Key)
 	switch {
 	case k.inDoubt:

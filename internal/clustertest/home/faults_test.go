@@ -103,7 +103,7 @@ func (h *home) criticalFaults(m *machine) []cluster.Incident {
 	return slices.DeleteFunc(h.faults(m), func(f cluster.Incident) bool { return f.Severity != cluster.Critical })
 }
 
-func (h *home) expectsCalm() bool { return h.now >= learning && !h.failing }
+func (h *home) expectsCalm() bool { return h.now >= h.knownFrom() && !h.failing }
 
 // checkFaults asks only in a home with a NAS. Asking takes time, so other homes are judged by the lists that advice has fetched.
 func (h *home) checkFaults(m *machine) {

@@ -3,7 +3,7 @@
 // trips, a holiday, revocations, restarts, partitions, power cuts, and a day on which the NAS is dead. The registry publishes new
 // versions, and users pull, update, create, copy and delete models through any node (edits_test.go, updates_test.go).
 //
-// The cluster has three days to learn the habits. From then on:
+// The cluster has three days to learn the habits, or no time at all if the NAS is installed with --always-on. From then on:
 //
 //   - There is no critical fault without a real failure (faults_test.go).
 //   - The death of the NAS reaches the webhook (alerts_test.go).
@@ -46,7 +46,7 @@ var fixedSeeds = []uint64{6, 8, 13, 1043}
 var mechanisms = []string{
 	"machine: suspended", "machine: shut down", "machine: woken by a prompt", "machine: game",
 	"machine: standby", "machine: trip", "machine: power cut", "machine: its node restarted",
-	"home: one machine", "home: a pair", "change: accepted after the other one was shut down",
+	"home: one machine", "home: a pair", "home: --always-on", "change: accepted after the other one was shut down",
 	"alert: sent", "alert: ended", "advice: followed", "owner: the model stayed", "owner: the VRAM was freed",
 	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
 	"model: published", "model: created", "model: overwritten by a copy", "model: changed where it is missing",
@@ -82,7 +82,7 @@ type home struct {
 	keys     []*key
 	models   map[string]*model
 
-	learned    time.Time // the end of the third day
+	learned    time.Time // when the hour knownFrom began
 	divided    time.Time // when the last partition ended
 	pairAlerts int       // without a failure
 	died       time.Time // when the NAS did; zero while it lives, and once that was reported
@@ -109,7 +109,7 @@ func runSeed(t *testing.T, seed uint64) seeds.Reach {
 func (h *home) run() {
 	h.install()
 	for h.now = installedAt; h.now < month; h.now++ {
-		if h.now == learning {
+		if h.now == h.knownFrom() {
 			h.learned = time.Now()
 		}
 		h.runHour()

@@ -90,7 +90,10 @@ func (h *home) setUp(m *machine, s *clustertest.Setup) {
 	}
 	cfg.Access.Mode = config.AccessRequired
 	cfg.Sleep.Wake = m.kind == wakeable
-	if m.kind == server {
+	if s.Index == 0 && h.namesNAS {
+		cfg.Node.AlwaysOn = "on"
+		h.reached["home: --always-on"]++
+	} else if m.kind == server {
 		h.giveUptime(cfg.Node.DataDir)
 	}
 	cfg.Fault.Webhook = "http://" + webhookAddr

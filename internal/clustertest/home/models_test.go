@@ -108,7 +108,7 @@ func (h *home) checkCopies(m *machine) {
 		if m.copied[name] {
 			h.violate("model copied twice", "%s to %s", name, m.Name)
 		}
-		m.copied[name] = h.now >= learning
+		m.copied[name] = h.now >= h.knownFrom()
 	}
 }
 

@@ -63,6 +63,7 @@ type plan struct {
 	powerCuts   []span // they spare only the laptops
 	death       span   // of the NAS
 	reboots     []int  // of the NAS
+	namesNAS    bool   // the NAS is installed with --always-on
 }
 
 func drawSpan(random *rand.Rand, from, least, most int) span {
@@ -88,6 +89,7 @@ func drawPlan(seed uint64) *plan {
 	}
 	p.death = drawSpan(random, 23*day+random.IntN(day), 2*day, 2*day)
 	p.reboots = []int{7*day + random.IntN(day), 19*day + random.IntN(day)}
+	p.namesNAS = random.IntN(2) == 0
 	return p
 }
 
@@ -134,6 +136,14 @@ func (p *plan) drawHabits(random *rand.Rand, k kind) habits {
 
 func (p *plan) hasNAS() bool { return p.habits[0].kind == server }
 
+// knownFrom returns the hour from which the cluster must know which machines stay on.
+func (p *plan) knownFrom() int {
+	if p.namesNAS {
+		return installedAt
+	}
+	return learning
+}
+
 func (p *plan) name(index int) string {
 	if index == 0 && p.hasNAS() {
 		return "nas"
@@ -146,8 +156,9 @@ func (p *plan) String() string {
 	for i := range p.habits {
 		names = append(names, p.name(i))
 	}
-	return fmt.Sprintf("machines: %s; founder: %s; repair_after: %v\nholiday: %v; death of the NAS: %v\npartitions: %q\npower cuts: %q",
-		strings.Join(names, ", "), p.name(p.founder), p.repairAfter, p.holiday, p.death, p.partitions, p.powerCuts)
+	return fmt.Sprintf("machines: %s; founder: %s; --always-on: %v; repair_after: %v\n"+
+		"holiday: %v; death of the NAS: %v\npartitions: %q\npower cuts: %q",
+		strings.Join(names, ", "), p.name(p.founder), p.namesNAS, p.repairAfter, p.holiday, p.death, p.partitions, p.powerCuts)
 }
 
 func oneOf[T any](random *rand.Rand, values ...T) T { return values[random.IntN(len(values))] }

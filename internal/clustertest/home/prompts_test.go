@@ -70,7 +70,7 @@ func (h *home) prompt(m *machine) {
 // browse lists and describes the models, as a chat program does when it opens.
 func (h *home) browse(m *machine) {
 	listed := func() []string { return modelNames(h.ask(m, http.MethodGet, "/api/tags", "").Body) }
-	promised := h.now >= learning && h.intact()
+	promised := h.now >= h.knownFrom() && h.intact()
 	for _, name := range listed() {
 		r := h.ask(m, http.MethodPost, "/api/show", modelBody(name))
 		if r.Status == http.StatusOK {

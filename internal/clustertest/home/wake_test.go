@@ -36,7 +36,7 @@ func (h *home) deliver(p packet, duringPrompt bool) {
 	}
 	if m.prompted {
 		h.reached["machine: woken by a prompt"]++
-	} else if h.now >= learning {
+	} else if h.now >= h.knownFrom() {
 		h.violate("wake without a prompt", "%s has woken %s", sender.Name, m.Name)
 	}
 	h.turnOn(m)

@@ -12,7 +12,7 @@ import (
 var nowIntermittentWords = words{
 	severity: cluster.Notice,
 	what:     "{machine} now counts as intermittent",
-	cause:    "It has a battery, or it was suspended or shut down twice",
+	cause:    "It has a battery, was suspended or shut down twice, or is new beside an always-on node",
 	cluster:  "Its absence raises no alert, and the nodes that stay on hold the quorum",
 	advice:   "If it should stay on, run `ollamamax config set --node {machine} node.always_on true`",
 }

@@ -3,6 +3,9 @@
 // Only a suspend or a clean stop counts as an absence, never a crash or a power cut. It must last longer than models.repair_after, and a
 // peer must report that it has missed this node. A jump of the clock therefore does not count, nor does a shutdown of the whole cluster.
 //
+// Learning takes two nights. So once the owner has named a node that stays on, a new node is presumed to be intermittent until it has run
+// for days.
+//
 // Start reading at Tracker.Missed.
 package presence
 
@@ -62,6 +65,10 @@ type history struct {
 	// CoversNightsSince is the time of the upgrade from 0.5.0 or older, which do not write it, or else the Unix epoch. Only newer models
 	// are copied to this node to cover for intermittent nodes at night, so that the upgrade alone copies nothing.
 	CoversNightsSince time.Time `json:"covers_nights_since,omitzero"`
+	// IsNew says that the node has never run for days. Versions up to 0.7.0 do not write it, so an upgrade changes no node's presence.
+	IsNew bool `json:"new,omitempty"`
+	// HasAlwaysOnPeer says that another member has node.always_on. It is saved because the first View after a start depends on it.
+	HasAlwaysOnPeer bool `json:"always_on_peer,omitempty"`
 }
 
 // Habit is what a node has learned about itself.
@@ -69,6 +76,9 @@ type Habit struct {
 	Intermittent bool // it has been absent repeatedly
 	StaysOn      bool // it has run for days
 	IsNoticeDue  bool // if it counts as intermittent, its owner may not know that yet
+
+	// IsPresumedIntermittent says that it has shown neither habit yet, and the owner has named another node that stays on.
+	IsPresumedIntermittent bool
 }
 
 // Tracker counts this node's absences, and reports those of its peers to them. It is safe for concurrent use.
@@ -106,6 +116,7 @@ func New(deps Deps) *Tracker {
 
 	if deps.IsNewcomer {
 		t.history.CoversNightsSince = time.Unix(0, 0).UTC()
+		t.history.IsNew = true
 	} else if t.history.CoversNightsSince.IsZero() {
 		t.history.CoversNightsSince = t.lastReading.UTC()
 	}
@@ -125,10 +136,13 @@ func (t *Tracker) Habit() Habit {
 
 func (t *Tracker) habit() Habit {
 	repairAfter := t.deps.RepairAfter()
+	isIntermittent := t.history.Absences >= enoughAbsences
 	return Habit{
-		Intermittent: t.history.Absences >= enoughAbsences,
+		Intermittent: isIntermittent,
 		StaysOn:      t.history.Uptime/staysOnFactor >= repairAfter,
 		IsNoticeDue:  t.history.Noticed/noticeFactor < repairAfter,
+
+		IsPresumedIntermittent: !isIntermittent && t.history.IsNew && t.history.HasAlwaysOnPeer,
 	}
 }
 
@@ -283,6 +297,18 @@ func (t *Tracker) noteRunning(lasted time.Duration, v *cluster.View) {
 	t.running += lasted
 	t.awake += lasted
 	t.history.Uptime += lasted
+
+	// A server that is later shut down for maintenance does not become new again. If it turns out to be intermittent after all, its
+	// owner gets another notice.
+	if habit := t.habit(); habit.StaysOn {
+		if habit.IsPresumedIntermittent {
+			t.history.Noticed = 0
+		}
+		t.history.IsNew = false
+	}
+
+	isAlwaysOnPeer := func(n *cluster.Node) bool { return n.ID != v.Self && n.IsSetAlwaysOn() }
+	t.history.HasAlwaysOnPeer = slices.ContainsFunc(v.Nodes, isAlwaysOnPeer)
 
 	// If peers have been there for a while and none has missed this node, its clock may only have jumped.
 	isLivePeer := func(n *cluster.Node) bool { return n.ID != v.Self && n.Condition == cluster.Alive }

@@ -15,8 +15,9 @@ const night, day = 8 * time.Hour, 24 * time.Hour
 // pc is a Tracker with the default settings, and a clock that the test moves.
 type pc struct {
 	*Tracker
-	t   *testing.T
-	now time.Time
+	nasPresence cluster.PresenceSource
+	t           *testing.T
+	now         time.Time
 }
 
 func newPC(t *testing.T) *pc {
@@ -30,7 +31,7 @@ func newPC(t *testing.T) *pc {
 
 func (p *pc) view() *cluster.View {
 	self := &cluster.Node{ID: "pc", Intermittent: p.Habit().Intermittent, PresenceFrom: cluster.FromHistory}
-	return cluster.NewView("pc", p.now, []*cluster.Node{self, {ID: "nas", Condition: cluster.Alive}})
+	return cluster.NewView("pc", p.now, []*cluster.Node{self, {ID: "nas", Condition: cluster.Alive, PresenceFrom: p.nasPresence}})
 }
 
 // pass lets time pass, with a look at the clock after each step.
@@ -70,6 +71,38 @@ func (p *pc) expect(want Habit, after string) {
 	p.t.Helper()
 	if got := p.Habit(); got != want {
 		p.t.Fatalf("after %s: %+v, want %+v", after, got, want)
+	}
+}
+
+func TestOnlyANewNodeBesideAnAlwaysOnOneIsPresumedIntermittent(t *testing.T) {
+	const threeDays = 72 * time.Hour
+	for name, c := range map[string]struct {
+		isNew bool
+		then  func(*pc)
+		want  bool
+	}{
+		"a new node":              {true, func(*pc) {}, true},
+		"right after a power cut": {true, (*pc).crash, true},
+		"days around a suspend":   {true, func(p *pc) { p.run(threeDays / 2); p.suspend(); p.run(threeDays / 2) }, true},
+		"an upgraded node":        {false, func(*pc) {}, false},
+		"the setting is unset":    {true, func(p *pc) { p.nasPresence = cluster.FromHistory; p.run(time.Minute) }, false},
+		"a server":                {true, func(p *pc) { p.run(threeDays) }, false},
+		"a server after a crash":  {true, func(p *pc) { p.run(threeDays); p.crash() }, false},
+		"a server after a repair": {true, func(p *pc) { p.run(threeDays); p.shutDown(); p.run(time.Minute) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPC(t)
+			p.nasPresence = cluster.FromSetting
+			p.deps.IsNewcomer = c.isNew
+			p.Tracker = New(p.deps)
+			p.deps.IsNewcomer = false
+			p.run(time.Minute)
+
+			c.then(p)
+			if got := p.Habit().IsPresumedIntermittent; got != c.want {
+				t.Errorf("presumed intermittent: got %v, want %v", got, c.want)
+			}
+		})
 	}
 }
 
