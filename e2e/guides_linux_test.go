@@ -135,10 +135,11 @@ func TestTheGuides(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.download(old)
-	join := steps(t, "nodes.md", "Add a node")
-	status := len(join) - 1 // the old program prints it in other words
-	o.follow(join[:status])
 	o.follow([]step{
+		{machine: "studio", command: "sudo ./ollamamax install --listen :11435"},
+		{machine: "studio", command: "ollamamax token create --uses 2"},
+		{machine: "tower", command: "sudo ./ollamamax install --join omx1-…"},
+		{machine: "mini", command: "sudo ./ollamamax install --join omx1-…"},
 		{machine: "studio", command: "ollamamax status", shows: []string{"3 …, 3 up, …"}},
 		{machine: "studio", command: "ollamamax pull llama3.2"},
 		{machine: "studio", command: "ollamamax place llama3.2 --replicas all"},
@@ -150,7 +151,7 @@ func TestTheGuides(t *testing.T) {
 	o.upgrade("studio", "mini")
 	o.upgrade("mini", "tower")
 	o.follow([]step{{machine: "studio", command: "ollamamax stop llama3.2"}}) // the guide shows a model that is not loaded
-	o.follow(join[status:])
+	o.follow(steps(t, "nodes.md", "Add a node"))
 	o.follow(steps(t, "models.md", "Pull a model once for all nodes", "Update models", "Load, unload or preload a model"))
 	o.follow(steps(t, "api-keys.md"))
 	o.follow(steps(t, "network.md", "Give the cluster one name"))

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,8 @@ import (
 
 // maxCommands is what the quick start promises. A command that has to be repeated counts again.
 const maxCommands = 9
+
+var quickStartNodes = []string{"studio", "tower", "mini"}
 
 // newcomer follows the quick start on three computers with systemd and a real Ollama, a laptop, and a phone with a real browser.
 type newcomer struct {
@@ -24,29 +27,36 @@ type newcomer struct {
 	screens    map[string]string // what install has printed on each node
 	waiting    *program          // `token create`
 	invitation string            // the last one that was printed
-	phone      *program
-	scripts    string // the phone's folder
+	phone      *tourPhone
+	isSlow     atomic.Bool // the Ollamas stream slowly
 }
 
-// TestTheFirstHour does what docs/start.md says, line by line, and compares all that the terminals print.
-func TestTheFirstHour(t *testing.T) {
+// TestTheFirstEvening does what docs/start.md says, line by line, and compares all that the terminals print. It then
+// unplugs each node in turn, and goes on until the next morning.
+func TestTheFirstEvening(t *testing.T) {
 	t.Parallel()
 	debianTree(t)
-	chromium, npm := browser(t), newNPMClients(t)
+	chromium := browser(t)
 	h := newHome(t, "phone", "laptop")
-	p := &newcomer{home: h, nodes: map[string]*household{}, screens: map[string]string{}, scripts: npm.dir}
+	p := &newcomer{home: h, nodes: map[string]*household{}, screens: map[string]string{}}
 	p.reader = reader{t: t, types: p.run, strict: true}
-	for i, name := range []string{"studio", "tower", "mini"} {
+	for i, name := range quickStartNodes {
 		c := &household{h.newComputer(name, i+3), t.TempDir()}
 		p.nodes[name] = c
 		c.must(exec.Command("cp", binary, filepath.Join(c.tree, "home/alice")))
-		c.runOllama()
+		c.runPacedOllama(&p.isSlow)
 	}
 	outputOf(t, "cp", binary, h.machines["laptop"].home)
-	phone := h.machines["phone"]
-	phone.env = append(phone.env, "BROWSER="+chromium, "STORY="+p.nodes["studio"].learnsAStory("llama3.2"))
+	studio := p.nodes["studio"]
+	p.phone = newTourPhone(h, chromium, studio.learnsAStory("llama3.2"))
 
-	p.follow(steps(t, "start.md"))
+	// The chat must pass over a newer model that is loaded, but that the guide does not replicate.
+	studio.alice(`curl -fsS 127.0.0.1:11434/api/generate -d '{"model":"llama3.2","keep_alive":0}'`)
+	studio.alice(`curl -fsS 127.0.0.1:11434/api/copy -d '{"source":"llama3.2","destination":"gemma3"}'`)
+	studio.alice(`curl -fsS 127.0.0.1:11434/api/generate -d '{"model":"gemma3"}'`)
+
+	guide := steps(t, "start.md")
+	p.follow(guide)
 	t.Logf("%d commands", p.commands)
 	for _, name := range []string{"tower", "mini"} {
 		if said := p.waiting.output.String(); !strings.Contains(said, name+" has joined the cluster.") {
@@ -54,9 +64,10 @@ func TestTheFirstHour(t *testing.T) {
 		}
 	}
 
-	studio := p.nodes["studio"]
-	h.within(h.network, "ip link set studio up")
-	patiently(t, "studio is back", studio.seesAllWell)
+	p.plugsIn("studio")
+	p.pullsEveryPlug(guide[len(guide)-1])
+	p.spendsTheNight()
+	p.phone.quit()
 
 	// The home has no registry, so a pull that is allowed gets as far as this name.
 	text, _ := h.types(h.machines["laptop"], `curl 127.0.0.1:11434/api/pull -d '{"model":"no name"}'`)
@@ -80,11 +91,11 @@ func TestTheFirstHour(t *testing.T) {
 	}
 }
 
-// learnsAStory creates a model that tells one story, slowly enough to pull a plug meanwhile. It returns the story.
+// learnsAStory creates a model that tells one story, and returns the story.
 func (c *household) learnsAStory(model string) string {
 	c.t.Helper()
 	file := filepath.Join(c.ollamaHome, "Modelfile")
-	from := "FROM " + testModel(c.t, "-model", "sentence", "-layers", "150") + "\n"
+	from := "FROM " + filepath.Join(engineDir(c.t), "sentence.gguf") + "\n"
 	if err := os.WriteFile(file, []byte(from), 0o644); err != nil {
 		c.t.Fatal(err)
 	}
@@ -112,7 +123,8 @@ func (p *newcomer) run(s step) (string, error) {
 		p.waiting = start(p.t, nil, "nsenter", c.command("alice", atATerminal(s.command)).Args[1:]...)
 		return p.awaits(s, p.waiting), nil
 	}
-	if strings.Contains(s.command, "--join") && !strings.Contains(p.waiting.output.String(), s.command+"\r\n") {
+	pasted := strings.TrimSuffix(s.command, " --always-on")
+	if strings.Contains(s.command, "--join") && !strings.Contains(p.waiting.output.String(), pasted+"\r\n") {
 		p.t.Fatalf("%s: token create has printed another command:\n%s", s.place, p.waiting.output)
 	}
 	text, err := c.answering(s.command, answersIn(s)...)
@@ -122,10 +134,8 @@ func (p *newcomer) run(s step) (string, error) {
 	p.screens[s.machine] += text
 	p.invitation = invitationLink.FindString(text)
 	if strings.HasPrefix(s.command, "ollamamax invite phone") {
-		phone := p.home.machines["phone"]
-		phone.env = append(phone.env, "LINK="+p.invitation)
-		p.phone = p.home.background(phone, "sh -c 'cd "+p.scripts+" && exec node tour.mjs'")
-		p.phoneReaches("open")
+		p.awaitsWholeCluster()
+		p.phone.does("accept", p.invitation)
 	}
 	return text, nil
 }
@@ -141,32 +151,6 @@ func (p *newcomer) onTheLaptop(s step) (string, error) {
 		p.t.Fatalf("%s: %v\n%s", s.place, err, onScreen(text))
 	}
 	return onScreen(text), nil
-}
-
-// pullsThePlug unplugs a node while a response streams to the phone, and expects the phone to get all of it.
-func (p *newcomer) pullsThePlug(name string) {
-	patiently(p.t, "the replica is complete", p.nodes[name].seesAllWell)
-	if err := os.WriteFile(filepath.Join(p.scripts, "ask"), nil, 0o644); err != nil {
-		p.t.Fatal(err)
-	}
-	p.phoneReaches("streaming")
-	p.home.within(p.home.network, "ip link set "+name+" down")
-	at := time.Now()
-	<-p.phone.exited
-	if p.phone.err != nil {
-		p.t.Fatalf("the phone has not survived the loss of %s: %v\n%s", name, p.phone.err, p.phone.output)
-	}
-	p.t.Logf("the phone's response ended %.1f s after %s was unplugged, whole", time.Since(at).Seconds(), name)
-}
-
-func (p *newcomer) phoneReaches(step string) {
-	for !strings.Contains(p.phone.output.String(), "step: "+step+"\n") {
-		select {
-		case <-p.phone.exited: // the script has its own time limits
-			p.t.Fatalf("the phone did not reach the step %q: %v\n%s", step, p.phone.err, p.phone.output)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
 }
 
 const endOfQuestion = "[y/N] "

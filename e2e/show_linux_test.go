@@ -96,9 +96,10 @@ type household struct {
 	ollamaHome string
 }
 
-func (c *household) runOllama() {
+func (c *household) runOllama(env ...string) {
 	c.t.Helper()
-	c.ollama = start(c.t, []string{"HOME=" + c.ollamaHome, "OLLAMA_NO_CLOUD=1", "GIN_MODE=release"}, "nsenter", "-t", c.pid, "-n", newest(c.t), "serve")
+	env = append(env, "HOME="+c.ollamaHome, "OLLAMA_NO_CLOUD=1", "GIN_MODE=release")
+	c.ollama = start(c.t, env, "nsenter", "-t", c.pid, "-n", newest(c.t), "serve")
 	patiently(c.t, "the Ollama of "+c.name+" answers", func() bool { _, err := c.run("alice", "curl -f http://127.0.0.1:11434"); return err == nil })
 }
 

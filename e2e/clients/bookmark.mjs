@@ -1,38 +1,13 @@
 // A phone accepts an invitation, chats, and closes its browser. Once the inviting node is unplugged, it opens its bookmark.
 import assert from 'node:assert/strict'
-import dgram from 'node:dgram'
 import { existsSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
 import { flaws, watch } from './checks.mjs'
+import { resolveByMDNS, waitForLookups } from './mdns.mjs'
 
 const { LINK: link, BROWSER: executablePath, MDNS: hasMDNS, WANT: want, HOME: home } = process.env
 const problems = []
-
-/** Resolves .local as Android does: it sends the ordinary DNS query to the mDNS group, and takes the first response. */
-function resolveByMDNS() {
-  const server = dgram.createSocket('udp4').bind(53, '127.0.0.1').unref()
-  server.on('message', (query, client) => {
-    const asking = dgram.createSocket('udp4').unref()
-    const noRecords = Buffer.from(query)
-    noRecords.writeUInt16BE(0x8180, 2)
-    const reply = (message) => {
-      clearTimeout(limit)
-      asking.close()
-      server.send(message, client.port, client.address)
-    }
-
-    // A node always has the cluster's IPv4 address, however late it responds. The bytes after the name are the type A.
-    const isKnown = query.includes('\x09ollamamax\x05local\x00\x00\x01')
-    const limit = isKnown ? undefined : setTimeout(reply, 500, noRecords)
-    asking.once('message', reply).send(query, 5353, '224.0.0.251')
-  })
-}
-
-/** Runs in the page. An invitation settles for its own address after a few seconds, which a busy machine can take for any response. */
-function waitForLookups() {
-  if (location.pathname.endsWith('/invite')) AbortSignal.timeout = () => new AbortController().signal
-}
 
 async function inBrowser(url, use) {
   const args = ['--no-sandbox', '--no-proxy-server']

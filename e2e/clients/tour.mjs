@@ -1,50 +1,114 @@
-// The phone of the quick start: it accepts its invitation, and chats while its entry node is unplugged.
-// It prints each step that it reaches, and waits for the test's file "ask" before the first message.
+// The phone of the quick start, whose browser runs from the first evening until the next morning.
+// The test writes each order to a numbered file. The phone carries it out, and prints its number and result.
 import assert from 'node:assert/strict'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
 import { watch } from './checks.mjs'
+import { resolveByMDNS, waitForLookups } from './mdns.mjs'
 
-const { LINK: link, BROWSER: executablePath, STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
+const { BROWSER: executablePath, STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
+const bookmark = 'http://ollamamax.local:11435/ui/'
+const problems = []
+
+resolveByMDNS()
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const context = await browser.newContext({ viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, reducedMotion: 'reduce' })
+context.setDefaultTimeout(150_000)
+await context.addInitScript(waitForLookups)
+
+let page
+let key
 
 /** @type {(text: string) => string} */
 const words = (text) => text.trim().split(/\s+/).join(' ')
+const tap = (name) => page.getByRole('button', { name, exact: true }).click()
+const go = (name) => page.getByRole('link', { name, exact: true }).click()
+const closeTab = () => page?.close()
+const openBookmark = () => openTab(bookmark)
 
-try {
-  const page = await browser.newPage({ viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true })
-  const problems = []
+async function openTab(url) {
+  await closeTab()
+  page = await context.newPage()
   watch(page, problems)
-  page.setDefaultTimeout(180_000)
-  const tap = (name) => page.getByRole('button', { name, exact: true }).click()
-  await page.goto(link)
-  await tap('Get my API key')
-  await tap('Open OllamaMax')
-  await page.getByText('Connected to studio').waitFor({ state: 'attached' })
-  await page.getByRole('link', { name: 'Nodes', exact: true }).click()
-  await page.getByText('Add a node').waitFor() // only admins see this
-  await page.getByRole('link', { name: 'Chat' }).click()
-  await page.getByLabel('Message').fill('Tell me a story.')
-  console.log('step: open')
+  await page.goto(url, { timeout: 60_000 })
+}
 
-  while (!existsSync('ask')) await pause(50)
+async function accept(link) {
+  await openTab(link)
+  await tap('Get my API key')
+  key = await page.locator('#key').textContent()
+  assert.equal(await page.locator('.bookmark code').innerText(), bookmark)
+
+  await tap('Open OllamaMax')
+  await go('Nodes')
+  await page.getByText('Add a node').waitFor() // only admins see this
+  await go('Chat')
+}
+
+/** Opens the web UI of one node, as a phone without mDNS does. */
+async function signInAt(url) {
+  await openTab(url)
+  const field = page.locator('input[name=key]')
+  await field.or(page.getByText('Connected to')).waitFor({ state: 'attached' })
+  if (!await field.isVisible()) return
+
+  await field.fill(key)
+  await tap('Sign in')
+}
+
+/** Asks the model that the chat has preselected. Returns the entry node and the node that generates, while the response streams. */
+async function ask() {
+  await go('Chat')
+  await page.getByRole('option', { name: 'llama3.2' }).waitFor({ state: 'attached' })
+  const entry = await page.getByText('Connected to').textContent()
+
+  await page.getByLabel('Message').fill('Tell me a story.')
   await tap('Send')
   await page.getByText('small village').waitFor()
-  console.log('step: streaming')
+  const generator = await page.locator('.a > .margin b').filter({ hasText: /./ }).textContent()
+  return `${entry.replace('Connected to ', '')} ${generator}`
+}
 
+async function readStory() {
   const response = page.locator('.a:not(.on)')
   await response.waitFor()
-  if (shots) await page.screenshot({ path: `${shots}/tour.png`, fullPage: true })
+  assert.match(await page.locator('.turn .foot').innerText(), /^llama3\.2: .*first token after/)
+
   const text = await response.evaluate((element) => {
     const copy = element.cloneNode(true)
     for (const aside of copy.querySelectorAll('.margin, .thoughts')) aside.remove()
     return copy.textContent
   })
   assert.equal(words(text), words(story))
-  assert.ok(await page.locator('.seam').count(), 'the response had ended before the plug was pulled')
-  await page.getByText(/Connected to (tower|mini)/).waitFor({ state: 'attached' })
-  assert.deepEqual(problems, [])
+}
+
+async function seeFailover(unplugged) {
+  await page.locator('.seam').first().waitFor({ state: 'attached' })
+  await page.getByText('Connected to').filter({ hasNotText: unplugged }).waitFor({ state: 'attached' })
+}
+
+async function seeCalmOverview(detail) {
+  await go('Overview')
+  await page.getByRole('heading', { name: `The cluster is healthy. ${detail}` }).waitFor()
+  assert.equal(await page.locator('.down, .alarm, .verdict.look').count(), 0, 'got an alarm, want a calm page')
+}
+
+const orders = { accept, signInAt, openBookmark, closeTab, ask, readStory, seeFailover, seeCalmOverview }
+try {
+  for (let number = 1; ; number++) {
+    while (!existsSync(`order-${number}`)) await pause(50)
+    const [name, argument] = JSON.parse(readFileSync(`order-${number}`, 'utf8'))
+    if (name === 'quit') break
+
+    const result = await orders[name](argument)
+    assert.deepEqual(problems, [])
+    if (shots && name.startsWith('see')) await page.screenshot({ path: `${shots}/tour-${number}.png`, fullPage: true })
+    console.log(`done ${number}: ${result ?? ''}`)
+  }
+} catch (error) {
+  console.log(await page.locator('body').innerText({ timeout: 5000 }).catch(() => 'The page is empty.'))
+  throw error
 } finally {
   await browser.close()
 }
