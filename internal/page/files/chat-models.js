@@ -3,6 +3,7 @@
 import { tag } from './parts.js';
 import { now, me, call, redraw } from './feed.js';
 import { holders } from './engines.js';
+import { whyUnavailable } from './availability.js';
 
 /**
  * @typedef {{name: string, sees: boolean}} Offer
@@ -47,6 +48,26 @@ export function chatModels() {
   // The list of the API keeps a model for a while after its last machine has failed.
   const gone = models.filter(m => holders(m).length > 0 && !holders(m).some(answers)).map(m => tag(m.name));
   return offers?.filter(m => !gone.includes(m.name.toLowerCase()));
+}
+
+/** Rates how surely a model responds. Two nodes that are up are enough for failover. @type {(name: string) => {nodes: number, loaded: number}} */
+function rate(name) {
+  if (whyUnavailable(name)) return { nodes: -1, loaded: 0 };
+
+  const model = /** @type {import('./engines.js').Model[]} */ (now.models).find(m => tag(m.name) === name.toLowerCase());
+  const up = model ? holders(model).filter(r => answers(r) && !r.asleep) : [];
+  return { nodes: Math.min(2, new Set(up.map(r => r.node)).size), loaded: Number(up.some(r => r.loaded)) };
+}
+
+/**
+ * Returns the model to preselect: one that is available, if possible on two nodes. Among equals, the current one stays, and otherwise
+ * a loaded one comes first.
+ * @type {(names: string[], current: string) => string}
+ */
+export function bestModel(names, current) {
+  const rated = names.map(name => ({ name, stays: Number(name === current), ...rate(name) }));
+  rated.sort((a, b) => b.nodes - a.nodes || b.stays - a.stays || b.loaded - a.loaded);
+  return rated[0]?.name ?? current;
 }
 
 /** Forgets the models of the person who was signed in before. */

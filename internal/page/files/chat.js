@@ -2,7 +2,7 @@
 // The chat: a place to try models. This file has the form and the open chat; chat-stream.js gets an answer, and chat-turn.js shows it.
 import { h, num, tag, tell } from './parts.js';
 import { now, me } from './feed.js';
-import { chatModels, forgetModels } from './chat-models.js';
+import { bestModel, chatModels, forgetModels } from './chat-models.js';
 import { whyUnavailable } from './availability.js';
 import { newID, readChat, saveChat } from './chat-store.js';
 import { maxPictures, readPicture, thumbnail } from './chat-pictures.js';
@@ -21,6 +21,8 @@ const maxQuestion = 200_000;
 const emptyChat = (owner, model = '', system = '') => ({ id: newID(), owner, model, system, turns: [], saved: 0 });
 
 let open = emptyChat('');
+/** The model that the chat has selected by itself, or '' once the user has chosen one. */
+let preselected = '';
 /** The answer that is being written. @type {{writing: Writing, draw: () => void} | undefined} */
 let current;
 /** The pictures for the next question. @type {string[]} */
@@ -33,7 +35,7 @@ const log = h('div', { class: 'log', role: 'log', 'aria-label': 'Conversation' }
 const trouble = h('p', { class: 'trouble', role: 'status' });
 const chosenPictures = h('div', { class: 'pictures' });
 const input = h('textarea', { rows: 1, 'aria-label': 'Message', dir: 'auto' });
-const pick = h('select', { 'aria-label': 'Model', onchange: () => { open.model = pick.value; chatChanged(); } });
+const pick = h('select', { 'aria-label': 'Model', onchange: pickModel });
 const files = h('input', { type: 'file', accept: 'image/*', multiple: true, hidden: true });
 const addPicture = button('Attach image', () => files.click());
 const go = h('button', { class: 'main' }, 'Send');
@@ -103,12 +105,26 @@ function changePerson(owner) {
   readChat(owner, last).then(kept => { if (kept && open === empty && !empty.turns.length) show(kept); }, () => {});
 }
 
+/** Selects the best model, until the user has chosen one or has begun the chat. @param {string[]} names */
+function preselect(names) {
+  const hasBegun = open.turns.length > 0 || pictures.length > 0 || input.value !== '';
+  const isSettled = hasBegun || open.model !== preselected;
+  if (open.model && isSettled) return;
+
+  preselected = bestModel(names, open.model);
+  open.model = preselected;
+}
+
+function pickModel() {
+  preselected = '';
+  open.model = pick.value;
+  chatChanged();
+}
+
 /** The model stays chosen while its machine restarts. */
 function offerModels() {
   const offers = chatModels(), names = offers?.map(m => m.name) ?? [];
-  /** @type {{loaded?: {name: string}[]}[]} */
-  const machines = /** @type {any} */ (now).nodes.nodes;
-  open.model ||= machines.flatMap(n => n.loaded || []).map(l => tag(l.name)).find(name => names.includes(name)) || names[0] || '';
+  preselect(names);
   const options = names.map(name => [name, name]);
   if (open.model && !names.includes(open.model)) options.unshift([open.model, offers ? open.model + ' (unavailable)' : open.model]);
   if (options.join() !== [...pick.options].map(o => [o.value, o.textContent]).join()) {
