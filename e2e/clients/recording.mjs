@@ -1,5 +1,6 @@
 // Takes the frames of failover.gif. mini serves the web UI and begins a response, loses its power, and another node finishes the response.
 import assert from 'node:assert/strict'
+import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
 
 const { LINK: link, BROWSER: executablePath, FRAMES: frames } = process.env
@@ -15,7 +16,7 @@ async function record() {
   const began = Date.now()
   let count = 0
   for (let done = false; !done; count++) {
-    const next = page.waitForTimeout(frameTime)
+    const next = pause(frameTime)
     done = await page.locator('.a:not(.on)').count() > 0
     await page.screenshot({ path: `${frames}/frame-${1000 + count}.png` })
     await next
@@ -31,7 +32,7 @@ function showCaption(text) {
 }
 
 async function chatThroughALoss() {
-  await page.waitForTimeout(2 * frameTime)
+  await pause(2 * frameTime)
   await click('Send')
   await page.waitForFunction(() => document.querySelector('.a .text')?.textContent.length > 120)
   assert.equal(await page.locator('.a > .margin b').textContent(), 'mini')
