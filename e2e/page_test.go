@@ -152,7 +152,7 @@ func TestRecordAFailover(t *testing.T) {
 	}
 	chromium, npm, story := browser(t), newNPMClients(t), readableStory(t)
 	h, phone := homeWithPhone(t, chromium, func(h *home, m *machine) {
-		h.ownOllama(m, "story", "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER num_predict 200\n")
+		h.ownOllama(m, "story", "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER stop Perhaps\n") // so that the story fits on the screen
 	})
 
 	// Only mini has the model loaded, so it begins the response.

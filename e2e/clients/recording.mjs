@@ -34,7 +34,7 @@ function showCaption(text) {
 async function chatThroughALoss() {
   await pause(2 * frameTime)
   await click('Send')
-  await page.waitForFunction(() => document.querySelector('.a .text')?.textContent.length > 120)
+  await page.waitForFunction(() => document.querySelector('.a .text')?.textContent.length > 70)
   assert.equal(await page.locator('.a > .margin b').textContent(), 'mini')
 
   console.log('need lose mini.')
