@@ -33,7 +33,7 @@ const node = (name, more) => ({
 /** @type {(home: {nas?: object, pc?: object, tower?: object, quorum?: boolean, models?: object, faults?: object[]}) => void} */
 function sendHome({ quorum = true, models = holders, faults = [], ...changes }) {
   const nodes = ['nas', 'pc', 'tower'].map((name) => node(name, changes[name]))
-  const replica = (n) => ({ node: n.name, condition: n.condition, asleep: n.asleep, down: n.engine.condition === 'down' })
+  const replica = (n) => ({ node: n.name, size: 2e9, condition: n.condition, asleep: n.asleep, down: n.engine.condition === 'down' })
   const model = ([name, on]) => ({
     name, replicas: nodes.filter((n) => on.includes(n.name)).map(replica), only_copy: on.length === 1,
   })
@@ -91,6 +91,18 @@ async function calmNights() {
   await checkLooks(page, 'overview-night', 'main')
 }
 
+async function modelsAtNight() {
+  await page.getByRole('link', { name: 'Models', exact: true }).click()
+  sendHome({ pc: unplugged })
+  await shows('.shortage', 'pc is offline')
+
+  sendHome({ pc: away })
+  await shows('th', 'pcaway')
+  assert.equal(await page.locator('.shortage').count(), 0, 'got a warning about replicas on a node that is away, want none')
+  await checkLooks(page, 'models-night', 'main')
+  await page.getByRole('link', { name: 'Overview', exact: true }).click()
+}
+
 async function faultsAtNight() {
   const since = '2026-01-01T23:00:00Z'
   const fullDisk = { severity: 'warning', what: 'The disk is full', machines: [{ id: 'nas' }], timeline: [], since, noticed: since }
@@ -140,7 +152,7 @@ try {
   await page.goto(link)
   await connected
 
-  for (const step of [modelsThatAreNotKnownYet, calmNights, faultsAtNight, speedAfterAStall]) await step()
+  for (const step of [modelsThatAreNotKnownYet, calmNights, modelsAtNight, faultsAtNight, speedAfterAStall]) await step()
   assert.deepEqual(problems, [])
 } finally {
   await browser.close()

@@ -41,13 +41,20 @@ async function open(view, text) {
   await page.locator('main').getByText(text).first().waitFor()
 }
 
+/** Moves the lower edge of a screenshot down to the end of the row that it would cut. @type {(edge: number) => number} */
+function endOfRowAt(edge) {
+  const rows = [...document.querySelectorAll('main :is(tr, li, p, h2, dd)')].map((row) => row.getBoundingClientRect())
+  return Math.ceil(Math.max(edge, ...rows.filter((row) => row.top < edge).map((row) => row.bottom)))
+}
+
 /** With OLLAMAMAX_SHOTS, it also saves the view as a phone shows it. @type {(name: string, height: number) => Promise<void>} */
 async function shoot(name, height) {
   await page.mouse.move(0, 0)
   await page.setViewportSize({ width: 1280, height })
   await page.evaluate(() => scrollTo(0, 0))
   await sleep(1000)
-  await page.screenshot({ path: `${dir}/${name}.png` })
+  const clip = { x: 0, y: 0, width: 1280, height: await page.evaluate(endOfRowAt, height) }
+  await page.screenshot({ path: `${dir}/${name}.png`, fullPage: true, clip })
   if (!shots) return
   await page.setViewportSize({ width: 390, height: 844 })
   await page.screenshot({ path: `${shots}/phone-${name}.png`, fullPage: true })
@@ -67,11 +74,11 @@ async function healthyViews() {
   await open('', 'The cluster is healthy.')
   await page.locator('.now tbody tr', { hasText: /\d\d tok\/s/ }).nth(3).waitFor()
   for (const dismiss of (await page.getByRole('button', { name: 'Dismiss' }).all()).reverse()) await dismiss.click()
-  await shoot('overview', 900)
+  await shoot('overview', 1000)
   await open('nodes', 'direct')
   await shoot('nodes', 860)
   await open('models', 'Add replica')
-  await shoot('models', 610)
+  await shoot('models', 680)
   await open('models/qwen3%3A8b', 'Family')
   await shoot('model', 480)
   await open('access', 'last used today')
@@ -100,12 +107,15 @@ async function chat() {
   await shoot('chat', 600)
 }
 
-/** Shows a request that fails, and then a node that fails. */
-async function failures() {
+async function routing() {
   await open('requests', 'The last day')
-  await generate('open-webui', { model: 'llama3.3', prompt: 'Hello' })
-  await page.locator('.reqs .finished', { hasText: 'Rejected' }).first().getByRole('button', { name: 'Details' }).click()
+  await generate('open-webui', { model: 'qwen3:8b', prompt: 'Hello', options: { num_predict: 200 } })
+  await sleep(2000)
+  await page.locator('.reqs .finished', { hasText: 'qwen3:8b' }).first().getByRole('button', { name: 'Details' }).click()
   await shoot('requests', 1000)
+}
+
+async function failure() {
   process.kill(Number(process.env.VICTIM), 'SIGKILL')
   await open('faults', 'What you can do')
   await shoot('faults', 620)
@@ -119,7 +129,7 @@ try {
   await sleep(4 * 60 * 1000)
   pauses = false
   await sleep(11000)
-  for (const step of [hideTheFakes, healthyViews, chat, failures]) await step()
+  for (const step of [hideTheFakes, healthyViews, chat, routing, failure]) await step()
   over.abort()
   await asking
 } finally {

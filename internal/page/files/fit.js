@@ -50,7 +50,7 @@ function onGPU(share) {
 function row(f) {
   const n = /** @type {import('./model.js').Machine[]} */ (nodes()).find(n => n.name === f.node), memory = n ? room(n) : 0;
   const [kind, word] = f.why ? ['look', n?.unavailable ? 'Reserved' : 'No'] : onGPU(f.on_card);
-  return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node, f.holds && h('small', {}, 'Has a replica')),
+  return h('tr', { 'data-key': f.node }, h('th', { scope: 'row' }, f.node, f.holds && h('small', {}, 'Has this model')),
     h('td', {}, h('span', { class: 'state ' + kind }, sign(kind), word)),
     h('td', {}, f.why ? code(f.why) : details(f)),
     h('td', { class: 'num opt' }, memory ? memorySize(memory) : 'unknown'));

@@ -2,7 +2,7 @@
 // The view Models: what lies where, and how to get more. model.js has the page of one model.
 import { h, sign, pie, size, sum, head, table, tell, tag, code, when } from './parts.js';
 import { now, may, call, redraw } from './feed.js';
-import { dead, isSingleNode, nodes } from './members.js';
+import { dead, isAway, isSingleNode, nodes } from './members.js';
 import { looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { cell, kinds, disk } from './views.js';
@@ -115,10 +115,17 @@ function onlyCopies(list) {
     may('operator') && h('button', { type: 'button', onclick: () => replicateOnce(only) }, 'Replicate'));
 }
 
+/** @type {(n: Machine) => string | false} */
+function columnNote(n) {
+  if (n.asleep) return 'asleep';
+  if (dead(n)) return isAway(n) ? 'away' : 'unreachable';
+  if (n.unavailable) return 'reserved';
+  return disk(n) < Infinity && size(disk(n)) + ' free';
+}
+
 /** @type {(n: Machine) => [HTMLElement, string]} */
 function column(n) {
-  const note = n.asleep ? 'asleep' : dead(n) ? 'unreachable' : n.unavailable ? 'reserved' : disk(n) < Infinity && size(disk(n)) + ' free';
-  return [h('span', {}, n.name, h('small', { class: 'num' }, note)), n.asleep ? '' : n.condition];
+  return [h('span', {}, n.name, h('small', { class: 'num' }, columnNote(n))), isAway(n) ? '' : n.condition];
 }
 
 /** A model on a machine. An operator can add a replica where there is none. @type {(m: Model, n: Machine) => HTMLElement} */

@@ -2,7 +2,7 @@
 // The warning that models have too few replicas because nodes are offline.
 import { h, sign, tag } from './parts.js';
 import { may } from './feed.js';
-import { nodes } from './members.js';
+import { isAway, nodes } from './members.js';
 import { link } from './model-parts.js';
 
 /**
@@ -12,8 +12,8 @@ import { link } from './model-parts.js';
 
 const mostNamed = 5; // models
 
-/** A node that is asleep still counts, because a request wakes it. @type {(r: Replica) => boolean} */
-const isLost = r => r.condition === 'dead' && !r.asleep;
+/** A replica still counts while its node is expected back. @type {(r: Replica) => boolean} */
+const isLost = r => r.condition === 'dead' && !nodes().some(n => n.name === r.node && isAway(n));
 
 /** @type {(m: Model) => number} */
 export const available = m => m.replicas.filter(r => !isLost(r)).length;
