@@ -76,7 +76,7 @@ async function healthyViews() {
   for (const dismiss of (await page.getByRole('button', { name: 'Dismiss' }).all()).reverse()) await dismiss.click()
   await shoot('overview', 1000)
   await open('nodes', 'direct')
-  await shoot('nodes', 860)
+  await shoot('nodes', 810)
   await open('models', 'Add replica')
   await shoot('models', 680)
   await open('models/qwen3%3A8b', 'Family')
