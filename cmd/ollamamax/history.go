@@ -79,9 +79,6 @@ func printHistoryEntries(w *tabwriter.Writer, h api.History) {
 	fmt.Fprintln(w, "STARTED\tUSER\tMODEL\tNODE\tRESULT\tTOKENS IN\tOUT\tCONTEXT\tQUEUED\tLOAD\tPROMPT\tGENERATE\tTOTAL")
 	for _, e := range slices.Backward(h.Entries) {
 		result := e.Result
-		if e.Gains.Failovers > 0 {
-			result += ", failed over"
-		}
 		if e.Pauses > 0 {
 			result += ", paused"
 		}

@@ -72,7 +72,7 @@ func printSummary(w *tabwriter.Writer, s api.Status) {
 		fmt.Fprintf(w, ", %d asleep", asleep)
 	}
 	leaderIsKnown := slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Name == s.Leader })
-	if leaderIsKnown && len(s.Nodes) > 1 {
+	if leaderIsKnown {
 		fmt.Fprintf(w, ", leader: %s", s.Leader)
 	}
 	fmt.Fprintln(w)

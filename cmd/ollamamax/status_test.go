@@ -7,14 +7,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-func TestStatusOfASingleNodeNamesNoLeader(t *testing.T) {
-	const answer = `{"cluster_id":"c","leader":"pc","quorum":true,"nodes":[{"id":"1","name":"pc","condition":"alive","state":"active"}]}`
-	out, _, err := startFakeNode(t, 200, answer).run(t, "status")
-	if want := "1 node, 1 up\n"; err != nil || !strings.HasPrefix(out, want) {
-		t.Errorf("got %q and the error %v, want the first line %q", out, err, want)
-	}
-}
-
 func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 	const answer = `{"cluster_id":"c","leader":"house","term":3,"quorum":true,"voters":3,"nodes":[
 {"id":"1","name":"desktop-pc","version":"0.9.1","api_addr":"127.0.0.1:11435","p2p_addrs":["/ip6/fd00::1/tcp/11436/p2p/1","/ip4/192.168.178.101/tcp/11436/p2p/1"],"condition":"alive","state":"active",

@@ -30,13 +30,13 @@ func (x *exchange) failoverStep() string {
 }
 
 // onlyPreparedFailover reports whether a finished request was a mere step of a failover. The client's word is not enough, or it could keep
-// any request out of the history. Counting a prompt generates one token.
+// any request out of the history. So whatever has generated a token is recorded.
 func (x *exchange) onlyPreparedFailover(e *api.HistoryEntry) bool {
 	if x.failoverStep() != stepPrepare {
 		return false
 	}
 	_, generates := dialect.FormOf(x.route.path)
-	return generates && e.Result == api.ResultDone && e.OutputTokens <= 1
+	return generates && e.Result == api.ResultDone && e.OutputTokens == 0
 }
 
 // isFailingOver reports whether an earlier attempt of a relay has failed, or had begun the response.

@@ -17,7 +17,7 @@ func (g *Gateway) gainsOf(x *exchange, e *api.HistoryEntry) (gains api.Gains) {
 	at := x.progress.target.Load()
 	onlyLoaded := x.phases.request != nil && x.phases.request.Loads
 	hasResponse := at != nil && e.Result == api.ResultDone && !onlyLoaded
-	if !hasResponse || x.isSelfTest() {
+	if !hasResponse || x.isSelfTest() || x.failoverStep() == stepPrepare {
 		return gains
 	}
 

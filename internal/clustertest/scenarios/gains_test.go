@@ -72,7 +72,7 @@ func TestAResumedResponseIsAGain(t *testing.T) {
 	})
 }
 
-func TestTheFailoverOfAnEntryNodeIsOneEntryAndAGain(t *testing.T) {
+func TestTheFailoverOfAnEntryNodeIsOneGain(t *testing.T) {
 	withLaptop(t, func(t *testing.T, c *clustertest.Cluster, l *laptop) {
 		defer l.connect()()
 		l.streamed("/api/chat", laptopChat)
@@ -81,9 +81,14 @@ func TestTheFailoverOfAnEntryNodeIsOneEntryAndAGain(t *testing.T) {
 		}
 
 		l.survives(laptopChat, c.Node("a").Kill)
-		got := getAsOwner[api.History](t, c.Node("b"), "/api/v1/history")
+		got := getAsOwner[api.History](t, c.Node("b"), "/api/v1/history?gain=any")
 		if got.Total != 1 || got.Entries[0].Gains.Failovers != 1 || len(got.Gaps) != 1 {
 			t.Errorf("got %+v, want one response that has failed over, and a gap for a", got)
+		}
+
+		// Counting the prompt generates a token, so it is recorded. Rendering the template is not.
+		if all := getAsOwner[api.History](t, c.Node("b"), "/api/v1/history"); all.Total != 2 {
+			t.Errorf("got %+v, want the response and the count of its prompt", all)
 		}
 	})
 }
@@ -91,8 +96,9 @@ func TestTheFailoverOfAnEntryNodeIsOneEntryAndAGain(t *testing.T) {
 func TestAClientCannotKeepAResponseOutOfTheHistory(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1)[0]
+		const oneToken = `{"model":"m","prompt":"hello","options":{"num_predict":1}}`
 		for _, id := range []string{"ticket#2-prepare", "ticket#42"} {
-			expect(t, 200, a.Ask("POST", "/api/chat", laptopChat, "X-Request-Id", id))
+			expect(t, 200, a.Ask("POST", "/api/generate", oneToken, "X-Request-Id", id))
 		}
 		expectLastGains(t, a, "a numbered ID", api.Gains{})
 		if got := getAsOwner[api.History](t, a, "/api/v1/history").Total; got != 2 {
