@@ -150,13 +150,16 @@ func TestRecordAFailover(t *testing.T) {
 	if dir == "" {
 		t.Skip("only records a picture: set OLLAMAMAX_PICTURES=DIR")
 	}
-	chromium, npm, story := browser(t), newNPMClients(t), readableStory(t)
+	chromium, npm := browser(t), newNPMClients(t)
+	story := testModel(t, "-model", "sentence", "-layers", "150") // slow enough to pull a plug meanwhile
 	h, phone := homeWithPhone(t, chromium, func(h *home, m *machine) {
 		h.ownOllama(m, "story", "FROM "+story+"\nPARAMETER temperature 0\nPARAMETER stop Perhaps\n") // so that the story fits on the screen
 	})
 
-	// Only mini has the model loaded, so it begins the response.
-	h.within(h.machines["mini"].pid, `curl -sf 127.0.0.1:11434/api/generate -d '{"model": "story"}'`)
+	// All nodes have the model loaded, so mini, the entry node, begins the response.
+	for _, name := range []string{"mini", "studio", "tower"} {
+		h.within(h.machines[name].pid, `curl -sf 127.0.0.1:11434/api/generate -d '{"model": "story"}'`)
+	}
 
 	frames := t.TempDir()
 	phone.env = append(phone.env, "FRAMES="+frames)

@@ -7,7 +7,7 @@ const { LINK: link, BROWSER: executablePath, FRAMES: frames } = process.env
 const frameTime = 350, maxStall = 8000 // milliseconds
 const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
 const page = await browser.newPage({ viewport: { width: 390, height: 680 } })
-page.setDefaultTimeout(120_000)
+page.setDefaultTimeout(60_000)
 
 const click = (name) => page.getByRole('button', { name, exact: true }).click()
 
@@ -34,7 +34,7 @@ function showCaption(text) {
 async function chatThroughALoss() {
   await pause(2 * frameTime)
   await click('Send')
-  await page.waitForFunction(() => document.querySelector('.a .text')?.textContent.length > 70)
+  await page.waitForFunction(() => document.querySelector('.a .text')?.textContent.length > 40)
   assert.equal(await page.locator('.a > .margin b').textContent(), 'mini')
 
   console.log('need lose mini.')
