@@ -73,7 +73,7 @@ type Node struct {
 	Labels map[string]string `yaml:"labels"`
 	// AlwaysOn is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
 	// Default auto: a battery, sleep.wake or repeated absences mean false. If another node has true, a new node also counts as
-	// false until it has run for three days.
+	// false until it has run for two weeks.
 	AlwaysOn string `yaml:"always_on"`
 	// StopDelay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.
 	// At most 5m. Default 0s.

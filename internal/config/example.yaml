@@ -16,7 +16,7 @@ node:
 
   # always_on is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
   # Default auto: a battery, sleep.wake or repeated absences mean false. If another node has true, a new node also counts as
-  # false until it has run for three days. Takes effect at once.
+  # false until it has run for two weeks. Takes effect at once.
   always_on: auto
 
   # stop_delay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.

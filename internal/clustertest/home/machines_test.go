@@ -90,7 +90,7 @@ func (h *home) setUp(m *machine, s *clustertest.Setup) {
 	}
 	cfg.Access.Mode = config.AccessRequired
 	cfg.Sleep.Wake = m.kind == wakeable
-	if s.Index == 0 && h.namesNAS {
+	if m.kind == server && h.namesNAS {
 		cfg.Node.AlwaysOn = "on"
 		h.reached["home: --always-on"]++
 	} else if m.kind == server {

@@ -63,7 +63,7 @@ type plan struct {
 	powerCuts   []span // they spare only the laptops
 	death       span   // of the NAS
 	reboots     []int  // of the NAS
-	namesNAS    bool   // the NAS is installed with --always-on
+	namesNAS    bool   // the NAS and all other servers are installed with --always-on
 }
 
 func drawSpan(random *rand.Rand, from, least, most int) span {

@@ -40,12 +40,12 @@ func TestOneAlwaysOnNodeMakesTheFirstNightCalm(t *testing.T) {
 
 func TestNewServersBesideAnAlwaysOnNodeGetVotesAndAlertsWithTheirUptime(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		const threeDays = 432 * time.Second
+		const twoWeeks = 2016 * time.Second
 		shortDays := func(s *clustertest.Setup) { s.Config.Models.RepairAfter = time.Second }
 		nodes := c.Start(3, withWebhook, shortDays, clustertest.Only("a", staysOn))
 		awaitOnlyVoter(c, nodes[0])
 
-		time.Sleep(threeDays)
+		time.Sleep(twoWeeks)
 		c.Await("all vote", func() bool { return nodes[0].View().Voters == 3 })
 
 		h := serveWebhook(c, nodes[:2]...)

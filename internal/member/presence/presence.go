@@ -4,7 +4,7 @@
 // peer must report that it has missed this node. A jump of the clock therefore does not count, nor does a shutdown of the whole cluster.
 //
 // Learning takes two nights. So once the owner has named a node that stays on, a new node is presumed to be intermittent until it has run
-// for days.
+// for two weeks.
 //
 // Start reading at Tracker.Missed.
 package presence
@@ -33,7 +33,7 @@ const (
 const (
 	noticeFactor  = 36   // for six hours, a notice says that the node now counts as intermittent
 	staysOnFactor = 432  // after three days, the node counts as one that stays on
-	forgetFactor  = 2016 // after two weeks, its absences are forgotten
+	forgetFactor  = 2016 // after two weeks, its absences are forgotten, and it is no longer new
 )
 
 // Deps is what a Tracker needs.
@@ -65,7 +65,7 @@ type history struct {
 	// CoversNightsSince is the time of the upgrade from 0.5.0 or older, which do not write it, or else the Unix epoch. Only newer models
 	// are copied to this node to cover for intermittent nodes at night, so that the upgrade alone copies nothing.
 	CoversNightsSince time.Time `json:"covers_nights_since,omitzero"`
-	// IsNew says that the node has never run for days. Versions up to 0.7.0 do not write it, so an upgrade changes no node's presence.
+	// IsNew says that the node has never run for two weeks. Versions up to 0.7.0 do not write it, so an upgrade changes nothing.
 	IsNew bool `json:"new,omitempty"`
 	// HasAlwaysOnPeer says that another member has node.always_on. It is saved because the first View after a start depends on it.
 	HasAlwaysOnPeer bool `json:"always_on_peer,omitempty"`
@@ -298,15 +298,6 @@ func (t *Tracker) noteRunning(lasted time.Duration, v *cluster.View) {
 	t.awake += lasted
 	t.history.Uptime += lasted
 
-	// A server that is later shut down for maintenance does not become new again. If it turns out to be intermittent after all, its
-	// owner gets another notice.
-	if habit := t.habit(); habit.StaysOn {
-		if habit.IsPresumedIntermittent {
-			t.history.Noticed = 0
-		}
-		t.history.IsNew = false
-	}
-
 	isAlwaysOnPeer := func(n *cluster.Node) bool { return n.ID != v.Self && n.IsSetAlwaysOn() }
 	t.history.HasAlwaysOnPeer = slices.ContainsFunc(v.Nodes, isAlwaysOnPeer)
 
@@ -323,8 +314,8 @@ func (t *Tracker) noteRunning(lasted time.Duration, v *cluster.View) {
 		t.history.Noticed += lasted
 	}
 
-	absencesExpired := t.history.Absences > 0 && t.history.Uptime/forgetFactor >= t.deps.RepairAfter()
-	if absencesExpired {
+	mayBeIntermittent := t.history.Absences > 0 || t.history.IsNew
+	if mayBeIntermittent && t.history.Uptime/forgetFactor >= t.deps.RepairAfter() {
 		t.history = history{Uptime: t.history.Uptime, CoversNightsSince: t.history.CoversNightsSince}
 		t.save()
 	}

@@ -75,7 +75,7 @@ func (p *pc) expect(want Habit, after string) {
 }
 
 func TestOnlyANewNodeBesideAnAlwaysOnOneIsPresumedIntermittent(t *testing.T) {
-	const threeDays = 72 * time.Hour
+	const twoWeeks = 14 * day
 	for name, c := range map[string]struct {
 		isNew bool
 		then  func(*pc)
@@ -83,12 +83,13 @@ func TestOnlyANewNodeBesideAnAlwaysOnOneIsPresumedIntermittent(t *testing.T) {
 	}{
 		"a new node":              {true, func(*pc) {}, true},
 		"right after a power cut": {true, (*pc).crash, true},
-		"days around a suspend":   {true, func(p *pc) { p.run(threeDays / 2); p.suspend(); p.run(threeDays / 2) }, true},
+		"a long weekend":          {true, func(p *pc) { p.run(4 * day) }, true},
+		"weeks around a suspend":  {true, func(p *pc) { p.run(twoWeeks / 2); p.suspend(); p.run(twoWeeks / 2) }, true},
 		"an upgraded node":        {false, func(*pc) {}, false},
 		"the setting is unset":    {true, func(p *pc) { p.nasPresence = cluster.FromHistory; p.run(time.Minute) }, false},
-		"a server":                {true, func(p *pc) { p.run(threeDays) }, false},
-		"a server after a crash":  {true, func(p *pc) { p.run(threeDays); p.crash() }, false},
-		"a server after a repair": {true, func(p *pc) { p.run(threeDays); p.shutDown(); p.run(time.Minute) }, false},
+		"a server":                {true, func(p *pc) { p.run(twoWeeks) }, false},
+		"a server after a crash":  {true, func(p *pc) { p.run(twoWeeks); p.crash() }, false},
+		"a server after a repair": {true, func(p *pc) { p.run(twoWeeks); p.shutDown(); p.run(time.Minute) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPC(t)
