@@ -89,6 +89,9 @@ func TestTheFirstEvening(t *testing.T) {
 	if !strings.Contains(said, "`ollama rm` deletes them: llama3.2") {
 		t.Errorf("got\n%swant the replica that stays behind", said)
 	}
+	if got := p.nodes["mini"].alice("curl -fsS 127.0.0.1:11434/api/tags"); !strings.Contains(got, "llama3.2") {
+		t.Errorf("got %s from Ollama after the uninstallation, want llama3.2", got)
+	}
 }
 
 // learnsAStory creates a model that tells one story, and returns the story.

@@ -8,10 +8,10 @@ import (
 )
 
 // admitNamedWebUI lets a web UI fail over to this node if it was opened by another node's name, such as http://studio:11435.
-// It returns the request to pass on, and whether that may go on.
+// It returns the request, possibly marked as foreign, and whether it is admitted.
 //
 // This node cannot know where a name leads on the client. So the name grants nothing but the public health check, by which the web UI
-// recognizes a member. Every other request needs a session, and is marked so that the Guard insists on a valid one.
+// recognizes a member. Every other request must carry a session, which the Guard checks on all routes that are not public.
 func admitNamedWebUI(r *http.Request, members []string) (*http.Request, bool) {
 	if !mayNameMember(r.Header.Get("Origin"), members) {
 		return r, false

@@ -39,7 +39,7 @@ func (x *exchange) onlyPreparedFailover(e *api.HistoryEntry) bool {
 	return generates && e.Result == api.ResultDone && e.OutputTokens == 0
 }
 
-// isFailingOver reports whether an earlier attempt of a relay has failed, or had begun the response.
+// isFailingOver reports whether an earlier attempt of `ollamamax connect` has failed, or had begun the response.
 func (x *exchange) isFailingOver() bool {
 	return x.progress.failed.Load() != nil || x.spent.worked.Load()
 }

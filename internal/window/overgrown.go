@@ -22,8 +22,9 @@ func (f *Facts) FitsInstead(l cluster.Loaded, asked int) int {
 
 	// That estimate can be too low, because whole layers move to the CPU. So a window that has fitted counts too, unless it took clearly
 	// more VRAM than the model could get this time.
+	layerSlack := l.VRAM / 8
 	for _, s := range f.Samples {
-		if s.Result == Fitted && s.Size <= l.VRAM+l.VRAM/8 {
+		if s.Result == Fitted && s.Size <= l.VRAM+layerSlack {
 			fits = max(fits, s.Tokens)
 		}
 	}

@@ -28,3 +28,17 @@ func TestASlowdownFromAGrownWindowBlamesNoOtherProgram(t *testing.T) {
 		b.Loaded = nil
 	}
 }
+
+func TestASlowdownWithoutAGrownWindowGetsItsCurrentCause(t *testing.T) {
+	w := newWorld("a", "b")
+	f := &finding{}
+	f.ID = "slow"
+	f.Machines = []cluster.Affected{{ID: w.node("b").ID}}
+	facts := Facts{View: &cluster.View{}, Open: map[string]*cluster.Incident{f.ID: {Cause: "the first guess"}}}
+
+	got := words{cause: "an update"}
+	got.blameGrownWindow(f, facts)
+	if got.cause != "an update" {
+		t.Errorf("got the cause %q, want an update", got.cause)
+	}
+}

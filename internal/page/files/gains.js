@@ -2,9 +2,9 @@
 // The Overview's section on what OllamaMax has gained over Ollama alone in the last seven days.
 import { h, factList, num } from './parts.js';
 import { now, me, may, call, redraw, self } from './feed.js';
+import { dead, isSingleNode, nodes } from './members.js';
 import { gainSearch, gainTitles, uncounted } from './request-gains.js';
 
-/** @typedef {{name: string, condition: string}} Member */
 /** @typedef {{gains?: Record<string, number>, gaps: {node: string, reason: string}[]}} Counted */
 
 // Each count makes every node read a week of its history.
@@ -14,12 +14,12 @@ const refreshEvery = 60_000;
 const last = { caller: '', sources: '', at: 0, value: /** @type {Counted | undefined} */ (undefined) };
 addEventListener('hashchange', () => { last.at = 0; });
 
-/** Counts again if the last count is old, or if the user or the online nodes have changed. @type {(nodes: Member[]) => Promise<void>} */
-async function refresh(nodes) {
+/** Counts again if the last count is old, or if the user or the online nodes have changed. @type {() => Promise<void>} */
+async function refresh() {
   const caller = `${me.user} ${me.role}`;
   if (caller !== last.caller) Object.assign(last, { caller, at: 0, value: undefined });
 
-  const online = nodes.filter(n => n.condition !== 'dead').map(n => n.name);
+  const online = nodes().filter(n => !dead(n)).map(n => n.name);
   const sources = [self()?.id, ...online].join();
   const at = Date.now();
   const isFresh = sources === last.sources && at - last.at < refreshEvery;
@@ -41,13 +41,11 @@ function figure(gain, count) {
 
 /** Returns the section, or false while there is no count. Nodes up to 0.7.0 send none. @type {() => HTMLElement | false} */
 export function gains() {
-  /** @type {Member[]} */
-  const nodes = /** @type {any} */ (now).nodes.nodes;
-  refresh(nodes);
+  refresh();
   if (!last.value?.gains) return false;
 
   const { gains: counts, gaps } = last.value;
-  const applicable = [...gainTitles].filter(([gain]) => nodes.length > 1 || gain === 'long_prompts' || counts[gain] > 0);
+  const applicable = [...gainTitles].filter(([gain]) => !isSingleNode() || gain === 'long_prompts' || counts[gain] > 0);
   const whose = may('operator') ? '' : 'for your requests ';
   return h('section', { class: 'gains', 'data-key': 'gains' },
     h('h2', {}, `What OllamaMax did ${whose}in the last 7 days`),
