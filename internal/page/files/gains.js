@@ -1,7 +1,7 @@
 // @ts-check
 // The Overview's section on what OllamaMax has gained over Ollama alone in the last seven days.
 import { h, factList, num } from './parts.js';
-import { now, me, may, call, redraw, self } from './feed.js';
+import { me, may, call, redraw, self } from './feed.js';
 import { dead, isSingleNode, nodes } from './members.js';
 import { gainSearch, gainTitles, uncounted } from './request-gains.js';
 
