@@ -50,7 +50,7 @@ func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.
 		args []string
 		says []string
 	}{
-		"too large for every node":         {[]string{"pull", "huge"}, []string{"no available node has enough disk space for huge", "comes closest", "GB that the download needs", "free up"}},
+		"too large for every node":         {[]string{"pull", "huge"}, []string{"no available node has enough disk space for huge", "comes closest", "TB that the download needs", "free up"}},
 		"a blob that nobody has":           {[]string{"pull", "hollow"}, []string{"a file of hollow:latest is missing", "no node can send it"}},
 		"more replicas than nodes":         {[]string{"pull", "m", "--replicas", "4"}, []string{"desired replicas: 4", "nodes that can hold one: 3"}},
 		"more replicas than named nodes":   {[]string{"place", "m", "--replicas", "2", "--nodes", "a"}, []string{"list of nodes has only 1: name more nodes"}},
