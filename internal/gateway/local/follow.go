@@ -102,6 +102,8 @@ func (e *Engines) Describe(self *cluster.Node) {
 		}
 	}
 
+	// Earlier views may share the slice.
+	self.Loaded = slices.Clone(self.Loaded)
 	for i, l := range self.Loaded {
 		self.Loaded[i].Overgrown = e.overgrown(t, l, now)
 	}
