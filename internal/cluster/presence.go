@@ -11,7 +11,7 @@ const (
 	FromWake    PresenceSource = "wake"    // sleep.wake
 	FromBattery PresenceSource = "battery"
 	FromHistory PresenceSource = "history" // its absences, or the lack of them
-	FromNewness PresenceSource = "new"     // it is yet to run for days, and node.always_on names another node
+	FromNewness PresenceSource = "new"     // it has never run for two weeks, and another node has node.always_on
 )
 
 // IsTakenForIntermittent reports whether the node counts as intermittent, although no setting says so.
