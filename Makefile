@@ -77,9 +77,10 @@ storm home:
 # ONLY=requests or ONLY=commands runs one of the two tests. SEED=7 plays one seed, and STEPS=2,5 only some of its steps. LOGS=1 prints
 # each step and the logs, GPU=1 draws simulated GPUs for the requests, and OLLAMAMAX_BINARY tests another build.
 # The seeds of the commands mostly wait, so more of them run at once.
-PARITY_requests = -parallel 8 -run NeverWorse
+# A seed with a GPU needs a core of its own: llama.cpp really loads its models, and a starved load looks like a hang.
+PARITY_ = -parallel $(if $(GPU),$(shell nproc),8)
+PARITY_requests = $(PARITY_) -run NeverWorse
 PARITY_commands = -parallel 12 -run Commands
-PARITY_ = -parallel 8
 parity: engine                ## SEEDS=100 random days of requests and of commands, through nodes and against a real Ollama alone
 	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
 	  ./e2e/parity -v $(if $(LOGS),-logs) $(if $(GPU),-gpu) \

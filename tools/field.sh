@@ -47,7 +47,7 @@ main() {
 	(install_all) # in a subshell, which holds the folder's lock
 	local failed=0
 	run_isolated ./e2e -run '^TestField' "$@" || failed=1
-	if [[ $* != *-run* || $* == *Parity* ]]; then run_isolated ./e2e/parity -parallel 8 -gpu -seeds 8 || failed=1; fi
+	if [[ $* != *-run* || $* == *Parity* ]]; then run_isolated ./e2e/parity -run NeverWorse -gpu -seeds 8 || failed=1; fi
 	if [[ $* != *-run* || $* == *Show* ]]; then run_as_root TestTheShow "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *OllamasPort* ]]; then run_as_root TestRealOpenWebUIOnOllamasPort "$@" || failed=1; fi
 	if [[ $* != *-run* || $* == *Docker* ]]; then run_as_root TestRealDocker "$@" || failed=1; fi
@@ -135,7 +135,7 @@ run_isolated() {
 		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
 		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" \
-		OLLAMAMAX_LONG=1 OLLAMAMAX_VULKAN="$PWD/.cache/vulkan" OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" go test "$1" -count=1 -v -timeout 2h "${@:2}"
+		OLLAMAMAX_LONG=1 OLLAMAMAX_VULKAN="$PWD/.cache/vulkan" OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" go test "$1" -count=1 -v -timeout 5h "${@:2}"
 }
 
 # run_as_root TEST FLAG... runs a test whose machines have systemd or Docker. Only root can give a namespace that many users.
