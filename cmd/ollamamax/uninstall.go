@@ -122,7 +122,7 @@ func clusterReplicas(ctx context.Context, s service.Service) (names []string) {
 	}
 
 	for _, m := range selfIn(status).Models {
-		if !m.AddedByUser() && !m.Asked {
+		if m.Origin() == cluster.Replicated {
 			names = append(names, m.Name)
 		}
 	}

@@ -15,7 +15,7 @@ type Ask struct {
 // AsksFor reports whether a model is still wanted through the node, by its canonical name.
 func (n *Node) AsksFor(key string) bool {
 	held, _ := n.Model(key)
-	return held.Asked || slices.ContainsFunc(n.Asks, func(a Ask) bool { return a.Name == key })
+	return held.Origin().IsAskedHere() || slices.ContainsFunc(n.Asks, func(a Ask) bool { return a.Name == key })
 }
 
 // Creator identifies who sent a create or a copy.

@@ -140,7 +140,7 @@ func (c *candidate) addLocalReplica(r Replica) {
 
 	c.model = r.Model
 	c.local = inLocalMainEngine
-	if r.Model.IsUsersWork() {
+	if !r.Model.Origin().Allows(Bypass) {
 		c.addedByUser = 1
 	}
 }

@@ -27,33 +27,27 @@ func (d Desired) HasConsent(node NodeID, m Model) bool {
 	return slices.ContainsFunc(d.Replaces, ConsentTo(node, m).equal)
 }
 
-// MayReplace reports whether the desired version may take the place of a replica: the cluster manages it, or an operator has confirmed
-// it. An original follows its registry, but not a model that somebody has created under its name.
-func (d Desired) MayReplace(node NodeID, m Model) bool {
-	isProtected := m.AddedByUser() || (m.Original && d.Made)
-	return !isProtected || d.HasConsent(node, m)
+// Replacement returns the change that the desired version makes to a replica of another version.
+func (d Desired) Replacement() Change {
+	if d.Made {
+		return ReplaceByCreate
+	}
+	return ReplaceByUpdate
 }
 
-// AddedByUser reports whether a replica may be a user's work: it did not come through the cluster, or it is the original of a model that
-// a user created.
-func (m Model) AddedByUser() bool { return !m.Placed || m.Made }
-
-// IsOriginal reports whether a replica is on the machine where it was created, or where it was without the cluster, even if it has been
-// updated since.
-func (m Model) IsOriginal() bool { return m.AddedByUser() || m.Original }
-
-// IsUsersWork is stricter than AddedByUser: a created model counts only on the node where the user asked for it. Creating a model of the
-// same name on another node does not replace such a replica.
-func (m Model) IsUsersWork() bool { return !m.Placed || (m.Made && m.Asked) }
+// MayReplace reports whether the desired version may take the place of a replica, because of its origin or of a Consent.
+func (d Desired) MayReplace(node NodeID, m Model) bool {
+	return m.Origin().Allows(d.Replacement()) || d.HasConsent(node, m)
+}
 
 // YieldsTo reports whether a model that somebody creates through another node may take the place of a replica. Of the originals, only one
 // that the same creator has made through another node does.
 func (m Model) YieldsTo(creator Creator) bool {
-	if wasForwarded := m.Made && !m.Asked; wasForwarded {
+	if m.Origin() == CreatedForPeer {
 		// Releases up to 0.7.0 did not record the creator.
 		return m.Creator == Creator{} || m.Creator.Is(creator)
 	}
-	return !m.IsOriginal()
+	return m.Origin().Allows(ReplaceByCreate)
 }
 
 func validConsents(all []Consent) bool {

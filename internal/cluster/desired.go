@@ -408,16 +408,19 @@ func OnlyUnasked(name string) string {
 	return unaskedMark + strings.TrimSpace(name)
 }
 
-// DeletionCovers reports whether deleting the model also deletes this replica. A replica that did not come through the cluster stays, and so
-// does an original.
+// DeletionCovers reports whether deleting the model also deletes this replica.
 func (d Desired) DeletionCovers(m Model) bool {
-	isSpared := m.Asked && strings.HasPrefix(d.Name, unaskedMark)
-	if !m.Placed || m.Original || isSpared {
-		return false
+	deletion := Delete
+	if strings.HasPrefix(d.Name, unaskedMark) {
+		deletion = DeleteUnasked
 	}
 
-	// A node of 0.7.0 or older keeps a created model only if the cluster had agreed on another digest for the name.
-	return !m.Made || d.Digest == m.ModelDigest()
+	// An older node keeps a created model only if the cluster had agreed on another digest for the name.
+	if m.isUnguarded() {
+		isSpared := deletion == DeleteUnasked && m.Origin().IsAskedHere()
+		return !isSpared && d.Digest == m.ModelDigest()
+	}
+	return m.Origin().Allows(deletion)
 }
 
 // withoutNode returns the models after the removal of a node.

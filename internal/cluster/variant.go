@@ -107,13 +107,13 @@ func pulledModels(replicas []Replica, createdDigest string) (pulled []pulledMode
 	models := make([]Model, len(replicas))
 	for i, r := range replicas {
 		models[i] = r.Model
-		if r.Model.Made {
+		if r.Model.Origin().IsCreated() {
 			skip[r.Model.Digest] = true
 		}
 	}
 
 	// The time of a copy that the cluster has made says nothing about when a user pulled the model, so copies come last.
-	isCopy := func(m Model) bool { return m.Placed && !m.Asked }
+	isCopy := func(m Model) bool { return m.Origin() == Replicated }
 	slices.SortStableFunc(models, func(a, b Model) int {
 		if isCopy(a) == isCopy(b) {
 			return b.ModifiedAt.Compare(a.ModifiedAt)

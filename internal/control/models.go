@@ -254,7 +254,7 @@ func mainEngineReplica(n *cluster.Node, held cluster.Model) api.Replica {
 		Runner:      held.Runner,
 		Spread:      held.Spread,
 		CannotRun:   held.CannotRun,
-		AddedByUser: held.AddedByUser(),
+		AddedByUser: !held.Origin().Allows(cluster.ReplaceByUpdate),
 		SharedSize:  max(min(held.Shared, held.Size), 0),
 		LastUsed:    n.LastUse(name),
 	}

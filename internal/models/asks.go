@@ -91,7 +91,7 @@ func (m *Models) copyClusterAsks() {
 func (m *Models) dropSettledAsks() {
 	state := m.deps.State()
 	m.asks.Drop(func(a cluster.Ask) bool {
-		if m.allDeferred()[a.Name].Adopts || m.isPulling(a.Name) {
+		if m.allDeferred()[a.Name].origin() != cluster.MachinesOwn || m.isPulling(a.Name) {
 			return false
 		}
 		if desired, isKnown := state.Models[a.Name]; isKnown {

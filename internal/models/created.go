@@ -56,7 +56,7 @@ func (p *pull) checkCreated(ctx context.Context, digest string) error {
 	// Not even `ollama pull` replaces the last replica of a model that was created through another node.
 	isOnlineOrExpectedBack := func(n *cluster.Node) bool { return n.Condition != cluster.Dead || n.Away() }
 	survives := slices.ContainsFunc(p.createdElsewhere(digest), isOnlineOrExpectedBack)
-	if holdsCreatedReplica && !p.localBefore.IsUsersWork() && !survives {
+	if holdsCreatedReplica && p.localBefore.Origin().Allows(cluster.Bypass) && !survives {
 		return fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: "+
 			"copy it to a new name, or remove it with `ollama rm` first", p.name)
 	}
@@ -84,7 +84,7 @@ func (p *pull) noteServedVersion(ctx context.Context, latest string) {
 // looksCreated reports whether a replica is marked as created, or is a machine's own and has a parent. Models of Ollama's library may have
 // a parent too, and only cameFromRegistry tells them apart.
 func looksCreated(model cluster.Model) bool {
-	return model.Made || (!model.Placed && model.IsDerived())
+	return model.Origin().IsCreated() || (model.Origin() == cluster.MachinesOwn && model.IsDerived())
 }
 
 // anyReplica reports whether a condition holds for a replica of one version of a model.
@@ -103,7 +103,7 @@ const (
 // cameFromRegistry reports whether the registry still serves every file of a version that some node has under the name. Replacing
 // such a version loses nobody's work.
 func (m *Models) cameFromRegistry(ctx context.Context, name manifest.Name, digest string) bool {
-	isMarkedCreated := func(model cluster.Model) bool { return model.Made }
+	isMarkedCreated := func(model cluster.Model) bool { return model.Origin().IsCreated() }
 	if m.anyReplica(cluster.CanonicalModel(name.String()), digest, isMarkedCreated) {
 		return false
 	}

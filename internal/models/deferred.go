@@ -5,43 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
 // Ollama's commands (pull, create, copy, delete) change this node first. The node then keeps a deferredChange until the cluster has agreed
-// on it, which is at once if there is a quorum. Until then a new replica is the machine's own, which means that no leader touches it.
-// Afterwards the cluster adopts it, and it is a managed (Placed) replica. If the model has been changed through another node meanwhile,
-// the deferred change applies only to this node.
-
-// deferredChange is the last thing that a user did to a model on this node, if the cluster has yet to agree on it.
-type deferredChange struct {
-	// Place.Seen is the version of the model's cluster.Desired that the node knew.
-	//
-	// A deletion uses two fields differently. Place.Digest is the digest of the deleted replica if that was the machine's own, and
-	// otherwise "". Place.Replaces lists the other nodes' replicas that the user meant to delete.
-	cluster.PlaceRequest
-	Deletes bool `json:"deletes,omitempty"`
-	// Retracts marks a deletion on Ollama's port. Place.Replaces lists the replicas that will probably go.
-	Retracts bool `json:"retracts,omitempty"`
-	// Adopts says that the replica becomes the cluster's. In a file of 0.6.0 or older, it stays the machine's own.
-	Adopts   bool            `json:"adopts,omitempty"`
-	IsAsked  bool            `json:"is_asked,omitempty"`  // a user asked for the replica on this very node
-	IsPulled bool            `json:"is_pulled,omitempty"` // the replica is no original
-	Creator  cluster.Creator `json:"creator,omitzero"`
-}
-
-const deferredFile = "deferred.json"
+// on it, which is at once if there is a quorum. Until then a new replica has no record of its origin, so no leader touches it.
+// If the model has been changed through another node meanwhile, the deferred change applies only to this node.
 
 // agreeWithin is how long a user who wants a model on this machine waits for the cluster's agreement.
 const agreeWithin = 3 * time.Second
@@ -55,37 +29,33 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agreeWithin)
 	defer cancel()
 	key := cluster.CanonicalModel(change.Place.Model)
+	change.Creator = cmp.Or(change.Creator, before.Creator)
 
 	// A command that has changed nothing in Ollama changes nothing in the cluster.
 	isUnchanged := before.Digest == *change.Place.Digest
-	earlier, isDeferred := m.allDeferred()[key]
-	if isUnchanged && !before.Placed && !isDeferred {
+	wasManaged := before.Origin() != cluster.MachinesOwn
+	if _, isDeferred := m.allDeferred()[key]; isUnchanged && !wasManaged && !isDeferred {
 		return cluster.Placed{}, nil
 	}
-
-	// An original stays one when it is updated. A pulled model only looks like the machine's own while it waits for a quorum.
-	isWaiting := earlier.IsPulled && *earlier.Place.Digest == before.Digest
-	wasOriginal := before.Digest != "" && before.IsOriginal() && !isWaiting
-	change.IsPulled = !change.Place.Made && !wasOriginal
-	change.Creator = cmp.Or(change.Creator, before.Creator)
 
 	hasQuorum := m.catchUp(ctx)
 	desired, known := m.deps.State().Models[key]
 
 	// A managed replica that has not changed needs no new agreement, unless the cluster wants to delete or replace it.
-	isAgreed := desired.Deleted == nil && desired.Digest == before.Digest
-	isProtectedOriginal := desired.Deleted == nil && before.IsUsersWork()
-	clusterKeepsIt := isAgreed || isProtectedOriginal || !known
-	if isUnchanged && before.Placed && clusterKeepsIt {
+	isSafe := desired.Digest == before.Digest || !before.Origin().Allows(cluster.Bypass)
+	clusterKeepsIt := !known || (desired.Deleted == nil && isSafe)
+	if isUnchanged && wasManaged && clusterKeepsIt {
 		// A user who creates the cluster's created model has an original of it, whether or not replication was first.
-		change.Place.Made = before.Made || (change.Place.Made && desired.Made)
+		if !before.Origin().IsCreated() && !desired.Made {
+			change = change.superseded()
+		}
 
-		// The ownership record must be renewed, because Ollama has changed the modification time by which the replica is recognized.
+		// The record must be renewed, because Ollama has changed the modification time by which the replica is recognized.
 		m.adopt(ctx, key, change)
 		return cluster.Placed{}, nil
 	}
 
-	// The replica is the machine's own until the cluster has agreed on it, so that no leader replaces it meanwhile.
+	// The replica has no record until the cluster has agreed on it, so that no leader replaces it meanwhile.
 	m.setUnmanaged(ctx, key)
 	if staysOwn() {
 		m.dropDeferred(key)
@@ -133,66 +103,6 @@ func (m *Models) catchUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
 	defer cancel()
 	return m.deps.View().Leader != "" && m.deps.CatchUp(ctx) == nil
-}
-
-func (m *Models) deferChange(change deferredChange) {
-	m.changeDeferred(func(all map[string]deferredChange) { all[cluster.CanonicalModel(change.Place.Model)] = change })
-}
-
-// dropDeferred forgets a deferred change that a later change through this node has superseded.
-func (m *Models) dropDeferred(key string) {
-	if _, exists := m.allDeferred()[key]; exists {
-		m.changeDeferred(func(all map[string]deferredChange) { delete(all, key) })
-	}
-}
-
-// allDeferred returns a snapshot of the deferred changes, by canonical name. The caller must not modify it.
-func (m *Models) allDeferred() map[string]deferredChange {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.deferred
-}
-
-// DeferredDeletions returns the other nodes' replicas that are to be deleted once there is a quorum, by canonical name.
-func (m *Models) DeferredDeletions() map[string][]cluster.Consent {
-	deletions := map[string][]cluster.Consent{}
-	for key, change := range m.allDeferred() {
-		if change.Deletes || change.Retracts {
-			deletions[key] = change.Place.Replaces
-		}
-	}
-	return deletions
-}
-
-// changeDeferred lets f edit a copy of the deferred changes, and saves the result for the next start.
-func (m *Models) changeDeferred(f func(map[string]deferredChange)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.deferred = maps.Clone(m.deferred)
-	f(m.deferred)
-	if err := atomicfile.WriteJSON(filepath.Join(m.deps.DataDir, spoolDir, deferredFile), m.deferred); err != nil {
-		m.deps.Log.Warn("cannot save the changes of models that wait for a quorum; repeat them if this node restarts before it is back",
-			"err", err)
-	}
-}
-
-// loadDeferred reads the changes that were deferred before this start. If the file is lost or damaged, the models stay
-// on this machine alone.
-func (m *Models) loadDeferred() {
-	err := atomicfile.ReadJSON(filepath.Join(m.deps.DataDir, spoolDir, deferredFile), &m.deferred)
-	if err != nil || m.deferred == nil {
-		m.deferred = map[string]deferredChange{}
-	}
-}
-
-// Disown makes all models in the data directory of a stopped node the machine's own, so that the cluster may remove none of them.
-func Disown(dataDir string) error {
-	dir := filepath.Join(dataDir, spoolDir)
-	err := os.Remove(filepath.Join(dir, deferredFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	return errors.Join(err, owner.Disown(dir))
 }
 
 // keepDeferred has the cluster agree on the deferred changes as soon as it can, until ctx ends. The pause between two attempts
@@ -288,7 +198,9 @@ func (m *Models) agreeDeferredModel(ctx context.Context, key string, change defe
 	switch {
 	case isDesired && desired.Digest == digest:
 		// A pulled model does not become a created one by being copied to another name and back.
-		change.Place.Made = change.Place.Made && desired.Made
+		if !desired.Made {
+			change = change.superseded()
+		}
 		m.adopt(ctx, key, change)
 		return cluster.Placed{}, nil
 	case state.Models[key].Version != change.Place.Seen:
@@ -318,7 +230,7 @@ func (m *Models) agreeDeferredDeletion(ctx context.Context, key string, change d
 	// If a user has asked for a replica that the deletion does not list, that request is newer than the deletion.
 	isListed := cluster.Desired{Replaces: change.Place.Replaces}.HasConsent
 	isAskedAnew := func(r cluster.Replica) bool {
-		return r.Model.Asked && desired.DeletionCovers(r.Model) && !isListed(r.Node.ID, r.Model)
+		return r.Model.Origin().IsAskedHere() && desired.DeletionCovers(r.Model) && !isListed(r.Node.ID, r.Model)
 	}
 	if desired.Version != change.Place.Seen || slices.ContainsFunc(m.deps.View().Replicas(key), isAskedAnew) {
 		m.deps.Log.Info(whyOutdated, "model", key)

@@ -45,7 +45,7 @@ func (m *Models) planDeletion(ctx context.Context, name, committedAs string) del
 		isCovered := deleted.DeletionCovers(r.Model)
 		isCallers := r.Model.Creator.Is(caller) && r.Is(d.desired.Digest)
 		switch {
-		case isCovered && r.Model.Made:
+		case isCovered && r.Model.Origin().IsCreated():
 			// A node of 0.7.0 or older does not protect its original.
 			d.endangersCreated = true
 			d.kept = append(d.kept, r.Node.Name)
@@ -63,7 +63,7 @@ func (m *Models) planDeletion(ctx context.Context, name, committedAs string) del
 // addOwn notes this node's replica.
 func (d *deletion) addOwn(held cluster.Model) {
 	d.isHere = true
-	if held.AddedByUser() {
+	if !held.Origin().Allows(cluster.ReplaceByUpdate) {
 		d.ownDigest = held.Digest
 	}
 	if sparesCreated(d.desired, held.ModelDigest()) {

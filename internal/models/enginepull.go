@@ -160,8 +160,7 @@ func (m *Models) runEnginePull(ctx context.Context, j *job) error {
 	m.mu.Unlock()
 
 	if held, exists := m.localModel(j.name); exists && !j.enginePull.isForUser {
-		record, isManaged := m.owners.ReplicaOf(held)
-		if addedByUser := !isManaged || record.Made; addedByUser {
+		if !m.owners.OriginOf(held).Allows(cluster.ReplaceByUpdate) {
 			return errors.New("it was not tried, because it has its own model with that name: " +
 				"to update that, run `ollama pull` on this node")
 		}
@@ -185,9 +184,7 @@ func (m *Models) runEnginePull(ctx context.Context, j *job) error {
 	// remove it.
 	if exists && !j.enginePull.isForUser {
 		previous, _ := m.owners.Get(j.name)
-		held.Asked = previous.Asked
-		held.Original = previous.IsOriginal()
-		m.warnUnrecorded(j.name, m.owners.Placed(held, j.request.Version))
+		m.warnUnrecorded(j.name, m.owners.Record(held, previous.Origin().After(cluster.OnReplication), j.request.Version))
 	}
 
 	m.publish()

@@ -78,7 +78,8 @@ func (m *Models) DeleteEverywhere(ctx context.Context, name string, confirmed []
 
 // checkConfirmed returns an error if a replica differs from what the operator saw, or if its node would refuse to delete it.
 func (m *Models) checkConfirmed(ctx context.Context, r cluster.Replica, confirmed []api.ConfirmedReplica) error {
-	current := api.ConfirmedReplica{Node: r.Node.Name, Digest: r.Model.ModelDigest(), AddedByUser: r.Model.AddedByUser()}
+	addedByUser := !r.Model.Origin().Allows(cluster.ReplaceByUpdate)
+	current := api.ConfirmedReplica{Node: r.Node.Name, Digest: r.Model.ModelDigest(), AddedByUser: addedByUser}
 	changed := conflict("nothing was deleted, because the replica on "+r.Node.Name+" is new or has changed",
 		"check the model's replicas, and confirm again")
 	if !slices.Contains(confirmed, current) {
@@ -107,7 +108,7 @@ func (m *Models) whyUndeletable(r cluster.Replica) error {
 	switch {
 	case !r.Node.TakesChangesFrom(m.deps.Self):
 		return cluster.ManualError("the node")
-	case r.Node.Condition == cluster.Dead && r.Model.IsOriginal():
+	case r.Node.Condition == cluster.Dead && !r.Model.Origin().Allows(cluster.Delete):
 		return fmt.Errorf("the node is %s, so delete the model again when it is back", r.Node.Unreachable(time.Now()))
 	case r.Node.Condition == cluster.Dead:
 		return fmt.Errorf("the node is %s, and will delete its replica when it is back", r.Node.Unreachable(time.Now()))
@@ -121,7 +122,7 @@ func (m *Models) deleteConfirmed(ctx context.Context, r cluster.Replica) error {
 	if err := m.whyUndeletable(r); err != nil {
 		return err
 	}
-	if r.Model.IsOriginal() {
+	if !r.Model.Origin().Allows(cluster.Delete) {
 		return m.discardOn(ctx, r.Node.ID, discarding{Name: r.Model.Name, Digest: r.Model.ModelDigest(), EvenOriginal: true})
 	}
 	return m.RemoveOn(ctx, r.Node.ID, r.Model.Name, r.Model.ModelDigest())
@@ -164,7 +165,7 @@ func (m *Models) discardUnlessChanged(ctx context.Context, req discarding) error
 
 	// Nodes up to 0.7.0 never set EvenOriginal. They commit a confirmed deletion first, which tells it from a plain one without a quorum.
 	m.MarkOwnership(&held)
-	if exists && held.IsOriginal() && !req.EvenOriginal {
+	if exists && !held.Origin().Allows(cluster.Delete) && !req.EvenOriginal {
 		if !m.catchUp(ctx) || m.deps.State().Models[cluster.CanonicalModel(req.Name)].Deleted == nil {
 			return fmt.Errorf("delete %s: %w", req.Name, owner.ErrNotOurs)
 		}

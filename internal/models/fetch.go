@@ -12,7 +12,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
@@ -315,12 +314,12 @@ func allowsNode(desired cluster.Desired, id cluster.NodeID) bool {
 
 // isFetching reports whether a model is on its way here.
 func (m *Models) isFetching(digest string) bool {
-	_, found := m.originOf(digest)
+	_, found := m.fetchedName(digest)
 	return found
 }
 
-// originOf returns the name of a model that is being fetched. Its registry has the blobs that no member has.
-func (m *Models) originOf(digest string) (manifest.Name, bool) {
+// fetchedName returns the name of a model that is being fetched. Its registry has the blobs that no member has.
+func (m *Models) fetchedName(digest string) (manifest.Name, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -409,7 +408,7 @@ func (m *Models) fetchIntoOllama(ctx context.Context, j *job, name manifest.Name
 	if held, exists := m.localModel(j.name); exists && held.Digest != j.digest {
 		// A claim allows this fetch to replace a model that a user added.
 		if m.hasConsent(ctx, j, held) {
-			m.owners.Claim(j.request.Name, j.digest, owner.Asked)
+			m.owners.Claim(j.request.Name, j.digest, m.owners.OriginAfterPull(j.name, j.digest))
 			defer m.owners.Unclaim(j.request.Name, j.digest)
 		}
 		if err := m.mayInstall(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {

@@ -388,12 +388,11 @@ func (m *Models) publishedFiles() map[string]cluster.Model {
 		if !record.Passing {
 			model = cluster.Model{
 				Name:       record.Model,
-				Placed:     true,
 				Weights:    record.Digest,
 				Size:       record.Size,
 				ModifiedAt: record.Modified.UTC(),
 				Damaged:    record.Damaged,
-			}
+			}.WithOrigin(cluster.Replicated)
 		}
 		files[strings.TrimSuffix(record.File, ggufSuffix)] = model
 	}

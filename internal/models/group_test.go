@@ -393,10 +393,9 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 		}
 		for i, of := range node.Models {
 			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // ReplicaOf would ask for what is agreed
-			node.Models[i].Placed = there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt)
-			node.Models[i].Made = node.Models[i].Placed && p.Made
-			node.Models[i].Asked = node.Models[i].Placed && p.Asked
-			node.Models[i].Original = node.Models[i].Placed && p.IsOriginal()
+			if there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt) {
+				node.Models[i] = of.WithOrigin(p.Origin())
+			}
 		}
 		told := n.Published()
 		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions

@@ -12,7 +12,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
 
@@ -223,7 +222,7 @@ func (p *pull) fetchHere(ctx context.Context, model stock.Model) error {
 	}
 
 	// The claim lets the fetch replace a model that a user added, and keeps the new replica unmanaged until the cluster has agreed.
-	p.m.owners.Claim(p.req.Name, model.Model, owner.Own)
+	p.m.owners.Claim(p.req.Name, model.Model, cluster.MachinesOwn)
 	defer p.m.owners.Unclaim(p.req.Name, model.Model)
 	return p.fetchForUser(ctx, model.Model)
 }
@@ -287,14 +286,13 @@ func (p *pull) replicateAndWait(ctx context.Context, model stock.Model) error {
 
 // replicateInBackground has the cluster agree on the model that is on this node, and returns before it is replicated.
 func (p *pull) replicateInBackground(ctx context.Context, model stock.Model) error {
-	change := deferredChange{PlaceRequest: p.placeRequestFor(ctx, model), Adopts: true, IsAsked: true}
+	change := deferredChange{PlaceRequest: p.placeRequestFor(ctx, model)}.withOrigin(p.originAfter(model.Model))
 	change.Asked = p.m.deps.Self
-	change.Place.Made = p.localBefore.Made && p.localBefore.Digest == model.Model
 
 	// The replica stays unmanaged if it is a copy of another machine's unmanaged model, or if the cluster must keep its current digest.
 	staysUnmanaged := func() bool {
 		_, isDesired := p.m.deps.State().DesiredModel(p.key)
-		isAnotherMachinesOwn := p.fromClusterOnly && !isDesired && !p.localBefore.Placed
+		isAnotherMachinesOwn := p.fromClusterOnly && !isDesired && p.localBefore.Origin() == cluster.MachinesOwn
 		return isAnotherMachinesOwn || p.replacesCreated(model.Model) || p.keepsAgreedVariant(change.PlaceRequest)
 	}
 
@@ -303,4 +301,20 @@ func (p *pull) replicateInBackground(ctx context.Context, model stock.Model) err
 		return err
 	}
 	return p.reportPlacement(placed)
+}
+
+// originAfter returns the origin of the version that the pull has put on this node.
+func (p *pull) originAfter(digest string) cluster.Origin {
+	// A pulled model only lacks its record while it waits for a quorum.
+	before := p.localBefore
+	waiting := p.m.allDeferred()[p.key]
+	isWaiting := waiting.origin() == cluster.PulledHere && *waiting.Place.Digest == before.Digest
+
+	switch {
+	case before.Digest == "" || isWaiting:
+		return cluster.Replicated.After(cluster.OnPull)
+	case before.Digest == digest:
+		return before.Origin().After(cluster.OnRepeatedPull)
+	}
+	return before.Origin().After(cluster.OnPull)
 }

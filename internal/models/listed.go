@@ -59,7 +59,8 @@ func (m *Models) pullListed(ctx context.Context) {
 // noteUsersModel records whether a user has added a model of this name. It is then not pulled, because the registry may have a different
 // model under the same name.
 func (m *Models) noteUsersModel(name string, model *listedModel) {
-	addedByUser := slices.ContainsFunc(m.deps.View().Replicas(name), func(r cluster.Replica) bool { return r.Model.AddedByUser() })
+	isProtected := func(r cluster.Replica) bool { return !r.Model.Origin().Allows(cluster.ReplaceByUpdate) }
+	addedByUser := slices.ContainsFunc(m.deps.View().Replicas(name), isProtected)
 	if addedByUser && !model.addedByUser {
 		m.deps.Log.Info(
 			"not pulling a model of models.pull, because a user added one with that name; `ollamamax place MODEL` replicates it",

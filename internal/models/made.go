@@ -16,12 +16,15 @@ func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isEnt
 
 	key := cluster.CanonicalModel(made.Name)
 	m.noteUnknownAskers(key)
+	event := cluster.OnPeersCreate
 	if isEntryNode {
+		event = cluster.OnCreate
 		m.askForMachine(key)
 	}
 
 	// The cluster always takes over the management of a created model.
-	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Adopts: true, IsAsked: isEntryNode, Creator: made.Creator}
+	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Creator: made.Creator}
+	change = change.withOrigin(before.Origin().After(event))
 	staysUnmanaged := func() bool { return false }
 	_, err := m.announce(ctx, change, before, staysUnmanaged)
 	return err
@@ -65,10 +68,9 @@ func requestForMade(made cluster.Model, on cluster.NodeID) cluster.PlaceRequest 
 func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 	for key, record := range m.owners.All() {
 		desired, isDesired := state.DesiredModel(key)
-		wasForwarded := record.Made && !record.Asked && record.Agreed
 		isSuperseded := desired.Digest != record.Digest && desired.Version > record.Version
 		isRecreated := isDesired && desired.Made && isSuperseded
-		if !wasForwarded || !isRecreated {
+		if record.Origin() != cluster.CreatedForPeer || !isRecreated {
 			continue
 		}
 

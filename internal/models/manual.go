@@ -10,10 +10,9 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// With models.manual, only a command that has entered on this node changes its models. The node reports no replica as Placed, and the
+// With models.manual, only a command that has entered on this node changes its models. The node reports each replica as MachinesOwn, and the
 // leader chooses it only for a model that it has or is fetching. It also refuses every order, because an older leader does not know that.
 //
 // So a command of this node that would wait for the leader's order begins the fetch itself.
@@ -84,7 +83,7 @@ func (p *pull) fetchIfManual(ctx context.Context, digest string) error {
 	}
 
 	if p.replacesLocal() {
-		p.m.owners.Claim(p.req.Name, digest, owner.Own)
+		p.m.owners.Claim(p.req.Name, digest, cluster.MachinesOwn)
 		defer p.m.owners.Unclaim(p.req.Name, digest)
 	}
 	defer p.m.deps.Refresh(ctx)

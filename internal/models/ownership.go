@@ -11,16 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// There are two kinds of replica in the local engine, and package owner stores the records:
+// Package owner stores the cluster.Origin of each replica in the local engine. A replica without a matching record is MachinesOwn.
 //
-//   - One with a record came through the cluster. A pull, an update or a deletion through any node may reach it.
-//   - Every other one is the machine's own, and is touched only when a user names or confirms it.
-//
-// A record has marks. Asked says that a user asked for the replica on this very node, and Made that a user created it here. A replica that
-// was created here, or that is a later version of the machine's own model, is an original, which no committed deletion reaches.
-//
-// A claim is made before a fetch for a user of this node, and lets the model replace the machine's own. Its kind says whether the new
-// replica gets a record (owner.Asked), or is the machine's own too (owner.Own).
+// A claim is made before a fetch for a user of this node. It lets the model replace whatever has its name, and says which origin it gets.
 
 // localModel returns the model that the local Ollama has under a canonical name.
 func (m *Models) localModel(key string) (cluster.Model, bool) {
@@ -43,20 +36,22 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, newDigest stri
 	m.mu.Unlock()
 
 	existing := cluster.Model{Name: name.String(), Digest: old.Digest, ModifiedAt: old.Modified}
-	desired, _ := m.deps.State().DesiredModel(name.String())
-	isCreated := desired.Made && desired.Digest == newDigest
-	return m.owners.MayReplace(existing, newDigest, isCreated, version)
+	change := cluster.ReplaceByUpdate
+	if desired, _ := m.deps.State().DesiredModel(name.String()); desired.Digest == newDigest {
+		change = desired.Replacement()
+	}
+	return m.owners.MayReplace(existing, newDigest, change, version)
 }
 
-// hasConsent reports whether an operator has confirmed that a fetch replaces this machine's own model, or a created one.
+// hasConsent reports whether an operator has confirmed that a fetch replaces a model whose origin protects it.
 func (m *Models) hasConsent(ctx context.Context, j *job, existing cluster.Model) bool {
 	peercall.CatchUp(ctx, m.deps.State, j.request.Version)
 	desired, isDesired := m.deps.State().DesiredModel(j.name)
 	return isDesired && desired.Digest == j.digest && desired.HasConsent(m.deps.Self, existing)
 }
 
-// noteInstalled records whether a model that has just been installed came through the cluster. The installer calls it as soon as the model
-// has its name, before anybody else can install something.
+// noteInstalled records the origin of a model that has just been installed. The installer calls it as soon as the model has its name,
+// before anybody else can install something.
 func (m *Models) noteInstalled(name manifest.Name, installed install.Held) {
 	key := cluster.CanonicalModel(name.String())
 	m.mu.Lock()
@@ -67,26 +62,27 @@ func (m *Models) noteInstalled(name manifest.Name, installed install.Held) {
 	}
 	m.mu.Unlock()
 
+	previous, _ := m.owners.Get(key)
+	claimed, isClaimed := m.owners.EndClaim(key, installed.Digest)
+
 	// A record needs the modification time. Without it, nobody could tell later whether a user has replaced the model.
-	isRecognizable := !installed.Modified.IsZero()
-	claimed := m.owners.EndClaim(key, installed.Digest)
-	if claimed == owner.Own || j == nil || !isRecognizable {
-		// Without a record, the replica is the machine's own.
-		m.warnUnrecorded(key, m.owners.Set(key, nil))
-		return
+	var origin cluster.Origin
+	switch {
+	case j == nil || installed.Modified.IsZero():
+		origin = cluster.MachinesOwn
+	case isClaimed:
+		origin = claimed
+	case previous.Digest == installed.Digest:
+		origin = previous.Origin().After(cluster.OnRepair)
+	default:
+		origin = previous.Origin().After(cluster.OnReplication)
 	}
 
-	previous, _ := m.owners.Get(key)
-	model := cluster.Model{Name: name.String(), Digest: installed.Digest, ModifiedAt: installed.Modified}
-	model.Asked = claimed == owner.Asked || claimed == owner.Original || previous.Asked
-	model.Original = claimed == owner.Original || previous.IsOriginal()
-	// A created model keeps its mark if a repair installs it again.
-	model.Made = previous.Made && previous.Digest == installed.Digest
-	model.Creator = previous.Creator
-	m.warnUnrecorded(key, m.owners.Placed(model, version))
+	model := cluster.Model{Name: name.String(), Digest: installed.Digest, ModifiedAt: installed.Modified, Creator: previous.Creator}
+	m.warnUnrecorded(key, m.owners.Record(model, origin, version))
 }
 
-// setUnmanaged makes a replica the machine's own.
+// setUnmanaged drops the record of a replica, so that the cluster leaves it alone.
 func (m *Models) setUnmanaged(ctx context.Context, key string) {
 	if _, hasRecord := m.owners.Get(key); hasRecord {
 		m.warnUnrecorded(key, m.owners.Set(key, nil))
@@ -94,18 +90,16 @@ func (m *Models) setUnmanaged(ctx context.Context, key string) {
 	}
 }
 
-// adopt records that the replica of an agreed change came through the cluster.
+// adopt records the origin of the replica of an agreed change.
 func (m *Models) adopt(ctx context.Context, key string, change deferredChange) {
 	held, _ := m.localModel(key)
-	if !change.Adopts || held.Digest != *change.Place.Digest || held.ModifiedAt.IsZero() {
+	origin := change.origin()
+	if origin == cluster.MachinesOwn || held.Digest != *change.Place.Digest || held.ModifiedAt.IsZero() {
 		return
 	}
 
-	held.Asked = change.IsAsked
-	held.Made = change.Place.Made
-	held.Original = !change.IsPulled
 	held.Creator = change.Creator
-	m.warnUnrecorded(key, m.owners.Placed(held, m.deps.State().Version))
+	m.warnUnrecorded(key, m.owners.Record(held, origin, m.deps.State().Version))
 	m.deps.Refresh(ctx)
 }
 
@@ -119,7 +113,7 @@ func (m *Models) forgetOwnership(key string) {
 
 func (m *Models) warnUnrecorded(key string, err error) {
 	if err != nil {
-		m.deps.Log.Warn("cannot record that a replica came through the cluster; it stays until a user deletes it", "model", key, "err", err)
+		m.deps.Log.Warn("cannot record where a replica came from; it stays until a user deletes it", "model", key, "err", err)
 	}
 }
 
@@ -149,7 +143,7 @@ func (m *Models) EngineFolder() string {
 	return m.deps.ModelsDir
 }
 
-// MarkOwnership gives a model of the local Ollama the marks of its ownership record.
+// MarkOwnership gives a model of the local Ollama the origin and the creator of its record.
 func (m *Models) MarkOwnership(model *cluster.Model) {
 	record, placed := m.owners.ReplicaOf(*model)
 	if !placed {

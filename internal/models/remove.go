@@ -118,18 +118,17 @@ func (m *Models) mayRemove(key string, record owner.Replica) (others []cluster.R
 		return nil, errors.New("the replica is newer than the cluster's placement, so it is kept")
 	}
 
-	if record.Made {
-		return nil, errors.New("a user created the model on this node, so it is kept until a user deletes it")
+	// A pull that is still running asks for the replica too.
+	origin := record.Origin()
+	if isDeleted && m.isPulling(key) {
+		origin = origin.After(cluster.OnRepeatedPull)
 	}
 
-	// A pull that is still running asks for the replica too.
-	marked := record.Mark(cluster.Model{})
-	marked.Asked = marked.Asked || m.isPulling(key)
-	if isDeleted && desired.DeletionCovers(marked) {
+	switch {
+	case isDeleted && desired.DeletionCovers(cluster.Model{}.WithOrigin(origin)):
 		return nil, nil
-	}
-	if isDeleted || record.Asked {
-		return nil, errors.New("a user asked for the model on this node, so it is kept until a user deletes it")
+	case isDeleted || !origin.Allows(cluster.RemoveSurplus):
+		return nil, errors.New("a user pulled or created the model on this node, so it is kept until a user deletes it")
 	}
 
 	// The model is still wanted, so another replica must be able to stand in for this one.

@@ -12,7 +12,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
 // A repair deletes a model and installs it again. deletedFile lists such models meanwhile, so that the node can finish the repair after
@@ -22,8 +21,8 @@ const deletedFile = "away.json"
 // deletedName is a name that a repair deletes and installs again.
 type deletedName struct {
 	FetchRequest
-	// Placed is set if the cluster managed the replica, and will again. Any other replica is restored as a user's.
-	Placed bool `json:"placed,omitempty"`
+	// IsManaged is set if the cluster managed the replica, and will again. Any other replica is restored as a user's.
+	IsManaged bool `json:"placed,omitempty"`
 }
 
 // deletes reports whether a repair has deleted a model, and is to install it again. The caller holds the lock.
@@ -42,11 +41,11 @@ func (m *Models) setDeleted(names []FetchRequest) error {
 	var list []deletedName
 	for _, name := range names {
 		held, _ := m.localModel(cluster.CanonicalModel(name.Name))
-		record, placed := m.owners.ReplicaOf(held)
-		if placed {
+		record, isManaged := m.owners.ReplicaOf(held)
+		if isManaged {
 			name.Version = record.Version
 		}
-		list = append(list, deletedName{FetchRequest: name, Placed: placed})
+		list = append(list, deletedName{FetchRequest: name, IsManaged: isManaged})
 	}
 
 	if err := m.writeDeleted(list); err != nil {
@@ -139,7 +138,7 @@ func (m *Models) reinstall(ctx context.Context, d deletedName) error {
 
 	// A user may have deleted the model meanwhile, or have given its name to another one.
 	key := cluster.CanonicalModel(d.Name)
-	deletedByUser := d.Placed && m.deletedSince(key, d.Version)
+	deletedByUser := d.IsManaged && m.deletedSince(key, d.Version)
 	tookTheName := func(model cluster.Model) bool {
 		return cluster.CanonicalModel(model.Name) == key && model.Digest != d.Digest
 	}
@@ -148,8 +147,8 @@ func (m *Models) reinstall(ctx context.Context, d deletedName) error {
 	}
 
 	// Without the claim, a user's model would come back as one that the cluster manages.
-	if !d.Placed {
-		m.owners.Claim(d.Name, d.Digest, owner.Own)
+	if !d.IsManaged {
+		m.owners.Claim(d.Name, d.Digest, cluster.MachinesOwn)
 	}
 
 	// What a repair has deleted comes back even if models.manual has been set since.

@@ -9,7 +9,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 )
 
@@ -34,8 +33,8 @@ func (p *pull) placeAndWait(ctx context.Context, model stock.Model) outcome {
 
 	// A claim records that a user wants the model on this node, and lets it replace a model that a user added.
 	isOutdatedHere := p.req.OpenPlacement && p.localBefore.Digest != "" && p.localBefore.Digest != digest
-	if p.req.Here || (isOutdatedHere && p.localBefore.AddedByUser()) {
-		m.owners.Claim(p.req.Name, digest, owner.Asked)
+	if p.req.Here || (isOutdatedHere && !p.localBefore.Origin().Allows(cluster.ReplaceByUpdate)) {
+		m.owners.Claim(p.req.Name, digest, m.owners.OriginAfterPull(p.key, digest))
 		defer m.owners.Unclaim(p.req.Name, digest)
 	}
 

@@ -89,7 +89,7 @@ func (m *Models) confirm(u *update, confirmed []api.ConfirmedUpdate) (replacesAn
 
 		u.replicas++
 		replacesAny = true
-		if r.Model.AddedByUser() {
+		if !r.Model.Origin().Allows(cluster.ReplaceByUpdate) {
 			u.consents = append(u.consents, cluster.ConsentTo(r.Node.ID, r.Model))
 		}
 	}
@@ -148,7 +148,7 @@ func (p *pull) rollOutUpdate(ctx context.Context) error {
 	// update, or is one that no user asked for on its node.
 	desired, _ := p.m.deps.State().DesiredModel(p.key)
 	needsCluster := func(r cluster.Replica) bool {
-		isSettled := r.Model.Asked && r.Is(desired.Digest)
+		isSettled := r.Model.Origin().IsAskedHere() && r.Is(desired.Digest)
 		return !isSettled && desired.MayReplace(r.Node.ID, r.Model)
 	}
 

@@ -267,5 +267,5 @@ func (m *Models) needsConfirmation(u *update, r cluster.Replica) bool {
 		// An earlier update to this version has already been confirmed.
 		return false
 	}
-	return r.Model.AddedByUser()
+	return !r.Model.Origin().Allows(cluster.ReplaceByUpdate)
 }

@@ -182,7 +182,9 @@ func (n *Node) describeModels(self *cluster.Node) {
 		model.Damaged = report.Damaged[model.Digest]
 		model.Shared = report.Shared[model.Digest]
 		n.models.MarkOwnership(model)
-		model.Placed = model.Placed && !self.ManualModels
+		if self.ManualModels {
+			*model = model.WithOrigin(cluster.MachinesOwn)
+		}
 		model.Spread, model.CannotRun = n.split.Describe(cluster.CanonicalModel(model.Name))
 	}
 }

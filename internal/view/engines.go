@@ -71,8 +71,7 @@ func sameHoldings(a, b *cluster.Node) bool {
 func sameModels(a, b []cluster.Model) bool {
 	return slices.EqualFunc(a, b, func(a, b cluster.Model) bool {
 		sameModel := a.Name == b.Name && a.ModelDigest() == b.ModelDigest()
-		sameMarks := a.Placed == b.Placed && a.Asked == b.Asked && a.Original == b.Original
-		return sameModel && sameMarks
+		return sameModel && a.Origin() == b.Origin()
 	})
 }
 

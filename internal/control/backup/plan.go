@@ -210,7 +210,7 @@ func (p planner) reasonToSkip(saved cluster.Desired, missing []string) string {
 
 // hasPlacedReplica reports whether some node got its replica of a model through the cluster.
 func (p planner) hasPlacedReplica(model string) bool {
-	return slices.ContainsFunc(p.view.Replicas(model), func(r cluster.Replica) bool { return r.Model.Placed })
+	return slices.ContainsFunc(p.view.Replicas(model), func(r cluster.Replica) bool { return r.Model.Origin() != cluster.MachinesOwn })
 }
 
 func pullHint(model string) string { return "use `ollamamax pull " + model + "`" }

@@ -33,51 +33,6 @@ var ErrNotOurs = errors.New("this machine has its own model with that name, so i
 
 const replicasFile = "placed.json"
 
-// Replica is the entry for a replica that came through the cluster.
-type Replica struct {
-	Cluster string `json:"cluster,omitempty"` // the id of the cluster; another one has no right to the replica
-	Model   string `json:"model"`             // the name that the cluster calls the model by
-	Digest  string `json:"digest"`            // the digest of the model's manifest
-	// Version is the version of the cluster's state in which the replica was desired. An older state, such as a restored backup,
-	// cannot remove or replace the replica.
-	Version uint64 `json:"version,omitempty"`
-	// Asked says that a user asked for the replica on this very node, so placement never removes it.
-	Asked bool `json:"asked,omitempty"`
-	// Pulled says that an Asked replica is no original. 0.7.0 did not record that, so all of its Asked replicas count as originals.
-	Pulled bool `json:"pulled,omitempty"`
-	// Made says that the replica is the original of a model that a user created, and Creator says who that was.
-	Made    bool            `json:"made,omitempty"`
-	Creator cluster.Creator `json:"creator,omitzero"`
-	// Agreed says that a Made replica was created through another node. It is therefore updated if a model of its name is created again.
-	Agreed bool `json:"agreed,omitempty"`
-	// Modified is when the engine last assigned the name, or when the llama-server's file last changed. It may be zero for a file that
-	// has not arrived yet. An entry with the zero time matches no replica in an Ollama.
-	Modified time.Time `json:"modified"`
-
-	// The rest is only for a file in the folder of a llama-server.
-	Blob string `json:"blob,omitempty"`
-	Size int64  `json:"size,omitempty"`
-	File string `json:"file,omitempty"` // in the folder
-	// Passing is set while the file is being added or removed. It is not published during that time.
-	Passing bool `json:"passing,omitempty"`
-	// Checked is when the file was last verified, and Damaged is set if that check failed.
-	Checked time.Time `json:"checked"`
-	Damaged bool      `json:"damaged,omitempty"`
-}
-
-// IsOriginal returns the value of cluster.Model.Original.
-func (r Replica) IsOriginal() bool { return r.Made || (r.Asked && !r.Pulled) }
-
-// Mark returns the model with the marks of its entry.
-func (r Replica) Mark(m cluster.Model) cluster.Model {
-	m.Placed = true
-	m.Asked = r.Asked
-	m.Made = r.Made
-	m.Original = r.IsOriginal()
-	m.Creator = r.Creator
-	return m
-}
-
 // Deps is what Owners needs of its node.
 type Deps struct {
 	Log *slog.Logger
@@ -100,20 +55,10 @@ type Owners struct {
 	isUnsaved bool // the last save has failed
 }
 
-// Kind says who will own a replica that a user has asked for, once it arrives. See Owners.Claim.
-type Kind int
-
-// The kinds of claim.
-const (
-	Own      Kind = iota + 1 // the machine's own
-	Asked                    // it came through the cluster, and a user has asked for it here
-	Original                 // like Asked, but it replaces the machine's own model; only EndClaim returns this kind
-)
-
 // claim records that a user is waiting for a model on this node. That model may replace only the one that had the name when the user asked.
 type claim struct {
 	digest   string
-	kind     Kind
+	origin   cluster.Origin // that the model gets when it arrives
 	replaces cluster.Model
 	users    int // the number of users who are waiting
 }
@@ -189,9 +134,7 @@ func (o *Owners) Release(key, digest string) error {
 		return nil
 	}
 
-	entry.Made = false
-	entry.Creator = cluster.Creator{}
-	o.replicas[key] = entry
+	o.replicas[key] = entry.WithOrigin(entry.Origin().After(cluster.OnSupersede))
 	return o.save()
 }
 
@@ -248,6 +191,28 @@ func (o *Owners) ReplicaOf(m cluster.Model) (Replica, bool) {
 	return entry, isUntouched
 }
 
+// OriginOf returns the origin of a model that the engine has.
+func (o *Owners) OriginOf(m cluster.Model) cluster.Origin {
+	if entry, isManaged := o.ReplicaOf(m); isManaged {
+		return entry.Origin()
+	}
+	return cluster.MachinesOwn
+}
+
+// OriginAfterPull returns the origin that a model gets if a user of this node pulls it now.
+func (o *Owners) OriginAfterPull(key, digest string) cluster.Origin {
+	if held, exists := o.deps.Held(key); exists {
+		return o.OriginOf(held).After(cluster.OnPull)
+	}
+
+	// An entry outlives a model that the engine has lost.
+	entry, _ := o.Get(key)
+	if entry.Digest == digest {
+		return entry.Origin().After(cluster.OnRepeatedPull)
+	}
+	return entry.Origin().After(cluster.OnPull)
+}
+
 // modified returns when a model last got its name. That is the time that the engine reports, or the time in its folder if that is later.
 func (o *Owners) modified(m cluster.Model) time.Time {
 	dir := o.deps.Folder()
@@ -262,35 +227,32 @@ func (o *Owners) modified(m cluster.Model) time.Time {
 	return m.ModifiedAt
 }
 
-// Placed records that a replica came through the cluster, and whether a user asked for it or created it. If this node crashes before
-// the call, the replica counts as the machine's own, so the cluster never removes it.
-func (o *Owners) Placed(m cluster.Model, version uint64) error {
+// Record stores the origin of a replica. If this node crashes before the call, the replica counts as an original, so the cluster never
+// removes it.
+func (o *Owners) Record(m cluster.Model, origin cluster.Origin, version uint64) error {
+	key := cluster.CanonicalModel(m.Name)
+	if origin == cluster.MachinesOwn {
+		return o.Set(key, nil)
+	}
+
 	entry := Replica{
 		Cluster:  o.deps.ClusterID(),
 		Model:    m.Name,
 		Digest:   m.Digest,
 		Version:  version,
 		Modified: o.modified(m),
-		Asked:    m.Asked,
-		Made:     m.Made,
-		Agreed:   m.Made && !m.Asked,
-		Pulled:   m.Asked && !m.Original,
+		Creator:  m.Creator,
 	}
-	if m.Made {
-		entry.Creator = m.Creator
-	}
-	return o.Set(cluster.CanonicalModel(m.Name), &entry)
+	return o.Set(key, new(entry.WithOrigin(origin)))
 }
 
-// Claim records that a user has asked this node for a model that it lacks. The model may then replace the one that has the name now.
-func (o *Owners) Claim(name, digest string, kind Kind) {
+// Claim records that a user has asked this node for a model that it lacks. The model may then replace the one that has the name now,
+// and gets the origin.
+func (o *Owners) Claim(name, digest string, origin cluster.Origin) {
 	key := cluster.CanonicalModel(name)
 	held, _ := o.deps.Held(key)
 	if held.Digest == digest {
 		return
-	}
-	if _, isManaged := o.ReplicaOf(held); kind == Asked && held.Digest != "" && !isManaged {
-		kind = Original
 	}
 
 	o.mu.Lock()
@@ -299,7 +261,7 @@ func (o *Owners) Claim(name, digest string, kind Kind) {
 	if earlier := o.claims[key]; earlier.digest == digest {
 		users += earlier.users
 	}
-	o.claims[key] = claim{digest: digest, kind: kind, replaces: held, users: users}
+	o.claims[key] = claim{digest: digest, origin: origin, replaces: held, users: users}
 }
 
 // Unclaim records that a user no longer waits for a model. The model may still arrive, but the claim no longer lets it replace another.
@@ -328,23 +290,22 @@ func (o *Owners) Claimed(key, digest string) bool {
 	return digest != "" && o.claims[key].digest == digest
 }
 
-// EndClaim drops the claim on a model that has arrived or was deleted, and returns its kind, or 0 if there was none. If digest is
-// "", any digest matches.
-func (o *Owners) EndClaim(key, digest string) Kind {
+// EndClaim drops the claim on a model that has arrived or was deleted, and returns its origin. If digest is "", any digest matches.
+func (o *Owners) EndClaim(key, digest string) (origin cluster.Origin, wasClaimed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	c := o.claims[key]
-	if digest != "" && c.digest != digest {
-		return 0
+	c, exists := o.claims[key]
+	if !exists || (digest != "" && c.digest != digest) {
+		return origin, false
 	}
 	delete(o.claims, key)
-	return c.kind
+	return c.origin, true
 }
 
 // MayReplace returns an error unless the model with newDigest may replace the one that the engine holds. version is the version of the
-// cluster's state in which the new model was desired, and isCreated says that it comes from a user instead of a registry.
-func (o *Owners) MayReplace(held cluster.Model, newDigest string, isCreated bool, version uint64) error {
+// cluster's state in which the new model was desired.
+func (o *Owners) MayReplace(held cluster.Model, newDigest string, change cluster.Change, version uint64) error {
 	o.mu.Lock()
 	c := o.claims[cluster.CanonicalModel(held.Name)]
 	o.mu.Unlock()
@@ -355,10 +316,8 @@ func (o *Owners) MayReplace(held cluster.Model, newDigest string, isCreated bool
 		return nil
 	}
 
-	// The cluster may update the replicas that it manages, as in cluster.Desired.MayReplace.
 	entry, isManaged := o.ReplicaOf(held)
-	isProtected := entry.Made || (entry.IsOriginal() && isCreated)
-	if isManaged && !isProtected && version > entry.Version {
+	if isManaged && entry.Origin().Allows(change) && version > entry.Version {
 		return nil
 	}
 	return fmt.Errorf("assign the name %s to model %.12s: %w", held.Name, newDigest, ErrNotOurs)

@@ -39,8 +39,8 @@ func (p *planner) betterNode(model string, desired cluster.Desired) *cluster.Nod
 
 	// A GPU's size only suggests its speed. So a clearly better GPU is enough to add an extra replica, but to move one, the GPU must
 	// be much faster. Extra replicas wait for the end of an upgrade, because a leader of 0.6.0 or older would remove them again.
-	cameThroughCluster := slices.ContainsFunc(holders, func(c *candidate) bool { return c.replica.Model.Placed })
-	mayAddExtra := allowsExtraReplica(desired) && cameThroughCluster && p.allRunOneVersion()
+	isManagedModel := slices.ContainsFunc(holders, func(c *candidate) bool { return c.replica.Model.Origin() != cluster.MachinesOwn })
+	mayAddExtra := allowsExtraReplica(desired) && isManagedModel && p.allRunOneVersion()
 	needed := muchFaster
 	if mayAddExtra {
 		needed = clearlyBetter
@@ -79,7 +79,7 @@ func (p *planner) betterNode(model string, desired cluster.Desired) *cluster.Nod
 // It simulates that state by changing the candidates.
 func (p *planner) wouldBeSurplus(recipient *candidate, holders []*candidate, desired cluster.Desired) bool {
 	recipient.holding = holdsModel
-	replica := cluster.Replica{Target: recipient.node.Main(), Model: cluster.Model{Digest: desired.Digest, Placed: true}}
+	replica := cluster.Replica{Target: recipient.node.Main(), Model: cluster.Model{Digest: desired.Digest}.WithOrigin(cluster.Replicated)}
 	recipient.score = p.keepScore(&replica)
 	for _, c := range holders {
 		c.available = true

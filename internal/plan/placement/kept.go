@@ -55,11 +55,12 @@ func Kept(cfg Config, in Input, desired cluster.Desired) (kept []Leftover) {
 
 // whyKept says why no plan removes a replica that was not chosen, or returns "" if the replica itself gives no such reason.
 func whyKept(r cluster.Replica, desired cluster.Desired, ollamaKeepsOne bool) (why string, removable bool) {
-	isOwn := !r.Model.Placed
+	origin := r.Model.Origin()
+	isOwn := origin == cluster.MachinesOwn
 	switch {
 	case r.Node.ManualModels:
 		return "its node " + cluster.ManualOnly, false
-	case r.Model.Made && !r.Is(desired.Digest):
+	case origin.IsCreated() && !r.Is(desired.Digest):
 		return "it is a different version of the model, which a user created there", false
 	case isOwn && !r.Is(desired.Digest):
 		return "it is the machine's own, and a different version of the model", false
@@ -67,9 +68,9 @@ func whyKept(r cluster.Replica, desired cluster.Desired, ollamaKeepsOne bool) (w
 		return "no other Ollama will have the model, and a llama-server gets only its weights", false
 	case isOwn:
 		return "it is the machine's own", true
-	case r.Model.Made:
+	case origin.IsCreated():
 		return "a user created the model on that node", true
-	case r.Model.Asked:
+	case origin.IsAskedHere():
 		return "a user asked for it on that node", true
 	case desired.Pin:
 		return "the model is pinned", true

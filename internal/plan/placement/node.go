@@ -106,9 +106,6 @@ func isManaged(r cluster.Replica) bool {
 	return isOllama(r.Node) || (takesWeights(r.Node) && r.Model.Weights != "")
 }
 
-// isPermanent reports whether a replica stays on its node whatever the placement says: it is the machine's own, or a user asked for it.
-func isPermanent(m cluster.Model) bool { return m.AddedByUser() || m.Asked }
-
 // inService reports whether the node is neither drained nor removed by an operator. A node that drains only because it is stopping
 // (Leaving) will be back, and so stays in service.
 func inService(n *cluster.Node) bool {

@@ -5,9 +5,8 @@
 // A plan depends only on the agreed state and on the nodes' reports, so a new leader continues where the last one stopped.
 // These rules hold whatever the nodes report:
 //
-//   - Only replicas that came through the cluster (cluster.Model.Placed) are removed or replaced. All others are their machines'
-//     own, and are replaced only with a cluster.Consent.
-//   - A replica that a user asked for on its node (cluster.Model.Asked) is removed only if somebody deletes the model. It is updated
+//   - A replica is removed or replaced only if its cluster.Origin allows that.
+//   - A replica that a user asked for on its node is removed only if somebody deletes the model. It is updated
 //     even if the placement excludes its node.
 //   - A surplus replica is removed only if the desired number remains on other nodes, all of them alive. The last replica
 //     is removed only if somebody deleted the model.

@@ -108,10 +108,10 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 
 	return []int64{
 		// A replica that the cluster has not placed stays in any case.
-		toInt(!r.Model.Placed),
+		toInt(r.Model.Origin() == cluster.MachinesOwn),
 		speed(n, need),
 		// This comes after the speed, so that pulls on slow nodes never make the replica on a fast one a surplus.
-		toInt(r.Model.Asked),
+		toInt(r.Model.Origin().IsAskedHere()),
 		toInt(!n.Intermittent),
 		gpuSize(n),
 		logRatio(total, need),

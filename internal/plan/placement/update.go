@@ -7,7 +7,7 @@ import (
 )
 
 // A new version of a model goes to the nodes that have the old one. A node that is off, reserved by its owner or on battery stays
-// chosen, and its update is postponed. A replica is permanent if it is never a surplus, because a user has put it on its node.
+// chosen, and its update is postponed.
 
 // isOutdated reports whether the node has another version under the name, which the desired one may replace.
 func (p *planner) isOutdated(c *candidate, desired cluster.Desired) bool {
@@ -16,7 +16,7 @@ func (p *planner) isOutdated(c *candidate, desired cluster.Desired) bool {
 	}
 
 	// A replica that the placement excludes is removed instead of updated.
-	if c.excluded && !isPermanent(c.replica.Model) {
+	if c.excluded && c.replica.Model.Origin().Allows(cluster.RemoveSurplus) {
 		return false
 	}
 	return desired.MayReplace(c.node.ID, c.replica.Model) && !p.mayBeVariant(c.replica.Model, desired)
@@ -53,7 +53,7 @@ func postponeOnBattery(all []*candidate, desired cluster.Desired) {
 
 // withUpdates adds to the chosen nodes those others whose outdated replica no plan would remove as a surplus, so that it is updated.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
-	// A replica stays if it serves while the chosen nodes are off, is faster than all of them, or is permanent.
+	// A replica stays if it serves while the chosen nodes are off, is faster than all of them, or is never a surplus.
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
 	slices.SortFunc(others, rank.compare)
 	for _, c := range others {
@@ -62,7 +62,7 @@ func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 		}
 		servesAtNight := mayBeOff && isAlwaysOn(c)
 		isFastest := !slices.ContainsFunc(chosen, func(other *candidate) bool { return other.rating.speed >= c.rating.speed })
-		if servesAtNight || isFastest || isPermanent(c.replica.Model) {
+		if servesAtNight || isFastest || !c.replica.Model.Origin().Allows(cluster.RemoveSurplus) {
 			chosen = append(chosen, c)
 		}
 	}
