@@ -237,7 +237,7 @@ func TestOnlyTheCodecsNameTheMarksOfAnOrigin(t *testing.T) {
 	}{
 		{"cluster/replica.go", []string{"Placed", "Asked", "Made", "Original"}, []string{"cluster/origin.go", "control/restricted.go"}},
 		{"models/owner/record.go", []string{"Asked", "Pulled", "Made", "Agreed"}, []string{"models/owner/record.go", "models/deferred_records.go"}},
-		{"models/deferred_records.go", []string{"Adopts", "IsAsked", "IsPulled"}, []string{"models/deferred_records.go"}},
+		{"models/deferred_records.go", []string{"Adopts", "AdoptsOriginal", "IsAsked", "IsPulled"}, []string{"models/deferred_records.go"}},
 	}
 
 	product := findEncodedStructs(t)

@@ -99,6 +99,7 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	// The list of models is also needed only for warnings.
 	var list api.Models
 	_ = c.Get(ctx, "/api/v1/models", &list)
+	findings = append(findings, doctor.DescribeVersions(status.Nodes, list.Models)...)
 	findings = append(findings, doctor.WarnOfOldOllamas(status.Nodes, list.Models)...)
 	findings = append(findings, doctor.WarnOfNewNodes(status.Nodes, list.Models)...)
 	return append(findings, doctor.WarnOfSingleReplicas(list.Models)...)

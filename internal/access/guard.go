@@ -134,7 +134,9 @@ func (route *guardedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	// A caller who sends a key gets only its rights, even where no key is needed.
+	isUnaddressed := r.Header[cluster.UnaddressedHeader] != nil
 	if err == nil {
+		caller.Unaddressed = isUnaddressed
 		route.serveIdentified(w, r, caller)
 		return
 	}
@@ -155,8 +157,8 @@ func (route *guardedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	if route.management && g.cfg.trusts(r) {
-		r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{Trusted: true}))
+	if isTrusted := route.management && g.cfg.trusts(r); isTrusted || isUnaddressed {
+		r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{Trusted: isTrusted, Unaddressed: isUnaddressed}))
 	}
 	route.serveAllowed(w, r)
 }

@@ -17,25 +17,3 @@ func (n *Node) AsksFor(key string) bool {
 	held, _ := n.Model(key)
 	return held.Origin().IsAskedHere() || slices.ContainsFunc(n.Asks, func(a Ask) bool { return a.Name == key })
 }
-
-// Creator identifies who sent a create or a copy.
-type Creator struct {
-	Node NodeID `json:"node,omitempty"` // the entry node
-	Key  string `json:"key,omitempty"`  // the id of the API key, if there was one
-}
-
-// CreatorOf returns the Creator for a caller of an entry node.
-func CreatorOf(entry NodeID, caller Caller) Creator {
-	// MachineKey stands for a different user on each machine.
-	if caller.Key == MachineKey {
-		return Creator{Node: entry}
-	}
-	return Creator{Node: entry, Key: caller.Key}
-}
-
-// Is reports whether two creators have the same entry node or the same API key. An unknown creator matches nobody.
-func (c Creator) Is(other Creator) bool {
-	sameNode := c.Node != "" && c.Node == other.Node
-	sameKey := c.Key != "" && c.Key == other.Key
-	return sameNode || sameKey
-}

@@ -11,14 +11,14 @@ import (
 
 // candidate is one of the different models that share a name. In each numeric field, greater is better.
 type candidate struct {
-	model       Model
-	native      int // 1 if an engine that holds it serves the client's route without translation
-	addedByUser int // 1 if a user put it into the viewer's main engine
-	agreed      int // agreedDigest, agreedVariant or 0
-	local       int // inLocalMainEngine, inLocalAddedEngine or 0
-	alive       int // 1 if a living node holds it
-	main        int // 1 if a main engine holds it
-	count       int // engines on living nodes that hold it
+	model     Model
+	native    int // 1 if an engine that holds it serves the client's route without translation
+	staysHere int // 1 if it is in the viewer's main engine, and the agreed version may not replace it
+	agreed    int // agreedDigest, agreedVariant or 0
+	local     int // inLocalMainEngine, inLocalAddedEngine or 0
+	alive     int // 1 if a living node holds it
+	main      int // 1 if a main engine holds it
+	count     int // engines on living nodes that hold it
 }
 
 // The values of candidate.agreed.
@@ -37,7 +37,7 @@ const (
 // route. It prefers, in this order:
 //
 //  1. a model in an engine that has the client's own route
-//  2. the model that a user put into the viewer's main engine
+//  2. the model in the viewer's main engine, unless the agreed version may replace it
 //  3. the agreed digest, or else its variant, if a living node holds it
 //  4. the model that the viewer holds
 //  5. a model that a living node holds
@@ -77,7 +77,7 @@ func (v *View) rank(replicas []Replica, r *Request) []candidate {
 			c.main = 1
 		}
 		if replica.Node.ID == v.Self {
-			c.addLocalReplica(replica)
+			c.addLocalReplica(replica, v.desired[CanonicalModel(m.Name)])
 		}
 		if exact || replica.Node.Condition != Dead {
 			c.alive = 1
@@ -105,7 +105,7 @@ func (c *candidate) matches(m *Model, exact bool) bool {
 func betterFirst(a, b candidate) int {
 	return cmp.Or(
 		b.native-a.native,
-		b.addedByUser-a.addedByUser,
+		b.staysHere-a.staysHere,
 		// The agreement counts only if a living node holds the model.
 		b.agreed*b.alive-a.agreed*a.alive,
 		b.local-a.local,
@@ -132,7 +132,7 @@ func (v *View) agreement(r Replica) int {
 }
 
 // addLocalReplica notes that an engine of the viewer holds the model.
-func (c *candidate) addLocalReplica(r Replica) {
+func (c *candidate) addLocalReplica(r Replica, desired Desired) {
 	if !r.IsMain() {
 		c.local = max(c.local, inLocalAddedEngine)
 		return
@@ -140,8 +140,8 @@ func (c *candidate) addLocalReplica(r Replica) {
 
 	c.model = r.Model
 	c.local = inLocalMainEngine
-	if !r.Model.Origin().Allows(Bypass) {
-		c.addedByUser = 1
+	if !desired.MayReplace(r.Node.ID, r.Model) {
+		c.staysHere = 1
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Consent allows an update to replace one replica that a user added. It expires as soon as that user pulls or creates the model again,
-// because that changes the replica's time.
+// Consent allows the desired version to replace one replica whose origin protects it. It expires as soon as somebody pulls or creates
+// the model there again, because that changes the replica's time.
 type Consent struct {
 	Node       NodeID    `json:"node"`
 	Digest     string    `json:"digest"`
@@ -22,7 +22,7 @@ func (c Consent) equal(other Consent) bool {
 	return c.Node == other.Node && c.Digest == other.Digest && c.ModifiedAt.Equal(other.ModifiedAt)
 }
 
-// HasConsent reports whether an operator has confirmed that the desired version replaces this replica.
+// HasConsent reports whether a user has confirmed that the desired version replaces this replica.
 func (d Desired) HasConsent(node NodeID, m Model) bool {
 	return slices.ContainsFunc(d.Replaces, ConsentTo(node, m).equal)
 }
@@ -45,7 +45,8 @@ func (d Desired) MayReplace(node NodeID, m Model) bool {
 func (m Model) YieldsTo(creator Creator) bool {
 	if m.Origin() == CreatedForPeer {
 		// Releases up to 0.7.0 did not record the creator.
-		return m.Creator == Creator{} || m.Creator.Is(creator)
+		isUnknown := m.Creator == Creator{}
+		return (isUnknown && creator.Node != "") || m.Creator.Is(creator)
 	}
 	return m.Origin().Allows(ReplaceByCreate)
 }

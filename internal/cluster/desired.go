@@ -100,7 +100,7 @@ type Desired struct {
 	OrWhole bool `json:"or_whole,omitempty"`
 	// Made says that a user created the model with this digest, so no registry has it. Only that user may replace it by another digest.
 	Made bool `json:"made,omitempty"`
-	// Replaces are the replicas that users added, and that an update to this digest may replace.
+	// Replaces are the replicas that this digest may replace although their origin protects them.
 	Replaces []Consent `json:"replaces,omitempty"`
 	// Deleted is the time when somebody deleted the model; nil for a model that is not deleted. A node that was away then deletes its
 	// older replicas when it comes back.
@@ -315,6 +315,14 @@ func (d Desired) changed(p *Place) Desired {
 		d.OrWhole = false
 	}
 	return d
+}
+
+// createdDigest returns the digest if a user has created that version, and otherwise "".
+func (d Desired) createdDigest() string {
+	if d.Made {
+		return d.Digest
+	}
+	return ""
 }
 
 // mergeNodes returns the nodes of both lists, sorted and without duplicates; nil for none.

@@ -305,6 +305,8 @@ type Caller struct {
 	Trusted bool
 	// OnOllamaPort marks a caller of the port that the node has taken over from Ollama.
 	OnOllamaPort bool
+	// Unaddressed marks a caller who has not chosen this node. See UnaddressedHeader.
+	Unaddressed bool
 }
 
 // MachineKey takes the place of a key's id for the user who runs a machine. The State has no such key.

@@ -24,16 +24,16 @@ const (
 	Delete                             // a user has deleted the model for the cluster
 	ReplaceByCreate                    // somebody has created a model of that name on another node
 	ReplaceByUpdate                    // the registry has a newer version
-	Bypass                             // the node's own clients get the cluster's version instead
 )
 
+// allowed says what may happen to each origin. A user can allow more: see Consent and Sender.
 var allowed = [...]Change{
 	MachinesOwn:    0,
-	Replicated:     Bypass | ReplaceByUpdate | ReplaceByCreate | Delete | DeleteUnasked | RemoveSurplus,
-	PulledHere:     Bypass | ReplaceByUpdate | ReplaceByCreate | Delete,
-	UpdatedOwn:     Bypass | ReplaceByUpdate,
+	Replicated:     ReplaceByUpdate | ReplaceByCreate | Delete | DeleteUnasked | RemoveSurplus,
+	PulledHere:     ReplaceByUpdate | Delete,
+	UpdatedOwn:     ReplaceByUpdate,
 	CreatedHere:    0,
-	CreatedForPeer: Bypass,
+	CreatedForPeer: 0,
 }
 
 // Allows reports whether a change needs no confirmation.

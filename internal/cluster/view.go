@@ -25,14 +25,14 @@ type View struct {
 	// Desired holds the agreed digests of models, by CanonicalModel. It may be nil.
 	Desired map[string]string
 
-	byID           map[NodeID]*Node
-	engines        []Target                    // all but the fallback providers, in the order of Nodes
-	catalog        *catalog                    // which of the engines have which models
-	loaded         []map[string]*Loaded        // each engine's loaded models, by CanonicalModel
-	holders        []atomic.Pointer[[]Replica] // each model's replicas, cached on first use by holdersOf
-	createdDigests map[string]string           // the desired digests of models that users have created, by CanonicalModel
-	deleted        map[string][]Replica        // the remaining replicas of deleted models, by CanonicalModel
-	fallbacks      fallbackIndex
+	byID      map[NodeID]*Node
+	engines   []Target                    // all but the fallback providers, in the order of Nodes
+	catalog   *catalog                    // which of the engines have which models
+	loaded    []map[string]*Loaded        // each engine's loaded models, by CanonicalModel
+	holders   []atomic.Pointer[[]Replica] // each model's replicas, cached on first use by holdersOf
+	desired   map[string]Desired          // the State's models, by CanonicalModel
+	deleted   map[string][]Replica        // the remaining replicas of deleted models, by CanonicalModel
+	fallbacks fallbackIndex
 }
 
 // Replica is a model in one engine.
@@ -85,12 +85,9 @@ func (v *View) SetDesired(models map[string]Desired) {
 	v.hideDeleted(models)
 
 	v.Desired = make(map[string]string, len(models))
-	v.createdDigests = map[string]string{}
+	v.desired = models
 	for key, desired := range models {
 		v.Desired[key] = desired.Digest
-		if desired.Made {
-			v.createdDigests[key] = desired.Digest
-		}
 	}
 
 	// Which replicas count as variants depends on the created models, so the cached lists are outdated.
@@ -102,7 +99,7 @@ func (v *View) SetDesired(models map[string]Desired) {
 func (v *View) IsPulled(model string) bool {
 	key := CanonicalModel(model)
 	digest := v.Desired[key]
-	if digest == "" || v.createdDigests[key] != "" {
+	if digest == "" || v.desired[key].Made {
 		return false
 	}
 

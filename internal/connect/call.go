@@ -41,6 +41,7 @@ func (c *Connection) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	out := r.WithContext(ctx)
 	out.URL = to
+	out.Header.Set(cluster.UnaddressedHeader, "1")
 	usesSavedKey := c.authorize(out.Header)
 	resp, err := c.transport.RoundTrip(out)
 	if err == nil {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
@@ -40,5 +41,9 @@ func (e *SavedEntry) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !strings.HasPrefix(r.URL.String(), e.URL+"/") {
 		return nil, errors.New("refused a redirect to another address")
 	}
-	return e.transport.RoundTrip(r)
+
+	// The user has not chosen this node.
+	marked := r.Clone(r.Context())
+	marked.Header.Set(cluster.UnaddressedHeader, "1")
+	return e.transport.RoundTrip(marked)
 }

@@ -43,6 +43,7 @@ func (c *Control) diagnose(r *http.Request) (int, any, error) {
 	findings := slices.Concat(
 		doctor.Diagnose(status, network, c.deps.Faults()),
 		doctor.DiagnoseAdded(status, nil, c.deps.Engines.Problems()),
+		doctor.DescribeVersions(status.Nodes, models),
 		doctor.WarnOfOldOllamas(status.Nodes, models),
 		doctor.WarnOfNewNodes(status.Nodes, models),
 		doctor.WarnOfSingleReplicas(models),

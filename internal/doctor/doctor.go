@@ -96,7 +96,6 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	diagnoseSharedEngines(s.Nodes, add)
 	diagnoseContexts(s.Nodes, add)
 	diagnoseNames(s.Nodes, warn)
-	diagnoseModelVersions(s.Nodes, add)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)
 	diagnoseWebUI(s.Nodes, add)

@@ -1,18 +1,27 @@
 package doctor
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// diagnoseModelVersions reports each model that has different versions on different nodes. It is not a problem, because users may want
-// that.
-func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
+// DescribeVersions reports each model that has different versions on different nodes, and which node serves which. That is no problem,
+// because users may want it.
+func DescribeVersions(nodes []*cluster.Node, models []api.Model) (findings []Finding) {
 	v := cluster.NewView("", time.Time{}, slices.Clone(nodes))
+	v.Desired = map[string]string{}
+	for _, m := range models {
+		if m.Desired != nil {
+			v.Desired[cluster.CanonicalModel(m.Name)] = m.Desired.Digest
+		}
+	}
+
 	names := map[string]bool{}
 	for _, n := range nodes {
 		for t := range n.Targets() {
@@ -24,16 +33,36 @@ func diagnoseModelVersions(nodes []*cluster.Node, add addFunc) {
 
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if versions := versionsOf(v.Holders(name)); len(versions) > 1 && !cluster.CloudModel(name) {
-			add("cluster", "the nodes have different versions of "+name+": "+strings.Join(versions, "; ")+
-				". Their responses may differ, and embedding requests never fail over to a different version. "+
-				"To get the same version everywhere, run `ollamamax update "+name+"`, or give the other versions their own names", "")
+			what := "the nodes have different versions of " + name + ": " + strings.Join(versions, "; ") + ". " + whoServesWhich(v, name) +
+				" Their responses may differ, and embedding requests never fail over to a different version. " +
+				"To get the same version everywhere, run `ollamamax update " + name + "`, or give the other versions their own names"
+			findings = append(findings, Finding{Where: "cluster", What: what})
 		}
 	}
+	return findings
+}
+
+const shortDigest = 12
+
+// whoServesWhich returns a sentence that says which version the clients of each node get.
+func whoServesWhich(v *cluster.View, name string) string {
+	const text = "Each of these nodes serves its version to its own clients"
+
+	var others []string
+	for _, n := range v.Nodes {
+		if !slices.ContainsFunc(v.Holders(name), func(r cluster.Replica) bool { return r.Node == n }) {
+			others = append(others, n.Name)
+		}
+	}
+	chosen, _ := v.Chosen(name, "/api/chat")
+	if len(others) == 0 || chosen.Digest == "" {
+		return text + "."
+	}
+	return fmt.Sprintf("%s, and the clients of %s get %.*s.", text, strings.Join(others, ", "), shortDigest, chosen.Digest)
 }
 
 // versionsOf returns a text for each version of a model, such as "1a2b3c4d5e6f on pc, tower". Variants for other runners are one version.
 func versionsOf(holders []cluster.Replica) (versions []string) {
-	const shortDigest = 12
 	// firsts[i] is the first replica that has versions[i].
 	var firsts []cluster.Replica
 	for _, r := range holders {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -8,12 +9,41 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// announcer is a ResponseWriter that puts progress records of the gateway's own before an engine's stream of such records. Once it has
+// announcer is a ResponseWriter that puts progress records of the gateway's own around an engine's stream of such records. Once it has
 // sent one, it is too late for an error status. An error's body then becomes the last record, as with Ollama alone.
 type announcer struct {
 	http.ResponseWriter
 	status   string // announced before the engine's first record; may be ""
 	hasBegun bool
+	// holdsSuccess says that the engine's last record is held back, because a warning must come before it.
+	holdsSuccess bool
+}
+
+const successRecord = `{"status":"success"}` + "\n"
+
+func (a *announcer) Write(records []byte) (int, error) {
+	rest, endsWithSuccess := bytes.CutSuffix(records, []byte(successRecord))
+	a.holdsSuccess = a.holdsSuccess || endsWithSuccess
+	if _, err := a.ResponseWriter.Write(rest); err != nil {
+		return 0, err
+	}
+	return len(records), nil
+}
+
+// finish ends a stream that has succeeded, with the text of warning unless that is "". As in a pull, the last record repeats it.
+func (a *announcer) finish(warning func() string) {
+	if !a.holdsSuccess {
+		return
+	}
+
+	// A write fails only if the client is gone.
+	records := json.NewEncoder(a.ResponseWriter)
+	last := map[string]string{"status": "success"}
+	if text := warning(); text != "" {
+		last["warning"] = text
+		_ = records.Encode(map[string]string{"status": "warning: " + text, "warning": text})
+	}
+	_ = records.Encode(last)
 }
 
 // report sends a progress record before an engine has got the request.

@@ -7,12 +7,19 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A model's creator may later delete it through any node, so the node that makes the model must learn who that is.
+// Who has sent a create or a copy decides what it may replace, and who may later delete the model. So the node that makes the model
+// must learn that.
 
 // creatorHeader carries the id of the client's API key in a create or a copy for another node.
 const creatorHeader = "X-Ollamamax-Creator"
 
-type peersCreator struct{}
+type peersCaller struct{}
+
+// forwardedCaller is the client of another node.
+type forwardedCaller struct {
+	entry  cluster.NodeID
+	caller cluster.Caller
+}
 
 func createsModel(r *http.Request) bool {
 	return r.URL.Path == "/api/create" || r.URL.Path == "/api/copy"
@@ -20,24 +27,36 @@ func createsModel(r *http.Request) bool {
 
 // setCreatorHeader prepares a request for another node.
 func setCreatorHeader(r *http.Request) {
-	if createsModel(r) {
-		r.Header.Set(creatorHeader, cluster.CallerOf(r.Context()).Key)
+	if !createsModel(r) {
+		return
+	}
+
+	caller := cluster.CallerOf(r.Context())
+	r.Header.Set(creatorHeader, caller.Key)
+	if caller.Unaddressed {
+		r.Header.Set(cluster.UnaddressedHeader, "1")
 	}
 }
 
-// contextWithCreator returns the context of another node's request, in which creatorOf finds that node's client.
+// contextWithCreator returns the context of another node's request, in which senderOf finds that node's client.
 func contextWithCreator(r *http.Request) context.Context {
 	if !createsModel(r) {
 		return r.Context()
 	}
-	creator := cluster.CreatorOf(cluster.NodeID(r.RemoteAddr), cluster.Caller{Key: r.Header.Get(creatorHeader)})
-	return context.WithValue(r.Context(), peersCreator{}, creator)
+
+	caller := cluster.Caller{
+		Key:          r.Header.Get(creatorHeader),
+		Unaddressed:  r.Header[cluster.UnaddressedHeader] != nil,
+		OnOllamaPort: r.Header[guestHeader] != nil,
+	}
+	return context.WithValue(r.Context(), peersCaller{}, forwardedCaller{entry: cluster.NodeID(r.RemoteAddr), caller: caller})
 }
 
-// creatorOf returns who has sent the create or the copy that the node self serves.
-func creatorOf(ctx context.Context, self cluster.NodeID) cluster.Creator {
-	if creator, isForwarded := ctx.Value(peersCreator{}).(cluster.Creator); isForwarded {
-		return creator
+// senderOf returns who has sent the create or the copy that this node serves.
+func (g *Gateway) senderOf(ctx context.Context) cluster.Sender {
+	v := g.deps.View()
+	if forwarded, isForwarded := ctx.Value(peersCaller{}).(forwardedCaller); isForwarded {
+		return v.SenderOf(forwarded.entry, forwarded.caller)
 	}
-	return cluster.CreatorOf(self, cluster.CallerOf(ctx))
+	return v.SenderOf(v.Self, cluster.CallerOf(ctx))
 }

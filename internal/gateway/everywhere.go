@@ -45,6 +45,10 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 		g.fail(x, err)
 		return
 	}
+	if err := g.mustSpareOriginal(x.ctx, req); err != nil {
+		g.fail(x, err)
+		return
+	}
 
 	v := g.deps.View()
 	targets := g.targets(concerns)

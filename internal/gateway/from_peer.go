@@ -80,7 +80,7 @@ func (g *Gateway) servePeer(x *exchange) {
 		refusePeer(x, notServing)
 		return
 	}
-	if why := whyProtected(own, req, creatorOf(x.ctx, own.Node.ID)); why != "" {
+	if why := whyProtected(own, req, g.senderOf(x.ctx)); why != "" {
 		refusePeer(x, why)
 		return
 	}

@@ -46,7 +46,7 @@ func (k *keeper) Pull(ctx context.Context, req PullRequest, progress func([]byte
 	return k.err
 }
 
-func (k *keeper) MadeHere(ctx context.Context, _, made cluster.Model, isAsked bool) error {
+func (k *keeper) MadeHere(ctx context.Context, _, made cluster.Model, _ cluster.Sender, isAsked bool) error {
 	if !isAsked {
 		k.said = append(k.said, fmt.Sprintf("made %s for a peer: %s", made.Name, made.Digest))
 		return nil

@@ -116,11 +116,23 @@ func (m *Models) knownAskers(key string) (ids []cluster.NodeID) {
 		if isSelf {
 			node.Asks = m.Asks()
 		}
-		if node.AsksFor(key) || (isSelf && m.isPulling(key)) {
+		if m.wantsDesiredVersion(&node, key) || (isSelf && m.isPulling(key)) {
 			ids = append(ids, n.ID)
 		}
 	}
 	return ids
+}
+
+// wantsDesiredVersion reports whether the cluster's version of a model is wanted through a node. A machine that keeps another version
+// than a created one has asked only for its own.
+func (m *Models) wantsDesiredVersion(n *cluster.Node, key string) bool {
+	desired, _ := m.deps.State().DesiredModel(key)
+	held, isHeld := n.Model(key)
+	hasOtherVersion := isHeld && held.ModelDigest() != desired.Digest
+	if desired.Made && hasOtherVersion && !desired.MayReplace(n.ID, held) {
+		return slices.ContainsFunc(n.Asks, func(a cluster.Ask) bool { return a.Name == key && a.ForCluster })
+	}
+	return n.AsksFor(key)
 }
 
 func (m *Models) serveAskers(w http.ResponseWriter, r *http.Request) {

@@ -56,7 +56,9 @@ func (p *pull) checkCreated(ctx context.Context, digest string) error {
 	// Not even `ollama pull` replaces the last replica of a model that was created through another node.
 	isOnlineOrExpectedBack := func(n *cluster.Node) bool { return n.Condition != cluster.Dead || n.Away() }
 	survives := slices.ContainsFunc(p.createdElsewhere(digest), isOnlineOrExpectedBack)
-	if holdsCreatedReplica && p.localBefore.Origin().Allows(cluster.Bypass) && !survives {
+	origin := p.localBefore.Origin()
+	isThisMachinesWork := origin == cluster.MachinesOwn || origin == cluster.CreatedHere
+	if holdsCreatedReplica && !isThisMachinesWork && !survives {
 		return fmt.Errorf("pull %s: this node has the last replica of a model with that name that a user created on another node: "+
 			"copy it to a new name, or remove it with `ollama rm` first", p.name)
 	}

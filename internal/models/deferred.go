@@ -42,7 +42,7 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 	desired, known := m.deps.State().Models[key]
 
 	// A managed replica that has not changed needs no new agreement, unless the cluster wants to delete or replace it.
-	isSafe := desired.Digest == before.Digest || !before.Origin().Allows(cluster.Bypass)
+	isSafe := desired.Digest == before.Digest || !desired.MayReplace(m.deps.Self, before)
 	clusterKeepsIt := !known || (desired.Deleted == nil && isSafe)
 	if isUnchanged && wasManaged && clusterKeepsIt {
 		// A user who creates the cluster's created model has an original of it, whether or not replication was first.
@@ -212,6 +212,11 @@ func (m *Models) agreeDeferredModel(ctx context.Context, key string, change defe
 	request.Deferred = true
 	request.Update = isDesired
 	request.Place.Replicas = m.replicasIfNew(key)
+	if len(request.Place.Replaces) > 0 && !m.supportsConsents(ctx, key) {
+		// The model is still replicated, and the pulled models of its name stay.
+		request.Place.Replaces = nil
+	}
+
 	placed, err := m.placeSoon(ctx, request)
 	if err == nil {
 		m.adopt(ctx, key, change)

@@ -26,9 +26,11 @@ type deferredChange struct {
 	Retracts bool `json:"retracts,omitempty"`
 
 	// With Place.Made, these marks encode the origin that the replica gets. Use origin and withOrigin instead.
-	Adopts   bool `json:"adopts,omitempty"`
-	IsAsked  bool `json:"is_asked,omitempty"`
-	IsPulled bool `json:"is_pulled,omitempty"`
+	Adopts bool `json:"adopts,omitempty"`
+	// AdoptsOriginal takes the place of Adopts for an original, so that an earlier release leaves that alone.
+	AdoptsOriginal bool `json:"adopts_original,omitempty"`
+	IsAsked        bool `json:"is_asked,omitempty"`
+	IsPulled       bool `json:"is_pulled,omitempty"`
 
 	Creator cluster.Creator `json:"creator,omitzero"`
 }
@@ -36,14 +38,15 @@ type deferredChange struct {
 // origin returns the origin that the replica gets once the cluster has agreed. It is MachinesOwn for a deletion, and in a file of 0.6.0
 // or older.
 func (c deferredChange) origin() cluster.Origin {
-	if !c.Adopts {
+	if !c.Adopts && !c.AdoptsOriginal {
 		return cluster.MachinesOwn
 	}
 	return owner.Replica{Asked: c.IsAsked, Pulled: c.IsPulled, Made: c.Place.Made}.Origin()
 }
 
 func (c deferredChange) withOrigin(o cluster.Origin) deferredChange {
-	c.Adopts = o != cluster.MachinesOwn
+	c.Adopts = o.Allows(cluster.Delete)
+	c.AdoptsOriginal = !c.Adopts && o != cluster.MachinesOwn
 	c.IsAsked = o.IsAskedHere()
 	c.IsPulled = o == cluster.PulledHere
 	c.Place.Made = o.IsCreated()
@@ -105,7 +108,7 @@ func (m *Models) loadDeferred() {
 	}
 }
 
-// Disown makes all models in the data directory of a stopped node the machine's own, so that the cluster may remove none of them.
+// Disown makes all models in the data directory of a stopped node originals, so that the cluster may remove none of them.
 func Disown(dataDir string) error {
 	dir := filepath.Join(dataDir, spoolDir)
 	err := os.Remove(filepath.Join(dir, deferredFile))

@@ -16,9 +16,9 @@ import (
 // Delete deletes a model for the caller in ctx, and returns the names of the nodes that keep it. After an error nothing is deleted. The error
 // is cluster.ErrUnknownModel if nobody has the model, and cluster.ErrTheirs if the caller may delete none of its replicas.
 //
-// A caller on Ollama's port speaks only for this machine (delete_here.go). Any other one deletes this node's replica and all that came
-// through the cluster, except the originals that it did not create. Nodes that are offline delete theirs when they come back. Without a
-// quorum, a model that this node lacks is not deleted.
+// A caller on Ollama's port speaks only for this machine (delete_here.go). Any other one deletes the model on all nodes, except the
+// originals that it did not create. If the command is addressed to this machine, its original goes too. Nodes that are offline follow
+// when they come back. Without a quorum, a model that this node lacks is not deleted.
 func (m *Models) Delete(ctx context.Context, name string) (kept []string, err error) {
 	// The owner may have changed the model directly in Ollama since the last poll.
 	m.deps.Refresh(ctx)
@@ -62,8 +62,8 @@ func (m *Models) deleteForCluster(ctx context.Context, name string) (kept []stri
 		return nil, err
 	}
 
-	// This ends the node's own downloads of the model, and a repair that would bring it back.
-	if !d.isHere {
+	// This ends the node's own downloads of the model, and a repair that would bring it back. That may be the repair of an original.
+	if !d.isHere && m.senderOf(ctx).IsAddressed() {
 		m.stopObtaining(ctx, d.key)
 	}
 
@@ -76,7 +76,7 @@ func (m *Models) deleteForCluster(ctx context.Context, name string) (kept []stri
 
 func originalsStay(name string, nodes []string) error {
 	return cluster.Explained(cluster.ErrTheirs, fmt.Sprintf(
-		"model '%s' stays on %s, where a user added it: run `ollama rm %s` there, or `ollamamax rm %s --everywhere`",
+		"model '%s' stays on %s, where it is an original: run `ollama rm %s` there, or `ollamamax rm %s --everywhere`",
 		name, strings.Join(nodes, ", "), name, name))
 }
 

@@ -13,10 +13,10 @@ type deletion struct {
 	desired   cluster.Desired
 	isDesired bool
 
-	isHere    bool
+	isHere    bool   // this node has the model, and the caller may delete it here
 	ownDigest string // of this node's replica, if a user added it
 
-	others  []string          // the names of all other nodes that have the model; each is in one of the next three lists
+	others  []string          // the names of the remaining nodes that have the model; each is in one of the next three lists
 	covered []cluster.Replica // they follow a committed deletion
 	created []cluster.Replica // the caller's own originals, on nodes that are online
 	kept    []string
@@ -30,20 +30,20 @@ func (m *Models) planDeletion(ctx context.Context, name, committedAs string) del
 	d := deletion{name: name, key: cluster.CanonicalModel(name)}
 	d.desired, d.isDesired = m.deps.State().DesiredModel(d.key)
 	deleted := cluster.Desired{Name: committedAs, Digest: d.desired.Digest}
-	caller := cluster.CreatorOf(m.deps.Self, cluster.CallerOf(ctx))
+	sender := m.senderOf(ctx)
 
 	for _, r := range m.deps.View().Replicas(d.key) {
 		if !engineCanDelete(r) {
 			continue
 		}
-		if r.Node.ID == m.deps.Self {
+		if r.Node.ID == m.deps.Self && sender.MayChangeOnEntryNode(r.Model) {
 			d.addOwn(r.Model)
 			continue
 		}
 
 		d.others = append(d.others, r.Node.Name)
 		isCovered := deleted.DeletionCovers(r.Model)
-		isCallers := r.Model.Creator.Is(caller) && r.Is(d.desired.Digest)
+		isCallers := r.Model.Creator.Is(sender.Creator) && r.Is(d.desired.Digest)
 		switch {
 		case isCovered && r.Model.Origin().IsCreated():
 			// A node of 0.7.0 or older does not protect its original.
@@ -58,6 +58,11 @@ func (m *Models) planDeletion(ctx context.Context, name, committedAs string) del
 		}
 	}
 	return d
+}
+
+// senderOf returns who has sent the command in ctx to this node.
+func (m *Models) senderOf(ctx context.Context) cluster.Sender {
+	return m.deps.View().SenderOf(m.deps.Self, cluster.CallerOf(ctx))
 }
 
 // addOwn notes this node's replica.

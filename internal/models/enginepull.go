@@ -86,6 +86,11 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 		return false, errors.New("this node's Ollama was not tried, because it would replace the model with an empty one")
 	}
 
+	// The engine replaces the model without asking this node.
+	if err := p.keepOriginal(ctx, p.heldNow(ctx), p.registryDigest); err != nil {
+		return true, err
+	}
+
 	who := "this node's Ollama"
 	if p.m.upstream.Mirrors(p.name) {
 		who += ", through models.mirror"
@@ -122,15 +127,25 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 		if earlierErr != nil {
 			p.warnIfLimited()
 		}
+		// If this fails, the call below returns the same error.
+		_ = p.reportKept("is kept there as %s if the registry has another version")
 		p.onDownloadBegun()
 		return p.report(record)
 	})
 	if err == nil {
+		pulled, _ := p.m.localModel(p.key)
+		p.registryDigest = pulled.Digest
 		return true, nil
 	}
 
+	// An Ollama whose client has left may still finish its pull.
 	final = gotManifest || isStopped(ctx, err)
-	if engineErr, ok := errors.AsType[*install.EngineError](err); ok && earlierErr == nil {
+	engineErr, hasEnded := errors.AsType[*install.EngineError](err)
+	if final && !hasEnded {
+		p.kept.isUndoable = false
+	}
+
+	if hasEnded && earlierErr == nil {
 		// Nothing else was tried, so the user gets the error that Ollama alone would give.
 		return final, cluster.Explained(err, plaintext.Line(engineErr.Text))
 	}
@@ -161,7 +176,7 @@ func (m *Models) runEnginePull(ctx context.Context, j *job) error {
 
 	if held, exists := m.localModel(j.name); exists && !j.enginePull.isForUser {
 		if !m.owners.OriginOf(held).Allows(cluster.ReplaceByUpdate) {
-			return errors.New("it was not tried, because it has its own model with that name: " +
+			return errors.New("it was not tried, because it has an original with that name: " +
 				"to update that, run `ollama pull` on this node")
 		}
 	}

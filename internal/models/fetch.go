@@ -406,9 +406,9 @@ func (m *Models) fetch(ctx context.Context, j *job) error {
 func (m *Models) fetchIntoOllama(ctx context.Context, j *job, name manifest.Name, model manifest.Manifest) error {
 	// If another model has the name and must stay, fail before any blob is downloaded in vain.
 	if held, exists := m.localModel(j.name); exists && held.Digest != j.digest {
-		// A claim allows this fetch to replace a model that a user added.
+		// A claim allows this fetch to replace a model whose origin protects it.
 		if m.hasConsent(ctx, j, held) {
-			m.owners.Claim(j.request.Name, j.digest, m.owners.OriginAfterPull(j.name, j.digest))
+			m.owners.Claim(j.request.Name, j.digest, held, m.owners.OriginAfterPull(j.name, j.digest))
 			defer m.owners.Unclaim(j.request.Name, j.digest)
 		}
 		if err := m.mayInstall(name, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}, j.digest); err != nil {

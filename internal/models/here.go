@@ -221,9 +221,12 @@ func (p *pull) fetchHere(ctx context.Context, model stock.Model) error {
 		return nil
 	}
 
-	// The claim lets the fetch replace a model that a user added, and keeps the new replica unmanaged until the cluster has agreed.
-	p.m.owners.Claim(p.req.Name, model.Model, cluster.MachinesOwn)
-	defer p.m.owners.Unclaim(p.req.Name, model.Model)
+	// The claim lets the fetch replace an original, and keeps the new replica unmanaged until the cluster has agreed.
+	release, err := p.claim(ctx, model.Model, cluster.MachinesOwn)
+	if err != nil {
+		return err
+	}
+	defer release()
 	return p.fetchForUser(ctx, model.Model)
 }
 
@@ -289,7 +292,7 @@ func (p *pull) replicateInBackground(ctx context.Context, model stock.Model) err
 	change := deferredChange{PlaceRequest: p.placeRequestFor(ctx, model)}.withOrigin(p.originAfter(model.Model))
 	change.Asked = p.m.deps.Self
 
-	// The replica stays unmanaged if it is a copy of another machine's unmanaged model, or if the cluster must keep its current digest.
+	// The replica stays unmanaged if it is a copy of another machine's original, or if the cluster must keep its current digest.
 	staysUnmanaged := func() bool {
 		_, isDesired := p.m.deps.State().DesiredModel(p.key)
 		isAnotherMachinesOwn := p.fromClusterOnly && !isDesired && p.localBefore.Origin() == cluster.MachinesOwn

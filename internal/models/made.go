@@ -9,7 +9,7 @@ import (
 
 // MadeHere is called when a user has created or copied a model on this node. before is what the node had under that name. isEntryNode
 // is false if another node has forwarded the user's request. The cluster's replicas follow in the background.
-func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isEntryNode bool) error {
+func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, by cluster.Sender, isEntryNode bool) error {
 	// Scan and publish the model's files first, so that other nodes find them.
 	m.stock.Rescan(ctx)
 	m.publish()
@@ -22,9 +22,15 @@ func (m *Models) MadeHere(ctx context.Context, before, made cluster.Model, isEnt
 		m.askForMachine(key)
 	}
 
-	// The cluster always takes over the management of a created model.
-	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Creator: made.Creator}
+	change := deferredChange{PlaceRequest: requestForMade(made, m.deps.Self), Creator: by.Creator}
 	change = change.withOrigin(before.Origin().After(event))
+	for _, r := range m.deps.View().Replicas(key) {
+		if !r.Is(made.Digest) && by.ConsentsTo(r.Model) {
+			change.Place.Replaces = append(change.Place.Replaces, cluster.ConsentTo(r.Node.ID, r.Model))
+		}
+	}
+
+	// The cluster always takes over the management of a created model.
 	staysUnmanaged := func() bool { return false }
 	_, err := m.announce(ctx, change, before, staysUnmanaged)
 	return err

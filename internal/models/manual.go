@@ -83,8 +83,11 @@ func (p *pull) fetchIfManual(ctx context.Context, digest string) error {
 	}
 
 	if p.replacesLocal() {
-		p.m.owners.Claim(p.req.Name, digest, cluster.MachinesOwn)
-		defer p.m.owners.Unclaim(p.req.Name, digest)
+		release, err := p.claim(ctx, digest, cluster.MachinesOwn)
+		if err != nil {
+			return err
+		}
+		defer release()
 	}
 	defer p.m.deps.Refresh(ctx)
 	return p.fetchForUser(ctx, digest)

@@ -119,6 +119,7 @@ type Models struct {
 	stock    *stock.Stock     // what the engine holds
 	owners   *owner.Owners    // which replicas came through the cluster
 	asks     *owner.Asks      // which models were asked for through this node
+	pulled   *owner.Pulled    // which versions are known to have come from a registry
 	supplier *supply.Supplier // blobs on their way into the spool
 	spool    *blob.Spool
 	checker  *check.Checker
@@ -149,6 +150,7 @@ type Models struct {
 	filesLock  chan struct{} // held while the folder of Deps.Files is changed
 	pushing    chan struct{} // held during a push, which may bring the blob that the next one is for
 	reserving  sync.Mutex    // held while a fetch checks for disk space, so that no two count on the same space
+	keeping    sync.Mutex    // held while an original gets or loses its second tag
 	removing   sync.Mutex    // held during RemoveReplica, because two concurrent calls could both be refused
 
 	mu           sync.Mutex
@@ -237,6 +239,7 @@ func Open(cfg Config, deps Deps) (_ *Models, err error) {
 	// Pick up the work that an earlier run has left unfinished.
 	m.undos = openUndos(deps.Log, filepath.Join(dir, undosFile))
 	m.asks = owner.OpenAsks(deps.Log, dir, deps.Changed)
+	m.pulled = owner.OpenPulled(deps.Log, dir)
 	m.loadDeferred()
 	m.loadInventory()
 	m.bases.load(deps.Log, filepath.Join(dir, basesFile))

@@ -106,6 +106,7 @@ func (m *Models) adopt(ctx context.Context, key string, change deferredChange) {
 // forgetOwnership drops what is recorded about a replica that a user has deleted.
 func (m *Models) forgetOwnership(key string) {
 	m.asks.Drop(isMachinesAsk(key))
+	m.pulled.Set(key, "")
 	if err := m.owners.Set(key, nil); err != nil {
 		m.deps.Log.Warn("cannot record that a replica was deleted; will retry", "model", key, "err", err)
 	}

@@ -81,7 +81,7 @@ func (n *member) pullHere(name string) error {
 func (n *member) created(name string, isAsked bool) error {
 	n.refresh(n.g.t.Context())
 	made, _ := n.localModel(cluster.CanonicalModel(name))
-	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, isAsked)
+	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, cluster.Sender{}, isAsked)
 }
 
 // kindOf says what a node's replica is: "own", "asked", "spare", or "" if it has none.

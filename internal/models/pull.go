@@ -27,7 +27,7 @@ type Request struct {
 	Replicas *cluster.Replicas
 	Nodes    *[]cluster.NodeID
 	Labels   *map[string]string
-	// OpenPlacement is set if a user asks for the model without saying where it goes. The model may then replace this machine's own,
+	// OpenPlacement is set if a user asks for the model without saying where it goes. The model may then replace this node's original,
 	// and comes to this node alone if the cluster cannot place it.
 	OpenPlacement bool
 	// Here is set if the user wants the model on this node, as with `ollama pull`, and waits for no other. It implies OpenPlacement.
@@ -54,6 +54,9 @@ func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) e
 	if err != nil {
 		return err
 	}
+
+	actsAsOllama := req.Here && m.senderOf(ctx).IsAddressed()
+	p.keepsOriginal = p.req.OpenPlacement && !actsAsOllama
 	return p.start(ctx, p.askAndObtain)
 }
 
@@ -88,6 +91,10 @@ type pull struct {
 	servedDigest    string        // a desired digest that is marked as created, but has turned out to come from the registry
 	diskErr         error         // the model has turned out not to fit on this node
 	fromClusterOnly bool          // the registry has failed, so only the members have the model
+
+	keepsOriginal  bool // the pull must not destroy this node's original; see pull_keep.go
+	kept           keptOriginal
+	registryDigest string // the version that the registry has now; "" if unknown
 
 	running *runningPull
 	update  *update // nil unless this is a part of Models.Update
@@ -160,6 +167,8 @@ func (p *pull) run(ctx context.Context, work func(context.Context) error) error 
 	p.running = p.m.beginPull(p.key, cancel)
 	err := work(cancellable)
 	p.m.endPull(p.running)
+	p.notePulled()
+	p.undoKeep(ctx)
 	if err == nil {
 		return nil
 	}
@@ -215,6 +224,7 @@ func (p *pull) resolveAndObtain(ctx context.Context) error {
 	case err != nil:
 		err = p.pullWithoutManifest(ctx, err)
 	default:
+		p.registryDigest = model.Model
 		p.requires = p.m.requiredOllama(ctx, p.name, model.Manifest)
 		p.noteServedVersion(ctx, model.Model)
 		err = p.obtain(ctx, model)
@@ -414,7 +424,7 @@ func (p *pull) warnOfOldVariants() error {
 	return p.warn(fmt.Sprintf("an older variant of %s is on %s: pull it there too", p.name, strings.Join(names, ", ")))
 }
 
-// warnOfOtherVersions names the nodes that go on serving another version, because it is their own or a user created it.
+// warnOfOtherVersions names the nodes that go on serving another version, because it is an original or a user created it.
 func (p *pull) warnOfOtherVersions(model stock.Model) error {
 	desired, _ := p.m.deps.State().DesiredModel(p.key)
 	created, hasCreated := p.conflictingCreated(model.Model)
@@ -444,12 +454,14 @@ func (p *pull) warnOfOtherVersions(model stock.Model) error {
 		return nil
 	}
 
-	why := "it did not come through the cluster"
+	const text = "another version of %s stays on %s, because %s. %s: `ollamamax update %[1]s` replaces it"
+	why := "it is an original"
+	whoServes := "Clients there go on getting it, and the other machines serve the new version"
 	if hasCreated {
 		why = "a user created it"
+		whoServes = "Only this machine serves the pulled version, and the others go on serving the created one"
 	}
-	return p.warn(fmt.Sprintf("another version of %s stays on %s, because %s: `ollamamax update %s` replaces it",
-		p.name, strings.Join(names, ", "), why, p.name))
+	return p.warn(fmt.Sprintf(text, p.name, strings.Join(names, ", "), why, whoServes))
 }
 
 // report sends a progress record to the client. After the first error it only repeats that error.

@@ -148,7 +148,8 @@ func (m *Models) reinstall(ctx context.Context, d deletedName) error {
 
 	// Without the claim, a user's model would come back as one that the cluster manages.
 	if !d.IsManaged {
-		m.owners.Claim(d.Name, d.Digest, cluster.MachinesOwn)
+		held, _ := m.localModel(key)
+		m.owners.Claim(d.Name, d.Digest, held, cluster.MachinesOwn)
 	}
 
 	// What a repair has deleted comes back even if models.manual has been set since.

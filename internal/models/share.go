@@ -31,11 +31,14 @@ func (p *pull) placeAndWait(ctx context.Context, model stock.Model) outcome {
 	m := p.m
 	digest := model.Model
 
-	// A claim records that a user wants the model on this node, and lets it replace a model that a user added.
+	// A claim records that a user wants the model on this node, and lets it replace an original.
 	isOutdatedHere := p.req.OpenPlacement && p.localBefore.Digest != "" && p.localBefore.Digest != digest
 	if p.req.Here || (isOutdatedHere && !p.localBefore.Origin().Allows(cluster.ReplaceByUpdate)) {
-		m.owners.Claim(p.req.Name, digest, m.owners.OriginAfterPull(p.key, digest))
-		defer m.owners.Unclaim(p.req.Name, digest)
+		release, err := p.claim(ctx, digest, m.owners.OriginAfterPull(p.key, digest))
+		if err != nil {
+			return outcome{err: err}
+		}
+		defer release()
 	}
 
 	if err := p.fetchIfManual(ctx, digest); err != nil {

@@ -108,6 +108,7 @@ func (m *Models) runUpdate(ctx context.Context, u *update, to func(api.UpdatePro
 	})
 	if err == nil {
 		p.update = u
+		p.registryDigest = u.Digest
 		p.variants = u.variants
 		p.requires = u.requires
 		err = p.start(ctx, p.rollOutUpdate)

@@ -211,11 +211,11 @@ func (c clientModels) Pull(ctx context.Context, pull gateway.PullRequest, progre
 }
 
 // MadeHere replicates a model that has just been created on this node.
-func (c clientModels) MadeHere(ctx context.Context, before, made cluster.Model, isEntryNode bool) error {
+func (c clientModels) MadeHere(ctx context.Context, before, made cluster.Model, by cluster.Sender, isEntryNode bool) error {
 	if err := c.n.member.Check(); err != nil {
 		return err
 	}
-	return c.n.member.SpreadAfter(ctx, c.n.models.MadeHere(ctx, before, made, isEntryNode))
+	return c.n.member.SpreadAfter(ctx, c.n.models.MadeHere(ctx, before, made, by, isEntryNode))
 }
 
 // MadeOn replicates a model that a client has just created on another node.

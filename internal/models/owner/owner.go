@@ -1,9 +1,8 @@
-// Package owner records which replicas on this node came through the cluster. Every other replica is the machine's own, and the cluster
-// neither removes nor replaces it.
+// Package owner records the cluster.Origin of each replica on this node.
 //
-// A replica is a node's copy of a model. Each one that came through the cluster has an entry in a file. As soon as a user pulls, creates or
-// copies a model of the same name directly in the engine, the digest or the time differs from the entry, and the replica is the machine's
-// own. If the file is lost, every replica is kept.
+// Each replica that the cluster has installed or adopted has an entry in a file. As soon as a user pulls, creates or copies a model of the
+// same name directly in the engine, the digest or the time differs from the entry, and the replica is cluster.MachinesOwn. If the files
+// are lost, every replica is kept.
 //
 // Package models asks it before it removes or replaces anything (remove.go, Models.mayReplace). Start reading at Owners.ReplicaOf.
 package owner
@@ -29,9 +28,14 @@ import (
 )
 
 // ErrNotOurs is returned for a replica that the cluster must not touch.
-var ErrNotOurs = errors.New("this machine has its own model with that name, so it is kept")
+var ErrNotOurs = errors.New("a user put a model with that name on this machine, so it is kept")
 
-const replicasFile = "placed.json"
+// The entries of originals have a file of their own. Releases up to 0.7.0 may delete any model in replicasFile, and no earlier release
+// reads originalsFile, so a node that goes back to one keeps its originals.
+const (
+	replicasFile  = "placed.json"
+	originalsFile = "originals.json"
+)
 
 // Deps is what Owners needs of its node.
 type Deps struct {
@@ -66,33 +70,52 @@ type claim struct {
 // Open loads the entries, and drops those for which keep returns false.
 func Open(deps Deps, keep func(Replica) bool) (*Owners, error) {
 	o := &Owners{deps: deps, replicas: map[string]Replica{}, claims: map[string]claim{}}
-	data, err := atomicfile.Read(o.file(replicasFile))
+
+	// If both files have a name, an earlier release has written the one in replicasFile since.
+	originals, err := o.load(originalsFile)
+	if err != nil {
+		return nil, err
+	}
+	replicas, err := o.load(replicasFile)
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range slices.Concat(originals, replicas) {
+		if keep(entry) {
+			o.replicas[cluster.CanonicalModel(entry.Model)] = entry
+		}
+	}
+
+	// An earlier release has left its originals in replicasFile. If they cannot be moved now, RetrySave does it.
+	if slices.ContainsFunc(replicas, isOriginal) {
+		_ = o.save()
+	}
+	return o, nil
+}
+
+func isOriginal(entry Replica) bool { return !entry.Origin().Allows(cluster.Delete) }
+
+// load returns the entries of one file, which may be missing.
+func (o *Owners) load(name string) (all []Replica, err error) {
+	data, err := atomicfile.Read(o.file(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return o, nil
+		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the list of replicas managed by the cluster: %w", err)
 	}
 
-	var all []Replica
 	if json.Unmarshal(data, &all) != nil {
-		deps.Log.Warn(
-			"the list of replicas managed by the cluster is corrupted; all models on this node are kept as if users had added them",
-			"file", o.file(replicasFile))
+		o.deps.Log.Warn("the list of replicas managed by the cluster is corrupted; its models are kept as originals", "file", o.file(name))
 	}
-	for _, entry := range all {
-		if keep(entry) {
-			o.replicas[cluster.CanonicalModel(entry.Model)] = entry
-		}
-	}
-	return o, nil
+	return all, nil
 }
 
 func (o *Owners) file(name string) string { return filepath.Join(o.deps.Dir, name) }
 
-// Disown deletes the entries that are saved in a folder, so that all replicas become the machine's own.
+// Disown deletes the entries that are saved in a folder, so that all replicas become originals.
 func Disown(dir string) error {
-	for _, name := range []string{replicasFile, asksFile} {
+	for _, name := range []string{replicasFile, originalsFile, asksFile} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("delete the list of replicas managed by the cluster: %w", err)
 		}
@@ -100,7 +123,7 @@ func Disown(dir string) error {
 	return nil
 }
 
-// Disown deletes all entries, so that all replicas become the machine's own.
+// Disown deletes all entries, so that all replicas become originals.
 func (o *Owners) Disown() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -138,7 +161,7 @@ func (o *Owners) Release(key, digest string) error {
 	return o.save()
 }
 
-// RetrySave repeats a save that has failed, for example on a full disk. Otherwise a restart would make all replicas the machine's own.
+// RetrySave repeats a save that has failed, for example on a full disk. Otherwise a restart would make all replicas originals.
 func (o *Owners) RetrySave() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -148,15 +171,22 @@ func (o *Owners) RetrySave() {
 	}
 }
 
-// save writes all entries to the file. The caller holds the lock.
+// save writes all entries to their files. The caller holds the lock.
 func (o *Owners) save() error {
 	all := slices.SortedFunc(maps.Values(o.replicas), func(a, b Replica) int { return strings.Compare(a.Model, b.Model) })
-	err := atomicfile.WriteJSON(o.file(replicasFile), all)
+	replicas := slices.DeleteFunc(slices.Clone(all), isOriginal)
+	originals := slices.DeleteFunc(all, func(entry Replica) bool { return !isOriginal(entry) })
+
+	// In this order, a crash in between leaves no entry that gives the cluster a replica which has just become an original.
+	err := errors.Join(o.write(replicasFile, replicas), o.write(originalsFile, originals))
 	o.isUnsaved = err != nil
-	if err != nil {
+	return err
+}
+
+func (o *Owners) write(name string, entries []Replica) error {
+	if err := atomicfile.WriteJSON(o.file(name), entries); err != nil {
 		// A stale entry could give the cluster a replica that is now a user's, so delete the file. That works on a full disk too.
-		removeErr := os.Remove(o.file(replicasFile))
-		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), removeErr)
+		return errors.Join(fmt.Errorf("save the list of replicas managed by the cluster: %w", err), os.Remove(o.file(name)))
 	}
 	return nil
 }
@@ -246,11 +276,10 @@ func (o *Owners) Record(m cluster.Model, origin cluster.Origin, version uint64) 
 	return o.Set(key, new(entry.WithOrigin(origin)))
 }
 
-// Claim records that a user has asked this node for a model that it lacks. The model may then replace the one that has the name now,
+// Claim records that a user has asked this node for a model that it lacks. The model may then replace held, which has the name now,
 // and gets the origin.
-func (o *Owners) Claim(name, digest string, origin cluster.Origin) {
+func (o *Owners) Claim(name, digest string, held cluster.Model, origin cluster.Origin) {
 	key := cluster.CanonicalModel(name)
-	held, _ := o.deps.Held(key)
 	if held.Digest == digest {
 		return
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Replica is the entry for a replica that came through the cluster.
+// Replica is the entry for a replica that the cluster has installed or adopted.
 type Replica struct {
 	Cluster string `json:"cluster,omitempty"` // the id of the cluster; another one has no right to the replica
 	Model   string `json:"model"`             // the name that the cluster calls the model by

@@ -1,0 +1,63 @@
+package cluster
+
+import "cmp"
+
+// UnaddressedHeader marks a request whose user has not chosen the entry node, as with `ollamamax connect`. Nodes up to 0.8.0 ignore it.
+const UnaddressedHeader = "X-Ollamamax-Unaddressed"
+
+// Creator identifies who sent a create or a copy.
+type Creator struct {
+	Node NodeID `json:"node,omitempty"` // the entry node; "" if the command was addressed to no machine
+	Key  string `json:"key,omitempty"`  // the id of the API key, if there was one
+}
+
+// Is reports whether two creators have the same entry node or the same API key. An unknown creator matches nobody.
+func (c Creator) Is(other Creator) bool {
+	sameNode := c.Node != "" && c.Node == other.Node
+	sameKey := c.Key != "" && c.Key == other.Key
+	return sameNode || sameKey
+}
+
+// Sender is who has sent a command that changes a model, and to which machine.
+type Sender struct {
+	Creator
+	OnOllamaPort bool // the command speaks only for its machine
+}
+
+// keyless takes the place of a key's id in an unaddressed command without an API key, so that its Creator is not an unknown one.
+const keyless = "none"
+
+// SenderOf returns the Sender for a caller of an entry node.
+func (v *View) SenderOf(entry NodeID, caller Caller) Sender {
+	// MachineKey stands for a different user on each machine.
+	key := caller.Key
+	if key == MachineKey {
+		key = ""
+	}
+
+	// In a cluster of one node, there is no machine to choose.
+	if caller.Unaddressed && len(v.Nodes) > 1 {
+		return Sender{Creator: Creator{Key: cmp.Or(key, keyless)}}
+	}
+	return Sender{Creator: Creator{Node: entry, Key: key}, OnOllamaPort: caller.OnOllamaPort}
+}
+
+// IsAddressed reports whether the user has chosen the entry node.
+func (s Sender) IsAddressed() bool { return s.Node != "" }
+
+// MayChangeOnEntryNode reports whether a command may delete or overwrite the entry node's own replica. One that is addressed to that
+// machine always may, as with Ollama alone.
+func (s Sender) MayChangeOnEntryNode(m Model) bool {
+	return s.IsAddressed() || m.Origin().Allows(Delete) || m.Creator.Is(s.Creator)
+}
+
+// MayReplace reports whether the sender's create or copy may take the place of a replica on another node than the entry node.
+func (s Sender) MayReplace(m Model) bool {
+	return m.YieldsTo(s.Creator) || s.ConsentsTo(m)
+}
+
+// ConsentsTo reports whether the sender's create or copy replaces a replica by means of a Consent. That is so for a pulled model, unless
+// the command speaks only for its own machine.
+func (s Sender) ConsentsTo(m Model) bool {
+	return m.Origin() == PulledHere && !s.OnOllamaPort
+}

@@ -1,0 +1,187 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// newModel returns the name of the model that a request creates, "" if it creates none.
+func (req *request) newModel() string {
+	switch req.route.path {
+	case "/api/create":
+		return req.fields.Model
+	case "/api/copy":
+		return req.fields.Destination
+	}
+	return ""
+}
+
+// base returns the name of the model from which a request creates one, or "".
+func (req *request) base() string { return cluster.WithoutLocal(req.fields.From) }
+
+// reportMade tells Models about a model that a request has created on a node. before is the node's state before the request.
+func (g *Gateway) reportMade(ctx context.Context, req *request, before *cluster.Node) {
+	name := req.newModel()
+	if name == "" || g.deps.Models == nil || cluster.CloudModel(name) {
+		return
+	}
+	key := cluster.CanonicalModel(name)
+	now := g.deps.View().Node(before.ID)
+	if now == nil {
+		return
+	}
+
+	// After a failed request, the model is missing or unchanged.
+	previous, _ := before.Model(key)
+	made, ok := now.Model(key)
+	unchanged := made.Digest == previous.Digest && made.ModifiedAt.Equal(previous.ModifiedAt)
+	if !ok || made.Digest == "" || unchanged {
+		return
+	}
+
+	var err error
+	if before.ID == g.deps.View().Self {
+		byOwnClient := req.origin != fromPeer
+		err = g.deps.Models.MadeHere(ctx, previous, made, g.senderOf(ctx), byOwnClient)
+	} else {
+		err = g.deps.Models.MadeOn(ctx, before.ID, made)
+	}
+	if err != nil && !errors.Is(err, cluster.ErrNotMember) {
+		// The request still succeeds, because the client has its model.
+		g.deps.Log.Warn("cannot replicate a new model; it stays on one node", "model", name, "node", before.Name, "err", err)
+	}
+}
+
+// whyProtected returns why another node's client must not change a model that users put on this node, "" if the client may.
+func whyProtected(own cluster.Target, req *request, client cluster.Sender) string {
+	if own.Node.ManualModels && cluster.WritesModels(req.Path) {
+		return own.Node.Name + " " + cluster.ManualOnly
+	}
+
+	name := req.newModel()
+	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
+		name = req.Model
+	}
+	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && !client.MayReplace(held) {
+		return "the model '" + name + "' was put on this node by its user, so other nodes cannot change it: send the request to this node"
+	}
+	return ""
+}
+
+// keepBlobs calls Models.KeepBlobs if the request is a part of a create.
+func (g *Gateway) keepBlobs(x *exchange) (release func()) {
+	isPartOfCreate := x.route.path == "/api/create" || x.route.path == "/api/blobs/{digest}"
+	if !isPartOfCreate || g.deps.Models == nil {
+		return func() {}
+	}
+	return g.deps.Models.KeepBlobs(x.ctx)
+}
+
+// create serves /api/create.
+func (g *Gateway) create(x *exchange) {
+	req := g.read(x)
+	if req == nil {
+		return
+	}
+	if err := g.mustNotBeAlias(req.base()); err != nil {
+		g.fail(x, err)
+		return
+	}
+	if err := g.mustSpareOriginal(x.ctx, req); err != nil {
+		g.fail(x, err)
+		return
+	}
+
+	// A streaming client also sees the gateway's own progress and warnings.
+	announcing := &announcer{ResponseWriter: x.w}
+	if req.delivery != inOneBody {
+		x.w = announcing
+	}
+	g.createOnSomeNode(x, req, announcing)
+	announcing.finish(func() string { return g.whoServesWhich(x, req.newModel()) })
+}
+
+// createOnSomeNode normally creates the model on this node, because that has the blobs that the client has uploaded. If the request needs
+// no blobs and builds on a model of the cluster, another node with that base model may create it instead.
+func (g *Gateway) createOnSomeNode(x *exchange, req *request, announcing *announcer) {
+	from := req.base()
+	usesBlobs := req.has(dialect.Files)
+	if len(g.deps.View().Replicas(from)) == 0 || usesBlobs {
+		g.forwardToSelf(x, req)
+		return
+	}
+
+	// The base model may have to be fetched first.
+	var progress func([]byte) error
+	if req.delivery != inOneBody {
+		progress = announcing.report
+	}
+	maker, releaseBase, err := g.chooseMaker(x.ctx, from, req.newModel(), progress)
+	if err != nil {
+		g.fail(x, err)
+		return
+	}
+	defer releaseBase()
+
+	// Naming the engine bypasses the scheduler, which would avoid a node that its owner has reserved.
+	req = req.onlyFor(maker)
+	if maker.Node.ID == g.deps.View().Self {
+		g.forwardToSelf(x, req)
+		return
+	}
+
+	// The new model does not exist yet, so the request is dispatched under the base model's name. Its body stays as it is.
+	announcing.status = "creating the model on " + maker.Node.Name + ", because this node cannot take it"
+	forBase := req.edit()
+	forBase.Model = from
+	forBase.Canonical = cluster.CanonicalModel(from)
+	g.dispatch(x, forBase.done())
+}
+
+// mustSpareOriginal returns an error if a create or a copy that is addressed to no machine would overwrite this node's original.
+func (g *Gateway) mustSpareOriginal(ctx context.Context, req *request) error {
+	name := req.newModel()
+	sender := g.senderOf(ctx)
+	if name == "" || sender.IsAddressed() {
+		return nil
+	}
+
+	// The owner may have changed the model directly in Ollama since the last poll.
+	g.deps.Refresh(ctx, g.deps.View().SelfNode().Main())
+	self := g.deps.View().SelfNode()
+	if held, exists := self.Model(cluster.CanonicalModel(name)); !exists || sender.MayChangeOnEntryNode(held) {
+		return nil
+	}
+	return refuse(http.StatusConflict, fmt.Sprintf(
+		"model '%s' is an original on %s, and a command through `ollamamax connect` does not overwrite it: "+
+			"choose another name, or run the command on %[2]s", name, self.Name))
+}
+
+// whoServesWhich returns a warning if other nodes keep another version of a model that has just been created, and otherwise "".
+func (g *Gateway) whoServesWhich(x *exchange, name string) string {
+	replicas := g.deps.View().Replicas(name)
+	made := slices.IndexFunc(replicas, func(r cluster.Replica) bool { return r.Name() == x.node })
+	if made < 0 {
+		return ""
+	}
+
+	var keeping []string
+	sender := g.senderOf(x.ctx)
+	for _, r := range replicas {
+		if !r.Is(replicas[made].Model.Digest) && !sender.MayReplace(r.Model) {
+			keeping = append(keeping, r.Name())
+		}
+	}
+	if len(keeping) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("another version of %s stays on %s, and clients there go on getting it. The other machines serve the new version, "+
+		"which does not run on %[2]s: to run it there too, give it another name", name, strings.Join(keeping, ", "))
+}
