@@ -45,7 +45,7 @@ func keptByDelete(model string, before []holder, userOwned []string) (text strin
 			text += keptText(model, api.Kept{Node: node, Why: "its node " + cluster.ManualOnly})
 			continue
 		}
-		const line = "\nThe replica on %s stays: it is the machine's own. To delete it, run `ollamamax rm %s --everywhere`."
+		const line = "\nThe model stays on %s: it is an original. To delete it, run `ollamamax rm %s --everywhere`."
 		text += fmt.Sprintf(line, node, cluster.Quote(runtime.GOOS, model))
 	}
 

@@ -42,7 +42,7 @@ func placeCommand() *cobra.Command {
 	cmd.Flags().Var((*listFlag)(&f.also), "also",
 		"add a replica on this `NODE`, and keep the existing ones; with this flag alone, you can name several models")
 	cmd.Flags().Var((*listFlag)(&f.remove), "remove",
-		"delete the replica on this `NODE` now, even if it is the machine's own; lowers the desired replicas")
+		"delete the replica on this `NODE` now, even if it is an original; lowers the desired replicas")
 	cmd.Flags().StringArrayVar(&f.labels, "label", nil,
 		"place replicas only on nodes with the label `K=V`; may be repeated; replaces earlier labels; \"\" removes them")
 	cmd.Flags().BoolVar(&f.pin, "pin", false, "never remove replicas, even if there are more than --replicas")

@@ -45,9 +45,9 @@ func printDeletion(out io.Writer, m api.Model, manualNodes []string) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "This deletes %s from all nodes:\n", m.Name)
 	for _, r := range m.Replicas {
-		whose := "came through the cluster"
+		whose := "a replica, or a version from the registry"
 		if r.AddedByUser {
-			whose = "the machine's own, or created there"
+			whose = "an original, which may exist nowhere else"
 		}
 		if slices.Contains(manualNodes, r.Node) {
 			whose = "stays, because the node has models.manual set"

@@ -36,7 +36,7 @@ func updateCommand() *cobra.Command {
 		Short: "Update models to their registries' versions on all nodes",
 		Long: "Update the named models, or all, to their registries' versions on all nodes.\n" +
 			"Each is downloaded once, and the old version serves meanwhile. " +
-			"A machine's own model is replaced only after a confirmation,\n" +
+			"An original is replaced only after a confirmation,\n" +
 			"and a model that a user created only if you also name it.",
 		RunE: func(cmd *cobra.Command, models []string) (err error) {
 			u.cmd = cmd
@@ -135,7 +135,7 @@ func (u *updater) confirm(ctx context.Context, checked []api.Update) (confirmed 
 			}
 
 			confirmed = append(confirmed, api.ConfirmedUpdate{Model: m.Model, Node: r.Node, Digest: r.Digest})
-			what := "did not come through the cluster, so it may be an older version or somebody's work"
+			what := "is an original, so it may be an older version or somebody's work"
 			if r.Created {
 				what = "counts as created by a user, and no registry has it"
 			}

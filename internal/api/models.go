@@ -24,7 +24,7 @@ type Replica struct {
 	SharedSize int64 `json:"shared_size,omitempty"`
 	// LastUsed is when the model was last used on the node. It is missing if that is unknown.
 	LastUsed time.Time `json:"last_used,omitzero"`
-	// AddedByUser says that the replica did not come through the cluster, or is the original of a model that a user created.
+	// AddedByUser says that the replica is an original that no registry is known to have.
 	AddedByUser bool `json:"added_by_user,omitempty"`
 	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not report it.
 	Runner string `json:"runner,omitempty"`

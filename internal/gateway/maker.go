@@ -54,7 +54,7 @@ func (g *Gateway) chooseMaker(
 	}
 	if !hasOther || ctx.Err() != nil {
 		return cluster.Target{}, nil, refuse(http.StatusConflict, fmt.Sprintf(
-			"a user added a model named '%s', so it can only be created from '%s' on this node, which %s: "+
+			"a user has a model named '%s' that must stay, so it can only be created from '%s' on this node, which %s: "+
 				"send the request to %s, or choose another name", name, from, why, bases[0].Node.Name))
 	}
 	return bases[other].Target, func() {}, nil

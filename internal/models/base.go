@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -48,7 +49,7 @@ func (m *Models) FetchBase(ctx context.Context, base cluster.Replica, to func(re
 			return
 		}
 		m.life.Go(func(ctx context.Context) {
-			sleep(ctx, cancelledCreateLasts)
+			periodic.Sleep(ctx, cancelledCreateLasts)
 			m.leaveLoan(ctx, key)
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
@@ -318,7 +319,7 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 		if !time.Now().Before(deadline) {
 			break
 		}
-		if !sleep(ctx, supply.LookEvery) {
+		if !periodic.Sleep(ctx, supply.LookEvery) {
 			return stock.Model{}, context.Cause(ctx)
 		}
 	}

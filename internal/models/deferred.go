@@ -119,7 +119,7 @@ func (m *Models) keepDeferred(ctx context.Context) {
 	pause := firstPause
 	for ticker.Wait(ctx) {
 		// The ticker has already waited for firstPause.
-		if !sleep(ctx, pause-firstPause) {
+		if !periodic.Sleep(ctx, pause-firstPause) {
 			return
 		}
 

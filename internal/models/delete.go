@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
@@ -181,7 +182,7 @@ func (m *Models) agreeDeleted(ctx context.Context, name, digest string) error {
 		if !errors.Is(err, cluster.ErrChanged) || try == maxCommitTries {
 			return err
 		}
-		if !sleep(ctx, supply.LookEvery) {
+		if !periodic.Sleep(ctx, supply.LookEvery) {
 			return err
 		}
 	}

@@ -84,7 +84,7 @@ func (m *Models) deleteIfUnasked(ctx context.Context, d deletion) (kept []string
 		if err := m.apply(ctx, cluster.Command{Forget: forget}); err != nil {
 			return nil, false, err
 		}
-		m.deps.Log.Info("deleting the replicas of a model, because the last machine that asked for it has deleted it", "model", d.key)
+		m.deps.Log.Info("deleting the replicas of a model, because the last machine that pulled or created it has deleted it", "model", d.key)
 	} else {
 		// Without a desired state, there is no deletion for other nodes to follow.
 		for _, r := range d.covered {

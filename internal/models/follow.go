@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
@@ -104,7 +105,7 @@ func (m follower) await(
 			return placed, failed
 		}
 
-		if !sleep(ctx, time.Second) {
+		if !periodic.Sleep(ctx, time.Second) {
 			return placed, context.Cause(ctx)
 		}
 		next, err := m.deps.Place(ctx, query)

@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -206,7 +207,7 @@ func (m *Models) untilLimited(ctx context.Context) (context.Context, context.Can
 	// Under an existing limit, the engine pulls only a model whose files it has already, so nothing needs to stop it.
 	wasLimited := m.config.Load().DownloadBandwidth > 0
 	m.life.Go(func(context.Context) {
-		for !wasLimited && sleep(ctx, progressEvery) {
+		for !wasLimited && periodic.Sleep(ctx, progressEvery) {
 			if m.config.Load().DownloadBandwidth > 0 {
 				cancel(errLimited)
 			}

@@ -63,7 +63,7 @@ func (m *Models) noteUsersModel(name string, model *listedModel) {
 	addedByUser := slices.ContainsFunc(m.deps.View().Replicas(name), isProtected)
 	if addedByUser && !model.addedByUser {
 		m.deps.Log.Info(
-			"not pulling a model of models.pull, because a user added one with that name; `ollamamax place MODEL` replicates it",
+			"not pulling a model of models.pull, because a machine has an original with that name; `ollamamax place MODEL` replicates it",
 			"model", name)
 	}
 	model.addedByUser = addedByUser

@@ -9,14 +9,14 @@
 // A node publishes what its engine holds, and serves it to the other nodes (publish.go, peers.go). The blobs are verified from time to time. A
 // model with a corrupted blob is taken out of service if another node has an intact replica, and is reinstalled (repair.go).
 //
-// Package plan/placement decides where a model goes. Package owner records which replicas came through the cluster.
+// Package plan/placement decides where a model goes. Package owner records the origin of each replica.
 //
 // The package uses these terms:
 //
 //   - The State is what the cluster has agreed on, such as each model's desired replicas. The View is what the nodes report now.
 //   - A key is a model's canonical name. A model's digest is that of its manifest, which lists its files, the blobs.
 //   - The spool is the node's own folder of blobs in transit. The stock is its index of the engine's manifests and blobs.
-//   - A managed (Placed) replica came through the cluster. Any other is the machine's own, and the cluster leaves it alone.
+//   - A replica's cluster.Origin says what may happen to it. A managed replica is one of any origin but MachinesOwn.
 //
 // Start reading at Models.Pull, then Models.Fetch.
 package models
@@ -117,7 +117,7 @@ type Models struct {
 	deps     Deps
 	life     lifetime
 	stock    *stock.Stock     // what the engine holds
-	owners   *owner.Owners    // which replicas came through the cluster
+	owners   *owner.Owners    // the origin of each replica
 	asks     *owner.Asks      // which models were asked for through this node
 	pulled   *owner.Pulled    // which versions are known to have come from a registry
 	supplier *supply.Supplier // blobs on their way into the spool
@@ -166,7 +166,8 @@ type Models struct {
 	publishAgain bool // it must rebuild published once more
 }
 
-// spoolDir is the folder in the data directory for data that the node can afford to lose. blobsDir is inside it.
+// spoolDir is this package's folder in the data directory. Only blobsDir, which is inside it, can be deleted without harm. The JSON files
+// beside that record each replica's origin and the unfinished work, and without them every model counts as an original.
 const (
 	spoolDir = "spool"
 	blobsDir = "blobs"
@@ -426,16 +427,6 @@ func (l *lifetime) Go(work func(context.Context)) (cancel context.CancelCauseFun
 		work(ctx)
 	})
 	return cancel, true
-}
-
-// sleep waits, and returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // short abbreviates a digest, as Ollama does in its messages.

@@ -152,7 +152,7 @@ func (m *Models) MarkOwnership(model *cluster.Model) {
 	}
 	model.Creator = record.Creator
 
-	// A replica that outlives its model's deletion is reported as the machine's own, so that no release hides it or tries to remove it.
+	// A replica that outlives its model's deletion is reported as MachinesOwn, so that no release hides it or tries to remove it.
 	desired := m.deps.State().Models[cluster.CanonicalModel(model.Name)]
 	marked := record.Mark(*model)
 	isDoomed := desired.Version > record.Version && desired.DeletionCovers(marked)
@@ -161,7 +161,7 @@ func (m *Models) MarkOwnership(model *cluster.Model) {
 	}
 }
 
-// Disown makes all models the machine's own, as they were before this node joined the cluster.
+// Disown makes all models originals, as they were before this node joined the cluster.
 func (m *Models) Disown() error {
 	m.mu.Lock()
 	m.deferred = map[string]deferredChange{}

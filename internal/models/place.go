@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/progress"
 )
 
@@ -65,7 +66,7 @@ func (m *Models) awaitLeader(ctx context.Context) {
 	defer cancel()
 
 	for m.deps.View().Leader == "" && ctx.Err() == nil {
-		sleep(ctx, 100*time.Millisecond)
+		periodic.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 

@@ -244,7 +244,7 @@ func (m *Models) keepPublishing(ctx context.Context) {
 			// The pause is longer on a busy machine or with many blobs, but stays well below the time that other nodes wait for news.
 			const pausePerWork = 10
 			pause := publishEvery + pausePerWork*time.Since(began)
-			sleep(ctx, min(pause, supply.UntilTold/2))
+			periodic.Sleep(ctx, min(pause, supply.UntilTold/2))
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// Remove deletes a replica that came through the cluster, because a user has deleted the model or there are enough replicas. It refuses
-// everything else: only RemoveReplica deletes another machine's own model. If digest is "", any digest matches.
+// Remove deletes a replica whose origin allows it, because a user has deleted the model or there are enough replicas. It refuses
+// everything else: only RemoveReplica deletes another machine's original. If digest is "", any digest matches.
 func (m *Models) Remove(ctx context.Context, name, digest string) error {
 	key := cluster.CanonicalModel(name)
 	m.dropSettledAsks()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -305,7 +306,7 @@ func (m *Models) spoolAndDelete(ctx context.Context, plan repairPlan, all []mani
 	}
 
 	// Give the other nodes time to stop sending requests, and then check that nothing has changed meanwhile.
-	if !sleep(ctx, outOfServiceDelay) {
+	if !periodic.Sleep(ctx, outOfServiceDelay) {
 		return context.Cause(ctx)
 	}
 	for _, b := range all {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
@@ -142,7 +143,7 @@ func (m *Models) deleteReplica(ctx context.Context, r cluster.Replica) error {
 	}
 
 	// The node has responded with an error of no known kind, so it may run an old version.
-	return conflict(message, "nodes before version 0.4.0 cannot remove a replica that a user added; if this is one, upgrade it")
+	return conflict(message, "nodes before version 0.4.0 cannot remove an original; if this is one, upgrade it")
 }
 
 // discardReplica deletes this node's replica, whoever added it, unless it has changed or is the last one.
@@ -179,7 +180,7 @@ func (m *Models) agreeWithout(ctx context.Context, name string, id cluster.NodeI
 		if !errors.Is(err, cluster.ErrChanged) || try == maxCommitTries {
 			return err
 		}
-		if !sleep(ctx, supply.LookEvery) {
+		if !periodic.Sleep(ctx, supply.LookEvery) {
 			return err
 		}
 	}

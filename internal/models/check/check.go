@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
 
@@ -74,7 +75,7 @@ func (c *Checker) Hurry(names []string) {
 // Run checks files until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
 	wait := min(After, c.Config().Every)
-	for sleep(ctx, wait) {
+	for periodic.Sleep(ctx, wait) {
 		for ctx.Err() == nil && c.Config().Rate > 0 {
 			item, due := c.Next()
 			if !due {
@@ -83,16 +84,6 @@ func (c *Checker) Run(ctx context.Context) {
 			c.Check(ctx, item)
 		}
 		wait = min(pollEvery, c.Config().Every)
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -209,7 +200,7 @@ func (c *Checker) compare(ctx context.Context, item Item) error {
 		if c.Busy() {
 			pause *= busySlowdown
 		}
-		if !sleep(ctx, pause) {
+		if !periodic.Sleep(ctx, pause) {
 			return context.Cause(ctx)
 		}
 	}

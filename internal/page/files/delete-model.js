@@ -44,11 +44,11 @@ function outcome(r) {
   if (isManual(r)) return ['Stays', 'The node has models.manual set, so delete the model on that machine.'];
   const away = r.asleep ? 'asleep' : 'offline';
   if (r.condition === 'dead' && r.added_by_user) {
-    return ['Not deleted now', `It is the machine's own, and the node is ${away}. Delete the model again when the node is back.`];
+    return ['Not deleted now', `It is an original, and the node is ${away}. Delete the model again when the node is back.`];
   }
   if (r.condition === 'dead') return ['Deleted when the node is back', `The node is ${away}.`];
   const notes = [
-    r.added_by_user && !isSingleNode() && "This replica is the machine's own.",
+    r.added_by_user && !isSingleNode() && 'This is an original.',
     Boolean(r.shared_size) && `Other models still use ${size(r.shared_size || 0)} of it.`,
   ];
   return [`Deleted, which frees ${freed([r])}`, notes.filter(Boolean).join(' ')];

@@ -70,7 +70,7 @@ export const addReplicas = (list, node) => ask({
 export const removeReplica = (m, node) => ask({
   title: `Remove the replica of ${tag(m.name)} from ${node}?`, yes: 'Remove replica', danger: true,
   same: `ollamamax place ${typed(m)} --remove ${node}`,
-  text: [`The model is deleted from ${node}, even if it is that machine's own. The other replicas stay.`,
+  text: [`The model is deleted from ${node}, even if it is an original. The other replicas stay.`,
     `That frees ${freed(m.replicas.filter(r => r.node === node))} on its disk.`,
     m.wanted && 'The number of desired replicas drops to the number that remain, so the cluster does not recreate it.',
     m.replicas.length === 2 && 'Only one replica will be left, so the model will be unavailable while that node is offline.'],
@@ -91,7 +91,7 @@ export function editReplicas(m) {
     title: `Replicas of ${tag(m.name)}`, yes: 'Save', same,
     text: ['The cluster adds or removes replicas until it has this many, and replaces any that are lost. '
       + `Each takes ${size(sizeOf(m))} of disk space. `
-      + "A replica is never removed automatically if it is a machine's own, or if a user asked for it there."],
+      + 'An original or a pulled model is never removed automatically.'],
     fields: [choice('Desired replicas', 'replicas', options, before),
       tick('Preload: keep the model loaded on every node that has it', 'preload', wasPreloaded)],
     run: values => {

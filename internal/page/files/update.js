@@ -60,7 +60,7 @@ function offer(all) {
     title: `Update ${names(outdated)}?`, yes: outdated.length > 1 ? 'Update all' : 'Update', same: 'ollamamax update', danger: confirmed.length > 0,
     text: [
       `This downloads ${size(bytes)} once for all nodes. The old versions serve until the new ones are ready.`,
-      own && `It also replaces these models, which did not come through the cluster: ${own}. Any change made to them by hand is lost.`,
+      own && `It also replaces these originals: ${own}. Any change made to them by hand is lost.`,
       ...delayed(outdated),
       ...leftOut(all),
     ],

@@ -63,15 +63,15 @@ func whyKept(r cluster.Replica, desired cluster.Desired, ollamaKeepsOne bool) (w
 	case origin.IsCreated() && !r.Is(desired.Digest):
 		return "it is a different version of the model, which a user created there", false
 	case isOwn && !r.Is(desired.Digest):
-		return "it is the machine's own, and a different version of the model", false
+		return "it is an original, and a different version of the model", false
 	case isOllama(r.Node) && !ollamaKeepsOne:
 		return "no other Ollama will have the model, and a llama-server gets only its weights", false
 	case isOwn:
-		return "it is the machine's own", true
+		return "it is an original", true
 	case origin.IsCreated():
 		return "a user created the model on that node", true
 	case origin.IsAskedHere():
-		return "a user asked for it on that node", true
+		return "a user pulled it on that node", true
 	case desired.Pin:
 		return "the model is pinned", true
 	case !inService(r.Node):

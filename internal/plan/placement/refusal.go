@@ -100,7 +100,7 @@ func (p *planner) fetchRefusal(model string, desired cluster.Desired, c *candida
 	if c.replica != nil && n.ID != p.in.Asked {
 		existing := c.replica.Model
 		if !desired.MayReplace(n.ID, existing) && existing.ModelDigest() != desired.Digest {
-			return fmt.Sprintf("has a different model of its own with that name (%.12s)", existing.ModelDigest())
+			return fmt.Sprintf("has a different model with that name, which a user put there (%.12s)", existing.ModelDigest())
 		}
 		if p.mayBeVariant(existing, desired) {
 			return "has the model's variant for another runner"
