@@ -41,7 +41,7 @@ type FetchRequest struct {
 	Version uint64 `json:"version,omitempty"`
 
 	isForUser bool // a user of this node asks, and not the cluster
-	isBase    bool // the model is only borrowed; see base.go
+	isBase    bool // the model is only borrowed; see create_base.go
 }
 
 // target identifies a job by the model that it installs.

@@ -1,10 +1,10 @@
 // Package models pulls, replicates, repairs and deletes the cluster's models.
 //
-// A user pulls, creates, places or deletes a model through any node (pull.go, withdraw.go, update.go, delete.go, place.go). Ollama's
-// own commands change that node first (here.go, made.go, deferred.go). The node has the leader commit the desired state, and the
-// leader tells the chosen nodes to fetch the model (package plan). On each of them, this package gets the manifest from a member,
-// has package supply bring the blobs into the spool, and has the engine pull the model from the node's internal registry (fetch.go,
-// package install, way.go). A llama-server that the node runs gets the weights as a file instead (files.go).
+// A user pulls, creates, places or deletes a model through any node (pull.go, create.go, update.go, place.go, delete.go). Ollama's own
+// commands change that node first (pull_here.go, deferred.go). The node has the leader commit the desired state, and the leader tells
+// the chosen nodes to fetch the model (package plan). On each of them, this package gets the manifest from a member, has package supply
+// bring the blobs into the spool, and has the engine pull the model from the node's internal registry (fetch.go, package install,
+// registry_route.go). A llama-server that the node runs gets the weights as a file instead (llama_server_files.go).
 //
 // A node publishes what its engine holds, and serves it to the other nodes (publish.go, peers.go). The blobs are verified from time to time. A
 // model with a corrupted blob is taken out of service if another node has an intact replica, and is reinstalled (repair.go).
@@ -143,7 +143,7 @@ type Models struct {
 	publishRequests chan struct{}           // triggers a call of publish
 	listed          atomic.Pointer[listing] // the engine's models at the last call of EngineChanged
 	startupCleaned  chan struct{}           // closed when the temporary names of an earlier run have been deleted
-	leaving         sync.Map                // has the canonical name of each replica that is being removed as a value; see lastreplica.go
+	leaving         sync.Map                // has the canonical name of each replica that is being removed as a value; see remove_last.go
 
 	// The channels below are semaphores, so that a wait for them can be cancelled.
 	fetchSlots chan struct{} // limits the fetches that run at once

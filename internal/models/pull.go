@@ -41,14 +41,14 @@ type Request struct {
 
 // Pull resolves a name to a model, and returns when the model is where the request wants it. to receives records in the format of
 // Ollama's pull; nil implies Request.Detach. Records with a warning, and the success after them, have the field "warning".
-// The download stops when the last caller leaves; see withdraw.go.
+// The download stops when the last caller leaves; see pull_withdraw.go.
 //
 // There are two ways:
 //
-//   - The model comes to this node first, and the cluster replicates it afterwards (here.go). That is the way of Ollama's API.
-//   - The leader chooses the nodes, and they download the model once (share.go).
+//   - The model comes to this node first, and the cluster replicates it afterwards (pull_here.go). That is the way of Ollama's API.
+//   - The leader chooses the nodes, and they download the model once (pull_placed.go).
 //
-// If neither this node nor its engine gets a manifest from the registry, the pull uses the cluster's model of that name (resolve.go).
+// If neither this node nor its engine gets a manifest from the registry, the pull uses the cluster's model of that name (pull_resolve.go).
 func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) error) error {
 	p, err := m.newPull(req, to)
 	if err != nil {

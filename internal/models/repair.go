@@ -21,7 +21,7 @@ import (
 
 // An engine never downloads a blob whose file exists, and deletes the file only with the last name that uses it. So a corrupted blob is
 // replaced in three steps. First, an intact copy is brought into the spool, along with the other blobs that the engine would delete. Then
-// all names that use the blob are deleted. Finally they are installed again (restore.go). Nothing is deleted until everything that has to
+// all names that use the blob are deleted. Finally they are installed again (repair_restore.go). Nothing is deleted until everything that has to
 // come back is in the spool and verified.
 
 const (
