@@ -50,6 +50,7 @@ type layer struct {
 	MediaType string `json:"mediaType"`
 	Digest    string `json:"digest"` // sha256:…
 	Size      int64  `json:"size"`
+	From      string `json:"from,omitempty"` // the model that a Modelfile has named after FROM
 }
 
 // manifest has the fields of a manifest that Ollama reads, in the order in which Ollama writes them.
@@ -91,15 +92,22 @@ func (f *folder) readManifest(name string) (m manifest, data []byte, err error) 
 	return m, data, err
 }
 
-// list returns the models whose manifests can be read.
-func (f *folder) list() (all []storedModel) {
+// names returns the names of all manifests.
+func (f *folder) names() (all []string) {
 	// Glob fails only for a malformed pattern.
 	paths, _ := fs.Glob(os.DirFS(f.dir), "manifests/*/*/*/*")
 	for _, path := range paths {
 		relative := filepath.FromSlash(strings.TrimPrefix(path, "manifests/"))
-		name := model.ParseNameFromFilepath(relative).DisplayShortest()
+		all = append(all, model.ParseNameFromFilepath(relative).DisplayShortest())
+	}
+	return all
+}
+
+// list returns the models whose manifests can be read.
+func (f *folder) list() (all []storedModel) {
+	for _, name := range f.names() {
 		m, data, readErr := f.readManifest(name)
-		info, statErr := os.Stat(filepath.Join(f.dir, path))
+		info, statErr := os.Stat(f.manifestPath(name))
 		if readErr != nil || statErr != nil {
 			continue
 		}
@@ -113,7 +121,8 @@ func (f *folder) list() (all []storedModel) {
 				found.Size += l.Size
 			}
 		}
-		all = append(all, storedModel{Model: found.withDefaults(), modified: info.ModTime(), file: found.Weights})
+		parent := m.files()[0].From
+		all = append(all, storedModel{Model: found.withDefaults(), modified: info.ModTime(), file: found.Weights, parent: parent})
 	}
 	return all
 }
@@ -139,9 +148,10 @@ func (f *folder) description(name string) Model {
 
 // storedName returns a name in the letter case in which the folder has it. The name of an unknown model is returned unchanged.
 func (f *folder) storedName(name string) string {
-	all := f.list()
-	if i := slices.IndexFunc(all, named(name)); i >= 0 {
-		return all[i].Name
+	for _, stored := range f.names() {
+		if strings.EqualFold(stored, name) {
+			return stored
+		}
 	}
 	return name
 }
@@ -203,8 +213,8 @@ func (f *folder) remove(name string) error {
 	}
 
 	used := map[string]bool{}
-	for _, other := range f.list() {
-		if m, _, err := f.readManifest(other.Name); err == nil {
+	for _, other := range f.names() {
+		if m, _, err := f.readManifest(other); err == nil {
 			for _, l := range m.files() {
 				used[l.Digest] = true
 			}
@@ -273,6 +283,18 @@ func WriteModel(dir, name string, size int64, seed uint64) (digest string, err e
 // WriteModelRequiring is WriteModel for a model whose configuration names the oldest Ollama that runs it, such as "0.40.0".
 func WriteModelRequiring(dir, name string, size int64, seed uint64, ollama string) (digest string, err error) {
 	return writeModel(dir, name, size, seed, fmt.Sprintf(`{"model_format":"gguf","model_family":"fake","requires":%q}`, ollama))
+}
+
+// SetParent makes a model in a folder one that was created with FROM parent in its Modelfile. That changes its digest.
+func SetParent(dir, name, parent string) error {
+	f := newFolder(dir, nil)
+	m, _, err := f.readManifest(name)
+	if err != nil {
+		return fmt.Errorf("set the parent of %s: %w", name, err)
+	}
+
+	m.Layers[0].From = shortName(parent)
+	return f.writeManifest(name, append(marshal(m), '\n'))
 }
 
 func writeModel(dir, name string, size int64, seed uint64, configuration string) (digest string, err error) {

@@ -22,6 +22,7 @@ type storedModel struct {
 	Model
 	modified time.Time
 	file     string // path of the weights
+	parent   string // see SetParent
 }
 
 // store holds a server's models. It takes names as shortName returns them, and returns fs.ErrNotExist for an unknown model.
@@ -160,13 +161,15 @@ func (s *Server) tags() api.ListResponse {
 
 	resp := api.ListResponse{Models: []api.ListModelResponse{}}
 	for _, m := range all {
+		details := m.details()
+		details.ParentModel = m.parent
 		resp.Models = append(resp.Models, api.ListModelResponse{
 			Name:         m.Name,
 			Model:        m.Name,
 			ModifiedAt:   m.modified,
 			Size:         m.Size,
 			Digest:       m.Digest,
-			Details:      m.details(),
+			Details:      details,
 			Capabilities: m.capabilities(),
 		})
 	}
