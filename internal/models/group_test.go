@@ -39,12 +39,13 @@ import (
 // group is nodes of one process in a mesh of memory, each with a fake Ollama that keeps files, and a registry that they may
 // ask. What is agreed and told is seen by all at once.
 type group struct {
-	t        *testing.T
-	mesh     *mesh.Memory
-	host     *memnet.Host // of all engines and registries
-	registry *registrytest.Registry
-	upstream *httptest.Server
-	cfg      Config
+	t           *testing.T
+	mesh        *mesh.Memory
+	host        *memnet.Host // of all engines and registries
+	registry    *registrytest.Registry
+	registryDir string
+	upstream    *httptest.Server
+	cfg         Config
 
 	mu      sync.Mutex
 	state   *cluster.State
@@ -100,7 +101,8 @@ func simulate(t *testing.T, test func(t *testing.T)) {
 // newGroup must be called inside simulate.
 func newGroup(t *testing.T, ids ...cluster.NodeID) *group {
 	t.Helper()
-	g := &group{t: t, mesh: mesh.NewMemory(), registry: registrytest.New(t.TempDir()), cfg: Default(), members: map[cluster.NodeID]*member{}}
+	g := &group{t: t, mesh: mesh.NewMemory(), registryDir: t.TempDir(), cfg: Default(), members: map[cluster.NodeID]*member{}}
+	g.registry = registrytest.New(g.registryDir)
 	g.host = memnet.New().AddHost("all")
 	g.upstream = g.serve(g.registry)
 	t.Cleanup(g.upstream.Close)

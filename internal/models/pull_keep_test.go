@@ -1,0 +1,229 @@
+package models
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+)
+
+// pullWays are the pulls that keep an original.
+var pullWays = map[string]struct {
+	caller  cluster.Caller
+	request Request
+}{
+	"ollamamax pull": {request: Request{OpenPlacement: true}},
+	"connect":        {caller: cluster.Caller{Unaddressed: true}, request: Request{Here: true}},
+}
+
+// pullAs returns the output of a pull.
+func (n *member) pullAs(ctx context.Context, caller cluster.Caller, request Request, name string) (output string, err error) {
+	request.Name = name
+	err = n.Pull(cluster.WithCaller(ctx, caller), request, func(record []byte) error {
+		output += string(record)
+		return nil
+	})
+	return output, err
+}
+
+// withOriginal returns a node of a cluster of two. It has an imported model of that name.
+func withOriginal(t *testing.T, name string) (*member, manifest.Manifest) {
+	g := newGroup(t, "a", "b")
+	var original manifest.Manifest
+	nodes := g.start(func(n *member) {
+		if n.id == "a" {
+			original = n.file(name, some(2000, 7), some(200, 8))
+		}
+	})
+	return nodes[0], original
+}
+
+func (n *member) expectNames(want ...string) {
+	n.g.t.Helper()
+	listed, err := n.list(n.g.t.Context())
+	var got []string
+	for _, model := range listed {
+		got = append(got, model.Name)
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	if diff := cmp.Diff(want, got); err != nil || diff != "" {
+		n.g.t.Errorf("the models of %s differ (-want +got):\n%s%v", n.id, diff, err)
+	}
+}
+
+// withdraw deletes a model's files from the registry.
+func (g *group) withdraw(model manifest.Manifest) {
+	g.t.Helper()
+	for _, b := range model.Blobs {
+		if err := os.RemoveAll(filepath.Join(g.registryDir, "blobs", "sha256-"+b.Digest)); err != nil {
+			g.t.Fatal(err)
+		}
+	}
+}
+
+// eachPullWay runs a test for each way to pull.
+func eachPullWay(t *testing.T, test func(t *testing.T, pull func(n *member, name string) (string, error))) {
+	for name, way := range pullWays {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				test(t, func(n *member, name string) (string, error) {
+					return n.pullAs(t.Context(), way.caller, way.request, name)
+				})
+			})
+		})
+	}
+}
+
+func TestThreeSuccessiveVersionsLeaveOneKeptTag(t *testing.T) {
+	for setUp, prepare := range map[string]func(*member){
+		"as usual":         func(*member) {},
+		"on a manual node": func(n *member) { setManual(n.Models, true) },
+		"without a quorum": func(n *member) { n.g.setCut(true) },
+	} {
+		t.Run(setUp, func(t *testing.T) {
+			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
+				n, original := withOriginal(t, "m")
+				prepare(n)
+
+				var latest manifest.Manifest
+				for version := range byte(3) {
+					// The registry no longer has the files of earlier versions.
+					n.g.withdraw(latest)
+					latest = n.g.publish("m", some(3000, 10+version), some(300, 20+version))
+					output, err := pull(n, "m")
+					if namesTag := strings.Contains(output, "m:latest-original"); err != nil || namesTag != (version == 0) {
+						t.Errorf("version %d: got %v and the output %s, want the kept tag only in the first", version, err, output)
+					}
+				}
+
+				time.Sleep(time.Minute)
+				n.holdsStill("m", latest)
+				n.holdsStill("m:latest-original", original)
+				n.expectNames("m:latest", "m:latest-original")
+				if _, isThere := n.g.members["b"].localModel("m:latest-original"); isThere {
+					t.Error("got a replica of the kept tag, want none")
+				}
+			})
+		})
+	}
+}
+
+func TestAKeptTagTakesNoOtherModelsName(t *testing.T) {
+	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
+		n, original := withOriginal(t, "m")
+		earlier := n.file("m:latest-original", some(2000, 3), some(200, 4))
+		other := n.g.members["b"]
+		other.file("m:latest-original-2", some(2000, 5), some(200, 6))
+		other.refresh(t.Context())
+		n.g.publish("m", some(3000, 1), some(300, 2))
+
+		if output, err := pull(n, "m"); err != nil || !strings.Contains(output, "m:latest-original-3") {
+			t.Errorf("got %v and the output %s, want the tag m:latest-original-3", err, output)
+		}
+		n.holdsStill("m:latest-original", earlier)
+		n.holdsStill("m:latest-original-3", original)
+	})
+}
+
+func TestAPullThatWasKilledAfterKeepingUsesTheSameTag(t *testing.T) {
+	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
+		n, original := withOriginal(t, "m")
+		n.engineDoes("/api/copy", map[string]any{"source": "m", "destination": "m:latest-original"})
+		n.g.publish("m", some(3000, 1), some(300, 2))
+
+		if output, err := pull(n, "m"); err != nil || !strings.Contains(output, "m:latest-original") {
+			t.Errorf("got %v and the output %s, want the kept tag", err, output)
+		}
+		n.holdsStill("m:latest-original", original)
+		n.expectNames("m:latest", "m:latest-original")
+	})
+}
+
+func TestAKeptTagIsNoLongerThanOllamaAllows(t *testing.T) {
+	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
+		name := "m:" + strings.Repeat("x", 80)
+		n, original := withOriginal(t, name)
+		n.g.publish(name, some(3000, 1), some(300, 2))
+
+		if _, err := pull(n, name); err != nil {
+			t.Fatal(err)
+		}
+		n.holdsStill("m:"+strings.Repeat("x", 71)+"-original", original)
+	})
+}
+
+func TestAPullThatReplacesNothingLeavesNoKeptTag(t *testing.T) {
+	for registry, faults := range map[string]registrytest.Faults{
+		"lacks the name": {},
+		"is down":        {Status: http.StatusBadGateway},
+		"is silent":      {Silent: true},
+	} {
+		t.Run(registry, func(t *testing.T) {
+			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
+				n, original := withOriginal(t, "m")
+				n.g.registry.Set(faults)
+
+				if output, _ := pull(n, "m"); strings.Contains(output, keptSuffix) {
+					t.Errorf("got the output %s, want no word of a kept tag", output)
+				}
+				n.holdsStill("m", original)
+				n.expectNames("m:latest")
+			})
+		})
+	}
+}
+
+func TestAnOriginalIsKeptIfTheRegistryFailsToConfirmIt(t *testing.T) {
+	for _, confirms := range []bool{true, false} {
+		t.Run(map[bool]string{true: "confirmed", false: "no response"}[confirms], func(t *testing.T) {
+			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
+				g := newGroup(t, "a", "b")
+				old := g.publish("m", some(2000, 7), some(200, 8))
+				g.publish("m", some(3000, 1), some(300, 2))
+				hangs := func(_ http.ResponseWriter, r *http.Request, _ bool) bool {
+					if confirms || !strings.HasSuffix(r.URL.Path, old.Blobs[0].Digest) {
+						return false
+					}
+					<-r.Context().Done()
+					return true
+				}
+				n := g.guarded(hangs, func(n *member) { n.file("m", some(2000, 7), some(200, 8)) })[0]
+
+				if _, err := pull(n, "m"); err != nil {
+					t.Fatal(err)
+				}
+				if confirms {
+					n.expectNames("m:latest")
+				} else {
+					n.holdsStill("m:latest-original", old)
+				}
+			})
+		})
+	}
+}
+
+func TestConnectPullsAsOllamaAloneInAClusterOfOneNode(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		latest := g.publish("m", some(3000, 1), some(300, 2))
+		n := g.start(func(n *member) { n.file("m", some(2000, 7), some(200, 8)) })[0]
+
+		way := pullWays["connect"]
+		if _, err := n.pullAs(t.Context(), way.caller, way.request, "m"); err != nil {
+			t.Fatal(err)
+		}
+		n.holdsStill("m", latest)
+		n.expectNames("m:latest")
+	})
+}
