@@ -12,7 +12,7 @@ func TestRmEverywhereDeletesOnlyWhatWasConfirmed(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(3, clustertest.Only("b", clustertest.Models("m", "other")), clustertest.Only("c", clustertest.Models()))
 		a, entry := nodes[0], nodes[2]
-		command(t, entry, "rm m --everywhere", 1, "the machine's own", "nothing was deleted")
+		command(t, entry, "rm m --everywhere", 1, "an original", "nothing was deleted")
 		digest := regexp.MustCompile(`"digest":"[^"]+"`).FindString(entry.Ask("GET", "/api/v1/models/m", "").Body)
 		for _, onB := range []string{``, `,{"node":"b","digest":"old","added_by_user":true}`, `,{"node":"b",` + digest + `}`} {
 			r := entry.Ask("POST", "/api/v1/models/m/delete", `{"replicas":[{"node":"a","added_by_user":true,`+digest+`}`+onB+`]}`)

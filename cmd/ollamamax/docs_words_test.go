@@ -22,6 +22,8 @@ var homeMade = map[string]string{
 	`foresees?`:                         "predicts",
 	`mends?`:                            "repairs",
 	`dialects?`:                         "API format",
+	`machine's own (model|replica)s?`:   "original",
+	`(came|come) through the cluster`:   "pulled model or replica",
 	`lenders?`:                          "worker node",
 }
 

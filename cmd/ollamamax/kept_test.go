@@ -28,8 +28,8 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 		"GET /api/v1/requests": `{"requests":[{"model":"m","state":"failed","status":400,"error":"m does not support tools"},
 			{"state":"done","priority":"normal","resumes":1,"failed_node":"n3"}]}`,
 		"PUT /api/v1/models/m/placement": `{"wanted":{"replicas":1,"nodes":["n2"]},
-			"kept":[{"node":"n1","why":"it is the machine's own","removable":true},{"node":"n4","why":"it is pinned"}]}`,
-		"GET /api/v1/models/m":           `{"kept":[{"node":"n1","why":"it is the machine's own","removable":true}]}`,
+			"kept":[{"node":"n1","why":"it is an original","removable":true},{"node":"n4","why":"it is pinned"}]}`,
+		"GET /api/v1/models/m":           `{"kept":[{"node":"n1","why":"it is an original","removable":true}]}`,
 		"POST /api/v1/models/m/download": `{"status":"success"}`,
 		"DELETE /api/v1/models/m":        `{"kept":["n1"]}`,
 		"POST /api/generate":             `{"done":true,"still_loaded":["n1/vllm"]}`,
@@ -42,7 +42,7 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 		says  []string
 		never string
 	}{
-		{"place m --nodes n2", []string{"n1 stays: it is the machine's own", remove, "n4 stays: it is pinned"}, "--remove n4"},
+		{"place m --nodes n2", []string{"n1 stays: it is an original", remove, "n4 stays: it is pinned"}, "--remove n4"},
 		{"pull m --nodes n2", []string{remove}, "on n2"},
 		{"pull m --replicas 1", []string{remove}, "on n2"},
 		{"rm m", []string{"n1 stays", "`ollamamax rm m --everywhere`", "available on n1/vllm", "n3 has not been deleted yet, because that node is unreachable", "n4 stays"}, "n2"},

@@ -203,7 +203,7 @@ async function freeSpace() {
   await post(engines[owner] + '/api/copy', { source: 'coder', destination: 'mine' })
   await text('up to 2.4 MB', row('coder'))
   await button('Delete… mine').click()
-  await text(/Deleted, which frees no space.*This replica is the machine's own. Other models still use 2\.4 MB/, row(owner, 'dialog'))
+  await text(/Deleted, which frees no space.*This is an original. Other models still use 2\.4 MB/, row(owner, 'dialog'))
   await check('delete')
 
   const other = Object.keys(await onDisk('coder')).find((node) => node !== owner)

@@ -226,7 +226,7 @@ func TestACopyWithoutADestinationIsRefusedBeforeAnyNodeIsAsked(t *testing.T) {
 }
 
 func TestAModelIsCreatedOnTheEntryNodeIfThatCanRunIt(t *testing.T) {
-	const noRoom = "a user added a model named 'mario', so it can only be created from 'big' on this node, " +
+	const noRoom = "a user has a model named 'mario' that must stay, so it can only be created from 'big' on this node, " +
 		"which cannot get the base model (no room)"
 	for what, tc := range map[string]struct {
 		name, asked, said string

@@ -77,11 +77,11 @@ func (n *member) pullHere(name string) error {
 	return n.Pull(n.g.t.Context(), Request{Name: name, Here: true}, func([]byte) error { return nil })
 }
 
-// created is what a node does when its engine has created a model, for its own client if isAsked.
+// created is what a node does when its engine has created a model for a client of node a. That is its own client if isAsked.
 func (n *member) created(name string, isAsked bool) error {
 	n.refresh(n.g.t.Context())
 	made, _ := n.localModel(cluster.CanonicalModel(name))
-	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, cluster.Sender{}, isAsked)
+	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, cluster.Sender{Creator: cluster.Creator{Node: "a"}}, isAsked)
 }
 
 // kindOf says what a node's replica is: "own", "asked", "spare", or "" if it has none.
@@ -321,7 +321,7 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		until(t, "the one that was away has deleted it", func() bool { _, left := d.localModel("m:latest"); return !left })
 
 		// What only others have stays, and whoever asks is told so.
-		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' stays on c, where a user added it: run `ollama rm m` there, or `ollamamax rm m --everywhere`" {
+		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' stays on c, where it is an original: run `ollama rm m` there, or `ollamamax rm m --everywhere`" {
 			t.Error(err)
 		}
 		c.holdsStill("m", own)

@@ -28,7 +28,7 @@ func TestAListedNameThatAUserHasIsNotPulled(t *testing.T) {
 				t.Errorf("%s has got another version", r.Node.Name)
 			}
 		}
-		if !strings.Contains(c.Log(), "because a user added one") {
+		if !strings.Contains(c.Log(), "because a machine has an original") {
 			t.Error("the log does not say why the model is not pulled")
 		}
 	})

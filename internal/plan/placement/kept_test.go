@@ -11,8 +11,8 @@ import (
 )
 
 func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
-	const byUser = "a: it is the machine's own (true)"
-	const wasAsked = "a: a user asked for it on that node (true)"
+	const byUser = "a: it is an original (true)"
+	const wasAsked = "a: a user pulled it on that node (true)"
 	for name, tc := range map[string]struct {
 		w    cluster.Desired
 		a, b *cluster.Node
@@ -33,7 +33,7 @@ func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 		"drained":                   {want(1, only("b")), node("a", with(right), state(cluster.Drained)), node("b", with(right)), "a: its node is drained (true)"},
 		"another version": {
 			want(1, only("b")), node("a", with(wrong), addedByUser), node("b", with(right)),
-			"a: it is the machine's own, and a different version of the model (false)",
+			"a: it is an original, and a different version of the model (false)",
 		},
 		"only weights would remain": {
 			want(1, only("b")), node("a", with(right)), node("b", weights(right)),
