@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -31,6 +32,7 @@ type household struct {
 	cluster *clustertest.Cluster
 	keys    map[string]string  // by user
 	laptops map[string]*laptop // by entry node and user
+	header  http.Header        // is added to each request
 	seed    uint64             // of the last weights that were written
 }
 
@@ -334,6 +336,7 @@ func (h *household) call(way wayIn, entry, user, method, path string, body any) 
 	}
 	request, err := http.NewRequestWithContext(h.Context(), method, base+path, strings.NewReader(string(text)))
 	h.must(err)
+	maps.Copy(request.Header, h.header)
 	request.Header.Set("Content-Type", "application/json")
 	if key != "" {
 		request.Header.Set("Authorization", "Bearer "+key)

@@ -6,9 +6,13 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
@@ -342,4 +346,96 @@ func TestAnImportedModelSurvivesTheRarerFormsOfACommand(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnOriginalSurvivesACommandAtABadMoment(t *testing.T) {
+	const model = "m:latest"
+	onRemovedNode := func(command modelCommand) func(*household) string {
+		return func(h *household) string {
+			h.give(imported, model)
+			h.publish(model)
+			time.Sleep(replicating)
+			version := h.stores()["pc"][model]
+
+			// This is what connect sends until it notices the removal.
+			pc := h.cluster.Node("pc")
+			h.send(withCLI, "mac", "alice", removePC, model)
+			h.cluster.Await("pc to learn of its removal", func() bool { return pc.View().SelfNode().State == cluster.Removed })
+			h.header = http.Header{cluster.UnaddressedHeader: {"1"}}
+			if result := h.send(onNodesPort, "pc", "", command, model); !strings.Contains(result.output, "pc has left the cluster") {
+				h.Errorf("got %s, want a refusal that says why", result)
+			}
+			return version
+		}
+	}
+
+	for name, play := range map[string]func(*household) (version string){
+		"an rm on a removed node":  onRemovedNode(rmModel),
+		"a pull on a removed node": onRemovedNode(pullIt),
+		"a copy on a removed node": onRemovedNode(copyToIt),
+		"a forwarded copy right after an import": func(h *household) string {
+			time.Sleep(replicating)
+			h.give(imported, model)
+			version := h.stores()["pc"][model]
+			h.call(onOllamasPort, "nas", "", "POST", "/api/copy", map[string]string{"source": "base", "destination": model})
+			return version
+		},
+		"a create during a slow pull through connect": func(h *household) string {
+			h.publish(model)
+			h.cluster.Registry().Set(registrytest.Faults{BytesPerSecond: 50})
+			h.laptop("pc", "bob")
+			var pulling sync.WaitGroup
+			defer pulling.Wait()
+			pulling.Go(func() { h.send(throughConnect, "pc", "bob", pullIt, model) })
+
+			time.Sleep(5 * time.Second)
+			h.give(createdWithoutKey, model)
+			return h.stores()["pc"][model]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				h := startHousehold(t, c, func(s *clustertest.Setup) { s.Config.Models.Replicas = 1 })
+				version := play(h)
+				time.Sleep(replicating)
+				if version == "" || !h.stores().have(version) {
+					t.Errorf("the original %.8q is lost, want its manifest and files on some machine", version)
+				}
+			})
+		})
+	}
+}
+
+func TestACreateSaysWhichMachineServesWhichVersion(t *testing.T) {
+	const model = "m:latest"
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startHousehold(t, c)
+		h.give(pulledHere, model)
+		time.Sleep(replicating)
+		pulled := h.stores()["pc"][model]
+
+		result := h.send(onOllamasPort, "mac", "", createIt, model)
+		records := strings.Split(strings.TrimSpace(result.output), "\n")
+		last := gjson.Parse(records[len(records)-1])
+		if !strings.Contains(last.Get("warning").Str, "stays on pc") || last.Get("status").Str != "success" {
+			t.Errorf("got %s, want a success whose warning names pc", result)
+		}
+
+		time.Sleep(replicating)
+		created := h.stores()["mac"][model]
+		for node, want := range map[string]string{"pc": pulled, "mac": created, "nas": created} {
+			if got, _ := c.Node(node).View().Chosen(model, "/api/chat"); got.Digest != want {
+				t.Errorf("the clients of %s get %.8q, want %.8q", node, got.Digest, want)
+			}
+		}
+
+		// Once the experiment is deleted, everybody gets the pulled model again.
+		h.send(onOllamasPort, "mac", "", rmModel, model)
+		time.Sleep(replicating)
+		for _, node := range []string{"pc", "mac", "nas"} {
+			if got, _ := c.Node(node).View().Chosen(model, "/api/chat"); got.Digest != pulled {
+				t.Errorf("after the rm, the clients of %s get %.8q, want %.8q", node, got.Digest, pulled)
+			}
+		}
+	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
 	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
@@ -69,6 +70,11 @@ func uninstall(cmd *cobra.Command, replicate, force bool) error {
 			return disableCaches(out, places)
 		}
 		return errors.New("OllamaMax is not installed on this machine: there is nothing to remove")
+	}
+
+	if node.IsRestoringModels(s.Data) && !force {
+		return errors.New("nothing was changed: the node is repairing a model, and holds its files until Ollama has it again. " +
+			"Keep both running and try again in a few minutes, or add --force to give that model up")
 	}
 
 	var leaveErr error

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
@@ -162,9 +163,9 @@ func (f *originFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 
-	// Only nodes may set the internal headers.
+	// Only nodes may set the internal headers. UnaddressedHeader only takes rights away, so any client may send it.
 	for key := range r.Header {
-		if strings.HasPrefix(key, "X-Ollamamax-") {
+		if strings.HasPrefix(key, "X-Ollamamax-") && key != cluster.UnaddressedHeader {
 			delete(r.Header, key)
 		}
 	}

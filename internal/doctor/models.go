@@ -54,7 +54,7 @@ func whoServesWhich(v *cluster.View, name string) string {
 			others = append(others, n.Name)
 		}
 	}
-	chosen, _ := v.Chosen(name, "/api/chat")
+	chosen, _ := v.Chosen(name, "/api/tags")
 	if len(others) == 0 || chosen.Digest == "" {
 		return text + "."
 	}

@@ -88,6 +88,9 @@ func (g *Gateway) handler(rt *route) http.Handler {
 		if headerErr == nil {
 			headerErr = g.permitFallback(x)
 		}
+		if headerErr == nil {
+			headerErr = g.mustReachCluster(x)
+		}
 
 		g.traceExchange(x)
 		defer x.running.Wait()

@@ -80,6 +80,11 @@ func (g *Gateway) servePeer(x *exchange) {
 		refusePeer(x, notServing)
 		return
 	}
+	if createsModel(x.r) && own.IsMain() {
+		// The owner may have given the name to a model directly in Ollama since the last poll.
+		g.deps.Refresh(x.ctx, own)
+		own = g.deps.View().SelfNode().Main()
+	}
 	if why := whyProtected(own, req, g.senderOf(x.ctx)); why != "" {
 		refusePeer(x, why)
 		return

@@ -141,6 +141,16 @@ func (g *Gateway) handlePullError(x *exchange, req *request, pullErr error, writ
 	}
 }
 
+// mustReachCluster returns an error if a command for a cluster's models has come to a node that is no longer a member. That node would
+// pass it to its own engine, which protects no original.
+func (g *Gateway) mustReachCluster(x *exchange) error {
+	isForCluster := cluster.CallerOf(x.ctx).Unaddressed && cluster.WritesModels(x.route.path)
+	if !isForCluster || g.deps.View().SelfNode().State != cluster.Removed {
+		return nil
+	}
+	return refuse(http.StatusServiceUnavailable, g.selfName(g.deps.View())+" has left the cluster, so nothing was changed: try again in a minute")
+}
+
 // forwardToSelf sends a request to this node's engine. It hides the model from the scheduler, which would choose an engine that has it.
 func (g *Gateway) forwardToSelf(x *exchange, req *request) {
 	d := req.edit()

@@ -94,6 +94,7 @@ type pull struct {
 
 	keepsOriginal  bool // the pull must not destroy this node's original; see pull_keep.go
 	kept           keptOriginal
+	safeDigest     string // a version here that was kept, or needs no keeping
 	registryDigest string // the version that the registry has now; "" if unknown
 
 	running *runningPull

@@ -127,6 +127,10 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 		if earlierErr != nil {
 			p.warnIfLimited()
 		}
+		if err := p.keepNewOriginal(ctx); err != nil {
+			return err
+		}
+
 		// If this fails, the call below returns the same error.
 		_ = p.reportKept("is kept there as %s if the registry has another version")
 		p.onDownloadBegun()

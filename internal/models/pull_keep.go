@@ -20,8 +20,7 @@ const (
 
 // keptOriginal is an original to which a pull has given a second tag.
 type keptOriginal struct {
-	name   manifest.Name
-	digest string
+	name manifest.Name
 	// isUndoable says that this pull has made the tag, and that nothing will replace the original once the pull has ended.
 	isUndoable bool
 	isReported bool
@@ -54,11 +53,12 @@ func (p *pull) heldNow(ctx context.Context) cluster.Model {
 func (p *pull) keepOriginal(ctx context.Context, held cluster.Model, digest string) error {
 	m := p.m
 	isReplaced := held.Digest != "" && held.Digest != digest
-	if !p.keepsOriginal || !isReplaced || held.Digest == p.kept.digest {
+	if !p.keepsOriginal || !isReplaced || held.Digest == p.safeDigest {
 		return nil
 	}
 	isFromRegistry := m.owners.OriginOf(held).Allows(cluster.ReplaceByUpdate) || m.pulled.Has(p.key, held.Digest)
 	if isFromRegistry || m.cameFromRegistry(ctx, p.name, held.Digest) {
+		p.safeDigest = held.Digest
 		return nil
 	}
 
@@ -76,16 +76,27 @@ func (p *pull) keepOriginal(ctx context.Context, held cluster.Model, digest stri
 
 	m.deps.Log.Info("keeping an original under another tag, because a pull may replace it", "model", p.key, "as", name)
 	m.deps.Refresh(ctx)
-	p.kept = keptOriginal{name: name, digest: held.Digest, isUndoable: !isThere}
+	p.safeDigest = held.Digest
+	p.kept = keptOriginal{name: name, isUndoable: !isThere}
 	if digest == "" {
 		return nil
 	}
 	return p.reportKept("is kept there as %s")
 }
 
+// keepNewOriginal keeps a model that the owner has given the name while the engine downloads. Without the registry's digest, such a
+// model cannot be told from the one that the engine has just finished.
+func (p *pull) keepNewOriginal(ctx context.Context) error {
+	if !p.keepsOriginal || p.registryDigest == "" {
+		return nil
+	}
+	held, _ := p.m.localModel(p.key)
+	return p.keepOriginal(ctx, held, p.registryDigest)
+}
+
 // reportKept tells the user once where the original is. outcome has a place for the tag.
 func (p *pull) reportKept(outcome string) error {
-	if p.kept.digest == "" || p.kept.isReported {
+	if p.kept.name.Tag == "" || p.kept.isReported {
 		return nil
 	}
 	p.kept.isReported = true

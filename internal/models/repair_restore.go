@@ -25,6 +25,12 @@ type deletedName struct {
 	IsManaged bool `json:"placed,omitempty"`
 }
 
+// IsRestoring reports whether a data directory has the only copy of models that a repair has deleted from the engine.
+func IsRestoring(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, spoolDir, deletedFile))
+	return err == nil
+}
+
 // deletes reports whether a repair has deleted a model, and is to install it again. The caller holds the lock.
 func (r *repairs) deletes(model string) bool {
 	return slices.ContainsFunc(r.deleted, func(d deletedName) bool { return d.Digest == model })

@@ -71,6 +71,9 @@ func RecoverOn(ctx context.Context, network netx.Network, dataDir string, log *s
 	return member.Recover(ctx, network, dataDir, models.Disown, log)
 }
 
+// IsRestoringModels reports whether a data directory must stay, because a repair has yet to put its models back into the engine.
+func IsRestoringModels(dataDir string) bool { return models.IsRestoring(dataDir) }
+
 // fetchFirstEntry fetches a node's description of itself. It fails until the node's first heartbeat has come,
 // because the node is suspect until then.
 func (n *Node) fetchFirstEntry(ctx context.Context, id cluster.NodeID) error {
