@@ -15,6 +15,15 @@ func (r *Request) KeepsLessThan(d time.Duration) bool {
 	return r.Has(OwnKeepAlive) && r.KeepAlive >= 0 && r.KeepAlive < d
 }
 
+// SetsKeepAlive reports whether the request has a valid keep_alive on a route on which Ollama reads it.
+func (r *Request) SetsKeepAlive() bool {
+	return r.Has(OwnKeepAlive) && r.KeepAlive >= 0 && readsKeepAlive(r.Route)
+}
+
+func readsKeepAlive(route string) bool {
+	return DialectOf(route) == OllamaDialect || route == ChatCompletionsRoute
+}
+
 // readKeepAlive returns the value for Request.KeepAlive.
 func readKeepAlive(value rawjson.Value) time.Duration {
 	const invalid = -1

@@ -240,9 +240,8 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 		r.set(StreamUsage, value.Get("include_usage").IsTrue())
 	case "keep_alive":
 		r.set(OwnKeepAlive, string(value) != "null")
-		readsKeepAlive := native || r.Route == ChatCompletionsRoute
 		r.KeepAlive = readKeepAlive(value)
-		r.set(NoKeepAlive, readsKeepAlive && r.KeepAlive == 0)
+		r.set(NoKeepAlive, readsKeepAlive(r.Route) && r.KeepAlive == 0)
 	case "options":
 		r.readOptions(value)
 	case "raw", "suffix":

@@ -23,6 +23,7 @@ type attempt struct {
 	outcome  cluster.Outcome
 	done     func(cluster.Outcome)   // ends the lease; nil afterwards
 	cancel   context.CancelCauseFunc // ends the exchange with the node, so that its engine stops; nil after close
+	endUse   func()                  // see portUses.begin; nil unless the request runs a model for Ollama's port
 	admitted bool                    // its node has given it a slot
 	sent     time.Time
 	span     trace.Span // nil without traces
@@ -95,6 +96,9 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 		return nil, failed
 	}
 	a.watch.accept()
+	if failed == nil && req.OnOllamaPort && req.Infers {
+		a.endUse = g.portUses.begin(a.target, req)
+	}
 	return a, failed
 }
 
@@ -184,6 +188,9 @@ func (a *attempt) close() {
 	if a.buf != nil {
 		putBuffer(a.buf)
 		a.buf = nil
+	}
+	if a.endUse != nil {
+		a.endUse()
 	}
 
 	a.freeSlot()

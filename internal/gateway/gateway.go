@@ -229,6 +229,7 @@ type Gateway struct {
 	drains          drains
 	paces           paces
 	debts           debts
+	portUses        portUses
 	vectorFileBytes atomic.Int64 // bytes of embeddings in temporary files
 	outages         atomic.Pointer[catalog.Outages]
 	shows           atomic.Pointer[showCache]

@@ -10,8 +10,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
-// On Ollama's port, `ps`, `stop` and a shorter keep_alive reach this machine's Ollama, and a model elsewhere only if nobody but this port's
+// On Ollama's port, `stop` and a shorter keep_alive reach this machine's Ollama, and a model elsewhere only if nobody but this port's
 // clients has used it since its load. The model's own node keeps track of that, and has the last word: see local/guest.go.
+// `ps` lists these models, and also those that the port shares with other clients: see portUses.
 
 // guestHeader tells another node that a request has come in on Ollama's port.
 const guestHeader = "X-Ollamamax-Guest"
@@ -42,7 +43,7 @@ func (g *Gateway) isOwnOllama(t cluster.Target) bool {
 	return t.ID() == cluster.EngineID{Node: g.deps.View().Self}
 }
 
-// controls reports whether the client's `ps` and `stop` reach a loaded model.
+// controls reports whether the client's `stop` reaches a loaded model.
 func (g *Gateway) controls(x *exchange, t cluster.Target, l cluster.Loaded) bool {
 	return !cluster.CallerOf(x.ctx).OnOllamaPort || g.isOwnOllama(t) || l.OnlyUsedBy == g.deps.View().Self
 }
@@ -103,6 +104,11 @@ func (g *Gateway) unloadForThisMachine(x *exchange, req *request) {
 		if len(g.targets(unloadsOn)) > 0 {
 			break
 		}
+	}
+
+	// Even a model that stays loaded for other clients leaves this port's `ps`.
+	for _, model := range append([]string{alias.Model}, g.deps.Resolve(alias.Model)...) {
+		g.portUses.stop(g.deps.View(), cluster.CanonicalModel(model))
 	}
 
 	// This machine's Ollama may have loaded the model a moment ago, so it always gets the request.

@@ -118,6 +118,7 @@ func TestNoRequestOnOllamasPortShortensAnotherMachinesPin(t *testing.T) {
 			}
 		}
 
+		h.pc.generate(`"keep_alive":0`)
 		h.pc.wantPS("with the server's model loaded", "nothing")
 		h.pcCluster.generate(`"keep_alive":0`)
 		h.serverOllama.wantPS("after a stop for the cluster", "nothing")
@@ -147,10 +148,11 @@ func TestOllamasPortControlsAModelElsewhereThatOnlyItsClientsHaveUsed(t *testing
 			h.pc.generate(`"prompt":"Hi"`)
 			h.pc.wantPS("after its prompt", "5m")
 			other.generate(`"prompt":"Hi"`)
-			h.pc.wantPS("after another client's prompt", "nothing")
+			h.pc.wantPS("after another client's prompt", "5m")
 			if got := h.pc.generate(`"keep_alive":0`); gjson.Get(got, "still_loaded.0").Str != h.server.node.Name {
 				t.Errorf("stop of a shared model: got %s, want the server in still_loaded", got)
 			}
+			h.pc.wantPS("after a stop of a shared model", "nothing")
 			h.serverOllama.wantPS("after a stop of a shared model", "5m")
 			h.pc.generate(`"prompt":"Hi","keep_alive":"1h"`)
 			h.serverOllama.wantPS("after a longer keep_alive", "60m")
@@ -166,6 +168,52 @@ func TestOllamasPortControlsAModelElsewhereThatOnlyItsClientsHaveUsed(t *testing
 		if got, _ := h.pc.call("POST", "/api/generate", `{"model":"unknown","keep_alive":0}`); got != 404 {
 			t.Errorf("stop of an unknown model: got status %d, want 404", got)
 		}
+	})
+}
+
+func TestOllamasPortListsASharedModelForAsLongAsOllamaAloneWould(t *testing.T) {
+	const messages = `"messages":[{"role":"user","content":"Hi"}]`
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startTakenPorts(t, c, "other")
+		h.server.generate(`"prompt":"Hi","keep_alive":-1`)
+		h.pc.post("/api/show", `"verbose":false`)
+		h.pc.call("POST", "/api/generate", `{"model":"m","prompt":"Hi","keep_alive":"soon"}`)
+		h.pcCluster.generate(`"prompt":"Hi"`)
+		h.pc.wantPS("before this port has used the model", "nothing")
+
+		for _, use := range []struct {
+			before, path, fields string
+			lasts                time.Duration
+		}{
+			{"", "/api/generate", `"keep_alive":"1m"`, time.Minute},
+			{"", "/api/generate", `"prompt":"Hi"`, 5 * time.Minute},
+			{"", "/api/embed", `"input":["Hi","Ho"],"keep_alive":"1m"`, time.Minute},
+			{"", "/v1/messages", messages + `,"max_tokens":5,"keep_alive":"1h"`, 5 * time.Minute},
+			{`"keep_alive":"2m"`, "/v1/chat/completions", messages, 2 * time.Minute},
+			{`"keep_alive":-1`, "/api/chat", messages + `,"keep_alive":"1m"`, time.Minute},
+		} {
+			if use.before != "" {
+				h.pc.generate(use.before)
+				time.Sleep(time.Minute)
+			}
+			h.pc.post(use.path, use.fields)
+			time.Sleep(use.lasts - 30*time.Second)
+			h.pc.wantPS(fmt.Sprint("shortly before the end of ", use), "pinned")
+			time.Sleep(30 * time.Second)
+			h.pc.wantPS(fmt.Sprint("after the end of ", use), "nothing")
+		}
+
+		for _, unload := range []string{`"keep_alive":0`, `"prompt":"Hi","keep_alive":0`} {
+			h.pc.generate(`"keep_alive":-1`)
+			h.pc.wantPS("after its pin", "pinned")
+			h.pc.generate(unload)
+			h.pc.wantPS("after "+unload, "nothing")
+			h.serverOllama.wantPS("after "+unload, "pinned")
+		}
+
+		h.pc.generate(`"keep_alive":-1`)
+		h.server.generate(`"keep_alive":0`)
+		h.pc.wantPS("after the owner's stop", "nothing")
 	})
 }
 
@@ -209,10 +257,11 @@ func TestOllamasPortLeavesAnotherMachinesPreloadAlone(t *testing.T) {
 		h.server.node.Restart()
 		c.AwaitSettled()
 
-		h.pc.wantPS("once the server preloads the model", "nothing")
+		h.pc.generate(`"keep_alive":0`)
 		h.pc.generate(`"prompt":"Hi","keep_alive":0`)
 		if h.server.node.Engine.LoadedAs("m") == "" {
 			t.Error("after keep_alive 0: got no loaded model, want the preloaded one")
 		}
+		h.pc.wantPS("after its stop of the preloaded model", "nothing")
 	})
 }

@@ -13,6 +13,9 @@ import (
 // This file reads and edits a call's keep_alive. It also learns the server's default, OLLAMA_KEEP_ALIVE, which only a load without
 // keep_alive shows.
 
+// DefaultKeepAlive is that of an Ollama without settings.
+const DefaultKeepAlive = residency.DefaultKeepAlive
+
 // keepAliveLeft returns the time until a model expires, as a keep-alive of package residency.
 func keepAliveLeft(l cluster.Loaded) time.Duration { return residency.Rounded(time.Until(l.ExpiresAt)) }
 
