@@ -107,15 +107,15 @@ func usesOllamaAt(cfg config.Config, listen string) bool {
 
 // explainPort describes the consequences of taking Ollama's port.
 func explainPort(ollama service.Port) string {
-	callers := "Whoever can reach " + ollama.Listen + " on your network"
+	callers := "That includes other machines on your network."
 	atOllamaAddress := config.Config{API: config.API{Listen: ollama.Listen}}
 	if atOllamaAddress.LoopbackOnly() {
-		callers = "Every program on this machine"
+		callers = "Only programs on this machine can reach it."
 	}
 	return "With Ollama's port 11434, OllamaMax gives your programs long prompts and\n" +
 		"failover without any change. Ollama restarts, and moves to port 11433.\n" +
-		callers + " can then use and pull\n" +
-		"the cluster's models and delete this machine's, still without an API key."
+		"Whoever can reach " + ollama.Listen + " can use and change the cluster's models\n" +
+		"without an API key. " + callers
 }
 
 // takeOllamaPort makes the running service take the port. If that fails, Ollama gets the port back.

@@ -83,6 +83,16 @@ func TestTakePortSaysWhatIsInItsWay(t *testing.T) {
 	}
 }
 
+func TestTheQuestionAboutThePortSaysWhoCanChangeTheModels(t *testing.T) {
+	for listen, callers := range map[string]string{"127.0.0.1:11434": "on this machine", "0.0.0.0:11434": "on your network"} {
+		got := strings.ReplaceAll(explainPort(service.Port{Listen: listen}), "\n", " ")
+		want := "Whoever can reach " + listen + " can use and change the cluster's models"
+		if !strings.Contains(got, want) || !strings.Contains(got, callers) {
+			t.Errorf("got %q, want %q and %q in it", got, want, callers)
+		}
+	}
+}
+
 func TestTakePortPrintsTheStepForThisKindOfOllama(t *testing.T) {
 	for signs, want := range map[string]ollamaSetup{
 		"windows docker ollama":    windowsApp,
