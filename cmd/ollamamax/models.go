@@ -157,7 +157,7 @@ func desiredText(desired *api.Desired) string {
 	// The nodes in Also get their replicas first. That makes no difference if every allowed node gets one.
 	onEveryAllowedNode := len(desired.Nodes) > 0 && desired.Replicas.Of(len(desired.Nodes)) >= len(desired.Nodes)
 	if len(desired.Also) > 0 && !onEveryAllowedNode {
-		text += " always on " + strings.Join(desired.Also, ",")
+		text += " (including " + strings.Join(desired.Also, ",") + ")"
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(desired.Labels)) {

@@ -286,6 +286,18 @@ func TestModelsShowsDesiredAndExistingCopies(t *testing.T) {
 	}
 }
 
+func TestDesiredSetsTheNodesThatMustHaveAReplicaApart(t *testing.T) {
+	for want, desired := range map[string]api.Desired{
+		"2 (including nas)":                       {Replicas: 2, Also: []string{"nas"}},
+		"2 on nas,pc,tower (including pc) pinned": {Replicas: 2, Nodes: []string{"nas", "pc", "tower"}, Also: []string{"pc"}, Pin: true},
+		"2 on nas,pc":                             {Replicas: 2, Nodes: []string{"nas", "pc"}, Also: []string{"pc"}},
+	} {
+		if got := desiredText(&desired); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestTransfersShowsProgressAndSources(t *testing.T) {
 	const answer = `{"transfers":[
 {"id":"t1","node":"alpha","model":"m:latest","state":"running","size":4000,"have":1000,"rate":100,"eta":"30s","upstream":true,
