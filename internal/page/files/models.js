@@ -189,7 +189,7 @@ export function models(name) {
   const suggests = suggesting ?? list.length === 0;
   const title = head('Models', isSingleNode()
     ? 'Open a model to see its details, or to keep it loaded.'
-    : 'Each model is pulled once and then replicated between the nodes. Open a model to manage its replicas.');
+    : 'Models that you pull through the cluster are replicated, and existing models stay where they are. Open a model to manage its replicas.');
   if (may('operator') && list.some(m => m.replicas.length > 0)) title.append(button('Check for updates', checkForUpdates));
   const legend = Object.entries(kinds).filter(([kind]) => kind !== 'bad').map(([kind, word]) => h('span', { class: 'cell ' + kind }, h('i', {}), word));
   return [
