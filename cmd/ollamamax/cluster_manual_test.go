@@ -92,6 +92,18 @@ func TestReplicasGoPastAManualNode(t *testing.T) {
 	})
 }
 
+func TestARefusedPlacementIsAuditedAsAConflict(t *testing.T) {
+	simulateManual(t, func(t *testing.T, c manualCluster) {
+		command(t, c.a, "pull other", 0)
+		for _, flags := range []string{"--also b", "--nodes b", "--replicas 2"} {
+			command(t, c.a, "place other "+flags, 1, "b: has models.manual")
+			if got := strings.TrimSpace(command(t, c.a, "audit", 0)); !strings.HasSuffix(got, " 409") {
+				t.Errorf("place %s: got the audit log\n%s\nwant status 409 in its last line", flags, got)
+			}
+		}
+	})
+}
+
 func TestAManualNodeKeepsAndServesAModelThatIsDeletedElsewhere(t *testing.T) {
 	simulateManual(t, func(t *testing.T, c manualCluster) {
 		command(t, c.a, "config set models.manual false", 1, "only in a node's configuration file")

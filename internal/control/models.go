@@ -148,6 +148,10 @@ func (c *Control) place(r *http.Request) (int, any, error) {
 	}
 
 	notes, err := c.deps.Place(r.Context(), name, p)
+	onlyAddsNodes := len(p.Also) > 0 && p.Replicas == nil
+	if onlyAddsNodes && errors.Is(err, cluster.ErrContradiction) {
+		err = withHint{err, "choose another node; `ollamamax nodes` lists them"}
+	}
 	if err != nil {
 		return 0, nil, err
 	}

@@ -396,7 +396,8 @@ func (c *choice) warnings(cfg placement.Config, in placement.Input) []string {
 func (c *choice) check() error {
 	for _, r := range c.refusals {
 		if slices.Contains(c.request.Place.Also, r.Node) {
-			return fmt.Errorf("place model %s: cannot add a replica on %s: %s", c.request.Place.Model, r.Name, r.Why)
+			text := fmt.Sprintf("place model %s: cannot add a replica on %s: %s", c.request.Place.Model, r.Name, r.Why)
+			return cluster.Explained(cluster.ErrContradiction, text)
 		}
 	}
 	if c.request.Strict || len(c.nodes) == 0 {
