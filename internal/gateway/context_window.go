@@ -18,7 +18,7 @@ import (
 
 // An Ollama silently truncates a prompt that is longer than its context window. The token count in its response comes late, and may be
 // far below the window. So the gateway checks beforehand: it finds out the window, if the scheduler is not sure of it, and then whether
-// the prompt exceeds it. A node that chooses context windows does both itself: see fit.go.
+// the prompt exceeds it. A node that chooses context windows does both itself: see context_fit.go.
 
 const (
 	maxRefusal   = 4 << 10 // bytes of an engine's error that are searched

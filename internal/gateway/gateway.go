@@ -18,34 +18,34 @@
 // Start reading at job.run, the failover loop. A request goes through these files:
 //
 //   - route.go, exchange.go: the route's handler gets an exchange, which is the client's side of the request.
-//   - request_read.go: the body becomes a request, which never changes. restricted.go and limits.go check the API key.
+//   - body.go, request_read.go: the body becomes a request, which never changes.
 //   - dispatch.go: each model of an alias gets a job.
 //   - job.go: the loop. It carries out an action, and after a failure asks failover.Decide for the next one.
-//   - lease.go: the scheduler grants a slot of an engine. nobody.go says why there is none.
+//   - lease.go: the scheduler grants a slot of an engine. lease_no_engine.go says why there is none.
 //   - attempt.go: one engine is asked once, and the beginning of its response is read.
-//   - send.go: every request passes the guards, and goes to package local on this node or on the engine's (from_peer.go).
-//   - classify.go: a failure gets its failover.Kind. A new reason to retry belongs here.
-//   - stream.go, sink.go: the records of a stream go to the client, or into one body. deliver.go copies other responses.
+//   - send.go: every request passes the guards, and goes to package local on this node or on the engine's (peer_routes.go).
+//   - attempt_classify.go: a failure gets its failover.Kind. A new reason to retry belongs here.
+//   - stream.go, stream_sink.go: the records of a stream go to the client, or into one body. response_deliver.go copies other responses.
 //
-// The loop's actions are in job_retry.go, job_resume.go, job_fallback.go and drain.go. These files join in when they are needed:
+// Files of one subject share a prefix. These join in when they are needed:
 //
-//   - watch.go, silence.go, hedge.go: a second engine is asked while the first is silent.
-//   - continuation.go, takeover.go, splice.go: another engine resumes a stream.
-//   - job_pause.go, pauser.go, pause_peers.go: a background job is paused for a higher priority, and is resumed.
-//   - translate.go, rewrite.go, names.go: the body is changed where it must be.
-//   - context.go, truncation.go: a long prompt is not truncated, or the client is told that it was truncated.
-//   - fit.go: the engine's node gives the prompt the context window that it needs.
-//   - saved.go: the engine's node restores the KV cache of a long prompt.
-//   - batch.go: a large batch of embeddings goes to all engines with its model, in pieces.
-//   - alive.go: a silent stream gets keep-alives.
-//   - added.go, cloud.go: an added engine is never changed, and a prompt that must stay in the cluster does.
-//   - models.go, union.go, unload.go: the routes that list, change and unload models. alias.go: what they make of an alias.
+//   - guard_*.go: an API key keeps to its models and rate limits, an added engine is never changed, and a prompt that must stay in the
+//     cluster does.
+//   - job_*.go: the loop's actions, such as a retry, leaving a drained node, or pausing a background job for a higher priority.
+//   - hedge*.go: a second engine is asked while the first is silent.
+//   - resume_*.go: another engine resumes a stream. Start at resume_continuation.go.
+//   - fallback_*.go: a request goes to a fallback provider. Start at fallback_permit.go.
+//   - translate.go, body_rewrite.go, request_model_name.go: the body is changed where it must be.
+//   - context_*.go: a long prompt gets the context window that it needs, or the client is told that it was truncated.
+//   - kv_cache.go: the engine's node restores the KV cache of a long prompt.
+//   - batch*.go: a large batch of embeddings goes to all engines with its model, in pieces.
+//   - stream_keepalive.go: a silent stream gets keep-alives.
+//   - models*.go: the routes that list, describe, change and unload models.
 //   - speed_probe.go: the scheduler measures an engine with a synthetic prompt.
-//   - sleepers.go: a model is described while its node sleeps.
-//   - fresh.go: the first request after an idle period waits for a fresh View.
-//   - ollama_port.go: the port that the node has taken over falls back on this machine's Ollama.
-//   - relay.go: the same loop outside the cluster, for `ollamamax connect`.
-//   - requests.go, requests_error.go: operators see the request and its error.
+//   - view_refresh.go: the first request after an idle period waits for a fresh View.
+//   - ollama_port*.go: the port that the node has taken over behaves like this machine's Ollama, and falls back on it.
+//   - relay*.go: the same loop outside the cluster, for `ollamamax connect`.
+//   - report_*.go: operators see the request and its error, in lists, the history, metrics and traces.
 package gateway
 
 import (
@@ -186,7 +186,7 @@ type Deps struct {
 	Ledger Ledger
 	// ResponseLedger returns the Ledger for one prompt that may resume the named response of a lost entry node. It may be nil.
 	ResponseLedger func(name string) Ledger
-	// Tracer records the spans of prompts: see trace.go. It is nil if traces are off.
+	// Tracer records the spans of prompts: see report_traces.go. It is nil if traces are off.
 	Tracer trace.Tracer
 	// NoteTruncation is called for each prompt that an engine has truncated although its client has not asked for that. It gets
 	// the CanonicalModel, the prompt's approximate tokens, the window, and the request's num_ctx or 0. It may be nil.
@@ -233,7 +233,7 @@ type Gateway struct {
 	vectorFileBytes atomic.Int64 // bytes of embeddings in temporary files
 	outages         atomic.Pointer[catalog.Outages]
 	shows           atomic.Pointer[showCache]
-	stalls          sync.Map     // time.Time by runner; see frozen.go
+	stalls          sync.Map     // time.Time by runner; see hedge_frozen_engine.go
 	shortening      sync.Map     // a set of models; see preferHereIfShortens
 	modelFacts      sync.Map     // resume.Facts by a model's digest
 	seed            maphash.Seed // for hashes that stay in this process

@@ -15,7 +15,8 @@ import (
 
 // A background job, which is a request with low priority, is paused when the scheduler needs its engine for a higher one. The pause
 // breaks its attempt, and the failover loop resumes it. While the job waits for its engine, it offers its pauser to be paused, and states
-// what that would cost. It withdraws the offer before it uses the engine's output. pauser.go decides whether the job can afford a pause.
+// what that would cost. It withdraws the offer before it uses the engine's output.
+// job_pause_budget.go decides whether the job can afford a pause.
 
 // endsSoon is the remaining time of a response below which a pause is not worth it.
 const endsSoon = time.Second

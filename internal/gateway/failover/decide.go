@@ -7,7 +7,7 @@
 // Invariants: a request that may have changed an engine never goes to a second one. What the client has received is never
 // taken back. Silence alone never ends a response with an error.
 //
-// To add a reason to retry, recognize it in the gateway's classify.go. If no Kind leads to the right action, add one to kind.go,
+// To add a reason to retry, recognize it in the gateway's attempt_classify.go. If no Kind leads to the right action, add one to kind.go,
 // a case to this file, and its rows to the tables in decide_test.go.
 package failover
 

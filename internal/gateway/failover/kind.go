@@ -1,6 +1,6 @@
 package failover
 
-// Kind is what went wrong. The gateway's classify.go recognizes the kinds of errors and responses.
+// Kind is what went wrong. The gateway's attempt_classify.go recognizes the kinds of errors and responses.
 type Kind uint8
 
 // Failures of one attempt.
