@@ -61,12 +61,7 @@ func (n *Node) openMember(ctx context.Context) (*member.Member, error) {
 	})
 }
 
-// Recover makes the node of a data directory, which must not be running, the only voter of its cluster. See member.Recover.
-func Recover(ctx context.Context, dataDir string, log *slog.Logger) error {
-	return RecoverOn(ctx, netx.System{}, dataDir, log)
-}
-
-// RecoverOn is Recover on a given network.
+// RecoverOn makes the node of a data directory, which must not be running, the only voter of its cluster. See member.Recover.
 func RecoverOn(ctx context.Context, network netx.Network, dataDir string, log *slog.Logger) error {
 	return member.Recover(ctx, network, dataDir, models.Disown, log)
 }
