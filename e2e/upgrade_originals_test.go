@@ -14,11 +14,13 @@ import (
 )
 
 // A PC is upgraded, while the server stays the leader with its old release. Then every model of the PC is deleted through the server.
+// The deletions are repeated after the server has been upgraded too.
 func TestAnUpgradedNodeLosesNoOriginalToAnOlderLeader(t *testing.T) {
 	t.Parallel()
 	atOnce(t, map[string]func(*testing.T){
 		"0.6.0": func(t *testing.T) { keepsOriginals(t, "a970472") },
 		"0.7.0": func(t *testing.T) { keepsOriginals(t, "3b2fc5e") },
+		"0.8.0": func(t *testing.T) { keepsOriginals(t, "453534b") },
 	})
 }
 
@@ -38,29 +40,48 @@ func keepsOriginals(t *testing.T, release string) {
 	h.update(h.pc, "updated-by-pc")
 	originals := h.ollama.tags(t)
 
-	// An ordinary replica shows when the leader's deletions have reached the PC.
-	for _, name := range withBothTags("ordinary") {
+	h.deleteAll(originals, "ordinary")
+	h.wantKept(originals, "under the older leader")
+
+	h.server.stop(t)
+	h.server.executable = ""
+	h.server.start(t)
+	testCluster{h.server, h.pc}.settled(t)
+	h.deleteAll(originals, "later")
+	h.wantKept(originals, "after the server's upgrade")
+}
+
+// deleteAll deletes the originals through the server, half of them while the PC is off. It also pulls and deletes an ordinary model,
+// whose replicas show when the deletions have reached the PC.
+func (h *mixedHome) deleteAll(originals map[string]string, ordinary string) {
+	for _, name := range withBothTags(ordinary) {
 		h.write(h.registry, name)
 		h.command(h.server, "pull", name, "--replicas", "2")
 	}
-	h.deleteThroughServer(originals, ":on")
-	h.pc.stop(t)
-	h.deleteThroughServer(originals, ":off")
+
+	h.deleteThroughServer(originals, ordinary, ":on")
+	h.pc.stop(h.t)
+	h.deleteThroughServer(originals, ordinary, ":off")
 	h.startPC()
-	eventually(t, time.Minute, "the ordinary replicas leave the PC", func() bool {
-		held := h.ollama.tags(t)
-		return held["ordinary:on"] == "" && held["ordinary:off"] == ""
+	eventually(h.t, time.Minute, "the ordinary replicas leave the PC", func() bool {
+		held := h.ollama.tags(h.t)
+		return held[ordinary+":on"] == "" && held[ordinary+":off"] == ""
 	})
 
 	// The leader begins all removals together, but they need not end together.
 	time.Sleep(3 * time.Second)
-	held := h.ollama.tags(t)
-	_, listed := ask(t, "GET", h.pc.url+"/api/tags", "")
+}
+
+// wantKept checks that the PC's Ollama has each original with its digest, and that the PC's node lists it.
+func (h *mixedHome) wantKept(originals map[string]string, when string) {
+	h.t.Helper()
+	held := h.ollama.tags(h.t)
+	_, listed := ask(h.t, "GET", h.pc.url+"/api/tags", "")
 	for name, want := range originals {
 		if held[name] != want {
-			t.Errorf("%s: the PC's Ollama has %.12q, want %.12q", name, held[name], want)
+			h.t.Errorf("%s, %s: the PC's Ollama has %.12q, want %.12q", name, when, held[name], want)
 		} else if !strings.Contains(listed, `"`+name+`"`) {
-			t.Errorf("%s: the PC's node hides it, want it listed", name)
+			h.t.Errorf("%s, %s: the PC's node hides it, want it listed", name, when)
 		}
 	}
 }
@@ -152,7 +173,7 @@ func (h *mixedHome) update(entry *member, model string) {
 }
 
 // deleteThroughServer sends the request of `ollama rm` for each model with the tag. The server may refuse it.
-func (h *mixedHome) deleteThroughServer(originals map[string]string, tag string) {
+func (h *mixedHome) deleteThroughServer(originals map[string]string, ordinary, tag string) {
 	remove := func(name string) {
 		status, text := ask(h.t, "DELETE", h.server.url+"/api/delete", fmt.Sprintf(`{"model":%q}`, name))
 		h.t.Logf("rm %s: %d %s", name, status, text)
@@ -162,5 +183,5 @@ func (h *mixedHome) deleteThroughServer(originals map[string]string, tag string)
 			remove(name)
 		}
 	}
-	remove("ordinary" + tag)
+	remove(ordinary + tag)
 }
