@@ -51,6 +51,31 @@ func keepsOriginals(t *testing.T, release string) {
 	h.wantKept(originals, "after the server's upgrade")
 }
 
+// The PC's originals come about under this version. Then the PC goes back to the server's release, and they are deleted through the server.
+func TestANodeThatGoesBackToAnEarlierReleaseKeepsItsOriginals(t *testing.T) {
+	t.Parallel()
+	atOnce(t, map[string]func(*testing.T){
+		"0.6.0": func(t *testing.T) { keepsOriginalsInDowngrade(t, "a970472") },
+		"0.7.0": func(t *testing.T) { keepsOriginalsInDowngrade(t, "3b2fc5e") },
+	})
+}
+
+func keepsOriginalsInDowngrade(t *testing.T, release string) {
+	h := newMixedHome(t, release, "updated")
+	h.pc.stop(t)
+	h.pc.executable = ""
+	h.startPC()
+	h.createBoth("after")
+	h.update(h.pc, "updated")
+	originals := h.ollama.tags(t)
+
+	h.pc.stop(t)
+	h.pc.executable = h.server.executable
+	h.startPC()
+	h.deleteAll(originals, "ordinary")
+	h.wantKept(originals, "after the downgrade")
+}
+
 // deleteAll deletes the originals through the server, half of them while the PC is off. It also pulls and deletes an ordinary model,
 // whose replicas show when the deletions have reached the PC.
 func (h *mixedHome) deleteAll(originals map[string]string, ordinary string) {
