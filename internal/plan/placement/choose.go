@@ -161,6 +161,7 @@ type candidate struct {
 	required      bool // an operator asked for a replica on this very node
 	unplugged     bool // the node runs on battery, and would get a replica although nobody has named it
 	available     bool // the node can be used now
+	keptLoaded    bool // see isKeptLoaded
 	outdated      bool // it has another version, which the desired one may replace
 	postponed     bool // its outdated replica counts, and is updated when the node is available again
 	updatesAnyway bool // it is excluded, but has an outdated replica that is never removed, and can update that now
@@ -280,6 +281,7 @@ func (p *planner) evaluate(c *candidate, model string, desired cluster.Desired) 
 	n := c.node
 	c.refusal = exclusion(n, desired)
 	c.excluded = c.refusal != ""
+	c.keptLoaded = p.isKeptLoaded(c, model, desired)
 	c.outdated = p.isOutdated(c, desired)
 	c.postponed = c.outdated && p.mustPostpone(model, desired, n)
 	if !c.excluded && !c.postponed {

@@ -48,6 +48,8 @@ func Kept(cfg Config, in Input, desired cluster.Desired) (kept []Leftover) {
 			kept = append(kept, Leftover{Node: r.Node, Why: "another node with the model is not always on", Removable: true})
 		case p.hasBestGPU(c, chosen, all, desired):
 			kept = append(kept, Leftover{Node: r.Node, Why: "its node has the best GPU for the model", Removable: true})
+		case c.keptLoaded:
+			kept = append(kept, Leftover{Node: r.Node, Why: "a keep-alive keeps the model loaded there for now", Removable: true})
 		}
 	}
 	return kept

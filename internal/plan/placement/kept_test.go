@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
@@ -31,6 +32,12 @@ func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 		"asked for on both nodes":   {want(1), node("a", with(right), asked, memory(8*gb, gb)), node("b", with(right), asked), wasAsked},
 		"pinned":                    {want(1, only("b"), pinned), node("a", with(right)), node("b", with(right)), "a: the model is pinned (true)"},
 		"drained":                   {want(1, only("b")), node("a", with(right), state(cluster.Drained)), node("b", with(right)), "a: its node is drained (true)"},
+		"loaded": {
+			want(1), node("a", with(right), loaded(time.Hour), memory(8*gb, gb)), node("b", with(right), asked),
+			"a: a keep-alive keeps the model loaded there for now (true)",
+		},
+		"loaded and excluded": {want(1, only("b")), node("a", with(right), loaded(time.Hour)), node("b", with(right)), ""},
+		"loaded by a preload": {want(1, preloaded), node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour), asked), ""},
 		"another version": {
 			want(1, only("b")), node("a", with(wrong), addedByUser), node("b", with(right)),
 			"a: it is an original, and a different version of the model (false)",

@@ -253,7 +253,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 		{"the replica on a full disk is removed first, even if it is loaded", want(1), []*cluster.Node{node("a", with(right), disk(5*gb), loaded(0)), node("b", with(right))}, []string{"remove a m:latest"}},
 		{"a replica on an excluded node is removed first", want(1, only("b", "c")), []*cluster.Node{node("a", with(right)), node("b", with(right)), node("c", with(right), memory(8*gb, 0))}, []string{"remove a m:latest"}},
 		{"a required node fetches the model, even if enough others have it", want(2, also("c")), []*cluster.Node{node("a", with(right)), node("b", with(right)), node("c", memory(32*gb, 8*gb))}, []string{"fetch c M"}},
-		{"a required node keeps its replica", want(1, also("b")), []*cluster.Node{node("a", with(right), loaded(time.Hour)), node("b", with(right), memory(8*gb, 0))}, []string{"remove a m:latest"}},
+		{"a required node keeps its replica", want(1, also("b")), []*cluster.Node{node("a", with(right), loaded(time.Minute)), node("b", with(right), memory(8*gb, 0))}, []string{"remove a m:latest"}},
 		{"a llama-server on a required node gets the model", want(2, also("b")), []*cluster.Node{node("a", with(right)), node("b", ownLlama)}, []string{"fetch b M"}},
 		{"the named nodes keep their replicas", want(2, only("a", "c")), []*cluster.Node{node("a", with(right)), node("b", with(right)), node("c", with(right), memory(8*gb, 0))}, []string{"remove b m:latest"}},
 		{"a replica on an excluded node moves: first another node fetches it", want(1, only("b")), []*cluster.Node{node("a", with(right)), node("b")}, []string{"fetch b M"}},

@@ -163,6 +163,9 @@ func (w *world) checkSettled() {
 				if ollama(r.Node) && !model {
 					continue // only weights would be left
 				}
+				if _, isLoaded := r.Node.LoadedModel(key); isLoaded && !desired.Preload {
+					continue // clients have pinned it
+				}
 				w.t.Errorf("%s is wanted %s times on %v, and %s holds it too", key, desired.Replicas, chosen, r.Node.ID)
 			}
 		}

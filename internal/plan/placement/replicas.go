@@ -232,7 +232,7 @@ func (p *planner) isRemovable(model string, c *candidate) bool {
 	if c.replica == nil || !c.replica.Model.Origin().Allows(cluster.RemoveSurplus) {
 		return false
 	}
-	if !isReady(c.node) || !inService(c.node) {
+	if !isReady(c.node) || !inService(c.node) || c.keptLoaded {
 		return false
 	}
 

@@ -53,7 +53,7 @@ func postponeOnBattery(all []*candidate, desired cluster.Desired) {
 
 // withUpdates adds to the chosen nodes those others whose outdated replica no plan would remove as a surplus, so that it is updated.
 func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
-	// A replica stays if it serves while the chosen nodes are off, is faster than all of them, or is never a surplus.
+	// A replica stays if it serves while the chosen nodes are off, is faster than all of them, is kept loaded, or is never a surplus.
 	mayBeOff := slices.ContainsFunc(chosen, func(c *candidate) bool { return c.node.Intermittent })
 	slices.SortFunc(others, rank.compare)
 	for _, c := range others {
@@ -62,7 +62,8 @@ func withUpdates(chosen, others []*candidate, rank *ranking) []*candidate {
 		}
 		servesAtNight := mayBeOff && isAlwaysOn(c)
 		isFastest := !slices.ContainsFunc(chosen, func(other *candidate) bool { return other.rating.speed >= c.rating.speed })
-		if servesAtNight || isFastest || !c.replica.Model.Origin().Allows(cluster.RemoveSurplus) {
+		isNeeded := servesAtNight || isFastest || c.keptLoaded
+		if isNeeded || !c.replica.Model.Origin().Allows(cluster.RemoveSurplus) {
 			chosen = append(chosen, c)
 		}
 	}
