@@ -34,6 +34,8 @@ var (
 		"A change may replace a created model that its author has replaced while the machine was off.")
 	sourceOutOfReach = exemption.New("commands/source-out-of-reach",
 		"A replica cannot follow a creation that no running machine has.")
+	noOtherHolder = exemption.New("commands/no-other-holder",
+		"A pull may bring a model back to a machine that has deleted it, if it was gone everywhere or no other machine can take it.")
 	changeWithoutQuorum = exemption.New("commands/change-without-quorum",
 		"A node without a quorum may follow a change that had begun, or that a node within reach has made.")
 )

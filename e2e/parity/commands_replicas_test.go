@@ -66,6 +66,7 @@ type change struct {
 	port         port // of a deletion
 	wasAsked     bool // the entry node of a deletion had asked for the model
 	isCreation   bool
+	mayReturn    bool // see noOtherHolder
 	isOptional   bool // the rules allow it to reach other machines, and do not demand it
 	isOverruled  bool // it was deferred, and the model was then changed with a quorum
 
@@ -159,6 +160,9 @@ func (h *home) spread(c change) {
 		isSuperseded := !slices.Contains(r.allowed, r.digest)
 
 		switch {
+		case r.staysAway && !c.isCreation && c.mayReturn:
+			r.mayFollow(c.digest)
+			h.waived[r] = waiver{exemption: noOtherHolder, digest: c.digest, isForbidden: true}
 		case r.origin == machinesOwn || r.staysAway && !c.isCreation:
 			continue
 		case hasDeferredChange && h.registry.isCreated(c.name, r.digest):

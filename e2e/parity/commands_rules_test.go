@@ -43,7 +43,17 @@ func (a *attempt) wouldReplaceLastCopy(counts func(*machine) bool) bool {
 }
 
 func (a *attempt) change() change {
-	return change{entry: a.entry, name: a.name, digest: a.want, isCreation: a.base != ""}
+	return change{entry: a.entry, name: a.name, digest: a.want, isCreation: a.base != "", mayReturn: a.hasNoOtherHolder()}
+}
+
+// hasNoOtherHolder is the condition of noOtherHolder.
+func (a *attempt) hasNoOtherHolder() bool {
+	isGone := !a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() })
+	hasOther := slices.ContainsFunc(a.engines(), func(m *machine) bool {
+		r := m.replica(a.name)
+		return m != a.entry && a.entry.reaches(m) && !r.staysAway && r.origin == throughCluster
+	})
+	return isGone || a.noRoom && !hasOther
 }
 
 func (a *attempt) judgeSuccessHere() {

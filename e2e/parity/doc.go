@@ -41,8 +41,9 @@
 //     only by a command that is typed there, or by an update if the registry has served it. Pulling it again copies nothing.
 //  3. Placement never removes a model where a user asked for it. On other machines, a pull replaces no created model, and a create none
 //     that was created there. An original is deleted only on its machine or through its creator's entry node, also after an update.
-//  4. An rm on port 11434 deletes that machine's copy, which does not come back. The other replicas go only with the last machine that
-//     asked for the model, and never if `ollamamax pull` placed it. A pull on that port is like one on port 11435.
+//  4. An rm on port 11434 deletes that machine's copy, which does not come back while another machine has the model. The other replicas
+//     go only with the last machine that asked for the model, and never if `ollamamax pull` placed it. A pull on that port is like one
+//     on port 11435.
 //  5. An rm that can delete nothing fails, and names the machine and the command. An rm that fails has deleted nothing.
 //  6. On port 11434, ps, stop and a shorter keep_alive reach that machine's Ollama, and a model elsewhere that only its clients have used
 //     since the load. On port 11435, they reach any node. Nothing else shortens a keep-alive.

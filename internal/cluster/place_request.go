@@ -22,6 +22,9 @@ type PlaceRequest struct {
 	Manifest NodeID `json:"manifest,omitempty"`
 	// Asked is the node on which a user asked for the model, if there is one.
 	Asked NodeID `json:"asked,omitempty"`
+	// SparesDeleted says that the pull speaks only for the machine Asked. A node whose owner has deleted the model then gets it back only
+	// if no other node can hold it. Nodes up to 0.8.0 neither send nor read it.
+	SparesDeleted bool `json:"spares_deleted,omitempty"`
 	// Deferred says that the change was made without a quorum. The leader refuses it unless the name's Desired still has the version
 	// Place.Seen, which is 0 if there was none.
 	Deferred bool `json:"deferred,omitempty"`

@@ -106,6 +106,7 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	place := m.deps.Place
 	if p.req.OpenPlacement {
 		result.placeRequest.Asked = m.deps.Self
+		result.placeRequest.SparesDeleted = p.req.Here
 		if _, isOllama := m.deps.EngineModels(); isOllama && !p.req.Detach {
 			place = m.placeSoon
 		}

@@ -321,6 +321,14 @@ func chooseAsRequested(cfg placement.Config, in placement.Input, state *cluster.
 		}
 	}
 
+	if request.SparesDeleted {
+		sparing := in
+		sparing.Requested = false
+		if c, err := choose(cfg, sparing, state, request); err != nil || len(c.nodes) > 0 {
+			return c, err
+		}
+	}
+
 	c, err := choose(cfg, in, state, request)
 	if err != nil {
 		return choice{}, err
