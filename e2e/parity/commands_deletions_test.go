@@ -10,7 +10,13 @@ import (
 // judgeDeletion checks how an rm has ended. One that fails is not recorded, so every machine must keep what it has.
 func (a *attempt) judgeDeletion() {
 	here := a.here()
-	c := change{entry: a.entry, name: a.name, port: a.port, wasAsked: a.entry.hasAskedFor(a.name)}
+	c := change{entry: a.entry, name: a.name, port: a.port, guest: a.guest, wasAsked: a.entry.hasAskedFor(a.name)}
+	a.releaseGuestsOriginals()
+	if a.sparesEntry() {
+		a.judgeDeletionElsewhere(c)
+		return
+	}
+
 	if a.ours.succeeded() && !a.mayDelete(c) || !a.ours.succeeded() && a.mustDelete(c) {
 		a.brokeEnding()
 	}
@@ -38,6 +44,35 @@ func (a *attempt) judgeDeletion() {
 	a.record(c)
 }
 
+// judgeDeletionElsewhere checks an rm that must spare the entry node's original, and so may delete only what other machines have.
+func (a *attempt) judgeDeletionElsewhere(c change) {
+	here := a.here()
+	if a.has[a.name] != here.digest {
+		a.broke(originalLost, "%s on %s is %s, want %s", a.name, a.entry, a.label(a.name, a.has[a.name]), a.label(a.name, here.digest))
+	}
+
+	hasNamesake := a.anyOtherReplica(func(_ *machine, r *replica) bool { return r.digest != here.digest })
+	mayDelete := a.anyReplica(a.name, func(m *machine, r *replica) bool { return r.digest != "" && !a.outlives(m, c) })
+	if !a.ours.succeeded() {
+		if a.reachesReplica(c) && !a.excused(createdNamesake, hasNamesake) {
+			a.broke(otherEnding, "got %s, want the replicas on other machines deleted", a.ours)
+		}
+		a.judgeRefusedDeletion()
+		return
+	}
+	if !mayDelete && !a.excusedByQuorum(a.entry, a.name) {
+		a.broke(otherEnding, "got %s, want an error, because there are only originals", a.ours)
+	}
+
+	// The rules do not say whether the original still follows the changes of other nodes.
+	if here.origin == throughCluster {
+		here.origin = undecided
+	}
+	c.makeOptional(createdNamesake, a.hasCreatedNamesake())
+	c.makeOptional(unknownWithoutQuorum, !a.hasQuorum(a.entry))
+	a.record(c)
+}
+
 // mayDelete reports whether there may be anything that an rm can delete, be it only the entry node's claim to a model elsewhere.
 func (a *attempt) mayDelete(c change) bool {
 	if a.port == takenPort {
@@ -54,11 +89,15 @@ func (h *home) excusedByQuorum(entry *machine, name string) bool {
 }
 
 func (a *attempt) mustDelete(c change) bool {
-	isAtHand := a.hasQuorum(a.entry) && slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool {
+	speaksForAll := a.port != takenPort || a.isLastToAsk(c)
+	return a.theirs.succeeded() || a.reachesReplica(c) && speaksForAll && !a.excused(namesakeDeletedBefore, a.here().hadNamesake)
+}
+
+// reachesReplica reports whether another machine within reach has a replica that a deletion for the cluster surely covers.
+func (a *attempt) reachesReplica(c change) bool {
+	return a.hasQuorum(a.entry) && slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool {
 		return m.replica(a.name).origin == throughCluster && !a.outlives(m, c)
 	})
-	speaksForAll := a.port == clusterPort || a.isLastToAsk(c)
-	return a.theirs.succeeded() || isAtHand && speaksForAll && !a.excused(namesakeDeletedBefore, a.here().hadNamesake)
 }
 
 func (a *attempt) judgeRefusedDeletion() {
@@ -71,7 +110,7 @@ func (a *attempt) judgeRefusedDeletion() {
 		}
 	})
 
-	if a.holders(a.entry, a.name) == nil {
+	if a.holders(a.entry, a.name) == nil && !a.sparesEntry() {
 		return
 	}
 
@@ -168,7 +207,9 @@ func (h *home) outlives(m *machine, c change) bool {
 		return false
 	}
 
-	isOthersOriginal := r.creator != nil && r.creator != c.entry
+	// Through connect, the same entry node is not enough.
+	isCreators := r.isCreatedBy(c.guest) || c.guest == "" && r.creator == c.entry
+	isOthersOriginal := r.creator != nil && !isCreators
 	return isOthersOriginal || r.origin == machinesOwn || c.port == takenPort && m.hasAskedFor(c.name)
 }
 
@@ -197,7 +238,7 @@ func (h *home) spreadDeletion(c change) {
 			*r = replica{digest: r.digest, isDeleted: true, allowed: []string{""}, missed: r.missed}
 		}
 
-		if c.port == clusterPort {
+		if c.port != takenPort {
 			delete(m.landedElsewhere, c.name)
 		}
 	}

@@ -22,6 +22,7 @@ type homeSetup struct {
 	directNames bool   // names begin with the registry's host; otherwise models.mirror finds it
 	smallDisks  bool   // each machine has a disk of its own, which a step can fill
 	takeover    bool   // each node with an engine also serves Ollama's port
+	hasGuests   bool   // some commands come through `ollamamax connect`
 	latency     time.Duration
 	earlier     []earlierModel
 }
@@ -33,8 +34,8 @@ type earlierModel struct {
 }
 
 func (s homeSetup) String() string {
-	text := fmt.Sprintf("%s, without an engine: %q, direct names: %t, small disks: %t, takeover: %t, latency: %v",
-		strings.Join(s.machines, " and "), s.noEngine, s.directNames, s.smallDisks, s.takeover, s.latency)
+	text := fmt.Sprintf("%s, without an engine: %q, direct names: %t, small disks: %t, takeover: %t, guests: %t, latency: %v",
+		strings.Join(s.machines, " and "), s.noEngine, s.directNames, s.smallDisks, s.takeover, s.hasGuests, s.latency)
 	for _, e := range s.earlier {
 		text += fmt.Sprintf("\n%s had %s before the installation (%s)", e.machine, e.name, e.version)
 	}
@@ -100,6 +101,7 @@ func (r *homeDice) drawSetup() {
 	s.directNames = r.chance(0.4)
 	s.smallDisks = r.chance(0.3)
 	s.takeover = r.chance(0.85)
+	s.hasGuests = r.chance(0.6)
 	if len(s.machines) > 1 && r.chance(0.12) {
 		s.noEngine = oneOf(r.dice, s.machines...)
 	}
@@ -163,6 +165,9 @@ func (r *homeDice) drawActions() []homeAction {
 
 func (r *homeDice) drawCommand(verb, name string) command {
 	at := r.machine()
+	if r.setup.hasGuests && r.chance(0.45) {
+		return command{at: at, port: connectPort, guest: oneOf(r.dice, ann, ann, bob), verb: verb, name: name}
+	}
 	return command{at: at, port: r.port(at), verb: verb, name: name}
 }
 

@@ -104,7 +104,7 @@ func (h *home) list(p *process, verb string) (names []string) {
 	}
 
 	for line := range strings.Lines(ended.output) {
-		if name, _, isModel := strings.Cut(line, ":latest"); isModel {
+		if name, _, isModel := strings.Cut(line, ":latest "); isModel {
 			names = append(names, name)
 		}
 	}

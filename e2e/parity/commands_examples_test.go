@@ -24,16 +24,71 @@ func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
 				takeover: true,
 				earlier:  []earlierModel{{pc, earlier, version{earlier, firstEdition}}},
 			}
-			var steps []homeStep
-			for i, action := range actions {
-				steps = append(steps, homeStep{i + 1, action})
-			}
-
-			r := playHome(t, setup, steps)
-			r.excuses.count()
-			for _, f := range r.found {
-				t.Errorf("BROKEN %s: %s", f.rule, f.detail)
-			}
+			playExample(t, setup, actions)
 		})
+	}
+}
+
+// Few seeds draw a command under the very name of an original or a pulled model, at the right node and with the right key.
+func TestExamplesOfCommandsThatSpareAModel(t *testing.T) {
+	install(t, newOllama)
+	needMountNamespaces(t)
+
+	const tuned = "medium"
+	by := func(guest, at, verb, name string) command {
+		return command{at: at, port: connectPort, guest: guest, verb: verb, name: name}
+	}
+	from := func(base, system string, c command) command {
+		c.base = base
+		c.system = system
+		return c
+	}
+	onPort := func(at, verb, name string) command { return command{at: at, port: takenPort, verb: verb, name: name} }
+
+	for name, actions := range map[string][]homeAction{
+		"an rm through connect": {by(ann, pc, "rm", tuned), by(ann, nas, "rm", tuned)},
+		"a create through connect": {
+			from(tuned, "x", by(ann, pc, "create", tuned)), by(ann, pc, "pull", "tiny"), from("tiny", "", by(ann, pc, "cp", tuned)),
+		},
+		"pulls through connect": {
+			by(ann, pc, "pull", tuned), from(tuned, "x", onPort(pc, "create", tuned)), by(ann, nas, "rm", tuned), by(ann, pc, "pull", tuned),
+			release{tuned},
+			by(ann, pc, "pull", tuned),
+			update{at: nas},
+		},
+		"two keys": {
+			from(tuned, "x", by(ann, pc, "create", "mine")), from(tuned, "y", by(bob, pc, "create", "mine")),
+			from(tuned, "z", by(ann, pc, "create", "mine")), by(bob, pc, "rm", "mine"), by(bob, pc, "rm", "mine"), by(ann, nas, "rm", "mine"),
+		},
+		"a create on port 11434": {
+			onPort(nas, "pull", "tiny"), from("tiny", "x", onPort(pc, "create", "tiny")),
+			keepAliveRequest{pc, takenPort, "tiny", "Hello", forEver},
+			keepAliveRequest{nas, takenPort, "tiny", "Hello", forEver},
+			onPort(pc, "rm", "tiny"),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			setup := homeSetup{
+				machines:  []string{nas, pc},
+				takeover:  true,
+				hasGuests: true,
+				earlier:   []earlierModel{{pc, tuned, version{tuned, "made on pc"}}},
+			}
+			playExample(t, setup, actions)
+		})
+	}
+}
+
+func playExample(t *testing.T, setup homeSetup, actions []homeAction) {
+	var steps []homeStep
+	for i, action := range actions {
+		steps = append(steps, homeStep{i + 1, action})
+	}
+
+	r := playHome(t, setup, steps)
+	r.excuses.count()
+	for _, f := range r.found {
+		t.Errorf("BROKEN %s: %s", f.rule, f.detail)
 	}
 }

@@ -25,6 +25,7 @@ type home struct {
 	links    *links
 	registry *registry
 	alone    *reference
+	keys     map[string]string // the API key of each guest
 
 	replicated  map[string]string // the digest of each name that must have the desired replicas
 	placed      map[string]bool   // the names that `ollamamax pull` has placed
@@ -64,6 +65,9 @@ func beginHome(t *testing.T, s homeSetup) *home {
 	}
 
 	h.awaitMembers()
+	if s.hasGuests {
+		h.inviteGuests()
+	}
 	h.awaitModelLists()
 	return h
 }

@@ -45,6 +45,11 @@ func (k keepAliveRequest) play(h *home) {
 	}
 	h.logf("   served by %s", server)
 
+	pulled := c.entry.replica(k.name)
+	if served := server.replica(k.name).digest; pulled.outlivedCreation && k.port == takenPort && served != pulled.digest {
+		h.broke(otherVersion, "%s has served %s, want %s", server, h.label(k.name, served), h.label(k.name, pulled.digest))
+	}
+
 	// A shorter keep-alive reaches the machine's own Ollama, whichever node responds.
 	own := h.weightsOn(c.entry, k.name)
 	if r := c.entry.runners[own]; r != nil && k.port == takenPort && k.keepAlive >= 0 && k.keepAlive < time.Until(r.expiresAt) {

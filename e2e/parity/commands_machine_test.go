@@ -37,6 +37,7 @@ type machine struct {
 	replicas        map[string]*replica    // by name
 	landedElsewhere map[string]bool        // names that a user asked for here, and that went to another node
 	tidied          map[string]bool        // names that were deleted on its port 11434, of which it need not take a replica
+	kept            map[string]string      // the digests of the originals that pulls have kept, by their whole names
 	runners         map[string]*usedRunner // by the digest of their weights
 }
 
@@ -65,7 +66,7 @@ func serveOllama(p *process, disk string, wrapper ...string) {
 // newMachine starts a machine's Ollama, and prepares its node.
 func (h *home) newMachine(name string) *machine {
 	m := &machine{
-		name: name, disk: h.t.TempDir(), replicas: map[string]*replica{},
+		name: name, disk: h.t.TempDir(), replicas: map[string]*replica{}, kept: map[string]string{},
 		landedElsewhere: map[string]bool{}, tidied: map[string]bool{}, runners: map[string]*usedRunner{},
 	}
 	m.diskView = m.disk

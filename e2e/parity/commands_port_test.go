@@ -11,7 +11,8 @@ type port string
 const (
 	clusterPort port = "11435"
 	takenPort   port = "11434"
-	enginePort  port = "engine" // its Ollama, past the node
+	enginePort  port = "engine"  // its Ollama, past the node
+	connectPort port = "connect" // port 11435, through `ollamamax connect` on a guest's laptop
 )
 
 // endpoint returns what a client on the machine talks to.

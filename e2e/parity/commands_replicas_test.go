@@ -27,6 +27,9 @@ type replica struct {
 
 	// creator is set for an original. It is the machine itself, or the entry node of a create that has landed here.
 	creator *machine
+	guest   string // whose API key has created it, if any
+
+	outlivedCreation bool // it is a pulled model, and the last change of its name was a create or cp on another machine's port 11434
 
 	hadNamesake bool // see attempt.hasCreatedNamesake; it held when the replica was deleted
 
@@ -63,8 +66,9 @@ func (r *replica) mayFollow(digest string) {
 type change struct {
 	entry        *machine
 	name, digest string
-	port         port // of a deletion
-	wasAsked     bool // the entry node of a deletion had asked for the model
+	port         port
+	guest        string // who has sent it through connect, if anybody
+	wasAsked     bool   // the entry node of a deletion had asked for the model
 	isCreation   bool
 	mayReturn    bool // see noOtherHolder
 	isOptional   bool // the rules allow it to reach other machines, and do not demand it
@@ -114,6 +118,7 @@ func (h *home) record(c change) {
 	delete(h.replicated, c.name)
 	for _, m := range h.machines {
 		m.replica(c.name).isSpared = false
+		m.replica(c.name).outlivedCreation = false
 		if m != c.entry && !h.hasQuorum(m) {
 			m.replica(c.name).missed = true
 		}
@@ -165,6 +170,11 @@ func (h *home) spread(c change) {
 			h.waived[r] = waiver{exemption: noOtherHolder, digest: c.digest, isForbidden: true}
 		case r.origin == machinesOwn || r.staysAway && !c.isCreation:
 			continue
+		case c.sparesPulled(r):
+			// It may still follow an earlier change that its machine has missed.
+			r.allowed = append(r.allowed, r.digest)
+			r.outlivedCreation = !isSuperseded
+			r.origin = undecided
 		case hasDeferredChange && h.registry.isCreated(c.name, r.digest):
 			r.origin = undecided
 		case h.isProtected(r, c) && isSuperseded:
@@ -219,10 +229,20 @@ func (h *home) isProtected(r *replica, c change) bool {
 	if !r.exists() || c.digest == "" || c.digest == r.digest {
 		return false
 	}
-	if c.isCreation {
-		return r.isAuthored
+	switch {
+	case !c.isCreation:
+		return h.registry.isCreated(c.name, r.digest)
+	case c.guest != "":
+		return r.isOriginal() && !r.isCreatedBy(c.guest)
+	default:
+		return r.isAuthored || c.sparesPulled(r)
 	}
-	return h.registry.isCreated(c.name, r.digest)
+}
+
+// sparesPulled reports whether a replica is a pulled model that a create or cp on another machine's port 11434 must leave alone.
+func (c change) sparesPulled(r *replica) bool {
+	isPulled := r.exists() && r.isAsked && !r.isAuthored
+	return c.isCreation && c.port == takenPort && isPulled && r.digest != c.digest
 }
 
 // resists reports whether a replica may stay as it is despite a change.
@@ -294,6 +314,8 @@ func (r *replica) arrive(digest string) {
 	}
 	r.digest = digest
 	r.isAuthored = false
+	r.guest = ""
+	r.outlivedCreation = false
 	if !slices.Contains(r.allowed, digest) {
 		r.allowed = append(r.allowed, digest)
 	}

@@ -28,6 +28,10 @@ const (
 	otherExpiry    = "a stop or a keep-alive takes effect on the models that its port reaches"
 	otherPs        = "ps shows the models that its port reaches"
 	noAdvice       = "a refusal names the machine and the command"
+	pulledReplaced = loss + "a create or cp on port 11434 leaves another machine's pulled model alone"
+	keptLost       = loss + "a pull through connect keeps an original under another tag"
+	keptUnnamed    = "a pull names the tag under which it has kept an original"
+	otherVersion   = "a machine's clients get the model that was pulled there"
 	unasked        = "no model comes to a machine unasked, or returns after its deletion"
 	notReplicated  = "replication follows in the background"
 	stillListed    = "a deleted model is gone from the list at once"
@@ -85,6 +89,9 @@ func (h *home) rest() {
 		for _, name := range slices.Concat(registryNames, ownNames) {
 			r := m.replica(name)
 			h.excused(changeWithoutQuorum, wrong == nil && !h.hasQuorum(m) && models[name] != r.digest)
+			if models[name] != r.digest && h.registry.isCreated(name, models[name]) {
+				r.creator = nil // only an update leaves an original what it is
+			}
 			r.arrive(models[name])
 			if h.hasQuorum(m) {
 				r.begun = slices.Clone(r.allowed)
@@ -133,10 +140,12 @@ func (h *home) judge(seen holdings) (wrong []finding) {
 	names := slices.Concat(registryNames, ownNames)
 	for _, m := range h.engines() {
 		for name := range seen[m] {
-			if !slices.Contains(names, name) {
+			if !slices.Contains(names, name) && m.kept[name] == "" {
 				wrong = append(wrong, finding{leftBehind, fmt.Sprintf("%s has the name %s", m, name)})
 			}
 		}
+
+		wrong = append(wrong, h.judgeKept(m, seen[m])...)
 
 		for _, name := range names {
 			got, want := seen[m][name], h.allowedNow(m, name)
@@ -180,6 +189,8 @@ func (h *home) ruleAgainst(r *replica, name, got string) string {
 		return originalLost
 	case got == "" && !r.isAsked:
 		return wantedRemoved
+	case got != "" && r.outlivedCreation:
+		return pulledReplaced
 	case h.registry.isCreated(name, r.digest):
 		return workLost
 	case got == "":

@@ -1,8 +1,11 @@
 package parity
 
 import (
+	"net/http"
 	"slices"
 	"strings"
+
+	"github.com/tidwall/gjson"
 )
 
 func (a *attempt) judgeFailure() {
@@ -43,7 +46,10 @@ func (a *attempt) wouldReplaceLastCopy(counts func(*machine) bool) bool {
 }
 
 func (a *attempt) change() change {
-	return change{entry: a.entry, name: a.name, digest: a.want, isCreation: a.base != "", mayReturn: a.hasNoOtherHolder()}
+	return change{
+		entry: a.entry, name: a.name, digest: a.want, port: a.port, guest: a.guest,
+		isCreation: a.base != "", mayReturn: a.hasNoOtherHolder(),
+	}
 }
 
 // hasNoOtherHolder is the condition of noOtherHolder.
@@ -60,6 +66,7 @@ func (a *attempt) judgeSuccessHere() {
 	c := a.change()
 	here := a.here()
 	got := a.has[a.name]
+	a.noteCreation(c)
 
 	// Where Ollama alone fails, a member's model may stand in for the registry's.
 	if !a.theirs.succeeded() {
@@ -84,14 +91,47 @@ func (a *attempt) judgeSuccessHere() {
 		a.broke(workLost, "the pull has replaced the last replica of a model that was created through another node")
 	}
 
+	a.judgeKeptOriginal()
+
 	// An update leaves an original what it is. Whether a pull over another model of the machine's own makes one is left open.
 	creator := a.creatorAfter(a.command)
 	mayBeOriginal := creator == nil && here.origin != throughCluster
 	*here = replica{digest: got, isAsked: true, isAuthored: c.isCreation, creator: creator, allowed: []string{got}, missed: here.missed}
+	if c.isCreation {
+		here.guest = a.guest
+	}
 	if c.isOptional || mayBeOriginal {
 		here.origin = undecided
 	}
 	a.record(c)
+}
+
+// noteCreation notes what a create or cp means for the models that users have put on other machines.
+func (a *attempt) noteCreation(c change) {
+	if !c.isCreation {
+		return
+	}
+	a.releaseGuestsOriginals()
+
+	a.afterRest = append(a.afterRest, func() {
+		for _, m := range a.engines() {
+			if r := m.replica(a.name); r.outlivedCreation && !m.isOff {
+				a.checkShown(m)
+			}
+		}
+	})
+}
+
+// checkShown checks that a machine's clients are shown the version that its own Ollama has.
+func (a *attempt) checkShown(m *machine) {
+	systemAt := func(p port) string {
+		shown := call(http.MethodPost, m.endpoint(p).url+"/api/show", encode(object{"model": a.fullName(a.name)}))
+		return gjson.Get(shown.text, "system").Str
+	}
+
+	if got, want := systemAt(takenPort), systemAt(enginePort); got != want {
+		a.broke(otherVersion, "%s shows %s with the system prompt %q, want %q", m, a.name, got, want)
+	}
 }
 
 // creatorAfter returns the creator of a machine's model after a command there has replaced it, or nil if it is no original then.
@@ -126,6 +166,7 @@ func (a *attempt) judgeNoChange(c change) {
 	}
 	if c.isCreation {
 		here.creator = a.entry
+		here.guest = a.guest
 	}
 
 	// The command counts as asking for the model here, even if a deletion is waiting for this machine.
@@ -189,6 +230,7 @@ func (a *attempt) judgeSuccessElsewhere() {
 		return
 	}
 
+	a.noteCreation(c)
 	seen := a.look()
 	wasThere := slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool { return m.replica(a.name).digest == c.digest })
 	named := a.machinesWith(func(m *machine) bool {
@@ -214,6 +256,7 @@ func (a *attempt) judgeSuccessElsewhere() {
 		}
 		if c.isCreation && len(named) == 1 && !wasThere {
 			named[0].replica(a.name).creator = a.entry
+			named[0].replica(a.name).guest = a.guest
 		}
 	})
 }

@@ -21,6 +21,7 @@ type command struct {
 	at, verb, name string
 	base, system   string // of a create; a cp has only the base
 	port           port
+	guest          string // whose API key it has on connectPort
 	hardship       hardship
 }
 
@@ -33,6 +34,9 @@ func (c command) String() string {
 		text = fmt.Sprintf("%s:%s: ollama cp %s %s", c.at, c.port, c.base, c.name)
 	}
 
+	if c.guest != "" {
+		text += ", with the key of " + c.guest
+	}
 	if c.hardship != "" {
 		text += ", " + string(c.hardship)
 	}
@@ -65,8 +69,9 @@ type attempt struct {
 	command
 	*home
 	entry   *machine
-	weights blob // that the model needs, if they are known
-	noRoom  bool // the entry node has no engine, or no disk space for the weights
+	client  *process // what `ollama` talks to
+	weights blob     // that the model needs, if they are known
+	noRoom  bool     // the entry node has no engine, or no disk space for the weights
 
 	ours, theirs ending            // through the node, and with Ollama alone
 	has          map[string]string // the entry node's models after the command
@@ -83,6 +88,9 @@ func (c command) play(h *home) {
 		return
 	}
 
+	a.dropPointlessConnect()
+	defer a.openClient()()
+
 	a.dropPointlessHardship()
 	if a.hardship == ctrlC {
 		a.interrupt()
@@ -98,6 +106,8 @@ func (c command) play(h *home) {
 	switch {
 	case c.verb == "rm":
 		a.judgeDeletion()
+	case c.base != "" && a.sparesEntry():
+		a.judgeRefusedCreation()
 	case !a.ours.succeeded():
 		a.judgeFailure()
 	case c.verb == "run" && a.has[c.name] == a.here().digest && (a.here().exists() || h.holders(a.entry, c.name) != nil):
@@ -172,14 +182,14 @@ func (a *attempt) typeAtBoth() {
 	}
 
 	a.links.slow.Store(a.hardship == slowLinks)
-	a.ours = typeOllama(a.t.Context(), a.entry.endpoint(a.port), a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
+	a.ours = typeOllama(a.t.Context(), a.client, a.arguments(a.command, a.fullName(a.name), a.client)...)
 	a.has = a.modelsOf(a.entry)
 	a.links.slow.Store(false)
 	a.logf("   node:  %s", a.ours)
 
 	_, _, a.downloaded = a.registry.state()
 	if a.verb == "rm" && a.ours.succeeded() {
-		a.listed = a.list(a.entry.endpoint(a.port), "list")
+		a.listed = a.list(a.client, "list")
 	}
 
 	base := ""
@@ -212,7 +222,7 @@ func (a *attempt) interrupt() {
 		time.Sleep(time.Second)
 	}()
 
-	a.ours = typeOllama(ctx, a.entry.endpoint(a.port), a.arguments(a.command, a.fullName(a.name), a.entry.node.process)...)
+	a.ours = typeOllama(ctx, a.client, a.arguments(a.command, a.fullName(a.name), a.client)...)
 	a.logf("   node:  %s", a.ours)
 	if ctx.Err() == nil && !a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum)) {
 		a.broke(otherEnding, "the pull ended before its download, with %s", a.ours)
