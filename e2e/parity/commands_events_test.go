@@ -189,7 +189,12 @@ func (u update) play(h *home) {
 	for _, name := range registryNames {
 		h.expectUpdate(name)
 	}
-	if !ended.succeeded() {
+
+	// Without --yes, the command fails if it would have to replace somebody's work.
+	meetsWork := slices.ContainsFunc(registryNames, func(name string) bool {
+		return h.anyReplica(name, func(_ *machine, r *replica) bool { return h.registry.isCreated(name, r.digest) })
+	})
+	if !ended.succeeded() && !(meetsWork && ended.mentions("need a confirmation")) {
 		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
 	}
 }

@@ -21,7 +21,8 @@ func (a *attempt) judgeFailure() {
 func (a *attempt) isFailureExcused() bool {
 	return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) ||
 		a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk()) ||
-		a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum))
+		a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum)) ||
+		a.excused(unknownWithoutQuorum, a.verb == "run" && a.isDeferred(a.name) && a.ours.mentions("ollama pull"))
 }
 
 // hasFilledVotersDisk reports whether a pull has failed as with Ollama alone on a full disk, and says so. An Ollama without models does not
@@ -100,6 +101,10 @@ func (a *attempt) judgeSuccessHere() {
 	if c.isCreation {
 		here.guest = a.guest
 	}
+
+	// A pull stays on its entry node while the cluster keeps a created model of that name.
+	staysLocal := !c.isCreation && a.anyOtherReplica(func(_ *machine, r *replica) bool { return a.isProtected(r, c) })
+	c.makeOptional(createdNamesake, staysLocal)
 	if c.isOptional || mayBeOriginal {
 		here.origin = undecided
 	}
@@ -199,8 +204,15 @@ func (a *attempt) absentHolders() []*machine {
 	}
 
 	return a.machinesWith(func(m *machine) bool {
-		isKnownAsDeleted := m.replica(a.name).isDeleted && a.hasQuorum(a.entry)
+		isKnownAsDeleted := m.replica(a.name).isDeleted && a.hasQuorum(a.entry) || a.hasDeferredDeletionOn(m)
 		return !a.entry.reaches(m) && a.atDeparture[m][a.name] != "" && !isKnownAsDeleted
+	})
+}
+
+// hasDeferredDeletionOn reports whether the entry node has a deletion for a machine's replica that waits for a quorum.
+func (a *attempt) hasDeferredDeletionOn(m *machine) bool {
+	return slices.ContainsFunc(a.deferred, func(c *change) bool {
+		return c.entry == a.entry && c.name == a.name && c.digest == "" && !a.outlives(m, *c)
 	})
 }
 
