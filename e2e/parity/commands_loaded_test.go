@@ -60,6 +60,9 @@ func (k keepAliveRequest) play(h *home) {
 	if server.runners[weights] == nil {
 		server.runners[weights] = &usedRunner{}
 	}
+	if k.port == takenPort {
+		c.entry.portUses = append(c.entry.portUses, portUse{server, weights})
+	}
 	r := server.runners[weights]
 	h.expiries = append(h.expiries, expiry{server, weights, k.keepAlive, !c.shouldReach(server, r), c.isUnsureOf(server, r)})
 	if !slices.Contains(r.users, c.entry) {
@@ -68,6 +71,12 @@ func (k keepAliveRequest) play(h *home) {
 
 	// Port 11435 speaks for the cluster, so its client need not count as one of that machine's.
 	r.isUnsure = r.isUnsure || k.port == clusterPort
+}
+
+// portUse is a request on port 11434 that a machine has served with some weights.
+type portUse struct {
+	server  *machine
+	weights string
 }
 
 // canUse reports whether a client surely finds a model.
@@ -119,9 +128,10 @@ func (s stopping) play(h *home) {
 func (h *home) judgePs(c sender, shown []string) (wrong []finding) {
 	unexplained := slices.Clone(shown)
 	for _, m := range h.engines() {
-		for _, r := range m.runners {
+		for weights, r := range m.runners {
 			name := h.fullName(r.name)
-			if c.mayReach(m, r) {
+			hasUsed := c.port == takenPort && slices.Contains(c.entry.portUses, portUse{m, weights})
+			if c.mayReach(m, r) || hasUsed {
 				unexplained = slices.DeleteFunc(unexplained, func(other string) bool { return other == name })
 			}
 

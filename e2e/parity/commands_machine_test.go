@@ -39,6 +39,7 @@ type machine struct {
 	tidied          map[string]bool        // names that were deleted on its port 11434, of which it need not take a replica
 	kept            map[string]string      // the digests of the originals that pulls have kept, by their whole names
 	runners         map[string]*usedRunner // by the digest of their weights
+	portUses        []portUse              // what the clients of its port 11434 have used
 }
 
 func (m *machine) String() string { return m.name }

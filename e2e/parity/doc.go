@@ -47,7 +47,8 @@
 //     on port 11435.
 //  5. An rm that can delete nothing fails, and names the machine and the command. An rm that fails has deleted nothing.
 //  6. On port 11434, ps, stop and a shorter keep_alive reach that machine's Ollama, and a model elsewhere that only its clients have used
-//     since the load. On port 11435, they reach any node. Nothing else shortens a keep-alive.
+//     since the load. ps may also list one that they share with others. On port 11435, they reach any node. Nothing else shortens a
+//     keep-alive.
 //  7. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
 //     was changed meanwhile. No deleted model returns by itself.
 //  8. A model that is deleted everywhere leaves the lists at once, also while a machine with a replica is off.
