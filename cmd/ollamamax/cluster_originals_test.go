@@ -362,7 +362,7 @@ func TestAnOriginalSurvivesACommandAtABadMoment(t *testing.T) {
 			h.send(withCLI, "mac", "alice", removePC, model)
 			h.cluster.Await("pc to learn of its removal", func() bool { return pc.View().SelfNode().State == cluster.Removed })
 			h.header = http.Header{cluster.UnaddressedHeader: {"1"}}
-			if result := h.send(onNodesPort, "pc", "", command, model); !strings.Contains(result.output, "pc has left the cluster") {
+			if result := h.send(onNodesPort, "pc", "bob", command, model); !strings.Contains(result.output, "pc has left the cluster") {
 				h.Errorf("got %s, want a refusal that says why", result)
 			}
 			return version
@@ -435,6 +435,53 @@ func TestACreateSaysWhichMachineServesWhichVersion(t *testing.T) {
 		for _, node := range []string{"pc", "mac", "nas"} {
 			if got, _ := c.Node(node).View().Chosen(model, "/api/chat"); got.Digest != pulled {
 				t.Errorf("after the rm, the clients of %s get %.8q, want %.8q", node, got.Digest, pulled)
+			}
+		}
+	})
+}
+
+func TestTheMarkOfConnectDoesNotLiftTheLimitsOfOllamasPort(t *testing.T) {
+	const model = "m:latest"
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startHousehold(t, c)
+		h.give(pulledHere, model)
+		time.Sleep(replicating)
+		want := h.stores()["pc"][model]
+
+		h.header = http.Header{cluster.UnaddressedHeader: {"1"}}
+		h.send(onOllamasPort, "mac", "", rmModel, model)
+		time.Sleep(replicating)
+		if got := h.stores()["pc"][model]; got != want {
+			t.Errorf("got %.8q on pc, want its pulled model %.8q", got, want)
+		}
+	})
+}
+
+func TestAUserOfConnectCanChangeTheirOwnModelsWithoutAQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startHousehold(t, c)
+		h.publish("pulled:1")
+		h.laptop("pc", "alice")
+		h.laptop("pc", "bob")
+		c.Node("mac").PowerOff()
+		c.Node("nas").PowerOff()
+		c.Await("the loss of the quorum", func() bool { return !c.Node("pc").View().Quorum })
+
+		for _, step := range []struct {
+			user      string
+			command   modelCommand
+			model     string
+			isRefused bool
+		}{
+			{"alice", createIt, "created:1", false},
+			{"bob", rmModel, "created:1", true},
+			{"alice", copyToIt, "created:1", false},
+			{"alice", rmModel, "created:1", false},
+			{"alice", pullIt, "pulled:1", false},
+			{"alice", rmModel, "pulled:1", false},
+		} {
+			if got := h.send(throughConnect, "pc", step.user, step.command, step.model); got.hasFailed != step.isRefused {
+				t.Errorf("%s of %s by %s: got %s, want a refusal: %t", step.command, step.model, step.user, got, step.isRefused)
 			}
 		}
 	})

@@ -163,7 +163,7 @@ func (f *originFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 
-	// Only nodes may set the internal headers. UnaddressedHeader only takes rights away, so any client may send it.
+	// Only nodes may set the internal headers. UnaddressedHeader comes from `ollamamax connect`, which is no node.
 	for key := range r.Header {
 		if strings.HasPrefix(key, "X-Ollamamax-") && key != cluster.UnaddressedHeader {
 			delete(r.Header, key)

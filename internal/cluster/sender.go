@@ -14,7 +14,7 @@ type Creator struct {
 // Is reports whether two creators have the same entry node or the same API key. An unknown creator matches nobody.
 func (c Creator) Is(other Creator) bool {
 	sameNode := c.Node != "" && c.Node == other.Node
-	sameKey := c.Key != "" && c.Key == other.Key
+	sameKey := c.Key != "" && c.Key != keyless && c.Key == other.Key
 	return sameNode || sameKey
 }
 
@@ -24,7 +24,8 @@ type Sender struct {
 	OnOllamaPort bool // the command speaks only for its machine
 }
 
-// keyless takes the place of a key's id in an unaddressed command without an API key, so that its Creator is not an unknown one.
+// keyless takes the place of a key's id in an unaddressed command without an API key, so that its Creator is not taken for one
+// that an older release has left unrecorded. It matches nobody.
 const keyless = "none"
 
 // SenderOf returns the Sender for a caller of an entry node.

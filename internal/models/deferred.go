@@ -23,9 +23,9 @@ const agreeWithin = 3 * time.Second
 var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
 
 // announce has the cluster agree on a model that a user has just put on this node, now or when there is a quorum. before is what the
-// node had under the name. staysOwn reports whether to keep the replica out of the cluster, and is called once the State is current.
+// node had under the name. staysLocal reports whether to keep the replica out of the cluster, and is called once the State is current.
 // An error means that the leader has refused the change. The node then tries again later.
-func (m *Models) announce(ctx context.Context, change deferredChange, before cluster.Model, staysOwn func() bool) (cluster.Placed, error) {
+func (m *Models) announce(ctx context.Context, change deferredChange, before cluster.Model, staysLocal func() bool) (cluster.Placed, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agreeWithin)
 	defer cancel()
 	key := cluster.CanonicalModel(change.Place.Model)
@@ -33,21 +33,21 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 
 	// A command that has changed nothing in Ollama changes nothing in the cluster.
 	isUnchanged := before.Digest == *change.Place.Digest
-	wasManaged := before.Origin() != cluster.MachinesOwn
-	if _, isDeferred := m.allDeferred()[key]; isUnchanged && !wasManaged && !isDeferred {
+	hadRecord := before.Origin() != cluster.MachinesOwn
+	if _, isDeferred := m.allDeferred()[key]; isUnchanged && !hadRecord && !isDeferred {
 		return cluster.Placed{}, nil
 	}
 
 	hasQuorum := m.catchUp(ctx)
-	desired, known := m.deps.State().Models[key]
+	desired := m.deps.State().Models[key]
 
-	// A managed replica that has not changed needs no new agreement, unless the cluster wants to delete or replace it.
-	isSafe := desired.Digest == before.Digest || !desired.MayReplace(m.deps.Self, before)
-	clusterKeepsIt := !known || (desired.Deleted == nil && isSafe)
-	if isUnchanged && wasManaged && clusterKeepsIt {
+	// A replica with a record that has not changed needs no new agreement, unless the cluster is about to delete or replace it.
+	isOutdated := desired.Digest != "" && desired.Digest != before.Digest && desired.MayReplace(m.deps.Self, before)
+	isThreatened := desired.Deleted != nil || isOutdated
+	if isUnchanged && hadRecord && !isThreatened {
 		// A user who creates the cluster's created model has an original of it, whether or not replication was first.
 		if !before.Origin().IsCreated() && !desired.Made {
-			change = change.superseded()
+			change = change.notCreated()
 		}
 
 		// The record must be renewed, because Ollama has changed the modification time by which the replica is recognized.
@@ -57,7 +57,7 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 
 	// The replica has no record until the cluster has agreed on it, so that no leader replaces it meanwhile.
 	m.setUnmanaged(ctx, key)
-	if staysOwn() {
+	if staysLocal() {
 		m.dropDeferred(key)
 		return cluster.Placed{}, nil
 	}
@@ -123,14 +123,8 @@ func (m *Models) keepDeferred(ctx context.Context) {
 			return
 		}
 
-		// The same loop keeps the ownership records up to date.
-		m.owners.RetrySave()
-		m.releaseRecreated(ctx, m.deps.State())
-		m.copyClusterAsks()
-		if state := m.deps.State(); state.Version != handledVersion {
-			handledVersion = state.Version
-			m.dropSettledAsks()
-		}
+		// This shares the loop, so that an idle node has one timer less.
+		handledVersion = m.updateRecords(ctx, handledVersion)
 
 		if m.agreeAllDeferred(ctx) {
 			pause = firstPause
@@ -199,7 +193,7 @@ func (m *Models) agreeDeferredModel(ctx context.Context, key string, change defe
 	case isDesired && desired.Digest == digest:
 		// A pulled model does not become a created one by being copied to another name and back.
 		if !desired.Made {
-			change = change.superseded()
+			change = change.notCreated()
 		}
 		m.adopt(ctx, key, change)
 		return cluster.Placed{}, nil

@@ -53,8 +53,8 @@ func (c deferredChange) withOrigin(o cluster.Origin) deferredChange {
 	return c
 }
 
-// superseded returns the change for a version that has turned out not to be a created one.
-func (c deferredChange) superseded() deferredChange {
+// notCreated returns the change for a version that has turned out to come from a registry, such as a model that was copied back.
+func (c deferredChange) notCreated() deferredChange {
 	return c.withOrigin(c.origin().After(cluster.OnSupersede))
 }
 

@@ -103,6 +103,20 @@ func (m *Models) adopt(ctx context.Context, key string, change deferredChange) {
 	m.deps.Refresh(ctx)
 }
 
+// updateRecords brings the records of origins and asks up to date with the cluster. It takes and returns the version of the State that
+// it has handled last.
+func (m *Models) updateRecords(ctx context.Context, handledVersion uint64) uint64 {
+	m.owners.RetrySave()
+	m.releaseRecreated(ctx, m.deps.State())
+	m.copyClusterAsks()
+
+	version := m.deps.State().Version
+	if version != handledVersion {
+		m.dropSettledAsks()
+	}
+	return version
+}
+
 // forgetOwnership drops what is recorded about a replica that a user has deleted.
 func (m *Models) forgetOwnership(key string) {
 	m.asks.Drop(isMachinesAsk(key))
@@ -148,6 +162,11 @@ func (m *Models) EngineFolder() string {
 func (m *Models) MarkOwnership(model *cluster.Model) {
 	record, placed := m.owners.ReplicaOf(*model)
 	if !placed {
+		// Whoever has sent a change may take it back while that waits for a quorum.
+		waiting := m.allDeferred()[cluster.CanonicalModel(model.Name)]
+		if waiting.origin() != cluster.MachinesOwn && *waiting.Place.Digest == model.Digest {
+			model.Creator = waiting.Creator
+		}
 		return
 	}
 	model.Creator = record.Creator

@@ -54,9 +54,7 @@ func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) e
 	if err != nil {
 		return err
 	}
-
-	actsAsOllama := req.Here && m.senderOf(ctx).IsAddressed()
-	p.keepsOriginal = p.req.OpenPlacement && !actsAsOllama
+	p.sender = m.senderOf(ctx)
 	return p.start(ctx, p.askAndObtain)
 }
 
@@ -83,6 +81,7 @@ func (m *Models) newPull(req Request, to func(record []byte) error) (*pull, erro
 type pull struct {
 	m               *Models
 	req             Request
+	sender          cluster.Sender
 	name            manifest.Name
 	key             string // the canonical name
 	onDownloadBegun func() // is called when a download has begun
@@ -92,9 +91,8 @@ type pull struct {
 	diskErr         error         // the model has turned out not to fit on this node
 	fromClusterOnly bool          // the registry has failed, so only the members have the model
 
-	keepsOriginal  bool // the pull must not destroy this node's original; see pull_keep.go
+	keptMu         sync.Mutex // guards kept while keepNewOriginals runs
 	kept           keptOriginal
-	safeDigest     string // a version here that was kept, or needs no keeping
 	registryDigest string // the version that the registry has now; "" if unknown
 
 	running *runningPull
@@ -123,6 +121,7 @@ func (p *pull) detach(ctx context.Context, work func(context.Context) error) err
 	ended := make(chan error, 1)
 	var hasBegun atomic.Bool
 	p.onDownloadBegun = sync.OnceFunc(func() {
+		p.reportKeptEarly()
 		hasBegun.Store(true)
 		p.m.failedPulls.Delete(p.key)
 		close(begun)
@@ -231,6 +230,8 @@ func (p *pull) resolveAndObtain(ctx context.Context) error {
 		err = p.obtain(ctx, model)
 	}
 
+	// Even a pull that has failed may have replaced the original.
+	err = cmp.Or(err, p.reportKept())
 	if err == nil {
 		err = p.warnOfOldVariants()
 	}
@@ -460,7 +461,7 @@ func (p *pull) warnOfOtherVersions(model stock.Model) error {
 	whoServes := "Clients there go on getting it, and the other machines serve the new version"
 	if hasCreated {
 		why = "a user created it"
-		whoServes = "Only this machine serves the pulled version, and the others go on serving the created one"
+		whoServes = "Only " + p.m.nameOf(p.m.deps.Self) + " serves the pulled version, and the others go on serving the created one"
 	}
 	return p.warn(fmt.Sprintf(text, p.name, strings.Join(names, ", "), why, whoServes))
 }

@@ -110,6 +110,11 @@ func (m *Models) cameFromRegistry(ctx context.Context, name manifest.Name, diges
 		return false
 	}
 
+	// Ollama lists only one of the variants under a name, and a user may have added another with `ollama create --combine`.
+	if dir := m.stock.Folder(); dir != nil && dir.Variants(name) > 1 {
+		return false
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, evidenceWithin)
 	defer cancel()
 	held, known := m.manifestOfHeld(ctx, digest)

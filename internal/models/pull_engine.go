@@ -112,7 +112,8 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 	}
 
 	gotManifest := false
-	err = p.m.doJob(ctx, req, direct, func(record []byte) error {
+	watched, stopWatching := p.keepNewOriginals(ctx)
+	err = p.m.doJob(watched, req, direct, func(record []byte) error {
 		// The first records are dropped, because the user has already seen "pulling manifest".
 		gotManifest = gotManifest || install.BeyondManifest(record)
 		if !gotManifest {
@@ -127,15 +128,10 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 		if earlierErr != nil {
 			p.warnIfLimited()
 		}
-		if err := p.keepNewOriginal(ctx); err != nil {
-			return err
-		}
-
-		// If this fails, the call below returns the same error.
-		_ = p.reportKept("is kept there as %s if the registry has another version")
 		p.onDownloadBegun()
 		return p.report(record)
 	})
+	stopWatching()
 	if err == nil {
 		pulled, _ := p.m.localModel(p.key)
 		p.registryDigest = pulled.Digest
@@ -146,7 +142,7 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 	final = gotManifest || isStopped(ctx, err)
 	engineErr, hasEnded := errors.AsType[*install.EngineError](err)
 	if final && !hasEnded {
-		p.kept.isUndoable = false
+		p.kept.mustStay = true
 	}
 
 	if hasEnded && earlierErr == nil {

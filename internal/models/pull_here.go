@@ -292,6 +292,9 @@ func (p *pull) replicateAndWait(ctx context.Context, model stock.Model) error {
 func (p *pull) replicateInBackground(ctx context.Context, model stock.Model) error {
 	change := deferredChange{PlaceRequest: p.placeRequestFor(ctx, model)}.withOrigin(p.originAfter(model.Model))
 	change.Asked = p.m.deps.Self
+	if change.origin() == cluster.PulledHere {
+		change.Creator = p.sender.Creator
+	}
 
 	// The replica stays unmanaged if it is a copy of another machine's original, or if the cluster must keep its current digest.
 	staysUnmanaged := func() bool {

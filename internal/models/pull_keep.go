@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -18,12 +20,21 @@ const (
 	maxTag     = 80 // characters, in Ollama
 )
 
-// keptOriginal is an original to which a pull has given a second tag.
+// keptOriginal says what a pull has done for this node's original.
 type keptOriginal struct {
-	name manifest.Name
-	// isUndoable says that this pull has made the tag, and that nothing will replace the original once the pull has ended.
-	isUndoable bool
-	isReported bool
+	digest string        // the version that the pull has examined last
+	tag    manifest.Name // its second name; the zero value if it needs none
+	// mustStay says that the tag stays even if the pull replaces nothing: it is not this pull's, the user knows of it, or the engine may
+	// still be pulling.
+	mustStay bool
+}
+
+func (k keptOriginal) hasTag() bool { return k.tag != manifest.Name{} }
+
+// keepsOriginal reports whether the pull may replace this node's original, and must not destroy it.
+func (p *pull) keepsOriginal() bool {
+	actsAsOllama := p.req.Here && p.sender.IsAddressed()
+	return p.req.OpenPlacement && !actsAsOllama
 }
 
 // claim lets a fetch of digest replace what this node has under the name, until release is called. The new replica gets the origin.
@@ -41,7 +52,7 @@ func (p *pull) claim(ctx context.Context, digest string, origin cluster.Origin) 
 // heldNow returns what this node has under the name.
 func (p *pull) heldNow(ctx context.Context) cluster.Model {
 	// The owner may have changed the model directly in Ollama since the last poll.
-	if p.keepsOriginal {
+	if p.keepsOriginal() {
 		p.m.deps.Refresh(ctx)
 	}
 	held, _ := p.m.localModel(p.key)
@@ -51,14 +62,17 @@ func (p *pull) heldNow(ctx context.Context) cluster.Model {
 // keepOriginal gives held a second tag, if replacing it by digest would destroy an original. The digest is "" if only the engine
 // can learn it. After an error, the pull must not replace the model.
 func (p *pull) keepOriginal(ctx context.Context, held cluster.Model, digest string) error {
+	p.keptMu.Lock()
+	defer p.keptMu.Unlock()
+
 	m := p.m
 	isReplaced := held.Digest != "" && held.Digest != digest
-	if !p.keepsOriginal || !isReplaced || held.Digest == p.safeDigest {
+	if !p.keepsOriginal() || !isReplaced || held.Digest == p.kept.digest {
 		return nil
 	}
 	isFromRegistry := m.owners.OriginOf(held).Allows(cluster.ReplaceByUpdate) || m.pulled.Has(p.key, held.Digest)
 	if isFromRegistry || m.cameFromRegistry(ctx, p.name, held.Digest) {
-		p.safeDigest = held.Digest
+		p.kept = keptOriginal{digest: held.Digest}
 		return nil
 	}
 
@@ -76,31 +90,57 @@ func (p *pull) keepOriginal(ctx context.Context, held cluster.Model, digest stri
 
 	m.deps.Log.Info("keeping an original under another tag, because a pull may replace it", "model", p.key, "as", name)
 	m.deps.Refresh(ctx)
-	p.safeDigest = held.Digest
-	p.kept = keptOriginal{name: name, isUndoable: !isThere}
-	if digest == "" {
-		return nil
-	}
-	return p.reportKept("is kept there as %s")
+	p.kept = keptOriginal{digest: held.Digest, tag: name, mustStay: isThere}
+	return nil
 }
 
-// keepNewOriginal keeps a model that the owner has given the name while the engine downloads. Without the registry's digest, such a
-// model cannot be told from the one that the engine has just finished.
-func (p *pull) keepNewOriginal(ctx context.Context) error {
-	if !p.keepsOriginal || p.registryDigest == "" {
-		return nil
+// keepNewOriginals keeps each model that the owner puts under the name while the engine downloads, until stop is called. If that fails,
+// the returned context ends.
+func (p *pull) keepNewOriginals(ctx context.Context) (_ context.Context, stop func()) {
+	// Without the registry's digest, such a model cannot be told from the one that the engine has just finished.
+	if !p.keepsOriginal() || p.registryDigest == "" {
+		return ctx, func() {}
 	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for periodic.Sleep(ctx, progressEvery) {
+			held, _ := p.m.localModel(p.key)
+			if err := p.keepOriginal(ctx, held, p.registryDigest); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	return ctx, func() {
+		cancel(nil)
+		watching.Wait()
+	}
+}
+
+// reportKept tells the user where the original is, if the pull has replaced it. That comes last, because the ollama command would
+// repeat a long status for as long as it draws progress bars.
+func (p *pull) reportKept() error {
 	held, _ := p.m.localModel(p.key)
-	return p.keepOriginal(ctx, held, p.registryDigest)
-}
-
-// reportKept tells the user once where the original is. outcome has a place for the tag.
-func (p *pull) reportKept(outcome string) error {
-	if p.kept.name.Tag == "" || p.kept.isReported {
+	if !p.kept.hasTag() || held.Digest == p.kept.digest || p.req.Detach {
 		return nil
 	}
-	p.kept.isReported = true
-	return p.warn(fmt.Sprintf("%s on %s is an original, so it "+outcome, p.name, p.m.nameOf(p.m.deps.Self), p.kept.name))
+	return p.warnOfTag()
+}
+
+// reportKeptEarly is for a detached pull, whose user hears nothing once the download has begun.
+func (p *pull) reportKeptEarly() {
+	p.keptMu.Lock()
+	defer p.keptMu.Unlock()
+	if p.kept.hasTag() {
+		p.kept.mustStay = true
+		// The download goes on even if the user has left.
+		_ = p.warnOfTag()
+	}
+}
+
+func (p *pull) warnOfTag() error {
+	return p.warn(fmt.Sprintf("the original %s on %s is kept there as %s", p.name, p.m.nameOf(p.m.deps.Self), p.kept.tag))
 }
 
 // nameToKeep returns a name for an original that no other model in the cluster has. isThere says that the original has it already.
@@ -119,7 +159,8 @@ func (m *Models) nameToKeep(name manifest.Name, digest string) (kept manifest.Na
 		isFree := !isHere && len(m.deps.View().Holders(key)) == 0
 
 		// The cluster may remove or replace a model that has a desired state.
-		if !isDesired && (isFree || held.Digest == digest) {
+		isUsable := !isDesired && !kept.Equal(name)
+		if isUsable && (isFree || held.Digest == digest) {
 			return kept, isHere
 		}
 	}
@@ -132,7 +173,7 @@ func withoutScheme(name manifest.Name) manifest.Name {
 
 // undoKeep deletes the second tag if the pull has ended without replacing the original. In doubt the tag stays.
 func (p *pull) undoKeep(ctx context.Context) {
-	if !p.kept.isUndoable {
+	if !p.kept.hasTag() || p.kept.mustStay {
 		return
 	}
 
@@ -144,8 +185,8 @@ func (p *pull) undoKeep(ctx context.Context) {
 		return
 	}
 
-	if err := m.install.UndoKeep(ctx, withoutScheme(p.name), p.kept.name); err != nil {
-		m.deps.Log.Info("the second tag of an original stays", "model", p.kept.name, "why", err)
+	if err := m.install.UndoKeep(ctx, withoutScheme(p.name), p.kept.tag); err != nil {
+		m.deps.Log.Info("the second tag of an original stays", "model", p.kept.tag, "why", err)
 	}
 	m.deps.Refresh(context.WithoutCancel(ctx))
 }

@@ -152,32 +152,39 @@ func TestAPullThatWasKilledAfterKeepingUsesTheSameTag(t *testing.T) {
 
 func TestAKeptTagIsNoLongerThanOllamaAllows(t *testing.T) {
 	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
-		name := "m:" + strings.Repeat("x", 80)
+		// The first candidate for this tag is the tag itself.
+		name := "m:" + strings.Repeat("x", 71) + "-original"
 		n, original := withOriginal(t, name)
 		n.g.publish(name, some(3000, 1), some(300, 2))
 
 		if _, err := pull(n, name); err != nil {
 			t.Fatal(err)
 		}
-		n.holdsStill("m:"+strings.Repeat("x", 71)+"-original", original)
+		n.holdsStill("m:"+strings.Repeat("x", 69)+"-original-2", original)
 	})
 }
 
 func TestAPullThatReplacesNothingLeavesNoKeptTag(t *testing.T) {
 	for registry, faults := range map[string]registrytest.Faults{
-		"lacks the name": {},
-		"is down":        {Status: http.StatusBadGateway},
-		"is silent":      {Silent: true},
+		"lacks the name":    {},
+		"is down":           {Status: http.StatusBadGateway},
+		"is silent":         {Silent: true},
+		"sends wrong files": {Lie: true},
 	} {
 		t.Run(registry, func(t *testing.T) {
 			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
 				n, original := withOriginal(t, "m")
+				if faults.Lie {
+					n.g.publish("m", some(3000, 1), some(300, 2))
+				}
 				n.g.registry.Set(faults)
 
 				if output, _ := pull(n, "m"); strings.Contains(output, keptSuffix) {
 					t.Errorf("got the output %s, want no word of a kept tag", output)
 				}
-				n.holdsStill("m", original)
+				if held, _ := n.localModel("m:latest"); held.Digest != original.Model {
+					t.Errorf("got the version %.8q, want the original %.8q", held.Digest, original.Model)
+				}
 				n.expectNames("m:latest")
 			})
 		})

@@ -278,7 +278,13 @@ func (s *Server) createModel(ex *exchange) {
 		ex.failOnStoreError(req.From, err)
 		return
 	}
-	ex.sendJSON(api.ProgressResponse{Status: "success"})
+	success := api.ProgressResponse{Status: "success"}
+	if req.Stream != nil && !*req.Stream {
+		ex.sendJSON(success)
+		return
+	}
+	// The write fails only if the client has left.
+	_ = ex.sendRecord(append(marshal(success), '\n'))
 }
 
 func (s *Server) deleteModel(ex *exchange) {
