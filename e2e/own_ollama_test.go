@@ -156,6 +156,17 @@ func (c *computer) turnsTheCacheOnAndOff() {
 	}
 }
 
+// keepsTheFilesOfARepair tries to uninstall while the node has a list of models that it must put back into Ollama.
+func (c *computer) keepsTheFilesOfARepair() {
+	c.t.Helper()
+	const list = "/var/lib/ollamamax/spool/away.json"
+	c.root("echo [] >" + list)
+	if text, err := c.run("root", "ollamamax uninstall"); err == nil || !strings.Contains(text, "is repairing a model") {
+		c.t.Errorf("got %v and %q, want a refusal because of the repair", err, text)
+	}
+	c.root("rm " + list)
+}
+
 // loadsWhateverIsDeleted takes the service and its files away without asking OllamaMax, and then uninstalls the rest.
 func (c *computer) loadsWhateverIsDeleted() {
 	c.t.Helper()
@@ -169,6 +180,7 @@ func (c *computer) loadsWhateverIsDeleted() {
 
 	c.root("mv /tmp/ollamamax /usr/bin && ollamamax install && ollamamax cache on")
 	c.asNode("echo a prompt >" + sharedPrompts + "/omx-1")
+	c.keepsTheFilesOfARepair()
 	c.root("ollamamax uninstall")
 	c.hasNoCache("`ollamamax uninstall`")
 }

@@ -45,7 +45,7 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 		{"place m --nodes n2", []string{"n1 stays: it is an original", remove, "n4 stays: it is pinned"}, "--remove n4"},
 		{"pull m --nodes n2", []string{remove}, "on n2"},
 		{"pull m --replicas 1", []string{remove}, "on n2"},
-		{"rm m", []string{"n1 stays", "`ollamamax rm m --everywhere`", "available on n1/vllm", "n3 has not been deleted yet, because that node is unreachable", "n4 stays"}, "n2"},
+		{"rm m", []string{"stays on n1: it is an original", "`ollamamax rm m --everywhere`", "available on n1/vllm", "n3 has not been deleted yet, because that node is unreachable", "n4 stays"}, "n2"},
 		{"unload m", []string{"m is still loaded on n1/vllm"}, "unloaded"},
 		{"undrain n3", []string{"no longer drained, but it is unreachable"}, "accepts"},
 		{"faults", []string{"n3 is not responding"}, "No active faults"},

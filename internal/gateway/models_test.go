@@ -364,7 +364,11 @@ func TestAnotherNodesClientChangesNothingThatUsersHerePutThere(t *testing.T) {
 		now.Store(cluster.NewView("a", time.Time{}, nodes))
 		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) { asked = true; return respond(200, "{}"), nil })
 		g.deps.View = now.Load
-		g.deps.Refresh = func(context.Context, cluster.Target) { now.Store(cluster.NewView("a", time.Time{}, after)) }
+		g.deps.Refresh = func(context.Context, cluster.Target) {
+			if asked {
+				now.Store(cluster.NewView("a", time.Time{}, after))
+			}
+		}
 		var k keeper
 		g.deps.Models = &k
 		mux := http.NewServeMux()

@@ -396,7 +396,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 		for i, of := range node.Models {
 			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // ReplicaOf would ask for what is agreed
 			if there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt) {
-				node.Models[i] = of.WithOrigin(p.Origin())
+				node.Models[i] = p.Mark(of)
 			}
 		}
 		told := n.Published()
