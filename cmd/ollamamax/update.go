@@ -206,7 +206,7 @@ func updateNotes(m api.Update) string {
 		case r.Created:
 			nodes = append(nodes, r.Node+" (created by a user)")
 		case r.NeedsConfirmation:
-			nodes = append(nodes, r.Node+" (its own)")
+			nodes = append(nodes, r.Node+" (original)")
 		default:
 			nodes = append(nodes, r.Node)
 		}

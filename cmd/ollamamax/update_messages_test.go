@@ -29,7 +29,7 @@ func TestLongReasonsStandBelowTheTableOfUpdates(t *testing.T) {
 	const want = `MODEL  STATE    DOWNLOAD  NOTES
 a:1    failed   -         see below
 b:1    skipped  -         it is an alias
-c:1    updated  0 B       outdated on pc (its own), nas
+c:1    updated  0 B       outdated on pc (original), nas
 
 a:1: a long error
 c:1 on nas: it is old

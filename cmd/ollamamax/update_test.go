@@ -113,7 +113,7 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		l.addAsUser(l.c, "mine", 8)
 		second := l.publish("m", 2)
 		sent := l.Registry().Total()
-		command(l.t, l.b, "update --check", 0, "outdated  500 kB", "a, b, c (its own)", "mine:latest  skipped")
+		command(l.t, l.b, "update --check", 0, "outdated  500 kB", "a, b, c (original)", "mine:latest  skipped")
 		l.want("m", first, first, own)
 
 		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that need a confirmation")
