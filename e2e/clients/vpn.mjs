@@ -84,6 +84,10 @@ try {
   assert.notDeepEqual(overheard, [], 'nobody has tried the LAN addresses')
   assert.deepEqual(overheard.filter((request) => request.secret), [])
   assert.deepEqual(problems, [])
+} catch (problem) {
+  for (const page of browser.contexts().flatMap((context) => context.pages())) console.log(page.url(), await page.locator('body').innerText())
+  console.log(problems, overheard)
+  throw problem
 } finally {
   stranger.close().closeAllConnections()
   await browser.close()

@@ -130,9 +130,12 @@ async function connect() {
     if (over) return;
     const m = JSON.parse(event.data);
     now.at = Date.now();
-    // A node ends the connection when the role changes, and its restart ends a session from `ollamamax ui`.
-    if (!heard && now.nodes && me.token) signIn().catch(forgetSession).then(changed);
-    if (!heard) { heard = true; tries = 0; renewed = false; base = at; unreachable = false; found(at); }
+    if (!heard) {
+      heard = true; tries = 0; renewed = false; base = at; unreachable = false; found(at);
+      // A node ends the connection when the role changes, and its restart ends a session from `ollamamax ui`.
+      // This must follow the change of base, or the failed node's address would count as connected, and get the session.
+      if (now.nodes && me.token) signIn().catch(forgetSession).then(changed);
+    }
     if (m.type === 'nodes') now.nodes = m.data;
     allow(exposed().flatMap(addressesOf));
     if (asked && now.nodes?.nodes.some(n => n.id === asked.node && isUnresponsive(n, m.time))) asked.gone.abort();
