@@ -9,10 +9,16 @@ import (
 
 // The words with which engines say that they cannot load or run a model. Engines have no codes for their errors.
 var (
-	wordsForMemory = []string{"requires more system memory", "out of memory", "cudamalloc failed"}
+	wordsForMemory = []string{
+		"requires more system memory", "out of memory", "cudamalloc failed",
+		"b are available",                      // MLX: model requires 17.2 GiB but only 11.3 GiB are available
+		"erroroutofmemory",                     // Metal
+		"outofdevicememory", "outofhostmemory", // Vulkan
+	}
 	wordsForOthers = []string{
 		"process has terminated", "process no longer running", "model runner has unexpectedly stopped", "unable to load model",
 		"failed to load model", "error loading model", "gguf", "timed out waiting for llama", "cuda error", "rocm error",
+		"mlx runner failed", "mlx runner exited", "timeout waiting for mlx runner", "compute error", "errordevicelost",
 	}
 	// wordsForAllocation count only beside one of wordsForOthers.
 	wordsForAllocation = []string{"failed to allocate", "unable to allocate", "insufficient memory", "not enough memory"}
