@@ -58,13 +58,16 @@ func TestWhatChangesACacheIsBound(t *testing.T) {
 			t.Errorf("%v has the same binding", other)
 		}
 	}
-	for _, line := range []string{"x --lora a.gguf", "x --spec-type draft-simple", "x --spec-type draft-mtp --spec-draft-model d.gguf"} {
+	for _, line := range []string{"x --lora a.gguf", "x --spec-type draft-simple", "x --spec-draft-model d.gguf", "x --spec-type draft-mtp --lora a.gguf"} {
 		if err := of(line, "").checkRestorable(); !errors.Is(err, ErrUnsafe) {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
 	if err := of("x --spec-type draft-mtp --spec-draft-n-max 4", "").checkRestorable(); err != nil {
 		t.Errorf("a model that drafts with its own layers: %v", err)
+	}
+	if err := of("x --spec-type draft-mtp --spec-draft-model d.gguf", "").checkRestorable(); err != nil {
+		t.Errorf("Gemma 4 with its draft: %v", err)
 	}
 }
 
