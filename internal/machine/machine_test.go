@@ -196,6 +196,7 @@ func TestTroubleWithAGPUIsNamed(t *testing.T) {
 		"a reset":                  {pretend.WindowsPC(), says("GPU-1, A, 24564, 24000, [N/A], [GPU requires reset]", nil), "16/0, NVIDIA 24 expected driver_fails"},
 		"a hang":                   {pretend.WindowsPC(), says("", context.DeadlineExceeded), "40/24, NVIDIA 24 expected driver_hangs"},
 		"nonsense":                 {pretend.WindowsPC(), says("\x1b[2J,,,,,,\xff"+strings.Repeat("x", 9000), nil), "40/24, NVIDIA 24 expected unreadable"},
+		"the user is refused":      {pretend.WindowsPC(), says("Failed to initialize NVML: Insufficient Permissions", pretend.Exit(4)), "40/24, NVIDIA 24 expected unreadable"},
 		"nothing at all":           {pretend.WindowsPC(), says("", nil), "40/24, NVIDIA 24 expected unreadable"},
 		"one line of nonsense":     {pretend.TwoGPUs(), says(pretend.RTX3090+"\nGPU-5b1c, NVI", nil), "80/48, NVIDIA 24 expected, NVIDIA 24 expected unreadable"},
 		"an impossible size":       {pretend.WindowsPC(), says("GPU-1, A, 99999999999999, -5, 900, -3", nil), "0/0, NVIDIA 0 expected unreadable"},

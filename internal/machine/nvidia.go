@@ -24,6 +24,8 @@ const (
 	smiQuery   = "--query-gpu=uuid,name,memory.total,memory.free,utilization.gpu,temperature.gpu"
 	// smiTimeout is how long the program may run before it counts as hung. It needs some seconds to wake the driver.
 	smiTimeout = 30 * time.Second
+	// smiRefused is the program's exit status if this user may not open the GPU's device files. Ollama's user may.
+	smiRefused = 4
 	// smiMismatch is the program's exit status if its library and the running driver have different versions.
 	smiMismatch = 18
 	// maxQuotedOutput is how many bytes of the program's output a message for the user quotes.
@@ -208,6 +210,8 @@ func smiTrouble(text string, err error, parsedGPUs int) cluster.Reason {
 		return cluster.Reason{Cause: causeNotInstalled, Text: "nvidia-smi is not installed"}
 	case errors.As(err, &failed) && failed.ExitCode() == smiMismatch:
 		return cluster.Reason{Cause: cluster.CauseDriverUpdated, Text: "the GPU driver was updated, but the old version is still loaded"}
+	case errors.As(err, &failed) && failed.ExitCode() == smiRefused:
+		return cluster.Reason{Cause: cluster.CauseUnreadable, Text: "the node's user may not run nvidia-smi: add that user to the group video"}
 	case errors.As(err, &failed) && failed.ExitCode() > 0:
 		return cluster.Reason{Cause: cluster.CauseDriverFails, Text: "the GPU driver reports: " + cmp.Or(excerpt, err.Error())}
 	case err != nil:

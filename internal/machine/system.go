@@ -74,7 +74,7 @@ func ThisSystem() System {
 		Memory:       systemRAM,
 		DiskFree:     diskFree,
 		Load:         loadAverages,
-		Temperatures: sensors.TemperaturesWithContext,
+		Temperatures: temperatures,
 	})
 }
 
@@ -102,6 +102,14 @@ func systemRAM(ctx context.Context) cluster.Memory {
 		return cluster.Memory{}
 	}
 	return cluster.Memory{Total: int64(v.Total), Free: int64(v.Available)}
+}
+
+// temperatures reads the sensors on Linux. macOS and Windows report no critical temperatures, without which the values are of no use.
+func temperatures(ctx context.Context) ([]sensors.TemperatureStat, error) {
+	if runtime.GOOS != "linux" {
+		return nil, nil
+	}
+	return sensors.TemperaturesWithContext(ctx)
 }
 
 func diskFree(ctx context.Context, folder string) int64 {
