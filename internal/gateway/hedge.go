@@ -94,7 +94,9 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 		return nil
 	}
 
-	granted, err := s.g.leaseForHedge(s.x, *s.takeoverClaim(), a.target, nil, yield)
+	claim := s.takeoverClaim()
+	claim.AnyVariant = s.acceptsVariant() && s.g.unresponsive(a.target)
+	granted, err := s.g.leaseForHedge(s.x, *claim, a.target, nil, yield)
 	if err != nil {
 		return nil
 	}

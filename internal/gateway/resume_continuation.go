@@ -80,8 +80,8 @@ func (s *stream) resumer() *resumer {
 	}
 }
 
-// digest returns what a resuming engine's model must have in common with the first engine's.
-func (s *stream) digest() string { return modelDigest(s.firstEngine, s.req.Key()) }
+// digest returns what a resuming engine's model must have in common with the present one's.
+func (s *stream) digest() string { return cmp.Or(s.variant, modelDigest(s.firstEngine, s.req.Key())) }
 
 // modelDigest returns the digest that an engine's model shares with its other replicas.
 func modelDigest(t cluster.Target, canonical string) string {
@@ -142,6 +142,9 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	if err == nil && r.truncatedTo > 0 && granted.ID() != granted.claim.PausedOn {
 		err = errSmallWindow
 	}
+	if err == nil {
+		err = r.checkVariant(granted, plan.next.method)
+	}
 	if err != nil {
 		granted.release()
 		return nil, failedAt(granted.Target, err)
@@ -153,8 +156,12 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 		return next, nil
 	}
 
-	// A hedge of this request may go to any engine that has the model and the planned route.
+	// A hedge of this request may go to any engine that has the same variant and the planned route.
 	claim := *granted.claim
+	claim.AnyVariant = false
+	if granted.isVariant() {
+		claim.Digest = modelDigest(granted.Target, claim.Key())
+	}
 	claim.Path = plan.req.Path
 	claim.Translations = plan.req.Translations
 

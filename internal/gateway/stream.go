@@ -21,6 +21,7 @@ type stream struct {
 	req         *request
 	claim       *cluster.Claim // for which the first engine was chosen
 	firstEngine cluster.Target // that engine; the others need its model and its context window
+	variant     string         // the digest of another variant, once that has resumed the response
 	sink        sink
 
 	transcript                  // the content so far

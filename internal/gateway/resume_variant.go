@@ -1,0 +1,72 @@
+package gateway
+
+import (
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/failover"
+	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+)
+
+// A Mac has a model's MLX variant, and a PC its GGUF. One can continue the other's text, but chooses other words. So a response changes to
+// a variant only if it would be lost otherwise: its engine has failed or is unresponsive, and no identical replica can take it.
+
+const errVariantDiffers = refusedError("it has another variant of the model, which would not generate the same response again")
+
+// acceptsVariant reports whether the client has left the choice of the variant to the cluster. `ollamamax connect` knows no variants.
+func (s *stream) acceptsVariant() bool {
+	isChosenByClient := s.claim.Pinned || s.claim.OneVariant || s.claim.Accepts == cluster.ExactModel
+	return !isChosenByClient && !isEntry(s.firstEngine)
+}
+
+// noteVariant makes a successor's variant the stream's model, so that a later drain or pause does not change it back.
+func (s *stream) noteVariant(successor cluster.Target) {
+	if m, held := successor.Model(s.req.Key()); held && s.acceptsVariant() && !m.IsKin(s.digest()) {
+		s.variant = m.Digest
+	}
+}
+
+// successorClaim returns what to ask of the scheduler for an engine that resumes the broken stream.
+func (j *job) successorClaim() *cluster.Claim {
+	claim := j.stream.takeoverClaim()
+	hasFailed := j.cause.kind == failover.Broke || j.cause.kind == failover.EngineError
+	claim.AnyVariant = hasFailed && j.stream.acceptsVariant()
+	return claim
+}
+
+// maySucceed reports whether a replica has a model that may resume the broken stream.
+func (j *job) maySucceed(r cluster.Replica) bool {
+	return r.FitForPinned(&j.successorClaim().Request) != cluster.Unfit
+}
+
+// leaseVariant is the last try of a search for a successor. It leaves out the identical replicas, because the scheduler offers no
+// variant while one of them is merely full.
+func (j *job) leaseVariant(excluded []cluster.EngineID) (grant, error) {
+	excluded = slices.Clone(excluded)
+	for _, r := range j.g.deps.View().Holders(j.req.Key()) {
+		if r.Model.IsKin(j.stream.digest()) {
+			excluded = append(excluded, r.ID())
+		}
+	}
+	return j.g.lease(j.x, j.successorClaim(), excluded, ifFree)
+}
+
+// checkVariant refuses to have another variant repeat what the client already has. The attempt would end the response with an error,
+// although an identical replica may be about to come back.
+func (r *resumer) checkVariant(granted grant, method resume.Method) error {
+	if !granted.isVariant() || method != resume.Replay {
+		return nil
+	}
+
+	hasNoThinking := len(r.thinking) == 0 || r.g.cfg().Resume.Thinking == thinkingRestart
+	if r.mayStartOver || (hasNoThinking && len(trimmed(r.text)) == 0) {
+		return nil
+	}
+	return errVariantDiffers
+}
+
+// isVariant reports whether the leased engine has another variant than the one that the claim prefers.
+func (g grant) isVariant() bool {
+	m, held := g.Model(g.claim.Key())
+	return g.claim.AnyVariant && held && !m.IsKin(g.claim.Digest)
+}
