@@ -95,7 +95,7 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 	}
 
 	claim := s.takeoverClaim()
-	claim.AnyVariant = s.acceptsVariant() && s.g.unresponsive(a.target)
+	claim.AnyVariant = s.g.unresponsive(a.target) && s.mayChangeVariant()
 	granted, err := s.g.leaseForHedge(s.x, *claim, a.target, nil, yield)
 	if err != nil {
 		return nil

@@ -23,6 +23,7 @@ import (
 type continuation struct {
 	*attempt // nil if only the closing records are missing; the method is Finish then
 	method   resume.Method
+	variant  string // the digest of the engine's model, if that is another variant than the stream's
 	count    tokenCount
 	seam     resume.Seam                 // joins the new text to the client's
 	parse    resume.Parser               // nil if the engine's records can be taken as they are
@@ -55,6 +56,8 @@ type resumer struct {
 	hidden  hiddenErrors   // the times that an Ollama has ended the response without a reason
 	refused *atomic.Uint32 // the resume.Methods that have failed; shared with the stream
 
+	refusedByVariant *atomic.Uint32 // takes the place of refused if the engine has another variant
+
 	isBackground bool   // the request has low priority, and may be paused
 	isPaused     bool   // the response was interrupted by such a pause
 	mayStartOver bool   // the client has nothing yet
@@ -77,6 +80,8 @@ func (s *stream) resumer() *resumer {
 		refused:      s.refused,
 		isBackground: s.isBackground,
 		mayStartOver: s.sink.buffers(),
+
+		refusedByVariant: s.refusedByVariant,
 	}
 }
 
@@ -132,6 +137,9 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	if by := r.x.served; by != nil {
 		granted.Target = by.behind(granted.Target, r.req.Model)
 	}
+	if granted.isVariant() {
+		r.refused = r.refusedByVariant
+	}
 	memory := reservation{budget: &r.g.bodies}
 	defer memory.release()
 
@@ -160,7 +168,8 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 	claim := *granted.claim
 	claim.AnyVariant = false
 	if granted.isVariant() {
-		claim.Digest = modelDigest(granted.Target, claim.Key())
+		next.variant = modelDigest(granted.Target, claim.Key())
+		claim.Digest = next.variant
 	}
 	claim.Path = plan.req.Path
 	claim.Translations = plan.req.Translations

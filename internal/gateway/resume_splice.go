@@ -28,7 +28,7 @@ func (s *stream) losesMoreIn(window int) bool {
 
 // splice makes a continuation the source of the next records.
 func (s *stream) splice(next *continuation) {
-	s.noteVariant(next.target)
+	s.variant = cmp.Or(next.variant, s.variant)
 	s.x.takeTruncation(next.target, next.resp.Header)
 	if next.window > 0 && s.losesMoreIn(next.window) {
 		s.x.setTruncation(next.window)

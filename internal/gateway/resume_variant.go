@@ -13,24 +13,20 @@ import (
 
 const errVariantDiffers = refusedError("it has another variant of the model, which would not generate the same response again")
 
-// acceptsVariant reports whether the client has left the choice of the variant to the cluster. `ollamamax connect` knows no variants.
-func (s *stream) acceptsVariant() bool {
-	isChosenByClient := s.claim.Pinned || s.claim.OneVariant || s.claim.Accepts == cluster.ExactModel
-	return !isChosenByClient && !isEntry(s.firstEngine)
-}
-
-// noteVariant makes a successor's variant the stream's model, so that a later drain or pause does not change it back.
-func (s *stream) noteVariant(successor cluster.Target) {
-	if m, held := successor.Model(s.req.Key()); held && s.acceptsVariant() && !m.IsKin(s.digest()) {
-		s.variant = m.Digest
+// mayChangeVariant reports whether the stream's model has another variant, and the client has left the choice to the cluster.
+func (s *stream) mayChangeVariant() bool {
+	if s.claim.Pinned || s.claim.OneVariant || s.claim.Accepts == cluster.ExactModel {
+		return false
 	}
+	isVariant := func(r cluster.Replica) bool { return slices.Contains(r.VariantOf, s.digest()) }
+	return slices.ContainsFunc(s.g.deps.View().Holders(s.req.Key()), isVariant)
 }
 
 // successorClaim returns what to ask of the scheduler for an engine that resumes the broken stream.
 func (j *job) successorClaim() *cluster.Claim {
 	claim := j.stream.takeoverClaim()
 	hasFailed := j.cause.kind == failover.Broke || j.cause.kind == failover.EngineError
-	claim.AnyVariant = hasFailed && j.stream.acceptsVariant()
+	claim.AnyVariant = hasFailed && j.stream.mayChangeVariant()
 	return claim
 }
 
@@ -48,7 +44,11 @@ func (j *job) leaseVariant(excluded []cluster.EngineID) (grant, error) {
 			excluded = append(excluded, r.ID())
 		}
 	}
-	return j.g.lease(j.x, j.successorClaim(), excluded, ifFree)
+
+	// These replicas have not failed, so they are no reason to use a fallback provider.
+	claim := j.successorClaim()
+	claim.FallbackPolicy = cluster.NeverFallBack
+	return j.g.lease(j.x, claim, excluded, ifFree)
 }
 
 // checkVariant refuses to have another variant repeat what the client already has. The attempt would end the response with an error,

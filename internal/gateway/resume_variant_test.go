@@ -142,15 +142,18 @@ func (h *variantCluster) checkOnlySuccessor(t *testing.T, name, node string) {
 	}
 }
 
-func TestAfterAChangeOfTheVariantADrainOrAPauseKeepsTheNewOne(t *testing.T) {
-	holder := func(digest string) cluster.Target {
-		return (&cluster.Node{EngineState: cluster.EngineState{Engine: new(cluster.Engine), Models: []cluster.Model{{Name: "m", Digest: digest}}}}).Main()
-	}
-	asked := cluster.Request{Model: "m"}
-	s := &stream{req: &request{Request: asked}, claim: new(cluster.Claim), firstEngine: holder("gguf")}
-	for _, digest := range []string{"gguf", "mlx", "mlx", "gguf"} {
-		if s.noteVariant(holder(digest)); s.digest() != digest {
-			t.Errorf("after a resume on %s, the stream needs %s", digest, s.digest())
+func TestSlownessDoesNotChangeTheVariantBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newVariantCluster(t, "gguf mlx")
+		pc, mac := h.engines[0], h.engines[1]
+		pc.SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
+		mac.SetFault(enginetest.Fault{Kind: enginetest.FaultFreeze, After: 20})
+		time.AfterFunc(100*time.Millisecond, func() { pc.SetFault(enginetest.Fault{}) })
+		time.AfterFunc(time.Minute, func() { mac.SetFault(enginetest.Fault{}) })
+
+		_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "m", "tell me", ""))
+		if got := listen(t, "/api/chat", text); got.ends != 1 || pc.Stats().Requests != 1 {
+			t.Errorf("got %+v, and the PC has had %d requests", got, pc.Stats().Requests)
 		}
-	}
+	})
 }

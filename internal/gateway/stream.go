@@ -21,7 +21,7 @@ type stream struct {
 	req         *request
 	claim       *cluster.Claim // for which the first engine was chosen
 	firstEngine cluster.Target // that engine; the others need its model and its context window
-	variant     string         // the digest of another variant, once that has resumed the response
+	variant     string         // the digest of another variant, once that has resumed the response; a drain or a pause keeps it
 	sink        sink
 
 	transcript                  // the content so far
@@ -41,6 +41,8 @@ type stream struct {
 	hidden   hiddenErrors       // the times that an Ollama has ended the response without a reason
 	refused  *atomic.Uint32     // the resume.Methods that have not worked; hedges share it
 	drain    drainState
+
+	refusedByVariant *atomic.Uint32 // like refused; an identical replica may still manage these
 
 	isBackground bool // the response may be paused
 	startsOver   bool // the response is regenerated after each pause, because that was necessary once
@@ -62,6 +64,7 @@ func (g *Gateway) beginStream(x *exchange, req *request, claim *cluster.Claim, a
 		refused:      new(atomic.Uint32),
 		isBackground: a.pauser != nil,
 	}
+	s.refusedByVariant = new(atomic.Uint32)
 	s.tracker = s.newTracker(a.form)
 	s.readFrom(a, unchanged{s})
 	return s

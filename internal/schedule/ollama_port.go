@@ -34,6 +34,11 @@ func (s *Scheduler) lastResort(round *round, r *cluster.Claim, tried []cluster.E
 		return offer{}, false
 	}
 
+	// A response changes its variant only for an engine that serves.
+	if r.AnyVariant && meant.Fit(holders[i], &r.Request) == cluster.StandsIn {
+		return offer{}, false
+	}
+
 	for _, other := range holders {
 		isHealthyOffer := func(o offer) bool { return o.ID() == other.ID() && o.rank >= rankResponsive+rankHeard }
 		wakes := func(sleeper cluster.Replica) bool {
