@@ -23,7 +23,7 @@ func (m Model) Kin() string {
 // kinSize separates the origin from the size in a fingerprint.
 const kinSize = "\x00size "
 
-// IsKin reports whether the replica is equal to another one of its name, whose Kin is given. Only equal replicas continue each other's
+// IsKin reports whether the replica is equal to another one of its name, whose Kin is given. Only equal replicas generate the same
 // responses, and give the same embeddings. They have the same digest, or only the weights of the same model. Replicas without a digest
 // are equal if they have the same origin and size. An unknown size does not count: some engines report it only for a loaded model.
 func (m Model) IsKin(kin string) bool {

@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// DescribeVersions reports each model that has different versions on different nodes, and which node serves which. That is no problem,
-// because users may want it.
+// DescribeVersions reports each model that has different versions on different nodes, and which node serves which. This is not
+// reported as a fault, because users may want it.
 func DescribeVersions(nodes []*cluster.Node, models []api.Model) (findings []Finding) {
 	v := cluster.NewView("", time.Time{}, slices.Clone(nodes))
 	v.Desired = map[string]string{}

@@ -10,7 +10,7 @@ import (
 // longKeepAlive is twice Ollama's default, so somebody has asked for a model that stays loaded for longer.
 const longKeepAlive = 10 * time.Minute
 
-// isKeptLoaded reports whether a replica is no surplus for now, because its removal would unload a model that clients want to stay loaded.
+// isKeptLoaded reports whether a surplus replica must stay, because its removal would unload a model that clients want to stay loaded.
 // That does not hold if an operator's placement excludes the node, or if the cluster itself keeps the model loaded.
 func (p *planner) isKeptLoaded(c *candidate, model string, desired cluster.Desired) bool {
 	if c.replica == nil || c.replica.Model.Damaged {
