@@ -9,13 +9,14 @@
 // A turn is one long prompt of a conversation.
 //
 //   - queue.go: the queue in which requests wait, so that a cache can be saved and restored between two of them.
-//   - turn.go: what happens around a long prompt.
-//   - model_cache.go: what is known of a model in an engine. held.go: which conversations its runner holds.
-//   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. judge.go finds out whether it has helped.
-//   - shared.go: the file of a system prompt, for models that cannot reuse it from another conversation's file.
-//   - file.go, store.go, check.go: the files, their limits and their checksums.
-//   - lists.go: which files the other nodes have. sources.go, rates.go: what it costs to use them.
+//   - around_prompt.go: what happens around a long prompt.
+//   - model_cache.go: what is known of a model in an engine. cached_turns.go: which conversations its runner holds.
+//   - save.go, write.go, restore.go: when a save or a restore pays, and how it is done. restore_outcome.go finds out whether it has helped.
+//   - shared_prefix.go: the file of a system prompt, for models that cannot reuse it from another conversation's file.
+//   - file.go, store.go, checksum.go: the files, their limits and their checksums.
+//   - peer_files.go: which files the other nodes have. sources.go, rates.go: what it costs to use them.
 //   - fetch.go, handover.go: files between nodes. progress.go cancels a transfer that turns out too slow.
+//   - selftest.go: the save and restore that `ollamamax selftest` asks for.
 //
 // Start reading at Keeper.Around.
 package promptcache

@@ -53,15 +53,15 @@ type offer struct {
 	grows   bool // it would be warm, but its node will reload it with a larger window
 	free    bool // the node has a free slot
 	trial   bool // the request may exceed the known slots, to find out whether there are more; see slots.go
-	crowded bool // the engine would refuse the request; see crowded.go
+	crowded bool // the engine would refuse the request; see engine_refusals.go
 	yields  bool // the request gives way to higher priorities; see pause.go
-	isHeld  bool // the request waits while another model has its slice; see slices.go
+	isHeld  bool // the request waits while another model has its slice; see time_slices.go
 	busy    int  // requests that occupy or wait for the engine's slots
 	limit   int  // the engine's concurrency limit
 
 	synthetic bool // the request is a speed probe
 
-	// See invest.go.
+	// See load_credit.go.
 	repaid       float64 // seconds that the load should save the next requests, less what the evicted models lose
 	disturbs     bool    // the load would evict a model that is in use, or whose pin the request must respect
 	explores     bool    // the offer is taken to measure the engine's speed; see explore.go

@@ -10,14 +10,14 @@
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
 //   - weighted.go: with the weighted policy, nodes take turns by their weights instead.
 //   - conversation.go, home.go: session affinity. A conversation stays with one engine, unless a move saves time for all
-//     conversations. notes.go tells the other gateways about it.
+//     conversations. conversation_gossip.go tells the other gateways about it.
 //   - context.go: a prompt goes only to nodes whose context window is large enough for it.
-//   - memory.go, invest.go: a model is loaded where the time that later requests save outweighs the cost of the load.
-//   - slices.go: two programs whose models do not fit together take turns in slices of several requests.
+//   - memory.go, load_credit.go: a model is loaded where the time that later requests save outweighs the cost of the load.
+//   - time_slices.go: two programs whose models do not fit together take turns in slices of several requests.
 //   - explore.go: a client's request measures an engine whose speed is unknown or old.
 //   - speed_probe.go: idle nodes are measured, and faster ones load the model, without a client waiting for that.
-//   - speeds.go, gpu.go: the speed model. measure.go, reading.go and keeping.go learn from responses.
-//   - slots.go, overlap.go, crowded.go: each engine's concurrency is learned from its responses and refusals.
+//   - speeds.go, gpu.go: the speed model. measure.go, measure_prefill.go and kv_cache_size.go learn from responses.
+//   - slots.go, overlap.go, engine_refusals.go: each engine's concurrency is learned from its responses and refusals.
 //   - wake.go: a sleeping node is woken if no other one has the model, or if it would be much quicker.
 //   - fallback.go: a request goes to a fallback provider only if no engine in the cluster can take it in time.
 //   - ollama_port.go: a request on Ollama's port goes to this machine's Ollama if no other engine can serve it.

@@ -31,7 +31,7 @@ import (
 //     A small limit falls at once if a request has clearly waited for its slot: see checkLimit.
 //
 // An engine's own node knows it best. If that node reports a limit (modelStats.reported, see report.go), this node uses it and learns
-// none itself. crowded.go deals with engines that refuse a request instead of queueing it.
+// none itself. engine_refusals.go deals with engines that refuse a request instead of queueing it.
 
 const (
 	// The pause of the trials starts at firstBackoff, and doubles up to maxBackoff.

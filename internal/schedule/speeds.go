@@ -290,7 +290,7 @@ func (s *Scheduler) PrefillPerToken(id cluster.EngineID, model string) float64 {
 func (o *offer) leasePrefill(r *cluster.Claim, now time.Time) time.Duration {
 	const (
 		tokensPerImage = 1024
-		unmeasuredLoad = 30 // the least seconds for a load of unknown duration that the scheduler has chosen; see invest.go
+		unmeasuredLoad = 30 // the least seconds for a load of unknown duration that the scheduler has chosen; see load_credit.go
 	)
 
 	tokens := float64(o.promptTokens + tokensPerImage*r.Images)
