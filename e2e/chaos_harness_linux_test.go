@@ -231,7 +231,7 @@ func signalTo(signal syscall.Signal, node, engine bool) func(c *chaos, m *member
 			}
 		}
 		if node {
-			if err := m.Process.Signal(signal); err != nil {
+			if err := m.signal(signal); err != nil {
 				c.t.Error(err)
 			}
 		}

@@ -38,7 +38,7 @@ func TestANodeThatFreezesForSomeSecondsKeepsItsResponses(t *testing.T) {
 			b.freeze(t)
 			time.Sleep(still)
 			seen := condition(t, a, "b")
-			if err := b.Process.Signal(syscall.SIGCONT); err != nil {
+			if err := b.signal(syscall.SIGCONT); err != nil {
 				t.Fatal(err)
 			}
 			last, n := "", 10

@@ -74,6 +74,11 @@ func TestMain(m *testing.M) {
 		return
 	}
 
+	if err := readStallLength(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(2)
+	}
+
 	testenv.ClearSettings()
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "ollamamax-e2e-")
@@ -180,6 +185,7 @@ type program struct {
 	output *lockedBuffer
 	exited chan struct{}
 	err    error // valid once exited is closed
+	stalls stalls
 }
 
 // start runs a program in a process group of its own and ends the group with the test.
@@ -200,6 +206,9 @@ func start(t *testing.T, env []string, name string, args ...string) *program {
 	writer.Close()
 	go func() { _, _ = io.Copy(p.output, reader) }()
 	go func() { p.err = p.Wait(); close(p.exited) }()
+	if stallLength > 0 {
+		go p.stallAtRandom(stallLength)
+	}
 	t.Cleanup(func() {
 		p.stop(t)
 		_ = syscall.Kill(-p.Process.Pid, syscall.SIGKILL)
@@ -241,7 +250,7 @@ func (p *program) kill() {
 // serve a request after the signal was sent.
 func (p *program) freeze(t *testing.T) {
 	t.Helper()
-	if err := p.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := p.signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, "the program stands still", func() bool {

@@ -47,6 +47,7 @@ func TestTheChat(t *testing.T) {
 		return strings.Contains(text, "the web UI can fail over only between nodes that are exposed on the network: no node is")
 	})
 
+	studio.stalls.setPaused(true) // the script stops this node itself
 	cmd := exec.CommandContext(t.Context(), "node", "chat.mjs")
 	cmd.Dir = npm.dir
 	cmd.Env = append(os.Environ(), "NODE_URL="+studio.url, "ENGINE="+script, "KEYS="+asJSON(t, keys), "BROWSER="+chromium, "HOME="+homeDir(t),

@@ -118,6 +118,7 @@ func (s *sleeper) playNetworkCard(listens chan<- error) {
 func (s *sleeper) suspend() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.stalls.setPaused(true)
 	s.frozen = append(processes(s.c.t, s.member, "engine.json"), s.Process.Pid)
 	for _, pid := range s.frozen {
 		_ = syscall.Kill(-pid, syscall.SIGSTOP)
@@ -132,6 +133,7 @@ func (s *sleeper) resume() {
 	defer s.mu.Unlock()
 	if s.frozen != nil {
 		s.c.silence(s.member, "del")
+		s.stalls.setPaused(false)
 	}
 	for _, pid := range s.frozen {
 		_ = syscall.Kill(-pid, syscall.SIGCONT)
@@ -468,7 +470,7 @@ func TestAMachineThatMaySleepButOnlySwapsKeepsItsResponse(t *testing.T) {
 	wakesFor(t, mini, "tower", "tower")
 	tower.deaf.Store(true)
 	tower.freeze(t)
-	defer tower.Process.Signal(syscall.SIGCONT)
+	defer tower.signal(syscall.SIGCONT)
 	done := make(chan error, 1)
 	go func() {
 		_, err := complete(mini.url+"/api/generate", `{"model":"tower","prompt":"x"}`)
@@ -476,7 +478,7 @@ func TestAMachineThatMaySleepButOnlySwapsKeepsItsResponse(t *testing.T) {
 	}()
 	eventually(t, time.Minute, "the time to wake is over", func() bool { return strings.Contains(mini.output.String(), "did not wake") })
 	time.Sleep(time.Second)
-	tower.Process.Signal(syscall.SIGCONT)
+	tower.signal(syscall.SIGCONT)
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
