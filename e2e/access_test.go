@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/crypto/ssh"
 
@@ -61,7 +60,7 @@ func TestUnmodifiedClientsSignIn(t *testing.T) {
 	m := closedMember(t, "a")
 	m.start(t)
 	m.up(t)
-	eventually(t, 30*time.Second, "the model", func() bool {
+	eventually(t, "the model", func() bool {
 		out, code := run(t, "models", "--api", m.url)
 		return code == 0 && strings.Contains(out, "sentence")
 	})

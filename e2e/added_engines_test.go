@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
@@ -31,12 +30,12 @@ func TestAResponseIsResumedOnAnotherEngineOfItsNode(t *testing.T) {
 		addrs[name] = freeAddr(t)
 		env := []string{"HOME=" + t.TempDir(), "OLLAMA_MODELS=" + folder, "OLLAMA_HOST=" + addrs[name], "OLLAMA_NO_CLOUD=1", "OLLAMA_NOPRUNE=1"}
 		ollamas[name] = start(t, slices.Concat(exact, env), newest(t), "serve")
-		eventually(t, time.Minute, "Ollama answers", func() bool { return responds("http://" + addrs[name] + "/api/version") })
+		eventually(t, "Ollama answers", func() bool { return responds("http://" + addrs[name] + "/api/version") })
 	}
 	create(t, "http://"+addrs["one"], "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	a := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), args: []string{"--engine", "none", "--config", configured(t, unfrozen)}}
 	a.start(t)
-	eventually(t, time.Minute, "the node serves", func() bool { return responds(a.url + "/healthz") })
+	eventually(t, "the node serves", func() bool { return responds(a.url + "/healthz") })
 	for name, addr := range addrs {
 		ask(t, "POST", "http://"+addr+"/api/generate", `{"model":"noise"}`) // loads it
 		onNode(t, a, fmt.Sprintf("engine add %s/v1/ --name %s --slots %d", addr, name, realSlots), 0, "added a/"+name+": ollama", "noise")
@@ -64,7 +63,7 @@ func TestAResponseIsResumedOnAnotherEngineOfItsNode(t *testing.T) {
 	if _, n := resumes(t, a); n == 0 {
 		t.Error("no answer went on in the other engine")
 	}
-	eventually(t, time.Minute, "faults names the engine", func() bool {
+	eventually(t, "faults names the engine", func() bool {
 		return strings.Contains(onNode(t, a, "faults", 0), "The engine a/"+victim+" is not running")
 	})
 	onNode(t, a, "status", 0, "a/"+victim+": ollama is not running at "+addrs[victim])
@@ -118,7 +117,7 @@ func TestAnAddedEngineServesTheClusterBesideAnOlderLeader(t *testing.T) {
 		}
 	}
 	b.kill()
-	eventually(t, time.Minute, "the twin takes over", func() bool {
+	eventually(t, "the twin takes over", func() bool {
 		status, _ := ask(t, "POST", c.url+"/api/generate", `{"model":"second","prompt":"x"}`)
 		return status == http.StatusOK
 	})

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -30,10 +29,10 @@ func aFrozenEngineIsRestarted(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 3*time.Minute, "a has a new engine that answers", func() bool {
+	eventually(t, "a has a new engine that answers", func() bool {
 		return enginePID(t, c[0].dataDir) != pid && engineOf(t, c[0], "a").Condition == cluster.EngineReady
 	})
-	eventually(t, time.Minute, "the fault is over, and its remedy has helped", func() bool {
+	eventually(t, "the fault is over, and its remedy has helped", func() bool {
 		list := faults(t, c[1])
 		return len(list.Faults) > 0 && list.Faults[0].Class == cluster.EngineFrozen && list.Faults[0].Ended != nil && len(list.Learned) == 1 && list.Learned[0].Helped == 1
 	})

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestWithoutSleepSettingsBothMachinesStayAwakeDuringAResponse(t *testing.T) {
@@ -45,7 +44,7 @@ func TestWithoutSleepSettingsBothMachinesStayAwakeDuringAResponse(t *testing.T) 
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
-	eventually(t, 40*time.Second, "both forbid sleep", func() bool { return held() == 2 })
+	eventually(t, "both forbid sleep", func() bool { return held() == 2 })
 	leave()
-	eventually(t, time.Minute, "both may sleep again", func() bool { return held() == 0 })
+	eventually(t, "both may sleep again", func() bool { return held() == 0 })
 }

@@ -26,7 +26,7 @@ func (m *member) expect(t *testing.T, status int, part string, args ...string) s
 // backupOf returns a backup with all that the member's cluster has agreed on.
 func backupOf(t *testing.T, m *member) (b api.Backup) {
 	t.Helper()
-	eventually(t, time.Minute, m.name+" gives a confirmed backup", func() bool {
+	eventually(t, m.name+" gives a confirmed backup", func() bool {
 		_, text := ask(t, "POST", m.url+"/api/v1/backup", "")
 		var err error
 		b, err = backup.Read(strings.NewReader(text))
@@ -134,7 +134,7 @@ func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
 			}
 		}
 		outcomes[fmt.Sprintf("restore, killed %s, restored: %v", victim, whole)]++
-		eventually(t, time.Minute, "the restore can be repeated", func() bool {
+		eventually(t, "the restore can be repeated", func() bool {
 			_, code := run(t, "restore", file, "--force", "--api", c[0].url)
 			return code == 0
 		})

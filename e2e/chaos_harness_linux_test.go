@@ -187,12 +187,12 @@ func (c *chaos) askEngine(m *member, path, body string) (string, error) {
 }
 
 // askEngineFor is askEngine, and waits so long for the response.
-func (c *chaos) askEngineFor(m *member, patience time.Duration, path, body string) (string, error) {
+func (c *chaos) askEngineFor(m *member, limit time.Duration, path, body string) (string, error) {
 	all := engineAddress.FindAllStringSubmatch(m.output.String(), -1)
 	if len(all) == 0 {
 		return "", errors.New("no engine has started")
 	}
-	text, err := exec.Command("nsenter", "-t", m.machine, "-n", "curl", "-sf", "-m", fmt.Sprint(patience.Seconds()), "-d", body, "http://"+all[len(all)-1][1]+path).CombinedOutput()
+	text, err := exec.Command("nsenter", "-t", m.machine, "-n", "curl", "-sf", "-m", fmt.Sprint(limit.Seconds()), "-d", body, "http://"+all[len(all)-1][1]+path).CombinedOutput()
 	return string(text), err
 }
 

@@ -110,7 +110,7 @@ func TestChaosOfOrdinaryDays(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			m.start(t)
 			m.up(t)
-			eventually(t, time.Minute, "its engine answers", func() bool { _, err := c.askEngine(m, "/_fault", `{"kind":"none"}`); return err == nil })
+			eventually(t, "its engine answers", func() bool { _, err := c.askEngine(m, "/_fault", `{"kind":"none"}`); return err == nil })
 			c.load.avoid(m.url, false)
 		}
 	}
@@ -260,7 +260,7 @@ func TestChaosOfASlowEngine(t *testing.T) {
 		// Prompts avoid the machine until the others are busy, and only its responses can show that it is healthy again.
 		busy := &load{rate: 20, model: "m", tokens: 24, targets: c.load.targets}
 		busy.begin()
-		eventually(t, 3*time.Minute, "nobody is slow", func() bool { return len(c.slow()) == 0 })
+		eventually(t, "nobody is slow", func() bool { return len(c.slow()) == 0 })
 		busy.end(t)
 		wrong += len(blamed)
 		if found {

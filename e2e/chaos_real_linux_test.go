@@ -37,7 +37,7 @@ func TestChaosWithRealOllamas(t *testing.T) {
 	}
 	form(t, c.members...)
 	create(t, c.members[0].url, "m", filepath.Join(engineDir(t), "noise.gguf"))
-	eventually(t, time.Minute, "all hold the model", func() bool { return len(heldBy(t, c.members[0], "m")) == len(names) })
+	eventually(t, "all hold the model", func() bool { return len(heldBy(t, c.members[0], "m")) == len(names) })
 
 	kills := 0 // because memory ran out
 	faults := []kind{
@@ -169,10 +169,10 @@ func TestChaosBetweenTwoMachines(t *testing.T) {
 		}
 		t.Logf("%s notices that it has lost %s after %.1fs", way[0].name, way[1].name, list[0].Noticed.Sub(at).Seconds())
 	}
-	eventually(t, time.Minute, b.name+" takes part in agreements again", func() bool { s, ok := status(t, b); return ok && s.Quorum })
+	eventually(t, b.name+" takes part in agreements again", func() bool { s, ok := status(t, b); return ok && s.Quorum })
 	part("del")
 	c.members.settled(t)
-	eventually(t, 30*time.Second, "the fault is over", func() bool {
+	eventually(t, "the fault is over", func() bool {
 		return faults(t, a).Faults[0].Ended != nil && faults(t, b).Faults[0].Ended != nil
 	})
 	c.load.end(t)

@@ -99,7 +99,7 @@ func TestUnmodifiedClientsWorkThroughTheCluster(t *testing.T) {
 	create(t, embedder.url, "embed", filepath.Join(engineDir(t), "embed.gguf"))
 	// A copy brings its source to the asked node, which would then serve it. So the clients copy a model that gets no prompts.
 	create(t, embedder.url, "sentence", filepath.Join(engineDir(t), "sentence.gguf"))
-	eventually(t, 30*time.Second, "the asked node knows all models", func() bool {
+	eventually(t, "the asked node knows all models", func() bool {
 		_, text := ask(t, "GET", asked.url+"/api/tags", "")
 		return strings.Contains(text, "noise") && strings.Contains(text, "embed") && strings.Contains(text, "sentence")
 	})

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -21,7 +20,7 @@ func TestTheOllamaCommandWorksThroughEveryNode(t *testing.T) {
 	create(t, c[1].url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	var texts []string
 	for _, m := range c {
-		eventually(t, 30*time.Second, m.name+" knows the model", func() bool {
+		eventually(t, m.name+" knows the model", func() bool {
 			_, text := ask(t, "GET", m.url+"/api/tags", "")
 			return strings.Contains(text, "noise")
 		})

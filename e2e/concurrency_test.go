@@ -3,7 +3,6 @@ package e2e
 import (
 	"path/filepath"
 	"testing"
-	"time"
 )
 
 func TestANodeReadsAModelsSlotsFromOllamasRunner(t *testing.T) {
@@ -14,7 +13,7 @@ func TestANodeReadsAModelsSlotsFromOllamasRunner(t *testing.T) {
 	create(t, node.url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	loadEverywhere(t, node, "noise", node)
 
-	eventually(t, time.Minute, "the model has the slots of OLLAMA_NUM_PARALLEL", func() bool {
+	eventually(t, "the model has the slots of OLLAMA_NUM_PARALLEL", func() bool {
 		models := nodeOf(t, node, node.name).Models
 		return len(models) == 1 && models[0].Slots == realSlots
 	})

@@ -88,7 +88,7 @@ func (c *exposedCluster) startScriptedOllamas(slots, window int, runner func(nod
 		m.engine = "http://" + addr
 	}
 	for _, m := range c.nodes {
-		eventually(c.t, time.Minute, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
+		eventually(c.t, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
 		createAgentModel(c.t, m.engine)
 	}
 }
@@ -114,7 +114,7 @@ func (c *exposedCluster) waitForNodes() {
 	voters := len(c.nodes) - 1 + len(c.nodes)%2
 	for _, m := range c.nodes {
 		m.up(c.t)
-		eventually(c.t, 2*time.Minute, m.name+" sees the whole cluster", func() bool {
+		eventually(c.t, m.name+" sees the whole cluster", func() bool {
 			_, text := ask(c.t, "GET", m.url+"/api/v1/cluster/status", "")
 			ready := gjson.Get(text, `nodes.#(condition=="alive")#|#(engine.condition=="ready")#`).Array()
 			return len(ready) == len(c.nodes) && gjson.Get(text, "voters").Int() == int64(voters)
@@ -160,7 +160,7 @@ func (c *exposedCluster) startConnect(key, url string) *program {
 }
 
 func (c *exposedCluster) waitForConnect(url string) {
-	eventually(c.t, time.Minute, "connect reaches all nodes", func() bool {
+	eventually(c.t, "connect reaches all nodes", func() bool {
 		entry, reachable := c.entryNode(url)
 		return entry != nil && reachable == len(c.nodes)
 	})

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
@@ -35,10 +34,10 @@ func TestConnectIsAnOllamaThatOutlivesItsEntryNode(t *testing.T) {
 func (c *exposedCluster) pullBesideALocalOllama(t *testing.T, remote string) {
 	local := c.startOn("laptop", newest(t), "serve")
 	defer local.stop(t)
-	eventually(t, time.Minute, "the local Ollama listens", func() bool { return strings.Contains(local.output.String(), "Listening on") })
+	eventually(t, "the local Ollama listens", func() bool { return strings.Contains(local.output.String(), "Listening on") })
 	connect := c.startConnect(c.newKey("operator"), secondConnectURL)
 	defer connect.stop(t)
-	eventually(t, 10*time.Second, "connect names both ports", func() bool {
+	eventually(t, "connect names both ports", func() bool {
 		said := connect.output.String()
 		return strings.Contains(said, "11434") && strings.Contains(said, "11435")
 	})
@@ -67,9 +66,9 @@ func (c *exposedCluster) useOllamaAsAUser(t *testing.T, remote string) {
 			t.Errorf("ollama %s does not print %q:\n%s", command.arguments, command.want, got)
 		}
 	}
-	eventually(t, 20*time.Second, "ps lists the model", func() bool { return strings.Contains(ollama("ps"), "m:latest") })
+	eventually(t, "ps lists the model", func() bool { return strings.Contains(ollama("ps"), "m:latest") })
 	ollama("stop m")
-	eventually(t, 20*time.Second, "ps is empty after stop", func() bool { return !strings.Contains(ollama("ps"), "m:latest") })
+	eventually(t, "ps is empty after stop", func() bool { return !strings.Contains(ollama("ps"), "m:latest") })
 	_, err := c.runOn("laptop", newest(t), "pull", "--insecure", remote)
 	if err == nil || !strings.Contains(err.Error(), "operator") {
 		t.Errorf("a user's pull should be refused with the role that it needs: %v", err)
@@ -106,7 +105,7 @@ func (c *exposedCluster) killEntryNodeDuringStreams(t *testing.T, model *pausing
 		})
 	}
 	for i, a := range all {
-		eventually(t, 30*time.Second, a.name+" on "+paths[i]+" is at its accident", func() bool {
+		eventually(t, a.name+" on "+paths[i]+" is at its accident", func() bool {
 			return model.hasPaused(i) && (a.seen == "" || strings.Contains(streams[i].String(), a.seen+"b"))
 		})
 	}

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // containerHost is a machine with a LAN, the bridge docker0, and a container on it. All are network namespaces of the test.
@@ -37,7 +36,7 @@ func (h *containerHost) ollama(program, pid, addr string) (url string) {
 	h.t.Cleanup(func() { machines.Delete(addr) })
 	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + dir + "/models", "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1", "HTTP_PROXY=", "http_proxy="}
 	start(h.t, env, "nsenter", "-t", pid, "-n", "unshare", "-m", "sh", "-c", `mount -t tmpfs none "$HOME" && exec "$0" serve`, program)
-	eventually(h.t, time.Minute, "Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
+	eventually(h.t, "Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
 	return "http://" + addr
 }
 

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
@@ -38,7 +37,7 @@ func startLogging(t *testing.T, ollama string, env ...string) loggingOllama {
 	home, addr := t.TempDir(), freeAddr(t)
 	env = append(env, "HOME="+home, "OLLAMA_MODELS="+filepath.Join(home, "models"), "OLLAMA_HOST="+addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1")
 	o := loggingOllama{start(t, env, ollama, "serve"), "http://" + addr}
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
 	return o
 }
 

@@ -68,14 +68,14 @@ func (o loggingOllama) readsWholeOnV1(t *testing.T, node string) {
 			if code != 200 || header.Get("X-Ollamamax-Cut") != "" || !strings.Contains(text, `"model":"m"`) || strings.Contains(text, "sha256") {
 				t.Fatalf("%s, stream %t: %d %v %s", route, stream, code, header, text)
 			}
-			eventually(t, time.Minute, "Ollama logs the prompt", func() bool { return len(o.longLengths()) > before })
+			eventually(t, "Ollama logs the prompt", func() bool { return len(o.longLengths()) > before })
 			if read := o.longLengths()[before:]; len(read) != 1 || read[0] < tokens {
 				t.Errorf("%s, stream %t: the model has read %v tokens of %d", route, stream, read, tokens)
 			}
 		}
 	}
 	for _, url := range []string{o.url + "/api/tags", o.url + "/api/ps", node + "/api/tags", node + "/api/ps"} {
-		eventually(t, 20*time.Second, url+" lists only m", func() bool {
+		eventually(t, url+" lists only m", func() bool {
 			_, text := ask(t, "GET", url, "")
 			return gjson.Get(text, "models.#.name").Raw == `["m:latest"]`
 		})
@@ -87,14 +87,14 @@ func (o loggingOllama) nodeWithManifest(t *testing.T) string {
 	t.Helper()
 	_, node := startReadyNode(t, "--engine-url", o.url)
 	prompts := 0
-	eventually(t, time.Minute, "the node uploads a manifest", func() bool {
+	eventually(t, "the node uploads a manifest", func() bool {
 		expectWhole(t, node, "m", 700)
 		prompts++
 		return len(o.blobsWith("num_ctx")) > 0
 	})
 
 	// llama.cpp may log a prompt after its response, and it would then count for the next one.
-	eventually(t, time.Minute, "Ollama logs these prompts", func() bool { return len(o.longLengths()) >= prompts })
+	eventually(t, "Ollama logs these prompts", func() bool { return len(o.longLengths()) >= prompts })
 	return node
 }
 
@@ -108,7 +108,7 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 	staysOnV1 := func() {
 		o.readsWholeOnV1(t, node)
 		for route := range v1Prompts {
-			eventually(t, 20*time.Second, "Ollama itself serves "+route, func() bool { return o.posts(route) >= 2 })
+			eventually(t, "Ollama itself serves "+route, func() bool { return o.posts(route) >= 2 })
 		}
 	}
 	loads := loadsIn(o.program)
@@ -118,7 +118,7 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 	}
 
 	ask(t, "POST", node+"/api/generate", `{"model":"m","prompt":"a","keep_alive":0}`)
-	eventually(t, time.Minute, "Ollama unloads the model", func() bool {
+	eventually(t, "Ollama unloads the model", func() bool {
 		_, text := ask(t, "GET", o.url+"/api/ps", "")
 		return gjson.Get(text, "models.#").Int() == 0
 	})
@@ -149,7 +149,7 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 		}
 	}
 	o.program = start(t, o.Env, o.Path, "serve")
-	eventually(t, time.Minute, "Ollama is back", func() bool { return responds(o.url+"/api/version") && responds(node+"/readyz") })
+	eventually(t, "Ollama is back", func() bool { return responds(o.url+"/api/version") && responds(node+"/readyz") })
 	if left := o.blobsWith("num_ctx"); len(left) > 0 || len(o.blobsWith("GGUF")) == 0 {
 		t.Fatalf("Ollama has pruned the weights, or kept %q", left)
 	}

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -24,7 +23,7 @@ func longPromptsBetween(t *testing.T, entryProgram, holderProgram string) {
 	holder := &member{name: "holder", dataDir: filepath.Join(t.TempDir(), "holder"), args: []string{"--engine-url", o.url}}
 	entry.executable, holder.executable = entryProgram, holderProgram
 	form(t, entry, holder)
-	eventually(t, time.Minute, "the entry node knows the largest window", func() bool {
+	eventually(t, "the entry node knows the largest window", func() bool {
 		models := nodeOf(t, entry, "holder").Models
 		return len(models) == 1 && models[0].MaxContext == 2048
 	})
@@ -55,7 +54,7 @@ func longPromptsBetween(t *testing.T, entryProgram, holderProgram string) {
 	}
 	if entryProgram == binary {
 		ask(t, "POST", entry.url+"/api/generate", `{"model":"m","keep_alive":0}`)
-		eventually(t, time.Minute, "the model is unloaded", func() bool { return len(nodeOf(t, entry, "holder").Loaded) == 0 })
+		eventually(t, "the model is unloaded", func() bool { return len(nodeOf(t, entry, "holder").Loaded) == 0 })
 		entry.expect(t, 0, "grew from 512 to 2048 tokens", "selftest", "m")
 	}
 }

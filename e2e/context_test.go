@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
@@ -92,7 +91,7 @@ func TestAGrownWindowIsShownAndLeavesNothingBehind(t *testing.T) {
 	process, node := startReadyNode(t, "--engine-url", o.url)
 	expectWhole(t, node, "m", 700)
 	for command, want := range map[string]string{"requests --recent": " 1024 ", "ps": " 1024 ", "explain m": "up to 2048"} {
-		eventually(t, time.Minute, command+" shows "+want, func() bool {
+		eventually(t, command+" shows "+want, func() bool {
 			text, _ := run(t, append(strings.Fields(command), "--api", node)...)
 			return strings.Contains(text, want)
 		})
@@ -171,7 +170,7 @@ func TestLongPromptsInAClusterWithANodeThatChoosesNoWindows(t *testing.T) {
 			holder := &member{name: "holder", dataDir: t.TempDir(), args: []string{"--engine-url", o.url}}
 			entry.executable, holder.executable = tc.entry, tc.holder
 			form(t, entry, holder)
-			eventually(t, time.Minute, "the entry node knows the model", func() bool { return len(heldBy(t, entry, "m")) == 1 })
+			eventually(t, "the entry node knows the model", func() bool { return len(heldBy(t, entry, "m")) == 1 })
 			for _, tokens := range []int{20, 700, 20, 720, 1400, 20, 1420} {
 				for _, path := range []string{"/v1/completions", "/api/generate"} {
 					body := fmt.Sprintf(`{"model":"m","max_tokens":4,"stream":false,"prompt":%q}`, wordsOf(tokens))

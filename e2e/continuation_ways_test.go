@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -76,7 +75,7 @@ func startLlamaServer(t *testing.T) string {
 	host, port, _ := strings.Cut(addr, ":")
 	start(t, nil, llamaServer(t), "--host", host, "--port", port, "--model", filepath.Join(engineDir(t), "noise.gguf"), "--alias", "noise", "--ctx-size", "2048", "--parallel", "1")
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responds(url + "/health") })
+	eventually(t, "llama-server answers", func() bool { return responds(url + "/health") })
 	return url
 }
 

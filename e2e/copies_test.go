@@ -123,7 +123,7 @@ func loseReplica(t *testing.T) (copied, restored float64) {
 	size := blobsIn(t, folder)
 	b.crash(t)
 	began := time.Now()
-	eventually(t, 60*time.Second, "c holds the model instead of b", func() bool {
+	eventually(t, "c holds the model instead of b", func() bool {
 		held := heldBy(t, a, "m")
 		return held["c"] != "" && held["b"] == ""
 	})
@@ -132,7 +132,7 @@ func loseReplica(t *testing.T) (copied, restored float64) {
 		t.Errorf("c has %d of %d bytes", got, size)
 	}
 	var took []string
-	eventually(t, 10*time.Second, "c says how long it took", func() bool {
+	eventually(t, "c says how long it took", func() bool {
 		took = fetchTook.FindStringSubmatch(c.output.String())
 		return took != nil
 	})

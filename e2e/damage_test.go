@@ -107,7 +107,7 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 		}
 		return header.Get("X-Ollamamax-Node"), wire.Response
 	}
-	eventually(t, 30*time.Second, "both hold both names", func() bool {
+	eventually(t, "both hold both names", func() bool {
 		names, _ := b.folderOf(t)
 		return len(names) == 2 && len(heldBy(t, a, "twin")) == 2
 	})
@@ -121,7 +121,7 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 	}
 	flip(t, file)
 	began := time.Now()
-	eventually(t, 30*time.Second, "the damage is told", func() bool {
+	eventually(t, "the damage is told", func() bool {
 		r, ok := replicaOn(t, a, "m", "b")
 		return ok && r.Damaged
 	})
@@ -132,7 +132,7 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 			t.Errorf("%s answers %q, not %q", node, said, want)
 		}
 	}
-	eventually(t, 60*time.Second, "b holds both names, whole", func() bool {
+	eventually(t, "b holds both names, whole", func() bool {
 		names, _ := b.folderOf(t)
 		one, ok := replicaOn(t, a, "m", "b")
 		two, also := replicaOn(t, a, "twin", "b")
@@ -143,7 +143,7 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 	engine := enginePID(t, a.dataDir)
 	a.kill()
 	t.Cleanup(func() { _ = syscall.Kill(-engine, syscall.SIGKILL) }) // nobody else ends it
-	eventually(t, 30*time.Second, "b answers alone", func() bool {
+	eventually(t, "b answers alone", func() bool {
 		code, _ := ask(t, "POST", b.url+"/api/generate", `{"model":"m","prompt":"Hello","stream":false,"options":{"num_predict":1}}`)
 		return code == http.StatusOK
 	})

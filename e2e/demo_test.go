@@ -11,7 +11,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -41,7 +40,7 @@ func startDemo(t *testing.T, trained string, env ...string) *program {
 // waitForDemo waits until a demo has shown its response.
 func waitForDemo(t *testing.T, p *program) {
 	t.Helper()
-	eventually(t, 10*time.Minute, "the demo invites", func() bool {
+	eventually(t, "the demo invites", func() bool {
 		select {
 		case <-p.exited:
 			t.Fatalf("the demo ended: %v\n%s", p.err, p.output)
@@ -69,7 +68,7 @@ func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testin
 	if !responds(own + "/healthz") {
 		start(t, nil, binary, "serve", "--config", quietConfig(t), "--data-dir", filepath.Join(t.TempDir(), "data"), "--name", "mine",
 			"--listen", "127.0.0.1:11435", "--p2p-listen", "/ip4/0.0.0.0/tcp/11436", "--engine-url", startFake(t))
-		eventually(t, 20*time.Second, "the user's own node answers", func() bool { return responds(own + "/healthz") })
+		eventually(t, "the user's own node answers", func() bool { return responds(own + "/healthz") })
 	}
 	_, before := ask(t, "GET", own+"/api/v1/nodes", "")
 	tmp := t.TempDir()
@@ -124,13 +123,13 @@ func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testin
 		return gjson.Get(text, "requests.0."+field).String()
 	}
 	reader := start(t, nil, "sh", "-c", "exec "+long[1]+" >/dev/null")
-	eventually(t, 30*time.Second, "the long answer is being written", func() bool { return request("pieces") > "0" })
+	eventually(t, "the long answer is being written", func() bool { return request("pieces") > "0" })
 	victim := request("node")
 	sh(said(`(?m)^  (kill .*)$`)[1])
-	eventually(t, 30*time.Second, "the long answer goes on elsewhere", func() bool { return request("resumes") == "1" && request("node") != victim })
+	eventually(t, "the long answer goes on elsewhere", func() bool { return request("resumes") == "1" && request("node") != victim })
 	reader.stop(t) // else the demo waits for the response's end when it stops
-	eventually(t, 30*time.Second, "the killed machine's engine has ended", func() bool { return len(group(t, engines[victim])) == 0 })
-	eventually(t, 30*time.Second, "the killed machine is back", func() bool {
+	eventually(t, "the killed machine's engine has ended", func() bool { return len(group(t, engines[victim])) == 0 })
+	eventually(t, "the killed machine is back", func() bool {
 		return responds(said(regexp.QuoteMeta(victim) + ` (http://[^, \n]*)`)[1] + "/readyz")
 	})
 

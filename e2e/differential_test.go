@@ -17,7 +17,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -147,7 +146,7 @@ func newFront(t *testing.T, engine string, routes ...string) *front {
 // node starts a node whose engine is the front.
 func (f *front) node(t *testing.T, kind string) string {
 	_, node := startReadyNode(t, "--engine", kind, "--engine-url", f.URL)
-	eventually(t, 30*time.Second, "the node lists the models", func() bool {
+	eventually(t, "the node lists the models", func() bool {
 		_, tags := ask(t, "GET", node+"/api/tags", "")
 		return strings.Contains(tags, `"sentence`)
 	})

@@ -58,12 +58,12 @@ func TestAClusterWhoseAddressesAllChangedFindsItselfAgain(t *testing.T) {
 		if code, node, text := generate(t, c[1], "only-c", "x"); code != http.StatusOK || node != "c" {
 			t.Errorf("%s: %d from %q: %s", tc.strategy, code, node, text)
 		}
-		eventually(t, 30*time.Second, tc.strategy+" reports that it found c", func() bool {
+		eventually(t, tc.strategy+" reports that it found c", func() bool {
 			_, text = ask(t, "GET", c[0].url+"/api/v1/network", "")
 			return strings.Contains(gjson.Get(text, `discovery.#(node=="b")#|#(strategy=="`+tc.strategy+`")#.found`).Raw, `"c"`)
 		})
 		t.Log(gjson.Get(text, "discovery").Raw)
-		eventually(t, 30*time.Second, "doctor explains "+tc.strategy, func() bool {
+		eventually(t, "doctor explains "+tc.strategy, func() bool {
 			text, _ = run(t, "doctor", "--api", c[0].url)
 			for _, want := range tc.doctor {
 				if !strings.Contains(text, want) {

@@ -84,7 +84,7 @@ func (h *home) newDockerHost(name string, number int, downloads string) *dockerH
 	d := &dockerHost{t: t, pid: strconv.Itoa(first.Process.Pid), home: root + "/root"}
 	h.connect(name, d.pid, number)
 	// Before pivot_root, a command would still see this machine's files.
-	eventually(t, time.Minute, name+" has its own root folder", func() bool { return strings.Contains(log.String(), "isolated\n") })
+	eventually(t, name+" has its own root folder", func() bool { return strings.Contains(log.String(), "isolated\n") })
 	d.awaits("docker version", "Server:")
 	return d
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -107,7 +106,7 @@ func survivesKilledContainers(t *testing.T, studio, tower *dockerHost, key strin
 	studio.must(inNode + "drain studio")
 	whole := said(studio.awaits(prompt, `"done":true`))
 	client := start(t, nil, "nsenter", studio.enter(prompt)...)
-	eventually(t, time.Minute, "the response begins", func() bool { return said(client.output.String()) != "" })
+	eventually(t, "the response begins", func() bool { return said(client.output.String()) != "" })
 	studio.must(inNode + "undrain studio")
 	tower.must("docker kill " + containers)
 	received := len(said(client.output.String()))

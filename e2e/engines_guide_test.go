@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // The addresses in the guide stand for fake engines and for a second cluster on this machine.
@@ -27,7 +26,7 @@ func TestTheGuideForEnginesAndFallbackProviders(t *testing.T) {
 	} {
 		addr := freeAddr(t)
 		start(t, nil, fakeBinary, "-listen", addr, "-kind", "openai", "-model", model)
-		eventually(t, time.Minute, "the fake engine answers", func() bool { return responds("http://" + addr + "/v1/models") })
+		eventually(t, "the fake engine answers", func() bool { return responds("http://" + addr + "/v1/models") })
 		places = append(places, inGuide, addr)
 	}
 	user := &reader{t: t, key: "a-key", sets: func(_, text string) { appendTo(t, settings, text) }}

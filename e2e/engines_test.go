@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -104,7 +103,7 @@ func TestARealLlamaServerAnswersThroughAnotherNode(t *testing.T) {
 		}
 	}
 	engine.stop(t)
-	eventually(t, 20*time.Second, "the others hear that it is gone", func() bool { return engineOf(t, c[0], "llama").Condition == cluster.EngineDown })
+	eventually(t, "the others hear that it is gone", func() bool { return engineOf(t, c[0], "llama").Condition == cluster.EngineDown })
 }
 
 func TestANodeRunsARealLlamaServer(t *testing.T) {
@@ -114,7 +113,7 @@ func TestANodeRunsARealLlamaServer(t *testing.T) {
 	c := form(t, fakeMember(t, "ollama", "m"))
 	llama.start(t, "--join", newToken(t, c[0]))
 	models := filepath.Join(llama.dataDir, "models")
-	eventually(t, 20*time.Second, "it says that it has no model", func() bool {
+	eventually(t, "it says that it has no model", func() bool {
 		return strings.Contains(engineOf(t, c[0], "llama").Why, "no *.gguf in "+models)
 	})
 	data, err := os.ReadFile(model)
@@ -128,7 +127,7 @@ func TestANodeRunsARealLlamaServer(t *testing.T) {
 	if err := os.Rename(partly, filepath.Join(models, "noise.gguf")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, "the engine is ready", func() bool { return engineOf(t, c[0], "llama").Condition == cluster.EngineReady })
+	eventually(t, "the engine is ready", func() bool { return engineOf(t, c[0], "llama").Condition == cluster.EngineReady })
 	pid := enginePID(t, llama.dataDir)
 	t.Cleanup(func() { _ = syscall.Kill(-pid, syscall.SIGKILL) })
 	sameBytes(t, c[0], nil, "llama")
@@ -143,7 +142,7 @@ func TestANodeRunsARealLlamaServer(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 20*time.Second, "another engine answers", func() bool {
+	eventually(t, "another engine answers", func() bool {
 		status, _ := ask(t, "POST", c[0].url+"/v1/chat/completions", fmt.Sprintf(chat, "noise", ""))
 		return status == 200 && enginePID(t, llama.dataDir) != pid
 	})

@@ -149,7 +149,7 @@ func tale(id string) prompt { return clienttest.NewPrompt(id, "/api/chat", "nois
 func tell(t *testing.T, m *member, id string, desired func(api.Request) bool) (wait func() reply) {
 	t.Helper()
 	all := askAll(t.Context(), m.url, []prompt{tale(id)})
-	eventually(t, time.Minute, id+" is under way", func() bool { return desired(underWay(t, m)[id]) })
+	eventually(t, id+" is under way", func() bool { return desired(underWay(t, m)[id]) })
 	return func() reply {
 		t.Helper()
 		r := all()[0]
@@ -210,7 +210,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 		private <- code
 	}()
 	third := tell(t, h.pc, "third", func(r api.Request) bool { return r.Fallback != "" })
-	eventually(t, time.Minute, "the third waits at the office, and the barred one at home", func() bool {
+	eventually(t, "the third waits at the office, and the barred one at home", func() bool {
 		return slices.ContainsFunc(serving(t, h.office), waitsBeyondTheLimit) && waitsBeyondTheLimit(underWay(t, h.pc)["private"])
 	})
 	freeOffice()
@@ -223,7 +223,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 	}
 
 	// The engine at home breaks off in the middle of a response.
-	eventually(t, time.Minute, "the slot at home is free", func() bool { return len(serving(t, h.pc)) == 0 })
+	eventually(t, "the slot at home is free", func() bool { return len(serving(t, h.pc)) == 0 })
 	freeHome = h.homeTap.hold("cut-at-home")
 	cut := tell(t, h.pc, "cut-at-home", heldLocally)
 	h.homeTap.down.Store(true)
@@ -243,7 +243,7 @@ func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
 	h.officeTap.hold("cut-at-work")
 	cut = tell(t, h.pc, "cut-at-work", heldAtFallback)
 	h.homeTap.down.Store(false)
-	eventually(t, time.Minute, "the engine at home is back", func() bool {
+	eventually(t, "the engine at home is back", func() bool {
 		code, _ := ask(t, "POST", h.pc.url+"/api/chat", tale("private").Body, barred...)
 		return code == http.StatusOK
 	})

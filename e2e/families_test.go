@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -61,7 +60,7 @@ func TestEachFamilyIsRestoredAndStartsWarm(t *testing.T) {
 
 			second := newSession(t, 2)
 			want = second.ask(a, "")
-			eventually(t, 3*time.Minute, "the system prompt is saved", func() bool { return hasSharedFile(t, a) })
+			eventually(t, "the system prompt is saved", func() bool { return hasSharedFile(t, a) })
 			c.unload(t)
 			if got := newSession(t, 3).ask(a, ""); got.listed.Restored == nil || got.cached < 2600 {
 				t.Errorf("a new session does not start warm: %+v", got)

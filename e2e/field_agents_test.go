@@ -148,7 +148,7 @@ func newWorker(t *testing.T, name, ollama string, runner func(*worker) http.Hand
 			"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr,
 			"OLLAMA_NO_CLOUD=1", "OLLAMA_CONTEXT_LENGTH=65536", "SCRIPTED_TOKENS=" + tokens.URL,
 		}, ollama, "serve")
-		eventually(t, time.Minute, "Ollama answers", func() bool { return responds(w.engine + "/api/version") })
+		eventually(t, "Ollama answers", func() bool { return responds(w.engine + "/api/version") })
 		return p
 	}
 	w.ollama = w.startOllama()
@@ -185,7 +185,7 @@ func withLongContext(t *testing.T, file string) string {
 
 func (s *workshop) waitForModel(t *testing.T) {
 	t.Helper()
-	eventually(t, time.Minute, "both machines have the model", func() bool { return len(heldBy(t, s.entry, "m")) == 2 })
+	eventually(t, "both machines have the model", func() bool { return len(heldBy(t, s.entry, "m")) == 2 })
 }
 
 func (w *worker) revive(t *testing.T, shop *workshop) {

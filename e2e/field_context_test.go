@@ -96,7 +96,7 @@ func TestFieldATrainedModelGivesOllamasOwnTextInAGrownWindow(t *testing.T) {
 			t.Errorf("%s: Ollama alone says %q", route.path, want)
 		}
 	}
-	eventually(t, time.Minute, "both logs have all responses", func() bool { return len(small.lengths()) == 4 && len(large.lengths()) == 4 })
+	eventually(t, "both logs have all responses", func() bool { return len(small.lengths()) == 4 && len(large.lengths()) == 4 })
 	if got, want := small.lengths(), large.lengths(); !slices.Equal(got, want) || got[0] <= 512 {
 		t.Errorf("llama.cpp has counted %d tokens, and with Ollama alone %d", got, want)
 	}

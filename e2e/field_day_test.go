@@ -110,7 +110,7 @@ func playDay(t *testing.T, family tinymodel.Family, cache bool) *workingDay {
 	create(t, a.url, "chat", toyOf(t, family, 3))
 	a.command(t, "place chat --replicas all")
 	d.cluster.share(t, toyOf(t, family, 4))
-	eventually(t, time.Minute, "both nodes have both models", func() bool {
+	eventually(t, "both nodes have both models", func() bool {
 		return len(nodeOf(t, a, "b").Models) == 2 && len(nodeOf(t, b, "a").Models) == 2
 	})
 	var all []*speaker
@@ -127,7 +127,7 @@ func playDay(t *testing.T, family tinymodel.Family, cache bool) *workingDay {
 	d.pause()
 	d.work(all, 2)
 	a.command(t, "drain a")
-	eventually(t, 2*time.Minute, "a is drained", func() bool { return nodeOf(t, b, "a").State == cluster.Drained })
+	eventually(t, "a is drained", func() bool { return nodeOf(t, b, "a").State == cluster.Drained })
 	d.work(all, 2)
 	t.Logf("%.1f %% of %d known tokens were not processed again, in %d turns", d.reused(), d.known, len(d.replies))
 	return d

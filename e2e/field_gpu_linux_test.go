@@ -43,7 +43,7 @@ func TestFieldGPU(t *testing.T) {
 	})
 	t.Run("the advertised window leaves VRAM to a desktop", func(t *testing.T) {
 		g := startOnGPU(t, backend, gpuSetup{shape: "14b", total: 16384, taken: 3072})
-		eventually(t, time.Minute, "less is advertised than an empty GPU holds", func() bool { return g.advertised() < 32768 })
+		eventually(t, "less is advertised than an empty GPU holds", func() bool { return g.advertised() < 32768 })
 		g.wantOnGPU(max(g.advertised()*9/10, 16384))
 	})
 	t.Run("a quantized KV cache holds more", func(t *testing.T) {
@@ -64,13 +64,13 @@ func TestFieldGPU(t *testing.T) {
 			t.Errorf("%d tokens are advertised during the game", tokens)
 		}
 		g.take(0)
-		eventually(t, time.Minute, "a large window is advertised again", func() bool { return g.advertised() > 32000 })
+		eventually(t, "a large window is advertised again", func() bool { return g.advertised() > 32000 })
 		g.wantOnGPU(30000)
 	})
 	t.Run("selftest reports a window that fits", func(t *testing.T) {
 		g := startOnGPU(t, backend, spills)
 		ask(t, "POST", g.url+"/api/generate", `{"model":"m","keep_alive":0}`)
-		eventually(t, time.Minute, "the model is unloaded", func() bool { return !g.loaded().Exists() })
+		eventually(t, "the model is unloaded", func() bool { return !g.loaded().Exists() })
 		out, _ := run(t, "selftest", "--json", "--api", g.url)
 		check := gjson.Get(out, `checks.#(check=="context")`)
 		t.Log(check)
@@ -125,7 +125,7 @@ func startOllamaOnGPU(t *testing.T, backend, model string, s gpuSetup) *gpuNode 
 		"GPU_FOLDER=" + g.folder, "GGML_BACKEND_PATH=" + backend, "LD_PRELOAD=" + backend,
 		"LLAMA_ARG_CACHE_RAM=0", // llama.cpp's prompt cache would take real RAM
 	}, s.env...), newest(t), "serve")
-	eventually(t, time.Minute, "Ollama finds the simulated GPU; if not, compare field/gpu/gpu.c with ggml-backend-impl.h", func() bool {
+	eventually(t, "Ollama finds the simulated GPU; if not, compare field/gpu/gpu.c with ggml-backend-impl.h", func() bool {
 		return strings.Contains(g.ollama.output.String(), `description="Simulated GPU"`)
 	})
 	return g

@@ -200,7 +200,7 @@ func drawLoad(seed int) drawnLoad {
 func (d drawnLoad) play(t *testing.T, backend, model string) *judgedLoad {
 	g := startOllamaOnGPU(t, backend, model, d.gpuSetup)
 	g.startNode()
-	eventually(t, time.Minute, "the node lists the model", func() bool { return g.advertised() > 0 })
+	eventually(t, "the node lists the model", func() bool { return g.advertised() > 0 })
 
 	switch d.way {
 	case byNumCtx:
@@ -237,11 +237,11 @@ func (g *gpuNode) awaitVerdict() (entry cluster.Loaded) {
 		entry = loaded[0]
 		return entry.ContextLength == int(g.loaded().Get("context_length").Int())
 	}
-	eventually(g.t, time.Minute, "the node lists the model with Ollama's window", isListed)
+	eventually(g.t, "the node lists the model with Ollama's window", isListed)
 
 	began := time.Now()
 	time.Sleep(leastWait)
-	eventually(g.t, time.Minute, "the node still lists the model", func() bool {
+	eventually(g.t, "the node still lists the model", func() bool {
 		return isListed() && (entry.Fit != cluster.FitUnknown || time.Since(began) > mostWait)
 	})
 	return entry

@@ -54,7 +54,7 @@ func startHomeAssistant(t *testing.T, python string) *homeAssistant {
 	process := start(t, nil, "env", append(emptyEnvironment(t, folder), "SETUP_PORT="+port, python, script)...)
 
 	h := &homeAssistant{url: "http://" + addr}
-	eventually(t, 5*time.Minute, "Home Assistant has started", func() bool {
+	eventually(t, "Home Assistant has started", func() bool {
 		select {
 		case <-process.exited:
 			t.Fatalf("Home Assistant ended: %v", process.err)
@@ -164,7 +164,7 @@ func (h *homeAssistant) addService(t *testing.T, entry gjson.Result, kind, entit
 	if got := h.rest(t, "POST", flows+"/"+dialog.Get("flow_id").Str, form); got.Get("type").Str != "create_entry" {
 		t.Fatalf("adding the %s: got %s, want create_entry", kind, got.Raw)
 	}
-	eventually(t, time.Minute, "Home Assistant has "+entity, func() bool {
+	eventually(t, "Home Assistant has "+entity, func() bool {
 		state := h.rest(t, "GET", "states", nil).Get(fmt.Sprintf("#(entity_id==%q).state", entity))
 		return state.Exists() && state.Str != "unavailable"
 	})

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
@@ -100,7 +99,7 @@ func (s *smartHome) interruptTask(t *testing.T, task homeFields, wantData any) {
 	taskReply := s.send(t, homeFields{
 		"type": "call_service", "domain": "ai_task", "service": "generate_data", "service_data": task, "return_response": true,
 	})
-	eventually(t, time.Minute, taskGenerates, func() bool { return slices.Contains(s.model.seen(), taskGenerates) })
+	eventually(t, taskGenerates, func() bool { return slices.Contains(s.model.seen(), taskGenerates) })
 
 	s.switchLampByVoice(t)
 	events := s.model.seen()
@@ -115,7 +114,7 @@ func (s *smartHome) interruptTask(t *testing.T, task homeFields, wantData any) {
 	}
 
 	// A failover would also stop the task and complete its report. The history tells the two apart.
-	eventually(t, time.Minute, "the history has the task", func() bool { return len(s.finishedTasks(t)) > earlier })
+	eventually(t, "the history has the task", func() bool { return len(s.finishedTasks(t)) > earlier })
 	if got := s.finishedTasks(t)[0]; got.Get("pauses").Int() == 0 || got.Get("status").Int() != http.StatusOK {
 		t.Errorf("the task's entry in the history is %s, want pauses and status 200", got.Raw)
 	}

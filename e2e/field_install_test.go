@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 )
 
 // The test types the lines of docs/install.md. It installs the last commit, and compiles all of the project's packages again.
@@ -36,7 +35,7 @@ func TestFieldTheZipWorksUnderWine(t *testing.T) {
 	says := func(want string, args ...string) string {
 		t.Helper()
 		p := start(t, nil, w.run, append([]string{program}, args...)...)
-		eventually(t, 2*time.Minute, "ollamamax.exe says "+want, func() bool { return strings.Contains(p.output.String(), want) })
+		eventually(t, "ollamamax.exe says "+want, func() bool { return strings.Contains(p.output.String(), want) })
 		return p.output.String()
 	}
 	knowsItsVersion(t, says("windows/amd64", "version"))

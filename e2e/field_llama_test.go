@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 )
 
 // The cluster has no Ollama. One node has three llama-servers, and the clients ask the other node.
@@ -55,7 +54,7 @@ func fieldLlamaServer(t *testing.T, name, file string, args ...string) string {
 	host, port, _ := net.SplitHostPort(addr)
 	start(t, nil, llamaServer(t), append(args, "--host", host, "--port", port, "--threads", "1", "--ctx-size", "2048",
 		"--model", filepath.Join(trainedDir(t), file), "--alias", name+":latest")...)
-	eventually(t, time.Minute, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
+	eventually(t, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
 	return "http://" + addr
 }
 

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -23,7 +22,7 @@ func TestFieldMLXServesAllChatRoutes(t *testing.T) {
 	form(t, holder)
 	asked.start(t, "--join", newToken(t, holder))
 	asked.up(t)
-	eventually(t, time.Minute, "the other node knows the models", func() bool {
+	eventually(t, "the other node knows the models", func() bool {
 		text, _ := run(t, "models", "--api", asked.url)
 		return strings.Contains(text, script)
 	})
@@ -163,6 +162,6 @@ func fieldMLX(t *testing.T) (url, noise string) {
 	start(t, nil, "env", append(emptyEnvironment(t, home), "HF_HUB_OFFLINE=1", "OPENBLAS_NUM_THREADS=1",
 		"MLX_DISABLE_COMPILE=1", // it would need a C++ compiler
 		python, "-m", "mlx_lm", "server", "--host", host, "--port", port, "--model", noise)...)
-	eventually(t, 5*time.Minute, "mlx_lm.server answers", func() bool { return responds("http://" + addr + "/health") })
+	eventually(t, "mlx_lm.server answers", func() bool { return responds("http://" + addr + "/health") })
 	return "http://" + addr, noise
 }

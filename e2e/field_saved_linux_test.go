@@ -64,7 +64,7 @@ func (h *savingHome) restart(m *member) {
 	h.t.Helper()
 	boot := nodeOf(h.t, h.entry, m.name).Boot
 	m.start(h.t)
-	eventually(h.t, time.Minute, m.name+" is back", func() bool {
+	eventually(h.t, m.name+" is back", func() bool {
 		n := nodeOf(h.t, h.entry, m.name)
 		return n.Boot > boot && n.Condition == cluster.Alive && n.Engine.Condition == cluster.EngineReady && n.Serves()
 	})
@@ -95,7 +95,7 @@ var savedRows = []struct {
 			n := nodeOf(h.t, h.entry, "studio")
 			return n.Condition == cluster.Alive && n.Serves()
 		})
-		eventually(h.t, time.Minute, "studio is drained", func() bool { return nodeOf(h.t, h.entry, "studio").State == cluster.Drained })
+		eventually(h.t, "studio is drained", func() bool { return nodeOf(h.t, h.entry, "studio").State == cluster.Drained })
 		h.within(h.network, "ip link set studio down") // so tower must have the file
 		defer h.within(h.network, "ip link set studio up")
 		return h.chat.ask(h.entry, "")

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // ownChatBytes is the size of a first message that the trained model reads for several seconds.
@@ -64,7 +63,7 @@ func TestFieldYourOwnLlamaServerRestores(t *testing.T) {
 	serve := func(folder string) *program {
 		p := start(t, nil, llamaServer(t), "--model", model, "--alias", "m", "--ctx-size", "4096",
 			"--host", host, "--port", port, "--slot-save-path", folder)
-		eventually(t, time.Minute, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
+		eventually(t, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
 		return p
 	}
 	named, other := t.TempDir(), t.TempDir()

@@ -77,7 +77,7 @@ func startWine(t *testing.T) wine {
 		t.Fatal(err)
 	}
 	start(t, nil, inRoot, "/usr/lib/wine/wineserver64", "--foreground", "--persistent") // its end is the end of all programs of Windows
-	eventually(t, 20*time.Second, "Wine's server listens", func() bool {
+	eventually(t, "Wine's server listens", func() bool {
 		sockets, _ := filepath.Glob(filepath.Join(home, "user", "0", "*", "server-*", "socket")) // the pattern is well-formed
 		return len(sockets) > 0
 	})

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // Wine shows the calls to Windows and its rules for open files. It has no UDP that Go can use, no firewall, no accounts and no sleep.
@@ -38,7 +37,7 @@ func TestFieldSystemsWindowsAndArm64WorkBesideLinux(t *testing.T) {
 	eachAsksEach := func() {
 		for _, asked := range c {
 			for _, writer := range c {
-				eventually(t, time.Minute, asked.name+" gets an answer from "+writer.name, func() bool {
+				eventually(t, asked.name+" gets an answer from "+writer.name, func() bool {
 					code, node, _ := generate(t, asked, "of-"+writer.name, "Hello")
 					return code == 200 && node == writer.name
 				})
@@ -73,7 +72,7 @@ func TestFieldSystemsWindowsAndArm64WorkBesideLinux(t *testing.T) {
 	for _, from := range c {
 		model := "of-" + from.name
 		w.types(t, "ollamamax place "+model+" --replicas 3 --api "+pc.url)
-		eventually(t, 2*time.Minute, "all have the same copy of "+model, func() bool {
+		eventually(t, "all have the same copy of "+model, func() bool {
 			held := heldBy(t, linux, model)
 			return len(held) == 3 && held["pc"] == held["linux"] && held["arm"] == held["linux"]
 		})

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -90,7 +89,7 @@ func TestFieldClientsGetTheSameFromAClusterAsFromOllama(t *testing.T) {
 
 func waitForFieldModels(t *testing.T, m *member) {
 	t.Helper()
-	eventually(t, time.Minute, m.name+" knows the models", func() bool {
+	eventually(t, m.name+" knows the models", func() bool {
 		text, _ := run(t, "models", "--api", m.url)
 		return strings.Contains(text, "chat:") && strings.Contains(text, "embed:") && strings.Contains(text, "tools:")
 	})
@@ -133,7 +132,7 @@ func startOpenWebUIAt(t *testing.T, at fieldServer, addr string, launcher []stri
 		filepath.Join(fieldDir(t), "webui", "bin", "open-webui"), "serve", "--host", host, "--port", port)
 	webui := start(t, nil, "env", slices.Concat(launcher, []string{"env"}, command)...)
 	at.url = "http://" + addr
-	eventually(t, 15*time.Minute, "Open WebUI answers", func() bool {
+	eventually(t, "Open WebUI answers", func() bool {
 		select {
 		case <-webui.exited:
 			t.Fatalf("Open WebUI ended: %v", webui.err)

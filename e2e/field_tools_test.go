@@ -144,7 +144,7 @@ func newToolBench(t *testing.T) *toolBench {
 	typed(t, holder, "engine", "add", guarded(t, b.alone, oneRoute("wordy", "/v1/messages")), "--name", "wordy")
 	typed(t, holder, "engine", "add", guarded(t, b.alone, openAI), "--name", "openai", "--fallback", "--daily-tokens", "100M")
 	for _, name := range []string{"m", "chatty", "wordy", "hosted"} {
-		eventually(t, time.Minute, "the door knows "+name, func() bool {
+		eventually(t, "the door knows "+name, func() bool {
 			_, text := ask(t, "GET", b.entry.url+"/api/tags", "")
 			return strings.Contains(text, `"`+name+`:latest"`)
 		})

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 	"golang.org/x/sys/cpu"
@@ -105,7 +104,7 @@ func awaitOffload(t *testing.T, m *member, kind string) offload {
 		t.Fatalf("%s: got the offload %+v, want %s", m.name, got, kind)
 	}
 
-	eventually(t, time.Minute, fmt.Sprintf("%s reports %+v", m.name, got), func() bool {
+	eventually(t, fmt.Sprintf("%s reports %+v", m.name, got), func() bool {
 		loaded := nodeOf(t, m, m.name).Loaded
 		return len(loaded) == 1 && loaded[0].Size == got.size && loaded[0].VRAM == got.vram
 	})

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -38,7 +37,7 @@ func TestFieldVulkanOffloadsAreReported(t *testing.T) {
 			t.Errorf("%s offload: got %q, want Ollama's own %q", step.kind, got, want)
 		}
 
-		eventually(t, time.Minute, "the node knows that it has a GPU", func() bool { return len(nodeOf(t, gpu, "gpu").Accelerators) > 0 })
+		eventually(t, "the node knows that it has a GPU", func() bool { return len(nodeOf(t, gpu, "gpu").Accelerators) > 0 })
 		out, _ := run(t, "doctor", "--api", gpu.url)
 		if !strings.Contains(out, step.finding) {
 			t.Errorf("got\n%s\nwant %q", out, step.finding)
@@ -152,7 +151,7 @@ func TestFieldVulkanRunsAPartOfASplitModel(t *testing.T) {
 
 			const request = `"model":"big","prompt":"The sea","options":{"num_predict":16,"temperature":0}`
 			_, whole := ask(t, "POST", head.engineURL()+"/api/generate", `{"stream":false,"keep_alive":0,`+request+`}`)
-			eventually(t, time.Minute, "the head knows the model and the worker", func() bool {
+			eventually(t, "the head knows the model and the worker", func() bool {
 				n := nodeOf(t, head, head.name)
 				lends := nodeOf(t, head, worker.name).Lends
 				isIdle := len(n.Models) == 1 && n.Models[0].Footprint != nil && len(n.Loaded) == 0

@@ -34,7 +34,7 @@ func TestFieldWaitingClientsStay(t *testing.T) {
 	roomy.args = []string{"--engine-url", engine.url, "--config", configured(t, "engine: {slots: 64}\n")}
 	busy.args = []string{"--engine-url", busyEngine.url, "--config", configured(t, "engine: {slots: 1}\n")}
 	form(t, roomy, busy)
-	eventually(t, time.Minute, "both models are known", func() bool { return len(heldBy(t, roomy, "busy")) == 1 })
+	eventually(t, "both models are known", func() bool { return len(heldBy(t, roomy, "busy")) == 1 })
 	webui := startOpenWebUI(t, fieldServer{url: roomy.url, key: "ollama"})
 	entry := impatientProxy(t, roomy.url)
 	npm := newNPMClients(t)
@@ -84,7 +84,7 @@ func takeSlot(t *testing.T, at *member, engine *slowEngine) (free func()) {
 	body := `{"model":"busy","prompt":"` + strings.Repeat("SLOW ", 10) + `"}`
 	r := httptest.NewRequestWithContext(ctx, "POST", at.url+"/api/generate", strings.NewReader(body))
 	go quietProxy(t, at.url).ServeHTTP(httptest.NewRecorder(), r)
-	eventually(t, time.Minute, "the slot is taken", func() bool { return engine.count("SLOW") == 1 })
+	eventually(t, "the slot is taken", func() bool { return engine.count("SLOW") == 1 })
 	return free
 }
 

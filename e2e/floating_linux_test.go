@@ -113,7 +113,7 @@ func (f *floating) stream() *program {
 	f.t.Helper()
 	const request = `curl -NS --max-time 40 http://%s:11435/key/%s/api/generate -d '{"model":"llama3.2","prompt":"Hi","options":{"num_predict":80}}'`
 	curl := f.home.background(f.home.machines["device"], fmt.Sprintf(request, floatingIP, f.key))
-	eventually(f.t, time.Minute, "the stream has begun", func() bool { return curl.output.String() != "" })
+	eventually(f.t, "the stream has begun", func() bool { return curl.output.String() != "" })
 	return curl
 }
 
@@ -125,7 +125,7 @@ func (f *floating) whileStreaming(what string, do func()) {
 	if curl.err != nil {
 		f.t.Fatalf("%s, and the stream breaks: %v", what, curl.err)
 	}
-	eventually(f.t, 10*time.Second, what+", and the response is complete", func() bool { // the output may lag behind the exit
+	eventually(f.t, what+", and the response is complete", func() bool { // the output may lag behind the exit
 		text := curl.output.String()
 		return strings.Count(text, `"done":false`) == 80 && strings.Contains(text, `"done":true`)
 	})

@@ -36,7 +36,7 @@ func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testin
 		}
 	}
 	end := pull()
-	eventually(t, 30*time.Second, "a part of it is there", func() bool {
+	eventually(t, "a part of it is there", func() bool {
 		select {
 		case e := <-end:
 			t.Fatalf("pull: %d %s", e.code, e.text)
@@ -58,12 +58,12 @@ func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testin
 		}
 	}
 	// A node measures its disk twice a minute. A figure from before the disk was full must not pass for a new one.
-	eventually(t, time.Minute, "the leader knows that b is full", func() bool { return nodeOf(t, a, "b").DiskFree < 100e6 })
+	eventually(t, "the leader knows that b is full", func() bool { return nodeOf(t, a, "b").DiskFree < 100e6 })
 	inside(`rm "$1"`)
-	eventually(t, time.Minute, "the leader knows that b has room again", func() bool { return nodeOf(t, a, "b").DiskFree > 300e6 })
+	eventually(t, "the leader knows that b has room again", func() bool { return nodeOf(t, a, "b").DiskFree > 300e6 })
 	began := time.Now()
 	end = pull()
-	eventually(t, 30*time.Second, "it goes on", func() bool {
+	eventually(t, "it goes on", func() bool {
 		if len(end) > 0 {
 			t.Fatalf("the second pull has ended early: %+v", <-end)
 		}
@@ -125,12 +125,12 @@ func TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart(t *testing.T) {
 	if err := exec.Command("kill", was).Run(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 60*time.Second, "b starts on a full disk", func() bool { return serve() != was && responds(b.url+"/readyz") })
+	eventually(t, "b starts on a full disk", func() bool { return serve() != was && responds(b.url+"/readyz") })
 	expectResponse("after a start on a full disk")
 
 	inside(`rm "$1"`)
-	eventually(t, 30*time.Second, "b takes part again", func() bool { return quorum(b) })
-	eventually(t, 10*time.Second, "b knows what was agreed meanwhile", func() bool {
+	eventually(t, "b takes part again", func() bool { return quorum(b) })
+	eventually(t, "b knows what was agreed meanwhile", func() bool {
 		text, _ := run(t, "user", "list", "--api", b.url)
 		return strings.Contains(text, "x ")
 	})

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 	"golang.org/x/sys/unix"
@@ -96,7 +95,7 @@ func (o *office) run(s step) (string, error) {
 func (o *office) upgrade(name, asked string) {
 	const prompts = `until [ -e stop ]; do echo "$(curl http://127.0.0.1:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Hello","stream":false}')"; sleep 0.1; done; rm stop`
 	asks := start(o.t, nil, "nsenter", o.computers[asked].command("alice", fmt.Sprintf(prompts, o.key)).Args[1:]...)
-	eventually(o.t, time.Minute, "the first answer is there", func() bool { return asks.output.String() != "" })
+	eventually(o.t, "the first answer is there", func() bool { return asks.output.String() != "" })
 	guide := steps(o.t, "upgrade.md", "Rolling upgrade without downtime")
 	for i := range guide {
 		s := &guide[i]

@@ -253,7 +253,7 @@ func (p *program) freeze(t *testing.T) {
 	if err := p.signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, time.Minute, "the program stands still", func() bool {
+	eventually(t, "the program stands still", func() bool {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", p.Process.Pid))
 		for _, thread := range threads {
 			if status, err := os.ReadFile(thread); err == nil && !bytes.Contains(status, []byte("State:\tT")) {
@@ -299,21 +299,6 @@ func freeAddr(t *testing.T) string {
 	}
 	t.Fatal("no free port")
 	return ""
-}
-
-// eventually waits until ok returns true, and fails the test after limit.
-func eventually(t *testing.T, limit time.Duration, what string, ok func() bool) {
-	t.Helper()
-	for began := time.Now(); !ok(); {
-		waited, pause := time.Since(began), 20*time.Millisecond
-		if waited > limit {
-			t.Fatalf("not within %v: %s", limit, what)
-		}
-		if !quiet { // each check takes CPU time from other tests, so a long wait checks less often
-			pause = min(max(pause, waited/20), 200*time.Millisecond)
-		}
-		time.Sleep(pause)
-	}
 }
 
 // client has no timeout of its own.
@@ -390,7 +375,7 @@ func startOllamaOf(t *testing.T, ollama string, env []string, models ...string) 
 	home, addr := t.TempDir(), freeAddr(t)
 	start(t, append([]string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, env...), ollama, "serve")
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(url + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(url + "/api/version") })
 	for _, m := range models {
 		create(t, url, m, filepath.Join(engineDir(t), m+".gguf"))
 	}
@@ -448,7 +433,7 @@ func startNode(t *testing.T, args ...string) (*program, string) {
 	}, args...)
 	p := start(t, []string{"OLLAMA_NO_CLOUD=1", "HOME=" + homeDir(t)}, binary, args...)
 	url := "http://" + addr
-	eventually(t, 20*time.Second, "the node answers", func() bool {
+	eventually(t, "the node answers", func() bool {
 		select {
 		case <-p.exited:
 			t.Fatalf("the node ended: %v\n%s", p.err, p.output)
@@ -463,7 +448,7 @@ func startNode(t *testing.T, args ...string) (*program, string) {
 func startReadyNode(t *testing.T, args ...string) (*program, string) {
 	t.Helper()
 	p, url := startNode(t, args...)
-	eventually(t, 30*time.Second, "the node is ready", func() bool { return responds(url + "/readyz") })
+	eventually(t, "the node is ready", func() bool { return responds(url + "/readyz") })
 	return p, url
 }
 
@@ -473,7 +458,7 @@ func startFake(t *testing.T, args ...string) string {
 	addr := freeAddr(t)
 	start(t, nil, fakeBinary, append([]string{"-listen", addr, "-model", "m"}, args...)...)
 	url := "http://" + addr
-	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responds(url + "/api/version") })
+	eventually(t, "the fake engine answers", func() bool { return responds(url + "/api/version") })
 	return url
 }
 

@@ -104,7 +104,7 @@ func TestTenThousandConnectionsThatSendNothingKeepNobodyOut(t *testing.T) {
 	var slowest time.Duration
 	var highest int64
 	var most float64
-	eventually(t, header+20*time.Second, "all of them are closed", func() bool {
+	eventually(t, "all of them are closed", func() bool {
 		asked := time.Now()
 		body := `{"model":"m","prompt":"hello","stream":false,"options":{"num_predict":8}}`
 		fresh := dial(t, m.url, post("/api/generate", len(body), body)) // not one that was open before
@@ -128,5 +128,5 @@ func TestTenThousandConnectionsThatSendNothingKeepNobodyOut(t *testing.T) {
 	if highest > many*60_000 || most > 1.1*many {
 		t.Errorf("memory grew by %d bytes, goroutines by %v", highest, most)
 	}
-	eventually(t, 20*time.Second, "nothing is left of them", func() bool { return goroutines(t, m.url) < before+10 })
+	eventually(t, "nothing is left of them", func() bool { return goroutines(t, m.url) < before+10 })
 }

@@ -93,9 +93,9 @@ func TestAnUnknownRouteIsRefusedAlthoughHalfOfItsBodyIsMissing(t *testing.T) {
 
 func TestClientsThatReadOneByteASecondHoldUpNobodyAndAreLetGo(t *testing.T) {
 	t.Parallel()
-	const slow, patience = 8, 3 * time.Second
+	const slow, writeTimeout = 8, 3 * time.Second
 	m := fakeMember(t, "a", "m")
-	m.args = append(m.args, "--config", configured(t, fmt.Sprintf("gateway: {timeouts: {write: %v}}\nengine: {slots: 64}\n", patience)))
+	m.args = append(m.args, "--config", configured(t, fmt.Sprintf("gateway: {timeouts: {write: %v}}\nengine: {slots: 64}\n", writeTimeout)))
 	form(t, m)
 	ask(t, "POST", m.url+"/api/generate", `{"model":"m","prompt":"warm","stream":false}`)
 	before, memory := goroutines(t, m.url), resident(t, m.program)
@@ -123,12 +123,12 @@ func TestClientsThatReadOneByteASecondHoldUpNobodyAndAreLetGo(t *testing.T) {
 	}
 	defer reading.Wait()
 	defer close(stop)
-	eventually(t, 20*time.Second, "all slow clients are served", func() bool { return counts(t, m).InFlight == slow })
+	eventually(t, "all slow clients are served", func() bool { return counts(t, m).InFlight == slow })
 
 	began := time.Now()
 	var highest int64
 	var waited []time.Duration
-	eventually(t, patience+30*time.Second, "the write time-out ends them", func() bool {
+	eventually(t, "the write time-out ends them", func() bool {
 		asked := time.Now()
 		if code, _, text := generate(t, m, "m", "quick"); code != http.StatusOK {
 			t.Errorf("another client: %d %s", code, text)
@@ -140,13 +140,13 @@ func TestClientsThatReadOneByteASecondHoldUpNobodyAndAreLetGo(t *testing.T) {
 	})
 	t.Logf("%d slow clients were let go after %v, having read %d bytes; memory grew by %.1f MB; others waited %v in the middle, %v at most",
 		slow, time.Since(began).Round(time.Millisecond), read.Load(), float64(highest)/1e6, quantile(waited, .5), quantile(waited, 1))
-	if middle := quantile(waited, .5); middle > patience {
+	if middle := quantile(waited, .5); middle > writeTimeout {
 		t.Errorf("another client waited %v, until the slow ones were gone", middle)
 	}
 	if highest > 64e6 {
 		t.Errorf("memory grew by %d bytes for %d clients", highest, slow)
 	}
-	eventually(t, 20*time.Second, "nothing is left of them", func() bool { return goroutines(t, m.url) < before+10 })
+	eventually(t, "nothing is left of them", func() bool { return goroutines(t, m.url) < before+10 })
 }
 
 // Without OllamaMax, an Ollama stops answering after about 50 of these clients.

@@ -23,7 +23,7 @@ func TestFiguresOfIdleNodes(t *testing.T) {
 		addr := c.addrOn(m.name)
 		m.engine, ollamas[m] = "http://"+addr, c.startOn(m.name, "OLLAMA_HOST="+addr, newest(t), "serve")
 		m.env = []string{"OLLAMA_MODELS=" + filepath.Join(c.machines[m.name].home, ".ollama", "models")}
-		eventually(t, time.Minute, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
+		eventually(t, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
 		create(t, m.engine, "m", filepath.Join(engineDir(t), "sentence.gguf"))
 	}
 	c.form("")

@@ -159,7 +159,7 @@ func (c *container) must(command string) (text string) {
 // patiently is eventually for a question that costs a process.
 func patiently(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	eventually(t, 3*time.Minute, what, func() bool {
+	eventually(t, what, func() bool {
 		if ok() {
 			return true
 		}

@@ -17,7 +17,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/folder"
 	"github.com/ollamamax/ollamamax/internal/models/install"
@@ -88,7 +87,7 @@ func startBesideOf(t *testing.T, ollama string, source registry.Source) *beside 
 func (b *beside) run(t *testing.T) {
 	t.Helper()
 	b.process = start(t, b.env, b.ollama, "serve")
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(b.url + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(b.url + "/api/version") })
 }
 
 // tags are the names that the Ollama lists, with their digests.

@@ -187,7 +187,7 @@ func TestAnInterruptedPullResumesWhereItStopped(t *testing.T) {
 				if err := <-ended; !errors.Is(err, context.Canceled) {
 					t.Errorf("broken off: %v", err)
 				}
-				eventually(t, 20*time.Second, "Ollama has written down how far it came", func() bool { return b.partial(t) >= 1<<20 })
+				eventually(t, "Ollama has written down how far it came", func() bool { return b.partial(t) >= 1<<20 })
 				most = source.sent.Load() + size - b.partial(t) + 1<<19
 			} else {
 				b.process.kill()

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
@@ -27,7 +26,7 @@ func TestALargePullContinuesAfterTheNodeIsKilled(t *testing.T) {
 	formWithMirror(t, a, registry)
 	model := registry.publish()
 	end := running(t, "pull", model, "--api", a.url)
-	eventually(t, time.Minute, "Ollama has a part of the blob", func() bool { return len(largeBlobs(t, a)) > 0 })
+	eventually(t, "Ollama has a part of the blob", func() bool { return len(largeBlobs(t, a)) > 0 })
 	if registry.sent.Load() == size {
 		t.Error("Ollama gets the blob only after the download")
 	}
@@ -56,7 +55,7 @@ func TestAWrongLargeBlobIsAnErrorAndLeavesNothingInOllamasFolder(t *testing.T) {
 	if text, code := run(t, "pull", model, "--replicas", "1", "--api", a.url); code == 0 || !strings.Contains(text, "does not match") {
 		t.Errorf("pull: %d %s", code, text)
 	}
-	eventually(t, 10*time.Second, "Ollama has kept nothing", func() bool { return len(largeBlobs(t, a)) == 0 })
+	eventually(t, "Ollama has kept nothing", func() bool { return len(largeBlobs(t, a)) == 0 })
 }
 
 // Ollama's folder is on another disk, so Ollama pulls the model by itself then.
@@ -68,7 +67,7 @@ func TestADiskThatFillsUpDuringALargeDownloadIsReported(t *testing.T) {
 	a.models = fmt.Sprintf("}\nengine: {models_dir: %s", strconv.Quote(filepath.Join(t.TempDir(), "models")))
 	formWithMirror(t, a, registry)
 	end := running(t, "pull", registry.publish(), "--replicas", "1", "--api", a.url)
-	eventually(t, time.Minute, "a part has come", func() bool { return registry.sent.Load() > 20e6 })
+	eventually(t, "a part has come", func() bool { return registry.sent.Load() > 20e6 })
 	fill := `cat /dev/zero > "$1" 2>/dev/null || true`
 	cmd := exec.Command("nsenter", "-t", strconv.Itoa(a.Process.Pid), "-m", "sh", "-c", fill, "sh", filepath.Join(a.dataDir, "filler"))
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -29,7 +28,7 @@ func TestOllamaLaunchSignsInWithAKeyInTheAddress(t *testing.T) {
 	}
 	m.start(t, "--config", settings)
 	m.up(t)
-	eventually(t, 30*time.Second, "the model", func() bool {
+	eventually(t, "the model", func() bool {
 		out, code := run(t, "models", "--api", m.url)
 		return code == 0 && strings.Contains(out, "sentence")
 	})

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -51,7 +50,7 @@ func lentMemory(t *testing.T) string {
 			h.Close()
 		}
 	})
-	eventually(t, time.Minute, "the node offers its memory", func() bool { return l.Lends().Free > 0 })
+	eventually(t, "the node offers its memory", func() bool { return l.Lends().Free > 0 })
 	loan, err := lend.Borrow(t.Context(), studio, lender.ID(), "big", cluster.LoanRequest{Bytes: 900e6})
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +68,7 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) string 
 		t.Fatal(err)
 	}
 	start(t, []string{"OMP_WAIT_POLICY=passive"}, llamaServer(t), append([]string{"--host", host, "--port", port, "--model", model, "--ctx-size", "2048", "--parallel", "1", "--no-ui"}, args...)...)
-	eventually(t, 30*time.Second, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
+	eventually(t, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
 	return func(tokens int) string {
 		t.Helper()
 		_, body := ask(t, "POST", "http://"+addr+"/completion", fmt.Sprintf(`{"prompt":"The sea","n_predict":%d,"temperature":0,"ignore_eos":true,"stream":true}`, tokens))

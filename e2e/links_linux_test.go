@@ -124,7 +124,7 @@ func copyOver(t *testing.T, l longLine, size int64) (here *member, copied func()
 		}
 		return n
 	}
-	eventually(t, time.Minute, "the copy runs", func() bool { return copied() > 10e3 })
+	eventually(t, "the copy runs", func() bool { return copied() > 10e3 })
 	return here, copied
 }
 
@@ -157,7 +157,7 @@ func TestPromptsHavePriorityOverACopyOnASlowLink(t *testing.T) {
 	if took := promptTimes(t, here, 5*time.Second); took[len(took)/2] > time.Second {
 		t.Errorf("first tokens after %v", took)
 	}
-	eventually(t, time.Minute, "the link is known", func() bool {
+	eventually(t, "the link is known", func() bool {
 		return slices.ContainsFunc(measuredLinks(t, here), func(l api.Link) bool {
 			return l.From == "there" && l.Path == cluster.Direct && l.Far && time.Duration(l.RoundTrip) >= 40*time.Millisecond && l.Loss != nil && l.Bandwidth > 100e3 && l.Bandwidth < 500e3
 		})
@@ -193,7 +193,7 @@ func TestFiguresOfACopyOverACable(t *testing.T) {
 		t.Run(fmt.Sprint(mbit), func(t *testing.T) {
 			_, copied := copyOver(t, longLine{mbit: mbit, transport: "cubic"}, 800e6)
 			began, first, last := time.Now(), copied(), int64(0)
-			eventually(t, 2*time.Minute, "most has arrived", func() bool { last = copied(); return last > 650e6 })
+			eventually(t, "most has arrived", func() bool { last = copied(); return last > 650e6 })
 			t.Logf("copy %.0f MB/s", float64(last-first)/1e6/time.Since(began).Seconds())
 		})
 	}

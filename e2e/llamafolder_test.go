@@ -13,7 +13,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 )
@@ -52,7 +51,7 @@ func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
 	b := &member{name: "b", dataDir: filepath.Join(t.TempDir(), "b"), args: []string{"--engine", "llama-server", "--engine-command", llamaServer(t)}}
 	b.start(t, "--join", newToken(t, a))
 	dir := filepath.Join(b.dataDir, "models")
-	eventually(t, 20*time.Second, "b waits for a model", func() bool { return strings.Contains(engineOf(t, a, "b").Why, "no *.gguf") })
+	eventually(t, "b waits for a model", func() bool { return strings.Contains(engineOf(t, a, "b").Why, "no *.gguf") })
 	create(t, a.url, "Team/Words:v1", filepath.Join(engineDir(t), "sentence.gguf"))
 
 	// A llama-server gets a model only if its node is named.
@@ -107,7 +106,7 @@ func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
 	b.stop(t)
 	b.start(t)
 	b.up(t)
-	eventually(t, 20*time.Second, "b holds it still", func() bool { return len(heldBy(t, a, "team%2Fwords:v1")) == 2 })
+	eventually(t, "b holds it still", func() bool { return len(heldBy(t, a, "team%2Fwords:v1")) == 2 })
 
 	// Deleting the model leaves files that others have put there.
 	if err := os.WriteFile(filepath.Join(dir, "mine.gguf"), want, 0o600); err != nil {
@@ -119,7 +118,7 @@ func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
 	if files := filesIn(t, dir); !slices.Equal(files, []string{"mine.gguf"}) {
 		t.Errorf("b's folder has %v", files)
 	}
-	eventually(t, 30*time.Second, "b answers for the other file", func() bool {
+	eventually(t, "b answers for the other file", func() bool {
 		return engineOf(t, a, "b").Condition == "ready" && len(heldBy(t, a, "mine")) == 1
 	})
 	if said, node := saidBy(t, a, "mine"); node != "b" || said == "" {
@@ -184,7 +183,7 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.start(t, "--join", newToken(t, a))
-	eventually(t, 30*time.Second, "b's engine is ready", func() bool { return engineOf(t, a, "b").Condition == "ready" })
+	eventually(t, "b's engine is ready", func() bool { return engineOf(t, a, "b").Condition == "ready" })
 	create(t, a.url, "words", filepath.Join(engineDir(t), "sentence.gguf"))
 	create(t, a.url, "third", filepath.Join(engineDir(t), "sentence.gguf"))
 
@@ -244,7 +243,7 @@ func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
 
 	// When the model changes, b gets the new weights.
 	create(t, a.url, "words", filepath.Join(engineDir(t), "noise.gguf"))
-	eventually(t, 30*time.Second, "b has the new weights", func() bool {
+	eventually(t, "b has the new weights", func() bool {
 		var m api.Model
 		_, text := ask(t, "GET", a.url+"/api/v1/models/words", "")
 		return json.Unmarshal([]byte(text), &m) == nil && len(m.Replicas) == 2 && m.Replicas[0].Digest != "" && m.Replicas[0].Digest == m.Replicas[1].Weights

@@ -45,10 +45,10 @@ func loseOneUnderLoad(t *testing.T, c testCluster, victim *member, l *load) (not
 	victim.crash(t)
 	died := time.Now()
 	for _, m := range rest {
-		eventually(t, 30*time.Second, m.name+" sees "+victim.name+" dead", func() bool { return condition(t, m, victim.name) == cluster.Dead })
+		eventually(t, m.name+" sees "+victim.name+" dead", func() bool { return condition(t, m, victim.name) == cluster.Dead })
 	}
 	noticed = time.Since(died)
-	eventually(t, 30*time.Second, "the rest can agree", func() bool {
+	eventually(t, "the rest can agree", func() bool {
 		s, ok := status(t, rest[0])
 		return ok && s.Quorum && s.Leader != victim.name && s.Leader != ""
 	})

@@ -101,6 +101,6 @@ func secondsToTwoReplicas(t *testing.T, m *member, model string) float64 {
 	if code != 0 {
 		t.Fatalf("pull %s: %s", model, text)
 	}
-	eventually(t, 10*time.Second, "both nodes have "+model, func() bool { return len(heldBy(t, m, model)) == 2 })
+	eventually(t, "both nodes have "+model, func() bool { return len(heldBy(t, m, model)) == 2 })
 	return took.Seconds()
 }

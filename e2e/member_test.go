@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -105,7 +104,7 @@ func (m *member) start(t *testing.T, extra ...string) {
 // up waits until prompts sent to the member can be answered.
 func (m *member) up(t *testing.T) {
 	t.Helper()
-	eventually(t, 30*time.Second, m.name+" is ready", func() bool {
+	eventually(t, m.name+" is ready", func() bool {
 		select {
 		case <-m.exited:
 			t.Fatalf("%s ended: %v\n%s", m.name, m.err, m.output)
@@ -119,7 +118,7 @@ func (m *member) up(t *testing.T) {
 func form(t *testing.T, members ...*member) testCluster {
 	t.Helper()
 	members[0].start(t)
-	eventually(t, 20*time.Second, "the first node serves", func() bool { return responds(members[0].url + "/healthz") })
+	eventually(t, "the first node serves", func() bool { return responds(members[0].url + "/healthz") })
 	if len(members) > 1 {
 		token := newToken(t, members[0])
 		for _, m := range members[1:] {
@@ -142,7 +141,7 @@ func (c testCluster) settled(t *testing.T) {
 		voters--
 	}
 	for _, m := range c {
-		eventually(t, time.Minute, m.name+" sees the whole cluster", func() bool {
+		eventually(t, m.name+" sees the whole cluster", func() bool {
 			s, ok := status(t, m)
 			if !ok || !s.Quorum || s.Voters != voters || len(s.Nodes) != len(c) ||
 				!slices.ContainsFunc(c, func(m *member) bool { return m.name == s.Leader }) {
@@ -195,7 +194,7 @@ func engineOf(t *testing.T, m *member, node string) cluster.Engine {
 // leader returns the Raft leader and the other members.
 func (c testCluster) leader(t *testing.T) (leads *member, others testCluster) {
 	t.Helper()
-	eventually(t, 20*time.Second, "there is a leader", func() bool {
+	eventually(t, "there is a leader", func() bool {
 		s, ok := status(t, c[0])
 		leads, others = nil, nil
 		for _, m := range c {

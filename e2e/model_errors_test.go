@@ -75,7 +75,7 @@ func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.
 			t.Errorf("%s: it took %v", what, took)
 		}
 	}
-	eventually(t, 10*time.Second, "what cannot be had is wanted no more", func() bool {
+	eventually(t, "what cannot be had is wanted no more", func() bool {
 		_, text := ask(t, "GET", c[0].url+"/api/v1/models", "")
 		return !strings.Contains(text, "hollow") && !strings.Contains(text, "huge")
 	})
@@ -91,13 +91,13 @@ func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.
 	if text, code := run(t, "rm", "m", "--api", c[0].url); code != 0 {
 		t.Errorf("rm: %d %s", code, text)
 	}
-	eventually(t, 20*time.Second, "b has neither name nor blob", func() bool {
+	eventually(t, "b has neither name nor blob", func() bool {
 		names, blobs := c[1].folderOf(t)
 		return len(names) == 0 && len(blobs) == 0
 	})
 	c[2].start(t)
 	// Ollama removes the name, then empty folders, then the blobs. A create that begins before that has ended can lose its folder.
-	eventually(t, 60*time.Second, "c has deleted it as well", func() bool {
+	eventually(t, "c has deleted it as well", func() bool {
 		names, blobs := c[2].folderOf(t)
 		return len(names) == 0 && len(blobs) == 0
 	})
@@ -106,7 +106,7 @@ func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.
 	}
 	// A new model of this name stays.
 	create(t, c[2].url, "m", filepath.Join(engineDir(t), "noise.gguf"))
-	eventually(t, 30*time.Second, "the model that was made anew answers", func() bool {
+	eventually(t, "the model that was made anew answers", func() bool {
 		code, _, _ := generate(t, c[0], "m", "here again")
 		return code == 200
 	})

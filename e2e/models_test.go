@@ -160,7 +160,7 @@ func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
 			t.Errorf("the registry sent %d bytes of blob %s, which has %d", sent, b.Digest, b.Size)
 		}
 	}
-	eventually(t, 10*time.Second, "all see all replicas", func() bool { return len(heldBy(t, c[2], "far:v1")) == 3 })
+	eventually(t, "all see all replicas", func() bool { return len(heldBy(t, c[2], "far:v1")) == 3 })
 	if held := heldBy(t, c[2], "far:v1"); len(held) != 3 || held["a"] != model.Model || held["b"] != model.Model || held["c"] != model.Model {
 		t.Errorf("%v, not %s", held, model.Model)
 	}
@@ -177,7 +177,7 @@ func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 	for _, m := range c {
-		eventually(t, 20*time.Second, m.name+" has deleted it", func() bool {
+		eventually(t, m.name+" has deleted it", func() bool {
 			names, _ := m.folderOf(t)
 			return len(names) == 0
 		})
@@ -211,7 +211,7 @@ func TestTheLastOfTwoMachinesPullsCreatesAndCopies(t *testing.T) {
 	off.start(t)
 	off.up(t)
 	for _, model := range []string{"far:v1", "mine", "yours"} {
-		eventually(t, 60*time.Second, "both have "+model, func() bool { return len(heldBy(t, last, model)) == 2 })
+		eventually(t, "both have "+model, func() bool { return len(heldBy(t, last, model)) == 2 })
 	}
 }
 
@@ -237,11 +237,11 @@ func TestDesiredReplicasAreRestoredAndSurplusOnesRemoved(t *testing.T) {
 	}
 	c[1].kill()
 	began := time.Now()
-	eventually(t, 30*time.Second, "c holds the model instead of b", func() bool { return slices.Contains(holders(c[0]), "c") })
+	eventually(t, "c holds the model instead of b", func() bool { return slices.Contains(holders(c[0]), "c") })
 	t.Logf("restored %v after the kill", time.Since(began).Round(10*time.Millisecond))
 	c[1].start(t)
 	least := 3
-	eventually(t, 60*time.Second, "one of three replicas is given up", func() bool {
+	eventually(t, "one of three replicas is given up", func() bool {
 		onDisk := 0
 		for _, m := range c {
 			names, _ := m.folderOf(t)
@@ -259,7 +259,7 @@ func TestDesiredReplicasAreRestoredAndSurplusOnesRemoved(t *testing.T) {
 		if slices.Contains(holders(c[0]), m.name) || m == c[0] {
 			continue
 		}
-		eventually(t, 20*time.Second, m.name+" has neither name nor blob", func() bool {
+		eventually(t, m.name+" has neither name nor blob", func() bool {
 			names, blobs := m.folderOf(t)
 			return len(names) == 0 && len(blobs) == 0
 		})
@@ -275,7 +275,7 @@ func TestARestartCopiesNothing(t *testing.T) {
 	c := form(t, members...)
 	create(t, c[0].url, "m", filepath.Join(engineDir(t), "noise.gguf"))
 	var stops, other *member
-	eventually(t, 60*time.Second, "a second copy", func() bool {
+	eventually(t, "a second copy", func() bool {
 		held := heldBy(t, c[0], "m")
 		if stops, other = c[1], c[2]; held["c"] != "" {
 			stops, other = c[2], c[1]
@@ -296,7 +296,7 @@ func TestARestartCopiesNothing(t *testing.T) {
 	}
 	gone := func() { // as the current leader sees it
 		t.Helper()
-		eventually(t, 20*time.Second, stops.name+" is dead", func() bool {
+		eventually(t, stops.name+" is dead", func() bool {
 			return condition(t, c[0], stops.name) == cluster.Dead && condition(t, other, stops.name) == cluster.Dead
 		})
 	}

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -131,7 +130,7 @@ func pathTo(from cluster.Reachability, to *member) cluster.Path {
 
 func (c *chaos) awaitPath(from, to *member, want cluster.Path) {
 	c.t.Helper()
-	eventually(c.t, 2*time.Minute, fmt.Sprintf("the path from %s to %s is %s", from.name, to.name, want), func() bool {
+	eventually(c.t, fmt.Sprintf("the path from %s to %s is %s", from.name, to.name, want), func() bool {
 		return pathTo(c.reachabilities(from)[from.name], to) == want && condition(c.t, from, to.name) == cluster.Alive
 	})
 }
@@ -148,7 +147,7 @@ func (c *chaos) prompt(from, to *member) {
 func (c *chaos) doctorSays(m *member, texts ...string) (report string) {
 	c.t.Helper()
 	defer func() { c.t.Logf("the doctor on %s:\n%s", m.name, report) }()
-	eventually(c.t, time.Minute, fmt.Sprintf("the doctor says %q", texts), func() bool {
+	eventually(c.t, fmt.Sprintf("the doctor says %q", texts), func() bool {
 		report, _ = c.command(m, "doctor") // the test's disk may be almost full
 		for _, text := range texts {
 			if !strings.Contains(report, text) {

@@ -22,7 +22,7 @@ func TestAHomeAnOfficeAndARentedMachineFormOneCluster(t *testing.T) {
 	house, rented, office, cottage := c.members[0], c.members[1], c.members[2], c.members[3]
 	form(t, house)
 	rented.start(t, "--join", newToken(t, house))
-	eventually(t, time.Minute, "the error says what to do", func() bool { return strings.Contains(rented.output.String(), "token create --at ADDRESS") })
+	eventually(t, "the error says what to do", func() bool { return strings.Contains(rented.output.String(), "token create --at ADDRESS") })
 	<-rented.exited
 	token, err := c.command(house, "token create --at "+publicIP(2))
 	if err != nil {
@@ -47,7 +47,7 @@ func TestAHomeAnOfficeAndARentedMachineFormOneCluster(t *testing.T) {
 
 	rented.crash(t)
 	c.doctorSays(house, "office: it may be healthy, but its relay rented is unreachable")
-	eventually(t, time.Minute, "the incident names the relay", func() bool {
+	eventually(t, "the incident names the relay", func() bool {
 		var list api.Faults
 		look(house, "/api/v1/faults", &list)
 		return slices.ContainsFunc(list.Faults, func(f cluster.Incident) bool {
@@ -101,12 +101,12 @@ func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
 				}
 				router := start(t, nil, "nsenter", "-t", m.edge, "-n", debianProgram(t, "miniupnpd"), "-d", "-f", file, "-P", file+".pid")
 				t.Cleanup(router.kill) // it misses a SIGTERM that comes just before its select, as when the node has just closed a port
-				eventually(t, 20*time.Second, "the router listens", func() bool { return strings.Contains(strings.ToLower(router.output.String()), "listening") })
+				eventually(t, "the router listens", func() bool { return strings.Contains(strings.ToLower(router.output.String()), "listening") })
 			}
 			closed := "! " + debianProgram(t, "nft") + " list ruleset | grep dnat"
 			c.setP2P(house, "port_mapping: true")
 			form(t, house)
-			eventually(t, time.Minute, "both ports are open", func() bool { return len(c.reachabilities(house)["house"].Mapped) == 2 })
+			eventually(t, "both ports are open", func() bool { return len(c.reachabilities(house)["house"].Mapped) == 2 })
 			office.start(t, "--join", newToken(t, house))
 			c.members.settled(t)
 			c.prompt(office, house)
@@ -134,7 +134,7 @@ func TestSTUNPutsThePublicAddressIntoTheToken(t *testing.T) {
 	c.setP2P(rented, "relay: true, stun_servers: ["+publicIP(3)+"]")
 	c.setP2P(house, "relay: off, stun_servers: ['"+publicIP(3)+":9']")
 	form(t, rented)
-	eventually(t, time.Minute, "the server has answered", func() bool { return c.reachabilities(rented)["rented"].Outside == publicIP(1)+":11436" })
+	eventually(t, "the server has answered", func() bool { return c.reachabilities(rented)["rented"].Outside == publicIP(1)+":11436" })
 	house.start(t, "--join", newToken(t, rented))
 	c.members[:2].settled(t)
 	c.doctorSays(house, "FIX   house: no STUN server responds (11.0.3.1:9: no response)")
@@ -159,7 +159,7 @@ func TestFiguresOfNATs(t *testing.T) {
 	form(t, c.members...)
 	t.Logf("all reach all %v after the first one's start; paths are looked at every 2 s", since())
 	seen := map[string]cluster.Path{}
-	eventually(t, 2*time.Minute, "each pair has its best path, and AutoNAT has answered", func() bool {
+	eventually(t, "each pair has its best path, and AutoNAT has answered", func() bool {
 		all, best := c.reachabilities(rented), true
 		for i, from := range c.members {
 			best = best && all[from.name].State == map[bool]cluster.Reach{true: cluster.ReachPublic, false: cluster.ReachPrivate}[from == rented]
@@ -282,6 +282,6 @@ func TestFiguresOfACopyThroughARelay(t *testing.T) {
 	if text, err := c.command(attic, "place m --nodes attic,office"); err != nil {
 		t.Fatal(err, text)
 	}
-	eventually(t, time.Minute, "the office holds the model", func() bool { return heldBy(t, office, "m")["office"] != "" })
+	eventually(t, "the office holds the model", func() bool { return heldBy(t, office, "m")["office"] != "" })
 	t.Logf("11 MB went through the relay in %v", time.Since(began).Round(100*time.Millisecond))
 }

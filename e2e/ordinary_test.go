@@ -133,7 +133,7 @@ func startSlowDisk(t *testing.T) *slowDisk {
 	dir, addr := t.TempDir(), freeAddr(t)
 	d := &slowDisk{url: "http://" + addr, marker: marker}
 	start(t, []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, program, "serve")
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(d.url + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(d.url + "/api/version") })
 	for _, model := range []string{"noise", "sentence"} {
 		create(t, d.url, model, filepath.Join(engineDir(t), model+".gguf"))
 	}

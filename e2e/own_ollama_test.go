@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"time"
 )
 
 // This file has the steps by which TestTheDebianPackageInstallsUpgradesAndUninstalls tries `ollamamax cache on` and `off`.
@@ -20,7 +19,7 @@ func (c *computer) installOllama() {
 	c.must(exec.Command("sh", "-c", script, from, to))
 	c.root("useradd -r -U -m -d /usr/share/ollama ollama && usermod -aG ollama alice")
 	c.writeOllamaUnit()
-	eventually(c.t, time.Minute, "the Ollama answers", func() bool {
+	eventually(c.t, "the Ollama answers", func() bool {
 		_, err := c.run("alice", "/opt/ollama/bin/ollama list")
 		return err == nil
 	})
@@ -54,7 +53,7 @@ func (c *computer) refuses(user, command, words string) {
 func (c *computer) loadsAnew(when string) {
 	c.t.Helper()
 	const generate = `curl -s 127.0.0.1:11434/api/generate -d '{"model":"llama3.2","stream":false,`
-	eventually(c.t, time.Minute, "the model is unloaded", func() bool {
+	eventually(c.t, "the model is unloaded", func() bool {
 		_, err := c.run("alice", generate+`"keep_alive":0}' && ! pgrep -u ollama -f llama-server`)
 		return err == nil
 	})

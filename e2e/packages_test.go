@@ -14,7 +14,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -132,14 +131,14 @@ func worksOutsideTheCheckout(t *testing.T, ollamamax string, meanwhile func(node
 
 	without := demo(tmp)
 	<-without.exited
-	eventually(t, time.Minute, "a person without Ollama hears what to do", func() bool {
+	eventually(t, "a person without Ollama hears what to do", func() bool {
 		return strings.Contains(without.output.String(), "install it from https://ollama.com/download")
 	})
 
 	theirs := start(t, env, newest(t), "serve")
-	eventually(t, 2*time.Minute, "the person's Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
+	eventually(t, "the person's Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
 	create(t, "http://"+addr, "sentence", filepath.Join(engineDir(t), "noise.gguf")) // the demo has another model of this name
-	eventually(t, time.Minute, "its log has the last request", func() bool { return strings.Contains(theirs.output.String(), `"/api/create"`) })
+	eventually(t, "its log has the last request", func() bool { return strings.Contains(theirs.output.String(), `"/api/create"`) })
 	requests, before := strings.Count(theirs.output.String(), "[GIN]"), stateOf(t, home)
 	if before["/.ollama/id_ed25519"] == "" || len(before) < 10 {
 		t.Fatalf("the person has no key or no model: %v", before)

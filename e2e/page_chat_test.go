@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
@@ -42,7 +41,7 @@ func TestTheChat(t *testing.T) {
 	for _, name := range []string{"ann", "bob"} {
 		keys[name] = strings.TrimSpace(studio.expect(t, 0, "omx_", "key", "create", "--name", name))
 	}
-	eventually(t, time.Minute, "the doctor says that the page cannot move", func() bool {
+	eventually(t, "the doctor says that the page cannot move", func() bool {
 		text, _ := run(t, "doctor", "--api", studio.url)
 		return strings.Contains(text, "the web UI can fail over only between nodes that are exposed on the network: no node is")
 	})

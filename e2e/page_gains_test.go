@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // The node studio has a real Ollama, and closet lacks its model. With OLLAMAMAX_SHOTS=DIR the test saves what the browser shows.
@@ -25,7 +24,7 @@ func TestEachGainOnTheOverviewLeadsToItsRequests(t *testing.T) {
 	closet := fakeMember(t, "closet", "small")
 	closet.start(t, "--join", newToken(t, studio))
 	closet.up(t)
-	eventually(t, time.Minute, "closet lists the models of studio", func() bool {
+	eventually(t, "closet lists the models of studio", func() bool {
 		_, list := ask(t, "GET", closet.url+"/api/tags", "")
 		return strings.Contains(list, "roomy")
 	})

@@ -46,7 +46,7 @@ func TestTheRequestsViewSaysWhyARequestWasSlow(t *testing.T) {
 	closet.start(t, "--config", config, "--join", newToken(t, studio))
 	closet.up(t)
 	for _, m := range []*member{studio, closet} {
-		eventually(t, time.Minute, m.name+" lists both models", func() bool {
+		eventually(t, m.name+" lists both models", func() bool {
 			_, list := ask(t, "GET", m.url+"/api/tags", "")
 			return strings.Contains(list, "big") && strings.Contains(list, "small")
 		})

@@ -126,18 +126,18 @@ func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) 
 		h.background(m, fakeBinary+" -listen 127.0.0.1:11434 -model story -token-gap 60ms -length 180")
 	})
 	page := h.background(phone, "sh -c 'cd "+npm.dir+" && exec node goeson.mjs'")
-	eventually(t, 60*time.Second, "the first answer is being written", func() bool { return strings.Contains(page.output.String(), "away\n") })
+	eventually(t, "the first answer is being written", func() bool { return strings.Contains(page.output.String(), "away\n") })
 	h.within(h.network, "ip link set phone down")
 	time.Sleep(6 * time.Second) // longer than the web UI waits for news
 	h.within(h.network, "ip link set phone up")
 	var serves []string
-	eventually(t, 60*time.Second, "the answer is being written", func() bool {
+	eventually(t, "the answer is being written", func() bool {
 		serves = regexp.MustCompile(`now (\w+)\.`).FindStringSubmatch(page.output.String())
 		return serves != nil
 	})
 	h.within(h.network, "ip link set "+serves[1]+" down")
 	<-page.exited
-	eventually(t, 5*time.Second, "the phone says what it saw", func() bool { return strings.Contains(page.output.String(), "went on") || page.err != nil })
+	eventually(t, "the phone says what it saw", func() bool { return strings.Contains(page.output.String(), "went on") || page.err != nil })
 	if page.err != nil {
 		t.Fatalf("%v\n%s", page.err, page.output)
 	}

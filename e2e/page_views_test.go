@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -61,7 +60,7 @@ func startProxy(t *testing.T, node string) string {
 	}
 	nginx := debianProgram(t, "nginx")
 	start(t, nil, "env", "-i", "PATH=/usr/bin:/bin", nginx, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	eventually(t, 30*time.Second, "nginx passes requests on", func() bool { return responds("http://" + addr + "/ai/healthz") })
+	eventually(t, "nginx passes requests on", func() bool { return responds("http://" + addr + "/ai/healthz") })
 	return addr
 }
 
@@ -108,7 +107,7 @@ func registryWithAGiant(t *testing.T) (url string) {
 func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 	t.Helper()
 	lists := func(of string) (out string) {
-		eventually(t, time.Minute, "the doctor lists "+of, func() bool {
+		eventually(t, "the doctor lists "+of, func() bool {
 			var code int
 			out, code = run(t, "doctor", "--api", m.url)
 			if (code == 0) == strings.Contains(out, "FIX ") { // the test's disk may be almost full
@@ -128,7 +127,7 @@ func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 		t.Fatal(out)
 	}
 	lists("2 models")
-	eventually(t, 2*time.Minute, "the copy is there", func() bool { return len(nodeOf(t, m, m.name).Models) == 1 })
+	eventually(t, "the copy is there", func() bool { return len(nodeOf(t, m, m.name).Models) == 1 })
 }
 
 // TestModelsAndRequestsOnAPageBehindAProxy uses the web UI under another name and a path, in a real browser behind a real nginx. One of its
@@ -157,7 +156,7 @@ func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
 
 	llama := freeAddr(t)
 	start(t, nil, fakeBinary, "-listen", llama, "-kind", "llama-server", "-model", "fixed,size=4000000000")
-	eventually(t, 20*time.Second, "the llama-server responds", func() bool { return responds("http://" + llama + "/health") })
+	eventually(t, "the llama-server responds", func() bool { return responds("http://" + llama + "/health") })
 	if out, code := run(t, "engine", "add", llama, "--name", "llama", "--api", studio.url); code != 0 {
 		t.Fatal(out)
 	}

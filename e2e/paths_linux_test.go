@@ -73,7 +73,7 @@ func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	c.addCable(a, b, "")
-	eventually(t, time.Minute, "the nodes switch to the cable", func() bool {
+	eventually(t, "the nodes switch to the cable", func() bool {
 		stayAlive(t, a, b, time.Second)
 		return strings.Contains(a.output.String()+b.output.String(), "switched to a better network path")
 	})
@@ -84,7 +84,7 @@ func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
 	if _, metrics := ask(t, "GET", a.url+"/metrics", ""); !strings.Contains(metrics, "ollamamax_resume_pause_seconds_count 0") {
 		t.Error("the running response broke, and had to be resumed")
 	}
-	eventually(t, time.Minute, "Raft, heartbeats and prompts have left the slow network", func() bool {
+	eventually(t, "Raft, heartbeats and prompts have left the slow network", func() bool {
 		_, before := sentOn(t, a, "eth0")
 		c.prompt(a, b)
 		c.prompt(b, a)
@@ -94,7 +94,7 @@ func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
 	})
 
 	c.within(a.machine, "ip link set cable down")
-	eventually(t, time.Minute, "the nodes are back on the slow network", func() bool {
+	eventually(t, "the nodes are back on the slow network", func() bool {
 		code, by, _ := generate(t, a, b.name, "hello")
 		return code == 200 && by == b.name
 	})
@@ -104,7 +104,7 @@ func TestTwoSlowNetworksCauseNoFlappingAndNoSuspects(t *testing.T) {
 	t.Parallel()
 	c, a, b := twoOnASlowNetwork(t, "1mbit")
 	c.addCable(a, b, "1mbit")
-	eventually(t, 2*time.Minute, "the paths were compared twice", func() bool {
+	eventually(t, "the paths were compared twice", func() bool {
 		c.prompt(a, b)
 		stayAlive(t, a, b, 2*time.Second)
 		fromA, _ := sentOn(t, a, "cable")
@@ -127,7 +127,7 @@ func TestANetworkWithOnlyIPv6NeedsNoSettings(t *testing.T) {
 	}
 	says := func(command, want string) (text string) {
 		t.Helper()
-		eventually(t, time.Minute, command+" says "+want, func() bool {
+		eventually(t, command+" says "+want, func() bool {
 			text, _ = h.types(studio, command)
 			return strings.Contains(text, want)
 		})

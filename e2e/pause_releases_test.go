@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 
@@ -63,7 +62,7 @@ func meetQuestion(t *testing.T, m meeting) {
 
 		lowPriority := &http.Client{Transport: withLowPriority{loadClient.Transport}}
 		wait := clienttest.AskAll(t.Context(), lowPriority, m.entry.url, []prompt{job})
-		eventually(t, 20*time.Second, "the job generates", func() bool { return underWay(t, m.entry)[job.ID].Pieces >= 5 })
+		eventually(t, "the job generates", func() bool { return underWay(t, m.entry)[job.ID].Pieces >= 5 })
 		response := question.Ask(t.Context(), loadClient, m.asked.url)
 		for i, got := range []reply{wait()[0], response} {
 			if why := got.Incomplete() + got.Differs(&want[i]); why != "" {
@@ -85,7 +84,7 @@ func meetQuestion(t *testing.T, m meeting) {
 func pausesOf(t *testing.T, entry *member, id string) int {
 	t.Helper()
 	var request gjson.Result
-	eventually(t, 20*time.Second, id+" is listed as finished", func() bool {
+	eventually(t, id+" is listed as finished", func() bool {
 		_, text := ask(t, "GET", entry.url+"/api/v1/requests?recent=true", "")
 		request = gjson.Get(text, fmt.Sprintf("requests.#(id==%q)", id))
 		return request.Get("status").Exists()
@@ -96,7 +95,7 @@ func pausesOf(t *testing.T, entry *member, id string) int {
 // expectFreeSlot checks that the holder's only slot is free for the engine and for both nodes.
 func expectFreeSlot(t *testing.T, entry, holder *member) {
 	t.Helper()
-	eventually(t, 20*time.Second, "no request is left", func() bool {
+	eventually(t, "no request is left", func() bool {
 		engine := counts(t, holder)
 		return engine.InFlight+engine.Waiting+len(serving(t, entry))+len(serving(t, holder)) == 0
 	})

@@ -76,7 +76,7 @@ func TestServeTakesThePortOfADesktopAppAndGivesItBack(t *testing.T) {
 		t.Errorf("got %s, want one finding about the stopped Ollama", got)
 	}
 	app = startApp("")
-	eventually(t, 3*time.Minute, "the app gets its port", func() bool { return strings.Contains(node.output.String(), "Ollama is back") })
+	eventually(t, "the app gets its port", func() bool { return strings.Contains(node.output.String(), "Ollama is back") })
 	shows(strings.Replace(promptOnPort, "11434", "11435", 1), `"done":true`)
 	shows("ollamamax doctor", "FIX   pc: Ollama is back on port 11434")
 	shows("ollamamax status", "bypass the cluster")
@@ -176,7 +176,7 @@ func TestFieldWindowsTakesThePortOfADesktopAppAndGivesItBack(t *testing.T) {
 	startApp := func(host string) *program { return start(t, env, "env", "OLLAMA_HOST="+host, "sh", "-c", appScript) }
 	awaitLog := func(p *program, want string) *program {
 		t.Helper()
-		eventually(t, 3*time.Minute, "the output has "+want, func() bool { return strings.Contains(p.output.String(), want) })
+		eventually(t, "the output has "+want, func() bool { return strings.Contains(p.output.String(), want) })
 		return p
 	}
 	serve := []string{"ollamamax.exe", "serve", "--take-port", "--config", quietConfig(t), "--p2p-listen", "/ip4/127.0.0.1/tcp/0"}

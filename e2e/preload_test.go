@@ -48,7 +48,7 @@ func TestAPreloadedModelIsLoadedAgainAfterItsEngineDies(t *testing.T) {
 	create(t, a.url, "m", filepath.Join(engineDir(t), "noise.gguf"))
 	create(t, a.url, "other", filepath.Join(engineDir(t), "sentence.gguf"))
 	var first int
-	eventually(t, 30*time.Second, "it is loaded though nobody asks", func() (is bool) { is, first = a.engineHas(t, "m:latest"); return is })
+	eventually(t, "it is loaded though nobody asks", func() (is bool) { is, first = a.engineHas(t, "m:latest"); return is })
 	if r, _ := replicaOn(t, a, "other", "a"); r.Loaded {
 		t.Error("the other model is loaded too")
 	}
@@ -56,18 +56,18 @@ func TestAPreloadedModelIsLoadedAgainAfterItsEngineDies(t *testing.T) {
 	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 60*time.Second, "it is loaded again", func() bool { is, pid := a.engineHas(t, "m:latest"); return is && pid != first })
+	eventually(t, "it is loaded again", func() bool { is, pid := a.engineHas(t, "m:latest"); return is && pid != first })
 
 	// The same after a restart of the node.
 	a.kill()
 	a.start(t)
 	a.up(t)
-	eventually(t, 60*time.Second, "it is loaded after the start", func() bool { is, _ := a.engineHas(t, "m:latest"); return is })
+	eventually(t, "it is loaded after the start", func() bool { is, _ := a.engineHas(t, "m:latest"); return is })
 	if code, text := ask(t, "POST", a.url+"/api/generate", `{"model":"m","keep_alive":0}`); code != 200 || !strings.Contains(text, "unload") {
 		t.Fatalf("%d %s", code, text)
 	}
-	eventually(t, 30*time.Second, "it is gone", func() bool { is, _ := a.engineHas(t, "m:latest"); return !is })
-	eventually(t, 60*time.Second, "it is loaded again", func() bool { is, _ := a.engineHas(t, "m:latest"); return is })
+	eventually(t, "it is gone", func() bool { is, _ := a.engineHas(t, "m:latest"); return !is })
+	eventually(t, "it is loaded again", func() bool { is, _ := a.engineHas(t, "m:latest"); return is })
 	if code, _, text := generate(t, a, "m", "Hello"); code != 200 {
 		t.Errorf("%d %s", code, text)
 	}
@@ -76,5 +76,5 @@ func TestAPreloadedModelIsLoadedAgainAfterItsEngineDies(t *testing.T) {
 	if text, code := run(t, "rm", "m", "--api", a.url); code != 0 {
 		t.Fatal(text)
 	}
-	eventually(t, 30*time.Second, "the deleted model is unloaded", func() bool { is, _ := a.engineHas(t, "m:latest"); return !is })
+	eventually(t, "the deleted model is unloaded", func() bool { is, _ := a.engineHas(t, "m:latest"); return !is })
 }

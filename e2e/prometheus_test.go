@@ -52,7 +52,7 @@ func startPrometheus(t *testing.T, c testCluster, key string) func(query string)
 		}
 	}
 	start(t, nil, debianProgram(t, "prometheus"), "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addr)
-	eventually(t, time.Minute, "Prometheus is ready", func() bool { return responds("http://" + addr + "/-/ready") })
+	eventually(t, "Prometheus is ready", func() bool { return responds("http://" + addr + "/-/ready") })
 	return func(query string) []gjson.Result {
 		t.Helper()
 		code, text := ask(t, "GET", "http://"+addr+"/api/v1/query?query="+url.QueryEscape(query), "")
@@ -82,7 +82,7 @@ func TestPrometheusFiresAndResolvesNodeDown(t *testing.T) {
 		m.up(t)
 	}
 	a, b, c := all[0], all[1], all[2]
-	eventually(t, time.Minute, "three voters", func() bool {
+	eventually(t, "three voters", func() bool {
 		_, text := ask(t, "GET", a.url+"/api/v1/cluster/status", "")
 		return gjson.Get(text, "voters").Int() == 3
 	})

@@ -95,7 +95,7 @@ http {
 	nginx := debianProgram(t, "nginx")
 	start(t, nil, "env", "-i", "PATH=/usr/bin:/bin", nginx, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	https := &http.Client{Transport: lender.Client().Transport, Timeout: time.Minute}
-	eventually(t, 30*time.Second, "nginx forwards requests", func() bool {
+	eventually(t, "nginx forwards requests", func() bool {
 		resp, err := https.Get("https://" + addr + "/ui/")
 		if err != nil {
 			return false

@@ -98,7 +98,7 @@ func (f *pullFigures) measure(t *testing.T, registry *cdn, home, url, model stri
 	f.megabytes = append(f.megabytes, float64(peak()-usedBefore)/1e6)
 
 	typeOllamaAt(t, url, "rm", model)
-	eventually(t, time.Minute, "the disk space is free again", func() bool { return diskUse(home) < usedBefore+10e6 })
+	eventually(t, "the disk space is free again", func() bool { return diskUse(home) < usedBefore+10e6 })
 }
 
 // typeOllamaAt runs the real `ollama` command against an Ollama or a node.

@@ -141,7 +141,7 @@ func (c *computer) looksWell(when string) {
 func (c *computer) withoutLateHeartbeats(command string) (text string) {
 	c.t.Helper()
 	var err error
-	eventually(c.t, 10*time.Second, "every node responds to "+c.name, func() bool {
+	eventually(c.t, "every node responds to "+c.name, func() bool {
 		text, err = c.run("alice", command)
 		return !strings.Contains(text, "not responding")
 	})

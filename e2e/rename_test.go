@@ -22,7 +22,7 @@ func TestARenameLastsBesideANodeThatCannotBeRenamed(t *testing.T) {
 	boot := nodeOf(t, old, "tower").Boot
 	current.stop(t)
 	current.start(t)
-	eventually(t, time.Minute, "tower is back", func() bool { return nodeOf(t, old, "tower").Boot > boot })
+	eventually(t, "tower is back", func() bool { return nodeOf(t, old, "tower").Boot > boot })
 	time.Sleep(5 * time.Second) // a node announces its name within this time
 	old.expect(t, 0, "tower", "nodes")
 }

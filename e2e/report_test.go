@@ -97,7 +97,7 @@ func TestAReportHasAllNodesAndACrashButNoSecret(t *testing.T) {
 		ask(t, "POST", a.url+"/api/generate", body, "Authorization", "Bearer "+key)
 	}
 	generate("m")
-	eventually(t, time.Minute, "an incident quotes the prompt", func() bool {
+	eventually(t, "an incident quotes the prompt", func() bool {
 		generate("quoting")
 		time.Sleep(time.Second)
 		_, faults := ask(t, "GET", a.url+"/api/v1/faults", "")

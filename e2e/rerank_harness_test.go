@@ -69,7 +69,7 @@ func referenceServer(t *testing.T, file string, flags ...string) (url string) {
 	addr := freeAddr(t)
 	flags = append(flags, "-m", file, "--host", "127.0.0.1", "--port", addr[len("127.0.0.1:"):], "-ub", "2048", "-np", "1")
 	start(t, nil, filepath.Join(engineDir(t), "lib", "ollama", "llama-server"), flags...)
-	eventually(t, time.Minute, "llama-server responds", func() bool { return responds("http://" + addr + "/health") })
+	eventually(t, "llama-server responds", func() bool { return responds("http://" + addr + "/health") })
 	return "http://" + addr
 }
 
@@ -94,7 +94,7 @@ func (pc *rerankingPC) startOllama(t *testing.T, ollama string) {
 	t.Helper()
 	env := []string{"HOME=" + pc.home, "OLLAMA_MODELS=" + filepath.Join(pc.home, "models"), "OLLAMA_HOST=" + pc.listen, "OLLAMA_NO_CLOUD=1"}
 	pc.ollama = start(t, env, ollama, "serve")
-	eventually(t, 30*time.Second, "Ollama responds", func() bool { return responds("http://" + pc.listen + "/api/version") })
+	eventually(t, "Ollama responds", func() bool { return responds("http://" + pc.listen + "/api/version") })
 }
 
 // blobs returns the files in Ollama's folder of blobs.

@@ -123,14 +123,14 @@ func TestAScoringCopyIsMadeOnceAndGoesWithItsModel(t *testing.T) {
 	pc := startRerankingPC(t, newest(t))
 	queries, documents := tinymodel.RerankerExamples()
 	create(t, pc.url, "ranker", rerankerFile(t, tinymodel.RerankerSpec{Kind: tinymodel.XLMRoBERTa}))
-	eventually(t, time.Minute, "the node knows that the model reranks", func() bool {
+	eventually(t, "the node knows that the model reranks", func() bool {
 		return slices.ContainsFunc(nodeOf(t, pc.member, pc.name).Models, func(m cluster.Model) bool { return m.Reranker != "" })
 	})
 	own := pc.blobs(t)
 	made := func() int { return strings.Count(pc.output.String(), "making the scoring copy") }
 	lists := func(route, want string) {
 		t.Helper()
-		eventually(t, 30*time.Second, route+" lists "+want, func() bool { return namesIn(t, route) == want })
+		eventually(t, route+" lists "+want, func() bool { return namesIn(t, route) == want })
 	}
 
 	// This is the request of `ollama run`, with which the model itself would crash Ollama's runner.
@@ -153,7 +153,7 @@ func TestAScoringCopyIsMadeOnceAndGoesWithItsModel(t *testing.T) {
 	if status, text := ask(t, "POST", pc.url+"/api/generate", `{"model":"ranker","keep_alive":-1}`); status != http.StatusOK {
 		t.Errorf("got %d %s, want the model loaded", status, text)
 	}
-	eventually(t, 30*time.Second, "the model is pinned", func() bool {
+	eventually(t, "the model is pinned", func() bool {
 		_, ps := ask(t, "GET", pc.url+"/api/ps", "")
 		return gjson.Get(ps, "models.0.name").Str == "ranker:latest" && time.Until(gjson.Get(ps, "models.0.expires_at").Time()) > time.Hour
 	})
@@ -181,12 +181,12 @@ func TestAScoringCopyIsMadeOnceAndGoesWithItsModel(t *testing.T) {
 	if got := scoresFrom(t, pc.url, "ranker", queries[0], documents); slices.Equal(got, want) {
 		t.Errorf("got the old model's scores %v after an update", got)
 	}
-	eventually(t, time.Minute, "the old copy is gone", func() bool {
+	eventually(t, "the old copy is gone", func() bool {
 		return !slices.ContainsFunc(pc.blobs(t), func(file string) bool { return slices.Contains(first, file) && !slices.Contains(own, file) })
 	})
 
 	ask(t, "DELETE", pc.engine+"/api/delete", `{"model":"ranker"}`)
-	eventually(t, time.Minute, "no blob is left", func() bool { return len(pc.blobs(t)) == 0 })
+	eventually(t, "no blob is left", func() bool { return len(pc.blobs(t)) == 0 })
 	lists(pc.engine+"/api/ps", `[]`)
 }
 
@@ -280,7 +280,7 @@ func TestRerankingIsSpreadAndSurvivesANodesDeath(t *testing.T) {
 	if text, code := run(t, "place", "ranker", "--preload", "--api", c[0].url); code != 0 {
 		t.Fatalf("place: %d %s", code, text)
 	}
-	eventually(t, 2*time.Minute, "the entry node sees the model loaded everywhere", func() bool {
+	eventually(t, "the entry node sees the model loaded everywhere", func() bool {
 		_, text := ask(t, "POST", c[0].url+"/api/v1/schedule/explain?path=/v1/rerank", rerankBody("ranker", "q", examples))
 		return gjson.Get(text, "candidates.#(loaded==true)#|#").Int() == 3
 	})

@@ -76,7 +76,7 @@ func TestANodeThatIsKilledDuringAScoringCopyLeavesNothingBehind(t *testing.T) {
 	}
 
 	ask(t, "DELETE", pc.url+"/api/delete", `{"model":"ranker"}`)
-	eventually(t, time.Minute, "no blob is left", func() bool { return len(pc.blobs(t)) == 0 })
+	eventually(t, "no blob is left", func() bool { return len(pc.blobs(t)) == 0 })
 }
 
 // startWithOwnShow returns the URL of a node whose Ollama has the model "ranker". The function show stands in front of its /api/show.
@@ -133,7 +133,7 @@ func TestAnOlderEntryNodeSaysThatItCannotRerank(t *testing.T) {
 	old := &member{name: "old", dataDir: filepath.Join(t.TempDir(), "old"), executable: releaseProgram(t, "453534b")}
 	old.args = []string{"--engine-url", startOllama(t)}
 	old.start(t, "--join", newToken(t, pc.member))
-	eventually(t, 30*time.Second, "the older node lists the model", func() bool {
+	eventually(t, "the older node lists the model", func() bool {
 		return responds(old.url+"/readyz") && strings.Contains(namesIn(t, old.url+"/api/tags"), "ranker")
 	})
 
@@ -149,7 +149,7 @@ func TestConnectServesEachRouteForReranking(t *testing.T) {
 	addr := freeAddr(t)
 	start(t, []string{"HOME=" + homeDir(t)}, binary,
 		"connect", pc.url, "--token", pc.newKeyFor(t, "ann"), "--listen", addr, "--data-dir", t.TempDir())
-	eventually(t, 30*time.Second, "connect responds", func() bool { return responds("http://" + addr + "/api/tags") })
+	eventually(t, "connect responds", func() bool { return responds("http://" + addr + "/api/tags") })
 
 	expectReranking(t, "http://"+addr, pc.url, dialect.RerankRoutes...)
 }
@@ -179,7 +179,7 @@ func TestRerankingObeysAKeysRestrictionsAndCountsAsUsage(t *testing.T) {
 	if status != http.StatusOK {
 		t.Fatalf("got %d %s, want scores", status, text)
 	}
-	eventually(t, 15*time.Second, "usage has the "+tokens+" tokens", func() bool {
+	eventually(t, "usage has the "+tokens+" tokens", func() bool {
 		return slices.Contains(strings.Fields(typed(t, pc.member, "usage")), tokens)
 	})
 	if status, text := ask(t, "POST", pc.url+"/v1/rerank", body, limited...); status != http.StatusTooManyRequests {
@@ -221,7 +221,7 @@ func TestUninstallDeletesTheScoringCopies(t *testing.T) {
 
 	c.root("dpkg -i /dist/ollamamax-linux-amd64.deb && ollamamax install --take-port=false")
 	request := "curl -s 127.0.0.1:11435/v1/rerank -d '" + rerankBody("ranker", "cat", []string{"dog"}) + "'"
-	eventually(t, time.Minute, "the node reranks", func() bool {
+	eventually(t, "the node reranks", func() bool {
 		text, _ := c.run("alice", request)
 		return strings.Contains(text, "relevance_score")
 	})

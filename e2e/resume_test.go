@@ -57,7 +57,7 @@ func underWay(t *testing.T, m *member) map[string]api.Request {
 func begun(t *testing.T, entry *member, prompts []prompt, pieces int64) (first map[string]string) {
 	t.Helper()
 	first, ready := map[string]string{}, map[string]bool{}
-	eventually(t, 20*time.Second, "all answers have begun", func() bool {
+	eventually(t, "all answers have begun", func() bool {
 		for id, r := range underWay(t, entry) {
 			if r.Node != "" {
 				first[id] = r.Node
@@ -85,7 +85,7 @@ func interrupt(t *testing.T, entry *member, prompts []prompt, pieces int64, fail
 	s.first = begun(t, entry, prompts, pieces)
 	s.at = time.Now()
 	fail()
-	eventually(t, 20*time.Second, "the requests that are listed go on elsewhere", func() bool {
+	eventually(t, "the requests that are listed go on elsewhere", func() bool {
 		all := underWay(t, entry)
 		return !slices.ContainsFunc(prompts, func(p prompt) bool {
 			r, listed := all[p.ID]
@@ -157,7 +157,7 @@ func loadEverywhere(t *testing.T, entry *member, model string, members ...*membe
 			t.Fatalf("load %s on %s: %d %s", model, m.name, code, text)
 		}
 	}
-	eventually(t, 30*time.Second, "all have it loaded", func() bool {
+	eventually(t, "all have it loaded", func() bool {
 		_, text := ask(t, "GET", entry.url+"/api/v1/models/"+model, "")
 		return strings.Count(text, `"loaded":true`) >= len(members)
 	})

@@ -43,7 +43,7 @@ func (c testCluster) share(t *testing.T, file string) {
 	create(t, c[0].url, "m", file)
 	c[0].command(t, "place m --replicas all")
 	for _, m := range c {
-		eventually(t, 2*time.Minute, m.name+" knows that all have the model", func() bool {
+		eventually(t, m.name+" knows that all have the model", func() bool {
 			return !slices.ContainsFunc(c, func(other *member) bool { return len(nodeOf(t, m, other.name).Models) == 0 })
 		})
 	}
@@ -110,7 +110,7 @@ func (c *longChat) ask(entry *member, on string) (r longReply) {
 	}
 	r.load, r.reading = time.Duration(last.Get("load_duration").Int()), time.Duration(last.Get("prompt_eval_duration").Int())
 	r.tokens, r.cached = int(last.Get("prompt_eval_count").Int()), int(last.Get("prompt_eval_cached_count").Int())
-	eventually(c.t, time.Minute, "the request is listed as done", func() bool {
+	eventually(c.t, "the request is listed as done", func() bool {
 		_, text := ask(c.t, "GET", entry.url+"/api/v1/requests?recent=true", "")
 		return json.Unmarshal([]byte(gjson.Get(text, `requests.#(id=="`+id+`")`).Raw), &r.listed) == nil && r.listed.State == api.RequestDone
 	})
@@ -150,7 +150,7 @@ func savedFiles(t *testing.T, m *member) (files []string) {
 // awaitSaved waits until a member has a file with at least so many tokens, and the entry node knows of a file there.
 func awaitSaved(t *testing.T, entry, m *member, tokens int) (file string) {
 	t.Helper()
-	eventually(t, 2*time.Minute, fmt.Sprint(m.name, " has saved ", tokens, " tokens"), func() bool {
+	eventually(t, fmt.Sprint(m.name, " has saved ", tokens, " tokens"), func() bool {
 		for _, file = range savedFiles(t, m) {
 			note, _ := os.ReadFile(strings.TrimSuffix(file, ".cache") + ".json")
 			if told := nodeOf(t, entry, m.name).PromptCache; told != nil && told.Files > 0 && int(gjson.GetBytes(note, "tokens").Int()) >= tokens {
@@ -169,7 +169,7 @@ func (c testCluster) unload(t *testing.T) {
 		t.Fatalf("unload: %d %s", code, text)
 	}
 	for _, m := range c {
-		eventually(t, time.Minute, m.name+" has no model loaded", func() bool { return len(nodeOf(t, c[0], m.name).Loaded) == 0 })
+		eventually(t, m.name+" has no model loaded", func() bool { return len(nodeOf(t, c[0], m.name).Loaded) == 0 })
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestALongConversationIsNotReadTwice follows one conversation through an unload, a death and a damaged file, until its user is removed.
@@ -48,7 +47,7 @@ func TestALongConversationIsNotReadTwice(t *testing.T) {
 	}
 
 	c[:1].unload(t)
-	eventually(t, 2*time.Minute, "no file is being written", func() bool {
+	eventually(t, "no file is being written", func() bool {
 		begun, _ := filepath.Glob(filepath.Join(b.dataDir, "prompts", "omx-*.cache"))
 		return len(begun) == len(savedFiles(t, b))
 	})
@@ -63,5 +62,5 @@ func TestALongConversationIsNotReadTwice(t *testing.T) {
 	if text, code := run(t, "user", "remove", "ann", "--api", b.url); code != 0 {
 		t.Fatal(text)
 	}
-	eventually(t, time.Minute, "the files of a removed person are gone", func() bool { return len(savedFiles(t, b)) == 0 })
+	eventually(t, "the files of a removed person are gone", func() bool { return len(savedFiles(t, b)) == 0 })
 }

@@ -166,7 +166,7 @@ func scaleMember(t *testing.T, lab *exposedCluster, number int) *member {
 	}
 	m.fake, m.engine = lab.startOn(m.name, args...), "http://"+addr
 	m.args = []string{"--engine-url", m.engine, "--config", config, "--listen", "0.0.0.0:11435", "--log-level", "info"}
-	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responds(m.engine + "/api/version") })
+	eventually(t, "the fake engine answers", func() bool { return responds(m.engine + "/api/version") })
 	return m
 }
 

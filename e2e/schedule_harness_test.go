@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
@@ -17,7 +16,7 @@ func tuned(t *testing.T, name, config string, flags ...string) *member {
 	m := &member{name: name, dataDir: filepath.Join(t.TempDir(), name)}
 	addr := freeAddr(t)
 	m.fake, m.engine = start(t, nil, fakeBinary, append([]string{"-listen", addr}, flags...)...), "http://"+addr
-	eventually(t, 20*time.Second, "the fake engine answers", func() bool { return responds(m.engine + "/api/version") })
+	eventually(t, "the fake engine answers", func() bool { return responds(m.engine + "/api/version") })
 	m.args = []string{"--engine-url", m.engine, "--config", configured(t, config)}
 	return m
 }
@@ -46,7 +45,7 @@ func (c testCluster) warm(t *testing.T, model string, on ...*member) {
 		}
 	}
 	for _, m := range c {
-		eventually(t, 30*time.Second, m.name+" knows where "+model+" is loaded", func() bool {
+		eventually(t, m.name+" knows where "+model+" is loaded", func() bool {
 			loaded := 0
 			for _, r := range replicas(t, m, model) {
 				if r.Loaded {

@@ -35,7 +35,7 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 		t.Error("an Ollama reports all that the checks need")
 	}
 	for _, m := range []*member{a, b} {
-		eventually(t, time.Minute, m.name+" has unloaded the model", func() bool { return len(nodeOf(t, m, m.name).Loaded) == 0 })
+		eventually(t, m.name+" has unloaded the model", func() bool { return len(nodeOf(t, m, m.name).Loaded) == 0 })
 	}
 	if loaded := nodeOf(t, c, "c").Loaded; len(loaded) != 1 || time.Until(loaded[0].ExpiresAt) < time.Hour {
 		t.Errorf("the model is no longer pinned: %v", loaded)

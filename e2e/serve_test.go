@@ -33,7 +33,7 @@ func run(t *testing.T, args ...string) (string, int) {
 func enginePID(t *testing.T, dataDir string) int {
 	t.Helper()
 	var record struct{ PID int }
-	eventually(t, 20*time.Second, "the engine's process is recorded", func() bool {
+	eventually(t, "the engine's process is recorded", func() bool {
 		data, err := os.ReadFile(filepath.Join(dataDir, "engine.json"))
 		return err == nil && json.Unmarshal(data, &record) == nil && record.PID > 0
 	})
@@ -66,7 +66,7 @@ func supervised(t *testing.T, dataDir string, extra ...string) (*servedNode, int
 	args := append([]string{"serve", "--config", quietConfig(t), "--p2p-listen", "/ip4/127.0.0.1/tcp/0", "--name", "node", "--data-dir", dataDir, "--listen", addr, "--engine-command", fakeBinary, "--log-level", "debug"}, extra...)
 	p := start(t, []string{"HOME=" + homeDir(t), "FAKEENGINE_CHILD=1", "FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=-token-gap 50ms -length 60"}, binary, args...)
 	url := "http://" + addr
-	eventually(t, 30*time.Second, "the node is ready", func() bool { return responds(url + "/readyz") })
+	eventually(t, "the node is ready", func() bool { return responds(url + "/readyz") })
 	pid := enginePID(t, dataDir)
 	t.Cleanup(func() { _ = syscall.Kill(-pid, syscall.SIGKILL) })
 	return &servedNode{p, url}, pid
@@ -84,8 +84,8 @@ func TestAnEngineThatDiesIsStartedAgain(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 20*time.Second, "the dead engine's runner has ended too", func() bool { return len(group(t, pid)) == 0 })
-	eventually(t, 30*time.Second, "another engine answers", func() bool {
+	eventually(t, "the dead engine's runner has ended too", func() bool { return len(group(t, pid)) == 0 })
+	eventually(t, "another engine answers", func() bool {
 		status, _ := ask(t, "POST", node.url+"/api/generate", `{"model":"m","prompt":"x","stream":false,"options":{"num_predict":1}}`)
 		return status == http.StatusOK && enginePID(t, dataDir) != pid
 	})
@@ -113,7 +113,7 @@ func TestANodeThatWasKilledEndsTheRunnerOfADeadEngine(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil { // only the engine: its runner lives on
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, "the runner is alone", func() bool { return len(group(t, pid)) == 1 })
+	eventually(t, "the runner is alone", func() bool { return len(group(t, pid)) == 1 })
 	supervised(t, dataDir)
 	if members := group(t, pid); len(members) != 0 {
 		t.Errorf("the runner lives on: %v", members)
@@ -155,7 +155,7 @@ func TestStoppingANodeLetsStreamsEndAndLeavesNoProcess(t *testing.T) {
 	if err := node.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, "readiness falls", func() bool { return !responds(node.url + "/readyz") })
+	eventually(t, "readiness falls", func() bool { return !responds(node.url + "/readyz") })
 	last := ""
 	n := 1
 	for lines.Scan() {
@@ -200,7 +200,7 @@ func cutByStop(t *testing.T, twice bool) {
 		t.Fatal(err)
 	}
 	if twice {
-		eventually(t, 20*time.Second, "the node says that a second Ctrl-C helps", func() bool { return strings.Contains(node.output.String(), "a second Ctrl-C aborts them") })
+		eventually(t, "the node says that a second Ctrl-C helps", func() bool { return strings.Contains(node.output.String(), "a second Ctrl-C aborts them") })
 		if err := node.Process.Signal(os.Interrupt); err != nil {
 			t.Fatal(err)
 		}

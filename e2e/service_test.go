@@ -65,11 +65,11 @@ func (c *computer) boot() {
 	c.process = start(c.t, nil, "sh", "-c", `echo $$ >"$0/cgroup.procs" && exec unshare -n -u -m -p -i -C --fork --kill-child sh boot.sh "$1" "$2"`, group, c.tree, c.name)
 	c.t.Cleanup(func() {
 		c.off()
-		eventually(c.t, 10*time.Second, "the control group is empty", func() bool {
+		eventually(c.t, "the control group is empty", func() bool {
 			return exec.Command("find", group, "-depth", "-type", "d", "-exec", "rmdir", "{}", ";").Run() == nil
 		})
 	})
-	eventually(c.t, 30*time.Second, c.name+" has started", func() bool {
+	eventually(c.t, c.name+" has started", func() bool {
 		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", c.process.Process.Pid))
 		c.pid = strings.TrimSpace(string(children))
 		if err != nil || c.pid == "" {
@@ -136,7 +136,7 @@ func (c *computer) startOllama(models ...string) {
 		cmd.Env = append(os.Environ(), env...)
 		return cmd.CombinedOutput()
 	}
-	eventually(c.t, 30*time.Second, "the Ollama of "+c.name+" answers", func() bool { _, err := ollama("list"); return err == nil })
+	eventually(c.t, "the Ollama of "+c.name+" answers", func() bool { _, err := ollama("list"); return err == nil })
 	for _, m := range models {
 		file := filepath.Join(home, "Modelfile")
 		if err := os.WriteFile(file, []byte("FROM "+filepath.Join(engineDir(c.t), "sentence.gguf")+"\n"), 0o644); err != nil {
@@ -172,17 +172,17 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	}
 	token := start(t, nil, "nsenter", studio.command("alice", terminal("ollamamax token create")).Args[1:]...)
 	var line string
-	eventually(t, 10*time.Second, "the line for the second machine is there", func() bool {
+	eventually(t, "the line for the second machine is there", func() bool {
 		line = regexp.MustCompile(`echo \S+ \| sudo .*`).FindString(token.output.String())
 		return line != ""
 	})
 	tower.root(strings.Replace(strings.TrimSpace(line), `sudo "$(command -v ollamamax || echo ./ollamamax)" install`, "sh /dist/install.sh", 1))
-	eventually(t, 10*time.Second, "the terminal of the first machine says that the second has arrived", func() bool {
+	eventually(t, "the terminal of the first machine says that the second has arrived", func() bool {
 		return strings.Contains(token.output.String(), "tower has joined the cluster")
 	})
 	key := h.accepts(h.machines["phone"], link)
 	response := ""
-	eventually(t, 30*time.Second, "the phone has an answer", func() bool {
+	eventually(t, "the phone has an answer", func() bool {
 		response, _ = h.types(h.machines["phone"], `curl -s http://10.11.43.3:11435/api/generate -H "Authorization: Bearer `+key+`" -d '{"model":"llama3.2","prompt":"Hello","stream":false}'`)
 		return gjson.Get(response, "done").Bool()
 	})
@@ -205,16 +205,16 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	}
 	for i, c := range []*computer{studio, tower} { // before the router, which gives out other addresses
 		c.boot()
-		eventually(t, 30*time.Second, c.name+" serves without a network", func() bool { return c.machines() == 1 })
+		eventually(t, c.name+" serves without a network", func() bool { return c.machines() == 1 })
 		h.connect(c.name, c.pid, 20+i)
 		c.startOllama("llama3.2")
 	}
 	began = time.Now()
-	eventually(t, 60*time.Second, "machines whose power was cut find each other", func() bool { return tower.machines() == 2 && studio.machines() == 2 })
+	eventually(t, "machines whose power was cut find each other", func() bool { return tower.machines() == 2 && studio.machines() == 2 })
 	t.Logf("after a power cut, with new addresses, they found each other in %.0f s", time.Since(began).Seconds())
 
 	t.Log(tower.root("ollamamax uninstall --force"))
-	eventually(t, 10*time.Second, "the machine has left its cluster", func() bool { return studio.machines() == 1 })
+	eventually(t, "the machine has left its cluster", func() bool { return studio.machines() == 1 })
 	if after := tower.files(); after != before {
 		t.Errorf("uninstall leaves files behind:\n%s", missing(after, before))
 	}
@@ -236,7 +236,7 @@ func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 	}
 
 	serve := start(t, nil, "nsenter", c.command("alice", "exec ollamamax serve").Args[1:]...)
-	eventually(t, 20*time.Second, "the node of the person answers", func() bool { return id() != "" })
+	eventually(t, "the node of the person answers", func() bool { return id() != "" })
 	was := id()
 	c.alice("ollamamax key create --name open-webui")
 	c.refuses("alice", "ollamamax cache on", "with sudo")
@@ -274,7 +274,7 @@ func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 
 	pid := c.root("systemctl show -P MainPID ollamamax")
 	c.root(deb)
-	eventually(t, 20*time.Second, "the new version serves as the same machine", func() bool { return id() == was })
+	eventually(t, "the new version serves as the same machine", func() bool { return id() == was })
 	if now := c.root("systemctl show -P MainPID ollamamax"); now == pid {
 		t.Error("an upgrade leaves the old program running")
 	}

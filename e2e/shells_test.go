@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // tryTheShells uses the completion and the man page of a .deb in a Debian tree. node is the URL of the demo.
@@ -38,10 +37,10 @@ func tryTheShells(t *testing.T, deb, node string) {
 		pressTab := openShell(t, inTree+shell, setUp)
 		for typed, want := range completed {
 			// On a busy machine, the node may answer later than a Tab waits.
-			eventually(t, 2*time.Minute, shell+" completes "+typed, func() bool { return pressTab("ollamamax "+typed) == "ollamamax "+want })
+			eventually(t, shell+" completes "+typed, func() bool { return pressTab("ollamamax "+typed) == "ollamamax "+want })
 		}
 	}
-	eventually(t, 2*time.Minute, "fish offers the machines", func() bool {
+	eventually(t, "fish offers the machines", func() bool {
 		return strings.HasSuffix(outputOf(t, "sh", "-c", inTree+`fish -c 'complete -C "ollamamax drain "'`), "node-1\nnode-2\nnode-3\n")
 	})
 
@@ -78,7 +77,7 @@ func openShell(t *testing.T, command, setUp string) (pressTab func(line string) 
 	enter := func(line string) (result []string) {
 		lines++
 		fmt.Fprintf(keys, "%s\n", strings.ReplaceAll(line, "MARK", fmt.Sprintf("line''%d", lines)))
-		eventually(t, 2*time.Minute, "the shell has run "+line, func() bool {
+		eventually(t, "the shell has run "+line, func() bool {
 			result = regexp.MustCompile(fmt.Sprintf(`line%d ([^\r\n]*)\r\n(?s:.*)ready> `, lines)).FindStringSubmatch(screen.String())
 			return result != nil
 		})

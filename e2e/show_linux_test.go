@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -78,7 +77,7 @@ func (p *program) needs(t *testing.T, index int) (what, machine string) {
 	t.Helper()
 	var found [][]string
 	pattern := regexp.MustCompile(`(?m)^need (\w+) (\w+)\.$`)
-	eventually(t, 10*time.Minute, "the browser goes on", func() bool {
+	eventually(t, "the browser goes on", func() bool {
 		select {
 		case <-p.exited:
 			t.Fatalf("the browser has ended: %v", p.err)

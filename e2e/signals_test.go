@@ -41,7 +41,7 @@ func TestANodeReportsThatItsOllamaCrashed(t *testing.T) {
 		home, addr := t.TempDir(), freeAddr(t)
 		ollama := func() *program {
 			p := start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + filepath.Join(home, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}, newest(t), "serve")
-			eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
+			eventually(t, "Ollama answers", func() bool { return responds("http://" + addr + "/api/version") })
 			return p
 		}
 		running := ollama()
@@ -52,7 +52,7 @@ func TestANodeReportsThatItsOllamaCrashed(t *testing.T) {
 				t.Fatalf("%d %s", status, text)
 			}
 		}
-		eventually(t, 20*time.Second, "the node tells how fast the model is", func() bool {
+		eventually(t, "the node tells how fast the model is", func() bool {
 			paces := onlyNode(t, url).Paces
 			return len(paces) == 1 && paces[0].Model == "noise:latest" && paces[0].Now > 1
 		})
@@ -63,9 +63,9 @@ func TestANodeReportsThatItsOllamaCrashed(t *testing.T) {
 			t.Errorf("after a restart: %s", had)
 		}
 		running.kill()
-		eventually(t, 30*time.Second, "the node tells that the engine crashed", func() bool { return symptoms(t, url) == "[engine_crashed]" })
+		eventually(t, "the node tells that the engine crashed", func() bool { return symptoms(t, url) == "[engine_crashed]" })
 		ollama()
-		eventually(t, time.Minute, "the engine is well again", func() bool { return symptoms(t, url) == "[]" })
+		eventually(t, "the engine is well again", func() bool { return symptoms(t, url) == "[]" })
 	})
 	t.Run("an Ollama that it started", func(t *testing.T) {
 		t.Parallel()
@@ -81,7 +81,7 @@ func TestANodeReportsThatItsOllamaCrashed(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 20*time.Second, "the node tells that the engine crashed", func() bool { return symptoms(t, url) == "[engine_crashed]" })
-		eventually(t, 30*time.Second, "the engine runs again", func() bool { return onlyNode(t, url).Engine.Condition == cluster.EngineReady })
+		eventually(t, "the node tells that the engine crashed", func() bool { return symptoms(t, url) == "[engine_crashed]" })
+		eventually(t, "the engine runs again", func() bool { return onlyNode(t, url).Engine.Condition == cluster.EngineReady })
 	})
 }

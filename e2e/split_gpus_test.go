@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
@@ -44,7 +43,7 @@ func TestAModelSplitOverALendersTwoGPUsAndCPUGeneratesTheSameText(t *testing.T) 
 	form(t, a, b)
 	create(t, a.engineURL(), "big", filepath.Join(engineDir(t), "noise.gguf"))
 	c.readWhole(t, a)
-	eventually(t, time.Minute, "all know the model and the lender", func() bool {
+	eventually(t, "all know the model and the lender", func() bool {
 		head, lends := nodeOf(t, b, "a"), nodeOf(t, a, "b").Lends
 		return len(head.Models) == 1 && head.Models[0].Footprint != nil && lends != nil && lends.Free > 0 && lends.GPUs == 2
 	})

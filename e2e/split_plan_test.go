@@ -42,7 +42,7 @@ func TestFiguresOfPlannedSplits(t *testing.T) {
 		_, port, _ := net.SplitHostPort(addr)
 		server = start(t, []string{"OMP_WAIT_POLICY=passive"}, filepath.Join(helpers, "llama-server"),
 			append([]string{"-m", file, "--port", port, "-t", "1", "-c", "2048", "-np", "1", "--fit", "off", "-fa", "on"}, args...)...)
-		eventually(t, time.Minute, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
+		eventually(t, "llama-server answers", func() bool { return responds("http://" + addr + "/health") })
 		return server, "http://" + addr
 	}
 	_, one := run("-ngl", "0")

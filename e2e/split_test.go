@@ -71,7 +71,7 @@ func splitClusterWith(t *testing.T, program string, model []string, parameters m
 	createWith(t, head.engineURL(), "big", file, parameters)
 	c.readWhole(t, head)
 	for _, m := range c.testCluster {
-		eventually(t, time.Minute, "all know the model and the lenders", func() bool {
+		eventually(t, "all know the model and the lenders", func() bool {
 			n := nodeOf(t, m, head.name)
 			lends := nodeOf(t, head, m.name).Lends
 			return len(n.Models) == 1 && n.Models[0].Footprint != nil && len(n.Loaded) == 0 && lends != nil && lends.Free > 0
@@ -197,7 +197,7 @@ func TestASplitResponseThatCannotBeResumedEndsWithAClearErrorAndTheNextOneWorks(
 			t.Fatalf("%s: %d %s", step.command, code, out)
 		}
 	}
-	eventually(t, time.Minute, "b lends again", func() bool { return nodeOf(t, a, "b").Lends.Free > 0 })
+	eventually(t, "b lends again", func() bool { return nodeOf(t, a, "b").Lends.Free > 0 })
 	c.split(t)
 	long := strings.Replace(splitPrompt, ":120,", ":3000,", 1) // it must not end before its machine does
 	for _, tc := range []struct {
@@ -219,7 +219,7 @@ func TestASplitResponseThatCannotBeResumedEndsWithAClearErrorAndTheNextOneWorks(
 		tc.victim.start(t)
 		tc.victim.up(t)
 		c.settled(t)
-		eventually(t, time.Minute, "the model answers again", func() bool {
+		eventually(t, "the model answers again", func() bool {
 			text, problem, _ = c.read(t, tc.entry, nil)
 			return problem == ""
 		})
@@ -270,7 +270,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 			if err := os.WriteFile(files[j], []byte("p2p: {mdns: false}\n"+configure(lends)), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, 20*time.Second, "the machines lend less", func() bool {
+			eventually(t, "the machines lend less", func() bool {
 				n := nodeOf(t, c.testCluster[0], m.name)
 				return n.Lends != nil && n.Lends.Total == int64(lends)
 			})
@@ -281,7 +281,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 			}
 		}
 		var text, problem string
-		eventually(t, time.Minute, "the model answers over the next number of machines", func() bool {
+		eventually(t, "the model answers over the next number of machines", func() bool {
 			text, problem, _ = c.read(t, c.testCluster[i], nil)
 			return problem == "" && len(c.parts(t)) == i+1
 		})

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"testing"
-	"time"
 )
 
 // TestASplitModelSurvivesARollingUpgrade has the head node and its worker run different releases, in both directions.
@@ -38,7 +37,7 @@ func (c *splitCluster) expectWhole(t *testing.T, when string) {
 	t.Helper()
 	for _, entry := range c.testCluster {
 		var text, problem string
-		eventually(t, 2*time.Minute, when+": the split model responds through "+entry.name, func() bool {
+		eventually(t, when+": the split model responds through "+entry.name, func() bool {
 			text, problem, _ = c.read(t, entry, nil)
 			return problem == ""
 		})

@@ -69,7 +69,7 @@ func (h *home) connect(name, pid string, number int) {
 func isolated(t *testing.T, name, hosts string) string {
 	t.Helper()
 	p := start(t, nil, "unshare", "-n", "-u", "-m", "sh", "-c", `hostname "$0" && mount --bind "$1" /etc/hosts && echo ready && exec sleep infinity`, name, hosts)
-	eventually(t, 10*time.Second, name+" is there", func() bool { return strings.Contains(p.output.String(), "ready") })
+	eventually(t, name+" is there", func() bool { return strings.Contains(p.output.String(), "ready") })
 	return strconv.Itoa(p.Process.Pid)
 }
 
@@ -102,7 +102,7 @@ func (h *home) types(m *machine, command string) (string, error) {
 			m.serves.stop(h.t)
 		}
 		m.serves = h.background(m, command)
-		eventually(h.t, 30*time.Second, m.name+" serves", func() bool {
+		eventually(h.t, m.name+" serves", func() bool {
 			_, err := h.types(m, "curl -sf http://127.0.0.1:11435/readyz")
 			return err == nil
 		})
@@ -118,7 +118,7 @@ func (h *home) types(m *machine, command string) (string, error) {
 func (h *home) ownOllama(m *machine, model, modelfile string) {
 	h.t.Helper()
 	h.background(m, "env OLLAMA_FLASH_ATTENTION=0 LLAMA_ARG_FLASH_ATTN=off ollama serve") // see exact
-	eventually(h.t, 30*time.Second, "the Ollama of "+m.name+" answers", func() bool { _, err := h.types(m, "ollama list"); return err == nil })
+	eventually(h.t, "the Ollama of "+m.name+" answers", func() bool { _, err := h.types(m, "ollama list"); return err == nil })
 	if model == "" {
 		return
 	}
@@ -178,7 +178,7 @@ func (h *home) losesTheGeneratingNode(m *machine, command string) string {
 	}
 	response := h.background(m, command)
 	writer := ""
-	eventually(h.t, 2*time.Minute, "a part of the answer is there", func() bool {
+	eventually(h.t, "a part of the answer is there", func() bool {
 		select {
 		case <-response.exited: // it takes less than a second, and may have ended between two looks
 			if response.err != nil {
@@ -196,7 +196,7 @@ func (h *home) losesTheGeneratingNode(m *machine, command string) string {
 	h.t.Logf("%s is unplugged", writer)
 	at := time.Now()
 	<-response.exited
-	eventually(h.t, 10*time.Second, "the end of the answer has been read", func() bool { // the process may have ended before
+	eventually(h.t, "the end of the answer has been read", func() bool { // the process may have ended before
 		text := response.output.String()
 		return strings.Contains(text, `"done":true`) || strings.Contains(text, `"error"`)
 	})
@@ -205,7 +205,7 @@ func (h *home) losesTheGeneratingNode(m *machine, command string) string {
 	}
 	h.t.Logf("the answer ended %.1f s later, whole", time.Since(at).Seconds())
 	h.within(h.network, "ip link set "+writer+" up")
-	eventually(h.t, 60*time.Second, writer+" is back", func() bool {
+	eventually(h.t, writer+" is back", func() bool {
 		text, _ := h.types(entry, "ollamamax status --json")
 		return gjson.Get(text, `nodes.#(name=="`+writer+`").condition`).String() == "alive"
 	})
@@ -248,7 +248,7 @@ func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
 		text, err := h.types(phone, fmt.Sprintf("KEY=%s MODEL=m FIRST=%s node %s/phone.mjs", key, first, npm.dir))
 		return strings.TrimSpace(text), err
 	}
-	eventually(t, 20*time.Second, "the phone finds both machines", func() bool {
+	eventually(t, "the phone finds both machines", func() bool {
 		text, err := asks("10.11.43.1")
 		return err == nil && strings.HasPrefix(text, "10.11.43.1 ") && strings.HasSuffix(text, " 2")
 	})
@@ -268,7 +268,7 @@ func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
 		t.Errorf("%.1f s after studio is unplugged: %s %v", time.Since(at).Seconds(), text, err)
 	}
 	t.Logf("%.1f s after studio is unplugged it has an answer: %s", time.Since(at).Seconds(), text)
-	eventually(t, 20*time.Second, "studio's address is withdrawn", func() bool {
+	eventually(t, "studio's address is withdrawn", func() bool {
 		text, err := asks("")
 		return err == nil && text == "10.11.43.2 tower 1"
 	})

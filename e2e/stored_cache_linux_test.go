@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 	membership "github.com/ollamamax/ollamamax/internal/member"
@@ -82,7 +81,7 @@ func startCacheNode(t *testing.T, archive string) *member {
 		t.Fatal(err)
 	}
 	create(t, m.url, "m", weights)
-	eventually(t, time.Minute, "the node lists the model", func() bool { return len(nodeOf(t, m, m.name).Models) > 0 })
+	eventually(t, "the node lists the model", func() bool { return len(nodeOf(t, m, m.name).Models) > 0 })
 	return m
 }
 

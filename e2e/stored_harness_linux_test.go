@@ -107,7 +107,7 @@ func (r *room) shows(node, command, part string) gjson.Result {
 // until waits for a condition. It looks rarely, because each look starts a process.
 func (r *room) until(what string, ok func() bool) {
 	r.t.Helper()
-	eventually(r.t, time.Minute, what, func() bool {
+	eventually(r.t, what, func() bool {
 		if ok() {
 			return true
 		}

@@ -40,7 +40,7 @@ func aDeadlockIsAFaultWhoseRemedyWorks(t *testing.T) {
 	response := inBackground(func() error { return short(o.node, "sentence") })
 	began := time.Now()
 
-	eventually(t, 2*stuckWithin, "the node reports the deadlock", func() bool { return len(o.openFaults(t)) > 0 })
+	eventually(t, "the node reports the deadlock", func() bool { return len(o.openFaults(t)) > 0 })
 	fault := o.openFaults(t)[0]
 	t.Logf("after %v: %s. %s. %s. %s.", time.Since(began).Round(time.Second), fault.What, fault.Cause, fault.Cluster, fault.Advice)
 	if !strings.Contains(fault.Advice, "`ollama stop noise`") {
@@ -54,7 +54,7 @@ func aDeadlockIsAFaultWhoseRemedyWorks(t *testing.T) {
 		t.Fatalf("ollama stop: %v: %s", err, output)
 	}
 	awaitResponse(t, response)
-	eventually(t, 2*time.Minute, "the fault is over", func() bool { return len(o.openFaults(t)) == 0 })
+	eventually(t, "the fault is over", func() bool { return len(o.openFaults(t)) == 0 })
 }
 
 func aLongLoadIsNoFault(t *testing.T) {
@@ -64,7 +64,7 @@ func aLongLoadIsNoFault(t *testing.T) {
 	}
 	response := inBackground(func() error { return short(o.node, "sentence") })
 	var loading int
-	eventually(t, 30*time.Second, "the load has begun", func() bool {
+	eventually(t, "the load has begun", func() bool {
 		loading = o.runnerWith(t, "/bin/sh")
 		return loading != 0
 	})
@@ -123,7 +123,7 @@ func startWatchedOllama(t *testing.T) *watchedOllama {
 	addr := freeAddr(t)
 	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1"}
 	o := &watchedOllama{slowDisk: slowDisk{url: "http://" + addr, marker: marker}, ollama: start(t, env, command, "serve")}
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
 	for _, model := range []string{"noise", "sentence"} {
 		create(t, o.url, model, filepath.Join(engineDir(t), model+".gguf"))
 	}
@@ -145,7 +145,7 @@ func (o *watchedOllama) deadlock(t *testing.T) {
 				resp.Body.Close()
 			}
 		}()
-		eventually(t, 30*time.Second, "Ollama waits to reload the model", func() bool {
+		eventually(t, "Ollama waits to reload the model", func() bool {
 			return strings.Contains(o.ollama.output.String(), "waiting for pending requests to complete")
 		})
 		ask(t, "POST", o.url+"/api/generate", `{"model":"noise","keep_alive":-1,"options":{"num_thread":1}}`)

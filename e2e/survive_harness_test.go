@@ -17,7 +17,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -183,7 +182,7 @@ func (m *scriptedMachine) start(t *testing.T, name, ollama, config string) {
 		"OLLAMA_CONTEXT_LENGTH=2048", fmt.Sprint("OLLAMA_NUM_PARALLEL=", len(m.accidents)), "SCRIPTED_TOKENS=" + tokens.URL,
 	}, ollama, "serve")
 	m.engine = "http://" + addr
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(m.engine + "/api/version") })
 	create(t, m.engine, "base", filepath.Join(engineDir(t), "sentence.gguf"))
 	f := m.family
 	createFrom(t, m.engine, "m", "base", map[string]any{"renderer": f.renderer, "parser": f.parser, "template": f.template})

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -136,7 +135,7 @@ func survive(t *testing.T, ollama string, f family) {
 		})
 	}
 	for i, a := range all {
-		eventually(t, 15*time.Second, a.name+" on "+paths[i]+" is at its accident", func() bool {
+		eventually(t, a.name+" on "+paths[i]+" is at its accident", func() bool {
 			first.mu.Lock()
 			defer first.mu.Unlock()
 			return first.stopped[i] && (a.seen == "" || strings.Contains(streams[i].String(), a.seen+"b"))

@@ -58,7 +58,7 @@ func (p *tourist) run(s step) (string, error) {
 			m.serves.stop(p.t)
 		}
 		m.serves = h.background(m, atATerminal("exec "+s.command))
-		eventually(p.t, time.Minute, m.name+" is ready", func() bool {
+		eventually(p.t, m.name+" is ready", func() bool {
 			_, err := h.types(m, "curl -sf http://127.0.0.1:11435/readyz")
 			return err == nil
 		})

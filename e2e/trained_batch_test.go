@@ -31,7 +31,7 @@ func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
 	for _, engine := range engines {
 		ask(t, "POST", engine+"/api/embed", `{"model":"embed","input":"load"}`)
 	}
-	eventually(t, time.Minute, "the first node can use all machines", func() bool { return c.usable(t, c[0], "embed") })
+	eventually(t, "the first node can use all machines", func() bool { return c.usable(t, c[0], "embed") })
 
 	texts := make([]string, 70)
 	for i := range texts {

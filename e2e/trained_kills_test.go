@@ -67,7 +67,7 @@ func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 		q, path := questions[i%len(questions)], chatRoutes[i%len(chatRoutes)]
 		shorter := min(whole["older"][q.text].pieces, whole["newest"][q.text].pieces)
 		at := place{pieces: 1 + random.IntN(shorter-1), share: random.Float64()}
-		eventually(t, time.Minute, "the door can use both machines", func() bool { return c.usable(t, entry, "chat") })
+		eventually(t, "the door can use both machines", func() bool { return c.usable(t, entry, "chat") })
 		tap.next(at)
 		p := chatPrompt(fmt.Sprint("kill-", i), path, q.text, trainedLimit)
 		wait := askAll(t.Context(), entry.url, []prompt{p})
@@ -169,14 +169,14 @@ func (c testCluster) named(name string) *member {
 // returns the node that generates it.
 func haltedWriter(t *testing.T, tap *wiretap, entry *member, p prompt, at place) string {
 	t.Helper()
-	eventually(t, time.Minute, "an engine has the request", func() bool { return len(tap.recorded()) > 0 })
+	eventually(t, "an engine has the request", func() bool { return len(tap.recorded()) > 0 })
 	first := tap.recorded()[0]
 	select {
 	case <-first.halted:
 	case <-time.After(time.Minute):
 		t.Fatalf("%s did not reach piece %d: %+v", p.ID, at.pieces, first.written())
 	}
-	eventually(t, time.Minute, "the door has the pieces", func() bool { return underWay(t, entry)[p.ID].Pieces >= int64(at.pieces) })
+	eventually(t, "the door has the pieces", func() bool { return underWay(t, entry)[p.ID].Pieces >= int64(at.pieces) })
 	return first.node
 }
 

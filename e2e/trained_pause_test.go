@@ -36,7 +36,7 @@ func TestFieldTrainedJobIsPausedForQuestions(t *testing.T) {
 	args := []string{"--engine-url", engine, "--config", configured(t, unfrozen)}
 	node := &member{name: "home", dataDir: filepath.Join(t.TempDir(), "home"), args: args}
 	c := form(t, node)
-	eventually(t, time.Minute, "the node sees the loaded model", func() bool { return c.usable(t, node, "chat") })
+	eventually(t, "the node sees the loaded model", func() bool { return c.usable(t, node, "chat") })
 
 	for i, id := range []string{"streamed", "whole"} {
 		t.Run(id, func(t *testing.T) {
@@ -77,7 +77,7 @@ func (w withLowPriority) RoundTrip(r *http.Request) (*http.Response, error) {
 func interruptJob(t *testing.T, node *member, id string) time.Time {
 	t.Helper()
 	due := underWay(t, node)[id].Pieces + piecesPerQuestion
-	eventually(t, 20*time.Second, "the job generates", func() bool { return underWay(t, node)[id].Pieces >= due })
+	eventually(t, "the job generates", func() bool { return underWay(t, node)[id].Pieces >= due })
 	asked := time.Now()
 	response := undisturbed(t, node.url, []prompt{chatPrompt("question", "/api/chat", "What is the capital of France?", 8)})[0]
 	t.Logf("the question's first token came after %v: %q", response.Lines[0].At.Sub(asked), response.Text)

@@ -185,7 +185,7 @@ func TestFiguresOfATransferBesidePrompts(t *testing.T) {
 		}
 		return n
 	}
-	eventually(t, 60*time.Second, "the transfer runs", func() bool { return have() > 0 })
+	eventually(t, "the transfer runs", func() bool { return have() > 0 })
 	firstTokens(t, entry.url, perSecond, time.Second) // it has made way
 	began, first := time.Now(), have()
 	with50, with99 := measure(with)

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -18,7 +17,7 @@ func realLlamaMember(t *testing.T, model string, flags ...string) *member {
 		"--model", filepath.Join(engineDir(t), model+".gguf"), "--alias", model)...)
 	m := &member{name: model, dataDir: filepath.Join(t.TempDir(), model), engine: "http://" + addr}
 	m.args = []string{"--engine", "llama-server", "--engine-url", m.engine}
-	eventually(t, time.Minute, "the llama-server has loaded its model", func() bool { return responds(m.engine + "/health") })
+	eventually(t, "the llama-server has loaded its model", func() bool { return responds(m.engine + "/health") })
 	return m
 }
 

@@ -64,7 +64,7 @@ func TestMembersThatMovedFindEachOtherOnTheLocalNetwork(t *testing.T) {
 	t.Logf("both had moved; settled %v after the last start", time.Since(began).Round(time.Millisecond))
 	s, _ := status(t, stranger)
 	id := s.Nodes[0].ID
-	eventually(t, 30*time.Second, "the stranger is seen, and is no member", func() bool {
+	eventually(t, "the stranger is seen, and is no member", func() bool {
 		s, ok := status(t, a)
 		return ok && len(s.Nodes) == 2 && slices.ContainsFunc(s.Pending, func(p api.Stranger) bool { return p.ID == id })
 	})

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // lockedOllama runs an Ollama whose model folder this process cannot read, as if another user ran it. The folder is in a private mount.
@@ -18,7 +17,7 @@ func lockedOllama(t *testing.T) (url, models string) {
 	start(t, []string{"HOME=" + home, "OLLAMA_MODELS=" + models, "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"},
 		"unshare", "-m", "sh", "-c", `mount -t tmpfs none "$HOME" && exec "$0" serve`, newest(t))
 	url = "http://" + addr
-	eventually(t, 30*time.Second, "Ollama answers", func() bool { return responds(url + "/api/version") })
+	eventually(t, "Ollama answers", func() bool { return responds(url + "/api/version") })
 	return url, models
 }
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -36,7 +35,7 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 			t.Fatalf("%v: status %d, want %d and %q:\n%s", args, code, status, part, text)
 		}
 	}
-	eventually(t, 30*time.Second, "the second replica", func() bool { return len(heldBy(t, c[1], path)) == 2 })
+	eventually(t, "the second replica", func() bool { return len(heldBy(t, c[1], path)) == 2 })
 	want(0, "current", "update", "--check")
 
 	registry.Store(second)
@@ -46,7 +45,7 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 		t.Errorf("the check has downloaded %d bytes of the weights", sent)
 	}
 	want(0, "updated", "update")
-	eventually(t, 10*time.Second, "both Ollamas have the new version", func() bool {
+	eventually(t, "both Ollamas have the new version", func() bool {
 		held := heldBy(t, c[1], path)
 		return held["a"] == latest.Model && held["b"] == latest.Model
 	})

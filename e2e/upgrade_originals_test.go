@@ -88,7 +88,7 @@ func (h *mixedHome) deleteAll(originals map[string]string, ordinary string) {
 	h.pc.stop(h.t)
 	h.deleteThroughServer(originals, ordinary, ":off")
 	h.startPC()
-	eventually(h.t, time.Minute, "the ordinary replicas leave the PC", func() bool {
+	eventually(h.t, "the ordinary replicas leave the PC", func() bool {
 		held := h.ollama.tags(h.t)
 		return held[ordinary+":on"] == "" && held[ordinary+":off"] == ""
 	})
@@ -180,7 +180,7 @@ func (h *mixedHome) createBoth(when string) {
 		if status, text := ask(h.t, "POST", h.pc.url+"/api/create", body); status != http.StatusOK {
 			h.t.Fatalf("create %s: got %d %s, want 200", name, status, text)
 		}
-		eventually(h.t, time.Minute, "the server has the replicas", func() bool {
+		eventually(h.t, "the server has the replicas", func() bool {
 			return len(heldBy(h.t, h.server, "imported-"+name)) == 2 && len(heldBy(h.t, h.server, "created-"+name)) == 2
 		})
 	}

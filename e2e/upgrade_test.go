@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
@@ -99,7 +98,7 @@ func (u *upgrade) underLoad(m *member, asked ...*member) {
 	}
 	moreResponses := func() {
 		enough := answered.Load() + int64(len(u.prompts))
-		eventually(u.t, time.Minute, "the clients get answers", func() bool { return answered.Load() >= enough })
+		eventually(u.t, "the clients get answers", func() bool { return answered.Load() >= enough })
 	}
 	moreResponses()
 	u.drain(m)
@@ -153,7 +152,7 @@ func (u *upgrade) change(m *member, command string, state cluster.ServiceState) 
 	if text, code := run(u.t, command, m.name, "--api", m.url); code != 0 {
 		u.t.Fatalf("%s %s: %d %s", command, m.name, code, text)
 	}
-	eventually(u.t, time.Minute, "all see that "+m.name+" is "+string(state), func() bool {
+	eventually(u.t, "all see that "+m.name+" is "+string(state), func() bool {
 		return !slices.ContainsFunc(u.nodes, func(at *member) bool { return nodeOf(u.t, at, m.name).State != state })
 	})
 }

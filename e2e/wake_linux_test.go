@@ -144,13 +144,13 @@ func (s *sleeper) resume() {
 // obey waits until the node asks its system for sleep, and then sleeps.
 func (s *sleeper) obey() {
 	s.c.t.Helper()
-	eventually(s.c.t, time.Minute, s.name+" goes to sleep", func() bool { return os.Remove(filepath.Join(s.dir, "suspend")) == nil })
+	eventually(s.c.t, s.name+" goes to sleep", func() bool { return os.Remove(filepath.Join(s.dir, "suspend")) == nil })
 	s.suspend()
 }
 
 func seesAsleep(t *testing.T, m *member, name string) {
 	t.Helper()
-	eventually(t, time.Minute, m.name+" sees "+name+" asleep", func() bool { return nodeOf(t, m, name).Asleep })
+	eventually(t, m.name+" sees "+name+" asleep", func() bool { return nodeOf(t, m, name).Asleep })
 }
 
 func wakesFor(t *testing.T, through *member, model, node string) {
@@ -167,7 +167,7 @@ func (c *chaos) prints(m *member, command, want string) {
 	c.t.Helper()
 	text := ""
 	defer func() { c.t.Logf("$ ollamamax %s\n%s", command, text) }()
-	eventually(c.t, time.Minute, command+" prints "+want, func() bool {
+	eventually(c.t, command+" prints "+want, func() bool {
 		text, _ = c.types(c.machines[m.name], "HOME="+homeDir(c.t)+" "+binary+" "+command+" --api "+m.url) // doctor fails if it finds something
 		if !strings.Contains(text, want) {
 			time.Sleep(time.Second)
@@ -195,7 +195,7 @@ func TestTheFounderOfTwoSleepsByItsOwnersRuleAndWakesForItsModel(t *testing.T) {
 	tower, mini := c.maySleep(c.members[0], "after: 5s"), c.members[1]
 	tower.write("idle", "IdleHint=no")
 	form(t, c.members...)
-	eventually(t, time.Minute, "only mini votes", func() bool { s, _ := status(t, mini); return s.Leader == "mini" && s.Voters == 1 })
+	eventually(t, "only mini votes", func() bool { s, _ := status(t, mini); return s.Leader == "mini" && s.Voters == 1 })
 	c.prints(mini, "nodes", "tower stays awake: a user is active on it")
 	engine := engineAddress.FindStringSubmatch(tower.output.String())[1]
 	direct := c.background(c.machines["tower"], "bash -c 'exec sleep 600 3<>/dev/tcp/"+strings.Replace(engine, ":", "/", 1)+"'")
@@ -216,7 +216,7 @@ func TestTheFounderOfTwoSleepsByItsOwnersRuleAndWakesForItsModel(t *testing.T) {
 		t.Fatalf("%d packets without need; the models are %s", tower.packets.Load(), tags)
 	}
 	wakesFor(t, mini, "tower", "tower")
-	eventually(t, time.Minute, "work keeps the system awake", func() bool {
+	eventually(t, "work keeps the system awake", func() bool {
 		generate(t, mini, "tower", "more")
 		return tower.has("held")
 	})
@@ -329,7 +329,7 @@ func TestAMachineSaysWhatKeepsItFromSleeping(t *testing.T) {
 	c.prints(far, "nodes", "Access denied")
 	c.prints(far, "doctor", "sudo ollamamax install")
 	c.within(c.network, "ip link add cable up type bridge && ip link set house0 master cable && ip link set house1 master cable")
-	eventually(t, time.Minute, "with a real neighbour it sleeps", func() bool { return tower.has("suspend") })
+	eventually(t, "with a real neighbour it sleeps", func() bool { return tower.has("suspend") })
 }
 
 func TestASlowMachineAnswersWhileAQuickOneWakes(t *testing.T) {
@@ -365,7 +365,7 @@ func TestASlowMachineAnswersWhileAQuickOneWakes(t *testing.T) {
 	if resp := long(); resp.StatusCode != 200 || resp.Header.Get("X-Ollamamax-Node") != "mini" {
 		t.Fatalf("nobody answers meanwhile: %v", resp)
 	}
-	eventually(t, 20*time.Second, "a long answer wakes it", func() bool { return tower.packets.Load() > 0 })
+	eventually(t, "a long answer wakes it", func() bool { return tower.packets.Load() > 0 })
 	tower.deaf.Store(false)
 	c.members.settled(t)
 	wakesFor(t, mini, "m", "tower")
@@ -381,7 +381,7 @@ func watchHold(t *testing.T, m *member) (settings string, holds func(bool)) {
 	return "}\nsleep: {wake: true, after: 5s, command: ['false']", func(want bool) {
 		t.Helper()
 		since := time.Now()
-		eventually(t, 40*time.Second, fmt.Sprint(m.name, " forbids sleep: ", want), func() bool {
+		eventually(t, fmt.Sprint(m.name, " forbids sleep: ", want), func() bool {
 			if s.has("held") != want {
 				since = time.Now()
 			}
@@ -401,7 +401,7 @@ func TestBothMachinesStayAwakeForACopy(t *testing.T) {
 	form(t, a, b)
 	sender(false)
 	pull := start(t, []string{"HOME=" + homeDir(t)}, binary, "pull", "big:v1", "--replicas", "2", "--api", b.url)
-	eventually(t, time.Minute, "the copy begins", func() bool { // before that, the engine asks the registry in vain
+	eventually(t, "the copy begins", func() bool { // before that, the engine asks the registry in vain
 		return slices.ContainsFunc(transfers(t, b), func(c api.Transfer) bool { return c.Digest != "" })
 	})
 	pull.kill() // the copy goes on without a request
@@ -476,7 +476,7 @@ func TestAMachineThatMaySleepButOnlySwapsKeepsItsResponse(t *testing.T) {
 		_, err := complete(mini.url+"/api/generate", `{"model":"tower","prompt":"x"}`)
 		done <- err
 	}()
-	eventually(t, time.Minute, "the time to wake is over", func() bool { return strings.Contains(mini.output.String(), "did not wake") })
+	eventually(t, "the time to wake is over", func() bool { return strings.Contains(mini.output.String(), "did not wake") })
 	time.Sleep(time.Second)
 	tower.signal(syscall.SIGCONT)
 	if err := <-done; err != nil {
