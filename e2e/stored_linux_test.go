@@ -28,6 +28,9 @@ func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
 		r := newRoom(t, http.NotFoundHandler())
 		facts := r.unpack(folder)
 		r.checkState(facts)
+		if facts.CreatorKey != "" {
+			r.checkOriginRecords()
+		}
 		if facts.Engines {
 			r.startEngines()
 		}
@@ -50,6 +53,9 @@ func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
 		}
 		r.checkReplicaOwners(filepath.Base(folder) != "56f18c2") // that release did not note which replicas it had made
 		r.checkBackup()
+		if facts.CreatorKey != "" {
+			r.checkCreator(facts.CreatorKey)
+		}
 	})
 }
 

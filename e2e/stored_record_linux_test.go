@@ -27,6 +27,8 @@ type storedFacts struct {
 	Engines     bool `json:"engines,omitempty"`
 	// Consents are the confirmations of updates in the State.
 	Consents json.RawMessage `json:"consents,omitempty"`
+	// CreatorKey is the API key that has created the model signed. Releases before 0.9.0 have none.
+	CreatorKey string `json:"creator_key,omitempty"`
 }
 
 // lasting has the parts of each command's output that a restart must not change.
@@ -36,7 +38,7 @@ var lasting = map[string]string{
 	"models":          `models.#.{name,wanted,"replicas":replicas.#.{node,digest,size}}`,
 	"key list":        "keys",
 	"user list":       "@this",
-	"usage":           "usage.#.{user,key,model,requests,prompt_tokens,output_tokens,took}",
+	"usage":           "usage.#.{user,key,client,model,requests,prompt_tokens,output_tokens,took}",
 	"audit":           "entries",
 	"audit --refused": "entries",
 	"config get":      "values",
@@ -80,6 +82,7 @@ func TestRecordWhatIsStored(t *testing.T) {
 	r.addModels()
 	r.addUpdatedModel(registry)
 	r.addUsers(&facts)
+	r.addCreatedModels(&facts)
 	r.addEngines(&facts)
 	r.addClusterSettings()
 	r.at("studio", "backup /mnt/backup.json")
