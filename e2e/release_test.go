@@ -17,7 +17,7 @@ import (
 const oldestPeer = "466aa22"
 
 // newestPeer is the latest release.
-const newestPeer = "453534b"
+const newestPeer = "1d6b3a3"
 
 // releases has a folder for each release, with what the release offered and stored. Nothing ever rewrites these files.
 const releases = "testdata/releases"

@@ -21,6 +21,7 @@ func TestAnUpgradedNodeLosesNoOriginalToAnOlderLeader(t *testing.T) {
 		"0.6.0": func(t *testing.T) { keepsOriginals(t, "a970472") },
 		"0.7.0": func(t *testing.T) { keepsOriginals(t, "3b2fc5e") },
 		"0.8.0": func(t *testing.T) { keepsOriginals(t, "453534b") },
+		"0.9.0": func(t *testing.T) { keepsOriginals(t, "1d6b3a3") },
 	})
 }
 
