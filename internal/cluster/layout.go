@@ -48,9 +48,6 @@ func (l Layer) Memory(tokens int) int64 {
 // any of them fails.
 const MaxLenders = 3
 
-// GPUHeadroom is the VRAM, in bytes, that a split model leaves free on each GPU for everything other than its layers.
-const GPUHeadroom = 1 << 30
-
 // GPU is a GPU that may compute layers of a split model.
 type GPU struct {
 	Name string // as llama.cpp's programs call it

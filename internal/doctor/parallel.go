@@ -28,10 +28,8 @@ const (
 
 	// maxSuggestedSlots is the most slots that are suggested.
 	maxSuggestedSlots = 4
-	// gpuHeadroom is the VRAM that llama.cpp leaves free and that the driver takes, with a margin for errors of the estimate.
-	gpuHeadroom = 1536 << 20
-	// sharedPart is the part of the free VRAM that a model may need before Ollama evicts another one for it.
-	sharedPart = 0.8
+	// estimateMargin is added to the VRAM reserve for errors of the estimate, which is all that the suggestion rests on.
+	estimateMargin = 256 << 20
 )
 
 // oneSlotFamilies are the architectures to which Ollama 0.40.4 gives one slot, whatever OLLAMA_NUM_PARALLEL says.
@@ -154,6 +152,7 @@ func hasRoomForSlots(n *cluster.Node, busiest cluster.Model, requests map[string
 		available += l.VRAM
 	}
 	available = min(available, vram.Total)
+	reserve := int64(cluster.VRAMReserve + estimateMargin)
 
 	size := func(name string, slots int) int64 {
 		m, _ := n.Model(name)
@@ -161,12 +160,12 @@ func hasRoomForSlots(n *cluster.Node, busiest cluster.Model, requests map[string
 	}
 	fitsBeside := func(name, loaded string, slots int) bool {
 		free := available - size(loaded, slots)
-		return size(name, slots) <= min(int64(sharedPart*float64(free)), free-gpuHeadroom)
+		return cluster.VRAMToLoadBeside(size(name, slots), reserve) <= free
 	}
 
 	for name := range requests {
 		grows := name == cluster.CanonicalModel(busiest.Name) || size(name, slots) > size(name, 1)
-		if grows && size(name, slots) > available-gpuHeadroom {
+		if grows && size(name, slots) > available-reserve {
 			return false
 		}
 		for other := range requests {

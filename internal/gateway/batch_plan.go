@@ -118,8 +118,8 @@ func (e batchEngine) mustEvict() bool {
 		used += other.VRAM
 	}
 
-	// Ollama loads a further model only if it takes at most four fifths of the free VRAM.
-	return total > 0 && used > 0 && e.holder.Model.Size > (total-used)*4/5
+	needed := cluster.VRAMToLoadBeside(e.holder.Model.Size, 0)
+	return total > 0 && used > 0 && needed > total-used
 }
 
 // hasWork reports whether a further engine could get texts.

@@ -229,11 +229,9 @@ func (engine *engineState) victims(stats *modelStats, machine *cluster.Machine, 
 		return []*modelStats{stats}, true
 	}
 
-	// An Ollama loads a second model if it takes at most four fifths of the GPU's free memory, so a quarter of its size must stay free.
-	// For a small model, the VRAM that the driver takes and that llama.cpp leaves free is more than that.
-	const headroom = 1280 << 20
 	vram := machine.ForModels().Fast.Total
-	byVRAM := max(engine.mostLoaded, vram-max(stats.size/4, headroom))
+	mustStayFree := cluster.VRAMToLoadBeside(stats.size, cluster.VRAMReserve) - stats.size
+	byVRAM := max(engine.mostLoaded, vram-mustStayFree)
 	limit := cmp.Or(engine.memoryLimit, byVRAM)
 
 	// The learned limit is the sum of two models that did not fit together, so it may exceed the VRAM.

@@ -12,8 +12,6 @@ import (
 const (
 	// ramPart is the part of the memory that a model may take.
 	ramPart = 0.75
-	// sharedPart is the part of the remaining memory that a model may need before Ollama evicts other models for it.
-	sharedPart = 0.8
 	// blindGrowth is the number of bytes that a KV cache may always take if the size of the RAM is unknown.
 	blindGrowth = 2 << 30
 	// unbounded is larger than any window. It stands for a limit that does not apply.
@@ -45,7 +43,7 @@ func (f *Facts) bounds() bounds {
 	}
 	inVRAM := 0
 	if f.Memory.VRAM > 0 {
-		inVRAM = b.cost.tokensIn(float64(f.Memory.VRAM - gpuHeadroom))
+		inVRAM = b.cost.tokensIn(float64(f.Memory.usableVRAM()))
 		b.expected = inVRAM
 	}
 	allowed := min(f.Setting, f.Trained)
@@ -223,7 +221,7 @@ func (f *Facts) largestBeside(c Cost, others int64) int {
 	if others == 0 || total == 0 {
 		return unbounded
 	}
-	return c.tokensIn(sharedPart * float64(total-others))
+	return c.tokensIn(cluster.SharedPart * float64(total-others))
 }
 
 // FitsBeside reports whether the model, with its default window, is expected to fit beside the pinned and busy ones.

@@ -63,6 +63,9 @@ type Memory struct {
 	Others int64
 }
 
+// usableVRAM returns the largest size with which a model stays wholly in VRAM.
+func (m Memory) usableVRAM() int64 { return m.VRAM - cluster.VRAMReserve }
+
 // protected returns the size of all other models that a larger window must not evict.
 func (m Memory) protected() int64 { return m.Pinned + m.Busy }
 

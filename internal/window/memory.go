@@ -6,12 +6,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-const (
-	// gpuHeadroom is the VRAM that llama.cpp leaves free, and that the driver takes for its process.
-	gpuHeadroom = 1280 << 20
-	// step is the multiple of tokens to which windows are rounded.
-	step = 1024
-)
+// step is the multiple of tokens to which windows are rounded.
+const step = 1024
 
 // Cost estimates the memory that a model takes, in bytes: a fixed part, and a part for each token of its window.
 type Cost struct {

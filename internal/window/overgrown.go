@@ -12,7 +12,7 @@ func (f *Facts) FitsInstead(l cluster.Loaded, asked int) int {
 	asked = cmp.Or(asked, f.baseline())
 
 	// If the GPU has room for the whole model, then num_gpu limits its layers, or a game has ended since the load.
-	hasRoom := l.Size <= f.Memory.VRAM-gpuHeadroom
+	hasRoom := l.Size <= f.Memory.usableVRAM()
 	if hasRoom || f.Has(asked, Spilled) {
 		return 0
 	}

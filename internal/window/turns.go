@@ -1,6 +1,10 @@
 package window
 
-import "time"
+import (
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
 
 // A grown window may leave no room for a second model. Each of them then evicts the other, so they take turns. Once the node has seen
 // that, it prefers a window with which both can stay loaded. That is never a limit: a prompt that needs more still gets it.
@@ -42,7 +46,7 @@ func (f *Facts) besideRivals(c Cost) int {
 	if total == 0 {
 		return f.Rivals.Tokens
 	}
-	return min(f.Rivals.Tokens, c.tokensIn(float64(total)-float64(f.Rivals.Size)/sharedPart))
+	return min(f.Rivals.Tokens, c.tokensIn(float64(total)-float64(f.Rivals.Size)/cluster.SharedPart))
 }
 
 // takesTurns reports whether the model has rivals for which a smaller window may leave room. Beside a pinned model it does not try
@@ -63,7 +67,7 @@ func (n Need) roomBesideRivals() int {
 func (d *decision) preferred() int {
 	// If both fit with room to spare, the eviction had another cause, such as OLLAMA_MAX_LOADED_MODELS.
 	together := d.cost.bytesFor(d.Rivals.Tokens) + float64(d.Rivals.Size)
-	if together <= sharedPart*float64(d.Memory.shared()) {
+	if together <= cluster.SharedPart*float64(d.Memory.shared()) {
 		return unbounded
 	}
 

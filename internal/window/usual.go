@@ -22,7 +22,7 @@ func (d *decision) usual() int {
 	tokens := min(d.Usual, d.expected, d.ceiling, d.largestBeside(d.cost, d.Memory.Others))
 	if d.Memory.VRAM > 0 {
 		// The expected window covers all that have fitted before, although a game may have begun since.
-		tokens = min(tokens, d.cost.tokensIn(float64(d.Memory.VRAM-gpuHeadroom)))
+		tokens = min(tokens, d.cost.tokensIn(float64(d.Memory.usableVRAM())))
 	}
 
 	if !cluster.WorthGrowing(d.baseline(), tokens) {

@@ -155,5 +155,5 @@ func withDriverShare(l cluster.Loaded) int64 {
 	if l.VRAM == 0 {
 		return 0
 	}
-	return l.VRAM + driverShare
+	return l.VRAM + cluster.DriverShare
 }

@@ -13,11 +13,9 @@ package gpufit
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
 const (
-	// driverShare is the least VRAM that the driver takes for each runner.
-	driverShare = 256 << 20
-	// fullAfterSpill is the most VRAM that stays free if llama.cpp has moved layers to the CPU: its reserve of 1 GiB, and room for
+	// fullAfterSpill is the most VRAM that stays free if llama.cpp has moved layers to the CPU: its headroom, and room for
 	// less than a layer.
-	fullAfterSpill = 1792 << 20
+	fullAfterSpill = cluster.GPUHeadroom + 768<<20
 	// fullAfterPaging is the most VRAM that stays free while the driver pages. If llama.cpp sees all programs, it leaves more.
 	fullAfterPaging = 512 << 20
 	// estimateError is how much less than its size a load that has fitted may take.
@@ -64,7 +62,7 @@ func judge(load Load, after usage, mayPage bool) cluster.Loaded {
 		return l
 	}
 
-	takenByModel := after.taken - driverShare
+	takenByModel := after.taken - cluster.DriverShare
 	lacking := l.Size - takenByModel
 	looksPaged := after.free < fullAfterPaging
 	isFull := looksPaged || (showsOnlyDraft && after.free < fullAfterSpill)
@@ -98,7 +96,7 @@ func sizesOfSpill(load Load, size int64, after usage) (total, vram int64) {
 	vram = int64(float64(size) * float64(load.VRAM) / float64(load.Size))
 
 	// Only the driver knows how much of the buffers that Ollama leaves out is on the GPU.
-	takenByModel := after.taken - driverShare
+	takenByModel := after.taken - cluster.DriverShare
 	driverKnows := after.free < fullAfterSpill && takenByModel > 0
 	if size != load.Size && driverKnows {
 		vram = min(vram, takenByModel)

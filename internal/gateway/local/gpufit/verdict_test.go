@@ -68,7 +68,7 @@ func (p *pc) load(shape cluster.Footprint, tokens int, estimateError int64) (spa
 
 	options := cluster.LoadOptions{Tokens: tokens}
 	size := shape.Estimate(options).GPU() + estimateError
-	spare = p.free() - driverShare - size
+	spare = p.free() - cluster.DriverShare - size
 	onGPU := size
 	if !p.pages {
 		spare -= reserve
@@ -83,7 +83,7 @@ func (p *pc) load(shape cluster.Footprint, tokens int, estimateError int64) (spa
 		l.VRAM = int64(float64(l.Size) * float64(onGPU) / float64(size))
 	}
 	p.loads = append(p.loads, Load{Loaded: l, Shape: shape, Options: options})
-	p.demands = append(p.demands, onGPU+driverShare)
+	p.demands = append(p.demands, onGPU+cluster.DriverShare)
 	return spare
 }
 
