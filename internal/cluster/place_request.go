@@ -20,9 +20,9 @@ type PlaceRequest struct {
 	Update bool `json:"update,omitempty"`
 	// Manifest is a node that has the model's manifest. If it has just got the model itself, the leader counts that replica.
 	Manifest NodeID `json:"manifest,omitempty"`
-	// Asked is the node on which a user asked for the model, if there is one.
-	Asked NodeID `json:"asked,omitempty"`
-	// SparesDeleted says that the pull speaks only for the machine Asked. A node whose owner has deleted the model then gets it back only
+	// EntryNode is the node on which a user asked for the model, if there is one.
+	EntryNode NodeID `json:"asked,omitempty"`
+	// SparesDeleted says that the pull speaks only for the entry node. A node whose owner has deleted the model then gets it back only
 	// if no other node can hold it. Nodes up to 0.8.0 neither send nor read it.
 	SparesDeleted bool `json:"spares_deleted,omitempty"`
 	// Deferred says that the change was made without a quorum. The leader refuses it unless the name's Desired still has the version

@@ -62,7 +62,8 @@ func (p *pull) noteFailedPull(ctx context.Context, err error) {
 	text := strings.TrimPrefix(err.Error(), "pull "+p.name.String()+": ")
 	if byCluster {
 		// The shortest error is the cause. The longer ones come from nodes that waited for the failed one.
-		text = slices.MinFunc(failed.nodeErrors, func(a, b string) int { return cmp.Compare(len(a), len(b)) })
+		byLength := func(a, b failedNode) int { return cmp.Compare(len(a.String()), len(b.String())) }
+		text = slices.MinFunc(failed.nodes, byLength).String()
 	}
 	text = plaintext.Cut(plaintext.Line(text), maxFailureText)
 

@@ -2,10 +2,7 @@ package models
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,28 +14,6 @@ import (
 
 // unreachableTimeout is how long a pull keeps trying when its nodes are unreachable, including any that the leader chooses instead.
 const unreachableTimeout = time.Minute
-
-// pullError is why a pull has not brought a model to its nodes.
-type pullError struct {
-	model       string
-	nodeErrors  []string // "node NAME: cause" for each node that has failed
-	unreachable int      // how many of these nodes cannot be reached, and may still get the model
-	// stopped is set if a user has cancelled a fetch, or has deleted the model.
-	stopped bool
-	// elsewhere is set if other nodes got a replica, but the entry node did not. That counts as success if its engine cannot pull either.
-	elsewhere bool
-}
-
-// Error names each cause once, because the nodes that wait for one download fail alike.
-func (f *pullError) Error() string {
-	haveSameCause := func(a, b string) bool {
-		_, causeA, _ := strings.Cut(a, ": ")
-		_, causeB, _ := strings.Cut(b, ": ")
-		return causeA == causeB
-	}
-	distinct := slices.CompactFunc(slices.Clone(f.nodeErrors), haveSameCause)
-	return "pull " + f.model + ": " + strings.Join(distinct, "; ")
-}
 
 // follower waits for the nodes that fetch a model.
 type follower struct {
@@ -75,7 +50,7 @@ func (m follower) follow(
 func (m follower) await(
 	ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, feed *progress.Progress,
 ) (cluster.Placed, error) {
-	// This request only reads the leader's current choice. It changes nothing, and fails if the desired state has changed.
+	// The query only reads the leader's current choice. It changes nothing, and fails if the desired state has changed.
 	query := request
 	query.Place = cluster.Place{Model: request.Place.Model, Digest: request.Place.Digest, Seen: placed.Version}
 
@@ -89,7 +64,7 @@ func (m follower) await(
 		}
 
 		// Only unreachable nodes are worth a retry. A strict request needs all its nodes, so any other error ends it.
-		strictHasFailed := request.Strict && failed.unreachable < len(failed.nodeErrors)
+		strictHasFailed := request.Strict && failed.unreachable < len(failed.nodes)
 		mayRetry := failed.unreachable > 0 && !failed.elsewhere && !strictHasFailed
 		if !mayRetry || ctx.Err() != nil {
 			return placed, failed
@@ -117,7 +92,7 @@ func (m follower) await(
 	}
 }
 
-// awaitNodes waits until the chosen nodes have fetched the model.
+// awaitNodes has the chosen nodes fetch the model side by side, and waits for them. It returns nil if the pull has succeeded.
 func (m follower) awaitNodes(ctx context.Context, request cluster.PlaceRequest, placed cluster.Placed, feed *progress.Progress) *pullError {
 	fetch := FetchRequest{Name: request.Place.Model, Digest: *request.Place.Digest, From: request.Manifest, Version: placed.Version}
 	ctx, stopWaiting := context.WithCancel(ctx)
@@ -128,7 +103,7 @@ func (m follower) awaitNodes(ctx context.Context, request cluster.PlaceRequest, 
 	var running sync.WaitGroup
 	for i, id := range placed.Nodes {
 		running.Go(func() {
-			if !m.needsNoFetch(id, request) {
+			if !m.hasModel(id, request) {
 				errs[i] = m.fetchOnNode(ctx, id, fetch, func(record []byte) error {
 					combined.add(id, record)
 					return nil
@@ -163,47 +138,10 @@ func (m follower) asksLeader(id cluster.NodeID) bool {
 	return id != m.deps.Self || m.onlyWatches
 }
 
-// summarize turns the results of the nodes into that of the pull, which is nil if it has succeeded. errs[i] is the result of nodes[i].
-func (m follower) summarize(request cluster.PlaceRequest, nodes []cluster.NodeID, errs []error) *pullError {
-	entryNode := request.Asked
-	entryNodeFailed := false
-	failed := &pullError{model: request.Place.Model}
-	for i, err := range errs {
-		if err == nil {
-			continue
-		}
-
-		id := nodes[i]
-		failed.nodeErrors = append(failed.nodeErrors, fmt.Sprintf("node %s: %v", m.nameOf(id), err))
-		failed.stopped = failed.stopped || errors.Is(err, cluster.ErrChanged)
-		entryNodeFailed = entryNodeFailed || id == entryNode
-		if m.asksLeader(id) && peercall.LeaderLost(err) {
-			failed.unreachable++
-		}
-	}
-	if len(failed.nodeErrors) == 0 {
-		return nil
-	}
-
-	// Success on some nodes is not enough for a strict request, or if the name still means another model on the user's machine.
+// hasModel reports whether a node already has the requested model. A variant in another format is enough, except on the entry node.
+func (m follower) hasModel(id cluster.NodeID, request cluster.PlaceRequest) bool {
 	local, isHere := m.localModel(cluster.CanonicalModel(request.Place.Model))
-	isOutdatedHere := entryNode == m.deps.Self && isHere && local.Digest != *request.Place.Digest
-	allFailed := len(failed.nodeErrors) == len(errs)
-	if allFailed || request.Strict || isOutdatedHere {
-		return failed
-	}
-
-	if entryNodeFailed {
-		failed.elsewhere = true
-		return failed
-	}
-	return nil
-}
-
-// needsNoFetch reports whether a node already has the requested model. A variant in another format is enough, except on the entry node.
-func (m follower) needsNoFetch(id cluster.NodeID, request cluster.PlaceRequest) bool {
-	local, isHere := m.localModel(cluster.CanonicalModel(request.Place.Model))
-	isEntryNodesOllama := id == request.Asked && !m.hasLlamaServer()
+	isEntryNodesOllama := id == request.EntryNode && !m.hasLlamaServer()
 	if isHere && isEntryNodesOllama {
 		return local.Digest == *request.Place.Digest
 	}

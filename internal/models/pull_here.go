@@ -291,7 +291,7 @@ func (p *pull) replicateAndWait(ctx context.Context, model stock.Model) error {
 // replicateInBackground has the cluster agree on the model that is on this node, and returns before it is replicated.
 func (p *pull) replicateInBackground(ctx context.Context, model stock.Model) error {
 	change := deferredChange{PlaceRequest: p.placeRequestFor(ctx, model)}.withOrigin(p.originAfter(model.Model))
-	change.Asked = p.m.deps.Self
+	change.EntryNode = p.m.deps.Self
 	if change.origin() == cluster.PulledHere {
 		change.Creator = p.sender.Creator
 	}

@@ -105,7 +105,7 @@ func (p *pull) agree(ctx context.Context, model stock.Model) outcome {
 	// If the model could come to this node's Ollama instead, a waiting user gives the cluster only a short time to agree.
 	place := m.deps.Place
 	if p.req.OpenPlacement {
-		result.placeRequest.Asked = m.deps.Self
+		result.placeRequest.EntryNode = m.deps.Self
 		result.placeRequest.SparesDeleted = p.req.Here
 		if _, isOllama := m.deps.EngineModels(); isOllama && !p.req.Detach {
 			place = m.placeSoon

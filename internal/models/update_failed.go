@@ -57,7 +57,7 @@ func (p *pull) noteFailedUpdate(ctx context.Context, err error) {
 	}
 
 	// The first node's error is enough, because the others usually have the same.
-	m.recordFailedUpdate(key, failed.nodeErrors[0])
+	m.recordFailedUpdate(key, failed.nodes[0].String())
 }
 
 func (m *Models) recordFailedUpdate(key, why string) {

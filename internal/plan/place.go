@@ -245,7 +245,7 @@ func inputFor(request cluster.PlaceRequest, view *cluster.View) placement.Input 
 	asksForReplicas := request.Place.Digest != nil || request.Strict || len(request.Place.Also) > 0
 	return placement.Input{
 		View:      view,
-		Asked:     request.Asked,
+		EntryNode: request.EntryNode,
 		Puller:    puller(request),
 		Runner:    request.Runner,
 		Requires:  request.Requires,
@@ -262,7 +262,7 @@ func puller(request cluster.PlaceRequest) cluster.NodeID {
 	if request.Place.Made || isHandover || request.Update {
 		return ""
 	}
-	return cmp.Or(request.Asked, request.Manifest)
+	return cmp.Or(request.EntryNode, request.Manifest)
 }
 
 // choice is the result of choosing nodes for a model.
@@ -353,8 +353,8 @@ func choose(cfg placement.Config, in placement.Input, state *cluster.State, requ
 	c.nodes, c.refusals, c.shortfall = placement.Choose(cfg, in, desired, request.Size, request.Footprint)
 
 	// If a pull has already put the model on the user's node, it is committed even if the nodes of the placement can follow only later.
-	if len(c.nodes) == 0 && request.Asked != "" && in.View.Holds(request.Asked, desired.Name, desired.Digest) {
-		c.nodes = []cluster.NodeID{request.Asked}
+	if len(c.nodes) == 0 && request.EntryNode != "" && in.View.Holds(request.EntryNode, desired.Name, desired.Digest) {
+		c.nodes = []cluster.NodeID{request.EntryNode}
 	}
 	return c, nil
 }

@@ -66,14 +66,14 @@ func TestAUsersPullIsNeverRefusedForMemory(t *testing.T) {
 		placeRequest cluster.PlaceRequest
 		want         []cluster.NodeID // nil: refused
 	}{
-		"it fits on another machine":      {cluster.PlaceRequest{Asked: "laptop", Size: 20e9}, []cluster.NodeID{"pc"}},
-		"it fits nowhere":                 {cluster.PlaceRequest{Asked: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
+		"it fits on another machine":      {cluster.PlaceRequest{EntryNode: "laptop", Size: 20e9}, []cluster.NodeID{"pc"}},
+		"it fits nowhere":                 {cluster.PlaceRequest{EntryNode: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
 		"ollamamax pull":                  {cluster.PlaceRequest{Manifest: "laptop", Size: 40e9}, []cluster.NodeID{"laptop"}},
-		"the machine has no engine":       {cluster.PlaceRequest{Asked: "door", Size: 40e9}, []cluster.NodeID{"pc"}},
+		"the machine has no engine":       {cluster.PlaceRequest{EntryNode: "door", Size: 40e9}, []cluster.NodeID{"pc"}},
 		"a machine hands its models over": {cluster.PlaceRequest{Manifest: "door", Awake: true, Size: 40e9}, nil},
-		"the system's disk is small":      {cluster.PlaceRequest{Asked: "laptop", Size: 200e9}, []cluster.NodeID{"laptop"}},
-		"the models' disk is too small":   {cluster.PlaceRequest{Asked: "laptop", Size: 600e9}, nil},
-		"two copies are ordered":          {cluster.PlaceRequest{Asked: "laptop", Size: 40e9, Strict: true}, nil},
+		"the system's disk is small":      {cluster.PlaceRequest{EntryNode: "laptop", Size: 200e9}, []cluster.NodeID{"laptop"}},
+		"the models' disk is too small":   {cluster.PlaceRequest{EntryNode: "laptop", Size: 600e9}, nil},
+		"two copies are ordered":          {cluster.PlaceRequest{EntryNode: "laptop", Size: 40e9, Strict: true}, nil},
 	} {
 		door, laptop, pc := node("door"), node("laptop"), node("pc")
 		door.Engine, laptop.Memory.Total, pc.Memory.Total = nil, 8e9, 32e9
@@ -121,7 +121,7 @@ var pulled = cluster.Model{Name: "m:latest", Digest: strings.Repeat("e", 64), Si
 // pulledOn returns the request of a node that has just pulled a model.
 func pulledOn(id cluster.NodeID, replicas cluster.Replicas) cluster.PlaceRequest {
 	place := cluster.Place{Model: pulled.Name, Digest: &pulled.Digest, Replicas: &replicas}
-	return cluster.PlaceRequest{Place: place, Size: pulled.Size, Manifest: id, Asked: id}
+	return cluster.PlaceRequest{Place: place, Size: pulled.Size, Manifest: id, EntryNode: id}
 }
 
 func withGPU(n *cluster.Node, vram int64) *cluster.Node {

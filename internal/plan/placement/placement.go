@@ -85,8 +85,8 @@ type Input struct {
 	// Failed are the actions that failed recently and wait for their retry. Plan does not repeat them now. Instead of a failed
 	// Fetch it plans one on another node.
 	Failed []Action
-	// Asked is the node on which a user asked for the model, if any. There it may replace that user's own model of the same name.
-	Asked cluster.NodeID
+	// EntryNode is the node on which a user asked for the model, if any. There it may replace that user's own model of the same name.
+	EntryNode cluster.NodeID
 	// Puller is the node through which a user pulls the model, if any. Its Ollama can download the model by itself, without a second
 	// copy on disk.
 	Puller cluster.NodeID

@@ -97,7 +97,7 @@ func (p *planner) fetchRefusal(model string, desired cluster.Desired, c *candida
 	}
 
 	// A fetch replaces what the node has under the model's name. That is always allowed where the user has asked for the model.
-	if c.replica != nil && n.ID != p.in.Asked {
+	if c.replica != nil && n.ID != p.in.EntryNode {
 		existing := c.replica.Model
 		if !desired.MayReplace(n.ID, existing) && existing.ModelDigest() != desired.Digest {
 			return fmt.Sprintf("has a different model with that name, which a user put there (%.12s)", existing.ModelDigest())
