@@ -21,6 +21,7 @@ type attempt struct {
 	excluded []cluster.EngineID // the engines that it was not allowed to choose
 	target   cluster.Target
 	outcome  cluster.Outcome
+	tracker  cluster.Tracker         // that of the lease, but never nil
 	done     func(cluster.Outcome)   // ends the lease; nil afterwards
 	cancel   context.CancelCauseFunc // ends the exchange with the node, so that its engine stops; nil after close
 	endUse   func()                  // see portUses.begin; nil unless the request runs a model for Ollama's port
@@ -59,6 +60,7 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 		claim:    granted.claim,
 		excluded: granted.excluded,
 		target:   granted.Target,
+		tracker:  granted.tracker(),
 		done:     granted.Done,
 		cancel:   cancel,
 		sent:     time.Now(),
@@ -166,16 +168,11 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 // park frees the attempt's slot while its request waits for the model to be reloaded. If the request came from another node, park informs
 // that node too.
 func (a *attempt) park() {
-	if a.lease.Parked != nil {
-		a.lease.Parked()
-	}
+	a.tracker.Parked()
 	if a.x.isFromPeer {
 		a.x.inform(parkedStatus)
 	}
 }
-
-// isQueued reports whether the request probably waits in the engine or its node until other responses end.
-func (a *attempt) isQueued() bool { return a.lease.IsQueued != nil && a.lease.IsQueued() }
 
 // close cancels the request to the engine and frees its slot. It may be called twice, and on nil.
 func (a *attempt) close() {

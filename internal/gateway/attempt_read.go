@@ -82,8 +82,8 @@ func (a *attempt) readBeginning(req *request, limit int64) (err error) {
 		isIncremental := isLive || req.delivery != inOneBody
 		a.readFirst(isIncremental)
 		hasBegun := isIncremental && isOK && a.n > 0
-		if hasBegun && a.lease.Began != nil {
-			a.lease.Began()
+		if hasBegun {
+			a.tracker.Began()
 		}
 	}
 
@@ -218,9 +218,7 @@ func (a *attempt) noteToken(e dialect.Event) time.Duration {
 	a.firstToken = a.lastToken
 	// First must be positive, because 0 means that no token has come.
 	a.outcome.First = max(1, a.firstToken)
-	if a.lease.Began != nil {
-		a.lease.Began()
-	}
+	a.tracker.Began()
 	return 0
 }
 

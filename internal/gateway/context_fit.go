@@ -50,8 +50,7 @@ func (x *exchange) lengthOn(lease *cluster.Lease) local.Length {
 func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*http.Response, error) {
 	lease := a.lease.Context
 	length := a.x.lengthOn(a.lease)
-	// The scheduler sets the callback Exceeded only if the prompt may be too long.
-	surelyFits := lease.Exceeded == nil
+	surelyFits := lease.Check == nil
 	if surelyFits || !req.mayBeTruncatedOn(a.target) {
 		return g.sendUnlessShortened(ctx, req.withLength(length), a)
 	}
@@ -64,7 +63,7 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 
 	// If the scheduler was not sure of the model's default window, it learns that from the node's report.
 	if lease.Unsure && a.fit.Default > 0 {
-		lease.Found(a.fit.Default, true, a.excluded)
+		lease.Check.Found(a.fit.Default, true, a.excluded)
 	}
 	refusedTokens := a.fit.RefusedTokens
 	if refusedTokens <= 0 {
@@ -88,7 +87,7 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 	// The scheduler says whether this node is still its choice. Refusals are limited, or nodes could pass the prompt around for ever.
 	refusals := int(a.x.refusals.Add(1))
 	mayMoveOn := refusals <= 2*len(g.deps.View().Nodes)
-	stay := lease.Exceeded(tooSmall, a.excluded)
+	stay := lease.Check.Exceeded(tooSmall, a.excluded)
 	if !stay && mayMoveOn {
 		return nil, mayNotFitError{exceeds: tooSmall}
 	}

@@ -53,7 +53,7 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 		}
 		if err == nil {
 			// The scheduler learns the window, and says whether this engine is still its choice.
-			stay := lease.Found(found, staysLoaded, a.excluded)
+			stay := lease.Check.Found(found, staysLoaded, a.excluded)
 			if !stay {
 				return nil, mayNotFitError{}
 			}
@@ -89,7 +89,7 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 }
 
 // staysIfTooLong tells the scheduler that the prompt exceeds the engine's context window, and reports whether it should stay there anyway.
-func (a *attempt) staysIfTooLong() bool { return a.lease.Context.Exceeded(a.window, a.excluded) }
+func (a *attempt) staysIfTooLong() bool { return a.lease.Context.Check.Exceeded(a.window, a.excluded) }
 
 // sendRefusable sends a prompt so that Ollama refuses it if it is too long. If Ollama does, and no other engine has more room, the prompt
 // is sent again to be truncated.

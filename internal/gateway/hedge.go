@@ -34,7 +34,7 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 	// If no engine of the cluster is free, the request may overflow to a fallback provider.
 	granted, err := g.leaseForHedge(first, *first.claim, excluded, yield)
 	if err != nil && first.lease.Overflow != nil {
-		provider := first.lease.Overflow(append(tried, silent.ID()))
+		provider := first.lease.Overflow.ToProvider(append(tried, silent.ID()))
 		granted = grant{Lease: provider, claim: first.claim, excluded: tried}
 	}
 	if granted.Lease == nil {
@@ -134,7 +134,7 @@ func (g *Gateway) leaseForHedge(a *attempt, c cluster.Claim, excluded []cluster.
 		c.Idle = g.streamsStuck(silent)
 
 		// A request that waits for other responses moves as it would in the scheduler's queue, which expects a wait to last as long again.
-		if !c.Idle && a.isQueued() {
+		if !c.Idle && a.tracker.IsQueued() {
 			c.Idle = true
 			c.IdleWithin = time.Since(a.sent)
 		}

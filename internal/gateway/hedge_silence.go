@@ -43,14 +43,14 @@ func (g *Gateway) watchSilence(a *attempt, second secondEngine) {
 	// A request that may overflow to a fallback provider is hedged no later than that is due.
 	stall := g.cfg().Stall
 	if a.lease.Overflow != nil {
-		stall.Ceiling = min(stall.Ceiling, a.lease.OverflowAfter)
+		stall.Ceiling = min(stall.Ceiling, a.lease.Overflow.After())
 	}
 
 	a.watch.start(watched{
 		x:            a.x,
 		floor:        stall.Floor,
 		secondEngine: second,
-		slow:         a.lease.Slow,
+		slow:         a.tracker.Slow,
 		cancel: func(why error) {
 			g.noteStall(a)
 			a.cancel(why)
@@ -91,8 +91,8 @@ const (
 // beforeFirstToken returns how long a healthy engine may need for the first token. The response may begin with a tool call.
 func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	// A request that waits inside the engine gets no extra time, because the engine is not working on it. One that may overflow may be
-	// waiting too, and lease.OverflowAfter limits that wait.
-	if a.isQueued() || a.lease.Overflow != nil {
+	// waiting too, and Overflow.After limits that wait.
+	if a.tracker.IsQueued() || a.lease.Overflow != nil {
 		return 0
 	}
 

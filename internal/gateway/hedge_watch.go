@@ -42,7 +42,7 @@ type watched struct {
 	floor    time.Duration           // below this silence nothing is checked
 	responds func() bool             // reports whether the engine and its node respond
 	frozen   func() bool             // reports whether another request has just found the engine frozen
-	slow     func()                  // reports that the client reads slowly; may be nil
+	slow     func()                  // reports that the client reads slowly
 	cancel   context.CancelCauseFunc // ends the exchange with the engine
 	failed   func(error)             // reports a hedge that has failed
 }
@@ -244,7 +244,7 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 func (w *watch) checkClient() {
 	// On a loaded machine, two checks may happen to fall into two short writes. The reader has then waited for the engine in between.
 	hardlyWaited := w.waitedSinceCheck < hedgeInterval/10
-	if w.wasBusy && hardlyWaited && w.slow != nil {
+	if w.wasBusy && hardlyWaited {
 		w.slow()
 	}
 

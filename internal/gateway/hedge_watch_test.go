@@ -20,6 +20,7 @@ func TestAHedgeWinsOnlyIfTheFirstEngineHasAddedNothing(t *testing.T) {
 			w.start(watched{
 				x: &exchange{ctx: t.Context()}, floor: time.Second,
 				secondEngine: secondEngine{func(time.Duration, func()) hedge { return ask }, func() time.Duration { return 0 }},
+				slow:         func() {},
 				frozen:       func() bool { return false },
 				responds:     func() bool { return true }, cancel: func(error) { cancelled.Store(true) },
 			}, time.Second)

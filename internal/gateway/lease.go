@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -20,6 +21,17 @@ type grant struct {
 func unscheduled(req *request, engine cluster.Target) grant {
 	return grant{Lease: &cluster.Lease{Target: engine, Done: func(cluster.Outcome) {}}, claim: req.claim()}
 }
+
+// tracker returns the lease's Tracker, or one that ignores all reports if it has none.
+func (g grant) tracker() cluster.Tracker { return cmp.Or[cluster.Tracker](g.Tracker, untracked{}) }
+
+type untracked struct{}
+
+func (untracked) Parked()                   {}
+func (untracked) Began()                    {}
+func (untracked) Slow()                     {}
+func (untracked) Crowded(time.Duration) int { return 0 }
+func (untracked) IsQueued() bool            { return false }
 
 // release returns a lease that was not used.
 func (g grant) release() { g.Done(cluster.Outcome{}) }

@@ -18,7 +18,7 @@ var fullMessages = []string{"no slot available", "server busy", "queue is full"}
 
 // saysFull reports whether the engine has refused the request for lack of a slot.
 func (a *attempt) saysFull() bool {
-	hasLeasedSlot := a.lease.Crowded != nil
+	hasLeasedSlot := a.lease.Tracker != nil
 	if !hasLeasedSlot {
 		return false
 	}
@@ -33,7 +33,7 @@ func (a *attempt) saysFull() bool {
 // noteFull reports such a refusal to the scheduler. It returns a crowdedError if the request should wait for a slot.
 func (a *attempt) noteFull() error {
 	delay := retryAfter(a.resp.Header)
-	others := a.lease.Crowded(delay)
+	others := a.tracker.Crowded(delay)
 
 	// The lease ends now, or else two requests might wait for each other's slot. A running hedge is not affected.
 	a.endLease()

@@ -74,7 +74,7 @@ func TestAClientThatDoesNotSampleIsObeyedOnAllNodes(t *testing.T) {
 
 func TestTracesThatAreOffAllocateNothing(t *testing.T) {
 	g, x := &Gateway{}, &exchange{route: &route{effect: infers}, ctx: t.Context(), r: httptest.NewRequest("POST", "/api/chat", nil)}
-	a, req := &attempt{x: x}, &request{}
+	a, req := &attempt{x: x, tracker: untracked{}}, &request{}
 	if n := testing.AllocsPerRun(1000, func() {
 		g.traceExchange(x)
 		g.traceQueue(x, x.began)

@@ -44,7 +44,7 @@ type attempt struct {
 	servedFrom      time.Time // since when the request has certainly had a slot; the zero time before the first sign of its response
 	firstSignOnTime bool      // its first sign came as soon as that of the fastest similar response
 	refused         bool      // the engine or its node had no slot for the request
-	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.Lease.Slow
+	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.Tracker.Slow
 	lackedSlot      bool      // it has waited inside the engine although a slot seemed free; see checkLimit
 	parked          bool      // the request has waited for a reload without a slot, so its times say nothing about the engine
 	done            bool
@@ -136,7 +136,8 @@ func (a *attempt) returnSlot(now time.Time) {
 // startAttempt starts an attempt and returns its lease. foreign says that another gateway sent the request to this node.
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
 	a := newAttempt(o, r, foreign)
-	lease := &cluster.Lease{Target: o.Target, Trial: a.trial}
+	t := tracker{s: s, a: a}
+	lease := &cluster.Lease{Target: o.Target, Trial: a.trial, Tracker: t, Done: t.done}
 
 	leavesFreeSlot := o.busy+1 < o.limit
 	takesIdleSlot := a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag
@@ -164,8 +165,6 @@ func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, forei
 		s.planGrowth(round, o)
 	}
 	s.pauseIfSlotIsMissing(a, o)
-
-	s.connectLease(lease, a)
 	return lease
 }
 
@@ -188,59 +187,6 @@ func newAttempt(o *offer, r *cluster.Claim, foreign bool) *attempt {
 		cold:            !o.warm,
 		loading:         !o.warm || !o.stats.loadingSince.IsZero(),
 		foreign:         foreign,
-	}
-}
-
-// connectLease sets the functions by which the holder of a lease reports the progress of the attempt.
-func (s *Scheduler) connectLease(lease *cluster.Lease, a *attempt) {
-	lease.Crowded = func(retryAfter time.Duration) int {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return a.engineWasFull(retryAfter, time.Now())
-	}
-
-	lease.Began = func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		now := time.Now()
-		if a.parked {
-			a.leaveParked()
-			a.takeSlotAgain(now)
-		}
-		s.firstToken(a, now)
-		a.endLoad(now, viewLag)
-		s.dispatch(now)
-	}
-
-	lease.Slow = func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.returnSlotEarly(a)
-	}
-
-	lease.Parked = func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if !a.done && !a.parked {
-			a.engine.parked = append(a.engine.parked, a)
-		}
-		a.parked = true
-		a.trial = false
-		a.loading = true
-		a.modelRequestsAtSend = 0
-		s.returnSlotEarly(a)
-	}
-
-	lease.IsQueued = func() bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return a.isQueued()
-	}
-
-	lease.Done = func(outcome cluster.Outcome) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.finishAttempt(a, outcome)
 	}
 }
 

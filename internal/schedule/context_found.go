@@ -47,8 +47,6 @@ func (stats *modelStats) defaultContext(m cluster.Model) (tokens int, asked bool
 }
 
 // leaseContext returns what the holder of a lease needs to keep the prompt from being truncated.
-// Unless the prompt is sure to fit, that includes two callbacks. Found reports the engine's default window, and Exceeded reports a window
-// that was too small for the prompt. Both return whether the request should stay with this engine.
 func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContext {
 	m := s.model(r.Key())
 	m.followVersion(o.model.Digest)
@@ -66,45 +64,55 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContex
 		return c
 	}
 
-	// The callbacks run when the offer is no longer valid, so they need copies.
-	id := o.ID()
-	stats := o.stats
-	held := o.model
-	c.Found = func(tokens int, kept bool, tried []cluster.EngineID) bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		before, _ := stats.defaultContext(held)
-		isNews := before != tokens || !stats.found.confirmed
-		stats.found = foundContext{
-			asked:     true,
-			tokens:    cluster.BoundedTokens(tokens),
-			digest:    held.Digest,
-			reported:  held.Context,
-			confirmed: true,
-			unloads:   !kept,
-		}
-
-		// If the scheduler knew this window when it chose the node, the choice stands.
-		if !isNews {
-			return true
-		}
-		return s.isOffered(id, r, tried)
-	}
-
-	c.Exceeded = func(tokens int, tried []cluster.EngineID) bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		shouldHaveGrown := tokens < c.Tokens && held.MaxContext > 0 && r.Grows
-		if shouldHaveGrown {
-			stats.growthLimit = growthLimit{tokens: tokens, until: time.Now().Add(growthLimitLasts)}
-		}
-
-		// The request is judged as its next attempt would be, which knows that the prompt exceeds this window.
-		longer := *r
-		longer.TooSmallWindow = max(r.TooSmallWindow, tokens)
-		return s.isOffered(id, &longer, tried)
-	}
+	c.Check = windowCheck{s: s, r: r, id: o.ID(), stats: o.stats, held: o.model, expected: c.Tokens}
 	return c
+}
+
+// windowCheck implements cluster.WindowCheck. It has copies of what it needs from the offer, which is no longer valid when it is called.
+type windowCheck struct {
+	s        *Scheduler
+	r        *cluster.Claim
+	id       cluster.EngineID
+	stats    *modelStats
+	held     cluster.Model
+	expected int // the size to which the window was expected to grow
+}
+
+func (c windowCheck) Found(tokens int, kept bool, tried []cluster.EngineID) (stay bool) {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+
+	before, _ := c.stats.defaultContext(c.held)
+	isNews := before != tokens || !c.stats.found.confirmed
+	c.stats.found = foundContext{
+		asked:     true,
+		tokens:    cluster.BoundedTokens(tokens),
+		digest:    c.held.Digest,
+		reported:  c.held.Context,
+		confirmed: true,
+		unloads:   !kept,
+	}
+
+	// If the scheduler knew this window when it chose the node, the choice stands.
+	if !isNews {
+		return true
+	}
+	return c.s.isOffered(c.id, c.r, tried)
+}
+
+func (c windowCheck) Exceeded(tokens int, tried []cluster.EngineID) (stay bool) {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+
+	shouldHaveGrown := tokens < c.expected && c.held.MaxContext > 0 && c.r.Grows
+	if shouldHaveGrown {
+		c.stats.growthLimit = growthLimit{tokens: tokens, until: time.Now().Add(growthLimitLasts)}
+	}
+
+	// The request is judged as its next attempt would be, which knows that the prompt exceeds this window.
+	longer := *c.r
+	longer.TooSmallWindow = max(c.r.TooSmallWindow, tokens)
+	return c.s.isOffered(c.id, &longer, tried)
 }
 
 // isOffered reports whether the engine that has a request is still among those from which the scheduler would choose.

@@ -80,7 +80,7 @@ func TestANodeThatHasSpilledForAPromptPassesItOn(t *testing.T) {
 	a := growing(loaded(ready("a", "m"), "m", 10240), 8192)
 	s := scheduler(t, Default(), a, growing(ready("b", "m"), 65536))
 	lease := s.Try(promptOfTokens(9000), mains("b"))
-	if lease.Context.Exceeded(8999, nil) {
+	if lease.Context.Check.Exceeded(8999, nil) {
 		t.Error("the prompt stays on the node that has refused it")
 	}
 }

@@ -294,44 +294,6 @@ func (s *Scheduler) fallBackByEstimate(round *round, w *waiter) *cluster.Lease {
 	return lease
 }
 
-// allowOverflow lets a request still fall back after it was sent to an engine whose slots are all taken, because its wait goes on
-// inside that engine. It sets the lease's Overflow and OverflowAfter.
-func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, r *cluster.Claim) {
-	fallbacks := round.view.InFallbacks(r.Key())
-	mayFallBack := len(fallbacks) > 0 && r.FallbackPolicy != cluster.NeverFallBack
-	waitsForSlot := o.busy >= o.limit && !r.Loads && r.Waits()
-	if !mayFallBack || !waitsForSlot {
-		return
-	}
-
-	// Overflow runs later, when the offer is no longer valid, so it needs copies.
-	state := o.state
-	stats := o.stats
-	slots := o.limit
-	sentAt := round.now
-	asked := *r
-	asked.Queued = cmp.Or(r.Queued, sentAt)
-
-	limit := cluster.PerDay
-	for _, replica := range fallbacks {
-		limit = min(limit, s.maxWait(replica.Engine.Fallback))
-	}
-	lease.OverflowAfter = limit - sentAt.Sub(asked.Queued)
-
-	lease.Overflow = func(tried []cluster.EngineID) *cluster.Lease {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-
-		slotWasFreed := state.freedAt.After(sentAt)
-		allHaveSlots := max(state.requests(), stats.busy+stats.others) <= slots
-		if slotWasFreed || allHaveSlots {
-			// The request has a slot by now, and is only slow.
-			return nil
-		}
-		return s.fallBackIfBusy(s.newRound(time.Now()), &asked, tried, 0)
-	}
-}
-
 // explainFallbacks adds to an explanation why each fallback provider would get the request, or would not.
 func (s *Scheduler) explainFallbacks(e *cluster.Explanation, r *cluster.Claim, now time.Time) {
 	round := s.newRound(now)

@@ -287,5 +287,15 @@ func (c *machines) runClients(ctx context.Context, n int, lasting time.Duration,
 }
 
 func noLease() *cluster.Lease {
-	return &cluster.Lease{Began: func() {}, Done: func(cluster.Outcome) {}}
+	return &cluster.Lease{Tracker: onBegan(func() {}), Done: func(cluster.Outcome) {}}
 }
+
+// beganTracker is a Tracker for the simulated engines, which report nothing but Began.
+type beganTracker struct {
+	cluster.Tracker
+	began func()
+}
+
+func onBegan(began func()) cluster.Tracker { return beganTracker{began: began} }
+
+func (t beganTracker) Began() { t.began() }

@@ -179,7 +179,7 @@ func (s *schedulers) serve(at *member, r *request, leases ...*cluster.Lease) boo
 	at.busy.Add(1)
 	o := at.engine.serve(context.Background(), r, 1, func() {
 		for _, lease := range leases {
-			if !s.whole && lease.Began != nil {
+			if !s.whole && lease.Tracker != nil {
 				lease.Began()
 			}
 		}

@@ -1,0 +1,68 @@
+package schedule
+
+import (
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// tracker receives the reports of a lease's holder about its attempt. It implements cluster.Tracker.
+type tracker struct {
+	s *Scheduler
+	a *attempt
+}
+
+func (t tracker) Parked() {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+
+	a := t.a
+	if !a.done && !a.parked {
+		a.engine.parked = append(a.engine.parked, a)
+	}
+	a.parked = true
+	a.trial = false
+	a.loading = true
+	a.modelRequestsAtSend = 0
+	t.s.returnSlotEarly(a)
+}
+
+func (t tracker) Began() {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+
+	a := t.a
+	now := time.Now()
+	if a.parked {
+		a.leaveParked()
+		a.takeSlotAgain(now)
+	}
+	t.s.firstToken(a, now)
+	a.endLoad(now, viewLag)
+	t.s.dispatch(now)
+}
+
+func (t tracker) Slow() {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	t.s.returnSlotEarly(t.a)
+}
+
+func (t tracker) Crowded(retryAfter time.Duration) (others int) {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	return t.a.engineWasFull(retryAfter, time.Now())
+}
+
+func (t tracker) IsQueued() bool {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	return t.a.isQueued()
+}
+
+// done is the lease's Done.
+func (t tracker) done(outcome cluster.Outcome) {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	t.s.finishAttempt(t.a, outcome)
+}
