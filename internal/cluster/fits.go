@@ -1,6 +1,22 @@
 package cluster
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
+
+// MemoryNeeded estimates the bytes of RAM and VRAM together that the model takes with a context window, where 0 stands for UsualContext.
+// Whoever asks whether a model fits uses this or VRAMNeeded, because the size of its files leaves out the KV cache. That size stands in
+// only if the model's node reports no Footprint.
+func (m Model) MemoryNeeded(tokens int) int64 {
+	return cmp.Or(m.Footprint.Memory(cmp.Or(tokens, UsualContext)), m.Size)
+}
+
+// VRAMNeeded is like MemoryNeeded for a model that runs wholly on a GPU. It adds the compute buffers, and leaves out the weights that
+// always stay in RAM, so it can be less than the size of the files.
+func (m Model) VRAMNeeded(tokens int) int64 {
+	return cmp.Or(m.Footprint.VRAM(cmp.Or(tokens, UsualContext)), m.Size)
+}
 
 // HasMemoryFor reports whether a model of the given size fits into the node's VRAM and RAM, with a tenth to spare. It is true for a node
 // that does not report its memory, so that the node may try.

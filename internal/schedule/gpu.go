@@ -38,7 +38,7 @@ func (o *offer) cpuShare() float64 {
 		onGPU := float64(l.VRAM) / float64(l.Size)
 		return 1 - min(1, max(0, onGPU))
 	}
-	return o.cpuShareOf(vramOf(o.model, o.model.Context))
+	return o.cpuShareOf(o.model.VRAMNeeded(o.model.Context))
 }
 
 // cpuShareOf returns the share of a model of the given size that would not fit into VRAM, or 0 if that is unknown.

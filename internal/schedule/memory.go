@@ -213,12 +213,7 @@ func memoryOf(m cluster.Model, context int) int64 {
 	if m.Spread != "" {
 		return 0
 	}
-	return cmp.Or(m.Footprint.Memory(cmp.Or(context, cluster.UsualContext)), m.Size)
-}
-
-// vramOf estimates the bytes that a model takes if it runs wholly on a GPU.
-func vramOf(m cluster.Model, context int) int64 {
-	return cmp.Or(m.Footprint.VRAM(cmp.Or(context, cluster.UsualContext)), m.Size)
+	return m.MemoryNeeded(context)
 }
 
 // victims guesses which models the engine will evict to load another: the least recently used ones, until the rest fits. Only
