@@ -10,13 +10,27 @@ const (
 	// DriverShare is the least VRAM that the driver takes for each runner. Neither an Estimate nor /api/ps includes it.
 	DriverShare = 256 << 20
 
-	// VRAMReserve is the VRAM that a model needs beyond its size to stay wholly on a GPU.
-	VRAMReserve = GPUHeadroom + DriverShare
-
 	// SharedPart is the part of the free memory that a model may need before Ollama evicts another model for it. It is the threshold in
 	// Scheduler.load of Ollama's server/sched.go, and does not apply to a model that is alone.
 	SharedPart = 0.8
 )
+
+// VRAMReserve returns the VRAM that a model needs beyond its size to stay wholly on the machine's GPUs. Each GPU keeps its own headroom,
+// and has the driver's share. A node that does not list its GPUs counts as having one.
+//
+// The reserve is taken from the VRAM that other programs leave. FastShare starts from the total instead, so its tenth covers the screen too.
+func (m *Machine) VRAMReserve() int64 {
+	// The setting engine.memory may leave out a GPU that is hidden from the engine, so only as many count as make up its VRAM.
+	uncounted := m.ForModels().Fast.Total
+	var gpus int64
+	for _, a := range m.Accelerators {
+		if a.Works() && uncounted > 0 {
+			uncounted -= a.Memory.Total
+			gpus++
+		}
+	}
+	return max(gpus, 1) * (GPUHeadroom + DriverShare)
+}
 
 // VRAMToLoadBeside returns the free VRAM that a model of the given size needs to load without evicting another one. SharedPart decides
 // that for a large model, and the reserve for a small one.

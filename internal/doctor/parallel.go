@@ -152,7 +152,7 @@ func hasRoomForSlots(n *cluster.Node, busiest cluster.Model, requests map[string
 		available += l.VRAM
 	}
 	available = min(available, vram.Total)
-	reserve := int64(cluster.VRAMReserve + estimateMargin)
+	reserve := n.VRAMReserve() + estimateMargin
 
 	size := func(name string, slots int) int64 {
 		m, _ := n.Model(name)

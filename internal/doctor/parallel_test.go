@@ -31,6 +31,11 @@ func TestMoreSlotsAreSuggestedIfRequestsOftenQueuedAndVRAMHasRoom(t *testing.T) 
 		{"ample VRAM", func(*scene) {}, []string{"12 of 24", "OLLAMA_NUM_PARALLEL=4", cluster.FormatMemory(3<<30) + " more VRAM"}},
 		{"room for one more slot", freeVRAM(9), []string{"OLLAMA_NUM_PARALLEL=2", cluster.FormatMemory(1<<30) + " more VRAM"}},
 		{"no room beside what llama.cpp leaves free", freeVRAM(8), nil},
+		{"no room beside the reserves of two GPUs", func(s *scene) {
+			gpu := cluster.Accelerator{Memory: cluster.Memory{Total: 8 << 30, Free: 4608 << 20}}
+			s.node.Accelerators = []cluster.Accelerator{gpu, gpu}
+			s.node.Room = &cluster.Room{Fast: s.node.VRAM()}
+		}, nil},
 		{"slots that were set by hand", func(s *scene) { s.node.Slots.Total = 1 }, nil},
 		{"two models would no longer fit together", func(s *scene) {
 			s.node.Models[1] = model("large:latest", 6)

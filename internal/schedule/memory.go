@@ -225,7 +225,7 @@ func (engine *engineState) victims(stats *modelStats, machine *cluster.Machine, 
 	}
 
 	vram := machine.ForModels().Fast.Total
-	mustStayFree := cluster.VRAMToLoadBeside(stats.size, cluster.VRAMReserve) - stats.size
+	mustStayFree := cluster.VRAMToLoadBeside(stats.size, machine.VRAMReserve()) - stats.size
 	byVRAM := max(engine.mostLoaded, vram-mustStayFree)
 	limit := cmp.Or(engine.memoryLimit, byVRAM)
 

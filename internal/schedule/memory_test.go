@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +22,23 @@ func TestALearnedLimitDoesNotHideThatTheVRAMIsTooSmall(t *testing.T) {
 		asked.size = size
 		if victims, _ := n.victims(asked, machine, time.Now()); len(victims) != want {
 			t.Errorf("%d bytes beside 9 GB on a GPU of 12 GB: got %d victims, want %d", size, len(victims), want)
+		}
+	}
+}
+
+func TestASecondModelNeedsTheReserveOfEachGPU(t *testing.T) {
+	for gpus, want := range map[int64]int{1: 0, 2: 1} {
+		gpu := cluster.Accelerator{Memory: cluster.Memory{Total: 24e9 / gpus}}
+		machine := &cluster.Machine{Room: &cluster.Room{Fast: cluster.Memory{Total: 24e9}}}
+		machine.Accelerators = slices.Repeat([]cluster.Accelerator{gpu}, int(gpus))
+		n := scheduler(t, Default()).engineState(cluster.EngineID{})
+		node := &cluster.Node{EngineState: cluster.EngineState{Loaded: []cluster.Loaded{{Name: "job:latest", VRAM: 21e9}}}}
+		n.applyView(node.Main(), time.Now())
+
+		asked := n.statsOf("question:latest")
+		asked.size = 1e9
+		if victims, _ := n.victims(asked, machine, time.Now()); len(victims) != want {
+			t.Errorf("1 GB beside 21 GB on %d GPUs with 24 GB in all: got %d victims, want %d", gpus, len(victims), want)
 		}
 	}
 }

@@ -8,7 +8,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-const gib = 1 << 30
+const (
+	gib        = 1 << 30
+	oneReserve = 1280 << 20 // of a machine with one GPU
+)
 
 var now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
@@ -21,7 +24,7 @@ type change func(*Facts)
 func factsWith(changes ...change) Facts {
 	f := Facts{
 		Setting: 65536, Trained: 131072, Default: 4096, LastDefault: 4096, Cost: dense,
-		Memory: Memory{GPU: true, VRAM: 24 * gib, All: cluster.Memory{Total: 56 * gib, Free: 48 * gib}},
+		Memory: Memory{GPU: true, VRAM: 24 * gib, Reserve: oneReserve, All: cluster.Memory{Total: 56 * gib, Free: 48 * gib}},
 	}
 	loaded(4096, Fitted)(&f)
 	for _, c := range changes {

@@ -54,6 +54,8 @@ type Runner struct {
 type Memory struct {
 	GPU  bool
 	VRAM int64 // what other programs leave to Ollama
+	// Reserve is the part of VRAM that no model gets; see cluster.Machine.VRAMReserve.
+	Reserve int64
 	// All is RAM and VRAM together, or only RAM if VRAM is unknown.
 	All cluster.Memory
 	// Pinned and Busy are the sizes of the other models that must stay loaded: those with an unlimited keep-alive, and those
@@ -64,7 +66,7 @@ type Memory struct {
 }
 
 // usableVRAM returns the largest size with which a model stays wholly in VRAM.
-func (m Memory) usableVRAM() int64 { return m.VRAM - cluster.VRAMReserve }
+func (m Memory) usableVRAM() int64 { return m.VRAM - m.Reserve }
 
 // protected returns the size of all other models that a larger window must not evict.
 func (m Memory) protected() int64 { return m.Pinned + m.Busy }

@@ -96,7 +96,7 @@ func Largest(t cluster.Target, held cluster.Model) int {
 		Trained: held.Footprint.Context,
 		Default: min(cluster.UsualContext, held.Footprint.Context),
 		Cost:    CostOf(held, cluster.LoadOptions{Slots: t.Slots.Total}),
-		Memory:  Memory{GPU: hasGPU, VRAM: room.Fast.Total, All: room.All},
+		Memory:  Memory{GPU: hasGPU, VRAM: room.Fast.Total, Reserve: t.Machine().VRAMReserve(), All: room.All},
 	}
 	return f.bounds().advertised
 }

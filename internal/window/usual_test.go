@@ -35,7 +35,7 @@ func TestTheUsualWindowOnlyJoinsALoadThatHappensAnyway(t *testing.T) {
 		}
 
 		taken++
-		fits := dense.bytesFor(with.Tokens)+float64(f.Memory.Others) <= float64(f.Memory.VRAM-cluster.VRAMReserve)
+		fits := dense.bytesFor(with.Tokens)+float64(f.Memory.Others) <= float64(f.Memory.VRAM-oneReserve)
 		isProven := f.Has(with.Tokens, Fitted)
 		if with.Tokens > min(f.Usual, f.Setting) || (!fits && !isProven) || cluster.Outgrows(need.Prompt, 0, with.Tokens) || !with.Load {
 			t.Fatalf("seed %d: got %+v for %+v with %+v", seed, with, need, f)

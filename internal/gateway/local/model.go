@@ -116,6 +116,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 	f.Memory = window.Memory{GPU: machine.Accelerated(), All: cmp.Or(machine.ForModels().All, machine.Memory)}
 	if f.Memory.GPU {
 		f.Memory.VRAM = e.vram.available
+		f.Memory.Reserve = machine.VRAMReserve()
 	}
 
 	var others int64
