@@ -405,6 +405,35 @@ func TestALenderThatNobodyCanReplaceIsNotDrainedUnasked(t *testing.T) {
 	}
 }
 
+func TestASplitModelNeedsALenderForItsKVCacheToo(t *testing.T) {
+	// The head node has 16 GB of VRAM and 8 GB of RAM. 4,096 tokens take 2.1 GB.
+	for name, tc := range map[string]struct {
+		weights, otherLender int64
+		context              int
+		isNeeded             bool
+	}{
+		"the file fits on the GPU, but not its KV cache":     {weights: 15e9, isNeeded: true},
+		"both fit on the GPU":                                {weights: 13e9},
+		"both fit with the model's own small window":         {weights: 15e9, context: 1024},
+		"a split does not take Ollama's large default":       {weights: 13e9, context: 32768},
+		"another lender has room for the file alone":         {weights: 27e9, otherLender: 4e9, isNeeded: true},
+		"another lender has room for the file and its cache": {weights: 27e9, otherLender: 6e9},
+	} {
+		lender := func(id cluster.NodeID, bytes int64) *cluster.Node {
+			return &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, Lends: &cluster.Lends{Total: bytes, Version: "8"}}
+		}
+		head := lender("head", 0)
+		head.Room = &cluster.Room{All: cluster.Memory{Total: 24e9}, Fast: cluster.Memory{Total: 16e9}}
+		footprint := &cluster.Footprint{Weights: tc.weights, PerToken: 512 << 10}
+		head.Models = []cluster.Model{{Name: "big", Size: tc.weights, Footprint: footprint, Context: tc.context, Spread: "split"}}
+
+		v := cluster.NewView("head", noon, []*cluster.Node{head, lender("leaving", 12e9), lender("other", tc.otherLender)})
+		if got := splitModelsNeeding(v, &cluster.State{}, "leaving"); (len(got) > 0) != tc.isNeeded {
+			t.Errorf("%s: got %q as the models that need the lender, want one: %v", name, got, tc.isNeeded)
+		}
+	}
+}
+
 func TestSwitchesAndNodeNamesAreReadAsTyped(t *testing.T) {
 	h := newTestAPI(t)
 	for _, route := range []string{

@@ -150,11 +150,14 @@ func splitModelsNeeding(v *cluster.View, state *cluster.State, id cluster.NodeID
 		// A total of 0 means that the size is unknown.
 		own := head.ForModels()
 		for _, m := range head.Models {
+			// This is the least that the head node will ask for. A larger default window of its Ollama may not apply to a split.
+			need := m.MemoryNeeded(min(m.Context, cluster.UsualContext))
+
 			placement, _ := state.DesiredModel(m.Name)
 			runsSplit := m.Spread != "" && !m.CannotRun
-			fitsOwnGPUs := own.Fast.Total > 0 && m.Size <= own.Fast.Total
+			fitsOwnGPUs := own.Fast.Total > 0 && need <= own.Fast.Total
 			canRunAlone := placement.OrWhole || fitsOwnGPUs
-			lacksMemory := stillOffered == 0 || (own.All.Total > 0 && m.Size > own.All.Total+stillOffered)
+			lacksMemory := stillOffered == 0 || (own.All.Total > 0 && need > own.All.Total+stillOffered)
 			if runsSplit && !canRunAlone && lacksMemory {
 				models = append(models, m.Name)
 			}

@@ -112,13 +112,16 @@ func (p plan) isBetterUnsplit() bool {
 
 // mustEvict reports whether the model does not fit into the VRAM beside the loaded ones. It returns false if the VRAM is unknown.
 func (e batchEngine) mustEvict() bool {
-	total := e.holder.Machine().ForModels().Fast.Total
+	machine := e.holder.Machine()
+	total := machine.ForModels().Fast.Total
 	var used int64
 	for _, other := range e.holder.Target.Loaded {
 		used += other.VRAM
 	}
 
-	needed := cluster.VRAMToLoadBeside(e.holder.Model.Size, 0)
+	// Ollama decides by an estimate that includes the weights that stay in RAM.
+	model := e.holder.Model
+	needed := cluster.VRAMToLoadBeside(model.MemoryNeeded(model.Context), machine.VRAMReserve())
 	return total > 0 && used > 0 && needed > total-used
 }
 

@@ -324,7 +324,7 @@ const (
 // Otherwise it is estimated from the hardware.
 func shareOnGPU(n *cluster.Node, m cluster.Model) share {
 	loaded, _ := n.LoadedModel(cluster.CanonicalModel(m.Name))
-	vram := n.ForModels().Fast.Total
+	estimated, isKnown := n.FastShare(m.VRAMNeeded(cluster.UsualContext))
 
 	switch {
 	case loaded.VRAM > 0 && n.FitOf(loaded) != cluster.Spilled:
@@ -333,7 +333,7 @@ func shareOnGPU(n *cluster.Node, m cluster.Model) share {
 		return someShare
 	case loaded.Size > 0 || !n.Accelerated():
 		return noShare
-	case vram > 0 && vram < m.Size:
+	case isKnown && estimated < 1:
 		return someShare
 	}
 	return fullShare

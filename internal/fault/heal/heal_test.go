@@ -188,6 +188,28 @@ func TestOnlyAGPUThatTheEngineUsesReplacesAnotherOne(t *testing.T) {
 	}
 }
 
+func TestAGPUReplacesAnotherOneIfItHoldsTheLoadedModel(t *testing.T) {
+	withVRAM := func(size int64) cluster.Machine {
+		return cluster.Machine{Accelerators: []cluster.Accelerator{{Use: cluster.Used}}, Room: &cluster.Room{Fast: cluster.Memory{Total: size}}}
+	}
+	for name, tc := range map[string]struct {
+		footprint cluster.Footprint
+		want      bool
+	}{
+		"the file fits, but not its KV cache":          {cluster.Footprint{Weights: 7e9, PerToken: 512 << 10}, false},
+		"the file is too large, but much stays in RAM": {cluster.Footprint{Weights: 9.6e9, InRAM: 5.6e9, PerToken: 16 << 10}, true},
+	} {
+		nodes := machines(2)
+		nodes[0].Machine = withVRAM(24e9)
+		nodes[1].Machine = withVRAM(8e9)
+		nodes[0].Models[0].Size = tc.footprint.Weights
+		nodes[0].Models[0].Footprint = &tc.footprint
+		if got := CanBeSpared(cluster.NewView("node1", start, nodes), nodes[0], nil); got != tc.want {
+			t.Errorf("%s: CanBeSpared is %v, want %v", name, got, tc.want)
+		}
+	}
+}
+
 func TestAMachineThatIsAboutToFailRestsFirst(t *testing.T) {
 	nodes := machines(4)
 	predicted := fault(cluster.Failing, nodes[0], start.Add(time.Minute))
