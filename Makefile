@@ -58,7 +58,8 @@ include tools/tiers.mk
 # Simulations, measurements and other long runs.
 
 figures: parts                ## the performance measurements; run them on an idle machine
-	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -run 'Figures|KillingABackup|Losing|ConvertsTheTakeover|ThePage|APhone' ./e2e
+	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -parallel 1 -run \
+	  'Figures|KillingABackup|Losing|ConvertsTheTakeover|ThePage|APhone|$(shell tools/tests-that-call.sh checkFigure e2e)' ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 20m -run FiguresOfAgents ./internal/schedule
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node

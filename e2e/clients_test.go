@@ -67,7 +67,7 @@ var passedFailed = regexp.MustCompile(`(?s)\S pass (\d+)\n.*\S fail (\d+)\n`)
 // run runs one script and returns how many of its checks passed and failed, and what it wrote.
 func (c *npmClients) run(t *testing.T, script string, env map[string]string) (passed, failed int, text string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", script)
 	cmd.Dir = c.dir

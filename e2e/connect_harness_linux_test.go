@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidwall/gjson"
 )
@@ -42,7 +41,7 @@ func newExposedCluster(t *testing.T, names ...string) *exposedCluster {
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return dialIn(ctx, c.machines["laptop"].pid, network, addr)
 	}
-	c.laptop = &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64}}
+	c.laptop = &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64}}
 	t.Cleanup(c.laptop.CloseIdleConnections)
 	return c
 }
@@ -140,7 +139,7 @@ func (c *exposedCluster) newKey(role string) string {
 
 // runOn runs a command on a machine, and returns its standard output. An error includes its standard error.
 func (c *exposedCluster) runOn(machine string, command ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "env", c.envArguments(machine, command...)...)
 	var problems strings.Builder

@@ -51,7 +51,8 @@ func (h *containerHost) member(name, engine string) *member {
 
 // curl returns the status that a process's network gets for a URL, or curl's error.
 func (h *containerHost) curl(pid, url string) string {
-	text, _ := exec.Command("nsenter", "-t", pid, "-n", "curl", "-sS", "--noproxy", "*", "-m", "30", "-o", os.DevNull, "-w", "%{http_code}", url).
+	limit := fmt.Sprint(patience.Seconds())
+	text, _ := exec.Command("nsenter", "-t", pid, "-n", "curl", "-sS", "--noproxy", "*", "-m", limit, "-o", os.DevNull, "-w", "%{http_code}", url).
 		CombinedOutput()
 	return string(text)
 }

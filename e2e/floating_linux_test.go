@@ -111,8 +111,8 @@ func (f *floating) installKeepalived(c *computer) {
 // stream starts a response of eight seconds, which is longer than keepalived takes to move the address.
 func (f *floating) stream() *program {
 	f.t.Helper()
-	const request = `curl -NS --max-time 40 http://%s:11435/key/%s/api/generate -d '{"model":"llama3.2","prompt":"Hi","options":{"num_predict":80}}'`
-	curl := f.home.background(f.home.machines["device"], fmt.Sprintf(request, floatingIP, f.key))
+	const request = `curl -NS --max-time %.0f http://%s:11435/key/%s/api/generate -d '{"model":"llama3.2","prompt":"Hi","options":{"num_predict":80}}'`
+	curl := f.home.background(f.home.machines["device"], fmt.Sprintf(request, patience.Seconds(), floatingIP, f.key))
 	eventually(f.t, "the stream has begun", func() bool { return curl.output.String() != "" })
 	return curl
 }

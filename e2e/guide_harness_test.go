@@ -164,7 +164,7 @@ func (r *reader) follow(guide []step) {
 		}
 		began := time.Now()
 		text, err := r.types(s)
-		for s.given = ""; (err != nil && len(s.shows) > 0 || !shown(text)) && time.Since(began) < time.Minute; { // a user looks again
+		for s.given = ""; (err != nil && len(s.shows) > 0 || !shown(text)) && time.Since(began) < patience; { // a user looks again
 			time.Sleep(500 * time.Millisecond)
 			text, err = r.types(s)
 		}

@@ -26,7 +26,7 @@ func sayNothing(t *testing.T, node string, n int, text string) (ended func() int
 	if limit.Cur = limit.Max; syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit) != nil || limit.Cur < uint64(n)+2000 {
 		testenv.Missing(t, fmt.Sprint(n+2000, " open files"), "raise the hard limit of `ulimit -n`")
 	}
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: 20 * time.Second}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: patience}
 	conns := make([]net.Conn, n)
 	var dialing sync.WaitGroup
 	for worker := range 32 {
@@ -87,46 +87,39 @@ func hasEnded(t *testing.T, conn *net.TCPConn) (ended bool) {
 	return ended
 }
 
+const halfAHeader = "POST /api/generate HTTP/1.1\r\nHost: loc"
+
 func TestTenThousandConnectionsThatSendNothingKeepNobodyOut(t *testing.T) {
 	const many = 10_000
-	const header = 10 * time.Second // the default
-	m := fakeMember(t, "a", "m")
-	m.args = append(m.args, "--config", configured(t, fmt.Sprintf("gateway: {timeouts: {header: %v}}\n", header)))
-	form(t, m)
-	ask(t, "POST", m.url+"/api/generate", `{"model":"m","prompt":"warm","stream":false}`)
+	m := nodeWithTimeouts(t, "header: 1h") // so that no timeout makes room for the real client
 	before, memory := goroutines(t, m.url), resident(t, m.program)
-	began := time.Now()
-	nothing, little := sayNothing(t, m.url, many/2, ""), sayNothing(t, m.url, many/2, "POST /api/generate HTTP/1.1\r\nHost: loc")
-	opened := time.Since(began)
-	if opened > header {
-		t.Fatalf("opening them took %v: they are not open at once", opened)
+	nothing, little := sayNothing(t, m.url, many/2, ""), sayNothing(t, m.url, many/2, halfAHeader)
+	eventually(t, "the node has accepted them", func() bool { return goroutines(t, m.url)-before >= 0.9*many })
+
+	asked := time.Now()
+	body := `{"model":"m","prompt":"hello","stream":false,"options":{"num_predict":8}}`
+	fresh := dial(t, m.url, post("/api/generate", len(body), body)) // not one that was open before
+	if status, text, err := responseOn(fresh); err != nil || status != http.StatusOK {
+		t.Fatalf("a real client got %d %s %v, want a response", status, text, err)
 	}
-	var slowest time.Duration
-	var highest int64
-	var most float64
-	eventually(t, "all of them are closed", func() bool {
-		asked := time.Now()
-		body := `{"model":"m","prompt":"hello","stream":false,"options":{"num_predict":8}}`
-		fresh := dial(t, m.url, post("/api/generate", len(body), body)) // not one that was open before
-		if status, text, err := responseOn(fresh, 20*time.Second); err != nil || status != http.StatusOK {
-			t.Fatalf("a real client: %d %s %v", status, text, err)
-		}
-		fresh.Close()
-		slowest = max(slowest, time.Since(asked))
-		highest = max(highest, resident(t, m.program)-memory)
-		most = max(most, goroutines(t, m.url)-before)
-		return nothing()+little() == many
-	})
-	t.Logf("%d connections opened in %v, all closed after %v; %.1f KB and %.2f goroutines each; a real client waited %v at most",
-		many, opened.Round(time.Millisecond), time.Since(began).Round(time.Millisecond), float64(highest)/many/1e3, most/many, slowest.Round(time.Millisecond))
-	if slowest > 10*time.Second {
-		t.Errorf("a real client waited %v", slowest)
+	checkFigure(t, "the real client's response", time.Since(asked), 10*time.Second)
+	if ended := nothing() + little(); ended > many/10 {
+		t.Errorf("%d connections had ended by then, want nearly all to be open", ended)
 	}
-	if most < many*0.9 {
-		t.Errorf("at most %v of them were open at once: this tests too little", most)
+
+	grown, added := resident(t, m.program)-memory, goroutines(t, m.url)-before
+	t.Logf("%.1f KB and %.2f goroutines for each connection", float64(grown)/many/1e3, added/many)
+	if grown > many*60_000 || added > 1.1*many {
+		t.Errorf("memory grew by %d bytes and goroutines by %v, want at most 60 KB and one for each connection", grown, added)
 	}
-	if highest > many*60_000 || most > 1.1*many {
-		t.Errorf("memory grew by %d bytes, goroutines by %v", highest, most)
-	}
+}
+
+func TestConnectionsThatSendNoHeaderAreClosed(t *testing.T) {
+	t.Parallel()
+	const many = 200
+	m := nodeWithTimeouts(t, "header: 10s, read: 1h, write: 1h, idle: 1h")
+	before := goroutines(t, m.url)
+	nothing, little := sayNothing(t, m.url, many/2, ""), sayNothing(t, m.url, many/2, halfAHeader)
+	eventually(t, "the header timeout has closed them all", func() bool { return nothing()+little() == many })
 	eventually(t, "nothing is left of them", func() bool { return goroutines(t, m.url) < before+10 })
 }

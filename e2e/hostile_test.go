@@ -10,8 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,8 +46,8 @@ func post(path string, length int, body string) string {
 }
 
 // responseOn reads the response to what was sent on a connection.
-func responseOn(conn net.Conn, limit time.Duration) (status int, text string, err error) {
-	if err := conn.SetReadDeadline(time.Now().Add(limit)); err != nil {
+func responseOn(conn net.Conn) (status int, text string, err error) {
+	if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
 		return 0, "", err
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -85,66 +83,79 @@ func goroutines(t *testing.T, url string) float64 {
 func TestAnUnknownRouteIsRefusedAlthoughHalfOfItsBodyIsMissing(t *testing.T) {
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-url", startFake(t), "--config", configured(t, "gateway: {timeouts: {read: 1s}}\n"))
-	status, text, err := responseOn(dial(t, node, post("/nowhere", 1000, "{")), 10*time.Second)
+	began := time.Now()
+	status, text, err := responseOn(dial(t, node, post("/nowhere", 1000, "{")))
+	checkFigure(t, "the refusal", time.Since(began), 10*time.Second)
 	if err != nil || status != http.StatusNotFound {
 		t.Errorf("%d %s %v", status, text, err)
 	}
 }
 
-func TestClientsThatReadOneByteASecondHoldUpNobodyAndAreLetGo(t *testing.T) {
-	t.Parallel()
-	const slow, writeTimeout = 8, 3 * time.Second
+// slowClients is how many clients startSlowClients starts.
+const slowClients = 8
+
+// nodeWithTimeouts starts a node with these settings of gateway.timeouts, and loads its model m.
+func nodeWithTimeouts(t *testing.T, timeouts string) *member {
+	t.Helper()
 	m := fakeMember(t, "a", "m")
-	m.args = append(m.args, "--config", configured(t, fmt.Sprintf("gateway: {timeouts: {write: %v}}\nengine: {slots: 64}\n", writeTimeout)))
+	m.args = append(m.args, "--config", configured(t, "gateway: {timeouts: {"+timeouts+"}}\nengine: {slots: 64}\n"))
 	form(t, m)
 	ask(t, "POST", m.url+"/api/generate", `{"model":"m","prompt":"warm","stream":false}`)
-	before, memory := goroutines(t, m.url), resident(t, m.program)
+	return m
+}
 
-	body := `{"model":"m","prompt":"x","stream":true,"options":{"num_predict":100000000}}`
-	stop := make(chan struct{})
-	var reading sync.WaitGroup
-	var read atomic.Int64
-	for range slow {
+// startSlowClients starts clients that read one byte a second of an endless response, until the test ends.
+func startSlowClients(t *testing.T, m *member) {
+	t.Helper()
+	const body = `{"model":"m","prompt":"x","stream":true,"options":{"num_predict":100000000}}`
+	for range slowClients {
 		conn := dial(t, m.url, post("/api/generate", len(body), body))
 		if err := conn.SetReadBuffer(4096); err != nil {
 			t.Fatal(err)
 		}
-		reading.Go(func() {
-			for {
-				select {
-				case <-stop:
-					return
-				case <-time.After(time.Second):
-					n, _ := conn.Read(make([]byte, 1)) // the end is seen at the engine
-					read.Add(int64(n))
-				}
+		go func() {
+			for t.Context().Err() == nil {
+				time.Sleep(time.Second)
+				_, _ = conn.Read(make([]byte, 1)) // the end is seen at the engine
 			}
-		})
+		}()
 	}
-	defer reading.Wait()
-	defer close(stop)
-	eventually(t, "all slow clients are served", func() bool { return counts(t, m).InFlight == slow })
+}
 
-	began := time.Now()
-	var highest int64
-	var waited []time.Duration
-	eventually(t, "the write time-out ends them", func() bool {
-		asked := time.Now()
-		if code, _, text := generate(t, m, "m", "quick"); code != http.StatusOK {
-			t.Errorf("another client: %d %s", code, text)
+func TestClientsThatReadOneByteASecondHoldUpNobody(t *testing.T) {
+	t.Parallel()
+	m := nodeWithTimeouts(t, "write: 1h")
+	startSlowClients(t, m)
+	eventually(t, "all slow clients are served", func() bool { return counts(t, m).InFlight == slowClients })
+
+	// The buffers of the slow clients fill up meanwhile.
+	for range 10 {
+		time.Sleep(300 * time.Millisecond)
+		if _, err := complete(m.url+"/api/generate", `{"model":"m","prompt":"quick","options":{"num_predict":8}}`); err != nil {
+			t.Fatalf("another client got %v, want its response", err)
 		}
-		waited = append(waited, time.Since(asked))
+	}
+	if gone := counts(t, m).Cancelled; gone > 0 {
+		t.Errorf("%d slow clients were gone before the others were served, want none", gone)
+	}
+}
+
+func TestClientsThatReadOneByteASecondAreLetGo(t *testing.T) {
+	t.Parallel()
+	m := nodeWithTimeouts(t, "write: 3s")
+	before, memory := goroutines(t, m.url), resident(t, m.program)
+	began := time.Now()
+	startSlowClients(t, m)
+
+	var highest int64
+	eventually(t, "the write timeout ends them", func() bool {
 		highest = max(highest, resident(t, m.program)-memory)
 		s := counts(t, m)
-		return s.InFlight == 0 && s.Cancelled == slow
+		return s.InFlight == 0 && s.Cancelled == slowClients
 	})
-	t.Logf("%d slow clients were let go after %v, having read %d bytes; memory grew by %.1f MB; others waited %v in the middle, %v at most",
-		slow, time.Since(began).Round(time.Millisecond), read.Load(), float64(highest)/1e6, quantile(waited, .5), quantile(waited, 1))
-	if middle := quantile(waited, .5); middle > writeTimeout {
-		t.Errorf("another client waited %v, until the slow ones were gone", middle)
-	}
+	checkFigure(t, "letting them go", time.Since(began), 30*time.Second)
 	if highest > 64e6 {
-		t.Errorf("memory grew by %d bytes for %d clients", highest, slow)
+		t.Errorf("memory grew by %d bytes for %d clients, want at most 64 MB", highest, slowClients)
 	}
 	eventually(t, "nothing is left of them", func() bool { return goroutines(t, m.url) < before+10 })
 }
@@ -155,7 +166,7 @@ func TestClientsThatLeaveDoNotHangAnOllama(t *testing.T) {
 	_, url := startReadyNode(t, "--engine-url", startOllama(t))
 	create(t, url, "m", filepath.Join(engineDir(t), "noise.gguf"))
 	for i := range 80 {
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		r, err := http.NewRequestWithContext(ctx, "POST", url+"/api/generate", strings.NewReader(`{"model":"m","prompt":"Tell me a long story.","options":{"num_predict":50}}`))
 		if err != nil {
 			t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/folder"
 	"github.com/ollamamax/ollamamax/internal/models/install"
@@ -63,7 +64,9 @@ func startBesideOf(t *testing.T, ollama string, source registry.Source) *beside 
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.registry = registry.New(registry.Default(), registry.Deps{Log: slog.New(slog.DiscardHandler), Source: source})
+	config := registry.Default()
+	config.Patience = time.Hour // so that an error never comes from giving up
+	b.registry = registry.New(config, registry.Deps{Log: slog.New(slog.DiscardHandler), Source: source})
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	go func() { served <- b.registry.Serve(ctx, listener) }()

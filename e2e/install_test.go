@@ -228,11 +228,13 @@ func TestModelThatNobodyHoldsIsOneClearErrorAtOnce(t *testing.T) {
 			delete(source.blobs, digest)
 		}
 	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
 	begun := time.Now()
-	err := b.install.Install(t.Context(), parseName(t, "m"), model, quietly)
-	if !errors.Is(err, registry.ErrNotHeld) || time.Since(begun) > 10*time.Second {
-		t.Errorf("after %v: %v", time.Since(begun), err)
+	if err := b.install.Install(ctx, parseName(t, "m"), model, quietly); !errors.Is(err, registry.ErrNotHeld) {
+		t.Errorf("got %v, want %v", err, registry.ErrNotHeld)
 	}
+	checkFigure(t, "the error", time.Since(begun), 10*time.Second)
 	if err := b.install.Install(t.Context(), parseName(t, "m"), strings.Repeat("0", 64), quietly); !errors.Is(err, registry.ErrNotHeld) {
 		t.Errorf("no such model: %v", err)
 	}

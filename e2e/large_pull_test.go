@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
@@ -55,7 +56,9 @@ func TestAWrongLargeBlobIsAnErrorAndLeavesNothingInOllamasFolder(t *testing.T) {
 	if text, code := run(t, "pull", model, "--replicas", "1", "--api", a.url); code == 0 || !strings.Contains(text, "does not match") {
 		t.Errorf("pull: %d %s", code, text)
 	}
+	failed := time.Now()
 	eventually(t, "Ollama has kept nothing", func() bool { return len(largeBlobs(t, a)) == 0 })
+	checkFigure(t, "deleting the wrong blob", time.Since(failed), 10*time.Second)
 }
 
 // Ollama's folder is on another disk, so Ollama pulls the model by itself then.

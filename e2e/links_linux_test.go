@@ -154,9 +154,8 @@ func measuredLinks(t *testing.T, m *member) []api.Link {
 func TestPromptsHavePriorityOverACopyOnASlowLink(t *testing.T) {
 	t.Parallel()
 	here, _ := copyOver(t, longLine{mbit: 2, trip: 40 * time.Millisecond}, 30e6)
-	if took := promptTimes(t, here, 5*time.Second); took[len(took)/2] > time.Second {
-		t.Errorf("first tokens after %v", took)
-	}
+	took := promptTimes(t, here, 5*time.Second)
+	checkFigure(t, "the median first token", took[len(took)/2], time.Second)
 	eventually(t, "the link is known", func() bool {
 		return slices.ContainsFunc(measuredLinks(t, here), func(l api.Link) bool {
 			return l.From == "there" && l.Path == cluster.Direct && l.Far && time.Duration(l.RoundTrip) >= 40*time.Millisecond && l.Loss != nil && l.Bandwidth > 100e3 && l.Bandwidth < 500e3

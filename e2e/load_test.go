@@ -126,7 +126,7 @@ var errCut = errors.New("the answer ended without its last record")
 
 // complete sends a request and reads the response to its end. got is how many bytes of a good response came.
 func complete(url, body string) (got int, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
 	if err != nil {

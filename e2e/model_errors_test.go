@@ -71,9 +71,7 @@ func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.
 				t.Errorf("%s: %q does not say %q", what, text, says)
 			}
 		}
-		if took := time.Since(began); took > 20*time.Second {
-			t.Errorf("%s: it took %v", what, took)
-		}
+		checkFigure(t, what, time.Since(began), 20*time.Second)
 	}
 	eventually(t, "what cannot be had is wanted no more", func() bool {
 		_, text := ask(t, "GET", c[0].url+"/api/v1/models", "")

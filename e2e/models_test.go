@@ -160,7 +160,9 @@ func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
 			t.Errorf("the registry sent %d bytes of blob %s, which has %d", sent, b.Digest, b.Size)
 		}
 	}
+	pulled := time.Now()
 	eventually(t, "all see all replicas", func() bool { return len(heldBy(t, c[2], "far:v1")) == 3 })
+	checkFigure(t, "announcing the replicas, without a periodic scan,", time.Since(pulled), 10*time.Second)
 	if held := heldBy(t, c[2], "far:v1"); len(held) != 3 || held["a"] != model.Model || held["b"] != model.Model || held["c"] != model.Model {
 		t.Errorf("%v, not %s", held, model.Model)
 	}

@@ -15,17 +15,9 @@ func TestAPromptIsAnsweredWhileALaptopMoves(t *testing.T) {
 	c.awaitPath(laptop, rented, cluster.Direct)
 	c.prompt(laptop, rented)
 	c.moveOut(laptop, 3, noNAT)
-	done := make(chan error, 1)
-	go func() {
-		_, err := complete(laptop.url+"/api/generate", `{"model":"rented","prompt":"x","options":{"num_predict":5}}`)
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		if err != nil {
-			t.Error(err)
-		}
-	case <-time.After(time.Minute):
-		t.Error("the prompt still waits on the connection from the old network")
+	began := time.Now()
+	if _, err := complete(laptop.url+"/api/generate", `{"model":"rented","prompt":"x","options":{"num_predict":5}}`); err != nil {
+		t.Errorf("got %v, want a response without a wait for the connection from the old network", err)
 	}
+	checkFigure(t, "the first prompt after the move", time.Since(began), time.Minute)
 }

@@ -64,7 +64,7 @@ func (c *computer) wantOnPort(want, when string) {
 	c.t.Helper()
 	// A node that starts is bypassed meanwhile.
 	got := c.onPort()
-	for deadline := time.Now().Add(time.Minute); got == bypass && want == "OllamaMax" && time.Now().Before(deadline); got = c.onPort() {
+	for deadline := time.Now().Add(patience); got == bypass && want == "OllamaMax" && time.Now().Before(deadline); got = c.onPort() {
 		time.Sleep(200 * time.Millisecond)
 	}
 	if got != want {

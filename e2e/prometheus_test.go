@@ -110,7 +110,7 @@ func TestPrometheusFiresAndResolvesNodeDown(t *testing.T) {
 	query := startPrometheus(t, all, string(key))
 	await := func(q string) {
 		t.Helper()
-		for end := time.Now().Add(4 * time.Minute); len(query(q)) == 0; time.Sleep(200 * time.Millisecond) {
+		for end := time.Now().Add(patience); len(query(q)) == 0; time.Sleep(200 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("no result: %s\nthere is: %v", q, query(`{__name__=~"up|ALERTS|ollamamax_(fault|prompts_total|tokens_total)"}`))
 			}

@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/coder/websocket"
 )
@@ -94,7 +93,7 @@ http {
 	}
 	nginx := debianProgram(t, "nginx")
 	start(t, nil, "env", "-i", "PATH=/usr/bin:/bin", nginx, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	https := &http.Client{Transport: lender.Client().Transport, Timeout: time.Minute}
+	https := &http.Client{Transport: lender.Client().Transport, Timeout: patience}
 	eventually(t, "nginx forwards requests", func() bool {
 		resp, err := https.Get("https://" + addr + "/ui/")
 		if err != nil {

@@ -62,7 +62,7 @@ func TestANodeThatIsKilledDuringAScoringCopyLeavesNothingBehind(t *testing.T) {
 		return len(records) > 0 && len(pc.blobs(t)) > len(own)
 	}
 	for began := time.Now(); !isUploading(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
+		if time.Since(began) > patience {
 			t.Fatal("the upload has not begun")
 		}
 	}
@@ -179,9 +179,11 @@ func TestRerankingObeysAKeysRestrictionsAndCountsAsUsage(t *testing.T) {
 	if status != http.StatusOK {
 		t.Fatalf("got %d %s, want scores", status, text)
 	}
+	scored := time.Now()
 	eventually(t, "usage has the "+tokens+" tokens", func() bool {
 		return slices.Contains(strings.Fields(typed(t, pc.member, "usage")), tokens)
 	})
+	checkFigure(t, "counting the tokens", time.Since(scored), 15*time.Second)
 	if status, text := ask(t, "POST", pc.url+"/v1/rerank", body, limited...); status != http.StatusTooManyRequests {
 		t.Errorf("beyond the quota, got %d %.200s, want 429", status, text)
 	}

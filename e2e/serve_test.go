@@ -2,7 +2,10 @@ package e2e
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -184,9 +187,14 @@ func TestAStreamThatOutlivesTheStopGraceIsAborted(t *testing.T) {
 
 // cutByStop stops a node during an endless response, with one signal or two.
 func cutByStop(t *testing.T, twice bool) {
+	grace := 30 * time.Second
+	if twice {
+		grace = time.Hour // so that only the second signal can end the response
+	}
 	dataDir := filepath.Join(t.TempDir(), "data")
-	node, _ := supervised(t, dataDir, "--config", configured(t, "node: {stop_grace: 30s}\nmodels: {"+quietModels+"}\n"))
-	resp, err := client.Post(node.url+"/api/generate", "application/json", strings.NewReader(`{"model":"m","prompt":"x","options":{"num_predict":100000}}`))
+	node, _ := supervised(t, dataDir, "--config", configured(t, fmt.Sprintf("node: {stop_grace: %v}\nmodels: {%s}\n", grace, quietModels)))
+	limited := &http.Client{Transport: client.Transport, Timeout: patience}
+	resp, err := limited.Post(node.url+"/api/generate", "application/json", strings.NewReader(`{"model":"m","prompt":"x","options":{"num_predict":100000}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,10 +215,18 @@ func cutByStop(t *testing.T, twice bool) {
 	}
 	for lines.Scan() {
 	}
-	<-node.exited
-	if took := time.Since(began); !twice && took < 29*time.Second || twice && took > 25*time.Second || took > 50*time.Second {
-		t.Errorf("the stream was cut after %v", took)
+	if errors.Is(lines.Err(), context.DeadlineExceeded) {
+		t.Fatal("the stream goes on, want it to be cut")
 	}
+	<-node.exited
+	took := time.Since(began)
+	if !twice && took < grace-time.Second {
+		t.Errorf("the stream was cut after %v, want a grace of %v", took, grace)
+	}
+	if !strings.Contains(node.output.String(), "grace="+grace.String()) {
+		t.Errorf("the node does not log a grace of %v", grace)
+	}
+	checkFigure(t, "the stop", took, 50*time.Second)
 	if node.err != nil {
 		t.Errorf("the node ended with %v", node.err)
 	}

@@ -214,7 +214,10 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 	t.Logf("after a power cut, with new addresses, they found each other in %.0f s", time.Since(began).Seconds())
 
 	t.Log(tower.root("ollamamax uninstall --force"))
-	eventually(t, "the machine has left its cluster", func() bool { return studio.machines() == 1 })
+	eventually(t, "the machine has left its cluster, and is not merely offline", func() bool {
+		text, _ := studio.run("alice", "ollamamax status --json")
+		return gjson.Get(text, "nodes.#").Int() == 1
+	})
 	if after := tower.files(); after != before {
 		t.Errorf("uninstall leaves files behind:\n%s", missing(after, before))
 	}

@@ -212,8 +212,8 @@ func TestASplitResponseThatCannotBeResumedEndsWithAClearErrorAndTheNextOneWorks(
 		text, problem, _ := readSplit(t, tc.entry, long, func() { tc.victim.crash(t); died = time.Now() })
 		took := time.Since(died)
 		t.Logf("%s: after %v: %s", tc.name, took.Round(10*time.Millisecond), problem)
-		late := took > 30*time.Second || quiet && took > 10*time.Second
-		if !strings.HasPrefix(c.whole, text[:min(len(text), len(c.whole))]) || !strings.Contains(problem, tc.says) || late {
+		checkFigure(t, tc.name+", and the error", took, 10*time.Second)
+		if !strings.HasPrefix(c.whole, text[:min(len(text), len(c.whole))]) || !strings.Contains(problem, tc.says) {
 			t.Errorf("%s: after %v %q and the error %q", tc.name, took, text, problem)
 		}
 		tc.victim.start(t)

@@ -259,19 +259,23 @@ func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
 	h.within(h.network, "ip link set studio down")
 	at := time.Now()
 	reaches := fmt.Sprintf("KEY=%s FIRST=10.11.43.1 node %s/phone.mjs", key, npm.dir)
-	if text, err := h.types(phone, reaches); err != nil || !strings.HasPrefix(text, "10.11.43.2 ") || quiet && time.Since(at) > 5*time.Second {
+	if text, err := h.types(phone, reaches); err != nil || !strings.HasPrefix(text, "10.11.43.2 ") {
 		t.Errorf("%.1f s after studio is unplugged the phone has %s %v", time.Since(at).Seconds(), text, err)
 	}
+	checkFigure(t, "reaching the cluster", time.Since(at), 5*time.Second)
 	t.Logf("%.1f s after studio is unplugged the phone reaches the cluster", time.Since(at).Seconds())
 	text, err := asks("10.11.43.1") // the cluster may have to notice first that studio does not generate the response
-	if err != nil || quiet && time.Since(at) > 20*time.Second {
+	if err != nil {
 		t.Errorf("%.1f s after studio is unplugged: %s %v", time.Since(at).Seconds(), text, err)
 	}
+	checkFigure(t, "the first response", time.Since(at), 20*time.Second)
 	t.Logf("%.1f s after studio is unplugged it has an answer: %s", time.Since(at).Seconds(), text)
+	answered := time.Now()
 	eventually(t, "studio's address is withdrawn", func() bool {
 		text, err := asks("")
 		return err == nil && text == "10.11.43.2 tower 1"
 	})
+	checkFigure(t, "withdrawing the address", time.Since(answered), 20*time.Second)
 
 	// Without a key, every request is refused.
 	for _, path := range []string{"/api/tags", "/api/v1/nodes", "/metrics", "/api/v1/keys"} {

@@ -232,7 +232,7 @@ func awaitResponse(t *testing.T, response <-chan error) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(patience):
 		t.Fatal("the request still waits, want its response")
 	}
 }

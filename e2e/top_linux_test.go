@@ -60,7 +60,7 @@ func (s *topTerminal) sees(keys, pattern string) {
 	if _, err := s.keyboard.WriteString(keys); err != nil {
 		s.t.Fatal(err)
 	}
-	for end := time.Now().Add(time.Minute); !want.MatchString(drawn); {
+	for end := time.Now().Add(patience); !want.MatchString(drawn); {
 		s.width ^= 1
 		if err := unix.IoctlSetWinsize(int(s.keyboard.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Col: s.width, Row: s.height}); err != nil || time.Now().After(end) {
 			s.t.Fatalf("no %q on the screen (%v): %q", pattern, err, drawn[max(0, len(drawn)-2000):])
@@ -75,7 +75,7 @@ func (s *topTerminal) ended() {
 	s.t.Helper()
 	select {
 	case <-s.exited:
-	case <-time.After(20 * time.Second):
+	case <-time.After(patience):
 		s.t.Fatal("top goes on")
 	}
 	mode, err := unix.IoctlGetTermios(int(s.keyboard.Fd()), unix.TCGETS)

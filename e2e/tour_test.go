@@ -75,7 +75,7 @@ func (p *tourist) run(s step) (string, error) {
 
 // awaits returns the output of a command that goes on running, as soon as that is what the guide shows.
 func (r *reader) awaits(s step, running *program) string {
-	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
 		text := onScreen(running.output.String())
 		if s.isAll(text) || (!r.strict && s.isIn(text)) || time.Now().After(end) {
 			return text

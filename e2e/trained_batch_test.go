@@ -79,7 +79,7 @@ func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
 
 	before := served()
 	compare("/api/embed", body(""), http.StatusOK, func() {
-		for until := time.Now().Add(10 * time.Second); time.Now().Before(until) && slices.Equal(served()[1:], before[1:]); {
+		for until := time.Now().Add(patience); time.Now().Before(until) && slices.Equal(served()[1:], before[1:]); {
 			time.Sleep(time.Millisecond)
 		}
 		c[2].kill() // during the batch

@@ -173,7 +173,7 @@ func haltedWriter(t *testing.T, tap *wiretap, entry *member, p prompt, at place)
 	first := tap.recorded()[0]
 	select {
 	case <-first.halted:
-	case <-time.After(time.Minute):
+	case <-time.After(patience):
 		t.Fatalf("%s did not reach piece %d: %+v", p.ID, at.pieces, first.written())
 	}
 	eventually(t, "the door has the pieces", func() bool { return underWay(t, entry)[p.ID].Pieces >= int64(at.pieces) })

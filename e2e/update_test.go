@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -45,10 +46,12 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 		t.Errorf("the check has downloaded %d bytes of the weights", sent)
 	}
 	want(0, "updated", "update")
+	updated := time.Now()
 	eventually(t, "both Ollamas have the new version", func() bool {
 		held := heldBy(t, c[1], path)
 		return held["a"] == latest.Model && held["b"] == latest.Model
 	})
+	checkFigure(t, "announcing the new version, without a periodic scan,", time.Since(updated), 10*time.Second)
 	if sent := second.Sent(weights.Digest); sent != weights.Size {
 		t.Errorf("the registry has sent %d bytes of the weights, which have %d", sent, weights.Size)
 	}

@@ -33,3 +33,12 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		time.Sleep(pause)
 	}
 }
+
+// checkFigure requires that something has taken no longer than limit, but only in `make figures`, because a busy machine can miss any limit.
+// That target finds its tests by this call, which must be in the test's own file.
+func checkFigure(t *testing.T, what string, took, limit time.Duration) {
+	t.Helper()
+	if quiet && took > limit {
+		t.Errorf("%s took %v, want at most %v", what, took.Round(time.Millisecond), limit)
+	}
+}

@@ -261,9 +261,10 @@ func TestTwoMachinesThatEachThinkTheOtherAsleepKeepServing(t *testing.T) {
 			began := time.Now()
 			code, _, text := generate(t, m, other, "hello")
 			t.Logf("prompt %d: %d after %.3f s: %s", try+1, code, time.Since(began).Seconds(), text)
-			if code != 503 || !strings.Contains(text, "did not wake within 5s") || time.Since(began) > limit {
+			if code != 503 || !strings.Contains(text, "did not wake within 5s") {
 				t.Fail()
 			}
+			checkFigure(t, fmt.Sprint("prompt ", try+1), time.Since(began), limit)
 		}
 		if code, _, text := generate(t, m, m.name, "hello"); code != 200 {
 			t.Errorf("its own model: %d %s", code, text)
@@ -306,9 +307,10 @@ func TestAPromptOnItsWayToAMachineThatNeverWakesEndsInTime(t *testing.T) {
 	began := time.Now()
 	code, _, text := generate(t, mini, "tower", "hello")
 	t.Logf("%d after %.0f s: %s", code, time.Since(began).Seconds(), text)
-	if code != 503 || !strings.Contains(text, "did not wake") || time.Since(began) > 45*time.Second {
+	if code != 503 || !strings.Contains(text, "did not wake") {
 		t.Fail()
 	}
+	checkFigure(t, "the error", time.Since(began), 45*time.Second)
 }
 
 func TestAMachineSaysWhatKeepsItFromSleeping(t *testing.T) {
