@@ -10,7 +10,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -18,7 +17,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -102,8 +100,7 @@ func TestMain(m *testing.M) {
 			}
 		}
 		binary = cmp.Or(os.Getenv("OLLAMAMAX_BINARY"), binary) // another build, to compare with
-		secrets = filepath.Join(dir, "run")
-		if err := os.Mkdir(secrets, 0o700); err != nil {
+		if err := leaveDevelopersHome(dir); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
@@ -119,22 +116,6 @@ func TestMain(m *testing.M) {
 		}
 		return m.Run()
 	}())
-}
-
-// secrets is where all nodes write the secrets that commands on the machine need.
-var secrets string
-
-// homeDir makes a home directory for a node or a command.
-func homeDir(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, ".ollamamax"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(secrets, filepath.Join(dir, ".ollamamax", "run")); err != nil {
-		t.Fatal(err)
-	}
-	return dir
 }
 
 // engineDir returns the folder that `make engine` fills, or skips the test.
@@ -192,7 +173,7 @@ type program struct {
 func start(t *testing.T, env []string, name string, args ...string) *program {
 	t.Helper()
 	p := &program{Cmd: exec.Command(name, args...), output: &lockedBuffer{}, exited: make(chan struct{})}
-	// No program gets the developer's home directory, in which a node would replace the secret of the developer's own node.
+	// A program gets an empty home directory unless the test names one.
 	p.Env = slices.Concat(os.Environ(), []string{"HOME=" + t.TempDir()}, env)
 	p.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	reader, writer, err := os.Pipe()
@@ -228,11 +209,13 @@ func (p *program) stop(t *testing.T) {
 		return
 	default:
 	}
+	began := time.Now()
 	_ = p.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-p.exited:
-	case <-time.After(45 * time.Second):
-		t.Errorf("%s did not end 45 s after SIGTERM", p.Path)
+		checkFigure(t, "the stop of "+p.Path, time.Since(began), 45*time.Second)
+	case <-time.After(patience):
+		t.Errorf("%s did not end within %v after SIGTERM", p.Path, patience)
 		_ = p.Process.Signal(syscall.SIGQUIT) // a Go program prints where it hangs
 		kill := time.AfterFunc(5*time.Second, func() { _ = p.Process.Kill() })
 		<-p.exited
@@ -281,26 +264,6 @@ func (b *lockedBuffer) String() string {
 	return b.buf.String()
 }
 
-// freePort is the port at which the next search for a free port begins. These ports are below the range for outgoing connections, because
-// other tests open thousands of these.
-var freePort atomic.Int64
-
-func init() { freePort.Store(12_000 + int64(os.Getpid()%100)*150) }
-
-// freeAddr returns a loopback address that was free a moment ago.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 1000 {
-		addr := fmt.Sprintf("127.0.0.1:%d", 12_000+freePort.Add(1)%20_000)
-		if l, err := net.Listen("tcp", addr); err == nil {
-			l.Close()
-			return addr
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
-
 // client has no timeout of its own.
 var client = &http.Client{Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 256}}
 
@@ -320,7 +283,7 @@ func askHeader(t *testing.T, method, url, body string, header ...string) (int, h
 	if body != "" {
 		r.Header.Set("Content-Type", "application/json")
 	}
-	if secret, err := os.ReadFile(filepath.Join(secrets, r.URL.Host)); err == nil && strings.HasPrefix(r.URL.Path, "/api/v1/") {
+	if secret, err := os.ReadFile(filepath.Join(secretsDir(t), r.URL.Host)); err == nil && strings.HasPrefix(r.URL.Path, "/api/v1/") {
 		r.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(secret)))
 	}
 	for i := 0; i < len(header); i += 2 {
@@ -343,7 +306,7 @@ func askHeader(t *testing.T, method, url, body string, header ...string) (int, h
 
 // responds reports whether a GET of the URL returns status 200.
 func responds(url string) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

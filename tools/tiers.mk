@@ -62,6 +62,8 @@ SMOKE := ^TestSmoke
 IN_BROWSER = $(shell tools/tests-that-call.sh browser e2e)
 WITH_RELEASES = $(shell tools/tests-that-call.sh 'oldProgram|releaseProgram|buildRelease|eachRelease' e2e)
 END_TO_END = $(LONG) $(PARTS) $(PLAIN) $(REPORT) -parallel 8
+# Tests in a network of their own cannot download anything, so their prepare step must have done that.
+OWN_NETWORK := -exec $(CURDIR)/tools/own-network.sh
 
 prepare-short: .cache/bin/testreport
 	@echo '== Setting up an Ollama, and compiling the tests'
@@ -77,7 +79,7 @@ run-short:
 	@echo '== Testing the packages'
 	@$(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(LONGEST) $(PACKAGES) ./e2e/parity/...
 	@echo '== Testing the program with a real Ollama'
-	@$(END_TO_END) -run '$(SMOKE)' ./e2e
+	@$(END_TO_END) $(OWN_NETWORK) -run '$(SMOKE)' ./e2e
 
 # A test binary has no debug information, so compiling that would be wasted. Races are detected in all code, and the misuse of unsafe
 # pointers in ours.
@@ -106,16 +108,16 @@ prepare-e2e: prepare-parity parts
 
 run-e2e:
 	@echo '== Testing end to end'
-	@$(END_TO_END) -skip '$(SMOKE)|$(IN_BROWSER)|$(WITH_RELEASES)' ./e2e
+	@$(END_TO_END) $(OWN_NETWORK) -skip '$(SMOKE)|$(IN_BROWSER)|$(WITH_RELEASES)' ./e2e
 
 # These tests compute more than they wait. If eight browsers start at once on two busy cores, a page can take over a minute to open.
 run-browser:
 	@echo '== Testing in a browser'
-	@$(END_TO_END) -parallel 4 -run '$(IN_BROWSER)' ./e2e
+	@$(END_TO_END) $(OWN_NETWORK) -parallel 4 -run '$(IN_BROWSER)' ./e2e
 
 run-releases:
 	@echo '== Testing with earlier releases'
-	@$(END_TO_END) -run '$(WITH_RELEASES)' -skip '$(IN_BROWSER)' ./e2e
+	@$(END_TO_END) $(OWN_NETWORK) -run '$(WITH_RELEASES)' -skip '$(IN_BROWSER)' ./e2e
 
 prepare-parity: .cache/bin/testreport engine
 	@$(PLAIN) $(COMPILE) ./cmd/... ./e2e/...
