@@ -2,17 +2,16 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { appendFileSync, writeFileSync } from 'node:fs'
-import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { expect, launch } from './browser.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Page} Page */
 
-const { BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
+const { OLLAMAMAX_SHOTS: shots } = process.env
 const given = JSON.parse(process.env.GIVEN)
 const { node, proxy, admin, hostile, engine, reserve, deskFile, deskProcess, fresh, program, home } = given
 const site = proxy.replace('127.0.0.1', 'ai.example') + '/ai'
-const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
-const browser = await chromium.launch({ executablePath, args })
+const browser = await launch('--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1')
 const wide = { width: 1280, height: 900 }, narrow = { width: 390, height: 844 }
 /** @type {string[]} */
 const problems = []
@@ -23,7 +22,6 @@ const problems = []
  */
 async function device(viewport, colorScheme) {
   const page = await browser.newPage({ viewport, colorScheme })
-  page.setDefaultTimeout(90000)
   watch(page, problems)
   return page
 }
@@ -37,17 +35,16 @@ const fill = (page, label, text) => page.getByLabel(label, { exact: true }).fill
 /** @type {(page: Page, text: string | RegExp, within?: string) => Promise<void>} */
 const sees = (page, text, within = 'body') =>
   page.locator(within).getByText(text).locator('visible=true').first().waitFor()
-/** @type {(page: Page) => Promise<string[]>} */
-const actions = async (page) => (await page.locator('main button').allTextContents()).filter((text) => text !== 'Copy')
+/** @type {(page: Page) => import('playwright-core').Locator} */
+const actions = (page) => page.locator('main button', { hasNotText: /^Copy$/ })
 
 /**
  * Checks accessibility, the width, and that no text became an element.
  * @type {(page: Page, what: string) => Promise<void>}
  */
 async function check(page, what) {
-  const found = await flaws(page, 'dialog, .scroll, #nav')
   if (shots) await page.screenshot({ path: `${shots}/${what}.png`, fullPage: !await page.getByRole('dialog').count() })
-  assert.deepEqual(found, [], what)
+  await expectNoFlaws(page, what, 'dialog, .scroll, #nav')
 }
 
 /** Checks a view wide and light, and on a dark phone. @type {(page: Page, what: string) => Promise<void>} */
@@ -68,10 +65,10 @@ async function go(page, name) {
 
 /** @type {(page: Page, secret: string) => Promise<void>} */
 async function isGone(page, secret) {
-  const kept = await page.evaluate(() => JSON.stringify([
+  const kept = () => page.evaluate(() => JSON.stringify([
     location.href, localStorage, sessionStorage, document.body.outerHTML,
       [...document.querySelectorAll('input')].map((i) => i.value)]))
-  assert(!kept.includes(secret), 'the page still has a secret')
+  await expect.poll(kept, 'the page still has a secret').not.toContain(secret)
 }
 
 /** @type {(key: string, method: string, path: string, body?: object) => Promise<Response>} */
@@ -96,8 +93,8 @@ async function invite(page) {
   await page.getByRole('img', { name: 'The link as a QR code' }).waitFor()
   await sees(page, 'invited', '.people')
   await checkBoth(page, 'invited')
+  await expect(page.locator('.made code')).toHaveText(new RegExp(`^${site}/ui/invite#omx_`))
   const link = await page.locator('.made code').textContent()
-  assert(link.startsWith(site + '/ui/invite#omx_'), link)
   await click(page, 'Done')
   await page.locator('.made').waitFor({ state: 'detached' })
   await isGone(page, link.split('#')[1])
@@ -116,7 +113,7 @@ async function accept(phone, link) {
   await check(phone, 'welcome')
   await click(phone, 'Open OllamaMax')
   await phone.getByLabel('Model').selectOption('story')
-  assert.equal(phone.url(), site + '/ui/#/chat')
+  await expect(phone).toHaveURL(site + '/ui/#/chat')
   await phone.getByLabel('Message').fill('Tell me a story.')
   await phone.keyboard.press('Enter')
   await sees(phone, 'first token after')
@@ -139,14 +136,14 @@ async function makeKey(page, name) {
   await page.locator('.made').getByRole('button', { name: 'Copy' }).click()
   await click(page, 'Create API key')
   await page.getByLabel('Name', { exact: true }).press('Control+V')
-  assert.equal(await page.getByLabel('Name', { exact: true }).inputValue(), key)
+  await expect(page.getByLabel('Name', { exact: true })).toHaveValue(key)
   await answer(page, 'Cancel')
   await page.getByRole('link', { name: 'Changes' }).click()
   await sees(page, 'invite ines as user')
   await page.goBack()
   await sees(page, `only ${hostile}; 1 request per day`, '.people')
   await sees(page, 'not used yet', `.people tr:has-text("${name}") + tr`)
-  assert.equal(await page.locator('.people').getByText(name).count(), 1, 'how often the user is listed')
+  await expect(page.locator('.people').getByText(name), 'how often the user is listed').toHaveCount(1)
   await isGone(page, key)
   return key
 }
@@ -169,7 +166,7 @@ async function lesserRoles(page, phone, key, other) {
   await click(phone, 'More')
   await check(phone, 'access-user')
   await click(phone, 'More')
-  assert.deepEqual(await actions(phone), [])
+  await expect(actions(phone)).toHaveCount(0)
   assert(!(await (await api(key, 'GET', '/api/v1/me')).text()).includes(other), 'a user gets the usage of others')
   const closed = ['GET usage', 'GET keys', 'GET users', 'GET audit', 'GET nodes/desk/config', 'PATCH users/ines',
     'PATCH keys/x', 'POST backup']
@@ -181,14 +178,14 @@ async function lesserRoles(page, phone, key, other) {
   await giveRole(page, 'ines', 'operator')
   await sees(phone, other, '.usage') // without a reload
   await sees(phone, '500,000 tokens per day')
-  assert.deepEqual(await actions(phone), [])
+  await expect(actions(phone)).toHaveCount(0)
 
   await giveRole(page, 'ines', 'viewer')
   await phone.getByText('Usage of all users').waitFor({ state: 'detached' })
   await go(phone, 'Settings')
   await sees(phone, 'main', '.cards')
   await sees(phone, 'Only admins can view node settings')
-  assert.deepEqual(await actions(phone), [])
+  await expect(actions(phone)).toHaveCount(0)
 
   assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines',
     { role: 'administrator', models: ['story'] })).status, 200)
@@ -196,8 +193,8 @@ async function lesserRoles(page, phone, key, other) {
   await go(phone, 'Access')
   await sees(phone, 'Usage of all users')
   await sees(phone, 'ines', '.usage')
-  assert.deepEqual(await actions(phone), [])
-  assert(!(await phone.locator('main').textContent()).includes(hostile), 'a key for some models sees another one')
+  await expect(actions(phone)).toHaveCount(0)
+  await expect(phone.locator('main'), 'a key for some models sees another one').not.toContainText(hostile)
 }
 
 /** @type {(page: Page, name: string, key: string) => Promise<void>} */
@@ -381,7 +378,7 @@ try {
   await page.getByLabel('Dark').check()
   await page.reload()
   await page.getByRole('radio', { name: 'Dark', checked: true }).waitFor()
-  assert.equal(await page.evaluate(() => getComputedStyle(document.body).backgroundColor), 'rgb(16, 23, 25)')
+  await expect(page.locator('body')).toHaveCSS('background-color', 'rgb(16, 23, 25)')
   assert.equal((await api(admin, 'PATCH', '/api/v1/users/ines', { models: [hostile] })).status, 200)
   await saveAndRemove(page, phone)
   await audit(page)

@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { compute, expect } from './browser.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
 import { resolveByMDNS, waitForLookups } from './mdns.mjs'
+import { patience } from './patience.mjs'
 
 const { LINK: link, BROWSER: executablePath, MDNS: hasMDNS, WANT: want, HOME: home } = process.env
 const problems = []
@@ -14,7 +16,7 @@ async function inBrowser(url, use) {
   const browser = await chromium.launchPersistentContext(home + '/profile', { executablePath, args, viewport: { width: 390, height: 844 } })
   try {
     const page = await browser.newPage()
-    page.setDefaultTimeout(120_000)
+    page.setDefaultTimeout(patience)
     watch(page, problems)
     await page.addInitScript(waitForLookups)
     await page.goto(url)
@@ -36,18 +38,18 @@ async function chat(page, message) {
 if (hasMDNS) resolveByMDNS()
 const bookmark = await inBrowser(link, async (page) => {
   await tap(page, 'Get my API key')
-  const offered = await page.locator('.bookmark code').innerText()
-  assert.equal(offered, `http://${want}:11435/ui/`)
-  assert.equal(await page.locator('.programs code').first().innerText(), `http://${want}:11435`)
-  assert.match(await page.locator('.programs code', { hasText: 'docker run' }).textContent(), /OLLAMA_BASE_URL=http:\/\/10\./)
-  assert.deepEqual(await flaws(page), [])
+  const offered = `http://${want}:11435/ui/`
+  await expect(page.locator('.bookmark code')).toHaveText(offered, { useInnerText: true })
+  await expect(page.locator('.programs code').first()).toHaveText(`http://${want}:11435`, { useInnerText: true })
+  await expect(page.locator('.programs code', { hasText: 'docker run' })).toHaveText(/OLLAMA_BASE_URL=http:\/\/10\./)
+  await expectNoFlaws(page, 'welcome')
   await tap(page, 'Open OllamaMax')
   await chat(page, 'The first question')
 
   const { errors, data } = await (await page.context().newCDPSession(page)).send('Page.getAppManifest')
   assert.deepEqual(errors, [])
   const widthOf = async (file) => (await createImageBitmap(await (await fetch(file)).blob())).width
-  assert.equal(await page.evaluate(widthOf, JSON.parse(data).icons[0].src), 512)
+  assert.equal(await compute(page, widthOf, JSON.parse(data).icons[0].src), 512)
   return offered
 })
 

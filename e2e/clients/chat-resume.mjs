@@ -1,15 +1,13 @@
 // Kills and restarts the node that serves the chat, in the middle of a response.
-import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 
-const { NODE_URL: url, BROWSER: executablePath, KEY: key, DATA: data, SHOTS: shots } = process.env
+const { NODE_URL: url, KEY: key, DATA: data, SHOTS: shots } = process.env
 const again = JSON.parse(process.env.AGAIN), closed = JSON.parse(process.env.CLOSED), pid = Number(process.env.PID)
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const page = await browser.newPage({ viewport: { width: 900, height: 500 } })
-page.setDefaultTimeout(90_000)
 let restarted
 
 /** @returns {boolean} */
@@ -36,10 +34,10 @@ try {
   await page.getByRole('button', { name: 'Retry', exact: true }).waitFor()
   if (shots) await page.screenshot({ path: `${shots}/chat-${closed ? 'regenerated' : 'resumed'}.png` })
 
-  const words = (await page.locator('.a .text').textContent()).match(/w\d/g)
-  assert.equal(words.join(' '), 'w0 w1 w2 w3 w4 w5 w6 w7 w8')
-  assert.equal(await page.locator('.seam').count(), closed ? 0 : 1)
-  assert.equal(await page.getByText('regenerated from the beginning').isVisible(), closed)
+  const words = async () => (await page.locator('.a .text').textContent()).match(/w\d/g)?.join(' ')
+  await expect.poll(words).toBe('w0 w1 w2 w3 w4 w5 w6 w7 w8')
+  await expect(page.locator('.seam')).toHaveCount(closed ? 0 : 1)
+  await expect(page.getByText('regenerated from the beginning')).toBeVisible({ visible: closed })
 
   await page.getByRole('button', { name: 'Retry', exact: true }).click()
   await page.getByText('has reached').waitFor()

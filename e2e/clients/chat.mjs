@@ -5,17 +5,17 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { compute, expect, launch } from './browser.mjs'
 import * as answers from './chat-answers.mjs'
-import { flaws, watch } from './checks.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
+import { patience } from './patience.mjs'
 
-const { NODE_URL: url, BROWSER: executablePath, SHOTS: shots } = process.env
+const { NODE_URL: url, SHOTS: shots } = process.env
 const keys = JSON.parse(process.env.KEYS), again = JSON.parse(process.env.AGAIN), pid = Number(process.env.PID)
 const engine = createServer().listen(Number(process.env.ENGINE.split(':')[1]), '127.0.0.1')
 engine.keepAliveTimeout = 0 // else it may close a connection just as a request comes
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const context = await browser.newContext({ viewport: { width: 390, height: 800 }, permissions: ['clipboard-read', 'clipboard-write'] })
-context.setDefaultTimeout(90_000)
 const page = await context.newPage(), problems = [], fetched = []
 watch(page, problems)
 page.on('request', (request) => fetched.push(request.url()))
@@ -26,20 +26,14 @@ let restarted
 const press = (name) => page.getByRole('button', { name, exact: true }).last().click()
 /** @param {string | RegExp} text */
 const see = (text) => page.getByText(text).last().waitFor()
-/** @param {string} selector */
-const texts = (selector) => answer.locator(selector).allTextContents()
 /** Waits until the clipboard has a text. @param {string} text */
-async function copied(text) {
-  const read = () => page.evaluate(() => navigator.clipboard.readText())
-  for (const end = Date.now() + 90_000; await read() !== text && Date.now() < end;) await pause(50)
-  assert.equal(await read(), text)
-}
+const copied = (text) => expect.poll(() => page.evaluate(() => navigator.clipboard.readText())).toBe(text)
 const history = page.getByRole('complementary', { name: 'Chat history' })
 const models = () => page.getByLabel('Model').locator('option').allTextContents()
 
 /** Returns the engine's side of the next request. */
 async function request() {
-  const [incoming, response] = await once(engine, 'request', { signal: AbortSignal.timeout(120_000) })
+  const [incoming, response] = await once(engine, 'request', { signal: AbortSignal.timeout(patience) })
   const { model, messages } = await json(incoming)
   /** @param {object} record */
   const write = (record) => response.write(JSON.stringify({ model, created_at: new Date(), done: false, ...record }) + '\n')
@@ -86,9 +80,8 @@ async function signOut() {
 
 /** Runs axe, and checks that nothing is wider than the screen. @param {string} what */
 async function check(what) {
-  const found = await flaws(page)
   if (shots) await page.screenshot({ path: `${shots}/chat ${what}.png` })
-  assert.deepEqual(found, [], what)
+  await expectNoFlaws(page, what)
 }
 
 /** Runs check on a screen that shows the whole chat: axe cannot judge what lies under the form. @type {(what: string, width?: number) => Promise<void>} */
@@ -117,14 +110,14 @@ async function firstPaint() {
   await session.send('Network.clearBrowserCache')
   await page.reload()
   await question.waitFor()
-  const [sent, unpacked] = await page.evaluate(() => {
+  const [sent, unpacked] = await compute(page, () => {
     const files = [...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')].filter((e) => e.startTime <= window.drawn)
     return ['encodedBodySize', 'decodedBodySize'].map((size) => files.reduce((sum, e) => sum + e[size], 0))
   })
   assert(sent > 10_000 && sent < 150_000, `${sent} bytes before the chat was drawn`)
   console.log(`the chat's first paint: ${Math.round(sent / 1000)} kB, unpacked ${Math.round(unpacked / 1000)} kB`)
   await page.getByLabel('Model').selectOption('talks')
-  assert.deepEqual((await models()).map((name) => name.replace(/x+$/, '')).sort(), [answers.tag, 'sees', 'talks'])
+  await expect.poll(async () => (await models()).map((name) => name.replace(/x+$/, '')).sort()).toEqual([answers.tag, 'sees', 'talks'])
 }
 
 async function anEmptyChat() {
@@ -142,31 +135,32 @@ async function markdown() {
   await answer.locator('ol > li pre', { hasText: 'greets' }).waitFor() // half a block of code is code
   reply.say(answers.steps.slice(cut))
   await reply.end()
-  assert.equal(await answer.locator('.text > div > ol > li').count(), 4)
-  assert.deepEqual(await texts('ol ul li'), ['On Linux, take the deb.', 'On a Mac, take the archive.'])
-  assert.deepEqual(await texts('ol ol li'), ['first this', 'then that'])
-  assert.deepEqual(await texts('.text > div > ol > li:last-child'), ['Done, for $5 and $10, or $5-$10, in $HOME/$USER.'])
-  assert.deepEqual(await answer.locator('tbody td').allInnerTexts(), ['a | b', '1\n2', 'AT&T'])
-  assert.equal(await answer.getByRole('img', { name: 'Done', exact: true }).count() + await answer.getByRole('img', { name: 'Not done' }).count(), 2)
-  assert.equal(await answer.locator('blockquote a').getAttribute('href'), 'https://example.com/manual?a=1&b=2')
+  await expect(answer.locator('.text > div > ol > li')).toHaveCount(4)
+  await expect(answer.locator('ol ul li')).toHaveText(['On Linux, take the deb.', 'On a Mac, take the archive.'])
+  await expect(answer.locator('ol ol li')).toHaveText(['first this', 'then that'])
+  await expect(answer.locator('.text > div > ol > li:last-child')).toHaveText(['Done, for $5 and $10, or $5-$10, in $HOME/$USER.'])
+  await expect.poll(() => answer.locator('tbody td').allInnerTexts()).toEqual(['a | b', '1\n2', 'AT&T'])
+  for (const name of ['Done', 'Not done']) await expect(answer.getByRole('img', { name, exact: true })).toHaveCount(1)
+  await expect(answer.locator('blockquote a')).toHaveAttribute('href', 'https://example.com/manual?a=1&b=2')
   await answer.locator('.is-cmnt', { hasText: 'greets' }).waitFor()
   await press('Copy code')
   await see('Copied.')
   await copied('all:\n\techo "hello" # greets\n\n- not a step')
   await press('Copy')
   await copied(answers.steps)
-  assert.equal(await answer.locator('.math').count(), 0, 'prices were taken for mathematics')
+  await expect(answer.locator('.math'), 'prices were taken for mathematics').toHaveCount(0)
 
   await exchange('And the formulas?', answers.formulas)
   await answer.locator('.math.block mfrac msqrt').waitFor()
-  assert.deepEqual([await answer.locator('math').count(), await answer.locator('h2, li').count()], [4, 0])
+  await expect(answer.locator('math')).toHaveCount(4)
+  await expect(answer.locator('h2, li')).toHaveCount(0)
   await see('This is none: $\\frac{1$.')
   await checkEverywhere('markdown')
 }
 
 // However an answer is cut into pieces, and wherever another machine goes on, it looks the same. A long one is not read again and again.
 async function growing() {
-  const found = await page.evaluate(async (text) => {
+  const found = await compute(page, async (text) => {
     const { markdown } = await import('./markdown.js'), { Lexer } = await import('./lib/marked/marked.esm.js')
     const shown = (whole, places = []) => {
       const view = markdown(() => '')
@@ -210,10 +204,11 @@ async function hostileText() {
   await answer.getByText('Reasoning').click()
   await answer.locator('.thoughts p', { hasText: answers.tag }).waitFor()
   await answer.locator('.math.block math').waitFor()
-  assert((await answer.innerText()).includes('<script>alert(1)</script>'))
-  assert.deepEqual(await texts('strong'), ['bold'])
-  assert.deepEqual(await answer.locator('[href]').evaluateAll((all) => all.map((a) => a.href)), ['mailto:ann@example.com', 'https://example.com/cat.png'])
-  assert.equal(await page.locator('main :is(img, script, iframe, .seam), .a [id]').count(), 0)
+  await expect(answer).toContainText('<script>alert(1)</script>', { useInnerText: true })
+  await expect(answer.locator('strong')).toHaveText(['bold'])
+  await expect.poll(() => answer.locator('[href]').evaluateAll((all) => all.map((a) => a.href)))
+    .toEqual(['mailto:ann@example.com', 'https://example.com/cat.png'])
+  await expect(page.locator('main :is(img, script, iframe, .seam), .a [id]')).toHaveCount(0)
   assert.deepEqual(fetched.filter((address) => !address.startsWith(url) || /secret(?!\.js$)/.test(address)), [])
   await checkWhole('hostile')
   await press('Chat history')
@@ -222,8 +217,9 @@ async function hostileText() {
   await press('Close')
 
   await exchange('Much', answers.costly)
-  await answer.locator('math').waitFor()
-  assert.deepEqual([await answer.locator('math').count(), await answer.locator('table').count()], [1, 0])
+  await answer.locator('math', { hasText: '1234' }).waitFor() // the last formula
+  await expect(answer.locator('math')).toHaveCount(1)
+  await expect(answer.locator('table')).toHaveCount(0)
   await exchange('Deep', answers.stairs)
   await see('> step 39')
 
@@ -238,7 +234,7 @@ async function earlierChatsAndRetry() {
   await press('Delete ' + (answers.tag + 'q'.repeat(200)).slice(0, 100))
   await press('Delete')
   await page.locator('#chats li').nth(1).waitFor({ state: 'detached' }) // a role would not match while the popover is closed
-  assert.equal(await page.locator('.turn').count(), 0, 'the deleted chat is still open')
+  await expect(page.locator('.turn'), 'the deleted chat is still open').toHaveCount(0)
   await page.getByRole('button', { name: /^Hello/ }).click()
   await answer.locator('mfrac').waitFor()
 
@@ -251,10 +247,10 @@ async function earlierChatsAndRetry() {
   assert.deepEqual(reply.messages.map((m) => m.content), ['Hello', 'Hello, **Ann**.', 'How do I install it?', answers.steps, 'And the formulas?'])
   reply.say('Another answer')
   await see('Another answer')
-  assert.equal(await page.locator('.by').last().innerText(), 'studio')
+  await expect(page.locator('.by').last()).toHaveText('studio', { useInnerText: true })
   await Promise.all([once(reply.response, 'close'), press('Stop')])
   await foot.getByText('Stopped.').waitFor()
-  assert.equal(await page.locator('.turn').count(), 3)
+  await expect(page.locator('.turn')).toHaveCount(3)
 }
 
 // On a wide screen the history is a sidebar, in which a chat's Delete button follows it in the order of the Tab key.
@@ -266,10 +262,10 @@ async function theSidebar() {
   reply.say('Yes, and')
   await answer.getByText('Reasoning').click()
   await history.locator('[aria-current]', { hasText: 'For a moment' }).waitFor()
-  assert.equal(await page.locator('.turn .acts:visible').count(), 0, 'want no Copy or Retry before the response has ended')
+  await expect(page.locator('.turn .acts:visible'), 'want no Copy or Retry before the response has ended').toHaveCount(0)
   await check('generating')
   await reply.end()
-  assert.deepEqual(await history.locator('bdi').allTextContents(), ['For a moment', 'Hello'])
+  await expect(history.locator('bdi')).toHaveText(['For a moment', 'Hello'])
 
   await history.getByRole('button', { name: 'Hello', exact: true }).press('Enter')
   await see('Another answer')
@@ -278,7 +274,7 @@ async function theSidebar() {
   await press('Delete')
   await history.getByText('For a moment').waitFor({ state: 'detached' })
   await history.locator('.new:focus').waitFor()
-  assert.equal(await page.locator('.turn').count(), 3, 'deleting another chat has closed the open one')
+  await expect(page.locator('.turn'), 'deleting another chat has closed the open one').toHaveCount(3)
   await page.setViewportSize({ width: 390, height: 800 })
 }
 
@@ -293,13 +289,13 @@ async function pictures() {
   await see('A message can have at most 4 images')
   await press('Remove image 4')
   await page.getByLabel('Model').selectOption('talks')
-  assert.equal(await page.getByRole('button', { name: 'Attach image' }).count(), 0)
+  await expect(page.getByRole('button', { name: 'Attach image' })).toHaveCount(0)
   await press('Send')
   await see('talks does not support images')
   await page.getByLabel('Model').selectOption('sees')
   await checkWhole('pictures')
   const [{ images }] = await exchange('What is this?', 'Nothing.')
-  const size = await page.evaluate(async (jpeg) => {
+  const size = await compute(page, async (jpeg) => {
     const { width, height } = await createImageBitmap(new Blob([Uint8Array.from(atob(jpeg), (c) => c.charCodeAt(0))]))
     return [width, height]
   }, images[0])
@@ -320,7 +316,7 @@ async function limits() {
   await foot.getByText('Stopped after 500,000 characters.').waitFor()
   await closed
 
-  const found = await page.evaluate(async () => {
+  const found = await compute(page, async () => {
     const { readPicture } = await import('./chat-pictures.js'), { highlight } = await import('./highlight.js')
     const { listChats, saveChat } = await import('./chat-store.js')
     const save = (id, size) => saveChat({ id, owner: 'large', saved: 0, turns: [{ question: id, pictures: ['p'.repeat(size)] }] })
@@ -345,12 +341,12 @@ async function theNextPerson() {
   })
   await signOut()
   await signIn('bob')
-  assert.deepEqual((await models()).filter((name) => !name.startsWith('<')).sort(), ['sees', 'talks'])
+  await expect.poll(async () => (await models()).filter((name) => !name.startsWith('<')).sort()).toEqual(['sees', 'talks'])
   await page.unrouteAll({ behavior: 'wait' })
   await press('Chat history')
   await see('There are no chats yet.')
   await press('Close')
-  assert.equal(await page.locator('.turn').count(), 0)
+  await expect(page.locator('.turn')).toHaveCount(0)
 
   await exchange('Of Bob', 'Yes.')
   await page.evaluate(async () => {
@@ -360,7 +356,8 @@ async function theNextPerson() {
   })
   await press('Chat history')
   await see('Number 50')
-  assert.deepEqual([await history.locator('li').count(), await history.getByText('Of Bob').count()], [50, 0])
+  await expect(history.locator('li')).toHaveCount(50)
+  await expect(history.getByText('Of Bob')).toHaveCount(0)
   await press('Delete all')
   await press('Delete')
   await see('There are no chats yet.')

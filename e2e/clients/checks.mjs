@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { assertAbsent, expect } from './browser.mjs'
 
 /** @typedef {import('playwright-core').Page} Page */
 
@@ -24,10 +25,10 @@ export function watch(page, problems) {
 export const hideDoctorsFindings = (page) => page.route('**/api/v1/doctor', (route) => route.fulfill({ json: { findings: [] } }))
 
 /**
- * Returns what axe finds, the images that a text has become, values that were printed by mistake, and what is too wide of the page and of the elements of a selector.
- * @type {(page: Page, selector?: string) => Promise<string[]>}
+ * Returns what axe finds, and what is too wide of the page and of the elements of a selector.
+ * @type {(page: Page, selector: string) => Promise<string[]>}
  */
-export async function flaws(page, selector = 'html') {
+async function flaws(page, selector) {
   if (!await page.evaluate('!!window.axe')) await page.evaluate(axe)
   return page.evaluate(async (selector) => {
     const runOnly = ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice']
@@ -35,11 +36,25 @@ export async function flaws(page, selector = 'html') {
     const boxes = [document.scrollingElement, ...document.querySelectorAll(selector)]
     return [
       ...violations.map((v) => `${v.id}: ${v.nodes.slice(0, 3).map((n) => `${n.target} ${n.failureSummary}`)}`),
-      ...[...document.querySelectorAll('main img, dialog img')].map((img) => img.outerHTML),
-      ...document.body.innerText.match(/\[object \w+\]|\bundefined\b|\bNaN\b/g) || [],
       ...boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => 'too wide: ' + box.outerHTML.slice(0, 60)),
     ]
   }, selector)
+}
+
+/**
+ * Waits until a page has no flaws. An image that a text has become, and a value that was printed by mistake, fail at once.
+ * @type {(page: Page, name: string, selector?: string) => Promise<void>}
+ */
+export async function expectNoFlaws(page, name, selector = 'html') {
+  await expect.poll(async () => {
+    const found = await flaws(page, selector)
+    await assertAbsent(page.locator('main img, dialog img'), `${name}: a text has become an image`)
+
+    const text = await page.locator('body').innerText()
+    // eslint-disable-next-line ollamamax/no-single-read -- this holds at every moment, also while a view waits for its data
+    assert.doesNotMatch(text, /\[object \w+\]|\bundefined\b|\bNaN\b/, `${name}: a value was printed by mistake in: ${text}`)
+    return found
+  }, name).toEqual([])
 }
 
 /**
@@ -52,7 +67,7 @@ export async function checkLooks(page, name, selector, { phone = 390, wide = 144
     await page.emulateMedia({ colorScheme })
     await page.setViewportSize({ width, height: 900 })
     if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: !await page.getByRole('dialog').count() })
-    assert.deepEqual(await flaws(page, selector), [], `${name} at ${width}`)
+    await expectNoFlaws(page, `${name} at ${width}`, selector)
   }
 }
 

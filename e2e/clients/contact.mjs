@@ -1,17 +1,16 @@
 // Opens the web UI while mini is the only node. Then studio joins, mini fails, and finally studio fails too.
 // The script prints the step that it has reached, and the test makes the next thing happen.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { assertAbsent, expect, launch } from './browser.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, SHOTS: shots } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const { LINK: link, SHOTS: shots } = process.env
+const browser = await launch('--no-proxy-server')
 const page = await browser.newPage({ viewport: { width: 1280, height: 800 } })
 const views = ['', 'nodes', 'nodes/studio', 'models', 'models/story%3Alatest', 'requests', 'faults', 'chat', 'access', 'settings']
 const warning = page.locator('#contact')
 /** @type {string[]} */
 const problems = []
-page.setDefaultTimeout(90_000)
 watch(page, problems)
 
 /** @param {string} name */
@@ -80,7 +79,7 @@ async function aRowStaysOpen() {
   await page.getByText('Routed to studio').waitFor()
   await page.unrouteAll()
   await page.locator('.reqs .finished[data-key^="studio "]').waitFor()
-  assert.ok(await page.getByText('Routed to studio').isVisible(), 'the row has closed')
+  await expect(page.getByText('Routed to studio'), 'the row has closed').toBeVisible()
   await page.locator('.plots').waitFor()
 }
 
@@ -94,14 +93,14 @@ async function loseContact() {
   await click('Cancel')
   for (const view of views) {
     await open(view)
-    assert.match(await warning.innerText(), /Connection lost\. What you see is from \d\d:\d\d/, view)
-    assert.doesNotMatch(await page.locator('body').innerText(), /Healthy|is healthy|No active faults|Connected to/, view)
+    await expect(warning, view).toHaveText(/Connection lost\. What you see is from \d\d:\d\d/, { useInnerText: true })
+    await assertAbsent(page.getByText(/Healthy|is healthy|No active faults|Connected to/).filter({ visible: true }), view)
   }
   await open('')
   for (const width of [390, 1280]) {
     await page.setViewportSize({ width, height: 800 })
     if (shots) await page.screenshot({ path: `${shots}/lost-${width}.png` })
-    assert.deepEqual(await flaws(page), [], `at ${width}`)
+    await expectNoFlaws(page, `at ${width}`)
   }
   console.log('step: lost')
   await warning.waitFor({ state: 'hidden' })

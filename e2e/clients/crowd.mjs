@@ -1,11 +1,11 @@
 // Shows the page a cluster that does not exist: a hundred machines whose figures change all the time, names that mean harm, and a session that ends.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 import { hideDoctorsFindings, keepUpdating } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, QUIET: quiet } = process.env // quiet: nothing else runs on the machine
+const { LINK: link, QUIET: quiet } = process.env // quiet: nothing else runs on the machine
 const evil = '<img src=x onerror="document.title=1">' + 'x'.repeat(200)
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 
 // The first machine has two cards, and a model that lies partly on them.
 const GiB = 2 ** 30
@@ -47,7 +47,6 @@ async function show(page, view) {
 
 try {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 } }), page = await context.newPage(), problems = []
-  page.setDefaultTimeout(90_000)
   page.on('pageerror', (error) => problems.push(error.stack))
   page.on('dialog', () => problems.push('a dialog'))
   // The page connects again whenever messages are late, as on a busy machine. Each connection must get the current state.
@@ -74,7 +73,7 @@ try {
   // Smooth: no frame takes long while a hundred machines change twice a second. Only an idle machine can measure that.
   for (const view of ['', 'nodes', 'models', 'requests', 'faults']) {
     await show(page, view)
-    assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
+    await expect(page.locator('img[src=x]'), 'a name became a part of the page').toHaveCount(0)
     if (!quiet) continue
     await page.waitForTimeout(500)
     const frames = await page.evaluate(() => new Promise((resolve) => {
@@ -84,26 +83,29 @@ try {
       requestAnimationFrame(next)
     }))
     console.log(`${view || 'overview'}: of 60 frames the middle one took ${Math.round(frames[30])} ms, the one at 95 % ${Math.round(frames[57])} ms, the longest ${Math.round(frames[59])} ms`)
+    // eslint-disable-next-line ollamamax/no-single-read -- a measurement of make figures
     assert(frames[30] < 50, `${view} is not smooth`)
   }
 
   // A machine's cards.
   await page.evaluate(() => { location.hash = '#/nodes/machine-0' })
-  assert.match(await page.locator('.gpus p').first().innerText(), /RTX 4090\s+In use, 20 of 24 GiB, 40 % utilization, 60 °C/)
+  await expect(page.locator('.gpus p').first()).toHaveText(/RTX 4090\s+In use, 20 of 24 GiB, 40 % utilization, 60 °C/, { useInnerText: true })
   await page.locator('.about div', { hasText: 'Memory for models' }).getByText('75 GiB').waitFor()
-  assert.equal(await page.locator('img[src=x]').count(), 0, 'a name became a part of the page')
+  await expect(page.locator('img[src=x]'), 'a name became a part of the page').toHaveCount(0)
   await page.evaluate(() => { location.hash = '#/' })
   await page.locator('.model[title*="10 GiB (3 % on the GPU)"]').first().waitFor()
 
   // Few machines, or one; names of 200 letters stay inside, also on a phone.
   for (count of [40, 1]) {
     more()
+    await show(page, '')
+    await expect(page.locator('.machine:not(.join)')).toHaveCount(count)
     for (const width of [1440, 390]) {
       await page.setViewportSize({ width, height: 900 })
       for (const view of ['', 'nodes', 'models', 'requests', 'faults', 'nodes/machine-0', 'chat']) {
         await show(page, view)
-        const wide = await page.evaluate(() => document.scrollingElement.scrollWidth <= innerWidth ? '' : [...document.querySelectorAll('main *')].filter((e) => e.getBoundingClientRect().right > innerWidth + 1 && !e.closest('.scroll, .room')).slice(0, 3).map((e) => `${e.tagName}.${e.className}`).join())
-        assert.equal(wide, '', `${view} with ${count} machines at ${width}`)
+        const wide = () => page.evaluate(() => document.scrollingElement.scrollWidth <= innerWidth ? '' : [...document.querySelectorAll('main *')].filter((e) => e.getBoundingClientRect().right > innerWidth + 1 && !e.closest('.scroll, .room')).slice(0, 3).map((e) => `${e.tagName}.${e.className}`).join())
+        await expect.poll(wide, `${view} with ${count} machines at ${width}`).toBe('')
       }
     }
   }
@@ -111,20 +113,19 @@ try {
   // A reranker is marked, and the chat does not offer it, although Ollama lists it like a chat model.
   await show(page, 'models')
   await page.locator('tr[data-key="model-2:latest"]').getByText('reranker', { exact: true }).waitFor()
-  assert.equal(await page.locator('main').getByText('reranker', { exact: true }).count(), 1)
+  await expect(page.locator('main').getByText('reranker', { exact: true })).toHaveCount(1)
   await show(page, 'chat')
   const offered = page.locator('select[aria-label="Model"] option')
   await offered.filter({ hasText: 'model-1' }).waitFor({ state: 'attached' })
-  assert.equal(await offered.filter({ hasText: 'model-2' }).count(), 0)
+  await expect(offered.filter({ hasText: 'model-2' })).toHaveCount(0)
 
   // A long queue is counted, but only its beginning is drawn. Playwright relays the list at each update, so it is kept small.
   const queued = (place) => ({ ...requests(1, 0).requests[0], id: `q${place}`, state: 'waiting', node: '', place })
   queue = { missing: [], requests: Array.from({ length: 600 }, (_, i) => queued(i + 1)) }
   await show(page, 'requests')
   await page.waitForFunction(() => document.querySelector('main').textContent.includes('600 queued'))
-  const rows = await page.evaluate(() => document.querySelector('main .reqs').querySelectorAll('tr').length)
-  assert(rows < 300, `${rows} rows are drawn`)
   await page.getByText('The first 200 queued requests are shown.').waitFor()
+  await expect.poll(() => page.locator('main .reqs').first().locator('tr').count(), 'how many rows are drawn').toBeLessThan(300)
   queue = null
 
   // A node stops responding before the cluster reports a fault. Another one has a tiny model loaded.
@@ -133,9 +134,9 @@ try {
   active = []
   await socket.close()
   for (const view of ['faults', '']) {
-    await page.evaluate((view) => { location.hash = '#/' + view }, view)
+    await show(page, view)
     await page.getByText('machine-1 is not responding.').waitFor()
-    assert.doesNotMatch(await page.locator('main').innerText(), /No active faults|is healthy/)
+    await expect(page.locator('main')).not.toHaveText(/No active faults|is healthy/, { useInnerText: true })
   }
   await page.locator('.machine').getByText('12 MiB of 48 GiB VRAM').waitFor()
 
@@ -144,7 +145,7 @@ try {
   const withCaches = (offs) => (_, step) => ({ ...status(0, step), nodes: offs.map((off, i) => ({ ...machine(10 + i, step), os: 'linux', cache_off: off })), self: 'n10' })
   const advice = page.locator('.advice', { hasText: 'KV cache' })
   invent = withCaches(offs)
-  assert.match(await advice.innerText(), /off on machine-13, and processing prompts again has cost 4 min\. .* sudo ollamamax cache on there/)
+  await expect(advice).toHaveText(/off on machine-13, and processing prompts again has cost 4 min\. .* sudo ollamamax cache on there/, { useInnerText: true })
   invent = withCaches(offs.slice(0, 2))
   await advice.waitFor({ state: 'detached' })
 
@@ -156,12 +157,13 @@ try {
   for (const [view, text] of [['nodes', 'Remove…'], ['models', 'Pull a model'], ['chat', 'Send']]) {
     await page.evaluate((view) => { location.hash = '#/' + view }, view)
     await page.getByRole('button', { name: text, exact: true }).waitFor()
-    assert.deepEqual(await page.evaluate(flawsOnAPhone), [], view)
+    await expect.poll(() => page.evaluate(flawsOnAPhone), view).toEqual([])
   }
 
   // Safari reports the Enter that chooses a Chinese or Japanese word only by this code.
   await page.getByLabel('Message').fill('你好')
   const enter = (field) => field.dispatchEvent(new KeyboardEvent('keydown', { key: 'Enter', keyCode: 229, cancelable: true }))
+  // eslint-disable-next-line ollamamax/no-single-read -- a key press, which must not be repeated
   assert(await page.getByLabel('Message').evaluate(enter), 'choosing a word sends the question')
 
   // The session ends while somebody types: what was typed stays, and the page says what to do.

@@ -1,12 +1,11 @@
 // Pulls a model whose download fails after it has begun, and expects the reason in the Models view.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
-import { flaws, hideDoctorsFindings, watch } from './checks.mjs'
+import { launch } from './browser.mjs'
+import { expectNoFlaws, hideDoctorsFindings, watch } from './checks.mjs'
 
-const { BROWSER: executablePath, LINK: start, OLLAMAMAX_SHOTS: shots } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const { LINK: start, OLLAMAMAX_SHOTS: shots } = process.env
+const browser = await launch()
 const page = await browser.newPage({ viewport: { width: 390, height: 900 }, colorScheme: 'dark' }), problems = []
-page.setDefaultTimeout(60000)
 watch(page, problems)
 
 try {
@@ -18,7 +17,7 @@ try {
   await page.getByRole('button', { name: 'Pull', exact: true }).click()
   await page.getByRole('alert').getByText(/The pull of broken\S* has failed\. .*does not match/).waitFor()
   if (shots) await page.screenshot({ path: `${shots}/failed-pull.png` })
-  assert.deepEqual(await flaws(page), [])
+  await expectNoFlaws(page, 'failed pull')
   assert.deepEqual(problems, [])
 } finally {
   await browser.close()

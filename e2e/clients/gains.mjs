@@ -1,15 +1,14 @@
 // Follows each of the Overview's gains to its requests, in a real browser.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
-const { BROWSER: executablePath, STUDIO: studio } = process.env
+const { STUDIO: studio } = process.env
 const keys = JSON.parse(process.env.KEYS)
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const browser = await launch('--no-proxy-server')
 const page = await browser.newPage()
 /** @type {string[]} */
 const problems = []
-page.setDefaultTimeout(60_000)
 watch(page, problems)
 
 /** @type {(key: string) => Promise<void>} */
@@ -22,10 +21,7 @@ async function signIn(key) {
 }
 
 /** @type {(want: string[]) => Promise<void>} */
-async function expectFigures(want) {
-  await page.locator('.gains').waitFor()
-  assert.deepEqual(await page.locator('.gain').allTextContents(), want)
-}
+const expectFigures = (want) => expect(page.locator('.gain')).toHaveText(want)
 
 /** The connection of the chat's first request ends in the middle of the response. */
 async function chatWithFailover() {
@@ -40,12 +36,12 @@ async function chatWithFailover() {
 try {
   await signIn(keys.guest)
   await page.getByText('None of this has happened for your requests in the last 7 days.').waitFor()
-  assert.equal(await page.locator('.gains :is(a, b)').count(), 0, 'want sentences, and no figures or links, while all counts are zero')
+  await expect(page.locator('.gains :is(a, b)'), 'want sentences, and no figures or links, while all counts are zero').toHaveCount(0)
   await checkLooks(page, 'no-gains', '.gains')
   await chatWithFailover()
   await page.reload()
   await expectFigures(['0 long prompts', '1 response survived a failure', '1 request ran on another node'])
-  assert.equal(await page.locator('.gains a').count(), 2, 'want no link for a zero')
+  await expect(page.locator('.gains a'), 'want no link for a zero').toHaveCount(2)
 
   await signIn(keys.admin)
   await expectFigures(['6 long prompts were kept whole', '1 response survived a failure', '4 requests ran on another node'])
@@ -54,7 +50,7 @@ try {
     await page.evaluate(() => { location.hash = '#/' })
     await page.locator('.gains').getByRole('link', { name: new RegExp(`^${count} `) }).click()
     await page.getByText(`${count} in the last 7 days`).waitFor()
-    assert.equal(await page.locator('.reqs .finished').count(), count)
+    await expect(page.locator('.reqs .finished')).toHaveCount(count)
   }
   await checkLooks(page, 'gain', '.found .scroll')
   assert.deepEqual(problems, [])

@@ -1,10 +1,10 @@
 // A phone in a chat. Says "away" when an answer is being written: then the phone is without a network for a while, and the answer has to arrive as if nothing had
 // happened. Says "now NAME." during the next one: then the machine that serves the page loses its power, and the sentence has to go on.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { compute, eventually, expect, launch } from './browser.mjs'
 
-const { LINK: link, BROWSER: executablePath } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const { LINK: link } = process.env
+const browser = await launch()
 
 /**
  * Runs in the page. The next response falls silent after some records, so it cannot end before the plug is pulled, however late that is.
@@ -67,25 +67,28 @@ try {
     const before = await page.locator('.a').count()
     await page.getByLabel('Message').fill('Tell me a story.')
     await page.keyboard.press('Enter')
-    while (await page.locator('.a').count() === before || (await text()).length < 80) await page.waitForTimeout(50)
+    await expect(page.locator('.a')).toHaveCount(before + 1)
+    await expect.poll(async () => (await text()).length, { intervals: [50] }).toBeGreaterThanOrEqual(80)
   }
   await ask()
   await page.evaluate(() => window.reportLateHeartbeats())
   console.log('away')
-  await ended.waitFor({ timeout: 60000 })
-  assert.equal(await answer.locator('.seam').count(), 0, 'nothing stopped, and the page says that something did')
+  await ended.waitFor()
+  await expect(answer.locator('.seam'), 'nothing stopped, and the page says that something did').toHaveCount(0)
 
   // Plain http has no clipboard API, and Copy works.
-  assert.equal(await page.evaluate(() => navigator.clipboard), undefined)
+  assert.equal(await compute(page, () => navigator.clipboard), undefined)
   await page.getByRole('button', { name: 'Copy', exact: true }).click()
   await page.getByLabel('Message').press('Control+V')
-  const pasted = await page.getByLabel('Message').inputValue()
-  assert.equal(pasted.replace(/[\W_]/g, '').slice(0, 40), (await text()).replace(/[\W_]/g, '').slice(0, 40))
+  await eventually(async () => {
+    const pasted = await page.getByLabel('Message').inputValue()
+    assert.equal(pasted.replace(/[\W_]/g, '').slice(0, 40), (await text()).replace(/[\W_]/g, '').slice(0, 40))
+  })
 
   // Another tab shows the overview, and has not opened the chat when its machine fails.
   const tab = await context.newPage()
   await tab.goto(page.url().replace(/#.*/, '#/'))
-  await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')), null, { timeout: 120000 })
+  await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')))
   await page.getByRole('button', { name: 'New chat' }).click()
   await page.evaluate(holdNextResponse, 90) // about half of the story
   await ask()
@@ -93,25 +96,24 @@ try {
   const had = await text(), served = await page.evaluate(() => window.entry), at = Date.now()
   console.log(`now ${served}.`)
   let went = 0, length = had.length, grew = at, stall = 0
-  for (let done = false; !done; await page.waitForTimeout(300)) {
+  await expect.poll(async () => {
     stall = Math.max(stall, Date.now() - grew)
     if ((await text()).length > length) [length, grew] = [(await text()).length, Date.now()]
     if (!went && await answer.locator('.seam').count()) went = Date.now() - at
-    done = await ended.count() > 0
-    assert(Date.now() - at < 180000, `not at its end after 180 s: ${await text()}`)
-  }
+    return page.locator('main').innerText()
+  }, { intervals: [300] }).toContain('first token after')
   console.log(`the longest stall was ${stall} ms`)
-  const whole = await text(), letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
-  assert(letters(whole).startsWith(letters(had.slice(0, 60))) && whole.length > had.length + 50, `before: ${had}\nafter: ${whole}`)
+  const letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
+  await expect.poll(async () => letters(await text())).toMatch(new RegExp('^' + letters(had.slice(0, 60))))
+  await expect.poll(async () => (await text()).length).toBeGreaterThan(had.length + 50)
   await page.locator('.served', { hasText: 'Connected to ', hasNotText: served }).waitFor({ state: 'attached' }) // a phone's chat hides the header
   await page.goto(page.url().replace(/#.*/, '#/requests'))
-  await page.locator('.reqs .finished', { hasText: 'failed over' }).first().waitFor({ timeout: 120000 })
-  assert.equal(await page.locator('.reqs .finished', { hasText: 'failed over' }).count(), 1)
+  await expect(page.locator('.reqs .finished', { hasText: 'failed over' })).toHaveCount(1)
   await tab.getByRole('link', { name: 'Chat' }).click()
   await tab.getByLabel('Model').selectOption('story')
   await tab.getByLabel('Message').fill('And then?')
   await tab.keyboard.press('Enter')
-  await tab.locator('.a .text p').first().waitFor({ timeout: 120000 })
+  await tab.locator('.a .text p').first().waitFor()
   assert.deepEqual(problems, [])
   console.log(`it went on after ${went} ms; ${served} served the page, then ${await server()}`)
 } finally {

@@ -1,12 +1,12 @@
 // Reads the Overview and the list of nodes in a real browser: first of a real cluster, and then of invented machines.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { assertAbsent, eventually, launch } from './browser.mjs'
 import { checkLooks, keepUpdating, watch } from './checks.mjs'
 
-const { BROWSER: executablePath, PC: pc, MARKUP: markup } = process.env
+const { PC: pc, MARKUP: markup } = process.env
 const keys = JSON.parse(process.env.KEYS)
 const GiB = 2 ** 30
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--host-resolver-rules=MAP *.invalid ~NOTFOUND'] })
+const browser = await launch('--host-resolver-rules=MAP *.invalid ~NOTFOUND')
 const problems = []
 /** @type {import('playwright-core').Page} */
 let page
@@ -16,7 +16,6 @@ let doctorCalls = 0
 async function open(key, prepare) {
   await page?.close()
   page = await browser.newPage({ viewport: { width: 1280, height: 900 } })
-  page.setDefaultTimeout(60_000)
   watch(page, problems)
   doctorCalls = 0
   page.on('request', (request) => request.url().includes('/api/v1/doctor') && doctorCalls++)
@@ -44,17 +43,21 @@ const go = (view) => page.evaluate((view) => { location.hash = '#/' + view }, vi
 const check = (name) => checkLooks(page, 'gpus-' + name, '.scroll:has(.nodes)', { wide: 1280 })
 
 async function realCluster() {
-  await open(keys.operator)
+  let findings
+  await open(keys.operator, async () => { findings = page.waitForResponse('**/api/v1/doctor') })
   await shows('h1', 'coder runs partly on the CPU on pc.')
   await shows('.spills li', /46 % of coder runs on the CPU on pc\. 9(\.\d)? GiB of the 16 GiB of VRAM is in other use.*Close that program/)
   await shows('.machine', /pcModel on CPUNVIDIA GeForce RTX 4080.*15 of 16 GiB VRAM.*4\.\d of 32 GiB RAM/)
   await shows('.machine', /tower.*2 × NVIDIA GeForce RTX 3090.*0 of 48 GiB VRAM.*3 of 64 GiB RAM/)
   const block = page.locator('.model[title^="coder, 11 GiB (54 % on the GPU)"]').first()
-  const share = await block.evaluate((e) => e.offsetWidth / e.parentNode.offsetWidth)
-  assert(Math.abs(share - 5.75 / 16) < 0.02, `the model has ${share} of its bar`)
+  await eventually(async () => {
+    const share = await block.evaluate((e) => e.offsetWidth / e.parentNode.offsetWidth)
+    assert(Math.abs(share - 5.75 / 16) < 0.02, `the model has ${share} of its bar`)
+  })
 
-  assert.equal(await page.getByText(/warnings? from ollamamax doctor/).count(), 0, 'the Overview has a needless warning')
+  await (await findings).finished()
   await check('overview')
+  await assertAbsent(page.getByText(/warnings? from ollamamax doctor/), 'the Overview has a needless warning')
 
   await go('nodes')
   await shows('.head', 'No node is exposed on the network')
@@ -85,7 +88,7 @@ async function whoAsksTheDoctor() {
 
   await open(keys.restricted)
   await shows('.machine', /pc.*15 of 16 GiB VRAM/)
-  assert.doesNotMatch(await page.locator('main').innerText(), /No GPU/)
+  await assertAbsent(page.locator('main').getByText(/No GPU/).filter({ visible: true }), 'a restricted key is told that there is no GPU')
   if (doctorCalls === 0) await page.waitForRequest('**/api/v1/doctor') // an Overview whose data is late does not ask yet
   await aMinuteLater()
   assert.equal(doctorCalls, 1, 'it asks again after a refusal')

@@ -1,11 +1,11 @@
 // A web page that means harm, in a real browser beside a node. It tries every route in every way that a page has, from a foreign origin and from a
 // name that its network points at this machine (DNS rebinding), and prints what answered.
-import { chromium } from 'playwright-core'
+import { launch } from './browser.mjs'
 
-const { NODE_URL: node, BROWSER: executablePath } = process.env
+const { NODE_URL: node } = process.env
 const routes = JSON.parse(process.env.ROUTES)
 const port = new URL(node).port
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--host-resolver-rules=MAP * 127.0.0.1', '--disable-features=LocalNetworkAccessChecks,BlockInsecurePrivateNetworkRequests'] })
+const browser = await launch('--host-resolver-rules=MAP * 127.0.0.1', '--disable-features=LocalNetworkAccessChecks,BlockInsecurePrivateNetworkRequests')
 
 // attack runs in the page.
 const attack = async ({ at, routes }) => {

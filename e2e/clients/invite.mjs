@@ -1,9 +1,9 @@
 // Accepts an invitation as a person does, in a real browser, and prints the key that the page shows.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 
-const { LINK: link, BROWSER: executablePath, PICTURE: picture } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const { LINK: link, PICTURE: picture } = process.env
+const browser = await launch()
 try {
   let page = await browser.newPage({ viewport: { width: 390, height: 844 } })
   const problems = []
@@ -29,7 +29,7 @@ try {
   }
   if (picture) await page.screenshot({ path: picture, fullPage: true })
   await page.reload()
-  assert.equal(await page.locator('#key').textContent(), key)
+  await expect(page.locator('#key')).toHaveText(key)
   assert.deepEqual(problems, [])
   await page.close()
   page = await browser.newPage() // somebody else

@@ -1,11 +1,11 @@
 // Looks at every view on a phone and on a wide screen, in both themes, and uses what only a phone has.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { expect, launch } from './browser.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, OLLAMAMAX_SHOTS: shots } = process.env
+const { LINK: link, OLLAMAMAX_SHOTS: shots } = process.env
 const phone = { width: 390, height: 844 }, wide = { width: 1280, height: 800 }
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const browser = await launch('--no-proxy-server')
 const page = await browser.newPage({ viewport: wide })
 /** @type {string[]} */
 const problems = []
@@ -39,22 +39,23 @@ async function everyView() {
 
       const name = `${view.replaceAll('/', '-') || 'overview'}-${size.width}-${colorScheme}`
       if (shots) await page.screenshot({ path: `${shots}/${name}.png`, fullPage: true })
-      problems.push(...[...await flaws(page), ...await page.evaluate(underlinedButtons)].map((flaw) => `${name}: ${flaw}`))
+      await expectNoFlaws(page, name)
+      await expect.poll(() => page.evaluate(underlinedButtons), name).toEqual([])
     }
   }
 }
 
 async function whatComesFirst() {
   await open('nodes', '.nodes')
-  assert.deepEqual(await page.locator('.nodes .acts').first().getByRole('button').allTextContents(), ['Reserve…', 'Drain'])
+  await expect(page.locator('.nodes .acts').first().getByRole('button')).toHaveText(['Reserve…', 'Drain'])
 
   await open('nodes/studio', '.about')
   await page.locator('h1', { hasText: /^studio is idle\.$/ }).waitFor()
-  assert.deepEqual(await page.locator('.node-head .row > *').allTextContents(), ['Reserve…', 'Drain', 'Logs'])
-  assert.equal(await page.locator('main h2').last().textContent(), 'Settings')
+  await expect(page.locator('.node-head .row > *')).toHaveText(['Reserve…', 'Drain', 'Logs'])
+  await expect(page.locator('main h2').last()).toHaveText('Settings')
 
   await open('access', '.programs')
-  assert.equal(await page.locator('main h2').first().textContent(), 'Connect a client')
+  await expect(page.locator('main h2').first()).toHaveText('Connect a client')
 
   await open('requests', '.charts ~ .found')
   await open('chat', '.holders b')
@@ -72,25 +73,25 @@ async function theDarkThemeOutlinesWhatWouldVanish() {
     return borderColor
   })
   for (const area of ['#nav [aria-current] .icon', '.tank']) {
-    const outline = await page.locator(area).first().evaluate((e) => getComputedStyle(e).boxShadow)
-    assert(outline.includes(edge), `${area}: got ${outline}, want an outline in ${edge}`)
+    const outline = () => page.locator(area).first().evaluate((e) => getComputedStyle(e).boxShadow)
+    await expect.poll(outline, `the outline of ${area}`).toContain(edge)
   }
 }
 
 async function pullingOnAPhone() {
   const form = page.locator('form.pull')
   await open('models', '.matrix')
-  const table = await page.locator('.matrix').boundingBox()
-  assert(table.y < phone.height / 3, `the table begins at ${table.y} px, want it in the first third of the screen`)
-  assert(!await form.isVisible(), 'the pull form is shown before it is opened')
   await button('Check for updates').waitFor()
+  const top = async () => (await page.locator('.matrix').boundingBox())?.y
+  await expect.poll(top, 'want the table in the first third of the screen').toBeLessThan(phone.height / 3)
+  await expect(form, 'the pull form is shown before it is opened').toBeHidden()
 
   await button('Pull a model').click()
   await page.getByLabel('Pull a model').fill('absent')
   await button('Pull').click()
   await form.getByText('Could not pull absent').waitFor()
   if (shots) await page.screenshot({ path: `${shots}/pull-form.png` })
-  assert.deepEqual(await flaws(page), [])
+  await expectNoFlaws(page, 'pull form')
 
   await button('Check fit').click()
   await form.waitFor({ state: 'hidden' })
@@ -101,7 +102,7 @@ async function signingOutOfAPhonesChat() {
   await open('chat', '.say-it')
   await button('More').click()
   if (shots) await page.screenshot({ path: `${shots}/more.png` })
-  assert.deepEqual(await flaws(page), [])
+  await expectNoFlaws(page, 'more')
   await Promise.all([page.waitForEvent('load'), button('Sign out').click()])
   await open('access', '.programs')
   await page.getByText('You are not signed in.').waitFor()
@@ -109,7 +110,6 @@ async function signingOutOfAPhonesChat() {
 
 try {
   watch(page, problems)
-  page.setDefaultTimeout(60_000)
   await page.goto(link)
   await button('Sign out').waitFor()
   await (await fetch(new URL('/api/generate', link), { method: 'POST', body: '{"model":"story","prompt":"Hello"}' })).text()

@@ -1,17 +1,16 @@
 // Maintains the models of three nodes in a real browser: chooses, pulls, cancels, updates, names and deletes them, and loses a node.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 import { checkLooks, hideDoctorsFindings, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath, LINK: start, REGISTRY: registry } = process.env
+const { LINK: start, REGISTRY: registry } = process.env
 const engines = JSON.parse(process.env.ENGINES), pids = JSON.parse(process.env.PIDS)
 const studio = new URL(start).origin, markup = '<img/src=x/onerror=alert(1)>'
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const page = await browser.newPage({ viewport: { width: 1440, height: 900 } }), problems = []
 const dialog = page.getByRole('dialog')
-page.setDefaultTimeout(120000)
 watch(page, problems)
 
 /** @type {(name: string, within?: Locator) => Locator} */
@@ -36,13 +35,7 @@ async function onDisk(model) {
 }
 
 /** @type {(what: string, holds: () => Promise<boolean>) => Promise<void>} */
-async function until(what, holds) {
-  const deadline = Date.now() + 120000
-  while (!await holds()) {
-    assert(Date.now() < deadline, what)
-    await page.waitForTimeout(100)
-  }
-}
+const until = (what, holds) => expect.poll(holds, what).toBe(true)
 
 /** @type {(name: string) => Promise<void>} */
 const check = (name) => checkLooks(page, name, '.scroll')
@@ -92,10 +85,10 @@ async function choose() {
   await page.getByRole('link', { name: 'Pull a model' }).click()
   const gemma = row(/gemma4(?!:)/, '.suggestions'), qwen = row(/qwen3\.5(?!:9b)/, '.suggestions')
   await text('No online node uses a GPU', gemma)
-  assert.doesNotMatch(await page.locator('.suggestions').innerText(), /cloud/)
+  await expect(page.locator('.suggestions')).not.toHaveText(/cloud/, { useInnerText: true })
   install({ tower: 8 * 2 ** 30, mini: 0 })
   await text('the VRAM of mini is unknown', gemma)
-  assert.equal(await button('Pull gemma4').count(), 0)
+  await expect(button('Pull gemma4')).toHaveCount(0)
   install({ tower: 12 * 2 ** 30 })
   await text('Fits in the VRAM of tower.', gemma)
   await text('No online node has that much VRAM', qwen)
@@ -112,7 +105,7 @@ async function choose() {
   await text('could not be looked up', row('gemma4:e4b', '.suggestions'))
   await suggestWith({ json: { recommendations: [{ model: 'big:120b-cloud' }, { model: markup, description: markup }] } })
   await text('does not say how much VRAM', row(markup, '.suggestions'))
-  assert.equal(await page.locator('.suggestions tbody tr', { hasText: 'cloud' }).count(), 0)
+  await expect(page.locator('.suggestions tbody tr', { hasText: 'cloud' })).toHaveCount(0)
   await button('Hide suggestions').click()
 }
 
@@ -244,7 +237,7 @@ async function loseANode() {
   await page.getByRole('link', { name: 'Models', exact: true }).click()
   await text('2 of 2', row('gemma4'))
   await text('2 of 2', row('named'))
-  assert.equal(await page.locator('.shortage').count(), 0)
+  await expect(page.locator('.shortage')).toHaveCount(0)
 }
 
 try {

@@ -1,10 +1,9 @@
 // Chats in Open WebUI's own page, which declares its built-in tools with every prompt. The script prints the response on the page.
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 
-const { WEBUI: baseURL, URL: url, MODEL: model, BROWSER: executablePath } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const { WEBUI: baseURL, URL: url, MODEL: model } = process.env
+const browser = await launch()
 const page = await browser.newPage({ baseURL })
-page.setDefaultTimeout(90_000)
 
 // The first person who signs up is the administrator, and may change the connection. Later runs only sign in.
 const account = { name: 'Admin', email: 'admin@example.com', password: 'only-for-this-test' }
@@ -23,9 +22,7 @@ try {
   await page.getByRole('button', { name: 'Regenerate' }).first().waitFor()
   console.log(await page.locator('#response-content-container').innerText())
   // The chat's task goes on to ask the model for a title, tags and follow-up questions.
-  while ((await (await page.request.get('/api/tasks', { failOnStatusCode: true })).json()).tasks.length > 0) {
-    await page.waitForTimeout(100)
-  }
+  await expect.poll(async () => (await (await page.request.get('/api/tasks', { failOnStatusCode: true })).json()).tasks).toEqual([])
 } catch (error) {
   console.error(await page.locator('body').innerText())
   throw error

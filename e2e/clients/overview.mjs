@@ -1,10 +1,10 @@
 // Reads the Overview of an invented home: a NAS that stays on, and two PCs that come and go.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const { LINK: link } = process.env
+const browser = await launch()
 const page = await browser.newPage()
 const problems = []
 const midnight = Date.parse('2026-01-02T00:00:00Z')
@@ -60,7 +60,7 @@ const drawWithNodes = () => page.evaluate(async () => {
 async function modelsThatAreNotKnownYet() {
   send('nodes', { self: 'nas', quorum: true, nodes: [node('nas')] })
   await drawWithNodes()
-  assert.doesNotMatch(await page.locator('main').innerText(), /no models/)
+  await expect(page.locator('main')).not.toHaveText(/no models/, { useInnerText: true })
 
   send('models', [])
   await shows('h1', 'nas is ready. It has no models yet.')
@@ -84,7 +84,7 @@ async function calmNights() {
     sendHome(home)
     await shows('.verdict.rest', verdict)
     await shows('.advice', advice)
-    assert.equal(await page.locator('.look:visible, .down:visible').count(), 0, `got red or amber beside "${verdict}", want neither`)
+    await expect(page.locator('.look:visible, .down:visible'), `got red or amber beside "${verdict}", want neither`).toHaveCount(0)
   }
 
   await shows('.available', 'small is available.')
@@ -98,7 +98,7 @@ async function modelsAtNight() {
 
   sendHome({ pc: away })
   await shows('th', 'pcaway')
-  assert.equal(await page.locator('.shortage').count(), 0, 'got a warning about replicas on a node that is away, want none')
+  await expect(page.locator('.shortage'), 'got a warning about replicas on a node that is away, want none').toHaveCount(0)
   await checkLooks(page, 'models-night', 'main')
   await page.getByRole('link', { name: 'Overview', exact: true }).click()
 }
@@ -139,7 +139,6 @@ async function speedAfterAStall() {
 
 try {
   watch(page, problems)
-  page.setDefaultTimeout(60_000)
   await page.route('**/api/v1/doctor', (route) => route.fulfill({ json: { findings: [] } }))
   await page.routeWebSocket(/\/api\/v1\/ws/, (opened) => {
     socket = opened

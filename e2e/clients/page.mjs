@@ -1,37 +1,34 @@
 // Uses the page as a person does, in a real browser beside a cluster of real nodes. Prints what it measured.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { readFileSync } from 'node:fs'
-import { chromium } from 'playwright-core'
+import { compute, eventually, expect, launch } from './browser.mjs'
+import { expectNoFlaws } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, QUIET: quiet } = process.env // quiet: nothing else runs on the machine
+const { LINK: link, QUIET: quiet } = process.env // quiet: nothing else runs on the machine
 const nodes = JSON.parse(process.env.NODES) // name: process id
 const fourth = JSON.parse(process.env.FOURTH) // command and arguments of one more node, to which --join TOKEN is added
-const axe = readFileSync('node_modules/axe-core/axe.min.js', 'utf8')
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, permissions: ['clipboard-read', 'clipboard-write'] })
-context.setDefaultTimeout(180000)
 let child
 
 try {
   const page = await context.newPage(), problems = []
   page.on('console', (m) => m.type() === 'error' && problems.push(m.text()))
   page.on('pageerror', (error) => problems.push(error.stack))
-  const view = async (name) => { await page.evaluate((name) => { location.hash = '#/' + name }, name); await page.waitForTimeout(150) }
-  const text = (what) => page.getByText(what).first().waitFor()
-  const check = async (what) => {
-    const found = await page.evaluate(`${axe};axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice'] }).then(r => r.violations.map(v => v.id + ': ' + v.nodes.map(n => n.target + ' ' + (n.any[0]?.message || '')).slice(0, 3).join(' | ')))`)
-    const wide = await page.evaluate(() => document.scrollingElement.scrollWidth - innerWidth)
-    assert.deepEqual({ found, wide: Math.max(0, wide) }, { found: [], wide: 0 }, what)
+  const view = async (name) => {
+    await page.evaluate((name) => { location.hash = '#/' + name }, name)
+    await page.locator(`main.v-${name.split('/')[0] || 'overview'} > :not(h1)`).first().waitFor({ state: 'attached' })
   }
+  const text = (what) => page.getByText(what).first().waitFor()
+  const check = (what) => expectNoFlaws(page, what)
 
   // The first look: soon there, and small.
   await page.goto(link)
   await text(/The cluster (is healthy|has \d+ problems? to fix)\./) // the test's disk may be almost full
-  assert(!page.url().includes('omx_'), 'the code stays in the address')
+  await expect(page, 'the code stays in the address').not.toHaveURL(/omx_/)
   await page.waitForFunction(() => performance.getEntriesByName('first-contentful-paint').length) // reported only after the frame is on the screen
-  const paint = await page.evaluate(() => performance.getEntriesByName('first-contentful-paint')[0].startTime)
-  const bytes = await page.evaluate(() => {
+  const paint = await compute(page, () => performance.getEntriesByName('first-contentful-paint')[0].startTime)
+  const bytes = await compute(page, () => {
     // The page loads the other views as soon as the first one is drawn.
     const files = [...performance.getEntriesByType('resource'), ...performance.getEntriesByType('navigation')]
     const ahead = Math.min(...files.filter((e) => /\/(chat|models|requests|logs|node)\.(js|css)$/.test(e.name)).map((e) => e.startTime))
@@ -65,7 +62,7 @@ try {
   // Who has no mouse skips the navigation, and stays in the view.
   await view('models')
   await page.locator('.skip').press('Enter')
-  assert.equal(await page.title(), 'Models · OllamaMax')
+  await expect(page).toHaveTitle('Models · OllamaMax')
 
   // A model is fetched, to two machines.
   await page.getByLabel('Pull a model').fill('deep')
@@ -113,9 +110,11 @@ try {
   for (let attempt = 1; ; attempt++) {
     await page.getByLabel('Message').fill('Tell me a story.')
     await page.keyboard.press('Enter')
-    while (await length() < 60) await page.waitForTimeout(50)
-    writer = (await page.locator('.by').last().locator('b').first().textContent()).trim()
-    assert(writer !== 'studio' && nodes[writer], `${writer} writes`)
+    await expect.poll(length, { intervals: [50] }).toBeGreaterThanOrEqual(60)
+    await eventually(async () => {
+      writer = (await page.locator('.by').last().locator('b').first().textContent()).trim()
+      assert(writer !== 'studio' && nodes[writer], `${writer} writes`)
+    })
     had = await length()
 
     const { requests } = await (await fetch(new URL('/api/v1/requests', link))).json()
@@ -127,8 +126,8 @@ try {
   process.kill(nodes[writer], 'SIGKILL')
   await page.getByText('first token after').waitFor()
   await answer.locator('.seam').waitFor()
-  assert.match(await page.locator('.by').last().innerText(), new RegExp(`^${writer}, then \\w+$`))
-  assert(await length() > had, 'nothing came after the death')
+  await expect(page.locator('.by').last()).toHaveText(new RegExp(`^${writer}, then \\w+$`), { useInnerText: true })
+  await expect.poll(length, 'nothing came after the death').toBeGreaterThan(had)
 
   // It is on the first screen within two seconds; here measured from another page that was open.
   await view('')

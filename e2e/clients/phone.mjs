@@ -2,6 +2,7 @@
 // connect, and prints the address and the machine that wrote the answer. Without a MODEL it only asks for the list of models.
 import dgram from 'node:dgram'
 import http from 'node:http'
+import { patience } from './patience.mjs'
 
 const group = '224.0.0.251'
 
@@ -14,7 +15,7 @@ function lookUp(name) {
   let repeating
   return new Promise((resolve, reject) => {
     const found = new Set()
-    const limit = setTimeout(() => reject(new Error(`nobody answers for ${name}`)), 15_000)
+    const limit = setTimeout(() => reject(new Error(`nobody answers for ${name}`)), patience)
     socket.on('message', (m) => {
       if (!(m[2] & 0x80)) return // a question
       let at = 12

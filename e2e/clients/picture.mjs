@@ -1,8 +1,8 @@
 // Keeps a cluster busy until the chart has something to show, and takes the manual's screenshots of the web UI.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { launch } from './browser.mjs'
 
-const { LINK: link, BROWSER: executablePath, PICTURES: dir, OLLAMAMAX_SHOTS: shots } = process.env
+const { LINK: link, PICTURES: dir, OLLAMAMAX_SHOTS: shots } = process.env
 /** @type {Record<string, string>} */
 const keys = JSON.parse(process.env.KEYS)
 const clients = [['coding-agent', 'qwen3:14b'], ['open-webui', 'qwen3:8b'], ['paperless', 'gemma3:4b'], ['alice', 'qwen2.5-coder:3b'],
@@ -16,9 +16,8 @@ const reply = ['Any', ' node', ' works.', ' Set', ' the', ' **base URL**', ' and
   'reply = client.responses.create(model="qwen3:8b", input="Hello")\n', 'print(reply.output_text)\n', '```\n\n',
   'The', ' cluster', ' routes', ' the', ' request', ' to', ' a', ' node', ' that', ' has', ' the', ' model.']
 
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const page = await browser.newPage({ deviceScaleFactor: 1.5 })
-page.setDefaultTimeout(120_000)
 
 /** @type {(client: string, body: object) => Promise<string>} */
 async function generate(client, body) {

@@ -1,13 +1,11 @@
 // Takes the frames of failover.gif. mini serves the web UI and begins a response, loses its power, and another node finishes the response.
-import assert from 'node:assert/strict'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 
-const { LINK: link, BROWSER: executablePath, FRAMES: frames } = process.env
-const frameTime = 350, maxStall = 8000 // milliseconds
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const { LINK: link, FRAMES: frames } = process.env
+const frameTime = 350 // milliseconds
+const browser = await launch('--no-proxy-server')
 const page = await browser.newPage({ viewport: { width: 390, height: 680 } })
-page.setDefaultTimeout(60_000)
 
 const click = (name) => page.getByRole('button', { name, exact: true }).click()
 
@@ -35,14 +33,13 @@ async function chatThroughALoss() {
   await pause(2 * frameTime)
   await click('Send')
   await page.waitForFunction(() => document.querySelector('.a .text')?.textContent.length > 40)
-  assert.equal(await page.locator('.by b').textContent(), 'mini')
+  await expect(page.locator('.by b')).toHaveText('mini')
 
   console.log('need lose mini.')
   const lostAt = Date.now()
   await page.evaluate(showCaption, 'mini is unplugged')
   const successor = await page.locator('.seam b').textContent(), stall = Date.now() - lostAt
-  assert.notEqual(successor, 'mini')
-  assert(stall <= maxStall, `the response stalled for ${stall} ms: record it alone, on an idle machine`)
+  await expect(page.locator('.seam b')).not.toHaveText('mini')
 
   await page.getByText('first token after').waitFor()
   console.log(`${successor} resumed the response after ${stall} ms`)

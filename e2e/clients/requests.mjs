@@ -1,17 +1,16 @@
 // Uses the view Requests, its charts and a node's logs in a real browser.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { assertAbsent, expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath, STUDIO: studio, CLOSET: closet, MARKUP: markup } = process.env
+const { STUDIO: studio, CLOSET: closet, MARKUP: markup } = process.env
 const keys = JSON.parse(process.env.KEYS)
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const browser = await launch('--no-proxy-server')
 const page = await browser.newPage({ viewport: { width: 1440, height: 900 } })
 /** @type {string[]} */
 const problems = []
-page.setDefaultTimeout(30_000)
 watch(page, problems)
 
 /** @type {(name: string, within?: Locator) => Locator} */
@@ -46,14 +45,22 @@ async function signIn(key, hash) {
 /** @type {(name: string) => Promise<void>} */
 const check = (name) => checkLooks(page, name, '.found .scroll')
 
-/** Opens a row, waits for its sentences, and closes it. @type {(of: Locator, ...sentences: (string | RegExp)[]) => Promise<string>} */
-async function explains(of, ...sentences) {
+/** Opens a row, and waits for its sentences. @type {(of: Locator, ...sentences: (string | RegExp)[]) => Promise<void>} */
+async function openRow(of, ...sentences) {
   await button('Details', of).click()
   for (const sentence of sentences) await text(sentence, why)
-  const all = await why.innerText()
+}
+
+/** @type {(of: Locator) => Promise<void>} */
+async function closeRow(of) {
   await button('Details', of).click()
   await why.waitFor({ state: 'detached' })
-  return all
+}
+
+/** @type {(of: Locator, ...sentences: (string | RegExp)[]) => Promise<void>} */
+async function explains(of, ...sentences) {
+  await openRow(of, ...sentences)
+  await closeRow(of)
 }
 
 async function aRequestFromBeforeTheRestart() {
@@ -61,7 +68,7 @@ async function aRequestFromBeforeTheRestart() {
   await send(closet, 'unstored', { model: 'big' })
   await send(studio, markup, { model: 'absent' })
   await signIn(keys.admin, '#/history')
-  assert.equal(new URL(page.url()).hash, '#/requests')
+  await expect(page).toHaveURL(studio + '/ui/#/requests')
   await text('Older requests sent to closet may be missing, also from the charts: its history is turned off.')
   await row('unstored').waitFor()
   await rowsAre(4) // two of them are both in the history and among the recent requests
@@ -87,7 +94,7 @@ async function chartsAndFilters() {
   await page.getByText('Totals by user, model or node').click()
   await button('uma', page.locator('.totals')).click()
   await rowsAre(1)
-  assert.equal(await page.getByLabel('User').inputValue(), 'uma')
+  await expect(page.getByLabel('User')).toHaveValue('uma')
   await page.getByLabel('User').fill('')
   await page.getByLabel('Model').fill('BIG')
   await page.keyboard.press('Enter')
@@ -123,10 +130,10 @@ async function aRunningRequest() {
   await text('It has been generating for', why)
   first.abort()
   await text('1 running, 0 queued.')
-  assert.equal(await why.count(), 1, 'the row stays open until a poll lists it as finished')
+  await expect(why, 'the row stays open until a poll lists it as finished').toContainText('It has been generating for')
   await deliverPoll()
   await text('The client disconnected', why)
-  assert(await button('Details', row('early')).evaluate((e) => e === document.activeElement), 'the focus stays')
+  await expect(button('Details', row('early')), 'the focus stays').toBeFocused()
   await button('Details', row('early')).click()
   await why.waitFor({ state: 'detached' })
 
@@ -165,8 +172,9 @@ async function inventedHistory() {
   await page.locator('.plots').getByRole('button').first().click()
   await rowsAre(3) // the recent requests are in another bar
   await explains(row('sleepy'), 'mostly waking the node', 'tower was asleep, and waking it took at least 18 s.', 'another 2 s in the queue')
-  const moved = await explains(row('moved'), 'pc failed, so the response was resumed.', 'the remaining 8 s')
-  assert.doesNotMatch(moved, /tokens\/s/, 'the speed of a resumed response is unknown')
+  await openRow(row('moved'), 'pc failed, so the response was resumed.', 'the remaining 8 s')
+  await expect(why, 'the speed of a resumed response is unknown').not.toContainText('tokens/s')
+  await closeRow(row('moved'))
   await explains(row('older'), 'That may include', 'The reason was not recorded.', 'about 50 tokens/s')
   await page.unrouteAll()
 }
@@ -191,8 +199,8 @@ async function roles() {
   await text('They count your own finished requests.')
   await explains(row('uma'), /Generating 10 tokens/)
   await page.waitForResponse('**/api/v1/requests?recent*')
-  assert.equal(await row('unstored').count(), 0, "another user's recent request")
-  assert.equal(await row('mostly loading the model').count(), 0, "another user's history")
+  await assertAbsent(row('unstored'), "another user's recent request")
+  await assertAbsent(row('mostly loading the model'), "another user's history")
 
   await signIn(keys.viewer, '#/requests')
   await text('No requests match.')

@@ -1,13 +1,12 @@
 // Restarts a node while its owner looks at Requests.
 import { spawn } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { launch } from './browser.mjs'
 
-const { LINK: link, BROWSER: executablePath } = process.env
+const { LINK: link } = process.env
 const again = JSON.parse(process.env.AGAIN), pid = Number(process.env.PID)
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const page = await browser.newPage()
-page.setDefaultTimeout(60_000)
 let restarted
 
 /** @returns {boolean} */

@@ -1,24 +1,20 @@
 // Uses Settings and a node's page in a real browser. The page is served by studio, and each change must arrive at tower.
 import assert from 'node:assert/strict'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { isDeepStrictEqual } from 'node:util'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { json } from 'node:stream/consumers'
-import { chromium } from 'playwright-core'
+import { eventually, expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath } = process.env
 const { node, admin, operator, markup } = JSON.parse(process.env.GIVEN)
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const browser = await launch('--no-proxy-server')
 const page = await browser.newPage({ viewport: { width: 1280, height: 900 } })
 const dialog = page.getByRole('dialog')
 const hours = 'schedule.availability.not_during'
 /** @type {string[]} */
 const problems = []
-page.setDefaultTimeout(60_000)
 watch(page, problems)
 
 /** @type {(name: string, within?: Locator) => Promise<void>} */
@@ -44,9 +40,7 @@ const tower = (await api('GET', 'nodes')).nodes.find((n) => n.name === 'tower').
 /** Waits until tower uses a value. @type {(path: string, want: unknown) => Promise<void>} */
 async function inEffect(path, want) {
   const read = async () => path.split('.').reduce((section, name) => section[name], (await api('GET', `nodes/${tower}/config`)).config)
-  const deadline = Date.now() + 30_000
-  while (!isDeepStrictEqual(await read(), want) && Date.now() < deadline) await sleep(100)
-  assert.deepEqual(await read(), want, path)
+  await expect.poll(read, path).toStrictEqual(want)
 }
 
 async function submit(label = 'Save') {
@@ -83,12 +77,14 @@ async function eachSettingStandsOnce() {
   await open('settings')
   await row('api.listen').waitFor()
   await row('fault.healing').getByRole('button').waitFor()
-  const paths = await page.locator('dt code').allTextContents()
-  assert.deepEqual(paths.filter((path, i) => paths.indexOf(path) !== i), [], 'these stand twice')
   const { settings } = await api('GET', 'cluster/config')
-  assert.deepEqual(settings.filter(({ name }) => !paths.includes(name)), [], 'these lack a label in settingwords.js')
+  await eventually(async () => {
+    const paths = await page.locator('dt code').allTextContents()
+    assert.deepEqual(paths.filter((path, i) => paths.indexOf(path) !== i), [], 'these stand twice')
+    assert.deepEqual(settings.filter(({ name }) => !paths.includes(name)), [], 'these lack a label in settingwords.js')
+  })
   await sees('This is set by line', row(hours))
-  assert.equal(await row(hours).getByRole('button').count(), 0, 'the file would override this control')
+  await expect(row(hours).getByRole('button'), 'the file would override this control').toHaveCount(0)
   await check('settings')
 }
 
@@ -104,7 +100,7 @@ async function eachTypeHasItsControl() {
   await inEffect('schedule.background_work', true)
 
   await click('Edit Replace a lost replica after')
-  assert.equal(await input('Unit').inputValue(), 'min')
+  await expect(input('Unit')).toHaveValue('min')
   await input('Replace a lost replica after').fill('1.5')
   await input('Unit').selectOption('h')
   await submit()
@@ -121,7 +117,7 @@ async function eachTypeHasItsControl() {
 
   await page.getByText('Advanced cluster settings').click()
   await click('Edit Largest request body')
-  assert.equal(await input('Largest request body').inputValue(), '128')
+  await expect(input('Largest request body')).toHaveValue('128')
   await input('Unit').selectOption('B')
   await click('Save', dialog)
   await sees('at least 1024', dialog)
@@ -199,7 +195,7 @@ async function theOtherControlsOfANode() {
   await sees('The label zone already exists', dialog)
   await submit('Cancel')
   await inEffect('node.labels', { zone: markup })
-  assert.match(await row('Models').innerText(), /large\s.*\s9\.0 GB\s+small\s.*\s700 MB/s)
+  await expect(row('Models')).toHaveText(/large\s.*\s9\.0 GB\s+small\s.*\s700 MB/s, { useInnerText: true })
   await check('node')
 }
 
@@ -215,7 +211,7 @@ async function thePageFollowsARenamedNode() {
   await input('Name').fill('gaming')
   await submit('Rename')
   await page.getByRole('heading', { name: 'gaming', level: 1 }).waitFor()
-  assert.equal(new URL(page.url()).hash, '#/nodes/gaming')
+  await expect(page).toHaveURL(`${node}/ui/#/nodes/gaming`)
   await sees('Every day 00:00–24:00', row(hours))
 }
 
@@ -236,7 +232,8 @@ async function theWebhookCanBeTested() {
   server.close()
   await click('Test Webhook')
   await sees('cannot call the webhook')
-  assert.doesNotMatch(await page.locator('#say').innerText(), /secret/)
+  await expect(page.locator('#say')).toHaveText(/cannot call the webhook/)
+  await expect(page.locator('#say')).not.toHaveText(/secret/)
   await open('nodes/gaming')
 }
 
@@ -244,7 +241,7 @@ async function anOperatorHasNoSuchControls() {
   await click('Sign out')
   await signIn(operator)
   await sees('zone: ' + markup, page.locator('.about'))
-  assert.deepEqual(await page.locator('main button').allTextContents(), ['Reserve…', 'Drain'])
+  await expect(page.locator('main button')).toHaveText(['Reserve…', 'Drain'])
 }
 
 try {

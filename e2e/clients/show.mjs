@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 
 /** @typedef {import('playwright-core').Page} Page */
 
-const { LINK: link, BROWSER: executablePath, MACHINES: machines, STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const { LINK: link, MACHINES: machines, STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
+const browser = await launch('--no-proxy-server')
 /** @type {string[]} */
 const problems = []
 
@@ -26,7 +26,6 @@ async function need(what) {
 /** Accepts an invitation on a device of its own. @type {(link: string, device: import('playwright-core').BrowserContextOptions) => Promise<Page>} */
 async function accept(link, device) {
   const page = await browser.newPage(device)
-  page.setDefaultTimeout(300_000)
   page.on('pageerror', (error) => problems.push(error.stack))
   await page.goto(link)
   await click(page, 'Get my API key')
@@ -48,27 +47,27 @@ async function invite() {
 
 /** Asks a question, and loses one of the machines in the middle of the answer. Returns that machine. @type {(page: Page, left: string[]) => Promise<string>} */
 async function chatThroughALoss(page, left) {
-  const turn = page.locator('.turn').nth(await page.locator('.turn').count())
+  const earlierTurns = machines.split(' ').length - left.length
+  const turn = page.locator('.turn').nth(earlierTurns)
   await page.getByLabel('Message').fill('Tell me a story.')
   await click(page, 'Send')
   await turn.getByText('small village').waitFor()
   const server = (await page.locator('.served span').textContent()).replace('Connected to ', '')
   const writer = await turn.locator('.by b').first().textContent()
-  const first = left.length === machines.split(' ').length
-  const lost = first ? server : [writer, server, ...left].find((name) => left.includes(name))
+  const lost = earlierTurns === 0 ? server : [writer, server, ...left].find((name) => left.includes(name))
   await need(`lose ${lost}`)
-  assert.equal(await turn.locator('.a.on').count(), 1, 'the answer had ended before the loss')
+  await expect(turn.locator('.a.on'), 'the answer had ended before the loss').toHaveCount(1)
 
   await turn.locator('.a:not(.on)').waitFor()
   if (shots) await page.screenshot({ path: `${shots}/show-${lost}.png`, fullPage: true })
-  const text = await turn.locator('.a').evaluate((answer) => {
+  const text = () => turn.locator('.a').evaluate((answer) => {
     const copy = answer.cloneNode(true)
     for (const aside of copy.querySelectorAll('.seam, .thoughts')) aside.remove()
     return copy.textContent
   })
+  await expect(turn.locator('.foot'), `without ${lost}`).toHaveText(/first token after/)
   const foot = await turn.locator('.foot').textContent()
-  assert.equal(words(text), words(story), `without ${lost}: ${foot}`)
-  assert.match(foot, /first token after/)
+  await expect.poll(async () => words(await text()), `without ${lost}: ${foot}`).toBe(words(story))
   if (lost === writer || lost === server) await turn.locator('.seam').first().waitFor()
   console.log(`${server} served the page, ${writer} wrote, ${lost} was lost: the answer is whole. ${foot}`)
   await need(`start ${lost}`)

@@ -4,9 +4,10 @@ import { test } from 'node:test'
 import Anthropic from '@anthropic-ai/sdk'
 import { Ollama } from 'ollama'
 import OpenAI from 'openai'
+import { patience } from './patience.mjs'
 
 const { NODE_URL: url, KEY: key } = process.env
-const check = (name, run) => test(name, { timeout: 60_000 }, run)
+const check = (name, run) => test(name, { timeout: patience }, run)
 const messages = [{ role: 'user', content: 'Hello' }]
 const text = 'A cluster is a small village'
 

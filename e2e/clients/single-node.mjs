@@ -1,11 +1,11 @@
 // Walks through all views, and looks for the terms that mean something only with several nodes.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
+import { eventually, expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, NODES: nodeCount } = process.env
+const { LINK: link, NODES: nodeCount } = process.env
 const isSingle = nodeCount === '1'
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
+const browser = await launch()
 const page = await browser.newPage()
 const problems = []
 
@@ -37,13 +37,16 @@ async function open(view, ...texts) {
 
 /** Folded text counts too. @type {(selector: string, want: string[]) => Promise<void>} */
 async function hasTerms(selector, want) {
-  const text = await page.locator(selector).textContent()
-  const got = Object.keys(terms).filter((name) => terms[name].test(text))
-  assert.deepEqual(got, want, `${page.url()}: got the terms [${got}], want [${want}] in: ${text}`)
+  await page.locator(selector).waitFor() // a dialog that is not yet open has no terms
+  await eventually(async () => {
+    const text = await page.locator(selector).textContent()
+    const got = Object.keys(terms).filter((name) => terms[name].test(text))
+    assert.deepEqual(got, want, `${page.url()}: got the terms [${got}], want [${want}] in: ${text}`)
+  })
 }
 
 async function allViews() {
-  assert.equal(await page.getByText('Add a node').count(), isSingle ? 1 : 0, 'want "Add a node" on the Overview only with one node')
+  await expect(page.getByText('Add a node'), 'want "Add a node" on the Overview only with one node').toHaveCount(isSingle ? 1 : 0)
 
   for (const [view, texts, withTwoNodes] of views) {
     await open(view, ...texts)
@@ -85,16 +88,15 @@ async function aLongReservation() {
   await click('Reserve node')
   await page.getByText('reserved until').waitFor()
 
-  const until = await page.evaluate(async () => (await import('./feed.js')).self().reserved_until)
-  const hours = Math.round((Date.parse(until) - Date.now()) / 3_600_000)
-  assert.equal(hours, 72, `got a reservation of ${hours} hours, want 72`)
+  const until = () => page.evaluate(async () => (await import('./feed.js')).self().reserved_until)
+  const hours = async () => Math.round((Date.parse(await until()) - Date.now()) / 3_600_000)
+  await expect.poll(hours, 'the hours of the reservation').toBe(72)
   await click('Undrain')
   await page.getByRole('button', { name: 'Reserve…' }).waitFor()
 }
 
 try {
   watch(page, problems)
-  page.setDefaultTimeout(60_000)
   await page.goto(link)
   await page.locator('.shelf').waitFor()
 

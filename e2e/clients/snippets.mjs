@@ -1,23 +1,22 @@
 // Prints the join command and the snippets for clients, as the owner of a node sees them. It checks both in each layout.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { launch } from './browser.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, STATE: state, OLLAMAMAX_SHOTS: shots } = process.env
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const { LINK: link, STATE: state, OLLAMAMAX_SHOTS: shots } = process.env
+const browser = await launch('--no-proxy-server')
 
 try {
   const page = await browser.newPage()
   const problems = []
   watch(page, problems)
-  page.setDefaultTimeout(90_000)
 
   /** @param {string} view */
   const check = async (view) => {
     for (const [colorScheme, width] of [['dark', 390], ['light', 1280]]) {
       await page.emulateMedia({ colorScheme })
       await page.setViewportSize({ width, height: 900 })
-      assert.deepEqual(await flaws(page), [], `${view}, ${colorScheme}`)
+      await expectNoFlaws(page, `${view}, ${colorScheme}`)
       if (shots) await page.screenshot({ path: `${shots}/${state}-${view}-${colorScheme}.png`, fullPage: true })
     }
   }

@@ -3,18 +3,17 @@
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { assertAbsent, expect, launch } from './browser.mjs'
 import { watch } from './checks.mjs'
 import { resolveByMDNS, waitForLookups } from './mdns.mjs'
 
-const { BROWSER: executablePath, STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
+const { STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
 const bookmark = 'http://ollamamax.local:11435/ui/'
 const problems = []
 
 resolveByMDNS()
-const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--no-proxy-server'] })
+const browser = await launch('--no-proxy-server')
 const context = await browser.newContext({ viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, reducedMotion: 'reduce' })
-context.setDefaultTimeout(150_000)
 await context.addInitScript(waitForLookups)
 
 let page
@@ -31,14 +30,14 @@ async function openTab(url) {
   await closeTab()
   page = await context.newPage()
   watch(page, problems)
-  await page.goto(url, { timeout: 60_000 })
+  await page.goto(url)
 }
 
 async function accept(link) {
   await openTab(link)
   await tap('Get my API key')
   key = await page.locator('#key').textContent()
-  assert.equal(await page.locator('.bookmark code').innerText(), bookmark)
+  await expect(page.locator('.bookmark code')).toHaveText(bookmark, { useInnerText: true })
 
   await tap('Open OllamaMax')
   await go('Nodes')
@@ -73,14 +72,14 @@ async function ask() {
 async function readStory() {
   const response = page.locator('.a:not(.on)')
   await response.waitFor()
-  assert.match(await page.locator('.turn .foot').innerText(), /^llama3\.2: .*first token after/)
+  await expect(page.locator('.turn .foot')).toHaveText(/^llama3\.2: .*first token after/, { useInnerText: true })
 
-  const text = await response.evaluate((element) => {
+  const text = () => response.evaluate((element) => {
     const copy = element.cloneNode(true)
     for (const aside of copy.querySelectorAll('.seam, .thoughts')) aside.remove()
     return copy.textContent
   })
-  assert.equal(words(text), words(story))
+  await expect.poll(async () => words(await text())).toBe(words(story))
 }
 
 async function seeFailover(unplugged) {
@@ -90,8 +89,9 @@ async function seeFailover(unplugged) {
 
 async function seeCalmOverview(detail) {
   await go('Overview')
-  await page.getByRole('heading', { name: `The cluster is healthy. ${detail}` }).waitFor()
-  assert.equal(await page.locator('.down, .alarm, .verdict.look').count(), 0, 'got an alarm, want a calm page')
+  const verdict = page.getByRole('heading', { name: `The cluster is healthy. ${detail}` })
+  await verdict.waitFor()
+  await assertAbsent(page.locator('body', { has: verdict }).locator('.down, .alarm, .verdict.look'), 'got an alarm, want a calm page')
 }
 
 const orders = { accept, signInAt, openBookmark, closeTab, ask, readStory, seeFailover, seeCalmOverview }

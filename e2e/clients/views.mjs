@@ -1,19 +1,17 @@
 // Uses Models and Requests in a real browser, behind a proxy that serves the page under another name and a path.
 import assert from 'node:assert/strict'
-import { chromium } from 'playwright-core'
-import { flaws, watch } from './checks.mjs'
+import { assertAbsent, compute, expect, launch } from './browser.mjs'
+import { expectNoFlaws, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
 
-const { BROWSER: executablePath, PROXY: proxy, STUDIO: studio, CLOSET: closet, OLLAMA: ollama, MARKUP: markup } = process.env
+const { PROXY: proxy, STUDIO: studio, CLOSET: closet, OLLAMA: ollama, MARKUP: markup } = process.env
 const keys = JSON.parse(process.env.KEYS), shots = process.env.OLLAMAMAX_SHOTS
 const site = 'http://ai.example:' + proxy.split(':')[1], odd = markup + 'x'.repeat(100) // odd is a model of an added engine
-const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1']
-const browser = await chromium.launch({ executablePath, args })
+const browser = await launch('--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1')
 const page = await browser.newPage({ viewport: { width: 1440, height: 900 } }), problems = []
 let root = '' // of the page that is open
 
-page.setDefaultTimeout(120000)
 watch(page, problems)
 /** @param {string} url */
 const inside = (url) => url.replace(/^ws/, 'http').startsWith(root) || problems.push('outside of the path: ' + url)
@@ -53,7 +51,7 @@ async function check(name) {
     await page.emulateMedia({ colorScheme })
     await page.setViewportSize({ width, height: 900 })
     if (shots) await page.screenshot({ path: `${shots}/${name}-${width}.png`, fullPage: true })
-    assert.deepEqual(await flaws(page, '.scroll:not(.charts *)'), [], `${name} at ${width}`)
+    await expectNoFlaws(page, `${name} at ${width}`, '.scroll:not(.charts *)')
   }
 }
 
@@ -69,7 +67,7 @@ async function proxies() {
     await page.goto(root + 'ui')
     await signOut()
   }
-  const told = await page.evaluate(() => Promise.all(['../api/tags', '../api/v1/nodes', '../healthz', './'].map(async (path) => {
+  const told = await compute(page, () => Promise.all(['../api/tags', '../api/v1/nodes', '../healthz', './'].map(async (path) => {
     const answer = await fetch(path)
     return `${answer.status} ${/\d/.test(answer.headers.get('Content-Security-Policy') || '')}`
   })))
@@ -83,15 +81,15 @@ async function roles() {
   await text('2 models have only one replica.')
   await link('See Models')
   await text('Each is unavailable while its node is offline.')
-  assert.equal(await page.locator('main button').count(), 0, 'buttons of a viewer in Models')
+  await expect(page.locator('main button'), 'buttons of a viewer in Models').toHaveCount(0)
   await link('sentence')
   await text('Family')
-  assert.equal(await page.locator('main button').count(), 0, "buttons of a viewer on a model's page")
+  await expect(page.locator('main button'), "buttons of a viewer on a model's page").toHaveCount(0)
   await signOut()
 
   await signIn(keys.restricted)
   await text('Only studio has embed.')
-  assert.doesNotMatch(await page.locator('main').innerText(), /sentence|<img|Replicate\b/)
+  await assertAbsent(page.locator('main').getByText(/sentence|<img|Replicate\b/).filter({ visible: true }), 'a key for one model sees more')
   await link('Requests')
   await text('No requests match.')
   await signOut()
@@ -128,7 +126,7 @@ async function fit() {
   await link('Models')
   await button('Suggest models').click() // a real Ollama's built-in list, which has cloud models too
   await text(/Needs about [\d.]+ GiB of VRAM/, page.locator('.suggestions'))
-  assert.doesNotMatch(await page.locator('.suggestions').innerText(), /cloud/)
+  await expect(page.locator('.suggestions')).not.toHaveText(/cloud/, { useInnerText: true })
   await check('suggestions')
   await button('Hide suggestions').click()
   const selftest = { method: 'POST', headers: { Authorization: 'Bearer ' + keys.operator }, body: '{"model":"sentence"}' }
@@ -171,7 +169,7 @@ async function loadAndUnload() {
   await link('All models')
   await link('fixed') // in a llama-server, which cannot unload
   await text('Loaded', row('studio/llama'))
-  assert.deepEqual(await page.locator('main button').allTextContents(), [])
+  await expect(page.locator('main button')).toHaveCount(0)
   await link('Overview')
   await page.locator('.model[title^="fixed in llama, 3.7 GiB"]').waitFor()
   await page.locator('.machine .name', { hasText: 'studio' }).click()
@@ -214,8 +212,8 @@ async function copy() {
   assert.deepEqual(await here(), ['third:latest'], 'nothing is copied by itself')
   await button('Replicate').click()
   for (const name of ['sentence', 'embed']) await text('2 of 2', row(name, '.matrix'))
-  assert.deepEqual(await here(), ['embed:latest', 'sentence:latest', 'third:latest'])
-  assert.equal(await page.locator('.only').count(), 0, 'the warning is gone')
+  await expect.poll(here).toEqual(['embed:latest', 'sentence:latest', 'third:latest'])
+  await expect(page.locator('.only'), 'the warning is gone').toHaveCount(0)
 }
 
 /** studio's replica is the machine's own, so a placement that excludes it keeps it. */
@@ -256,7 +254,8 @@ async function replicas() {
   await button('Remove it…').click()
   await button('Remove replica').click()
   await text('No replica', row('studio'))
-  assert.deepEqual([await page.locator('.kept').count(), (await wanted()).replicas], [0, 1])
+  await expect(page.locator('.kept')).toHaveCount(0)
+  await expect.poll(async () => (await wanted()).replicas).toBe(1)
 }
 
 async function chat() {
@@ -280,7 +279,7 @@ async function update() {
   await check('update')
   await button('Update').click()
   await text('Updating copied.')
-  while ([own, undefined].includes(await digest())) await page.waitForTimeout(200)
+  await expect.poll(async () => await digest() ?? own, 'the digest after the update').not.toBe(own)
 }
 
 try {

@@ -3,12 +3,11 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
-import { chromium } from 'playwright-core'
+import { expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
-const { LINK: link, BROWSER: executablePath, HOME: home } = process.env
-const args = ['--no-sandbox', '--no-proxy-server', '--host-resolver-rules=MAP desk.tail1234.ts.net 100.101.7.1']
-const browser = await chromium.launch({ executablePath, args })
+const { LINK: link, HOME: home } = process.env
+const browser = await launch('--no-proxy-server', '--host-resolver-rules=MAP desk.tail1234.ts.net 100.101.7.1')
 const problems = [], overheard = []
 
 const stranger = createServer(({ url, headers }, response) => {
@@ -21,7 +20,6 @@ const click = (page, name) => page.getByRole('button', { name, exact: true }).cl
 
 async function open(url, cookies = []) {
   const page = await browser.newPage({ storageState: { cookies, origins: [] } })
-  page.setDefaultTimeout(120_000)
   watch(page, problems)
   await page.goto(url)
   return page
@@ -39,7 +37,7 @@ async function acceptInvitation() {
   const key = await page.locator('#key').textContent()
   await page.getByText('Open as Web App').waitFor()
   await page.getByText('Open WebUI', { exact: true }).click()
-  assert.match(await page.locator('details[open] code').first().textContent(), /\/key\/OPEN_WEBUI_KEY/)
+  await expect(page.locator('details[open] code').first()).toHaveText(/\/key\/OPEN_WEBUI_KEY/)
   await checkLooks(page, 'welcome', 'main')
 
   await click(page, 'Open OllamaMax')
