@@ -3,6 +3,8 @@ package cluster
 import (
 	"regexp"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Engines have no error code for output that they cannot parse, and use status 500 as for their own failures. Only the message tells the
@@ -21,9 +23,7 @@ var (
 		`^the engine called the tool`, `which this API format cannot represent`,
 	)
 	// runnerFailure matches the messages that end with the last lines of a dead runner's log.
-	runnerFailure = anyOf(
-		`while running the model`, `runner has unexpectedly stopped`, `process (has terminated|no longer running)`, `mlx runner`,
-	)
+	runnerFailure = anyOf(dialect.DeadRunner)
 	decodingError = anyOf(`^EOF$`, `^invalid character `, `^unexpected end of JSON input$`, `^json: cannot unmarshal `, `^xml: `)
 )
 

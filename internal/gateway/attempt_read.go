@@ -94,7 +94,7 @@ func (a *attempt) readBeginning(req *request, limit int64) (err error) {
 	return a.err
 }
 
-var runnerEnded = regexp.MustCompile(`process no longer running|runner has unexpectedly stopped|encountered while running the model`)
+var runnerEnded = regexp.MustCompile(dialect.RunnerGone + "|" + dialect.RunnerBrokeOff)
 
 // runnerError returns the runnerError in the response, or nil.
 func (a *attempt) runnerError() error {

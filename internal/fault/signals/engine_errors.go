@@ -1,28 +1,32 @@
 package signals
 
 import (
-	"slices"
+	"regexp"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // The words with which engines say that they cannot load or run a model. Engines have no codes for their errors.
 var (
-	wordsForMemory = []string{
+	wordsForMemory = anyOf(
 		"requires more system memory", "out of memory", "cudamalloc failed",
 		"b are available",                      // MLX: model requires 17.2 GiB but only 11.3 GiB are available
 		"erroroutofmemory",                     // Metal
 		"outofdevicememory", "outofhostmemory", // Vulkan
-	}
-	wordsForOthers = []string{
-		"process has terminated", "process no longer running", "model runner has unexpectedly stopped", "unable to load model",
-		"failed to load model", "error loading model", "gguf", "timed out waiting for llama", "cuda error", "rocm error",
-		"mlx runner failed", "mlx runner exited", "timeout waiting for mlx runner", "compute error", "errordevicelost",
-	}
+	)
+	// wordsForOthers lacks dialect.RunnerBrokeOff, with which a request that crashes the runner could invent a fault.
+	wordsForOthers = anyOf(
+		dialect.RunnerNeverStarted, dialect.RunnerGone, dialect.MLXRunnerFailed, "timed out waiting for llama",
+		"unable to load model", "failed to load model", "error loading model", "gguf",
+		"cuda error", "rocm error", "compute error", "errordevicelost",
+	)
 	// wordsForAllocation count only beside one of wordsForOthers.
-	wordsForAllocation = []string{"failed to allocate", "unable to allocate", "insufficient memory", "not enough memory"}
+	wordsForAllocation = anyOf("failed to allocate", "unable to allocate", "insufficient memory", "not enough memory")
 )
+
+func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
 
 // causeOfError returns why an engine could not load or run a model. It returns "" for other errors, which may come from the request.
 //
@@ -43,9 +47,7 @@ func causeOfError(text string) cluster.Cause {
 		text = text[:quote]
 	}
 	text = strings.ToLower(text)
-	has := func(words []string) bool {
-		return slices.ContainsFunc(words, func(part string) bool { return strings.Contains(text, part) })
-	}
+	has := func(words *regexp.Regexp) bool { return words.MatchString(text) }
 
 	switch {
 	case has(wordsForMemory) || (has(wordsForOthers) && has(wordsForAllocation)):
