@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -94,12 +93,10 @@ func (a *attempt) readBeginning(req *request, limit int64) (err error) {
 	return a.err
 }
 
-var runnerEnded = regexp.MustCompile(dialect.RunnerGone + "|" + dialect.RunnerBrokeOff)
-
 // runnerError returns the runnerError in the response, or nil.
 func (a *attempt) runnerError() error {
 	body := a.bytes()
-	if a.resp.StatusCode != http.StatusInternalServerError || !runnerEnded.Match(body) {
+	if a.resp.StatusCode != http.StatusInternalServerError || !dialect.SaysRunnerCrashed(body) {
 		return nil
 	}
 	return runnerError(cmp.Or(gjson.GetBytes(body, "error.message").Str, gjson.GetBytes(body, "error").Str))

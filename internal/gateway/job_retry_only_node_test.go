@@ -68,7 +68,12 @@ type busy struct{ inOrder }
 func (busy) Try(*cluster.Claim, []cluster.EngineID) *cluster.Lease { return nil }
 
 func TestARequestWhoseRunnerDiedGoesToAnotherNodeEvenIfItMustWait(t *testing.T) {
-	const gone = `{"error":"llama-server process no longer running: unknown "}`
+	t.Run("llama-server", func(t *testing.T) { expectCrash(t, `{"error":"llama-server process no longer running: unknown "}`) })
+	t.Run("MLX", func(t *testing.T) { expectCrash(t, `{"error":"mlx runner failed: panic: mlx: std::bad_alloc"}`) })
+}
+
+// expectCrash checks that the gateway takes the error response gone for a crash of the runner.
+func expectCrash(t *testing.T, gone string) {
 	for _, tc := range []struct {
 		name   string
 		nodes  []cluster.NodeID
@@ -95,6 +100,27 @@ func TestARequestWhoseRunnerDiedGoesToAnotherNodeEvenIfItMustWait(t *testing.T) 
 					t.Errorf("asked %q, %d %s", asked, w.Code, w.Body)
 				}
 			})
+		})
+	}
+}
+
+func TestAModelThatFailedToLoadIsNotLoadedAgainOnTheOnlyNode(t *testing.T) {
+	for _, message := range []string{
+		"llama-server process has terminated: exit status 1",
+		"mlx runner failed: Error: failed to initialize MLX (exit: exit status 1)",
+		"mlx runner exited unexpectedly: exit status 1",
+		"timeout waiting for mlx runner to start",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			asked := 0
+			nodes := testNodes("b")
+			h := gatewayOf(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) {
+				asked++
+				return respond(500, `{"error":"`+message+`"}`, "Content-Type", "application/json"), nil
+			})
+			if w := do(h, "POST", "/api/chat", `{"model":"m","messages":[{}]}`); asked != 1 || w.Code != 500 {
+				t.Errorf("%s: got %d attempts and status %d, want 1 and 500", message, asked, w.Code)
+			}
 		})
 	}
 }

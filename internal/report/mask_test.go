@@ -49,9 +49,11 @@ func TestALoadErrorStaysUnlessAnotherErrorQuotesIt(t *testing.T) {
 		{load, load},
 		{"unable to load model: /home/jo/m.gguf", "unable to load model: /home/USER/m.gguf"},
 		{load + "; " + symptom + "my diary", load + "; " + symptom + "[text removed]"},
-		{"my diary: " + load, "[text removed]; process has terminated; status 1"},
-		{"my diary " + symptom + load, "[text removed]; process has terminated; status 1"},
-		{"llama-server process no longer running: my diary", "[text removed]"},
+		{"my diary: " + load, "[text removed]; llama-server process has terminated; status 1"},
+		{"my diary " + symptom + load, "[text removed]; llama-server process has terminated; status 1"},
+		{"llama-server process no longer running: my diary", "[text removed]; process no longer running"},
+		{"mlx runner exited unexpectedly: exit status 1", "mlx runner exited unexpectedly: exit status 1"},
+		{"mlx runner failed: my diary (exit: 1)", "[text removed]; mlx runner failed"},
 	} {
 		if got := newMasker().maskText(symptom + c.text); got != symptom+c.want {
 			t.Errorf("%s\n got %s\nwant %s", c.text, got, symptom+c.want)

@@ -18,7 +18,7 @@ var (
 	)
 	// wordsForOthers lacks dialect.RunnerBrokeOff, with which a request that crashes the runner could invent a fault.
 	wordsForOthers = anyOf(
-		dialect.RunnerNeverStarted, dialect.RunnerGone, dialect.MLXRunnerFailed, "timed out waiting for llama",
+		dialect.RunnerNeverStarted, dialect.RunnerGone,
 		"unable to load model", "failed to load model", "error loading model", "gguf",
 		"cuda error", "rocm error", "compute error", "errordevicelost",
 	)

@@ -28,7 +28,7 @@ var (
 
 	// loadError matches the beginnings of the errors and log lines that engines produce only while they load a model.
 	loadError = regexp.MustCompile(`^(` + strings.Join([]string{
-		`llama(-server| runner) ` + dialect.RunnerNeverStarted, `timed out waiting for llama(-server| runner) to start`,
+		dialect.RunnerNeverStarted,
 		`llama-server (startup failed|reported out-of-memory during startup|binary not found)`, `error starting llama-server`,
 		`(unable to load|failed to load|error loading) model`, `model requires more system memory`,
 		`time=\S+ level=\w+ source=sched\.go:\d+ msg="(Load failed|error loading llama server|llama-server load failed)`,
@@ -40,7 +40,7 @@ var (
 		`source=\w+\.go:\d+`, `\bstatus \d{1,3}\b`, `signal: (killed|aborted|segmentation fault|illegal instruction)`,
 		`out of memory`, `(failed|unable) to (allocate|load model)`, `requires more system memory`, `no space left`,
 		`(CUDA|ROCm|HIP|Metal|Vulkan) error`, `cudaMalloc failed`, `illegal memory access`, `DeviceLost`, `GGML_ASSERT`,
-		`unknown model architecture`, `runner has unexpectedly stopped`, dialect.RunnerNeverStarted, `tool call`,
+		`unknown model architecture`, dialect.DeadRunner, `tool call`,
 		`connection (refused|reset)`, `stream reset`, `broken pipe`, `\bEOF\b`, `timeout`, `deadline exceeded`, `canceled`,
 		`address already in use`, `permission denied`, `is at capacity`, `is drained`, `sent nothing`, `no longer has the model`,
 		`context window is too small`, `nil pointer dereference`, `(index|slice bounds) out of range`, `divide by zero`,
