@@ -49,12 +49,10 @@ var mayBypassSend = []exception{
 	// These only read.
 	{"internal/dialect/request.go", namesWindow, "it reads a client's request"},
 	{"internal/models/gguf/layout.go", namesWindow, "it reads a model's parameters"},
-	{"internal/engine/ollamamax.go", namesRoute, "it lists the routes that an engine serves"},
 	{"internal/engine/llamaswap.go", namesRoute, "it lists the routes that an engine serves"},
 	{"internal/engine/llamaserver.go", namesRoute, "it reads that list"},
 	{"internal/engine/routes.go", namesRoute, "it looks for routes with requests that name no model"},
 	{"internal/split/planner/planner.go", namesWindow, "it reads the engine's settings"},
-	{"internal/engine/requests.go", namesRoute, "it counts the requests that come from Send"},
 	{"internal/fallback/order.go", namesRoute, "it prices the requests that come from Send"},
 }
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // everybody marks routes that need no key.
@@ -56,19 +57,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"POST /api/v1/auth/refresh":     cluster.RoleViewer,
 	"POST /api/v1/auth/login":       cluster.RoleViewer,
 
-	// Using models.
-	"/api/generate":                           cluster.RoleUser,
-	"/api/chat":                               cluster.RoleUser,
-	"/api/embed":                              cluster.RoleUser,
-	"/api/embeddings":                         cluster.RoleUser,
-	"/v1/chat/completions":                    cluster.RoleUser,
-	"/v1/completions":                         cluster.RoleUser,
-	"/v1/embeddings":                          cluster.RoleUser,
-	"/v1/responses":                           cluster.RoleUser,
-	"/v1/responses/compact":                   cluster.RoleUser,
-	"/v1/systemone":                           cluster.RoleUser,
-	"/v1/messages":                            cluster.RoleUser,
-	"/v1/audio/transcriptions":                cluster.RoleUser,
+	// Using models. withModelRoutes adds the routes of the engines.
 	"/api/v1/generate":                        cluster.RoleUser,
 	"/api/v1/chat":                            cluster.RoleUser,
 	"/api/v1/embeddings":                      cluster.RoleUser,
@@ -159,18 +148,6 @@ var forRestrictedKeys = withModelRoutes(true, map[string]bool{
 	"/v1/models/{model}":            true,
 	"/v1/models/{owner}/{model...}": true,
 
-	"/api/generate":                           true,
-	"/api/chat":                               true,
-	"/api/embed":                              true,
-	"/api/embeddings":                         true,
-	"/v1/chat/completions":                    true,
-	"/v1/completions":                         true,
-	"/v1/embeddings":                          true,
-	"/v1/responses":                           true,
-	"/v1/responses/compact":                   true,
-	"/v1/systemone":                           true,
-	"/v1/messages":                            true,
-	"/v1/audio/transcriptions":                true,
 	"/api/v1/generate":                        true,
 	"/api/v1/chat":                            true,
 	"/api/v1/embeddings":                      true,
@@ -213,12 +190,10 @@ var forRestrictedKeys = withModelRoutes(true, map[string]bool{
 	"DELETE /api/v1/requests/{id}":           true,
 })
 
-// withModelRoutes adds the further inference routes, such as speech, rerank and tokenize, to a table. They all get the same value.
+// withModelRoutes adds the routes that infer, and the extra ones such as tokenize, to a table. They all get the same value.
 func withModelRoutes[T any](value T, routes map[string]T) map[string]T {
-	for _, route := range cluster.ModelRoutes {
-		if route.Extra {
-			routes[route.Path] = value
-		}
+	for _, path := range dialect.Paths(func(r dialect.Route) bool { return r.Effect == dialect.Infers || r.IsExtra() }) {
+		routes[path] = value
 	}
 	return routes
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Next steps that several refusals share.
@@ -89,7 +90,7 @@ func higherRoleHint(pattern string, who cluster.Caller, need cluster.UserRole) s
 	if who.User != "" {
 		hint = "an admin can grant it with `ollamamax key change " + who.Key + " --role " + string(need) + "`"
 	}
-	if pattern == "/api/pull" {
+	if pattern == dialect.PullRoute {
 		return "`ollama list` shows the models that you can use. To pull others, " + hint
 	}
 	return hint

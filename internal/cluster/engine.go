@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // EngineCondition says whether the engine beside a node answers.
@@ -41,7 +43,7 @@ type Engine struct {
 	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is only for display.
 	// Newer engines get no Kind of their own, because 0.2.0 knows only three.
 	Product string `json:"product,omitempty"`
-	// Routes are the paths of the ModelRoutes that the engine serves. An Ollama lists only the Extra ones, which not every Ollama has.
+	// Routes are the paths of the probed routes that the engine serves. An Ollama lists only the Extra ones, which not every Ollama has.
 	Routes []string `json:"routes,omitempty"`
 	// Emulated are further routes, which an Ollama's node serves with other calls to it. Nodes up to 0.8.0 do not use them.
 	Emulated []string `json:"emulated,omitempty"`
@@ -91,11 +93,11 @@ func (e *Engine) Has(path string) bool {
 	if e == nil {
 		return false
 	}
-	if e.Can().AnyRoute && !ModelRouteAt(path).Extra {
+	if e.Can().AnyRoute && !dialect.RouteAt(path).IsExtra() {
 		return true
 	}
 
-	listsModels := path == "/v1/models" || strings.HasPrefix(path, "/v1/models/")
+	listsModels := path == dialect.ModelsRoute || strings.HasPrefix(path, "/v1/models/")
 	return listsModels || slices.Contains(e.Routes, path) || e.Emulates(path)
 }
 

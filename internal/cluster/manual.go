@@ -1,6 +1,10 @@
 package cluster
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
 
 // ManualOnly says why a node with ManualModels refuses a change. The text follows the node's name.
 const ManualOnly = "has models.manual set, so only a command on that machine changes its models"
@@ -13,9 +17,5 @@ func ManualError(node string) error { return Explained(ErrNotAllowed, node+" "+M
 
 // WritesModels reports whether a request on a path adds, replaces or deletes a model, or is a part of a command that does.
 func WritesModels(path string) bool {
-	switch path {
-	case "/api/pull", "/api/create", "/api/copy", "/api/delete":
-		return true
-	}
-	return strings.HasPrefix(path, "/api/blobs/")
+	return dialect.RouteAt(path).Has(dialect.WritesModels) || strings.HasPrefix(path, "/api/blobs/")
 }

@@ -21,14 +21,9 @@ func DialectOf(path string) Dialect {
 	switch {
 	case strings.HasPrefix(path, MessagesRoute):
 		return AnthropicDialect
-	case strings.HasPrefix(path, "/v1/"):
-		return OpenAIDialect
-	}
-
-	// These are routes of llama-server and vLLM.
-	switch path {
-	case "/v2/rerank", "/rerank", "/score", "/classify", "/pooling", "/embedding", "/completion", "/infill", "/tokenize", "/detokenize",
-		"/apply-template":
+	case strings.HasPrefix(path, "/api/"):
+		return OllamaDialect
+	case strings.HasPrefix(path, "/v1/") || RouteAt(path).IsExtra():
 		return OpenAIDialect
 	}
 	return OllamaDialect

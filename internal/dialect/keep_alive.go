@@ -17,11 +17,7 @@ func (r *Request) KeepsLessThan(d time.Duration) bool {
 
 // SetsKeepAlive reports whether the request has a valid keep_alive on a route on which Ollama reads it.
 func (r *Request) SetsKeepAlive() bool {
-	return r.Has(OwnKeepAlive) && r.KeepAlive >= 0 && readsKeepAlive(r.Route)
-}
-
-func readsKeepAlive(route string) bool {
-	return DialectOf(route) == OllamaDialect || route == ChatCompletionsRoute
+	return r.Has(OwnKeepAlive) && r.KeepAlive >= 0 && RouteAt(r.Route).Has(KeepAlive)
 }
 
 // readKeepAlive returns the value for Request.KeepAlive.

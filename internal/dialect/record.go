@@ -14,6 +14,8 @@
 // Tracker.AppendEnd ends a response, and Tracker.AppendError aborts it. A Tracker also follows what it writes, so a response can be
 // resumed more than once. An Aggregator collects a stream into one body, for non-streaming requests.
 //
+// routes.go has the table of all routes, and dead_runner.go the words with which Ollama reports a dead runner.
+//
 // Package translate converts requests between the formats. response.go and response_*.go translate a response of any format, while
 // responses*.go implement OpenAI's Responses API.
 //

@@ -130,7 +130,7 @@ var ErrLongName = fmt.Errorf("the model name is longer than %d bytes", MaxName)
 // the last duplicate key wins, null leaves a string unchanged, and anything after the first value is ignored. Its errors are meant for
 // the client, and use Ollama's wording where there is one.
 func ReadRequest(route string, body []byte) (Request, error) {
-	r := Request{Route: route, Length: len(body), Stream: streamsByDefault(route)}
+	r := Request{Route: route, Length: len(body), Stream: RouteAt(route).Has(Streams)}
 	object, rest, err := rawjson.First(body)
 	if err != nil {
 		return r, notJSON(route, body, err)
@@ -171,28 +171,10 @@ func ReadRequest(route string, body []byte) (Request, error) {
 // unloadFields are the fields that cannot make an engine generate.
 var unloadFields = rawjson.NewNames("model keep_alive stream runner options think raw truncate shift")
 
-// streamsByDefault reports whether a route responds in a stream unless the body has "stream": false.
-func streamsByDefault(route string) bool {
-	switch route {
-	case GenerateRoute, ChatRoute, "/api/pull", "/api/push", "/api/create":
-		return true
-	}
-	return false
-}
-
-// TakesOldName reports whether the field "name", which older clients send, stands for "model" on a route.
-func TakesOldName(route string) bool {
-	switch route {
-	case "/api/show", "/api/pull", "/api/push", "/api/create", "/api/delete":
-		return true
-	}
-	return false
-}
-
 // readName reads a field that names a model on the request's route. The field "name" goes into oldName, because it only counts if the
 // body has no "model".
 func (r *Request) readName(name string, key rawjson.Escaped, value rawjson.Value, oldName *string) error {
-	copies := r.Route == "/api/copy"
+	copies := r.Route == CopyRoute
 	modelField := "model"
 	if copies {
 		modelField = "source"
@@ -203,11 +185,11 @@ func (r *Request) readName(name string, key rawjson.Escaped, value rawjson.Value
 	case name == modelField:
 		to = &r.Model
 		r.add(OddModel, !key.Is(name) || !value.IsString() || len(r.Names) > 0)
-	case name == "name" && TakesOldName(r.Route):
+	case name == "name" && RouteAt(r.Route).Has(OldName):
 		to = oldName
 	case name == "destination" && copies:
 		to = &r.Destination
-	case name == "from" && r.Route == "/api/create":
+	case name == "from" && r.Route == CreateRoute:
 		to = &r.From
 	default:
 		return nil
@@ -241,7 +223,7 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 	case "keep_alive":
 		r.set(OwnKeepAlive, string(value) != "null")
 		r.KeepAlive = readKeepAlive(value)
-		r.set(NoKeepAlive, readsKeepAlive(r.Route) && r.KeepAlive == 0)
+		r.set(NoKeepAlive, RouteAt(r.Route).Has(KeepAlive) && r.KeepAlive == 0)
 	case "options":
 		r.readOptions(value)
 	case "raw", "suffix":
@@ -279,9 +261,10 @@ func (r *Request) readStream(value rawjson.Value) {
 	}
 
 	// Where Ollama decodes the field into a pointer, null restores the default. Elsewhere it changes nothing.
-	isPointer := streamsByDefault(r.Route) || r.Route == ResponsesRoute
+	streamsByDefault := RouteAt(r.Route).Has(Streams)
+	isPointer := streamsByDefault || r.Route == ResponsesRoute
 	if value.IsNull() && isPointer {
-		r.Stream = streamsByDefault(r.Route)
+		r.Stream = streamsByDefault
 	}
 }
 

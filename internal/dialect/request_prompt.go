@@ -21,11 +21,6 @@ func (r *Request) HasPrompt() bool {
 	return readsPrompt || readsMessages
 }
 
-// Embeds reports whether a route returns embeddings.
-func Embeds(route string) bool {
-	return route == EmbedRoute || route == OldEmbeddingsRoute || route == EmbeddingsRoute
-}
-
 // The indexes of Request.Parts, in the order in which the model sees them.
 const (
 	toolsPart = iota
@@ -45,7 +40,7 @@ func (r *Request) readPrompt(name string, value rawjson.Value) {
 		r.Parts[systemPart] = value
 	case "prompt", "state":
 		// Only /v1/systemone calls its prompt "state".
-		if name == "state" && r.Route != "/v1/systemone" {
+		if name == "state" && r.Route != SystemOneRoute {
 			return
 		}
 		if !value.IsNull() {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // knowing returns a lookUp that gives one address for every name, or none for "".
@@ -59,7 +60,7 @@ func TestAHostedServiceIsReachedAtItsPathThroughTheProxy(t *testing.T) {
 		if got := probedStatus(t, e); got.Engine.Condition != cluster.EngineReady || len(got.Models) != 1 || len(got.Engine.Routes) != 1 {
 			t.Fatalf("%s: %+v", path, got)
 		}
-		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://engine"+chatRoute, strings.NewReader("{}"))
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://engine"+dialect.ChatCompletionsRoute, strings.NewReader("{}"))
 		resp, err := e.RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
@@ -29,14 +30,11 @@ func readHeld(dir string, log *slog.Logger) (held []cluster.Model) {
 
 // presumedRoutes returns the routes of an engine that has not responded yet. All routes are presumed, so that requests for its models are
 // not meanwhile resolved to another node's models of the same name.
-func presumedRoutes(k *kind, held []cluster.Model) (routes []string) {
+func presumedRoutes(k *kind, held []cluster.Model) []string {
 	if k.can.AnyRoute || len(held) == 0 {
 		return nil
 	}
-	for _, r := range cluster.ModelRoutes {
-		routes = append(routes, r.Path)
-	}
-	return routes
+	return dialect.Paths(dialect.Route.IsProbed)
 }
 
 // saveHeldOnChange saves the engine's models whenever they have changed, until ctx ends.

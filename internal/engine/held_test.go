@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Otherwise another machine's model of that name would give the embeddings, and errors would blame a missing route.
@@ -14,9 +15,9 @@ func TestAnEngineThatHasNotAnsweredYetKeepsItsModelsOnEveryRoute(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, route := range cluster.ModelRoutes {
-			if !e.Status().Engine.Has(route.Path) {
-				t.Fatalf("%s lacks %s", kind, route.Path)
+		for _, path := range dialect.Paths(dialect.Route.IsProbed) {
+			if !e.Status().Engine.Has(path) {
+				t.Fatalf("%s lacks %s", kind, path)
 			}
 		}
 	}

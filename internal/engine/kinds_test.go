@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // product is a server that answers probes as one engine does.
@@ -66,7 +67,7 @@ var (
 	}}
 	aVLLM = product{
 		gets:  map[string]string{"/v1/models": listOf(`{"id":"Org/M","owned_by":"vllm","max_model_len":8192}`), "/version": `{"version":"0.35.0"}`},
-		posts: []string{chatRoute, "/v2/rerank", "/tokenize"},
+		posts: []string{dialect.ChatCompletionsRoute, "/v2/rerank", "/tokenize"},
 	}
 	aLlamaServer = product{
 		gets: map[string]string{
@@ -75,13 +76,13 @@ var (
 			"/props": `{"total_slots":4,"build_info":"b11669","chat_template":"<think>","modalities":{"vision":true},
 				"chat_template_caps":{"supports_tool_calls":true}}`,
 		},
-		posts: []string{chatRoute, "/v1/messages/count_tokens", "/infill"},
+		posts: []string{dialect.ChatCompletionsRoute, "/v1/messages/count_tokens", "/infill"},
 	}
 	anMLX = product{
 		gets: map[string]string{
 			"/v1/models": listOf(`{"id": "a/m", "object": "model", "created": 1}`, `{"id": "a/n", "object": "model", "created": 1}`),
 		},
-		posts:  []string{chatRoute, completionsRoute},
+		posts:  []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute},
 		header: map[string]string{"Server": "BaseHTTP/0.6 Python/3.12.1"},
 	}
 	aCluster = product{gets: anOllama.gets, header: map[string]string{nodeHeader: "office"}}
@@ -153,7 +154,7 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 		models = []cluster.Model
 		loaded = []cluster.Loaded
 	)
-	basic := []string{chatRoute, completionsRoute, embeddingsRoute}
+	basic := []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.EmbeddingsRoute}
 	for _, tc := range []struct {
 		name   string
 		server product
@@ -178,7 +179,7 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 		{
 			name: "llama-server", server: aLlamaServer, way: cluster.ByPrefill,
 			want: Status{
-				Engine: cluster.Engine{Kind: cluster.LlamaServer, Version: "b11669", Routes: []string{chatRoute, "/infill", "/v1/messages/count_tokens"}},
+				Engine: cluster.Engine{Kind: cluster.LlamaServer, Version: "b11669", Routes: []string{dialect.ChatCompletionsRoute, "/infill", "/v1/messages/count_tokens"}},
 				Models: models{{Name: "m:q4", Size: 7, Thinks: true, Tools: true, Vision: true}}, Loaded: loaded{{Name: "m:q4", ContextLength: 1024}},
 				Slots: 4,
 			},
@@ -206,14 +207,14 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 		},
 		{
 			name: "SGLang", way: cluster.ByFlag, never: "/health",
-			server: product{posts: []string{chatRoute, "/api/chat"}, gets: map[string]string{
+			server: product{posts: []string{dialect.ChatCompletionsRoute, "/api/chat"}, gets: map[string]string{
 				"/v1/models": listOf(`{"id":"m:8b","owned_by":"sglang"}`), "/api/tags": `{"models":[{"name":"m:8b"}]}`,
 				"/model_info": `{"is_generation":true,"has_image_understanding":true}`,
 				"/server_info": `{"version":"0.5.9","max_running_requests":null,"tool_call_parser":"qwen","reasoning_parser":null,
 					"internal_states":[{"effective_max_running_requests_per_dp":48},{"effective_max_running_requests_per_dp":48}]}`,
 			}},
 			want: Status{
-				Engine: cluster.Engine{Kind: cluster.OpenAI, Product: "SGLang", Version: "0.5.9", Routes: []string{chatRoute}},
+				Engine: cluster.Engine{Kind: cluster.OpenAI, Product: "SGLang", Version: "0.5.9", Routes: []string{dialect.ChatCompletionsRoute}},
 				Models: models{{Name: "m:8b", Tools: true, Vision: true}}, Loaded: loaded{{Name: "m:8b"}}, Slots: 96,
 			},
 		},
@@ -303,7 +304,7 @@ func TestOlderNodesKnowWhatTheirThreeKindsCan(t *testing.T) {
 func TestAnAddedEngineFollowsItsKind(t *testing.T) {
 	at := newBox(t, product{unknown: http.StatusBadGateway})
 	e := added(t, Config{URL: at.URL}, Deps{})
-	if got := probedStatus(t, e).Engine; got.Condition != cluster.EngineDown || got.Kind != "" || got.Has(chatRoute) {
+	if got := probedStatus(t, e).Engine; got.Condition != cluster.EngineDown || got.Kind != "" || got.Has(dialect.ChatCompletionsRoute) {
 		t.Errorf("before it has come up: %+v", got)
 	}
 	for _, step := range []struct {
@@ -314,7 +315,7 @@ func TestAnAddedEngineFollowsItsKind(t *testing.T) {
 		{anOllama, "ollama", "/api/chat", true},
 		{aVLLM, "vLLM", "/v2/rerank", false},
 		{aLlamaServer, "llama-server", "/infill", false},
-		{anMLX, "mlx_lm", completionsRoute, false},
+		{anMLX, "mlx_lm", dialect.CompletionsRoute, false},
 		{anOllama, "ollama", "/api/pull", true},
 	} {
 		before := e.Status().Engine
@@ -386,7 +387,7 @@ func TestMLXHasLoadedTheModelOfItsLastResponse(t *testing.T) {
 	for _, model := range []string{"a/n", "a/m"} {
 		at.run(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 		ctx := cluster.WithRequest(t.Context(), &cluster.Request{Model: model})
-		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine"+chatRoute, strings.NewReader("{}"))
+		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://engine"+dialect.ChatCompletionsRoute, strings.NewReader("{}"))
 		resp, err := e.RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 const (
@@ -119,7 +120,7 @@ func (e *Engine) describeLlamaServer(ctx context.Context, s *Status) error {
 			}
 		} else {
 			props = serverProps
-			m.Embeds = slices.Contains(s.Engine.Routes, embeddingsRoute)
+			m.Embeds = slices.Contains(s.Engine.Routes, dialect.EmbeddingsRoute)
 		}
 
 		template := props.Get("chat_template").Str

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // llamaSwapKind is llama-swap, a proxy that starts a server for the model that a request names. Its routes cannot be detected: it answers
@@ -15,7 +16,8 @@ var llamaSwapKind = &kind{
 	can:       cluster.Abilities{Continues: cluster.ByRepeating, Profile: llamaSwapProfile},
 	recognize: byOwner("llama-swap"),
 	routes: []string{
-		chatRoute, completionsRoute, embeddingsRoute, "/v1/responses", "/v1/messages", "/v1/audio/transcriptions", "/v1/audio/speech",
+		dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.EmbeddingsRoute, dialect.ResponsesRoute, dialect.MessagesRoute,
+		dialect.TranscriptionsRoute, dialect.SpeechRoute,
 		"/v1/images/generations", "/v1/images/edits", "/v1/rerank", "/rerank", "/infill", "/v1/messages/count_tokens",
 	},
 }

@@ -26,8 +26,8 @@ func translatedFor(t *testing.T, k *kind, from, to, members string) *translate.T
 func TestLogprobsAreNamedAsDroppedForMLX(t *testing.T) {
 	const asks = `"logprobs":true,"top_logprobs":2,`
 	for _, out := range []*translate.Translation{
-		translatedFor(t, mlxKind, dialect.ChatRoute, chatRoute, asks+`"messages":[{"role":"user","content":"hi"}]`),
-		translatedFor(t, mlxKind, dialect.GenerateRoute, completionsRoute, asks+`"prompt":"hi","raw":true`),
+		translatedFor(t, mlxKind, dialect.ChatRoute, dialect.ChatCompletionsRoute, asks+`"messages":[{"role":"user","content":"hi"}]`),
+		translatedFor(t, mlxKind, dialect.GenerateRoute, dialect.CompletionsRoute, asks+`"prompt":"hi","raw":true`),
 	} {
 		if body := string(out.Body.Bytes()); strings.Contains(body, "logprobs") || !slices.Equal(out.Dropped, []string{"logprobs", "top_logprobs"}) {
 			t.Errorf("%s, dropped %q", body, out.Dropped)
@@ -38,7 +38,7 @@ func TestLogprobsAreNamedAsDroppedForMLX(t *testing.T) {
 func TestATemplateErrorOfMLXIsNoMissingModel(t *testing.T) {
 	const message = "System message must be at the beginning."
 	for k, want := range map[*kind]int{mlxKind: http.StatusInternalServerError, vLLMKind: http.StatusNotFound} {
-		out := translatedFor(t, k, dialect.ChatRoute, chatRoute, `"messages":[{"role":"user","content":"hi"}]`)
+		out := translatedFor(t, k, dialect.ChatRoute, dialect.ChatCompletionsRoute, `"messages":[{"role":"user","content":"hi"}]`)
 		resp := &http.Response{StatusCode: http.StatusNotFound, Header: http.Header{}}
 		resp.Body = io.NopCloser(strings.NewReader(`{"error": "` + message + `"}`))
 		if err := out.TranslateResponse(resp, time.Now()); err != nil {

@@ -155,14 +155,11 @@ func (e *Engine) extraRoutes(ctx context.Context, version string) (routes []stri
 	_, _ = fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)
 	hasSpeech := slices.Compare([]int{major, minor, patch}, firstVersionWithSpeech) >= 0
 
-	for _, r := range cluster.ModelRoutes {
-		if !r.Extra {
-			continue
-		}
+	for _, path := range dialect.Paths(dialect.Route.IsExtra) {
 		// An error is ignored, because a proxy may drop the request.
-		status, _ := e.statusOf(ctx, http.MethodGet, r.Path)
-		if status == http.StatusMethodNotAllowed || (hasSpeech && r.Path == "/v1/audio/speech") {
-			routes = append(routes, r.Path)
+		status, _ := e.statusOf(ctx, http.MethodGet, path)
+		if status == http.StatusMethodNotAllowed || (hasSpeech && path == dialect.SpeechRoute) {
+			routes = append(routes, path)
 		}
 	}
 	return routes, ctx.Err() == nil

@@ -10,6 +10,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
@@ -78,11 +79,7 @@ func (e *Engine) probeCluster(ctx context.Context, _ bool) (*Status, error) {
 
 // routesOfACluster returns the routes on which an OllamaMax serves requests for a model.
 func routesOfACluster() []string {
-	routes := []string{"/api/generate", "/api/chat", "/api/embed", "/api/embeddings", "/api/show"}
-	for _, r := range cluster.ModelRoutes {
-		routes = append(routes, r.Path)
-	}
-	return routes
+	return dialect.Paths(func(r dialect.Route) bool { return r.UsesModel() && !r.Has(dialect.NoFallback) })
 }
 
 // checkNode returns an error if a response comes from an OllamaMax node that must not be the engine. Requests could otherwise loop forever.

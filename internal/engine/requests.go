@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Own returns a transport for the node's own requests to the engine. They are not counted as clients' requests.
@@ -51,11 +52,8 @@ func (e *Engine) isStalled() bool { return !e.Idle() && e.awaited.Load() == 0 }
 
 // takesSlot reports whether requests on the route generate or embed.
 func takesSlot(path string) bool {
-	switch path {
-	case "/api/generate", "/api/chat", "/api/embed", "/api/embeddings":
-		return true
-	}
-	return cluster.ModelRouteAt(path).Slot
+	r := dialect.RouteAt(path)
+	return r.Effect == dialect.Infers && !r.Has(dialect.NoFallback)
 }
 
 // RoundTrip sends a client's request to the engine. It uses only the path and the query of the request's URL. The request counts

@@ -7,39 +7,31 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // unknownRoute is a route that no server has. A request to it shows how a server responds on a route that it lacks.
 const unknownRoute = "/v1/ollamamax-looks-for-routes"
 
-// The routes of OpenAI's API that most servers have.
-const (
-	chatRoute        = "/v1/chat/completions"
-	completionsRoute = "/v1/completions"
-	embeddingsRoute  = "/v1/embeddings"
-)
-
-// routes returns the cluster.ModelRoutes that the engine serves. They depend on its version, its flags and its model. routes sends an
+// routes returns the probed routes that the engine serves. They depend on its version, its flags and its model. routes sends an
 // empty request to each of them. That starts no work and costs nothing: an engine that has the route answers that the request is malformed.
 func (e *Engine) routes(ctx context.Context) ([]string, error) {
 	if known := e.kind().routes; known != nil {
 		return known, nil
 	}
 
-	// An Extra route is one that engines often lack, so a failed request to it does not fail the probe.
-	candidates := append(slices.Clone(cluster.ModelRoutes), cluster.ModelRoute{Path: unknownRoute, Extra: true})
+	// Engines often lack the routes that are not Common, so a failed request to one of them does not fail the probe.
 	statuses := map[string]int{}
-	for _, r := range candidates {
-		status, err := e.statusOf(ctx, http.MethodPost, r.Path)
-		if err != nil && !r.Extra {
+	for _, path := range append(dialect.Paths(dialect.Route.IsProbed), unknownRoute) {
+		status, err := e.statusOf(ctx, http.MethodPost, path)
+		if err != nil && dialect.RouteAt(path).Support == dialect.Common {
 			return nil, err
 		}
 		// A proxy may drop requests for routes that it does not know, and a service may take only a few requests.
 		if timedOut(err) || status == http.StatusTooManyRequests {
 			break
 		}
-		statuses[r.Path] = status
+		statuses[path] = status
 	}
 	return inferRoutes(statuses), nil
 }
@@ -47,17 +39,17 @@ func (e *Engine) routes(ctx context.Context) ([]string, error) {
 // inferRoutes decides which routes a server has, by the statuses of its responses to empty requests. 0 means no response.
 // A route that was not tried is assumed to exist only if it is one of the usual three.
 func inferRoutes(statuses map[string]int) (routes []string) {
-	usual := []string{chatRoute, completionsRoute, embeddingsRoute}
+	usual := dialect.Paths(func(r dialect.Route) bool { return r.Has(dialect.Usual) })
 
 	// Not every server responds to a missing route with 404: LM Studio uses 200. Such an unusual status identifies missing routes only if
 	// the chat route gives a different one.
 	missingStatus := statuses[unknownRoute]
-	revealsMissing := lacksRoute(missingStatus) || missingStatus != statuses[chatRoute]
+	revealsMissing := lacksRoute(missingStatus) || missingStatus != statuses[dialect.ChatCompletionsRoute]
 
-	for _, r := range cluster.ModelRoutes {
-		status, tried := statuses[r.Path]
-		if !tried && slices.Contains(usual, r.Path) {
-			routes = append(routes, r.Path)
+	for _, path := range dialect.Paths(dialect.Route.IsProbed) {
+		status, tried := statuses[path]
+		if !tried && slices.Contains(usual, path) {
+			routes = append(routes, path)
 			continue
 		}
 		if lacksRoute(status) || (revealsMissing && status == missingStatus) {
@@ -68,10 +60,10 @@ func inferRoutes(statuses map[string]int) (routes []string) {
 		isRedirect := status/100 == 3
 		isDenied := status == http.StatusUnauthorized || status == http.StatusForbidden
 		inDoubt := isRedirect || isDenied || !revealsMissing
-		if r.Extra && inDoubt {
+		if dialect.RouteAt(path).IsExtra() && inDoubt {
 			continue
 		}
-		routes = append(routes, r.Path)
+		routes = append(routes, path)
 	}
 
 	// A server that seems to have no route at all looks for the model before it looks at the route.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 )
 
@@ -32,7 +33,7 @@ func TestReportsKeepAnEnginesStartErrorsWithoutItsEnvironment(t *testing.T) {
 	log, finish := logfile.Keep(dir, slog.New(slog.NewTextHandler(io.Discard, nil)))
 	defer debug.SetCrashOutput(nil, debug.CrashOptions{}) // closes the crash file
 	e.deps.Log, e.cfg.Env = log, map[string]string{"HF_TOKEN": "private-token"}
-	post := func() { _, _ = e.statusOf(t.Context(), http.MethodPost, chatRoute) }
+	post := func() { _, _ = e.statusOf(t.Context(), http.MethodPost, dialect.ChatCompletionsRoute) }
 	for _, use := range []func(){post, e.noteResponse, post} {
 		output := e.newOutputLogger(t.Context())
 		output("Error: private-token: not a directory", false)

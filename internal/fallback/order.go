@@ -53,7 +53,7 @@ func readOrder(r *http.Request, e *cluster.Engine) (*order, error) {
 	if strings.HasPrefix(o.path, "/v1/images/") {
 		o.images = 1
 	}
-	if r.Body == nil || (cluster.ModelRouteAt(o.path).Multipart && isForm(r)) {
+	if r.Body == nil || (dialect.RouteAt(o.path).Has(dialect.Multipart) && isForm(r)) {
 		return o, nil
 	}
 
@@ -117,7 +117,7 @@ func limitFields(path string, e *cluster.Engine) []string {
 		return []string{maxTokens, maxCompletionTokens}
 	}
 
-	if cluster.ModelRouteAt(path).Completes {
+	if dialect.RouteAt(path).Has(dialect.Completes) {
 		return []string{nPredict}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
 )
 
@@ -74,7 +75,7 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 	// A prompt keeps waiting for a node that seems dead, because that may only be swapping. /api/show gives up, because the gateway can
 	// also describe the model itself. `ollamamax connect`, whose target is an entry node, leaves that to the cluster.
 	// A load on Ollama's port gives up too. It is never hedged, and would keep `ollama run` from this machine's Ollama.
-	givesUp := req.Path == "/api/show" || (req.Loads && req.OnOllamaPort)
+	givesUp := req.Path == dialect.ShowRoute || (req.Loads && req.OnOllamaPort)
 	if givesUp && !isEntry(a.target) {
 		stop := g.abortIfDead(a.target, func() { cancel(errNodeDied) })
 		defer stop()

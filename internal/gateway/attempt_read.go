@@ -302,7 +302,7 @@ func (a *attempt) readUsage(req *request) {
 	var u dialect.Usage
 	form, generates := dialect.FormOf(req.Path)
 	switch {
-	case req.route.extra && cluster.ModelRouteAt(req.Path).Completes:
+	case req.route.does.Has(dialect.Completes):
 		u = dialect.CompletionUsage(a.bytes())
 	case generates:
 		u = form.Usage(a.bytes())

@@ -137,7 +137,7 @@ func (req *request) mayBeTruncatedOn(t cluster.Target) bool {
 	}
 
 	_, generates := dialect.FormOf(req.Path)
-	routeTruncates := generates || req.Path == "/api/embed" || req.Path == "/v1/embeddings"
+	routeTruncates := generates || req.Path == dialect.EmbedRoute || req.Path == dialect.EmbeddingsRoute
 	model, _ := t.Model(req.Key())
 	return routeTruncates && !model.MLX()
 }

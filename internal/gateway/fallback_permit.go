@@ -41,7 +41,7 @@ func (req *request) fallbackPolicy(x *exchange) cluster.FallbackPolicy {
 	changesEngine := req.route.changes() || req.isUnload()
 	hasLocalSuffix := cluster.WithoutLocal(req.Model) != req.Model
 	asksForOwnNodes := len(x.r.Header["X-Require-Label"]) > 0 || hasLocalSuffix
-	if changesEngine || asksForOwnNodes || req.route.effect == searches {
+	if changesEngine || asksForOwnNodes || req.route.searches() {
 		return cluster.NeverFallBack
 	}
 	return cluster.FallBackIfAlone

@@ -31,7 +31,7 @@ func (g *Gateway) sendToFallback(to cluster.Target, r *http.Request) (*http.Resp
 	// The client is told if its prompt has left the cluster. That is noted before the prompt is sent, because another engine's response
 	// may reach the client meanwhile.
 	onlyLoads := asked != nil && asked.Loads
-	isCounted := !x.isFromPeer && r.URL.Path != "/api/show" && !onlyLoads
+	isCounted := !x.isFromPeer && r.URL.Path != dialect.ShowRoute && !onlyLoads
 	if isCounted {
 		x.progress.fallback.Store(&to.Engine.Name)
 		x.progress.fallbackSends.Add(1)

@@ -5,8 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // A node has one main engine, whose models the cluster manages. Its added engines and fallback providers belong to somebody else, so the
@@ -15,17 +14,14 @@ import (
 // errAddedEngine is the error of Gateway.send for a request that could change an added engine.
 const errAddedEngine = refusedError("the cluster never changes the models or the account of an added engine")
 
-// usingRoutes are the routes that only use a model, beside cluster.ModelRoutes. A route that is not listed counts as a change.
-var usingRoutes = rawjson.NewNames("/api/generate /api/chat /api/embed /api/embeddings /api/show /v1/responses/compact /v1/systemone")
-
-// onlyUses reports whether a request is known to leave an engine's models and its account as they are.
+// onlyUses reports whether a request is known to leave an engine's models and its account as they are. An unknown route counts as a change.
 func onlyUses(r *http.Request) bool {
 	path := r.URL.Path
 	switch r.Method {
 	case http.MethodGet:
-		return path == "/api/ps" || strings.HasPrefix(path, "/v1/models/")
+		return path == dialect.PsRoute || strings.HasPrefix(path, "/v1/models/")
 	case http.MethodPost:
-		return usingRoutes.Has(path) || cluster.ModelRouteAt(path).Path != ""
+		return dialect.RouteAt(path).UsesModel()
 	}
 	return false
 }

@@ -74,8 +74,8 @@ func TestNoRouteChangesAnAddedEngine(t *testing.T) {
 	g.Register(clients)
 	g.RegisterUnknown(clients)
 	g.RegisterPeerRoutes(peers)
-	for _, rt := range append(routes(), &route{path: "/api/future", methods: post, effect: changes}) {
-		if !rt.changes() && rt.effect != searches && rt.path != "/api/blobs/{digest}" {
+	for _, rt := range append(routes(), &route{path: "/api/future", methods: post, does: unknown.does}) {
+		if !rt.changes() && !rt.searches() && rt.path != "/api/blobs/{digest}" {
 			continue
 		}
 		for _, model := range []string{"m", "theirs"} {

@@ -97,7 +97,7 @@ func forbidWebSearch(x *exchange, d *draft) error {
 	switch {
 	case !cluster.CallerOf(x.ctx).NoFallback:
 		return nil
-	case d.route.effect == searches:
+	case d.route.searches():
 		return errOutsideRoute
 	case !d.Infers || dialect.DialectOf(d.Path) == dialect.OllamaDialect:
 		return nil

@@ -64,7 +64,7 @@ const maxQuotedField = 100
 // restrict refuses a request that the caller's key does not allow, and removes unknown fields from a prompt.
 func (g *Gateway) restrict(x *exchange, d *draft) error {
 	c := cluster.CallerOf(x.r.Context())
-	if !c.Restricted() || d.route.effect == searches {
+	if !c.Restricted() || d.route.searches() {
 		return nil
 	}
 
@@ -91,7 +91,7 @@ func (g *Gateway) restrict(x *exchange, d *draft) error {
 	var dropped []string
 	rawjson.Blank(object, func(key rawjson.Escaped) bool {
 		name := key.Name()
-		isOldModelField := name == "name" && dialect.TakesOldName(d.Path)
+		isOldModelField := name == "name" && d.route.does.Has(dialect.OldName)
 		unknown := !d.isSafe(name) && !isOldModelField
 		if unknown {
 			dropped = append(dropped, name)
@@ -107,13 +107,13 @@ func (g *Gateway) restrict(x *exchange, d *draft) error {
 
 // isSafe reports whether a field of a prompt is known to reach no other model.
 func (req *request) isSafe(field string) bool {
-	return promptFields.Has(field) || (req.route.extra && extraFields.Has(field))
+	return promptFields.Has(field) || (req.route.does.IsExtra() && extraFields.Has(field))
 }
 
 // restrictForm refuses a form with an unknown field. Forms for Ollama's own route for transcriptions are exempt.
 func restrictForm(req *request) error {
 	for _, field := range req.form.fields {
-		if req.route.extra && !req.isSafe(strings.TrimSuffix(field, "[]")) {
+		if req.route.does.IsExtra() && !req.isSafe(strings.TrimSuffix(field, "[]")) {
 			return refuse(http.StatusForbidden, fmt.Sprintf(
 				"this API key is restricted to certain models, so it can send only known fields: remove %q, or use an unrestricted key",
 				sanitize(field, maxQuotedField)))
@@ -133,7 +133,7 @@ func (g *Gateway) restrictChange(c cluster.Caller, req *request, object rawjson.
 		}
 	}
 
-	if req.route.path == "/api/pull" {
+	if req.route.path == dialect.PullRoute {
 		return mayPull(c, req.Model)
 	}
 	// Ollama would pull a base model that the cluster does not have.

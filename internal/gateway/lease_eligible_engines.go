@@ -13,7 +13,7 @@ func (req *request) accepts() cluster.Accepts {
 	case req.route.changes() || req.has(dialect.FollowUp):
 		// A change, or a follow-up to a response that an engine has stored, must not go to another version.
 		return cluster.ChosenModel
-	case !generates && (req.embeds() || cluster.ModelRouteAt(req.Path).Exact):
+	case !generates && (req.embeds() || dialect.RouteAt(req.Path).Has(dialect.Exact)):
 		// Users store these results and compare them, so not even a variant of the model will do.
 		return cluster.ExactModel
 	case generates && req.suitsAnyEngine(form):

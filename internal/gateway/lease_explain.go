@@ -18,7 +18,7 @@ func (g *Gateway) explain(x *exchange) {
 	}
 
 	for _, rt := range routes() {
-		if rt.path == path && rt.infers() && rt.takes != formBody {
+		if rt.path == path && rt.infers() && !rt.does.Has(dialect.Multipart) {
 			g.explainRoute(x, rt)
 			return
 		}

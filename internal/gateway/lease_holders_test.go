@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
 
@@ -80,13 +81,11 @@ func ollamaWith(id cluster.NodeID, name, digest string) *cluster.Node {
 	}}
 }
 
-// serverWith returns a node whose engine has one slot, all ModelRoutes and no digests.
+// serverWith returns a node whose engine has one slot, all probed routes and no digests.
 func serverWith(id cluster.NodeID, product string, size int64, names ...string) *cluster.Node {
 	n := ollamaWith(id, "", "")
 	n.Engine.Kind, n.Models, n.Loaded = cluster.LlamaServer, nil, nil
-	for _, route := range cluster.ModelRoutes {
-		n.Engine.Routes = append(n.Engine.Routes, route.Path)
-	}
+	n.Engine.Routes = append(n.Engine.Routes, dialect.Paths(dialect.Route.IsProbed)...)
 	for _, name := range names {
 		n.Models = append(n.Models, cluster.Model{Name: name, Size: size, V1: fmt.Appendf(nil, `{"id":%q,"owned_by":%q}`, name, product)})
 		n.Loaded = append(n.Loaded, cluster.Loaded{Name: name, ContextLength: 4096})

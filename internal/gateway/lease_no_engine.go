@@ -154,7 +154,7 @@ func lacksRoute(req *request, holders []cluster.Replica) error {
 	}
 
 	instead := "add an engine that has both the model and this endpoint, or upgrade OllamaMax on the node that has one"
-	if last := holders[len(holders)-1].Engine; !req.route.extra && !last.Can().AnyRoute {
+	if last := holders[len(holders)-1].Engine; !req.route.does.IsExtra() && !last.Can().AnyRoute {
 		instead = "use one of " + strings.Join(last.Routes, ", ")
 	}
 	return refuse(noRouteStatus(req), fmt.Sprintf("model '%s' is only on engines that do not support %s (%s): %s",
@@ -164,7 +164,7 @@ func lacksRoute(req *request, holders []cluster.Replica) error {
 // noRouteStatus returns the status for a route that no engine has. For a route that only some engines have, such as counting tokens, it is
 // 404, as from an engine. Clients then do without the route, whereas they would repeat the request after a 5xx.
 func noRouteStatus(req *request) int {
-	if req.route.extra {
+	if req.route.does.IsExtra() {
 		return http.StatusNotFound
 	}
 	return http.StatusNotImplemented
@@ -187,7 +187,7 @@ func whyNoHolder(v *cluster.View, req *request) error {
 	switch {
 	case !slices.ContainsFunc(engines, cluster.Target.Serves) || slices.ContainsFunc(engines, starts):
 		return errNoEngine
-	case cluster.CloudModel(req.Model) && req.route.extra:
+	case cluster.CloudModel(req.Model) && req.route.does.IsExtra():
 		return refuse(noRouteStatus(req), "Ollama's cloud models do not support "+req.Path)
 	case cluster.CloudModel(req.Model):
 		return refuse(http.StatusServiceUnavailable,

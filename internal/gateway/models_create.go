@@ -15,9 +15,9 @@ import (
 // newModel returns the name of the model that a request creates, "" if it creates none.
 func (req *request) newModel() string {
 	switch req.route.path {
-	case "/api/create":
+	case dialect.CreateRoute:
 		return req.fields.Model
-	case "/api/copy":
+	case dialect.CopyRoute:
 		return req.fields.Destination
 	}
 	return ""
@@ -66,7 +66,7 @@ func whyProtected(own cluster.Target, req *request, client cluster.Sender) strin
 	}
 
 	name := req.newModel()
-	if path := req.route.path; path == "/api/delete" || path == "/api/pull" {
+	if path := req.route.path; path == dialect.DeleteRoute || path == dialect.PullRoute {
 		name = req.Model
 	}
 	if held, there := own.Model(cluster.CanonicalModel(name)); name != "" && there && !client.MayReplace(held) {
@@ -77,7 +77,7 @@ func whyProtected(own cluster.Target, req *request, client cluster.Sender) strin
 
 // postponeDeletions calls Models.PostponeDeletions if the request is a copy or a part of a create.
 func (g *Gateway) postponeDeletions(x *exchange) (release func()) {
-	makesModel := slices.Contains([]string{"/api/create", "/api/blobs/{digest}", "/api/copy"}, x.route.path)
+	makesModel := x.route.does.Has(dialect.MakesModel)
 	if !makesModel || g.deps.Models == nil {
 		return func() {}
 	}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Who has sent a create or a copy decides what it may replace, and who may later delete the model. So the node that makes the model
@@ -22,7 +23,7 @@ type forwardedCaller struct {
 }
 
 func createsModel(r *http.Request) bool {
-	return r.URL.Path == "/api/create" || r.URL.Path == "/api/copy"
+	return r.URL.Path == dialect.CreateRoute || r.URL.Path == dialect.CopyRoute
 }
 
 // setCreatorHeader prepares a request for another node.

@@ -100,7 +100,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 // checkCopyNames returns Ollama's error for a request to /api/copy that has no destination.
 func (req *request) checkCopyNames() error {
 	switch {
-	case req.route.path != "/api/copy" || req.fields.Destination != "":
+	case req.route.path != dialect.CopyRoute || req.fields.Destination != "":
 		return nil
 	case req.Model != "":
 		return badRequest(`destination "" is invalid`)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 )
 
@@ -174,7 +175,7 @@ func (g *Gateway) show(x *exchange) {
 
 // showUsableContext lowers the context length in an Ollama's response to /api/show to what a prompt can have.
 func (g *Gateway) showUsableContext(req *request, a *attempt) {
-	isClientShow := req.Path == "/api/show" && req.origin == fromClient
+	isClientShow := req.Path == dialect.ShowRoute && req.origin == fromClient
 	if !isClientShow || a.resp.StatusCode != http.StatusOK || a.resp.Header.Get("Content-Encoding") != "" {
 		return
 	}

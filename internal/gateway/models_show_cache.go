@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
@@ -142,7 +143,7 @@ func (g *Gateway) fetchShow(ctx context.Context, t cluster.Target, model string)
 // describeFromCache serves a request for a model's description without asking an engine, and reports whether it has. It does nothing if
 // canBeAsked holds for one of the model's replicas. isLastChoice is false if the request names an alias that has further models.
 func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool, canBeAsked func(cluster.Replica) bool) bool {
-	inV1 := req.route.path == "/v1/models/{model}"
+	inV1 := req.route.path == dialect.ModelRoute
 	if !inV1 && !isPlainShow(req) {
 		return false
 	}
@@ -223,7 +224,7 @@ func servesOnHealthyNode(r cluster.Replica) bool {
 
 // isPlainShow reports whether a request to /api/show overrides nothing of the model. Ollama's CLI sends the other fields too, but empty.
 func isPlainShow(req *request) bool {
-	if req.Path != "/api/show" || len(req.text) > freeBody {
+	if req.Path != dialect.ShowRoute || len(req.text) > freeBody {
 		return false
 	}
 

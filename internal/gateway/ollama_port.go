@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
@@ -24,7 +25,7 @@ func (g *Gateway) serveWithOwnAccount(x *exchange, req *request) bool {
 	v := g.deps.View()
 	own := v.SelfNode().Main()
 	isRemote := func(r cluster.Replica) bool { return r.Model.RemoteHost() != "" }
-	usesAccount := req.Path == "/api/push" || cluster.CloudModel(req.Model) || slices.ContainsFunc(v.Holders(req.Key()), isRemote)
+	usesAccount := req.Path == dialect.PushRoute || cluster.CloudModel(req.Model) || slices.ContainsFunc(v.Holders(req.Key()), isRemote)
 	if !usesAccount || !own.Engine.Has(req.Path) {
 		return false
 	}

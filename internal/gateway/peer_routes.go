@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // RegisterPeerRoutes adds the routes for other nodes' gateways to the mux of the mesh's listener. An own engine serves these
@@ -124,7 +125,7 @@ func (g *Gateway) readFromPeer(x *exchange) *request {
 	switch {
 	case x.r.Method == http.MethodGet || x.r.Method == http.MethodHead:
 		return newDraft(x).done()
-	case x.route.path == "/api/blobs/{digest}":
+	case x.route.path == dialect.BlobRoute:
 		return g.uploadDraft(x).done()
 	}
 	return g.read(x)

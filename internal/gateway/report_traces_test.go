@@ -11,6 +11,7 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -73,7 +74,8 @@ func TestAClientThatDoesNotSampleIsObeyedOnAllNodes(t *testing.T) {
 }
 
 func TestTracesThatAreOffAllocateNothing(t *testing.T) {
-	g, x := &Gateway{}, &exchange{route: &route{effect: infers}, ctx: t.Context(), r: httptest.NewRequest("POST", "/api/chat", nil)}
+	chat := &route{does: dialect.RouteAt(dialect.ChatRoute)}
+	g, x := &Gateway{}, &exchange{route: chat, ctx: t.Context(), r: httptest.NewRequest("POST", "/api/chat", nil)}
 	a, req := &attempt{x: x, tracker: untracked{}}, &request{}
 	if n := testing.AllocsPerRun(1000, func() {
 		g.traceExchange(x)

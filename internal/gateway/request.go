@@ -140,7 +140,7 @@ func (req *request) embeds() bool { return dialect.Embeds(req.Path) }
 
 // isUnload reports whether the request asks to unload its model, and has no prompt.
 func (req *request) isUnload() bool {
-	if !req.route.infers() || req.route.extra || dialect.DialectOf(req.Path) != dialect.OllamaDialect {
+	if !req.route.infers() || req.route.does.IsExtra() || dialect.DialectOf(req.Path) != dialect.OllamaDialect {
 		return false
 	}
 	return req.has(dialect.NoKeepAlive) && !req.fields.HasPrompt() && !req.has(dialect.InputField)

@@ -13,7 +13,7 @@ import (
 func (d *draft) lookUp(v *cluster.View) {
 	// For a change, the engine resolves the name itself, because only it knows what a digest would delete.
 	if d.route.changes() {
-		if path := d.route.path; path == "/api/pull" || path == "/api/delete" {
+		if path := d.route.path; path == dialect.PullRoute || path == dialect.DeleteRoute {
 			d.Model = cluster.WithoutLocal(d.Model)
 		}
 		d.Canonical = cluster.CanonicalModel(d.Model)

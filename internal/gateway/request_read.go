@@ -24,7 +24,7 @@ func (g *Gateway) read(x *exchange) *request {
 		return nil
 	}
 	// A pull would send an API key that was pasted as the model's name to a public registry.
-	if err := cluster.CheckNoKey(d.Model); err != nil && d.route.path == "/api/pull" {
+	if err := cluster.CheckNoKey(d.Model); err != nil && d.route.path == dialect.PullRoute {
 		g.fail(x, badRequest(err.Error()))
 		return nil
 	}
@@ -121,8 +121,8 @@ func (g *Gateway) describePrompt(x *exchange, d *draft) (err error) {
 // It calls reserve for the memory of the decompressed text.
 func (d *draft) parse(r *http.Request, body []byte, reserve func(int64) error) (err error) {
 	d.body = rawjson.Pieces{body}
-	sendsJSON := d.route.extra && strings.HasPrefix(r.Header.Get("Content-Type"), "application/json")
-	if d.route.takes == formBody && !sendsJSON {
+	sendsJSON := d.route.does.IsExtra() && strings.HasPrefix(r.Header.Get("Content-Type"), "application/json")
+	if d.route.does.Has(dialect.Multipart) && !sendsJSON {
 		err = d.readForm(r, body)
 	} else {
 		err = d.readJSON(r, body, reserve)
@@ -149,7 +149,7 @@ func (d *draft) readJSON(r *http.Request, body []byte, reserve func(int64) error
 		}
 	}
 
-	if len(d.text) == 0 && d.route.takes == optionalBody {
+	if len(d.text) == 0 && d.route.does.Has(dialect.OptionalBody) {
 		return nil
 	}
 	return d.readFields()

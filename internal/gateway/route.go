@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"net/http"
 	"path"
 	"slices"
@@ -17,41 +18,23 @@ type route struct {
 	methods []string // nil for any
 	serve   func(*Gateway, *exchange)
 
-	effect   effect
-	takes    bodyKind
-	extra    bool   // only some engines have the route: see cluster.ModelRoute
-	servedAs string // the engine's name of the route, if it differs
+	servedAs string        // the engine's name of the route, if it differs
+	does     dialect.Route // its row in the table of routes
 	// missing returns Ollama's error for a body without a model. If it is nil, the engine reports the error.
 	missing func(*request) error
 }
 
-// effect is what a route has an engine do.
-type effect uint8
-
-const (
-	reads    effect = iota
-	infers          // it uses the model, and loads it if necessary
-	changes         // it changes the engine: the request is never sent twice, and the engine's lists are read again afterwards
-	searches        // it uses Ollama's web search, which concerns no model but counts against the caller's limits
-)
-
-func (rt *route) infers() bool  { return rt.effect == infers }
-func (rt *route) changes() bool { return rt.effect == changes }
+func (rt *route) infers() bool   { return rt.does.Effect == dialect.Infers }
+func (rt *route) changes() bool  { return rt.does.Effect == dialect.Changes }
+func (rt *route) searches() bool { return rt.does.Effect == dialect.Searches }
 
 // isUnknown reports whether this is the catch-all route for the paths of a newer Ollama.
 func (rt *route) isUnknown() bool { return rt.path == "/" }
 
 // concernsReplicas reports whether the route copies or deletes a model. Even a node that takes no prompts serves it.
-func (rt *route) concernsReplicas() bool { return rt.path == "/api/copy" || rt.path == "/api/delete" }
-
-// bodyKind is what a route takes as its body.
-type bodyKind uint8
-
-const (
-	jsonBody     bodyKind = iota
-	optionalBody          // JSON, or nothing
-	formBody
-)
+func (rt *route) concernsReplicas() bool {
+	return rt.path == dialect.CopyRoute || rt.path == dialect.DeleteRoute
+}
 
 var (
 	get     = []string{http.MethodGet}
@@ -62,69 +45,62 @@ var (
 // routes returns the routes of Ollama 0.33, those of 0.40 that use a model or the account, three other names of such routes under
 // /api/v1, and the routes of other engines that name a model.
 func routes() []*route {
-	return append(extraRoutes(), []*route{
+	all := append(extraRoutes(), []*route{
 		{path: "/{$}", methods: getHead, serve: fromView((*Gateway).root)},
-		{path: "/api/version", methods: getHead, serve: fromView((*Gateway).version)},
+		{path: dialect.VersionRoute, methods: getHead, serve: fromView((*Gateway).version)},
 		{path: "/api/tags", methods: getHead, serve: fromView((*Gateway).tags)},
-		{path: "/api/ps", methods: get, serve: fromView((*Gateway).ps)},
-		{path: "/v1/models", methods: get, serve: fromView((*Gateway).v1Models)},
+		{path: dialect.PsRoute, methods: get, serve: fromView((*Gateway).ps)},
+		{path: dialect.ModelsRoute, methods: get, serve: fromView((*Gateway).v1Models)},
 
-		{path: "/api/generate", methods: post, serve: (*Gateway).forward, effect: infers, missing: emptyModelNotFound},
-		{path: "/api/chat", methods: post, serve: (*Gateway).forward, effect: infers, missing: modelRequired},
-		{path: "/api/embed", methods: post, serve: (*Gateway).forward, effect: infers, missing: emptyModelNotFound},
-		{path: "/api/embeddings", methods: post, serve: (*Gateway).forward, effect: infers, missing: modelRequired},
-		{path: "/v1/chat/completions", methods: post, serve: (*Gateway).forward, effect: infers, missing: missingInChat},
-		{path: "/v1/completions", methods: post, serve: (*Gateway).forward, effect: infers, missing: emptyModelNotFound},
-		{path: "/v1/embeddings", methods: post, serve: (*Gateway).forward, effect: infers, missing: missingInEmbeddings},
-		{path: "/v1/responses", methods: post, serve: (*Gateway).forward, effect: infers, missing: modelRequired},
-		{path: "/v1/responses/compact", methods: post, serve: (*Gateway).forward, effect: infers},
-		{path: "/v1/systemone", methods: post, serve: (*Gateway).forward, effect: infers},
-		{path: "/v1/messages", methods: post, serve: (*Gateway).forward, effect: infers, missing: modelRequiredOnV1},
-		{
-			path: "/v1/audio/transcriptions", methods: post, serve: (*Gateway).forward, effect: infers, takes: formBody,
-			missing: modelRequiredOnV1,
-		},
-		{
-			path: "/api/v1/generate", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/generate",
-			missing: emptyModelNotFound,
-		},
-		{path: "/api/v1/chat", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/chat", missing: modelRequired},
-		{
-			path: "/api/v1/embeddings", methods: post, serve: (*Gateway).forward, effect: infers, servedAs: "/api/embed",
-			missing: emptyModelNotFound,
-		},
+		{path: dialect.GenerateRoute, methods: post, serve: (*Gateway).forward, missing: emptyModelNotFound},
+		{path: dialect.ChatRoute, methods: post, serve: (*Gateway).forward, missing: modelRequired},
+		{path: dialect.EmbedRoute, methods: post, serve: (*Gateway).forward, missing: emptyModelNotFound},
+		{path: dialect.OldEmbeddingsRoute, methods: post, serve: (*Gateway).forward, missing: modelRequired},
+		{path: dialect.ChatCompletionsRoute, methods: post, serve: (*Gateway).forward, missing: missingInChat},
+		{path: dialect.CompletionsRoute, methods: post, serve: (*Gateway).forward, missing: emptyModelNotFound},
+		{path: dialect.EmbeddingsRoute, methods: post, serve: (*Gateway).forward, missing: missingInEmbeddings},
+		{path: dialect.ResponsesRoute, methods: post, serve: (*Gateway).forward, missing: modelRequired},
+		{path: dialect.CompactRoute, methods: post, serve: (*Gateway).forward},
+		{path: dialect.SystemOneRoute, methods: post, serve: (*Gateway).forward},
+		{path: dialect.MessagesRoute, methods: post, serve: (*Gateway).forward, missing: modelRequiredOnV1},
+		{path: dialect.TranscriptionsRoute, methods: post, serve: (*Gateway).forward, missing: modelRequiredOnV1},
+		{path: "/api/v1/generate", methods: post, serve: (*Gateway).forward, servedAs: dialect.GenerateRoute, missing: emptyModelNotFound},
+		{path: "/api/v1/chat", methods: post, serve: (*Gateway).forward, servedAs: dialect.ChatRoute, missing: modelRequired},
+		{path: "/api/v1/embeddings", methods: post, serve: (*Gateway).forward, servedAs: dialect.EmbedRoute, missing: emptyModelNotFound},
 
 		{path: "/api/v1/schedule/explain", methods: post, serve: (*Gateway).explain},
 
-		{path: "/api/show", methods: post, serve: (*Gateway).show, missing: modelRequired},
-		{path: "/v1/models/{model}", methods: get, serve: (*Gateway).forwardModel},
+		{path: dialect.ShowRoute, methods: post, serve: (*Gateway).show, missing: modelRequired},
+		{path: dialect.ModelRoute, methods: get, serve: (*Gateway).forwardModel},
 		{path: "/v1/models/{owner}/{model...}", methods: get, serve: (*Gateway).forwardModel},
 
-		{path: "/api/pull", methods: post, serve: (*Gateway).pull, effect: changes, missing: invalidModelName},
-		{path: "/api/create", methods: post, serve: (*Gateway).create, effect: changes},
-		{path: "/api/blobs/{digest}", methods: []string{http.MethodPost, http.MethodHead}, serve: (*Gateway).blob},
-		{path: "/api/push", methods: post, serve: (*Gateway).forward, effect: changes, missing: modelRequired},
-		{path: "/api/copy", methods: post, serve: (*Gateway).forwardHolders, effect: changes, missing: emptySourceInvalid},
-		{path: "/api/delete", methods: []string{http.MethodDelete}, serve: (*Gateway).delete, effect: changes, missing: modelRequired},
+		{path: dialect.PullRoute, methods: post, serve: (*Gateway).pull, missing: invalidModelName},
+		{path: dialect.CreateRoute, methods: post, serve: (*Gateway).create},
+		{path: dialect.BlobRoute, methods: []string{http.MethodPost, http.MethodHead}, serve: (*Gateway).blob},
+		{path: dialect.PushRoute, methods: post, serve: (*Gateway).forward, missing: modelRequired},
+		{path: dialect.CopyRoute, methods: post, serve: (*Gateway).forwardHolders, missing: emptySourceInvalid},
+		{path: dialect.DeleteRoute, methods: []string{http.MethodDelete}, serve: (*Gateway).delete, missing: modelRequired},
 
 		// An account belongs to one engine.
 		{path: "/api/status", methods: get, serve: (*Gateway).forwardOwn},
-		{path: "/api/me", methods: post, serve: (*Gateway).forwardOwn, takes: optionalBody, effect: changes},
+		{path: "/api/me", methods: post, serve: (*Gateway).forwardOwn},
 		{path: "/api/usage", methods: get, serve: (*Gateway).forwardOwn},
 		{path: "/api/balance", methods: get, serve: (*Gateway).forwardOwn},
-		{path: "/api/signout", methods: post, serve: (*Gateway).changeAccount, takes: optionalBody, effect: changes},
-		{
-			path: "/api/user/keys/{key}", methods: []string{http.MethodDelete}, serve: (*Gateway).changeAccount, takes: optionalBody,
-			effect: changes,
-		},
-		{path: "/api/experimental/web_search", methods: post, serve: (*Gateway).forwardOwn, effect: searches},
-		{path: "/api/experimental/web_fetch", methods: post, serve: (*Gateway).forwardOwn, effect: searches},
+		{path: "/api/signout", methods: post, serve: (*Gateway).changeAccount},
+		{path: "/api/user/keys/{key}", methods: []string{http.MethodDelete}, serve: (*Gateway).changeAccount},
+		{path: "/api/experimental/web_search", methods: post, serve: (*Gateway).forwardOwn},
+		{path: "/api/experimental/web_fetch", methods: post, serve: (*Gateway).forwardOwn},
 		{path: "/api/experimental/model-recommendations", methods: get, serve: (*Gateway).forwardOwn},
 	}...)
+
+	for _, rt := range all {
+		rt.does = dialect.RouteAt(cmp.Or(rt.servedAs, rt.path))
+	}
+	return all
 }
 
 // unknown matches all other paths. They may be routes of a newer Ollama.
-var unknown = &route{path: "/", serve: (*Gateway).forwardUnknown, effect: changes}
+var unknown = &route{path: "/", serve: (*Gateway).forwardUnknown, does: dialect.Route{Effect: dialect.Changes}}
 
 // RegisterUnknown lets the own engine serve routes that this gateway does not know, so that a new Ollama's routes work at
 // once. It is only for listeners whose clients may use all of the engine: on loopback, or on its own former port.
@@ -249,7 +225,7 @@ func (g *Gateway) forwardOwn(x *exchange) {
 	if req == nil {
 		return
 	}
-	if x.route.effect == searches && !g.countRequest(x) {
+	if x.route.searches() && !g.countRequest(x) {
 		return
 	}
 

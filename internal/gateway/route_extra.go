@@ -14,19 +14,8 @@ import (
 
 // extraRoutes returns the routes that name a model, and that only some engines have.
 func extraRoutes() (all []*route) {
-	for _, r := range cluster.ModelRoutes {
-		if !r.Extra {
-			continue
-		}
-
-		rt := &route{path: r.Path, methods: post, serve: (*Gateway).forwardExtra, extra: true}
-		if r.Slot {
-			rt.effect = infers
-		}
-		if r.Multipart {
-			rt.takes = formBody
-		}
-		all = append(all, rt)
+	for _, path := range dialect.Paths(dialect.Route.IsExtra) {
+		all = append(all, &route{path: path, methods: post, serve: (*Gateway).forwardExtra})
 	}
 	return all
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,12 +16,13 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // requestOn returns a request for a model in the form of a route.
-func requestOn(route cluster.ModelRoute, model string) *http.Request {
+func requestOn(route dialect.Route, model string) *http.Request {
 	contentType, body := "application/json", `{"model":"`+model+`"}`
-	if route.Multipart {
+	if route.Has(dialect.Multipart) {
 		contentType, body = formWith("model", model)
 	}
 	r := httptest.NewRequest("POST", route.Path, strings.NewReader(body))
@@ -52,11 +54,25 @@ func (s *spending) End(_ cluster.Caller, _, _ string, spent cluster.Spent) {
 	s.output.Add(spent.OutputTokens)
 }
 
-func TestAnExtraRouteGoesToAnEngineWithTheModelAndTheRoute(t *testing.T) {
-	for _, route := range cluster.ModelRoutes {
-		if !route.Extra {
-			continue
+// A route without a row would count as one that only reads.
+func TestTheGatewayServesExactlyTheRoutesOfTheTable(t *testing.T) {
+	unserved := dialect.Paths(func(dialect.Route) bool { return true })
+	for _, rt := range routes() {
+		unserved = slices.DeleteFunc(unserved, func(path string) bool { return path == rt.path })
+		needsNoEngine := rt.path == "/{$}" || rt.path == "/api/v1/schedule/explain"
+		if rt.does.Path == "" && !needsNoEngine {
+			t.Errorf("got no row for %s, want one in dialect/routes.go", rt.path)
 		}
+	}
+	if len(unserved) > 0 {
+		t.Errorf("got no handler for %q, want one in route.go", unserved)
+	}
+}
+
+func TestAnExtraRouteGoesToAnEngineWithTheModelAndTheRoute(t *testing.T) {
+	for _, path := range dialect.Paths(dialect.Route.IsExtra) {
+		route := dialect.RouteAt(path)
+		takesSlot := route.Effect == dialect.Infers
 		t.Run(route.Path, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				older := serverWith("b", "llamacpp", 7, "m") // its node tells no extra route, and would answer 404
@@ -78,7 +94,7 @@ func TestAnExtraRouteGoesToAnEngineWithTheModelAndTheRoute(t *testing.T) {
 					})
 				}
 				clients.Wait()
-				if waited := time.Since(began) >= 3*time.Second; h.who() != "ddd" || waited != route.Slot || ledger.requests.Load() != 3 {
+				if waited := time.Since(began) >= 3*time.Second; h.who() != "ddd" || waited != takesSlot || ledger.requests.Load() != 3 {
 					t.Errorf("asked %q in %v, and counted %d", h.who(), time.Since(began), ledger.requests.Load())
 				}
 				if w := served(h, forKeyOf("m", requestOn(route, "n"))); w.Code != 403 {
@@ -137,7 +153,7 @@ func TestSoundAndEventsPassWhileTheEngineWritesThem(t *testing.T) {
 					return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {contentType}}, Body: from, ContentLength: -1}, nil
 				}
 				w := httptest.NewRecorder()
-				go h.ServeHTTP(w, requestOn(cluster.ModelRouteAt(path), "m"))
+				go h.ServeHTTP(w, requestOn(dialect.RouteAt(path), "m"))
 				go func() { _, _ = engine.Write([]byte("first")) }()
 				synctest.Wait()
 				if w.Body.String() != "first" || !w.Flushed {

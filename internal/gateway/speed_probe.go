@@ -69,7 +69,7 @@ func (g *Gateway) probeExchange(ctx context.Context, path string) (x *exchange, 
 	x = &exchange{
 		r:        r,
 		ctx:      ctx,
-		route:    &route{path: path, effect: infers},
+		route:    &route{path: path, does: dialect.RouteAt(path)},
 		id:       rand.Text(),
 		began:    time.Now(),
 		priority: cluster.Low,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // Idle nodes poll their engines less often, so after an idle period the View, this node's snapshot of the cluster, may be outdated.
@@ -17,11 +18,11 @@ const (
 )
 
 // isHealthCheck reports whether monitors poll the route. Such a request must not wake an idle cluster.
-func (rt *route) isHealthCheck() bool { return rt.path == "/{$}" || rt.path == "/api/version" }
+func (rt *route) isHealthCheck() bool { return rt.path == "/{$}" || rt.path == dialect.VersionRoute }
 
 // usesOneModel reports whether the route needs fresh facts on only one model. /api/show counts, because `ollama run` calls it before
 // its prompt.
-func (rt *route) usesOneModel() bool { return rt.infers() || rt.path == "/api/show" }
+func (rt *route) usesOneModel() bool { return rt.infers() || rt.path == dialect.ShowRoute }
 
 // awaitFreshView waits for a fresh View, but no longer than limit.
 func (x *exchange) awaitFreshView(limit time.Duration) {

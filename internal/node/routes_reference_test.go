@@ -12,6 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 const routesIntroduction = "# Routes\n\n" +
@@ -35,7 +36,7 @@ func sectionOf(path string) string {
 	switch {
 	case path == "/", strings.HasPrefix(path, "/api/v1/"):
 		return ""
-	case cluster.ModelRouteAt(path).Extra:
+	case dialect.RouteAt(path).IsExtra():
 		return extraRoutes
 	case strings.HasPrefix(path, "/v1/"):
 		return openAIRoutes
@@ -68,7 +69,7 @@ func TestRoutesAreThoseOfTheReference(t *testing.T) {
 					byRole[section] = map[string][]string{}
 				}
 				name := "`" + strings.TrimSuffix(path, "{$}") + "`"
-				if section == extraRoutes && !cluster.ModelRouteAt(path).Slot {
+				if section == extraRoutes && dialect.RouteAt(path).Effect != dialect.Infers {
 					name += " (needs no slot)"
 				}
 				byRole[section][role] = append(byRole[section][role], name)

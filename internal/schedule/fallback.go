@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // A fallback provider makes no offer, however fast it may be. A request goes there in two cases only:
@@ -157,7 +158,7 @@ func (s *Scheduler) awaitsList(round *round, r *cluster.Claim, fallback *cluster
 	if s.unresponsive.unlistedSince.IsZero() || r.Purpose == cluster.ForTakeover {
 		return false
 	}
-	hasPrompt := r.Infers || cluster.ModelRouteAt(r.Path).Extra
+	hasPrompt := r.Infers || dialect.RouteAt(r.Path).IsExtra()
 	if !hasPrompt {
 		return false
 	}

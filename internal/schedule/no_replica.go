@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // inCloud reports whether a request is for a model of Ollama's cloud. Other engines may give their models such names too.
@@ -16,7 +17,7 @@ func inCloud(v *cluster.View, r *cluster.Claim) bool {
 // right error, or uses Ollama's cloud. This node's engine comes first, so that it behaves as it would alone, and uses its own account.
 func engineFor(v *cluster.View, r *cluster.Claim, tried []cluster.EngineID, cloud bool) (cluster.Target, bool) {
 	// If this machine's Ollama has failed, another one may say that the model is missing, so that `ollama run` pulls it.
-	retriesShow := r.Path == "/api/show" && !cloud && len(tried) > 0
+	retriesShow := r.Path == dialect.ShowRoute && !cloud && len(tried) > 0
 	if own, found := ownOllama(v, r); found && !retriesShow {
 		return own, !slices.Contains(tried, own.ID())
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // This file decides whether a request wakes a sleeping node, and which one.
@@ -63,7 +64,7 @@ func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, off
 // and agents count tokens before they send a prompt.
 func needsModel(r *cluster.Claim) bool {
 	// The extra routes are those that not every Ollama has, such as the ones that count tokens.
-	isExtraRoute := cluster.ModelRouteAt(r.Path).Extra
+	isExtraRoute := dialect.RouteAt(r.Path).IsExtra()
 	return r.Loads || isExtraRoute
 }
 

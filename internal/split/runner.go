@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
@@ -228,7 +229,7 @@ func (r *Runner) Idle() bool {
 // (cluster.RequestOf).
 func (r *Runner) Prepare(req *http.Request) {
 	prompt := cluster.RequestOf(req.Context())
-	if prompt == nil || req.URL.Path == "/api/show" {
+	if prompt == nil || req.URL.Path == dialect.ShowRoute {
 		return
 	}
 	if Needed(r.deps.View(), r.deps.State(), prompt.Key()) && !isUnloadRequest(req) {
@@ -240,7 +241,7 @@ func (r *Runner) Prepare(req *http.Request) {
 // response is an error that says what is missing. For all other requests Serve returns engine.ErrNotSplit.
 func (r *Runner) Serve(req *http.Request) (*http.Response, error) {
 	prompt := cluster.RequestOf(req.Context())
-	if prompt == nil || req.URL.Path == "/api/show" {
+	if prompt == nil || req.URL.Path == dialect.ShowRoute {
 		return nil, engine.ErrNotSplit
 	}
 

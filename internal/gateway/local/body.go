@@ -22,8 +22,6 @@ import (
 // This file rewrites a call so that it asks Ollama for the context window of a plan.
 
 const (
-	showRoute    = "/api/show"
-	compactRoute = dialect.ResponsesRoute + "/compact"
 	// maxConverted bounds the body of a request that is converted or counted, in bytes and without its images. No model's context
 	// window holds that much.
 	maxConverted = 8 << 20

@@ -34,7 +34,7 @@ func (e *renderer) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case e.diskIsFull:
 		w.WriteHeader(http.StatusInternalServerError)
-	case r.URL.Path == showRoute:
+	case r.URL.Path == dialect.ShowRoute:
 		fmt.Fprint(w, `{"parameters":"num_ctx 4096","model_info":{}}`)
 	case gjson.GetBytes(body, "_debug_render_only").Bool():
 		if tokens >= grownPlan.Tokens {
@@ -77,7 +77,7 @@ func TestAllThatTheModelReadsIsCounted(t *testing.T) {
 		"numbers":                {dialect.MessagesRoute, call(`{"x":[` + strings.Repeat("123456789.12345,", 1200) + `1]}`)},
 		"keys":                   {dialect.MessagesRoute, call(`{"` + strings.Repeat("key_", 5000) + `":1}`)},
 		"data that is no image":  {dialect.MessagesRoute, call(`{"data":"` + strings.Repeat("1,2;", 5000) + `"}`)},
-		"a compaction":           {compactRoute, markup + `]`},
+		"a compaction":           {dialect.CompactRoute, markup + `]`},
 		"a triggered compaction": {dialect.ResponsesRoute, markup + `,{"type":"compaction_trigger"}],"stream":true`},
 	} {
 		v := new(renderer).visit(t, tc.route, "m", tc.fields)

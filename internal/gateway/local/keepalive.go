@@ -32,7 +32,7 @@ func KeepAliveOf(l cluster.Loaded, now time.Time) time.Duration {
 
 // setsKeepAlive reports whether the call has a keep_alive that its route reads.
 func (c *Call) setsKeepAlive() bool {
-	return c.Fields.Has(dialect.OwnKeepAlive) && (c.isNative() || c.Request.Path == dialect.ChatCompletionsRoute)
+	return c.Fields.Has(dialect.OwnKeepAlive) && dialect.RouteAt(c.Request.Path).Has(dialect.KeepAlive)
 }
 
 // keepAlive returns the value for residency.Call.KeepAlive. An invalid keep_alive counts as none, and is left for the engine to refuse.

@@ -15,6 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/dialect/native"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
@@ -152,7 +153,7 @@ func (v *visit) details() *modelDetails {
 
 // fetchDetails calls /api/show. It returns nil if the engine does not know the name.
 func (v *visit) fetchDetails(name string) (*modelDetails, error) {
-	_, text, err := v.ask(v.request(showRoute, bodyFor(name), window.Plan{}), maxDetailsBytes)
+	_, text, err := v.ask(v.request(dialect.ShowRoute, bodyFor(name), window.Plan{}), maxDetailsBytes)
 	facts, _, invalid := resume.ReadShow(text)
 	if err != nil || invalid != nil {
 		return nil, err

@@ -407,7 +407,7 @@ func (v *visit) updateTarget() {
 }
 
 func (c *Call) runsModel() bool {
-	return c.Request != nil && c.Request.Infers && c.Request.Path != showRoute
+	return c.Request != nil && c.Request.Infers && c.Request.Path != dialect.ShowRoute
 }
 
 // isNative reports whether the call uses Ollama's own API.
@@ -427,7 +427,7 @@ func (c *Call) compacts() bool {
 	if route == dialect.ResponsesRoute {
 		return bytes.Contains(c.text(), []byte(`"compaction_trigger"`))
 	}
-	return route == compactRoute
+	return route == dialect.CompactRoute
 }
 
 // lacksPrompt reports whether the call only loads or unloads its model.
