@@ -5,7 +5,8 @@
 #   tools/own-network.sh COMMAND [ARGUMENT...]
 set -euo pipefail
 
-# Besides loopback, the network has a LAN without other hosts, because mDNS needs an interface with multicast.
+# Besides loopback, the network has a LAN without other hosts, because mDNS needs multicast. Without a default route, a connection
+# to any other network fails at once.
 # shellcheck disable=SC2016 # the inner shell expands it
 set_up='(
 	PATH=$PATH:/usr/sbin:/sbin
@@ -14,7 +15,7 @@ set_up='(
 	ip address add 10.11.42.1/24 dev lan
 	ip link set switch up
 	ip link set lan up
-	ip route add default dev lan
+	ip route add 224.0.0.0/4 dev lan
 )
 exec "$@"'
 
