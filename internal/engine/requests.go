@@ -50,11 +50,8 @@ func (e *Engine) Idle() bool { return e.openRequests.Load() == 0 }
 // isStalled counts open requests and not slots, because a client can still stop reading after the engine has sent everything.
 func (e *Engine) isStalled() bool { return !e.Idle() && e.awaited.Load() == 0 }
 
-// takesSlot reports whether requests on the route generate or embed.
-func takesSlot(path string) bool {
-	r := dialect.RouteAt(path)
-	return r.Effect == dialect.Infers && !r.Has(dialect.NoFallback)
-}
+// takesSlot reports whether the model works on the requests of a route.
+func takesSlot(path string) bool { return dialect.RouteAt(path).Effect == dialect.Infers }
 
 // RoundTrip sends a client's request to the engine. It uses only the path and the query of the request's URL. The request counts
 // as open until the response's body is closed. If the engine is not running, the error is a dial error that wraps ErrDown.

@@ -228,7 +228,10 @@ func TestARequestToAStoppedEngineGivesADialError(t *testing.T) {
 
 func TestBusyCountsOnlyRequestsThatNeedASlot(t *testing.T) {
 	withOllama(t, func(t *testing.T, e *Engine, _ *ollama) {
-		for path, busy := range map[string]int{"/api/chat": 1, "/v1/chat/completions": 1, "/api/embed": 1, "/api/show": 0, "/api/push": 0} {
+		for path, busy := range map[string]int{
+			"/api/chat": 1, "/v1/chat/completions": 1, "/api/embed": 1, "/v1/responses/compact": 1, "/v1/systemone": 1,
+			"/api/show": 0, "/api/push": 0,
+		} {
 			r, err := http.NewRequestWithContext(t.Context(), "POST", path, strings.NewReader("{}"))
 			if err != nil {
 				t.Fatal(err)
