@@ -71,7 +71,7 @@ type RouteTrait uint16
 // The traits of routes.
 const (
 	Streams      RouteTrait = 1 << iota // the response is a stream unless the body has "stream": false
-	KeepAlive                           // Ollama reads the field keep_alive
+	KeepAlive                           // Ollama, or the node that emulates the route, reads the field keep_alive
 	OldName                             // the field "name", which older clients send, stands for "model"
 	Multipart                           // the body is a form, not JSON
 	OptionalBody                        // the body may be empty
@@ -92,7 +92,7 @@ var routes = []Route{
 	{EmbedRoute, Infers, Native, Embedding | KeepAlive},
 	{OldEmbeddingsRoute, Infers, Native, Embedding | KeepAlive},
 	{CompactRoute, Infers, Native, NoFallback},
-	{SystemOneRoute, Infers, Native, NoFallback},
+	{SystemOneRoute, Infers, Native, NoFallback | KeepAlive},
 	{ShowRoute, Inspects, Native, OldName},
 
 	{ChatCompletionsRoute, Infers, Common, Usual | KeepAlive},
@@ -106,9 +106,9 @@ var routes = []Route{
 	{SpeechRoute, Infers, Extra, 0},
 	{"/v1/images/generations", Infers, Extra, 0},
 	{"/v1/images/edits", Infers, Extra, Multipart},
-	{"/v1/rerank", Infers, Extra, Reranking | Exact},
-	{"/v2/rerank", Infers, Extra, Reranking | Exact},
-	{"/rerank", Infers, Extra, Reranking | Exact},
+	{"/v1/rerank", Infers, Extra, Reranking | Exact | KeepAlive},
+	{"/v2/rerank", Infers, Extra, Reranking | Exact | KeepAlive},
+	{"/rerank", Infers, Extra, Reranking | Exact | KeepAlive},
 	{OllamaRerankRoute, Infers, Extra, Reranking | Exact | KeepAlive},
 	{"/v1/score", Infers, Extra, Exact},
 	{"/score", Infers, Extra, Exact},

@@ -22,7 +22,7 @@
 //   - trim.go, conversation.go: a conversation that fits nowhere loses its oldest messages.
 //   - evictions.go: which evictions are the cluster's doing.
 //   - vram_wait.go: how long a load waits for the responses of other models.
-//   - rerank.go, scoring_copy.go: reranking with an Ollama that lacks the route.
+//   - rerank*.go, scoring_copy.go: reranking with an Ollama that lacks the route.
 //   - own.go: the node's own loads and unloads.
 //   - release.go frees the memory for the machine's owner, and speed_probe.go keeps background work out of the owner's way.
 //   - guest.go: a request from Ollama's port of another node shortens nobody else's keep-alive.

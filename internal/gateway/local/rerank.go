@@ -43,6 +43,7 @@ type reranking struct {
 	asked  *rerank.Request
 	model  rerank.Runnable
 	tokens int
+	holds  bool // the model is kept loaded only until the last call; see hold
 }
 
 // statusError is an error response for the client.
@@ -94,11 +95,10 @@ func (r *reranking) serve() (body []byte, err error) {
 		return nil, err
 	}
 
-	// With keep_alive 0 in each call, each would load the model again.
 	if r.Fields.Has(dialect.NoKeepAlive) {
-		r.asked.KeepAlive = nil
-		defer func() { _ = r.e.Unload(context.WithoutCancel(r.ctx), r.held.Name) }()
+		r.hold()
 	}
+	defer r.release()
 
 	scores := rerank.Scores{Model: r.Request.Model}
 	if len(r.asked.Documents) > 0 {
@@ -288,6 +288,11 @@ func (r *reranking) ask(route string, into any, fields ...rawjson.Field) error {
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxScoresBytes))
 	if err != nil {
 		return err
+	}
+
+	// The first call goes without a hold, because only such a load shows whether OLLAMA_KEEP_ALIVE is still 0.
+	if r.asked.KeepAlive == nil && r.isUnloadedAtOnce() {
+		r.hold()
 	}
 
 	if resp.StatusCode != http.StatusOK {
