@@ -380,9 +380,11 @@ func TestAWaitBeyondTheLimitEndsAtTheFallbackProvider(t *testing.T) {
 			h.homeTakes = 20 * time.Second
 			<-h.begin(clientRequest{})
 			first, second := h.begin(clientRequest{}), h.begin(clientRequest{})
-			explained := h.ask(clientRequest{path: "/api/v1/schedule/explain?path=/api/generate"}).Body.String()
-			if !strings.Contains(explained, `"chosen":"b/office"`) || !strings.Contains(explained, "would be about 40s") {
-				t.Error(explained)
+			for _, route := range []string{"/api/generate", "/api/v1/generate"} {
+				explained := h.ask(clientRequest{path: "/api/v1/schedule/explain?path=" + route}).Body.String()
+				if !strings.Contains(explained, `"chosen":"b/office"`) || !strings.Contains(explained, "would be about 40s") {
+					t.Errorf("%s: got %s, want the fallback provider and its wait", route, explained)
+				}
 			}
 			h.expect(h.begin(clientRequest{}), answered{"office", 0, "office"})
 			h.expect(first, answered{"home", 20 * time.Second, ""})

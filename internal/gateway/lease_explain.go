@@ -40,7 +40,7 @@ func (g *Gateway) explain(x *exchange) {
 // explainRoute reads the body as a request to rt, and responds with the scheduler's explanation.
 func (g *Gateway) explainRoute(x *exchange, rt *route) {
 	// The body is read with a second exchange for that route. x itself is listed among the requests, so its route must not change.
-	x.r.URL.Path = rt.path
+	x.r.URL.Path = rt.does.Path
 	inner := &exchange{
 		w:            x.w,
 		r:            x.r,
