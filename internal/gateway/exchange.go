@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -256,10 +257,10 @@ func (g *Gateway) caller(r *http.Request) string {
 	return clientHost(r)
 }
 
-// clientHost returns the client's address without its port.
+// clientHost returns the client's address without its port, and without the brackets of IPv6.
 func clientHost(r *http.Request) string {
-	if i := strings.LastIndexByte(r.RemoteAddr, ':'); i > 0 {
-		return r.RemoteAddr[:i]
+	if host, _, err := net.SplitHostPort(r.RemoteAddr); err == nil {
+		return host
 	}
 	return r.RemoteAddr
 }

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 // book lets prompts begin unless it has an error, and keeps what the last one has cost.
 type book struct {
 	refuses error
+	client  string
 	model   string
 	spent   cluster.Spent
 	ended   int
@@ -25,7 +27,8 @@ func (b *book) Begin(context.Context, cluster.Caller, string) (cluster.Quota, er
 
 func (*book) Check(cluster.Caller, string) (time.Duration, error) { return 0, nil }
 
-func (b *book) End(_ cluster.Caller, _, model string, spent cluster.Spent) {
+func (b *book) End(_ cluster.Caller, client, model string, spent cluster.Spent) {
+	b.client = client
 	b.model, b.spent = model, spent
 	b.ended++
 }
@@ -73,5 +76,22 @@ func TestTokensAreCountedWhoeverTellsThem(t *testing.T) {
 	}
 	if do(mux, "POST", "/api/generate", `{"model":"nobody's","prompt":"`+prompt+`"}`); b.model != "" || b.spent.PromptTokens != 0 {
 		t.Errorf("what no engine was asked for has cost %+v of %q", b.spent, b.model)
+	}
+}
+
+func TestTheLedgerGetsAClientsAddressWithoutPortAndBrackets(t *testing.T) {
+	h := newTestCluster(t, 1, nil, nil)
+	b := &book{}
+	h.gateway.deps.Ledger = b
+	mux := http.NewServeMux()
+	h.gateway.Register(mux)
+
+	for remote, want := range map[string]string{"[::1]:50000": "::1", "[fd00::7]:50000": "fd00::7", "10.0.0.7:50000": "10.0.0.7"} {
+		r := httptest.NewRequest("POST", "/api/generate", strings.NewReader(`{"model":"m","prompt":"Hi","stream":false}`))
+		r.RemoteAddr = remote
+		mux.ServeHTTP(httptest.NewRecorder(), r)
+		if b.client != want {
+			t.Errorf("got the client %q for %s, want %q", b.client, remote, want)
+		}
 	}
 }

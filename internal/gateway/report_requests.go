@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -237,11 +236,7 @@ func sender(r *http.Request) string {
 
 // program returns the client's address and the first word of its User-Agent.
 func program(r *http.Request) string {
-	host, _, err := net.SplitHostPort(r.RemoteAddr)
-	if err != nil {
-		host = r.RemoteAddr
-	}
-
+	host := clientHost(r)
 	name, _, _ := strings.Cut(r.UserAgent(), " ")
 	if name == "" {
 		return host
