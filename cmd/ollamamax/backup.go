@@ -27,13 +27,9 @@ func backupCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = actionCommand("backup FILE", "Back up the cluster's model list, placements, users and settings", 1, "one FILE",
 		func(ctx context.Context, c *api.Client, args []string) (string, error) {
-			text, err := c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
+			b, text, err := fetchBackup(ctx, c)
 			if err != nil {
-				return "", explainNoBackups(err)
-			}
-			b, err := backup.Read(bytes.NewReader(text))
-			if err != nil {
-				return "", fmt.Errorf("check the new backup: %w: run this command on the node itself", err)
+				return "", err
 			}
 
 			where := args[0]
@@ -60,6 +56,19 @@ func backupCommand() *cobra.Command {
 		"An existing FILE is overwritten only if it is an earlier backup of the same cluster.\n" +
 		"If FILE is -, the backup goes to standard output."
 	return cmd
+}
+
+// fetchBackup has the node make a backup, and returns it with its exact text.
+func fetchBackup(ctx context.Context, c *api.Client) (b api.Backup, text []byte, err error) {
+	text, err = c.Exact().Do(ctx, http.MethodPost, "/api/v1/backup", nil)
+	if err != nil {
+		return b, nil, explainNoBackups(err)
+	}
+	b, err = backup.Read(bytes.NewReader(text))
+	if err != nil {
+		return b, nil, fmt.Errorf("check the new backup: %w: run this command on the node itself", err)
+	}
+	return b, text, nil
 }
 
 // printBackup writes a backup to standard output, and moves the command's messages to standard error.

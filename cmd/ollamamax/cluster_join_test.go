@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -21,16 +23,21 @@ func newJoinToken(n *clustertest.Node) string {
 
 // joinAsAlice runs the join of `install`, and returns all that it says. An empty answer stands for no terminal.
 func joinAsAlice(t *testing.T, n *clustertest.Node, token, answer string) (joined bool, said string) {
+	return joinWithBackupIn(t, t.TempDir(), n, token, answer)
+}
+
+func joinWithBackupIn(t *testing.T, folder string, n *clustertest.Node, token, answer string) (joined bool, said string) {
 	var out strings.Builder
 	ask := questions{in: strings.NewReader(answer), out: &out, attended: answer != ""}
-	joined, err := join(t.Context(), n.API(), token, joinConsent{ask: &ask, out: &out, installer: service.InstallingUser{Name: "alice"}})
+	consent := joinConsent{ask: &ask, out: &out, installer: service.InstallingUser{Name: "alice"}, backupFolder: folder}
+	joined, err := join(t.Context(), n.API(), token, consent)
 	if err != nil {
 		out.WriteString(err.Error())
 	}
 	return joined, out.String()
 }
 
-func TestWithoutATerminalAJoinDiscardsOnlyTheInstallersKeys(t *testing.T) {
+func TestWithoutATerminalAJoinDiscardsNoKeyButTheInstallers(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		first, pc := c.Add(), c.Add(aloneWithModel)
 		token := newJoinToken(first)
@@ -38,9 +45,6 @@ func TestWithoutATerminalAJoinDiscardsOnlyTheInstallersKeys(t *testing.T) {
 			{"key create bob", "of bob", "user remove bob"},
 			{"key create alice", "of alice", "user remove alice"},
 			{"key create ollama --role operator --models m", "of ollama", "user remove ollama"},
-			{"config set context.max 32k", "the setting context.max", "config unset context.max"},
-			{"place m --replicas 1 --pin", "the placement of m:latest", "place m --pin=false"},
-			{"drain b --force", "the drain", "undrain"},
 		} {
 			command(t, pc, tc.make, 0)
 			if joined, said := joinAsAlice(t, pc, token, ""); joined || !strings.Contains(said, tc.want) {
@@ -55,6 +59,44 @@ func TestWithoutATerminalAJoinDiscardsOnlyTheInstallersKeys(t *testing.T) {
 			t.Errorf("got %v and %q, want a join that mentions the keys", joined, said)
 		}
 		command(t, first, "status", 0, "2 nodes")
+	})
+}
+
+func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		first, pc, gone := c.Add(), c.Add(aloneWithModel), c.Add(aloneWithModel)
+		token, unreachable := newJoinToken(first), newJoinToken(gone)
+		gone.Stop()
+		command(t, pc, "config set context.max 32k", 0)
+		command(t, pc, "place m --replicas 1 --pin", 0)
+		command(t, pc, "drain b --force", 0)
+
+		folder := t.TempDir()
+		joined, said := joinWithBackupIn(t, filepath.Join(folder, "missing"), pc, token, "")
+		if joined || !strings.Contains(said, "repeat this command") {
+			t.Fatalf("without a place for the backup: got %v and %q, want no join, and advice", joined, said)
+		}
+		command(t, pc, "config get context.max", 0, "32")
+
+		// A script may have to repeat the join.
+		joinWithBackupIn(t, folder, pc, unreachable, "")
+		joined, said = joinWithBackupIn(t, folder, pc, token, "")
+		files, _ := filepath.Glob(filepath.Join(folder, "*"))
+		if !joined || len(files) != 1 {
+			t.Fatalf("got %v, %q and the files %v, want a join and one backup", joined, said, files)
+		}
+		for _, want := range []string{"the setting context.max", "the placement of m:latest", "the drain", "restore " + files[0] + " --force"} {
+			if !strings.Contains(said, want) {
+				t.Errorf("got %q, want it to name %q", said, want)
+			}
+		}
+		if info, err := os.Stat(files[0]); err != nil || info.Mode().Perm() != 0o600 {
+			t.Errorf("got the file %v and %v, want the mode 0600", info, err)
+		}
+
+		c.AwaitSettled()
+		command(t, pc, "restore "+files[0]+" --force", 0, "models: 1", "settings: 1")
+		command(t, first, "config get context.max", 0, "32")
 	})
 }
 

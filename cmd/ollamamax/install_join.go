@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"time"
 
@@ -42,10 +44,10 @@ func join(ctx context.Context, c *api.Client, token string, consent joinConsent)
 			return false, err
 		}
 		if status.Nodes[0].State != cluster.Active {
-			lost.others = append(lost.others, "the drain of this node, which would get requests again")
+			lost.settings = append(lost.settings, "the drain of this node, which would get requests again")
 		}
 	}
-	if err := consent.obtain(ctx, lost); err != nil {
+	if err := consent.obtain(ctx, c, lost); err != nil {
 		return false, err
 	}
 
@@ -76,6 +78,8 @@ type joinConsent struct {
 	ask       *questions
 	out       io.Writer
 	installer service.InstallingUser
+
+	backupFolder string // gets a backup if nobody can be asked
 }
 
 // joinConsent returns the consent of this run. An upgrade asks no other question than this one.
@@ -84,29 +88,57 @@ func (in *installation) joinConsent() joinConsent {
 	if !in.isFirst {
 		ask = new(questionsAt(in.cmd))
 	}
-	return joinConsent{ask: ask, out: in.cmd.OutOrStdout(), installer: in.user}
+	return joinConsent{ask: ask, out: in.cmd.OutOrStdout(), installer: in.user, backupFolder: filepath.Dir(in.service.Config)}
 }
 
-// obtain returns an error unless the user agrees to the losses. If nobody can be asked, only the installer's own keys may be lost.
-func (j joinConsent) obtain(ctx context.Context, lost joinLosses) error {
-	if len(lost.installers)+len(lost.others) == 0 {
+// obtain returns an error unless the user agrees to the losses, or nobody can be asked and they need no consent.
+func (j joinConsent) obtain(ctx context.Context, c *api.Client, lost joinLosses) error {
+	all := slices.Concat(lost.installers, lost.usersKeys, lost.settings)
+	if len(all) == 0 {
 		return nil
 	}
-
 	if !j.ask.canAsk() {
-		if len(lost.others) == 0 {
-			return nil
-		}
-		return fmt.Errorf("joining would discard:%s\nTo agree to that, repeat this command at a terminal. Or remove them first",
-			indentedLines(lost.others))
+		return j.prepareUnattended(ctx, c, lost)
 	}
 
 	explanation := "This node has been a cluster of its own. It keeps its models and its configuration file, but joining discards:" +
-		indentedLines(slices.Concat(lost.installers, lost.others))
+		indentedLines(all)
 	if !j.ask.agrees(ctx, explanation, "Discard them and join?") {
 		return errors.New("the answer was no, so this node keeps its API keys and settings")
 	}
 	return nil
+}
+
+// prepareUnattended refuses to discard users' API keys, because no backup has them. It saves the settings in a backup.
+func (j joinConsent) prepareUnattended(ctx context.Context, c *api.Client, lost joinLosses) error {
+	if len(lost.usersKeys) > 0 {
+		return fmt.Errorf("joining would discard:%s\nTo agree to that, repeat this command at a terminal. Or remove them first",
+			indentedLines(lost.usersKeys))
+	}
+	if len(lost.settings) == 0 {
+		return nil
+	}
+
+	file, err := j.writeBackup(ctx, c)
+	if err != nil {
+		return fmt.Errorf("back up this node's settings in %s: %w\nNothing was discarded. Fix that and repeat this command, "+
+			"or repeat it at a terminal to join without a backup", j.backupFolder, err)
+	}
+
+	restore := asAdministrator("ollamamax restore " + cluster.Quote(runtime.GOOS, file) + " --force")
+	fmt.Fprintf(j.out, "Joining discards:%s\nA backup is in %s. It has neither a drain nor the webhook's URL.\n"+
+		"To apply it to the whole new cluster, run %s.\n", indentedLines(lost.settings), file, restore)
+	return nil
+}
+
+// writeBackup saves a backup of the node's own cluster. Its name has the cluster's id, so that a repeated join uses the same file.
+func (j joinConsent) writeBackup(ctx context.Context, c *api.Client) (file string, err error) {
+	b, text, err := fetchBackup(ctx, c)
+	if err != nil {
+		return "", err
+	}
+	file = filepath.Join(j.backupFolder, fmt.Sprintf("backup-before-join-%.8s.json", b.ClusterID))
+	return file, saveBackup(j.out, file, b, text)
 }
 
 // indentedLines begins each line with a line break.
@@ -120,7 +152,8 @@ func indentedLines(lines []string) (text string) {
 // joinLosses describes what the only node of a cluster loses by joining another one.
 type joinLosses struct {
 	installers []string // the keys that install has offered
-	others     []string // what users have made
+	usersKeys  []string // all other keys
+	settings   []string // also placements, a drain, and users without a key
 	keyIDs     []string // of all valid keys
 }
 
@@ -143,15 +176,15 @@ func findJoinLosses(ctx context.Context, c *api.Client, installer service.Instal
 	}
 	for _, u := range users.Users {
 		if u.Keys == 0 && !u.Invited {
-			lost.others = append(lost.others, "the user "+u.Name+", who was restored from a backup")
+			lost.settings = append(lost.settings, "the user "+u.Name+", who was restored from a backup")
 		}
 	}
 	for _, s := range settings.Values {
-		lost.others = append(lost.others, "the setting "+s.Name+": "+s.Value)
+		lost.settings = append(lost.settings, "the setting "+s.Name+": "+s.Value)
 	}
 	for _, m := range models.Models {
 		if isPlacedByHand(m.Desired) {
-			lost.others = append(lost.others, "the placement of "+m.Name+": "+desiredText(m.Desired))
+			lost.settings = append(lost.settings, "the placement of "+m.Name+": "+desiredText(m.Desired))
 		}
 	}
 	return lost, nil
@@ -173,7 +206,7 @@ func (l *joinLosses) addKey(k api.Key, installer service.InstallingUser) {
 	if installersRoles(installer)[k.User] == k.Role && !isRestricted {
 		l.installers = append(l.installers, text)
 	} else {
-		l.others = append(l.others, text)
+		l.usersKeys = append(l.usersKeys, text)
 	}
 }
 
