@@ -154,3 +154,33 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 		t.Errorf("names are remembered as away: %v", err)
 	}
 }
+
+func TestTheFaultOfARepairNamesTheCopyOfAnEditedSystemPrompt(t *testing.T) {
+	t.Parallel()
+	const created, edited = "Be brief.", "Be brief, and answer in French."
+	a, b := realMember(t, "a"), realMember(t, "b")
+	b.models = `check_rate: 500000000, check_every: 2s`
+	form(t, a, b)
+	create(t, b.url, "base", filepath.Join(engineDir(t), "embed.gguf"))
+	if code, text := ask(t, "POST", b.url+"/api/create", `{"model":"m","from":"base","system":"`+created+`","stream":false}`); code != http.StatusOK {
+		t.Fatalf("create: got %d %s, want 200", code, text)
+	}
+	eventually(t, "both hold the model", func() bool { return len(heldBy(t, a, "m")) == 2 })
+
+	sum := sha256.Sum256([]byte(created))
+	digest := hex.EncodeToString(sum[:])
+	layer := filepath.Join(b.dataDir, "models", "blobs", "sha256-"+digest)
+	if err := os.WriteFile(layer, []byte(edited), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the layer is repaired", func() bool { return sumOf(t, layer) == digest })
+
+	kept := filepath.Join(b.dataDir, "damaged-layers", "system-"+digest[:12]+"-1.txt")
+	if text, err := os.ReadFile(kept); string(text) != edited {
+		t.Errorf("got the copy %q and %v, want %q", text, err, edited)
+	}
+	eventually(t, "another node's faults name the copy", func() bool {
+		text, _ := run(t, "faults", "--api", a.url)
+		return strings.Contains(text, kept)
+	})
+}

@@ -24,6 +24,7 @@ const (
 	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than its num_ctx, or than the context window of every node
 	PullFailed      FaultClass = "pull_failed"   // a pull for which no client waited has failed
 	UpdateFailed    FaultClass = "update_failed" // an update for which no client waited has failed
+	LayerDamaged    FaultClass = "layer_damaged" // a model's text layer differs from its digest, and may be its owner's edit
 
 	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work
 

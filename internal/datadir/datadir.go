@@ -41,6 +41,8 @@ const (
 	Loaded    = "loaded.json"          // which loaded models are the cluster's, and which have a grown context window
 	LastUsed  = "last-used.json"       // when each model was last used
 	Speeds    = "speeds.json"          // how fast each engine was
+
+	damagedLayers = "damaged-layers" // copies of text layers that a user may have edited; package models writes them
 )
 
 // Prepare creates the data directory if it is missing. A node that has run before can start even if the disk is full.
@@ -105,15 +107,15 @@ var irreplaceable = []string{
 func Files() []string {
 	return append([]string{
 		member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name,
-		Remedies, Speeds, Loaded, Absences, Alerts, logfile.Folder, member.IdentityFile + ".next",
+		Remedies, Speeds, Loaded, Absences, Alerts, logfile.Folder, member.IdentityFile + ".next", damagedLayers,
 	}, irreplaceable...)
 }
 
 // Deletable returns the entries of Files that contain none of a user's files in this data directory.
 func Deletable(dir string) []string {
-	// Only the folder of the KV caches may have such files.
 	return slices.DeleteFunc(Files(), func(name string) bool {
-		return name == slotfolder.Name && slotfolder.HasOthers(slotfolder.Own(dir))
+		isSharedCache := name == slotfolder.Name && slotfolder.HasOthers(slotfolder.Own(dir))
+		return isSharedCache || name == damagedLayers
 	})
 }
 

@@ -60,3 +60,16 @@ func TestAUsersPromptsAreNotTheNodes(t *testing.T) {
 		t.Errorf("%v is left, and %q is foreign: %v", left, Foreign(dir), err)
 	}
 }
+
+func TestCopiesOfDamagedLayersOutliveTheNode(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "damaged-layers"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if got := Foreign(dir); got != "" {
+		t.Errorf("got the foreign entry %q, want none, so that a node can be installed here again", got)
+	}
+	if got := Deletable(dir); slices.Contains(got, "damaged-layers") {
+		t.Errorf("got %v to delete, want the copies left out", got)
+	}
+}

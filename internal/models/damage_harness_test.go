@@ -32,6 +32,8 @@ import (
 type shelf struct {
 	t   *testing.T
 	dir string
+	// modified is the time that it lists for each model. With the zero time, the cluster manages none of them.
+	modified time.Time
 
 	mu     sync.Mutex
 	node   *Models
@@ -111,7 +113,7 @@ func (s *shelf) models() (models []cluster.Model) {
 		if parsed, err := manifest.ParseName(name); err != nil || parsed.IsTemporary() {
 			continue
 		}
-		models = append(models, cluster.Model{Name: name, Digest: digest})
+		models = append(models, cluster.Model{Name: name, Digest: digest, ModifiedAt: s.modified})
 	}
 	slices.SortFunc(models, func(a, b cluster.Model) int { return strings.Compare(a.Name, b.Name) })
 	return models
@@ -150,7 +152,7 @@ func (s *shelf) RoundTrip(r *http.Request) (*http.Response, error) {
 	case "/api/tags":
 		var list []map[string]string
 		for name, digest := range s.names() {
-			list = append(list, map[string]string{"name": name, "digest": digest})
+			list = append(list, map[string]string{"name": name, "digest": digest, "modified_at": s.modified.Format(time.RFC3339)})
 		}
 		_ = json.NewEncoder(w).Encode(map[string]any{"models": list})
 	case "/api/generate":
@@ -346,7 +348,9 @@ func (w *stores) apply(_ context.Context, c cluster.Command) error {
 	return err
 }
 
-func (w *stores) view() *cluster.View {
+func (w *stores) view() *cluster.View { return w.viewOf("") }
+
+func (w *stores) viewOf(self cluster.NodeID) *cluster.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var nodes []*cluster.Node
@@ -365,7 +369,7 @@ func (w *stores) view() *cluster.View {
 		}
 		nodes = append(nodes, node)
 	}
-	v := cluster.NewView("", time.Now(), nodes)
+	v := cluster.NewView(self, time.Now(), nodes)
 	v.Leader, v.Quorum = "a", true
 	return v
 }
@@ -395,7 +399,8 @@ func (w *stores) node(id cluster.NodeID, s *shelf, dataDir string, upstream http
 		c(&cfg)
 	}
 	m, err := Open(cfg, Deps{
-		Log: slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})), DataDir: dataDir, Self: id, View: w.view,
+		Log: slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})), DataDir: dataDir, Self: id,
+		View:  func() *cluster.View { return w.viewOf(id) },
 		State: func() *cluster.State { w.mu.Lock(); defer w.mu.Unlock(); return w.state }, Apply: w.apply,
 		Engine: s, EngineModels: func() ([]cluster.Model, bool) { return s.models(), true }, ModelsDir: s.dir,
 		Refresh: func(context.Context) {}, RefreshNode: func(context.Context, cluster.NodeID) {}, Changed: func() {},

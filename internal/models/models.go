@@ -8,6 +8,7 @@
 //
 // A node publishes what its engine holds, and serves it to the other nodes (publish.go, peers.go). The blobs are verified from time to time. A
 // model with a corrupted blob is taken out of service if another node has an intact replica, and is reinstalled (repair.go).
+// A damaged text layer may be a user's edit, so a copy of it is saved first (damaged_layers.go).
 //
 // Package plan/placement decides where a model goes. Package owner records the origin of each replica.
 //
@@ -140,6 +141,8 @@ type Models struct {
 	inventory inventory // its lock must be taken before mu
 	creates   createGuard
 	bases     baseRecords
+
+	damagedLayers damagedLayers
 
 	scanRequests    chan struct{}           // triggers a scan of the engine's models
 	publishRequests chan struct{}           // triggers a call of publish
@@ -332,7 +335,7 @@ func (m *Models) openRegistry(cfg Config, dir string) error {
 		Receive: func(model string, wanted ...manifest.Wanted) (install.Receipt, error) {
 			return m.registry.Receive(model, wanted...)
 		},
-		MayReplace:  m.mayInstall,
+		MayReplace:  m.prepareReplacement,
 		Named:       m.noteNamed,
 		HoldCreates: func() (func(), bool) { return m.creates.beginRemoval(0) },
 	})

@@ -67,6 +67,10 @@ func (m *Models) removeManaged(ctx context.Context, name, digest string) error {
 			return m.removeFile(ctx, key, digest)
 		}
 
+		if err := m.keepDamagedLayers(key, held.Digest); err != nil {
+			return err
+		}
+
 		// No user of this node has asked for the removal, so it is not reported as a deletion.
 		m.inventory.expectRemoval(held, "")
 		if err := m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest, Modified: held.ModifiedAt}); err != nil {
@@ -159,6 +163,10 @@ func (m *Models) mayRemove(key string, record owner.Replica) (others []cluster.R
 
 // discard deletes what this node's engine has under a name, whoever put it there, at the request of a user of this node.
 func (m *Models) discard(ctx context.Context, name string) error {
+	// Whoever sends the request may not know of an edit. But a failure must not prevent a deletion that may have to free the disk.
+	held, _ := m.localModel(cluster.CanonicalModel(name))
+	_ = m.keepDamagedLayers(name, held.Digest)
+
 	return m.discardAs(ctx, name, cluster.ByOperator)
 }
 

@@ -232,6 +232,11 @@ func (m *Models) repair(ctx context.Context, digest string) error {
 		return err
 	}
 
+	// This comes before the check for disk space, so that a fault says if a full disk has no room for the copies.
+	if err := m.keepLayersOf(plan); err != nil {
+		return err
+	}
+
 	all := slices.Concat(plan.bad, plan.good)
 	var size int64
 	for _, b := range all {
@@ -323,10 +328,24 @@ func (m *Models) spoolAndDelete(ctx context.Context, plan repairPlan, all []mani
 	if m.isManual() {
 		return errManualRepair
 	}
+
+	// Somebody may have edited a layer while the blobs arrived.
+	if err := m.keepLayersOf(plan); err != nil {
+		return err
+	}
 	if err := m.setDeleted(plan.names); err != nil {
 		return err
 	}
 	return m.deleteAffected(ctx, plan)
+}
+
+// keepLayersOf saves a copy of each damaged text layer of a repair's models.
+func (m *Models) keepLayersOf(plan repairPlan) error {
+	var errs []error
+	for _, affected := range plan.names {
+		errs = append(errs, m.keepDamagedLayers(affected.Name, affected.Digest))
+	}
+	return errors.Join(errs...)
 }
 
 // deleteAffected deletes a repair's names from the engine, and checks that the bad blobs have gone with them.

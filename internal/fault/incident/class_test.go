@@ -126,6 +126,7 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			symptom(n, cluster.UpdateFailed, "shared")
 		}
 	},
+	cluster.LayerDamaged: func(w *world, r *rand.Rand, v []*cluster.Node) { symptom(v[0], cluster.LayerDamaged, "shared") },
 	cluster.QuorumAtRisk: func(w *world, r *rand.Rand, v []*cluster.Node) { w.quorum = false },
 	cluster.Overload: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for i := range 2 + r.IntN(20) {

@@ -159,6 +159,13 @@ var vocabulary = map[cluster.FaultClass]words{
 		cluster:  "The old version goes on serving, and the update is not retried",
 		advice:   "Run `ollamamax update {first}` to try again",
 	},
+	cluster.LayerDamaged: {
+		severity: cluster.Warning,
+		what:     "A text layer of {model} was edited or corrupted on {machine}",
+		cause:    "Somebody has edited a file in Ollama's blobs folder, such as a system prompt, or the disk has corrupted it",
+		cluster:  "{machine} saves a copy of the file before the cluster repairs, replaces or removes the model",
+		advice:   "To keep an edit, put its text into a Modelfile and create a model from that. If no copy can be saved, free up disk space",
+	},
 	cluster.QuorumAtRisk: {
 		severity: cluster.Warning,
 		what:     "The cluster has no quorum, so configuration changes must wait",

@@ -38,6 +38,13 @@ type Blob struct {
 	Size int64
 }
 
+// IsWeights reports whether a blob holds tensors. Any other blob holds text, such as a system prompt or a configuration.
+func (b Blob) IsWeights() bool {
+	return slices.Contains([]string{
+		WeightsMediaType, AdapterMediaType, TensorMediaType, "application/vnd.ollama.image.projector", "application/vnd.ollama.image.draft",
+	}, b.MediaType)
+}
+
 // Manifest lists the files of a model.
 type Manifest struct {
 	// Model is the SHA-256 of the manifest's bytes: 64 hexadecimal digits.
