@@ -15,8 +15,10 @@ type Condition string
 // The conditions of a node.
 const (
 	Alive   Condition = "alive"
-	Suspect Condition = "suspect" // missed a heartbeat or broke a connection, but may still be alive
+	Suspect Condition = "suspect" // has been silent for seconds or broke a connection, but may still be alive
 	Dead    Condition = "dead"
+	// Late is the failure detector's verdict on a node whose heartbeat is overdue, but not for long. A View shows it as Alive, with IsLate.
+	Late Condition = "late"
 )
 
 // ServiceState says whether an operator lets a node serve requests.
@@ -133,6 +135,8 @@ type Node struct {
 	Why       string       `json:"why"` // the reason for a condition other than alive
 	Cause     Cause        `json:"cause,omitempty"`
 	State     ServiceState `json:"state"`
+	// IsLate says that the heartbeat of a node that is alive is overdue. See Punctual.
+	IsLate bool `json:"-"`
 	// Leaving says that the node announced its stop and has not come back. It is still a member.
 	Leaving  bool      `json:"leaving,omitempty"`
 	LastSeen time.Time `json:"last_seen"` // the zero time means never
@@ -227,6 +231,10 @@ type Node struct {
 	Reprocessed map[NodeID]uint32 `json:"reprocessed_seconds,omitempty"`
 	Machine
 }
+
+// Punctual reports whether the node is alive and its heartbeat is not overdue. A busy machine is often late for a moment, so only choices
+// that cost nothing when they are wrong, such as routing, ask this. Whatever alarms, refuses or lasts compares the Condition.
+func (n *Node) Punctual() bool { return n.Condition == Alive && !n.IsLate }
 
 // Serves reports whether the node's main engine may get new requests. See Target.Serves.
 func (n *Node) Serves() bool { return n.Main().Serves() }

@@ -83,7 +83,7 @@ func (t Target) markTwin(earlier []Target) {
 		}
 
 		onlyReachableHere := other.Engine.Condition != EngineReady && t.Engine.Condition == EngineReady
-		otherWorks := other.Node.Condition == Alive && other.Serves() && !onlyReachableHere
+		otherWorks := other.Node.Punctual() && other.Serves() && !onlyReachableHere
 		if otherWorks {
 			t.SameAs = other.Name()
 			t.Standby = true

@@ -219,7 +219,7 @@ func (g *Gateway) cachedShow(r cluster.Replica, holders []cluster.Replica) []byt
 }
 
 func servesOnHealthyNode(r cluster.Replica) bool {
-	return r.Serves() && r.Node.Condition == cluster.Alive
+	return r.Serves() && r.Node.Punctual()
 }
 
 // isPlainShow reports whether a request to /api/show overrides nothing of the model. Ollama's CLI sends the other fields too, but empty.

@@ -59,7 +59,7 @@ func (c Cluster) broadcast(ctx context.Context, changes map[string]Counts, infor
 		return all
 	})
 	others := slices.DeleteFunc(slices.Clone(c.View().Nodes), func(node *cluster.Node) bool {
-		return node.ID == c.Self || node.Condition != cluster.Alive
+		return node.ID == c.Self || !node.Punctual()
 	})
 
 	reached, missing := peercall.Gather(ctx, others, func(ctx context.Context, node *cluster.Node) ([]nodeRun, error) {

@@ -373,7 +373,7 @@ func (m *Models) manifestHolders(req FetchRequest) []cluster.NodeID {
 		}
 
 		switch {
-		case n.Condition == cluster.Suspect:
+		case !n.Punctual():
 			suspects = append(suspects, n.ID)
 		case n.ID == req.From:
 			requested = append(requested, n.ID)

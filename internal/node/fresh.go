@@ -139,7 +139,7 @@ func (n *Node) runRound(ctx context.Context) {
 
 	var asking sync.WaitGroup
 	for _, other := range n.View().Nodes {
-		if other.ID != n.id && other.Condition == cluster.Alive && !n.fresh.saysFresh(other.ID) {
+		if other.ID != n.id && other.Punctual() && !n.fresh.saysFresh(other.ID) {
 			// If the call fails, the next heartbeat brings the entry.
 			asking.Go(func() { _ = n.askForEntry(limited, other.ID) })
 		}

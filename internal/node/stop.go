@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
@@ -114,7 +113,7 @@ func (n *Node) awaitOtherStops(announced time.Time) {
 // streams would then wait for minutes.
 func (n *Node) disconnectSilent() {
 	for _, other := range n.View().Nodes {
-		if other.Condition != cluster.Alive {
+		if !other.Punctual() {
 			n.meshHost.Disconnect(other.ID)
 		}
 	}

@@ -128,9 +128,9 @@ func (k *Keeper) askForList(ctx context.Context, n *cluster.Node) {
 	k.Notify()
 }
 
-// listOf returns the list of a node that is alive, or nil.
+// listOf returns the list of a node that is punctual, or nil.
 func (k *Keeper) listOf(n *cluster.Node) *list {
-	if n == nil || n.PromptCache == nil || n.Condition != cluster.Alive {
+	if n == nil || n.PromptCache == nil || !n.Punctual() {
 		return nil
 	}
 	if n.ID == k.deps.Self {

@@ -85,7 +85,7 @@ func (s *Scheduler) whyPassedOver(o *offer, r *cluster.Claim, fit cluster.Fit) s
 		return garbageOutput
 	case o.Engine.Condition == cluster.EngineSilent:
 		return "its engine is not responding, so it is used only as a last resort"
-	case o.Node.Condition != cluster.Alive:
+	case !o.Node.Punctual():
 		return "it has missed recent heartbeats"
 	case o.ejectedFor > 0:
 		return "it recently failed or rejected requests, so it is skipped for " + o.ejectedFor.Round(time.Second).String()

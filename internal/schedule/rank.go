@@ -43,7 +43,7 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 	}
 
 	// A node that has missed a heartbeat may be dead, or only late.
-	if n.Condition != cluster.Alive {
+	if !n.Punctual() {
 		o.penalty = unheardPenalty * round.now.Sub(n.LastSeen).Seconds()
 	}
 	return o

@@ -99,7 +99,7 @@ func (s *Scheduler) loadsInBackground(r *cluster.Claim) bool {
 func (o *offer) isIdle() bool {
 	runsModelItself := !o.IsFallback() && o.model.RemoteHost() == "" && o.model.Spread == ""
 	hasNoWork := o.free && o.state.requests() == 0 && o.state.speedProbe == nil
-	return runsModelItself && o.Node.Condition == cluster.Alive && hasNoWork
+	return runsModelItself && o.Node.Punctual() && hasNoWork
 }
 
 // takesBackgroundWork reports whether the engine's node offers it for background work, and the model would evict nothing there.

@@ -237,6 +237,12 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	node.Why = why.Text
 	node.LastSeen = lastSeen.UTC()
 
+	// A short stall must raise no alarm and refuse no command, so a late node counts as alive.
+	node.IsLate = condition == cluster.Late
+	if node.IsLate {
+		node.Condition = cluster.Alive
+	}
+
 	// The clients of a dead node have gone elsewhere.
 	if condition == cluster.Dead {
 		node.Demand = nil

@@ -58,7 +58,7 @@ type Deps struct {
 	Self func() *cluster.Node
 	// Load returns the load of this machine.
 	Load func() Load
-	// Judge returns a node's condition, the reason for one other than alive, and when the node was last heard.
+	// Judge returns a node's condition, the reason if it is suspect or dead, and when the node was last heard.
 	Judge func(cluster.NodeID) (condition cluster.Condition, why cluster.Reason, lastHeard time.Time)
 	// Risk estimates how likely a node is to fail soon, from 0 to 1.
 	Risk func(*cluster.Node) float64

@@ -249,7 +249,7 @@ func (s *Sleeper) obstacle(ctx context.Context) string {
 	v := s.deps.View()
 	var cards []cluster.NetworkCard
 	for _, n := range v.SelfNode().Neighbours(v.Nodes) {
-		if n.Condition == cluster.Alive && !n.Leaving {
+		if n.Punctual() && !n.Leaving {
 			cards = append(cards, n.Cards[:min(len(n.Cards), maxCards)]...)
 		}
 	}

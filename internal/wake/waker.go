@@ -221,7 +221,7 @@ func (w *Waker) round(ctx context.Context, sending *sync.WaitGroup, onlyNew bool
 		a.rounds++
 		for _, by := range n.Neighbours(v.Nodes) {
 			// A neighbour that has just gone to sleep would get the request when it resumes, and wake the node for nothing.
-			if by.Condition != cluster.Alive {
+			if !by.Punctual() {
 				continue
 			}
 			sending.Go(func() {

@@ -222,6 +222,9 @@ func (m *machine) rebuild() {
 				Slots:  cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()},
 			}, Queue: other.scheduler.Length(),
 		})
+		if condition == cluster.Late {
+			nodes[len(nodes)-1].Condition, nodes[len(nodes)-1].IsLate = cluster.Alive, true
+		}
 		other.windows.Describe(nodes[len(nodes)-1])
 	}
 	m.view.Store(cluster.NewView(m.id, time.Now(), nodes))

@@ -30,7 +30,7 @@ func (a *accrual) add(gap time.Duration) {
 	a.variance = (1 - weight) * (a.variance + weight*difference*difference)
 }
 
-// timeout returns the silence after which the node is suspect: about 1.3 s for a steady node, at most SuspectAfter.
+// timeout returns the silence after which the node is late: about 1.3 s for a steady node, at most SuspectAfter.
 func (a *accrual) timeout() time.Duration {
 	seconds := a.mean + deviationsAt8*max(math.Sqrt(a.variance), minDeviation)
 	return min(time.Duration(seconds*float64(time.Second)), SuspectAfter)

@@ -72,10 +72,11 @@ func TestASlowMachineIsNotDeadAndSeldomSuspect(t *testing.T) {
 				if condition == cluster.Dead && time.Since(heard) < asleep/2 && id != "sleeps for five minutes of each hour" {
 					t.Errorf("after %v: a machine that %s is dead: %s", time.Since(began), id, why)
 				}
-				if at := since[id]; condition == cluster.Suspect && at.IsZero() {
+				isSuspected := condition == cluster.Late || condition == cluster.Suspect
+				if at := since[id]; isSuspected && at.IsZero() {
 					since[id] = time.Now()
 					times[id]++
-				} else if condition != cluster.Suspect && !at.IsZero() {
+				} else if !isSuspected && !at.IsZero() {
 					suspected[id] += time.Since(at)
 					delete(since, id)
 				}

@@ -1,5 +1,5 @@
-// Package health declares other nodes alive, suspect or dead. The evidence is their heartbeats, their silence, and connections
-// that break or are refused. A node whose heartbeats are often late may be silent for longer before it is suspect.
+// Package health declares other nodes alive, late, suspect or dead. The evidence is their heartbeats, their silence, and connections
+// that break or are refused. A node whose heartbeats are irregular may be silent for longer before it is late.
 //
 // The time by which this process is late itself does not count as silence of the other nodes.
 //
@@ -135,7 +135,7 @@ func (d *Detector) Forget(id cluster.NodeID) {
 	delete(d.nodes, id)
 }
 
-// Judge returns a node's condition, the reason if it is not alive, and when it was last heard, which is the zero time for never. The
+// Judge returns a node's condition, the reason if it is suspect or dead, and when it was last heard, which is the zero time for never. The
 // first call for a node starts the timeout for its first heartbeat.
 func (d *Detector) Judge(id cluster.NodeID) (condition cluster.Condition, why cluster.Reason, lastHeard time.Time) {
 	d.mu.Lock()
@@ -228,7 +228,7 @@ func (d *Detector) Run(ctx context.Context) {
 	}
 }
 
-// scheduleCheck returns the time until the next check. One check comes shortly before a node would be suspect, so that forgiveDelay
+// scheduleCheck returns the time until the next check. One check comes shortly before a node would be late, so that forgiveDelay
 // notices a delay of this process in time.
 func (d *Detector) scheduleCheck() time.Duration {
 	d.mu.Lock()
@@ -242,14 +242,14 @@ func (d *Detector) scheduleCheck() time.Duration {
 			continue
 		}
 
-		untilSuspect := r.gaps.timeout() - now.Sub(r.heardAt)
+		untilLate := r.gaps.timeout() - now.Sub(r.heardAt)
 		switch {
 		case r.condition != cluster.Alive:
 			wait = min(wait, checkEvery)
-		case untilSuspect > checkEvery:
-			wait = min(wait, untilSuspect-checkEvery)
+		case untilLate > checkEvery:
+			wait = min(wait, untilLate-checkEvery)
 		default:
-			wait = min(wait, max(untilSuspect, 0))
+			wait = min(wait, max(untilLate, 0))
 		}
 	}
 

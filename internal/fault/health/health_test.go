@@ -27,7 +27,9 @@ func TestJudge(t *testing.T) {
 		want   cluster.Condition
 	}{
 		{"heard a moment ago", heard, 1000 * ms, cluster.Alive},
-		{"one heartbeat missed", heard, 1300 * ms, cluster.Suspect},
+		{"one heartbeat missed", heard, 1300 * ms, cluster.Late},
+		{"two heartbeats missed", heard, SuspectAfter - ms, cluster.Late},
+		{"three heartbeats missed", heard, SuspectAfter, cluster.Suspect},
 		{"silent for some seconds", heard, 11_900 * ms, cluster.Suspect},
 		{"silent", heard, 12_000 * ms, cluster.Dead},
 		{"broken a moment ago", func(d *Detector) { heard(d); broke(d, 100*ms, reset) }, 10 * ms, cluster.Suspect},
@@ -39,7 +41,7 @@ func TestJudge(t *testing.T) {
 			broke(d, 100*ms, ErrRefused)
 			time.Sleep(10 * time.Second)
 			heard(d)
-		}, 1300 * ms, cluster.Suspect},
+		}, 1300 * ms, cluster.Late},
 		{"said goodbye", func(d *Detector) { d.Heard("a", true, time.Now()); broke(d, 1*ms, io.EOF) }, 1 * ms, cluster.Dead},
 		{"about to go", func(d *Detector) { d.Heard("a", true, time.Now()) }, 1000 * ms, cluster.Alive},
 		{"expected, not heard", expect, 1000 * ms, cluster.Suspect},
@@ -55,7 +57,7 @@ func TestJudge(t *testing.T) {
 				d := New(Deps{})
 				tc.events(d)
 				time.Sleep(tc.after)
-				if got, why, _ := d.Judge("a"); got != tc.want || (why.Text == "") != (got == cluster.Alive) {
+				if got, why, _ := d.Judge("a"); got != tc.want || (why.Text == "") != (got == cluster.Alive || got == cluster.Late) {
 					t.Errorf("%s: %q, want %s", got, why, tc.want)
 				}
 			})
@@ -117,7 +119,7 @@ func TestNobodyIsSuspectBecauseThisProcessIsLate(t *testing.T) {
 		time.Sleep(checkEvery)
 		d.due = time.Now().Add(checkEvery)
 		time.Sleep(checkEvery)
-		if got, _, _ := d.Judge("a"); got != cluster.Suspect {
+		if got, _, _ := d.Judge("a"); got != cluster.Late {
 			t.Errorf("a silent node is %s", got)
 		}
 	})
@@ -206,12 +208,12 @@ func TestASilentNodeKeepsItsConnections(t *testing.T) {
 		if got, _, _ := d.Judge("a"); got != cluster.Dead || disconnected.Load() != 0 {
 			t.Errorf("%s, disconnected %d times", got, disconnected.Load())
 		}
-		if n := changes.Load() - before; n != 2 { // suspect, dead
+		if n := changes.Load() - before; n != 3 { // late, suspect, dead
 			t.Errorf("%d changes were told", n)
 		}
 		d.Heard("a", false, time.Now())
 		synctest.Wait()
-		if n := changes.Load() - before; n != 3 {
+		if n := changes.Load() - before; n != 4 {
 			t.Error("nobody was told that the node is back")
 		}
 	})

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// SuspectAfter is the silence after which every node is suspect. A node whose heartbeats come in time is suspect sooner: see accrual.
+	// SuspectAfter is the silence after which a node is suspect. Until then an overdue heartbeat only makes it late: see accrual.
 	SuspectAfter = 3500 * time.Millisecond
 	// DeadAfter is the silence after which a node is dead, without any other sign. It is the same for all nodes: a steady machine may
 	// begin to swap at any time, and no ordinary pause takes this long.
@@ -33,7 +33,7 @@ type record struct {
 	condition cluster.Condition // result of the last check
 }
 
-// judge returns the node's condition, and the reason for one other than alive.
+// judge returns the node's condition, and the reason if it is suspect or dead.
 func (r *record) judge(now time.Time) (cluster.Condition, cluster.Reason) {
 	silence := now.Sub(r.heardAt)
 	broken := !r.brokenAt.IsZero()
@@ -50,10 +50,12 @@ func (r *record) judge(now time.Time) (cluster.Condition, cluster.Reason) {
 		return cluster.Dead, cluster.Because("silent for " + silence.Truncate(time.Second).String())
 	case broken:
 		return cluster.Suspect, r.why
-	case silence >= r.gaps.timeout():
+	case silence >= SuspectAfter:
 		return cluster.Suspect, cluster.Because("silent")
 	case !r.everHeard:
 		return cluster.Suspect, cluster.Because("no heartbeat received yet")
+	case silence >= r.gaps.timeout():
+		return cluster.Late, cluster.Reason{}
 	}
 	return cluster.Alive, cluster.Reason{}
 }

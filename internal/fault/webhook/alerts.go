@@ -110,10 +110,10 @@ func (w *Caller) refresh(a *alert, v *cluster.View, all []cluster.Incident, now 
 
 // chooseSender sets a.IsOwn if this node is to send the alert. It returns false if another node sends it, so that this one can drop it.
 func (a *alert) chooseSender(v *cluster.View, now time.Time) (keep bool) {
-	// The leader sends the alert. While the leader is suspect, the others keep it too.
+	// The leader sends the alert. While the leader is late or suspect, the others keep it too.
 	if leader := v.Node(v.Leader); leader != nil && leader.Condition != cluster.Dead {
 		a.IsOwn = leader.ID == v.Self
-		return a.IsOwn || leader.Condition != cluster.Alive
+		return a.IsOwn || !leader.Punctual()
 	}
 
 	// If no leader is elected in time, the first few live nodes send it.
