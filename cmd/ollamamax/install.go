@@ -283,7 +283,7 @@ func (in *installation) settledStatus(ctx context.Context, c *api.Client) (api.S
 		engine := selfIn(status).Engine
 		lacksEngine := ollamaRestarted && engine != nil && engine.Condition != cluster.EngineReady
 		awaitsEngine := lacksEngine && time.Since(began) < engineTimeout
-		awaitsLeader := !status.Quorum && time.Since(began) < leaderTimeout
+		awaitsLeader := status.Leader == "" && time.Since(began) < leaderTimeout
 		if !awaitsEngine && !awaitsLeader {
 			return status, nil
 		}

@@ -52,7 +52,7 @@ type Status struct {
 	ClusterID string          `json:"cluster_id"`
 	Leader    string          `json:"leader"` // a name; "" if there is no leader
 	Term      uint64          `json:"term"`
-	Quorum    bool            `json:"quorum"`
+	Quorum    bool            `json:"quorum"` // also true during an election
 	Voters    int             `json:"voters"`
 	Apart     string          `json:"apart,omitempty"` // why the entry node follows no configuration changes; "" if it does
 	Nodes     []*cluster.Node `json:"nodes"`

@@ -18,7 +18,7 @@ type View struct {
 	ClusterID string
 	Leader    NodeID // "" while none is known
 	Term      uint64
-	Quorum    bool   // the cluster can change its State now
+	Quorum    bool   // the cluster can change its State, now or after an election: see Electing
 	Apart     string // why the viewer takes no part in Raft now; "" if it does
 	Voters    int
 
@@ -206,6 +206,9 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 	}
 	return only
 }
+
+// Electing reports whether the cluster has a quorum but no leader yet. That is no fault, and commands wait for the leader.
+func (v *View) Electing() bool { return v.Quorum && v.Leader == "" }
 
 // NameOrID returns a node's name, or its id if this node does not know it.
 func (v *View) NameOrID(id NodeID) string {

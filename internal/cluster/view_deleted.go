@@ -17,7 +17,7 @@ func (v *View) hideDeleted(models map[string]Desired) {
 	}
 
 	// If a user has deleted a model through this node while there is no quorum, only this node knows which replicas were meant.
-	if self := v.SelfNode(); self != nil && !v.Quorum {
+	if self := v.SelfNode(); self != nil && v.Leader == "" {
 		for key, consents := range self.DeferredDeletions {
 			v.noteDeleted(key, func(r Replica) bool {
 				consent := ConsentTo(r.Node.ID, r.Model)

@@ -39,14 +39,14 @@ func (c *Consensus) Apply(ctx context.Context, command cluster.Command) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
+	ctx, cancel := c.withApplyTimeout(ctx)
 	defer cancel()
 	return c.waitForVersion(ctx, version)
 }
 
 // commit has the leader commit a command, and returns the version of the State that includes it.
 func (c *Consensus) commit(ctx context.Context, command cluster.Command) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
+	ctx, cancel := c.withApplyTimeout(ctx)
 	defer cancel()
 
 	// last is the error of the last attempt for which there was a leader. uncertain says that some attempt may have taken effect.

@@ -9,7 +9,7 @@ import (
 // CatchUp returns when this node's State has all changes that were committed before the call. It changes no State. The error wraps
 // cluster.ErrNoQuorum if no leader confirms that within Config.ApplyTimeout.
 func (c *Consensus) CatchUp(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.ApplyTimeout)
+	ctx, cancel := c.withApplyTimeout(ctx)
 	defer cancel()
 
 	for {

@@ -25,7 +25,7 @@ type Config struct {
 
 	// The others are only changed by tests.
 
-	// ApplyTimeout is how long Apply may take to commit a command, including the wait for a leader, default 5 s.
+	// ApplyTimeout is how long Apply may take to commit a command, including the wait for a leader, default 5 s. An election extends it.
 	ApplyTimeout time.Duration
 	// ReplaceAfter is how long a voter must have been unreachable before an observer replaces it, default 5 s. With a
 	// shorter time the cluster can survive the next failure sooner. With a longer time votes move less often.
@@ -42,7 +42,8 @@ const (
 	// of it. The node itself adjusts both timeouts: see timeouts.go.
 	heartbeat = 500 * time.Millisecond
 	// lease is how long a leader without contact to a majority remains the leader. With half of this value, machines whose CPUs were
-	// overloaded tenfold elected one leader after another.
+	// overloaded tenfold elected one leader after another. Raft allows no lease above the followers' timeout, so a longer one would
+	// slow down every start and every replacement of a dead leader. A stalled leader therefore steps down, and commands wait: see Electing.
 	lease = heartbeat
 	// ioTimeout is the timeout for each message to a peer, including the connection. After a network failure, an old
 	// connection can delay heartbeats for this long.

@@ -34,6 +34,8 @@ type Deps struct {
 	// Healthy reports whether a node seems to be alive. The leader considers a node reachable only if Healthy returns
 	// true and the node also responds to Raft's messages.
 	Healthy func(cluster.NodeID) bool
+	// Electing reports whether this node knows no leader, but hears enough voters to expect one soon. It may be nil.
+	Electing func() bool
 	// Presence says whether the cluster can count on a member to be there, which decides who gets a vote. It may be nil.
 	Presence func(cluster.NodeID) Presence
 	// IsScalable says that an orchestrator adds and stops the nodes, so that a stopped one may never return. See servers.go.
@@ -81,6 +83,9 @@ func Open(cfg Config, deps Deps) (_ *Consensus, err error) {
 	c := &Consensus{cfg: cfg.withDefaults(), deps: deps, log: deps.Log, closing: make(chan struct{})}
 	if c.deps.open == nil {
 		c.deps.open = openStore
+	}
+	if c.deps.Electing == nil {
+		c.deps.Electing = func() bool { return false }
 	}
 
 	known, err := c.openState()

@@ -33,6 +33,12 @@ func (m *Member) RaftStatus() consensus.Status {
 	return consensus.Status{}
 }
 
+// Electing reports whether a leader is being elected. The time limits of commands do not end meanwhile.
+func (m *Member) Electing() bool {
+	c := m.consensus.Load()
+	return c != nil && c.Electing()
+}
+
 // openConsensus opens the Raft state in the data directory. If there is none, the node waits for a leader to send it.
 func (m *Member) openConsensus() error {
 	cfg := consensus.Config{
@@ -55,6 +61,7 @@ func (m *Member) openConsensus() error {
 			return p, err
 		},
 		Healthy:    m.deps.Healthy,
+		Electing:   func() bool { return m.deps.View().Electing() },
 		Presence:   m.deps.Presence,
 		IsScalable: m.cfg.Secret != "",
 		Votes:      func(id cluster.NodeID) bool { return m.deps.View().MayVote(id) },

@@ -12,6 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
 	"github.com/ollamamax/ollamamax/internal/member/admission"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
@@ -208,7 +209,7 @@ func (m *Member) serveTransfer(w http.ResponseWriter, r *http.Request) {
 
 // Transfer hands the leadership over, through the leader. It waits a while for one to be elected.
 func (m *Member) Transfer(ctx context.Context, to cluster.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, TransferTimeout)
+	ctx, cancel := periodic.WithExtendedTimeout(ctx, TransferTimeout, m.Electing)
 	defer cancel()
 
 	for {

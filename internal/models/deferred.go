@@ -22,11 +22,17 @@ const agreeWithin = 3 * time.Second
 
 var errUnagreed = errors.New("the cluster has no quorum to record the model right now")
 
+// withAgreeTimeout limits a wait for the leader to agreeWithin, or to the end of an election if that is later.
+func (m *Models) withAgreeTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	isElecting := func() bool { return m.deps.Electing != nil && m.deps.Electing() }
+	return periodic.WithExtendedTimeout(ctx, agreeWithin, isElecting)
+}
+
 // announce has the cluster agree on a model that a user has just put on this node, now or when there is a quorum. before is what the
 // node had under the name. staysLocal reports whether to keep the replica out of the cluster, and is called once the State is current.
 // An error means that the leader has refused the change. The node then tries again later.
 func (m *Models) announce(ctx context.Context, change deferredChange, before cluster.Model, staysLocal func() bool) (cluster.Placed, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agreeWithin)
+	ctx, cancel := m.withAgreeTimeout(context.WithoutCancel(ctx))
 	defer cancel()
 	key := cluster.CanonicalModel(change.Place.Model)
 	change.Creator = cmp.Or(change.Creator, before.Creator)
@@ -80,7 +86,7 @@ func (m *Models) announce(ctx context.Context, change deferredChange, before clu
 // placeSoon has the leader place a model, with a short timeout: a user waits at this machine. It returns errUnagreed if
 // the cluster cannot agree in time.
 func (m *Models) placeSoon(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
-	limited, cancel := context.WithTimeout(ctx, agreeWithin)
+	limited, cancel := m.withAgreeTimeout(ctx)
 	defer cancel()
 	placed, err := m.deps.Place(limited, request)
 	if err == nil || ctx.Err() != nil {
@@ -100,9 +106,9 @@ func isUnagreed(err error) bool {
 
 // catchUp waits briefly until this node knows all that the cluster has agreed on. It returns false if that fails, as without a quorum.
 func (m *Models) catchUp(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
+	ctx, cancel := m.withAgreeTimeout(ctx)
 	defer cancel()
-	return m.deps.View().Leader != "" && m.deps.CatchUp(ctx) == nil
+	return m.deps.View().Quorum && m.deps.CatchUp(ctx) == nil
 }
 
 // keepDeferred has the cluster agree on the deferred changes as soon as it can, until ctx ends. The pause between two attempts

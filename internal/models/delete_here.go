@@ -78,7 +78,7 @@ func (m *Models) deleteIfUnasked(ctx context.Context, d deletion) (kept []string
 	}
 
 	if isDesired {
-		ctx, cancel := context.WithTimeout(ctx, agreeWithin)
+		ctx, cancel := m.withAgreeTimeout(ctx)
 		defer cancel()
 		forget := &cluster.Forget{Model: cluster.OnlyUnasked(d.name), Seen: desired.Version}
 		if err := m.apply(ctx, cluster.Command{Forget: forget}); err != nil {

@@ -135,8 +135,8 @@ func (m *Models) newDeletions(held map[string]listedReplica, state *cluster.Stat
 		case isDesired && (previous.Digest == desired.Digest || previous.MLX):
 			// An MLX variant counts as a replica although its digest differs.
 			version = desired.Version
-		case !view.Quorum && !removedByNode:
-			// Without a quorum, this node may have missed a pull that made the model desired.
+		case view.Leader == "" && !removedByNode:
+			// Without a leader, this node may have missed a pull that made the model desired.
 			version = state.Version
 		case isDesired:
 			// The replica had another digest. The name must not come back here, but no desired replica is missing.

@@ -96,6 +96,8 @@ type Deps struct {
 	RefreshNode func(context.Context, cluster.NodeID)
 	// CatchUp returns when State has all that the cluster agreed on before the call.
 	CatchUp func(context.Context) error
+	// Electing reports whether a leader is being elected. It may be nil.
+	Electing func() bool
 	// Changed is called when the result of Published may have changed. It must not block.
 	Changed func()
 	Peers   peercall.Caller

@@ -57,7 +57,7 @@ func (m *Models) Place(ctx context.Context, change cluster.Place) (cluster.Place
 	return m.placeIncludingSelf(ctx, cluster.PlaceRequest{Place: change, Size: size, Strict: strict}, desired)
 }
 
-// leaderWait is how long an operator's command waits for a leader, as in an election, or on a laptop that has just come home.
+// leaderWait is how long an operator's command waits for a leader without a quorum, as on a laptop that has just come home.
 const leaderWait = 5 * time.Second
 
 // awaitLeader returns when this node knows a leader, or after leaderWait.

@@ -185,7 +185,7 @@ func (p *pull) nameForNodes() string {
 // isStillDesired reports whether a model's desired state is the same as when a pull began. It asks the leader, because this node may not
 // have heard yet of a deletion or a cancellation.
 func (m *Models) isStillDesired(ctx context.Context, result outcome) bool {
-	ctx, cancel := context.WithTimeout(ctx, agreeWithin)
+	ctx, cancel := m.withAgreeTimeout(ctx)
 	defer cancel()
 
 	// This command changes nothing, but the leader refuses it if the cluster wants something else by now.

@@ -36,7 +36,7 @@ func (m *Models) RemoveReplica(ctx context.Context, name string, id cluster.Node
 	if err != nil {
 		return err
 	}
-	if change != nil && m.deps.View().Leader == "" {
+	if change != nil && !m.deps.View().Quorum {
 		return fmt.Errorf("change the placement of %s: %w", name, cluster.ErrNoQuorum)
 	}
 

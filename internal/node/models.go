@@ -90,6 +90,7 @@ func (n *Node) openModels() (err error) {
 		},
 		RefreshNode: refreshNode,
 		CatchUp:     func(ctx context.Context) error { return n.member.CatchUp(ctx) },
+		Electing:    func() bool { return n.member.Electing() },
 		Changed:     n.invalidateView,
 		Peers:       n.peers,
 		Mesh:        n.meshHost,

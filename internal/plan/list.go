@@ -216,18 +216,22 @@ func (p *Planner) List(ctx context.Context) (list []Entry, err error) {
 
 // Approve has the leader begin a proposed step. The error wraps cluster.ErrUnknownPlan if there is none with this id.
 func (p *Planner) Approve(ctx context.Context, id string) error {
-	if steps := p.steps.Load(); steps != nil {
-		return steps.approve(id)
-	}
-	return p.callLeader(ctx, http.MethodPost, approvePath, id, &struct{}{})
+	return p.untilLeaderResponds(ctx, func(ctx context.Context) error {
+		if steps := p.steps.Load(); steps != nil {
+			return steps.approve(id)
+		}
+		return p.callLeader(ctx, http.MethodPost, approvePath, id, &struct{}{})
+	})
 }
 
 // Cancel has the leader end a running step, or drop a proposed one. Nothing is done to the same model on the same machine for an hour.
 func (p *Planner) Cancel(ctx context.Context, id string) error {
-	if steps := p.steps.Load(); steps != nil {
-		return steps.cancel(id)
-	}
-	return p.callLeader(ctx, http.MethodPost, cancelPath, id, &struct{}{})
+	return p.untilLeaderResponds(ctx, func(ctx context.Context) error {
+		if steps := p.steps.Load(); steps != nil {
+			return steps.cancel(id)
+		}
+		return p.callLeader(ctx, http.MethodPost, cancelPath, id, &struct{}{})
+	})
 }
 
 // callLeader sends a call to the leader, on behalf of a node that runs no executor.

@@ -76,9 +76,6 @@ func (p *Planner) await(ctx context.Context, s Step, onProgress func(record []by
 // Place asks the leader to choose nodes for a model, to commit the placement and to replicate the model to those nodes. It returns
 // when the replication has begun. If the leader is lost, Place sends the request again, which is safe because it is idempotent.
 func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
-	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
-	defer cancel()
-
 	// A leader of 0.5.0 or older would silently drop the user's consents to replace models, and commit the rest.
 	if len(request.Place.Replaces) > 0 {
 		if err := p.deps.Supported(ctx, cluster.Command{Place: &request.Place}); err != nil {
@@ -86,21 +83,34 @@ func (p *Planner) Place(ctx context.Context, request cluster.PlaceRequest) (clus
 		}
 	}
 
+	var placed cluster.Placed
+	err := p.untilLeaderResponds(ctx, func(ctx context.Context) (err error) {
+		placed, err = p.tryPlace(ctx, request)
+		return err
+	})
+	return placed, err
+}
+
+// untilLeaderResponds repeats a user's call to the leader while that is lost or being elected.
+func (p *Planner) untilLeaderResponds(ctx context.Context, call func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	defer cancel()
+
 	for {
-		placed, err := p.tryPlace(ctx, request)
+		err := call(ctx)
 		if !peercall.LeaderLost(err) {
-			return placed, err
+			return err
 		}
 
 		// Without a quorum no new leader can be elected, so a retry is pointless.
 		if errors.Is(err, cluster.ErrNoQuorum) && !p.deps.View().Quorum {
-			return placed, err
+			return err
 		}
 
 		select {
 		case <-time.After(retryDelay):
 		case <-ctx.Done():
-			return cluster.Placed{}, err
+			return err
 		}
 	}
 }

@@ -81,6 +81,7 @@ type Builder struct {
 	restarted map[cluster.NodeID]bool // nodes whose files can wait: see saveRestarted
 	reached   reached                 // the peers that this node reaches; new ones are published in batches
 	load      Load                    // of this machine, as published
+	election  election
 	entry     ownEntry
 	newStats  bool // another node has reported stats that the View lacks
 }
@@ -162,6 +163,11 @@ func (b *Builder) tick() bool {
 	nodes := len(v.Nodes)
 	ownStatsDue := b.entry.heldBack && time.Since(b.entry.changedAt) >= statsDelay(nodes)
 	if b.reached.waiting > 0 || ownStatsDue {
+		return true
+	}
+
+	// No event marks the moment at which an election has taken too long.
+	if v.Electing() && !b.election.isRunning() {
 		return true
 	}
 
@@ -260,9 +266,10 @@ func (b *Builder) rebuild() (before, now *cluster.View, urgent bool) {
 	now.ClusterID = state.ClusterID
 	now.Leader = agreement.Leader
 	now.Term = agreement.Term
-	now.Quorum = agreement.Quorum
 	now.Voters = len(agreement.Voters)
 	now.Apart = agreement.Apart
+	isElecting := b.election.update(now)
+	now.Quorum = agreement.Quorum || isElecting
 	now.SetDesired(state.Models)
 
 	before = b.view.Swap(now)
