@@ -121,7 +121,7 @@ func unreachedNodesNote(ctx context.Context, c *api.Client) string {
 
 	var names []string
 	for _, n := range list.Nodes {
-		if n.Condition != cluster.Alive {
+		if !n.Punctual() {
 			names = append(names, n.Name)
 		}
 	}

@@ -136,7 +136,7 @@ type Node struct {
 	Cause     Cause        `json:"cause,omitempty"`
 	State     ServiceState `json:"state"`
 	// IsLate says that the heartbeat of a node that is alive is overdue. See Punctual.
-	IsLate bool `json:"-"`
+	IsLate bool `json:"late,omitempty"`
 	// Leaving says that the node announced its stop and has not come back. It is still a member.
 	Leaving  bool      `json:"leaving,omitempty"`
 	LastSeen time.Time `json:"last_seen"` // the zero time means never

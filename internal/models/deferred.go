@@ -108,7 +108,10 @@ func isUnagreed(err error) bool {
 func (m *Models) catchUp(ctx context.Context) bool {
 	ctx, cancel := m.withAgreeTimeout(ctx)
 	defer cancel()
-	return m.deps.View().Quorum && m.deps.CatchUp(ctx) == nil
+
+	v := m.deps.View()
+	expectsLeader := v.Leader != "" || v.Electing()
+	return expectsLeader && m.deps.CatchUp(ctx) == nil
 }
 
 // keepDeferred has the cluster agree on the deferred changes as soon as it can, until ctx ends. The pause between two attempts

@@ -24,6 +24,7 @@ func unseat(c *clustertest.Cluster, election time.Duration) *clustertest.Node {
 		for range election / stall {
 			time.Sleep(stall)
 			c.Heal()
+			time.Sleep(clustertest.LAN.Latency * 3 / 2)
 			separate()
 		}
 		c.Heal()
@@ -38,7 +39,7 @@ func TestEveryCommandWaitsOutAnElection(t *testing.T) {
 		"pull":        {"POST", "/api/v1/models/big/download", `{}`, ""},
 		"ollama pull": {"POST", "/api/pull", `{"model":"big","insecure":true}`, `"success"`},
 		"ollama rm":   {"DELETE", "/api/delete", `{"model":"m"}`, ""},
-		"place":       {"PUT", "/api/v1/models/m/placement", `{"replicas":2}`, ""},
+		"place":       {"PUT", "/api/v1/models/m/placement", `{"replicas":3}`, ""},
 		"key":         {"POST", "/api/v1/keys", `{"user":"k"}`, ""},
 		"token":       {"POST", "/api/v1/tokens", `{}`, ""},
 	}
