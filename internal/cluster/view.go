@@ -22,6 +22,9 @@ type View struct {
 	Apart     string // why the viewer takes no part in Raft now; "" if it does
 	Voters    int
 
+	// LearningUntil is zero unless the viewer is new, and waits for its peers to name the models of a member that it has not met.
+	LearningUntil time.Time
+
 	// Desired holds the agreed digests of models, by CanonicalModel. It may be nil.
 	Desired map[string]string
 
@@ -209,6 +212,9 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 
 // Electing reports whether the cluster has a quorum but no leader yet. That is no fault, and commands wait for the leader.
 func (v *View) Electing() bool { return v.Quorum && v.Leader == "" }
+
+// Learning reports whether the cluster may have models that the viewer is about to hear of.
+func (v *View) Learning() bool { return time.Now().Before(v.LearningUntil) }
 
 // NameOrID returns a node's name, or its id if this node does not know it.
 func (v *View) NameOrID(id NodeID) string {

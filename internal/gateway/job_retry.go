@@ -197,8 +197,10 @@ func (j *job) failRequest() error {
 
 	if a := j.cause.response; a != nil {
 		j.g.metrics.answered.Inc()
-		// If only a forbidden fallback provider has the model, the gateway's own 404 explains that.
-		if v := j.g.deps.View(); a.resp.StatusCode == http.StatusNotFound && j.req.barredFromModel(v) {
+		// The gateway knows better than an engine's 404 if only a forbidden fallback provider has the model, or an unknown node may.
+		v := j.g.deps.View()
+		knowsBetter := j.req.barredFromModel(v) || j.req.mayBeUnheardOf(v)
+		if a.resp.StatusCode == http.StatusNotFound && knowsBetter {
 			a.close()
 			return j.req.notFound(v)
 		}

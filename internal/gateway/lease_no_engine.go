@@ -30,8 +30,22 @@ func (req *request) barredFromModel(v *cluster.View) bool {
 	return len(v.InFallbacks(req.Key())) > 0 && len(v.Holders(req.Key())) == 0
 }
 
+// errLearning replaces a 404, after which a client would not try again.
+var errLearning = &refusal{
+	status:  http.StatusServiceUnavailable,
+	message: "this node is still asking the others which models they have: try again in a moment",
+}
+
+// mayBeUnheardOf reports whether the request's model may be on a member of which this node has no entry yet.
+func (req *request) mayBeUnheardOf(v *cluster.View) bool {
+	return v.Learning() && req.route.usesOneModel()
+}
+
 // notFound is modelNotFound, with the cause if the request is barred from its model.
 func (req *request) notFound(v *cluster.View) error {
+	if req.mayBeUnheardOf(v) {
+		return errLearning
+	}
 	if !req.barredFromModel(v) {
 		return modelNotFound(req.Model)
 	}

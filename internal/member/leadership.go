@@ -11,8 +11,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
-	"github.com/ollamamax/ollamamax/internal/member/admission"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/member/admission"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 

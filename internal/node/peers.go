@@ -19,6 +19,9 @@ import (
 // entryPath responds to a GET with the node's entry, which is its current description of itself.
 const entryPath = "/internal/entry"
 
+// hearsayPath, followed by a member's id, responds to a GET with a view.Hearsay. Versions up to 0.9.0 lack it.
+const hearsayPath = "/internal/hearsay/"
+
 // peerServer adds the remaining routes for other nodes to mux, and returns their server. It checks membership at each request, since a
 // connection may outlive it. On the mesh, a request's RemoteAddr is the caller's node id.
 func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
@@ -29,6 +32,7 @@ func (n *Node) peerServer(mux *http.ServeMux) *http.Server {
 	mux.HandleFunc("POST "+wakePath, n.serveWake)
 	mux.HandleFunc("POST "+absencePath, n.serveAbsence)
 	mux.HandleFunc("GET "+entryPath, n.serveEntry)
+	mux.HandleFunc("GET "+hearsayPath+"{id}", n.serveHearsay)
 	mux.HandleFunc("GET "+settingsPath, n.serveSettings)
 	mux.HandleFunc("GET "+settingsPath040, n.serveSettings)
 	mux.HandleFunc("GET "+diagnosticsPath, n.serveDiagnostics)
@@ -76,6 +80,17 @@ func (n *Node) serveEntry(w http.ResponseWriter, r *http.Request) {
 
 // knownQuery names the entry that the caller of entryPath has, so that it is not sent again.
 func knownQuery(s view.Stamp) string { return fmt.Sprintf("known=%d.%d", s.Boot, s.Version) }
+
+func (n *Node) serveHearsay(w http.ResponseWriter, r *http.Request) {
+	hearsay, err := n.view.Tell(cluster.NodeID(r.PathValue("id")))
+	peercall.Respond(w, hearsay, err)
+}
+
+// askForHearsay asks a peer for the last entry that it has of another member.
+func (n *Node) askForHearsay(ctx context.Context, peer, about cluster.NodeID) (hearsay view.Hearsay, err error) {
+	err = n.peers.Call(ctx, peer, http.MethodGet, hearsayPath+string(about), nil, &hearsay)
+	return hearsay, err
+}
 
 // refreshNode calls refresh for a node's main engine.
 func (n *Node) refreshNode(ctx context.Context, node *cluster.Node) { n.refresh(ctx, node.Main()) }

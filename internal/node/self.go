@@ -26,6 +26,7 @@ func (n *Node) newView() *view.Builder {
 		Judge:  n.health.Judge,
 		Risk:   n.risk,
 		Mark:   n.waker.Mark,
+		Ask:    n.askForHearsay,
 		Agreed: func() (*cluster.State, view.Agreement) {
 			agreed := n.member.RaftStatus()
 			return n.member.State(), view.Agreement{

@@ -21,6 +21,9 @@ type peer struct {
 	version  uint64       // of entry
 	load     Load
 	lastSeen time.Time // when the node was last heard before this one started; zero if unknown
+
+	isHearsay  bool // entry, lastSeen and load.Leaving come from another peer
+	isSaidDead bool // that peer took the node for dead, and no heartbeat has come since
 }
 
 // Stamp orders the entries of one node.
@@ -35,6 +38,16 @@ func (s Stamp) After(other Stamp) bool {
 }
 
 func (p *peer) stamp() Stamp { return Stamp{p.entry.Boot, p.version} }
+
+// lastEntry returns the entry as it is to be remembered. A node that was shut down must not be taken for one that sleeps or should be on.
+func (p *peer) lastEntry() cluster.Node {
+	entry := p.entry
+	if p.load.Leaving {
+		entry.Sleep = nil
+		entry.StaysOn = false
+	}
+	return entry
+}
 
 // Stamps returns the stamp of each other node's entry. It is zero for a node that has sent no entry since this one started.
 func (b *Builder) Stamps() map[cluster.NodeID]Stamp {
@@ -53,6 +66,7 @@ func (b *Builder) Heard(id cluster.NodeID, load Load) {
 	defer b.mu.Unlock()
 
 	p := b.peer(id)
+	p.isSaidDead = false
 	if p.load.equal(load) {
 		return
 	}
@@ -165,6 +179,8 @@ func (b *Builder) setEntry(id cluster.NodeID, stamp Stamp, entry cluster.Node) c
 	}
 
 	p.entry = entry
+	p.isHearsay = false
+	p.isSaidDead = false
 	p.version = stamp.Version
 	b.newStats = true
 	return entry
@@ -195,14 +211,19 @@ func (b *Builder) describePeer(m cluster.Member) *cluster.Node {
 	node := p.entry
 	leaving := p.load.Leaving
 
+	// Requests need not wait for the first heartbeat of a node that the peers know to be dead.
+	if p.isSaidDead {
+		condition = cluster.Dead
+	}
+
 	// A dead node that is known only from its file counts as shut down, unless it may be asleep. It may have announced its shutdown
 	// while this node was offline.
-	fromFile := node.Boot == 0 && node.ID != ""
+	fromFile := node.Boot == 0 && node.ID != "" && !p.isHearsay
 	if fromFile {
 		leaving = condition == cluster.Dead && node.Sleep == nil
-		if lastSeen.IsZero() {
-			lastSeen = p.lastSeen
-		}
+	}
+	if lastSeen.IsZero() {
+		lastSeen = p.lastSeen
 	}
 
 	// Older versions do not report whether they are intermittent.

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -90,24 +91,20 @@ func (b *Builder) write(id cluster.NodeID, stopping bool) error {
 
 	condition, _, lastHeard := b.deps.Judge(id)
 	b.mu.Lock()
-	var last saved
-	if p := b.peers[id]; p != nil {
-		last.Node = p.entry
-		// After a restart, this node must not take a node that was shut down for one that sleeps or should be on.
-		if p.load.Leaving {
-			last.Node.Sleep = nil
-			last.Node.StaysOn = false
-		}
+	var p peer
+	if known := b.peers[id]; known != nil {
+		p = *known
 	}
 	b.mu.Unlock()
 
 	// A Boot of 0 means that the node has reported nothing since this one started, so its file stays as it is.
-	if last.Node.Boot == 0 {
+	if p.entry.Boot == 0 && !p.isHearsay {
 		return nil
 	}
 
+	last := saved{Node: p.lastEntry()}
 	if stopping || condition == cluster.Dead {
-		last.At = lastHeard
+		last.At = cmp.Or(lastHeard, p.lastSeen)
 	}
 	if err := os.MkdirAll(b.deps.Folder, 0o700); err != nil {
 		return err

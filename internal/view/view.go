@@ -64,16 +64,19 @@ type Deps struct {
 	Risk func(*cluster.Node) float64
 	// Mark decides which of the nodes sleep. The first node is this one. It may be nil.
 	Mark func([]*cluster.Node)
+	// Ask returns the result of Tell on a peer.
+	Ask func(ctx context.Context, peer, about cluster.NodeID) (Hearsay, error)
 	// Published is called after each new View. urgent means that the other nodes must hear of a change before the next heartbeat.
 	Published func(urgent bool)
 }
 
 // Builder builds a new View after each change. It is safe for concurrent use.
 type Builder struct {
-	deps    Deps
-	view    atomic.Pointer[cluster.View]
-	changed chan struct{} // signals that the View is out of date
-	saving  chan struct{} // signals that a node was added to unsaved
+	deps     Deps
+	view     atomic.Pointer[cluster.View]
+	changed  chan struct{} // signals that the View is out of date
+	saving   chan struct{} // signals that a node was added to unsaved
+	learning chan struct{} // signals that the View has a member without an entry
 
 	mu        sync.Mutex
 	peers     map[cluster.NodeID]*peer
@@ -84,6 +87,8 @@ type Builder struct {
 	election  election
 	entry     ownEntry
 	newStats  bool // another node has reported stats that the View lacks
+
+	learnUntil time.Time // when this node stops waiting for hearsay
 }
 
 // New returns a Builder with an empty View.
@@ -92,6 +97,7 @@ func New(deps Deps) *Builder {
 		deps:      deps,
 		changed:   make(chan struct{}, 1),
 		saving:    make(chan struct{}, 1),
+		learning:  make(chan struct{}, 1),
 		peers:     map[cluster.NodeID]*peer{},
 		unsaved:   map[cluster.NodeID]bool{},
 		restarted: map[cluster.NodeID]bool{},
@@ -130,9 +136,10 @@ func signal(c chan struct{}) {
 
 // Run publishes a new View after each Touch, and when a load or other stats have changed, until ctx ends.
 func (b *Builder) Run(ctx context.Context) {
-	var saving sync.WaitGroup
-	defer saving.Wait()
-	saving.Go(func() { b.keepSaving(ctx) })
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { b.keepSaving(ctx) })
+	background.Go(func() { b.keepLearning(ctx) })
 
 	ticker := periodic.NewTicker(ctx, loadEvery)
 	defer ticker.Stop()
@@ -271,6 +278,7 @@ func (b *Builder) rebuild() (before, now *cluster.View, urgent bool) {
 	isElecting := b.election.update(now)
 	now.Quorum = agreement.Quorum || isElecting
 	now.SetDesired(state.Models)
+	b.noteUnknown(b.View(), now)
 
 	before = b.view.Swap(now)
 	return before, now, urgent
