@@ -2,15 +2,14 @@ package models
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -35,26 +34,22 @@ const (
 // keepDamagedLayers saves a copy of each damaged text layer of one of the engine's models. If it fails, the model must stay.
 func (m *Models) keepDamagedLayers(name, digest string) error {
 	key := cluster.CanonicalModel(name)
-	for _, b := range m.blobsOf(digest) {
-		if b.IsWeights() {
-			continue
-		}
-
-		file, err := m.keepIfDamaged(b)
-		if err != nil {
-			// A fault has little room, so the reason comes without its paths.
-			why := err
-			if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-				why = pathErr.Err
-			}
-			m.reportLayer(key, b, fmt.Sprintf("no copy of the %s layer can be saved in the data directory: %v", layerKind(b), why))
+	model, _ := m.stock.Model(digest)
+	for _, b := range model.TextLayers() {
+		if err := m.keepIfDamaged(key, b); err != nil {
+			m.reportLayer(key, b, fmt.Sprintf("no copy of the %s layer can be saved in the data directory: %v", layerKind(b), withoutPaths(err)))
 			return fmt.Errorf("save a copy of the damaged %s layer of %s: %w", layerKind(b), key, err)
-		}
-		if file != "" {
-			m.reportLayer(key, b, fmt.Sprintf("a copy of the %s layer is in %s", layerKind(b), file))
 		}
 	}
 	return nil
+}
+
+// withoutPaths returns only the reason why a file operation has failed, because a fault has little room.
+func withoutPaths(err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
+	}
+	return err
 }
 
 // prepareReplacement returns an error unless a name may move to another model, which makes the engine delete the old model's files.
@@ -65,33 +60,34 @@ func (m *Models) prepareReplacement(name manifest.Name, old install.Held, newDig
 	return m.keepDamagedLayers(name.String(), old.Digest)
 }
 
-// keepIfDamaged returns the path of a layer's copy, or "" if it needs none. It reads the file, which may have changed since its last check.
-func (m *Models) keepIfDamaged(b manifest.Blob) (file string, err error) {
+// keepIfDamaged saves a copy of a damaged layer, and reports where. It reads the file, which may have changed since its last check.
+func (m *Models) keepIfDamaged(key string, b manifest.Blob) error {
 	content, err := m.readLayer(b.Digest)
 
 	// A node may lack the right to read a file, which is no sign of damage.
 	isPrivate := errors.Is(err, fs.ErrPermission) && !m.stock.Damaged()[b.Digest]
 	if isPrivate || errors.Is(err, fs.ErrNotExist) {
-		return "", nil
+		return nil
 	}
 	if err != nil {
-		return "", err
+		return err
+	}
+	if len(content) > maxKeptLayer || manifest.DigestOf(content) == b.Digest {
+		return nil
 	}
 
-	if len(content) > maxKeptLayer || manifest.DigestOf(content) == b.Digest {
-		return "", nil
+	file, err := m.damagedLayers.save(filepath.Join(m.deps.DataDir, damagedLayersDir), b, content)
+	if err != nil {
+		return err
 	}
-	return m.damagedLayers.save(filepath.Join(m.deps.DataDir, damagedLayersDir), b, content)
+	m.deps.Log.Warn("a text layer was edited or corrupted; a copy of it is kept", "model", key, "file", file)
+	m.reportLayer(key, b, fmt.Sprintf("a copy of the %s layer is in %s", layerKind(b), file))
+	return nil
 }
 
 // readLayer returns the content of a file in the engine's folder, but at most one byte more than maxKeptLayer.
 func (m *Models) readLayer(digest string) ([]byte, error) {
-	folder := m.readableFolder()
-	if folder == "" {
-		return nil, fs.ErrNotExist
-	}
-
-	file, err := folder.Open(digest)
+	file, err := m.stock.OpenUnchecked(digest)
 	if err != nil {
 		return nil, err
 	}
@@ -99,21 +95,20 @@ func (m *Models) readLayer(digest string) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(file, 0, maxKeptLayer+1))
 }
 
-// layerKind returns what a layer holds, such as "system" or "template". A manifest is untrusted, so only known words are used.
-func layerKind(b manifest.Blob) string {
-	kind := strings.TrimPrefix(path.Ext(b.MediaType), ".")
-	if slices.Contains([]string{"system", "template", "params", "messages", "license"}, kind) {
-		return kind
-	}
-	return "config"
+// layerKinds names the layers by their media type. A manifest is untrusted, so its own words must not get into a file's name.
+var layerKinds = map[string]string{
+	"application/vnd.ollama.image.system":   "system",
+	"application/vnd.ollama.image.template": "template",
+	"application/vnd.ollama.image.params":   "params",
+	"application/vnd.ollama.image.messages": "messages",
+	"application/vnd.ollama.image.license":  "license",
 }
 
+func layerKind(b manifest.Blob) string { return cmp.Or(layerKinds[b.MediaType], "config") }
+
 func (m *Models) reportLayer(key string, b manifest.Blob, text string) {
-	symptom := cluster.Symptom{Class: cluster.LayerDamaged, Model: key, Since: time.Now(), Text: text}
-	if isNew := m.damagedLayers.note(b.Digest, symptom); isNew {
-		m.deps.Log.Warn("a text layer was edited or corrupted", "model", key, "blob", short(b.Digest), "outcome", text)
-		m.deps.Changed()
-	}
+	m.damagedLayers.note(b.Digest, cluster.Symptom{Class: cluster.LayerDamaged, Model: key, Since: time.Now(), Text: text})
+	m.deps.Changed()
 }
 
 // DamagedLayers returns the symptoms that say where the damaged layers of the last day were saved, or why they were not.
@@ -136,16 +131,13 @@ type layerOutcome struct {
 func (d *damagedLayers) save(folder string, b manifest.Blob, content []byte) (file string, err error) {
 	d.saving.Lock()
 	defer d.saving.Unlock()
-	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return "", err
-	}
 
 	for n := 1; ; n++ {
 		file = filepath.Join(folder, fmt.Sprintf("%s-%s-%d.txt", layerKind(b), short(b.Digest), n))
 		earlier, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) {
 			// The folder may be new, so its own name must outlive a power failure too.
-			return file, errors.Join(atomicfile.Write(file, content), atomicfile.SyncFolder(filepath.Dir(folder)))
+			return file, errors.Join(os.MkdirAll(folder, 0o700), atomicfile.Write(file, content), atomicfile.SyncFolder(filepath.Dir(folder)))
 		}
 		if err != nil || bytes.Equal(earlier, content) {
 			return file, err
@@ -153,16 +145,14 @@ func (d *damagedLayers) save(folder string, b manifest.Blob, content []byte) (fi
 	}
 }
 
-// note records the outcome for a layer in place of its last one, and reports whether it differs from that.
-func (d *damagedLayers) note(digest string, symptom cluster.Symptom) (isNew bool) {
+// note records the outcome for a layer in place of its last one.
+func (d *damagedLayers) note(digest string, symptom cluster.Symptom) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	isNew = !slices.ContainsFunc(d.outcomes, func(o layerOutcome) bool { return o.symptom.Text == symptom.Text })
 	d.outcomes = slices.DeleteFunc(d.outcomes, func(o layerOutcome) bool { return o.digest == digest })
 	d.outcomes = append(d.outcomes, layerOutcome{digest: digest, symptom: symptom})
 	d.outcomes = d.outcomes[max(0, len(d.outcomes)-maxLayerSymptoms):]
-	return isNew
 }
 
 func (d *damagedLayers) symptoms() (list []cluster.Symptom) {

@@ -38,13 +38,6 @@ type Blob struct {
 	Size int64
 }
 
-// IsWeights reports whether a blob holds tensors. Any other blob holds text, such as a system prompt or a configuration.
-func (b Blob) IsWeights() bool {
-	return slices.Contains([]string{
-		WeightsMediaType, AdapterMediaType, TensorMediaType, "application/vnd.ollama.image.projector", "application/vnd.ollama.image.draft",
-	}, b.MediaType)
-}
-
 // Manifest lists the files of a model.
 type Manifest struct {
 	// Model is the SHA-256 of the manifest's bytes: 64 hexadecimal digits.
@@ -72,6 +65,14 @@ func (m Manifest) Size() (size int64) {
 // HasTensors reports whether the model has a blob for each tensor.
 func (m Manifest) HasTensors() bool {
 	return slices.ContainsFunc(m.Blobs, func(b Blob) bool { return b.MediaType == TensorMediaType })
+}
+
+// TextLayers returns the blobs that hold no weights, such as a system prompt, a template or the configuration.
+func (m Manifest) TextLayers() []Blob {
+	weights := []string{
+		WeightsMediaType, AdapterMediaType, TensorMediaType, "application/vnd.ollama.image.projector", "application/vnd.ollama.image.draft",
+	}
+	return slices.DeleteFunc(slices.Clone(m.Blobs), func(b Blob) bool { return slices.Contains(weights, b.MediaType) })
 }
 
 // Blob returns the blob with a digest.

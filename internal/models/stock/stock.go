@@ -296,9 +296,17 @@ func (s *Stock) Locked() bool {
 func (s *Stock) Open(digest string) (blob.Source, error) {
 	s.mu.Lock()
 	_, damaged := s.damaged[digest]
-	dir := s.folder
 	s.mu.Unlock()
-	if dir == nil || damaged {
+	if damaged {
+		return nil, fs.ErrNotExist
+	}
+	return s.OpenUnchecked(digest)
+}
+
+// OpenUnchecked opens a blob in the engine's folder, even if it is damaged.
+func (s *Stock) OpenUnchecked(digest string) (blob.Source, error) {
+	dir := s.Folder()
+	if dir == nil {
 		return nil, fs.ErrNotExist
 	}
 	return blob.Folder(dir.Dir()).Open(digest)
