@@ -141,7 +141,7 @@ var mayImport = map[string][]string{
 	"internal/models/manifest":     {"internal/cluster"},
 	"internal/models/registry":     {"internal/models/manifest"},
 	"internal/models/upstream":     {"internal/models/manifest"},
-	"internal/models/install":      {"internal/models/manifest"},
+	"internal/models/install":      {"internal/cluster", "internal/models/manifest"},
 	"internal/models/folder":       {"internal/models/manifest"},
 	"internal/models/gguf":         {"internal/models/manifest", "internal/cluster"},
 	"internal/models/registrytest": {"internal/models/manifest"},

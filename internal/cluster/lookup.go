@@ -39,8 +39,8 @@ func (v *View) Lookup(name string) (key, digest string) {
 		return base, ""
 	}
 
-	if match := digestName.FindStringSubmatch(key); match != nil {
-		if held, digest := v.withDigest(match[2]); digest != "" {
+	if id := IDIn(name); id != "" {
+		if held, digest := v.withDigest(id); digest != "" {
 			return held, digest
 		}
 	}
@@ -69,11 +69,27 @@ func (v *View) withDigest(prefix string) (key, digest string) {
 	return key, digest
 }
 
-// digestName matches a name that is a digest or the beginning of one. Its second group has the digits.
-var digestName = regexp.MustCompile(`^(sha256[-:])?([0-9a-f]{12,64})(:latest|:local)*$`)
+// digestName matches a digest or the beginning of one, which may follow the name of a runner. Its group has the digits.
+var digestName = regexp.MustCompile(`^(?:(?:mlx|mlxrunner|ggml|llama[._-]?cpp):)?(?:sha256[-:])?([0-9a-f]{12,64})(?::latest|:local)*$`)
+
+// IDIn returns the digits of a name that Ollama 0.40 may take for a model's ID, and otherwise "". An ID is the digest of a manifest,
+// or its first 12 digits or more.
+func IDIn(name string) string {
+	withoutSpaces := strings.Join(strings.Fields(name), "")
+	match := digestName.FindStringSubmatch(CanonicalModel(WithRegistry(withoutSpaces)))
+	if match == nil {
+		return ""
+	}
+	return match[1]
+}
 
 // DigestName reports whether Ollama 0.40 may interpret a name as the digest of a manifest.
-func DigestName(name string) bool { return digestName.MatchString(CanonicalModel(name)) }
+func DigestName(name string) bool { return IDIn(name) != "" }
+
+// WithRegistry completes a name such as "http:///library/m", whose empty host Ollama takes for its own registry.
+func WithRegistry(name string) string {
+	return strings.Replace(name, ":///", "://"+DefaultRegistry+"/", 1)
+}
 
 // WithoutLocal returns a name without the suffix ":local", which tells an Ollama not to use its cloud. An Ollama refuses a name with two
 // such suffixes, so that name stays as it is. So does the name of a cloud model.

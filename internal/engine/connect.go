@@ -28,7 +28,7 @@ const (
 
 // connections holds the HTTP clients that lead to an engine.
 type connections struct {
-	transport *http.Transport   // for streamed request bodies, protocol upgrades and HTTPS
+	transport *http.Transport   // for streamed request bodies, HTTPS, and requests that need a connection of their own
 	client    *roundtrip.Client // for all other requests, if the kind of engine has reuseAll
 	closing   *roundtrip.Client // for all other requests otherwise; it keeps no connections
 }
@@ -132,8 +132,9 @@ func (e *Engine) send(r *http.Request) (*http.Response, error) {
 	reuse := e.kind().reuse
 	hasStreamedBody := r.Body != nil && r.Body != http.NoBody && r.GetBody == nil
 	asksForUpgrade := r.Header["Upgrade"] != nil
-	if base.Scheme != "http" || hasStreamedBody || asksForUpgrade {
-		r.Close = reuse == reuseNone
+	needsOwnConnection := asksForUpgrade || r.Close
+	if base.Scheme != "http" || hasStreamedBody || needsOwnConnection {
+		r.Close = r.Close || reuse == reuseNone
 		resp, err := e.transport.RoundTrip(r)
 		return resp, blameProxy(err)
 	}

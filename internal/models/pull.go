@@ -55,6 +55,7 @@ func (m *Models) Pull(ctx context.Context, req Request, to func(record []byte) e
 		return err
 	}
 	p.sender = m.senderOf(ctx)
+	p.isUnaddressed = cluster.CallerOf(ctx).Unaddressed
 	return p.start(ctx, p.askAndObtain)
 }
 
@@ -82,6 +83,7 @@ type pull struct {
 	m               *Models
 	req             Request
 	sender          cluster.Sender
+	isUnaddressed   bool // unlike for the sender, this holds in a cluster of one node too, because keeping an original refuses nothing
 	name            manifest.Name
 	key             string // the canonical name
 	onDownloadBegun func() // is called when a download has begun

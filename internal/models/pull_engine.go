@@ -138,14 +138,9 @@ func (p *pull) pullWithEngine(ctx context.Context, earlierErr error) (final bool
 		return true, nil
 	}
 
-	// An Ollama whose client has left may still finish its pull.
 	final = gotManifest || isStopped(ctx, err)
-	engineErr, hasEnded := errors.AsType[*install.EngineError](err)
-	if final && !hasEnded {
-		p.kept.mustStay = true
-	}
-
-	if hasEnded && earlierErr == nil {
+	engineErr, isEngines := errors.AsType[*install.EngineError](err)
+	if isEngines && earlierErr == nil {
 		// Nothing else was tried, so the user gets the error that Ollama alone would give.
 		return final, cluster.Explained(err, plaintext.Line(engineErr.Text))
 	}
@@ -210,9 +205,7 @@ func (m *Models) runEnginePull(ctx context.Context, j *job) error {
 // awaitEnginePull makes a fetch wait while the engine pulls the same name by itself, and reports whether that pull brought the model.
 // Otherwise Ollama would merge the two downloads, and both would fail if the cluster's did.
 func (m *Models) awaitEnginePull(ctx context.Context, j *job) (arrived bool, err error) {
-	m.mu.Lock()
-	direct := m.jobs[target{name: j.name}]
-	m.mu.Unlock()
+	direct := m.enginePullOf(j.name)
 	if direct == nil {
 		return false, nil
 	}
@@ -224,4 +217,11 @@ func (m *Models) awaitEnginePull(ctx context.Context, j *job) (arrived bool, err
 	}
 	held, _ := m.localModel(j.name)
 	return direct.err == nil && held.Digest == j.digest, nil
+}
+
+// enginePullOf returns the job in which the engine pulls a name by itself, or nil.
+func (m *Models) enginePullOf(key string) *job {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.jobs[target{name: key}]
 }

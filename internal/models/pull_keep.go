@@ -22,18 +22,16 @@ const (
 
 // keptOriginal says what a pull has done for this node's original.
 type keptOriginal struct {
-	digest string        // the version that the pull has examined last
-	tag    manifest.Name // its second name; the zero value if it needs none
-	// mustStay says that the tag stays even if the pull replaces nothing: it is not this pull's, the user knows of it, or the engine may
-	// still be pulling.
-	mustStay bool
+	digest   string        // the version that the pull has examined last
+	tag      manifest.Name // its second name; the zero value if it needs none
+	wasThere bool          // this pull has not made the tag, so it never removes it
 }
 
 func (k keptOriginal) hasTag() bool { return k.tag != manifest.Name{} }
 
 // keepsOriginal reports whether the pull may replace this node's original, and must not destroy it.
 func (p *pull) keepsOriginal() bool {
-	actsAsOllama := p.req.Here && p.sender.IsAddressed()
+	actsAsOllama := p.req.Here && !p.isUnaddressed
 	return p.req.OpenPlacement && !actsAsOllama
 }
 
@@ -90,7 +88,7 @@ func (p *pull) keepOriginal(ctx context.Context, held cluster.Model, digest stri
 
 	m.deps.Log.Info("keeping an original under another tag, because a pull may replace it", "model", p.key, "as", name)
 	m.deps.Refresh(ctx)
-	p.kept = keptOriginal{digest: held.Digest, tag: name, mustStay: isThere}
+	p.kept = keptOriginal{digest: held.Digest, tag: name, wasThere: isThere}
 	return nil
 }
 
@@ -133,7 +131,6 @@ func (p *pull) reportKeptEarly() {
 	p.keptMu.Lock()
 	defer p.keptMu.Unlock()
 	if p.kept.hasTag() {
-		p.kept.mustStay = true
 		// The download goes on even if the user has left.
 		_ = p.warnOfTag()
 	}
@@ -173,16 +170,23 @@ func withoutScheme(name manifest.Name) manifest.Name {
 
 // undoKeep deletes the second tag if the pull has ended without replacing the original. In doubt the tag stays.
 func (p *pull) undoKeep(ctx context.Context) {
-	if !p.kept.hasTag() || p.kept.mustStay {
+	if !p.kept.hasTag() || p.kept.wasThere {
 		return
 	}
 
-	// Another pull of the name may rely on the same tag.
 	m := p.m
+	ending := m.enginePullOf(p.key)
+
+	// Another pull of the name may rely on the same tag.
 	m.keeping.Lock()
 	defer m.keeping.Unlock()
 	if m.isPulling(p.key) {
 		return
+	}
+
+	// Without a caller, the engine's own pull is ending. A fetch needs no wait, because it cannot replace an original without a claim.
+	if ending != nil {
+		<-ending.done
 	}
 
 	if err := m.install.UndoKeep(ctx, withoutScheme(p.name), p.kept.tag); err != nil {

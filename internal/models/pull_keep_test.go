@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -220,17 +221,51 @@ func TestAnOriginalIsKeptIfTheRegistryFailsToConfirmIt(t *testing.T) {
 	}
 }
 
-func TestConnectPullsAsOllamaAloneInAClusterOfOneNode(t *testing.T) {
-	simulate(t, func(t *testing.T) {
+func TestAPullKeepsAnOriginalInAClusterOfOneNode(t *testing.T) {
+	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
 		g := newGroup(t, "a")
 		latest := g.publish("m", some(3000, 1), some(300, 2))
-		n := g.start(func(n *member) { n.file("m", some(2000, 7), some(200, 8)) })[0]
+		var original manifest.Manifest
+		n := g.start(func(n *member) { original = n.file("m", some(2000, 7), some(200, 8)) })[0]
 
-		way := pullWays["connect"]
-		if _, err := n.pullAs(t.Context(), way.caller, way.request, "m"); err != nil {
+		if _, err := pull(n, "m"); err != nil {
 			t.Fatal(err)
 		}
 		n.holdsStill("m", latest)
-		n.expectNames("m:latest")
+		n.holdsStill("m:latest-original", original)
 	})
+}
+
+func TestACancelledPullLeavesNoKeptTag(t *testing.T) {
+	for name, tc := range map[string]struct {
+		caller  cluster.Caller
+		request Request
+	}{
+		"ollamamax pull": pullWays["ollamamax pull"],
+		"connect":        pullWays["connect"],
+		"the web UI":     {request: Request{OpenPlacement: true, Detach: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				n, original := withOriginal(t, "m")
+				n.g.publish("m", some(30000, 1), some(300, 2))
+				n.g.registry.Set(registrytest.Faults{BytesPerSecond: 200})
+				var pulling sync.WaitGroup
+				pulling.Go(func() { _, _ = n.pullAs(t.Context(), tc.caller, tc.request, "m") })
+
+				time.Sleep(20 * time.Second)
+				n.expectNames("m:latest", "m:latest-original")
+				if err := n.CancelPull(t.Context(), "m"); err != nil {
+					t.Fatal(err)
+				}
+				pulling.Wait()
+
+				time.Sleep(4 * time.Minute)
+				if held, _ := n.localModel("m:latest"); held.Digest != original.Model {
+					t.Errorf("got the version %.8q, want the original %.8q", held.Digest, original.Model)
+				}
+				n.expectNames("m:latest")
+			})
+		})
+	}
 }

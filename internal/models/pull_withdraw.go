@@ -75,7 +75,11 @@ func (m *Models) withdraw(ctx context.Context, r *runningPull, why string) {
 
 // isDownloaded reports whether any node has this version of a model.
 func (m *Models) isDownloaded(key, digest string) bool {
-	return slices.ContainsFunc(m.deps.View().Replicas(key), func(r cluster.Replica) bool { return r.Model.ModelDigest() == digest })
+	return hasVersion(m.deps.View().Replicas(key), digest)
+}
+
+func hasVersion(replicas []cluster.Replica, digest string) bool {
+	return slices.ContainsFunc(replicas, func(r cluster.Replica) bool { return r.Model.ModelDigest() == digest })
 }
 
 func (m *Models) apply(ctx context.Context, c cluster.Command) error {
@@ -165,10 +169,11 @@ func (m *Models) stopPulls(key string) (stopped stoppedPulls) {
 		stopped.Undo = &u
 	}
 
+	replicas := m.deps.View().Replicas(key)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range m.pulls {
-		if r.key == key && (r.digest == "" || !m.isDownloaded(key, r.digest)) {
+		if r.key == key && (r.digest == "" || !hasVersion(replicas, r.digest)) {
 			r.stop(ErrCancelled)
 			stopped.Count++
 		}

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -56,6 +57,9 @@ func (i *Installer) send(ctx context.Context, method, route string, body any) (*
 		return nil, fmt.Errorf("call the engine: %w", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
+
+	// A connection that may be half closed cannot be used again: see hangUpAfter.
+	req.Close = ctx.Value(mayHangUp{}) != nil
 	return i.roundTrip(req)
 }
 
@@ -179,11 +183,32 @@ func (i *Installer) Delete(ctx context.Context, name string) error {
 
 // deleteName deletes a name. A missing name is no error.
 func (i *Installer) deleteName(ctx context.Context, name manifest.Name) error {
+	if err := i.mustBeNoID(ctx, name); err != nil {
+		return err
+	}
+
 	err := i.do(ctx, http.MethodDelete, "/api/delete", map[string]string{"model": name.String()})
 	if err != nil && !errors.Is(err, ErrNoModel) {
 		return fmt.Errorf("delete name %s: %w", i.redactedName(name), err)
 	}
 	return nil
+}
+
+// mustBeNoID returns an error if a name is also the ID of a model with another name. Ollama would delete that one instead.
+func (i *Installer) mustBeNoID(ctx context.Context, name manifest.Name) error {
+	id := cluster.IDIn(name.String())
+	if id == "" {
+		return nil
+	}
+
+	models, err := i.list(ctx)
+	for _, m := range models {
+		hasID := strings.HasPrefix(strings.TrimPrefix(m.Digest, "sha256:"), id)
+		if hasID && cluster.CanonicalModel(m.Name) != cluster.CanonicalModel(name.String()) {
+			return fmt.Errorf("delete name %s: Ollama would take it for the ID of %s, so it stays as long as that model does", name, m.Name)
+		}
+	}
+	return err
 }
 
 // listedModel is a model in the engine's list.

@@ -2,7 +2,9 @@ package install
 
 import (
 	"context"
+	"errors"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -15,8 +17,12 @@ func (i *Installer) Keep(ctx context.Context, name, as manifest.Name) error {
 	return i.copy(ctx, name, as)
 }
 
-// UndoKeep deletes the second name if both still belong to the same model.
+// UndoKeep deletes the second name if both still belong to the same model, and every earlier PullOwn of the first has surely ended.
 func (i *Installer) UndoKeep(ctx context.Context, name, as manifest.Name) error {
+	if _, mayGoOn := i.unendedPulls.Load(cluster.CanonicalModel(name.String())); mayGoOn {
+		return errors.New("the engine may still finish its pull")
+	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if err := i.lock(ctx); err != nil {

@@ -146,7 +146,7 @@ func (i *Installer) downloadOnce(ctx context.Context, own Own, progress func([]b
 	}
 
 	for try := 1; ; try++ {
-		err := i.stream(ctx, "/api/pull", request, onRecord)
+		err := i.streamOwnPull(ctx, own.From, request, onRecord)
 		if try == pullTries || !joinedCancelledDownload(err) {
 			return err
 		}
