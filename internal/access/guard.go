@@ -134,7 +134,7 @@ func (route *guardedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	// A caller who sends a key gets only its rights, even where no key is needed.
-	isUnaddressed := r.Header[cluster.UnaddressedHeader] != nil
+	isUnaddressed := r.Header[cluster.UnaddressedHeader] != nil || isSentToCluster(r)
 	if err == nil {
 		caller.Unaddressed = isUnaddressed
 		route.serveIdentified(w, r, caller)
@@ -158,7 +158,11 @@ func (route *guardedRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if isTrusted := route.management && g.cfg.trusts(r); isTrusted || isUnaddressed {
-		r = r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{Trusted: isTrusted, Unaddressed: isUnaddressed}))
+		// AsOllama may have marked the caller already.
+		caller = cluster.CallerOf(r.Context())
+		caller.Trusted = isTrusted
+		caller.Unaddressed = isUnaddressed
+		r = r.WithContext(cluster.WithCaller(r.Context(), caller))
 	}
 	route.serveAllowed(w, r)
 }
@@ -359,6 +363,7 @@ func callerOf(k cluster.Key) cluster.Caller {
 	return cluster.Caller{
 		User:       k.User,
 		Key:        k.ID,
+		FirstKey:   k.FirstID,
 		Role:       k.Role,
 		Models:     models,
 		Limits:     k.Limits,

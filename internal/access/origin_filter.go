@@ -238,9 +238,6 @@ func isMemberOrigin(origin string, members []string) bool {
 	})
 }
 
-// clusterName is the mDNS name of the whole cluster, which package localname announces.
-const clusterName = "ollamamax.local"
-
 // matches compares an origin with a pattern that may contain one "*".
 func matches(pattern, origin string) bool {
 	head, tail, wild := strings.Cut(pattern, "*")

@@ -189,6 +189,8 @@ func (c Command) kind() (kind string, count int) {
 // have that format or a newer one.
 func (c Command) Format() int {
 	switch {
+	case c.CreateKey != nil && c.CreateKey.Key.FirstID != "":
+		return rotationFormat
 	case c.Place != nil && len(c.Place.Replaces) > 0:
 		return consentFormat
 	case c.Configure != nil || (c.Restore != nil && len(c.Restore.Settings) > 0):

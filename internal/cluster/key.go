@@ -76,6 +76,8 @@ type Key struct {
 	CreatedAt time.Time `json:"created_at"`
 	// ExpiresAt is the zero time for a key that never expires.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// FirstID is the id that the key had before its first rotation, or "". See Caller.CreatorID.
+	FirstID string `json:"first_id,omitempty"`
 }
 
 // CreateKey adds a key.
@@ -194,6 +196,8 @@ func (c *CreateKey) malformed() string {
 		return "the kind is malformed"
 	case !k.ExpiresAt.IsZero() && !validTime(k.ExpiresAt):
 		return "the expiry is out of range"
+	case k.FirstID != "" && !LooksLikeKeyID(k.FirstID):
+		return "the first id is malformed"
 	case c.Invitation != nil:
 		// The key gets its user and rights from the invitation.
 		return ""
@@ -300,6 +304,7 @@ func ValidPattern(pattern string) bool {
 type Caller struct {
 	User     string // "" if the node does not ask for keys
 	Key      string // the id of the key
+	FirstKey string // Key.FirstID
 	Role     UserRole
 	Models   []string // as in Key, without BarPattern
 	Limits   []Limit  // as in Key
@@ -310,7 +315,7 @@ type Caller struct {
 	Trusted bool
 	// OnOllamaPort marks a caller of the port that the node has taken over from Ollama.
 	OnOllamaPort bool
-	// Unaddressed marks a caller who has not chosen this node. See UnaddressedHeader.
+	// Unaddressed marks a caller who has not chosen this node: one with UnaddressedHeader, or one who has used the cluster's mDNS name.
 	Unaddressed bool
 }
 

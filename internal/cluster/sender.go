@@ -8,13 +8,13 @@ const UnaddressedHeader = "X-Ollamamax-Unaddressed"
 // Creator identifies who sent a create or a copy.
 type Creator struct {
 	Node NodeID `json:"node,omitempty"` // the entry node; "" if the command was addressed to no machine
-	Key  string `json:"key,omitempty"`  // the id of the API key, if there was one
+	Key  string `json:"key,omitempty"`  // Caller.CreatorID, or keyless
 }
 
 // Is reports whether two creators have the same entry node or the same API key. An unknown creator matches nobody.
 func (c Creator) Is(other Creator) bool {
 	sameNode := c.Node != "" && c.Node == other.Node
-	sameKey := c.Key != "" && c.Key != keyless && c.Key == other.Key
+	sameKey := c.Key != "" && c.Key == other.Key
 	return sameNode || sameKey
 }
 
@@ -24,24 +24,32 @@ type Sender struct {
 	OnOllamaPort bool // the command speaks only for its machine
 }
 
-// keyless takes the place of a key's id in an unaddressed command without an API key, so that its Creator is not taken for one
-// that an older release has left unrecorded. It matches nobody.
+// keyless takes the place of a key's id in an unaddressed command without an API key. Nothing tells the senders of such commands apart,
+// so they count as one creator. On nodes of 0.9.0, it matches nobody.
 const keyless = "none"
 
 // SenderOf returns the Sender for a caller of an entry node.
 func (v *View) SenderOf(entry NodeID, caller Caller) Sender {
+	sender := Sender{Creator: Creator{Node: entry, Key: caller.CreatorID()}, OnOllamaPort: caller.OnOllamaPort}
+
 	// MachineKey stands for a different user on each machine.
-	key := caller.Key
-	if key == MachineKey {
-		key = ""
+	if sender.Key == MachineKey {
+		sender.Key = ""
+	}
+	if !caller.Unaddressed {
+		return sender
 	}
 
 	// In a cluster of one node, there is no machine to choose.
-	if caller.Unaddressed && len(v.Nodes) > 1 {
-		return Sender{Creator: Creator{Key: cmp.Or(key, keyless)}}
+	sender.Key = cmp.Or(sender.Key, keyless)
+	if len(v.Nodes) > 1 {
+		sender.Node = ""
 	}
-	return Sender{Creator: Creator{Node: entry, Key: key}, OnOllamaPort: caller.OnOllamaPort}
+	return sender
 }
+
+// CreatorID returns the id under which the caller's API key creates models. A rotation does not change it.
+func (c Caller) CreatorID() string { return cmp.Or(c.FirstKey, c.Key) }
 
 // IsAddressed reports whether the user has chosen the entry node.
 func (s Sender) IsAddressed() bool { return s.Node != "" }

@@ -14,7 +14,7 @@ import (
 
 // StateFormat is the version of the JSON that Encode writes. DecodeState reads this version and all older ones.
 // It refuses a newer one, because it would lose the fields that it does not know.
-const StateFormat = 12
+const StateFormat = 13
 
 // OldestPeerFormat is the StateFormat of 0.2.0, the oldest version that can be in one cluster with this one.
 const OldestPeerFormat = restoreFormat
@@ -31,6 +31,7 @@ const (
 	rightsFormat    = 10 // changing the rights of keys
 	settingsFormat  = 11 // cluster settings
 	consentFormat   = 12 // consent to replace replicas that users added
+	rotationFormat  = 13 // the first id of a rotated key
 )
 
 // State is everything that the cluster agrees on. A published State is immutable: Apply returns the next one.

@@ -55,6 +55,33 @@ func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
 	}
 }
 
+func TestARotationRecordsTheFirstIDOnlyIfItIsNeededAndAllNodesKnowIt(t *testing.T) {
+	for _, tc := range []struct {
+		role   string
+		format int
+		want   string
+	}{
+		{"operator", cluster.StateFormat, idOf("bob")},
+		{"user", cluster.StateFormat, ""},
+		{"operator", 12, ""},
+	} {
+		k := newKeyring(t, tc.format)
+		k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", `{"role":"`+tc.role+`"}`)
+
+		id := idOf("bob")
+		for range 2 {
+			status, text := k.ask(t, cluster.Caller{}, "POST /api/v1/keys/"+id+"/rotate", `{"grace":"1h"}`)
+			id = idOf(gjson.Get(text, "key.key").Str)
+			if got := k.state.Keys[id].FirstID; status != 201 || got != tc.want {
+				t.Errorf("%+v: got status %d and the first id %q", tc, status, got)
+			}
+		}
+		if rulesOutOlder := k.state.LeastFormat > 12; rulesOutOlder != (tc.want != "") {
+			t.Errorf("%+v: got the State format %d, want a new one only with a first id", tc, k.state.LeastFormat)
+		}
+	}
+}
+
 func TestAGracePeriodDoesNotBringBackARemovedUser(t *testing.T) {
 	k := newKeyring(t, cluster.StateFormat)
 	k.between = func() { // another admin, on another node

@@ -11,7 +11,7 @@ import (
 // Who has sent a create or a copy decides what it may replace, and who may later delete the model. So the node that makes the model
 // must learn that.
 
-// creatorHeader carries the id of the client's API key in a create or a copy for another node.
+// creatorHeader carries the client's Caller.CreatorID in a create or a copy for another node.
 const creatorHeader = "X-Ollamamax-Creator"
 
 type peersCaller struct{}
@@ -33,7 +33,7 @@ func setCreatorHeader(r *http.Request) {
 	}
 
 	caller := cluster.CallerOf(r.Context())
-	r.Header.Set(creatorHeader, caller.Key)
+	r.Header.Set(creatorHeader, caller.CreatorID())
 	if caller.Unaddressed {
 		r.Header.Set(cluster.UnaddressedHeader, "1")
 	}
