@@ -184,15 +184,19 @@ const (
 	onOllamasPort  wayIn = "port 11434"
 	onNodesPort    wayIn = "port 11435"
 	throughConnect wayIn = "connect"
+	atClusterName  wayIn = "ollamamax.local:11435"
+	atNameOnPort   wayIn = "ollamamax.local:11434"
 	withCLI        wayIn = "ollamamax"
 	withSavedKey   wayIn = "ollamamax with the saved key"
 	inWebUI        wayIn = "web UI"
 )
 
 var (
-	ollamasWays = []wayIn{onOllamasPort, onNodesPort, throughConnect}
-	allWays     = []wayIn{onOllamasPort, onNodesPort, throughConnect, withCLI, withSavedKey, inWebUI}
+	ollamasWays = []wayIn{onOllamasPort, onNodesPort, throughConnect, atClusterName, atNameOnPort}
+	allWays     = append([]wayIn{withCLI, withSavedKey, inWebUI}, ollamasWays...)
 )
+
+func (w wayIn) isOllamasPort() bool { return w == onOllamasPort || w == atNameOnPort }
 
 // modelCommand is a command as it is typed after `ollama` or `ollamamax`.
 type modelCommand string
@@ -218,6 +222,8 @@ var commandsOf = map[wayIn][]modelCommand{
 	onOllamasPort:  {rmModel, pullIt, createIt, copyToIt},
 	onNodesPort:    {rmModel, pullIt, createIt, copyToIt},
 	throughConnect: {rmModel, pullIt, createIt, copyToIt},
+	atClusterName:  {rmModel, pullIt, createIt, copyToIt},
+	atNameOnPort:   {rmModel, pullIt, createIt, copyToIt},
 	withCLI: {
 		rmModel, rmDeclined, rmConfirmed, pullIt, pullToPC, updateIt, updateConfirmed,
 		placeOnMac, removeReplicaOnPC, moveToMac, removePC, pcLeaves,
@@ -324,7 +330,7 @@ func (h *household) call(way wayIn, entry, user, method, path string, body any) 
 	base := n.URL()
 	key := h.keys[user]
 	switch way {
-	case onOllamasPort:
+	case onOllamasPort, atNameOnPort:
 		base, key = "http://"+takenPort, ""
 	case throughConnect:
 		host, base, key = h.laptop(entry, user).host, "http://"+ollamaAddress, ""
@@ -337,6 +343,9 @@ func (h *household) call(way wayIn, entry, user, method, path string, body any) 
 	request, err := http.NewRequestWithContext(h.Context(), method, base+path, strings.NewReader(string(text)))
 	h.must(err)
 	maps.Copy(request.Header, h.header)
+	if way == atClusterName || way == atNameOnPort {
+		request.Host = string(way)
+	}
 	request.Header.Set("Content-Type", "application/json")
 	if key != "" {
 		request.Header.Set("Authorization", "Bearer "+key)
@@ -403,7 +412,7 @@ func (h *household) stores() stores {
 		for _, file := range files {
 			manifest, err := os.ReadFile(file)
 			h.must(err)
-			name := filepath.Base(filepath.Dir(file)) + ":" + filepath.Base(file)
+			name := strings.ToLower(filepath.Base(filepath.Dir(file)) + ":" + filepath.Base(file))
 			all[node][name] = "damaged"
 			if hasAllFiles(dir, manifest) {
 				all[node][name] = fmt.Sprintf("%x", sha256.Sum256(manifest))

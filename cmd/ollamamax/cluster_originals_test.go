@@ -18,8 +18,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
-// The first test in this file crosses every origin of a model with every command and every way in. The model in question is always on
-// the node pc. What the test expects follows from the guide to models. It looks only at the commands' output and into the Ollamas' folders.
+// The first test in this file crosses every origin of a model with every command, way in and spelling. The model in question is always
+// on the node pc. What the test expects follows from the guide to models. It looks only at the commands' output and into the Ollamas' folders.
 // cluster_household_test.go says how each origin comes about, and how each command is sent.
 
 // trial is one command for one model.
@@ -29,6 +29,8 @@ type trial struct {
 	way     wayIn
 	entry   string // the node at which the command enters
 	user    string // whose API key it has, unless it comes through port 11434
+
+	spelling spelling
 
 	model   string
 	version string // the digest that pc has before the command
@@ -42,14 +44,16 @@ func (x *trial) String() string {
 
 func (x *trial) isOriginal() bool { return x.origin != replicated && x.origin != pulledHere }
 
-// choosesNoMachine reports whether connect has chosen the entry node, so that the user has not.
-func (x *trial) choosesNoMachine() bool { return x.way == throughConnect || x.way == withSavedKey }
+// choosesNoMachine reports whether connect or mDNS has chosen the entry node, so that the user has not.
+func (x *trial) choosesNoMachine() bool {
+	return slices.Contains([]wayIn{throughConnect, withSavedKey, atClusterName, atNameOnPort}, x.way)
+}
 
 func (x *trial) isAddressedToPC() bool { return x.entry == "pc" && !x.choosesNoMachine() }
 
 func (x *trial) isFromCreator() bool {
 	creator := creators[x.origin]
-	hasSameKey := x.user == creator.user && x.way != onOllamasPort
+	hasSameKey := x.user == creator.user && !x.way.isOllamasPort()
 	hasSameEntry := x.entry == creator.entry && !x.choosesNoMachine()
 	return hasSameKey || hasSameEntry
 }
@@ -131,9 +135,14 @@ func (x *trial) fatesOfRm() []fate {
 	case x.way == withSavedKey:
 		// The command asks for --everywhere.
 		return []fate{stays}
+	case x.spelling.isID() && !x.choosesNoMachine():
+		// Only the entry node's Ollama gets the command.
+		return staysUnless(x.entry == "pc", goes)
 	case x.isAddressedToPC() || x.isFromCreator():
 		return []fate{goes}
-	case x.way == onOllamasPort:
+	case x.way == atNameOnPort && x.entry == "pc":
+		return staysUnless(!x.isOriginal(), goes)
+	case x.way.isOllamasPort():
 		return staysUnless(x.origin == replicated, goes)
 	}
 	return staysUnless(!x.isOriginal(), goes)
@@ -159,7 +168,7 @@ func (x *trial) fatesOfCreate() []fate {
 	case x.isAddressedToPC() || x.origin == replicated:
 		return []fate{isReplaced}
 	case x.origin == pulledHere:
-		return staysUnless(x.way != onOllamasPort, isReplaced)
+		return staysUnless(!x.way.isOllamasPort() || x.entry == "pc", isReplaced)
 	}
 
 	// A model that was created on its entry node is replaced only there.
@@ -171,21 +180,23 @@ func TestAnOriginalSurvivesEveryCommandThroughEveryWayIn(t *testing.T) {
 	needsNoService(t)
 	for _, way := range allWays {
 		for _, command := range commandsOf[way] {
-			t.Run(string(way)+"/"+string(command), func(t *testing.T) {
-				// Commands find the saved key through $HOME, which parallel tests cannot set.
-				if way != withSavedKey {
-					t.Parallel()
-				}
-				clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
-					runTrials(startHousehold(t, c), trialsOf(way, command))
+			for _, spelled := range spellingsOf(way, command) {
+				t.Run(string(way)+"/"+string(command)+"/"+string(spelled), func(t *testing.T) {
+					// Commands find the saved key through $HOME, which parallel tests cannot set.
+					if way != withSavedKey {
+						t.Parallel()
+					}
+					clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+						runTrials(startHousehold(t, c), trialsOf(way, command, spelled))
+					})
 				})
-			})
+			}
 		}
 	}
 }
 
 // trialsOf returns a trial for each origin, entry node and user that can make a difference. Each has a model of its own.
-func trialsOf(way wayIn, command modelCommand) (trials []*trial) {
+func trialsOf(way wayIn, command modelCommand, spelled spelling) (trials []*trial) {
 	for _, origin := range allOrigins {
 		creator := creators[origin]
 		entries := []string{"mac", "pc"}
@@ -200,14 +211,16 @@ func trialsOf(way wayIn, command modelCommand) (trials []*trial) {
 		// The creator has rights of its own only in these commands.
 		users := []string{"bob"}
 		knowsCreators := slices.Contains([]modelCommand{rmModel, pullIt, createIt, copyToIt}, command)
-		if creator.user != "" && way != onOllamasPort && knowsCreators {
+		if creator.user != "" && !way.isOllamasPort() && knowsCreators {
 			users = append(users, creator.user)
 		}
 
 		for _, entry := range entries {
 			for _, user := range users {
-				model := fmt.Sprintf("m:%d", len(trials))
-				trials = append(trials, &trial{origin: origin, command: command, way: way, entry: entry, user: user, model: model})
+				trials = append(trials, &trial{
+					origin: origin, command: command, way: way, entry: entry, user: user,
+					spelling: spelled, model: fmt.Sprintf("m%d:latest", len(trials)),
+				})
 			}
 		}
 	}
@@ -232,7 +245,7 @@ func runTrials(h *household, trials []*trial) {
 	}
 
 	for _, x := range trials {
-		x.result = h.send(x.way, x.entry, x.user, x.command, x.model)
+		x.result = h.send(x.way, x.entry, x.user, x.command, x.spelling.of(x.model, x.version))
 	}
 	time.Sleep(settling)
 
@@ -296,7 +309,7 @@ func (x *trial) faultOnMac(after stores) string {
 }
 
 func (x *trial) faultInOutput(after stores) string {
-	isRefusal := x.result.hasFailed && x.way == throughConnect && x.command != pullIt
+	isRefusal := x.result.hasFailed && x.choosesNoMachine() && slices.Contains(ollamasWays, x.way) && x.command != pullIt
 	switch {
 	case after["pc"][x.keptTag()] != "" && !strings.Contains(x.result.output, x.keptTag()):
 		return "got no word of the kept tag, want " + x.keptTag() + " in the output"

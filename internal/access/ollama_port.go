@@ -30,7 +30,7 @@ func AsOllama(n netx.Network, origins []string, loopback bool, next, direct http
 		// The subprotocol of a WebSocket may carry a session.
 		r.Header.Del("Sec-Websocket-Protocol")
 
-		// A command on this port is always addressed to this machine.
+		// Only the cluster's name makes a command on this port unaddressed.
 		r.Header.Del(cluster.UnaddressedHeader)
 		r.Header.Set("X-Fallback", "no")
 		next.ServeHTTP(w, r.WithContext(cluster.WithCaller(r.Context(), cluster.Caller{OnOllamaPort: true})))

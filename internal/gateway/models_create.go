@@ -16,9 +16,9 @@ import (
 func (req *request) newModel() string {
 	switch req.route.path {
 	case dialect.CreateRoute:
-		return req.fields.Model
+		return cluster.WithRegistry(req.fields.Model)
 	case dialect.CopyRoute:
-		return req.fields.Destination
+		return cluster.WithRegistry(req.fields.Destination)
 	}
 	return ""
 }
@@ -160,7 +160,7 @@ func (g *Gateway) mustSpareOriginal(ctx context.Context, req *request) error {
 		return nil
 	}
 	return refuse(http.StatusConflict, fmt.Sprintf(
-		"model '%s' is an original on %s, and a command through `ollamamax connect` does not overwrite it: "+
+		"model '%s' is an original on %s, and a command through `ollamamax connect` or ollamamax.local does not overwrite it: "+
 			"choose another name, or run the command on %[2]s", name, self.Name))
 }
 

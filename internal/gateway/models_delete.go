@@ -59,18 +59,22 @@ func (g *Gateway) delete(x *exchange) {
 	}
 }
 
-// deleteOnOwnEngine passes a deletion that Models has not handled to this node's engine.
+// deleteOnOwnEngine passes a deletion that Models has not handled to this node's engine, if it is addressed to this machine. The engine
+// protects no original, and may know a spelling that the node does not.
 func (g *Gateway) deleteOnOwnEngine(x *exchange, req *request) {
 	v := g.deps.View()
 	self := v.SelfNode()
 	_, isHere := self.Model(req.Key())
 	isInCluster := len(v.Replicas(req.Model)) > 0
 	isOnlyElsewhere := isInCluster && !isHere
+	mayPassOn := self.Engine.Has(req.Path) && g.senderOf(x.ctx).IsAddressed()
 
 	switch {
-	case self.Engine.Has(req.Path) && !isOnlyElsewhere:
+	case mayPassOn && !isOnlyElsewhere:
 		isOwnEngine := func(t cluster.Target) bool { return t.ID() == self.Main().ID() }
 		g.onEveryEngine(x, req, isOwnEngine)
+	case req.has(dialect.WrongType):
+		g.fail(x, badRequest("model is required and must be a string"))
 	case isInCluster:
 		// Only engines that cannot delete have the model.
 		g.fail(x, noCandidate(v, req))

@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"net/http"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
@@ -11,10 +12,10 @@ import (
 
 // lookUp resolves the client's name for the model, which may be another spelling or a digest, as Ollama would.
 func (d *draft) lookUp(v *cluster.View) {
-	// For a change, the engine resolves the name itself, because only it knows what a digest would delete.
+	// A change never gets another name for a digest, which stands for all of the model's names.
 	if d.route.changes() {
 		if path := d.route.path; path == dialect.PullRoute || path == dialect.DeleteRoute {
-			d.Model = cluster.WithoutLocal(d.Model)
+			d.Model = cluster.WithRegistry(cluster.WithoutLocal(strings.TrimSpace(d.Model)))
 		}
 		d.Canonical = cluster.CanonicalModel(d.Model)
 		return

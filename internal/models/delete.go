@@ -20,9 +20,18 @@ import (
 // A caller on Ollama's port speaks only for this machine (delete_here.go). Any other one deletes the model on all nodes, except the
 // originals that it did not create. If the command is addressed to this machine, its original goes too. Nodes that are offline follow
 // when they come back. Without a quorum, a model that this node lacks is not deleted.
+//
+// Only a command that is addressed to no machine may name a model by its ID (delete_unaddressed.go).
 func (m *Models) Delete(ctx context.Context, name string) (kept []string, err error) {
 	// The owner may have changed the model directly in Ollama since the last poll.
 	m.deps.Refresh(ctx)
+	if !m.senderOf(ctx).IsAddressed() {
+		return m.deleteUnaddressed(ctx, name)
+	}
+	return m.deleteByName(ctx, name)
+}
+
+func (m *Models) deleteByName(ctx context.Context, name string) (kept []string, err error) {
 	if cluster.CallerOf(ctx).OnOllamaPort {
 		return m.deleteForMachine(ctx, name)
 	}

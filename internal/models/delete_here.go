@@ -16,6 +16,12 @@ import (
 func (m *Models) deleteForMachine(ctx context.Context, name string) (kept []string, err error) {
 	key := cluster.CanonicalModel(name)
 	d := m.planDeletion(ctx, name, cluster.OnlyUnasked(name))
+
+	// A command that is addressed to no machine can neither delete this one's original, nor speak for its owner.
+	if self := m.nameOf(m.deps.Self); slices.Contains(d.others, self) {
+		return nil, originalsStay(name, []string{self})
+	}
+
 	hasAsked := slices.ContainsFunc(m.Asks(), isMachinesAsk(key)) || len(d.created) > 0
 	if !d.isHere {
 		return m.deleteLandedElsewhere(ctx, d, hasAsked)

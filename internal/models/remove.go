@@ -107,7 +107,22 @@ func (m *Models) removeFromOllama(ctx context.Context, name manifest.Name, held 
 			m.deps.Log.Warn("cannot unload a model before deleting it", "model", key, "err", err)
 		}
 	}
-	return m.install.Remove(ctx, name, held)
+	return m.install.Remove(ctx, m.asListed(name), held)
+}
+
+// asListed returns a name as the engine lists it. Since 0.40, Ollama's registry has two hosts that mean the same.
+func (m *Models) asListed(name manifest.Name) manifest.Name {
+	listed := name
+	for _, model := range m.deps.View().SelfNode().Models {
+		parsed, err := manifest.ParseName(model.Name)
+		if parsed.Equal(name) {
+			return name
+		}
+		if err == nil && cluster.CanonicalModel(model.Name) == cluster.CanonicalModel(name.String()) {
+			listed = parsed
+		}
+	}
+	return listed
 }
 
 // mayRemove returns an error unless the cluster agreed that the model is deleted, or another node can serve the model.

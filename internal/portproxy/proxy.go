@@ -110,6 +110,10 @@ func (p *Proxy) roundTrip(r *http.Request) (*http.Response, error) {
 
 // bypass sends a request to Ollama, which checks its Origin and its Host.
 func (p *Proxy) bypass(r *http.Request) (*http.Response, error) {
+	if access.ChangesClustersModels(r) {
+		return nil, errNeedsNode
+	}
+
 	// On an address of the network, Ollama would admit any Host, and the pages of that host. Now it listens on loopback.
 	if !p.cfg.OnLoopback {
 		scheme, host, _ := strings.Cut(r.Header.Get("Origin"), "://")
@@ -128,8 +132,10 @@ func (p *Proxy) bypass(r *http.Request) (*http.Response, error) {
 }
 
 var (
-	errBadBody  = errors.New("cannot read the request's body")
-	errNoOllama = errors.New("neither Ollama nor OllamaMax responds on this machine: see `systemctl status ollama ollamamax`")
+	errBadBody   = errors.New("cannot read the request's body")
+	errNoOllama  = errors.New("neither Ollama nor OllamaMax responds on this machine: see `systemctl status ollama ollamamax`")
+	errNeedsNode = errors.New("OllamaMax is down on this machine, so nothing was changed: " +
+		"try again in a minute, or put a machine's own name into OLLAMA_HOST")
 )
 
 // fail responds to a request that has got no response.
@@ -144,6 +150,9 @@ func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, err error) {
 	switch {
 	case errors.Is(err, errBadBody):
 		status = http.StatusBadRequest
+		message = err.Error()
+	case errors.Is(err, errNeedsNode):
+		status = http.StatusServiceUnavailable
 		message = err.Error()
 	case errors.Is(err, errNoOllama):
 		w.Header().Set(BypassHeader, "1")

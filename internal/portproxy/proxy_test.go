@@ -178,6 +178,22 @@ func TestOllamasLoopbackRoutesAreClosedToTheNetwork(t *testing.T) {
 	}
 }
 
+func TestACommandForTheClustersNameDoesNotBypassTheNode(t *testing.T) {
+	p := newPC(t, false)
+	for url, want := range map[string]int{
+		"http://ollamamax.local:11434/api/delete": 503,
+		"http://OllamaMax.local./api/pull":        503,
+		"http://ollamamax.local:11434/api/chat":   200,
+		"http://pc.local:11434/api/delete":        200,
+		"http://ollamamax.local.example/api/copy": 200,
+		"http://x.ollamamax.local/api/create":     200,
+	} {
+		if got := p.send(httptest.NewRequest(http.MethodPost, url, nil)); got.Code != want {
+			t.Errorf("%s: got %d %s, want %d", url, got.Code, got.Body, want)
+		}
+	}
+}
+
 func TestWithoutNodeAndOllamaARequestFailsWithAdvice(t *testing.T) {
 	p := newPC(t, true)
 	p.ollama.Close()
