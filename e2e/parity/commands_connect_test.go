@@ -2,7 +2,11 @@ package parity
 
 import (
 	"fmt"
+	"io"
+	"log"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
 	"slices"
 	"strings"
 	"syscall"
@@ -10,8 +14,11 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// The guests are users whose laptops are no members. Each has an operator's API key, and runs `ollamamax connect`.
+// The guests are users whose laptops are no members. Each has an operator's API key, and runs `ollamamax connect` or uses ollamamax.local.
 const ann, bob = "ann", "bob"
+
+// anybody is the guest of a command that is sent to ollamamax.local on port 11434, which knows no API keys.
+const anybody = "anybody"
 
 // inviteGuests creates their API keys, and waits until every node knows them.
 func (h *home) inviteGuests() {
@@ -50,8 +57,50 @@ func (a *attempt) openClient() (end func()) {
 		return func() {}
 	}
 
-	a.client = a.connect(a.guest, a.entry)
-	return func() { a.client.stop(syscall.SIGKILL) }
+	if a.port == connectPort {
+		a.client = a.connect(a.guest, a.entry)
+		return func() { a.client.stop(syscall.SIGKILL) }
+	}
+
+	server := httptest.NewServer(asClusterName(a.entry.endpoint(a.port), a.keys[a.guest]))
+	a.client = &process{t: a.t, folder: a.t.TempDir(), url: server.URL}
+	return server.Close
+}
+
+// asClusterName takes the place of mDNS: the node gets each request as from a client that has resolved ollamamax.local to it.
+func asClusterName(entry *process, key string) http.Handler {
+	return &httputil.ReverseProxy{
+		FlushInterval: -1,
+		ErrorLog:      log.New(io.Discard, "", 0),
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL.Scheme = "http"
+			r.Out.URL.Host = entry.address()
+			r.Out.Host = "ollamamax.local"
+			if key != "" {
+				r.Out.Header.Set("Authorization", "Bearer "+key)
+			}
+		},
+	}
+}
+
+// typedName returns the model as the command names it. An rm has the ID only if that stands for the same replicas as the name.
+func (a *attempt) typedName() string {
+	if !a.byID || !a.isUnaddressed() || a.isDeferred(a.name) {
+		return a.fullName(a.name)
+	}
+
+	digest := tags(a.client)[a.fullName(a.name)]
+	isExact := digest != ""
+	for _, m := range a.engines() {
+		for name, held := range a.modelsOf(m) {
+			isExact = isExact && (name == a.name) == (held == digest)
+		}
+	}
+	if !isExact {
+		a.logf("   played with the name")
+		return a.fullName(a.name)
+	}
+	return digest[:12]
 }
 
 // dropPointlessConnect plays the command on port 11435 if the rules leave open whether the entry node has an original.
@@ -114,7 +163,7 @@ func (a *attempt) releaseGuestsOriginals() {
 func (a *attempt) judgeKeptOriginal() {
 	here := a.here()
 	isWork := here.isOriginal() && a.registry.isCreated(a.name, here.digest)
-	if a.base != "" || !a.isUnaddressed() || !isWork {
+	if a.base != "" || a.guest == "" || !isWork {
 		return
 	}
 

@@ -54,7 +54,7 @@ func (a *attempt) judgeDeletionElsewhere(c change) {
 	hasNamesake := a.anyOtherReplica(func(_ *machine, r *replica) bool { return r.digest != here.digest })
 	mayDelete := a.anyReplica(a.name, func(m *machine, r *replica) bool { return r.digest != "" && !a.outlives(m, c) })
 	if !a.ours.succeeded() {
-		if a.reachesReplica(c) && !a.excused(createdNamesake, hasNamesake) {
+		if a.port != takenPort && a.reachesReplica(c) && !a.excused(createdNamesake, hasNamesake) {
 			a.broke(otherEnding, "got %s, want the replicas on other machines deleted", a.ours)
 		}
 		a.judgeRefusedDeletion()
@@ -76,7 +76,8 @@ func (a *attempt) judgeDeletionElsewhere(c change) {
 // mayDelete reports whether there may be anything that an rm can delete, be it only the entry node's claim to a model elsewhere.
 func (a *attempt) mayDelete(c change) bool {
 	if a.port == takenPort {
-		return a.theirs.succeeded() || c.wasAsked || a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.creator == a.entry })
+		isCallers := func(_ *machine, r *replica) bool { return r.creator == a.entry || r.isCreatedBy(a.guest) }
+		return a.theirs.succeeded() || c.wasAsked || a.anyReplica(a.name, isCallers)
 	}
 
 	isCovered := a.anyReplica(a.name, func(m *machine, r *replica) bool { return r.digest != "" && !a.outlives(m, c) })

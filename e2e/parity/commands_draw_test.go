@@ -22,7 +22,7 @@ type homeSetup struct {
 	directNames bool   // names begin with the registry's host; otherwise models.mirror finds it
 	smallDisks  bool   // each machine has a disk of its own, which a step can fill
 	takeover    bool   // each node with an engine also serves Ollama's port
-	hasGuests   bool   // some commands come through `ollamamax connect`
+	hasGuests   bool   // some commands come through `ollamamax connect` or ollamamax.local
 	latency     time.Duration
 	earlier     []earlierModel
 }
@@ -71,6 +71,7 @@ const (
 // homeDice remember what earlier steps have probably done, so that most steps meet a model and a machine that is on.
 type homeDice struct {
 	dice
+	ways    dice // for drawWayOfGuest, so that it changes no other draw of a seed
 	setup   homeSetup
 	names   []string // that a machine may have; a name that was used often is there often
 	missing string   // the machine that is off or away
@@ -79,6 +80,7 @@ type homeDice struct {
 
 func drawHome(seed int) (homeSetup, []homeStep) {
 	r := &homeDice{dice: dice{rand.New(rand.NewPCG(uint64(seed), 1))}}
+	r.ways = dice{rand.New(rand.NewPCG(uint64(seed), 2))}
 	r.setup.seed = seed
 	r.drawSetup()
 
@@ -166,9 +168,24 @@ func (r *homeDice) drawActions() []homeAction {
 func (r *homeDice) drawCommand(verb, name string) command {
 	at := r.machine()
 	if r.setup.hasGuests && r.chance(0.45) {
-		return command{at: at, port: connectPort, guest: oneOf(r.dice, ann, ann, bob), verb: verb, name: name}
+		return r.drawWayOfGuest(command{at: at, guest: oneOf(r.dice, ann, ann, bob), verb: verb, name: name})
 	}
 	return command{at: at, port: r.port(at), verb: verb, name: name}
+}
+
+// drawWayOfGuest draws how a guest reaches the cluster, and names the model.
+func (r *homeDice) drawWayOfGuest(c command) command {
+	c.byID = c.verb == "rm" && r.ways.chance(0.6)
+	c.port = oneOf(r.ways, connectPort, connectPort, clusterPort, takenPort)
+
+	hasTakenPort := r.setup.takeover && c.at != r.setup.noEngine
+	if c.port == takenPort && !hasTakenPort {
+		c.port = clusterPort
+	}
+	if c.port == takenPort {
+		c.guest = anybody
+	}
+	return c
 }
 
 func (r *homeDice) drawPin(name string) keepAliveRequest {

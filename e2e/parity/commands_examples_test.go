@@ -45,8 +45,21 @@ func TestExamplesOfCommandsThatSpareAModel(t *testing.T) {
 	}
 	onPort := func(at, verb, name string) command { return command{at: at, port: takenPort, verb: verb, name: name} }
 
+	atName := func(at, verb, name string) command {
+		return command{at: at, port: takenPort, guest: anybody, verb: verb, name: name}
+	}
+	withID := func(c command) command {
+		c.byID = true
+		return c
+	}
+
 	for name, actions := range map[string][]homeAction{
 		"an rm through connect": {by(ann, pc, "rm", tuned), by(ann, nas, "rm", tuned)},
+		"an rm by ID":           {withID(by(ann, pc, "rm", tuned)), by(ann, pc, "pull", "tiny"), withID(by(ann, nas, "rm", "tiny"))},
+		"commands at ollamamax.local": {
+			atName(pc, "rm", tuned), from(tuned, "x", atName(pc, "create", "mine")), from(tuned, "y", atName(pc, "create", "mine")),
+			withID(atName(pc, "rm", "mine")), atName(pc, "pull", tuned),
+		},
 		"a create through connect": {
 			from(tuned, "x", by(ann, pc, "create", tuned)), by(ann, pc, "pull", "tiny"), from("tiny", "", by(ann, pc, "cp", tuned)),
 		},

@@ -21,7 +21,8 @@ type command struct {
 	at, verb, name string
 	base, system   string // of a create; a cp has only the base
 	port           port
-	guest          string // whose API key it has on connectPort
+	guest          string // who sends it through connect or, on another port, to ollamamax.local
+	byID           bool   // an rm has the ID that `ollama list` shows
 	hardship       hardship
 }
 
@@ -34,8 +35,14 @@ func (c command) String() string {
 		text = fmt.Sprintf("%s:%s: ollama cp %s %s", c.at, c.port, c.base, c.name)
 	}
 
+	if c.byID {
+		text += ", by its ID"
+	}
+	if c.guest != "" && c.port != connectPort {
+		text += ", at ollamamax.local"
+	}
 	if c.guest != "" {
-		text += ", with the key of " + c.guest
+		text += ", as " + c.guest
 	}
 	if c.hardship != "" {
 		text += ", " + string(c.hardship)
@@ -181,8 +188,9 @@ func (a *attempt) typeAtBoth() {
 		defer a.entry.fillDisk()()
 	}
 
+	name := a.typedName()
 	a.links.slow.Store(a.hardship == slowLinks)
-	a.ours = typeOllama(a.t.Context(), a.client, a.arguments(a.command, a.fullName(a.name), a.client)...)
+	a.ours = typeOllama(a.t.Context(), a.client, a.arguments(a.command, name, a.client)...)
 	a.has = a.modelsOf(a.entry)
 	a.links.slow.Store(false)
 	a.logf("   node:  %s", a.ours)

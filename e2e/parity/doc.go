@@ -30,7 +30,8 @@
 //
 // The second test types the real `ollama` command on one to three nodes, each with a real Ollama, while machines leave and return and a
 // mock registry gets new versions. A command enters on the cluster's port 11435, or on port 11434 of a node that has taken it over.
-// It may also come from a guest's laptop, which is no member, through `ollamamax connect` with an operator's API key.
+// It may also come from a guest's laptop, which is no member, through `ollamamax connect` with an operator's API key,
+// or to ollamamax.local on either port. A guest's rm may have the model's ID in place of its name.
 //
 // After each step, every machine is compared with its own Ollama alone. For the entry node, a real Ollama gets its models and then the
 // same command. The Ollama of any other machine would get no command, so it keeps its models and its runners. These rules hold:
@@ -55,9 +56,9 @@
 //  9. At rest a model has two replicas, and no machine got weights that two others had unless it stays on. No temporary name is left, no
 //     base that a create or cp has fetched, and on other machines no part of a cancelled pull.
 //  10. A create or cp on port 11434 leaves another machine's pulled model alone, and that machine's clients go on getting it.
-//  11. In a cluster of several nodes, a command through connect is like one on port 11435, but is addressed to no machine. An rm, create
-//     or cp spares every original that was not created with its key, and if it can do nothing, it names the machine and a command. A pull
-//     keeps an original that the registry lacks under another tag, which the output names and which is not replicated.
+//  11. In a cluster of several nodes, a guest's command is like any other on its port, but is addressed to no machine. An rm, create
+//     or cp spares every original that was not created with its key, and if it can do nothing, it names the machine and a command. In any
+//     cluster, a guest's pull keeps an original that the registry lacks under another tag, which the output names and which is not replicated.
 //
 // Where the rules allow several results, the test accepts each. A failure that takes a model or a pin from a user is printed as
 // "BROKEN (LOSS)". Start reading at commands_draw_test.go, and then at commands_rules_test.go, commands_deletions_test.go,
