@@ -66,7 +66,9 @@ func TestANodeWhosePeersDoNotReplySays503OnlyBriefly(t *testing.T) {
 		c.Await("the news of the other node", func() bool { return absent.View().Node(briefID) != nil })
 		absent.Isolate()
 
-		show := func(model string) clustertest.Response { return absent.Ask("POST", "/api/show", `{"model":"`+model+`"}`) }
+		show := func(model string) clustertest.Response {
+			return absent.Ask("POST", "/api/show", `{"model":"`+model+`"}`)
+		}
 		if r := show("rare"); r.Status != 503 {
 			t.Errorf("got %v before any peer has replied, want 503", r)
 		}
