@@ -197,9 +197,9 @@ func (j *job) failRequest() error {
 
 	if a := j.cause.response; a != nil {
 		j.g.metrics.answered.Inc()
-		// The gateway knows better than an engine's 404 if only a forbidden fallback provider has the model, or an unknown node may.
+		// The gateway knows better than an engine's 404 if only a forbidden fallback provider has the model, or an unseen node may.
 		v := j.g.deps.View()
-		knowsBetter := j.req.barredFromModel(v) || j.req.mayBeUnheardOf(v)
+		knowsBetter := j.req.barredFromModel(v) || j.req.whyModelMayExist(v) != nil
 		if a.resp.StatusCode == http.StatusNotFound && knowsBetter {
 			a.close()
 			return j.req.notFound(v)

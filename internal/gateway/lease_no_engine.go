@@ -30,21 +30,26 @@ func (req *request) barredFromModel(v *cluster.View) bool {
 	return len(v.InFallbacks(req.Key())) > 0 && len(v.Holders(req.Key())) == 0
 }
 
-// errLearning replaces a 404, after which a client would not try again.
-var errLearning = &refusal{
-	status:  http.StatusServiceUnavailable,
-	message: "this node is still asking the others which models they have: try again in a moment",
-}
+// whyModelMayExist returns a 503 if the View may lack the node that has the request's model, and nil otherwise. After a 404, a client
+// would not try again.
+func (req *request) whyModelMayExist(v *cluster.View) error {
+	hadPeers := req.view != nil && len(req.view.Nodes) > 1
+	self := v.SelfNode()
+	isRemoved := self != nil && self.State == cluster.Removed
 
-// mayBeUnheardOf reports whether the request's model may be on a member of which this node has no entry yet.
-func (req *request) mayBeUnheardOf(v *cluster.View) bool {
-	return v.Learning() && req.route.usesOneModel()
+	switch {
+	case v.Learning() && req.route.usesOneModel():
+		return refuse(http.StatusServiceUnavailable, "this node is still asking the others which models they have: try again in a moment")
+	case hadPeers && isRemoved:
+		return refuse(http.StatusServiceUnavailable, "this node has just been removed from its cluster: send the request to another node")
+	}
+	return nil
 }
 
 // notFound is modelNotFound, with the cause if the request is barred from its model.
 func (req *request) notFound(v *cluster.View) error {
-	if req.mayBeUnheardOf(v) {
-		return errLearning
+	if err := req.whyModelMayExist(v); err != nil {
+		return err
 	}
 	if !req.barredFromModel(v) {
 		return modelNotFound(req.Model)

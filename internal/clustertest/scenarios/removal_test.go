@@ -52,3 +52,19 @@ func TestARemovedNodeDoesNotPassOnItsPeersRefusal(t *testing.T) {
 		}
 	})
 }
+
+func TestARequestThatWaitsWhileItsEntryNodeIsRemovedGetsNo404(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		nodes := c.Start(3, clustertest.Only("b", clustertest.Models("rare"), slots(1), tokenGap(time.Second)))
+		entry := nodes[2]
+		go nodes[1].Ask("POST", "/api/generate", `{"model":"rare","prompt":"x","options":{"num_predict":20}}`)
+		time.Sleep(news)
+
+		waiting := make(chan clustertest.Response, 1)
+		go func() { waiting <- entry.Generate("rare", "x") }()
+		time.Sleep(time.Second)
+		expect(t, 204, nodes[0].Ask("DELETE", "/api/v1/nodes/c", ""))
+		expect(t, 503, <-waiting)
+		expect(t, 404, entry.Generate("rare", "x"))
+	})
+}
