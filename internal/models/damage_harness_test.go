@@ -348,8 +348,6 @@ func (w *stores) apply(_ context.Context, c cluster.Command) error {
 	return err
 }
 
-func (w *stores) view() *cluster.View { return w.viewOf("") }
-
 func (w *stores) viewOf(self cluster.NodeID) *cluster.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
