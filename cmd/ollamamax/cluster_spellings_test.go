@@ -9,6 +9,8 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 // spelling is a way to write a model that Ollama 0.40 accepts. {name} is its name without the tag, {id} the 12 digits that `ollama list`
@@ -210,4 +212,84 @@ func TestACreatorCanReplaceAndDeleteTheirModel(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestACreatorCanReplaceAndDeleteTheirModelAtAnotherEntryNode(t *testing.T) {
+	const model = "m:latest"
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startHousehold(t, c)
+		h.send(atClusterName, "pc", "alice", createIt, model)
+		time.Sleep(replicating)
+
+		got := h.send(atClusterName, "mac", "alice", copyToIt, model)
+		time.Sleep(settling)
+		if now := h.stores(); now["pc"][model] != now["mac"]["source:latest"] {
+			t.Errorf("got %s, and %.8q on pc, want the second version there", got, now["pc"][model])
+		}
+
+		got = h.send(atClusterName, "mac", "alice", rmModel, model)
+		time.Sleep(settling)
+		if holders := heldBy(c.Node("pc"), model); holders != "" {
+			t.Errorf("got %s, and the model on %q, want it deleted", got, holders)
+		}
+	})
+}
+
+func TestANameWithTheTagLocalCostsNoOriginal(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		h := startHousehold(t, c)
+		h.give(imported, "m:latest")
+		h.send(throughConnect, "mac", "alice", createIt, "m:local")
+		time.Sleep(replicating)
+		before := h.stores()
+
+		h.send(throughConnect, "pc", "alice", rmModel, before["mac"]["m:local"][:12])
+		h.send(withCLI, "mac", "alice", placeOnMac, "m:local")
+		time.Sleep(settling)
+		if before["pc"]["m:local"] == "" || !h.stores().have(before["pc"]["m:latest"]) {
+			t.Errorf("pc had %v and has %v, want a replica of m:local at first, and m:latest to stay", before["pc"], h.stores()["pc"])
+		}
+	})
+}
+
+func TestAnIDSparesANameWithFurtherVariants(t *testing.T) {
+	const model = "m:latest"
+	for _, entry := range []string{"pc", "mac"} {
+		t.Run(entry, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				h := startHousehold(t, c)
+				h.give(createdHere, model)
+				time.Sleep(replicating)
+				c.Node("pc").Engine.AddVariant(model)
+				version := h.stores()["pc"][model]
+
+				got := h.send(throughConnect, entry, "alice", rmModel, version[:12])
+				time.Sleep(settling)
+				if !got.hasFailed || h.stores()["pc"][model] != version {
+					t.Errorf("got %s, want a refusal, and the model to stay", got)
+				}
+			})
+		})
+	}
+}
+
+func TestTheIDOfAnAddedEnginesModelReachesNoOtherVersion(t *testing.T) {
+	const model = "m:latest"
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		digest := strings.Repeat("ab", 32)
+		added := c.Provider(enginetest.Config{Models: []enginetest.Model{{Name: model, Digest: digest}}})
+		h := startHousehold(t, c, clustertest.Only("pc", func(s *clustertest.Setup) {
+			s.Config.Engines = []engine.Other{{Name: "second", URL: added.URL}}
+		}))
+		h.give(pulledHere, model)
+		time.Sleep(replicating)
+		if _, found := c.Node("pc").View().Lookup(digest[:12]); found != digest {
+			t.Fatalf("the ID stands for %q, want the added engine's model", found)
+		}
+
+		got := h.send(throughConnect, "pc", "alice", rmModel, digest[:12])
+		if !got.hasFailed || h.stores()["pc"][model] == "" {
+			t.Errorf("got %s, want a refusal, and the main engine's version to stay", got)
+		}
+	})
 }

@@ -41,8 +41,11 @@ func (d Desired) MayReplace(node NodeID, m Model) bool {
 }
 
 // YieldsTo reports whether a model that somebody creates through another node may take the place of a replica. Of the originals, only one
-// that the same creator has made through another node does.
+// that the same creator has made does, and only if they did not choose its node.
 func (m Model) YieldsTo(creator Creator) bool {
+	if m.Origin() == CreatedHere && m.Creator.Node == "" {
+		return m.Creator.Is(creator)
+	}
 	if m.Origin() == CreatedForPeer {
 		// Releases up to 0.7.0 did not record the creator.
 		isUnknown := m.Creator == Creator{}

@@ -56,7 +56,8 @@ const (
 	OnRepeatedPull                    // a user of this node has pulled the same version
 	OnCreate                          // a user of this node has created or copied the model
 	OnPeersCreate                     // another node has forwarded a user's create or copy
-	OnSupersede                       // a created version needs no protection: its creator has replaced it, or a registry has it
+	OnSupersede                       // a created version needs no protection, because a registry has it
+	OnRecreate                        // a creator who has not chosen this node has created the model again on another one
 )
 
 // After returns the origin that follows an event. If the node had nothing under the name, the earlier origin is Replicated, because
@@ -67,6 +68,8 @@ func (o Origin) After(event OriginEvent) Origin {
 		return CreatedHere
 	case OnPeersCreate:
 		return CreatedForPeer
+	case OnRecreate:
+		return Replicated
 	case OnRepeatedPull:
 		if o.IsCreated() {
 			return CreatedHere

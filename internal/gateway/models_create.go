@@ -160,7 +160,7 @@ func (g *Gateway) mustSpareOriginal(ctx context.Context, req *request) error {
 		return nil
 	}
 	return refuse(http.StatusConflict, fmt.Sprintf(
-		"model '%s' is an original on %s, and a command through `ollamamax connect` or ollamamax.local does not overwrite it: "+
+		"model '%s' is an original on %s, which `ollamamax connect` and ollamamax.local overwrite only with its creator's API key: "+
 			"choose another name, or run the command on %[2]s", name, self.Name))
 }
 

@@ -69,14 +69,14 @@ func requestForMade(made cluster.Model, on cluster.NodeID) cluster.PlaceRequest 
 }
 
 // releaseRecreated lets the cluster replace a model that was created on this node, if its creator has since created it again elsewhere.
-// Such an original is normally protected. It is released only if another node had forwarded the create: the user did not choose this
+// Such an original is normally protected. It is released only if the create was forwarded or unaddressed: the user did not choose this
 // node then, and expects the second create to replace the first.
 func (m *Models) releaseRecreated(ctx context.Context, state *cluster.State) {
 	for key, record := range m.owners.All() {
 		desired, isDesired := state.DesiredModel(key)
 		isSuperseded := desired.Digest != record.Digest && desired.Version > record.Version
 		isRecreated := isDesired && desired.Made && isSuperseded
-		if record.Origin() != cluster.CreatedForPeer || !isRecreated {
+		if !record.Origin().IsCreated() || !isRecreated {
 			continue
 		}
 

@@ -17,7 +17,7 @@ func (m *Models) deleteForMachine(ctx context.Context, name string) (kept []stri
 	key := cluster.CanonicalModel(name)
 	d := m.planDeletion(ctx, name, cluster.OnlyUnasked(name))
 
-	// A command that is addressed to no machine can neither delete this one's original, nor speak for its owner.
+	// A command that is addressed to no machine spares this one's original, and so must not retract its owner's ask either.
 	if self := m.nameOf(m.deps.Self); slices.Contains(d.others, self) {
 		return nil, originalsStay(name, []string{self})
 	}

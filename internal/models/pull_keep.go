@@ -70,6 +70,10 @@ func (p *pull) keepOriginal(ctx context.Context, held cluster.Model, digest stri
 	}
 	isFromRegistry := m.owners.OriginOf(held).Allows(cluster.ReplaceByUpdate) || m.pulled.Has(p.key, held.Digest)
 	if isFromRegistry || m.cameFromRegistry(ctx, p.name, held.Digest) {
+		// Such a version is nobody's work, except for what its owner has edited by hand.
+		if err := m.keepDamagedLayers(p.key, held.Digest); err != nil {
+			return err
+		}
 		p.kept = keptOriginal{digest: held.Digest}
 		return nil
 	}

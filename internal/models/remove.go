@@ -178,10 +178,6 @@ func (m *Models) mayRemove(key string, record owner.Replica) (others []cluster.R
 
 // discard deletes what this node's engine has under a name, whoever put it there, at the request of a user of this node.
 func (m *Models) discard(ctx context.Context, name string) error {
-	// Whoever sends the request may not know of an edit. But a failure must not prevent a deletion that may have to free the disk.
-	held, _ := m.localModel(cluster.CanonicalModel(name))
-	_ = m.keepDamagedLayers(name, held.Digest)
-
 	return m.discardAs(ctx, name, cluster.ByOperator)
 }
 
@@ -203,6 +199,9 @@ func (m *Models) discardAs(ctx context.Context, name string, kind cluster.Deleti
 		return m.removeFile(ctx, key, "")
 	}
 	if held, exists := m.localModel(key); exists {
+		// Whoever sends the request may not know of an edit. But a failure must not prevent a deletion that may have to free the disk.
+		_ = m.keepDamagedLayers(name, held.Digest)
+
 		m.inventory.expectRemoval(held, kind)
 		err = m.removeFromOllama(ctx, parsed, install.Held{Digest: held.Digest})
 	}

@@ -72,3 +72,6 @@ func prefixIn(reference string) string {
 	}
 	return match[1]
 }
+
+// AddVariant makes /api/show report a second variant under a name, as after `ollama create --combine`. Ollama lists only the first.
+func (s *Server) AddVariant(name string) { s.combined.Store(shortName(name), true) }

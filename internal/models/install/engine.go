@@ -183,7 +183,7 @@ func (i *Installer) Delete(ctx context.Context, name string) error {
 
 // deleteName deletes a name. A missing name is no error.
 func (i *Installer) deleteName(ctx context.Context, name manifest.Name) error {
-	if err := i.mustBeNoID(ctx, name); err != nil {
+	if err := i.mustMeanItself(ctx, name); err != nil {
 		return err
 	}
 
@@ -194,8 +194,12 @@ func (i *Installer) deleteName(ctx context.Context, name manifest.Name) error {
 	return nil
 }
 
-// mustBeNoID returns an error if a name is also the ID of a model with another name. Ollama would delete that one instead.
-func (i *Installer) mustBeNoID(ctx context.Context, name manifest.Name) error {
+// mustMeanItself returns an error if Ollama would delete another model for a name: one with that ID, or with that name before ":local".
+func (i *Installer) mustMeanItself(ctx context.Context, name manifest.Name) error {
+	if other := cluster.WithoutLocal(name.String()); other != name.String() {
+		return fmt.Errorf("delete name %s: Ollama would take it for %s, so delete it by its ID on its machine", name, other)
+	}
+
 	id := cluster.IDIn(name.String())
 	if id == "" {
 		return nil
@@ -209,6 +213,21 @@ func (i *Installer) mustBeNoID(ctx context.Context, name manifest.Name) error {
 		}
 	}
 	return err
+}
+
+// HasVariants reports whether a name stands for several variants in the engine. Ollama 0.40 lists only one, but deletes all with the name.
+func (i *Installer) HasVariants(ctx context.Context, name string) (bool, error) {
+	resp, err := i.send(ctx, http.MethodPost, "/api/show", map[string]string{"model": name})
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+
+	var wire struct {
+		Manifests []struct{} `json:"manifests"`
+	}
+	err = bounded.Decode(resp.Body, maxResponse, &wire)
+	return len(wire.Manifests) > 1, err
 }
 
 // listedModel is a model in the engine's list.

@@ -17,9 +17,9 @@ func (i *Installer) Keep(ctx context.Context, name, as manifest.Name) error {
 	return i.copy(ctx, name, as)
 }
 
-// UndoKeep deletes the second name if both still belong to the same model, and every earlier PullOwn of the first has surely ended.
+// UndoKeep deletes the second name if both still belong to the same model, and the last PullOwn of the first has surely ended.
 func (i *Installer) UndoKeep(ctx context.Context, name, as manifest.Name) error {
-	if _, mayGoOn := i.unendedPulls.Load(cluster.CanonicalModel(name.String())); mayGoOn {
+	if _, mayGoOn := i.unendedPulls.LoadAndDelete(cluster.CanonicalModel(name.String())); mayGoOn {
 		return errors.New("the engine may still finish its pull")
 	}
 

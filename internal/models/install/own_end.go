@@ -14,36 +14,43 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// An Ollama whose client has left may still finish its pull, and replace the model. So the node closes only its own half of the connection,
-// which cancels the pull too, and reads the response to its end. Ollama's pull waits until each record is taken for the response. If that
-// has ended before the record "writing manifest", no manifest can be written any more.
+// Ollama may finish a cancelled pull, and so replace a model. UndoKeep must know whether that can still happen.
+//
+// So the node does not drop the connection to cancel a pull. It closes only its sending half, which Ollama takes for the same, and reads
+// the response to its end. Ollama sends the record "writing manifest" before it replaces the model, and cannot get past that record once
+// its response has ended. A response that ends without it therefore proves that the model stays.
 
 // endWithin is how long a cancelled pull may take to end its response. Ollama needs longer only while it verifies a large file.
 const endWithin = 2 * time.Second
 
-// streamOwnPull is stream for the engine's own pull of a name. It records a pull that may go on after the return.
+// streamOwnPull is stream for the engine's own pull of a name. If the pull may still write its manifest, that is noted for UndoKeep.
 func (i *Installer) streamOwnPull(ctx context.Context, name manifest.Name, request any, progress func([]byte) error) error {
-	lingering, release := hangUpAfter(ctx)
+	requestCtx, release := hangUpAfter(ctx)
 	defer release()
 
-	mayWrite := false
-	err := i.stream(lingering, "/api/pull", request, func(record []byte) error {
-		mayWrite = mayWrite || gjson.GetBytes(record, "status").Str == "writing manifest"
+	beganWriting := false
+	err := i.stream(requestCtx, "/api/pull", request, func(record []byte) error {
+		beganWriting = beganWriting || gjson.GetBytes(record, "status").Str == "writing manifest"
 		return progress(record)
 	})
 	if err == nil {
 		return nil
 	}
 
-	hasFailed := errors.As(err, new(*EngineError))
-	hasStopped := errors.Is(err, errNoSuccess) && !mayWrite
-	if !hasFailed && !hasStopped {
+	if !cannotWriteManifest(err, beganWriting) {
 		i.unendedPulls.Store(cluster.CanonicalModel(name.String()), true)
 	}
 	return causeOf(ctx, err)
 }
 
-// mayHangUp marks a context of hangUpAfter.
+// cannotWriteManifest reports whether the way in which a pull's response has ended proves that the pull replaces no model any more.
+func cannotWriteManifest(streamErr error, beganWriting bool) bool {
+	ollamaReportedFailure := errors.As(streamErr, new(*EngineError))
+	wasReadToItsEnd := errors.Is(streamErr, errNoSuccess)
+	return ollamaReportedFailure || (wasReadToItsEnd && !beganWriting)
+}
+
+// mayHangUp marks a context of hangUpAfter. It tells send that the request's connection must not be used again.
 type mayHangUp struct{}
 
 type halfCloser interface{ CloseWrite() error }

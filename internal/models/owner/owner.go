@@ -157,7 +157,7 @@ func (o *Owners) Release(key, digest string) error {
 		return nil
 	}
 
-	o.replicas[key] = entry.WithOrigin(entry.Origin().After(cluster.OnSupersede))
+	o.replicas[key] = entry.WithOrigin(entry.Origin().After(cluster.OnRecreate))
 	return o.save()
 }
 
