@@ -32,8 +32,8 @@ func (m *Machine) VRAMReserve() int64 {
 	return max(gpus, 1) * (GPUHeadroom + DriverShare)
 }
 
-// VRAMToLoadBeside returns the free VRAM that a model of the given size needs to load without evicting another one. SharedPart decides
-// that for a large model, and the reserve for a small one.
+// VRAMToLoadBeside returns the free VRAM that a model of the given size needs to load beside another one. With less than SharedPart
+// allows, Ollama evicts a model. With less than the reserve, which matters for a small model, some layers may go to the CPU.
 func VRAMToLoadBeside(size, reserve int64) int64 {
 	return boundedBytes(max(float64(size)/SharedPart, float64(size)+float64(reserve)))
 }

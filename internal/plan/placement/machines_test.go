@@ -86,6 +86,14 @@ func TestAPreloadPushesNoModelOffTheGPU(t *testing.T) {
 	expect(t, input(w, node("a", with(right), little, oneGPU(2*gb, 2*gb))))
 }
 
+// The model needs less than 5 GB, but Ollama evicts another one if that is more than 80% of the free VRAM.
+func TestAPreloadStaysBelowOllamasThresholdForEviction(t *testing.T) {
+	other := func(n *cluster.Node) { n.Loaded = []cluster.Loaded{{Name: "other:latest"}} }
+	w := want(1, preloaded)
+	expect(t, input(w, node("a", with(right), oneGPU(24*gb, 5*gb), other)))
+	expect(t, input(w, node("a", with(right), oneGPU(24*gb, 7*gb), other)), "load a m:latest")
+}
+
 func TestAnEngineThatGetsNoCopiesKeepsItsOwn(t *testing.T) {
 	closed := func(n *cluster.Node) {
 		n.Engine.NoCopies = &cluster.Obstacle{Why: "it is out of reach", Remedy: "change a line"}

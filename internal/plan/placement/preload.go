@@ -41,7 +41,9 @@ func (p *planner) fitsBeside(n *cluster.Node, need int64) bool {
 	vram := n.ForModels().Fast
 	hasOtherModel := len(n.Loaded) > 0 || loading > 0
 	if vram.Total > 0 && hasOtherModel {
-		return need <= vram.Free-loading
+		// No reserve is asked for. Without one, Ollama may put some layers on the CPU, but it evicts nothing, and an admin wants this load.
+		const reserve = 0
+		return cluster.VRAMToLoadBeside(need, reserve) <= vram.Free-loading
 	}
 
 	free := memoryOf(n).Free
