@@ -3,7 +3,7 @@ package cluster
 import "time"
 
 // Lease gives one attempt a slot, which is an engine's capacity for one request. The scheduler grants it for a Claim. The gateway holds it,
-// reports the attempt's progress to the Tracker, and ends it with Done.
+// reports the attempt's progress to the SlotTracker, and ends it with Done.
 type Lease struct {
 	Target
 	Why     Choice
@@ -16,24 +16,23 @@ type Lease struct {
 	// Several gateways share a node, so its slots may all be taken when the request arrives. MayBeRefused lets the node then refuse
 	// the request, which goes back to its place in the queue.
 	MayBeRefused bool
-	// Stays asks the node to let the request wait inside the engine instead, because its conversation has session affinity to that node.
-	Stays bool
+	// WaitsInEngine asks the node to let the request wait inside the engine instead, because it has session affinity to that node.
+	WaitsInEngine bool
 	// Detour is set if the scheduler has its own reason to send the request there, such as measuring the engine's speed.
 	Detour Detour
 	// Overflow is nil unless the request may have to wait inside the engine, and may go to a fallback provider instead.
 	Overflow Overflow
 
-	// Tracker is nil if the scheduler counts no slot of an engine for the request, as for /api/show or a fallback provider.
-	Tracker
+	// SlotTracker is nil if the scheduler counts no slot of an engine for the request, as for /api/show or a fallback provider.
+	SlotTracker
 	// Done returns the slot and reports the outcome. Call it exactly once.
 	Done func(Outcome)
 }
 
-// Tracker follows an attempt for the scheduler. Each report is optional, and they come in this order:
-//
-//	sent → Parked → Began → Slow → Lease.Done
-//	            ↘ Crowded → Lease.Done
-type Tracker interface {
+// SlotTracker tells the scheduler how an attempt uses its slot. The gateway calls a method only if that event happens, and before
+// Lease.Done. A request that the engine accepts may report Parked, Began and Slow, in this order. One that it refuses reports Crowded
+// instead of Began.
+type SlotTracker interface {
 	// Parked reports that the request waits in the engine's node until its model can be reloaded. The slot counts as free until Began.
 	Parked()
 	// Began reports that the response has begun. Call it at most once.
@@ -75,18 +74,19 @@ type LeaseContext struct {
 	Tokens       int // the size to which the context window may grow; 0 means unknown
 	MostTokens   int // the prompt has no more tokens than this
 	LikelyTokens int // the prompt's estimated length
-	// Unsure says that the lease's holder must find out the engine's default context, and report it to Check.Found.
-	Unsure bool
-	// Check is nil if the prompt is sure to fit.
+	// MustFindWindow is set if the scheduler is unsure of the engine's default context window. Before the gateway sends the prompt, it
+	// asks the engine for that window, and passes the result to Check.Found.
+	MustFindWindow bool
+	// Check is nil if the prompt is sure to fit. It is never nil with MustFindWindow.
 	Check WindowCheck
 }
 
-// WindowCheck tells the scheduler what an attempt has shown of the engine's context window. tried lists the engines that the request
-// has tried. stay is false if it should move to another one.
+// WindowCheck tells the scheduler what an attempt has shown of the engine's context window. Each method takes the engines that the
+// request has tried, and returns whether the scheduler would still choose this engine. If not, the request should move to another one.
 type WindowCheck interface {
-	// Found reports the engine's context window, or 0 if the engine does not report one. kept says that the engine kept the model loaded
-	// after it was asked.
-	Found(tokens int, kept bool, tried []EngineID) (stay bool)
+	// Found reports the engine's context window, or 0 if the engine does not report one. The engine had to load the model to tell,
+	// and keptLoaded says whether the model remained loaded afterwards.
+	Found(tokens int, keptLoaded bool, tried []EngineID) (isStillChosen bool)
 	// Exceeded reports that the prompt is longer than a context window of that many tokens.
-	Exceeded(tokens int, tried []EngineID) (stay bool)
+	Exceeded(tokens int, tried []EngineID) (isStillChosen bool)
 }

@@ -39,7 +39,7 @@ const (
 type Route struct {
 	Path    string
 	Effect  Effect
-	Support Support
+	Probing Probing
 	Traits  RouteTrait
 }
 
@@ -48,21 +48,21 @@ type Effect uint8
 
 // The effects.
 const (
-	Reads    Effect = iota // it has none of the other effects
-	Inspects               // it consults the model that the body names, and takes no slot
-	Infers                 // the model works on the request, which takes a slot and may load the model
-	Changes                // it changes the engine: the request is never sent twice, and the engine's lists are read again afterwards
-	Searches               // it uses Ollama's web search, which concerns no model but counts against the caller's limits
+	Reads         Effect = iota // it has none of the other effects
+	Inspects                    // it consults the model that the body names, and takes no slot
+	Infers                      // the model works on the request, which takes a slot and may load the model
+	ChangesEngine               // it changes models or the account: it is never sent twice, and the engine's lists are read again afterwards
+	Searches                    // it uses Ollama's web search, which concerns no model but counts against the caller's limits
 )
 
-// Support says which engines have a route.
-type Support uint8
+// Probing says which engines a node tests for a route.
+type Probing uint8
 
-// The kinds of support.
+// The kinds of probing.
 const (
-	Native Support = iota // every Ollama is taken to have it, and other engines are not probed for it
-	Common                // every Ollama has it, and other engines are probed for it
-	Extra                 // only some engines have it, so all are probed for it, Ollama too
+	NeverProbed        Probing = iota // it is one of Ollama's own routes, or one that only lists models
+	ProbedUnlessOllama                // it is a standard route of OpenAI or Anthropic, which Ollama is known to have
+	AlwaysProbed                      // it is an extra route that only some engines have, so even Ollama is tested
 )
 
 // RouteTrait is something that only some routes do.
@@ -81,72 +81,76 @@ const (
 	Completes                           // the model generates text, and the response has the format of llama-server's own API
 	Usual                               // nearly every engine has it, so in doubt one is taken to have it
 	NoFallback                          // fallback providers are not taken to have it
-	WritesModels                        // it adds, replaces or deletes a model, or is a part of a command that does
-	MakesModel                          // it is a copy, or a part of a create
+
+	// WritesModels marks the requests of `ollama pull`, `create`, `cp` and `rm`, which models.manual restricts. Unlike the effect
+	// ChangesEngine, it includes the upload of a blob, and leaves out a push and the account.
+	WritesModels
+	// MakesModel marks those of `ollama create` and `cp` among them. They build on the engine's files, so deletions wait for them.
+	MakesModel
 )
 
 // routes is the table of routes. Engines are probed in its order, so the usual routes come first.
 var routes = []Route{
-	{GenerateRoute, Infers, Native, Streams | KeepAlive},
-	{ChatRoute, Infers, Native, Streams | KeepAlive},
-	{EmbedRoute, Infers, Native, Embedding | KeepAlive},
-	{OldEmbeddingsRoute, Infers, Native, Embedding | KeepAlive},
-	{CompactRoute, Infers, Native, NoFallback},
-	{SystemOneRoute, Infers, Native, NoFallback | KeepAlive},
-	{ShowRoute, Inspects, Native, OldName},
+	{GenerateRoute, Infers, NeverProbed, Streams | KeepAlive},
+	{ChatRoute, Infers, NeverProbed, Streams | KeepAlive},
+	{EmbedRoute, Infers, NeverProbed, Embedding | KeepAlive},
+	{OldEmbeddingsRoute, Infers, NeverProbed, Embedding | KeepAlive},
+	{CompactRoute, Infers, NeverProbed, NoFallback},
+	{SystemOneRoute, Infers, NeverProbed, NoFallback | KeepAlive},
+	{ShowRoute, Inspects, NeverProbed, OldName},
 
-	{ChatCompletionsRoute, Infers, Common, Usual | KeepAlive},
-	{CompletionsRoute, Infers, Common, Usual},
-	{EmbeddingsRoute, Infers, Common, Usual | Embedding | Exact},
-	{ResponsesRoute, Infers, Common, 0},
-	{MessagesRoute, Infers, Common, 0},
-	{TranscriptionsRoute, Infers, Common, Multipart},
+	{ChatCompletionsRoute, Infers, ProbedUnlessOllama, Usual | KeepAlive},
+	{CompletionsRoute, Infers, ProbedUnlessOllama, Usual},
+	{EmbeddingsRoute, Infers, ProbedUnlessOllama, Usual | Embedding | Exact},
+	{ResponsesRoute, Infers, ProbedUnlessOllama, 0},
+	{MessagesRoute, Infers, ProbedUnlessOllama, 0},
+	{TranscriptionsRoute, Infers, ProbedUnlessOllama, Multipart},
 
-	{"/v1/audio/translations", Infers, Extra, Multipart},
-	{SpeechRoute, Infers, Extra, 0},
-	{"/v1/images/generations", Infers, Extra, 0},
-	{"/v1/images/edits", Infers, Extra, Multipart},
-	{"/v1/rerank", Infers, Extra, Reranking | Exact | KeepAlive},
-	{"/v2/rerank", Infers, Extra, Reranking | Exact | KeepAlive},
-	{"/rerank", Infers, Extra, Reranking | Exact | KeepAlive},
-	{OllamaRerankRoute, Infers, Extra, Reranking | Exact | KeepAlive},
-	{"/v1/score", Infers, Extra, Exact},
-	{"/score", Infers, Extra, Exact},
-	{"/classify", Infers, Extra, Exact},
-	{"/pooling", Infers, Extra, Exact},
-	{"/embedding", Infers, Extra, Exact},
-	{"/completion", Infers, Extra, Completes},
-	{"/infill", Infers, Extra, Completes},
+	{"/v1/audio/translations", Infers, AlwaysProbed, Multipart},
+	{SpeechRoute, Infers, AlwaysProbed, 0},
+	{"/v1/images/generations", Infers, AlwaysProbed, 0},
+	{"/v1/images/edits", Infers, AlwaysProbed, Multipart},
+	{"/v1/rerank", Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
+	{"/v2/rerank", Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
+	{"/rerank", Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
+	{OllamaRerankRoute, Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
+	{"/v1/score", Infers, AlwaysProbed, Exact},
+	{"/score", Infers, AlwaysProbed, Exact},
+	{"/classify", Infers, AlwaysProbed, Exact},
+	{"/pooling", Infers, AlwaysProbed, Exact},
+	{"/embedding", Infers, AlwaysProbed, Exact},
+	{"/completion", Infers, AlwaysProbed, Completes},
+	{"/infill", Infers, AlwaysProbed, Completes},
 
-	{"/v1/messages/count_tokens", Inspects, Extra, 0},
-	{"/v1/responses/input_tokens", Inspects, Extra, 0},
-	{"/tokenize", Inspects, Extra, Exact},
-	{"/detokenize", Inspects, Extra, Exact},
-	{"/apply-template", Inspects, Extra, Exact},
+	{"/v1/messages/count_tokens", Inspects, AlwaysProbed, 0},
+	{"/v1/responses/input_tokens", Inspects, AlwaysProbed, 0},
+	{"/tokenize", Inspects, AlwaysProbed, Exact},
+	{"/detokenize", Inspects, AlwaysProbed, Exact},
+	{"/apply-template", Inspects, AlwaysProbed, Exact},
 
-	{PullRoute, Changes, Native, WritesModels | OldName | Streams},
-	{PushRoute, Changes, Native, OldName | Streams},
-	{CreateRoute, Changes, Native, WritesModels | MakesModel | OldName | Streams},
-	{BlobRoute, Reads, Native, WritesModels | MakesModel}, // a blob is in no list until a model uses it
-	{CopyRoute, Changes, Native, WritesModels | MakesModel},
-	{DeleteRoute, Changes, Native, WritesModels | OldName},
+	{PullRoute, ChangesEngine, NeverProbed, WritesModels | OldName | Streams},
+	{PushRoute, ChangesEngine, NeverProbed, OldName | Streams},
+	{CreateRoute, ChangesEngine, NeverProbed, WritesModels | MakesModel | OldName | Streams},
+	{BlobRoute, Reads, NeverProbed, WritesModels | MakesModel}, // a blob is in no list until a model uses it
+	{CopyRoute, ChangesEngine, NeverProbed, WritesModels | MakesModel},
+	{DeleteRoute, ChangesEngine, NeverProbed, WritesModels | OldName},
 
-	{VersionRoute, Reads, Native, 0},
-	{"/api/tags", Reads, Native, 0},
-	{PsRoute, Reads, Native, 0},
-	{ModelsRoute, Reads, Native, 0},
-	{ModelRoute, Reads, Native, 0},
-	{"/v1/models/{owner}/{model...}", Reads, Native, 0},
+	{VersionRoute, Reads, NeverProbed, 0},
+	{"/api/tags", Reads, NeverProbed, 0},
+	{PsRoute, Reads, NeverProbed, 0},
+	{ModelsRoute, Reads, NeverProbed, 0},
+	{ModelRoute, Reads, NeverProbed, 0},
+	{"/v1/models/{owner}/{model...}", Reads, NeverProbed, 0},
 
-	{"/api/status", Reads, Native, 0},
-	{"/api/usage", Reads, Native, 0},
-	{"/api/balance", Reads, Native, 0},
-	{"/api/me", Changes, Native, OptionalBody},
-	{"/api/signout", Changes, Native, OptionalBody},
-	{"/api/user/keys/{key}", Changes, Native, OptionalBody},
-	{"/api/experimental/web_search", Searches, Native, 0},
-	{"/api/experimental/web_fetch", Searches, Native, 0},
-	{"/api/experimental/model-recommendations", Reads, Native, 0},
+	{"/api/status", Reads, NeverProbed, 0},
+	{"/api/usage", Reads, NeverProbed, 0},
+	{"/api/balance", Reads, NeverProbed, 0},
+	{"/api/me", ChangesEngine, NeverProbed, OptionalBody},
+	{"/api/signout", ChangesEngine, NeverProbed, OptionalBody},
+	{"/api/user/keys/{key}", ChangesEngine, NeverProbed, OptionalBody},
+	{"/api/experimental/web_search", Searches, NeverProbed, 0},
+	{"/api/experimental/web_fetch", Searches, NeverProbed, 0},
+	{"/api/experimental/model-recommendations", Reads, NeverProbed, 0},
 }
 
 var routeByPath = func() map[string]Route {
@@ -178,10 +182,10 @@ func (r Route) Has(traits RouteTrait) bool { return r.Traits&traits != 0 }
 func (r Route) UsesModel() bool { return r.Effect == Infers || r.Effect == Inspects }
 
 // IsProbed reports whether a node finds out which of its engines have the route.
-func (r Route) IsProbed() bool { return r.Support != Native }
+func (r Route) IsProbed() bool { return r.Probing != NeverProbed }
 
 // IsExtra reports whether only some engines have the route.
-func (r Route) IsExtra() bool { return r.Support == Extra }
+func (r Route) IsExtra() bool { return r.Probing == AlwaysProbed }
 
 // Embeds reports whether a route returns embeddings.
 func Embeds(path string) bool { return RouteAt(path).Has(Embedding) }

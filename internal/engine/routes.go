@@ -20,11 +20,11 @@ func (e *Engine) routes(ctx context.Context) ([]string, error) {
 		return known, nil
 	}
 
-	// Engines often lack the routes that are not Common, so a failed request to one of them does not fail the probe.
+	// Engines often lack the extra routes, so a failed request to one of them does not fail the probe.
 	statuses := map[string]int{}
 	for _, path := range append(dialect.Paths(dialect.Route.IsProbed), unknownRoute) {
 		status, err := e.statusOf(ctx, http.MethodPost, path)
-		if err != nil && dialect.RouteAt(path).Support == dialect.Common {
+		if err != nil && dialect.RouteAt(path).Probing == dialect.ProbedUnlessOllama {
 			return nil, err
 		}
 		// A proxy may drop requests for routes that it does not know, and a service may take only a few requests.
@@ -56,7 +56,7 @@ func inferRoutes(statuses map[string]int) (routes []string) {
 			continue
 		}
 
-		// In doubt, a server is assumed to lack the Extra routes, and to have the others.
+		// In doubt, a server is assumed to lack the extra routes, and to have the others.
 		isRedirect := status/100 == 3
 		isDenied := status == http.StatusUnauthorized || status == http.StatusForbidden
 		inDoubt := isRedirect || isDenied || !revealsMissing

@@ -22,7 +22,7 @@ type attempt struct {
 	excluded []cluster.EngineID // the engines that it was not allowed to choose
 	target   cluster.Target
 	outcome  cluster.Outcome
-	tracker  cluster.Tracker         // that of the lease, but never nil
+	tracker  cluster.SlotTracker     // that of the lease, but never nil
 	done     func(cluster.Outcome)   // ends the lease; nil afterwards
 	cancel   context.CancelCauseFunc // ends the exchange with the node, so that its engine stops; nil after close
 	endUse   func()                  // see portUses.begin; nil unless the request runs a model for Ollama's port

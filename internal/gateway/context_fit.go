@@ -62,7 +62,7 @@ func (g *Gateway) fitOnNode(ctx context.Context, req *request, a *attempt) (*htt
 	}
 
 	// If the scheduler was not sure of the model's default window, it learns that from the node's report.
-	if lease.Unsure && a.fit.Default > 0 {
+	if lease.MustFindWindow && a.fit.Default > 0 {
 		lease.Check.Found(a.fit.Default, true, a.excluded)
 	}
 	refusedTokens := a.fit.RefusedTokens

@@ -46,15 +46,15 @@ func (g *Gateway) sendIfItFits(ctx context.Context, x *exchange, req *request, a
 
 	lease := a.lease.Context
 	a.window = lease.Tokens
-	if lease.Unsure {
+	if lease.MustFindWindow {
 		found, staysLoaded, err := g.findWindow(ctx, x, req, a)
 		if err != nil && !errors.Is(err, errWindowUnknown) {
 			return nil, err
 		}
 		if err == nil {
 			// The scheduler learns the window, and says whether this engine is still its choice.
-			stay := lease.Check.Found(found, staysLoaded, a.excluded)
-			if !stay {
+			isStillChosen := lease.Check.Found(found, staysLoaded, a.excluded)
+			if !isStillChosen {
 				return nil, mayNotFitError{}
 			}
 		}

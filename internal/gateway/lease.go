@@ -22,8 +22,10 @@ func unscheduled(req *request, engine cluster.Target) grant {
 	return grant{Lease: &cluster.Lease{Target: engine, Done: func(cluster.Outcome) {}}, claim: req.claim()}
 }
 
-// tracker returns the lease's Tracker, or one that ignores all reports if it has none.
-func (g grant) tracker() cluster.Tracker { return cmp.Or[cluster.Tracker](g.Tracker, untracked{}) }
+// tracker returns the lease's SlotTracker, or one that ignores all reports if it has none.
+func (g grant) tracker() cluster.SlotTracker {
+	return cmp.Or[cluster.SlotTracker](g.SlotTracker, untracked{})
+}
 
 type untracked struct{}
 

@@ -18,7 +18,7 @@ var fullMessages = []string{"no slot available", "server busy", "queue is full"}
 
 // saysFull reports whether the engine has refused the request for lack of a slot.
 func (a *attempt) saysFull() bool {
-	hasLeasedSlot := a.lease.Tracker != nil
+	hasLeasedSlot := a.lease.SlotTracker != nil
 	if !hasLeasedSlot {
 		return false
 	}

@@ -78,7 +78,7 @@ func (a *attempt) askForSlot(out *http.Request) {
 	switch {
 	case a.lease.Trial:
 		value = slotTry
-	case a.lease.Stays:
+	case a.lease.WaitsInEngine:
 		value = slotStay
 	default:
 		value = strconv.FormatInt(time.Since(a.x.began).Milliseconds(), 10)

@@ -25,7 +25,7 @@ type route struct {
 }
 
 func (rt *route) infers() bool   { return rt.does.Effect == dialect.Infers }
-func (rt *route) changes() bool  { return rt.does.Effect == dialect.Changes }
+func (rt *route) changes() bool  { return rt.does.Effect == dialect.ChangesEngine }
 func (rt *route) searches() bool { return rt.does.Effect == dialect.Searches }
 
 // isUnknown reports whether this is the catch-all route for the paths of a newer Ollama.
@@ -100,7 +100,7 @@ func routes() []*route {
 }
 
 // unknown matches all other paths. They may be routes of a newer Ollama.
-var unknown = &route{path: "/", serve: (*Gateway).forwardUnknown, does: dialect.Route{Effect: dialect.Changes}}
+var unknown = &route{path: "/", serve: (*Gateway).forwardUnknown, does: dialect.Route{Effect: dialect.ChangesEngine}}
 
 // RegisterUnknown lets the own engine serve routes that this gateway does not know, so that a new Ollama's routes work at
 // once. It is only for listeners whose clients may use all of the engine: on loopback, or on its own former port.

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
-	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -50,14 +49,6 @@ func withoutPaths(err error) error {
 		return pathErr.Err
 	}
 	return err
-}
-
-// prepareReplacement returns an error unless a name may move to another model, which makes the engine delete the old model's files.
-func (m *Models) prepareReplacement(name manifest.Name, old install.Held, newDigest string) error {
-	if err := m.mayInstall(name, old, newDigest); err != nil {
-		return err
-	}
-	return m.keepDamagedLayers(name.String(), old.Digest)
 }
 
 // keepIfDamaged saves a copy of a damaged layer, and reports where. It reads the file, which may have changed since its last check.

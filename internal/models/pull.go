@@ -339,7 +339,7 @@ func bothFailed(byNodes, byEngine error) error {
 // failUnlessElsewhere returns err, unless other nodes have got the model. The pull then succeeds with a warning.
 func (p *pull) failUnlessElsewhere(ctx context.Context, result outcome, err error) error {
 	failed, hasFailed := errors.AsType[*pullError](result.err)
-	if !hasFailed || !failed.elsewhere || ctx.Err() != nil {
+	if !hasFailed || !failed.othersGotIt || ctx.Err() != nil {
 		return err
 	}
 	return p.warn(fmt.Sprintf("the model was pulled to other nodes, but not to this one: %v", err))

@@ -17,8 +17,8 @@ type pullError struct {
 	unreachable int          // how many of these nodes cannot be reached, and may still get the model
 	// stopped is set if a user has cancelled a fetch, or has deleted the model.
 	stopped bool
-	// elsewhere is set if other nodes got a replica, but the entry node did not. That counts as success if its engine cannot pull either.
-	elsewhere bool
+	// othersGotIt is set if other nodes got a replica, but the entry node did not. That counts as success if its engine cannot pull either.
+	othersGotIt bool
 }
 
 // failedNode is a node that has not fetched the model.
@@ -73,6 +73,6 @@ func (m follower) summarize(request cluster.PlaceRequest, nodes []cluster.NodeID
 	if !entryNodeFailed {
 		return nil
 	}
-	failed.elsewhere = true
+	failed.othersGotIt = true
 	return failed
 }

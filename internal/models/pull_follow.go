@@ -64,8 +64,9 @@ func (m follower) await(
 		}
 
 		// Only unreachable nodes are worth a retry. A strict request needs all its nodes, so any other error ends it.
+		// If the entry node has failed and others got the model, the caller decides what happens next.
 		strictHasFailed := request.Strict && failed.unreachable < len(failed.nodes)
-		mayRetry := failed.unreachable > 0 && !failed.elsewhere && !strictHasFailed
+		mayRetry := failed.unreachable > 0 && !failed.othersGotIt && !strictHasFailed
 		if !mayRetry || ctx.Err() != nil {
 			return placed, failed
 		}
@@ -138,12 +139,14 @@ func (m follower) asksLeader(id cluster.NodeID) bool {
 	return id != m.deps.Self || m.onlyWatches
 }
 
-// hasModel reports whether a node already has the requested model. A variant in another format is enough, except on the entry node.
+// hasModel reports whether the node id already has the requested model, or a variant of it in another format.
 func (m follower) hasModel(id cluster.NodeID, request cluster.PlaceRequest) bool {
-	local, isHere := m.localModel(cluster.CanonicalModel(request.Place.Model))
-	isEntryNodesOllama := id == request.EntryNode && !m.hasLlamaServer()
-	if isHere && isEntryNodesOllama {
-		return local.Digest == *request.Place.Digest
+	// The entry node is the one that runs this pull. If its Ollama has a model of that name, only the exact version counts.
+	isOwnOllama := id == request.EntryNode && !m.hasLlamaServer()
+	own, hasOwn := m.localModel(cluster.CanonicalModel(request.Place.Model))
+	if isOwnOllama && hasOwn {
+		return own.Digest == *request.Place.Digest
 	}
+
 	return m.deps.View().Holds(id, request.Place.Model, *request.Place.Digest)
 }

@@ -150,7 +150,7 @@ func stickyProxy(engines []*ollama) balancer {
 			homes[agent] = i
 		}
 		busy[i]++
-		return engines[i], &cluster.Lease{Tracker: onBegan(func() {}), Done: func(cluster.Outcome) {
+		return engines[i], &cluster.Lease{SlotTracker: onBegan(func() {}), Done: func(cluster.Outcome) {
 			mu.Lock()
 			defer mu.Unlock()
 			busy[i]--

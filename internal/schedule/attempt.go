@@ -44,7 +44,7 @@ type attempt struct {
 	servedFrom      time.Time // since when the request has certainly had a slot; the zero time before the first sign of its response
 	firstSignOnTime bool      // its first sign came as soon as that of the fastest similar response
 	refused         bool      // the engine or its node had no slot for the request
-	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.Tracker.Slow
+	slotReturned    bool      // the slot was returned before the attempt ended; see cluster.SlotTracker.Slow
 	lackedSlot      bool      // it has waited inside the engine although a slot seemed free; see checkLimit
 	parked          bool      // the request has waited for a reload without a slot, so its times say nothing about the engine
 	done            bool
@@ -137,7 +137,7 @@ func (a *attempt) returnSlot(now time.Time) {
 func (s *Scheduler) startAttempt(round *round, o *offer, r *cluster.Claim, foreign bool) *cluster.Lease {
 	a := newAttempt(o, r, foreign)
 	t := tracker{s: s, a: a}
-	lease := &cluster.Lease{Target: o.Target, Trial: a.trial, Tracker: t, Done: t.done}
+	lease := &cluster.Lease{Target: o.Target, Trial: a.trial, SlotTracker: t, Done: t.done}
 
 	leavesFreeSlot := o.busy+1 < o.limit
 	takesIdleSlot := a.hasSlot && round.now.Sub(o.state.freedAt) > heartbeatLag

@@ -53,9 +53,9 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContex
 
 	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: m.mostTokens(r), LikelyTokens: m.likelyTokens(r)}
 	c.MostTokens = max(c.MostTokens, r.Tokens(1)+cluster.BoundedTokens(o.model.OwnText))
-	c.Unsure = o.window.unsure && c.MostTokens > leastContext && !r.Loads
+	c.MustFindWindow = o.window.unsure && c.MostTokens > leastContext && !r.Loads
 
-	surelyFits := !c.Unsure && (c.Tokens == 0 || c.MostTokens < c.Tokens)
+	surelyFits := !c.MustFindWindow && (c.Tokens == 0 || c.MostTokens < c.Tokens)
 	if o.nodeChoosesWindow() && r.LongestInput == 0 {
 		// The node may be unable to let the window grow just now.
 		surelyFits = c.MostTokens <= leastContext
@@ -78,7 +78,7 @@ type windowCheck struct {
 	expected int // the size to which the window was expected to grow
 }
 
-func (c windowCheck) Found(tokens int, kept bool, tried []cluster.EngineID) (stay bool) {
+func (c windowCheck) Found(tokens int, keptLoaded bool, tried []cluster.EngineID) (isStillChosen bool) {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 
@@ -90,7 +90,7 @@ func (c windowCheck) Found(tokens int, kept bool, tried []cluster.EngineID) (sta
 		digest:    c.held.Digest,
 		reported:  c.held.Context,
 		confirmed: true,
-		unloads:   !kept,
+		unloads:   !keptLoaded,
 	}
 
 	// If the scheduler knew this window when it chose the node, the choice stands.
@@ -100,7 +100,7 @@ func (c windowCheck) Found(tokens int, kept bool, tried []cluster.EngineID) (sta
 	return c.s.isOffered(c.id, c.r, tried)
 }
 
-func (c windowCheck) Exceeded(tokens int, tried []cluster.EngineID) (stay bool) {
+func (c windowCheck) Exceeded(tokens int, tried []cluster.EngineID) (isStillChosen bool) {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 

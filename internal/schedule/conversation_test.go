@@ -78,7 +78,7 @@ func TestAnotherGatewayFindsTheHomeAndItsSpeed(t *testing.T) {
 		if speed := statsOn(second, "b", "m:latest").speed; math.Abs(speed.prefill/0.001-1) > 0.05 {
 			t.Errorf("it has heard %v s a token, want 0.001", speed.prefill)
 		}
-		if lease := takeTurn(t, second, promptOf(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.Stays {
+		if lease := takeTurn(t, second, promptOf(1, 2, 3, 4, 5), 3000); lease.Node.ID != "b" || !lease.WaitsInEngine {
 			t.Errorf("the second turn went to %s: %s", lease.Node.ID, lease.Why.AffinityReason)
 		}
 		if later, _ := splitReport(first.Slots()); later != first.Slots() || len(later) > len(quiet)+entrySize {

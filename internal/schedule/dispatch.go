@@ -267,7 +267,7 @@ func (s *Scheduler) newLease(round *round, o *offer, r *cluster.Claim) *cluster.
 	}
 
 	lease := s.startAttempt(round, o, r, false)
-	lease.Stays = o.becomesHome
+	lease.WaitsInEngine = o.becomesHome
 	if !r.Loads {
 		lease.Detour = o.detour(round)
 	}

@@ -80,7 +80,7 @@ func withoutCoolingDown(offers []offer, now time.Time) []offer {
 	return keepOffers(offers, func(o *offer) bool { return !coolsDown(o) })
 }
 
-// engineWasFull learns from the engine's refusal of the request, and implements cluster.Tracker.Crowded. It returns the number of
+// engineWasFull learns from the engine's refusal of the request, and implements cluster.SlotTracker.Crowded. It returns the number of
 // this gateway's other requests that held the slots, or 0 if waiting for one of them would not help.
 func (a *attempt) engineWasFull(retryAfter time.Duration, now time.Time) (others int) {
 	stats := a.stats

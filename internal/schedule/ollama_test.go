@@ -287,15 +287,15 @@ func (c *machines) runClients(ctx context.Context, n int, lasting time.Duration,
 }
 
 func noLease() *cluster.Lease {
-	return &cluster.Lease{Tracker: onBegan(func() {}), Done: func(cluster.Outcome) {}}
+	return &cluster.Lease{SlotTracker: onBegan(func() {}), Done: func(cluster.Outcome) {}}
 }
 
-// beganTracker is a Tracker for the simulated engines, which report nothing but Began.
+// beganTracker is a SlotTracker for the simulated engines, which report nothing but Began.
 type beganTracker struct {
-	cluster.Tracker
+	cluster.SlotTracker
 	began func()
 }
 
-func onBegan(began func()) cluster.Tracker { return beganTracker{began: began} }
+func onBegan(began func()) cluster.SlotTracker { return beganTracker{began: began} }
 
 func (t beganTracker) Began() { t.began() }

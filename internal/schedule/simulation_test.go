@@ -155,8 +155,8 @@ func (w *workload) run(engines []*ollama, choose balancer) *figures {
 	ask := func(gateway int, r *cluster.Claim, tokens int) {
 		asked, first := time.Now(), 0.0
 		e, lease := choose(gateway, r)
-		tracker := lease.Tracker
-		lease.Tracker = onBegan(func() { first = time.Since(asked).Seconds(); tracker.Began() })
+		tracker := lease.SlotTracker
+		lease.SlotTracker = onBegan(func() { first = time.Since(asked).Seconds(); tracker.Began() })
 		e.serve(lease, r, tokens)
 		if asked.Sub(began) > warmUp {
 			f.mu.Lock()
@@ -211,7 +211,7 @@ func leastConnections(engines []*ollama) balancer {
 			}
 		}
 		busy[least]++
-		return least, &cluster.Lease{Tracker: onBegan(func() {}), Done: func(cluster.Outcome) {
+		return least, &cluster.Lease{SlotTracker: onBegan(func() {}), Done: func(cluster.Outcome) {
 			mu.Lock()
 			defer mu.Unlock()
 			busy[least]--
@@ -292,7 +292,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 				other := *r
 				other.Gateway = engines[gateway].id
 				other.Prefix, other.Conversation = nil, 0 // only the entry node has them
-				if lease.Stays && !lease.Trial {
+				if lease.WaitsInEngine && !lease.Trial {
 					other.Since = time.Time{}
 				}
 				var slots cluster.Slots
@@ -303,7 +303,7 @@ func (w *workload) schedulers(t *testing.T, ctx context.Context, engines []*olla
 				}
 			}
 			busy[i].Add(1)
-			return engines[i], &cluster.Lease{Tracker: onBegan(func() { theirs.Began(); lease.Began() }), Done: func(o cluster.Outcome) {
+			return engines[i], &cluster.Lease{SlotTracker: onBegan(func() { theirs.Began(); lease.Began() }), Done: func(o cluster.Outcome) {
 				busy[i].Add(-1)
 				theirs.Done(o)
 				lease.Done(o)

@@ -6,7 +6,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// tracker receives the reports of a lease's holder about its attempt. It implements cluster.Tracker.
+// tracker receives the reports of a lease's holder about its attempt. It implements cluster.SlotTracker.
 type tracker struct {
 	s *Scheduler
 	a *attempt

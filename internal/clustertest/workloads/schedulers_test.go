@@ -162,7 +162,7 @@ func (s *schedulers) ask(r *request) bool {
 		time.Sleep(time.Millisecond)
 		forwarded := *claim
 		forwarded.Gateway, forwarded.Prefix, forwarded.Conversation = entry.node.ID, nil, 0
-		if lease.Stays && !lease.Trial {
+		if lease.WaitsInEngine && !lease.Trial {
 			forwarded.Since = time.Time{}
 		}
 		theirs, slots := to.Admit(&forwarded, lease.Target, lease.Trial)
@@ -179,7 +179,7 @@ func (s *schedulers) serve(at *member, r *request, leases ...*cluster.Lease) boo
 	at.busy.Add(1)
 	o := at.engine.serve(context.Background(), r, 1, func() {
 		for _, lease := range leases {
-			if !s.whole && lease.Tracker != nil {
+			if !s.whole && lease.SlotTracker != nil {
 				lease.Began()
 			}
 		}
