@@ -6,8 +6,8 @@ import (
 )
 
 // MemoryNeeded estimates the bytes of RAM and VRAM together that the model takes with a context window, where 0 stands for UsualContext.
-// Whoever asks whether a model fits uses this or VRAMNeeded, because the size of its files leaves out the KV cache. That size stands in
-// only if the model's node reports no Footprint.
+// The size of its files leaves out the KV cache, so it stands in only if the model's node reports no Footprint. Code that has no Model
+// asks the Footprint itself, or uses that size before the model is downloaded.
 func (m Model) MemoryNeeded(tokens int) int64 {
 	return cmp.Or(m.Footprint.Memory(cmp.Or(tokens, UsualContext)), m.Size)
 }
@@ -18,11 +18,17 @@ func (m Model) VRAMNeeded(tokens int) int64 {
 	return cmp.Or(m.Footprint.VRAM(cmp.Or(tokens, UsualContext)), m.Size)
 }
 
-// HasMemoryFor reports whether a model of the given size fits into the node's VRAM and RAM, with a tenth to spare. It is true for a node
-// that does not report its memory, so that the node may try.
+// UsableMemory returns how much of the machine's VRAM and RAM together a model may take, or 0 if that is unknown. A tenth stays free.
+func (m *Machine) UsableMemory() int64 {
+	total := m.ForModels().All.Total
+	return total - total/10
+}
+
+// HasMemoryFor reports whether a model of the given size fits into the node's UsableMemory. It is true for a node that does not report
+// its memory, so that the node may try.
 func (n *Node) HasMemoryFor(bytes int64) bool {
-	total := n.ForModels().All.Total
-	return total <= 0 || bytes <= total-total/10
+	usable := n.UsableMemory()
+	return usable <= 0 || bytes <= usable
 }
 
 // RunsOnlyElsewhere reports whether a model of so many bytes is too large for the viewer's memory, and another node can help: it has

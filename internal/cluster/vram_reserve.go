@@ -16,10 +16,16 @@ const (
 )
 
 // VRAMReserve returns the VRAM that a model needs beyond its size to stay wholly on the machine's GPUs. Each GPU keeps its own headroom,
-// and has the driver's share. A node that does not list its GPUs counts as having one.
+// and has the driver's share.
 //
 // The reserve is taken from the VRAM that other programs leave. FastShare starts from the total instead, so its tenth covers the screen too.
-func (m *Machine) VRAMReserve() int64 {
+func (m *Machine) VRAMReserve() int64 { return m.gpusInUse() * (GPUHeadroom + DriverShare) }
+
+// VRAMHeadroom is VRAMReserve for a model that is already loaded, whose runner has taken the driver's share.
+func (m *Machine) VRAMHeadroom() int64 { return m.gpusInUse() * GPUHeadroom }
+
+// gpusInUse returns the number of GPUs that the engine uses. A node that does not list its GPUs counts as having one.
+func (m *Machine) gpusInUse() int64 {
 	// The setting engine.memory may leave out a GPU that is hidden from the engine, so only as many count as make up its VRAM.
 	uncounted := m.ForModels().Fast.Total
 	var gpus int64
@@ -29,7 +35,7 @@ func (m *Machine) VRAMReserve() int64 {
 			gpus++
 		}
 	}
-	return max(gpus, 1) * (GPUHeadroom + DriverShare)
+	return max(gpus, 1)
 }
 
 // VRAMToLoadBeside returns the free VRAM that a model of the given size needs to load beside another one. With less than SharedPart

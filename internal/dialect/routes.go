@@ -1,6 +1,6 @@
 package dialect
 
-// This file says what each route of an engine does. Other code asks RouteAt, and keeps no list of routes of its own.
+// This file says what each route of an engine does. Other code asks RouteAt, and names routes only for a special case.
 
 // The paths that other code names. Some are patterns of http.ServeMux.
 const (

@@ -54,7 +54,7 @@ const (
 func howToFit(n *cluster.Node, l cluster.Loaded) string {
 	gpu := n.ForModels().Fast
 	isUnified := slices.ContainsFunc(n.Accelerators, func(a cluster.Accelerator) bool { return a.Works() && a.Unified })
-	hasRoom := gpu.Free-cluster.GPUHeadroom >= l.Size-l.VRAM
+	hasRoom := gpu.Free-n.VRAMHeadroom() >= l.Size-l.VRAM
 
 	switch {
 	case l.Paged:

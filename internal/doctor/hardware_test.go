@@ -97,3 +97,17 @@ func TestAGPUHasTheSizeOnItsBox(t *testing.T) {
 		}
 	}
 }
+
+func TestEachGPUKeepsItsHeadroomBesideASpilledModel(t *testing.T) {
+	gpu := cluster.Accelerator{Use: cluster.Expected, Unified: true, Memory: cluster.Memory{Total: 16 << 30}}
+	n := pcWith(gpu, 0)
+	n.Accelerators = []cluster.Accelerator{gpu, gpu}
+	spilled := cluster.Loaded{Size: 10 << 30, VRAM: 8 << 30}
+
+	for free, hasRoom := range map[int64]bool{3 << 30: false, 4 << 30: true} {
+		n.Room.Fast = cluster.Memory{Total: 32 << 30, Free: free}
+		if got := howToFit(n, spilled); strings.Contains(got, "engine.memory") != hasRoom {
+			t.Errorf("with %d GiB free, got %q, want advice on engine.memory: %t", free>>30, got, hasRoom)
+		}
+	}
+}

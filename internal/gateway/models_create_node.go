@@ -40,7 +40,7 @@ func (g *Gateway) chooseMaker(
 	// This node fetches the base if it can run the model, or if there is no other choice.
 	why := "has no Ollama"
 	hasOllama := self != nil && g.deps.Models != nil && self.Engine.Has("/api/copy")
-	if hasOllama && (!hasOther || self.HasMemoryFor(bases[0].Model.Size)) {
+	if hasOllama && (!hasOther || self.HasMemoryFor(bases[0].Model.MemoryNeeded(cluster.UsualContext))) {
 		releaseBase, err = g.deps.Models.FetchBase(ctx, bases[0], progress)
 		if err == nil {
 			return g.deps.View().SelfNode().Main(), releaseBase, nil

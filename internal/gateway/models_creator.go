@@ -22,8 +22,10 @@ type forwardedCaller struct {
 	caller cluster.Caller
 }
 
+// createsModel reports whether a request gives a new model its name, which the upload of a blob does not.
 func createsModel(r *http.Request) bool {
-	return r.URL.Path == dialect.CreateRoute || r.URL.Path == dialect.CopyRoute
+	does := dialect.RouteAt(r.URL.Path)
+	return does.Has(dialect.MakesModel) && does.Effect == dialect.ChangesEngine
 }
 
 // setCreatorHeader prepares a request for another node.

@@ -237,13 +237,15 @@ func TestAModelIsCreatedOnTheEntryNodeIfThatCanRunIt(t *testing.T) {
 		"too little memory": {name: "copy", asked: "b", memory: 1 << 30},
 		"too little memory, and the name is here":  {name: "mario", asked: "a", said: "fetch big from b", memory: 1 << 30},
 		"too little memory, and the name is there": {name: "big", asked: "a", said: "fetch big from b", memory: 1 << 30},
+		"too little memory for the KV cache":       {name: "copy", asked: "b", memory: 3 << 30},
 		"the base cannot be sent":                  {name: "new", asked: "b", said: "fetch big from b", err: errors.New("no room")},
 		"the base cannot be sent to the name":      {name: "mario", said: "fetch big from b", err: errors.New("no room")},
 	} {
 		for path, body := range map[string]string{"/api/create": `{"model":"%s","from":"big"}`, "/api/copy": `{"source":"big","destination":"%s"}`} {
 			nodes, asked := testNodes("a", "b"), ""
 			nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "mario", Digest: "5"}, cluster.Model{Name: "copy", Digest: "6", Placed: true})
-			nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Digest: "7", Size: 2 << 30})
+			footprint := &cluster.Footprint{Weights: 2 << 30, PerToken: 1 << 20}
+			nodes[1].Models = append(nodes[1].Models, cluster.Model{Name: "big", Digest: "7", Size: 2 << 30, Footprint: footprint})
 			nodes[0].Memory.Total = tc.memory
 			g := newGateway(t, inOrder(nodes), nodes, func(node string, _ *http.Request) (*http.Response, error) {
 				asked += node

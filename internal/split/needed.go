@@ -49,7 +49,7 @@ func mayFit(n *cluster.Node, m cluster.Model, model string) bool {
 	fails := slices.ContainsFunc(n.Symptoms, func(s cluster.Symptom) bool { return s.Class == cluster.ModelFails && s.Model == model })
 
 	if room := n.ForModels().All.Total; room > 0 {
-		fitsEasily := need <= room-room/10
+		fitsEasily := need <= n.UsableMemory()
 		return fitsEasily || (need <= room && !fails)
 	}
 	return n.Memory.Total == 0 || need <= n.Memory.Total || !fails

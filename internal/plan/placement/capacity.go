@@ -32,14 +32,14 @@ func (p *planner) diskNeeded(missing int64) int64 {
 }
 
 // memoryRefusal says why the node has too little memory for a model. It returns "" if the model fits, or the memory is unknown.
-// VRAM and RAM count together. A tenth must stay free.
+// VRAM and RAM count together.
 func (p *planner) memoryRefusal(n *cluster.Node, digest string) string {
 	need := p.memoryNeeded(digest)
 	total := n.ForModels().All.Total
-	headroom := total / 10
+	headroom := total - n.UsableMemory()
 
 	switch {
-	case total <= 0 || need <= total-headroom:
+	case n.HasMemoryFor(need):
 		return ""
 	case need > total:
 		return fmt.Sprintf("needs %s of memory, has %s", cluster.FormatMemory(need), cluster.FormatMemory(total))

@@ -42,10 +42,10 @@ func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footpri
 			continue
 		}
 
-		// A tenth of the node's own memory stays free. A node that does not report its memory is assumed to have enough.
+		// A node that does not report its memory is assumed to have enough.
 		own := n.ForModels().All.Total
 		lent, workers := workerMemory(in.View, n)
-		fits := own == 0 || need <= addSizes(own-own/10, lent)
+		fits := own == 0 || need <= addSizes(n.UsableMemory(), lent)
 		if lent > 0 && fits {
 			return n.ID, nil
 		}
