@@ -107,7 +107,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	diagnoseReachability(network, add)
 	diagnoseLocalNetwork(s, network, add)
 	diagnoseLinks(s, network, add)
-	diagnoseFaults(faults, found.add(TopicFault))
+	diagnoseFaults(faults, found.add(TopicFault), found.warn(TopicFault))
 
 	return slices.Concat(found.well, found.warnings, found.problems)
 }
@@ -136,7 +136,7 @@ func (c *collector) warn(topic Topic) addFunc {
 
 // diagnoseFaults adds the faults that the cluster has detected, as `ollamamax faults` shows them. It leaves out the classes that other
 // rules check directly, because those rules notice them earlier.
-func diagnoseFaults(faults []cluster.Incident, add addFunc) {
+func diagnoseFaults(faults []cluster.Incident, add, warn addFunc) {
 	checkedDirectly := []cluster.FaultClass{
 		cluster.NodeDead, cluster.Partition, cluster.EngineCrashed, cluster.AddedEngineDown,
 		cluster.DiskFull, cluster.QuorumAtRisk,
@@ -150,6 +150,23 @@ func diagnoseFaults(faults []cluster.Incident, add addFunc) {
 		if len(f.Machines) == 1 {
 			where = f.Machines[0].Name
 		}
-		add(where, f.What, f.Advice)
+
+		// A damaged layer is only a warning, because an edit is either saved or left in place. The evidence has the path of the copy.
+		if f.Class == cluster.LayerDamaged {
+			warn(where, withEvidence(f), f.Advice)
+		} else {
+			add(where, f.What, f.Advice)
+		}
 	}
+}
+
+// withEvidence returns what has happened in a fault, followed by the newest entries of its timeline.
+func withEvidence(f cluster.Incident) string {
+	const maxEvents = 3
+
+	text := f.What
+	for _, event := range f.Timeline[max(0, len(f.Timeline)-maxEvents):] {
+		text += "; " + event.Text
+	}
+	return text
 }

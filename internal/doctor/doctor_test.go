@@ -108,6 +108,18 @@ func TestTheDoctorAgreesWithTheFaults(t *testing.T) {
 	}
 }
 
+func TestAnEditedLayerIsAWarningThatNamesItsCopy(t *testing.T) {
+	edited := cluster.Incident{
+		Class: cluster.LayerDamaged, Severity: cluster.Warning, What: "It was edited", Advice: "Use a Modelfile",
+		Timeline: []cluster.IncidentEvent{{Text: "pc: a copy of the system prompt is in /data/system-1.txt"}},
+	}
+	var out strings.Builder
+	wrong := report(&out, Diagnose(api.Status{Quorum: true}, api.Network{}, []cluster.Incident{edited}))
+	if wrong != 0 || !strings.Contains(out.String(), "/data/system-1.txt") {
+		t.Errorf("got %d problems, want none, and the copy's path:\n%s", wrong, out.String())
+	}
+}
+
 // report prints findings as the command does, and returns the number of problems.
 func report(out io.Writer, findings []Finding) (wrong int) {
 	for _, f := range findings {

@@ -36,7 +36,8 @@ func (m *Models) keepDamagedLayers(name, digest string) error {
 	model, _ := m.stock.Model(digest)
 	for _, b := range model.TextLayers() {
 		if err := m.keepIfDamaged(key, b); err != nil {
-			m.reportLayer(key, b, fmt.Sprintf("no copy of the %s layer can be saved in the data directory: %v", layerKind(b), withoutPaths(err)))
+			text := fmt.Sprintf("no copy of the %s can be saved in the data directory: %v", layerName(b), withoutPaths(err))
+			m.reportLayer(key, b, "", text)
 			return fmt.Errorf("save a copy of the damaged %s layer of %s: %w", layerKind(b), key, err)
 		}
 	}
@@ -72,7 +73,7 @@ func (m *Models) keepIfDamaged(key string, b manifest.Blob) error {
 		return err
 	}
 	m.deps.Log.Warn("a text layer was edited or corrupted; a copy of it is kept", "model", key, "file", file)
-	m.reportLayer(key, b, fmt.Sprintf("a copy of the %s layer is in %s", layerKind(b), file))
+	m.reportLayer(key, b, cluster.CauseCopySaved, fmt.Sprintf("a copy of the %s is in %s", layerName(b), file))
 	return nil
 }
 
@@ -97,8 +98,13 @@ var layerKinds = map[string]string{
 
 func layerKind(b manifest.Blob) string { return cmp.Or(layerKinds[b.MediaType], "config") }
 
-func (m *Models) reportLayer(key string, b manifest.Blob, text string) {
-	m.damagedLayers.note(b.Digest, cluster.Symptom{Class: cluster.LayerDamaged, Model: key, Since: time.Now(), Text: text})
+// layerNames has a user's words for the kinds of layers that are abbreviated.
+var layerNames = map[string]string{"system": "system prompt", "params": "parameters", "config": "configuration"}
+
+func layerName(b manifest.Blob) string { return cmp.Or(layerNames[layerKind(b)], layerKind(b)) }
+
+func (m *Models) reportLayer(key string, b manifest.Blob, cause cluster.Cause, text string) {
+	m.damagedLayers.note(b.Digest, cluster.Symptom{Class: cluster.LayerDamaged, Model: key, Since: time.Now(), Cause: cause, Text: text})
 	m.deps.Changed()
 }
 

@@ -89,6 +89,9 @@ func (h *editedHome) wantSymptom(want string) string {
 	if len(got) != 1 || got[0].Model != "m:latest" || !strings.Contains(got[0].Text, want) {
 		h.t.Fatalf("got the symptoms %+v, want one about m that contains %q", got, want)
 	}
+	if namesCopy := strings.Contains(got[0].Text, h.folder()); namesCopy != (got[0].Cause == cluster.CauseCopySaved) {
+		h.t.Errorf("got the symptom %+v, want the cause %q exactly if it names a copy", got[0], cluster.CauseCopySaved)
+	}
 	return got[0].Text
 }
 

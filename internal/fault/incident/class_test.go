@@ -286,3 +286,25 @@ func TestTruncatedPromptsAreOneFaultOfNoMachine(t *testing.T) {
 		t.Error(all[0].Advice)
 	}
 }
+
+func TestADamagedLayerAsksForDiskSpaceOnlyWhileACopyIsMissing(t *testing.T) {
+	saved := cluster.Symptom{Class: cluster.LayerDamaged, Model: "shared", Cause: cluster.CauseCopySaved}
+	unsaved := cluster.Symptom{Class: cluster.LayerDamaged, Model: "of-pc"}
+	for name, tc := range map[string]struct {
+		symptoms        []cluster.Symptom
+		cluster, advice string
+	}{
+		"saved":       {[]cluster.Symptom{saved}, "has been undone", "Modelfile"},
+		"not saved":   {[]cluster.Symptom{unsaved}, "does not reinstall", "disk space"},
+		"one of each": {[]cluster.Symptom{saved, unsaved}, "does not reinstall", "disk space"},
+	} {
+		w := newWorld("self", "pc")
+		w.node("pc").Symptoms = tc.symptoms
+		w.pass(time.Minute)
+
+		got := w.book.list()
+		if len(got) != 1 || !strings.Contains(got[0].Cluster, tc.cluster) || !strings.Contains(got[0].Advice, tc.advice) {
+			t.Errorf("%s: got %+v, want one fault that says %q and advises %q", name, got, tc.cluster, tc.advice)
+		}
+	}
+}

@@ -161,10 +161,10 @@ var vocabulary = map[cluster.FaultClass]words{
 	},
 	cluster.LayerDamaged: {
 		severity: cluster.Warning,
-		what:     "A text layer of {model} was edited or corrupted on {machine}",
-		cause:    "Somebody has edited a file in Ollama's blobs folder, such as a system prompt, or the disk has corrupted it",
-		cluster:  "{machine} saves a copy of the file before the cluster repairs, replaces or removes the model",
-		advice:   "To keep an edit, put its text into a Modelfile and create a model from that. If no copy can be saved, free up disk space",
+		what:     "The system prompt, template or another text file of {model} was edited or corrupted on {machine}",
+		cause:    "Somebody has edited a file in Ollama's blobs folder, or the disk has corrupted it",
+		cluster:  "The cluster does not reinstall or update the model until {machine} has saved a copy of the file",
+		advice:   "Fix the error that keeps {machine} from saving the copy, for example by freeing up disk space",
 	},
 	cluster.QuorumAtRisk: {
 		severity: cluster.Warning,
