@@ -238,3 +238,29 @@ func TestAUsersOrderToDeleteAModelKeepsItsEditedLayerIfItCan(t *testing.T) {
 		})
 	}
 }
+
+// The sender of an unaddressed command may be somebody else than the layer's author.
+func TestAnEditedLayerIsKeptBeforeACommandOnItsNodeDeletesIt(t *testing.T) {
+	for name, lose := range map[string]func(h *editedHome) error{
+		"rm": func(h *editedHome) error { return h.pc.deleteHere(h.t.Context(), "m") },
+		"the engine's own pull": func(h *editedHome) error {
+			p, err := h.pc.newPull(Request{Name: "m", Here: true}, nil)
+			if err != nil {
+				return err
+			}
+			p.isUnaddressed = true
+			return p.keepOriginal(h.t.Context(), p.heldNow(h.t.Context()), "")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newEditedHome(t, cluster.Replicated)
+				h.edit(h.layer, ownersEdit)
+				if err := lose(h); err != nil {
+					t.Fatal(err)
+				}
+				h.wantCopies(ownersEdit)
+			})
+		})
+	}
+}
