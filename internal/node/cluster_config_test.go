@@ -159,13 +159,11 @@ func TestAuditWithRefusedFalseListsTheChanges(t *testing.T) {
 	})
 }
 
-func TestTheLeaderKnowsTheVersionOfAMemberThatTheEntryNodeHasNeverMet(t *testing.T) {
+// The newcomer learns that member's version from its peers, or else the leader decides.
+func TestANewcomerCanChangeASettingWhileAMemberThatItHasNeverMetIsOff(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Start(4)[3].Stop()
 		newcomer := c.Start(1)[0]
-		if version := newcomer.Sees("d").Version; version != "" {
-			t.Fatalf("the newcomer knows that d runs %s", version)
-		}
 		wantText(t, setShared(newcomer, "", "context.max", "8k"), 200, "")
 	})
 }
