@@ -113,7 +113,8 @@ func (m *Models) removeFromOllama(ctx context.Context, name manifest.Name, held 
 // asListed returns a name as the engine lists it. Since 0.40, Ollama's registry has two hosts that mean the same.
 func (m *Models) asListed(name manifest.Name) manifest.Name {
 	listed := name
-	for _, model := range m.deps.View().SelfNode().Models {
+	models, _ := m.deps.EngineModels()
+	for _, model := range models {
 		parsed, err := manifest.ParseName(model.Name)
 		if parsed.Equal(name) {
 			return name

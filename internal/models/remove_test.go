@@ -31,6 +31,7 @@ func TestADeletionDoesNotWaitLongForAnUnload(t *testing.T) {
 		node, engine := newLoader("m"), &stuckOllama{}
 		node.change(func(n *cluster.Node) { n.Loaded = []cluster.Loaded{{Name: "m"}} })
 		m := &Models{deps: Deps{Log: slog.New(slog.DiscardHandler), Self: "a", View: node.view}}
+		m.deps.EngineModels = func() ([]cluster.Model, bool) { return nil, true }
 		m.install = install.New(install.Deps{Log: m.deps.Log, Engine: engine})
 		m.deps.Loader = loaderFor(m.deps.View, engine)
 		name, _ := manifest.ParseName("m")
