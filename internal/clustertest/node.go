@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/node"
@@ -39,7 +40,8 @@ type Node struct {
 
 	c             *Cluster
 	engineHandler http.Handler
-	endStandby    func() // nil unless it is in Standby
+	commands      func() runner.Commands // nil unless the GPU is Timed
+	endStandby    func()                 // nil unless it is in Standby
 
 	mu          sync.Mutex
 	joins       bool       // it needs a token from the running nodes

@@ -45,6 +45,7 @@ func (p *process) start() (*node.Node, error) {
 		Network:  p.sockets,
 		Machine:  n.Machine,
 		Runner:   n.findRunner,
+		Commands: n.commands,
 		Wall:     n.Wall.now,
 		Cards:    n.networkCards(),
 		SendWake: n.sendWake,

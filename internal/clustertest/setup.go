@@ -58,6 +58,9 @@ func (c *Cluster) New(options ...Option) *Node {
 	}
 	n.Engine = enginetest.New(s.Engine)
 	s.engine = n.Engine
+	if gpu := s.Engine.GPU; gpu != nil && gpu.Timed {
+		n.commands = n.Engine.Commands
+	}
 	n.engineHandler = n.Engine
 	if s.WrapEngine != nil {
 		n.engineHandler = s.WrapEngine(n.Engine)

@@ -45,6 +45,8 @@ type Deps struct {
 	Log *slog.Logger
 	// Network is used to connect to the engine; nil means netx.System.
 	Network netx.Network
+	// Runners returns the command lines of a simulated Ollama's runners. It is nil on a real computer, whose processes are read instead.
+	Runners func() runner.Commands
 	// Name is "" for the node's main engine. If an engine has a name but no Config.Kind, its kind is detected whenever it comes up.
 	Name string
 	// OtherCluster allows the engine to be another OllamaMax cluster; nil forbids that. It is called with the header of each

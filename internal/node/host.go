@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/promptcache"
@@ -15,6 +16,8 @@ type Host struct {
 	Machine machine.System
 	// Runner finds the process of a loaded model on a simulated computer. It may be nil.
 	Runner func(model, folder string) (promptcache.Runner, error)
+	// Commands returns the command lines of a simulated computer's runners. It may be nil.
+	Commands func() runner.Commands
 	// Wall is the clock by which the node notices a suspend, as a jump forward. nil means time.Now.
 	Wall func() time.Time
 	// Cards are the network cards of a simulated host, and SendWake sends its Wake-on-LAN packets.

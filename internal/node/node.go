@@ -285,6 +285,7 @@ func (n *Node) openEngines() (err error) {
 	n.engines, err = engine.OpenSet(n.cfg.Engine, n.cfg.Engines, engine.Deps{
 		Log:          n.log,
 		Network:      n.computer.Network,
+		Runners:      n.computer.Commands,
 		DataDir:      n.cfg.Node.DataDir,
 		Environ:      os.Environ(),
 		Changed:      n.engineChanged,
