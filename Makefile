@@ -50,7 +50,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 
 .PHONY: demo help build lint clean
-.PHONY: figures storm home parity workloads chaos fuzz field bench idle
+.PHONY: figures storm home days parity workloads chaos fuzz field bench idle
 .PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-windows
 
 include tools/tiers.mk
@@ -74,6 +74,12 @@ storm home:
 	mkdir -p .cache/$@
 	$(if $(SEED),OLLAMAMAX_TEST_LOG=$${OLLAMAMAX_TEST_LOG:-info}) $(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 \
 	  $(SIMULATED) ./internal/clustertest/$@ $(SEEDED)
+
+# KIND=basic plays every seed as that kind of household, and SEED=7 prints the requests and loads of one seed.
+days: SEEDS ?= 100
+days:                         ## compares the waits through a node with Ollama alone, on three days in each of SEEDS=100 households
+	mkdir -p .cache/$@
+	$(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 $(SIMULATED) ./internal/clustertest/$@ $(SEEDED) -kind=$(KIND)
 
 # ONLY=requests or ONLY=commands runs one of the two tests. SEED=7 plays one seed, and STEPS=2,5 only some of its steps. LOGS=1 prints
 # each step and the logs, GPU=1 draws simulated GPUs for the requests, and OLLAMAMAX_BINARY tests another build.

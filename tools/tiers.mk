@@ -46,7 +46,7 @@ PACKAGES := ./cmd/... ./internal/...
 # The packages whose tests take longest begin first.
 LONGEST := ./cmd/ollamamax $(addprefix ./internal/,node gateway models schedule mesh)
 # Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
-SCENARIOS := $(addprefix ./internal/clustertest/,scenarios workloads home)
+SCENARIOS := $(addprefix ./internal/clustertest/,scenarios workloads home days)
 # Packages that compute for long, and have no goroutines for the race detector to watch.
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
   dialect/translate plan/placement lib/tinymodel/testmodels)

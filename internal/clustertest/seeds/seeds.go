@@ -1,6 +1,7 @@
 // Package seeds runs a seeded simulation for one seed or for many, and adds up what the runs have exercised and excused.
 //
 // A simulation calls One from a test named TestOneSeed, Many from TestManySeeds, and Fixed from its default test.
+// One that measures calls Measure and MeasureMany instead.
 //
 // Start reading at Many.
 package seeds
@@ -41,6 +42,7 @@ const reportPrefix = "report of the seed: "
 type report struct {
 	Reached Reach            `json:"reached"`
 	Excused exemption.Counts `json:"excused"`
+	Result  json.RawMessage  `json:"result,omitempty"` // see Measure
 }
 
 // gcPercent is the GOGC of every seed. A collection changes the order of goroutines, so a replay needs the same value as the search.
@@ -75,6 +77,11 @@ func Fixed(t *testing.T, fixed []uint64, runSeed func(*testing.T, uint64) Reach)
 
 // One runs the seed that the flag -seed names, for Many or as a replay. target is the simulation's name in the Makefile.
 func One(t *testing.T, target string, runSeed func(*testing.T, uint64) Reach) {
+	reportOne(t, target, func(r *report) { r.Reached = runSeed(t, *seed) })
+}
+
+// reportOne calls run, and prints the report that it has filled in.
+func reportOne(t *testing.T, target string, run func(*report)) {
 	if *seed == 0 {
 		t.Skipf("`make %s SEED=7` runs it", target)
 	}
@@ -92,7 +99,7 @@ func One(t *testing.T, target string, runSeed func(*testing.T, uint64) Reach) {
 		fmt.Printf("%s%s\n", reportPrefix, text)
 		t.Logf("exemptions:\n%v", r.Excused)
 	}()
-	r.Reached = runSeed(t, *seed)
+	run(&r)
 }
 
 // Many runs each seed in a process of its own, so that a panic or a deadlock names its seed and ends no other.
@@ -153,8 +160,9 @@ func Many(t *testing.T, target string, minSeeds uint64, mechanisms []string) {
 const maxShown = 6000
 
 // runProcess runs one seed in a new process of the test binary. If the seed fails, its output is saved in a file.
-func runProcess(t *testing.T, target string, seed uint64) (r report, cpu time.Duration, err error) {
+func runProcess(t *testing.T, target string, seed uint64, flags ...string) (r report, cpu time.Duration, err error) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOneSeed$", "-test.timeout=10m", fmt.Sprint("-seed=", seed))
+	cmd.Args = append(cmd.Args, flags...)
 	output, err := cmd.CombinedOutput()
 	if cmd.ProcessState != nil {
 		cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()

@@ -1,0 +1,168 @@
+package days_test
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+)
+
+const (
+	days = 3
+	// desktopVRAM is the number of bytes that other programs always take.
+	desktopVRAM = 512 << 20
+	// tokensPerWord is the number of real tokens for which one generated token stands. That saves CPU time.
+	tokensPerWord = 16
+)
+
+const (
+	mainModel   = "main"
+	secondModel = "second"
+	taskModel   = "task"
+	embedder    = "embed"
+)
+
+// shape is the size of a model's weights, and that of its KV cache for each token.
+type shape struct{ weightsMiB, tokenKiB int64 }
+
+// catalog has the shapes of common models, the smallest first.
+var catalog = []shape{
+	{940, 28}, {1930, 112}, {2400, 144}, {4460, 56}, {4700, 128}, {4980, 144}, {7000, 64}, {8600, 192}, {13600, 160}, {17700, 96}, {18900, 256},
+}
+
+// household is one PC, and what is done with it.
+type household struct {
+	seed    uint64
+	kind    kind
+	vramGiB int64
+	slots   int
+	models  []enginetest.Model
+	days    [days][]activity
+
+	numCtx int    // what people's requests for the main model name, or 0
+	pinned string // the model whose requests have keep_alive -1, or ""
+}
+
+func drawHousehold(seed uint64, k kind) *household {
+	// The kinds have their own dice, so that a new kind changes no basic household.
+	d := newDice(seed, 1)
+	kindDice := newDice(seed, 2)
+
+	h := &household{seed: seed, kind: k, slots: 1, vramGiB: pick[int64](d, 6, 8, 8, 12, 12, 16, 24)}
+	if k == severalSlots {
+		h.slots = pick(kindDice, 2, 4)
+	}
+	h.drawModels(d)
+
+	habits := drawHabits(d, h)
+	for day := range h.days {
+		h.days[day] = habits.drawDay()
+	}
+	h.applyKind(kindDice)
+	return h
+}
+
+func (h *household) drawModels(d dice) {
+	// Both are in bytes a second.
+	bandwidth := float64(d.between(180, 650)) * 1e9
+	disk := float64(d.between(700, 3000)) * 1e6
+
+	newModel := func(name string, s shape) enginetest.Model {
+		size := float64(s.weightsMiB << 20)
+		return enginetest.Model{Name: name, Size: s.weightsMiB << 20, PerToken: s.tokenKiB << 10, Pace: enginetest.Pace{
+			Load:     time.Duration((1 + size/disk) * 1e9),
+			TokenGap: time.Duration(tokensPerWord * (0.002 + size/bandwidth) * 1e9),
+			Prefill:  40 * bandwidth / size,
+		}}
+	}
+
+	// People choose a model that takes a good part of their GPU, and fits with Ollama's default window.
+	drawLarge := func(name string) enginetest.Model {
+		for {
+			m := newModel(name, pick(d, catalog...))
+			if m.Size >= h.vramGiB<<30/4 && h.largestWindow(m) >= defaultWindow(h.vramGiB) {
+				return m
+			}
+		}
+	}
+
+	task := newModel(taskModel, pick(d, catalog[0], catalog[0], catalog[1]))
+	embedding := newModel(embedder, shape{pick[int64](d, 260, 640), 4})
+	embedding.Embedding = true
+	embedding.ContextLength = 2048
+	h.models = []enginetest.Model{drawLarge(mainModel), drawLarge(secondModel), task, embedding}
+}
+
+func (h *household) model(name string) enginetest.Model {
+	return h.models[slices.IndexFunc(h.models, func(m enginetest.Model) bool { return m.Name == name })]
+}
+
+// requests returns the requests of all days.
+func (h *household) requests() (all []request) {
+	for _, a := range slices.Concat(h.days[:]...) {
+		for _, s := range a.sessions {
+			all = append(all, s.requests...)
+		}
+	}
+	return all
+}
+
+// usedModels returns the models that the household has pulled.
+func (h *household) usedModels() []enginetest.Model {
+	requests := h.requests()
+	return slices.DeleteFunc(slices.Clone(h.models), func(m enginetest.Model) bool {
+		return !slices.ContainsFunc(requests, func(r request) bool { return r.model == m.Name })
+	})
+}
+
+// defaultWindow returns the context window that Ollama chooses for a GPU of less than 47 GiB.
+func defaultWindow(vramGiB int64) int {
+	if vramGiB >= 23 {
+		return 32768
+	}
+	return 4096
+}
+
+// largestWindow returns the largest context window with which a model fits on the GPU by itself.
+func (h *household) largestWindow(m enginetest.Model) int {
+	// The driver and llama.cpp take 1,280 MiB, and the rest is a margin.
+	const reserved = 1440 << 20
+	room := h.vramGiB<<30 - desktopVRAM - reserved - m.Size - m.Size/100
+	perToken := (m.PerToken + m.PerToken/128) * int64(h.slots)
+	return min(int(room/perToken), 65536) / 1024 * 1024
+}
+
+// neededWindow returns the tokens of the longest prompt with its template and its response.
+func (h *household) neededWindow() int {
+	const template = 100
+	longest := 0
+	for _, r := range h.requests() {
+		if r.model != embedder {
+			longest = max(longest, sum(r.messages)+r.response)
+		}
+	}
+	return longest + template
+}
+
+// windowsByHand returns the values of OLLAMA_CONTEXT_LENGTH that an owner would try who knows every prompt in advance.
+func (h *household) windowsByHand() []int {
+	needed := h.neededWindow()
+	windows := []int{defaultWindow(h.vramGiB)}
+	if needed > windows[0] {
+		windows = []int{(needed + 1023) / 1024 * 1024, powerOfTwoAbove(needed)}
+	}
+
+	// The clients' own window saves the reloads between their requests and the others.
+	if h.numCtx >= needed {
+		windows = append(windows, h.numCtx)
+	}
+	slices.Sort(windows)
+	return slices.Compact(windows)
+}
+
+func sum(numbers []int) (total int) {
+	for _, n := range numbers {
+		total += n
+	}
+	return total
+}

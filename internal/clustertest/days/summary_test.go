@@ -1,0 +1,163 @@
+package days_test
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"text/tabwriter"
+	"time"
+)
+
+// figure is a time through the node, divided by the same time with Ollama alone.
+type figure struct {
+	name     string
+	from, to int // it covers the days [from:to]
+	time     func(cost) time.Duration
+}
+
+var (
+	firstDay     = figure{"first day", 0, 1, totalWait}
+	laterDays    = figure{"later days", 1, days, totalWait}
+	longestFirst = figure{"longest wait, first day", 0, 1, longestWait}
+	longestLater = figure{"longest wait, later days", 1, days, longestWait}
+)
+
+// gates are the limits for the basic households together. A limit of 0 means none.
+var gates = []struct {
+	figure
+	limits distribution
+}{
+	{firstDay, distribution{mean: 1.05, p95: 1.40, worst: 2.1}},
+	{laterDays, distribution{mean: 1.02, p95: 1.20, worst: 1.6}},
+	{longestFirst, distribution{}},
+	{longestLater, distribution{mean: 1.05, p95: 1.55}},
+}
+
+// countGate limits the node's loads, timeouts and truncations in all basic households, as a multiple of Ollama's.
+const countGate = 1.05
+
+func totalWait(c cost) time.Duration { return c.Wait }
+
+func longestWait(c cost) time.Duration { return c.Longest }
+
+// ratio returns the figure of one household, or 0 if it has not waited for such a thing.
+func (f figure) ratio(r *result) float64 {
+	alone := f.time(sumOf(r.Alone[f.from:f.to]))
+	if alone == 0 {
+		return 0
+	}
+	return float64(f.time(sumOf(r.Node[f.from:f.to]))) / float64(alone)
+}
+
+func (f figure) ofHabit(of habit) figure {
+	f.time = func(c cost) time.Duration { return c.ByHabit[of] }
+	return f
+}
+
+// distribution describes a figure in many households. The mean is geometric.
+type distribution struct {
+	mean, p95, worst float64
+	households       int
+	worstSeed        uint64
+}
+
+func (f figure) distribution(results []*result) distribution {
+	sorted := slices.DeleteFunc(slices.Clone(results), func(r *result) bool { return f.ratio(r) == 0 })
+	slices.SortFunc(sorted, func(a, b *result) int { return cmp.Compare(f.ratio(a), f.ratio(b)) })
+	n := len(sorted)
+	if n == 0 {
+		return distribution{}
+	}
+
+	var logs float64
+	for _, r := range sorted {
+		logs += math.Log(f.ratio(r))
+	}
+	return distribution{
+		mean:       math.Exp(logs / float64(n)),
+		p95:        f.ratio(sorted[(n*95+99)/100-1]),
+		worst:      f.ratio(sorted[n-1]),
+		households: n,
+		worstSeed:  sorted[n-1].Seed,
+	}
+}
+
+func (d distribution) String() string {
+	if d.households == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f / %.2f / %.2f (n=%d, seed %d)", d.mean, d.p95, d.worst, d.households, d.worstSeed)
+}
+
+// verdict returns a gate with whether a value meets it.
+func verdict(got, limit float64) string {
+	if limit == 0 {
+		return "-"
+	}
+	if got > limit {
+		return fmt.Sprintf("%.2f MISSED", limit)
+	}
+	return fmt.Sprintf("%.2f met", limit)
+}
+
+// printSummary prints the gates and the habits of the basic households, and then a row for each kind.
+func printSummary(out io.Writer, results []*result) {
+	byKind := map[kind][]*result{}
+	for _, r := range results {
+		byKind[r.Kind] = append(byKind[r.Kind], r)
+	}
+
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	defer w.Flush()
+	fmt.Fprintln(w, "\nThe wait through a node, divided by that with Ollama alone: geometric mean / 95th percentile / worst.")
+	fmt.Fprintln(w, "Each figure names its number of households and its worst seed. Counts are node : Ollama alone.")
+	if len(byKind[basic]) > 0 {
+		printGates(w, byKind[basic])
+		printHabits(w, byKind[basic])
+	}
+
+	fmt.Fprintln(w, "\nkind\tfirst day\tlater days\tlongest wait, later days\tloads\ttimeouts\ttruncated")
+	for _, k := range kinds {
+		if all := byKind[k]; len(all) > 0 {
+			node, alone := totals(all)
+			fmt.Fprintf(w, "%s\t%v\t%v\t%v\t%d : %d\t%d : %d\t%d : %d\n",
+				k, firstDay.distribution(all), laterDays.distribution(all), longestLater.distribution(all),
+				node.Loads, alone.Loads, node.Timeouts, alone.Timeouts, node.Truncated, alone.Truncated)
+		}
+	}
+}
+
+func printGates(w io.Writer, results []*result) {
+	fmt.Fprintln(w, "\nbasic households\tfigure\tgates")
+	for _, g := range gates {
+		got := g.distribution(results)
+		fmt.Fprintf(w, "%s\t%v\t%s / %s / %s\n",
+			g.name, got, verdict(got.mean, g.limits.mean), verdict(got.p95, g.limits.p95), verdict(got.worst, g.limits.worst))
+	}
+
+	printCount := func(name string, node, alone int64) {
+		fmt.Fprintf(w, "%s\t%d : %d\t%s\n", name, node, alone, verdict(float64(node)/float64(alone), countGate))
+	}
+	node, alone := totals(results)
+	printCount("loads", node.Loads, alone.Loads)
+	printCount("timeouts", node.Timeouts, alone.Timeouts)
+	printCount("truncated", node.Truncated, alone.Truncated)
+}
+
+func printHabits(w io.Writer, results []*result) {
+	fmt.Fprintln(w, "\nhabit\tfirst day\tlater days")
+	for _, of := range allHabits {
+		fmt.Fprintf(w, "%s\t%v\t%v\n", of, firstDay.ofHabit(of).distribution(results), laterDays.ofHabit(of).distribution(results))
+	}
+}
+
+func totals(results []*result) (node, alone cost) {
+	var nodeDays, aloneDays []cost
+	for _, r := range results {
+		nodeDays = append(nodeDays, r.Node[:]...)
+		aloneDays = append(aloneDays, r.Alone[:]...)
+	}
+	return sumOf(nodeDays), sumOf(aloneDays)
+}
