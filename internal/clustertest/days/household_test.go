@@ -40,7 +40,7 @@ type household struct {
 	days    [days][]activity
 
 	numCtx int    // what people's requests for the main model name, or 0
-	pinned string // the model whose requests have keep_alive -1, or ""
+	pinned string // the model for which the front end sends keep_alive -1, or ""
 }
 
 func drawHousehold(seed uint64, k kind) *household {
@@ -97,19 +97,24 @@ func (h *household) model(name string) enginetest.Model {
 	return h.models[slices.IndexFunc(h.models, func(m enginetest.Model) bool { return m.Name == name })]
 }
 
-// requests returns the requests of all days.
-func (h *household) requests() (all []request) {
+// sessions returns the sessions of all days.
+func (h *household) sessions() (all []session) {
 	for _, a := range slices.Concat(h.days[:]...) {
-		for _, s := range a.sessions {
-			all = append(all, s.requests...)
-		}
+		all = append(all, a.sessions...)
 	}
 	return all
 }
 
-// usedModels returns the models that the household has pulled.
-func (h *household) usedModels() []enginetest.Model {
-	requests := h.requests()
+func requestsOf(sessions []session) (all []request) {
+	for _, s := range sessions {
+		all = append(all, s.requests...)
+	}
+	return all
+}
+
+// modelsOf returns the models that some sessions use.
+func (h *household) modelsOf(sessions []session) []enginetest.Model {
+	requests := requestsOf(sessions)
 	return slices.DeleteFunc(slices.Clone(h.models), func(m enginetest.Model) bool {
 		return !slices.ContainsFunc(requests, func(r request) bool { return r.model == m.Name })
 	})
@@ -136,7 +141,7 @@ func (h *household) largestWindow(m enginetest.Model) int {
 func (h *household) neededWindow() int {
 	const template = 100
 	longest := 0
-	for _, r := range h.requests() {
+	for _, r := range requestsOf(h.sessions()) {
 		if r.model != embedder {
 			longest = max(longest, sum(r.messages)+r.response)
 		}

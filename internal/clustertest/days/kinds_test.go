@@ -46,7 +46,9 @@ func (h *household) applyKind(d dice) {
 		// The owner has set a window in the front end. Titles and scripts do not send it.
 		h.numCtx = min(powerOfTwoAbove(h.neededWindow()), h.largestWindow(h.model(mainModel)))
 	case pinnedModel:
-		h.pinned = pick(d, h.usedModels()...).Name
+		if models := h.modelsOf(slices.DeleteFunc(h.sessions(), session.isScript)); len(models) > 0 {
+			h.pinned = pick(d, models...).Name
+		}
 	case slidingWindow:
 		for i, m := range h.models {
 			if m.Name == mainModel || m.Name == secondModel {

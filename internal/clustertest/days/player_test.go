@@ -143,7 +143,7 @@ func (p *player) complete(of habit, s session, r request) {
 		timeouts = []time.Duration{s.timeout, s.timeout, time.Hour}
 	}
 
-	c := p.household.encode(r, !s.isScript() && !r.isTitle)
+	c := p.household.encode(s, r)
 	for _, timeout := range timeouts {
 		a := p.send(c, timeout)
 		p.record(of, s, r, a)

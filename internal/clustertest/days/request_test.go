@@ -23,10 +23,13 @@ type call struct {
 	end string
 }
 
-// encode returns a request as the household's clients send it. A request that a person watches is streamed.
-func (h *household) encode(r request, isWatched bool) call {
+// encode returns a request as the client of its session sends it. A request that a person watches is streamed.
+func (h *household) encode(s session, r request) call {
+	isWatched := !s.isScript() && !r.isTitle
 	fields := fmt.Sprintf(`"model":%q`, r.model)
-	if r.model == h.pinned {
+
+	// Scripts do not pin. Their overlapping requests would deadlock Ollama alone, and leave nothing to compare: see enginetest.Deadlock.
+	if r.model == h.pinned && !s.isScript() {
 		fields += `,"keep_alive":-1`
 	}
 	if isWatched && r.model == mainModel && h.numCtx > 0 {

@@ -57,7 +57,7 @@ func playThroughNode(t *testing.T, h *household, trace io.Writer) (costs [days]c
 
 func (h *household) engineConfig(window int) enginetest.Config {
 	return enginetest.Config{
-		Models: h.usedModels(), Context: window, Slots: h.slots, MaxLoadedModels: 3, Truncates: true,
+		Models: h.modelsOf(h.sessions()), Context: window, Slots: h.slots, MaxLoadedModels: 3, Truncates: true,
 		GPU: &enginetest.GPU{VRAM: h.vramGiB << 30, RAM: 28 << 30, Timed: true, Unified: h.kind == unifiedMemory},
 	}
 }
