@@ -292,6 +292,7 @@ func (s *Scheduler) learnOutcome(a *attempt, outcome cluster.Outcome, now time.T
 		a.endLoad(now, viewLag)
 	case cluster.Abandoned, cluster.Overloaded:
 		a.learnFromAbandoned(outcome, now)
+		a.noteAbandonment(outcome, now)
 		mayHaveLackedSlot := a.beganAt.IsZero() && !a.loading
 		if mayHaveLackedSlot {
 			a.stopTrials(0, now)

@@ -200,7 +200,9 @@ func (s *Scheduler) choose(round *round, r *cluster.Claim, since time.Time, offe
 // waiting for the best. It returns nil if the request should wait.
 func (s *Scheduler) chooseSoonest(round *round, r *cluster.Claim, since time.Time, offers []offer) *offer {
 	best := s.invest(round, r, offers, quickest(offers, nil))
-	beatsWaiting := func(o *offer) bool { return o.total() < best.total()+best.backlog(round.now) }
+	beatsWaiting := func(o *offer) bool {
+		return o.total() < best.total()+best.backlog(round.now) && !o.wouldBeAbandoned(r, best, since, round.now)
+	}
 
 	probablyWaitsInside := best.trial && best.limit > fewSlots
 	if probablyWaitsInside {

@@ -54,6 +54,7 @@ type modelStats struct {
 	loadTime    float64
 	coldStart   work    // a response that included a load, kept until the load's part of its time can be computed
 	delay       setback // how long requests wait inside the engine because other clients use it directly
+	abandonment abandonment
 	credit
 	exploration
 

@@ -276,6 +276,8 @@ func (a *attempt) learnFromAbandoned(outcome cluster.Outcome, now time.Time) {
 	case outcome.MeanGap > 0 && outcome.OutputTokens >= leastTokens:
 		a.learnSpeed(a.generation(outcome, now), a.meanRequests(now), now)
 		stats.delay = setback{}
+		// Without this, followOffload would take the speed for one from before a move to the CPU, and forget it.
+		stats.onCPU = a.onCPU
 	case stalled && a.cold:
 		stats.loadTime = max(stats.loadTime, elapsed)
 	case !hasBegun && a.nodeRequestsAtSend == 1:

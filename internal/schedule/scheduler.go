@@ -8,6 +8,7 @@
 //   - estimate.go: a request goes to the node that should complete the response first. The estimate adds the times for
 //     waiting, loading the model, the prefill of the uncached part of the prompt, and generating the response.
 //   - dispatch.go: a request waits for a fast node if that is quicker than a free slow one.
+//     abandoned.go keeps it off a slow node on which its caller has given up.
 //   - weighted.go: with the weighted policy, nodes take turns by their weights instead.
 //   - conversation.go, home.go: session affinity. A conversation stays with one engine, unless a move saves time for all
 //     conversations. conversation_gossip.go tells the other gateways about it.
