@@ -44,6 +44,7 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 	})
 
 	o := s.newOffer(round, replicas[own], r)
+	s.estimateSpeed(round, &o, r)
 	s.estimate(round, &o, r)
 	waitsOnlyForMemory := o.blocked > 0 && o.busy < o.limit
 	isTrial := try && o.trial

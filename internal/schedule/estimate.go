@@ -61,6 +61,11 @@ type offer struct {
 
 	synthetic bool // the request is a speed probe
 
+	// See turns.go.
+	turnLeft   time.Duration // the longest time that the request may still wait for its victims' turns
+	extraSlots int           // requests beyond the limit that keep the model from becoming idle during its turn
+	drains     bool          // the model's turn is over, and it gets no request until it has become idle
+
 	// See load_credit.go.
 	repaid       float64 // seconds that the load should save the next requests, less what the evicted models lose
 	disturbs     bool    // the load would evict a model that is in use, or whose pin the request must respect
@@ -124,6 +129,10 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 
 	round.eligible = fit
 	round.peers = peersOf(fit)
+	// An estimate may depend on the other engines' speeds, so these come first.
+	for i := range fit {
+		s.estimateSpeed(round, &fit[i], r)
+	}
 	for i := range fit {
 		s.estimate(round, &fit[i], r)
 	}
@@ -137,8 +146,8 @@ func (s *Scheduler) offers(round *round, r *cluster.Claim, tried []cluster.Engin
 	return round.eligible, later || someYield
 }
 
-// estimate computes the times of an offer.
-func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
+// estimateSpeed sets the speed of an offer.
+func (s *Scheduler) estimateSpeed(round *round, o *offer, r *cluster.Claim) {
 	stats := o.stats
 	m := s.model(r.Key())
 	if stats.size == 0 && !o.warm {
@@ -154,6 +163,12 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	if s.showsGPU {
 		o.expectSpill(m.neededWindow(o, r))
 	}
+}
+
+// estimate computes the times of an offer whose speed is set.
+func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
+	stats := o.stats
+	m := s.model(r.Key())
 
 	// Only the part of the prompt that is not in the engine's KV cache needs a prefill.
 	c := s.conversationOf(round, r)
@@ -173,6 +188,7 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	earlier := work{processed: uncachedTokens, generated: cmp.Or(m.responseTokens, o.responseTokens)}
 	delay := stats.delay.expected(round.now)
 	o.yields = s.queue.yields(r, o.state, round.now)
+	s.followTurn(round, o, r)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 
 	// Concurrent requests slow down both the prefill and the generation.
@@ -214,6 +230,9 @@ func (s *Scheduler) estimateLoad(round *round, o *offer, r *cluster.Claim) {
 	const stillInUseFactor = 2
 	queuedFor := round.now.Sub(cmp.Or(r.Queued, round.now)).Seconds()
 	o.blocked = o.load + o.eviction + stillInUseFactor*queuedFor
+	if o.turnLeft > 0 {
+		o.blocked = min(o.blocked, o.turnLeft.Seconds())
+	}
 	o.free = false
 	o.trial = false
 }
@@ -254,7 +273,8 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	o.countSlots(round)
 	held := round.heldSlots[stats]
 	busy := o.busy + held
-	o.free = busy < o.limit && !o.crowded && !o.awaitsHeartbeat(round)
+	isClosed := o.crowded || o.drains
+	o.free = busy < o.limit+o.extraSlots && !isClosed && !o.awaitsHeartbeat(round)
 	if o.free {
 		return engine.slowdown(float64(engine.requests() + 1))
 	}
@@ -262,7 +282,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	slowdown = engine.slowdown(float64(engine.requests()))
 	pausable := o.slotsByPausing(r)
 	pausingFreesSlot := pausable > 0 && busy-pausable < o.limit
-	if pausingFreesSlot && !o.crowded {
+	if pausingFreesSlot && !isClosed {
 		o.free = true
 		o.wait = pausePenalty
 		return slowdown
@@ -274,7 +294,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	// A response that has taken long will probably go on for as long again.
 	o.wait = max(o.wait, o.slotsHeldFor(round.now).Seconds())
 
-	if o.crowded || o.yields {
+	if isClosed || o.yields {
 		return slowdown
 	}
 
@@ -347,6 +367,12 @@ func (o *offer) likelySlots() int {
 // until the engine has a spare slot again. The longer it has had none, the longer that is expected to take.
 func (o *offer) backlog(now time.Time) float64 {
 	const maxWaits = 8 // bounds the delay, as a multiple of the request's own wait
+
+	// An engine at which the request awaits its model's turn has had no slot to spare, however little work there is.
+	if o.turnLeft > 0 {
+		return o.wait
+	}
+
 	saturatedFor := now.Sub(o.stats.hadIdleSlotAt).Seconds()
 	return o.blocked + min(max(saturatedFor/2, o.wait), maxWaits*o.wait)
 }

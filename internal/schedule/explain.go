@@ -59,6 +59,7 @@ func (s *Scheduler) Explain(r *cluster.Claim) cluster.Explanation {
 			why = s.whyPassedOver(&o, r, meant.Fit(replica, &r.Request))
 		}
 
+		s.estimateSpeed(round, &o, r)
 		s.estimate(round, &o, r)
 		if o.blocked > 0 && why == "" {
 			why = "loading the model here would evict models that are in use"

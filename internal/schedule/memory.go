@@ -27,6 +27,7 @@ type memory struct {
 	assumedUntil  time.Time
 	assumedLoaded bool
 	loadingSince  time.Time // the zero time if the model is not being loaded
+	loadBeganAt   time.Time // of the last load that this gateway has caused
 }
 
 const (
@@ -51,6 +52,7 @@ func (a *attempt) assumeLoad(now time.Time, o *offer) {
 		stats.assumedUntil = now.Add(longestLoad)
 	}
 	a.stats.loadingSince = now
+	a.stats.loadBeganAt = now
 	a.stats.noteLoaded()
 }
 
@@ -355,7 +357,7 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	}
 
 	waited, isQueued := round.waitedByVariant(&s.queue)[variant{r.Key(), r.Runner, r.NumCtx}]
-	inUse, running := s.weighVictims(round, o, r, waited, isQueued)
+	inUse, isKept := s.weighVictims(round, o, r, waited, isQueued)
 	if hold := s.holdFor(round, o, r); hold > 0 {
 		round.recheckIn = min(round.recheckIn, hold)
 		o.isHeld = true
@@ -363,34 +365,31 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 		return false
 	}
 
-	// If more models are requested than fit into memory, they take turns. Each stays for at least the time that a swap costs.
-	const swapsUntilDue = 2
-	isDue := waited > swapsUntilDue*(o.load+o.eviction)
 	loadedElsewhere := round.peers.loaded > 0
-	hasNoAlternative := len(round.eligible) <= 1
 	cannotQueue := r.Loads || r.Purpose == cluster.ForTakeover
+	knowsMemory := sure || o.vram() > 0
 	switch {
 	case r.Piece && loadedElsewhere:
 		return false
-	case cannotQueue || !sure:
+	case cannotQueue:
 		return true
-	case hasNoAlternative:
-		// Waiting saves loads while the victims finish one response after another. Otherwise the engine decides, since it may have room.
-		hasJustServed := func(victim *modelStats) bool { return round.now.Sub(victim.servedAt) < longestGuess }
-		isOverdue := waited > longestGuess.Seconds() && !slices.ContainsFunc(victims, hasJustServed)
-		return !running || isDue || isOverdue
-	default:
-		return !inUse || (isDue && !loadedElsewhere)
+	case knowsMemory && s.takesTurns(round, o, r, isKept):
+		for _, victim := range victims {
+			o.turnLeft = max(o.turnLeft, s.turnLeft(round, o, r, victim, sure))
+		}
+		return o.turnLeft == 0
 	}
+
+	// If more models are requested than fit into the cluster's memory, each stays for at least the time that a swap costs.
+	const swapsUntilDue = 2
+	isDue := waited > swapsUntilDue*(o.load+o.eviction) && !loadedElsewhere
+	return !sure || !inUse || isDue
 }
 
-// longestGuess is how long a request waits for running responses only because it may have to evict their model.
-const longestGuess = 10 * time.Second
-
 // weighVictims adds the cost of evicting the offer's victims to the offer. It reports whether any of them is in use, and
-// whether any is even running a request. isQueued says that the queue has requests for the same variant as r, and waited is
+// whether any must be kept even while it is idle. isQueued says that the queue has requests for the same variant as r, and waited is
 // the sum of their waits in seconds.
-func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waited float64, isQueued bool) (inUse, running bool) {
+func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waited float64, isQueued bool) (inUse, isKept bool) {
 	const (
 		// Evicting a model right after its use costs at least this share of its load time.
 		recentUseShare = 0.3
@@ -437,12 +436,12 @@ func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waite
 		}
 
 		idleFor := round.now.Sub(victim.usedAt)
-		running = running || o.keepsRunning(victim, r)
 		justUsed := keepsJustUsed && idleFor.Seconds() < min(lingerLoads*o.load, maxLinger)
 		mayBeQueuedElsewhere := demand >= 1 && waited < loadsPerQueue*float64(s.otherQueues)*reload
 		awaited := queuedVariants > 0 || mayBeQueuedElsewhere || s.isBetweenTurns(round, o, victim)
-		isActive := running || justUsed || awaited
-		inUse = inUse || isActive || o.mustKeep(victim, isSpare, pinHolds, &round.peers)
+		isActive := o.keepsRunning(victim, r) || justUsed || awaited
+		isKept = isKept || o.mustKeep(victim, isSpare, pinHolds, &round.peers)
+		inUse = inUse || isActive || isKept
 
 		usedByOthers := round.now.Sub(victim.renewedAt) < keepAlive && idleFor > keepAlive
 		if inUse || pinHolds || usedByOthers {
@@ -451,5 +450,5 @@ func (s *Scheduler) weighVictims(round *round, o *offer, r *cluster.Claim, waite
 	}
 
 	o.repaid = max(o.repaid, 0)
-	return inUse, running
+	return inUse, isKept
 }

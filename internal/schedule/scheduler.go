@@ -14,6 +14,7 @@
 //     conversations. conversation_gossip.go tells the other gateways about it.
 //   - context.go: a prompt goes only to nodes whose context window is large enough for it.
 //   - memory.go, load_credit.go: a model is loaded where the time that later requests save outweighs the cost of the load.
+//   - turns.go: if models do not fit together on the only useful engine, the loaded one works off its requests for a bounded turn.
 //   - time_slices.go: two programs whose models do not fit together take turns in slices of several requests.
 //   - explore.go: a client's request measures an engine whose speed is unknown or old.
 //   - speed_probe.go: idle nodes are measured, and faster ones load the model, without a client waiting for that.

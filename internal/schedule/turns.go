@@ -1,0 +1,188 @@
+package schedule
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// If models do not fit together on the only engine that is worth using, they take turns. Ollama alone lets the loaded model work off its
+// requests, because it evicts only an idle model, and sends requests for a loaded model past all others. Requests that wait in the
+// gateway's queue would lose that advantage, so two rules give it back. Unlike in Ollama, a turn has an end.
+//
+//  1. A request that would evict a model with work stays in the queue until that model's turn is over: see turnLeft.
+//  2. If nobody has foreseen the eviction, the request waits inside Ollama. The loaded model then gets one request more than its slots,
+//     so that it is never idle. After its turn, a job gets no slots until the model has become idle: see followTurn.
+//
+// The swap time is the time for loading both models. A job is a caller with several waiting requests for one model.
+
+const (
+	// swapsPerTurn is the length of a turn, in swap times from the model's load.
+	swapsPerTurn = 4
+	// swapsForOneRequest is the longest wait of a caller with one waiting request, such as a person.
+	swapsForOneRequest = 2
+	// longestGuess is how long a request waits for an eviction that may not be needed at all.
+	longestGuess = 10 * time.Second
+	// tooSlowFactor is how many times as long a response must take on another engine, for that engine to be no alternative.
+	tooSlowFactor = 4
+)
+
+// takesTurns reports whether turns decide when the request may evict the offer's victims. isKept says that one of them should stay
+// loaded even while it is idle, which only matters if the request has another engine.
+func (s *Scheduler) takesTurns(round *round, o *offer, r *cluster.Claim, isKept bool) bool {
+	if len(round.eligible) <= 1 {
+		return true
+	}
+
+	// One request does not repay a swap if a slow engine has its model loaded.
+	if round.peers.loaded > 0 && !s.isFromJob(r, o.state) {
+		return false
+	}
+
+	hasTurn := func(victim *modelStats) bool {
+		// A backlog is empty for a moment when its last request has just taken the slot of the previous one.
+		tookFromBacklog := victim.busy > 0 && victim.usedAt.Equal(victim.servedAt)
+		return (tookFromBacklog || s.hasBacklog(victim, r)) && o.isOnlyChoice(round, o.swapTime(victim))
+	}
+	return !isKept && slices.ContainsFunc(o.victims, hasTurn)
+}
+
+// isOnlyChoice reports whether all other engines are so slow that even a swap for this one request would beat them.
+func (o *offer) isOnlyChoice(round *round, swap time.Duration) bool {
+	request := work{processed: float64(o.promptTokens), generated: o.responseTokens}
+	here := request.at(o.speed)
+	tooSlow := max(tooSlowFactor*here, here+swap.Seconds())
+
+	for i := range round.eligible {
+		other := &round.eligible[i]
+		if other.state != o.state && request.at(other.speed) < tooSlow {
+			return false
+		}
+	}
+	return true
+}
+
+func (o *offer) swapTime(victim *modelStats) time.Duration {
+	return duration(o.load + cmp.Or(victim.loadTime, o.load))
+}
+
+// turnLeft returns the longest time for which the request may still have to wait for a victim's turn, or 0 if it may evict the victim now.
+// It also plans the round in which that changes. hasEvicted says that the engine has been seen to evict a model.
+func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *modelStats, hasEvicted bool) time.Duration {
+	now := round.now
+	swap := o.swapTime(victim)
+	isJob := s.isFromJob(r, o.state)
+	awaitsBacklog := s.hasBacklog(victim, r)
+
+	// A turn begins with the load, but a third model does not wait anew each time that two others swap.
+	queuedAt := cmp.Or(r.Queued, now)
+	waited := now.Sub(queuedAt)
+	lasted := now.Sub(victim.loadBeganAt)
+	if victim != o.stats {
+		lasted = min(max(lasted, waited), now.Sub(o.stats.usedAt))
+	}
+	left := min(swapsPerTurn*swap-lasted, s.longestWait(r, isJob, swap)-waited)
+
+	// The engine may have room for both models. Waiting still pays while a victim that is known to be in the way finishes one response
+	// after another, or if a job waits beside a backlog.
+	isGuess := !hasEvicted || now.Sub(victim.servedAt) >= longestGuess
+	gainsFromWait := isJob && awaitsBacklog
+	if isGuess && !gainsFromWait {
+		left = min(left, longestGuess-waited)
+	}
+
+	// An idle victim keeps its turn only for the moment that its next request needs to get the slot.
+	var idleLeft time.Duration
+	if awaitsBacklog {
+		idleLeft = slotGrace - now.Sub(victim.usedAt)
+	}
+	nextChange := left
+	if !o.keepsRunning(victim, r) {
+		nextChange = min(left, idleLeft)
+	}
+	if nextChange <= 0 {
+		return 0
+	}
+
+	round.recheckIn = min(round.recheckIn, nextChange)
+	return left
+}
+
+// hasBacklog reports whether requests wait for a victim as it is loaded now. Those with a lower priority than r do not count.
+func (s *Scheduler) hasBacklog(victim *modelStats, r *cluster.Claim) bool {
+	return slices.ContainsFunc(s.queue.waiters, func(w *waiter) bool {
+		if w.kind.model != victim.name || w.r.Priority < r.Priority {
+			return false
+		}
+		needsSameLoad := victim.name == r.Key() && w.r.Runner == r.Runner && w.r.NumCtx == r.NumCtx
+		return !needsSameLoad
+	})
+}
+
+// longestWait returns how long a request may wait for turns, from its arrival. A job's requests also wait for each other, so only the
+// length of a turn bounds their wait. Half of a deadline or of the queue's timeout is left for the running responses and the load.
+func (s *Scheduler) longestWait(r *cluster.Claim, isJob bool, swap time.Duration) time.Duration {
+	longest := time.Duration(math.MaxInt64)
+	if !isJob || r.Priority > cluster.Normal {
+		longest = swapsForOneRequest * swap
+	}
+	if timeout := s.settings.Load().queue.Wait; timeout > 0 {
+		longest = min(longest, timeout/2)
+	}
+	if !r.Deadline.IsZero() {
+		longest = min(longest, r.Deadline.Sub(cmp.Or(r.Queued, r.Since))/2)
+	}
+	return longest
+}
+
+// isFromJob reports whether the request's caller has another waiting request for the same model, in the queue or inside the engine.
+func (s *Scheduler) isFromJob(r *cluster.Claim, engine *engineState) bool {
+	isSibling := func(other *cluster.Claim) bool {
+		return other != r && other.Caller == r.Caller && other.Key() == r.Key()
+	}
+	isQueued := func(w *waiter) bool { return isSibling(w.r) }
+	waitsInside := func(a *attempt) bool { return a.awaitsLoad() && isSibling(a.r) }
+	return slices.ContainsFunc(s.queue.waiters, isQueued) || slices.ContainsFunc(engine.running, waitsInside)
+}
+
+// awaitsLoad reports whether nothing shows yet that the engine has loaded the request's model.
+func (a *attempt) awaitsLoad() bool { return a.beganAt.IsZero() && a.stats.loaded == nil }
+
+// followTurn sets the offer's extraSlots and drains, if the offer's model keeps a request for another model waiting inside an Ollama.
+func (s *Scheduler) followTurn(round *round, o *offer, r *cluster.Claim) {
+	isInUse := o.stats.busy > 0 && o.stats.loaded != nil
+	choosesEngine := r.Waits() && len(round.eligible) > 0
+	if !isInUse || !choosesEngine || !o.Engine.Can().Queues {
+		return
+	}
+
+	i := slices.IndexFunc(o.state.running, (*attempt).awaitsLoad)
+	if i < 0 {
+		return
+	}
+	rival := o.state.running[i]
+	load := cmp.Or(rival.stats.loadTime, rival.expectedLoad, guessLoad)
+	swap := duration(load + cmp.Or(o.stats.loadTime, load))
+	if !o.isOnlyChoice(round, swap) {
+		return
+	}
+
+	lasted := round.now.Sub(rival.sentAt)
+	waited := round.now.Sub(cmp.Or(rival.r.Queued, rival.sentAt))
+	left := min(swapsPerTurn*swap-lasted, s.longestWait(rival.r, s.isFromJob(rival.r, o.state), swap)-waited)
+
+	// A model that is not warm has already given its turn away by rule 1. A person's request is not drained, as with Ollama alone.
+	if left <= 0 || !o.warm {
+		o.drains = r.Priority <= rival.r.Priority && (isInLoop(r) || s.isFromJob(r, o.state))
+		return
+	}
+
+	// Where the slots are not known, trials do the same.
+	hasOwnSlots := o.model.Slots > 0 && o.Slots.Total == 0
+	if hasOwnSlots && r.Priority >= rival.r.Priority {
+		o.extraSlots = 1
+	}
+}

@@ -1,0 +1,297 @@
+package schedule
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// In these tests, the models m and other do not fit together on the PC. A swap time is 4 s, unless a test changes loadTime.
+
+// turnsPC is a scheduler whose PC has just loaded m.
+type turnsPC struct {
+	*Scheduler
+	t      *testing.T
+	engine *engineState
+	began  time.Time
+
+	ctx     context.Context
+	clients sync.WaitGroup
+}
+
+// onTurnsPC runs a test in virtual time. The PC has so many slots for each model, and has been seen to evict one.
+func onTurnsPC(t *testing.T, slots int, others []*cluster.Node, test func(*turnsPC)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		node := withGPU("self", 12e9)
+		node.Models = []cluster.Model{{Name: "m", Size: 9e9, Slots: slots}, {Name: "other", Size: 9e9, Slots: slots}}
+		ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
+		pc := &turnsPC{Scheduler: scheduler(t, Default(), append(others, node)...), t: t, began: time.Now(), ctx: ctx}
+		pc.engine = pc.engineState(node.Main().ID())
+		pc.engine.memoryLimit = 17e9
+		pc.loadTime(2)
+
+		lease := pc.Try(prompt(100), mains("nas"))
+		running(node, 10e9).Loaded[0].ContextLength = 4096
+		lease.Began()
+		lease.Done(cluster.Outcome{})
+
+		test(pc)
+		stop()
+		pc.clients.Wait()
+	})
+}
+
+func (pc *turnsPC) loadTime(seconds float64) {
+	pc.engine.statsOf("m:latest").loadTime = seconds
+	pc.engine.statsOf("other:latest").loadTime = seconds
+}
+
+// runJob starts threads that send requests for m to the PC until ctx ends. Each response takes the given time.
+func (pc *turnsPC) runJob(ctx context.Context, threads int, response time.Duration) {
+	for i := range threads {
+		pc.clients.Go(func() {
+			for ctx.Err() == nil {
+				lease, err := pc.Acquire(ctx, from("job", i), mains("nas"))
+				if err != nil {
+					return
+				}
+				lease.Began()
+				time.Sleep(response)
+				lease.Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, OutputTokens: 100, MeanGap: response / 100})
+			}
+		})
+		synctest.Wait()
+	}
+}
+
+// askOther sends so many requests for the other model at once. It returns when the first one is sent, which then gets no token.
+func (pc *turnsPC) askOther(requests int, changes ...func(*cluster.Claim)) (sentAt time.Duration, to cluster.NodeID) {
+	nodes := make(chan cluster.NodeID, requests)
+	for i := range requests {
+		r := from("job", i)
+		r.Model = "other"
+		for _, change := range changes {
+			change(r)
+		}
+		pc.clients.Go(func() {
+			var node cluster.NodeID
+			if lease, err := pc.Acquire(pc.ctx, r, nil); err == nil {
+				node = lease.Node.ID
+			}
+			nodes <- node
+		})
+		synctest.Wait()
+	}
+	to = <-nodes
+	return time.Since(pc.began), to
+}
+
+// expectOtherAt checks when the first of so many requests for the other model goes to the PC.
+func (pc *turnsPC) expectOtherAt(want time.Duration, requests int, changes ...func(*cluster.Claim)) {
+	pc.t.Helper()
+	if got, node := pc.askOther(requests, changes...); got != want || node != "self" {
+		pc.t.Errorf("the first of %d requests went to %q after %v, want the PC after %v", requests, node, got, want)
+	}
+}
+
+// inside returns the number of requests for m in the PC's engine, at the given time of the test.
+func (pc *turnsPC) inside(at time.Duration) int {
+	time.Sleep(at - time.Since(pc.began))
+	synctest.Wait()
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	return pc.engine.statsOf("m:latest").busy
+}
+
+// hideEviction makes the scheduler believe that both models fit.
+func (pc *turnsPC) hideEviction() {
+	pc.engine.memoryLimit = 0
+	pc.engine.mostLoaded = 30e9
+}
+
+const shortResponse = 700 * time.Millisecond
+
+func TestAnEndlessJobKeepsItsModelForFourSwapTimes(t *testing.T) {
+	for _, hasEvicted := range []bool{true, false} {
+		onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+			if !hasEvicted {
+				pc.engine.memoryLimit = 0
+			}
+			pc.runJob(pc.ctx, 4, shortResponse)
+			pc.expectOtherAt(16*time.Second, 4)
+		})
+	}
+}
+
+func TestAModelWhoseTurnIsOverHoldsNobody(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.runJob(pc.ctx, 4, shortResponse)
+		time.Sleep(time.Minute)
+		pc.expectOtherAt(time.Minute, 4)
+	})
+}
+
+func TestASingleRequestWaitsForTwoSwapTimes(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.runJob(pc.ctx, 4, shortResponse)
+		time.Sleep(time.Second)
+		pc.expectOtherAt(9*time.Second, 1)
+	})
+}
+
+func TestAGuessHoldsASingleRequestForTenSeconds(t *testing.T) {
+	for name, row := range map[string]struct {
+		memoryLimit int64
+		response    time.Duration
+		want        time.Duration
+	}{
+		"before the first eviction": {0, shortResponse, 10 * time.Second},
+		"behind a long response":    {17e9, time.Minute, 10 * time.Second},
+		"without a guess":           {17e9, shortResponse, 40 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+				pc.loadTime(10)
+				pc.engine.memoryLimit = row.memoryLimit
+				pc.runJob(pc.ctx, 4, row.response)
+				pc.expectOtherAt(row.want, 1)
+			})
+		})
+	}
+}
+
+func TestAGuessHoldsAJobForTenSecondsIfNoRequestWouldGain(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.runJob(pc.ctx, 1, time.Minute)
+		pc.expectOtherAt(10*time.Second, 4)
+	})
+}
+
+func TestAClientThatLeavesFreesItsTurn(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		ctx, leave := context.WithTimeout(pc.ctx, 3*time.Second)
+		defer leave()
+		pc.runJob(ctx, 4, shortResponse)
+		pc.expectOtherAt(5*shortResponse, 4)
+	})
+}
+
+func TestARequestThatCannotBeSentKeepsNoTurnAlive(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		// The PC has already failed this request, which now waits for another node to appear.
+		stranded := from("job", 0)
+		pc.queue.add(&waiter{r: stranded, kind: kindOf(stranded, nil), tried: mains("self"), granted: make(chan grant, 1)})
+		pc.expectOtherAt(slotGrace, 4)
+		pc.RefuseAll("the test is over")
+	})
+}
+
+func TestATurnCostsNoRequestItsPriorityOrItsDeadline(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.runJob(pc.ctx, 4, shortResponse)
+		pc.expectOtherAt(shortResponse, 4, func(r *cluster.Claim) { r.Priority = cluster.High })
+	})
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.runJob(pc.ctx, 4, shortResponse)
+		pc.expectOtherAt(7500*time.Millisecond, 4, func(r *cluster.Claim) { r.Deadline = time.Now().Add(15 * time.Second) })
+	})
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.Configure(Default(), Queue{Max: 100, Wait: 10 * time.Second})
+		pc.runJob(pc.ctx, 4, shortResponse)
+		pc.expectOtherAt(5*time.Second, 4)
+	})
+}
+
+func TestTwoJobsWithOtherOptionsForOneModelTakeTurns(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.runJob(pc.ctx, 4, shortResponse)
+		pc.expectOtherAt(23*shortResponse, 4, func(r *cluster.Claim) {
+			r.Model = "m"
+			r.Caller = "second job"
+			r.NumCtx = 2048
+		})
+	})
+}
+
+// nasWithOther returns a node without a GPU, which holds the other model.
+func nasWithOther(isLoaded bool) *cluster.Node {
+	nas := withGPU("nas", 0)
+	nas.Models[0].Name = "other"
+	if isLoaded {
+		nas.Loaded = []cluster.Loaded{{Name: "other", Size: 10e9}}
+	}
+	return nas
+}
+
+// measureNAS makes a response of the other model take 0.7 s on the PC, and 40 s on the NAS.
+func (pc *turnsPC) measureNAS() {
+	pc.engine.statsOf("other:latest").speed = speed{tokenGap: 0.007, prefill: 0.001}
+	slow := statsOn(pc.Scheduler, "nas", "other:latest")
+	slow.speed = speed{tokenGap: 0.4, prefill: 0.01}
+	slow.onCPU = 1
+}
+
+func TestTurnsApplyBesideAnEngineThatIsTooSlow(t *testing.T) {
+	for _, isLoaded := range []bool{false, true} {
+		onTurnsPC(t, 1, []*cluster.Node{nasWithOther(isLoaded)}, func(pc *turnsPC) {
+			pc.measureNAS()
+			// With two threads, the job has no queued request for a moment after each response.
+			pc.runJob(pc.ctx, 2, shortResponse)
+			pc.expectOtherAt(16*time.Second, 4)
+		})
+	}
+}
+
+// With many users and models, a swap for each person would cost more than the slow engine does.
+func TestASingleRequestEvictsNoBusyModelIfASlowEngineHasItsOwnLoaded(t *testing.T) {
+	onTurnsPC(t, 1, []*cluster.Node{nasWithOther(true)}, func(pc *turnsPC) {
+		pc.measureNAS()
+		pc.runJob(pc.ctx, 4, shortResponse)
+		if _, node := pc.askOther(1); node != "nas" {
+			t.Errorf("got %q, want the NAS", node)
+		}
+	})
+}
+
+func TestTheExtraRequestEndsWithTheTurn(t *testing.T) {
+	for requests, turn := range map[int]time.Duration{1: 8 * time.Second, 4: 16 * time.Second} {
+		onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+			pc.hideEviction()
+			pc.runJob(pc.ctx, 4, shortResponse)
+			before := pc.inside(0)
+			pc.expectOtherAt(0, requests)
+
+			got := []int{before, pc.inside(0), pc.inside(turn - time.Millisecond), pc.inside(turn + shortResponse)}
+			if want := []int{1, 2, 2, 1}; !slices.Equal(got, want) {
+				t.Errorf("beside %d requests: got %v inside before, at the start, at the end and after the turn, want %v", requests, got, want)
+			}
+		})
+	}
+}
+
+// Ollama evicts only an idle model, and overlapping responses would never let it become idle.
+func TestAJobOnSeveralSlotsDrainsAfterItsTurn(t *testing.T) {
+	for _, isForeseen := range []bool{true, false} {
+		t.Run(fmt.Sprint("foreseen ", isForeseen), func(t *testing.T) {
+			onTurnsPC(t, 2, nil, func(pc *turnsPC) {
+				if !isForeseen {
+					pc.hideEviction()
+				}
+				pc.runJob(pc.ctx, 1, 70*time.Second)
+				pc.runJob(pc.ctx, 5, 25*time.Second)
+				pc.askOther(4)
+
+				if got := pc.inside(69 * time.Second); got != 1 {
+					t.Errorf("got %d requests inside long after the turn, want only the one that began during it", got)
+				}
+			})
+		})
+	}
+}
