@@ -62,9 +62,7 @@ type offer struct {
 	synthetic bool // the request is a speed probe
 
 	// See turns.go.
-	turnLeft   time.Duration // the longest time that the request may still wait for its victims' turns
-	extraSlots int           // requests beyond the limit that keep the model from becoming idle during its turn
-	drains     bool          // the model's turn is over, and it gets no request until it has become idle
+	turnLeft time.Duration // the longest time that the request may still wait for its victims' turns
 
 	// See load_credit.go.
 	repaid       float64 // seconds that the load should save the next requests, less what the evicted models lose
@@ -188,7 +186,6 @@ func (s *Scheduler) estimate(round *round, o *offer, r *cluster.Claim) {
 	earlier := work{processed: uncachedTokens, generated: cmp.Or(m.responseTokens, o.responseTokens)}
 	delay := stats.delay.expected(round.now)
 	o.yields = s.queue.yields(r, o.state, round.now)
-	s.followTurn(round, o, r)
 	slowdown := o.findSlot(round, r, earlier.at(o.speed)+delay)
 
 	// Concurrent requests slow down both the prefill and the generation.
@@ -273,8 +270,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	o.countSlots(round)
 	held := round.heldSlots[stats]
 	busy := o.busy + held
-	isClosed := o.crowded || o.drains
-	o.free = busy < o.limit+o.extraSlots && !isClosed && !o.awaitsHeartbeat(round)
+	o.free = busy < o.limit && !o.crowded && !o.awaitsHeartbeat(round)
 	if o.free {
 		return engine.slowdown(float64(engine.requests() + 1))
 	}
@@ -282,7 +278,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	slowdown = engine.slowdown(float64(engine.requests()))
 	pausable := o.slotsByPausing(r)
 	pausingFreesSlot := pausable > 0 && busy-pausable < o.limit
-	if pausingFreesSlot && !isClosed {
+	if pausingFreesSlot && !o.crowded {
 		o.free = true
 		o.wait = pausePenalty
 		return slowdown
@@ -294,7 +290,7 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	// A response that has taken long will probably go on for as long again.
 	o.wait = max(o.wait, o.slotsHeldFor(round.now).Seconds())
 
-	if isClosed || o.yields {
+	if o.crowded || o.yields {
 		return slowdown
 	}
 

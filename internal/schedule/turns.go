@@ -11,11 +11,8 @@ import (
 
 // If models do not fit together on the only engine that is worth using, they take turns. Ollama alone lets the loaded model work off its
 // requests, because it evicts only an idle model, and sends requests for a loaded model past all others. Requests that wait in the
-// gateway's queue would lose that advantage, so two rules give it back. Unlike in Ollama, a turn has an end.
-//
-//  1. A request that would evict a model with work stays in the queue until that model's turn is over: see turnLeft.
-//  2. If nobody has foreseen the eviction, the request waits inside Ollama. The loaded model then gets one request more than its slots,
-//     so that it is never idle. After its turn, a job gets no slots until the model has become idle: see followTurn.
+// gateway's queue would lose that advantage. So a request that would evict a model with work stays in the queue until that model's turn
+// is over: see turnLeft. Unlike in Ollama, a turn has an end. An eviction that the scheduler does not foresee waits for no turn.
 //
 // The swap time is the time for loading both models. A job is a caller with several waiting requests for one model.
 
@@ -150,39 +147,3 @@ func (s *Scheduler) isFromJob(r *cluster.Claim, engine *engineState) bool {
 
 // awaitsLoad reports whether nothing shows yet that the engine has loaded the request's model.
 func (a *attempt) awaitsLoad() bool { return a.beganAt.IsZero() && a.stats.loaded == nil }
-
-// followTurn sets the offer's extraSlots and drains, if the offer's model keeps a request for another model waiting inside an Ollama.
-func (s *Scheduler) followTurn(round *round, o *offer, r *cluster.Claim) {
-	isInUse := o.stats.busy > 0 && o.stats.loaded != nil
-	choosesEngine := r.Waits() && len(round.eligible) > 0
-	if !isInUse || !choosesEngine || !o.Engine.Can().Queues {
-		return
-	}
-
-	i := slices.IndexFunc(o.state.running, (*attempt).awaitsLoad)
-	if i < 0 {
-		return
-	}
-	rival := o.state.running[i]
-	load := cmp.Or(rival.stats.loadTime, rival.expectedLoad, guessLoad)
-	swap := duration(load + cmp.Or(o.stats.loadTime, load))
-	if !o.isOnlyChoice(round, swap) {
-		return
-	}
-
-	lasted := round.now.Sub(rival.sentAt)
-	waited := round.now.Sub(cmp.Or(rival.r.Queued, rival.sentAt))
-	left := min(swapsPerTurn*swap-lasted, s.longestWait(rival.r, s.isFromJob(rival.r, o.state), swap)-waited)
-
-	// A model that is not warm has already given its turn away by rule 1. A person's request is not drained, as with Ollama alone.
-	if left <= 0 || !o.warm {
-		o.drains = r.Priority <= rival.r.Priority && (isInLoop(r) || s.isFromJob(r, o.state))
-		return
-	}
-
-	// Where the slots are not known, trials do the same.
-	hasOwnSlots := o.model.Slots > 0 && o.Slots.Total == 0
-	if hasOwnSlots && r.Priority >= rival.r.Priority {
-		o.extraSlots = 1
-	}
-}

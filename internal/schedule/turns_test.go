@@ -2,8 +2,6 @@ package schedule
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -99,21 +97,6 @@ func (pc *turnsPC) expectOtherAt(want time.Duration, requests int, changes ...fu
 	if got, node := pc.askOther(requests, changes...); got != want || node != "self" {
 		pc.t.Errorf("the first of %d requests went to %q after %v, want the PC after %v", requests, node, got, want)
 	}
-}
-
-// inside returns the number of requests for m in the PC's engine, at the given time of the test.
-func (pc *turnsPC) inside(at time.Duration) int {
-	time.Sleep(at - time.Since(pc.began))
-	synctest.Wait()
-	pc.mu.Lock()
-	defer pc.mu.Unlock()
-	return pc.engine.statsOf("m:latest").busy
-}
-
-// hideEviction makes the scheduler believe that both models fit.
-func (pc *turnsPC) hideEviction() {
-	pc.engine.memoryLimit = 0
-	pc.engine.mostLoaded = 30e9
 }
 
 const shortResponse = 700 * time.Millisecond
@@ -258,40 +241,4 @@ func TestASingleRequestEvictsNoBusyModelIfASlowEngineHasItsOwnLoaded(t *testing.
 			t.Errorf("got %q, want the NAS", node)
 		}
 	})
-}
-
-func TestTheExtraRequestEndsWithTheTurn(t *testing.T) {
-	for requests, turn := range map[int]time.Duration{1: 8 * time.Second, 4: 16 * time.Second} {
-		onTurnsPC(t, 1, nil, func(pc *turnsPC) {
-			pc.hideEviction()
-			pc.runJob(pc.ctx, 4, shortResponse)
-			before := pc.inside(0)
-			pc.expectOtherAt(0, requests)
-
-			got := []int{before, pc.inside(0), pc.inside(turn - time.Millisecond), pc.inside(turn + shortResponse)}
-			if want := []int{1, 2, 2, 1}; !slices.Equal(got, want) {
-				t.Errorf("beside %d requests: got %v inside before, at the start, at the end and after the turn, want %v", requests, got, want)
-			}
-		})
-	}
-}
-
-// Ollama evicts only an idle model, and overlapping responses would never let it become idle.
-func TestAJobOnSeveralSlotsDrainsAfterItsTurn(t *testing.T) {
-	for _, isForeseen := range []bool{true, false} {
-		t.Run(fmt.Sprint("foreseen ", isForeseen), func(t *testing.T) {
-			onTurnsPC(t, 2, nil, func(pc *turnsPC) {
-				if !isForeseen {
-					pc.hideEviction()
-				}
-				pc.runJob(pc.ctx, 1, 70*time.Second)
-				pc.runJob(pc.ctx, 5, 25*time.Second)
-				pc.askOther(4)
-
-				if got := pc.inside(69 * time.Second); got != 1 {
-					t.Errorf("got %d requests inside long after the turn, want only the one that began during it", got)
-				}
-			})
-		})
-	}
 }
