@@ -210,7 +210,7 @@ func (v *View) OnlyOn(id NodeID) (only []Model) {
 	return only
 }
 
-// Electing reports whether the cluster has a quorum but no leader yet. That is no fault, and commands wait for the leader.
+// Electing reports whether the cluster has a quorum but no leader yet. That is not reported as a fault, and commands wait for the leader.
 func (v *View) Electing() bool { return v.Quorum && v.Leader == "" }
 
 // Learning reports whether the cluster may have models that the viewer is about to hear of.

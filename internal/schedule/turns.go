@@ -12,7 +12,7 @@ import (
 // If models do not fit together on the only engine that is worth using, they take turns. Ollama alone lets the loaded model work off its
 // requests, because it evicts only an idle model, and sends requests for a loaded model past all others. Requests that wait in the
 // gateway's queue would lose that advantage. So a request that would evict a model with work stays in the queue until that model's turn
-// is over: see turnLeft. Unlike in Ollama, a turn has an end. An eviction that the scheduler does not foresee waits for no turn.
+// is over: see turnLeft. Unlike in Ollama, a turn has an end. If the scheduler does not predict the eviction, there are no turns.
 //
 // The swap time is the time for loading both models. A job is a caller with several waiting requests for one model.
 
@@ -74,7 +74,7 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 	isJob := s.isFromJob(r, o.state)
 	awaitsBacklog := s.hasBacklog(victim, r)
 
-	// A turn begins with the load, but a third model does not wait anew each time that two others swap.
+	// A turn begins with the load, but a third model's wait does not start over whenever two others swap.
 	queuedAt := cmp.Or(r.Queued, now)
 	waited := now.Sub(queuedAt)
 	lasted := now.Sub(victim.loadBeganAt)
