@@ -7,7 +7,7 @@ import (
 )
 
 // This file computes how large a context window may be. A load spills if a part of the model ends up on the CPU, and it misses if it
-// spills or fails. Other models are pinned if they never expire, and busy if they were used recently. A window should evict neither.
+// spills or fails. Other models are pinned if they never expire. Only those limit a window: any other model returns with its next request.
 
 const (
 	// ramPart is the part of the memory that a model may take.
@@ -47,21 +47,17 @@ func (f *Facts) bounds() bounds {
 		b.expected = inVRAM
 	}
 	allowed := min(f.Setting, f.Trained)
-
-	// Rivals are loaded only because the window has left room for them, so they must not keep it from growing again. Any other busy
-	// model may owe its place to that too.
-	others := f.Memory.protected()
-	if f.takesTurns() {
-		others = 0
-	}
+	pinned := f.Memory.Pinned
 
 	for _, s := range f.Samples {
 		switch s.Result {
 		case Fitted:
-			// The samples are sorted, so the last one is the largest.
-			b.largestFitted = s.Tokens
+			// A game that has begun since takes its VRAM from the window, unless the estimate says that there is room for both.
+			lost := b.cost.tokensOf(s.Available - f.Memory.VRAM)
+			stillFits := min(s.Tokens, max(s.Tokens-lost, inVRAM))
+			b.largestFitted = max(b.largestFitted, stillFits)
 			if !s.IsUnconfirmed {
-				b.largestConfirmed = s.Tokens
+				b.largestConfirmed = max(b.largestConfirmed, stillFits)
 			}
 		case Spilled:
 			b.smallestMissed = min(b.smallestMissed, s.Tokens)
@@ -71,8 +67,8 @@ func (f *Facts) bounds() bounds {
 		case Crashed:
 			allowed = min(allowed, f.allowedAfterHarm(s.Tokens))
 		case Evicted:
-			if others > 0 {
-				allowed = min(allowed, max(f.allowedAfterHarm(s.Tokens), f.provenBeside(others)))
+			if pinned > 0 {
+				allowed = min(allowed, max(f.allowedAfterHarm(s.Tokens), f.provenBeside(pinned)))
 			}
 		}
 	}
@@ -96,13 +92,8 @@ func (f *Facts) bounds() bounds {
 
 	inFreeRAM := max(f.largestWithin(b.cost, f.Memory.All.Free), inVRAM)
 	inAllRAM := max(f.largestWithin(b.cost, f.Memory.All.Total), inVRAM)
-	besidePinned := f.limitBeside(b.cost, f.Memory.Pinned)
-	besideBusy := f.limitBeside(b.cost, others)
-	if f.Loaded == 0 {
-		// If two models take turns in the memory, each gets back the window that it had.
-		besideBusy = max(besideBusy, b.largestFitted)
-	}
-	b.ceiling = min(allowed, inFreeRAM, besidePinned, besideBusy)
+	besidePinned := f.limitBeside(b.cost, pinned)
+	b.ceiling = min(allowed, inFreeRAM, besidePinned)
 
 	b.advertised = f.advertisedWithin(&b, min(allowed, inAllRAM, besidePinned))
 	return b
@@ -197,7 +188,7 @@ func (f *Facts) mayEvict(c Cost, tokens int) bool {
 	// A model that takes at most this part of the remaining VRAM surely evicts nothing.
 	const surelyShared = 0.6
 
-	others := f.Memory.protected()
+	others := f.Memory.inUse()
 	evictsAnyway := f.Loaded == 0 && f.largestBeside(c, others) < f.baseline()
 	if others == 0 || evictsAnyway || !f.Memory.GPU {
 		return false
@@ -224,8 +215,17 @@ func (f *Facts) largestBeside(c Cost, others int64) int {
 	return c.tokensIn(cluster.SharedPart * float64(total-others))
 }
 
+// leavingRoomFor returns the largest window beside which other models of so many bytes are expected to load wholly into VRAM. It is more
+// than largestBeside, because Ollama wants room to spare only for the model that it loads last.
+func (f *Facts) leavingRoomFor(c Cost, others int64) int {
+	if others == 0 {
+		return unbounded
+	}
+	return c.tokensIn(float64(f.Memory.VRAM - cluster.DriverShare - cluster.VRAMToLoadBeside(others, f.Memory.Reserve)))
+}
+
 // FitsBeside reports whether the model, with its default window, is expected to fit beside the pinned and busy ones.
 func (f *Facts) FitsBeside() bool {
 	cost := f.Cost.corrected(f.Samples)
-	return f.largestBeside(cost, f.Memory.protected()) >= f.baseline()
+	return f.largestBeside(cost, f.Memory.inUse()) >= f.baseline()
 }

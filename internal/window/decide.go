@@ -51,23 +51,40 @@ const (
 // Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example. It gets less if that ends
 // its turns with another model; see turns.go.
 func Decide(f Facts, n Need, now time.Time) Plan {
+	if f.Default > 0 || f.DoubtsDefault {
+		return decide(f, n, now)
+	}
+
+	// No load is spent on seeing the default window again if the last one leads to a window that the request names, and that is enough.
+	trusting := f
+	trusting.Default = f.LastDefault
+	if p := decide(trusting, n, now); p.Why == Counts || n.fitsIn(p.NumCtx) {
+		return p
+	}
+	return decide(f, n, now)
+}
+
+// fitsIn reports whether a window is enough for the request. One that may grow only needs to hold a short response for now.
+func (n Need) fitsIn(tokens int) bool {
+	if n.Freedom == MayGrow {
+		return n.Prompt+responseRoom <= tokens
+	}
+	return tokens > 0 && !cluster.Outgrows(n.Prompt, n.Output, tokens)
+}
+
+func decide(f Facts, n Need, now time.Time) Plan {
 	d := decision{
 		Facts:  &f,
 		Need:   n,
 		bounds: f.bounds(),
 		now:    now,
 	}
-
-	usual := d.usual()
-	if d.trustsLastDefault(usual) {
-		f.Default = cmp.Or(f.Default, f.LastDefault)
-	}
 	d.asked = min(cmp.Or(n.NumCtx, f.Default), f.Trained)
 
 	best, why := d.best()
 	loadedIsSlower := d.loadedIsSlowerThan(best)
 	tokens, why := d.choose(best, why, loadedIsSlower)
-	if d.takesUsual(usual, tokens) {
+	if usual := d.usual(); d.takesUsual(usual, tokens) {
 		tokens = usual
 		why = AsUsual
 	}
@@ -152,7 +169,7 @@ func (d *decision) grown() (int, Reason) {
 	switch {
 	case safeHoldsResponse && !careful:
 		// This is the usual case.
-		return min(d.roomy(), safe), Grows
+		return min(d.generous(smallest), safe), Grows
 	case mayStayOnGPU && careful:
 		// The window gets no headroom beyond what is known to work.
 		return max(smallest, d.proven()), Smallest
@@ -214,7 +231,7 @@ func (d *decision) isCareful() bool {
 	// If the model always spills, only a failed load matters.
 	missesMatter := !d.alwaysSpills || d.smallestFailed < unbounded
 	hasMissed := d.Misses > 0 && missesMatter
-	mayEvict := d.Memory.HasUnknownVRAM() && d.Memory.protected() > 0
+	mayEvict := d.Memory.HasUnknownVRAM() && d.Memory.inUse() > 0
 	return hasMissed || mayEvict
 }
 
@@ -239,6 +256,24 @@ func (d *decision) recentMisses() (misses int) {
 
 // proven returns the largest window that is known to work.
 func (d *decision) proven() int { return max(min(d.largestFitted, d.ceiling), d.Default) }
+
+// generous returns the window for a prompt that fits on the GPU. A prompt that outgrows a grown window will probably go on growing, and
+// each reload processes it again. So it gets at least half of the free VRAM. Either way, the other loaded models keep their room if they can.
+func (d *decision) generous(smallest int) int {
+	tokens := d.roomy()
+	if !d.Memory.IsDedicated || d.alwaysSpills {
+		return tokens
+	}
+
+	largest := d.safe()
+	if shared := d.leavingRoomFor(d.cost, d.Memory.Others); shared >= smallest {
+		largest = min(largest, shared)
+	}
+	if growsAgain := d.Loaded > d.Default; growsAgain {
+		tokens = max(tokens, roundDown((smallest+largest)/2))
+	}
+	return min(tokens, largest)
+}
 
 // roomy returns a window for the prompt and its response. It doubles, so that a growing conversation causes few loads.
 func (d *decision) roomy() int {

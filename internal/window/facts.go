@@ -27,6 +27,9 @@ type Facts struct {
 
 	Runner
 
+	// DoubtsDefault says that Ollama has been restarted by itself since LastDefault was seen, so its owner may have raised that.
+	DoubtsDefault bool
+
 	WasUsed   bool // the model has served a request on this node, perhaps before a restart
 	Promised  int  // the largest window that was recently advertised to clients
 	Contested bool // a program that uses Ollama directly keeps reloading the model
@@ -54,11 +57,13 @@ type Runner struct {
 type Memory struct {
 	GPU  bool
 	VRAM int64 // what other programs leave to Ollama
+	// IsDedicated says that a larger window takes none of the owner's RAM.
+	IsDedicated bool
 	// Reserve is the part of VRAM that no model gets; see cluster.Machine.VRAMReserve.
 	Reserve int64
 	// All is RAM and VRAM together, or only RAM if VRAM is unknown.
 	All cluster.Memory
-	// Pinned and Busy are the sizes of the other models that must stay loaded: those with an unlimited keep-alive, and those
+	// Pinned and Busy are the sizes of the other models that are in use: those with an unlimited keep-alive, and those
 	// that were used recently.
 	Pinned, Busy int64
 	// Others is the size of all other loaded models, including the idle ones.
@@ -68,8 +73,8 @@ type Memory struct {
 // usableVRAM returns the largest size with which a model stays wholly in VRAM.
 func (m Memory) usableVRAM() int64 { return m.VRAM - m.Reserve }
 
-// protected returns the size of all other models that a larger window must not evict.
-func (m Memory) protected() int64 { return m.Pinned + m.Busy }
+// inUse returns the size of the other models that are pinned or busy.
+func (m Memory) inUse() int64 { return m.Pinned + m.Busy }
 
 // shared returns the size of the memory for which the models compete.
 func (m Memory) shared() int64 {

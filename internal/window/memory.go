@@ -52,6 +52,9 @@ func (c Cost) tokensIn(bytes float64) int {
 	return roundDown(int(min(tokens, largestSetting)))
 }
 
+// tokensOf returns the tokens of a window that take so many bytes.
+func (c Cost) tokensOf(bytes int64) int { return c.tokensIn(c.Fixed + float64(bytes)) }
+
 // corrected returns the cost as the samples show it, which includes a quantized KV cache and the number of slots. A size or
 // slope that no setting explains is ignored.
 func (c Cost) corrected(samples []Sample) Cost {

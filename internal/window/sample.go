@@ -14,7 +14,7 @@ type Sample struct {
 	At         time.Time
 	// IsUnconfirmed says that a window has Fitted only as far as anybody can tell. It may be used again, but proves no room.
 	IsUnconfirmed bool
-	// Available is the least Memory.VRAM since the load.
+	// Available is Memory.VRAM at the load, and for a miss the least since then.
 	Available int64
 	// Beside is the size of the other models, counted as in Memory.Busy. Only a sample that has Coexisted has it.
 	Beside int64
@@ -28,7 +28,7 @@ const (
 	Fitted  Result = iota // the model is wholly on the GPU, or nothing shows otherwise
 	Spilled               // a part of it is on the CPU
 	Failed                // the engine has returned an error
-	Evicted               // it has pushed out a pinned or busy model
+	Evicted               // it has pushed out a pinned model
 	Crashed               // the engine has died
 	// Coexisted says that the model has fitted while other models were loaded. Ollama may still evict them to load it, because it
 	// wants room to spare. But they can then return beside it.
@@ -70,7 +70,9 @@ func (r *Runner) Age(vram int64, now time.Time) {
 	}
 
 	for i, s := range r.Samples {
-		r.Samples[i].Available = min(s.Available, vram)
+		if s.Missed() {
+			r.Samples[i].Available = min(s.Available, vram)
+		}
 		isLoadedSpill := s.Result == Spilled && s.Tokens == r.Loaded
 		vramWasFreed := vram >= s.Available+freedVRAM
 		if isLoadedSpill && vramWasFreed {

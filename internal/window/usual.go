@@ -20,29 +20,10 @@ func (d *decision) usual() int {
 	}
 
 	tokens := min(d.Usual, d.expected, d.ceiling, d.largestBeside(d.cost, d.Memory.Others))
-	if d.Memory.VRAM > 0 {
-		// The expected window covers all that have fitted before, although a game may have begun since.
-		tokens = min(tokens, d.cost.tokensIn(float64(d.Memory.usableVRAM())))
-	}
-
 	if !cluster.WorthGrowing(d.baseline(), tokens) {
 		return 0
 	}
 	return tokens
-}
-
-// trustsLastDefault reports whether the request stays within the usual window, so that no load is spent on finding out whether Ollama's
-// default has changed. A prompt may nearly fill that window if the node could not give it much more anyway.
-func (d *decision) trustsLastDefault(usual int) bool {
-	if d.Usual > 0 && d.Freedom == MayGrow {
-		usual = max(usual, d.Loaded)
-	}
-
-	canGrow := d.Freedom != MayGrow || cluster.WorthGrowing(usual, min(d.expected, d.ceiling))
-	if canGrow {
-		return usual > 0 && !cluster.Outgrows(d.Prompt, d.Output, usual)
-	}
-	return d.Prompt+responseRoom <= usual
 }
 
 // takesUsual reports whether the usual window replaces the one that the request needs.
@@ -55,4 +36,20 @@ func (d *decision) takesUsual(usual, needed int) bool {
 // Confirms reports whether a request shows that a usual window is still needed, because half of it would not do.
 func (n Need) Confirms(usual, defaultWindow int) bool {
 	return n.Freedom == MayGrow && cluster.Outgrows(n.Prompt, n.Output, max(usual/2, defaultWindow))
+}
+
+// GivesWay returns the window to which a usual one should shrink, because other models of so many bytes lack room beside it. longest is
+// the longest prompt since its load. The result is 0 if the window is not to blame, or if that prompt needs it.
+func (f *Facts) GivesWay(usual, longest int, others int64) int {
+	smallest := max(roundUp(longest+responseRoom), f.baseline())
+	largest := f.leavingRoomFor(f.Cost.corrected(f.Samples), others)
+	if f.Memory.HasUnknownVRAM() && smallest == f.baseline() {
+		largest = smallest
+	}
+	if largest < smallest || largest >= usual {
+		return 0
+	}
+
+	// The middle leaves room both for the next turns and for an error in the estimate.
+	return roundDown((smallest + largest) / 2)
 }

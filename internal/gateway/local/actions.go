@@ -76,9 +76,22 @@ func (e *Engines) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-e.timer.C:
-			e.tell(residency.Tick{})
+			for _, work := range e.tick() {
+				workers.Go(func() { work(ctx) })
+			}
 		}
 	}
+}
+
+// tick answers a residency.WakeAt, and returns the work that is to begin.
+func (e *Engines) tick() []func(context.Context) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.step(residency.Tick{})
+
+	work := e.background
+	e.background = nil
+	return work
 }
 
 // refresh reads the main engine's lists again, and reports whether they have come in time.

@@ -82,45 +82,33 @@ func (e *Engines) fitsAgain(model string) bool {
 	return facts.FitsBeside()
 }
 
-// neighbor is a model that Ollama alone would not evict for a call's model.
-type neighbor struct {
-	cluster.Loaded
-	key     string
-	wasBusy bool // otherwise it was pinned
-}
-
-// neighbors returns the neighbors of the call's model, before its load.
-func (v *visit) neighbors(now time.Time) (others []neighbor) {
+// protectedPins returns the pinned models that Ollama alone would not evict for the call's model, before its load.
+func (v *visit) protectedPins(now time.Time) []cluster.Loaded {
 	if v.takesMemoryBack || !v.coexistsWithPins(now) {
 		return nil
 	}
 
-	_, wasLoaded := v.model.loadedIn(v.target)
-	for _, l := range v.target.Loaded {
+	return slices.DeleteFunc(slices.Clone(v.target.Loaded), func(l cluster.Loaded) bool {
 		key := keyIn(v.target, l)
-		wasBusy := wasLoaded && v.e.isBusy(key, now)
-		if key != v.model.key && (wasBusy || v.e.state.IsPinned(key)) {
-			others = append(others, neighbor{l, key, wasBusy})
-		}
-	}
-	return others
+		return key == v.model.key || !v.e.state.IsPinned(key)
+	})
 }
 
-// noteEvictions blames a plan's window for the neighbors that its load has evicted.
-func (v *visit) noteEvictions(plan window.Plan, neighbors []neighbor, began time.Time) {
+// noteEvictions blames a plan's window for the pinned models that its load has evicted.
+func (v *visit) noteEvictions(plan window.Plan, pins []cluster.Loaded, began time.Time) {
 	// The load may have shown that an unlimited keep-alive is the server's default, and so no pin.
-	hasPins := v.e.state.ServerKeepAlive() != residency.Forever
+	if v.e.state.ServerKeepAlive() == residency.Forever {
+		return
+	}
 
-	for _, n := range neighbors {
-		_, stays := loadedIn(v.target, n.key)
-		wasEvicted := !stays && !v.e.runnerOf(n.key).stoppedAt.After(began) && time.Now().Before(n.ExpiresAt)
-		wasProtected := n.wasBusy || hasPins
-		if !wasEvicted || !wasProtected {
+	for _, pin := range pins {
+		key := keyIn(v.target, pin)
+		if _, stays := loadedIn(v.target, key); stays || v.e.runnerOf(key).stoppedAt.After(began) {
 			continue
 		}
 
 		if plan.NumCtx > 0 {
-			v.recordMiss(plan, window.Evicted, "it evicted "+n.Name)
+			v.recordMiss(plan, window.Evicted, "it evicted "+pin.Name)
 		} else {
 			// The node has not changed the window, so Ollama alone would have evicted the model too.
 			v.e.step(residency.LimitSeen{})

@@ -83,7 +83,6 @@ func (e *Engines) Describe(self *cluster.Node) {
 		e.step(residency.Listed{Entries: e.entries})
 	}
 	e.followMemory(t, now)
-	e.followGuesses(t, now)
 
 	listed := map[string]bool{}
 	for i := range self.Models {
@@ -108,6 +107,7 @@ func (e *Engines) Describe(self *cluster.Node) {
 		}
 	}
 
+	e.followGuesses(t, now)
 	for i, l := range self.Loaded {
 		self.Loaded[i].Overgrown = e.overgrown(t, l, now)
 	}
@@ -167,7 +167,6 @@ func (e *Engines) forgetEngine() {
 	e.step(residency.Restarted{})
 	for _, m := range e.models {
 		m.forget()
-		m.idleDefault = 0
 		m.LastSpill = window.Sample{}
 	}
 }

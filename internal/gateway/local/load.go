@@ -34,7 +34,7 @@ func (v *visit) load(plan window.Plan) error {
 	began := time.Now()
 	v.e.mu.Lock()
 	v.e.step(residency.Prepares{Call: v.call})
-	neighbors := v.neighbors(began)
+	pins := v.protectedPins(began)
 	wasKnownToSpill := v.model.Has(plan.Tokens, window.Spilled)
 	v.e.mu.Unlock()
 
@@ -71,7 +71,7 @@ func (v *visit) load(plan window.Plan) error {
 		v.need.Freedom = window.Fixed
 	}
 
-	v.noteEvictions(plan, neighbors, began)
+	v.noteEvictions(plan, pins, began)
 	v.e.deps.Changed()
 	return errAgain
 }

@@ -15,7 +15,7 @@
 //   - order.go, actions.go: package residency decides when the request may go, and what is restored afterwards.
 //   - idle.go: a reload waits for the responses to other programs.
 //   - model.go, runner.go, follow.go, keepalive.go: what has been learned about each model and about the engine.
-//   - usual.go: the window that each model has needed last time.
+//   - usual.go: the window that each model has needed last time. guess.go and replace.go shrink it for another model.
 //   - fit.go: package gpufit decides whether a load has fitted into VRAM.
 //   - body.go, manifest.go: how a request asks for a window, also on /v1.
 //   - bound.go, count.go, tally.go: whether a prompt fits its window.
@@ -93,6 +93,8 @@ type Engines struct {
 	entries []residency.Entry // the latest list of loaded models; nil before the first
 	retry   chan struct{}     // closed and replaced for residency.Retry
 	loads   []residency.Load  // the result of the latest check
+
+	background []func(context.Context) // what Run starts with the next tick
 
 	vramUsers []*vramUser // the calls to the main Ollama, in the order of arrival
 

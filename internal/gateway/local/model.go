@@ -30,9 +30,9 @@ type model struct {
 // defaultWindow is the window of a request without num_ctx; see window.Facts. Models share it if they have the same weights, and
 // the same num_ctx in their Modelfiles.
 type defaultWindow struct {
-	Default     int // 0 while it is unknown
-	LastDefault int // the last known value, which a restart of the engine may have made outdated
-	idleDefault int // the same, but only if no restart was noticed
+	Default     int  // 0 while it is unknown
+	LastDefault int  // the last known value, which a restart of the engine may have made outdated
+	isDoubtful  bool // see window.Facts.DoubtsDefault
 }
 
 // modelOf returns what is known of a replica. The caller holds the lock.
@@ -91,7 +91,7 @@ func (m *model) usePlan(plan window.Plan, numCtx int) {
 
 // forget drops what may differ after a restart of the engine with other settings.
 func (m *model) forget() {
-	m.idleDefault = cmp.Or(m.Default, m.idleDefault)
+	m.isDoubtful = m.isDoubtful && m.Default == 0
 	m.Default = 0
 	m.requestedDefault = nil
 	m.details = nil
@@ -103,13 +103,14 @@ func (m *model) forget() {
 // factsOf returns all that window.Decide needs to know of a model, after it has updated its rivals. The caller holds the lock.
 func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now time.Time) window.Facts {
 	f := window.Facts{
-		Setting:     e.config.MaxFor(held),
-		Trained:     m.trained,
-		Default:     m.Default,
-		LastDefault: m.LastDefault,
-		Cost:        window.CostOf(held, optionsAt(t, held, 0)),
-		Promised:    m.promised,
-		Contested:   now.Before(m.directReloads.until),
+		Setting:       e.config.MaxFor(held),
+		Trained:       m.trained,
+		Default:       m.Default,
+		LastDefault:   m.LastDefault,
+		DoubtsDefault: m.isDoubtful,
+		Cost:          window.CostOf(held, optionsAt(t, held, 0)),
+		Promised:      m.promised,
+		Contested:     now.Before(m.directReloads.until),
 	}
 
 	machine := t.Machine()
@@ -117,6 +118,7 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 	if f.Memory.GPU {
 		f.Memory.VRAM = e.vram.available
 		f.Memory.Reserve = machine.VRAMReserve()
+		f.Memory.IsDedicated = e.vram.available > 0 && hasOwnVRAM(machine)
 	}
 
 	var others int64
@@ -144,10 +146,6 @@ func (e *Engines) factsOf(m *model, t cluster.Target, held cluster.Model, now ti
 	runner := e.state.Status(m.key, now)
 	m.FollowRivals(runner.Grown, others, now)
 	f.Runner = m.Runner
-
-	if wasEvicted := runner.Grown > 0 && m.Loaded == 0 && others > 0; wasEvicted {
-		e.usual.forget(m.key)
-	}
 	f.Usual = e.usual.tokens(m, machine)
 
 	// A window that is in use counts as needed, so that no request waits for a response only to make the window smaller.

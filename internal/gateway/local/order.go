@@ -141,21 +141,14 @@ func (v *visit) facts(now time.Time) window.Facts {
 	return facts
 }
 
-// planWindow calls window.Decide, and spares a load that would only show the default window. The caller holds the lock.
+// planWindow calls window.Decide. The caller holds the lock.
 func (v *visit) planWindow(facts window.Facts, now time.Time) window.Plan {
 	plan := window.Decide(facts, v.need, now)
-	if plan.Why != window.ShowsDefault {
-		return plan
-	}
-
-	// The default from before an idle hour may choose a window that the request then names, and that holds the prompt.
-	facts.Default = v.model.idleDefault
-	if grown := window.Decide(facts, v.need, now); grown.NumCtx > v.need.Prompt {
-		return grown
-	}
 
 	// If one load has not revealed the default window, only the refusal of a prompt can.
-	plan.Load = plan.Load && v.loads == 0
+	if plan.Why == window.ShowsDefault && v.loads > 0 {
+		plan.Load = false
+	}
 	return plan
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/window"
 )
 
-// This file remembers the usual windows; window/usual.go says how they are used. One is forgotten as soon as it may have cost a load.
+// This file remembers the usual windows; window/usual.go says how they are used. guess.go shrinks one that is in another model's way.
 // The caller holds the lock, unless a function takes it itself.
 
 const (
@@ -30,15 +30,15 @@ type UsualWindow struct {
 // usualWindows has the usual window of each runner key.
 type usualWindows struct {
 	byKey map[string]UsualWindow
-	// guessedAt has the time of each load with a usual window that no prompt has needed since.
-	guessedAt map[string]time.Time
+	// guesses has the runners that were loaded with their usual window.
+	guesses map[string]*guess
 	// readyAt is when the engine was last seen running, and wasStopped says that it has been seen stopped since.
 	readyAt    time.Time
 	wasStopped bool
 }
 
 func newUsualWindows() usualWindows {
-	return usualWindows{byKey: map[string]UsualWindow{}, guessedAt: map[string]time.Time{}}
+	return usualWindows{byKey: map[string]UsualWindow{}, guesses: map[string]*guess{}}
 }
 
 // tokens returns a model's usual window on a machine, or 0.
@@ -57,7 +57,10 @@ func hasOwnVRAM(machine *cluster.Machine) bool {
 	return machine.Accelerated() && !slices.ContainsFunc(machine.Accelerators, isUnified)
 }
 
-func (u *usualWindows) forget(key string) { delete(u.byKey, key) }
+func (u *usualWindows) forget(key string) {
+	delete(u.byKey, key)
+	delete(u.guesses, key)
+}
 
 // followUsual forgets the windows that are too old, and all of them if Ollama has been restarted by itself. Its owner may then have changed
 // its default window. A restart together with the node, or across a suspend, is only the machine's night.
@@ -73,22 +76,12 @@ func (e *Engines) followUsual(t cluster.Target, hasRestarted bool, now time.Time
 	hasReturned := !u.readyAt.IsZero() && (u.wasStopped || hasRestarted)
 	if hasReturned && e.deps.WokeAt().Before(u.readyAt.Add(-noticesWakeWithin)) {
 		clear(u.byKey)
+		for _, m := range e.models {
+			m.isDoubtful = true
+		}
 	}
 	u.readyAt = now
 	u.wasStopped = false
-}
-
-// followGuesses forgets a usual window that no prompt has needed since its load, once any model lacks VRAM beside it.
-func (e *Engines) followGuesses(t cluster.Target, now time.Time) {
-	someSpill := slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return hasSpilled(t, l) })
-	for key, at := range e.usual.guessedAt {
-		if someSpill || e.state.EvictedAt().After(at) {
-			e.usual.forget(key)
-		}
-		if !e.state.Status(key, now).MayBeLoaded {
-			delete(e.usual.guessedAt, key)
-		}
-	}
 }
 
 // readVRAMForUsual lets the usual window take only the VRAM that is free now. An idle node's last figure may be minutes old.
@@ -110,27 +103,29 @@ func (v *visit) readVRAMForUsual() {
 func (v *visit) noteUsual(plan window.Plan, loaded cluster.Loaded, now time.Time) {
 	machine := v.target.Machine()
 	hasFitted := loaded.ContextLength == plan.Tokens && machine.FitOf(loaded) == cluster.Fitted
-	hasGrown := v.need.Freedom == window.MayGrow && plan.Why != window.AsUsual
-	if plan.Why == window.AsUsual && !v.need.Confirms(plan.Tokens, v.model.LastDefault) {
-		v.e.usual.guessedAt[v.model.key] = now
-	}
+	delete(v.e.usual.guesses, v.model.key)
 
 	switch {
 	case plan.NumCtx == 0:
 		return
 	case !hasFitted:
 		v.e.usual.forget(v.model.key)
-	case hasGrown && hasOwnVRAM(machine):
+	case plan.Why == window.AsUsual:
+		v.e.usual.guesses[v.model.key] = newGuess(v.model.key, v.held, loaded)
+	case v.need.Freedom == window.MayGrow && hasOwnVRAM(machine):
 		v.e.usual.byKey[v.model.key] = UsualWindow{Tokens: plan.Tokens, VRAM: machine.VRAM().Total, NeededAt: now.UTC().Truncate(time.Hour)}
 	}
 }
 
-// renewUsual keeps the usual window from expiring if the call needs it.
+// renewUsual records what the call needs of the usual window, which keeps that from expiring or shrinking.
 func (v *visit) renewUsual(now time.Time) {
 	usual, exists := v.e.usual.byKey[v.model.key]
 	if exists && v.need.Confirms(usual.Tokens, v.model.LastDefault) {
 		usual.NeededAt = now.UTC().Truncate(time.Hour)
 		v.e.usual.byKey[v.model.key] = usual
-		delete(v.e.usual.guessedAt, v.model.key)
+	}
+
+	if g := v.e.usual.guesses[v.model.key]; g != nil {
+		g.longest = max(g.longest, v.need.Prompt, v.need.NumCtx)
 	}
 }

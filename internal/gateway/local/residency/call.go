@@ -13,6 +13,7 @@ type Call struct {
 	Model     string
 	KeepAlive time.Duration // its keep_alive, AtOnce or Forever; 0 if it has none
 	Stops     bool          // it only unloads the model
+	Replaces  bool          // it is the node's own, and unloads the model to load it again
 
 	ForCluster bool // a model that it loads becomes the cluster's
 	ForOwner   bool // the model becomes the owner's in any case
@@ -47,7 +48,7 @@ type Round struct {
 	// ClientWindow is the window that the call would get with Ollama alone; 0 if that is unknown.
 	ClientWindow int
 
-	Unordered  bool // the node chooses no window for the call, so only a stop may wait
+	Unordered  bool // the node chooses no window for the call, so it waits only by rules 7 and 8
 	Reloads    bool // it cannot use the present runner
 	MayReload  bool // nobody knows whether it can
 	LoadsFirst bool // it only loads the model, and keeps the runner for its next round
@@ -139,6 +140,10 @@ func (e Repeats) apply(s *State, now time.Time) {
 func (e Ended) apply(s *State, now time.Time) {
 	c := e.Call
 	r := c.runner
+	if hasArrived := r != nil; !hasArrived {
+		return
+	}
+
 	Repeats(e).apply(s, now)
 	s.releaseRunner(c)
 	r.calls = slices.DeleteFunc(r.calls, func(other *Call) bool { return other == c })

@@ -57,16 +57,11 @@ func (s *State) noteAbsence(r *runner, now time.Time) {
 		r.KeepAlive = 0
 	case hasExpired:
 		r.Grown = 0
-	case r.Window > 0:
-		s.evictedAt = now
 	}
 
 	r.ExpiresAt = time.Time{}
 	r.absentAt = now
 }
-
-// EvictedAt returns when a model has last left the memory before its expiry, without a call that unloads it.
-func (s *State) EvictedAt() time.Time { return s.evictedAt }
 
 // isGoneForGood reports whether a runner has expired, or would have by now. Until then, its Grown shows which window was evicted.
 func (s *State) isGoneForGood(r *runner, now time.Time) bool {

@@ -17,6 +17,7 @@ import (
 //  6. A load waits a moment for the keep-alive that an idle runner is about to get.
 //  7. A stop waits for the node's own call that restores a keep-alive. Ollama does not queue a stop, so that call could load the model
 //     again afterwards.
+//  8. While the node replaces a runner or waits to do so, these rules hold for all its calls. Embeddings would never leave it idle.
 
 const (
 	// maxParked is the number of waiting calls for one model that give their slots back. Without a limit, all long prompts would leave
@@ -46,8 +47,9 @@ func (e Arrived) apply(s *State, now time.Time) {
 	c.place.isStalled = false
 
 	awaitsRestore := c.Stops && c.runner.isBeingRestored()
+	isOrdered := !e.Unordered || c.runner.isBeingReplaced()
 	switch {
-	case awaitsRestore || (!e.Unordered && s.mustWait(c, now)):
+	case awaitsRestore || (isOrdered && s.mustWait(c, now)):
 		s.wait(c, now)
 	case e.AwaitsIdle:
 		s.do(AwaitIdle{})

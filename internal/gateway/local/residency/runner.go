@@ -137,6 +137,10 @@ func (r *runner) isBeingRestored() bool {
 	return slices.ContainsFunc(r.calls, func(c *Call) bool { return c.restores })
 }
 
+func (r *runner) isBeingReplaced() bool {
+	return slices.ContainsFunc(r.calls, func(c *Call) bool { return c.Replaces })
+}
+
 // firstIn returns the oldest call in a stage, or nil.
 func (r *runner) firstIn(stage stage) *Call {
 	if i := slices.IndexFunc(r.calls, func(c *Call) bool { return c.stage == stage }); i >= 0 {

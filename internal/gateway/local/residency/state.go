@@ -41,7 +41,6 @@ type State struct {
 
 	newRunnerAt time.Time // when a model was last loaded that had no runner
 	endedAt     time.Time // when the last call ended
-	evictedAt   time.Time // when the list last stopped showing a runner that had not expired
 	server      server
 
 	tickIsDue bool     // a WakeAt has not been answered yet

@@ -1,0 +1,94 @@
+package local
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// A load with the usual window is a guess. If a model then spills or is evicted, and a smaller window would have left room for it, the
+// guess gives way: the usual window shrinks, and so does the loaded one. The caller holds the lock, unless a function takes it itself.
+
+// guess is a runner that was loaded with its usual window.
+type guess struct {
+	held    cluster.Model
+	tokens  int
+	longest int // the longest prompt or the largest num_ctx since the load
+	// loaded has the models that were loaded since then and have not expired, by their keys. The runner itself is one of them.
+	loaded     map[string]cluster.Loaded
+	isYielding bool // giveWay has been asked for
+}
+
+func newGuess(key string, held cluster.Model, l cluster.Loaded) *guess {
+	return &guess{held: held, tokens: l.ContextLength, loaded: map[string]cluster.Loaded{key: l}}
+}
+
+// followGuesses starts giveWay for each guess that is in another model's way.
+func (e *Engines) followGuesses(t cluster.Target, now time.Time) {
+	for key, g := range e.usual.guesses {
+		for _, l := range t.Loaded {
+			g.loaded[keyIn(t, l)] = l
+		}
+		maps.DeleteFunc(g.loaded, func(_ string, l cluster.Loaded) bool { return l.ExpiresAt.Before(now) })
+
+		// During a load, the list may show neither the new model nor the one that it replaces.
+		if g.isYielding || e.state.IsLoading() {
+			continue
+		}
+
+		if tokens := e.smallerWindow(t, key, g, now); tokens > 0 {
+			usual := e.usual.byKey[key]
+			usual.Tokens = tokens
+			e.usual.byKey[key] = usual
+
+			g.isYielding = true
+			e.background = append(e.background, func(ctx context.Context) { e.giveWay(ctx, key, g) })
+			e.timer.Reset(0)
+		}
+	}
+}
+
+// smallerWindow returns the window to which a guess should shrink, or 0.
+func (e *Engines) smallerWindow(t cluster.Target, key string, g *guess, now time.Time) int {
+	var others int64
+	lacksRoom := false
+	for otherKey, l := range g.loaded {
+		_, isLoaded := loadedIn(t, otherKey)
+		lacksRoom = lacksRoom || !isLoaded || hasSpilled(t, l)
+		if otherKey != key {
+			others += l.Size
+		}
+	}
+	if !lacksRoom || g.loaded[key].ContextLength != g.tokens {
+		return 0
+	}
+
+	facts := e.factsOf(e.modelOf(g.held), t, g.held, now)
+	return facts.GivesWay(g.tokens, g.longest, others)
+}
+
+// giveWay reloads a guess with a smaller window if it is still loaded, and then the models that have spilled beside it.
+func (e *Engines) giveWay(ctx context.Context, key string, g *guess) {
+	// A front end often sends its next request at once, which must not wait for this.
+	periodic.Sleep(ctx, residency.ListLag)
+
+	hasShrunk := e.replace(ctx, key, "its usual context window leaves no room for another model", func(t cluster.Target, _ cluster.Loaded) int {
+		return e.smallerWindow(t, key, g, time.Now())
+	})
+	if !hasShrunk {
+		return
+	}
+
+	t := e.main()
+	spilled := slices.DeleteFunc(slices.Clone(t.Loaded), func(l cluster.Loaded) bool { return !hasSpilled(t, l) })
+	for _, l := range spilled {
+		e.replace(ctx, keyIn(t, l), "a smaller context window has made room for it on the GPU", func(_ cluster.Target, l cluster.Loaded) int {
+			return l.ContextLength
+		})
+	}
+}
