@@ -174,12 +174,15 @@ func (f *Facts) largestWithin(c Cost, bytes int64) int {
 
 // limitBeside is like largestBeside, but allows what has worked, and sets no limit if Ollama alone would evict the other models too.
 func (f *Facts) limitBeside(c Cost, others int64) int {
-	tokens := f.largestBeside(c, others)
-	evictsAnyway := f.Loaded == 0 && tokens < f.baseline()
-	if evictsAnyway {
+	if f.evictsAnyway(c, others) {
 		return unbounded
 	}
-	return max(tokens, f.provenBeside(others))
+	return max(f.largestBeside(c, others), f.provenBeside(others))
+}
+
+// evictsAnyway reports whether the model has to be loaded, and would evict other models of so many bytes even with its default window.
+func (f *Facts) evictsAnyway(c Cost, others int64) bool {
+	return f.Loaded == 0 && f.largestBeside(c, others) < f.baseline()
 }
 
 // mayEvict reports whether loading a window may evict a busy or pinned model that Ollama alone would leave loaded. Ollama decides that
@@ -189,8 +192,7 @@ func (f *Facts) mayEvict(c Cost, tokens int) bool {
 	const surelyShared = 0.6
 
 	others := f.Memory.inUse()
-	evictsAnyway := f.Loaded == 0 && f.largestBeside(c, others) < f.baseline()
-	if others == 0 || evictsAnyway || !f.Memory.GPU {
+	if others == 0 || f.evictsAnyway(c, others) || !f.Memory.GPU {
 		return false
 	}
 	return c.bytesFor(tokens) > surelyShared*float64(f.Memory.VRAM-others)

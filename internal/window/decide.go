@@ -41,15 +41,15 @@ const (
 //	  expected        14,336  the largest that is estimated to stay on the GPU
 //	  smallestMissed  20,480  the smallest that has spilled or failed to load
 //	  smallestFailed  32,768  the smallest that has failed to load
-//	  ceiling         65,536  the limit from the settings, the RAM and other models; no window grows beyond it
+//	  ceiling         65,536  the limit from the settings, the RAM and pinned models; no window grows beyond it
 //	  advertised      14,336  the context length that clients are told; Facts.Promised is the largest recent one
 //
 //	What follows from these, at most the ceiling but at least the default window
 //	  proven           8,192  largestFitted: it is known to work
 //	  safe            14,336  expected: it should work. After maxMisses misses, it is the same as proven
 //
-// Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example. It gets less if that ends
-// its turns with another model; see turns.go.
+// Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example. It gets more if it has grown before, and
+// less if other models need the room; see growth.go and turns.go.
 func Decide(f Facts, n Need, now time.Time) Plan {
 	if f.Default > 0 || f.DoubtsDefault {
 		return decide(f, n, now)
@@ -257,40 +257,6 @@ func (d *decision) recentMisses() (misses int) {
 // proven returns the largest window that is known to work.
 func (d *decision) proven() int { return max(min(d.largestFitted, d.ceiling), d.Default) }
 
-// generous returns the window for a prompt that fits on the GPU. A prompt that outgrows a grown window will probably go on growing, and
-// each reload processes it again. So it gets at least half of the free VRAM. Either way, the other loaded models keep their room if they can.
-func (d *decision) generous(smallest int) int {
-	tokens := d.roomy()
-	if !d.Memory.IsDedicated || d.alwaysSpills {
-		return tokens
-	}
-
-	largest := d.safe()
-	if shared := d.leavingRoomFor(d.cost, d.Memory.Others); shared >= smallest {
-		largest = min(largest, shared)
-	}
-	if growsAgain := d.Loaded > d.Default; growsAgain {
-		tokens = max(tokens, roundDown((smallest+largest)/2))
-	}
-	return min(tokens, largest)
-}
-
-// roomy returns a window for the prompt and its response. It doubles, so that a growing conversation causes few loads.
-func (d *decision) roomy() int {
-	tokens := d.Default
-	for tokens < d.ceiling && cluster.Outgrows(d.Prompt, d.Output, tokens) {
-		tokens = doubled(tokens)
-	}
-	return tokens
-}
-
-// nextStep returns the next window to try beyond the estimate.
-func (d *decision) nextStep() int {
-	halfMore := d.largestFitted + d.largestFitted/2
-	halfwayToMiss := (d.largestFitted + d.smallestMissed) / 2
-	return roundDown(min(halfMore, halfwayToMiss, d.ceiling))
-}
-
 // loadedCanCount reports whether the prompt's length is only an estimate, and the loaded window would probably refuse it.
 // The refusal has the exact length, and costs no load.
 func (d *decision) loadedCanCount() bool {
@@ -355,8 +321,8 @@ func (d *decision) reloadGainsLittle(best int, why Reason) bool {
 	}
 	holdsPrompt := d.Prompt+response <= d.Loaded
 
-	// Growth is costly if it would take yet another load after a miss, or move more layers to the CPU.
-	growthIsCostly := d.Misses > 0 || why == Promised
+	// Growth is costly if it would take yet another load for one request, or move more layers to the CPU.
+	growthIsCostly := d.HasGrown || why == Promised
 	if holdsPrompt && growthIsCostly {
 		return true
 	}

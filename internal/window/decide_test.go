@@ -52,12 +52,18 @@ func vram(size int64) change          { return func(f *Facts) { f.Memory.VRAM = 
 func pinned(size int64) change        { return func(f *Facts) { f.Memory.Pinned = size * gib } }
 func busy(size int64) change          { return func(f *Facts) { f.Memory.Busy = size * gib } }
 func needed(ago time.Duration) change { return func(f *Facts) { f.NeededAt = now.Add(-ago) } }
-func promised(f *Facts)               { f.Promised = 65536 }
-func afterGame(f *Facts)              { f.Age(f.Memory.VRAM, now) }
-func cameBack(f *Facts)               { f.GaveUpAt = now.Add(-10 * time.Minute) }
-func unloaded(f *Facts)               { f.Loaded = 0 }
-func used(f *Facts)                   { f.WasUsed = true }
-func unseen(f *Facts)                 { f.Loaded, f.Default, f.LastDefault, f.Samples = 0, 0, 0, nil }
+func dedicated(f *Facts)              { f.Memory.IsDedicated = true }
+func restarted(f *Facts)              { f.Loaded, f.Default, f.Samples = 0, 0, nil }
+func doubted(f *Facts)                { f.DoubtsDefault = true }
+func beside(size int64) change {
+	return func(f *Facts) { f.Memory.Others, f.Memory.Busy = size*gib, size*gib }
+}
+func promised(f *Facts)  { f.Promised = 65536 }
+func afterGame(f *Facts) { f.Age(f.Memory.VRAM, now) }
+func cameBack(f *Facts)  { f.GaveUpAt = now.Add(-10 * time.Minute) }
+func unloaded(f *Facts)  { f.Loaded = 0 }
+func used(f *Facts)      { f.WasUsed = true }
+func unseen(f *Facts)    { f.Loaded, f.Default, f.LastDefault, f.Samples = 0, 0, 0, nil }
 
 // lastSpill is a spill of 32,768 tokens at a time when Ollama had so many GiB of VRAM.
 func lastSpill(ago time.Duration, available int64) change {
@@ -67,9 +73,21 @@ func lastSpill(ago time.Duration, available int64) change {
 	}
 }
 
-func prompt(tokens int) Need    { return Need{Freedom: MayGrow, Prompt: tokens, Counted: true} }
-func afterMiss(tokens int) Need { return Need{Freedom: MayGrow, Prompt: tokens, Misses: 1} }
-func numCtx(tokens int) Need    { return Need{Freedom: MayShare, NumCtx: tokens, Prompt: 100} }
+// fittedBeforeGame is a window of 32,768 tokens that has fitted into 12 GiB, of which a game has now taken 3.
+func fittedBeforeGame(f *Facts) {
+	loaded(32768, Fitted)(f)
+	for i := range f.Samples {
+		f.Samples[i].Available = 12 * gib
+	}
+	f.Loaded, f.Memory.VRAM = 0, 9*gib
+	f.Age(f.Memory.VRAM, now)
+}
+
+func prompt(tokens int) Need { return Need{Freedom: MayGrow, Prompt: tokens, Counted: true} }
+func afterMiss(tokens int) Need {
+	return Need{Freedom: MayGrow, Prompt: tokens, HasGrown: true, Misses: 1}
+}
+func numCtx(tokens int) Need { return Need{Freedom: MayShare, NumCtx: tokens, Prompt: 100} }
 
 func TestDecide(t *testing.T) {
 	const sends, loads, refuses = "sends", "loads", "refuses"
@@ -92,6 +110,18 @@ func TestDecide(t *testing.T) {
 		{"a long response", nil, Need{Freedom: MayGrow, Prompt: 2800, Output: 2000}, 8192, loads, Grows},
 		{"a larger default", facts{unloaded, func(f *Facts) { f.Default = 131072 }}, prompt(90000), 131072, sends, AsAsked},
 		{"an engine that keeps no model", facts{unloaded, func(f *Facts) { f.Unlisted = true }}, prompt(9000), 16384, sends, Grows},
+
+		{"a long prompt after a reboot", facts{restarted}, prompt(9000), 16384, loads, Grows},
+		{"after Ollama alone has restarted", facts{restarted, doubted}, prompt(9000), 0, loads, ShowsDefault},
+		{"only a raised default could hold it", facts{restarted}, prompt(68000), 0, loads, ShowsDefault},
+
+		{"a second growth", facts{dedicated, loaded(8192, Fitted)}, prompt(9000), 37888, loads, Grows},
+		{"the same on a Mac", facts{loaded(8192, Fitted)}, prompt(9000), 16384, loads, Grows},
+		{"the same beside another model", facts{dedicated, vram(12), loaded(8192, Fitted), beside(2)}, prompt(9000), 17408, loads, Grows},
+		{"a busy model leaves no room", facts{dedicated, vram(12), beside(4)}, prompt(20000), 21504, loads, Grows},
+		{"it is evicted anyway", facts{dedicated, vram(12), unloaded, beside(8)}, prompt(20000), 32768, loads, Grows},
+		{"one request grows it once", facts{loaded(21504, Fitted)}, Need{Freedom: MayGrow, Prompt: 20000, HasGrown: true}, 21504, sends, Shared},
+		{"a game has begun since it fitted", facts{fittedBeforeGame}, prompt(17000), 22528, loads, Grows},
 
 		{"the estimate chooses the first try", facts{vram(8)}, prompt(9000), 14336, loads, Grows},
 		{"the estimate forbids no try", facts{vram(8)}, prompt(19000), 20480, loads, Grows},

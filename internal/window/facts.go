@@ -42,7 +42,7 @@ type Facts struct {
 // Runner is what is known about the process that runs a model. All models with the same weights share it.
 type Runner struct {
 	Loaded int // the window that is loaded, or that the requests already sent will load
-	// Stranded equals Loaded if that window has spilled for lack of VRAM that is now free again. Otherwise it is 0.
+	// Stranded equals Loaded if that window has spilled for lack of VRAM that other models hold, or that is free again. Otherwise it is 0.
 	Stranded int
 	NeededAt time.Time // when the last response ended whose Plan had NeedsLoaded
 	GaveUpAt time.Time // when a slow window was last replaced by a smaller one
@@ -107,8 +107,10 @@ type Need struct {
 	Output  int  // the most tokens that the response may have
 	// MayRefuse says that the entry node looks for another node if the prompt does not fit here.
 	MayRefuse bool
-	// Misses is the number of windows that have spilled or failed to load for this request.
-	Misses int
+	// HasGrown says that a larger window has already been loaded for this request, and Misses is the number of those that have spilled or
+	// failed to load.
+	HasGrown bool
+	Misses   int
 }
 
 // Plan is the window for one request.

@@ -32,7 +32,7 @@ func TestHarmLimitsAModelToTheLargestSmallerWindowThatHasWorked(t *testing.T) {
 	}
 }
 
-func TestAWindowThatHasWorkedBesideOtherModelsOutweighsAnEviction(t *testing.T) {
+func TestAWindowThatHasWorkedBesidePinnedModelsOutweighsAnEviction(t *testing.T) {
 	coexisted := func(f *Facts) {
 		f.Samples = Record(f.Samples, Sample{Tokens: 16384, Result: Coexisted, Beside: 2 * gib, At: now})
 	}
@@ -41,11 +41,12 @@ func TestAWindowThatHasWorkedBesideOtherModelsOutweighsAnEviction(t *testing.T) 
 		facts []change
 		want  int
 	}{
-		"without that evidence":        {[]change{evicted, busy(2)}, 8192},
-		"beside the same model":        {[]change{evicted, coexisted, busy(2)}, 16384},
-		"after it has evicted it anew": {[]change{evicted, coexisted, evicted, busy(2)}, 16384},
-		"beside a larger model":        {[]change{evicted, coexisted, busy(3)}, 8192},
-		"after a later crash":          {[]change{evicted, coexisted, loaded(16384, Crashed), busy(2)}, 8192},
+		"without that evidence":        {[]change{evicted, pinned(2)}, 8192},
+		"beside the same model":        {[]change{evicted, coexisted, pinned(2)}, 16384},
+		"after it has evicted it anew": {[]change{evicted, coexisted, evicted, pinned(2)}, 16384},
+		"beside a larger model":        {[]change{evicted, coexisted, pinned(3)}, 8192},
+		"beside a busy model":          {[]change{evicted, busy(2)}, 32768},
+		"after a later crash":          {[]change{evicted, coexisted, loaded(16384, Crashed), pinned(2)}, 8192},
 	} {
 		if got := Decide(factsWith(tc.facts...), prompt(15_000), now).Tokens; got != tc.want {
 			t.Errorf("%s: the window has %d tokens, want %d", name, got, tc.want)

@@ -30,10 +30,7 @@ func (r *Runner) FollowRivals(grown int, others int64, now time.Time) {
 	}
 	r.Rivals.SeenAt = now
 
-	// A model that returns after the window has evicted it starts no turns, because that eviction limits the window.
-	wasEvicted := grown > 0 && r.Loaded == 0
-	isLimited := r.Rivals.Tokens == 0 && r.Has(grown, Evicted)
-	if wasEvicted && !isLimited {
+	if wasEvicted := grown > 0 && r.Loaded == 0; wasEvicted {
 		r.Rivals.Size = others
 		r.Rivals.Tokens = grown
 	}
@@ -47,12 +44,6 @@ func (f *Facts) besideRivals(c Cost) int {
 		return f.Rivals.Tokens
 	}
 	return min(f.Rivals.Tokens, c.tokensIn(float64(total)-float64(f.Rivals.Size)/cluster.SharedPart))
-}
-
-// takesTurns reports whether the model has rivals for which a smaller window may leave room. Beside a pinned model it does not try
-// that, because any eviction would then keep the smaller window from growing again.
-func (f *Facts) takesTurns() bool {
-	return f.Memory.Pinned == 0 && f.besideRivals(f.Cost.corrected(f.Samples)) > f.baseline()
 }
 
 // roomBesideRivals returns the tokens that the response keeps when a window leaves room for the rivals.
@@ -71,12 +62,13 @@ func (d *decision) preferred() int {
 		return unbounded
 	}
 
+	// Beside a pinned model, any eviction would keep the smaller window from growing again.
 	smallest := roundUp(d.Prompt + d.roomBesideRivals())
 	largest := d.besideRivals(d.cost)
-	if !d.takesTurns() || smallest > largest || d.now.Sub(d.Rivals.SeenAt) >= rivalReturnsWithin {
+	if d.Memory.Pinned > 0 || smallest > largest || d.now.Sub(d.Rivals.SeenAt) >= rivalReturnsWithin {
 		return unbounded
 	}
 
 	// The middle leaves room both for the next turns and for an error in the estimate. Another eviction halves the range.
-	return max(roundDown((smallest+largest)/2), d.provenBeside(d.Rivals.Size))
+	return max(roundDown((smallest+largest)/2), d.provenBeside(d.Rivals.Size), d.Default)
 }

@@ -13,13 +13,13 @@ func (d *decision) usual() int {
 		return 0
 	}
 
-	// Nobody can tell whether such a load would evict a model, and the larger window would be blamed for it.
+	// Nobody can tell whether such a load would evict a model.
 	isBlind := d.Memory.HasUnknownVRAM() && d.Memory.Others > 0
 	if isBlind || (d.Loaded == 0 && d.MayBeFull) {
 		return 0
 	}
 
-	tokens := min(d.Usual, d.expected, d.ceiling, d.largestBeside(d.cost, d.Memory.Others))
+	tokens := min(d.Usual, d.expected, d.ceiling, d.inFreeVRAM())
 	if !cluster.WorthGrowing(d.baseline(), tokens) {
 		return 0
 	}
@@ -46,10 +46,11 @@ func (f *Facts) GivesWay(usual, longest int, others int64) int {
 	if f.Memory.HasUnknownVRAM() && smallest == f.baseline() {
 		largest = smallest
 	}
-	if largest < smallest || largest >= usual {
-		return 0
-	}
 
 	// The middle leaves room both for the next turns and for an error in the estimate.
-	return roundDown((smallest + largest) / 2)
+	tokens := roundDown((smallest + largest) / 2)
+	if largest < smallest || largest >= usual || cluster.Outgrows(longest, 0, tokens) {
+		return 0
+	}
+	return tokens
 }

@@ -35,7 +35,11 @@ func TestTheUsualWindowOnlyJoinsALoadThatHappensAnyway(t *testing.T) {
 		}
 
 		taken++
-		fits := dense.bytesFor(with.Tokens)+float64(f.Memory.Others) <= float64(f.Memory.VRAM-oneReserve)
+		others := float64(f.Memory.Others)
+		if defaultEvicts := f.Loaded == 0 && dense.bytesFor(4096) > 0.8*(float64(f.Memory.VRAM)-others); defaultEvicts {
+			others = 0
+		}
+		fits := dense.bytesFor(with.Tokens)+others <= float64(f.Memory.VRAM-oneReserve)
 		isProven := f.Has(with.Tokens, Fitted)
 		if with.Tokens > min(f.Usual, f.Setting) || (!fits && !isProven) || cluster.Outgrows(need.Prompt, 0, with.Tokens) || !with.Load {
 			t.Fatalf("seed %d: got %+v for %+v with %+v", seed, with, need, f)
@@ -46,16 +50,14 @@ func TestTheUsualWindowOnlyJoinsALoadThatHappensAnyway(t *testing.T) {
 	}
 }
 
-func TestAPromptThatOutgrowsTheUsualWindowGetsARaisedDefault(t *testing.T) {
+func TestAPromptThatOutgrowsTheUsualWindowAndMayNotGrowGetsARaisedDefault(t *testing.T) {
 	t.Parallel()
 	for _, loadedTokens := range []int{0, 8192} {
-		for _, freedom := range []Freedom{MayGrow, MayShare} {
-			f := factsWith(vram(24))
-			f.Usual, f.Loaded, f.Default, f.LastDefault = 8192, loadedTokens, 0, 4096
+		f := factsWith(vram(24))
+		f.Usual, f.Loaded, f.Default, f.LastDefault = 8192, loadedTokens, 0, 4096
 
-			if p := Decide(f, Need{Prompt: 8000, Freedom: freedom}, now); p.NumCtx != 0 {
-				t.Errorf("with %d tokens loaded and freedom %v, got %+v, want Ollama's default", loadedTokens, freedom, p)
-			}
+		if p := Decide(f, Need{Prompt: 8000, Freedom: MayShare}, now); p.NumCtx != 0 {
+			t.Errorf("with %d tokens loaded, got %+v, want Ollama's default", loadedTokens, p)
 		}
 	}
 }
@@ -67,5 +69,25 @@ func TestAUsualWindowThatCannotGrowIsNotReloadedToSeeTheDefault(t *testing.T) {
 
 	if p := Decide(f, prompt(9000), now); p.Tokens != f.Loaded || p.Load {
 		t.Errorf("got %+v, want the loaded window", p)
+	}
+}
+
+func TestAUsualWindowGivesWayOnlyIfThatHelps(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		vram, others  int64
+		longest, want int
+	}{
+		"short chats beside a small model": {12, 1, 100, 20480},
+		"a prompt has needed the window":   {12, 1, 30_000, 0},
+		"the default leaves no room":       {12, 6, 100, 0},
+		"both fit":                         {16, 1, 100, 0},
+		"unknown VRAM":                     {0, 1, 100, 4096},
+		"a long chat in unknown VRAM":      {0, 1, 9000, 0},
+	} {
+		f := factsWith(vram(tc.vram))
+		if got := f.GivesWay(46080, tc.longest, tc.others*gib); got != tc.want {
+			t.Errorf("%s: got a window of %d, want %d", name, got, tc.want)
+		}
 	}
 }

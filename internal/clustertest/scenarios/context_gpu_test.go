@@ -208,30 +208,37 @@ func TestASpillDuringAGameIsForgottenAfterIt(t *testing.T) {
 	}
 }
 
-func TestWithUnknownVRAMOneTryMayEvictAModelWhichThenReturns(t *testing.T) {
-	for name, keep := range map[string]string{"pinned": "-1", "busy": "300"} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				a := c.Start(1, onGPU(12), unknownVRAM)[0]
-				expectReadWhole(t, a, 100)
-				for turn := range 4 {
-					expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"other","prompt":"a","keep_alive":`+keep+`}`))
-					time.Sleep(news)
-					chatOf(t, a, 30_000)
-					time.Sleep(20 * time.Second)
+func TestWithUnknownVRAMOneTryMayEvictAPinnedModelWhichThenReturns(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, onGPU(12), unknownVRAM)[0]
+		expectReadWhole(t, a, 100)
+		for range 4 {
+			pinOther(t, a)
+			chatOf(t, a, 30_000)
+			time.Sleep(20 * time.Second)
+			expectResidence(t, a, "other", residence{window: 4096, pinned: true})
+		}
 
-					// A model that is not pinned returns with its next request.
-					if keep == "-1" || turn > 0 {
-						expectResidence(t, a, "other", residence{window: 4096, pinned: keep == "-1"})
-					}
-				}
-				// The default, the smallest window that holds the prompt, and one that leaves room.
-				if w := windowsOf(a); len(w) != 3 || w[1] > 34_000 || w[2] <= 4096 {
-					t.Errorf("loads: %v", w)
-				}
-			})
-		})
-	}
+		// The default, the smallest window that holds the prompt, and one that leaves room.
+		if w := windowsOf(a); len(w) != 3 || w[1] > 34_000 || w[2] <= 4096 {
+			t.Errorf("loads: %v", w)
+		}
+	})
+}
+
+func TestWithUnknownVRAMABusyModelTakesTurnsWithALongChat(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, onGPU(12), unknownVRAM)[0]
+		expectReadWhole(t, a, 100)
+		for range 4 {
+			expect(t, 200, a.Generate("other", "a"))
+			time.Sleep(news)
+			expectReadWhole(t, a, 30_000)
+		}
+
+		// Ollama alone, with a window that holds the prompt, loads the model as often.
+		expectFewLoads(t, a, 5)
+	})
 }
 
 // howeverKept runs a test with a model m that is loaded as usual, pinned by a client, and preloaded.
@@ -284,7 +291,9 @@ func TestAWindowThatKeepsAnotherModelOutIsGivenUp(t *testing.T) {
 			if !pinned {
 				expectReadWhole(t, a, 100)
 			}
-			expectResidence(t, a, "m", residence{window: 4096, pinned: pinned})
+			if got := residenceOf(t, a, "m"); got.window == 0 || got.spilled || got.pinned != pinned {
+				t.Errorf("m is loaded as %+v, want it on the GPU with its keep-alive; loads: %v", got, windowsOf(a))
+			}
 			expectResidence(t, a, "other", residence{window: 4096})
 		}
 		expectFewLoads(t, a, 3)

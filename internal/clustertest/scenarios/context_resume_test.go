@@ -13,13 +13,13 @@ import (
 
 func TestAWholePromptIsNotResumedInAWindowThatTruncatesIt(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := c.Start(2, onGPU(12), tokenGap(tokenTime), func(s *clustertest.Setup) { s.Engine.Length = 40 })
+		failsToLoad := clustertest.Only("b", func(s *clustertest.Setup) { s.Engine.MaxLoadableContext = 16384 })
+		nodes := c.Start(2, onGPU(12), tokenGap(tokenTime), failsToLoad, func(s *clustertest.Setup) { s.Engine.Length = 40 })
 		a, body := nodes[0], longChat(25_000, "")
 		askDirectly(t, a, "/api/generate", `{"model":"m","options":{"num_ctx":32768}}`)
 		time.Sleep(news)
 		servedBy(t, "a", a.Ask("POST", "/api/chat", body))
 		c.Load("m", nodes[1])
-		c.Load("other", nodes[1]) // a busy model limits the window, but not the advertised one
 		time.AfterFunc(20*tokenTime, a.StopEngine)
 		got := a.Ask("POST", "/api/chat", body)
 		if !strings.Contains(got.Body, `"error"`) || len(windowsOf(nodes[1])) < 2 {

@@ -97,7 +97,7 @@ func TestTheNextLoadTakesTheUsualWindow(t *testing.T) {
 	}
 }
 
-func TestAUsualWindowThatAnotherModelEvictsIsForgotten(t *testing.T) {
+func TestAUsualWindowThatAnotherModelEvictsCostsOneLoad(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := c.Start(1, onGPU(12))[0]
 		expectReadWhole(t, n, 100)
@@ -116,25 +116,31 @@ func TestAUsualWindowThatAnotherModelEvictsIsForgotten(t *testing.T) {
 	})
 }
 
-func TestAUsualWindowIsForgottenOnlyIfItIsInAnotherModelsWay(t *testing.T) {
+func TestAUsualWindowShrinksOnlyIfItIsInAnotherModelsWay(t *testing.T) {
 	for name, tc := range map[string]struct {
-		others []string
-		want   int
+		others    []string
+		maxLoaded int
+		shrinks   bool
 	}{
-		"it expires beside a model that fits": {[]string{"tiny"}, 32768},
-		"one other model evicts a third":      {[]string{"tiny", "second"}, 4096},
+		"it expires beside a model that fits":   {[]string{"tiny"}, 3, false},
+		"Ollama's limit evicts a third model":   {[]string{"tiny", "small"}, 2, false},
+		"a model evicts it that evicts any":     {[]string{"huge"}, 3, false},
+		"one other model evicts a third for it": {[]string{"small", "medium"}, 3, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				n := c.Start(1, onGPU(16), func(s *clustertest.Setup) {
-					s.Engine.Models = []enginetest.Model{s.Engine.Models[0], {Name: "tiny", Size: 1 << 30}, {Name: "second", Size: 1 << 30}}
-					s.Engine.MaxLoadedModels = 2
+					s.Engine.Models = s.Engine.Models[:1]
+					for name, gib := range map[string]int64{"tiny": 1, "small": 3, "medium": 4, "huge": 12} {
+						s.Engine.Models = append(s.Engine.Models, enginetest.Model{Name: name, Size: gib << 30, PerToken: 1 << 10})
+					}
+					s.Engine.MaxLoadedModels = tc.maxLoaded
 				})[0]
 				expectReadWhole(t, n, 100)
 				expectReadWhole(t, n, 20000)
 				time.Sleep(10 * time.Minute)
 
-				// Ollama evicts the model that expires first.
+				// Ollama evicts the model with the shortest keep-alive.
 				expect(t, 200, n.Ask("POST", "/api/chat", longChat(100, `"keep_alive":"6m",`)))
 				for _, other := range tc.others {
 					time.Sleep(2 * time.Minute)
@@ -143,8 +149,8 @@ func TestAUsualWindowIsForgottenOnlyIfItIsInAnotherModelsWay(t *testing.T) {
 				time.Sleep(20 * time.Minute)
 
 				expectReadWhole(t, n, 100)
-				if got := windowsOf(n); got[len(got)-1] != tc.want {
-					t.Errorf("got the loads %+v, want the window %d at last", n.Engine.Loads(), tc.want)
+				if got := windowsOf(n); (got[len(got)-1] < 32768) != tc.shrinks {
+					t.Errorf("got the windows %v; want the last one to be smaller: %t", got, tc.shrinks)
 				}
 			})
 		})
@@ -163,4 +169,35 @@ func TestAPinningRequestGetsNoUsualWindow(t *testing.T) {
 			t.Errorf("got loads with the windows %v, want Ollama's default at last", got)
 		}
 	})
+}
+
+func TestTheLastDefaultIsTrustedUnlessOllamaAloneHasRestarted(t *testing.T) {
+	for name, tc := range map[string]struct {
+		restartsNode bool
+		want         []int
+	}{
+		"a reboot":     {true, []int{16384}},
+		"Ollama alone": {false, []int{4096, 16384}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				n := c.Start(1, onGPU(12))[0]
+				expectReadWhole(t, n, 100)
+				time.Sleep(10 * time.Minute)
+
+				n.StopEngine()
+				time.Sleep(time.Minute)
+				if tc.restartsNode {
+					n.Restart()
+				}
+				n.StartEngine()
+				time.Sleep(10 * time.Second)
+
+				expectReadWhole(t, n, 9000)
+				if got := windowsOf(n)[1:]; !slices.Equal(got, tc.want) {
+					t.Errorf("got loads with the windows %v, want %v", got, tc.want)
+				}
+			})
+		})
+	}
 }

@@ -232,7 +232,12 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 		m.Stranded = 0
 	}
 
-	// A stranded window has spilled for lack of VRAM that is now free again, so that spill is not recorded anew.
+	// A spill is not the window's fault if other models hold the VRAM that it lacks, or if that VRAM is free again.
+	beside := sizeBeside(t, m.key)
+	fitsAlone := loaded.Size <= e.vram.available-t.Machine().VRAMReserve()
+	if s.Result == window.Spilled && beside > 0 && fitsAlone {
+		m.Stranded = s.Tokens
+	}
 	if s.Tokens != m.Stranded && !m.Knows(s) {
 		e.record(m, s)
 
@@ -243,7 +248,6 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 		}
 	}
 
-	beside := sizeBeside(t, m.key)
 	if s.Result == window.Fitted && beside > 0 {
 		e.record(m, window.Sample{Tokens: s.Tokens, Result: window.Coexisted, Beside: beside, At: now})
 	}

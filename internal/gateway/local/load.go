@@ -50,6 +50,7 @@ func (v *visit) load(plan window.Plan) error {
 	v.updateTarget()
 	v.report.Fit.Loading += time.Since(began)
 	v.loads++
+	v.need.HasGrown = plan.NumCtx > 0
 
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()

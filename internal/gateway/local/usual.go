@@ -103,16 +103,15 @@ func (v *visit) readVRAMForUsual() {
 func (v *visit) noteUsual(plan window.Plan, loaded cluster.Loaded, now time.Time) {
 	machine := v.target.Machine()
 	hasFitted := loaded.ContextLength == plan.Tokens && machine.FitOf(loaded) == cluster.Fitted
+	hasGrown := plan.NumCtx > 0 && v.need.Freedom == window.MayGrow
 	delete(v.e.usual.guesses, v.model.key)
 
 	switch {
-	case plan.NumCtx == 0:
-		return
-	case !hasFitted:
-		v.e.usual.forget(v.model.key)
-	case plan.Why == window.AsUsual:
+	case plan.Why == window.AsUsual && hasFitted:
 		v.e.usual.guesses[v.model.key] = newGuess(v.model.key, v.held, loaded)
-	case v.need.Freedom == window.MayGrow && hasOwnVRAM(machine):
+	case plan.Why == window.AsUsual:
+		v.e.usual.forget(v.model.key)
+	case hasGrown && hasFitted && hasOwnVRAM(machine):
 		v.e.usual.byKey[v.model.key] = UsualWindow{Tokens: plan.Tokens, VRAM: machine.VRAM().Total, NeededAt: now.UTC().Truncate(time.Hour)}
 	}
 }
