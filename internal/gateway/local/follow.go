@@ -71,7 +71,7 @@ func (e *Engines) Describe(self *cluster.Node) {
 		e.forgetEngine()
 	}
 	e.restarts = t.Engine.Restarts
-	e.followUsual(t, restarted, now)
+	e.followUsual(t, now)
 	// An engine that refuses connections is not running. So no model has outlasted the node's restart, even if one has the same
 	// window later.
 	if t.Engine.Cause == cluster.CauseRefused {
@@ -165,6 +165,7 @@ func (e *Engines) hasOldRunner(t cluster.Target) bool {
 // forgetEngine drops what was learned of an engine that has stopped or restarted, because its settings may have changed.
 func (e *Engines) forgetEngine() {
 	e.step(residency.Restarted{})
+	e.usual.wasStopped = true
 	for _, m := range e.models {
 		m.forget()
 		m.LastSpill = window.Sample{}

@@ -32,7 +32,7 @@ type usualWindows struct {
 	byKey map[string]UsualWindow
 	// guesses has the runners that were loaded with their usual window.
 	guesses map[string]*guess
-	// readyAt is when the engine was last seen running, and wasStopped says that it has been seen stopped since.
+	// readyAt is when the engine was last seen running, and wasStopped says that it has stopped or restarted since.
 	readyAt    time.Time
 	wasStopped bool
 }
@@ -64,16 +64,15 @@ func (u *usualWindows) forget(key string) {
 
 // followUsual forgets the windows that are too old, and all of them if Ollama has been restarted by itself. Its owner may then have changed
 // its default window. A restart together with the node, or across a suspend, is only the machine's night.
-func (e *Engines) followUsual(t cluster.Target, hasRestarted bool, now time.Time) {
+func (e *Engines) followUsual(t cluster.Target, now time.Time) {
 	u := &e.usual
 	maps.DeleteFunc(u.byKey, func(_ string, usual UsualWindow) bool { return now.Sub(usual.NeededAt).Abs() >= usualLasts })
 
 	if t.Engine.Condition != cluster.EngineReady {
-		u.wasStopped = u.wasStopped || hasRestarted || isStopped(t)
 		return
 	}
 
-	hasReturned := !u.readyAt.IsZero() && (u.wasStopped || hasRestarted)
+	hasReturned := !u.readyAt.IsZero() && u.wasStopped
 	if hasReturned && e.deps.WokeAt().Before(u.readyAt.Add(-noticesWakeWithin)) {
 		clear(u.byKey)
 		for _, m := range e.models {
