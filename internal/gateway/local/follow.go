@@ -222,7 +222,7 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 
 	// Ollama may have restarted with another default, so only the node's own call without num_ctx confirms the old one.
 	if loaded.ContextLength == m.LastDefault && m.requestedDefault == m.defaultWindow {
-		m.Default = m.LastDefault
+		m.confirm(m.LastDefault)
 	}
 
 	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now, Available: e.vram.available}
@@ -280,8 +280,7 @@ func (m *model) noteDefault(held cluster.Model) {
 	hasChanged := held.Context != m.reportedDefaults[name]
 	isFromModelfile := held.Context == held.OwnContext
 	if held.Context > 0 && (hasChanged || isFromModelfile) {
-		m.Default = held.Context
-		m.LastDefault = held.Context
+		m.confirm(held.Context)
 	}
 	m.reportedDefaults[name] = held.Context
 }

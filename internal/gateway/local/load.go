@@ -194,8 +194,7 @@ func (v *visit) learnFromRefusal(plan window.Plan, tokens int) int {
 // the node remembers. The caller holds the lock.
 func (v *visit) learnDefault(plan window.Plan, tokens int) {
 	if plan.NumCtx == 0 && v.need.NumCtx == 0 && tokens > 0 {
-		v.model.Default = tokens
-		v.model.LastDefault = tokens
+		v.model.confirm(tokens)
 		v.e.deps.Changed()
 	}
 }

@@ -35,6 +35,11 @@ type defaultWindow struct {
 	isDoubtful  bool // see window.Facts.DoubtsDefault
 }
 
+// confirm records a default window that the running engine has shown.
+func (d *defaultWindow) confirm(tokens int) {
+	*d = defaultWindow{Default: tokens, LastDefault: tokens}
+}
+
 // modelOf returns what is known of a replica. The caller holds the lock.
 func (e *Engines) modelOf(held cluster.Model) *model {
 	// The runner's key changes if the engine reports the model's weights only later.
@@ -91,7 +96,6 @@ func (m *model) usePlan(plan window.Plan, numCtx int) {
 
 // forget drops what may differ after a restart of the engine with other settings.
 func (m *model) forget() {
-	m.isDoubtful = m.isDoubtful && m.Default == 0
 	m.Default = 0
 	m.requestedDefault = nil
 	m.details = nil
