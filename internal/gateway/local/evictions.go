@@ -49,12 +49,7 @@ func (v *visit) leavesRoomForPin(now time.Time) bool {
 	tokens := cmp.Or(m.Default, m.LastDefault, cluster.UsualContext)
 	size := int64(cost.Fixed + cost.PerToken*float64(tokens))
 
-	return slices.ContainsFunc(v.target.Loaded, func(l cluster.Loaded) bool {
-		key := keyIn(v.target, l)
-		if key == m.key || !v.e.state.IsPinned(key) {
-			return false
-		}
-
+	return slices.ContainsFunc(v.otherPins(), func(l cluster.Loaded) bool {
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		facts := v.e.factsOf(v.e.modelOf(held), v.target, held, now)
 		facts.Memory.Pinned = 0
@@ -87,10 +82,14 @@ func (v *visit) protectedPins(now time.Time) []cluster.Loaded {
 	if v.takesMemoryBack || !v.coexistsWithPins(now) {
 		return nil
 	}
+	return v.otherPins()
+}
 
+// otherPins returns the loaded models that are pinned, except for the call's own.
+func (v *visit) otherPins() []cluster.Loaded {
 	return slices.DeleteFunc(slices.Clone(v.target.Loaded), func(l cluster.Loaded) bool {
 		key := keyIn(v.target, l)
-		return key == v.model.key || !v.e.state.IsPinned(key)
+		return key == keyOf(v.held) || !v.e.state.IsPinned(key)
 	})
 }
 
