@@ -191,7 +191,7 @@ func (f *Facts) mayEvict(c Cost, tokens int) bool {
 	// A model that takes at most this part of the remaining VRAM surely evicts nothing.
 	const surelyShared = 0.6
 
-	others := f.Memory.inUse()
+	others := f.Memory.InUse()
 	if others == 0 || f.evictsAnyway(c, others) || !f.Memory.GPU {
 		return false
 	}
@@ -226,8 +226,8 @@ func (f *Facts) leavingRoomFor(c Cost, others int64) int {
 	return c.tokensIn(float64(f.Memory.VRAM - cluster.DriverShare - cluster.VRAMToLoadBeside(others, f.Memory.Reserve)))
 }
 
-// FitsBeside reports whether the model, with its default window, is expected to fit beside the pinned and busy ones.
-func (f *Facts) FitsBeside() bool {
+// FitsBeside reports whether the model, with its default window, is expected to fit beside other models of so many bytes.
+func (f *Facts) FitsBeside(others int64) bool {
 	cost := f.Cost.corrected(f.Samples)
-	return f.largestBeside(cost, f.Memory.inUse()) >= f.baseline()
+	return f.largestBeside(cost, others) >= f.baseline()
 }

@@ -231,7 +231,7 @@ func (d *decision) isCareful() bool {
 	// If the model always spills, only a failed load matters.
 	missesMatter := !d.alwaysSpills || d.smallestFailed < unbounded
 	hasMissed := d.Misses > 0 && missesMatter
-	mayEvict := d.Memory.HasUnknownVRAM() && d.Memory.inUse() > 0
+	mayEvict := d.Memory.HasUnknownVRAM() && d.Memory.InUse() > 0
 	return hasMissed || mayEvict
 }
 

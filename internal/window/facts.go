@@ -73,8 +73,8 @@ type Memory struct {
 // usableVRAM returns the largest size with which a model stays wholly in VRAM.
 func (m Memory) usableVRAM() int64 { return m.VRAM - m.Reserve }
 
-// inUse returns the size of the other models that are pinned or busy.
-func (m Memory) inUse() int64 { return m.Pinned + m.Busy }
+// InUse returns the size of the other models that are pinned or busy.
+func (m Memory) InUse() int64 { return m.Pinned + m.Busy }
 
 // shared returns the size of the memory for which the models compete.
 func (m Memory) shared() int64 {

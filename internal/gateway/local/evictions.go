@@ -34,8 +34,7 @@ func (v *visit) coexistsWithPins(now time.Time) bool {
 // fullness returns whether loading the model with its default window would evict a pinned one, for lack of memory or for Ollama's limit.
 func (v *visit) fullness(now time.Time) residency.Fullness {
 	facts := v.e.factsOf(v.model, v.target, v.held, now)
-	facts.Memory.Busy = 0
-	if !facts.FitsBeside() {
+	if !facts.FitsBeside(facts.Memory.Pinned) {
 		return residency.Full
 	}
 	return v.e.state.Fullness()
@@ -52,16 +51,15 @@ func (v *visit) leavesRoomForPin(now time.Time) bool {
 	return slices.ContainsFunc(v.otherPins(), func(l cluster.Loaded) bool {
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		facts := v.e.factsOf(v.e.modelOf(held), v.target, held, now)
-		facts.Memory.Pinned = 0
-		facts.Memory.Busy = size
-		return facts.FitsBeside()
+		return facts.FitsBeside(size)
 	})
 }
 
 // evictsForLimit reports whether only Ollama's limit on the number of models could make the call evict a pinned one.
 func (v *visit) evictsForLimit(now time.Time) bool {
 	facts := v.e.factsOf(v.e.modelOf(v.held), v.target, v.held, now)
-	return v.e.state.Fullness() != residency.NotFull && !facts.Memory.HasUnknownVRAM() && facts.FitsBeside()
+	hasRoom := !facts.Memory.HasUnknownVRAM() && facts.FitsBeside(facts.Memory.InUse())
+	return hasRoom && v.e.state.Fullness() != residency.NotFull
 }
 
 // fitsAgain reports whether a model, with its default window, is expected to fit beside those that are pinned or in use.
@@ -72,9 +70,9 @@ func (e *Engines) fitsAgain(model string) bool {
 
 	// A grown model may be evicted to make room.
 	if e.state.HasGrownModel() {
-		facts.Memory.Busy = 0
+		return facts.FitsBeside(facts.Memory.Pinned)
 	}
-	return facts.FitsBeside()
+	return facts.FitsBeside(facts.Memory.InUse())
 }
 
 // protectedPins returns the pinned models that Ollama alone would not evict for the call's model, before its load.

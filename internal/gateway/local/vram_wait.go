@@ -91,7 +91,5 @@ func (e *Engines) lacksVRAM(user *vramUser) bool {
 
 	// An idle model is evicted at once, even if it is pinned.
 	facts := e.factsOf(e.modelOf(user.held), t, user.held, time.Now())
-	facts.Memory.Pinned = 0
-	facts.Memory.Busy = inUse
-	return !facts.FitsBeside()
+	return !facts.FitsBeside(inUse)
 }
