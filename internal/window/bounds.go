@@ -92,7 +92,7 @@ func (f *Facts) bounds() bounds {
 
 	inFreeRAM := max(f.largestWithin(b.cost, f.Memory.All.Free), inVRAM)
 	inAllRAM := max(f.largestWithin(b.cost, f.Memory.All.Total), inVRAM)
-	besidePinned := f.limitBeside(b.cost, pinned)
+	besidePinned := f.limitBesidePins(b.cost)
 	b.ceiling = min(allowed, inFreeRAM, besidePinned)
 
 	b.advertised = f.advertisedWithin(&b, min(allowed, inAllRAM, besidePinned))
@@ -101,14 +101,13 @@ func (f *Facts) bounds() bounds {
 
 // advertisedWithin returns the context length that clients are told. limit follows from the settings, the RAM and the pinned models.
 func (f *Facts) advertisedWithin(b *bounds, limit int) int {
-	// Ollama may be configured with a default that is larger than the estimate. The first request usually shows that. If it has a
-	// num_ctx instead, the default may never be seen, and the estimate applies.
-	defaultIsUnknown := f.Default == 0 && f.LastDefault == 0
-	likelyDefault := min(usualDefault(f.Memory.VRAM), f.Trained)
-	if defaultIsUnknown && !f.WasUsed {
-		return max(min(f.Setting, f.Trained), likelyDefault)
-	}
-	if defaultIsUnknown {
+	// A default that has never been seen may be larger than the estimate. The first request usually shows that. If it has a
+	// num_ctx instead, the default stays unknown, and the estimate applies.
+	if f.Default == 0 && f.LastDefault == 0 {
+		likelyDefault := min(ollamasDefault(f.Memory.VRAM), f.Trained)
+		if !f.WasUsed {
+			return max(min(f.Setting, f.Trained), likelyDefault)
+		}
 		limit = max(limit, likelyDefault)
 	}
 
@@ -147,9 +146,9 @@ func (f *Facts) allowedAfterHarm(harmful int) int {
 // baseline returns Ollama's default window, or the best guess at it.
 func (f *Facts) baseline() int { return cmp.Or(f.Default, f.LastDefault, cluster.UsualContext) }
 
-// usualDefault returns the window that Ollama chooses for so much VRAM. Its thresholds are a little lower than Ollama's,
+// ollamasDefault returns the window that Ollama chooses for so much VRAM. Its thresholds are a little lower than Ollama's,
 // because other programs take a part of the VRAM.
-func usualDefault(vram int64) int {
+func ollamasDefault(vram int64) int {
 	switch {
 	case vram >= 44<<30:
 		return 262144
@@ -172,12 +171,14 @@ func (f *Facts) largestWithin(c Cost, bytes int64) int {
 	return c.tokensIn(ramPart * float64(bytes))
 }
 
-// limitBeside is like largestBeside, but allows what has worked, and sets no limit if Ollama alone would evict the other models too.
-func (f *Facts) limitBeside(c Cost, others int64) int {
-	if f.evictsAnyway(c, others) {
+// limitBesidePins returns the largest window that is expected or known to leave the pinned models loaded. There is no limit if Ollama
+// alone would evict them too.
+func (f *Facts) limitBesidePins(c Cost) int {
+	pinned := f.Memory.Pinned
+	if f.evictsAnyway(c, pinned) {
 		return unbounded
 	}
-	return max(f.largestBeside(c, others), f.provenBeside(others))
+	return max(f.largestBeside(c, pinned), f.provenBeside(pinned))
 }
 
 // evictsAnyway reports whether the model has to be loaded, and would evict other models of so many bytes even with its default window.
