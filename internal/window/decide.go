@@ -138,8 +138,7 @@ func (d *decision) best() (int, Reason) {
 
 	// ShowsDefault asks for a load that shows what Ollama does by default. That is needed if the default window is unknown, because
 	// it may be large enough. It is also needed if any load may evict a pinned model, so that a larger window is not blamed for that.
-	anyLoadMayEvict := d.Loaded == 0 && d.MayBeFull
-	if d.Default == 0 || anyLoadMayEvict {
+	if d.Default == 0 || d.anyLoadMayEvict() {
 		return 0, ShowsDefault
 	}
 
@@ -149,6 +148,9 @@ func (d *decision) best() (int, Reason) {
 	}
 	return tokens, why
 }
+
+// anyLoadMayEvict reports whether the model has to be loaded, and may then evict a pinned one whatever its window.
+func (d *decision) anyLoadMayEvict() bool { return d.Loaded == 0 && d.MayBeFull }
 
 // grown returns the window for a prompt that outgrows the default window.
 func (d *decision) grown() (int, Reason) {

@@ -88,9 +88,8 @@ func (c Cost) corrected(samples []Sample) Cost {
 // Largest estimates the largest window of a model that a node does not have yet, whatever the settings; 0 if that is unknown.
 func Largest(t cluster.Target, held cluster.Model) int {
 	room := t.Machine().ForModels()
-	hasGPU := t.Machine().Accelerated()
-	unknownVRAM := hasGPU && room.Fast.Total == 0
-	if held.Footprint == nil || room.All.Total == 0 || unknownVRAM {
+	memory := Memory{GPU: t.Machine().Accelerated(), VRAM: room.Fast.Total, Reserve: t.Machine().VRAMReserve(), All: room.All}
+	if held.Footprint == nil || memory.All.Total == 0 || memory.HasUnknownVRAM() {
 		return 0
 	}
 
@@ -99,7 +98,7 @@ func Largest(t cluster.Target, held cluster.Model) int {
 		Trained: held.Footprint.Context,
 		Default: min(cluster.UsualContext, held.Footprint.Context),
 		Cost:    CostOf(held, cluster.LoadOptions{Slots: t.Slots.Total}),
-		Memory:  Memory{GPU: hasGPU, VRAM: room.Fast.Total, Reserve: t.Machine().VRAMReserve(), All: room.All},
+		Memory:  memory,
 	}
 	return f.bounds().advertised
 }

@@ -15,7 +15,7 @@ func (d *decision) usual() int {
 
 	// Nobody can tell whether such a load would evict a model.
 	isBlind := d.Memory.HasUnknownVRAM() && d.Memory.Others > 0
-	if isBlind || (d.Loaded == 0 && d.MayBeFull) {
+	if isBlind || d.anyLoadMayEvict() {
 		return 0
 	}
 
