@@ -23,7 +23,7 @@ func (d *decision) generous(smallest int) int {
 // alone would evict them too.
 func (d *decision) inFreeVRAM() int {
 	others := d.Memory.Others
-	if d.Memory.VRAM == 0 || d.evictsAnyway(d.cost, others) {
+	if d.evictsAnyway(d.cost, others) {
 		return unbounded
 	}
 	return min(d.largestBeside(d.cost, others), d.leavingRoomFor(d.cost, others))

@@ -92,7 +92,7 @@ func (r *Runner) Age(vram int64, now time.Time) {
 func (r *Runner) FollowSpills(s Sample) {
 	if s.Result == Spilled {
 		r.LastSpill = s
-	} else if !s.IsUnconfirmed && s.supersedes(r.LastSpill) {
+	} else if s.supersedes(r.LastSpill) {
 		r.LastSpill = Sample{}
 	}
 }

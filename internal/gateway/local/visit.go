@@ -285,7 +285,7 @@ func (v *visit) learnFromError(plan window.Plan, out outgoing, status int, text 
 	switch {
 	case cluster.SaysTooLong(text) && v.generates():
 		promptTokens, windowTokens := lengthsIn(status, text)
-		if !out.mustFit && v.isKnownToExceed(plan) && v.mayFitOriginalWindow(plan, promptTokens) {
+		if v.isKnownToExceed(plan) && v.mayFitOriginalWindow(plan, promptTokens) {
 			v.need.Freedom = window.Fixed
 			return errAgain
 		}
