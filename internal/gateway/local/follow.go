@@ -227,18 +227,18 @@ func (e *Engines) observe(m *model, t cluster.Target, loaded cluster.Loaded, now
 
 	s := window.Sample{Tokens: loaded.ContextLength, Size: loaded.Size, VRAM: loaded.VRAM, At: now, Available: e.vram.available}
 	s.IsUnconfirmed = t.Machine().FitOf(loaded) == cluster.FitUnknown
+	beside := sizeBeside(t, m.key)
 	if hasSpilled(t, loaded) {
 		s.Result = window.Spilled
+		fitsAlone := loaded.Size <= e.vram.available-t.Machine().VRAMReserve()
+		if beside > 0 && fitsAlone {
+			m.Stranded = s.Tokens
+		}
 	} else {
 		m.Stranded = 0
 	}
 
-	// A spill is not the window's fault if other models hold the VRAM that it lacks, or if that VRAM is free again.
-	beside := sizeBeside(t, m.key)
-	fitsAlone := loaded.Size <= e.vram.available-t.Machine().VRAMReserve()
-	if s.Result == window.Spilled && beside > 0 && fitsAlone {
-		m.Stranded = s.Tokens
-	}
+	// A stranded window is not to blame for its spill: other models hold the VRAM that it lacks, or that VRAM is free again.
 	if s.Tokens != m.Stranded && !m.Knows(s) {
 		e.record(m, s)
 
