@@ -65,7 +65,7 @@ func (v *visit) load(plan window.Plan) error {
 	case isTransient(status):
 		// The next request may get through. An unchanged prompt would then shrink the window, and be truncated.
 		return busyError{status: status, message: dialect.ErrorMessage(status, text)}
-	case plan.NumCtx > 0 && v.blamesEngine(status, string(text)):
+	case v.suspectsWindow(plan, status, string(text)):
 		v.recordMiss(plan, window.Failed, "the engine failed to load it")
 	default:
 		// The prompt is sent unchanged, and will get the same error in the client's API format.

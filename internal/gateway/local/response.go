@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // maxErrorBytes is the number of bytes of an engine's error that are read.
@@ -47,13 +48,15 @@ type readCloser struct {
 	io.Closer
 }
 
-// blamesEngine reports whether an error may come from a failed load. Ollama also returns status 500 for an invalid option.
-func (v *visit) blamesEngine(status int, text string) bool {
-	return status == http.StatusInternalServerError && !v.Fields.IsRejectedBy(dialect.ErrorMessage(status, []byte(text)))
+// suspectsWindow reports whether an error may mean that a window of the node's choice has failed to load. Ollama also returns
+// status 500 for an invalid option.
+func (v *visit) suspectsWindow(plan window.Plan, status int, text string) bool {
+	nodeChoseWindow := plan.NumCtx > 0
+	return nodeChoseWindow && status == http.StatusInternalServerError && !v.Fields.IsRejectedBy(dialect.ErrorMessage(status, []byte(text)))
 }
 
 // lengthsIn returns the tokens of the prompt and of the window in an engine's refusal, or zeros.
-func lengthsIn(status int, text string) (prompt, window int) {
+func lengthsIn(status int, text string) (promptTokens, windowTokens int) {
 	message := dialect.ErrorMessage(status, []byte(text))
 	// An older Ollama passes llama.cpp's whole response on as its message.
 	if strings.HasPrefix(message, "{") {

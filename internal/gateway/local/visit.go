@@ -299,7 +299,7 @@ func (v *visit) learnFromError(plan window.Plan, out outgoing, status int, text 
 	case status == http.StatusNotFound && out.manifest != "":
 		v.forgetManifests()
 		return errAgain
-	case plan.NumCtx > 0 && v.blamesEngine(status, text):
+	case v.suspectsWindow(plan, status, text):
 		windowFailed := v.blameUntriedWindow(plan)
 		if windowFailed {
 			return errAgain
@@ -328,9 +328,7 @@ func (v *visit) noteTooLong(plan window.Plan, promptTokens, windowTokens int) er
 		windowTokens = v.learnFromRefusal(plan, windowTokens)
 	}
 
-	if promptTokens == 0 {
-		promptTokens = v.tokens
-	}
+	promptTokens = cmp.Or(promptTokens, v.tokens)
 	v.tokens = max(promptTokens, windowTokens)
 	v.counted = true
 	if !v.trimmed {
