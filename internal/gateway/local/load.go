@@ -64,7 +64,7 @@ func (v *visit) load(plan window.Plan) error {
 		v.measure(plan, wasKnownToSpill)
 	case isTransient(status):
 		// The next request may get through. An unchanged prompt would then shrink the window, and be truncated.
-		return busyError{status: status, message: dialect.ErrorMessage(status, text)}
+		return statusError{status: status, message: dialect.ErrorMessage(status, text)}
 	case v.suspectsWindow(plan, status, string(text)):
 		v.recordMiss(plan, window.Failed, "the engine failed to load it")
 	default:

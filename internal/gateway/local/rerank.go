@@ -46,18 +46,6 @@ type reranking struct {
 	holds  bool // the model is kept loaded only until the last call; see hold
 }
 
-// statusError is an error response for the client.
-type statusError struct {
-	status  int
-	message string
-}
-
-func (e statusError) Error() string { return e.message }
-
-func (e statusError) response(route string) *http.Response {
-	return jsonResponse(e.status, string(dialect.DialectOf(route).AppendError(nil, e.status, e.message, "")))
-}
-
 // rerank serves a call on a route that the node emulates. Its error says only that the engine has not responded.
 func (e *Engines) rerank(to cluster.Target, c Call) (*http.Response, Report, error) {
 	r := &reranking{Call: c, e: e, ctx: c.HTTP.Context(), target: to}
@@ -78,7 +66,7 @@ func (e *Engines) rerank(to cluster.Target, c Call) (*http.Response, Report, err
 	case !isResponse:
 		return nil, Report{}, err
 	}
-	return failed.response(c.Request.Path), Report{}, nil
+	return failed.response(c.Request.Path, ""), Report{}, nil
 }
 
 func is[E error](err error) bool {

@@ -80,18 +80,18 @@ func isTransient(status int) bool {
 	return status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
 }
 
-// busyError is a transient error with which the engine, or a proxy in front of it, has refused a load.
-type busyError struct {
+// statusError is an error response for the client.
+type statusError struct {
 	status  int
 	message string
 }
 
-func (e busyError) Error() string { return e.message }
+func (e statusError) Error() string { return e.message }
 
-// busyResponse returns what the busy engine would have responded to the call itself.
-func (v *visit) busyResponse(busy busyError) *http.Response {
-	body := dialect.DialectOf(v.Request.Path).AppendError(nil, busy.status, busy.message, v.Request.ID)
-	return jsonResponse(busy.status, string(body))
+// response returns the error in the API format of a route.
+func (e statusError) response(route, requestID string) *http.Response {
+	body := dialect.DialectOf(route).AppendError(nil, e.status, e.message, requestID)
+	return jsonResponse(e.status, string(body))
 }
 
 func jsonResponse(status int, body string) *http.Response {

@@ -130,8 +130,8 @@ func (v *visit) runRounds() (*http.Response, error) {
 		}
 
 		resp, err := v.carryOut(plan)
-		if busy, found := errors.AsType[busyError](err); found {
-			return v.busyResponse(busy), nil
+		if busy, found := errors.AsType[statusError](err); found {
+			return busy.response(v.Request.Path, v.Request.ID), nil
 		}
 		if !errors.Is(err, errAgain) || v.roundNumber == maxRounds {
 			return resp, err
