@@ -34,6 +34,9 @@ type ScoringCopies interface {
 // needsCopy reports whether a model is run as a scoring copy.
 func needsCopy(held cluster.Model) bool { return rerank.Method(held.Reranker) == rerank.ByCopy }
 
+// runsAsCopy is needsCopy for any engine. Only the main one has copies.
+func runsAsCopy(t cluster.Target, held cluster.Model) bool { return t.IsMain() && needsCopy(held) }
+
 // copyOptions returns the options of every call for a copy. A whole input must fit into one batch.
 func copyOptions(model rerank.Runnable) rawjson.Field {
 	return field("options", fmt.Sprintf(`{"num_ctx":%d,"num_batch":%[1]d}`, model.Scorer.Window))
@@ -67,8 +70,7 @@ func (c Call) instead(route string, body rawjson.Pieces) (Call, error) {
 // onlyLoadsReranker reports whether a call does nothing but load a model that runs as a copy.
 func (c *Call) onlyLoadsReranker(to cluster.Target) bool {
 	held, _ := to.Model(c.Request.Key())
-	runsAsCopy := to.IsMain() && needsCopy(held)
-	return runsAsCopy && c.lacksPrompt() && !c.unloads()
+	return runsAsCopy(to, held) && c.lacksPrompt() && !c.unloads()
 }
 
 // loadCopy serves such a call. Ollama's runner would crash with most of the models themselves.
@@ -108,7 +110,7 @@ func (e *Engines) loadCopy(to cluster.Target, c Call) (*http.Response, Report, e
 // unloadCopy unloads the copy of a model that is being unloaded. The call itself goes on, because the model may be loaded too.
 func (v *visit) unloadCopy() {
 	held, _ := v.target.Model(v.Request.Key())
-	if !v.target.IsMain() || !needsCopy(held) || !v.unloads() {
+	if !runsAsCopy(v.target, held) || !v.unloads() {
 		return
 	}
 

@@ -70,9 +70,8 @@ func (v *visit) run() (*http.Response, error) {
 		v.dropKeepAlive()
 	}
 
-	isMainOllama := v.target.IsMain() && v.target.Engine.Can().Truncates
 	hasWeights := v.held.Name != "" && v.held.RemoteHost() == ""
-	if !isMainOllama || !hasWeights || v.isAdmitted {
+	if !v.goesToMainOllama() || !hasWeights || v.isAdmitted {
 		return v.sendRestored(v.HTTP, window.Plan{})
 	}
 
@@ -94,6 +93,8 @@ func (v *visit) run() (*http.Response, error) {
 	v.e.tell(residency.Responded{Call: v.call, IsLoaded: err == nil})
 	return resp, err
 }
+
+func (v *visit) goesToMainOllama() bool { return v.target.IsMain() && v.target.Engine.Can().Truncates }
 
 // needsList reports whether the engine's lists must be read again before the call.
 func (v *visit) needsList() bool {

@@ -21,8 +21,7 @@ type vramUser struct{ held cluster.Model }
 // runAndReportVRAMWait is run, and tells the caller while the call's load waits for the responses of other models.
 func (v *visit) runAndReportVRAMWait() (*http.Response, error) {
 	held, _ := v.target.Model(v.Request.Key())
-	isMainOllama := v.target.IsMain() && v.target.Engine.Can().Truncates
-	if !isMainOllama || !runsHere(v.Request.Key(), held) || v.unloads() {
+	if !v.goesToMainOllama() || !runsHere(v.Request.Key(), held) || v.unloads() {
 		return v.run()
 	}
 
