@@ -70,8 +70,14 @@ func (v *visit) keepAliveFields() []rawjson.Field {
 // lock.
 func (v *visit) staysUnloaded(runner residency.Status) bool {
 	loaded, _ := v.model.loadedIn(v.target)
-	isKept := max(v.keepAlive(), runner.PendingKeepAlive, keepAliveLeft(loaded)) > 0
-	return v.e.state.ServerKeepAlive() == residency.AtOnce && !isKept
+	return v.e.unloadsAtOnce(v.keepAlive(), runner, loaded)
+}
+
+// unloadsAtOnce reports whether Ollama runs with OLLAMA_KEEP_ALIVE=0, and neither a call's keep-alive nor an earlier one keeps the
+// model. The caller holds the lock.
+func (e *Engines) unloadsAtOnce(keepAlive time.Duration, runner residency.Status, loaded cluster.Loaded) bool {
+	isKept := max(keepAlive, runner.PendingKeepAlive, keepAliveLeft(loaded)) > 0
+	return e.state.ServerKeepAlive() == residency.AtOnce && !isKept
 }
 
 // knowsKeepAlive reports whether the server's keep-alive is known. An unlimited one counts as unknown, so that each load checks it

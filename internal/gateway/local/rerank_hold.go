@@ -3,7 +3,6 @@ package local
 import (
 	"context"
 
-	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -31,9 +30,9 @@ func (r *reranking) release() {
 // isUnloadedAtOnce reports whether Ollama runs with OLLAMA_KEEP_ALIVE=0, and nobody has asked to keep the model.
 func (r *reranking) isUnloadedAtOnce() bool {
 	loaded, _ := r.e.main().RunnerOf(r.Request.Key())
-	isKept := max(r.e.status(keyOf(r.held)).PendingKeepAlive, keepAliveLeft(loaded)) > 0
+	runner := r.e.status(keyOf(r.held))
 
 	r.e.mu.Lock()
 	defer r.e.mu.Unlock()
-	return r.e.state.ServerKeepAlive() == residency.AtOnce && !isKept
+	return r.e.unloadsAtOnce(0, runner, loaded)
 }
