@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -25,7 +26,7 @@ type visit struct {
 	leave  func()        // leaves the prompt cache's queue; may be nil
 	held   cluster.Model // the model as the engine lists it
 
-	leaveVRAM func() // ends the call for vramUsers, under the lock; may be nil
+	vramUser *vramUser // its entry in Engines.vramUsers, or nil
 
 	// These fields are set only for a model in the main Ollama.
 	call    *residency.Call
@@ -369,9 +370,7 @@ func (v *visit) end() {
 	if v.call != nil {
 		v.e.step(residency.Ended{Call: v.call})
 	}
-	if v.leaveVRAM != nil {
-		v.leaveVRAM()
-	}
+	v.e.vramUsers = slices.DeleteFunc(v.e.vramUsers, func(user *vramUser) bool { return user == v.vramUser })
 	v.e.mu.Unlock()
 
 	if v.leave != nil {

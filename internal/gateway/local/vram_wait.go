@@ -25,24 +25,20 @@ func (v *visit) runAndReportVRAMWait() (*http.Response, error) {
 		return v.run()
 	}
 
-	e := v.e
-	user := &vramUser{held}
-	e.mu.Lock()
-	e.vramUsers = append(e.vramUsers, user)
-	e.mu.Unlock()
-	v.leaveVRAM = func() {
-		e.vramUsers = slices.DeleteFunc(e.vramUsers, func(other *vramUser) bool { return other == user })
-	}
+	v.vramUser = &vramUser{held}
+	v.e.mu.Lock()
+	v.e.vramUsers = append(v.e.vramUsers, v.vramUser)
+	v.e.mu.Unlock()
 
-	stop := v.watchVRAMWait(user)
+	stop := v.watchVRAMWait()
 	defer stop()
 	return v.run()
 }
 
 // watchVRAMWait calls WaitsForVRAM when a wait begins and ends. stop ends the wait, and returns after the last such call.
-func (v *visit) watchVRAMWait(user *vramUser) (stop func()) {
+func (v *visit) watchVRAMWait() (stop func()) {
 	const checkEvery = 250 * time.Millisecond
-	if v.WaitsForVRAM == nil || !v.e.lacksVRAM(user) {
+	if v.WaitsForVRAM == nil || !v.e.lacksVRAM(v.vramUser) {
 		return func() {}
 	}
 
@@ -52,7 +48,7 @@ func (v *visit) watchVRAMWait(user *vramUser) (stop func()) {
 	watcher.Go(func() {
 		defer v.WaitsForVRAM(false)
 		for periodic.Sleep(ctx, checkEvery) {
-			if !v.e.lacksVRAM(user) {
+			if !v.e.lacksVRAM(v.vramUser) {
 				return
 			}
 		}
