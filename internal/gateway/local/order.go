@@ -47,10 +47,7 @@ func (v *visit) decide() (window.Plan, error) {
 			sawIdle = true
 		default:
 			v.parkIfAsked(answer)
-			select {
-			case <-retry:
-			case <-v.ctx.Done():
-			}
+			awaitRetry(v.ctx, retry)
 		}
 
 		// The wait is reported as loading time, as it would be inside the engine.
@@ -211,11 +208,19 @@ func (v *visit) arriveUnordered() error {
 			return nil
 		}
 
-		select {
-		case <-retry:
-		case <-v.ctx.Done():
+		if !awaitRetry(v.ctx, retry) {
 			return context.Cause(v.ctx)
 		}
+	}
+}
+
+// awaitRetry waits until a call may ask for its round again. It returns false if ctx ends first.
+func awaitRetry(ctx context.Context, retry <-chan struct{}) bool {
+	select {
+	case <-retry:
+		return true
+	case <-ctx.Done():
+		return false
 	}
 }
 
