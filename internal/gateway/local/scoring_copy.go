@@ -81,12 +81,12 @@ func (e *Engines) loadCopy(to cluster.Target, c Call) (*http.Response, Report, e
 	// A load is rare, so it can afford to check that Ollama has not pruned the copy.
 	e.deps.ScoringCopies.Doubt(e.deps.ScoringCopies.NameOf(held.Blob))
 	model, err := e.deps.ScoringCopies.Of(c.HTTP.Context(), held)
-	if err != nil && !c.own {
+	if err != nil {
+		if c.own {
+			return nil, Report{}, fmt.Errorf("model '%s' cannot be loaded for reranking, because %w", held.Name, err)
+		}
 		// The client may not want to rerank, so it gets what Ollama alone would do.
 		return e.visit(to, c)
-	}
-	if err != nil {
-		return nil, Report{}, fmt.Errorf("model '%s' cannot be loaded for reranking, because %w", held.Name, err)
 	}
 
 	fields := []rawjson.Field{field("input", "[]"), copyOptions(model)}
