@@ -80,9 +80,6 @@ func (e *Engines) lacksVRAM(user *vramUser) bool {
 			inUse += cmp.Or(loaded.VRAM, loaded.Size, earlier.held.Size)
 		}
 	}
-	if inUse == 0 {
-		return false
-	}
 
 	// An idle model is evicted at once, even if it is pinned.
 	facts := e.factsOf(e.modelOf(user.held), t, user.held, time.Now())
