@@ -74,7 +74,7 @@ type Deps struct {
 	HasOtherClients func(context.Context) bool
 	// MayBeLoading reports whether the main engine, if it is empty, may be loading a model for another program.
 	MayBeLoading func(context.Context) bool
-	// WokeAt returns when the machine has last woken from a suspend, or the zero time. It may be nil.
+	// WokeAt returns when the machine has last woken from a suspend, or the zero time.
 	WokeAt func() time.Time
 	// Changed is called when the result of Describe may have changed. It must not block.
 	Changed func()
@@ -117,9 +117,6 @@ func New(cfg window.Config, deps Deps) *Engines {
 	if deps.VRAM == nil {
 		deps.VRAM = func() (none cluster.VRAMReading) { return none }
 		deps.ReadVRAM = func(context.Context) (none cluster.VRAMReading) { return none }
-	}
-	if deps.WokeAt == nil {
-		deps.WokeAt = func() (never time.Time) { return never }
 	}
 
 	return &Engines{
