@@ -16,7 +16,7 @@ type Sample struct {
 	IsUnconfirmed bool
 	// Available is Memory.VRAM at the load, and for a miss the least since then.
 	Available int64
-	// Beside is the size of the other models, counted as in Memory.Busy. Only a sample that has Coexisted has it.
+	// Beside is the size of the other loaded models that have not spilled. Only a sample that has Coexisted has it.
 	Beside int64
 }
 
