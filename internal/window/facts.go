@@ -27,7 +27,7 @@ type Facts struct {
 
 	Runner
 
-	// DoubtsDefault says that Ollama has been restarted by itself since LastDefault was seen, so its owner may have raised that.
+	// DoubtsDefault says that Ollama alone has been restarted since LastDefault was seen, so its owner may have raised that.
 	DoubtsDefault bool
 
 	WasUsed   bool // the model has served a request on this node, perhaps before a restart
@@ -107,10 +107,10 @@ type Need struct {
 	Output  int  // the most tokens that the response may have
 	// MayRefuse says that the entry node looks for another node if the prompt does not fit here.
 	MayRefuse bool
-	// HasGrown says that a larger window has already been loaded for this request, and Misses is the number of those that have spilled or
-	// failed to load.
+	// HasGrown says that the last load for this request asked for a window of the node's choice.
 	HasGrown bool
-	Misses   int
+	// Misses is the number of this request's windows that have spilled, failed to load or evicted a pinned model.
+	Misses int
 }
 
 // Plan is the window for one request.

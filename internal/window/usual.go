@@ -3,7 +3,7 @@ package window
 import "github.com/ollamamax/ollamamax/internal/cluster"
 
 // A model that has needed a larger window will probably need it again. So a load that happens anyway takes that window at once, which
-// is called the usual window. It is only a guess, so it is never the reason for a load, and takes only VRAM that is free.
+// is called the usual window. It is only a guess, so no load is made to get it, and it takes only VRAM that is free.
 
 // usual returns as much of the usual window as the request may get now, or 0.
 func (d *decision) usual() int {

@@ -18,7 +18,7 @@ import (
 //   - A sample records how a window has fitted into memory. A miss is a sample of a window that has spilled or failed to load.
 
 const (
-	// forgetsAfter is how long the default window of an unloaded model is trusted. The engine may have been restarted unnoticed.
+	// forgetsAfter is how long the default window of an unloaded model counts as certain. The engine may have been restarted unnoticed.
 	forgetsAfter = time.Hour
 	// promiseLasts is how long a length is honored after it was advertised. Agents read it once, when they start.
 	promiseLasts = time.Hour

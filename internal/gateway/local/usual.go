@@ -62,8 +62,8 @@ func (u *usualWindows) forget(key string) {
 	delete(u.guesses, key)
 }
 
-// followUsual forgets the windows that are too old, and all of them if Ollama has been restarted by itself. Its owner may then have changed
-// its default window. A restart together with the node, or across a suspend, is only the machine's night.
+// followUsual forgets the windows that are too old, and all of them if Ollama alone has been restarted. Its owner may then have changed
+// the default window, so that is doubted too. A restart together with the node, or across a suspend, is only the machine's night.
 func (e *Engines) followUsual(t cluster.Target, now time.Time) {
 	u := &e.usual
 	maps.DeleteFunc(u.byKey, func(_ string, usual UsualWindow) bool { return now.Sub(usual.NeededAt).Abs() >= usualLasts })
