@@ -17,7 +17,7 @@ const (
 	triesTake = 3 * time.Minute
 )
 
-// Decide returns the context window for a request, in three steps:
+// decide returns the context window for a request, in three steps:
 //
 //  1. best finds the window that suits the request, without regard to the cost of a reload.
 //  2. choose keeps the loaded window instead if that is good enough, because a reload loses the KV cache.
@@ -50,28 +50,6 @@ const (
 //
 // Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example. It gets more if it has grown before, and
 // less if other models need the room; see growth.go and turns.go.
-func Decide(f Facts, n Need, now time.Time) Plan {
-	if f.Default > 0 || f.DoubtsDefault {
-		return decide(f, n, now)
-	}
-
-	// No load is spent on seeing the default window again if the last one leads to a window that the request names, and that is enough.
-	trusting := f
-	trusting.Default = f.LastDefault
-	if p := decide(trusting, n, now); p.Why == Counts || n.fitsIn(p.NumCtx) {
-		return p
-	}
-	return decide(f, n, now)
-}
-
-// fitsIn reports whether a window is enough for the request. One that may grow only needs to hold a short response for now.
-func (n Need) fitsIn(tokens int) bool {
-	if n.Freedom == MayGrow {
-		return n.Prompt+responseRoom <= tokens
-	}
-	return tokens > 0 && !cluster.Outgrows(n.Prompt, n.Output, tokens)
-}
-
 func decide(f Facts, n Need, now time.Time) Plan {
 	d := decision{
 		Facts:  &f,

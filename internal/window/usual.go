@@ -43,6 +43,8 @@ func (n Need) Confirms(usual, defaultWindow int) bool {
 func (f *Facts) GivesWay(usual, longest int, others int64) int {
 	smallest := max(roundUp(longest+responseRoom), f.baseline())
 	largest := f.leavingRoomFor(f.Cost.corrected(f.Samples), others)
+
+	// Without an estimate, only a window that no prompt has needed at all gives way.
 	if f.Memory.HasUnknownVRAM() && smallest == f.baseline() {
 		largest = smallest
 	}

@@ -83,6 +83,12 @@ func (e *Engines) Run(ctx context.Context) {
 	}
 }
 
+// start has Run do some work in the background. The caller holds the lock.
+func (e *Engines) start(work func(context.Context)) {
+	e.background = append(e.background, work)
+	e.timer.Reset(0)
+}
+
 // tick answers a residency.WakeAt, and returns the work that is to begin.
 func (e *Engines) tick() []func(context.Context) {
 	e.mu.Lock()

@@ -21,7 +21,7 @@ type guess struct {
 	longest int // the longest prompt or the largest num_ctx since the load
 	// loaded has the models that were loaded since then and have not expired, by their keys. The runner itself is one of them.
 	loaded     map[string]cluster.Loaded
-	isYielding bool // giveWay has been asked for
+	isYielding bool // giveWay has been started, which happens only once
 }
 
 func newGuess(key string, held cluster.Model, l cluster.Loaded) *guess {
@@ -47,29 +47,33 @@ func (e *Engines) followGuesses(t cluster.Target, now time.Time) {
 			e.usual.byKey[key] = usual
 
 			g.isYielding = true
-			e.background = append(e.background, func(ctx context.Context) { e.giveWay(ctx, key, g) })
-			e.timer.Reset(0)
+			e.start(func(ctx context.Context) { e.giveWay(ctx, key, g) })
 		}
 	}
 }
 
 // smallerWindow returns the window to which a guess should shrink, or 0.
 func (e *Engines) smallerWindow(t cluster.Target, key string, g *guess, now time.Time) int {
-	var others int64
-	lacksRoom := false
-	for otherKey, l := range g.loaded {
-		_, isLoaded := loadedIn(t, otherKey)
-		lacksRoom = lacksRoom || !isLoaded || hasSpilled(t, l)
-		if otherKey != key {
-			others += l.Size
-		}
-	}
-	if !lacksRoom || g.loaded[key].ContextLength != g.tokens {
+	// The guess is over once its runner has expired, or has got another window.
+	isOver := g.loaded[key].ContextLength != g.tokens
+	if isOver || !g.hasVictim(t) {
 		return 0
 	}
 
+	var all int64
+	for _, l := range g.loaded {
+		all += l.Size
+	}
 	facts := e.factsOf(e.modelOf(g.held), t, g.held, now)
-	return facts.GivesWay(g.tokens, g.longest, others)
+	return facts.GivesWay(g.tokens, g.longest, all-g.loaded[key].Size)
+}
+
+// hasVictim reports whether a model has spilled or was evicted since the guess was loaded.
+func (g *guess) hasVictim(t cluster.Target) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(g.loaded)), func(key string) bool {
+		l, isLoaded := loadedIn(t, key)
+		return !isLoaded || hasSpilled(t, l)
+	})
 }
 
 // giveWay reloads a guess with a smaller window if it is still loaded, and then the models that have spilled beside it.

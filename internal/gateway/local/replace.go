@@ -60,9 +60,7 @@ func (e *Engines) awaitReplacement(ctx context.Context, call *residency.Call, ch
 		if isAdmitted {
 			return round, true
 		}
-		select {
-		case <-retry:
-		case <-ctx.Done():
+		if !awaitRetry(ctx, retry) {
 			return round, false
 		}
 	}
@@ -77,7 +75,8 @@ func (e *Engines) replacement(call *residency.Call, choose windowChoice) residen
 
 	// The options of another program are unknown, and it may be in the middle of a response.
 	otherProgramWasLast := runner.PromptedAt.After(runner.EndedAt)
-	if !t.Serves() || runner.Window == 0 || runner.Window != loaded.ContextLength || otherProgramWasLast {
+	isListed := runner.Window > 0 && runner.Window == loaded.ContextLength
+	if !t.Serves() || !isListed || otherProgramWasLast {
 		return residency.Round{}
 	}
 
