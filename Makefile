@@ -50,7 +50,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 
 .PHONY: demo help build lint clean
-.PHONY: figures storm home days parity workloads chaos fuzz field bench idle
+.PHONY: figures storm home days real-days parity workloads chaos fuzz field bench idle
 .PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-windows
 
 include tools/tiers.mk
@@ -80,6 +80,14 @@ days: SEEDS ?= 100
 days:                         ## compares the waits through a node with Ollama alone, on three days in each of SEEDS=100 households
 	mkdir -p .cache/$@
 	$(PLAIN) $(GO) test -vet=off -count=1 -v -timeout 0 $(SIMULATED) ./internal/clustertest/$@ $(SEEDED) -kind=$(KIND)
+
+# SEED=7 replays one seed, and FIRST=11 begins with another. The test gets a network that has only loopback.
+real-days: engine             ## compares the fake's loads with a real Ollama's, on the first day of SEEDS=10 households; traces are in .cache/real-days
+	mkdir -p .cache/$@
+	$(GO) mod download
+	$(PARTS) $(PLAIN) $(TEST) -count=1 -v -exec "unshare --map-root-user --net sh -c 'PATH=\$$PATH:/usr/sbin ip link set lo up && exec \"\$$@\"' sh" \
+	  ./internal/clustertest/days -run RealOllama -replay-traces $(CURDIR)/.cache/$@ \
+	  -replay-first $(or $(SEED),$(FIRST),1) -replay-seeds $(if $(SEED),1,$(or $(SEEDS),10))
 
 # ONLY=requests or ONLY=commands runs one of the two tests. SEED=7 plays one seed, and STEPS=2,5 only some of its steps. LOGS=1 prints
 # each step and the logs, GPU=1 draws simulated GPUs for the requests, and OLLAMAMAX_BINARY tests another build.

@@ -7,7 +7,8 @@
 //
 // A seed does not fix the order of goroutines, so its figures differ a little from run to run.
 //
-// Start reading at compare, and then at drawHousehold. The gates are in summary_test.go.
+// Start reading at compare, and then at drawHousehold. The gates are in summary_test.go, and replay_test.go checks the fake engine
+// against a real Ollama.
 package days_test
 
 import (

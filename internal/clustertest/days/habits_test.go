@@ -25,6 +25,7 @@ var allHabits = []habit{chat, rag, agent, document, twoModels, game, oneScript, 
 type activity struct {
 	habit    habit
 	after    time.Duration // the break before it
+	unloads  bool          // the break begins by unloading the models; only a shortened day has this
 	gameVRAM int64         // bytes that a game takes meanwhile
 	sessions []session
 }

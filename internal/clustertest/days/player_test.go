@@ -54,8 +54,12 @@ type player struct {
 	traced map[int]int // the number of loads that the trace has, by machine
 }
 
+func newPlayer(t *testing.T, h *household, s side, trace io.Writer) *player {
+	return &player{t: t, household: h, side: s, trace: trace, traced: map[int]int{}}
+}
+
 func play(t *testing.T, h *household, s side, trace io.Writer) (costs [days]cost) {
-	p := &player{t: t, household: h, side: s, trace: trace, traced: map[int]int{}}
+	p := newPlayer(t, h, s, trace)
 	h.takeVRAM(s.engines()[0], 0)
 	for day, activities := range h.days {
 		if day > 0 {
@@ -92,6 +96,9 @@ func (p *player) engineCounts() (loads, truncated int64) {
 }
 
 func (p *player) playActivity(a activity) {
+	if a.unloads {
+		unloadAll(p.side.engines()[0])
+	}
 	time.Sleep(a.after)
 	if a.gameVRAM > 0 {
 		pc := p.side.engines()[0]

@@ -23,9 +23,18 @@ const night = 7 * time.Hour
 // side is Ollama alone, or the nodes with their Ollamas.
 type side interface {
 	// engines returns the Ollama of each machine. The clients and the games are on the first.
-	engines() []*enginetest.Server
+	engines() []ollama
 	post(ctx context.Context, path, body string) clustertest.Response
 	passNight()
+}
+
+// ollama is the fake engine, or a real Ollama.
+type ollama interface {
+	http.Handler
+	Stats() enginetest.Stats
+	Loads() []enginetest.Load
+	FreeVRAM() int64
+	TakeVRAM(bytes int64)
 }
 
 func playAlone(t *testing.T, h *household, window int, trace io.Writer) (costs [days]cost) {
@@ -99,15 +108,15 @@ func (h *household) fastMachine(s *clustertest.Setup) {
 }
 
 // takeVRAM gives the desktop its VRAM, and a game as much of its own as is free. On a Mac, they use the RAM that is left to the CPU.
-func (h *household) takeVRAM(engine *enginetest.Server, game int64) {
+func (h *household) takeVRAM(engine ollama, game int64) {
 	if h.kind != unifiedMemory {
 		engine.TakeVRAM(desktopVRAM + min(game, engine.FreeVRAM()))
 	}
 }
 
-type ollamaAlone struct{ engine *enginetest.Server }
+type ollamaAlone struct{ engine ollama }
 
-func (o ollamaAlone) engines() []*enginetest.Server { return []*enginetest.Server{o.engine} }
+func (o ollamaAlone) engines() []ollama { return []ollama{o.engine} }
 
 func (o ollamaAlone) post(ctx context.Context, path, body string) clustertest.Response {
 	w := httptest.NewRecorder()
@@ -122,7 +131,7 @@ func (o ollamaAlone) passNight() {
 
 type nodes []*clustertest.Node
 
-func (all nodes) engines() (engines []*enginetest.Server) {
+func (all nodes) engines() (engines []ollama) {
 	for _, n := range all {
 		engines = append(engines, n.Engine)
 	}
@@ -149,7 +158,7 @@ func (all nodes) passNight() {
 }
 
 // unloadAll unloads the models as a shutdown does, even a pinned one.
-func unloadAll(engine *enginetest.Server) {
+func unloadAll(engine ollama) {
 	for _, model := range []string{mainModel, secondModel, taskModel, embedder} {
 		ollamaAlone{engine}.post(context.Background(), "/api/generate", fmt.Sprintf(`{"model":%q,"keep_alive":0}`, model))
 	}
