@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -88,7 +89,8 @@ func startRealPC(t *testing.T, installed string, number int, h *household, windo
 
 	host := fmt.Sprintf("127.1.%d.%d", number/250, number%250+1)
 	engine := &url.URL{Scheme: "http", Host: host + ":11434"}
-	pc := &realPC{Handler: httputil.NewSingleHostReverseProxy(engine), t: t, folder: t.TempDir(), clientsURL: engine.String()}
+	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(engine) }}
+	pc := &realPC{Handler: proxy, t: t, folder: t.TempDir(), clientsURL: engine.String()}
 	for _, m := range h.modelsOf(h.sessions()) {
 		pc.addModel(m)
 	}
@@ -210,18 +212,34 @@ func (pc *realPC) passNight() { pc.t.Fatal("a real PC plays only one day") }
 // Stats has only the number of loads.
 func (pc *realPC) Stats() enginetest.Stats { return enginetest.Stats{Loads: int64(len(pc.Loads()))} }
 
-// Loads returns the starts of the scripted runner. It does not know their spills, which are in Ollama's log.
+// Loads returns the starts of the scripted runner.
 func (pc *realPC) Loads() (all []enginetest.Load) {
 	models := map[string]string{}
 	for _, model := range []string{mainModel, secondModel, taskModel, embedder} {
 		models[weightsOf(model)] = model
 	}
 
-	for _, entry := range gjson.GetBytes(pc.read("pc-runner.jsonl"), `..#(Event=="load")#`).Array() {
-		model := models[filepath.Base(entry.Get("Weights").Str)]
-		all = append(all, enginetest.Load{At: entry.Get("At").Time(), Model: model, Context: int(entry.Get("Window").Int())})
+	entries := gjson.GetBytes(pc.read("pc-runner.jsonl"), `..#(Event=="load")#`).Array()
+	logs := strings.Split(string(pc.read("pc-ollama.log")), `msg="starting llama-server"`)[1:]
+	for i, entry := range entries[:min(len(entries), len(logs))] {
+		all = append(all, enginetest.Load{
+			At:      entry.Get("At").Time(),
+			Model:   models[filepath.Base(entry.Get("Weights").Str)],
+			Context: int(entry.Get("Window").Int()),
+			OnCPU:   layersOnCPU(logs[i]),
+		})
 	}
 	return all
+}
+
+// layersOnCPU returns the share of a model's layers that has spilled, or NaN if the log of its load does not say that yet.
+func layersOnCPU(log string) float64 {
+	_, counts, _ := strings.Cut(log, "offloaded ")
+	var onGPU, layers float64
+	if _, err := fmt.Sscanf(counts, "%g/%g layers", &onGPU, &layers); err != nil {
+		return math.NaN()
+	}
+	return 1 - onGPU/layers
 }
 
 func (pc *realPC) FreeVRAM() int64 {

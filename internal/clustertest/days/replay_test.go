@@ -48,7 +48,8 @@ func TestTheFakeLoadsAsOftenAsARealOllama(t *testing.T) {
 	var alone, throughNode []*replay
 	for i := range *replayedSeeds {
 		h := drawHousehold(*firstReplayed+i, basic)
-		h.shorten()
+		h.cutIdleTime()
+		h.limitWork(t)
 		alone = append(alone, &replay{name: fmt.Sprint(h.seed, "-alone"), household: h, window: h.windowsByHand()[0]})
 		throughNode = append(throughNode, &replay{name: fmt.Sprint(h.seed, "-node"), household: h})
 	}
@@ -72,7 +73,7 @@ func playAll(t *testing.T, all []*replay) {
 		t.Run(r.name+"-fake", func(t *testing.T) { r.fake = r.playFake(t, traceFile(t)) })
 	}
 
-	const atOnce = 20
+	const atOnce = 40
 	installed := installReal(t)
 	running := make(chan struct{}, atOnce)
 	var replays sync.WaitGroup
@@ -122,8 +123,8 @@ func checkLoads(t *testing.T, side string, all []*replay) {
 	}
 }
 
-// shorten keeps only the first day, and cuts its idle time. A break in which the models would expire unloads them instead.
-func (h *household) shorten() {
+// cutIdleTime keeps only the first day, and shortens its breaks and pauses. A break in which the models would expire unloads them instead.
+func (h *household) cutIdleTime() {
 	const keepAlive = 5 * time.Minute
 	// Ollama may take 5 s for each unload.
 	const longestBreak = 15 * time.Second
@@ -138,6 +139,23 @@ func (h *household) shorten() {
 	for _, s := range h.sessions() {
 		for i, r := range s.requests {
 			s.requests[i].pause = min(r.pause, longestPause)
+		}
+	}
+}
+
+// limitWork halves every session until the household waits at most ten minutes for the fake engine. A few days would take an hour.
+func (h *household) limitWork(t *testing.T) {
+	const mostHalvings = 5
+	for range mostHalvings {
+		if playAlone(t, h, h.windowsByHand()[0], io.Discard)[0].Wait <= 10*time.Minute {
+			return
+		}
+
+		t.Logf("seed %d: every session is halved", h.seed)
+		for _, a := range h.days[0] {
+			for i, s := range a.sessions {
+				a.sessions[i].requests = s.requests[:(len(s.requests)+1)/2]
+			}
 		}
 	}
 }
