@@ -1,7 +1,7 @@
 """Puts a dense model of any size into an Ollama's folder, for the scripted runner.  sized.py FOLDER NAME KIND BYTES TOKEN_BYTES
 
 KIND is chat or embedding. BYTES is the size of the weights, and TOKEN_BYTES is what one token takes in the KV cache.
-The digest of the weights is the name in hexadecimal. Among equal models Ollama evicts the first by digest, which is then the first by name."""
+The digest of the weights is the name in hexadecimal, so that Ollama, which breaks ties by digest, evicts in the order of the names."""
 
 import json
 import math
