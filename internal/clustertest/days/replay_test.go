@@ -73,7 +73,7 @@ func playAll(t *testing.T, all []*replay) {
 		t.Run(r.name+"-fake", func(t *testing.T) { r.fake = r.playFake(t, traceFile(t)) })
 	}
 
-	const atOnce = 40
+	const atOnce = 20
 	installed := installReal(t)
 	running := make(chan struct{}, atOnce)
 	var replays sync.WaitGroup
