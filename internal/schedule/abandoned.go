@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -17,21 +18,48 @@ type abandonment struct {
 	caller string
 	waited time.Duration // from the request's arrival until the client left
 	leftAt time.Time
+	// loadedLate says that the request had already waited in the queue when it caused a load.
+	loadedLate bool
 }
 
 // noteAbandonment records how long the client has waited, if it has left.
 func (a *attempt) noteAbandonment(outcome cluster.Outcome, now time.Time) {
 	r := a.r
-	if outcome.Result == cluster.Abandoned && r.Waits() && !r.Since.IsZero() {
-		a.stats.abandonment = abandonment{caller: r.Caller, waited: now.Sub(r.Since), leftAt: now}
+	if outcome.Result != cluster.Abandoned || !r.Waits() || r.Since.IsZero() {
+		return
 	}
+
+	loadedLate := a.cold && a.sentAt.Sub(r.Since).Seconds() > lateAfter
+	a.stats.abandonment = abandonment{caller: r.Caller, waited: now.Sub(r.Since), leftAt: now, loadedLate: loadedLate}
+}
+
+// leavesLoadToSibling reports whether the request should let a younger one of its caller load the model on their only engine. Its own
+// client would probably leave before the load has ended, and Ollama would then cancel the load.
+func (s *Scheduler) leavesLoadToSibling(round *round, o *offer, r *cluster.Claim) bool {
+	// A request that has outlived the timeout by more than this has another one.
+	const tolerance = 100 * time.Millisecond
+
+	last := o.stats.abandonment
+	if len(round.eligible) != 1 || !last.appliesTo(r, round.now) {
+		return false
+	}
+
+	left := last.waited - round.now.Sub(r.Since)
+	endsDuringLoad := -tolerance < left && left <= duration(o.load)
+	isYoungerSibling := func(w *waiter) bool { return isSibling(w.r, r) && w.r.Since.After(r.Since) }
+	return endsDuringLoad && slices.ContainsFunc(s.queue.waiters, isYoungerSibling)
+}
+
+// appliesTo reports whether the request is expected to have the same timeout.
+func (a abandonment) appliesTo(r *cluster.Claim, now time.Time) bool {
+	return a.caller == r.Caller && now.Sub(a.leftAt) < timeoutLasts
 }
 
 // wouldBeAbandoned reports whether the client would probably leave before the end of the response here, but not if it waited for the best
 // offer. The request has been queued since the given time.
 func (o *offer) wouldBeAbandoned(r *cluster.Claim, best *offer, since, now time.Time) bool {
 	last := o.stats.abandonment
-	if last.caller != r.Caller || now.Sub(last.leftAt) >= timeoutLasts {
+	if !last.appliesTo(r, now) {
 		return false
 	}
 

@@ -55,7 +55,7 @@ type offer struct {
 	trial   bool // the request may exceed the known slots, to find out whether there are more; see slots.go
 	crowded bool // the engine would refuse the request; see engine_refusals.go
 	yields  bool // the request gives way to higher priorities; see pause.go
-	isHeld  bool // the request waits while another model has its slice; see time_slices.go
+	isHeld  bool // the request waits without keeping a slot; see time_slices.go and leavesLoadToSibling
 	busy    int  // requests that occupy or wait for the engine's slots
 	limit   int  // the engine's concurrency limit
 

@@ -19,6 +19,7 @@ type engineState struct {
 	freedAt         time.Time      // when this gateway's last request there ended
 	memoryLimit     int64          // bytes for models, estimated from the smallest total that evicted a model; 0 means unknown
 	mostLoaded      int64          // the most bytes of models that it has had loaded at once
+	idlePolicy      idlePolicy     // see memory_limit.go
 	restarts        int64          // the last value of cluster.Engine.Restarts
 	boot            uint64         // the last value of cluster.Node.Boot, which changes when the node restarts
 	models          map[string]*modelStats

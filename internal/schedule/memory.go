@@ -21,13 +21,15 @@ type memory struct {
 	pinned           bool      // the last View that showed it had it loaded with no expiry
 	everLoaded       bool      // see noteLoaded
 	defaultKeepAlive bool      // this gateway has loaded it, and no request has named a keep_alive since
+	namedKeepAlive   bool      // this gateway's last request has named a keep_alive
 
 	// The View shows loads and evictions late. When this gateway causes or hears of one, assumedLoaded overrides loaded until
 	// assumedUntil. Otherwise the next request would load an evicted model again.
 	assumedUntil  time.Time
 	assumedLoaded bool
 	loadingSince  time.Time // the zero time if the model is not being loaded
-	loadBeganAt   time.Time // of the last load that this gateway has caused
+	turnBeganAt   time.Time // when this gateway last caused a load, or used the model after a pause
+	readyAt       time.Time // when the last load has ended, or is expected to
 }
 
 const (
@@ -52,7 +54,8 @@ func (a *attempt) assumeLoad(now time.Time, o *offer) {
 		stats.assumedUntil = now.Add(longestLoad)
 	}
 	a.stats.loadingSince = now
-	a.stats.loadBeganAt = now
+	a.stats.turnBeganAt = now
+	a.stats.readyAt = now.Add(duration(o.load))
 	a.stats.noteLoaded()
 }
 
@@ -85,6 +88,7 @@ func (a *attempt) endLoad(now time.Time, lag time.Duration) {
 	}
 	if a.assumedModels != nil {
 		a.stats.loadingSince = time.Time{}
+		a.stats.readyAt = now
 		a.assumedModels = nil
 	}
 }
@@ -123,6 +127,9 @@ func (engine *engineState) applyView(shown cluster.Target, now time.Time) {
 		}
 	}
 
+	if shown.Engine != nil && shown.Engine.Restarts != engine.restarts {
+		engine.idlePolicy = probablyKeeps
+	}
 	engine.followRestarts(shown, previous)
 	bytesNow := engine.recordLoaded(shown, previous, now)
 	engine.learnMemoryLimit(previous, bytesNow, now)
@@ -158,6 +165,7 @@ func (engine *engineState) recordLoaded(shown cluster.Target, previous map[*mode
 		if expiryChanged {
 			stats.renewedAt = now
 		}
+		engine.learnIdlePolicy(stats, now)
 
 		// An Ollama without a GPU reports no VRAM, so the size is estimated there.
 		stats.size = loaded.VRAM
@@ -174,39 +182,6 @@ func (engine *engineState) recordLoaded(shown cluster.Target, previous map[*mode
 		bytes += stats.size
 	}
 	return bytes
-}
-
-// learnMemoryLimit learns from evictions how much memory the engine has for models. previous has the loaded models of the last View,
-// and bytesNow is the size of those in the new one.
-func (engine *engineState) learnMemoryLimit(previous map[*modelStats]*cluster.Loaded, bytesNow int64, now time.Time) {
-	var bytesBefore, bytesAdded int64
-	evicted := false
-	for _, stats := range engine.everLoaded {
-		old := previous[stats]
-		if old == nil {
-			// While two models take turns, one that is still loading may already be assumed to be evicted again.
-			if stats.isLoaded(now) || !stats.loadingSince.IsZero() {
-				bytesAdded += stats.size
-			}
-			continue
-		}
-		bytesBefore += stats.size
-		goneBeforeExpiry := stats.loaded == nil && old.ExpiresAt.After(now)
-		evicted = evicted || goneBeforeExpiry
-	}
-
-	// If a load has evicted a model, the old and the new models did not fit together.
-	together := bytesBefore + bytesAdded
-	loadEvicted := evicted && bytesAdded > 0
-	lowersLimit := engine.memoryLimit == 0 || together <= engine.memoryLimit
-	if loadEvicted && lowersLimit {
-		engine.memoryLimit = together - 1
-	}
-
-	engine.mostLoaded = max(engine.mostLoaded, bytesNow)
-	if engine.memoryLimit > 0 {
-		engine.memoryLimit = max(engine.memoryLimit, bytesNow)
-	}
 }
 
 // memoryOf estimates the bytes that a model takes in memory. It returns 0 for a split model, which has an engine of its own
@@ -350,6 +325,10 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	o.victims = victims
 	o.repaid = o.stats.worthNow(round.now)
 	if o.awaitsFollowUp(round) {
+		return false
+	}
+	if r.Waits() && !r.Loads && s.leavesLoadToSibling(round, o, r) {
+		o.isHeld = true
 		return false
 	}
 	if len(victims) == 0 {

@@ -43,6 +43,68 @@ func TestASecondModelNeedsTheReserveOfEachGPU(t *testing.T) {
 	}
 }
 
+// watchedEngine is an engine with two models of 5 GB, whose requests and Views a test makes up.
+type watchedEngine struct {
+	*engineState
+	now time.Time
+}
+
+func (e *watchedEngine) show(loaded ...cluster.Loaded) {
+	node := &cluster.Node{EngineState: cluster.EngineState{Loaded: loaded}}
+	e.applyView(node.Main(), e.now)
+}
+
+func (e *watchedEngine) send(model string, r cluster.Request) *attempt {
+	a := &attempt{r: &cluster.Claim{Request: r}, engine: e.engineState, stats: e.statsOf(model)}
+	a.stats.size = 5e9
+	a.start(e.now)
+	return a
+}
+
+// serveAlone serves a request, and lets its model expire after the given keep-alive.
+func (e *watchedEngine) serveAlone(keptFor time.Duration) {
+	a := e.send("first:latest", cluster.Request{})
+	e.show(cluster.Loaded{Name: "first:latest", VRAM: 5e9, ExpiresAt: e.now.Add(keptFor)})
+	a.returnSlot(e.now)
+	e.now = e.now.Add(time.Hour)
+	e.show()
+}
+
+// swap serves r, whose model is listed as expired and leaves after the given time, while a request for another model waits.
+func (e *watchedEngine) swap(r cluster.Request, leavesAfter time.Duration) {
+	served := e.send("first:latest", r)
+	waiting := e.send("second:latest", cluster.Request{})
+	e.show(cluster.Loaded{Name: "first:latest", VRAM: 5e9, ExpiresAt: e.now})
+	served.returnSlot(e.now)
+	e.now = e.now.Add(leavesAfter)
+	e.show()
+	waiting.returnSlot(e.now)
+}
+
+// Ollama lists a model that it will evict after its response as expired, and so it does every model with a keep-alive of 0.
+func TestAnEvictionShowsAlthoughItsVictimWasListedAsExpired(t *testing.T) {
+	swap := func(e *watchedEngine) { e.swap(cluster.Request{}, time.Second) }
+	for name, row := range map[string]struct {
+		play func(*watchedEngine)
+		want int64
+	}{
+		"as the first thing that the engine does": {swap, 10e9 - 1},
+		"after a model was busy for its whole keep-alive": {
+			func(e *watchedEngine) { e.serveAlone(keepAlive); e.serveAlone(0); swap(e) }, 10e9 - 1,
+		},
+		"with OLLAMA_KEEP_ALIVE=0":                {func(e *watchedEngine) { e.serveAlone(0); swap(e) }, 0},
+		"with OLLAMA_KEEP_ALIVE=0, noticed later": {func(e *watchedEngine) { swap(e); e.serveAlone(0) }, 0},
+		"with the client's keep_alive":            {func(e *watchedEngine) { e.swap(cluster.Request{HasKeepAlive: true}, time.Second) }, 0},
+		"long after the response":                 {func(e *watchedEngine) { e.swap(cluster.Request{}, time.Minute) }, 0},
+	} {
+		e := &watchedEngine{engineState: scheduler(t, Default()).engineState(cluster.EngineID{}), now: time.Now()}
+		row.play(e)
+		if e.memoryLimit != row.want {
+			t.Errorf("%s: got a memory limit of %d bytes, want %d", name, e.memoryLimit, row.want)
+		}
+	}
+}
+
 // Ollama may have room for both models, so a guessed eviction must not cost a request the whole of a long response.
 func TestAGuessedEvictionDelaysARequestOnlyBriefly(t *testing.T) {
 	for _, othersWaiting := range []int{0, 3} {

@@ -12,12 +12,13 @@ import (
 // If models do not fit together on the only engine that is worth using, they take turns. Ollama alone lets the loaded model work off its
 // requests, because it evicts only an idle model, and sends requests for a loaded model past all others. Requests that wait in the
 // gateway's queue would lose that advantage. So a request that would evict a model with work stays in the queue until that model's turn
-// is over: see turnLeft. Unlike in Ollama, a turn has an end. If the scheduler does not predict the eviction, there are no turns.
+// is over: see turnLeft. Unlike in Ollama, a turn has an end. An eviction that the scheduler does not predict waits for no turn, but teaches
+// it the engine's limit: see memory_limit.go.
 //
 // The swap time is the time for loading both models. A job is a caller with several waiting requests for one model.
 
 const (
-	// swapsPerTurn is the length of a turn, in swap times from the model's load.
+	// swapsPerTurn is the length of a turn, in swap times from the model's load, or from its first request after a pause.
 	swapsPerTurn = 4
 	// swapsForOneRequest is the longest wait of a caller with one waiting request, such as a person.
 	swapsForOneRequest = 2
@@ -69,31 +70,38 @@ func (o *offer) swapTime(victim *modelStats) time.Duration {
 // turnLeft returns the longest time for which the request may still have to wait for a victim's turn, or 0 if it may evict the victim now.
 // It also plans the round in which that changes. hasEvicted says that the engine has been seen to evict a model.
 func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *modelStats, hasEvicted bool) time.Duration {
+	if o.stats.missedTurn(r, round.now) {
+		return 0
+	}
+
 	now := round.now
 	swap := o.swapTime(victim)
 	isJob := s.isFromJob(r, o.state)
 	awaitsBacklog := s.hasBacklog(victim, r)
 
-	// A turn begins with the load, but a third model's wait does not start over whenever two others swap.
+	// A third model's wait does not start over whenever two others swap.
 	queuedAt := cmp.Or(r.Queued, now)
 	waited := now.Sub(queuedAt)
-	lasted := now.Sub(victim.loadBeganAt)
+	lasted := now.Sub(victim.turnBeganAt)
 	if victim != o.stats {
 		lasted = min(max(lasted, waited), now.Sub(o.stats.usedAt))
 	}
 	left := min(swapsPerTurn*swap-lasted, s.longestWait(r, isJob, swap)-waited)
 
-	// The engine may have room for both models. Waiting still pays while a victim that is known to be in the way finishes one response
-	// after another, or if a job waits beside a backlog.
-	isGuess := !hasEvicted || now.Sub(victim.servedAt) >= longestGuess
-	gainsFromWait := isJob && awaitsBacklog
-	if isGuess && !gainsFromWait {
+	// The engine may have room for both models. Waiting still pays if a job waits beside a backlog, or while a victim that is known to be
+	// in the way is being loaded or finishes one response after another.
+	isAdvancing := now.Sub(victim.readyAt) < longestGuess || now.Sub(victim.servedAt) < longestGuess
+	gainsFromWait := (isJob && awaitsBacklog) || (hasEvicted && isAdvancing)
+	if !gainsFromWait && !o.cannotFitBeside(victim, r) {
 		left = min(left, longestGuess-waited)
 	}
 
-	// An idle victim keeps its turn only for the moment that its next request needs to get the slot.
+	// An idle victim keeps its turn only for the moment that its next request needs to get the slot. A job also waits that moment for a
+	// script with one thread, which would otherwise need a swap for each request.
 	var idleLeft time.Duration
-	if awaitsBacklog {
+	getsSlice := s.settings.Load().Slices && victim.lastPriority >= r.Priority
+	awaitsScript := isJob && getsSlice && waited < swapsForOneRequest*swap
+	if awaitsBacklog || awaitsScript {
 		idleLeft = slotGrace - now.Sub(victim.usedAt)
 	}
 	nextChange := left
@@ -106,6 +114,26 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 
 	round.recheckIn = min(round.recheckIn, nextChange)
 	return left
+}
+
+// missedTurn reports whether the model's last turn came so late that the request's client timed out before its first response. The retry
+// does not wait again, because it would end in the same way.
+func (stats *modelStats) missedTurn(r *cluster.Claim, now time.Time) bool {
+	last := stats.abandonment
+	isLastUse := last.leftAt.After(stats.turnBeganAt) && stats.servedAt.Before(stats.turnBeganAt)
+	return last.loadedLate && isLastUse && last.appliesTo(r, now)
+}
+
+// cannotFitBeside reports whether the request's model and another one need more than the whole VRAM, so that the eviction is no guess.
+func (o *offer) cannotFitBeside(victim *modelStats, r *cluster.Claim) bool {
+	taken := victim.size
+	if victim.loaded != nil {
+		taken = victim.loaded.VRAM
+	}
+
+	vram := o.Machine().ForModels().Fast.Total
+	isInTheWay := victim != o.stats && taken > 0
+	return isInTheWay && vram > 0 && taken+o.model.VRAMNeeded(r.NumCtx) > vram
 }
 
 // hasBacklog reports whether requests wait for a victim as it is loaded now. Those with a lower priority than r do not count.
@@ -137,13 +165,13 @@ func (s *Scheduler) longestWait(r *cluster.Claim, isJob bool, swap time.Duration
 
 // isFromJob reports whether the request's caller has another waiting request for the same model, in the queue or inside the engine.
 func (s *Scheduler) isFromJob(r *cluster.Claim, engine *engineState) bool {
-	isSibling := func(other *cluster.Claim) bool {
-		return other != r && other.Caller == r.Caller && other.Key() == r.Key()
-	}
-	isQueued := func(w *waiter) bool { return isSibling(w.r) }
-	waitsInside := func(a *attempt) bool { return a.awaitsLoad() && isSibling(a.r) }
+	isQueued := func(w *waiter) bool { return isSibling(w.r, r) }
+	waitsInside := func(a *attempt) bool { return a.awaitsLoad() && isSibling(a.r, r) }
 	return slices.ContainsFunc(s.queue.waiters, isQueued) || slices.ContainsFunc(engine.running, waitsInside)
 }
+
+// isSibling reports whether two different requests have the same caller and model.
+func isSibling(a, b *cluster.Claim) bool { return a != b && a.Caller == b.Caller && a.Key() == b.Key() }
 
 // awaitsLoad reports whether nothing shows yet that the engine has loaded the request's model.
 func (a *attempt) awaitsLoad() bool { return a.beganAt.IsZero() && a.stats.loaded == nil }

@@ -3,6 +3,7 @@ package schedule
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,11 +17,14 @@ import (
 type turnsPC struct {
 	*Scheduler
 	t      *testing.T
+	node   *cluster.Node
 	engine *engineState
 	began  time.Time
 
-	ctx     context.Context
-	clients sync.WaitGroup
+	ctx       context.Context
+	clients   sync.WaitGroup
+	pause     time.Duration // between a response of the job and its next request
+	responses atomic.Int64  // that the job has got
 }
 
 // onTurnsPC runs a test in virtual time. The PC has so many slots for each model, and has been seen to evict one.
@@ -28,9 +32,9 @@ func onTurnsPC(t *testing.T, slots int, others []*cluster.Node, test func(*turns
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		node := withGPU("self", 12e9)
-		node.Models = []cluster.Model{{Name: "m", Size: 9e9, Slots: slots}, {Name: "other", Size: 9e9, Slots: slots}}
+		node.Models = []cluster.Model{{Name: "m", Size: 9e9, Slots: slots}, {Name: "other", Size: 9e9, Slots: slots}, {Name: "tiny", Size: 1e6}}
 		ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
-		pc := &turnsPC{Scheduler: scheduler(t, Default(), append(others, node)...), t: t, began: time.Now(), ctx: ctx}
+		pc := &turnsPC{Scheduler: scheduler(t, Default(), append(others, node)...), t: t, node: node, began: time.Now(), ctx: ctx}
 		pc.engine = pc.engineState(node.Main().ID())
 		pc.engine.memoryLimit = 17e9
 		pc.loadTime(2)
@@ -51,6 +55,28 @@ func (pc *turnsPC) loadTime(seconds float64) {
 	pc.engine.statsOf("other:latest").loadTime = seconds
 }
 
+// unload makes the next request for m load it.
+func (pc *turnsPC) unload() {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+
+	m := pc.engine.statsOf("m:latest")
+	m.assumedLoaded = false
+	m.assumedUntil = time.Now().Add(longestLoad)
+}
+
+// awaitLoad sleeps while m is being loaded, and returns how long that took.
+func (pc *turnsPC) awaitLoad() time.Duration {
+	pc.mu.Lock()
+	m := pc.engine.statsOf("m:latest")
+	readyAt := m.loadingSince.Add(duration(m.loadTime))
+	pc.mu.Unlock()
+
+	left := max(time.Until(readyAt), 0)
+	time.Sleep(left)
+	return left
+}
+
 // runJob starts threads that send requests for m to the PC until ctx ends. Each response takes the given time.
 func (pc *turnsPC) runJob(ctx context.Context, threads int, response time.Duration) {
 	for i := range threads {
@@ -60,9 +86,12 @@ func (pc *turnsPC) runJob(ctx context.Context, threads int, response time.Durati
 				if err != nil {
 					return
 				}
+				first := max(pc.awaitLoad(), time.Millisecond)
 				lease.Began()
 				time.Sleep(response)
-				lease.Done(cluster.Outcome{Result: cluster.Answered, First: time.Millisecond, OutputTokens: 100, MeanGap: response / 100})
+				pc.responses.Add(1)
+				lease.Done(cluster.Outcome{Result: cluster.Answered, First: first, OutputTokens: 100, MeanGap: response / 100})
+				time.Sleep(pc.pause)
 			}
 		})
 		synctest.Wait()
@@ -99,7 +128,10 @@ func (pc *turnsPC) expectOtherAt(want time.Duration, requests int, changes ...fu
 	}
 }
 
-const shortResponse = 700 * time.Millisecond
+const (
+	shortResponse = 700 * time.Millisecond
+	scriptPause   = 5 * time.Millisecond
+)
 
 func TestAnEndlessJobKeepsItsModelForFourSwapTimes(t *testing.T) {
 	for _, hasEvicted := range []bool{true, false} {
@@ -121,6 +153,28 @@ func TestAModelWhoseTurnIsOverHoldsNobody(t *testing.T) {
 	})
 }
 
+func TestAJobThatFindsItsModelLoadedGetsAWholeTurn(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		time.Sleep(time.Minute)
+		pc.runJob(pc.ctx, 4, shortResponse)
+		pc.expectOtherAt(time.Minute+16*time.Second, 4)
+	})
+}
+
+func TestAJobWaitsTwoSwapTimesForAScriptWithOneThread(t *testing.T) {
+	// The script's twelfth response is the first one that ends after 8 s.
+	for slices, want := range map[bool]time.Duration{true: 12*shortResponse + 11*scriptPause, false: shortResponse} {
+		onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+			cfg := Default()
+			cfg.Slices = slices
+			pc.Configure(cfg, DefaultQueue())
+			pc.pause = scriptPause
+			pc.runJob(pc.ctx, 1, shortResponse)
+			pc.expectOtherAt(want, 4)
+		})
+	}
+}
+
 func TestASingleRequestWaitsForTwoSwapTimes(t *testing.T) {
 	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
 		pc.runJob(pc.ctx, 4, shortResponse)
@@ -128,6 +182,9 @@ func TestASingleRequestWaitsForTwoSwapTimes(t *testing.T) {
 		pc.expectOtherAt(9*time.Second, 1)
 	})
 }
+
+// growVRAM gives the PC so much VRAM that both models would fit if Ollama kept nothing free. An eviction is then only a guess.
+func (pc *turnsPC) growVRAM() { pc.node.Room.Fast.Total = 20e9 }
 
 func TestAGuessHoldsASingleRequestForTenSeconds(t *testing.T) {
 	for name, row := range map[string]struct {
@@ -141,6 +198,7 @@ func TestAGuessHoldsASingleRequestForTenSeconds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+				pc.growVRAM()
 				pc.loadTime(10)
 				pc.engine.memoryLimit = row.memoryLimit
 				pc.runJob(pc.ctx, 4, row.response)
@@ -152,8 +210,144 @@ func TestAGuessHoldsASingleRequestForTenSeconds(t *testing.T) {
 
 func TestAGuessHoldsAJobForTenSecondsIfNoRequestWouldGain(t *testing.T) {
 	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.growVRAM()
 		pc.runJob(pc.ctx, 1, time.Minute)
 		pc.expectOtherAt(10*time.Second, 4)
+	})
+}
+
+func TestAnEvictionIsNoGuessIfTheTwoModelsExceedTheVRAM(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.loadTime(10)
+		pc.engine.memoryLimit = 0
+		pc.runJob(pc.ctx, 4, 15*time.Second)
+		pc.expectOtherAt(40*time.Second, 1)
+	})
+}
+
+func TestASlowLoadDoesNotCostAModelItsTurn(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.growVRAM()
+		pc.loadTime(15)
+		pc.unload()
+		pc.runJob(pc.ctx, 4, 3*time.Second)
+		pc.expectOtherAt(time.Minute, 1)
+	})
+}
+
+func TestAnEndlessJobDoesNotStarveAClientThatTimesOutAndRetries(t *testing.T) {
+	// The other model needs 5 s for a load and 1 s for a response. With these timeouts, a turn of 40 s ends too late for that.
+	for _, timeout := range []time.Duration{14 * time.Second, 22 * time.Second} {
+		onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+			pc.loadTime(5)
+			pc.runJob(pc.ctx, 4, shortResponse)
+			for !pc.askOtherWithin(timeout, 6*time.Second) && pc.ctx.Err() == nil {
+				time.Sleep(time.Millisecond)
+			}
+			if took := time.Since(pc.began); took > time.Minute {
+				t.Errorf("with a timeout of %v: got no response for %v, want one within a minute", timeout, took)
+			}
+		})
+	}
+}
+
+func TestAClientThatAlwaysTimesOutLeavesAJobItsTurns(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.loadTime(5)
+		pc.runJob(pc.ctx, 4, shortResponse)
+		for pc.ctx.Err() == nil {
+			pc.askOtherWithin(14*time.Second, time.Hour)
+			time.Sleep(time.Millisecond)
+		}
+
+		// With one response for each of the client's attempts, the job would get about 20.
+		if got := pc.responses.Load(); got < 200 {
+			t.Errorf("the job got %d responses in five minutes, want at least 200", got)
+		}
+	})
+}
+
+// askOtherWithin sends a request for the other model, which evicts m and needs the given time. It reports whether that was in time.
+func (pc *turnsPC) askOtherWithin(timeout, needs time.Duration) bool {
+	ctx, cancel := context.WithTimeout(pc.ctx, timeout)
+	defer cancel()
+
+	r := from("client", 0)
+	r.Model = "other"
+	r.Since = time.Now()
+	lease, err := pc.Acquire(ctx, r, nil)
+	if err != nil {
+		return false
+	}
+
+	pc.unload()
+	select {
+	case <-time.After(needs):
+		lease.Done(cluster.Outcome{Result: cluster.Answered, First: needs})
+		return true
+	case <-ctx.Done():
+		lease.Done(cluster.Outcome{Result: cluster.Abandoned})
+		return false
+	}
+}
+
+// Ollama cancels a load whose client leaves. If the oldest request always caused it, the job's model would never be loaded.
+func TestARequestThatIsAboutToTimeOutLeavesTheLoadToAYoungerOne(t *testing.T) {
+	const timeout = 30 * time.Second
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.loadTime(5)
+		pc.engine.statsOf("other:latest").abandonment = abandonment{caller: "job", waited: timeout, leftAt: time.Now()}
+		pc.runJob(pc.ctx, 4, shortResponse)
+
+		// The turn ends after 40 s. The three requests have then waited for 29, 27 and 25 s, and a fourth for 23 s.
+		sent := make(chan int, 4)
+		time.Sleep(11 * time.Second)
+		for i := range 4 {
+			r := from("job", i)
+			r.Model = "other"
+			r.Since = time.Now()
+			pc.clients.Go(func() {
+				if _, err := pc.Acquire(pc.ctx, r, nil); err == nil {
+					sent <- i
+				}
+			})
+			time.Sleep(2 * time.Second)
+		}
+
+		if got, at := <-sent, time.Since(pc.began); got != 3 || at != 40*time.Second {
+			t.Errorf("request %d loads the model after %v, want request 3 after 40s", got, at)
+		}
+	})
+}
+
+// sendUnlisted sends the PC a request for a tiny model that no View ever shows as loaded. It gets no token.
+func (pc *turnsPC) sendUnlisted() {
+	r := from("client", 0)
+	r.Model = "tiny"
+	if pc.Try(r, mains("nas")) == nil {
+		pc.t.Fatal("got no lease for the tiny model, want one at once")
+	}
+}
+
+func TestARequestForAModelThatNeverShowsUpTakesNoSlotFromAJob(t *testing.T) {
+	onTurnsPC(t, 4, nil, func(pc *turnsPC) {
+		pc.sendUnlisted()
+		pc.runJob(pc.ctx, 4, time.Second)
+		time.Sleep(2*time.Minute + time.Millisecond)
+		if got := pc.responses.Load(); got != 4*120 {
+			t.Errorf("got %d responses of a second from 4 slots in two minutes, want 480", got)
+		}
+	})
+}
+
+// The engine's node refuses a request beyond its slots, and an entry node that expected one more would send it again and again.
+func TestAJobGetsNoMoreThanItsSlotsWhileAnotherModelWaitsInsideTheEngine(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.sendUnlisted()
+		pc.runJob(pc.ctx, 1, time.Minute)
+		if pc.Try(from("job", 1), nil) != nil {
+			t.Error("got a second lease for a model with one slot, want none")
+		}
 	})
 }
 
@@ -162,7 +356,7 @@ func TestAClientThatLeavesFreesItsTurn(t *testing.T) {
 		ctx, leave := context.WithTimeout(pc.ctx, 3*time.Second)
 		defer leave()
 		pc.runJob(ctx, 4, shortResponse)
-		pc.expectOtherAt(5*shortResponse, 4)
+		pc.expectOtherAt(5*shortResponse+slotGrace, 4)
 	})
 }
 
