@@ -62,10 +62,9 @@ func (a *attempt) start(now time.Time) {
 	stats.runner = r.Runner
 	stats.numCtx = r.NumCtx
 	if stats.busy == 0 && now.Sub(stats.usedAt) > loopPause {
-		stats.turnBeganAt = now
+		stats.busySince = now
 	}
 	stats.usedAt = now
-	stats.lastPriority = r.Priority
 	stats.namedKeepAlive = r.HasKeepAlive
 	if r.HasKeepAlive {
 		stats.defaultKeepAlive = false

@@ -13,9 +13,10 @@ import (
 
 // memory records whether an engine has a model loaded.
 type memory struct {
-	loaded *cluster.Loaded // according to the last View; nil if the model is not loaded
-	size   int64           // bytes that the model takes when loaded
-	usedAt time.Time       // last use by this gateway
+	loaded    *cluster.Loaded // according to the last View; nil if the model is not loaded
+	size      int64           // bytes that the model takes when loaded
+	usedAt    time.Time       // last use by this gateway
+	busySince time.Time       // first use since the last pause
 
 	renewedAt        time.Time // when its expiry last changed, which shows that any client has used it
 	pinned           bool      // the last View that showed it had it loaded with no expiry
@@ -28,8 +29,8 @@ type memory struct {
 	assumedUntil  time.Time
 	assumedLoaded bool
 	loadingSince  time.Time // the zero time if the model is not being loaded
-	turnBeganAt   time.Time // when this gateway last caused a load, or used the model after a pause
-	readyAt       time.Time // when the last load has ended, or is expected to
+	loadBeganAt   time.Time // of the last load that this gateway has caused
+	readyAt       time.Time // when that load has ended, or is expected to
 }
 
 const (
@@ -54,7 +55,7 @@ func (a *attempt) assumeLoad(now time.Time, o *offer) {
 		stats.assumedUntil = now.Add(longestLoad)
 	}
 	a.stats.loadingSince = now
-	a.stats.turnBeganAt = now
+	a.stats.loadBeganAt = now
 	a.stats.readyAt = now.Add(duration(o.load))
 	a.stats.noteLoaded()
 }

@@ -37,8 +37,7 @@ type pausedStreak struct {
 // slicing is what is known of the loops over one model in one engine.
 type slicing struct {
 	lastLoop     pausedStreak
-	lastPriority cluster.Priority // of this gateway's last request
-	leftMemoryAt time.Time        // when a View last showed that the model was gone
+	leftMemoryAt time.Time // when a View last showed that the model was gone
 }
 
 // continueStreak gives a new request the streak that has led up to it. Only one request can follow each response, so that a person does

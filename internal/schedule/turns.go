@@ -18,7 +18,7 @@ import (
 // The swap time is the time for loading both models. A job is a caller with several waiting requests for one model.
 
 const (
-	// swapsPerTurn is the length of a turn, in swap times from the model's load, or from its first request after a pause.
+	// swapsPerTurn is the length of a turn, in swap times from the model's load, or from the start of a job that found it loaded.
 	swapsPerTurn = 4
 	// swapsForOneRequest is the longest wait of a caller with one waiting request, such as a person.
 	swapsForOneRequest = 2
@@ -41,9 +41,7 @@ func (s *Scheduler) takesTurns(round *round, o *offer, r *cluster.Claim, isKept 
 	}
 
 	hasTurn := func(victim *modelStats) bool {
-		// A backlog is empty for a moment when its last request has just taken the slot of the previous one.
-		tookFromBacklog := victim.busy > 0 && victim.usedAt.Equal(victim.servedAt)
-		return (tookFromBacklog || s.hasBacklog(victim, r)) && o.isOnlyChoice(round, o.swapTime(victim))
+		return (victim.tookFromBacklog() || s.hasBacklog(victim, r)) && o.isOnlyChoice(round, o.swapTime(victim))
 	}
 	return !isKept && slices.ContainsFunc(o.victims, hasTurn)
 }
@@ -79,10 +77,13 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 	isJob := s.isFromJob(r, o.state)
 	awaitsBacklog := s.hasBacklog(victim, r)
 
+	lasted := now.Sub(victim.loadBeganAt)
+	if awaitsBacklog || victim.tookFromBacklog() {
+		lasted = min(lasted, now.Sub(victim.busySince))
+	}
+
 	// A third model's wait does not start over whenever two others swap.
-	queuedAt := cmp.Or(r.Queued, now)
-	waited := now.Sub(queuedAt)
-	lasted := now.Sub(victim.turnBeganAt)
+	waited := now.Sub(cmp.Or(r.Queued, now))
 	if victim != o.stats {
 		lasted = min(max(lasted, waited), now.Sub(o.stats.usedAt))
 	}
@@ -96,12 +97,9 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 		left = min(left, longestGuess-waited)
 	}
 
-	// An idle victim keeps its turn only for the moment that its next request needs to get the slot. A job also waits that moment for a
-	// script with one thread, which would otherwise need a swap for each request.
+	// An idle victim keeps its turn only for the moment that its next request needs to get the slot.
 	var idleLeft time.Duration
-	getsSlice := s.settings.Load().Slices && victim.lastPriority >= r.Priority
-	awaitsScript := isJob && getsSlice && waited < swapsForOneRequest*swap
-	if awaitsBacklog || awaitsScript {
+	if awaitsBacklog {
 		idleLeft = slotGrace - now.Sub(victim.usedAt)
 	}
 	nextChange := left
@@ -120,7 +118,7 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 // does not wait again, because it would end in the same way.
 func (stats *modelStats) missedTurn(r *cluster.Claim, now time.Time) bool {
 	last := stats.abandonment
-	isLastUse := last.leftAt.After(stats.turnBeganAt) && stats.servedAt.Before(stats.turnBeganAt)
+	isLastUse := last.leftAt.After(stats.loadBeganAt) && stats.servedAt.Before(stats.loadBeganAt)
 	return last.loadedLate && isLastUse && last.appliesTo(r, now)
 }
 
@@ -134,6 +132,11 @@ func (o *offer) cannotFitBeside(victim *modelStats, r *cluster.Claim) bool {
 	vram := o.Machine().ForModels().Fast.Total
 	isInTheWay := victim != o.stats && taken > 0
 	return isInTheWay && vram > 0 && taken+o.model.VRAMNeeded(r.NumCtx) > vram
+}
+
+// tookFromBacklog reports whether a waiting request has just taken the slot of the previous one. The backlog may then be empty for a moment.
+func (stats *modelStats) tookFromBacklog() bool {
+	return stats.busy > 0 && stats.usedAt.Equal(stats.servedAt)
 }
 
 // hasBacklog reports whether requests wait for a victim as it is loaded now. Those with a lower priority than r do not count.

@@ -23,8 +23,7 @@ type turnsPC struct {
 
 	ctx       context.Context
 	clients   sync.WaitGroup
-	pause     time.Duration // between a response of the job and its next request
-	responses atomic.Int64  // that the job has got
+	responses atomic.Int64 // that the job has got
 }
 
 // onTurnsPC runs a test in virtual time. The PC has so many slots for each model, and has been seen to evict one.
@@ -91,7 +90,6 @@ func (pc *turnsPC) runJob(ctx context.Context, threads int, response time.Durati
 				time.Sleep(response)
 				pc.responses.Add(1)
 				lease.Done(cluster.Outcome{Result: cluster.Answered, First: first, OutputTokens: 100, MeanGap: response / 100})
-				time.Sleep(pc.pause)
 			}
 		})
 		synctest.Wait()
@@ -128,10 +126,7 @@ func (pc *turnsPC) expectOtherAt(want time.Duration, requests int, changes ...fu
 	}
 }
 
-const (
-	shortResponse = 700 * time.Millisecond
-	scriptPause   = 5 * time.Millisecond
-)
+const shortResponse = 700 * time.Millisecond
 
 func TestAnEndlessJobKeepsItsModelForFourSwapTimes(t *testing.T) {
 	for _, hasEvicted := range []bool{true, false} {
@@ -161,18 +156,12 @@ func TestAJobThatFindsItsModelLoadedGetsAWholeTurn(t *testing.T) {
 	})
 }
 
-func TestAJobWaitsTwoSwapTimesForAScriptWithOneThread(t *testing.T) {
-	// The script's twelfth response is the first one that ends after 8 s.
-	for slices, want := range map[bool]time.Duration{true: 12*shortResponse + 11*scriptPause, false: shortResponse} {
-		onTurnsPC(t, 1, nil, func(pc *turnsPC) {
-			cfg := Default()
-			cfg.Slices = slices
-			pc.Configure(cfg, DefaultQueue())
-			pc.pause = scriptPause
-			pc.runJob(pc.ctx, 1, shortResponse)
-			pc.expectOtherAt(want, 4)
-		})
-	}
+func TestALoneResponseBeginsNoTurn(t *testing.T) {
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		time.Sleep(time.Minute)
+		pc.runJob(pc.ctx, 1, time.Minute)
+		pc.expectOtherAt(time.Minute, 1)
+	})
 }
 
 func TestASingleRequestWaitsForTwoSwapTimes(t *testing.T) {
@@ -356,7 +345,7 @@ func TestAClientThatLeavesFreesItsTurn(t *testing.T) {
 		ctx, leave := context.WithTimeout(pc.ctx, 3*time.Second)
 		defer leave()
 		pc.runJob(ctx, 4, shortResponse)
-		pc.expectOtherAt(5*shortResponse+slotGrace, 4)
+		pc.expectOtherAt(5*shortResponse, 4)
 	})
 }
 
