@@ -12,8 +12,8 @@ import (
 // If models do not fit together on the only engine that is worth using, they take turns. Ollama alone lets the loaded model work off its
 // requests, because it evicts only an idle model, and sends requests for a loaded model past all others. Requests that wait in the
 // gateway's queue would lose that advantage. So a request that would evict a model with work stays in the queue until that model's turn
-// is over: see turnLeft. Unlike in Ollama, a turn has an end. An eviction that the scheduler does not predict waits for no turn, but teaches
-// it the engine's limit: see memory_limit.go.
+// is over: see turnLeft. Unlike in Ollama, a turn has an end. An eviction that the scheduler does not predict waits for no turn, but
+// teaches it the engine's limit: see memory_limit.go.
 //
 // The swap time is the time for loading both models. A job is a caller with several waiting requests for one model.
 
@@ -134,7 +134,8 @@ func (o *offer) cannotFitBeside(victim *modelStats, r *cluster.Claim) bool {
 	return isInTheWay && vram > 0 && taken+o.model.VRAMNeeded(r.NumCtx) > vram
 }
 
-// tookFromBacklog reports whether a waiting request has just taken the slot of the previous one. The backlog may then be empty for a moment.
+// tookFromBacklog reports whether a waiting request has just taken the slot of the previous one. The backlog may then be empty
+// for a moment.
 func (stats *modelStats) tookFromBacklog() bool {
 	return stats.busy > 0 && stats.usedAt.Equal(stats.servedAt)
 }
