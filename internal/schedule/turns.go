@@ -92,7 +92,8 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 	// The engine may have room for both models. Waiting still pays if a job waits beside a backlog, or while a victim that is known to be
 	// in the way is being loaded or finishes one response after another.
 	isAdvancing := now.Sub(victim.readyAt) < longestGuess || now.Sub(victim.servedAt) < longestGuess
-	gainsFromWait := (isJob && awaitsBacklog) || (hasEvicted && isAdvancing)
+	isJobBesideBacklog := isJob && awaitsBacklog
+	gainsFromWait := isJobBesideBacklog || (hasEvicted && isAdvancing)
 	if !gainsFromWait && !o.cannotFitBeside(victim, r) {
 		left = min(left, longestGuess-waited)
 	}
