@@ -149,7 +149,7 @@ func (d *decision) grown() (int, Reason) {
 	switch {
 	case safeHoldsResponse && !careful:
 		// This is the usual case.
-		return min(d.generous(smallest), safe), Grows
+		return min(d.generous(), safe), Grows
 	case mayStayOnGPU && careful:
 		// The window gets no headroom beyond what is known to work.
 		return max(smallest, d.proven()), Smallest

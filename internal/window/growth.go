@@ -5,18 +5,27 @@ import "github.com/ollamamax/ollamamax/internal/cluster"
 // This file says how far a window grows in one step. Each reload processes the whole prompt again, so the steps are large.
 
 // generous returns the window for a prompt that fits on the GPU. One that outgrows a grown window will probably go on growing, so it gets
-// at least half of the free VRAM. If the other loaded models leave no room for it, it takes as little of theirs as it can.
-func (d *decision) generous(smallest int) int {
+// at least half of the free VRAM.
+func (d *decision) generous() int {
 	tokens := d.roomy()
 	if !d.Memory.IsDedicated || d.alwaysSpills {
 		return tokens
 	}
 
-	largest := min(d.safe(), max(d.inFreeVRAM(), smallest))
-	if growsAgain := d.Loaded > d.Default; growsAgain {
-		tokens = max(tokens, roundDown((smallest+largest)/2))
+	needed := max(roundUp(d.Prompt+d.roomBesideRivals()), d.Default)
+	free := min(d.inFreeVRAM(), d.safe())
+	if free < needed {
+		// Evicting a larger model that is in use would cost more than reloading this one again.
+		if float64(d.Memory.InUse()) > d.cost.Fixed {
+			return needed
+		}
+		return tokens
 	}
-	return min(tokens, largest)
+
+	if growsAgain := d.Loaded > d.Default; growsAgain {
+		tokens = max(tokens, roundDown((needed+free)/2))
+	}
+	return min(tokens, free)
 }
 
 // inFreeVRAM returns the largest window that neither evicts the other loaded models nor spills beside them. They do not count if Ollama

@@ -290,7 +290,7 @@ func TestOnlyAPinnedModelKeepsAWindowFromGrowing(t *testing.T) {
 		keep   string
 		idle   time.Duration
 		window int64
-	}{"pinned": {"-1", 2 * time.Minute, 4096}, "in use": {"300", news, 10240}, "idle": {"300", 2 * time.Minute, 10240}} {
+	}{"pinned": {"-1", 2 * time.Minute, 4096}, "in use": {"300", news, 10240}, "idle": {"300", 2 * time.Minute, 16384}} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				a := c.Start(1, truncating, withGPU, func(s *clustertest.Setup) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -19,7 +20,7 @@ type guess struct {
 	held    cluster.Model
 	tokens  int
 	longest int // the longest prompt or the largest num_ctx since the load
-	// loaded has the models that were loaded since then and have not expired, by their keys. The runner itself is one of them.
+	// loaded has the models that were loaded since then, want the GPU and have not expired, by their keys. The runner itself is one of them.
 	loaded     map[string]cluster.Loaded
 	isYielding bool // giveWay has been started, which happens only once
 }
@@ -34,7 +35,7 @@ func (e *Engines) followGuesses(t cluster.Target, now time.Time) {
 		for _, l := range t.Loaded {
 			g.loaded[keyIn(t, l)] = l
 		}
-		maps.DeleteFunc(g.loaded, func(_ string, l cluster.Loaded) bool { return l.ExpiresAt.Before(now) })
+		maps.DeleteFunc(g.loaded, func(key string, l cluster.Loaded) bool { return l.ExpiresAt.Before(now) || !e.wantsGPU(key) })
 
 		// During a load, the list may show neither the new model nor the one that it replaces.
 		if g.isYielding || e.state.IsLoading() {
@@ -76,23 +77,61 @@ func (g *guess) hasVictim(t cluster.Target) bool {
 	})
 }
 
-// giveWay reloads a guess with a smaller window if it is still loaded, and then the models that have spilled beside it.
+// giveWay reloads a guess with a smaller window if it is still loaded, and with it the models that have spilled. It takes the lock.
 func (e *Engines) giveWay(ctx context.Context, key string, g *guess) {
 	// A front end often sends its next request at once, which must not wait for this.
-	periodic.Sleep(ctx, residency.ListLag)
+	for periodic.Sleep(ctx, residency.ListLag) && e.hasCallsOnGPU() {
+	}
+	e.deps.Prompts.MakeWay(ctx, "", cluster.CanonicalModel(g.held.Name), true)
 
-	hasShrunk := e.replace(ctx, key, "its usual context window leaves no room for another model", func(t cluster.Target, _ cluster.Loaded) int {
-		return e.smallerWindow(t, key, g, time.Now())
-	})
-	if !hasShrunk {
+	e.refresh(ctx)
+	t := e.main()
+	if slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return !e.mayReload(ctx, t, l) }) {
 		return
 	}
 
-	t := e.main()
-	spilled := slices.DeleteFunc(slices.Clone(t.Loaded), func(l cluster.Loaded) bool { return !hasSpilled(t, l) })
-	for _, l := range spilled {
-		e.replace(ctx, keyIn(t, l), "a smaller context window has made room for it on the GPU", func(_ cluster.Target, l cluster.Loaded) int {
-			return l.ContextLength
-		})
+	shrunk, isWanted := e.awaitReplacement(ctx, key, func(t cluster.Target, _ cluster.Loaded) int {
+		return e.smallerWindow(t, key, g, time.Now())
+	})
+	if !isWanted {
+		return
 	}
+
+	all := []replacement{shrunk}
+	for _, l := range t.Loaded {
+		if spilled, isWanted := e.awaitReplacement(ctx, keyIn(t, l), e.windowIfSpilled); isWanted {
+			all = append(all, spilled)
+		}
+	}
+	e.replace(ctx, all, "a usual context window has left too little VRAM for another model")
+}
+
+// hasCallsOnGPU reports whether a model that has not spilled is in use. A load might evict it, and wait for that. It takes the lock.
+func (e *Engines) hasCallsOnGPU() bool {
+	t := e.main()
+	return slices.ContainsFunc(t.Loaded, func(l cluster.Loaded) bool { return !hasSpilled(t, l) && e.status(keyIn(t, l)).Calls > 0 })
+}
+
+// mayReload reports whether the node knows enough of a loaded model to load it again, or to load another one beside it. It knows neither
+// the options of a program that uses Ollama directly, nor when its responses end. It takes the lock.
+func (e *Engines) mayReload(ctx context.Context, t cluster.Target, l cluster.Loaded) bool {
+	key := keyIn(t, l)
+	if runner := e.status(key); runner.Calls == 0 && runner.Options == "" {
+		// After an error the model is gone, which the next list shows.
+		_ = e.noteRunningResponse(ctx, key, l)
+	}
+	return time.Since(e.status(key).PromptedAt) >= residency.OwnerPause && !isReplaced(t, l)
+}
+
+// windowIfSpilled is the windowChoice for a model that a reload may bring back to the GPU.
+func (e *Engines) windowIfSpilled(t cluster.Target, l cluster.Loaded) int {
+	if hasSpilled(t, l) && e.wantsGPU(keyIn(t, l)) {
+		return l.ContextLength
+	}
+	return 0
+}
+
+// wantsGPU reports whether a runner's requests leave it to Ollama how many layers go to the GPU.
+func (e *Engines) wantsGPU(key string) bool {
+	return !strings.Contains(e.state.Status(key, time.Now()).Options, `"num_gpu"`)
 }

@@ -10,77 +10,54 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 )
 
+// This file unloads models between two of their responses, and loads them again. A model keeps its options, and package residency
+// restores its keep-alive.
+
+// replacement is a call that has a runner to itself, until replace ends it.
+type replacement struct {
+	call  *residency.Call
+	round residency.Round
+}
+
 // windowChoice returns the window that a loaded model should get now, or 0 to leave it alone. It runs under the lock.
 type windowChoice func(cluster.Target, cluster.Loaded) int
 
-// replace unloads a model between two of its responses and loads it again, and reports whether it did. The model keeps its options, and
-// package residency restores its keep-alive.
-func (e *Engines) replace(ctx context.Context, key, why string, choose windowChoice) bool {
+// awaitReplacement waits for the running responses of a model. It returns false if there is nothing to replace any more.
+func (e *Engines) awaitReplacement(ctx context.Context, key string, choose windowChoice) (replacement, bool) {
 	loaded, _ := loadedIn(e.main(), key)
-	e.deps.Prompts.MakeWay(ctx, "", cluster.CanonicalModel(loaded.Name), true)
+	r := replacement{call: &residency.Call{Key: key, Model: loaded.Name, Replaces: true}}
 
-	call := &residency.Call{Key: key, Model: loaded.Name, Replaces: true}
-	defer e.tell(residency.Ended{Call: call})
-
-	round, isAdmitted := e.awaitReplacement(ctx, call, choose)
-	if !isAdmitted {
-		return false
-	}
-	e.deps.Log.Info("loading a model again", "model", call.Model, "tokens", round.Window, "why", why)
-
-	// The list comes only when the unload is over. A load that arrived earlier would get the old runner.
-	own := ownCall{model: call.Model, options: round.Options, isAdmitted: true}
-	unloadErr := e.sendOwn(ctx, dialect.GenerateRoute, own, field("keep_alive", "0"))
-	e.refresh(ctx)
-
-	loadErr := e.load(ctx, own, round.Window, 0)
-	e.tell(residency.Responded{Call: call, IsLoaded: loadErr == nil})
-	e.refresh(ctx)
-
-	if err := errors.Join(unloadErr, loadErr); err != nil {
-		e.deps.Log.Warn("cannot load a model again", "model", call.Model, "err", err)
-		return false
-	}
-	return true
-}
-
-// awaitReplacement waits until a call has its runner to itself, or until there is nothing to replace any more.
-func (e *Engines) awaitReplacement(ctx context.Context, call *residency.Call, choose windowChoice) (residency.Round, bool) {
 	for {
 		e.mu.Lock()
-		round := e.replacement(call, choose)
-		if round.Window == 0 {
-			e.mu.Unlock()
-			return round, false
+		r.round = e.replacingRound(key, choose)
+		isWanted := r.round.Window > 0
+		var answer residency.Action
+		if isWanted {
+			answer = e.step(residency.Arrived{Call: r.call, Round: r.round})
 		}
-		_, isAdmitted := e.step(residency.Arrived{Call: call, Round: round}).(residency.Send)
 		retry := e.retry
 		e.mu.Unlock()
 
-		if isAdmitted {
-			return round, true
+		if _, isAdmitted := answer.(residency.Send); isAdmitted {
+			return r, true
 		}
-		if !awaitRetry(ctx, retry) {
-			return round, false
+		if !isWanted || !awaitRetry(ctx, retry) {
+			e.tell(residency.Ended{Call: r.call})
+			return r, false
 		}
 	}
 }
 
-// replacement returns the round that replaces a call's runner, which has no window if the runner must be left alone. The caller holds
-// the lock.
-func (e *Engines) replacement(call *residency.Call, choose windowChoice) residency.Round {
+// replacingRound returns the round that replaces a runner. It has no window if the runner is gone or going. The caller holds the lock.
+func (e *Engines) replacingRound(key string, choose windowChoice) residency.Round {
 	t := e.main()
-	loaded, _ := loadedIn(t, call.Key)
-	runner := e.state.Status(call.Key, time.Now())
-
-	// The options of another program are unknown, and it may be in the middle of a response.
-	otherProgramWasLast := runner.PromptedAt.After(runner.EndedAt)
-	isListed := runner.Window > 0 && runner.Window == loaded.ContextLength
-	if !t.Serves() || !isListed || otherProgramWasLast {
+	loaded, _ := loadedIn(t, key)
+	runner := e.state.Status(key, time.Now())
+	if !t.Serves() || runner.Window != loaded.ContextLength {
 		return residency.Round{}
 	}
 
-	tokens := choose(t, loaded)
+	tokens := min(choose(t, loaded), loaded.ContextLength)
 	return residency.Round{
 		Window:        tokens,
 		Options:       runner.Options,
@@ -91,4 +68,34 @@ func (e *Engines) replacement(call *residency.Call, choose windowChoice) residen
 		ByNode:        true,
 		EvictionCause: residency.ByWindow,
 	}
+}
+
+// replace unloads all the models, and then loads them in their order. If one stayed loaded, Ollama would judge the free VRAM by that
+// runner's outdated figure, and evict it.
+func (e *Engines) replace(ctx context.Context, all []replacement, why string) {
+	var failures error
+	for _, r := range all {
+		failures = errors.Join(failures, e.sendOwn(ctx, dialect.GenerateRoute, r.ownCall(), field("keep_alive", "0")))
+	}
+
+	// The list comes only when the unloads are over. A load that arrived earlier would get the old runner.
+	e.refresh(ctx)
+
+	for _, r := range all {
+		e.deps.Log.Info("loading a model again", "model", r.call.Model, "tokens", r.round.Window, "why", why)
+		err := e.load(ctx, r.ownCall(), r.round.Window, 0)
+		failures = errors.Join(failures, err)
+
+		e.tell(residency.Responded{Call: r.call, IsLoaded: err == nil})
+		e.refresh(ctx)
+		e.tell(residency.Ended{Call: r.call})
+	}
+
+	if failures != nil {
+		e.deps.Log.Warn("cannot load a model again", "err", failures)
+	}
+}
+
+func (r replacement) ownCall() ownCall {
+	return ownCall{model: r.call.Model, options: r.round.Options, isAdmitted: true}
 }

@@ -123,7 +123,8 @@ func (v *visit) renewUsual(now time.Time) {
 		v.e.usual.byKey[v.model.key] = usual
 	}
 
-	if g := v.e.usual.guesses[v.model.key]; g != nil {
+	// The node's own calls name whatever window is loaded.
+	if g := v.e.usual.guesses[v.model.key]; g != nil && !v.own {
 		g.longest = max(g.longest, v.need.Prompt, v.need.NumCtx)
 	}
 }

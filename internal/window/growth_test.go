@@ -2,7 +2,7 @@ package window
 
 import "testing"
 
-func TestReviewGrowthNeverGivesLessThanTheDefaultWindow(t *testing.T) {
+func TestGrowthNeverGivesLessThanTheDefaultWindow(t *testing.T) {
 	for others := int64(8 * gib); others < 16*gib; others += gib / 8 {
 		f := factsWith(dedicated, unloaded, func(f *Facts) {
 			f.Default, f.LastDefault, f.Samples = 32768, 32768, nil
