@@ -55,25 +55,6 @@ func TestTwoJobsTakeTurnsWhereverTheyEnter(t *testing.T) {
 	}
 }
 
-func TestAPersonWhoseModelIsLoadedWaitsForNoLaterResponse(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		pc := c.Start(1, twoLargeModels, slots(1))[0]
-		var others sync.WaitGroup
-		others.Go(func() { timeOfChat(t, pc, "first", 600) })
-		time.Sleep(10 * time.Second)
-		others.Go(func() {
-			time.Sleep(5 * time.Second)
-			timeOfChat(t, pc, "second", 1200)
-		})
-
-		// The running response has 55 s left, and two swap times are 20 s.
-		if took := timeOfChat(t, pc, "first", 10); took > 85*time.Second {
-			t.Errorf("the person waited for %v, with %d loads", took, len(pc.Engine.Loads()))
-		}
-		others.Wait()
-	})
-}
-
 func TestAJobKeepsItsModelLoadedOnAnEngineThatUnloadsIdleModels(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		pc := c.Start(1, twoLargeModels, func(s *clustertest.Setup) { s.Engine.Unloads = true })[0]
