@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -31,23 +30,6 @@ func (a *attempt) noteAbandonment(outcome cluster.Outcome, now time.Time) {
 
 	loadedLate := a.cold && a.sentAt.Sub(r.Since).Seconds() > lateAfter
 	a.stats.abandonment = abandonment{caller: r.Caller, waited: now.Sub(r.Since), leftAt: now, loadedLate: loadedLate}
-}
-
-// leavesLoadToSibling reports whether the request should let a younger one of its caller load the model on their only engine. Its own
-// client would probably leave before the load has ended, and Ollama would then cancel the load.
-func (s *Scheduler) leavesLoadToSibling(round *round, o *offer, r *cluster.Claim) bool {
-	// A request that has outlived the timeout by more than this has another one.
-	const tolerance = 100 * time.Millisecond
-
-	last := o.stats.abandonment
-	if len(round.eligible) != 1 || !last.appliesTo(r, round.now) {
-		return false
-	}
-
-	left := last.waited - round.now.Sub(r.Since)
-	endsDuringLoad := -tolerance < left && left <= duration(o.load)
-	isYoungerSibling := func(w *waiter) bool { return isSibling(w.r, r) && w.r.Since.After(r.Since) }
-	return endsDuringLoad && slices.ContainsFunc(s.queue.waiters, isYoungerSibling)
 }
 
 // appliesTo reports whether the request is expected to have the same timeout.

@@ -55,7 +55,7 @@ type offer struct {
 	trial   bool // the request may exceed the known slots, to find out whether there are more; see slots.go
 	crowded bool // the engine would refuse the request; see engine_refusals.go
 	yields  bool // the request gives way to higher priorities; see pause.go
-	isHeld  bool // the request waits without keeping a slot; see time_slices.go and leavesLoadToSibling
+	isHeld  bool // the request waits while another model has its slice; see time_slices.go
 	busy    int  // requests that occupy or wait for the engine's slots
 	limit   int  // the engine's concurrency limit
 
@@ -299,7 +299,8 @@ func (o *offer) findSlot(round *round, r *cluster.Claim, meanResponse float64) (
 	isOnlyOwnRequest := len(engine.running) == 0 && held == 0
 	nodeMayAccept := !stats.full || round.now.Sub(r.Since) >= refusableFor
 	// A request that unloads its model waits inside the engine. Otherwise the next request would have to load the model again.
-	isNextAndUnloads := r.Unloads && busy == o.limit
+	unloads := r.Unloads || (engine.idlePolicy == unloadsAtOnce && !r.HasKeepAlive)
+	isNextAndUnloads := unloads && busy == o.limit
 	o.free = (isOnlyOwnRequest && nodeMayAccept) || isNextAndUnloads
 
 	needsTrial := !o.free && o.knownSlots() == 0 && o.busy >= o.limit

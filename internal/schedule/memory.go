@@ -328,10 +328,6 @@ func (s *Scheduler) mayLoad(round *round, o *offer, r *cluster.Claim) bool {
 	if o.awaitsFollowUp(round) {
 		return false
 	}
-	if r.Waits() && !r.Loads && s.leavesLoadToSibling(round, o, r) {
-		o.isHeld = true
-		return false
-	}
 	if len(victims) == 0 {
 		return true
 	}

@@ -53,9 +53,10 @@ func (engine *engineState) learnMemoryLimit(previous map[*modelStats]*cluster.Lo
 		evicted = evicted || stats.wasEvicted(old, now)
 	}
 
-	// If a load has evicted a model, the old and the new models did not fit together.
+	// If a load has evicted a model, the old and the new models did not fit together. Sizes that have fitted before are outdated,
+	// because a context window has grown.
 	together := bytesBefore + bytesAdded
-	loadEvicted := evicted && bytesAdded > 0
+	loadEvicted := evicted && bytesAdded > 0 && together > engine.mostLoaded
 	lowersLimit := engine.memoryLimit == 0 || together <= engine.memoryLimit
 	if loadEvicted && lowersLimit {
 		engine.memoryLimit = together - 1

@@ -133,3 +133,18 @@ func TestAGuessedEvictionDelaysARequestOnlyBriefly(t *testing.T) {
 		})
 	}
 }
+
+// Ollama evicts the small model for the grown one. No View shows the grown size yet, so the old size counts.
+func TestAGrownWindowTeachesNoLimitBelowWhatHasFitted(t *testing.T) {
+	e := &watchedEngine{engineState: scheduler(t, Default()).engineState(cluster.EngineID{}), now: time.Now()}
+	chat := cluster.Loaded{Name: "first:latest", VRAM: 5e9, ExpiresAt: e.now.Add(keepAlive)}
+	embedder := cluster.Loaded{Name: "second:latest", VRAM: 1e9, ExpiresAt: e.now.Add(keepAlive)}
+	e.show(chat, embedder)
+
+	e.send("first:latest", cluster.Request{})
+	e.show(embedder)
+	e.show()
+	if e.memoryLimit > 0 && e.memoryLimit < 6e9 {
+		t.Errorf("got a limit of %d bytes, although 6 GB were loaded together a moment ago", e.memoryLimit)
+	}
+}

@@ -281,34 +281,6 @@ func (pc *turnsPC) askOtherWithin(timeout, needs time.Duration) bool {
 }
 
 // Ollama cancels a load whose client leaves. If the oldest request always caused it, the job's model would never be loaded.
-func TestARequestThatIsAboutToTimeOutLeavesTheLoadToAYoungerOne(t *testing.T) {
-	const timeout = 30 * time.Second
-	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
-		pc.loadTime(5)
-		pc.engine.statsOf("other:latest").abandonment = abandonment{caller: "job", waited: timeout, leftAt: time.Now()}
-		pc.runJob(pc.ctx, 4, shortResponse)
-
-		// The turn ends after 40 s. The three requests have then waited for 29, 27 and 25 s, and a fourth for 23 s.
-		sent := make(chan int, 4)
-		time.Sleep(11 * time.Second)
-		for i := range 4 {
-			r := from("job", i)
-			r.Model = "other"
-			r.Since = time.Now()
-			pc.clients.Go(func() {
-				if _, err := pc.Acquire(pc.ctx, r, nil); err == nil {
-					sent <- i
-				}
-			})
-			time.Sleep(2 * time.Second)
-		}
-
-		if got, at := <-sent, time.Since(pc.began); got != 3 || at != 40*time.Second {
-			t.Errorf("request %d loads the model after %v, want request 3 after 40s", got, at)
-		}
-	})
-}
-
 // sendUnlisted sends the PC a request for a tiny model that no View ever shows as loaded. It gets no token.
 func (pc *turnsPC) sendUnlisted() {
 	r := from("client", 0)
@@ -422,6 +394,36 @@ func TestASingleRequestEvictsNoBusyModelIfASlowEngineHasItsOwnLoaded(t *testing.
 		pc.runJob(pc.ctx, 4, shortResponse)
 		if _, node := pc.askOther(1); node != "nas" {
 			t.Errorf("got %q, want the NAS", node)
+		}
+	})
+}
+
+func TestASteadyStreamOfClientsWithATimeoutGetsItsModelLoaded(t *testing.T) {
+	const timeout = 30 * time.Second
+	onTurnsPC(t, 1, nil, func(pc *turnsPC) {
+		pc.loadTime(10)
+		pc.engine.statsOf("other:latest").abandonment = abandonment{caller: "job", waited: timeout, leftAt: time.Now()}
+		job, endJob := context.WithTimeout(pc.ctx, 40*time.Second)
+		defer endJob()
+		pc.runJob(job, 4, shortResponse)
+
+		var sent atomic.Int64
+		for i := 0; pc.ctx.Err() == nil && sent.Load() == 0; i++ {
+			pc.clients.Go(func() {
+				ctx, cancel := context.WithTimeout(pc.ctx, timeout)
+				defer cancel()
+
+				r := from("job", i)
+				r.Model = "other"
+				r.Since = time.Now()
+				if _, err := pc.Acquire(ctx, r, nil); err == nil && pc.ctx.Err() == nil {
+					sent.Add(1)
+				}
+			})
+			time.Sleep(490 * time.Millisecond)
+		}
+		if took := time.Since(pc.began); took > time.Minute {
+			t.Errorf("the engine is idle after 41s, but has got no request after %v", took)
 		}
 	})
 }

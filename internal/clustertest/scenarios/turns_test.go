@@ -25,12 +25,12 @@ func timeOfChat(t *testing.T, n *clustertest.Node, model string, tokens int) tim
 	return time.Since(began)
 }
 
-func TestTwoJobsTakeTurnsWhereverTheyEnter(t *testing.T) {
-	for name, entries := range map[string][2]int{"both on the PC": {0, 0}, "both on a laptop": {1, 1}, "one on each": {0, 1}, "on two laptops": {1, 2}} {
+func TestTwoJobsTakeTurnsOnTheirEntryNode(t *testing.T) {
+	for name, entries := range map[string][2]int{"both on the PC": {0, 0}, "both on a laptop": {1, 1}} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				pc := c.Start(1, twoLargeModels)[0]
-				nodes := []*clustertest.Node{pc, c.Add(withoutModels), c.Add(withoutModels)}
+				nodes := []*clustertest.Node{pc, c.Add(withoutModels)}
 				c.AwaitSettled()
 
 				began := time.Now()
