@@ -17,8 +17,8 @@ type abandonment struct {
 	caller string
 	waited time.Duration // from the request's arrival until the client left
 	leftAt time.Time
-	// loadedLate says that the request had already waited in the queue when it caused a load.
-	loadedLate bool
+	// missedTurns counts the requests in a row that had waited in the queue, and were abandoned after they had caused a load.
+	missedTurns int
 }
 
 // noteAbandonment records how long the client has waited, if it has left.
@@ -28,8 +28,11 @@ func (a *attempt) noteAbandonment(outcome cluster.Outcome, now time.Time) {
 		return
 	}
 
-	loadedLate := a.cold && a.sentAt.Sub(r.Since).Seconds() > lateAfter
-	a.stats.abandonment = abandonment{caller: r.Caller, waited: now.Sub(r.Since), leftAt: now, loadedLate: loadedLate}
+	missedTurns := 0
+	if a.cold && a.sentAt.Sub(r.Since).Seconds() > lateAfter {
+		missedTurns = a.stats.abandonment.missedTurns + 1
+	}
+	a.stats.abandonment = abandonment{caller: r.Caller, waited: now.Sub(r.Since), leftAt: now, missedTurns: missedTurns}
 }
 
 // appliesTo reports whether the request is expected to have the same timeout.

@@ -290,6 +290,7 @@ func (s *Scheduler) learnOutcome(a *attempt, outcome cluster.Outcome, now time.T
 		}
 		if worked && !a.r.Loads {
 			a.stats.servedAt = now
+			a.stats.abandonment.missedTurns = 0
 			s.learnSlots(a, outcome, now)
 			s.extendStreak(a, outcome, now)
 		}

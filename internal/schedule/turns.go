@@ -22,6 +22,8 @@ const (
 	swapsPerTurn = 4
 	// swapsForOneRequest is the longest wait of a caller with one waiting request, such as a person.
 	swapsForOneRequest = 2
+	// maxMissedTurns is how often in a row a client may time out during its load, before its retry waits for no turn.
+	maxMissedTurns = 3
 	// longestGuess is how long a request waits for an eviction that may not be needed at all.
 	longestGuess = 10 * time.Second
 	// tooSlowFactor is how many times as long a response must take on another engine, for that engine to be no alternative.
@@ -68,7 +70,7 @@ func (o *offer) swapTime(victim *modelStats) time.Duration {
 // turnLeft returns the longest time for which the request may still have to wait for a victim's turn, or 0 if it may evict the victim now.
 // It also plans the round in which that changes. hasEvicted says that the engine has been seen to evict a model.
 func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *modelStats, hasEvicted bool) time.Duration {
-	if o.stats.missedTurn(r, round.now) {
+	if o.stats.isStarving(r, round.now) {
 		return 0
 	}
 
@@ -115,12 +117,11 @@ func (s *Scheduler) turnLeft(round *round, o *offer, r *cluster.Claim, victim *m
 	return left
 }
 
-// missedTurn reports whether the model's last turn came so late that the request's client timed out before its first response. The retry
-// does not wait again, because it would end in the same way.
-func (stats *modelStats) missedTurn(r *cluster.Claim, now time.Time) bool {
+// isStarving reports whether the model's turns keep coming so late that the request's client times out before its first response. The next
+// retry then does not wait. An earlier one would cut short the turns of a job that soon ends anyway, and make its requests time out too.
+func (stats *modelStats) isStarving(r *cluster.Claim, now time.Time) bool {
 	last := stats.abandonment
-	isLastUse := last.leftAt.After(stats.loadBeganAt) && stats.servedAt.Before(stats.loadBeganAt)
-	return last.loadedLate && isLastUse && last.appliesTo(r, now)
+	return last.missedTurns >= maxMissedTurns && last.leftAt.After(stats.loadBeganAt) && last.appliesTo(r, now)
 }
 
 // cannotFitBeside reports whether the request's model and another one need more than the whole VRAM, so that the eviction is no guess.

@@ -233,8 +233,8 @@ func TestAnEndlessJobDoesNotStarveAClientThatTimesOutAndRetries(t *testing.T) {
 			for !pc.askOtherWithin(timeout, 6*time.Second) && pc.ctx.Err() == nil {
 				time.Sleep(time.Millisecond)
 			}
-			if took := time.Since(pc.began); took > time.Minute {
-				t.Errorf("with a timeout of %v: got no response for %v, want one within a minute", timeout, took)
+			if took := time.Since(pc.began); took > maxMissedTurns*time.Minute {
+				t.Errorf("with a timeout of %v: got no response for %v, want one after %d turns", timeout, took, maxMissedTurns)
 			}
 		})
 	}
