@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
 // minLoadMS distinguishes a real load from Ollama's check of a loaded model, which it also reports as load time.
@@ -32,7 +33,7 @@ func (a *attempt) phases(req *request) phases {
 		load:     a.outcome.Load,
 		prompt:   a.outcome.Prefill,
 		generate: a.outcome.Eval,
-		window:   a.window,
+		window:   a.knownWindow(req),
 		request:  &req.Request,
 
 		grownFrom:     a.grownFrom(req),
@@ -50,6 +51,15 @@ func (a *attempt) phases(req *request) phases {
 		p.load += a.loading
 	}
 	return p
+}
+
+// knownWindow returns the context window that the request had, or 0 if the attempt has not shown it. If a node that chooses windows
+// reports none, a.window is only the size to which the window could have grown.
+func (a *attempt) knownWindow(req *request) int {
+	if req.NumCtx == 0 && local.ChoosesWindows(a.target, req.Key()) {
+		return a.fit.Window
+	}
+	return a.window
 }
 
 // result returns how the request has ended, as one of the api.Result constants.
