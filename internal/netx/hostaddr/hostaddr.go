@@ -14,7 +14,8 @@ import (
 
 // Local returns where programs on this machine reach a listener, HOST:PORT.
 func Local(listen string) string {
-	if _, port, all := onAllAddresses(listen); all {
+	// An empty host, as in ":11435", also means all addresses.
+	if host, port, all := onAllAddresses(listen); all || (host == "" && port != "") {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
 	return listen

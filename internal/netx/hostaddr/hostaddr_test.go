@@ -6,6 +6,20 @@ import (
 	"testing"
 )
 
+func TestAListenerOnAllAddressesIsReachedAtLoopback(t *testing.T) {
+	for listen, want := range map[string]string{
+		":11435":            "127.0.0.1:11435",
+		"0.0.0.0:11435":     "127.0.0.1:11435",
+		"[::]:11435":        "127.0.0.1:11435",
+		"192.168.1.2:11435": "192.168.1.2:11435",
+		"":                  "",
+	} {
+		if got := Local(listen); got != want {
+			t.Errorf("%q: got %q, want %q", listen, got, want)
+		}
+	}
+}
+
 func TestClientsLearnOnlyThePrivateVPNAddressesThatAListenerHas(t *testing.T) {
 	own := []Address{
 		{netip.MustParsePrefix("192.168.1.2/24"), "eth0", LAN},
