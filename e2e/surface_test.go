@@ -89,6 +89,13 @@ func (s surface) addCommands(t *testing.T, command ...string) {
 			s.addCommands(t, append(slices.Clip(command), strings.Fields(line)[0])...)
 		}
 	}
+
+	// The help leaves out the commands that only repeat another.
+	if len(command) == 0 {
+		for _, unlisted := range []string{"nodes", "leave", "version"} {
+			s.addCommands(t, unlisted)
+		}
+	}
 }
 
 // addJSONOutput adds which route's response a command prints with --json. The lines of that route then describe the output.

@@ -134,6 +134,7 @@ func root() *cobra.Command {
 		return usageError{fmt.Errorf("%w: see `%s --help`", err, cmd.CommandPath())}
 	})
 
+	addGroup(cmd, everydayTitle)
 	addGroup(cmd, "Install and run", demoCommand(), serveCommand(), connectCommand(), installCommand(), uninstallCommand(), configCommand())
 	cmd.AddCommand(ollamaPortCommand())
 	addGroup(cmd, "Monitoring", statusCommand(), uiCommand(), topCommand(), requestsCommand(), historyCommand(), explainCommand(),
@@ -147,6 +148,7 @@ func root() *cobra.Command {
 	const help = "Help"
 	addGroup(cmd, help, versionCommand(), manCommand())
 
+	arrangeHelp(cmd)
 	addAliases(cmd)
 	addCompletion(cmd)
 	cmd.SetHelpCommandGroupID(help)
