@@ -15,8 +15,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/service"
 )
 
-// OldestOllama is the oldest Ollama that runs llama-server as a child process. The demo's models are made for that.
-const OldestOllama = "0.30"
+// OldestOllama is the oldest Ollama that OllamaMax is tested with, and so the one that users are told to have.
+const OldestOllama = "0.33"
+
+// oldestAccepted is the oldest Ollama that runs llama-server as a child process. The demo's models are made for that.
+const oldestAccepted = "0.30"
 
 // findOllama returns the absolute path of the ollama program that the user has given, or else of an installed one.
 // scratch is a folder that the program may take for its home.
@@ -42,7 +45,7 @@ func findOllama(ctx context.Context, given, scratch string) (string, error) {
 		}
 
 		version := ollamaVersion(ctx, path, scratch)
-		if slices.Compare(versionNumbers(version), versionNumbers(OldestOllama)) >= 0 {
+		if slices.Compare(versionNumbers(version), versionNumbers(oldestAccepted)) >= 0 {
 			return filepath.Abs(path)
 		}
 		problem = fmt.Errorf("the demo needs Ollama %s or later, but the version of %s is %s: update it %s",
