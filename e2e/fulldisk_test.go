@@ -17,7 +17,7 @@ func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testin
 	b.disk = "600m" // twice the model, and a little
 	// The engine's folder is on another disk.
 	b.models = quietModels + fmt.Sprintf(", disk_reserve_bytes: 0, bandwidth: 30000000}\nengine: {models_dir: %s", strconv.Quote(filepath.Join(t.TempDir(), "models")))
-	a.models = quietModels + ", disk_reserve_bytes: 0" // it is the leader, and uses its own disk reserve when it looks for space
+	a.models = quietModels + ", disk_reserve_bytes: 0"
 	form(t, a, b)
 	create(t, a.url, "big", large(t))
 	create(t, b.url, "small", filepath.Join(engineDir(t), "noise.gguf"))

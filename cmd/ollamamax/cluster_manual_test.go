@@ -106,7 +106,7 @@ func TestARefusedPlacementIsAuditedAsAConflict(t *testing.T) {
 
 func TestAManualNodeKeepsAndServesAModelThatIsDeletedElsewhere(t *testing.T) {
 	simulateManual(t, func(t *testing.T, c manualCluster) {
-		command(t, c.a, "config set models.manual false", 1, "only in a node's configuration file")
+		command(t, c.a, "config set models.manual false --node b", 1, "only the owner of b")
 		command(t, c.a, "place m --remove b", 1, "b has models.manual")
 		command(t, c.a, "place m --nodes a", 0, "on b stays", "models.manual")
 		c.wantHolders("m", "a b")

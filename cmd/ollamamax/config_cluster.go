@@ -17,6 +17,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
@@ -27,10 +28,12 @@ func setConfigCommand() *cobra.Command {
 	cmd := changeConfigCommand("set NAME VALUE", "Change a setting on all nodes, without a restart", 2, "a NAME and a VALUE")
 	cmd.Long = cmd.Short + ". `ollamamax config get` lists the settings.\n" +
 		"A node's configuration file and flags override the cluster's value. Separate the items of a list with commas.\n" +
-		"If VALUE is -, it is read from standard input."
+		"If VALUE is -, it is read from standard input.\n" +
+		"models.manual and models.disk_reserve_bytes apply to this node alone, and only the machine's owner can change them."
 	cmd.Example = "  ollamamax config set schedule.aliases.gpt-4o qwen3:30b,llama3.2\n" +
 		"  ollamamax config set context.max 32k\n" +
-		"  ollamamax config set --node tower schedule.availability.not_during 18:00-23:00"
+		"  ollamamax config set --node tower schedule.availability.not_during 18:00-23:00\n" +
+		"  ollamamax config set models.disk_reserve_bytes 50GB"
 	return cmd
 }
 
@@ -51,6 +54,10 @@ func changeConfigCommand(use, short string, argCount int, argsHelp string) (cmd 
 			change.Value = &value
 		}
 
+		if config.IsOwnerSetting(change.Name) {
+			return fmt.Sprintf("%s %s for this node", cmd.Name(), change.Name), changeOwnerSetting(ctx, c, change)
+		}
+
 		var updated api.ClusterConfig
 		if err := c.Call(ctx, http.MethodPatch, clusterConfigPath, change, &updated); err != nil {
 			return "", explainNoClusterConfig(err)
@@ -68,6 +75,16 @@ func changeConfigCommand(use, short string, argCount int, argsHelp string) (cmd 
 
 	cmd.Flags().StringVar(&node, "node", "", "the `NODE` whose availability or labels to change")
 	return cmd
+}
+
+// changeOwnerSetting changes a setting that the node stores itself.
+func changeOwnerSetting(ctx context.Context, c *api.Client, change api.SettingChange) error {
+	const path = "/api/v1/config"
+	_, err := c.Do(ctx, http.MethodPatch, path, change)
+	if e, ok := errors.AsType[*api.Error](err); ok && strings.Contains(e.Message, path) {
+		return fmt.Errorf("%s runs an older version of OllamaMax: upgrade it, or set %s in its configuration file", e.Origin, change.Name)
+	}
+	return err
 }
 
 // settingValue returns the VALUE argument, or standard input if the argument is "-".

@@ -76,6 +76,18 @@ try {
   await page.getByRole('button', { name: 'Lend', exact: true }).click()
   await page.locator('.rows > div', { hasText: 'Memory lent' }).getByText('1 GiB').waitFor()
 
+  // The owner protects the machine's disk.
+  await page.getByRole('button', { name: 'Edit Minimum free disk space' }).click()
+  await page.getByLabel('Free space').fill('2')
+  await page.getByLabel('Unit').selectOption('MB')
+  await page.getByRole('button', { name: 'Save', exact: true }).click()
+  await page.locator('.rows > div', { hasText: 'Minimum free disk space' }).getByText('2 MB').waitFor()
+  for (const isManual of ['true', 'false']) {
+    const manual = page.getByRole('switch', { name: 'Manage models manually' })
+    await manual.click()
+    await expect(manual).toHaveAttribute('aria-checked', isManual)
+  }
+
   // An owner reserves a node, and gives it back.
   await page.evaluate(() => { location.hash = '#/nodes/desk' })
   await page.getByRole('button', { name: 'Reserve…' }).click()

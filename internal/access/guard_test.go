@@ -164,7 +164,7 @@ func TestRoutesForAdministratorsOnly(t *testing.T) {
 		"GET /api/v1/config", "GET /api/v1/keys", "GET /api/v1/nodes/{node}/config", "GET /api/v1/nodes/{node}/diagnostics",
 		"GET /api/v1/nodes/{node}/logs",
 		"GET /api/v1/tokens", "GET /api/v1/users",
-		"PATCH /api/v1/cluster/config", "PATCH /api/v1/keys/{id}", "PATCH /api/v1/users/{user}",
+		"PATCH /api/v1/cluster/config", "PATCH /api/v1/config", "PATCH /api/v1/keys/{id}", "PATCH /api/v1/users/{user}",
 		"POST /api/v1/auth/code", "POST /api/v1/backup", "POST /api/v1/cluster/join", "POST /api/v1/cluster/leave", "POST /api/v1/config/reload",
 		"POST /api/v1/engines", "POST /api/v1/invitations",
 		"POST /api/v1/keys", "POST /api/v1/keys/{id}/rotate", "POST /api/v1/nodes/{node}/rename",

@@ -109,6 +109,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"DELETE /api/v1/engines/{engine}": cluster.RoleAdministrator,
 
 	"PUT /api/v1/lend":            cluster.RoleAdministrator, // and only the user who runs the machine
+	"PATCH /api/v1/config":        cluster.RoleAdministrator, // likewise
 	"GET /api/v1/config":          cluster.RoleAdministrator,
 	"POST /api/v1/auth/code":      cluster.RoleAdministrator,
 	"POST /api/v1/config/reload":  cluster.RoleAdministrator,

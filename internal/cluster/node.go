@@ -193,6 +193,8 @@ type Node struct {
 	Preload []string `json:"preload,omitempty"`
 	// ManualModels is the node's models.manual. None of its replicas is Placed then. Versions up to 0.7.0 neither report nor read it.
 	ManualModels bool `json:"manual_models,omitempty"`
+	// DiskReserve is the node's models.disk_reserve_bytes. It is nil for versions up to 0.9.0, which do not report it.
+	DiskReserve *int64 `json:"disk_reserve,omitempty"`
 
 	// Unavailable is the reason why the owner does not let the cluster use the engine now; "" if the cluster may.
 	Unavailable      string `json:"unavailable,omitempty"`
@@ -204,6 +206,9 @@ type Node struct {
 	// StillLoaded has a sentence for each model that a node has not unloaded although it is reserved for its owner. It gives the reason.
 	StillLoaded []string `json:"still_loaded,omitempty"`
 
+	// NoService says that the node was started with `ollamamax serve`, and so does not run under the service's account. Versions up to
+	// 0.9.0 do not report it.
+	NoService bool `json:"no_service,omitempty"`
 	// BadSettings is the first mistake in the node's configuration file, as it is on the disk now. It has no secret.
 	BadSettings string `json:"bad_settings,omitempty"`
 	// Symptoms are what the node finds wrong with its machine and its engine, sorted by class, then model.

@@ -141,5 +141,8 @@ func notSharedError(name string) error {
 	case reflect.Struct:
 		return fmt.Errorf("%s is a section: name one of its settings", name)
 	}
+	if IsOwnerSetting(name) {
+		return fmt.Errorf("%s can be set only by a machine's owner, with `ollamamax config set` on that machine", name)
+	}
 	return fmt.Errorf("%s can be set only in a node's configuration file", name)
 }

@@ -12,6 +12,7 @@ import (
 var auditTexts = map[string]string{
 	"POST /api/v1/config/reload":             "reload the configuration",
 	"PATCH /api/v1/cluster/config":           "change a setting",
+	"PATCH /api/v1/config":                   "change a setting of the machine's owner",
 	"POST /api/v1/webhook/test":              "test the webhook",
 	"POST /api/v1/selftest":                  "run a self-test",
 	"DELETE /api/v1/requests/{id}":           "cancel request {id}",

@@ -90,6 +90,40 @@ func (c *Control) changeSetting(r *http.Request) (int, any, error) {
 	return http.StatusOK, c.deps.ClusterConfig.Show(r.Context()), nil
 }
 
+// changeOwnerSetting sets or unsets a setting of this node that only the machine's owner may change.
+func (c *Control) changeOwnerSetting(r *http.Request) (int, any, error) {
+	var request api.SettingChange
+	if err := decode(r, &request); err != nil {
+		return 0, nil, err
+	}
+	hasValue := request.Value != nil
+	if hasValue == request.Unset {
+		return 0, nil, badRequest("the request needs either value or unset", `send {"name": "models.manual", "value": "true"}`)
+	}
+
+	if request.Node != "" {
+		member, err := c.deps.State().Member(request.Node)
+		if err != nil {
+			return 0, nil, err
+		}
+		if member.ID != c.deps.View().Self {
+			message := "only the owner of " + member.Name + " can change this setting"
+			return 0, nil, &api.Error{Code: api.CodeForbidden, Message: message, Hint: "run the command on that machine"}
+		}
+	}
+
+	note := "unset " + auditValue(request.Name)
+	if hasValue {
+		*request.Value = withoutQuotes(*request.Value)
+		note = "set " + auditValue(request.Name) + " to " + auditValue(*request.Value)
+	}
+	if err := c.deps.SetOwnerValue(r.Context(), request.Name, request.Value); err != nil {
+		return 0, nil, err
+	}
+	cluster.Note(r.Context(), note)
+	return http.StatusNoContent, nil, nil
+}
+
 // withoutQuotes removes a pair of quotes around a whole value, because cmd.exe does not strip single quotes from arguments.
 func withoutQuotes(value string) string {
 	value = strings.TrimSpace(value)

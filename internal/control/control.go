@@ -101,6 +101,8 @@ type Deps struct {
 	Engines Engines
 	// Lend sets how much memory this node offers to models that are split across several nodes.
 	Lend func(context.Context, api.Lend) error
+	// SetOwnerValue changes a setting that only the owner of this machine may change. A nil value restores the default.
+	SetOwnerValue func(ctx context.Context, name string, value *string) error
 	// Reserve reserves a node for its owner for a while. A duration of 0 ends the reservation.
 	Reserve func(context.Context, *cluster.Node, time.Duration) error
 	// Rename makes a node store a new name and commit it to the State. After an error the name is unchanged, unless the error is
@@ -267,6 +269,8 @@ func (c *Control) registerNodeConfig(routes *catalog) {
 	routes.add("GET /api/v1/config", does("Get this node's configuration").gives(200, api.Settings{}), c.handle(c.ownSettings))
 	routes.add("GET /api/v1/nodes/{node}/config", does("Get a node's configuration").gives(200, api.Settings{}), c.handle(c.settingsOf))
 	routes.add("POST /api/v1/config/reload", does("Reload the configuration file").gives(200, api.Reloaded{}), c.handle(c.reloadSettings))
+	routes.add("PATCH /api/v1/config", does("Set or unset this node's models.manual or disk reserve; only for the machine's owner").
+		takes(api.SettingChange{}).gives(204, nil), c.handle(c.changeOwnerSetting))
 	routes.add("PUT /api/v1/lend", does("Set how much memory this node offers to split models; only for the machine's owner").
 		takes(api.Lend{}).gives(204, nil), c.handle(c.setSplitMemory))
 }

@@ -23,6 +23,7 @@ func FuzzBodies(f *testing.F) {
 		{"POST /api/v1/keys", `{"user":"ann","public_key":"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDtqJ7zOtqQtYqOo0CpvDXNlMhV3HeJDpjrASKGLWdop"}`},
 		{"POST /api/v1/invitations", `{"user":"ann","limits":["600/m"]}`},
 		{"POST /api/v1/invitations/accept", `{"invitation":"omx_a","key":"` + cluster.NewSecret() + `"}`},
+		{"PATCH /api/v1/config", `{"name":"models.manual","value":"true"}`},
 		{"PUT /api/v1/lend", `{"bytes":1000000000}`},
 		{"POST /api/v1/restore", backup},
 	}

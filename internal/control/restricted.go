@@ -138,7 +138,7 @@ func nodeFor(who cluster.Caller, n *cluster.Node) *cluster.Node {
 			Memory: n.Memory, DiskFree: n.DiskFree, ModelsDiskFree: n.ModelsDiskFree, Load: n.Load, GPUs: n.GPUs, Portable: n.Portable,
 		},
 		APIFingerprint: n.APIFingerprint, StateFormat: n.StateFormat, Incarnation: n.Incarnation, HandsOff: n.HandsOff,
-		ManualModels: n.ManualModels, VPNAddrs: n.VPNAddrs,
+		ManualModels: n.ManualModels, DiskReserve: n.DiskReserve, VPNAddrs: n.VPNAddrs, NoService: n.NoService,
 	}
 
 	if r := n.Room; r != nil {

@@ -31,6 +31,7 @@ const (
 	Ledger    = "ledger"               // who used and changed what
 	Split     = "split"                // for the engines of split models
 	Lent      = "lent.json"            // how much memory the owner has offered for split models in the web UI
+	Owner     = "owner-settings.json"  // the settings that the owner has changed on the running node
 	Reserved  = "reserved.json"        // until when the owner has reserved the machine
 	Faults    = "faults.json"          // the incidents
 	Versions  = "engine-versions.json" // the versions that the engines had
@@ -100,14 +101,14 @@ var irreplaceable = []string{
 	member.IdentityFile, member.RaftFolder, member.RaftFolder + "-old", "boot",
 	Ledger, Peers, Lent, Reserved, member.KeysFile, Faults, Versions, Forecasts,
 	engine.HeldFile, engine.AddedFile, engine.AddedFile + ".damaged", engine.OthersFolder,
-	"tls.crt", "tls.key", LastUsed,
+	"tls.crt", "tls.key", LastUsed, Owner,
 }
 
 // Files returns the names of a node's files and folders in its data directory, without its models.
 func Files() []string {
 	return append([]string{
 		member.File, addressFile, "run", "secret", "engine.json", "spool", Split, lend.Folder, slotfolder.Name,
-		Remedies, Speeds, Loaded, Absences, Alerts, logfile.Folder, member.IdentityFile + ".next", damagedLayers,
+		Remedies, Speeds, Loaded, Absences, Alerts, logfile.Folder, member.IdentityFile + ".next", damagedLayers, restartFile,
 	}, irreplaceable...)
 }
 

@@ -192,6 +192,7 @@ func (n *Node) controlDeps(registry *prometheus.Registry) control.Deps {
 		Aliases:          n.scheduler.Aliases,
 		Resolver:         n.gateway,
 		Lend:             n.setLent,
+		SetOwnerValue:    n.changeOwnerSetting,
 		Pull:             n.pullModel,
 		Place:            n.placeModel,
 		Delete:           n.deleteModel,

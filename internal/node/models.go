@@ -12,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/control"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/gateway"
@@ -60,7 +61,7 @@ func (n *Node) openModels() (err error) {
 		Config:    n.placementConfig,
 	})
 
-	n.models, err = models.Open(n.cfg.Models, models.Deps{
+	n.models, err = models.Open(n.settings.Current().Models, models.Deps{
 		Log:       n.log,
 		DataDir:   n.cfg.Node.DataDir,
 		Self:      n.id,
@@ -159,7 +160,9 @@ func (n *Node) engineChanged() {
 // describeModels adds the state of this node's models to its description.
 func (n *Node) describeModels(self *cluster.Node) {
 	report := n.models.Published()
-	self.ManualModels = n.settings.Current().Models.Manual
+	cfg := n.settings.Current().Models
+	self.ManualModels = cfg.Manual
+	self.DiskReserve = new(cfg.DiskReserveBytes)
 	self.Blobs = report.Blobs
 	self.Fetches = report.Fetches
 	self.Preload = n.models.Preload()
@@ -421,6 +424,12 @@ func (n *Node) cancelTransfer(ctx context.Context, id string) error {
 }
 
 func (n *Node) placementConfig() placement.Config {
-	cfg := n.settings.Current().Models
-	return placement.Config{DiskReserve: cfg.DiskReserveBytes, RepairAfter: cfg.RepairAfter}
+	cfg := n.settings.Current()
+
+	// An older node reports no disk reserve. It may well share this node's configuration file, but not the wishes of this machine's owner.
+	assumedReserve := cfg.Models.DiskReserveBytes
+	if cfg.Sources[config.DiskReserveSetting] == config.FromOwner {
+		assumedReserve = models.Default().DiskReserveBytes
+	}
+	return placement.Config{DiskReserve: assumedReserve, RepairAfter: cfg.Models.RepairAfter}
 }

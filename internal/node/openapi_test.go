@@ -135,6 +135,7 @@ func TestRealRequestsAndResponsesFitTheOpenAPISchemas(t *testing.T) {
 		}
 		try(409, "POST /api/v1/engines", "", `{"url":"`+a.Config.Engine.URL+`"}`)
 		try(404, "DELETE /api/v1/engines/{engine}", "none", "")
+		try(204, "PATCH /api/v1/config", "", `{"name":"models.manual","value":"false"}`)
 		try(204, "PUT /api/v1/lend", "", `{"bytes":0}`)
 		key = try(201, "POST /api/v1/keys", "", `{"user":"alice","role":"administrator","limits":["600/m"],"expires":"1d"}`).Get("key").Str
 		try(204, "DELETE /api/v1/keys/{id}", try(201, "POST /api/v1/keys", "", `{"user":"bob"}`).Get("id").Str, "")

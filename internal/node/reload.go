@@ -1,7 +1,9 @@
 package node
 
 import (
+	"context"
 	"net/http"
+	"path/filepath"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/access"
@@ -9,6 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/config/settings"
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/page"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -21,7 +24,25 @@ func (n *Node) newSettings() *settings.Settings {
 		Addr:    n.Addr,
 		Changed: n.invalidateView,
 		Shared:  func() cluster.Settings { return n.member.State().Settings.For(n.id) },
+
+		OwnerFile: filepath.Join(n.cfg.Node.DataDir, datadir.Owner),
 	})
+}
+
+// changeOwnerSetting sets or unsets a setting that protects this machine from the cluster, which is why no other admin may.
+func (n *Node) changeOwnerSetting(ctx context.Context, path string, value *string) error {
+	if !access.RunsThisMachine(cluster.CallerOf(ctx)) {
+		return &api.Error{
+			Code:    api.CodeForbidden,
+			Message: "only the owner of this machine can change this setting",
+			Hint:    "on that machine, run the command without an API key, or open the web UI with `ollamamax ui` there",
+		}
+	}
+	if err := n.settings.ChangeOwnerValue(path, value); err != nil {
+		return err
+	}
+	n.publishView()
+	return nil
 }
 
 // Reload reads the configuration again. See settings.Settings.Reload.

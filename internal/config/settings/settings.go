@@ -36,6 +36,8 @@ type Deps struct {
 	Addr func() string
 	// Shared returns the values that the cluster keeps for this node.
 	Shared func() cluster.Settings
+	// OwnerFile is where the values of the machine's owner are stored.
+	OwnerFile string
 	// Changed is called after Current or NextStartError has changed.
 	Changed func()
 }
@@ -51,13 +53,16 @@ type Settings struct {
 	reloading sync.Mutex
 	local     config.Config                 // the file and the flags; guarded by reloading
 	shared    cluster.Settings              // the values that the cluster stores for this node; guarded by reloading
-	now       atomic.Pointer[config.Config] // both combined
+	owner     map[string]string             // the values that the machine's owner has set, by path; guarded by reloading
+	now       atomic.Pointer[config.Config] // all three combined
 	mistake   atomic.Pointer[string]        // why the next start would fail, or ""
 }
 
 // New returns the settings of a node that starts with cfg.
 func New(cfg config.Config, deps Deps) *Settings {
-	s := &Settings{deps: deps, atStart: cfg, local: cfg, notified: make(chan struct{}, 1)}
+	s := &Settings{deps: deps, local: cfg, notified: make(chan struct{}, 1)}
+	s.readOwnerValues()
+	s.atStart = cfg.WithOwnerValues(s.owner)
 	s.now.Store(&s.atStart)
 	s.mistake.Store(new(string))
 	return s
@@ -102,9 +107,9 @@ func (s *Settings) Reload() (api.Reloaded, error) {
 	return s.update("reloaded the configuration"), nil
 }
 
-// update puts the local and the shared values into effect, and logs a change. The caller holds s.reloading.
+// update puts the local, the owner's and the shared values into effect, and logs a change. The caller holds s.reloading.
 func (s *Settings) update(message string) api.Reloaded {
-	next := s.local.WithShared(s.shared)
+	next := s.local.WithOwnerValues(s.owner).WithShared(s.shared)
 	done := api.Reloaded{Changed: config.Changes(*s.Current(), next), Waiting: s.pendingRestart(next)}
 	if len(done.Changed) == 0 {
 		// The same values may now come from other sources, which Show must report.

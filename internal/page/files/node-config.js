@@ -24,8 +24,8 @@ const flat = (tree, before = '') => Object.entries(tree).flatMap(([name, value])
     ? flat(value, `${before}${name}.`) : [[before + name, value]]);
 
 /**
- * Returns a setting's value on a node, if its file or a flag sets it.
- * @type {(machine: Machine, path: string) => {value: unknown, origin: string} | undefined}
+ * Returns a setting's value on a node, if its file, a flag or the machine's owner sets it.
+ * @type {(machine: Machine, path: string) => {value: unknown, origin: string, isOwners: boolean} | undefined}
  */
 export function inFile(machine, path) {
   /** @type {Settings | undefined} */
@@ -33,7 +33,9 @@ export function inFile(machine, path) {
   const source = settings?.sources?.[path]?.replace(/^cluster( and |$)/, '');
   if (!settings || !source) return undefined;
   const line = source.match(/:(\d+):\d+$/)?.[1];
-  return { value: new Map(flat(settings.config)).get(path), origin: line ? `line ${line} of the configuration file` : source };
+  const isOwners = source === 'owner';
+  const place = line ? `line ${line} of the configuration file` : source;
+  return { value: new Map(flat(settings.config)).get(path), origin: isOwners ? 'the machine’s owner' : place, isOwners };
 }
 
 /** @type {(machine: Machine, settings: Settings, elsewhere: string[]) => unknown[]} */

@@ -6,6 +6,7 @@ import { explainedNodeSettings } from './cluster-settings.js';
 import { button, field, fillIn } from './forms.js';
 import { dead, isSingleNode } from './members.js';
 import { GiB, memorySize } from './memory-units.js';
+import { ownerRows } from './node-owner.js';
 import { quoted } from './rights.js';
 import { remove } from './views.js';
 
@@ -26,6 +27,7 @@ export function settingsSection(n) {
   const removal = h('button', { type: 'button', class: 'remove', onclick: () => remove(n) }, 'Remove…');
   const membership = [
     others,
+    ownerRows(n, row),
     showsLending(n) && lending(n),
     row('Name', 'Renaming keeps models and settings.', h('b', {}, n.name), button('Rename…', () => rename(n))),
     isRemovedHere && row('Remove from the cluster', 'The node will need a new join token to rejoin.', '', removal),

@@ -115,7 +115,7 @@ const advanced = {
 /** @type {(address: string) => string} */
 const exposure = address => /^(127\.|localhost:|\[::1\])/.test(address) ? 'this machine only' : 'exposed on the network';
 
-/** Settings that only a node's file can change. @type {Record<string, Setting>} */
+/** Settings that the cluster does not store. @type {Record<string, Setting>} */
 export const fileOnly = {
   'access.mode': {
     label: 'API key required',
@@ -130,6 +130,7 @@ export const fileOnly = {
   'api.cors.allowed_origins': { label: 'Allowed origins (CORS)', control: plainText },
   'models.pull': { label: 'Models to pull', control: plainText },
   'models.preload': { label: 'Preloaded models', control: plainText },
+  'models.manual': { label: 'Manage models manually', control: onOff },
   'models.disk_reserve_bytes': { label: 'Minimum free disk space', control: size },
   'models.bandwidth': { label: 'Replication limit per second', control: zeroMeans('no limit', size) },
   'engine.memory': { label: 'Memory for models', control: zeroMeans('detected automatically', size) },

@@ -104,7 +104,7 @@ func (p *planner) keepScore(r *cluster.Replica) []int64 {
 	n := r.Node
 	need := p.memoryNeeded(r.Model.ModelDigest())
 	total := memoryOf(n).Total
-	hasDiskReserve := n.DiskFree == 0 || n.DiskFree > p.cfg.DiskReserve
+	hasDiskReserve := n.DiskFree == 0 || n.DiskFree > p.diskReserve(n)
 
 	return []int64{
 		// A replica that the cluster has not placed stays in any case.
@@ -165,7 +165,7 @@ func (p *planner) rate(n *cluster.Node, digest string) rating {
 			min(logRatio(memory.Total, need), ampleMemory),
 			-int64(len(n.Models) + fetches),
 			logRatio(memory.Free, need),
-			logRatio(n.DiskFree, p.diskNeeded(missing)),
+			logRatio(n.DiskFree, p.diskNeeded(n, missing)),
 			-int64(fetches),
 			-busyPerMille,
 			memory.Free,
