@@ -161,8 +161,9 @@ func (c *Consensus) propose(ctx context.Context, command cluster.Command) (versi
 			go c.awaitOtherLeader(ctx, leader, cancel)
 		}
 
+		// A refusal reads the same on every node. Only a failure to get a decision names the leader.
 		version, err = c.deps.Forward(ctx, leader, command)
-		if err != nil {
+		if err != nil && retryable(err) {
 			err = fmt.Errorf("ask leader %s to %s: %w", c.name(leader), command.Kind(), err)
 		}
 	}

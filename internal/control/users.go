@@ -38,10 +38,7 @@ func (c *Control) registerUsers(routes *catalog) {
 	}))
 
 	routes.add("GET /api/v1/users", does("List the users").gives(200, api.Users{}), c.handle(c.users))
-	routes.add("DELETE /api/v1/users/{user}", does("Revoke all API keys of a user").gives(204, nil),
-		c.handle(func(r *http.Request) (int, any, error) {
-			return http.StatusNoContent, nil, c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
-		}))
+	routes.add("DELETE /api/v1/users/{user}", does("Revoke all API keys of a user").gives(204, nil), c.handle(c.removeUser))
 
 	routes.add("GET /api/v1/usage", does("Get the usage by user and model").gives(200, api.UsageList{}).
 		query("days", "integer", "How many days to list. Default 7.").
@@ -60,6 +57,14 @@ func (c *Control) registerUsers(routes *catalog) {
 		c.handle(func(r *http.Request) (int, any, error) {
 			return http.StatusCreated, api.Code{Code: c.deps.Code(cluster.CallerOf(r.Context()))}, nil
 		}))
+}
+
+func (c *Control) removeUser(r *http.Request) (int, any, error) {
+	err := c.revoke(r, cluster.RevokeKeys{User: strings.ToLower(r.PathValue("user"))})
+	if errors.Is(err, cluster.ErrKeyUnknown) {
+		err = withHint{err, "`ollamamax user list` shows the users"}
+	}
+	return http.StatusNoContent, nil, err
 }
 
 // login returns a session to a caller with a key, a session or the session cookie. A web page also gets this cookie, so that it is still
