@@ -22,6 +22,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/service"
@@ -31,6 +32,7 @@ const (
 	startTimeout  = 2 * time.Minute  // for the service to start
 	engineTimeout = 15 * time.Second // for the service to find an Ollama that has restarted
 	leaderTimeout = 5 * time.Second  // for an election after the service has restarted
+	folderTimeout = 5 * time.Second  // for the service to look into Ollama's model folder
 
 	// idleTimeout is for running responses to end, before the service restarts. Unlike a stopping node, it accepts requests meanwhile.
 	idleTimeout = config.DefaultStopGrace
@@ -103,6 +105,7 @@ type installation struct {
 	token    string // of the cluster to join, or ""
 	user     service.InstallingUser
 	service  service.Service
+	old      oldService
 	ask      questions
 	isFirst  bool   // the service was not installed before
 	moveBack string // the step that --take-port=false leaves to the user, or ""
@@ -131,6 +134,10 @@ func install(cmd *cobra.Command, token string, flags config.Config) error {
 	if err := in.service.CheckInstallable(); err != nil {
 		return err
 	}
+
+	in.old = findOldService(cmd.Context(), in.service)
+	in.old.announceRestart()
+	defer in.old.withdrawRestart()
 
 	// Ollama gets its port back first, so that --take-port=false works even if the node's settings are broken.
 	if returnsPort(cmd) {
@@ -219,12 +226,17 @@ func (in *installation) apply(ctx context.Context) error {
 		return err
 	}
 
+	// The first announcement may have expired during the wait for running requests.
+	in.old.announceRestart()
+
 	s.Suspends = in.cfg.Sleep.After > 0
 	s.Files = datadir.Files()
 	s.StopTime = in.cfg.Node.StopTime()
 	if err := s.Install(ctx, in.user); err != nil {
 		return fmt.Errorf("install the service: %w", err)
 	}
+	in.old.printReplacement(in.cmd.OutOrStdout())
+
 	if in.portAction != takePort {
 		return nil
 	}
@@ -258,6 +270,9 @@ func (in *installation) finish(ctx context.Context) error {
 	if cacheStaysOff {
 		fmt.Fprintf(out, "To keep the KV cache when a model is unloaded, run %s.\n", asAdministrator("ollamamax cache on"))
 	}
+	if note := doctor.ModelFolderNote(selfIn(status)); note != "" {
+		fmt.Fprintln(out, note)
+	}
 
 	// A cluster that this node has joined has its users already, so only a node without a token offers an invitation.
 	if in.token != "" {
@@ -270,7 +285,8 @@ func (in *installation) finish(ctx context.Context) error {
 	return nil
 }
 
-// settledStatus returns the cluster's status. It first gives the node time to find a leader, and an Ollama that has just restarted.
+// settledStatus returns the cluster's status. It first gives the node time to find a leader, an Ollama that has just restarted,
+// and the files of its models.
 func (in *installation) settledStatus(ctx context.Context, c *api.Client) (api.Status, error) {
 	ollamaRestarted := in.portAction != leavePort && in.moveBack == ""
 	began := time.Now()
@@ -280,11 +296,15 @@ func (in *installation) settledStatus(ctx context.Context, c *api.Client) (api.S
 			return status, err
 		}
 
-		engine := selfIn(status).Engine
+		self := selfIn(status)
+		engine := self.Engine
 		lacksEngine := ollamaRestarted && engine != nil && engine.Condition != cluster.EngineReady
 		awaitsEngine := lacksEngine && time.Since(began) < engineTimeout
 		awaitsLeader := status.Leader == "" && time.Since(began) < leaderTimeout
-		if !awaitsEngine && !awaitsLeader {
+
+		// A node that has not listed any files yet looks like one that does not know the folder.
+		awaitsFiles := len(self.Blobs) == 0 && doctor.ModelFolderNote(self) != "" && time.Since(began) < folderTimeout
+		if !awaitsEngine && !awaitsLeader && !awaitsFiles {
 			return status, nil
 		}
 		periodic.Sleep(ctx, startPollInterval)

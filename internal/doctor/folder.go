@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -15,7 +14,21 @@ func diagnoseModelFolder(n *cluster.Node) []Finding {
 	}
 	const what = "requests work, but OllamaMax cannot read Ollama's model folder, so it neither checks the files for corruption " +
 		"nor splits these models"
-	return []Finding{{Where: n.Name, What: what, Remedy: strings.Join(howToReadModels(n), ". "), Suggestion: true}}
+
+	restart := n.HowToRestartOllamaMax()
+	if n.NoService {
+		restart = "stop OllamaMax on " + n.Name + ", and start it again"
+	}
+	return []Finding{{Where: n.Name, What: what, Remedy: howToReadModels(n, restart), Suggestion: true}}
+}
+
+// ModelFolderNote returns what `ollamamax install` says if its node cannot read Ollama's model folder, or else "".
+func ModelFolderNote(n *cluster.Node) string {
+	if !cannotReadModels(n) {
+		return ""
+	}
+	return "OllamaMax cannot read Ollama's model folder, so it does not verify the files.\n" +
+		howToReadModels(n, "run "+cluster.AsAdministrator(n.OS, "ollamamax install")+" again") + "."
 }
 
 // cannotReadModels reports whether the model folder of a node's Ollama is unreadable, missing or unknown. A node reports its blobs as
@@ -38,34 +51,32 @@ func cannotReadModels(n *cluster.Node) bool {
 	return len(n.Blobs) == 0 && slices.ContainsFunc(n.Models, hasFiles)
 }
 
-// howToReadModels returns the steps that give a node read access to Ollama's default model folder, each without a full stop.
-func howToReadModels(n *cluster.Node) []string {
-	restart := "Then " + n.HowToRestartOllamaMax()
-	const elsewhere = "If the models are in another folder, make it readable for OllamaMax and set engine.models_dir to it"
+// howToReadModels returns the steps that give a node read access to Ollama's default model folder, without the last full stop.
+// restart says how to restart the node.
+func howToReadModels(n *cluster.Node, restart string) string {
+	restart = ". Then " + restart
+	const elsewhere = ". If the models are in another folder, make it readable for OllamaMax and set engine.models_dir to it"
 
 	switch {
 	case n.Engine.Contained:
-		return []string{
-			"Ollama runs in a container. Keep its models in a folder of the host, for example with `-v /srv/ollama:/root/.ollama`, " +
-				"and set engine.models_dir to /srv/ollama/models",
-			restart,
-		}
+		return "Ollama runs in a container. Keep its models in a folder of the host, for example with `-v /srv/ollama:/root/.ollama`, " +
+			"and set engine.models_dir to /srv/ollama/models" + restart
 	case n.Engine.Site.IsRemote():
-		return []string{"Run OllamaMax on Ollama's machine, or mount Ollama's model folder on " + n.Name +
-			" and set engine.models_dir to it"}
+		return "Run OllamaMax on Ollama's machine, or mount Ollama's model folder on " + n.Name + " and set engine.models_dir to it"
+	case n.OS == "windows" && n.NoService:
+		return "Run OllamaMax as the user who runs Ollama" + elsewhere + restart
 	case n.OS == "windows":
 		const grant = `icacls "$HOME\.ollama\models" /grant 'NT SERVICE\ollamamax:(OI)(CI)RX'`
-		return []string{"Run `" + grant + "` in PowerShell on " + n.Name + ", as the user who runs Ollama", elsewhere, restart}
+		return "Run `" + grant + "` in PowerShell on " + n.Name + ", as the user who runs Ollama" + elsewhere + restart
 	case n.OS == "darwin":
 		const allow = "If the models are on an external disk, give ollamamax Full Disk Access in System Settings > Privacy & Security"
-		return []string{allow, elsewhere, restart}
+		return allow + elsewhere + restart
 	case len(n.Blobs) == 0:
-		return []string{"The folder is unknown. To change that, set engine.models_dir to it", restart}
+		return "The folder is unknown. To change that, set engine.models_dir to it" + restart
+	case n.NoService:
+		return "Run `sudo chmod g+x ~ollama && sudo usermod -aG ollama $USER` on " + n.Name +
+			" as the user who runs OllamaMax, and log in again" + restart
 	}
-	return []string{
-		"To change that, make the folder readable for the user ollamamax: " +
-			"run `sudo chmod g+x ~ollama && sudo usermod -aG ollama ollamamax` on " + n.Name +
-			", or `setfacl -m u:ollamamax:x ~` if Ollama runs under your own account",
-		restart,
-	}
+	return "Run `sudo chmod g+x ~ollama && sudo usermod -aG ollama ollamamax` on " + n.Name +
+		", or `setfacl -m u:ollamamax:x ~` if Ollama runs under your own account" + restart
 }

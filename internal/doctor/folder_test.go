@@ -19,6 +19,8 @@ func TestTheDoctorSaysWithoutAWarningThatNobodyVerifiesTheModels(t *testing.T) {
 		"in a user's home":       {locked, "`setfacl -m u:ollamamax:x ~`"},
 		"unknown":                {func(n *cluster.Node) { n.Blobs = nil }, "engine.models_dir"},
 		"during a pull":          {func(n *cluster.Node) { n.Blobs = append(n.Blobs, cluster.Blob{State: cluster.BlobLocked}) }, "chmod"},
+		"without the service":    {func(n *cluster.Node) { locked(n); n.NoService = true }, "usermod -aG ollama $USER`"},
+		"on Windows, by hand":    {func(n *cluster.Node) { locked(n); n.OS, n.NoService = "windows", true }, "Run OllamaMax as the user"},
 		"on Windows":             {func(n *cluster.Node) { locked(n); n.OS = "windows" }, "icacls"},
 		"on macOS":               {func(n *cluster.Node) { locked(n); n.OS = "darwin" }, "Full Disk Access"},
 		"in a container":         {func(n *cluster.Node) { locked(n); n.Engine.Contained = true }, ":/root/.ollama`"},
@@ -39,6 +41,12 @@ func TestTheDoctorSaysWithoutAWarningThatNobodyVerifiesTheModels(t *testing.T) {
 			_, advice, says := strings.Cut(out.String(), "ok    pc: requests work, but OllamaMax cannot read")
 			if wrong != 0 || strings.Contains(out.String(), "WARN") || says != (tc.want != "") || !strings.Contains(advice, tc.want) {
 				t.Errorf("%d problems:\n%s", wrong, out.String())
+			}
+			if n.NoService && strings.Contains(advice, " ollamamax") {
+				t.Errorf("got %q, want neither the account nor the service ollamamax", advice)
+			}
+			if note := ModelFolderNote(n); (note != "") != says || !strings.Contains(note, tc.want) {
+				t.Errorf("install says %q, want the same remedy as the doctor", note)
 			}
 		})
 	}

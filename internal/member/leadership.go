@@ -275,21 +275,23 @@ const handOverGrace = 10 * time.Second
 // moves its vote to one of them. That is unwise if only this node is known to stay on: the other one might suspend with the vote
 // before this one is back from its reboot.
 func keepsVote(v *cluster.View) bool {
+	anotherStaysOn := slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool {
+		return n.ID != v.Self && n.Condition != cluster.Dead && n.StaysOn && v.MayVote(n.ID)
+	})
+	return handOverMovesVote(v) && v.SelfNode().StaysOn && !anotherStaysOn
+}
+
+// HandOverMovesVote reports whether this node leads and the other voters have no majority without it, as in a cluster of two.
+func (m *Member) HandOverMovesVote() bool { return handOverMovesVote(m.deps.View()) }
+
+func handOverMovesVote(v *cluster.View) bool {
 	otherVoters := 0
 	for _, n := range v.Nodes {
-		if n.ID == v.Self || n.Condition == cluster.Dead {
-			continue
-		}
-		if n.StaysOn && v.MayVote(n.ID) {
-			return false
-		}
-		if n.Role == cluster.Voter {
+		if n.ID != v.Self && n.Condition != cluster.Dead && n.Role == cluster.Voter {
 			otherVoters++
 		}
 	}
-
-	othersLackMajority := otherVoters <= v.Voters/2
-	return othersLackMajority && v.Leader == v.Self && v.SelfNode().StaysOn
+	return v.Leader == v.Self && otherVoters <= v.Voters/2
 }
 
 // AnnounceStop lets another node lead while this one finishes its responses, if the others have a quorum without it.

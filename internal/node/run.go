@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
@@ -53,6 +54,9 @@ func (n *Node) Run(ctx context.Context) error {
 	<-groupCtx.Done()
 	limits := n.settings.Current().Node
 
+	// A vote that has moved does not come back, so a restart would change which machine the cluster depends on.
+	keepsVote := datadir.IsRestarting(n.cfg.Node.DataDir) && n.member.HandOverMovesVote()
+
 	// 1. Report that the node is not ready. If a component has failed, there is no delay.
 	n.unready.Store(true)
 	wasToldToStop := ctx.Err() != nil
@@ -65,7 +69,9 @@ func (n *Node) Run(ctx context.Context) error {
 	n.gateway.EndSpeedProbes()
 	n.pace.Activate()
 	n.heartbeats.Notify()
-	n.member.AnnounceStop()
+	if !keepsVote {
+		n.member.AnnounceStop()
+	}
 	announcedAt := time.Now()
 
 	// 3. Finish the running responses. The API's port closes here, so the files that lead to it are removed first.
@@ -79,7 +85,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if isScalable {
 		n.awaitOtherStops(announcedAt)
 	}
-	n.member.HandOver(componentsCtx)
+	if !keepsVote {
+		n.member.HandOver(componentsCtx)
+	}
 
 	// 5. Stop the components.
 	stopComponents()

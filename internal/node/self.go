@@ -108,6 +108,7 @@ func (n *Node) describeSelf() *cluster.Node {
 	self.HandsOff = n.settings.Current().Fault.Healing == config.HealingOff
 	healingReason := cluster.Because(n.healWorker.Resting())
 	self.APIFingerprint = n.fingerprint()
+	self.NoService = n.cfg.Node.RunDir == ""
 	self.BadSettings = n.settings.NextStartError()
 	self.NotAboveGPUPercent = n.settings.Current().Schedule.Availability.NotAboveGPUPercent
 
