@@ -133,6 +133,9 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 		t.Fatalf("got %v, want three questions that name the callers:\n%s", err, screen)
 	}
 	t.Log(screen)
+	if !strings.Contains(screen, "cannot read Ollama's model folder") || !strings.Contains(screen, "chmod g+x ~ollama") {
+		t.Errorf("want the remedy for Ollama's private home folder:\n%s", screen)
+	}
 	rows := 0
 	for line := range strings.Lines(screen[strings.LastIndex(screen, endOfQuestion):]) {
 		rows += (len(line) + 79) / 80

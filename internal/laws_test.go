@@ -26,7 +26,7 @@ var mayImport = map[string][]string{
 	"internal/lib/plaintext":           {},
 	"internal/lib/periodic":            {},
 	"internal/netx/hostaddr":           {},
-	"internal/config/settings":         {"internal/api", "internal/cluster", "internal/config"},
+	"internal/config/settings":         {"internal/api", "internal/cluster", "internal/config", "internal/lib/atomicfile"},
 	"internal/api":                     {"internal/cluster"},
 	"internal/access":                  {"internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
 	"internal/split":                   {"internal/cluster", "internal/engine", "internal/lib/rawjson"}, // a split model has an engine of its own

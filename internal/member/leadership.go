@@ -276,7 +276,8 @@ const handOverGrace = 10 * time.Second
 // before this one is back from its reboot.
 func keepsVote(v *cluster.View) bool {
 	anotherStaysOn := slices.ContainsFunc(v.Nodes, func(n *cluster.Node) bool {
-		return n.ID != v.Self && n.Condition != cluster.Dead && n.StaysOn && v.MayVote(n.ID)
+		isLivePeer := n.ID != v.Self && n.Condition != cluster.Dead
+		return isLivePeer && n.StaysOn && v.MayVote(n.ID)
 	})
 	return handOverMovesVote(v) && v.SelfNode().StaysOn && !anotherStaysOn
 }
