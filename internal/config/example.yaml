@@ -420,7 +420,8 @@ models:
   repair_after: 10m0s
 
   # manual keeps the cluster from adding, replacing or deleting models on this node, even for a repair or an update. Only
-  # commands that are sent to this node change them. It still serves its models, and other nodes can copy them. Default false. Takes effect at once.
+  # commands that are sent to this node change them. It still serves its models, and other nodes can copy them.
+  # The machine's owner can also set this with `ollamamax config set models.manual true`. Default false. Takes effect at once.
   manual: false
 
   # pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
@@ -448,7 +449,8 @@ models:
   download_bandwidth: 0
 
   # disk_reserve_bytes is the disk space that the cluster keeps free. It refuses a replica that would need it. Only `ollama pull`
-  # may use it, on the entry node. Default 1 GiB. Takes effect at once.
+  # may use it, on the entry node. The machine's owner can also set this with
+  # `ollamamax config set models.disk_reserve_bytes 50GB`. Default 1 GiB. Takes effect at once.
   disk_reserve_bytes: 1073741824
 
   # scoring_copies lets the node put a rewritten copy of a reranker into Ollama at its first request, which takes as much disk space

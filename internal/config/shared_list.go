@@ -142,7 +142,7 @@ func notSharedError(name string) error {
 		return fmt.Errorf("%s is a section: name one of its settings", name)
 	}
 	if IsOwnerSetting(name) {
-		return fmt.Errorf("%s can be set only by a machine's owner, with `ollamamax config set` on that machine", name)
+		return fmt.Errorf("%s can be set only by a machine's owner, with `ollamamax config set NAME VALUE` on that machine", name)
 	}
 	return fmt.Errorf("%s can be set only in a node's configuration file", name)
 }

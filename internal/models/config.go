@@ -23,7 +23,8 @@ type Config struct {
 	// immediately. Default 10m.
 	RepairAfter time.Duration `yaml:"repair_after"`
 	// Manual keeps the cluster from adding, replacing or deleting models on this node, even for a repair or an update. Only
-	// commands that are sent to this node change them. It still serves its models, and other nodes can copy them. Default false.
+	// commands that are sent to this node change them. It still serves its models, and other nodes can copy them.
+	// The machine's owner can also set this with `ollamamax config set models.manual true`. Default false.
 	Manual bool `yaml:"manual"`
 	// Pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
 	// Remove a model from the list before you delete it. Default none.
@@ -44,7 +45,8 @@ type Config struct {
 	// 40Mbit/s. The nodes that are downloading share it evenly. Default 0: no limit.
 	DownloadBandwidth int64 `yaml:"download_bandwidth"`
 	// DiskReserveBytes is the disk space that the cluster keeps free. It refuses a replica that would need it. Only `ollama pull`
-	// may use it, on the entry node. Default 1 GiB.
+	// may use it, on the entry node. The machine's owner can also set this with
+	// `ollamamax config set models.disk_reserve_bytes 50GB`. Default 1 GiB.
 	DiskReserveBytes int64 `yaml:"disk_reserve_bytes"`
 	// ScoringCopies lets the node put a rewritten copy of a reranker into Ollama at its first request, which takes as much disk space
 	// as the model. With false, the copies are deleted, and only Qwen3 rerankers without a head work on this node. Default true.
