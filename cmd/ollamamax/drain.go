@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"time"
@@ -27,7 +28,7 @@ func drainCommand() *cobra.Command {
 		if replicate {
 			return "", usageError{errors.New("--for frees the node at once, and --copy replicates first: use only one of the two")}
 		}
-		return drainFor(ctx, c, args, period)
+		return drainFor(ctx, cmd.ErrOrStderr(), c, args, period)
 	})
 
 	// With --for, the NODE is optional.
@@ -46,11 +47,13 @@ func drainCommand() *cobra.Command {
 }
 
 // drainFor drains the node in args, or else the entry node, for a limited time. The API calls that a reservation.
-func drainFor(ctx context.Context, c *api.Client, args []string, period string) (string, error) {
+func drainFor(ctx context.Context, warnings io.Writer, c *api.Client, args []string, period string) (string, error) {
 	node, err := namedOrEntryNode(ctx, c, args)
 	if err != nil {
 		return "", err
 	}
+
+	warnOfOnlyReplicas(ctx, warnings, c, node)
 
 	var n cluster.Node
 	err = c.Call(ctx, http.MethodPost, "/api/v1/nodes/"+url.PathEscape(node)+"/reserve", api.Reservation{For: period}, &n)

@@ -30,6 +30,7 @@ func modelCommands() []*cobra.Command {
 		loadCommand(),
 		stopCommand(),
 		transfersCommand(),
+		cancelCommand(),
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -16,22 +17,26 @@ import (
 
 func plansCommand() *cobra.Command {
 	cmd := listCommand("plans", "Show the repairs and replica changes that the cluster runs or proposes", "/api/v1/plans", printPlans)
-	decide := func(use, short, verb, done string) *cobra.Command {
-		return actionCommand(use, short, 1, "one ID from `ollamamax plans`",
-			func(ctx context.Context, c *api.Client, args []string) (string, error) {
-				_, err := c.Do(ctx, http.MethodPost, "/api/v1/plans/"+url.PathEscape(args[0])+"/"+verb, nil)
-				return done, err
-			})
-	}
-
+	const oneID = "one ID from `ollamamax plans`"
 	cmd.AddCommand(
-		decide("approve ID", "Approve a proposed plan", "approve", "approved; `ollamamax plans` shows its progress"),
-		decide("cancel ID",
+		actionCommand("approve ID", "Approve a proposed plan", 1, oneID, approvePlan),
+		actionCommand("cancel ID",
 			"Reject a proposed plan, stop a replication, or resume routing to a node that self-healing has paused; "+
 				"a restart or reload in progress still completes",
-			"cancel", "cancelled; the cluster will not try this again for an hour"),
+			1, oneID, cancelPlan),
 	)
 	return cmd
+}
+
+func approvePlan(ctx context.Context, c *api.Client, args []string) (string, error) {
+	_, err := c.Do(ctx, http.MethodPost, "/api/v1/plans/"+url.PathEscape(args[0])+"/approve", nil)
+	return "approved; `ollamamax plans` shows its progress", err
+}
+
+func cancelPlan(ctx context.Context, c *api.Client, args []string) (string, error) {
+	var done api.CancelledPlan
+	err := c.Call(ctx, http.MethodPost, "/api/v1/plans/"+url.PathEscape(args[0])+"/cancel", nil, &done)
+	return cmp.Or(done.Message, "cancelled; the cluster will not try this again for an hour"), err
 }
 
 func printPlans(w *tabwriter.Writer, l api.Plans) {

@@ -210,7 +210,7 @@ async function copy() {
   await link('All models')
   const here = async () => (await (await fetch(closet + '/api/v1/nodes/closet')).json()).models?.map((m) => m.name).sort() || []
   assert.deepEqual(await here(), ['third:latest'], 'nothing is copied by itself')
-  await button('Replicate').click()
+  await button(/^Replicate \d/).click()
   for (const name of ['sentence', 'embed']) await text('2 of 2', row(name, '.matrix'))
   await expect.poll(here).toEqual(['embed:latest', 'sentence:latest', 'third:latest'])
   await expect(page.locator('.only'), 'the warning is gone').toHaveCount(0)
@@ -231,7 +231,7 @@ async function replicas() {
   await check('add-replica')
   await button('Add replica of embed on closet').click()
   await text('ollamamax place embed --also closet', dialog)
-  await button('Add replica', dialog).click()
+  await button(/^Copy \d/, dialog).click()
   await text('2 of 2', row('embed', '.matrix'))
 
   await link('embed')

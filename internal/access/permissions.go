@@ -81,6 +81,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"GET /api/v1/models/{model}/fit":         cluster.RoleOperator, // it may ask a registry
 	"POST /api/v1/models/{model}/download":   cluster.RoleOperator,
 	"DELETE /api/v1/models/{model}/download": cluster.RoleOperator,
+	"POST /api/v1/models/{model}/cancel":     cluster.RoleOperator,
 	"GET /api/v1/updates":                    cluster.RoleOperator, // it asks registries
 	"POST /api/v1/updates":                   cluster.RoleOperator,
 	"PUT /api/v1/models/{model}/placement":   cluster.RoleOperator,

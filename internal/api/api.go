@@ -338,6 +338,8 @@ type Plan struct {
 	Since time.Time `json:"since"`
 	Ended time.Time `json:"ended,omitzero"`
 	Error string    `json:"error,omitempty"`
+
+	IsCopy bool `json:"-"` // the plan brings Model to Node
 }
 
 // Plans is the response of GET /api/v1/plans: the proposed ones first, then the running ones, then those that ended lately.

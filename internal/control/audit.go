@@ -30,6 +30,7 @@ var auditTexts = map[string]string{
 	"DELETE /api/v1/engines/{engine}":        "remove engine {engine}",
 	"POST /api/v1/models/{model}/download":   "pull {model}",
 	"DELETE /api/v1/models/{model}/download": "cancel the pull of {model}",
+	"POST /api/v1/models/{model}/cancel":     "stop copying {model}",
 	"POST /api/v1/updates":                   "update models",
 	"PUT /api/v1/models/{model}/placement":   "place {model}",
 	"DELETE /api/v1/models/{model}":          "delete {model}",

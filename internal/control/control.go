@@ -145,6 +145,8 @@ type Deps struct {
 	Transfers func(ctx context.Context) (transfers []api.Transfer, missing []string)
 	// CancelTransfer ends a transfer. It returns ErrUnknownTransfer if there is no transfer with this id.
 	CancelTransfer func(ctx context.Context, id string) error
+	// CancelCopies stops the copies of a model for good: the one to a node, or all if only is "".
+	CancelCopies func(ctx context.Context, model string, only cluster.NodeID) (api.Cancelled, error)
 
 	// Session returns a session for a caller. If pageSecret is given, the session is for the web UI's refresh cookie. It then lasts long,
 	// but can only be exchanged for new sessions, and only together with that secret.

@@ -22,6 +22,8 @@ func (c *Control) registerTransfers(routes *catalog) {
 		})
 	routes.add("GET /api/v1/transfers/{id}", does("Get a transfer").gives(200, api.Transfer{}), c.handle(c.getTransfer))
 	routes.add("DELETE /api/v1/transfers/{id}", does("Cancel a transfer").gives(204, nil), c.handle(c.cancelTransfer))
+	routes.add("POST /api/v1/models/{model}/cancel",
+		does("Stop copying or pulling a model").takes(api.Cancel{}).gives(200, api.Cancelled{}), c.handle(c.cancelCopies))
 }
 
 func (c *Control) getTransfer(r *http.Request) (int, any, error) {
@@ -46,6 +48,31 @@ func (c *Control) cancelTransfer(r *http.Request) (int, any, error) {
 		return 0, nil, ErrUnknownTransfer
 	}
 	return http.StatusNoContent, nil, c.deps.CancelTransfer(r.Context(), id)
+}
+
+func (c *Control) cancelCopies(r *http.Request) (int, any, error) {
+	name, err := modelOf(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	var request api.Cancel
+	if err := decode(r, &request); err != nil {
+		return 0, nil, err
+	}
+
+	// If the name is an alias, the copies run under the name of its model.
+	if model, err := c.resolvePull(r); err == nil && model != "" {
+		name = model
+	}
+
+	var only cluster.Member
+	if request.Node != "" {
+		if only, err = c.deps.State().Member(request.Node); err != nil {
+			return 0, nil, err
+		}
+	}
+	done, err := c.deps.CancelCopies(r.Context(), name, only.ID)
+	return http.StatusOK, done, err
 }
 
 // transfers lists the transfers of all nodes that the caller may see, oldest first.

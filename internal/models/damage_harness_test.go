@@ -26,6 +26,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+	"github.com/ollamamax/ollamamax/internal/plan"
 )
 
 // shelf is an Ollama that has files only: it pulls what it lacks, and deletes a blob with the last name that uses it.
@@ -403,6 +404,7 @@ func (w *stores) node(id cluster.NodeID, s *shelf, dataDir string, upstream http
 		Engine: s, EngineModels: func() ([]cluster.Model, bool) { return s.models(), true }, ModelsDir: s.dir,
 		Refresh: func(context.Context) {}, RefreshNode: func(context.Context, cluster.NodeID) {}, Changed: func() {},
 		CatchUp: func(context.Context) error { return nil },
+		Planner: plan.New(plan.Deps{View: func() *cluster.View { return w.viewOf(id) }}),
 		Peers:   peercall.Caller{Transport: w, Name: func(id cluster.NodeID) string { return string(id) }}, Busy: func() bool { return false },
 		Mesh: w.mesh.Node(id, mesh.Deps{Admit: func(cluster.NodeID) error { return nil }}),
 		Upstream: roundTrip(func(r *http.Request) (*http.Response, error) {

@@ -198,10 +198,15 @@ func (m *Models) runJob(ctx context.Context, j *job) {
 		}
 	}
 
+	// A cancelled job is listed until its files are gone.
+	if errors.Is(err, ErrCancelled) {
+		m.discardDownload(ctx, j)
+	}
+
 	m.mu.Lock()
 	delete(m.jobs, j.target)
 	j.err = err
-	if errors.Is(err, supply.ErrUndesired) || errors.Is(err, ErrCancelled) {
+	if errors.Is(err, supply.ErrUndesired) {
 		m.paused[j.digest] = time.Now()
 	}
 	m.mu.Unlock()
@@ -212,7 +217,7 @@ func (m *Models) runJob(ctx context.Context, j *job) {
 	switch {
 	case err == nil:
 		m.deps.Log.Info("model fetched", attrs...)
-	case errors.Is(err, supply.ErrUndesired):
+	case errors.Is(err, supply.ErrUndesired) || errors.Is(err, ErrCancelled):
 		m.deps.Log.Info("stopped fetching a model", attrs...)
 	default:
 		m.deps.Log.Warn("cannot fetch a model", attrs...)
@@ -294,11 +299,12 @@ func (m *Models) leaveJob(j *job) {
 	j.stop(supply.ErrUndesired)
 }
 
-// cancelUndesired cancels a job that nobody waits for. If the model is still desired on this node, the job continues: the leader that asked
+// cancelUndesired cancels a job that nobody waits for. If the placement still needs the replica, the job continues: the leader that asked
 // for it is lost, and the next leader relies on the job.
 func (m *Models) cancelUndesired(j *job) {
 	desired, isDesired := m.deps.State().DesiredModel(j.name)
-	isDesiredHere := isDesired && desired.Digest == j.digest && allowsNode(desired, m.deps.Self)
+	isDesired = isDesired && desired.Digest == j.digest
+	isNeedless := isDesired && m.deps.Planner.IsNeedless(desired, m.deps.Self)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -307,11 +313,14 @@ func (m *Models) cancelUndesired(j *job) {
 		return
 	}
 
-	if isDesiredHere {
+	switch {
+	case isNeedless && desired.Version > j.version:
+		j.stop(ErrCancelled)
+	case isDesired && allowsNode(desired, m.deps.Self):
 		time.AfterFunc(linger, func() { m.cancelUndesired(j) })
-		return
+	default:
+		j.stop(supply.ErrUndesired)
 	}
-	j.stop(supply.ErrUndesired)
 }
 
 // allowsNode reports whether a model's list of nodes includes a node. An empty list includes all.

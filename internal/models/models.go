@@ -70,6 +70,7 @@ type Deps struct {
 	// Without returns the change to a placement that keeps a node's removed replica from coming back; nil if none is needed. Possible is
 	// false if the placement allows none of the other replicas.
 	Without func(w cluster.Desired, id cluster.NodeID) (change *cluster.Place, possible bool)
+	Planner Planner
 	// FetchOn and RemoveOn have the leader fetch or remove a model on another node, and return when that is done. to
 	// receives progress records.
 	FetchOn  func(ctx context.Context, id cluster.NodeID, req FetchRequest, to func(record []byte) error) error

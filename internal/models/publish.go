@@ -153,7 +153,7 @@ func (m *Models) sweep(now time.Time) {
 	m.undos.keep(m.isDownloading)
 
 	paused := m.pausedModels(now)
-	expected := m.expectedBlobs(paused)
+	expected := m.blobsOfAll(m.expectedModels(paused))
 	needsBlob := func(digest string) bool { return expected[digest] || m.isRepairing(digest) }
 	if err := m.spool.Sweep(now, keepUnused, needsBlob); err != nil {
 		m.deps.Log.Warn("cannot delete blobs from the spool", "err", err)
@@ -185,9 +185,9 @@ func (m *Models) pausedModels(now time.Time) map[string]bool {
 	return models
 }
 
-// expectedBlobs returns the blobs of the models that are paused or being fetched, and of those that may come here because too few nodes
+// expectedModels returns the digests of the models that are paused or being fetched, and of those that may come here because too few nodes
 // hold them.
-func (m *Models) expectedBlobs(paused map[string]bool) map[string]bool {
+func (m *Models) expectedModels(paused map[string]bool) map[string]bool {
 	models := maps.Clone(paused)
 	m.mu.Lock()
 	for fetched := range m.jobs {
@@ -213,7 +213,11 @@ func (m *Models) expectedBlobs(paused map[string]bool) map[string]bool {
 			models[desired.Digest] = true
 		}
 	}
+	return models
+}
 
+// blobsOfAll returns the blobs of the models with the given digests.
+func (m *Models) blobsOfAll(models map[string]bool) map[string]bool {
 	blobs := map[string]bool{}
 	for digest := range models {
 		model, _ := m.stock.Model(digest)

@@ -36,6 +36,8 @@ type Transfer struct {
 	Upstream bool          `json:"Upstream"` // some of it comes from the registry
 	Sources  []Source      `json:"Sources"`
 	Since    time.Time     `json:"Since"`
+	// Discards says that the node deletes the partial files if the transfer is cancelled. Nodes up to 0.9.0 keep them for a day.
+	Discards bool `json:"Discards"`
 }
 
 // Source is a node from which a Transfer gets something.
@@ -70,6 +72,8 @@ func (m *Models) transfer(j *job) Transfer {
 		Since:   j.since,
 		Waiting: !j.started,
 		Repair:  m.repairs.deletes(j.digest),
+
+		Discards: true,
 	}
 
 	// The blobs that the engine had from the start count as transferred.
@@ -156,6 +160,11 @@ func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer strin
 	}
 
 	if desired, ok := m.deps.State().DesiredModel(name); ok && desired.Digest == all[i].Digest {
+		if isCopy := countReplicas(m.deps.View(), name, desired.Digest) > 0; isCopy {
+			_, err := m.CancelCopies(ctx, name, id)
+			return err
+		}
+
 		command := matchExistingReplicas(m.deps.View(), desired)
 		command.At = time.Now()
 		if err := m.deps.Apply(ctx, command); err != nil {
@@ -163,11 +172,7 @@ func (m *Models) CancelOn(ctx context.Context, id cluster.NodeID, transfer strin
 		}
 	}
 
-	if id == m.deps.Self {
-		m.Cancel(transfer)
-		return nil
-	}
-	return m.deps.Peers.Call(ctx, id, http.MethodDelete, transfersPath+"/"+transfer, nil, &FetchRequest{})
+	return m.cancelTransferOn(ctx, id, transfer)
 }
 
 // matchExistingReplicas returns the command that makes a model's desired state match its existing replicas, so that nothing more is

@@ -197,6 +197,7 @@ func (n *Node) controlDeps(registry *prometheus.Registry) control.Deps {
 		Delete:           n.deleteModel,
 		Transfers:        n.models.AllTransfers,
 		CancelTransfer:   n.cancelTransfer,
+		CancelCopies:     n.cancelCopies,
 		InRegistry:       n.models.InRegistry,
 		Room:             modelCapacity{n},
 		CancelAt:         n.cancelAt,

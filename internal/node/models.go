@@ -70,6 +70,7 @@ func (n *Node) openModels() (err error) {
 		Supported: n.member.Supported,
 		Place:     n.plan.Place,
 		Without:   n.plan.Without,
+		Planner:   n.plan,
 		IsAlias:   func(name string) bool { return n.scheduler.Resolve(name) != nil },
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r models.FetchRequest, progress func([]byte) error) error {
 			fetch := placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}
@@ -411,6 +412,17 @@ func (n *Node) evacuate(ctx context.Context, from cluster.NodeID, held []cluster
 }
 
 func (n *Node) nameOf(id cluster.NodeID) string { return n.View().NameOrID(id) }
+
+// cancelCopies stops the copies of a model to one node, or to all if only is "".
+func (n *Node) cancelCopies(ctx context.Context, name string, only cluster.NodeID) (api.Cancelled, error) {
+	if err := n.member.Check(); err != nil {
+		return api.Cancelled{}, err
+	}
+
+	n.wakeVoters(ctx)
+	done, err := n.models.CancelCopies(ctx, name, only)
+	return done, n.member.SpreadAfter(ctx, err)
+}
 
 func (n *Node) cancelTransfer(ctx context.Context, id string) error {
 	err := n.models.CancelTransfer(ctx, id)

@@ -64,6 +64,8 @@ func (p *Planner) Described(ctx context.Context) ([]api.Plan, error) {
 			Since: e.Since,
 			Ended: e.Ended,
 			Error: e.Error,
+
+			IsCopy: e.Kind == placement.Fetch,
 		}
 
 		node := view.Node(e.Node)

@@ -80,6 +80,9 @@ type run struct {
 	progress *progress.Progress
 	done     chan struct{}
 	err      error // valid once done is closed
+
+	version  uint64    // of the State when the run began
+	neededAt time.Time // when its placement last had a use for it; see cancelNeedless
 }
 
 // pause returns how long to wait before the step may run again. Repeated loads back off like failures, because an engine with too little
@@ -184,6 +187,8 @@ func (e *executor) begin(s Step) *run {
 
 	ctx, cancel := context.WithCancelCause(e.ctx)
 	r := &run{step: s, cancel: cancel, progress: progress.New(), done: make(chan struct{})}
+	r.version = e.deps.State().Version
+	r.neededAt = time.Now()
 	a.step = s
 	a.run = r
 	a.began = time.Now()
@@ -205,7 +210,10 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	s := r.step
 
 	undesired := errors.Is(err, errUndesired) || errors.Is(context.Cause(ctx), errUndesired)
+	isNeedless := err != nil && errors.Is(context.Cause(ctx), errNeedless)
 	switch {
+	case isNeedless:
+		r.err = errNeedless
 	case err != nil && undesired:
 		r.err = errUndesired
 	case err != nil && errors.Is(context.Cause(ctx), errCancelled):
@@ -223,7 +231,7 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	a.ended = time.Now()
 	a.err = r.err
 	switch {
-	case undesired:
+	case undesired || isNeedless:
 		// The step has not failed, so the next one needs no backoff.
 		delete(e.last, s.target())
 	case isPostponed:
@@ -242,7 +250,7 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	}
 	e.mu.Unlock()
 
-	hasFailed := err != nil && !undesired && !isPostponed
+	hasFailed := err != nil && !undesired && !isPostponed && !errors.Is(err, cluster.ErrChanged)
 	if hasFailed && ctx.Err() == nil {
 		what := "cannot change a node's models; will retry"
 		if s.Kind == Treat {

@@ -92,7 +92,8 @@ func (e *executor) list() []Entry {
 		case a.run != nil:
 			entry.State = Running
 			entry.Ended = time.Time{}
-		case errors.Is(a.err, errCancelled):
+		case errors.Is(a.err, cluster.ErrChanged):
+			// A user has cancelled the step here, or its transfer on the node.
 			entry.State = Cancelled
 		case a.err != nil:
 			entry.State = Failed

@@ -83,6 +83,7 @@ func (p *Planner) Lead(ctx context.Context) error {
 		}
 
 		steps.cancelUndesired()
+		steps.cancelNeedless(time.Now())
 		p.reconcile(steps, seen)
 		p.startRemedies(steps)
 	}

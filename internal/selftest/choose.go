@@ -68,6 +68,34 @@ func (t *Tester) candidates(asked string) ([]string, error) {
 	}), nil
 }
 
+// preferShared moves the models to the front that two nodes can run now without evicting another. The failover check needs such a model.
+func (r *run) preferShared(ctx context.Context, models []string) {
+	nodes := map[string]int{}
+	for _, n := range r.View().Nodes {
+		s := &subject{Target: n.Main()}
+		if !s.Serves() {
+			continue
+		}
+
+		isInUse := r.hasModelInUse(ctx, s)
+		for _, model := range models {
+			held, has := s.Model(model)
+			_, loaded := s.LoadedModel(model)
+			if has && (loaded || (s.hasRoomFor(held) && !isInUse)) {
+				nodes[model]++
+			}
+		}
+	}
+
+	rank := func(model string) int {
+		if nodes[model] >= 2 {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(models, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
+}
+
 // isTestable reports whether a model generates text, and is neither split nor in the cloud.
 func (t *Tester) isTestable(m cluster.Model) bool {
 	return t.Generates(m) && m.Spread == "" && m.RemoteHost() == ""

@@ -93,6 +93,7 @@ func (t *Tester) Run(ctx context.Context, model, remoteAddr string, progress fun
 	defer stop(nil)
 	r := &run{Tester: t, remoteAddr: remoteAddr, stop: stop, progress: progress}
 	r.earlier, _ = t.Requests(ctx, true, true)
+	r.preferShared(ctx, models)
 
 	for _, n := range t.View().Nodes {
 		r.testNode(ctx, n, models, model != "")

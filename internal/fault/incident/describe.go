@@ -22,8 +22,10 @@ func (f *finding) describe(facts Facts) {
 	w := vocabulary[f.Class]
 	if !facts.View.Quorum {
 		w.advice = cmp.Or(withoutQuorum[f.Class], w.advice)
-		if f.Class == cluster.NodeDead {
-			w.cluster = "Its requests fail over to other nodes with the same models"
+	}
+	if f.Class == cluster.NodeDead && facts.View.Quorum {
+		if replaced := f.replacedModels(facts); len(replaced) > 0 {
+			w.cluster += ", and its replicas of " + listNames(replaced, shortName) + " are replaced after {repair} if another node has room"
 		}
 	}
 

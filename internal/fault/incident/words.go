@@ -27,7 +27,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		severity: cluster.Critical,
 		what:     "{machine} stopped responding",
 		cause:    "It has lost power or its network connection, or it has frozen",
-		cluster:  "Its requests fail over to other nodes with the same models, and its replicas are replaced after {repair}",
+		cluster:  "Its requests fail over to other nodes with the same models",
 		advice:   "Check its power and network connection, or run `ollamamax remove {machine}` if it is gone for good",
 	},
 	cluster.Partition: {
@@ -113,7 +113,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		severity: cluster.Critical,
 		what:     "A disk on {machine} is reporting errors",
 		cause:    "The disk may be about to fail",
-		cluster:  "Corrupted model files are replaced with intact ones from other nodes",
+		cluster:  "A corrupted model file is replaced if another node or the model's registry has an intact one",
 		advice: "Back up what you need from {machine} and replace the disk; " +
 			"until then, `ollamamax drain {machine}` keeps requests away from it",
 	},

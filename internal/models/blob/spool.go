@@ -245,6 +245,14 @@ func (s *Spool) Use(digest string) (done func()) {
 	}
 }
 
+// InUse reports whether a caller of Use still needs a blob.
+func (s *Spool) InUse(digest string) bool {
+	s.usesMu.Lock()
+	defer s.usesMu.Unlock()
+	u := s.uses[digest]
+	return u != nil && u.count > 0
+}
+
 // usageOf returns the entry of a blob in s.uses, and creates it if needed. The caller holds s.usesMu.
 func (s *Spool) usageOf(digest string) *usage {
 	u := s.uses[digest]

@@ -11,6 +11,7 @@ import { cell } from './views.js';
 import { coming, sizeOf, typed } from './model-parts.js';
 import { button } from './forms.js';
 import { canDelete, deleteModel } from './delete-model.js';
+import { copyProgress, stopButton } from './copying.js';
 import { pullOf, pullProgress } from './pulling.js';
 import { shortage } from './shortage.js';
 import { addReplica, canAdd, editPreload, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
@@ -137,7 +138,7 @@ function replicaRow(m, r) {
 const vacantRow = (m, n) => h('tr', { 'data-key': n.name }, nodeHeader(n.name, n.name),
   h('td', { class: 'dim' }, coming(m, n) ? cell({ name: m.name, replicas: [] }, n) : 'No replica'),
   h('td', { class: 'opt' }, '–'), h('td', { class: 'opt' }, '–'),
-  h('td', { class: 'num' }, canAdd(m, n) && button('Add replica', () => addReplica(m, n), 'on ' + n.name)));
+  h('td', { class: 'num' }, canAdd(m, n) && button('Add replica', () => addReplica(m, n), 'on ' + n.name), stopButton(m, n.name)));
 
 /** @type {(m: Model) => HTMLElement | false} */
 function replicaTable(m) {
@@ -151,7 +152,7 @@ function replicaTable(m) {
 /** @type {(m: Model) => HTMLElement | false | undefined} */
 const warning = m => m.only_copy && h('div', { class: 'banner only' }, sign('look'),
   h('p', {}, h('b', {}, 'This model has only one replica.'), ` It is unavailable while ${m.replicas[0].node} is offline.`),
-  may('operator') && button('Replicate', () => replicateOnce([m])));
+  may('operator') && button(`Replicate ${size(sizeOf(m))}`, () => replicateOnce([m])));
 
 /** The page of one model. @type {(m: Model) => unknown[]} */
 export function model(m) {
@@ -159,7 +160,7 @@ export function model(m) {
   const texts = [['Default options', shown?.parameters], ['System prompt', shown?.system], ['Template', shown?.template], ['License', shown?.license]];
   const crumb = h('p', { class: 'crumb' }, h('a', { href: '#/models' }, 'All models'));
   return [
-    h('div', { class: 'head' }, h('div', {}, crumb, h('h1', {}, tag(m.name)), pullProgress(m)), actions(m)), looking(),
+    h('div', { class: 'head' }, h('div', {}, crumb, h('h1', {}, tag(m.name)), pullProgress(m), copyProgress(m)), actions(m)), looking(),
     facts(m, shown || {}), !shown && h('p', { class: 'dim' }, problem || 'Loading details…'), warning(m),
     shortage([m]), keptNotices(m), replicaTable(m),
     h('div', { class: 'texts', 'data-key': 'texts ' + m.name }, texts.filter(([, text]) => text).map(([name, text]) =>

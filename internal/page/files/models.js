@@ -14,8 +14,9 @@ import { fitOf, fitSection } from './fit.js';
 import { checkForUpdates } from './update.js';
 import { button } from './forms.js';
 import { deleteModel, freed } from './delete-model.js';
+import { copyProgress } from './copying.js';
 import { failedPulls, pullProgress } from './pulling.js';
-import { available, shortage } from './shortage.js';
+import { available, isUnavailable, shortage } from './shortage.js';
 import { forgetSuggestions, suggestions } from './suggestions.js';
 import { aliasSection } from './aliases.js';
 
@@ -116,11 +117,11 @@ function onlyCopies(list) {
   const only = list.filter(m => m.only_copy), one = only.length === 1;
   const title = one ? `Only ${only[0].replicas[0].node} has ${tag(only[0].name)}.` : `${only.length} models have only one replica.`;
   const risk = one ? 'The model is unavailable while that node is offline.' : 'Each is unavailable while its node is offline.';
-  const cost = ` ${one ? 'A second replica takes' : 'Second replicas take'} ${size(sum(only, sizeOf))}`;
-  const onWideScreens = (/** @type {string} */ text) => h('span', { class: 'long' }, text);
+  const cost = ` ${one ? 'A second replica takes' : 'Second replicas take'} disk space, but no download.`;
+  const label = `Replicate ${size(sum(only, sizeOf))}`;
   return only.length > 0 && h('div', { class: 'banner only', 'data-key': 'only' }, sign('look'),
-    h('p', {}, h('b', {}, title), ' ', onWideScreens(risk), cost, onWideScreens(' of disk space and no download'), '.'),
-    may('operator') && h('button', { type: 'button', onclick: () => replicateOnce(only) }, 'Replicate'));
+    h('p', {}, h('b', {}, title), ' ', h('span', { class: 'long' }, risk, cost)),
+    may('operator') && h('button', { type: 'button', onclick: () => replicateOnce(only) }, label));
 }
 
 /** @type {(n: Machine) => string | false} */
@@ -154,7 +155,8 @@ function copies(m, all) {
   const count = [h('b', {}, elsewhere ? '–' : has), wanted > 0 && ` of ${wanted}`];
   const edit = may('operator') && m.replicas.length > 0
     && h('button', { type: 'button', class: 'plain count', title: 'Set replicas and preloading', onclick: () => editReplicas(m) }, count);
-  return h('td', { class: 'num' }, few || m.only_copy && sign('look', 'only one replica'), ' ', edit || count);
+  const none = isUnavailable(m) && sign('look', 'no replica is available');
+  return h('td', { class: 'num' }, none || few || m.only_copy && sign('look', 'only one replica'), ' ', edit || count);
 }
 
 /** @type {(m: Model, all: Machine[]) => HTMLElement} */
@@ -168,7 +170,7 @@ function row(m, all) {
   return h('tr', { 'data-key': m.name },
     h('th', { scope: 'row' }, link(m), m.reranker && h('small', {}, 'reranker'), m.conflict && h('small', {}, 'differs between nodes'),
       m.wanted?.preload && h('small', {}, 'preloaded'), m.replicas.map(r => r.spread && h('small', {}, r.spread)),
-      onPhone, pullProgress(m)),
+      onPhone, pullProgress(m), copyProgress(m)),
     h('td', { class: 'num dim opt' }, held && size(sizeOf(m))),
     all.length > most ? h('td', {}, names()) : all.map(n => place(m, n)),
     !isSingleNode() && copies(m, all),

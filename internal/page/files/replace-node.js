@@ -1,11 +1,11 @@
 // @ts-check
 // What the removal of a node means for the placements that name it, and the dialog that names another node instead.
-import { tag } from './parts.js';
+import { size, tag } from './parts.js';
 import { now, call } from './feed.js';
 import { nodes, dead } from './members.js';
 import { usesGPU } from './hardware.js';
 import { choice, fillIn } from './forms.js';
-import { path, typed } from './model-parts.js';
+import { path, sizeOf, typed } from './model-parts.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -48,7 +48,7 @@ export function offerReplacement(removed, losses) {
     yes: 'Replace replicas',
     text: [`These models were placed on ${removed} by name. Choose the node that takes its place.`],
     fields: offers.map(({ model, candidates }, i) =>
-      choice(tag(model.name), String(i), [...candidates.map(option), ['', 'No replacement']])),
+      choice(`${tag(model.name)} (${size(sizeOf(model))})`, String(i), [...candidates.map(option), ['', 'No replacement']])),
     same: values => chosen(values).map(({ model, named }) => `ollamamax place ${typed(model)} --nodes ${named.join(',')}`).join('; '),
     run: async values => {
       const changes = chosen(values);

@@ -51,7 +51,7 @@ export function canAdd(m, n) {
 
 /** @type {(m: Model, n: Machine) => void} */
 export const addReplica = (m, n) => ask({
-  title: `Add a replica of ${tag(m.name)} on ${n.name}?`, yes: 'Add replica',
+  title: `Add a replica of ${tag(m.name)} on ${n.name}?`, yes: `Copy ${size(sizeOf(m))}`,
   same: `ollamamax place ${typed(m)} --also ${n.name}`,
   text: `The model is copied from another node, not pulled from the internet. It takes ${size(sizeOf(m))} of disk space on ${n.name}.`,
   run: () => place(m, { also: [n.name] }, `Replicating ${tag(m.name)} to ${n.name}.`),
@@ -59,7 +59,7 @@ export const addReplica = (m, n) => ask({
 
 /** @type {(list: Model[], node: string) => void} */
 export const addReplicas = (list, node) => ask({
-  title: `Copy ${plural(list.length, 'model')} to ${node}?`, yes: 'Copy',
+  title: `Copy ${plural(list.length, 'model')} to ${node}?`, yes: `Copy ${size(sum(list, sizeOf))}`,
   same: `ollamamax place ${list.map(typed).join(' ')} --also ${node}`,
   text: [`${node} gets ${list.map(m => tag(m.name)).join(', ')} from the other nodes, not from the internet.`,
     `That takes up to ${size(sum(list, sizeOf))} of its disk space.`],
@@ -89,7 +89,7 @@ export function editReplicas(m) {
   };
   fillIn({
     title: `Replicas of ${tag(m.name)}`, yes: 'Save', same,
-    text: ['The cluster adds or removes replicas until it has this many, and replaces any that are lost. '
+    text: ['The cluster adds or removes replicas until it has this many, and replaces a lost one if another node has room. '
       + `Each takes ${size(sizeOf(m))} of disk space. `
       + 'An original or a pulled model is never removed automatically.'],
     fields: [choice('Desired replicas', 'replicas', options, before),

@@ -2,7 +2,8 @@
 // The warning that models have too few replicas because nodes are offline.
 import { h, sign, tag } from './parts.js';
 import { may } from './feed.js';
-import { isAway, nodes } from './members.js';
+import { dead, isAway, nodes } from './members.js';
+import { holders } from './engines.js';
 import { link } from './model-parts.js';
 
 /**
@@ -18,6 +19,12 @@ const isLost = r => r.condition === 'dead' && !nodes().some(n => n.name === r.no
 /** @type {(m: Model) => number} */
 export const available = m => m.replicas.filter(r => !isLost(r)).length;
 
+/** A sleeping node is woken for a request, so its replica counts. @type {(r: Replica) => boolean} */
+const isLive = r => !r.down && (r.condition !== 'dead' || Boolean(r.asleep));
+
+/** @type {(m: Model) => boolean} */
+export const isUnavailable = m => m.replicas.length > 0 && !holders(m).some(isLive);
+
 /** A model that should be on every node lacks nothing while two nodes have it. @type {(m: Model) => boolean} */
 function isShort(m) {
   const desired = m.wanted?.replicas === 'all' ? Math.min(2, nodes().length) : m.wanted?.replicas || 1;
@@ -30,9 +37,17 @@ const withCommas = items => items.map((item, i) => [i > 0 && ', ', item]);
 /** @type {(m: Model) => unknown[]} */
 const remaining = m => [link(m), ` (${available(m) || 'none'} left)`];
 
+/** Whether an online node without the model is allowed to get it. @type {(m: Model) => boolean} */
+function hasSpareNode(m) {
+  const allowed = m.wanted?.nodes || [];
+  const canReceive = (/** @type {import('./model.js').Machine} */ n) => !dead(n) && Boolean(n.engine) && !n.manual_models;
+  const spare = nodes().filter(n => canReceive(n) && !m.replicas.some(r => r.node === n.name));
+  return m.wanted?.replicas !== 'all' && spare.some(n => allowed.length === 0 || allowed.includes(n.name));
+}
+
 /** @type {(short: Model[], offline: string[]) => unknown} */
 function remedy(short, offline) {
-  const isRepairable = short.some(m => m.wanted && available(m) > 0);
+  const isRepairable = short.some(m => m.wanted && available(m) > 0 && hasSpareNode(m));
   if (!isRepairable) return false;
   const links = offline.map(name => h('a', { href: '#/nodes/' + encodeURIComponent(name) }, 'remove ' + name));
   return [

@@ -18,7 +18,7 @@ func (a Action) Repairs() bool { return a.Kind == Fetch && a.Why != whyFaster &&
 // copyToBetterGPU plans to copy a model in use to a clearly better GPU. A later plan removes the slowest replica as a surplus, unless
 // all of them have a reason to stay.
 func (p *planner) copyToBetterGPU(model string, desired cluster.Desired) {
-	if !p.mayCopyNow(model, desired) {
+	if !p.mayCopyNow(model, desired) || !p.inUse(model) {
 		return
 	}
 	if n := p.betterNode(model, desired); n != nil {
@@ -26,9 +26,9 @@ func (p *planner) copyToBetterGPU(model string, desired cluster.Desired) {
 	}
 }
 
-// betterNode returns the node that should get a replica because of its GPU, or nil if there is none.
+// betterNode returns the node that should get a replica because of its GPU once the model is in use, or nil if there is none.
 func (p *planner) betterNode(model string, desired cluster.Desired) *cluster.Node {
-	if desired.Pin || desired.Split || !p.inUse(model) {
+	if desired.Pin || desired.Split {
 		return nil
 	}
 	all := p.candidates(model, desired)

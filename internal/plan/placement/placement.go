@@ -106,6 +106,8 @@ type Input struct {
 	// Down has the time since which each node's engine has not been ready. The replicas there count as long as those of an
 	// unreachable node. Without an entry, the engine has just stopped.
 	Down map[cluster.NodeID]time.Time
+
+	ignored map[target]bool // fetches that nodes still report, but that are being stopped
 }
 
 // Plan returns the actions that are needed now, the most urgent first. The plan is empty if every model is in its desired state, or if

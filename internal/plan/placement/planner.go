@@ -99,7 +99,9 @@ func newPlanner(cfg Config, in Input) *planner {
 			continue
 		}
 		for _, f := range n.Fetches {
-			p.countAction(Action{Kind: Fetch, Node: n.ID, Name: f.Name, Digest: f.Digest})
+			if a := (Action{Kind: Fetch, Node: n.ID, Name: f.Name, Digest: f.Digest}); !in.ignored[targetOf(a)] {
+				p.countAction(a)
+			}
 		}
 	}
 
