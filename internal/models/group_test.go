@@ -198,7 +198,7 @@ func (g *group) open(n *member) {
 	})
 	m, err := Open(g.cfg, Deps{
 		Log: log, DataDir: n.data, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Place: n.askLeader, Without: n.plan.Without,
-		Loader: loaderFor(view, n), Planner: n.plan,
+		Loader: loaderFor(view, n), Planner: n.plan, Busy: func() bool { return false },
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r FetchRequest, to func([]byte) error) error {
 			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}, Manifest: r.From}, to)
 		},
