@@ -6,6 +6,7 @@ import { nodes, dead } from './members.js';
 import { button, choice, fillIn, tick } from './forms.js';
 import { coming, path, sizeOf, typed } from './model-parts.js';
 import { freed } from './delete-model.js';
+import { isUnavailable } from './shortage.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -46,7 +47,7 @@ export const keptNotices = m => keptOf(m).map(k => h('div', { class: 'banner onl
 /** Whether this user can add a replica on a node now. @type {(m: Model, n: Machine) => boolean} */
 export function canAdd(m, n) {
   const missing = m.replicas.length > 0 && !m.replicas.some(r => r.node === n.name) && !coming(m, n);
-  return may('operator') && missing && !dead(n) && Boolean(n.engine);
+  return may('operator') && missing && !isUnavailable(m) && !dead(n) && Boolean(n.engine);
 }
 
 /** @type {(m: Model, n: Machine) => void} */
