@@ -46,7 +46,8 @@ func (m *Models) discardDownload(ctx context.Context, j *job) {
 	}
 
 	for _, b := range model.Blobs {
-		if needed[b.Digest] || m.isRepairing(b.Digest) || m.supplier.Has(b.Digest) || m.spool.InUse(b.Digest) {
+		isInUse := m.supplier.Has(b.Digest) || m.spool.InUse(b.Digest)
+		if isInUse || needed[b.Digest] || m.isRepairing(b.Digest) {
 			continue
 		}
 		if err := m.spool.Remove(b.Digest); err != nil {

@@ -135,7 +135,8 @@ func (c *cancellation) endsPull(only cluster.NodeID) bool {
 
 	// An update cannot leave out one node.
 	isUpdate := len(c.m.deps.View().Replicas(c.name)) > 0
-	return only == "" || (len(c.stopped) > 0 && (isUpdate || len(c.continuing) == 0))
+	othersGoOn := !isUpdate && len(c.continuing) > 0
+	return only == "" || (len(c.stopped) > 0 && !othersGoOn)
 }
 
 // changePlacement commits the placement that leaves out the stopped nodes. If there is no such placement, the cluster stops managing the
@@ -145,7 +146,8 @@ func (c *cancellation) changePlacement(ctx context.Context) error {
 		return nil
 	}
 
-	next, isPossible := c.before, true
+	next := c.before
+	isPossible := true
 	if stopped := c.gettingDesired(c.stopped); len(stopped) > 0 {
 		next, isPossible = c.m.deps.Planner.Halt(c.before, stopped, c.gettingDesired(c.continuing))
 	}

@@ -135,3 +135,44 @@ func TestALowerPlacementStopsTheCopiesThatItDoesNotNeed(t *testing.T) {
 		})
 	}
 }
+
+func TestACancelKeepsTheFilesThatAStoppedPullCanResume(t *testing.T) {
+	withCopies(t, threeReplicas, func(t *testing.T, g *group, a, b, c *member) {
+		// The model twin has the same weights as m. Its user leaves after a second.
+		twin := g.publish("twin", some(8<<20, 5), some(300, 7))
+		ctx, leave := context.WithTimeout(t.Context(), time.Second)
+		defer leave()
+		if err := b.Fetch(ctx, FetchRequest{Name: "twin", Digest: twin.Model, isForUser: true}, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want a pull that is still running when its user leaves", err)
+		}
+
+		a.checkCancel("", "Stopped copying m to b, c.")
+		if b.tidy() == nil || c.tidy() != nil {
+			t.Errorf("got %v and %v, want the weights to stay only on b", b.tidy(), c.tidy())
+		}
+	})
+}
+
+func TestACancelledUpdateOfOneReplicaKeepsItsOldVersion(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		g.cfg.Bandwidth = 200e3
+		old := g.publish("m", some(1<<20, 1), some(300, 2))
+		nodes := g.start()
+		if err := nodes[0].pull("m", 2); err != nil {
+			t.Fatal(err)
+		}
+
+		current := g.publish("m", some(8<<20, 3), some(300, 4))
+		if err := nodes[0].Pull(t.Context(), Request{Name: "m"}, nil); err != nil {
+			t.Fatal(err)
+		}
+		until(t, "the new version on one node", func() bool { return countReplicas(g.view("a"), "m", current.Model) == 1 })
+
+		nodes[0].checkCancel("", "Each node keeps the version that it has")
+		g.checkHolders("a", "b")
+		if got := countReplicas(g.view("a"), "m", old.Model); got != 1 {
+			t.Errorf("got %d replicas of the old version, want 1", got)
+		}
+	})
+}

@@ -81,7 +81,7 @@ type run struct {
 	done     chan struct{}
 	err      error // valid once done is closed
 
-	version  uint64    // of the State when the run began
+	version  uint64    // of the State when a fetch began
 	neededAt time.Time // when its placement last had a use for it; see cancelNeedless
 }
 
@@ -187,8 +187,10 @@ func (e *executor) begin(s Step) *run {
 
 	ctx, cancel := context.WithCancelCause(e.ctx)
 	r := &run{step: s, cancel: cancel, progress: progress.New(), done: make(chan struct{})}
-	r.version = e.deps.State().Version
-	r.neededAt = time.Now()
+	if s.Kind == placement.Fetch {
+		r.version = e.deps.State().Version
+		r.neededAt = time.Now()
+	}
 	a.step = s
 	a.run = r
 	a.began = time.Now()
@@ -250,7 +252,8 @@ func (e *executor) finish(ctx context.Context, a *attempt, r *run, err error, is
 	}
 	e.mu.Unlock()
 
-	hasFailed := err != nil && !undesired && !isPostponed && !errors.Is(err, cluster.ErrChanged)
+	wasStopped := undesired || errors.Is(err, cluster.ErrChanged)
+	hasFailed := err != nil && !wasStopped && !isPostponed
 	if hasFailed && ctx.Err() == nil {
 		what := "cannot change a node's models; will retry"
 		if s.Kind == Treat {

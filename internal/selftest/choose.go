@@ -81,7 +81,8 @@ func (r *run) preferShared(ctx context.Context, models []string) {
 		for _, model := range models {
 			held, has := s.Model(model)
 			_, loaded := s.LoadedModel(model)
-			if has && (loaded || (s.hasRoomFor(held) && !isInUse)) {
+			canLoad := has && s.hasRoomFor(held) && !isInUse
+			if loaded || canLoad {
 				nodes[model]++
 			}
 		}

@@ -100,7 +100,8 @@ func IsNeedless(view *cluster.View, desired cluster.Desired, id cluster.NodeID) 
 	isModel := func(f cluster.Fetch) bool { return f.Name == model && f.Digest == desired.Digest }
 	others := 0
 	for _, n := range view.Nodes {
-		if n.ID == id || !isReady(n) || !inService(n) || exclusion(n, desired) != "" {
+		counts := isReady(n) && inService(n) && exclusion(n, desired) == ""
+		if n.ID == id || !counts {
 			continue
 		}
 		goesFirst := n.ID < id || slices.Contains(desired.Also, n.ID)
