@@ -33,10 +33,12 @@ func onlyReplicasWarning(view *cluster.View, n *cluster.Node) string {
 		return ""
 	}
 
-	// A sleeping node is woken for a request.
 	servesElsewhere := func(r cluster.Replica) bool {
-		return r.Node.ID != n.ID && (r.Serves() || r.Node.Asleep) && !r.Model.Damaged
+		// A sleeping node is woken for a request.
+		canServe := r.Serves() || r.Node.Asleep
+		return r.Node.ID != n.ID && canServe && !r.Model.Damaged
 	}
+
 	var models []string
 	for engine := range n.Targets() {
 		for _, m := range engine.Models {

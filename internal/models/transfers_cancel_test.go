@@ -138,9 +138,9 @@ func TestALowerPlacementStopsTheCopiesThatItDoesNotNeed(t *testing.T) {
 
 func TestACancelKeepsTheFilesThatAStoppedPullCanResume(t *testing.T) {
 	withCopies(t, threeReplicas, func(t *testing.T, g *group, a, b, c *member) {
-		// The model twin has the same weights as m. Its user leaves after a second.
+		// The model twin has the same weights as m. Its user leaves once the download has begun.
 		twin := g.publish("twin", some(8<<20, 5), some(300, 7))
-		ctx, leave := context.WithTimeout(t.Context(), time.Second)
+		ctx, leave := context.WithTimeout(t.Context(), 15*time.Second)
 		defer leave()
 		if err := b.Fetch(ctx, FetchRequest{Name: "twin", Digest: twin.Model, isForUser: true}, nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want a pull that is still running when its user leaves", err)
