@@ -109,6 +109,9 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 	if lost := unavailableModels(s.Nodes); len(lost) > 0 {
 		fmt.Fprintf(w, "\nNo node can serve these models now: %s\n", strings.Join(lost, ", "))
 	}
+	if s.WithoutFailover > 0 {
+		fmt.Fprintln(w, "\n"+withoutFailoverText(s.WithoutFailover))
+	}
 	if s.Problems > 0 {
 		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
 	}

@@ -40,6 +40,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"GET /api/v1/nodes":             cluster.RoleViewer,
 	"GET /api/v1/nodes/{node}":      cluster.RoleViewer,
 	"GET /api/v1/engines":           cluster.RoleViewer,
+	"GET /api/v1/failover":          cluster.RoleViewer,
 	"GET /api/v1/models":            cluster.RoleViewer,
 	"GET /api/v1/models/{model}":    cluster.RoleViewer,
 	"GET /api/v1/transfers":         cluster.RoleViewer,
@@ -83,6 +84,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"DELETE /api/v1/models/{model}/download": cluster.RoleOperator,
 	"GET /api/v1/updates":                    cluster.RoleOperator, // it asks registries
 	"POST /api/v1/updates":                   cluster.RoleOperator,
+	"POST /api/v1/failover":                  cluster.RoleOperator,
 	"PUT /api/v1/models/{model}/placement":   cluster.RoleOperator,
 	"DELETE /api/v1/models/{model}":          cluster.RoleOperator,
 	"POST /api/v1/models/{model}/delete":     cluster.RoleOperator,

@@ -58,6 +58,8 @@ type Status struct {
 	Nodes     []*cluster.Node `json:"nodes"`
 	// Problems is how many faults need attention now. GET /api/v1/faults has them.
 	Problems int `json:"problems"`
+	// WithoutFailover is how many models only one node has, in a cluster of several nodes. GET /api/v1/failover has them.
+	WithoutFailover int `json:"without_failover,omitempty"`
 	// Pending lists nodes on the local network that are not members. They can join with a token.
 	Pending []Stranger `json:"pending"`
 }

@@ -130,6 +130,8 @@ type Deps struct {
 	Selftest func(ctx context.Context, model, remoteAddr string, progress func(api.SelftestRecord)) (api.Selftest, error)
 	// Room knows where models fit. If it is nil, no model is marked as OnlyCopy.
 	Room Room
+	// Failover offers a second replica of the models that only one node has.
+	Failover Failover
 	// InRegistry returns nil if the registry still has this version of a model. If it is nil, no registry is asked.
 	InRegistry func(context.Context, cluster.Desired) error
 	// Place changes where the cluster keeps a model. Nodes in the placement are ids. If every node should have the model, the result has
@@ -203,6 +205,7 @@ func (c *Control) Register(to Routes) {
 	c.registerClusterConfig(routes)
 	c.registerEngines(routes)
 	c.registerModels(routes)
+	c.registerFailover(routes)
 	c.registerTransfers(routes)
 	c.registerHistory(routes)
 	c.registerUsers(routes)
@@ -273,6 +276,7 @@ func (c *Control) registerNodeConfig(routes *catalog) {
 
 func (c *Control) status(w http.ResponseWriter, r *http.Request) {
 	s := statusOfView(c.deps.View(), c.deps.Strangers())
+	s.WithoutFailover = c.countWithoutFailover()
 	for _, f := range faultsFor(cluster.CallerOf(r.Context()), c.deps.Faults()) {
 		if f.Ended == nil && f.Severity != cluster.Notice {
 			s.Problems++

@@ -54,6 +54,7 @@ func (m *Models) RegisterPeers(mux *http.ServeMux) {
 
 	mux.HandleFunc("POST "+lastWantedPath, func(w http.ResponseWriter, _ *http.Request) { peercall.Respond(w, struct{}{}, nil) })
 	mux.HandleFunc("POST "+askersPath, m.serveAskers)
+	mux.HandleFunc("POST "+holderAsksPath, m.serveHolderAsks)
 	mux.HandleFunc("POST "+variantsPath, m.serveHasVariants)
 	mux.HandleFunc("POST "+discardPath, m.serveDiscard)
 	mux.HandleFunc("POST "+fetchPath, m.serveFetch)

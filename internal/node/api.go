@@ -199,6 +199,7 @@ func (n *Node) controlDeps(registry *prometheus.Registry) control.Deps {
 		CancelTransfer:   n.cancelTransfer,
 		InRegistry:       n.models.InRegistry,
 		Room:             modelCapacity{n},
+		Failover:         failoverOffers{n},
 		CancelAt:         n.cancelAt,
 		Reserve:          n.reserveNode,
 		Selftest:         n.newSelftest().Run,

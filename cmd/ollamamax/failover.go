@@ -1,0 +1,166 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+)
+
+const failoverPath = "/api/v1/failover"
+
+func failoverCommand() *cobra.Command {
+	var f clientFlags
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "failover",
+		Short: "Copy the models that only one node has, so that they survive its failure",
+		Long: "Lists the models that only one node has, and asks whether to copy each of them to a second node.\n" +
+			"It offers what that node can run and what fits into a quarter of its free disk space, " +
+			"the most recently used or changed first.\n" +
+			"The original stays where it is. `ollama rm` on its machine deletes the copy too, " +
+			"and `ollama pull` of a library model updates it.",
+		Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := f.client(cmd.Context())
+			if err != nil {
+				return err
+			}
+			dialog := failoverDialog{c: c, out: cmd.OutOrStdout(), ask: new(questionsAt(cmd)), hasAgreed: yes}
+			return dialog.run(cmd.Context())
+		},
+	}
+
+	f.add(cmd)
+	cmd.Flags().BoolVar(&yes, "yes", false, "start the copies without asking")
+	return cmd
+}
+
+// failoverDialog offers a user a second replica of the models that only one node has.
+type failoverDialog struct {
+	c         *api.Client
+	out       io.Writer
+	ask       *questions
+	hasAgreed bool // with a flag
+}
+
+// run is the command `failover`.
+func (d failoverDialog) run(ctx context.Context) error {
+	var offer api.Failover
+	if err := d.c.Get(ctx, failoverPath, &offer); err != nil {
+		return explainNoRoute(err, "offer failover")
+	}
+	if len(offer.Copies)+len(offer.Skipped) == 0 {
+		return d.explainEmptyOffer(ctx)
+	}
+
+	fmt.Fprint(d.out, skippedText(offer.Skipped))
+	if len(offer.Copies) == 0 {
+		return nil
+	}
+	if !d.agrees(ctx, offer) {
+		fmt.Fprintln(d.out, "Nothing was copied. To agree without being asked, run `ollamamax failover --yes`.")
+		return nil
+	}
+	return d.accept(ctx, offer)
+}
+
+func (d failoverDialog) explainEmptyOffer(ctx context.Context) error {
+	var status api.Status
+	if err := d.c.Get(ctx, "/api/v1/cluster/status", &status); err != nil {
+		return err
+	}
+
+	if len(status.Nodes) < 2 {
+		fmt.Fprintln(d.out, "Failover needs a second node. To add one, run `ollamamax token create`.")
+	} else {
+		fmt.Fprintln(d.out, "There is nothing to copy: no model is on only one node.")
+	}
+	return nil
+}
+
+// agrees shows an offer, and reports whether the user agrees to it.
+func (d failoverDialog) agrees(ctx context.Context, offer api.Failover) bool {
+	fmt.Fprintln(d.out, "Only one node has each of these models. A copy on a second node lets it survive that node's failure:")
+	w := tabwriter.NewWriter(d.out, 0, 0, 2, ' ', 0)
+	for _, c := range offer.Copies {
+		fmt.Fprintf(w, "  %s\t%s\tfrom %s to %s\n",
+			plaintext.Line(c.Model), cluster.FormatSize(c.Size), plaintext.Line(c.From), plaintext.Line(c.To))
+	}
+	// A failed write also fails the question, whose answer is then no.
+	_ = w.Flush()
+
+	const explanation = "The originals stay where they are, and `ollama rm` of an original deletes its copy too."
+	return d.hasAgreed || d.ask.agrees(ctx, explanation, "Copy "+copiesText(offer)+"?")
+}
+
+// accept starts the copies of an offer, and says how to follow them. It fails if one could not be started.
+func (d failoverDialog) accept(ctx context.Context, offer api.Failover) error {
+	request := api.AcceptFailover{Copies: map[string]string{}}
+	for _, c := range offer.Copies {
+		request.Copies[c.Model] = c.To
+	}
+	var started api.Failover
+	if err := d.c.Call(ctx, http.MethodPost, failoverPath, request, &started); err != nil {
+		return err
+	}
+
+	if len(started.Copies) > 0 {
+		fmt.Fprintf(d.out, "Copying %s in the background. A model has failover once its copy is complete.\n"+
+			"Watch the copies with `ollamamax transfers`, and stop one with `ollamamax cancel MODEL`.\n", copiesText(started))
+	}
+	for _, warning := range started.Warnings {
+		fmt.Fprintf(d.out, "Warning: %s.\n", plaintext.Line(warning))
+	}
+	if len(started.Skipped) > 0 {
+		fmt.Fprint(d.out, skippedText(started.Skipped))
+		return errors.New("not every copy could be started: run `ollamamax failover` for a new offer")
+	}
+	return nil
+}
+
+// copiesText returns a text such as "2 models (9.1 GB)".
+func copiesText(f api.Failover) string {
+	models := fmt.Sprintf("%d models", len(f.Copies))
+	if len(f.Copies) == 1 {
+		models = "1 model"
+	}
+	return models + " (" + cluster.FormatSize(f.Size) + ")"
+}
+
+// skippedText lists the models that get no copy, with one line for each reason.
+func skippedText(skipped []api.SkippedModel) string {
+	if len(skipped) == 0 {
+		return ""
+	}
+
+	var reasons []string
+	models := map[string][]string{}
+	for _, s := range skipped {
+		if models[s.Why] == nil {
+			reasons = append(reasons, s.Why)
+		}
+		models[s.Why] = append(models[s.Why], plaintext.Line(s.Model))
+	}
+
+	var text strings.Builder
+	text.WriteString("These models have no failover, and get no new copy:\n")
+	for _, why := range reasons {
+		fmt.Fprintf(&text, "  %s\n    %s\n", strings.Join(models[why], ", "), plaintext.Line(why))
+	}
+	return text.String()
+}
+
+// withoutFailoverText is the line of `status` and of a join that counts the models without failover.
+func withoutFailoverText(count int) string {
+	return fmt.Sprintf("Models without failover: %d. Run `ollamamax failover` to see them, and to copy them to a second node.", count)
+}

@@ -1,0 +1,154 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// simulateFailover runs a test in which b is the only node that takes copies of a's models. Each node has taken over Ollama's port.
+func simulateFailover(t *testing.T, test func(l *library)) {
+	manual := clustertest.Only("c", func(s *clustertest.Setup) { s.Config.Models.Manual = true })
+	simulateLibrary(t, test, manual, func(s *clustertest.Setup) {
+		s.Config.API.OllamaListen = takenPort
+		s.Config.Node.AlwaysOn = "on"
+	})
+}
+
+// endsJoin returns what the end of a join prints on a node, if the user types an answer.
+func (l *library) endsJoin(n *clustertest.Node, answer string) string {
+	l.t.Helper()
+	var out strings.Builder
+	ask := &questions{in: strings.NewReader(answer), out: &out, attended: true}
+	if err := (failoverDialog{c: n.API(), out: &out, ask: ask}).afterJoin(l.t.Context()); err != nil {
+		l.t.Fatalf("%v\n%s", err, &out)
+	}
+	return out.String()
+}
+
+// ollama sends a request about a model to Ollama's port of a node.
+func (l *library) ollama(n *clustertest.Node, method, path, model string) {
+	l.t.Helper()
+	request, _ := http.NewRequest(method, "http://"+takenPort+path, strings.NewReader(`{"model":"`+model+`","stream":false}`))
+	response, err := n.HTTP().Do(request)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	text, _ := io.ReadAll(response.Body)
+	wantStatus(l.t, clustertest.Response{Status: response.StatusCode, Body: string(text)}, http.StatusOK)
+}
+
+func wantParts(t *testing.T, got string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(got, part) {
+			t.Errorf("got\n%s\nwant %q", got, part)
+		}
+	}
+}
+
+func TestOnlyAYesAtAJoinCopiesTheModels(t *testing.T) {
+	simulateFailover(t, func(l *library) {
+		t := l.t
+		if got := l.endsJoin(l.b, "y\n"); got != "" {
+			t.Errorf("without models, got %q, want no question", got)
+		}
+		command(t, l.a, "failover", 0, "nothing to copy")
+
+		mine := l.addAsUser(l.a, "mine", 1)
+		ofA, ofB := l.addAsUser(l.a, "twin", 2), l.addAsUser(l.b, "twin", 3)
+		l.AwaitSettled()
+		command(t, l.c, "status", 0, "Models without failover: 2.")
+		command(t, l.c, "failover", 0, "from a to b", "Nothing was copied")
+		for _, answer := range []string{"\n", "n\n", "sure\n", ""} {
+			wantParts(t, l.endsJoin(l.b, answer), "mine:latest  500 kB  from a to b", "Copy 1 model (500 kB)?", "`ollamamax failover`")
+		}
+		l.want("mine", mine, "", "")
+
+		wantParts(t, l.endsJoin(l.b, "y\n"), "have different models with this name", "`ollamamax transfers`", "`ollamamax cancel MODEL`")
+		l.want("mine", mine, mine, "")
+		l.want("twin", ofA, ofB, "")
+		command(t, l.c, "status", 0, "Models without failover: 1.")
+	})
+}
+
+func TestACopyForFailoverFollowsTheMachineThatHasTheOriginal(t *testing.T) {
+	simulateFailover(t, func(l *library) {
+		t := l.t
+		l.publish("library", 1)
+		first := l.addAsUser(l.a, "library", 1)
+		mine := l.addAsUser(l.a, "mine", 2)
+		spared := l.addAsUser(l.a, "spared", 3)
+		l.AwaitSettled()
+		command(t, l.b, "failover --yes", 0, "Copying 3 models")
+		l.want("library", first, first, "")
+		l.want("mine", mine, mine, "")
+
+		l.ollama(l.a, "DELETE", "/api/delete", "mine")
+		l.want("mine", "", "", "")
+
+		second := l.publish("library", 4)
+		l.ollama(l.a, "POST", "/api/pull", "library")
+		l.want("library", second, second, "")
+
+		// Neither an updated original nor an untouched one goes with the cluster's replicas.
+		for model, digest := range map[string]string{"library": second, "spared": spared} {
+			command(t, l.b, "rm "+model, 0)
+			l.want(model, digest, "", "")
+		}
+	})
+}
+
+func TestFailoverCopiesOnlyWhatTheUserHasAgreedTo(t *testing.T) {
+	simulateFailover(t, func(l *library) {
+		t := l.t
+		agreed, other := l.addAsUser(l.a, "agreed", 1), l.addAsUser(l.a, "other", 2)
+		l.addAsUser(l.a, "misplaced", 3)
+		l.AwaitSettled()
+
+		wantStatus(t, l.b.Ask("POST", failoverPath, `{}`), 400, "names no copies")
+		const request = `{"copies":{"agreed":"b","misplaced":"c","gone":"b"}}`
+		wantStatus(t, l.b.Ask("POST", failoverPath, request), 200, `"to":"b"`, cluster.ManualOnly[:20], "it was deleted")
+		wantStatus(t, l.b.Ask("POST", failoverPath, request), 200, `"copies":[]`)
+		l.want("agreed", agreed, agreed, "")
+		l.want("other", other, "", "")
+
+		l.b.PowerOff()
+		l.c.PowerOff()
+		time.Sleep(time.Minute)
+		wantStatus(t, l.a.Ask("POST", failoverPath, `{"copies":{"other":"b"}}`), 503, "quorum")
+	})
+}
+
+func TestTwoHundredModelsAreCopiedAFewAtATime(t *testing.T) {
+	simulateFailover(t, func(l *library) {
+		const count = 200
+		for i := range count - 1 {
+			l.write(l.folders["a"], fmt.Sprint("model", i), uint64(i+2))
+		}
+		l.addAsUser(l.a, "last", 1)
+		l.AwaitSettled()
+
+		began := time.Now()
+		wantParts(l.t, l.endsJoin(l.b, "y\n"), "model198:latest", "Copy 200 models", "Copying 200 models")
+		if took := time.Since(began); took > clientTimeout/2 {
+			l.t.Errorf("the answer took %v, want it well within the command's timeout of %v", took, clientTimeout)
+		}
+		l.Await("the first copies", func() bool {
+			if running := gjson.Get(l.b.Ask("GET", "/api/v1/transfers", "").Body, "transfers.#").Int(); running > 2 {
+				l.t.Fatalf("got %d transfers at once, want at most 2", running)
+			}
+			return len(l.b.View().SelfNode().Models) >= 4
+		})
+	})
+}

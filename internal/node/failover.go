@@ -1,0 +1,120 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/plan/placement"
+)
+
+// placementsAtOnce lets the commits of an offer overlap, because a follower waits about a second for each one.
+const placementsAtOnce = 32
+
+// failoverOffers makes and carries out the offer of a second replica for the models that only one node has.
+type failoverOffers struct{ n *Node }
+
+// Lacking returns the models without failover.
+func (f failoverOffers) Lacking() []string {
+	return slices.DeleteFunc(placement.WithoutFailover(f.n.View()), isTemporaryName)
+}
+
+// Offer says which models could be copied now, and where.
+func (f failoverOffers) Offer() api.Failover {
+	return failoverForAPI(f.offer(placement.OfferRequest{Models: f.Lacking()}))
+}
+
+func (f failoverOffers) offer(request placement.OfferRequest) placement.Offer {
+	request.Replicas = f.n.settings.Current().Models.Replicas
+	in := placement.Input{View: f.n.View(), State: f.n.member.State(), Now: time.Now()}
+	return placement.OfferFailover(f.n.placementConfig(), in, request)
+}
+
+// Accept starts the agreed copies that the rules of the offer still allow.
+func (f failoverOffers) Accept(ctx context.Context, copies map[string]cluster.NodeID) (api.Failover, error) {
+	if err := f.n.member.Check(); err != nil {
+		return api.Failover{}, err
+	}
+	f.n.wakeVoters(ctx)
+	if err := f.n.member.CatchUp(ctx); err != nil {
+		return api.Failover{}, err
+	}
+
+	// The placed models are passed too, because their unfinished copies take disk space.
+	lacking := f.Lacking()
+	models := slices.DeleteFunc(slices.Clone(lacking), func(model string) bool {
+		_, isPlaced := f.n.member.State().DesiredModel(model)
+		return copies[model] == "" && !isPlaced
+	})
+	offer := f.offer(placement.OfferRequest{Models: models, Only: copies})
+
+	offer.Skipped = slices.DeleteFunc(offer.Skipped, func(s placement.Skipped) bool { return copies[s.Model] == "" })
+	for _, model := range slices.Sorted(maps.Keys(copies)) {
+		if !slices.Contains(lacking, model) {
+			offer.Skipped = append(offer.Skipped, placement.Skipped{Model: model, Why: "it was deleted, or has a second replica by now"})
+		}
+	}
+
+	started := f.start(ctx, offer)
+	return started, f.n.member.SpreadAfter(ctx, nil)
+}
+
+// start places each copy of an offer. One that fails is reported as skipped, and does not stop the others.
+func (f failoverOffers) start(ctx context.Context, offer placement.Offer) api.Failover {
+	type outcome struct {
+		followsHolder bool
+		err           error
+	}
+	outcomes := make([]outcome, len(offer.Copies))
+	var placing errgroup.Group
+	placing.SetLimit(placementsAtOnce)
+	for i, c := range offer.Copies {
+		placing.Go(func() error {
+			outcomes[i].followsHolder, outcomes[i].err = f.n.models.PlaceForHolder(ctx, c.Model, c.From.ID, c.To.ID)
+			return nil
+		})
+	}
+	// The errors are in outcomes.
+	_ = placing.Wait()
+
+	started := placement.Offer{Skipped: offer.Skipped}
+	olderHolders := map[string]bool{}
+	for i, c := range offer.Copies {
+		if err := outcomes[i].err; err != nil {
+			started.Skipped = append(started.Skipped, placement.Skipped{Model: cluster.CanonicalModel(c.Model.Name), Why: err.Error()})
+			continue
+		}
+
+		started.Copies = append(started.Copies, c)
+		if !outcomes[i].followsHolder {
+			olderHolders[c.From.Name] = true
+		}
+	}
+
+	result := failoverForAPI(started)
+	for _, name := range slices.Sorted(maps.Keys(olderHolders)) {
+		result.Warnings = append(result.Warnings, fmt.Sprintf("%s runs an older version of OllamaMax, "+
+			"so its `ollama rm` does not delete the copies of its models: use `ollamamax rm MODEL` there", name))
+	}
+	return result
+}
+
+func failoverForAPI(offer placement.Offer) api.Failover {
+	// Empty lists must appear as [] in the JSON, not as null.
+	result := api.Failover{Copies: []api.FailoverCopy{}, Skipped: []api.SkippedModel{}}
+	for _, c := range offer.Copies {
+		model := cluster.CanonicalModel(c.Model.Name)
+		result.Copies = append(result.Copies, api.FailoverCopy{Model: model, From: c.From.Name, To: c.To.Name, Size: c.Size})
+		result.Size += c.Size
+	}
+	for _, s := range offer.Skipped {
+		result.Skipped = append(result.Skipped, api.SkippedModel(s))
+	}
+	return result
+}

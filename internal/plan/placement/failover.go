@@ -1,0 +1,258 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// An offer takes at most a quarter of a node's free disk space, because its owner has not asked for these models.
+const offeredDiskDivisor = 4
+
+// OfferRequest says what OfferFailover may offer.
+type OfferRequest struct {
+	Models   []string         // canonical names, from WithoutFailover
+	Replicas cluster.Replicas // the setting models.replicas
+	// Only has the one node that a model may go to, because a user has agreed to that. Other models may go to any node.
+	Only map[string]cluster.NodeID
+}
+
+// Offer has each model of an OfferRequest in one of two lists, the most recently used or changed first.
+type Offer struct {
+	Copies  []Copy
+	Skipped []Skipped
+}
+
+// Copy is a second replica that a user can agree to.
+type Copy struct {
+	Model    cluster.Model
+	From, To *cluster.Node
+	Size     int64 // the bytes that To lacks, after the earlier copies of the offer
+}
+
+// Skipped is a model that an offer leaves without failover.
+type Skipped struct {
+	Model string // canonical
+	Why   string
+}
+
+// WithoutFailover returns the canonical names of the models that no two nodes have, sorted. Offline nodes count, so the result stays the
+// same during a night. It is empty for a cluster of one node.
+func WithoutFailover(v *cluster.View) (models []string) {
+	if len(v.Nodes) < 2 {
+		return nil
+	}
+
+	for _, n := range v.Nodes {
+		for t := range n.Targets() {
+			for _, m := range t.Models {
+				model := cluster.CanonicalModel(m.Name)
+				if !t.IsFallback() && !cluster.CloudModel(model) && !isOnTwoNodes(v.Holders(model)) {
+					models = append(models, model)
+				}
+			}
+		}
+	}
+	slices.Sort(models)
+	return slices.Compact(models)
+}
+
+// isOnTwoNodes reports whether two nodes have the same model. An engine that reports no digest is taken at its word.
+func isOnTwoNodes(holders []cluster.Replica) bool {
+	for _, a := range holders {
+		for _, b := range holders {
+			isSame := a.Is(b.Model.ModelDigest()) || a.Model.ModelDigest() == ""
+			if a.Node != b.Node && isSame && !a.IsFallback() && !b.IsFallback() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// OfferFailover chooses a second node for each model that the cluster does not manage. That node must be able to run the model, and all
+// of its copies together must fit into a quarter of its free disk space. It needs View and State in the Input.
+func OfferFailover(cfg Config, in Input, request OfferRequest) (offer Offer) {
+	o := offerer{planner: newPlanner(cfg, in), request: request, taken: map[cluster.NodeID]int64{}, coming: map[blobOnNode]bool{}}
+	o.countQueued()
+
+	for _, model := range byLastUseOrChange(in.View, request.Models) {
+		next, whyNot := o.copyOf(model)
+		if whyNot != "" {
+			offer.Skipped = append(offer.Skipped, Skipped{Model: model, Why: whyNot})
+			continue
+		}
+		o.count(next)
+		offer.Copies = append(offer.Copies, next)
+	}
+	return offer
+}
+
+// offerer makes one offer.
+type offerer struct {
+	*planner
+	request OfferRequest
+
+	taken  map[cluster.NodeID]int64 // bytes of the copies so far
+	coming map[blobOnNode]bool      // their weights
+}
+
+type blobOnNode struct {
+	node cluster.NodeID
+	blob string
+}
+
+// countQueued counts the unfinished copies of earlier offers, so that repeating the command does not take another quarter.
+func (o *offerer) countQueued() {
+	for _, model := range o.request.Models {
+		desired, _ := o.in.State.DesiredModel(model)
+		replicas := o.in.View.Replicas(model)
+		for _, id := range desired.Also {
+			to := o.in.View.Node(id)
+			if to != nil && len(replicas) > 0 && !o.in.View.Holds(id, model, desired.Digest) {
+				o.count(o.copyTo(to, replicas[0]))
+			}
+		}
+	}
+}
+
+func byLastUseOrChange(v *cluster.View, models []string) []string {
+	latest := map[string]time.Time{}
+	for _, model := range models {
+		for _, r := range v.Holders(model) {
+			times := []time.Time{latest[model], r.Node.LastUse(model), r.Model.ModifiedAt}
+			latest[model] = slices.MaxFunc(times, time.Time.Compare)
+		}
+	}
+
+	return slices.SortedFunc(slices.Values(models), func(a, b string) int {
+		return cmp.Or(latest[b].Compare(latest[a]), cmp.Compare(a, b))
+	})
+}
+
+// copyOf returns the best copy of a model, or why there is none.
+func (o *offerer) copyOf(model string) (best Copy, whyNot string) {
+	if desired, isPlaced := o.in.State.DesiredModel(model); isPlaced {
+		return best, o.whyPlacementStands(model, desired)
+	}
+	if o.request.Replicas == 1 {
+		return best, "the setting models.replicas is 1"
+	}
+	replicas := o.in.View.Replicas(model)
+	if why := sourceRefusal(replicas); why != "" {
+		return best, why
+	}
+
+	source := replicas[0]
+	desired := cluster.Desired{Name: source.Model.Name, Digest: source.Model.Digest, Replicas: 2}
+	all := o.candidates(model, desired)
+	if only, isLimited := o.request.Only[model]; isLimited {
+		all = slices.DeleteFunc(all, func(c *candidate) bool { return c.node.ID != only && c.node != source.Node })
+	}
+	for _, c := range all {
+		if c.node != source.Node {
+			c.refusal = cmp.Or(c.refusal, o.targetRefusal(c, source))
+		}
+	}
+
+	for _, c := range pick(all, desired) {
+		if c.node != source.Node {
+			return o.copyTo(c.node, source), ""
+		}
+	}
+	return best, refusalsText(all)
+}
+
+// whyPlacementStands explains the single replica of a model that the cluster manages.
+func (o *offerer) whyPlacementStands(model string, desired cluster.Desired) string {
+	switch {
+	case desired.Split:
+		return "it is split across several nodes"
+	case desired.Replicas == 1:
+		return "its placement asks for one replica, which `ollamamax place MODEL --replicas 2` changes"
+	}
+
+	chosen, all := o.choose(model, desired)
+	for _, c := range o.withoutDeleted(model, desired, chosen) {
+		if c.holding != holdsModel {
+			return "it is already being copied to " + c.node.Name
+		}
+	}
+	return refusalsText(all)
+}
+
+// sourceRefusal says why a model with these replicas cannot be copied now, or returns "" if it can.
+func sourceRefusal(replicas []cluster.Replica) string {
+	if len(replicas) > 1 {
+		return fmt.Sprintf("%s and %s have different models with this name: rename one with `ollama cp` and `ollama rm`",
+			replicas[0].Node.Name, replicas[1].Node.Name)
+	}
+	if len(replicas) == 0 || !isOllama(replicas[0].Node) || replicas[0].Model.Digest == "" {
+		return "its engine cannot export models"
+	}
+
+	n := replicas[0].Node
+	switch {
+	case !isReady(n) || !inService(n):
+		return n.Name + " has it, and is not available now"
+	case replicas[0].Model.Damaged:
+		return "its files on " + n.Name + " are corrupted"
+	case n.Engine.NoCopies != nil:
+		return n.Name + ": " + n.Engine.NoCopies.Why + ": " + n.Engine.NoCopies.Remedy
+	}
+	return ""
+}
+
+// targetRefusal says why a node that could hold a model is not offered it, or returns "" if it is.
+func (o *offerer) targetRefusal(c *candidate, source cluster.Replica) string {
+	free := c.node.LeastDiskFree()
+	size := o.copyTo(c.node, source).Size
+	switch {
+	case !c.available:
+		return "is not available now"
+	case free == 0:
+		return "reports no free disk space"
+	case addSizes(o.taken[c.node.ID], size) > free/offeredDiskDivisor:
+		return "the copies would take more than a quarter of its " + cluster.FormatSize(free) + " of free disk space"
+	}
+	return ""
+}
+
+func (o *offerer) copyTo(to *cluster.Node, source cluster.Replica) Copy {
+	model := source.Model
+	size := o.missingBytes(to, model.Digest)
+
+	// Models that were created from one base share its weights, which are copied once.
+	if o.coming[blobOnNode{to.ID, model.Blob}] && bytesHeld(to, model.Blob) == 0 {
+		size = max(size-bytesHeld(source.Node, model.Blob), 0)
+	}
+	return Copy{Model: model, From: source.Node, To: to, Size: size}
+}
+
+// count takes the disk space of a copy, also for the check of the node's disk reserve.
+func (o *offerer) count(c Copy) {
+	o.taken[c.To.ID] = addSizes(o.taken[c.To.ID], c.Size)
+	o.coming[blobOnNode{c.To.ID, c.Model.Blob}] = true
+
+	// The planner has counted a running fetch already.
+	if !o.busy(target{c.To.ID, cluster.CanonicalModel(c.Model.Name)}) {
+		work := o.node(c.To.ID)
+		work.toEngine = addSizes(work.toEngine, c.Size)
+	}
+}
+
+// refusalsText says why the first few nodes that lack a model cannot take it.
+func refusalsText(all []*candidate) string {
+	const maxNamed = 3
+	var reasons []string
+	for _, c := range all {
+		if c.refusal != "" && c.holding != holdsModel && len(reasons) < maxNamed {
+			reasons = append(reasons, c.node.Name+": "+c.refusal)
+		}
+	}
+	return cmp.Or(strings.Join(reasons, "; "), "no other node can take it")
+}
