@@ -92,6 +92,7 @@ func installCommand() *cobra.Command {
 		"this machine stays on, so it keeps the quorum and replicas while the others sleep; saved as node.always_on")
 	addTakePortFlag(cmd, "take over Ollama's port 11434, so that no client needs a change; =false gives it back; "+
 		"=0.0.0.0 exposes it if you have moved Ollama yourself")
+	addReplicateFlag(cmd)
 	engineFlags(cmd, &flags)
 	installConnectFlags(cmd, &connection)
 	return cmd
@@ -261,8 +262,7 @@ func (in *installation) finish(ctx context.Context) error {
 
 	// A cluster that this node has joined has its users already, so only a node without a token offers an invitation.
 	if in.token != "" {
-		printMissingModels(ctx, out, c, status)
-		return nil
+		return in.endJoin(ctx, c, status, joined)
 	}
 	if !in.cfg.LoopbackOnly() && isTerminal(out) {
 		return inviteInstaller(in.cmd, c, in.user)

@@ -24,6 +24,7 @@ func modelCommands() []*cobra.Command {
 		modelsCommand(),
 		pullCommand(),
 		updateCommand(),
+		failoverCommand(),
 		placeCommand(),
 		rmCommand(),
 		psCommand(),
