@@ -27,7 +27,7 @@ func failoverCommand() *cobra.Command {
 		Long: "Lists the models that only one node has, and asks whether to copy each of them to a second node.\n" +
 			"It offers what that node can run and what fits into a quarter of its free disk space, " +
 			"the most recently used or changed first.\n" +
-			"The original stays where it is. `ollama rm` on its machine deletes the copy too, " +
+			"The original stays where it is. Through OllamaMax, `ollama rm` on its machine deletes the copy too, " +
 			"and `ollama pull` of a library model updates it.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -99,7 +99,7 @@ func (d failoverDialog) agrees(ctx context.Context, offer api.Failover) bool {
 	// A failed write also fails the question, whose answer is then no.
 	_ = w.Flush()
 
-	const explanation = "The originals stay where they are, and `ollama rm` of an original deletes its copy too."
+	const explanation = "The originals stay where they are. If you delete one through OllamaMax, its copy goes too."
 	return d.hasAgreed || d.ask.agrees(ctx, explanation, "Copy "+copiesText(offer)+"?")
 }
 

@@ -34,10 +34,10 @@ func (l *library) endsJoin(n *clustertest.Node, answer string) string {
 	return out.String()
 }
 
-// ollama sends a request about a model to Ollama's port of a node.
-func (l *library) ollama(n *clustertest.Node, method, path, model string) {
+// ollama sends a request about a model to an address on a node's machine.
+func (l *library) ollama(n *clustertest.Node, method, url, model string) {
 	l.t.Helper()
-	request, _ := http.NewRequest(method, "http://"+takenPort+path, strings.NewReader(`{"model":"`+model+`","stream":false}`))
+	request, _ := http.NewRequest(method, "http://"+url, strings.NewReader(`{"model":"`+model+`","stream":false}`))
 	response, err := n.HTTP().Do(request)
 	if err != nil {
 		l.t.Fatal(err)
@@ -54,6 +54,16 @@ func wantParts(t *testing.T, got string, parts ...string) {
 		if !strings.Contains(got, part) {
 			t.Errorf("got\n%s\nwant %q", got, part)
 		}
+	}
+}
+
+func TestReplicateNeedsAJoin(t *testing.T) {
+	cmd := installCommand()
+	if err := cmd.ParseFlags([]string{"--replicate"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.PreRunE(cmd, nil); !isUsageError(err) {
+		t.Errorf("got %v, want a usage error", err)
 	}
 }
 
@@ -89,16 +99,21 @@ func TestACopyForFailoverFollowsTheMachineThatHasTheOriginal(t *testing.T) {
 		first := l.addAsUser(l.a, "library", 1)
 		mine := l.addAsUser(l.a, "mine", 2)
 		spared := l.addAsUser(l.a, "spared", 3)
+		direct := l.addAsUser(l.a, "direct", 5)
 		l.AwaitSettled()
-		command(t, l.b, "failover --yes", 0, "Copying 3 models")
+		command(t, l.b, "failover --yes", 0, "Copying 4 models")
 		l.want("library", first, first, "")
 		l.want("mine", mine, mine, "")
 
-		l.ollama(l.a, "DELETE", "/api/delete", "mine")
+		l.ollama(l.a, "DELETE", takenPort+"/api/delete", "mine")
 		l.want("mine", "", "", "")
 
+		// A deletion that bypasses the node reaches no other machine, but the cluster must not undo it.
+		l.ollama(l.a, "DELETE", "127.0.0.1:11434/api/delete", "direct")
+		l.want("direct", "", direct, "")
+
 		second := l.publish("library", 4)
-		l.ollama(l.a, "POST", "/api/pull", "library")
+		l.ollama(l.a, "POST", takenPort+"/api/pull", "library")
 		l.want("library", second, second, "")
 
 		// Neither an updated original nor an untouched one goes with the cluster's replicas.

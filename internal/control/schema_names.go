@@ -12,6 +12,7 @@ import (
 // schemaNames has the name of each struct in the OpenAPI document. Generated clients name their types after these,
 // so a name stays as it is when its Go type is renamed or moved.
 var schemaNames = map[reflect.Type]string{
+	reflect.TypeFor[api.AcceptFailover]():    "AcceptFailover",
 	reflect.TypeFor[api.AcceptRequest]():     "AcceptRequest",
 	reflect.TypeFor[api.Audit]():             "Audit",
 	reflect.TypeFor[api.AuditEntry]():        "AuditEntry",
@@ -34,6 +35,8 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.Error]():             "Error",
 	reflect.TypeFor[api.ErrorBody]():         "ErrorBody",
 	reflect.TypeFor[api.ExposedEngine]():     "ExposedEngine",
+	reflect.TypeFor[api.Failover]():          "Failover",
+	reflect.TypeFor[api.FailoverCopy]():      "FailoverCopy",
 	reflect.TypeFor[api.Faults]():            "Faults",
 	reflect.TypeFor[api.Fit]():               "Fit",
 	reflect.TypeFor[api.Health]():            "Health",
@@ -96,6 +99,7 @@ var schemaNames = map[reflect.Type]string{
 	reflect.TypeFor[api.SettingValue]():      "SettingValue",
 	reflect.TypeFor[api.Settings]():          "Settings",
 	reflect.TypeFor[api.SpeedRange]():        "SpeedRange",
+	reflect.TypeFor[api.SkippedModel]():      "SkippedModel",
 	reflect.TypeFor[api.Status]():            "Status",
 	reflect.TypeFor[api.Stranger]():          "Stranger",
 	reflect.TypeFor[api.Timings]():           "Timings",

@@ -66,7 +66,8 @@ func isOnTwoNodes(holders []cluster.Replica) bool {
 	for _, a := range holders {
 		for _, b := range holders {
 			isSame := a.Is(b.Model.ModelDigest()) || a.Model.ModelDigest() == ""
-			if a.Node != b.Node && isSame && !a.IsFallback() && !b.IsFallback() {
+			areLocal := !a.IsFallback() && !b.IsFallback()
+			if a.Node != b.Node && isSame && areLocal {
 				return true
 			}
 		}
