@@ -230,6 +230,17 @@ func answersIn(s step) (answers []string) {
 // once its question is on the screen, and Enter at any further question.
 func (c *computer) answering(command string, answers ...string) (string, error) {
 	c.t.Helper()
+	return c.answeringWith(command, func(number int, _ string) string {
+		if number < len(answers) {
+			return answers[number]
+		}
+		return ""
+	})
+}
+
+// answeringWith is answering with a function, which gets each question's number from 0, and all that was printed since the last one.
+func (c *computer) answeringWith(command string, answerTo func(number int, question string) string) (string, error) {
+	c.t.Helper()
 	user := "alice"
 	if strings.Contains(command, "sudo ") { // the computers have no sudo
 		user = "root"
@@ -257,10 +268,7 @@ func (c *computer) answering(command string, answers ...string) (string, error) 
 		if strings.Count(screen.String(), endOfQuestion) == answered {
 			continue
 		}
-		answer := ""
-		if answered < len(answers) {
-			answer = answers[answered]
-		}
+		answer := answerTo(answered, strings.Split(screen.String(), endOfQuestion)[answered])
 		answered++
 		if _, err := keyboard.Write([]byte(answer + "\n")); err != nil {
 			return onScreen(screen.String()), err
