@@ -4,6 +4,7 @@ import { h, plural, sign, when } from './parts.js';
 import { may, now, self } from './feed.js';
 import { availableModels, clause, hasUnexpectedOutage, unavailableModels } from './availability.js';
 import { holders } from './engines.js';
+import { failoverButton } from './failover-offer.js';
 import { problemsFound } from './findings.js';
 import { cacheAdvice } from './kv-cache.js';
 import { dead, isAway, isSingleNode, nodes } from './members.js';
@@ -171,5 +172,7 @@ function healthy() {
 function singleReplicas() {
   const count = models().filter(m => m.only_copy).length;
   const subject = count === 1 ? 'One model has' : `${count} models have`;
-  return count > 0 && advice(`${subject} only one replica. `, h('a', { href: '#/models' }, 'See Models'), '.');
+  return count > 0 && h('div', { class: 'advice row', 'data-key': 'single replicas' },
+    h('p', {}, `${subject} only one replica. `, h('a', { href: '#/models' }, 'See Models'), '.'),
+    failoverButton());
 }

@@ -1,0 +1,20 @@
+package e2e
+
+import "testing"
+
+func TestTheOverviewOffersFailover(t *testing.T) {
+	t.Parallel()
+
+	// The default of the harness sets models.replicas to 1, which rules out the offer.
+	const settings = `mirror: "http://127.0.0.1:9"`
+	studio, ofStudio := folderMember(t, "studio", settings)
+	tower, ofTower := folderMember(t, "tower", settings)
+	write(t, ofStudio, "story", 2<<20, 1)
+	write(t, ofTower, "coder", 3<<20, 2)
+	form(t, studio, tower)
+
+	browseAsOwner(t, studio, "failover-offer.mjs")
+	eventually(t, "each model has two replicas", func() bool {
+		return len(heldBy(t, studio, "story")) == 2 && len(heldBy(t, studio, "coder")) == 2
+	})
+}
