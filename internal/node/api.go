@@ -201,6 +201,7 @@ func (n *Node) controlDeps(registry *prometheus.Registry) control.Deps {
 		CancelCopies:     n.cancelCopies,
 		InRegistry:       n.models.InRegistry,
 		Room:             modelCapacity{n},
+		Failover:         failoverOffers{n},
 		CancelAt:         n.cancelAt,
 		Reserve:          n.reserveNode,
 		Selftest:         n.newSelftest().Run,
