@@ -1,5 +1,5 @@
 // Chooses and draws the view.
-import { h, morphKids, tell } from './parts.js';
+import { h, ask, morphKids, tell } from './parts.js';
 import { icon } from './icons.js';
 import { now, me, hasData, watch, self, signIn, signOut, back } from './feed.js';
 import { overview, fitNames } from './overview.js';
@@ -11,13 +11,13 @@ import { showContact } from './contact.js';
 
 const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
 const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
-const chat = lazy('Chat', async () => (await import('./chat.js')).chat, 'chat.css');
+let chatModule;
+const chat = lazy('Chat', async () => (chatModule = await import('./chat.js')).chat, 'chat.css');
 const routes = [['', 'Overview', overview], ['nodes', 'Nodes', nodeRoutes], ['models', 'Models', models], ['requests', 'Requests', requests], ['faults', 'Faults', problems], ['chat', 'Chat', chat],
   ['access', 'Access', lazy('Access', async () => (await import('./access.js')).access, 'access.css')],
   ['settings', 'Settings', lazy('Settings', async () => (await import('./settings.js')).settings, 'access.css')]];
 const rare = ['requests', 'faults', 'access', 'settings']; // a phone shows these behind More
 const tabIcons = { '': 'overview', nodes: 'node', models: 'models', chat: 'chat' };
-const leave = () => signOut().catch(problem => tell(problem.message));
 let more = false;
 const main = document.getElementById('main');
 let shown;
@@ -47,6 +47,13 @@ function draw() {
   showContact();
   fitNames();
   if (!me.out) preload();
+}
+
+// leave signs out. That reloads the page, so it asks first if the chat has text that the browser could not save.
+function leave() {
+  const warning = chatModule?.unsavedWarning();
+  if (warning) return ask({ title: 'Sign out and lose unsaved text?', text: warning, yes: 'Sign out', danger: true, run: signOut });
+  signOut().catch(problem => tell(problem.message));
 }
 
 // door returns the form to sign in with a key. Invitations have their own page.

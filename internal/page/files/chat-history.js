@@ -2,7 +2,8 @@
 // The list of earlier chats. It is a sidebar, and on a narrow screen a popover.
 import { h, ask, exact, morphKids } from './parts.js';
 import { iconButton, squareButton } from './icons.js';
-import { listChats, deleteChats, maxChats, maxMegabytes } from './chat-store.js';
+import { allChats, discard } from './chat-keeper.js';
+import { isResponding } from './chat-responses.js';
 
 /**
  * @typedef {import('./chat-store.js').Entry} Entry
@@ -21,6 +22,12 @@ function dayOf(saved) {
 
   midnight.setDate(midnight.getDate() - 1);
   return saved >= midnight.getTime() ? 'Yesterday' : 'Earlier';
+}
+
+/** Shows that a chat has a running response, or a draft. @type {(e: Entry) => HTMLElement | false} */
+function mark(e) {
+  if (isResponding(e.id)) return h('i', { class: 'running', title: 'Generating', 'aria-hidden': 'true' });
+  return Boolean(e.hasDraft) && h('small', { 'aria-hidden': 'true' }, 'Draft');
 }
 
 /**
@@ -58,8 +65,7 @@ export function chatHistory(actions) {
 
     ask({ title, text, yes: 'Delete', danger: true, run: async () => {
       actions.deleting(ids);
-      await deleteChats(ids);
-      await refresh();
+      await discard(ids).finally(refresh);
       newChat.focus();
     } });
   }
@@ -69,7 +75,7 @@ export function chatHistory(actions) {
     h('button', {
       type: 'button', class: 'plain open', title: `${exact(new Date(e.saved))}, ${e.model}`,
       'aria-current': e.id === actions.current().id && 'true', onclick: () => leaveFor(() => actions.open(e.id)),
-    }, h('bdi', {}, e.title)),
+    }, h('bdi', {}, e.title), mark(e)),
     squareButton('bin', `Delete ${e.title}`, { onclick: () => remove([e], 'Delete this chat?', e.title) }));
 
   /** @param {Entry[]} entries */
@@ -79,7 +85,7 @@ export function chatHistory(actions) {
       h('h2', {}, day), h('ul', {}, entries.filter(e => dayOf(e.saved) === day).map(row))));
     morphKids(list, groups.length ? groups : [h('p', {}, 'There are no chats yet.')]);
 
-    const note = h('p', {}, `Your last ${maxChats} chats, up to ${maxMegabytes} MB, are stored only in this browser.`);
+    const note = h('p', {}, 'Your chats are stored only in this browser.');
     const onclick = () => remove(entries, 'Delete all your chats?', 'They are stored only in this browser and cannot be recovered.');
     morphKids(footer, entries.length ? [note, iconButton('bin', 'Delete all', { onclick })] : [note]);
   }
@@ -90,12 +96,8 @@ export function chatHistory(actions) {
     if (owner !== shownOwner) list.replaceChildren();
     shownOwner = owner;
 
-    const entries = await listChats(owner).catch(() => undefined);
-    if (owner !== shownOwner) return;
-    if (entries) return draw(entries);
-
-    list.replaceChildren(h('p', {}, 'This browser blocks storage, so there is no chat history.'));
-    footer.replaceChildren();
+    const entries = await allChats(owner);
+    if (owner === shownOwner) draw(entries);
   }
 
   return { el, opener, refresh };

@@ -1,12 +1,12 @@
 // @ts-check
-// Finds out which models can chat, and which of them see. It asks as every client of Ollama does, so a key for some models gets only those.
+// Finds out which models can chat, and which of them see or think. It asks as every client of Ollama does, so a key for some models gets only those.
 import { tag } from './parts.js';
 import { now, me, call, redraw } from './feed.js';
 import { holders } from './engines.js';
 import { whyUnavailable } from './availability.js';
 
 /**
- * @typedef {{name: string, sees: boolean}} Offer
+ * @typedef {{name: string, sees: boolean, thinks: boolean}} Offer
  * @typedef {{name: string, digest: string, capabilities?: string[]}} Listed
  */
 
@@ -28,7 +28,7 @@ async function ask() {
   const found = [];
   for (const m of (await call('GET', '/api/tags')).models) {
     const can = await capabilities(m);
-    if (can.includes('completion')) found.push({ name: tag(m.name), sees: can.includes('vision') });
+    if (can.includes('completion')) found.push({ name: tag(m.name), sees: can.includes('vision'), thinks: can.includes('thinking') });
   }
   return found;
 }
@@ -51,6 +51,9 @@ export function chatModels() {
   const rerankers = models.filter(m => m.reranker).map(m => tag(m.name));
   return offers?.filter(m => ![...gone, ...rerankers].includes(m.name.toLowerCase()));
 }
+
+/** Says what a model can do. @type {(name: string) => Offer} */
+export const offerOf = name => chatModels()?.find(m => m.name === name) ?? { name, sees: false, thinks: false };
 
 /** Rates how surely a model responds. Two nodes that are up are enough for failover. @type {(name: string) => {nodes: number, loaded: number}} */
 function rate(name) {

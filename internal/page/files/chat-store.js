@@ -1,20 +1,76 @@
 // @ts-check
-// Keeps chats in the browser's database. Each belongs to one person of one cluster.
+// Stores chats in the browser's database. Each belongs to one user of one cluster, and stays until they delete it.
 
 /**
- * @typedef {{node: string, at: number}} Seam Another machine went on at this place of the text.
- * @typedef {{text: string, thoughts: string, node: string, seams: Seam[], restarts?: number, foot: string}} Answer
- * @typedef {{question: string, pictures: string[], answer: Answer}} Turn Pictures are JPEG in base64.
- * @typedef {{id: string, owner: string, model: string, system: string, turns: Turn[], saved: number}} Chat
- * @typedef {{id: string, owner: string, title: string, model: string, saved: number, size: number}} Entry What the list shows of a chat.
+ * @typedef {{node: string, at: number}} Seam Another node went on at this place of the text.
+ *
+ * @typedef {object} Answer
+ * @property {string} text
+ * @property {string} thoughts
+ * @property {string} node
+ * @property {Seam[]} seams
+ * @property {number} [restarts]
+ * @property {string[]} [interrupted] what had been generated before each restart
+ * @property {string} foot
+ *
+ * @typedef {object} Turn
+ * @property {string} question
+ * @property {string[]} pictures JPEG in base64
+ * @property {Answer} answer
+ * @property {string} [edit] the text in the question's editor, while that is open
+ * @property {Turn[][]} [earlier] older versions of the chat from this turn on
+ * @property {Turn[][]} [later] newer ones
+ *
+ * @typedef {{text: string, pictures: string[], system?: string}} Draft system is the unsaved text of the system prompt's dialog.
+ *
+ * @typedef {object} Chat
+ * @property {string} id
+ * @property {string} owner
+ * @property {string} model
+ * @property {string} system
+ * @property {boolean} [hasOwnSystem] the system prompt was typed in this chat, and not taken over from the previous one
+ * @property {boolean} [think] false turns thinking off
+ * @property {Turn[]} turns
+ * @property {Draft} draft
+ * @property {number} saved when the version was stored from which this one derives, or 0
+ * @property {string} [rescuedFrom] the page that was closed before it could store this version
+ *
+ * @typedef {object} Entry What the list shows of a chat.
+ * @property {string} id
+ * @property {string} owner
+ * @property {string} title
+ * @property {string} model
+ * @property {number} saved
+ * @property {boolean} [hasDraft]
+ * @property {string} [writer] the page that stored it
  */
 
-export const maxChats = 50, maxMegabytes = 50;
+export const newID = () => crypto.getRandomValues(new Uint32Array(4)).join('-');
+
+/** Identifies this page until it is closed or reloaded. */
+export const thisPage = newID();
+
+/** @returns {Draft} */
+export const emptyDraft = () => ({ text: '', pictures: [] });
+
+/** @type {(chat: Chat) => boolean} */
+export const hasDraft = ({ draft }) => draft.text.trim() !== '' || draft.pictures.length > 0;
+
+/** Whether a chat has nothing that the user has typed. @type {(chat: Chat) => boolean} */
+export const isBlank = chat => chat.turns.length === 0 && !hasDraft(chat) && !chat.draft.system && !chat.hasOwnSystem;
 
 /** @type {(chat: Chat) => string} */
-export const titleOf = chat => chat.turns[0].question.slice(0, 100) || 'A picture';
+export function titleOf({ turns, draft, system }) {
+  const { question, pictures } = turns[0] ?? { question: draft.text.trim(), pictures: draft.pictures };
+  const title = question || (pictures.length > 0 ? 'A picture' : draft.system || system);
+  return title.slice(0, 100);
+}
 
-export const newID = () => crypto.getRandomValues(new Uint32Array(4)).join('-');
+/** @type {(chat: Chat) => Entry} */
+export function entryOf(chat) {
+  const { id, owner, model, saved } = chat;
+  return { id, owner, model, saved, title: titleOf(chat), hasDraft: hasDraft(chat), writer: thisPage };
+}
 
 /** @type {<T>(request: IDBRequest<T>) => Promise<T>} */
 const result = request => new Promise((resolve, reject) => {
@@ -34,6 +90,16 @@ function openDatabase() {
 /** @type {Promise<IDBDatabase> | undefined} */
 let database;
 
+async function beginTransaction() {
+  try {
+    database ??= openDatabase();
+    return (await database).transaction(['entries', 'chats'], 'readwrite');
+  } catch (problem) {
+    database = undefined; // the browser may have closed it, so the next attempt opens it again
+    throw problem;
+  }
+}
+
 /**
  * Runs work as one transaction.
  * @template T
@@ -41,21 +107,18 @@ let database;
  * @returns {Promise<T>}
  */
 async function transact(work) {
-  const t = (await (database ??= openDatabase())).transaction(['entries', 'chats'], 'readwrite');
+  const t = await beginTransaction();
   const done = new Promise((resolve, reject) => { t.oncomplete = resolve; t.onabort = () => reject(t.error); });
   return (await Promise.all([work(t.objectStore('entries'), t.objectStore('chats')), done]))[0];
 }
 
-/** @type {(entries: IDBObjectStore, owner: string) => Promise<Entry[]>} */
-const newestFirst = async (entries, owner) => (await result(entries.index('owner').getAll(owner))).sort((a, b) => b.saved - a.saved);
-
 /** @type {(owner: string) => Promise<Entry[]>} */
-export const listChats = owner => transact(entries => newestFirst(entries, owner));
+export const listChats = owner => transact(entries => result(entries.index('owner').getAll(owner)));
 
 /** @type {(owner: string, id: string) => Promise<Chat | undefined>} */
 export const readChat = (owner, id) => transact(async (_, chats) => {
   const chat = await result(chats.get(id));
-  return chat?.owner === owner ? chat : undefined;
+  return chat?.owner === owner ? { draft: emptyDraft(), ...chat } : undefined; // up to 0.9.0, chats had no draft
 });
 
 /** @type {(ids: string[]) => Promise<void>} */
@@ -64,24 +127,27 @@ export const deleteChats = ids => transact(async (...stores) => {
 });
 
 /**
- * Saves a chat, and deletes the owner's oldest ones that are past the limits. If another tab has changed the chat meanwhile, both stay.
+ * Stores a chat, or removes it if it has become blank. If another tab has changed the chat meanwhile, both versions stay, and this
+ * one gets a new ID.
  * @param {Chat} chat
  */
 export async function saveChat(chat) {
-  const size = new Blob([JSON.stringify(chat)]).size, maxSize = maxMegabytes * 1e6;
-  if (size > maxSize) throw new RangeError(`This chat is larger than ${maxMegabytes} MB, so new messages are not saved. Start a new chat.`);
-  const before = chat.saved;
-  await transact(async (entries, chats) => {
-    const all = await newestFirst(entries, chat.owner), kept = all.find(e => e.id === chat.id);
-    if (kept && kept.saved !== chat.saved) chat.id = newID();
-    chat.saved = Math.max(Date.now(), (all[0]?.saved ?? 0) + 1);
-    const { id, owner, model, saved } = chat;
-    entries.put({ id, owner, model, saved, size, title: titleOf(chat) });
-    chats.put(chat);
-    let total = size;
-    all.filter(e => e.id !== id).forEach((e, i) => {
-      total += e.size;
-      if (i + 2 > maxChats || total > maxSize) for (const store of [entries, chats]) store.delete(e.id);
-    });
-  }).catch(problem => { chat.saved = before; throw problem; });
+  const stamp = await transact(async (entries, chats) => {
+    /** @type {Entry | undefined} */
+    const stored = await result(entries.get(chat.id));
+
+    // A page that was closed may not have learned that its last save succeeded.
+    const isOurs = !stored || stored.saved === chat.saved || stored.writer === (chat.rescuedFrom ?? thisPage);
+    const stamp = { id: isOurs ? chat.id : newID(), saved: Math.max(Date.now(), (stored?.saved ?? 0) + 1), rescuedFrom: undefined };
+
+    if (isBlank(chat)) {
+      chats.delete(stamp.id);
+      entries.delete(stamp.id);
+    } else {
+      chats.put({ ...chat, ...stamp });
+      entries.put(entryOf({ ...chat, ...stamp }));
+    }
+    return stamp;
+  });
+  Object.assign(chat, stamp);
 }

@@ -5,6 +5,7 @@ import { num, span } from './parts.js';
 import { now, me, call, connected, untilGone, self } from './feed.js';
 import { realmFor } from './reach.js';
 import { newID } from './chat-store.js';
+import { whyNoTokenYet } from './chat-waiting.js';
 
 /**
  * @typedef {{role: string, content: string, thinking?: string, images?: string[]}} Message
@@ -24,6 +25,9 @@ const sentinel = 'ollamamax-goes-on-here';
 
 /** @returns {Machine[]} */
 const machines = () => /** @type {any} */ (now).nodes.nodes;
+
+/** @type {(time: number) => string} */
+const wholeSeconds = time => span(Math.floor(time / 1000) * 1000);
 
 /** Writing fills an answer, and calls changed after each change. */
 export class Writing {
@@ -46,14 +50,14 @@ export class Writing {
 
   /**
    * @param {import('./chat-store.js').Answer} answer
-   * @param {string} model
-   * @param {Message[]} messages
+   * @param {{model: string, messages: Message[], think?: boolean}} request
    * @param {() => void} changed
    */
-  constructor(answer, model, messages, changed) {
+  constructor(answer, { model, messages, think }, changed) {
     this.answer = answer;
     this.model = model;
     this.messages = messages;
+    this.think = think;
     this.changed = changed;
   }
 
@@ -62,9 +66,12 @@ export class Writing {
   /** Says how the answer is doing now. */
   status() {
     const silent = performance.now() - this.#last;
+    const isStarting = this.#tokens === 0 && !now.lost && !this.hasLostNode();
+    if (isStarting) return whyNoTokenYet(this.model, this.#id) + (silent < pause ? '' : ` ${wholeSeconds(silent)}`);
     if (silent < pause) return this.#progress();
+
     const cause = this.hasLostNode() ? this.#writer() + ' stopped responding. ' : '';
-    return `${cause}No tokens for ${span(Math.floor(silent / 1000) * 1000)}. Waiting…`;
+    return `${cause}No tokens for ${wholeSeconds(silent)}. Waiting…`;
   }
 
   /** Whether the response has paused, and its node does not respond. */
@@ -154,7 +161,7 @@ export class Writing {
         'Content-Type': 'application/json', Accept: 'application/x-ndjson; keep-alive=space', 'X-Request-Id': this.#id,
         ...me.token && { Authorization: 'Bearer ' + me.token },
       },
-      body: JSON.stringify({ model: this.model, ...body }),
+      body: JSON.stringify({ model: this.model, think: this.think, ...body }),
       signal: AbortSignal.any([this.#stop.signal, dead.signal, untilGone()]),
     });
     if (response.ok) return response;
@@ -182,10 +189,13 @@ export class Writing {
     }
   }
 
-  /** Drops what an earlier request has generated. @param {string} node */
+  /** Sets aside what an earlier request has generated. @param {string} node */
   #startOver(node) {
     const { answer } = this;
     if (answer.text) answer.restarts = (answer.restarts ?? 0) + 1;
+    const seen = [answer.thoughts, answer.text].filter(Boolean).join('\n\n');
+    if (seen) answer.interrupted = [...answer.interrupted ?? [], seen];
+
     Object.assign(answer, { node, text: '', thoughts: '', seams: [] });
     [this.#starts, this.#before, this.#tokens, this.#first] = [[], 0, 0, 0];
     this.changed();

@@ -1,9 +1,10 @@
 // @ts-check
 // Shows a question with its answer. If another machine continued the answer, the text gets a small mark with its name.
-import { h, morphKids, sign } from './parts.js';
-import { icon, iconButton } from './icons.js';
+import { h, code, morphKids, sign } from './parts.js';
+import { icon, iconButton, squareButton } from './icons.js';
 import { copy } from './copy.js';
-import { thumbnail } from './chat-pictures.js';
+import { questionView } from './chat-question.js';
+import { forReader } from './chat-advice.js';
 
 /** @type {typeof import('./markdown.js') | undefined} */
 let library;
@@ -32,6 +33,24 @@ function byline({ node, seams }) {
 /** Changes a text only if it differs, so that a selection in it stays. @type {(el: HTMLElement, text: string) => void} */
 export const setText = (el, text) => { if (el.textContent !== text) el.textContent = text; };
 
+/** The buttons that step through a turn's versions. @type {(turn: Turn, step: Actions['step']) => HTMLElement | false} */
+function versions({ earlier = [], later = [] }, step) {
+  const count = earlier.length + 1 + later.length;
+  return count > 1 && h('span', { class: 'versions num' },
+    squareButton('left', 'Previous version', { disabled: earlier.length === 0, onclick: () => step(-1) }),
+    `${earlier.length + 1} of ${count}`,
+    squareButton('right', 'Next version', { disabled: later.length === 0, onclick: () => step(1) }));
+}
+
+/** @type {(texts: string[]) => HTMLElement[]} */
+const interruptedTexts = texts => texts.map(text => h('details', { class: 'thoughts' },
+  h('summary', {}, icon('right'), 'Text before the interruption'), h('p', { dir: 'auto' }, text)));
+
+/**
+ * @typedef {import('./chat-store.js').Turn} Turn
+ * @typedef {import('./chat-question.js').Actions & {retry: () => void, step: (by: number) => void}} Actions
+ */
+
 /**
  * @typedef {object} TurnView
  * @property {HTMLElement} el
@@ -39,11 +58,13 @@ export const setText = (el, text) => { if (el.textContent !== text) el.textConte
  */
 
 /**
- * @param {import('./chat-store.js').Turn} turn
- * @param {() => void} retry
+ * @param {Turn} turn
+ * @param {Actions} actions
  * @returns {TurnView}
  */
-export function turnView({ question, pictures, answer }, retry) {
+export function turnView(turn, actions) {
+  const { answer } = turn;
+  const question = questionView(turn, actions);
   const by = h('p', { class: 'by' });
   const summary = h('span', {}), thought = h('p', { dir: 'auto' }), plain = h('p', { class: 'raw' });
   const thoughts = h('details', { class: 'thoughts' }, h('summary', {}, icon('right'), summary), thought);
@@ -51,11 +72,11 @@ export function turnView({ question, pictures, answer }, retry) {
   const body = h('div', { class: 'a' }, thoughts, plain);
   const foot = h('p', { class: 'foot num', 'aria-live': 'off' });
   const copyIt = iconButton('copy', 'Copy', { onclick: () => copy(answer.text) });
-  const acts = h('div', { class: 'acts' }, copyIt, iconButton('retry', 'Retry', { class: 'plain retry', onclick: retry }));
-  const el = h('div', { class: 'turn' },
-    pictures.length > 0 && h('div', { class: 'pictures' }, pictures.map(thumbnail)),
-    question !== '' && h('p', { class: 'q', dir: 'auto' }, question),
-    by, body, h('div', { class: 'below' }, acts, foot));
+  const acts = h('div', { class: 'acts' }, versions(turn, actions.step), copyIt,
+    iconButton('edit', 'Edit', { class: 'plain edit', onclick: question.edit }),
+    iconButton('retry', 'Retry', { class: 'plain retry', onclick: actions.retry }));
+  const interrupted = h('div', { class: 'interrupted' });
+  const el = h('div', { class: 'turn' }, question.parts, by, interrupted, body, h('div', { class: 'below' }, acts, foot));
   /** @type {ReturnType<typeof import('./markdown.js').markdown> | undefined} */
   let text;
   let drawn = '', ended = false;
@@ -76,12 +97,13 @@ export function turnView({ question, pictures, answer }, retry) {
     body.classList.toggle('on', !ended);
     body.setAttribute('aria-busy', String(!ended));
     morphKids(by, byline(answer));
-    if (answer.restarts && !restarted.parentNode) body.before(restarted);
+    if (answer.restarts && !restarted.parentNode) interrupted.before(restarted);
+    interrupted.append(...interruptedTexts(answer.interrupted?.slice(interrupted.childElementCount) ?? []));
     thoughts.hidden = !answer.thoughts;
     setText(summary, answer.text || ended ? 'Reasoning' : 'Thinking…');
     if (thoughts.open) setText(thought, answer.thoughts);
     drawText();
-    morphKids(foot, [...warns ? [sign('look')] : [], new Text(status ?? answer.foot)]);
+    morphKids(foot, [...h('p', {}, warns && sign('look'), code(status ?? forReader(answer.foot))).childNodes]);
     acts.hidden = !ended;
     copyIt.hidden = !answer.text;
   }

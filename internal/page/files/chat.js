@@ -1,115 +1,92 @@
 // @ts-check
-// The chat: a place to try models. This file has the form and the open chat; chat-stream.js gets an answer, and chat-turn.js shows it.
-import { h, morph, morphKids, num, sign, tag, tell } from './parts.js';
-import { icon, iconButton, squareButton } from './icons.js';
+// The chat view. This file decides which chat is open, and what sending does. Text that the user has seen or typed is never lost
+// unless they delete it: chat-keeper.js saves every change, and chat-versions.js keeps what Retry and Edit would replace.
+import { h, morph, morphKids, num, tag, tell } from './parts.js';
+import { icon, squareButton } from './icons.js';
 import { now, me } from './feed.js';
-import { bestModel, chatModels, forgetModels } from './chat-models.js';
 import { servingNodes, whyUnavailable } from './availability.js';
-import { newID, readChat, saveChat, titleOf } from './chat-store.js';
-import { maxPictures, readPicture, thumbnail } from './chat-pictures.js';
-import { Writing } from './chat-stream.js';
-import { turnView, loadMarkdown, setText } from './chat-turn.js';
-import { dialog, closeDialog, systemPrompt } from './chat-dialogs.js';
+import { dialog, closeDialog } from './chat-dialogs.js';
+import { acceptDrops } from './chat-drop.js';
+import { Form, tellBlind } from './chat-form.js';
 import { chatHistory } from './chat-history.js';
+import { catchUp, changed, createChat, findChat, keeper, whyUnsaved } from './chat-keeper.js';
+import { Log } from './chat-log.js';
+import { chatModels, forgetModels, offerOf } from './chat-models.js';
+import { newTurn, respond, responses } from './chat-responses.js';
+import { scrollToEnd } from './chat-scroll.js';
+import { isBlank, titleOf } from './chat-store.js';
+import { setText } from './chat-turn.js';
+import { addVersion, stepVersion } from './chat-versions.js';
 
-/**
- * @typedef {import('./chat-store.js').Chat} Chat
- * @typedef {import('./chat-store.js').Turn} Turn
- */
+/** @typedef {import('./chat-store.js').Chat} Chat */
 
 const maxQuestion = 200_000;
 const maxNamedNodes = 3;
 
-/** @type {(owner: string, model?: string, system?: string) => Chat} */
-const emptyChat = (owner, model = '', system = '') => ({ id: newID(), owner, model, system, turns: [], saved: 0 });
-
-let open = emptyChat('');
-/** The model that the chat has selected by itself, or '' once the user has chosen one. */
-let preselected = '';
-/** The answer that is being written. @type {{writing: Writing, draw: () => void} | undefined} */
-let current;
-/** The pictures for the next question. @type {string[]} */
-let pictures = [];
-/** Chats that must not be saved again when their answer ends. @type {WeakSet<Chat>} */
-const deleted = new WeakSet();
+let open = createChat('');
 
 const earlier = chatHistory({ current: () => open, begin: newChat, open: reopen, deleting });
+const log = new Log(() => open, actionsFor);
+const form = new Form(() => open, { send, redraw: chatChanged });
+
 const title = h('b', { dir: 'auto' });
 const bar = h('div', { class: 'bar' }, earlier.opener, title, squareButton('new', 'New chat', { onclick: newChat }));
 const hello = h('h2', { class: 'hello' }, 'What would\u00A0you like to ask?');
 const holders = h('p', { class: 'holders' });
 const system = h('p', { class: 'system' });
-const log = h('div', { class: 'log', role: 'log', 'aria-label': 'Conversation' });
-
-const trouble = h('p', { class: 'trouble', role: 'status' });
-const chosenPictures = h('div', { class: 'pictures' });
-const input = h('textarea', { rows: 1, 'aria-label': 'Message', dir: 'auto' });
-const pick = h('select', { 'aria-label': 'Model', onchange: pickModel });
-const files = h('input', { type: 'file', accept: 'image/*', multiple: true, hidden: true });
-const addPicture = iconButton('image', h('span', { class: 'wide' }, 'Attach image'), { onclick: () => files.click() });
-const editSystem = iconButton('sliders', h('span', { class: 'wide' }, 'System prompt'), { onclick: () => systemPrompt(open.system, setSystem) });
-const go = h('button', {});
-const form = h('form', { class: 'say-it' }, trouble, chosenPictures, input,
-  h('div', { class: 'row' }, files, addPicture, editSystem, h('span', { class: 'pick' }, pick, icon('down')), go));
-
-const talk = h('div', { class: 'talk' }, bar, hello, system, log, h('div', { class: 'dock' }, form), holders);
+const talk = h('div', { class: 'talk' }, bar, hello, system, log.el, h('div', { class: 'dock' }, form.el), holders);
 const root = h('div', { class: 'chat', 'data-own': '1' }, talk, earlier.el, dialog); // the chat updates its own elements
 
-form.onsubmit = (/** @type {Event} */ event) => {
-  event.preventDefault();
-  if (current) current.writing.stop(); else send();
-};
-input.onkeydown = (/** @type {KeyboardEvent} */ event) => {
-  const choosesWord = event.isComposing || event.keyCode === 229; // Safari tells that only by the code
-  if (event.key !== 'Enter' || event.shiftKey || choosesWord) return;
-  event.preventDefault();
-  if (!current) send();
-};
-input.onpaste = (/** @type {ClipboardEvent} */ { clipboardData: data }) => {
-  if (data && !data.types.includes('text/plain')) addPictures([...data.files]);
-};
-files.onchange = () => { addPictures([...files.files]); files.value = ''; };
-// Phones end hidden pages without a word.
-document.addEventListener('visibilitychange', () => { if (current && document.hidden) save(open); });
-// Another tab may have changed the history.
-addEventListener('focus', () => { if (root.isConnected) earlier.refresh(); });
-// An answer goes on while the person looks at another view, or signs in again.
-setInterval(() => { if (current) chatChanged(); }, 1000);
+acceptDrops(root, files => form.addPictures(files));
+
+keeper.addEventListener('saved', () => {
+  if (!open.owner) return; // the view has not been opened yet
+  remember();
+  earlier.refresh();
+  drawFrame();
+});
+keeper.addEventListener('elsewhere', () => {
+  earlier.refresh();
+  followOtherTabs();
+});
+
+// A response goes on while the user looks at another view, or signs in again.
+setInterval(() => { if (responses.size > 0) chatChanged(); }, 1000);
 
 export function chat() {
   chatChanged();
   if (!root.isConnected) {
     dialog.close();
     earlier.refresh();
+    log.restorePosition();
   }
   return [h('h1', { class: 'hide' }, 'Chat'), root];
 }
 
+/** Says why closing the page would lose text, or ''. */
+export const unsavedWarning = () => whyUnsaved(open.owner);
+
 /** Updates the chat after new data. */
 function chatChanged() {
   const owner = JSON.stringify([/** @type {any} */ (now).nodes.cluster_id, me.user || '']);
-  if (owner !== open.owner) changePerson(owner);
-  offerModels();
+  if (owner !== open.owner) changeUser(owner);
+
+  form.offerModels();
   drawFrame();
-  current?.writing.check();
-  current?.draw();
+  for (const writing of responses.values()) writing.check();
+  if (responses.has(open)) log.drawSoon();
 }
 
 /** Draws what surrounds the conversation. */
 function drawFrame() {
-  const [first] = open.turns;
-  talk.classList.toggle('empty', !first);
-  setText(title, first ? titleOf(open) : 'New chat');
-
+  const isEmpty = open.turns.length === 0;
+  talk.classList.toggle('empty', isEmpty);
+  setText(title, isEmpty ? 'New chat' : titleOf(open));
   morphKids(system, open.system ? [icon('sliders'), h('span', {}, 'System prompt: ' + open.system)] : []);
-  editSystem.classList.toggle('set-on', Boolean(open.system));
 
-  const warning = troubleNow();
-  morphKids(trouble, warning ? [sign('look'), h('span', {}, warning)] : []);
-  morph(holders, h('p', { class: 'holders' }, !first && !warning && whereItRuns(open.model)));
-
-  const [look, label] = /** @type {['stop' | 'send', string]} */ (current ? ['stop', 'Stop'] : ['send', 'Send']);
-  morph(go, h('button', { class: 'main square go ' + look, 'aria-label': label, title: label }, icon(look)));
+  const warning = [unsavedWarning(), troubleNow()].filter(Boolean).join(' ');
+  form.draw(warning);
+  morph(holders, h('p', { class: 'holders' }, isEmpty && !warning && whereItRuns(open.model)));
 }
 
 /** Names the nodes that can serve a model. @type {(model: string) => unknown[]} */
@@ -124,18 +101,6 @@ function whereItRuns(model) {
   return [`${model} runs on `, where, '. ', names.length > 1 && failover];
 }
 
-function newChat() {
-  show(emptyChat(open.owner, open.model, open.system));
-  input.focus();
-}
-
-/** @param {string} text */
-function setSystem(text) {
-  open.system = text;
-  save(open);
-  chatChanged();
-}
-
 /** Says why a message would get no response now, or ''. @returns {string} */
 function troubleNow() {
   if (now.lost) return 'The chat will continue when the connection is back.';
@@ -145,75 +110,58 @@ function troubleNow() {
   return why && `${model} is unavailable, because ${why}.`;
 }
 
-/** Leaves nothing of the person before on the page, and opens the chat that this tab had. @param {string} owner */
-function changePerson(owner) {
-  input.value = '';
-  setPictures([]);
+/** Leaves nothing of the previous user on the page, and opens the chat that this tab had. @param {string} owner */
+async function changeUser(owner) {
+  for (const writing of responses.values()) writing.stop();
   closeDialog();
   forgetModels();
+
   let last = '';
   try { last = sessionStorage.openChat || ''; } catch { /* the browser may forbid storage */ }
-  const empty = emptyChat(owner);
+  const empty = createChat(owner);
   show(empty);
-  readChat(owner, last).then(kept => { if (kept && open === empty && !empty.turns.length) show(kept); }, () => {});
+
+  const kept = await findChat(owner, last);
+  if (kept && open === empty && isBlank(empty)) show(kept);
 }
 
-/** Selects the best model, until the user has chosen one or has begun the chat. @param {string[]} names */
-function preselect(names) {
-  const hasBegun = open.turns.length > 0 || pictures.length > 0 || input.value !== '';
-  const isSettled = hasBegun || open.model !== preselected;
-  if (open.model && isSettled) return;
-
-  preselected = bestModel(names, open.model);
-  open.model = preselected;
-}
-
-function pickModel() {
-  preselected = '';
-  open.model = pick.value;
-  chatChanged();
-}
-
-/** The model stays chosen while its machine restarts. */
-function offerModels() {
-  const offers = chatModels(), names = offers?.map(m => m.name) ?? [];
-  preselect(names);
-  const options = names.map(name => [name, name]);
-  if (open.model && !names.includes(open.model)) options.unshift([open.model, offers ? open.model + ' (unavailable)' : open.model]);
-  if (options.join() !== [...pick.options].map(o => [o.value, o.textContent]).join()) {
-    pick.replaceChildren(...options.map(([value, label]) => h('option', { value }, label)));
-  }
-  if (pick.value !== open.model) pick.value = open.model;
-  input.placeholder = offers?.length === 0 && !troubleNow() ? 'There is no chat model yet. Pull one in the Models view.' : 'Send a message';
-  addPicture.hidden = !sees();
-}
-
-const sees = () => Boolean(chatModels()?.find(m => m.name === open.model)?.sees);
-
-/** @param {Chat} next */
-function show(next) {
-  current?.writing.stop();
-  [open, current] = [next, undefined];
-  remember();
-  earlier.refresh();
-  log.replaceChildren();
-  for (const turn of open.turns) addTurn(turn).draw();
-  if (open.turns.length) loadMarkdown().then(() => { if (root.isConnected) scrollTo(0, document.body.scrollHeight); });
-  chatChanged();
+function newChat() {
+  show(createChat(open.owner, open));
+  form.input.focus();
 }
 
 /** @param {string} id */
 async function reopen(id) {
   if (id === open.id) return;
-  const { owner } = open, kept = await readChat(owner, id).catch(() => undefined);
-  if (kept && owner === open.owner) show(kept); else tell('This chat no longer exists.');
+
+  const kept = await findChat(open.owner, id);
+  if (kept?.owner !== open.owner) return tell('This chat no longer exists.');
+  show(kept);
+  followOtherTabs();
+}
+
+/** @param {Chat} next */
+function show(next) {
+  open = next;
+  remember();
+  earlier.refresh();
+  form.showDraft();
+  log.draw();
+  chatChanged();
+  log.restorePosition();
+}
+
+/** Shows what another tab has added to the open chat. */
+async function followOtherTabs() {
+  const chat = open;
+  const isBusy = () => responses.has(chat) || dialog.open;
+  if (await catchUp(chat, isBusy) && chat === open) show(chat);
 }
 
 /** @param {string[]} ids */
 function deleting(ids) {
-  if (!ids.includes(open.id)) return;
-  deleted.add(open);
-  show(emptyChat(open.owner, open.model));
+  for (const [chat, writing] of responses) if (ids.includes(chat.id)) writing.stop();
+  if (ids.includes(open.id)) show(createChat(open.owner, { model: open.model }));
 }
 
 /** Notes which chat this tab has, because phones reload pages by themselves. */
@@ -221,109 +169,81 @@ function remember() {
   try { sessionStorage.openChat = open.id; } catch { /* the browser may forbid storage */ }
 }
 
-/** @param {Chat} chat */
-async function save(chat) {
-  if (!chat.turns.length || deleted.has(chat)) return;
-  try { await saveChat(chat); } catch (problem) {
-    tell(problem instanceof RangeError ? problem.message : 'This browser cannot save the chat. Copy what you need before you close the page.');
-  }
-  remember();
-  earlier.refresh();
-}
-
-/** @param {string[]} list */
-function setPictures(list) {
-  pictures = list;
-  /** @param {number} i */
-  const remove = i => { setPictures(pictures.filter((_, other) => other !== i)); input.focus(); };
-  chosenPictures.replaceChildren(...list.map((picture, i) =>
-    h('div', {}, thumbnail(picture, i), squareButton('close', `Remove image ${i + 1}`, { class: 'remove', onclick: () => remove(i) }))));
-}
-
-const blind = () => tell(`${open.model} does not support images. Choose a vision model, or remove the images.`);
-
-/** @param {File[]} list */
-async function addPictures(list) {
-  const { owner } = open;
-  for (const file of list) {
-    if (!sees()) return blind();
-    try {
-      const picture = await readPicture(file);
-      if (pictures.length >= maxPictures) return tell(`A message can have at most ${maxPictures} images. Send the rest with the next one.`);
-      if (owner === open.owner) setPictures([...pictures, picture]);
-    } catch (problem) { tell(/** @type {Error} */ (problem).message); }
-  }
+/** Returns what the buttons of a turn do. @type {(index: number) => import('./chat-turn.js').Actions} */
+function actionsFor(index) {
+  return {
+    changed: () => changed(open),
+    retry: () => askAgain(index, open.turns[index].question),
+    resend: question => askAgain(index, question, true),
+    step: by => showOtherVersion(index, by),
+  };
 }
 
 function send() {
-  const question = input.value.trim();
-  if (!question && !pictures.length || !open.model) return input.focus();
-  if (question.length > maxQuestion) return tell(`A message can have at most ${num(maxQuestion)} characters.`);
-  if (pictures.length && !sees()) return blind();
-  ask(question, pictures);
-  input.value = '';
-  setPictures([]);
+  const question = form.input.value.trim(), { pictures } = open.draft;
+  if (!mayAsk(question, pictures)) return;
+
+  open.turns.push(newTurn(question, pictures));
+  open.draft = { ...open.draft, text: '', pictures: [] };
+  form.showDraft();
+  ask();
 }
 
-/** Asks the last question again, with the model that is chosen now. */
-function retry() {
-  const last = open.turns.at(-1);
-  if (current || !last) return;
-  if (last.pictures.length && !sees()) return blind();
-  open.turns.pop();
-  log.lastChild.remove();
-  ask(last.question, last.pictures);
-  go.focus({ preventScroll: true });
+/** Asks a question in a new version of a turn, with the model that is chosen now. @type {(index: number, question: string, isEdit?: boolean) => void} */
+function askAgain(index, question, isEdit) {
+  const turn = open.turns[index];
+  if (!isIdle() || !mayAsk(question, turn.pictures)) return;
+
+  if (isEdit) turn.edit = undefined;
+  addVersion(open.turns, index, newTurn(question, turn.pictures));
+  ask();
+  form.go.focus({ preventScroll: true });
 }
 
-/** @param {Turn} turn */
-function addTurn(turn) {
-  const view = turnView(turn, retry);
-  log.append(view.el);
-  return view;
+/** @type {(index: number, by: number) => void} */
+function showOtherVersion(index, by) {
+  if (!isIdle()) return;
+
+  stepVersion(open.turns, index, by);
+  changed(open);
+  log.draw();
+  drawFrame();
+
+  // The button that was pressed has been replaced.
+  const buttons = [...log.el.children[index].querySelectorAll('.versions button:enabled')];
+  buttons.at(by < 0 ? 0 : -1).focus();
 }
 
-/** Returns the chat as models get it, without earlier questions that got no answer. */
-function messages() {
-  const withPictures = sees(), turns = open.turns.filter(t => t.answer.text || t === open.turns.at(-1));
-  return [{ role: 'system', content: open.system }].filter(m => m.content).concat(turns.flatMap(t => [
-    { role: 'user', content: t.question, ...withPictures && t.pictures.length > 0 && { images: t.pictures } },
-    ...t.answer.text ? [{ role: 'assistant', content: t.answer.text }] : [],
-  ]));
+/** Returns whether the open chat has no running response, and otherwise says so. */
+function isIdle() {
+  if (responses.has(open)) tell('Wait for the response, or stop it first.');
+  return !responses.has(open);
 }
 
-/** @type {(question: string, pictures: string[]) => Promise<void>} */
-async function ask(question, pictures) {
-  const chat = open, answer = { text: '', thoughts: '', node: '', seams: [], foot: 'The page was closed before this response was complete.' };
-  const turn = { question, pictures, answer };
-  chat.turns.push(turn);
-  const view = addTurn(turn), writing = new Writing(answer, chat.model, messages(), () => draw());
-  let ended = false, planned = false, notBefore = 0;
+/** Returns whether a question can be sent, and otherwise says why not. @type {(question: string, pictures: string[]) => boolean} */
+function mayAsk(question, pictures) {
+  const isEmpty = question === '' && pictures.length === 0;
+  if (isEmpty || !open.model) form.input.focus();
+  else if (question.length > maxQuestion) tell(`A message can have at most ${num(maxQuestion)} characters.`);
+  else if (pictures.length > 0 && !offerOf(open.model).sees) tellBlind(open.model);
+  else return true;
+  return false;
+}
 
-  // Drawing takes at most a fifth of the time, even if one block is very long. The page follows the text, unless the person has scrolled away.
-  const drawNow = () => {
-    const began = performance.now(), follows = log.isConnected && innerHeight + scrollY > document.body.scrollHeight - 120;
-    view.draw(ended ? undefined : writing.status(), !ended && writing.hasLostNode());
-    if (follows) scrollTo(0, document.body.scrollHeight);
-    [planned, notBefore] = [false, performance.now() + 4 * (performance.now() - began)];
-  };
-  const draw = () => {
-    if (!planned) setTimeout(() => requestAnimationFrame(drawNow), Math.min(2000, notBefore - performance.now()));
-    planned = true;
-  };
+/** Gets the response to the open chat's last turn. */
+function ask() {
+  const chat = open;
+  respond(chat, {
+    grew() {
+      if (chat === open) log.drawSoon();
+    },
+    ended() {
+      if (chat === open) log.drawGrowth();
+      drawFrame();
+    },
+  });
 
-  current = { writing, draw };
-  chatChanged();
-  drawNow();
-  scrollTo(0, document.body.scrollHeight);
-  save(chat);
-  await writing.run();
-  await save(chat);
-  ended = true;
-  if (current?.writing === writing) current = undefined;
-  drawNow();
-  chatChanged();
-  const seams = answer.seams.length;
-  await writing.lookBack();
-  if (answer.seams.length > seams) save(chat);
+  log.draw();
+  drawFrame();
+  scrollToEnd(chat.id);
 }

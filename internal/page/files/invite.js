@@ -58,7 +58,7 @@ function offer(progress) {
   };
   main.replaceChildren(
     h('div', {}, h('h1', {}, 'You are invited'),
-      h('p', { class: 'dim' }, 'You have been invited to use the models on this OllamaMax cluster. This invitation can be used once.')),
+      h('p', { class: 'dim' }, 'You can chat with the AI models on this OllamaMax cluster, right in your browser. This invitation can be used once.')),
     step('Get my API key', accept));
 }
 
@@ -73,15 +73,30 @@ async function welcome({ key, user, role }) {
   };
   const line = command(key, { said: 'Copied.' });
   line.querySelector('code').id = 'key';
+  const title = h('h1', {}, `Welcome, ${user}`);
+  const keySection = (/** @type {string} */ heading, /** @type {string} */ text) =>
+    h('section', { class: 'made' }, h('h2', {}, heading), h('p', {}, text), line);
+  const nameNotFound = h('p', { class: 'dim' }, byClusterName(home)
+    && `This browser did not find the cluster at ${clusterName}, which works through any node. `
+    + 'It may lack mDNS, or another cluster may have that name.');
+
+  if (role === 'user') {
+    return main.replaceChildren(
+      h('div', {}, title, h('p', { class: 'dim' }, 'The chat is ready for you, and this browser stays signed in.')),
+      step('Open OllamaMax', open),
+      keySection('To chat on other devices too',
+        'Copy this key first, because it will not be shown again. It is your password, and the API key for other apps.'),
+      bookmark(),
+      h('details', { class: 'other-apps' }, h('summary', {}, 'Use other apps'), programs(key, role), nameNotFound));
+  }
+
   main.replaceChildren(
-    h('h1', {}, `Welcome, ${user}`),
-    h('section', { class: 'made' }, h('h2', {}, 'Your API key'),
-      h('p', {}, 'Save it now, because it will not be shown again. You need it for API clients and to sign in on other devices. '
-        + 'Anyone who has it can use the cluster in your name.'), line),
+    title,
+    keySection('Your API key', 'Save it now, because it will not be shown again. You need it for API clients and to sign in on other devices. '
+      + 'Anyone who has it can use the cluster in your name.'),
     step('Open OllamaMax', open),
     bookmark(),
-    h('p', { class: 'dim' }, byClusterName(home) && `This browser did not find the cluster at ${clusterName}, which works through any node. `
-      + 'It may lack mDNS, or another cluster may have that name.'),
+    nameNotFound,
     programs(key, role));
 }
 

@@ -12,7 +12,7 @@ export const reserve = n => fillIn({
   yes: 'Reserve node',
   text: [
     'Running responses finish or move to another node. Then the models that the cluster has loaded leave its memory.',
-    'Models that only this node has are unavailable meanwhile. Choose Undrain to end the reservation early.',
+    'Models that only this node has are unavailable meanwhile. The reservation ends by itself, or when you choose End reservation.',
   ],
   fields: [choice('Duration', 'duration', Object.entries(durations), '3h')],
   same: ({ duration }) => `ollamamax drain ${n.name} --for ${duration}`,

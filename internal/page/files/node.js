@@ -10,7 +10,7 @@ import { memoryHead, poolBar, shownPools } from './memory-bars.js';
 import { memorySize } from './memory-units.js';
 import { settingsSection, showsLending } from './node-settings.js';
 import { answersOn, how, state, who } from './overview.js';
-import { acts, cell, disk, machines } from './views.js';
+import { acts, cell, disk, machines, reserveOrDrain } from './views.js';
 
 /**
  * @typedef {import('./engines.js').Model} Model
@@ -47,6 +47,7 @@ export function nodePage(name) {
         state(n)),
       acts(n, true)),
     h('p', { class: 'advice remarks' }, remarks), // it stays when empty, so that a new remark moves no control
+    reserveOrDrain([n]),
     memory(n),
     h('div', { class: 'two', 'data-key': 'work' }, models(n), activeRequests(n)),
     otherEngines(n, now.models),

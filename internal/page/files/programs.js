@@ -21,8 +21,9 @@ const program = (title, lines, ...more) => h('details', {}, h('summary', {}, tit
 /** @type {(text: string) => HTMLElement} */
 const remark = text => h('p', { class: 'dim' }, code(text));
 
-/** Says from where a base URL works. @type {(url: string) => HTMLElement | false} */
-function reachOf(url) {
+/** Says from where a base URL works. @type {(url: string, role: string) => HTMLElement | false} */
+function reachOf(url, role) {
+  if (isLoopback(url) && role === 'user') return remark('These addresses work only on this machine.');
   if (isLoopback(url)) {
     return remark('These addresses work only on this machine. For other machines and for containers, expose a node on the network: '
       + 'run `ollamamax install --listen :11435` there, with sudo or as administrator.');
@@ -72,7 +73,7 @@ export function programs(key, role = me.role) {
   const addresses = [
     command(url, { said: 'Copied.', note: 'The base URL for Ollama and Anthropic clients.' }),
     command(url + '/v1', { said: 'Copied.', note: 'The base URL for OpenAI clients, which need the /v1.' }),
-    reachOf(url),
+    reachOf(url, role),
   ];
   const recipes = [
     program('Every program on your computer, with failover', [`ollamamax connect ${connection}`],

@@ -165,11 +165,21 @@ function timeSentences(r) {
   return [...sentences, loadedUntimed ? 'The model was not loaded when the node was chosen.' : '', offload(r)].filter(Boolean);
 }
 
+/**
+ * The reason was recorded when the node was chosen. Its engine may then still have been loading the model, or have loaded it again.
+ * @type {(r: Request) => string}
+ */
+function reason(r) {
+  const { why = '' } = r;
+  if (!loadPhase(r).time || !/\bmodel loaded\b/.test(why)) return why;
+  return why.replace('model loaded', 'model expected to be ready') + '. The request had to wait for a load nevertheless';
+}
+
 /** @type {(r: Request) => string[]} */
 function nodeSentences(r) {
   if (r.result === 'waiting' && !r.listed?.waiting_for_vram) return [];
   if (!r.node) return [r.why || 'No node got the request.'];
-  const sentences = [r.why ? `Routed to ${where(r)}: ${r.why}.` : `Routed to ${where(r)}. The reason was not recorded.`];
+  const sentences = [r.why ? `Routed to ${where(r)}: ${reason(r)}.` : `Routed to ${where(r)}. The reason was not recorded.`];
   if (r.failed_node) {
     sentences.push(`${r.failed_node} failed, so the ${r.resumes ? 'response was resumed' : 'request was retried'}.`);
   }

@@ -12,7 +12,7 @@ import { reserve } from './node-reserve.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
 const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
-const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
+const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models, and is drained until you undrain it. To free its memory for a few hours, reserve it instead.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
   run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
 /** @param {{name: string}} n */
 export function remove(n) {
@@ -41,13 +41,21 @@ const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} 
 // acts returns the buttons of a node. A node that is online is removed from its settings instead.
 export function acts(n, isOwnPage) {
   const isServing = n.state === 'active' && !n.reserved_until;
+  const resume = n.state === 'active' ? 'End reservation' : 'Undrain';
   return h('span', { class: 'row end' },
     !dead(n) && may('operator') && [
       isServing && n.engine && h('button', { type: 'button', class: isOwnPage && 'main', 'data-key': 'reserve', onclick: () => reserve(n) }, 'Reserve…'),
-      n.state !== 'removed' && h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? pause(n) : goOn(n) }, isServing ? 'Drain' : 'Undrain'),
+      n.state !== 'removed' && h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? pause(n) : goOn(n) }, isServing ? 'Drain' : resume),
     ],
     dead(n) && may('administrator') && !isSingleNode() && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'),
     isOwnPage && may('administrator') && h('a', { class: 'button', href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'));
+}
+// reserveOrDrain explains the two buttons, if one of the nodes has both.
+export function reserveOrDrain(list) {
+  const hasBoth = n => !dead(n) && n.engine && n.state === 'active' && !n.reserved_until;
+  return may('operator') && list.some(hasBoth) && h('p', { class: 'reserve-or-drain', 'data-key': 'reserve-or-drain' },
+    h('b', {}, 'Reserve'), ' frees a node’s memory for its owner, and ends by itself. ',
+    h('b', {}, 'Drain'), ' stops its requests for maintenance, until you undrain it.');
 }
 export const disk = n => Math.min(...[n.disk_free, n.models_disk_free].filter(x => x > 0));
 
@@ -64,6 +72,7 @@ export function machines() {
       h('td', { class: 'num opt' }, answersOn(n.name).length || '–'),
       versionCell(n),
       h('td', { class: 'num acts' }, acts(n))))),
+    reserveOrDrain(nodes()),
     links(),
     may('administrator') && h('section', { class: 'join', 'data-key': 'join' }, h('h2', {}, near.length ? 'Discovered on your network' : 'Add a node'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'an unnamed node').join(', ')), near.length > 1 ? ' run OllamaMax but are' : ' runs OllamaMax but is', ' not in this cluster.'), joinCommand()),

@@ -1,0 +1,164 @@
+// @ts-check
+// Holds the chats that this page has opened, and saves their changes. Each chat is one object for as long as the page lives, so
+// a chat that cannot be saved can still be listed and opened.
+import { deleteChats, emptyDraft, entryOf, isBlank, listChats, newID, readChat, saveChat } from './chat-store.js';
+import { dropRescued, rescue, rescuedChats } from './chat-rescue.js';
+
+/**
+ * @typedef {import('./chat-store.js').Chat} Chat
+ * @typedef {import('./chat-store.js').Entry} Entry
+ */
+
+const shortestPause = 1000; // milliseconds between two saves of a chat
+
+/** @type {Set<Chat>} */
+const known = new Set();
+/** The last change of each chat that is not saved yet. @type {Map<Chat, {at: number}>} */
+const unsaved = new Map();
+/** The chats that are being saved, each with a function that ends the pause before its next save. @type {Map<Chat, () => void>} */
+const saving = new Map();
+/** Why the last save of a chat failed. @type {Map<Chat, unknown>} */
+const failures = new Map();
+
+const otherTabs = new BroadcastChannel('ollamamax-chats');
+
+/** Emits "saved" after each attempt to save, and "elsewhere" when another tab has changed the database. */
+export const keeper = new EventTarget();
+
+const recovered = rescuedChats().then(chats => chats.forEach(adopt), () => { /* the browser may forbid storage */ });
+
+otherTabs.onmessage = () => keeper.dispatchEvent(new Event('elsewhere'));
+
+// Phones end hidden pages without an event.
+document.addEventListener('visibilitychange', () => { if (document.hidden) saveNow(); });
+addEventListener('pagehide', rescueAll);
+addEventListener('beforeunload', event => {
+  if (!rescueAll() || failures.size > 0) event.preventDefault();
+});
+
+/** @type {(owner: string, settings?: Partial<Chat>) => Chat} */
+export function createChat(owner, { model = '', system = '', think } = {}) {
+  const chat = { id: newID(), owner, model, system, think, turns: [], draft: emptyDraft(), saved: 0 };
+  known.add(chat);
+  return chat;
+}
+
+/** @type {(owner: string, id: string) => Promise<Chat | undefined>} */
+export async function findChat(owner, id) {
+  await recovered;
+  const stored = await readChat(owner, id).catch(() => undefined);
+
+  const chat = [...known].find(other => other.id === id && other.owner === owner) ?? stored;
+  if (chat) known.add(chat);
+  return chat;
+}
+
+/**
+ * Takes over what another tab has stored, unless this page is changing the chat too. Returns whether it has done so.
+ * @type {(chat: Chat, isBusy: () => boolean) => Promise<boolean>}
+ */
+export async function catchUp(chat, isBusy) {
+  const stored = await readChat(chat.owner, chat.id).catch(() => undefined);
+  if (!stored || stored.saved <= chat.saved || unsaved.has(chat) || isBusy()) return false;
+
+  Object.assign(chat, stored);
+  return true;
+}
+
+/** Lists a user's chats, the newest first. @type {(owner: string) => Promise<Entry[]>} */
+export async function allChats(owner) {
+  await recovered;
+  const stored = await listChats(owner).catch(() => []); // saving fails too, and says so
+  const entries = new Map(stored.map(entry => [entry.id, entry]));
+
+  for (const [chat, { at }] of unsaved) {
+    if (chat.owner !== owner) continue;
+    if (isBlank(chat)) entries.delete(chat.id);
+    else entries.set(chat.id, { ...entryOf(chat), saved: at });
+  }
+  return [...entries.values()].sort((a, b) => b.saved - a.saved);
+}
+
+/** Call it after each change of a chat. @param {Chat} chat */
+export function changed(chat) {
+  if (!known.has(chat)) return; // it was deleted
+
+  unsaved.set(chat, { at: Date.now() });
+  if (!saving.has(chat)) keepSaving(chat);
+}
+
+/** Saves the changes without the usual pause. */
+export function saveNow() {
+  for (const endPause of saving.values()) endPause();
+}
+
+/** Deletes chats for good. @param {string[]} ids */
+export async function discard(ids) {
+  for (const chat of known) {
+    if (!ids.includes(chat.id)) continue;
+    known.delete(chat);
+    unsaved.delete(chat);
+    failures.delete(chat);
+  }
+
+  ids.forEach(dropRescued);
+  await deleteChats(ids);
+  otherTabs.postMessage('deleted');
+}
+
+/** Says why some of a user's text exists only on this page, or ''. @type {(owner: string) => string} */
+export function whyUnsaved(owner) {
+  const failed = [...failures.keys()].find(chat => chat.owner === owner);
+  if (!failed) return '';
+
+  const problem = failures.get(failed);
+  const isFull = problem instanceof DOMException && problem.name === 'QuotaExceededError';
+  return isFull
+    ? 'This browser’s storage is full, so new text is not saved. Delete some chats, or copy what you need before you close the page.'
+    : 'This browser cannot save your chats. Copy what you need before you close the page.';
+}
+
+/** @param {Chat} chat */
+function adopt(chat) {
+  known.add(chat);
+  changed(chat);
+}
+
+/** Returns whether every unsaved change has a copy. */
+function rescueAll() {
+  return [...unsaved.keys()].map(rescue).every(Boolean);
+}
+
+/** Saves a chat until it has no more changes. That takes at most a tenth of the time, even with many pictures. @param {Chat} chat */
+async function keepSaving(chat) {
+  while (unsaved.has(chat)) {
+    /** @type {(value?: unknown) => void} */
+    let endPause = () => {};
+    const paused = new Promise(resolve => { endPause = resolve; });
+    saving.set(chat, endPause);
+
+    const began = performance.now();
+    await save(chat);
+    keeper.dispatchEvent(new Event('saved'));
+
+    setTimeout(endPause, Math.max(shortestPause, 9 * Math.min(1000, performance.now() - began)));
+    await paused;
+  }
+  saving.delete(chat);
+}
+
+/** @param {Chat} chat */
+async function save(chat) {
+  const { id } = chat, change = unsaved.get(chat);
+  try {
+    await saveChat(chat);
+  } catch (problem) {
+    if (known.has(chat)) failures.set(chat, problem);
+    return;
+  }
+
+  failures.delete(chat);
+  if (unsaved.get(chat) === change) unsaved.delete(chat);
+  dropRescued(id);
+  otherTabs.postMessage('saved');
+}

@@ -1,0 +1,64 @@
+// @ts-check
+// Shows a question, or the editor for it.
+import { h } from './parts.js';
+import { button } from './forms.js';
+import { thumbnail } from './chat-pictures.js';
+
+/**
+ * @typedef {object} Actions
+ * @property {() => void} changed is called when the editor has got input, or was cancelled
+ * @property {(question: string) => void} resend
+ */
+
+/** An on-screen keyboard has no Shift+Enter, so its Enter begins a new line. */
+const touchOnly = matchMedia('(hover: none) and (pointer: coarse)');
+
+/** Has the Enter key submit a field's form. @type {(submit: () => void) => (event: KeyboardEvent) => void} */
+export const onEnter = submit => event => {
+  const choosesWord = event.isComposing || event.keyCode === 229; // Safari tells that only by the code
+  const isNewLine = event.shiftKey || touchOnly.matches && !event.ctrlKey && !event.metaKey;
+  if (event.key !== 'Enter' || isNewLine || choosesWord) return;
+
+  event.preventDefault();
+  submit();
+};
+
+/**
+ * Returns the question's elements, and a function that opens its editor.
+ * @type {(turn: import('./chat-store.js').Turn, actions: Actions) => {parts: unknown[], edit: () => void}}
+ */
+export function questionView(turn, actions) {
+  const { question, pictures } = turn;
+  const text = h('p', { class: 'q', dir: 'auto', hidden: question === '' }, question);
+  const place = h('div', {});
+
+  function openEditor() {
+    const field = h('textarea', { rows: 1, 'aria-label': 'Edited question', dir: 'auto' });
+    const send = () => actions.resend(field.value.trim());
+    field.value = turn.edit ?? question;
+    field.onkeydown = onEnter(send);
+    field.oninput = () => setEdit(field.value);
+
+    place.replaceChildren(h('div', { class: 'editor' }, field,
+      h('div', { class: 'row end' }, button('Cancel', cancel), h('button', { type: 'button', class: 'main', onclick: send }, 'Send again'))));
+    return field;
+  }
+
+  /** @param {string | undefined} edit */
+  function setEdit(edit) {
+    turn.edit = edit;
+    actions.changed();
+  }
+
+  function cancel() {
+    setEdit(undefined);
+    place.replaceChildren(text);
+    place.closest('.turn')?.querySelector('.edit')?.focus({ preventScroll: true });
+  }
+
+  if (turn.edit === undefined) place.append(text);
+  else openEditor();
+
+  const parts = [pictures.length > 0 && h('div', { class: 'pictures' }, pictures.map(thumbnail)), place];
+  return { parts, edit: () => openEditor().focus() };
+}
