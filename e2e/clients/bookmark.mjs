@@ -40,6 +40,7 @@ const bookmark = await inBrowser(link, async (page) => {
   await tap(page, 'Get my API key')
   const offered = `http://${want}:11435/ui/`
   await expect(page.locator('.bookmark code')).toHaveText(offered, { useInnerText: true })
+  await page.getByText('Use other apps', { exact: true }).click()
   await expect(page.locator('.programs code').first()).toHaveText(`http://${want}:11435`, { useInnerText: true })
   await expect(page.locator('.programs code', { hasText: 'docker run' })).toHaveText(/OLLAMA_BASE_URL=http:\/\/10\./)
   await expectNoFlaws(page, 'welcome')

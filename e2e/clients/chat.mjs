@@ -34,12 +34,12 @@ const models = () => page.getByLabel('Model').locator('option').allTextContents(
 /** Returns the engine's side of the next request. */
 async function request() {
   const [incoming, response] = await once(engine, 'request', { signal: AbortSignal.timeout(patience) })
-  const { model, messages } = await json(incoming)
+  const { model, messages, think } = await json(incoming)
   /** @param {object} record */
   const write = (record) => response.write(JSON.stringify({ model, created_at: new Date(), done: false, ...record }) + '\n')
   response.setHeader('Content-Type', 'application/x-ndjson')
   return {
-    model, messages, response,
+    model, messages, think, response,
     /** @type {(content: string, thinking?: string) => void} */
     say: (content, thinking) => write({ message: { role: 'assistant', content, thinking } }),
     async end() {
@@ -306,6 +306,89 @@ async function pictures() {
   assert.equal((await exchange('And now?', 'I see nothing.'))[0].images, undefined)
 }
 
+async function thinkingAndDropping() {
+  await press('New chat')
+  await expect(page.getByRole('button', { name: 'Think', exact: true }), 'talks cannot think').toHaveCount(0)
+  await page.getByLabel('Model').selectOption('sees')
+  const first = await ask('Think about it.')
+  assert.equal(first.think, undefined)
+  await foot.getByText('Loading sees on studio…').waitFor()
+  await check('loading')
+  first.say('Done.')
+  await first.end()
+
+  await press('Think')
+  const dataTransfer = await page.evaluateHandle(async () => {
+    const data = new DataTransfer(), canvas = document.createElement('canvas')
+    data.items.add(new File([await new Promise((resolve) => canvas.toBlob(resolve))], 'dropped.png'))
+    return data
+  })
+  await page.locator('.log').dispatchEvent('drop', { dataTransfer })
+  await page.getByRole('button', { name: 'Remove image 1' }).waitFor()
+  await question.fill('Just say it.')
+  await page.reload()
+  await page.getByRole('button', { name: 'Remove image 1' }).waitFor()
+  await page.getByRole('button', { name: 'Think', pressed: false }).waitFor()
+
+  const [second] = await Promise.all([request(), press('Send')])
+  assert.deepEqual([second.think, second.messages.at(-1).content, second.messages.at(-1).images.length], [false, 'Just say it.', 1])
+  second.say('It.')
+  await second.end()
+}
+
+async function editing() {
+  await page.getByRole('button', { name: 'Edit question', exact: true }).first().click()
+  await page.getByLabel('Edited question').fill('Think again.')
+  await checkEverywhere('editing')
+  const [reply] = await Promise.all([request(), press('Send again')])
+  assert.deepEqual(reply.messages.map((m) => m.content), ['Think again.'])
+  reply.say('Line\n\n'.repeat(80))
+  await reply.end()
+
+  await press('Previous version')
+  await expect(page.locator('.q')).toHaveText(['Think about it.', 'Just say it.'])
+  await checkEverywhere('versions')
+  await press('Next version')
+  await expect(page.locator('.q')).toHaveText(['Think again.'])
+}
+
+async function theScrollPositionStays() {
+  const position = () => page.evaluate(() => scrollY)
+  const reply = await ask('Go on.')
+  await page.evaluate(async () => {
+    scrollTo(0, 300)
+    await new Promise(requestAnimationFrame) // the page has now got the event
+  })
+  reply.say('More\n\n'.repeat(20))
+  await reply.end()
+  await expect.poll(position, 'after new text').toBe(300)
+
+  await page.getByRole('link', { name: 'Nodes', exact: true }).click()
+  await page.getByRole('heading', { name: 'Nodes' }).waitFor()
+  await page.getByRole('link', { name: 'Chat', exact: true }).click()
+  await expect.poll(position, 'after another view').toBe(300)
+
+  await page.reload()
+  await see('Go on.')
+  await expect.poll(position, 'after a reload').toBe(300)
+}
+
+async function aGuestsPhone() {
+  const phone = await browser.newPage({ viewport: { width: 390, height: 800 }, isMobile: true, hasTouch: true })
+  await phone.goto(url + '/ui/#/chat')
+  await phone.getByLabel('Your key').fill(keys.bob)
+  await phone.keyboard.press('Enter')
+  await phone.getByLabel('Model').selectOption('talks')
+  await phone.getByLabel('Message').pressSequentially('a\nb')
+  await expect(phone.getByLabel('Message')).toHaveValue('a\nb')
+
+  const error = "'talks' is only on pc, which is offline: `ollama pull talks` would put the registry's version on this node"
+  await phone.route('**/api/chat', (route) => route.fulfill({ status: 404, json: { error } }))
+  await phone.getByRole('button', { name: 'Send' }).tap()
+  await expect(phone.locator('.foot')).toHaveText("'talks' is only on pc, which is offline. If this continues, tell the person who invited you.")
+  await phone.close()
+}
+
 // The chat's limits that no other step reaches.
 async function limits() {
   await question.evaluate((field) => { field.value = 'q'.repeat(200_001); field.form.requestSubmit(); field.value = '' })
@@ -318,18 +401,10 @@ async function limits() {
 
   const found = await compute(page, async () => {
     const { readPicture } = await import('./chat-pictures.js'), { highlight } = await import('./highlight.js')
-    const { listChats, saveChat } = await import('./chat-store.js')
-    const save = (id, size) => saveChat({ id, owner: 'large', saved: 0, turns: [{ question: id, pictures: ['p'.repeat(size)] }] })
-    const kept = async () => (await listChats('large')).map((entry) => entry.id).join()
-    await save('old', 25e6)
-    await save('small', 1)
-    const within = await kept(), refused = await save('huge', 50e6).catch((problem) => problem.message)
-    await save('new', 25e6)
     const picture = await readPicture(new File([new ArrayBuffer(20e6 + 1)], 'big.png')).catch((problem) => problem.message)
-    return { within, refused, beyond: await kept(), picture, pieces: (await highlight('if '.repeat(16_667), 'js')).length }
+    return { picture, pieces: (await highlight('if '.repeat(16_667), 'js')).length }
   })
-  assert.deepEqual([found.within, found.beyond, found.pieces], ['small,old', 'new,small', 1])
-  assert.match(found.refused, /This chat is larger than 50 MB/)
+  assert.equal(found.pieces, 1)
   assert.match(found.picture, /big.png is larger than 20 MB/)
 }
 
@@ -350,14 +425,13 @@ async function theNextPerson() {
 
   await exchange('Of Bob', 'Yes.')
   await page.evaluate(async () => {
-    const { readChat, saveChat } = await import('./chat-store.js'), { now } = await import('./feed.js')
-    const chat = await readChat(JSON.stringify([now.nodes.cluster_id, 'bob']), sessionStorage.openChat)
+    const { saveChat } = await import('./chat-store.js'), { findChat } = await import('./chat-keeper.js'), { now } = await import('./feed.js')
+    const chat = await findChat(JSON.stringify([now.nodes.cluster_id, 'bob']), sessionStorage.openChat)
     for (let i = 1; i <= 50; i++) await saveChat({ ...chat, id: `copy ${i}`, turns: [{ ...chat.turns[0], question: `Number ${i}` }] })
   })
   await press('Chat history')
   await see('Number 50')
-  await expect(history.locator('li')).toHaveCount(50)
-  await expect(history.getByText('Of Bob')).toHaveCount(0)
+  await expect(history.locator('li'), 'an old chat was dropped').toHaveCount(51)
   await press('Delete all')
   await press('Delete')
   await see('There are no chats yet.')
@@ -410,8 +484,8 @@ async function theMachineFails() {
 }
 
 try {
-  for (const step of [firstPaint, anEmptyChat, markdown, growing, hostileText, earlierChatsAndRetry, theSidebar, pictures, limits, theNextPerson,
-    theMachineFails]) await step()
+  for (const step of [firstPaint, anEmptyChat, markdown, growing, hostileText, earlierChatsAndRetry, theSidebar, pictures,
+    thinkingAndDropping, editing, theScrollPositionStays, aGuestsPhone, limits, theNextPerson, theMachineFails]) await step()
   assert.deepEqual(problems, [])
 } catch (problem) {
   console.log(problems, (await page.locator('body').innerText()).slice(-1500))

@@ -23,6 +23,7 @@ try {
   await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByRole('heading', { name: 'Welcome' }).waitFor()
   const key = await page.locator('#key').textContent()
+  await page.getByText('Use other apps', { exact: true }).click()
   await page.getByText('Every program on your computer').click()
   for (const command of ['ollamamax connect', 'sudo ollamamax install --connect']) {
     await page.getByText(`${command} ${link.split('/ui/')[0]} --token ${key}`, { exact: true }).waitFor()

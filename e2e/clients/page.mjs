@@ -81,7 +81,7 @@ try {
   await page.getByRole('button', { name: 'Reserve…' }).click()
   await page.getByRole('button', { name: 'Reserve node' }).click()
   await page.getByText('reserved until').waitFor()
-  await page.getByRole('button', { name: 'Undrain' }).click()
+  await page.getByRole('button', { name: 'End reservation' }).click()
   await page.getByRole('button', { name: 'Reserve…' }).waitFor()
 
   // A node is drained, which serves this page: others answer.

@@ -1,6 +1,6 @@
 // Uses the view Requests, its charts and a node's logs in a real browser.
 import assert from 'node:assert/strict'
-import { assertAbsent, expect, launch } from './browser.mjs'
+import { assertAbsent, compute, expect, launch } from './browser.mjs'
 import { checkLooks, watch } from './checks.mjs'
 
 /** @typedef {import('playwright-core').Locator} Locator */
@@ -74,6 +74,12 @@ async function aRequestFromBeforeTheRestart() {
   await rowsAre(4) // two of them are both in the history and among the recent requests
   await explains(row('mostly loading the model'), /Loading the model took 3(\.\d)? s\./, /Processing the prompt of \d+ tokens took/,
     /Generating 10 tokens took .* s, at \d+ tokens\/s\./, 'Routed to studio: only node with the model.')
+
+  const reasons = await compute(page, async () => {
+    const { reason } = await import('./request-why.js')
+    return [20, 3000].map((time) => reason({ why: 'model loaded, node idle', load_ms: time }))
+  })
+  assert.deepEqual(reasons, ['model loaded, node idle', 'model wrongly expected to be ready, node idle'])
 }
 
 async function recentRequests() {

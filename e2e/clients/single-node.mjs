@@ -91,7 +91,7 @@ async function aLongReservation() {
   const until = () => page.evaluate(async () => (await import('./feed.js')).self().reserved_until)
   const hours = async () => Math.round((Date.parse(await until()) - Date.now()) / 3_600_000)
   await expect.poll(hours, 'the hours of the reservation').toBe(72)
-  await click('Undrain')
+  await click('End reservation')
   await page.getByRole('button', { name: 'Reserve…' }).waitFor()
 }
 

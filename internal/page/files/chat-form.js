@@ -2,7 +2,7 @@
 // The form below a chat. It edits the open chat's draft and settings.
 import { h, morph, morphKids, sign, tell } from './parts.js';
 import { icon, iconButton, squareButton } from './icons.js';
-import { isGuest } from './chat-advice.js';
+import { isGuest } from './feed.js';
 import { systemPrompt } from './chat-dialogs.js';
 import { changed, saveNow } from './chat-keeper.js';
 import { bestModel, chatModels, offerOf } from './chat-models.js';

@@ -13,7 +13,7 @@ const shortestPause = 1000; // milliseconds between two saves of a chat
 
 /** @type {Set<Chat>} */
 const known = new Set();
-/** The last change of each chat that is not saved yet. @type {Map<Chat, {at: number}>} */
+/** The chats with unsaved changes, each with the time of its last one. @type {Map<Chat, number>} */
 const unsaved = new Map();
 /** The chats that are being saved, each with a function that ends the pause before its next save. @type {Map<Chat, () => void>} */
 const saving = new Map();
@@ -71,7 +71,7 @@ export async function allChats(owner) {
   const stored = await listChats(owner).catch(() => []); // saving fails too, and says so
   const entries = new Map(stored.map(entry => [entry.id, entry]));
 
-  for (const [chat, { at }] of unsaved) {
+  for (const [chat, at] of unsaved) {
     if (chat.owner !== owner) continue;
     if (isBlank(chat)) entries.delete(chat.id);
     else entries.set(chat.id, { ...entryOf(chat), saved: at });
@@ -83,7 +83,8 @@ export async function allChats(owner) {
 export function changed(chat) {
   if (!known.has(chat)) return; // it was deleted
 
-  unsaved.set(chat, { at: Date.now() });
+  chat.revision = (chat.revision ?? 0) + 1;
+  unsaved.set(chat, Date.now());
   if (!saving.has(chat)) keepSaving(chat);
 }
 
@@ -149,16 +150,16 @@ async function keepSaving(chat) {
 
 /** @param {Chat} chat */
 async function save(chat) {
-  const { id } = chat, change = unsaved.get(chat);
+  const { id } = chat; // a conflict with another tab changes it
   try {
-    await saveChat(chat);
+    const revision = await saveChat(chat);
+    if (revision === chat.revision) unsaved.delete(chat);
   } catch (problem) {
     if (known.has(chat)) failures.set(chat, problem);
     return;
   }
 
   failures.delete(chat);
-  if (unsaved.get(chat) === change) unsaved.delete(chat);
   dropRescued(id);
   otherTabs.postMessage('saved');
 }

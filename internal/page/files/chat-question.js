@@ -2,6 +2,7 @@
 // Shows a question, or the editor for it.
 import { h } from './parts.js';
 import { button } from './forms.js';
+import { squareButton } from './icons.js';
 import { thumbnail } from './chat-pictures.js';
 
 /**
@@ -23,13 +24,11 @@ export const onEnter = submit => event => {
   submit();
 };
 
-/**
- * Returns the question's elements, and a function that opens its editor.
- * @type {(turn: import('./chat-store.js').Turn, actions: Actions) => {parts: unknown[], edit: () => void}}
- */
+/** @type {(turn: import('./chat-store.js').Turn, actions: Actions) => unknown[]} */
 export function questionView(turn, actions) {
   const { question, pictures } = turn;
-  const text = h('p', { class: 'q', dir: 'auto', hidden: question === '' }, question);
+  const edit = squareButton('edit', 'Edit question', { onclick: () => openEditor().focus() });
+  const text = h('div', { class: 'asked' }, edit, question !== '' && h('p', { class: 'q', dir: 'auto' }, question));
   const place = h('div', {});
 
   function openEditor() {
@@ -44,21 +43,20 @@ export function questionView(turn, actions) {
     return field;
   }
 
-  /** @param {string | undefined} edit */
-  function setEdit(edit) {
-    turn.edit = edit;
+  /** @param {string | undefined} typed */
+  function setEdit(typed) {
+    turn.edit = typed;
     actions.changed();
   }
 
   function cancel() {
     setEdit(undefined);
     place.replaceChildren(text);
-    place.closest('.turn')?.querySelector('.edit')?.focus({ preventScroll: true });
+    edit.focus({ preventScroll: true });
   }
 
   if (turn.edit === undefined) place.append(text);
   else openEditor();
 
-  const parts = [pictures.length > 0 && h('div', { class: 'pictures' }, pictures.map(thumbnail)), place];
-  return { parts, edit: () => openEditor().focus() };
+  return [pictures.length > 0 && h('div', { class: 'pictures' }, pictures.map(thumbnail)), place];
 }

@@ -35,8 +35,10 @@ export async function rescuedChats() {
 
 /** @type {(json: string) => Promise<Chat>} */
 async function withPictures(json) {
-  const { owner, id } = JSON.parse(json);
-  const stored = await readChat(owner, id);
+  const copy = JSON.parse(json);
+  if (picturesIn(copy).length === 0) return copy;
+
+  const stored = await readChat(copy.owner, copy.id);
   const pictures = new Map(picturesIn(stored).map(picture => [reference(picture), picture]));
 
   const lookUp = (/** @type {string} */ name) => pictures.get(name) ?? [];

@@ -33,6 +33,7 @@
  * @property {Turn[]} turns
  * @property {Draft} draft
  * @property {number} saved when the version was stored from which this one derives, or 0
+ * @property {number} [revision] counts the changes
  * @property {string} [rescuedFrom] the page that was closed before it could store this version
  *
  * @typedef {object} Entry What the list shows of a chat.
@@ -128,11 +129,11 @@ export const deleteChats = ids => transact(async (...stores) => {
 
 /**
  * Stores a chat, or removes it if it has become blank. If another tab has changed the chat meanwhile, both versions stay, and this
- * one gets a new ID.
+ * one gets a new ID. Returns the revision that was stored.
  * @param {Chat} chat
  */
 export async function saveChat(chat) {
-  const stamp = await transact(async (entries, chats) => {
+  const { stamp, revision } = await transact(async (entries, chats) => {
     /** @type {Entry | undefined} */
     const stored = await result(entries.get(chat.id));
 
@@ -147,7 +148,9 @@ export async function saveChat(chat) {
       chats.put({ ...chat, ...stamp });
       entries.put(entryOf({ ...chat, ...stamp }));
     }
-    return stamp;
+    return { stamp, revision: chat.revision };
   });
+
   Object.assign(chat, stamp);
+  return revision;
 }

@@ -64,7 +64,6 @@ const interruptedTexts = texts => texts.map(text => h('details', { class: 'thoug
  */
 export function turnView(turn, actions) {
   const { answer } = turn;
-  const question = questionView(turn, actions);
   const by = h('p', { class: 'by' });
   const summary = h('span', {}), thought = h('p', { dir: 'auto' }), plain = h('p', { class: 'raw' });
   const thoughts = h('details', { class: 'thoughts' }, h('summary', {}, icon('right'), summary), thought);
@@ -73,10 +72,9 @@ export function turnView(turn, actions) {
   const foot = h('p', { class: 'foot num', 'aria-live': 'off' });
   const copyIt = iconButton('copy', 'Copy', { onclick: () => copy(answer.text) });
   const acts = h('div', { class: 'acts' }, versions(turn, actions.step), copyIt,
-    iconButton('edit', 'Edit', { class: 'plain edit', onclick: question.edit }),
     iconButton('retry', 'Retry', { class: 'plain retry', onclick: actions.retry }));
   const interrupted = h('div', { class: 'interrupted' });
-  const el = h('div', { class: 'turn' }, question.parts, by, interrupted, body, h('div', { class: 'below' }, acts, foot));
+  const el = h('div', { class: 'turn' }, questionView(turn, actions), by, interrupted, body, h('div', { class: 'below' }, acts, foot));
   /** @type {ReturnType<typeof import('./markdown.js').markdown> | undefined} */
   let text;
   let drawn = '', ended = false;

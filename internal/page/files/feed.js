@@ -17,6 +17,8 @@ export const hasData = () => received.has('nodes') && received.has('models');
 export const me = { token: '', user: '', role: '', out: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];
 export const may = role => ranks.indexOf(me.role) >= ranks.indexOf(role);
+// isGuest reports whether the person was invited only to use models. They get no advice that only an operator can follow.
+export const isGuest = () => me.role === 'user';
 
 // home is the URL of the API that serves this page. Behind a proxy it may have a path.
 export const home = new URL('..', import.meta.url).href.slice(0, -1);

@@ -1,6 +1,6 @@
 // The view Faults: what is wrong now, and what is over.
 import { h, sign, span, when, head, code, exact, clock, tell, plural } from './parts.js';
-import { call, may, now } from './feed.js';
+import { call, isGuest, may, now } from './feed.js';
 import { isAway } from './members.js';
 
 const day = 24 * 3600 * 1000;
@@ -41,7 +41,7 @@ const part = f => {
 export const steps = f => track([['fine', 'Detected', began(f) === f.since && after(f, f.noticed), `Probable cause: ${f.cause}.`],
   ...now.plans.filter(p => p.fault === f.id && p.state !== 'proposed' && new Date(p.since) >= new Date(f.since)).map(remedy),
   f.ended ? ['fine', 'Resolved', 'after ' + span(new Date(f.ended) - new Date(began(f))), ''] : ['fine', 'Self-healing', '', code(f.cluster + '.')],
-  !f.ended && ['yours', 'What you can do', '', part(f)]]);
+  !f.ended && !isGuest() && ['yours', 'What you can do', '', part(f)]]);
 
 const problem = f => h('details', { class: 'incident', open: !f.ended, 'data-key': f.id + f.since },
   h('summary', {}, sign(f.ended ? 'fine' : kind(f), f.ended ? 'resolved' : 'active'), h('b', {}, f.what), h('span', { class: 'dim' }, when(began(f))), f.ended && h('span', { class: 'took num' }, 'lasted ' + span(new Date(f.ended) - new Date(began(f))))),
@@ -52,7 +52,7 @@ const problem = f => h('details', { class: 'incident', open: !f.ended, 'data-key
 const about = at => { const d = new Date(at); return (d.toDateString() === new Date().toDateString() ? '' : d.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' }) + ' ') + clock(d); };
 const forecast = p => h('details', { class: 'incident', open: true, 'data-key': p.machine.id + p.class + p.since },
   h('summary', {}, sign('look', 'predicted'), h('b', {}, p.what), p.likely && h('span', { class: 'dim' }, 'around ' + about(p.likely))),
-  track([['fine', 'Predicted', p.likely && `between ${about(p.earliest)} and ${about(p.latest)}`, p.evidence + '.'], ['fine', 'Self-healing', '', code(p.cluster + '.')], ['yours', 'What you can do', '', code(p.person + '.')]]));
+  track([['fine', 'Predicted', p.likely && `between ${about(p.earliest)} and ${about(p.latest)}`, p.evidence + '.'], ['fine', 'Self-healing', '', code(p.cluster + '.')], !isGuest() && ['yours', 'What you can do', '', code(p.person + '.')]]));
 
 // lane draws the last day of a machine: a line, with a mark for each problem that is as long as the problem lasted.
 const lane = n => h('div', { class: 'lane', role: 'img', 'aria-label': 'The last 24 hours of ' + n.name }, now.faults.filter(f => f.machines.some(m => m.id === n.id) && (!f.ended || Date.now() - new Date(f.ended) < day)).map(f => {

@@ -5,7 +5,7 @@ import { may, call, urlOf, redraw } from './feed.js';
 import { who } from './overview.js';
 import { where } from './engines.js';
 import { isLive } from './request-records.js';
-import { brief, cause, failover, why } from './request-why.js';
+import { brief, cause, failover, why, reason } from './request-why.js';
 
 /** @typedef {import('./request-records.js').Request} Request */
 /** @typedef {import('./request-records.js').Listed} Listed */
@@ -73,7 +73,7 @@ function rows(r, alone) {
         listed?.priority === 'low' && h('small', {}, 'low priority'),
         h('small', { class: 'phone' }, tag(r.model), r.node && ` on ${where(r)}`)),
       h('td', { class: 'opt' }, tag(r.model) || '–'),
-      h('td', { class: 'opt' }, where(r) || '–', h('small', {}, listed?.error || failover(r) || r.why)),
+      h('td', { class: 'opt' }, where(r) || '–', h('small', {}, listed?.error || failover(r) || reason(r))),
       h('td', {}, state(r), failover(r) && h('small', {}, 'failed over')),
       h('td', {}, brief(r.total_ms), h('small', {}, cause(r))),
       h('td', { class: 'num opt' }, when(r.start)),

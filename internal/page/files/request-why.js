@@ -169,10 +169,9 @@ function timeSentences(r) {
  * The reason was recorded when the node was chosen. Its engine may then still have been loading the model, or have loaded it again.
  * @type {(r: Request) => string}
  */
-function reason(r) {
+export function reason(r) {
   const { why = '' } = r;
-  if (!loadPhase(r).time || !/\bmodel loaded\b/.test(why)) return why;
-  return why.replace('model loaded', 'model expected to be ready') + '. The request had to wait for a load nevertheless';
+  return loadPhase(r).time ? why.replace(/\bmodel loaded\b/, 'model wrongly expected to be ready') : why;
 }
 
 /** @type {(r: Request) => string[]} */

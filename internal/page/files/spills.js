@@ -1,7 +1,7 @@
 // @ts-check
 // Warns of models that spill from a node's GPU to its CPU, and says why as far as the node's figures tell.
 import { h, code, sign, plural, sum, tag } from './parts.js';
-import { now } from './feed.js';
+import { isGuest, now } from './feed.js';
 import { inMemory, isLocated, percentOnGPU, usesGPU } from './hardware.js';
 import { hasUnifiedMemory } from './memory-pools.js';
 import { memorySize } from './memory-units.js';
@@ -109,7 +109,7 @@ function warning(spill) {
   const where = model.paged ? ' is paged to RAM on ' : ' runs on the CPU on ';
   return h('li', { 'data-key': `${node.id} ${model.name}` }, sign('look', 'warning'),
     h('p', {}, h('b', {}, `${100 - percentOnGPU(model)} % of `, modelLink, where, nodeLink, '.'), ' ', cause),
-    h('p', {}, code(remedy)));
+    !isGuest() && h('p', {}, code(remedy)));
 }
 
 /** @type {(spills: Spill[]) => HTMLElement | false} */

@@ -1,7 +1,7 @@
 // @ts-check
 // The Overview's headline, which says whether all is well, and the advice below it.
 import { h, plural, sign, when } from './parts.js';
-import { may, now, self } from './feed.js';
+import { isGuest, may, now, self } from './feed.js';
 import { availableModels, clause, hasUnexpectedOutage, unavailableModels } from './availability.js';
 import { holders } from './engines.js';
 import { problemsFound } from './findings.js';
@@ -65,7 +65,7 @@ function cutOff() {
     headline('down', `${node.name} cannot reach the other nodes.`, 'It is running on its own for now.'),
     advice('It still serves its own models. ',
       !status().quorum && 'Without a quorum, you cannot add nodes or make other configuration changes. ',
-      'Check its network cable or Wi-Fi, and whether the other machines have power.'),
+      !isGuest() && 'Check its network cable or Wi-Fi, and whether the other machines have power.'),
   ];
 }
 
@@ -85,7 +85,7 @@ function failedNodes() {
   return [
     headline('down', title, [link(first), ' stopped responding', wasSeen && [' ', when(first.last_seen)], ending], true),
     advice(!hasUnexpectedOutage() && 'Its requests fail over to other nodes that have the same models. ',
-      remedy,
+      !isGuest() && remedy,
       may('administrator') && ['If it is gone for good, ', link(first, 'remove it'), '.']),
   ];
 }
@@ -158,7 +158,7 @@ function noModels() {
 
   return [
     headline('fine', `${self().name} is ready.`, 'It has no models yet.'),
-    advice(h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'),
+    !isGuest() && advice(h('a', { href: '#/models' }, 'Pull a model'), ' to get started.'),
   ];
 }
 
