@@ -2,7 +2,7 @@
 // Holds the chats that this page has opened, and saves their changes. Each chat is one object for as long as the page lives, so
 // a chat that cannot be saved can still be listed and opened.
 import { deleteChats, emptyDraft, entryOf, isBlank, listChats, newID, readChat, saveChat } from './chat-store.js';
-import { dropRescued, rescue, rescuedChats } from './chat-rescue.js';
+import { dropAllRescued, dropRescued, rescue, rescueKey, rescuedChats } from './chat-rescue.js';
 
 /**
  * @typedef {import('./chat-store.js').Chat} Chat
@@ -102,7 +102,7 @@ export async function discard(ids) {
     failures.delete(chat);
   }
 
-  ids.forEach(dropRescued);
+  ids.forEach(dropAllRescued);
   await deleteChats(ids);
   otherTabs.postMessage('deleted');
 }
@@ -150,7 +150,7 @@ async function keepSaving(chat) {
 
 /** @param {Chat} chat */
 async function save(chat) {
-  const { id } = chat; // a conflict with another tab changes it
+  const key = rescueKey(chat); // saving may change it
   try {
     const revision = await saveChat(chat);
     if (revision === chat.revision) unsaved.delete(chat);
@@ -160,6 +160,6 @@ async function save(chat) {
   }
 
   failures.delete(chat);
-  dropRescued(id);
+  dropRescued(key);
   otherTabs.postMessage('saved');
 }

@@ -10,20 +10,30 @@ const prefix = 'ollamamax-unsaved-chat ';
 /** @type {(picture: string) => string} */
 const reference = picture => `${picture.length} ${picture.slice(picture.length / 2, picture.length / 2 + 64)}`;
 
+/** Two tabs may each leave a copy of one chat. @type {(chat: Chat) => string} */
+export const rescueKey = chat => `${prefix}${chat.id} ${chat.rescuedFrom ?? thisPage}`;
+
 /** Returns whether the copy was written. @type {(chat: Chat) => boolean} */
 export function rescue(chat) {
   const copy = { ...chat, rescuedFrom: chat.rescuedFrom ?? thisPage };
   try {
-    localStorage.setItem(prefix + chat.id, JSON.stringify(copy, (key, value) => key === 'pictures' ? value.map(reference) : value));
+    localStorage.setItem(rescueKey(chat), JSON.stringify(copy, (key, value) => key === 'pictures' ? value.map(reference) : value));
     return true;
   } catch {
     return false; // the storage is full or forbidden
   }
 }
 
-/** @param {string} id */
-export function dropRescued(id) {
-  try { localStorage.removeItem(prefix + id); } catch { /* the browser may forbid storage */ }
+/** @param {string} key */
+export function dropRescued(key) {
+  try { localStorage.removeItem(key); } catch { /* the browser may forbid storage */ }
+}
+
+/** Drops the copies that any tab has left of a chat. @param {string} id */
+export function dropAllRescued(id) {
+  try {
+    Object.keys(localStorage).filter(key => key.startsWith(`${prefix}${id} `)).forEach(dropRescued);
+  } catch { /* the browser may forbid storage */ }
 }
 
 /** Returns the chats that closed pages have left. @returns {Promise<Chat[]>} */

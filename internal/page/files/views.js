@@ -50,10 +50,10 @@ export function acts(n, isOwnPage) {
     dead(n) && may('administrator') && !isSingleNode() && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'),
     isOwnPage && may('administrator') && h('a', { class: 'button', href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'));
 }
-// reserveOrDrain explains the two buttons, if one of the nodes has both.
+// reserveOrDrain explains the two buttons. It stays after one of them was pressed, so that the page does not move.
 export function reserveOrDrain(list) {
-  const hasBoth = n => !dead(n) && n.engine && n.state === 'active' && !n.reserved_until;
-  return may('operator') && list.some(hasBoth) && h('p', { class: 'reserve-or-drain', 'data-key': 'reserve-or-drain' },
+  const offersBoth = n => !dead(n) && n.engine;
+  return may('operator') && list.some(offersBoth) && h('p', { class: 'reserve-or-drain', 'data-key': 'reserve-or-drain' },
     h('b', {}, 'Reserve'), ' frees a node’s memory for its owner, and ends by itself. ',
     h('b', {}, 'Drain'), ' stops its requests for maintenance, until you undrain it.');
 }
