@@ -117,7 +117,7 @@ fuzz:                         ## every fuzz target, for FUZZ=10m in all
 field:                        ## other people's software and trained models; not in CI (FIELD='-run FieldClients/openai': a part)
 	$(PLAIN) tools/field.sh $(FIELD)
 
-bench: engine                 ## beside Ollama alone, ollama-herd, nginx, HAProxy and Caddy: docs/reference/benchmarks.md (BENCH='-only Throughput': one section)
+bench: engine                 ## beside Ollama alone, ollama-herd, nginx, HAProxy and Caddy: bench/README.md (BENCH='-only Throughput': one section)
 	tools/bench.sh
 	.cache/bench/bin/runner $(BENCH)
 

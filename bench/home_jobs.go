@@ -44,7 +44,7 @@ A question's delay is the 95th percentile of its time to first token, minus the 
 model's load. The job's reloads are one load for each question to the second model. The benchmark fails if the delay exceeds 1 s, if the job
 takes more than 1.15 times its time without pausing plus its reloads, or if a pause changes a response or drops its ` + "`context`" + `.
 The mock always finishes JSON without a grammar, and stops at once when it is cancelled. A real model may [have to start
-over](routing.md#pausing-background-jobs), and a real engine first ends its batch of a prefill.`
+over](../internal/schedule/README.md#pausing-background-jobs), and a real engine first ends its batch of a prefill.`
 
 type object = map[string]any
 

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Command bench compares OllamaMax with ollama-herd, nginx, HAProxy and Caddy, all in front of the same fake engines, and writes
-// docs/reference/benchmarks.md. `make bench` builds what it needs and runs it.
+// bench/README.md and docs/reference/benchmarks.md. `make bench` builds what it needs and runs it.
 //
 // Each round measures every gateway, in a rotating order, so that other load on the machine affects all of them alike. The library vegeta
 // sends the requests. Start reading at measure.
@@ -120,7 +120,7 @@ func main() {
 	case *rounds < 1:
 		err = errors.New("-rounds must be at least 1")
 	case len(rows)+len(others) == 0:
-		err = fmt.Errorf("-only %q matches nothing: name a row or a section of %s", *only, pageFile)
+		err = fmt.Errorf("-only %q matches nothing: name a row or a section of %s or %s", *only, resultsFile, manualFile)
 	case isIsolated:
 		err = compare(ctx, rows, *rounds)
 	case len(rows) > 0 || slices.ContainsFunc(others, func(s section) bool { return s.isolated }):

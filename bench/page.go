@@ -6,40 +6,41 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 )
 
 const (
-	pageFile  = "docs/reference/benchmarks.md"
-	chartFile = "docs/images/routing.svg"
+	resultsFile = "bench/README.md"
+	manualFile  = "docs/reference/benchmarks.md"
+	chartFile   = "docs/images/routing.svg"
 )
 
-// publish replaces one section of the page, and dates it.
+// manualSections stand in the manual. All other sections stand with the full results.
+var manualSections = []string{"Latency overhead", "Throughput"}
+
+// publish replaces one section of its page, and dates it.
 func publish(title, markdown string) error {
-	old, err := os.ReadFile(pageFile)
+	file := resultsFile
+	if slices.Contains(manualSections, title) {
+		file = manualFile
+	}
+	old, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
+
 	markdown += fmt.Sprintf("\n*Measured on %s, on %d cores.*\n", time.Now().Format(time.DateOnly), runtime.NumCPU())
-	return os.WriteFile(pageFile, []byte(withSection(string(old), title, markdown)), 0o644)
+	return os.WriteFile(file, []byte(withSection(string(old), title, markdown)), 0o644)
 }
 
-// withSection returns the page with a section replaced or added. The other sections keep their text.
+// withSection returns the page with a section replaced, or added at its end. The rest of the page keeps its text.
 func withSection(page, title, markdown string) string {
 	const heading = "\n## "
-	byTitle := map[string]string{}
-	for _, text := range strings.Split(page, heading)[1:] {
-		oldTitle, _, _ := strings.Cut(text, "\n")
-		byTitle[oldTitle] = heading + text
+	before, rest, _ := strings.Cut(page, heading+title+"\n")
+	if _, after, found := strings.Cut(rest, heading); found {
+		return before + markdown + heading + after
 	}
-	byTitle[title] = markdown
-	page = introduction
-	for _, t := range manualTables {
-		page += byTitle[t.title]
-	}
-	for _, s := range sections {
-		page += byTitle[s.title]
-	}
-	return page
+	return before + markdown
 }

@@ -5,24 +5,26 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
 
 func TestOnlyCompletelyMeasuredSectionsAreRewritten(t *testing.T) {
+	const introduction = "# Results\n"
 	const partial, complete, other = "\n## Load balancing\n\nold\n", "\n## Memory per stream\n\nstale\n", "\n## Idle nodes\n\nold\n"
 	t.Chdir(t.TempDir())
-	if err := os.MkdirAll(filepath.Dir(pageFile), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(resultsFile), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(pageFile, []byte(introduction+partial+complete+other), 0o600); err != nil {
+	if err := os.WriteFile(resultsFile, []byte(introduction+partial+complete+other), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	row := map[string][]figures{ollamamax: {{memory: 1024}, {memory: 3072}}}
 	if err := report(results{slowStreams: row, "three unequal nodes": row}, 2); err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(pageFile)
+	text, err := os.ReadFile(resultsFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,6 +35,27 @@ func TestOnlyCompletelyMeasuredSectionsAreRewritten(t *testing.T) {
 	for part, want := range map[string]int{"stale": 0, "| 2 (1 – 3) |": 1, "Measured on": 1} {
 		if got := strings.Count(page, part); got != want {
 			t.Errorf("the page has %q %d times, want %d:\n%s", part, got, want, page)
+		}
+	}
+}
+
+func TestEachSectionStandsOnItsPage(t *testing.T) {
+	t.Chdir("..")
+	var titles []string
+	for _, table := range manualTables {
+		titles = append(titles, table.title)
+	}
+	for _, s := range sections {
+		titles = append(titles, s.title)
+	}
+
+	for _, title := range titles {
+		file := resultsFile
+		if slices.Contains(manualSections, title) {
+			file = manualFile
+		}
+		if text, err := os.ReadFile(file); !strings.Contains(string(text), "\n## "+title+"\n") {
+			t.Errorf("%s has no section %q (%v)", file, title, err)
 		}
 	}
 }

@@ -87,7 +87,7 @@ func startTranslators(t *testing.T, ollama string) []translator {
 	}
 }
 
-// listedRefusals matches the errors of the rules in docs/reference/engines.md, under "Translated requests".
+// listedRefusals matches the errors of the rules in internal/dialect/README.md, under "Translated requests".
 var listedRefusals = regexp.MustCompile(`"(context|template|_debug_render_only|previous_response_id|conversation|images)\\?" (cannot be|needs)` +
 	`|has no equivalent in that API format|appears twice`)
 

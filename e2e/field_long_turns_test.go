@@ -32,7 +32,7 @@ var longTurnFormats = []struct{ route, body, response string }{
 }
 
 // The model has a real tokenizer and next to no weights, so a cached turn takes little more than what Ollama and the node add.
-// The times are only logged: docs/reference/tested.md has them.
+// The times are only logged: e2e/README.md has them.
 func TestFieldALongConversationOnV1CostsOneCallForEachTurn(t *testing.T) {
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 131072, Tokenizer: trainedTokenizer(t)})
 	alone, behind := startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=65536"), startLoggingOllama(t)
@@ -103,11 +103,11 @@ func trainedTokenizer(t *testing.T) tinymodel.Tokenizer {
 	}
 }
 
-// manualText returns the reference pages, as a long text with prose, tables and code.
+// manualText returns the guides, as a long text with prose, tables and code.
 func manualText(t *testing.T) string {
 	t.Helper()
 	var text []byte
-	pages, _ := filepath.Glob("../docs/reference/*.md")
+	pages, _ := filepath.Glob("../docs/*.md")
 	for _, page := range pages {
 		data, err := os.ReadFile(page)
 		if err != nil {

@@ -156,10 +156,11 @@ func TestTheGuides(t *testing.T) {
 	o.follow(steps(t, "network.md", "Give the cluster one name"))
 	o.follow(steps(t, "nodes.md", "Rename or replace a node"))
 	o.follow([]step{{machine: "studio", command: "ollamamax rename laptop mini"}})
-	o.follow(steps(t, "nodes.md", "Change the configuration"))
+	o.follow(steps(t, "configuration.md", "Change the configuration"))
 	o.follow(steps(t, "models.md", "Give a model an alias"))
 	o.follow(steps(t, "clients.md", "Call the API with curl"))
-	o.follow(steps(t, "failover.md", "How are requests load balanced?", "Give batch jobs a low priority"))
+	o.follow(steps(t, "routing.md", "How are requests load balanced?", "Give batch jobs a low priority"))
+	o.follow(steps(t, "web-ui.md"))
 	o.follow(steps(t, "monitoring.md"))
 	o.follow(steps(t, "upgrade.md", "Back up and restore"))
 	o.follow(steps(t, "nodes.md", "Let a node sleep, with Wake-on-LAN"))
@@ -193,7 +194,7 @@ func TestTheGuideForTakingOverOllamasPort(t *testing.T) {
 	c.installOllama()
 	o.download(binary)
 	c.root("/home/alice/ollamamax install")
-	o.follow(steps(t, "network.md", "Take over port 11434 so that no client changes"))
+	o.follow(steps(t, "port-11434.md", "Take over port 11434 so that no client changes"))
 	c.wantOnPort("Ollama", "at the guide's end")
 
 	// These were the guide's steps up to 0.6.0.

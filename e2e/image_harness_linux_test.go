@@ -181,10 +181,11 @@ func yamlFile(t *testing.T, file string) (documents []gjson.Result) {
 	return documents
 }
 
-// containerGuide returns the lines of docs/containers.md that these machines type, without those that need a real Docker or Kubernetes.
+// containerGuide returns the lines of docs/containers.md and of the chart's README that these machines type, without those that need a real
+// Docker or Kubernetes.
 func containerGuide(t *testing.T, machines ...string) []step {
 	t.Helper()
-	all := steps(t, "containers.md")
+	all := slices.Concat(steps(t, "containers.md"), steps(t, "../deploy/helm/ollamamax/README.md"))
 	for i := range all {
 		all[i].command = strings.ReplaceAll(all[i].command, "amd64", runtime.GOARCH)
 		switch other := all[i].machine; {

@@ -15,7 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// TestTheImageWithTheComposeFile follows the first part of docs/containers.md.
+// TestTheImageWithTheComposeFile follows docs/containers.md.
 func TestTheImageWithTheComposeFile(t *testing.T) {
 	t.Parallel()
 	dir, h := released(t), newHome(t, "studio", "tower")
@@ -141,7 +141,7 @@ func (h *home) compose(m *machine, file string, ours unpacked, variable string) 
 	return running
 }
 
-// TestThePodsOfTheManifestFormOneCluster follows the second part of docs/containers.md, and then does what Kubernetes does to pods.
+// TestThePodsOfTheManifestFormOneCluster follows the chart's README, and then does what Kubernetes does to pods.
 func TestThePodsOfTheManifestFormOneCluster(t *testing.T) {
 	t.Parallel()
 	dir := released(t)

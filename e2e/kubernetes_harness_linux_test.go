@@ -27,7 +27,10 @@ const (
 	testAddress = "10.244.0.1"
 )
 
-// The sections of docs/containers.md about Kubernetes.
+// chartReadme is the guide to Kubernetes, as a path from docs/.
+const chartReadme = "../deploy/helm/ollamamax/README.md"
+
+// The sections of the chart's README that have commands.
 const (
 	helmInstall     = "Run it on Kubernetes"
 	helmScale       = "Scale up and down"
@@ -153,7 +156,7 @@ func (u *kubeUser) must(line string) string {
 
 func (u *kubeUser) followSection(heading string) {
 	u.t.Helper()
-	u.follow(steps(u.t, "containers.md", heading))
+	u.follow(steps(u.t, chartReadme, heading))
 }
 
 // ask runs a command of ours in the first pod, and returns its JSON, or nothing while that fails.

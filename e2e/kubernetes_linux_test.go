@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
-// TestRealKubernetes follows docs/containers.md in a private Kubernetes. Each subtest has its own namespace, and can run alone.
+// TestRealKubernetes follows the chart's README in a private Kubernetes. Each subtest has its own namespace, and can run alone.
 func TestRealKubernetes(t *testing.T) {
 	k := newPrivateKubernetes(t)
 	t.Run("From0.6.0", k.upgradesTheOldChart)
@@ -43,7 +43,7 @@ func (k *privateKubernetes) installsScalesAndReplacesAPod(t *testing.T) {
 	u.awaitReplicas(2)
 	u.prompt("llama3.2")
 
-	scale := steps(t, "containers.md", helmScale)
+	scale := steps(t, chartReadme, helmScale)
 	u.follow(scale[:2])
 	u.formed(5)
 	t.Log("only the last pod has the model \"last\"")
@@ -162,7 +162,7 @@ func (k *privateKubernetes) upgradesTheOldChart(t *testing.T) {
 
 	u.must("mv new.tgz " + chartFile)
 	u.must("helm upgrade ollamamax " + chartFile + " --reuse-values --dry-run=server")
-	update := steps(t, "containers.md", helmUpdate)
+	update := steps(t, chartReadme, helmUpdate)
 	u.follow(update[:2])
 	leftToAnotherTest(update[2:]...)
 

@@ -128,7 +128,7 @@ func (c *computer) turnsTheCacheOnAndOff() {
 	c.root("ollamamax cache on --dry-run")
 	c.hasNoCache("a dry run")
 
-	guide := steps(c.t, "failover.md", "Keep the KV cache when a model is unloaded")
+	guide := steps(c.t, "kv-cache.md", "Keep the KV cache when a model is unloaded")
 	user.follow(guide[:1])
 	c.loadsAnew("with the cache on")
 	// These files lack the node's prefix, so that the running node leaves them alone.

@@ -25,7 +25,7 @@ const openTemplate = `{{ range .Tools }}{{ . }}{{ end }}{{ range $i, $m := .Mess
 	`{{ if .ToolCalls }}<tool_call>{{ range .ToolCalls }}{"name": "{{ .Function.Name }}", "arguments": {{ .Function.Arguments }}}{{ end }}</tool_call>{{ end }}` +
 	`{{ if not $last }}[end]{{ else if ne .Role "assistant" }}[end][assistant]{{ end }}{{ end }}`
 
-// families has the first two for `make test-all`. docs/reference/tested.md lists them all.
+// families has the first two for `make test-all`. e2e/README.md lists them all.
 var families = []family{
 	{name: "qwen3.5", renderer: "qwen3.5", parser: "qwen3.5", think: thinkTags, call: xmlCall},
 	{
@@ -59,7 +59,7 @@ var families = []family{
 	{name: "a parser that ignores a begun message", renderer: "qwen3.5", parser: "qwen3-thinking", closes: true, think: thinkTags, call: jsonCall},
 }
 
-// accidents has the rows of the table in docs/reference/failover.md.
+// accidents has the rows of the table in internal/gateway/README.md.
 var accidents = []accident{
 	{name: "plain text", words: 9, after: "w4", seen: "w4"},
 	{name: "thinking", thinks: true, words: 9, after: "t2", seen: "t2"},

@@ -38,7 +38,7 @@ var questions = []struct{ kind, text string }{
 }
 
 // TestFieldTrainedResponsesSurviveFiftyKills compares each response with what the two engines really generated.
-// docs/reference/tested.md describes the method.
+// e2e/README.md describes the method.
 func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap

@@ -14,7 +14,7 @@ import (
 )
 
 func TestTheSettingsThatWeAdviseCanBeRead(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/reference/networking.md")
+	guide, err := os.ReadFile("../../docs/network.md")
 	if err != nil {
 		t.Fatal(err)
 	}

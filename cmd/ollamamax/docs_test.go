@@ -31,10 +31,12 @@ func textsOf(t *testing.T, patterns ...string) map[string]string {
 	return texts
 }
 
-// manual returns the README, the guides and the reference.
+const chartReadme = "deploy/helm/ollamamax/README.md"
+
+// manual returns the README, the guides, the reference and the guide to Kubernetes.
 func manual(t *testing.T) map[string]string {
 	t.Helper()
-	return textsOf(t, "README.md", "docs/*.md", "docs/reference/*.md")
+	return textsOf(t, "README.md", "docs/*.md", "docs/reference/*.md", chartReadme)
 }
 
 // inPages calls found with each match of a pattern's group.
@@ -52,8 +54,15 @@ func inPages(t *testing.T, pages map[string]string, pattern string, found func(f
 	}
 }
 
+// testedApart has the commands that no guide types, each with a test that runs it.
+var testedApart = map[string]string{
+	"ollamamax leave":    "cmd/ollamamax/cluster_members_test.go",
+	"ollamamax report":   "e2e/report_test.go",
+	"ollamamax selftest": "e2e/selftest_test.go",
+}
+
 // The tests in e2e run every line of a guide that begins with a machine's name and a $. A sentence in the README or a guide may
-// only name a command that such a line has. The reference may name any command that exists.
+// only name a command that such a line has, or that is tested apart. The reference may name any command that exists.
 func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 	parse := func(file, line string) string {
 		cmd, rest, err := root().Find(strings.Fields(line))
@@ -70,6 +79,10 @@ func TestTheDocsNameOnlyCommandsThatATestRuns(t *testing.T) {
 		return cmd.CommandPath()
 	}
 	pages, typed := manual(t), map[string]bool{"ollamamax": true}
+	for command, test := range testedApart {
+		last := command[strings.LastIndex(command, " ")+1:]
+		typed[command] = regexp.MustCompile(`[" ]` + last + `[" ]`).MatchString(textsOf(t, test)[test])
+	}
 	inPages(t, pages, `(?m)^\w+\$ (?:sudo (?:-u \w+ )?)?(?:\./)?ollamamax ([^|>#\n]+)`, func(file, line string) {
 		typed[parse(file, line)] = true
 	})
@@ -110,6 +123,7 @@ func anchorsOf(page string) (anchors []string) {
 func TestTheLinksInTheDocsLeadSomewhere(t *testing.T) {
 	pages := manual(t)
 	maps.Copy(pages, textsOf(t, "*.md"))
+	maps.Copy(pages, sourcesOf(t, []string{"bench", "e2e", "internal", "tools"}, ".md"))
 	inPages(t, pages, `(?:\]\(|\bsrc=")([^):"]+)[)"]`, func(file, link string) {
 		path, anchor, _ := strings.Cut(link, "#")
 		target := file

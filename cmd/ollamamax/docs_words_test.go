@@ -37,8 +37,9 @@ var keyTerms = []string{
 func inOneLine(text string) string { return strings.ToLower(strings.Join(strings.Fields(text), " ")) }
 
 func TestTheManualHasNoHomeMadeWords(t *testing.T) {
+	linkTarget := regexp.MustCompile(`\]\([^)]*\)`)
 	for file, page := range manual(t) {
-		text := inOneLine(page)
+		text := inOneLine(linkTarget.ReplaceAllString(page, "]"))
 		for word, usual := range homeMade {
 			if found := regexp.MustCompile(`\b` + word + `\b.{0,40}`).FindString(text); found != "" {
 				t.Errorf("%s: write %q in %q", file, usual, found)
@@ -58,9 +59,10 @@ func TestTheGuidesHaveTheTermsThatReadersSearchFor(t *testing.T) {
 
 func TestOnlyOneTableNamesTheCommitsOfReleases(t *testing.T) {
 	pages := manual(t)
-	rows := regexp.MustCompile(`(?m)^\| ([\d.]+) \| ([0-9a-f]{7}) \|$`).FindAllStringSubmatch(pages["docs/reference/versions.md"], -1)
+	maps.Copy(pages, textsOf(t, "CHANGELOG.md"))
+	rows := regexp.MustCompile(`(?m)^\| ([\d.]+) \| ([0-9a-f]{7}) \|$`).FindAllStringSubmatch(pages["CHANGELOG.md"], -1)
 	if len(rows) == 0 {
-		t.Fatal("docs/reference/versions.md has no table of versions")
+		t.Fatal("CHANGELOG.md has no table of versions")
 	}
 	for file, page := range pages {
 		for _, row := range rows {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// release is the version that the main branch is going to be released as. docs/reference/versions.md lists the earlier ones.
+// release is the version that the main branch is going to be released as. CHANGELOG.md lists the earlier ones.
 const release = "0.10.0-dev"
 
 // commit is set by the Makefile: seven digits of the hash, with ".dirty" behind them if files have changed since.

@@ -10,7 +10,7 @@
 //  1. The node serves every request that Ollama alone serves, with the same sampling parameters and fields.
 //  2. The model reads at least what it reads with Ollama alone.
 //  3. If it reads less than the whole prompt, the response says so. That happens only beyond the advertised length, or for a limit
-//     that docs/reference/context.md names.
+//     that internal/window/README.md names.
 //  4. A prompt that was read whole is read whole again under the same conditions.
 //  5. The keep-alive, the model list and the owner's pinned models are as with Ollama alone.
 //  6. Beyond Ollama's own loads, there are only those that a larger window needs.

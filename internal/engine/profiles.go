@@ -7,7 +7,7 @@ import (
 )
 
 // This file is the table of what each kind of engine accepts in a request, compared with OpenAI's specification: Extra has what it accepts
-// in addition, and Missing what it lacks. docs/reference/engines.md shows the table, and names its sources.
+// in addition, and Missing what it lacks. internal/dialect/README.md shows the table.
 
 type features = []compat.Feature
 

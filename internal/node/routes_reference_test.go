@@ -18,13 +18,13 @@ import (
 const routesIntroduction = "# Routes\n\n" +
 	"<!-- Generated from the code by `go test ./internal/node -run Reference -update`. -->\n\n" +
 	"Each node serves these routes on port 11435. The role is the lowest one that may use the route:\n" +
-	"see [Security](security.md). The [API reference](api.md) has the headers and errors.\n"
+	"see [API keys](../api-keys.md). The [API reference](api.md) has the headers and errors.\n"
 
 // The sections of the reference. Each is a heading, a sentence, and the head of a table.
 const (
 	ollamaRoutes = "Ollama's routes\n\nMethods, requests and responses are the same as Ollama's.\n\n| Role | Routes |\n|---|---|"
 	openAIRoutes = "OpenAI's and Anthropic's routes\n\nThese are the compatibility routes that Ollama offers.\n\n| Role | Routes |\n|---|---|"
-	extraRoutes  = "Routes of some engines\n\nThey take POST, and go to [an engine that has the route](engines.md#more-routes)." +
+	extraRoutes  = "Routes of some engines\n\nThey take POST, and go to [an engine](../engines.md) that has the route." +
 		" Rate limits apply,\nand API keys that are restricted to some models can use them.\n\n| Role | Routes |\n|---|---|"
 	pageRoutes = "Web UI\n\nIts files contain no cluster data except the nodes' addresses.\n\n| Role | Routes |\n|---|---|"
 	ownRoutes  = "Management API, health and metrics\n\n`/api/v1/openapi.json` describes their requests and responses.\n\n" +

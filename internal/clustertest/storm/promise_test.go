@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// An honest error is not always good enough. This file says when the manual promises success: see docs/reference/failover.md.
+// An honest error is not always good enough. This file says when the manual promises success: see docs/failover.md.
 
 // periodsDuring returns the rounds that overlap a span of time. The zero time means that the span still lasts.
 func (s *storm) periodsDuring(began, ended time.Time) []*period {

@@ -1,5 +1,5 @@
 // Package bounded reads input up to a limit. Past the limit it returns an error that names the limit, and never a shortened input that
-// could pass for a whole one. docs/reference/limits.md lists the limits that users may meet.
+// could pass for a whole one. docs/reference/limits.md and README.md here list the limits.
 package bounded
 
 import (
