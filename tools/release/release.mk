@@ -13,7 +13,7 @@ SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax 
   share/fish/vendor_completions.d/ollamamax.fish
 # What an archive has beside the program: README.md and the pages that it links to.
 MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md SECURITY.md docs internal/config/example.yaml \
-  deploy/prometheus deploy/grafana deploy/helm/ollamamax/README.md bench/README.md
+  deploy/prometheus deploy/grafana '*/README.md'
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 # Further flags for compiling the packages. A release has none.
 PACKAGE_FLAGS ?=
