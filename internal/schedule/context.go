@@ -182,9 +182,29 @@ func (m *model) mayFit(o *offer, r *cluster.Claim) bool {
 	return m.fits(o, r, cmp.Or(context, cluster.UsualContext))
 }
 
+// fitsOnlyOnCPU reports whether some offers may fit the request, but all of them would run it without a GPU.
+func (m *model) fitsOnlyOnCPU(offers []offer, r *cluster.Claim) (fits bool) {
+	for i := range offers {
+		if o := &offers[i]; m.mayFit(o, r) {
+			if o.cpuShare() < 1 {
+				return false
+			}
+			fits = true
+		}
+	}
+	return fits
+}
+
+// mayExceedEstimate reports whether only estimates say that the prompt is too long for the offer's GPU: that of its length, and that of
+// the memory. The node can try a larger window, and refuses the prompt if that does not fit.
+func (o *offer) mayExceedEstimate(r *cluster.Claim) bool {
+	isUntried := r.Grows && r.Waits() && r.TooSmallWindow == 0
+	return isUntried && o.model.MaxContextCause == cluster.CauseLacksMemory && o.cpuShare() < 1
+}
+
 // narrowByWindow narrows the offers down by their context windows. It returns the first of these that applies:
 //
-//  1. the offers whose window may fit the request;
+//  1. the offers whose window may fit the request, and if those have no GPU, also the GPUs that can try it;
 //  2. the offers whose window may be larger than is known;
 //  3. no offer, if the request should wait for a sleeping node with a larger window (only those stay in round.sleepers);
 //  4. the offers with the largest window.
@@ -194,7 +214,8 @@ func (s *Scheduler) narrowByWindow(round *round, offers []offer, r *cluster.Clai
 	}
 
 	m := s.model(r.Key())
-	fitting := keepOffers(offers, func(o *offer) bool { return m.mayFit(o, r) })
+	fitsOnlyOnCPU := m.fitsOnlyOnCPU(offers, r)
+	fitting := keepOffers(offers, func(o *offer) bool { return m.mayFit(o, r) || (fitsOnlyOnCPU && o.mayExceedEstimate(r)) })
 	if fitting != nil {
 		return fitting
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 func windowUpTo(node string, tokens int) clustertest.Option {
@@ -87,6 +88,25 @@ func TestASecondGPUTakesAShareOfLongPrompts(t *testing.T) {
 				clients.Wait()
 				if onB, cut := strings.Count(fmt.Sprint(served), "b"), total(nodes...).Truncated; onB < 4 || onB > 8 || cut > 0 {
 					t.Errorf("the prompts went to %v, and %d were truncated", served, cut)
+				}
+			})
+		})
+	}
+}
+
+func TestAPromptJustBeyondTheAdvertisedLengthTriesTheGPUBeforeACPU(t *testing.T) {
+	for want, tokens := range map[string]int{"a": 17_000, "b": 40_000} {
+		t.Run(want, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				pc := c.Start(1, onGPU(8))[0]
+				expectReadWhole(t, pc, 100)
+				c.Add(truncating, func(s *clustertest.Setup) { s.Engine.Models = []enginetest.Model{{Name: "m", Size: 4418 << 20}} })
+				c.AwaitSettled()
+
+				r := pc.Ask("POST", "/api/chat", longChat(tokens, `"stream":false,`))
+				servedBy(t, want, r)
+				if cut := truncationOf(r); cut != "" {
+					t.Errorf("the prompt was truncated to %s tokens, want it whole", cut)
 				}
 			})
 		})
