@@ -150,6 +150,7 @@ func (c *cancellation) changePlacement(ctx context.Context) error {
 	isPossible := true
 	if stopped := c.gettingDesired(c.stopped); len(stopped) > 0 {
 		next, isPossible = c.m.deps.Planner.Halt(c.before, stopped, c.gettingDesired(c.continuing))
+		isPossible = isPossible && !c.leavesOnlyOriginal(next)
 	}
 	if isPossible && next.SameAs(c.after) {
 		return nil
@@ -166,6 +167,18 @@ func (c *cancellation) changePlacement(ctx context.Context) error {
 	c.m.catchUp(ctx)
 	c.after, _ = c.m.deps.State().DesiredModel(c.name)
 	return nil
+}
+
+// leavesOnlyOriginal reports whether a placement that only a machine has asked for, as by accepting an offer of failover, has nothing
+// left to manage. Without it, the model is offered again.
+func (c *cancellation) leavesOnlyOriginal(next cluster.Desired) bool {
+	isForCluster := func(a cluster.Ask) bool { return a.Name == c.name && a.ForCluster }
+	hasClusterAsk := func(n *cluster.Node) bool { return slices.ContainsFunc(n.Asks, isForCluster) }
+	if !next.Made || next.Replicas != 1 || slices.ContainsFunc(c.m.deps.View().Nodes, hasClusterAsk) {
+		return false
+	}
+
+	return c.m.anyReplica(c.name, next.Digest, func(r cluster.Replica) bool { return r.Model.Origin() == cluster.MachinesOwn })
 }
 
 // gettingDesired leaves out the nodes whose transfers the placement has not asked for, such as an Ollama's own pull.

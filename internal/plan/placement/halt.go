@@ -9,7 +9,7 @@ import (
 // A plan starts a copy again for as long as the placement asks for it. So a copy is stopped for good by changing the placement (Halt),
 // which also works with a leader of any release.
 
-// Awaited returns the nodes that are getting a model, or that get it next. A node whose replica is being repaired is not among them.
+// Awaited returns the nodes that are getting a model, or that get it next or on their return. A node whose replica is being repaired is not among them.
 func Awaited(cfg Config, in Input, desired cluster.Desired) (nodes []cluster.NodeID) {
 	p := newPlanner(cfg, in)
 	model := cluster.CanonicalModel(desired.Name)
@@ -17,7 +17,7 @@ func Awaited(cfg Config, in Input, desired cluster.Desired) (nodes []cluster.Nod
 	recipients := slices.Concat(p.withoutDeleted(model, desired, chosen), excludedUpdates(all))
 
 	for _, c := range all {
-		getsModel := c.holding == fetchesModel || slices.Contains(recipients, c)
+		getsModel := c.holding == fetchesModel || c.required || slices.Contains(recipients, c)
 		if getsModel && !c.hasVersion(desired) {
 			nodes = append(nodes, c.node.ID)
 		}

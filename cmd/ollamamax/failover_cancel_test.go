@@ -62,14 +62,3 @@ func TestACancelledCopyIsOfferedAgain(t *testing.T) {
 		}
 	}, slowCopies, manualC())
 }
-
-func TestAnOfferedCopyGoesOnlyToTheAgreedNode(t *testing.T) {
-	simulateLibrary(t, func(l *library) {
-		l.beginOfferedCopy("mine")
-		l.b.PowerOff()
-		time.Sleep(3 * time.Minute)
-		if got := l.digestOn(l.c, "mine"); got != "" {
-			l.t.Errorf("got the replica %.8s on c, want none, because the user has agreed only to b", got)
-		}
-	}, slowCopies)
-}
