@@ -178,7 +178,7 @@ func (c *cancellation) leavesOnlyOriginal(next cluster.Desired) bool {
 		return false
 	}
 
-	return c.m.anyReplica(c.name, next.Digest, func(r cluster.Replica) bool { return r.Model.Origin() == cluster.MachinesOwn })
+	return c.m.anyReplica(c.name, next.Digest, func(held cluster.Model) bool { return held.Origin() == cluster.MachinesOwn })
 }
 
 // gettingDesired leaves out the nodes whose transfers the placement has not asked for, such as an Ollama's own pull.
