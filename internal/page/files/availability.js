@@ -3,7 +3,7 @@
 import { h, sign, tag } from './parts.js';
 import { now } from './feed.js';
 import { holders } from './engines.js';
-import { isAway, nodes } from './members.js';
+import { hasEngineDown, isAway, nodes } from './members.js';
 
 /**
  * @typedef {import('./engines.js').Model} Model
@@ -39,7 +39,7 @@ function obstacle(r) {
   if (r.condition === 'dead' && !canWake) return { subject: r.node, state: node && isAway(node) ? 'away' : 'offline' };
   if (node?.unavailable) return { subject: r.node, state: 'reserved' };
   if (node && node.state !== 'active') return { subject: r.node, state: 'drained' };
-  if (r.down && !canWake) return { subject: `the engine of ${r.node}`, state: 'offline' };
+  if (hasEngineDown(r) && !canWake) return { subject: `the engine of ${r.node}`, state: 'offline' };
   return undefined;
 }
 

@@ -53,7 +53,7 @@ export function chatModels() {
 }
 
 /** Says what a model can do. @type {(name: string) => Offer} */
-export const offerOf = name => chatModels()?.find(m => m.name === name) ?? { name, sees: false, thinks: false };
+export const offerOf = name => (chatModels() && offers)?.find(m => m.name === name) ?? { name, sees: false, thinks: false };
 
 /** Rates how surely a model responds. Two nodes that are up are enough for failover. @type {(name: string) => {nodes: number, loaded: number}} */
 function rate(name) {

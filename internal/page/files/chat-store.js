@@ -116,6 +116,21 @@ async function transact(work) {
 /** @type {(owner: string) => Promise<Entry[]>} */
 export const listChats = owner => transact(entries => result(entries.index('owner').getAll(owner)));
 
+/**
+ * A join changes the cluster's ID, so the user without an API key takes their chats along.
+ * @type {(owner: string) => Promise<void>}
+ */
+export const claimChats = owner => transact(async (entries, chats) => {
+  const hasNoUser = (/** @type {string} */ text) => JSON.parse(text)[1] === '';
+  if (!hasNoUser(owner)) return;
+
+  for (const entry of await result(entries.getAll())) {
+    if (entry.owner === owner || !hasNoUser(entry.owner)) continue;
+    chats.put({ ...await result(chats.get(entry.id)), owner });
+    entries.put({ ...entry, owner });
+  }
+});
+
 /** @type {(owner: string, id: string) => Promise<Chat | undefined>} */
 export const readChat = (owner, id) => transact(async (_, chats) => {
   const chat = await result(chats.get(id));

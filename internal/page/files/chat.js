@@ -14,7 +14,7 @@ import { Log } from './chat-log.js';
 import { chatModels, forgetModels, offerOf } from './chat-models.js';
 import { newTurn, respond, responses } from './chat-responses.js';
 import { scrollToEnd } from './chat-scroll.js';
-import { isBlank, titleOf } from './chat-store.js';
+import { claimChats, isBlank, titleOf } from './chat-store.js';
 import { setText } from './chat-turn.js';
 import { addVersion, stepVersion } from './chat-versions.js';
 
@@ -121,6 +121,8 @@ async function changeUser(owner) {
   const empty = createChat(owner);
   show(empty);
 
+  await claimChats(owner).catch(() => { /* the browser may forbid storage */ });
+  earlier.refresh();
   const kept = await findChat(owner, last);
   if (kept && open === empty && isBlank(empty)) show(kept);
 }

@@ -78,8 +78,13 @@ export async function signIn(key) {
 function forgetSession({ status }) {
   if (status === 400) Object.assign(me, { token: '', user: '', role: '' });
 }
+// Each tab holds a token of its own, so the others are told.
+const otherTabs = new BroadcastChannel('ollamamax-sign-out');
+otherTabs.onmessage = () => location.reload();
+
 export async function signOut() {
   await call('POST', '/api/v1/auth/logout', {}, home); // only this machine can delete the cookie
+  otherTabs.postMessage('');
   location.reload();
 }
 

@@ -61,7 +61,7 @@ const all = [
       s('path', { class: 'way', d: 'M17 28v4a4 4 0 0 0 4 4h3' }), bar('with', 28, 32, 19)],
     labels: ['failovers', 'response survived a failure', 'responses survived a failure'],
     tooltip: 'These responses were resumed or retried after a failure.',
-    promise: 'If a node fails in mid-sentence, another one finishes the response.',
+    promise: 'If a node fails in mid-sentence, another one that has the model finishes the response.',
     promiseToOneNode: 'With a second node, a response is resumed if one of them fails.',
   },
   {

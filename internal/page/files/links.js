@@ -1,6 +1,6 @@
 // The links between the machines, as a matrix.
 import { h, sign, num, table } from './parts.js';
-import { now } from './feed.js';
+import { isGuest, now } from './feed.js';
 import { nodes, dead } from './members.js';
 
 const most = 8; // with more machines, each machine's page shows its own links
@@ -28,5 +28,6 @@ export function links(one) {
     : table('links', [['From'], ...all.map(n => ['to ' + n.name])], all.map(from => row(from, all.map(to => cell(from, to)))));
   matrix.tabIndex = 0; // so that keys can scroll it
   return h('section', {}, h('h2', {}, 'Connections'), matrix,
-    h('small', { class: 'under' }, 'Round-trip time between the nodes. Bandwidth is shown once a model has been replicated over a link, or after you run ', h('code', {}, 'ollamamax network --measure'), '.'));
+    h('small', { class: 'under' }, 'Round-trip time between the nodes. Bandwidth is shown once a model has been replicated over a link',
+      !isGuest() && [', or after you run ', h('code', {}, 'ollamamax network --measure')], '.'));
 }

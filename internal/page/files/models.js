@@ -2,7 +2,7 @@
 // The view Models: what lies where, and how to get more. model.js has the page of one model.
 import { h, sign, pie, size, sum, table, tell, tag, code, when } from './parts.js';
 import { icon, iconButton, squareButton } from './icons.js';
-import { now, may, call, redraw } from './feed.js';
+import { now, isGuest, may, call, redraw } from './feed.js';
 import { dead, isAway, isSingleNode, nodes } from './members.js';
 import { looking } from './overview.js';
 import { holders, where } from './engines.js';
@@ -120,7 +120,7 @@ function onlyCopies(list) {
   const cost = ` ${one ? 'A second replica takes' : 'Second replicas take'} disk space, but no download.`;
   const label = `Replicate ${size(sum(only, sizeOf))}`;
   return only.length > 0 && h('div', { class: 'banner only', 'data-key': 'only' }, sign('look'),
-    h('p', {}, h('b', {}, title), ' ', h('span', { class: 'long' }, risk, cost)),
+    h('p', {}, h('b', {}, title), ' ', h('span', { class: 'long' }, risk, !isGuest() && cost)),
     may('operator') && h('button', { type: 'button', onclick: () => replicateOnce(only) }, label));
 }
 
@@ -190,7 +190,7 @@ function listed() {
 function title(offersUpdates) {
   const hint = isSingleNode() ? 'Open a model to see its details, or to keep it loaded.' : 'Open a model to manage its replicas.';
   return h('div', { class: 'head models-head' },
-    h('div', {}, h('h1', {}, 'Models'), h('p', {}, hint)),
+    h('div', {}, h('h1', {}, 'Models'), !isGuest() && h('p', {}, hint)),
     offersUpdates && h('button', { type: 'button', class: 'opt', onclick: checkForUpdates }, 'Check for updates'),
     may('operator') && iconButton('plus', 'Pull a model', { class: 'main narrow', 'data-key': 'opener', popovertarget: 'pull' }));
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // Says which models a new node lacks, and offers to copy them. The node decides which these are.
 import { h, sign, plural, tag, tell } from './parts.js';
-import { may, redraw } from './feed.js';
+import { isGuest, may, redraw } from './feed.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -25,7 +25,7 @@ function dismiss(n) {
 /** @type {(n: Machine, models: Model[]) => HTMLElement | false} */
 function advice(n, models) {
   const missing = models.filter(m => m.suggested_nodes?.includes(n.name));
-  if (missing.length === 0 || dismissed.includes(n.id)) return false;
+  if (isGuest() || missing.length === 0 || dismissed.includes(n.id)) return false;
 
   const one = missing.length === 1;
   const what = one ? tag(missing[0].name) : plural(missing.length, 'model');

@@ -1,6 +1,6 @@
 // The first screen: whether all is well, which machine has which models in memory, who gets answers, and how fast.
 import { h, sign, num, sum, chart, command, tag } from './parts.js';
-import { now, me, may, self, call } from './feed.js';
+import { now, me, isGuest, may, self, call } from './feed.js';
 import { kind, troubles } from './problems.js';
 import { longestPool, memoryBars, memoryHead } from './memory-bars.js';
 import { spillsOn, spillWarnings } from './spills.js';
@@ -104,7 +104,9 @@ export function overview() {
   const all = nodes(), mine = self();
   if (now.lost) return [headline('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
   const engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
-  if (!engines.length && mine?.state !== 'removed' && !all.some(n => dead(n) && n.engine)) return noEngine(mine);
+  if (!engines.length && mine?.state !== 'removed' && !all.some(n => dead(n) && n.engine)) {
+    return isGuest() ? headline('look', 'No model is available now.', 'If this continues, tell the person who invited you.') : noEngine(mine);
+  }
   const spills = all.flatMap(spillsOn);
   return [verdict(), spillWarnings(spills), ...newNodeAdvice(all, now.models), findings(), looking(), shelf(), gains(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
 }

@@ -2,7 +2,7 @@
 // The warning that models have too few replicas because nodes are offline.
 import { h, sign, tag } from './parts.js';
 import { may } from './feed.js';
-import { dead, isAway, nodes } from './members.js';
+import { dead, hasEngineDown, isAway, nodes } from './members.js';
 import { holders } from './engines.js';
 import { link } from './model-parts.js';
 
@@ -20,7 +20,7 @@ const isLost = r => r.condition === 'dead' && !nodes().some(n => n.name === r.no
 export const available = m => m.replicas.filter(r => !isLost(r)).length;
 
 /** A sleeping node is woken for a request, so its replica counts. @type {(r: Replica) => boolean} */
-const isLive = r => !r.down && (r.condition !== 'dead' || Boolean(r.asleep));
+const isLive = r => r.condition === 'dead' ? Boolean(r.asleep) : !hasEngineDown(r);
 
 /** @type {(m: Model) => boolean} */
 export const isUnavailable = m => m.replicas.length > 0 && !holders(m).some(isLive);

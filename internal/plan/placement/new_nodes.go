@@ -110,5 +110,7 @@ func (p *planner) getsItAnyway(c *candidate, chosen []*candidate, model string) 
 	if !isPlaced {
 		return false
 	}
-	return slices.Contains(p.withoutDeleted(model, desired, chosen), c) || p.betterNode(model, desired) == c.node
+
+	followsForItsGPU := p.inUse(model) && p.betterNode(model, desired) == c.node
+	return slices.Contains(p.withoutDeleted(model, desired, chosen), c) || followsForItsGPU
 }
