@@ -284,8 +284,11 @@ try {
   all.push(...await twoTabsAtOnce())
 
   doing = 'another user'
-  await secondTab.close()
+  const secondTabsButton = secondTab.getByRole('button', { name: 'Sign out', includeHidden: true })
+  await expect(secondTabsButton).toHaveCount(1)
   await press('Sign out')
+  await expect(secondTabsButton, 'the second tab is still signed in').toHaveCount(0)
+  await secondTab.close()
   await signIn('bob')
   await page.getByText('There are no chats yet.').waitFor()
   await expect(message).toHaveValue('')
