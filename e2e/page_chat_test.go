@@ -64,7 +64,9 @@ func scriptedChatNode(t *testing.T) (studio *member, script string, keys map[str
 	engine := http.NewServeMux()
 	engine.Handle("/api/chat", readFirst(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: script})))
 	engine.Handle("/", enginetest.New(enginetest.Config{Models: []enginetest.Model{
-		{Name: "talks"}, {Name: "sees", Vision: true, Thinking: true}, {Name: "embeds", Embedding: true},
+		{Name: "talks"},
+		{Name: "sees", Vision: true, Thinking: true},
+		{Name: "embeds", Embedding: true},
 		{Name: hostile + strings.Repeat("x", 50)},
 	}}))
 	server := httptest.NewServer(engine)
