@@ -186,7 +186,9 @@ const actions = {
   'signing out': {
     async run(texts) {
       await press('Sign out')
+      await expect(secondTab.getByLabel('Your key'), 'the second tab is still signed in').toBeVisible()
       await signIn('ann')
+      await secondTab.reload()
       await press(titleOf(texts))
     },
   },
@@ -284,11 +286,8 @@ try {
   all.push(...await twoTabsAtOnce())
 
   doing = 'another user'
-  const secondTabsButton = secondTab.getByRole('button', { name: 'Sign out', includeHidden: true })
-  await expect(secondTabsButton).toHaveCount(1)
-  await press('Sign out')
-  await expect(secondTabsButton, 'the second tab is still signed in').toHaveCount(0)
   await secondTab.close()
+  await press('Sign out')
   await signIn('bob')
   await page.getByText('There are no chats yet.').waitFor()
   await expect(message).toHaveValue('')
