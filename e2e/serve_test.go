@@ -282,7 +282,7 @@ func TestAnOperatorsMistakeIsOneLineThatSaysWhatToDo(t *testing.T) {
 		{"unknown engine", []string{"serve", "--engine", "abacus", "--data-dir", dir}, 1, "use ollama"},
 		{"engine URL without a host", []string{"serve", "--engine-url", "localhost", "--data-dir", dir}, 1, "write it like"},
 		{"unknown flag", []string{"serve", "--colour"}, 2, "serve --help"},
-		{"unknown command", []string{"dance"}, 2, "ollamamax --help"},
+		{"unknown command", []string{"xylophone"}, 2, "ollamamax --help"},
 		{"unknown key", []string{"config", "check", badYAML}, 1, `bad.yaml:2:3: unknown setting api.lissten: use cors, listen`},
 		{"variable not set", []string{"config", "check", unset}, 1, "OLLAMAMAX_NO_SUCH is not set"},
 		{"no file", []string{"config", "check", filepath.Join(dir, "none.yaml")}, 1, "no such file"},
