@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
@@ -58,7 +59,11 @@ func (d door) reserve(c *clustertest.Cluster) {
 
 func addWithPort(t *testing.T, c *clustertest.Cluster, option clustertest.Option) door {
 	const port = "127.0.0.1:11400"
-	return door{t, c.Add(option, func(s *clustertest.Setup) { s.Config.API.OllamaListen = port }), "http://" + port}
+	n := c.Add(option, func(s *clustertest.Setup) { s.Config.API.OllamaListen = port })
+
+	// The node opens that port in a goroutine of its own.
+	synctest.Wait()
+	return door{t, n, "http://" + port}
 }
 
 func slowTokens(s *clustertest.Setup) { s.Engine.TokenGap = 50 * time.Millisecond }

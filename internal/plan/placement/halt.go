@@ -97,6 +97,12 @@ func IsNeedless(view *cluster.View, desired cluster.Desired, id cluster.NodeID) 
 		return true
 	}
 
+	// Until a node has the model, the others may depend on this one's download.
+	holdsIt := func(n *cluster.Node) bool { return view.Holds(n.ID, model, desired.Digest) }
+	if !slices.ContainsFunc(view.Nodes, holdsIt) {
+		return false
+	}
+
 	isModel := func(f cluster.Fetch) bool { return f.Name == model && f.Digest == desired.Digest }
 	others := 0
 	for _, n := range view.Nodes {
@@ -105,7 +111,7 @@ func IsNeedless(view *cluster.View, desired cluster.Desired, id cluster.NodeID) 
 			continue
 		}
 		goesFirst := n.ID < id || slices.Contains(desired.Also, n.ID)
-		if view.Holds(n.ID, model, desired.Digest) || (goesFirst && slices.ContainsFunc(n.Fetches, isModel)) {
+		if holdsIt(n) || (goesFirst && slices.ContainsFunc(n.Fetches, isModel)) {
 			others++
 		}
 	}
