@@ -29,7 +29,8 @@ async function chatWithFailover() {
   await page.route('**/api/chat', (route) => route.fulfill({ body }), { times: 1 })
   await page.evaluate(async () => {
     const { Writing } = await import('./chat-stream.js')
-    await new Writing({ text: '', thoughts: '', seams: [] }, 'small', [{ role: 'user', content: 'Hello' }], () => {}).run()
+    const request = { model: 'small', messages: [{ role: 'user', content: 'Hello' }] }
+    await new Writing({ text: '', thoughts: '', seams: [] }, request, () => {}).run()
   })
 }
 
