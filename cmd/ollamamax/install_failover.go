@@ -54,7 +54,7 @@ func (d failoverDialog) afterJoin(ctx context.Context) error {
 		awaitReports(ctx, d.c)
 	}
 
-	// Only a user who has asked for the copies needs to know that there is no offer, because `status` repeats the advice.
+	// A failed request is an error only with --replicate. Otherwise the join succeeds, and `status` later shows what has no failover.
 	var offer api.Failover
 	err := d.c.Get(ctx, failoverPath, &offer)
 	if err != nil && d.hasAgreed {

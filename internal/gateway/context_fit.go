@@ -125,7 +125,7 @@ func neededWindow(c *cluster.Claim, t cluster.Target) int {
 }
 
 // losesPrompt reports whether a resumed response would lose a part of a prompt that the first engine processed in full. A node may grant
-// a smaller context window than it advertises, for example while another model is busy.
+// a smaller context window than it advertises, for example if a larger one fails to load.
 func (x *exchange) losesPrompt(fit local.Fit, neededWindow int) bool {
 	isTooSmall := fit.Window > 0 && fit.Window < neededWindow
 	wasTruncatedBefore := x.progress.truncated.Load() != 0

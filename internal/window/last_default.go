@@ -23,7 +23,7 @@ func Decide(f Facts, n Need, now time.Time) Plan {
 	return decide(f, n, now)
 }
 
-// fitsIn reports whether a window is enough for the request. One that may grow only needs to hold a short response for now.
+// fitsIn reports whether a window is enough for the request. If the window may grow later, room for a short response is enough.
 func (n Need) fitsIn(tokens int) bool {
 	if n.Freedom == MayGrow {
 		return n.Prompt+responseRoom <= tokens
