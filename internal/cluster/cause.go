@@ -14,7 +14,7 @@ const (
 
 	// Why a node or an engine is in its condition.
 	CauseRefused    Cause = "refused"     // the machine is on, and nothing listens at the port
-	CauseOldRelease Cause = "old_release" // the node runs the release that cannot talk to later ones
+	CauseOldRelease Cause = "old_release" // the node is older than the previous release
 	CauseNotAsked   Cause = "not_asked"   // the node has not looked at its engine yet
 	CauseStarting   Cause = "starting"    // the engine is starting for the first time
 	CauseHangs      Cause = "hangs"       // the engine answers, but the program that runs its model does nothing

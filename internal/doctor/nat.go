@@ -67,7 +67,7 @@ func diagnoseRemotePaths(network api.Network, r cluster.Reachability, add addFun
 // Otherwise it returns "".
 func explainUnreachable(s api.Status, network api.Network, n *cluster.Node) (what, remedy string) {
 	if n.RunsOldRelease() {
-		return cluster.OldRelease, "Upgrade it to this node's version, as described in docs/upgrade.md"
+		return cluster.OldRelease, "Upgrade every node to this node's version, as described in docs/upgrade.md"
 	}
 
 	self := slices.IndexFunc(s.Nodes, func(n *cluster.Node) bool { return n.ID == s.Self })

@@ -116,7 +116,7 @@ func (l *Loan) followReplies(replies *bufio.Scanner) {
 
 // fitsRequest reports whether a lender has given each layer to one of its devices, and uses at most the allowed GPUs and its CPU.
 func fitsRequest(layers []int, asked cluster.LoanRequest) bool {
-	// An old lender (build 466aa22) has one device, and reports no layers.
+	// A lender whose program lists no devices reports no layers.
 	if len(layers) == 0 {
 		return true
 	}
