@@ -15,7 +15,7 @@ import (
 var mayKnowKinds = []string{
 	"../internal/engine/",
 	"../internal/cluster/engine.go",          // declares the kinds
-	"../internal/cluster/older.go",           // older nodes tell only a kind
+	"../internal/cluster/abilitytest/",       // gives the abilities of each kind to tests
 	"../internal/fault/incident/describe.go", // texts for users
 	"../internal/machine/machinetest/",       // pretends machines
 	"../internal/clustertest/",               // starts fake engines

@@ -53,7 +53,7 @@ func readsSentence(n ast.Node) bool {
 func TestNoCodeDecidesByReadingASentence(t *testing.T) {
 	for _, root := range []string{"../internal", "../cmd"} {
 		err := filepath.WalkDir(root, func(path string, _ os.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || filepath.ToSlash(path) == "../internal/cluster/older.go" {
+			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}
 			files := token.NewFileSet()

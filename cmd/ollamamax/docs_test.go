@@ -57,7 +57,7 @@ func inPages(t *testing.T, pages map[string]string, pattern string, found func(f
 // testedApart has the commands that no guide types, each with a test that runs it.
 var testedApart = map[string]string{
 	"ollamamax cancel":   "cmd/ollamamax/cluster_cancel_test.go",
-	"ollamamax failover": "e2e/failover_releases_test.go",
+	"ollamamax failover": "cmd/ollamamax/failover_test.go",
 	"ollamamax leave":    "cmd/ollamamax/cluster_members_test.go",
 	"ollamamax report":   "e2e/report_test.go",
 	"ollamamax selftest": "e2e/selftest_test.go",

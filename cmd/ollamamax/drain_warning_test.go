@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestAReservationNamesTheModelsThatBecomeUnavailable(t *testing.T) {
 	holder := func(name, unavailable string, models ...string) *cluster.Node {
 		n := &cluster.Node{ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active, Unavailable: unavailable}
-		n.Engine = &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}
+		n.Engine = &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}
 		for _, model := range models {
 			n.Models = append(n.Models, cluster.Model{Name: model + ":latest", Digest: model})
 		}

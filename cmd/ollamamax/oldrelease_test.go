@@ -13,7 +13,7 @@ import (
 func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 	status := api.Status{Self: "studio", Nodes: []*cluster.Node{
 		{ID: "studio", Name: "studio", Condition: cluster.Alive},
-		{ID: "tower", Name: "tower", Condition: cluster.Dead, Cause: cluster.CauseOldRelease, Why: cluster.ErrOldRelease.Error()},
+		{ID: "tower", Name: "tower", Condition: cluster.Dead, Cause: cluster.CauseOldRelease, Why: cluster.OldRelease},
 	}}
 	var findings, table strings.Builder
 	printFindings(&findings, doctor.Diagnose(status, api.Network{}, nil))

@@ -1,10 +1,7 @@
 package main
 
 import (
-	"encoding/json"
-	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +9,6 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -56,32 +52,6 @@ func TestCommandsKnowAnAlias(t *testing.T) {
 		}
 		command(t, n, "key create eve --models chit", 0, "matches no model")
 	})
-}
-
-func TestACommandThatAnOlderNodeLacksAsksForAnUpgrade(t *testing.T) {
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		switch { // as 0.5.0 does
-		case r.URL.Path == "/api/v1/cluster/status":
-			_ = json.NewEncoder(w).Encode(api.Status{Self: "id", Nodes: []*cluster.Node{{ID: "id", Name: "nas", StateFormat: 11}}})
-		case r.Method == http.MethodDelete:
-			t.Errorf("the node deletes the model %s", strings.TrimPrefix(r.URL.Path, "/api/v1/models/"))
-		default:
-			w.WriteHeader(http.StatusNotFound)
-			fmt.Fprintf(w, `{"error":{"code":"not_found","message":"no route %s %s","origin":"nas"}}`, r.Method, r.URL.Path)
-		}
-	}))
-	defer old.Close()
-	for _, line := range []string{"update", "update --check m", "pull --cancel m"} {
-		var out strings.Builder
-		program := root()
-		program.SetArgs(append(strings.Fields(line), "--api", old.URL, "--token", "t"))
-		program.SetErr(&out)
-		status := execute(t.Context(), program)
-		if status != 1 || !strings.Contains(out.String(), "nas runs an older version of OllamaMax") {
-			t.Errorf("%s: status %d: %s", line, status, &out)
-		}
-	}
 }
 
 // updateFault returns the open fault about a failed update that a node shows, as it does in the web UI.

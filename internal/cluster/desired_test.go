@@ -187,7 +187,7 @@ func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 		"a person's own":             {"new", Alive, true, "old"},
 	} {
 		node := func(id NodeID, condition Condition, digest string) *Node {
-			return &Node{ID: id, Name: string(id), Condition: condition, EngineState: EngineState{Engine: &Engine{Kind: Ollama}, Models: []Model{{Name: "M", Digest: digest}}}}
+			return &Node{ID: id, Name: string(id), Condition: condition, EngineState: EngineState{Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, Models: []Model{{Name: "M", Digest: digest}}}}
 		}
 		self := node("a", Alive, "old")
 		self.Models[0].Placed = !tc.own
@@ -208,8 +208,8 @@ func TestASplitModelHasOneHeadNode(t *testing.T) {
 	}
 	split := placed("m", func(p *Place) { p.Split, p.Replicas, p.Nodes = ref(true), ref(Replicas(1)), &[]NodeID{"b"} })
 	s = must(t, s, split)
-	if w := s.Models["m:latest"]; !w.Split || split.Format() != splitFormat {
-		t.Errorf("%+v, format %d", w, split.Format())
+	if w := s.Models["m:latest"]; !w.Split {
+		t.Errorf("%+v is not split", w)
 	}
 	for what, tc := range map[string]struct {
 		change Command

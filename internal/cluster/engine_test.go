@@ -13,11 +13,11 @@ func TestAnEngineHasItsRoutes(t *testing.T) {
 		path   string
 		want   bool
 	}{
-		{"an Ollama has Ollama's", &Engine{Kind: Ollama}, "/api/chat", true},
-		{"an Ollama has OpenAI's", &Engine{Kind: Ollama}, "/v1/embeddings", true},
-		{"an Ollama may have a route that is newer than this program", &Engine{Kind: Ollama}, "/api/new", true},
-		{"an Ollama lacks the routes of other engines", &Engine{Kind: Ollama}, "/v1/rerank", false},
-		{"an Ollama has such a route if it says so", &Engine{Kind: Ollama, Routes: []string{"/v1/audio/speech"}}, "/v1/audio/speech", true},
+		{"an Ollama has Ollama's", &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, "/api/chat", true},
+		{"an Ollama has OpenAI's", &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, "/v1/embeddings", true},
+		{"an Ollama may have a route that is newer than this program", &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, "/api/new", true},
+		{"an Ollama lacks the routes of other engines", &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, "/v1/rerank", false},
+		{"an Ollama has such a route if it says so", &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Routes: []string{"/v1/audio/speech"}}, "/v1/audio/speech", true},
 		{"an OpenAI server has what it says", vllm, "/v1/responses", true},
 		{"an OpenAI server lacks what it does not say", vllm, "/v1/embeddings", false},
 		{"an OpenAI server has no route of Ollama's", vllm, "/api/chat", false},
@@ -39,7 +39,7 @@ func TestOneModelIsChosenForANameOnARoute(t *testing.T) {
 		return &Node{
 			ID: id, Name: string(id), Condition: Alive, State: Active,
 			EngineState: EngineState{
-				Engine: &Engine{Kind: kind, Condition: EngineReady, Routes: routes},
+				Engine: &Engine{Kind: kind, Abilities: abilitiesOf(kind), Condition: EngineReady, Routes: routes},
 				Models: []Model{{Name: model, Digest: digest}},
 			},
 		}
@@ -83,7 +83,7 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 		llama := &Engine{Kind: LlamaServer, Condition: EngineReady, Routes: []string{path}, Folder: true}
 		return []*Node{
 			{ID: "a", Name: "a", Condition: ollama, EngineState: EngineState{
-				Engine: &Engine{Kind: Ollama, Condition: EngineReady},
+				Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Condition: EngineReady},
 				Models: []Model{{Name: "m:latest", Digest: "1"}},
 			}},
 			{ID: "b", Name: "b", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m:latest", Weights: "1", Called: "m_latest"}}}},
@@ -112,4 +112,10 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 		}
 		kin[n.Models[0].Kin()] = n.Name
 	}
+}
+
+// abilitiesOf returns the abilities that this package asks about. Package abilitytest has all of them, but imports this one.
+func abilitiesOf(kind EngineKind) *Abilities {
+	isOllama := kind == Ollama
+	return &Abilities{AnyRoute: isOllama, Stores: isOllama, Cloud: isOllama, TellsSizes: isOllama, Truncates: isOllama}
 }

@@ -27,7 +27,7 @@ func TestTheBarFromFallbackProvidersIsStoredAmongThePatterns(t *testing.T) {
 
 func TestTheModelsOfAFallbackProviderAreNoHolders(t *testing.T) {
 	ready := func(name string, fallback *Fallback, models ...Model) EngineState {
-		return EngineState{Engine: &Engine{Name: name, Kind: Ollama, Condition: EngineReady, Fallback: fallback}, Models: models}
+		return EngineState{Engine: &Engine{Name: name, Kind: Ollama, Abilities: abilitiesOf(Ollama), Condition: EngineReady, Fallback: fallback}, Models: models}
 	}
 	n := &Node{ID: "a", Condition: Alive, State: Active, EngineState: ready("", nil, Model{Name: "m", Digest: "1"}, Model{Name: "e", Digest: "5"})}
 	n.OtherEngines = []EngineState{

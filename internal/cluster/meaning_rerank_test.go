@@ -10,7 +10,7 @@ func TestAnEngineThatReranksItselfKeepsItsRequests(t *testing.T) {
 	const route = "/v1/rerank"
 	routes := []string{route}
 	ollama := &Node{ID: "a", Name: "a", Condition: Alive, EngineState: EngineState{
-		Engine: &Engine{Kind: Ollama, Emulated: routes},
+		Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Emulated: routes},
 		Models: []Model{{Name: "m:latest", Digest: "1", Reranker: "copy"}, {Name: "other:latest", Digest: "2", Reranker: "copy"}},
 	}}
 

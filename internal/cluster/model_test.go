@@ -69,7 +69,7 @@ func TestADamagedReplicaIsSparedIfAGoodOneServes(t *testing.T) {
 	good, other := "one", "two"
 	node := func(id NodeID, digest string, damaged bool, change func(*Node)) *Node {
 		n := &Node{ID: id, Name: string(id), Condition: Alive, State: Active, EngineState: EngineState{
-			Engine: &Engine{Kind: Ollama, Condition: EngineReady},
+			Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Condition: EngineReady},
 			Models: []Model{{Name: "m", Digest: digest, Damaged: damaged}},
 		}}
 		if change != nil {

@@ -24,7 +24,7 @@ func TestVersionsAreComparedAsOllamaDoes(t *testing.T) {
 		{"0.33.0", "soon\x1b[2J", false},
 		{"0.33.0", "9.0.0-" + strings.Repeat("a", 100), false},
 	} {
-		e := &Engine{Kind: Ollama, Version: c.has}
+		e := &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Version: c.has}
 		if got := e.TooOldFor(ParseRequires(c.requires)); got != c.tooOld {
 			t.Errorf("%+v: %v", c, got)
 		}

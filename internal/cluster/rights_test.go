@@ -47,9 +47,6 @@ func TestAChangeOfRightsTouchesOnlyWhatItNames(t *testing.T) {
 	if diff := cmp.Diff(map[string]Key{phone.ID: phone, letter.ID: letter, other.ID: other}, s.Keys); diff != "" {
 		t.Error(diff)
 	}
-	if s.LeastFormat != 10 {
-		t.Errorf("a version of format %d may read a log with this command", s.LeastFormat)
-	}
 	for want, c := range map[error]ChangeRights{ErrKeyUnknown: {User: "eve"}, ErrBadCommand: {User: "ann", Role: new(UserRole("king"))}} {
 		if err := change(c); !errors.Is(err, want) {
 			t.Errorf("%+v: %v, want %v", c, err, want)

@@ -9,7 +9,7 @@ func TestAwayNamesTheDeadHoldersOfAModel(t *testing.T) {
 	home := time.FixedZone("home", 2*3600)
 	now := time.Date(2026, 12, 17, 13, 0, 0, 0, home)
 	node := func(name string, c Condition, last time.Time, models ...string) *Node {
-		n := &Node{ID: NodeID(name), Name: name, Condition: c, LastSeen: last.UTC(), EngineState: EngineState{Engine: &Engine{Kind: Ollama}}}
+		n := &Node{ID: NodeID(name), Name: name, Condition: c, LastSeen: last.UTC(), EngineState: EngineState{Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}}}
 		for _, m := range models {
 			n.Models = append(n.Models, Model{Name: m, Digest: "1"})
 		}

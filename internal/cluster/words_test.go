@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 	"time"
@@ -23,16 +22,5 @@ func TestALimitErrorNamesItsKindOfLimit(t *testing.T) {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %q, want %q", err, want)
 		}
-	}
-}
-
-func TestTheOldReleaseIsRecognizedByItsSentenceAlone(t *testing.T) {
-	data, err := json.Marshal(map[string]string{"why": ErrOldRelease.Error()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var n Node
-	if err := json.Unmarshal(data, &n); err != nil || !n.RunsOldRelease() {
-		t.Errorf("cause %q, %v", n.Cause, err)
 	}
 }

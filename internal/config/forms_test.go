@@ -150,8 +150,9 @@ func TestTheLeastValuesPassTheCheck(t *testing.T) {
 
 func TestSettingsOfEarlierReleasesStartANode(t *testing.T) {
 	for text, warnings := range map[string]int{
-		"gateway: {retry: {hedge: 0s}, stall: {first_floor: 10s, first_ceiling: 10m}}\nschedule: {ceiling: true, policy: ttft}": 1,
-		"cluster: {voters: 21}":                    1,
+		"gateway: {retry: {hedge: 0s}, stall: {first_floor: 10s, first_ceiling: 10m}}\nschedule: {ceiling: true, policy: ttft}": 4,
+		"schedule: {policy: least-loaded}":         0,
+		"schedule: {policy: round-robin}":          0,
 		"gateway: {timeouts: {read: 60000000000}}": 1,
 		"node: {}\n---\nnode: {name: b}":           1,
 		"models: {check_rate: 0, check_every: 0s}": 0,

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
 
 // atRest runs a test on three voters that have had nothing to do for a while.
@@ -96,18 +94,5 @@ func TestRestGoesOnWithoutAFollowerAndFindsItAgain(t *testing.T) {
 		back := tc.open(followers[0].id)
 		tc.within(heartbeat+clockTick, "it has a leader", func() bool { return back.Status().Leader == leader.id })
 		tc.eventually("it has the State", func() bool { return back.State().Version == leader.State().Version })
-	})
-}
-
-func TestNoRestWithAnOlderFollower(t *testing.T) {
-	atRest(t, func(t *testing.T, _ *testCluster, _ *testNode, followers []*testNode) {
-		var plain raft.Transport = followers[0].trans.NetworkTransport
-		plain.SetHeartbeatHandler(nil) // Raft's main loop responds, and knows no mark
-		time.Sleep(2 * restAfter)
-		for _, n := range followers {
-			if got, timeout := contacts(n), n.raft.ReloadableConfig().HeartbeatTimeout; got < 50 || timeout != heartbeat {
-				t.Errorf("%s got %d messages in ten seconds, and waits %s", n.id, got, timeout)
-			}
-		}
 	})
 }

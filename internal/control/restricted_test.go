@@ -194,7 +194,7 @@ func newTalkative() *talkative {
 		PrepareReverseJoin: func(ctx, string) (string, func(cluster.JoinToken), error) { return "", nil, errors.New("no such host") },
 		Addrs:              func() []string { return []string{"/ip4/192.0.2.1/tcp/11436/p2p/x"} },
 		Reachable:          func() []string { return []string{"http://192.0.2.1:11435"} },
-		WakeVoters:         func(ctx) {}, CatchUp: func(ctx) error { return nil }, Supported: func(ctx, cluster.Command) error { return nil },
+		WakeVoters:         func(ctx) {}, CatchUp: func(ctx) error { return nil },
 	})
 	n.control.Register(n)
 	return n

@@ -25,7 +25,7 @@ type keyring struct {
 }
 
 // newKeyring gives ann three keys, whose secrets are their descriptions, and bob one.
-func newKeyring(t *testing.T, format int) *keyring {
+func newKeyring(t *testing.T) *keyring {
 	t.Helper()
 	k := &keyring{http.NewServeMux(), cluster.NewState(), func() {}}
 	k.state.ClusterID = "c"
@@ -44,19 +44,13 @@ func newKeyring(t *testing.T, format int) *keyring {
 			t.Fatal(err)
 		}
 	}
-	view := cluster.NewView("a", noon, []*cluster.Node{{ID: "a", StateFormat: cluster.StateFormat}, {ID: "b", StateFormat: format}})
+	view := cluster.NewView("a", noon, []*cluster.Node{{ID: "a"}, {ID: "b"}})
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon },
 		View: func() *cluster.View { return view }, State: func() *cluster.State { return k.state },
 		WakeVoters: func(context.Context) {}, CatchUp: func(context.Context) error { return nil },
 		Reachable: func() []string { return nil },
-		Supported: func(_ context.Context, c cluster.Command) error {
-			if c.Format() > max(format, cluster.OldestPeerFormat) {
-				return cluster.ErrNotAllowed
-			}
-			return nil
-		},
-		Apply: apply,
+		Apply:     apply,
 		ApplyBoth: func(ctx context.Context, first, second cluster.Command) error {
 			if err := apply(ctx, first); err != nil {
 				return err
@@ -80,77 +74,47 @@ func (k *keyring) ask(t *testing.T, who cluster.Caller, route, body string) (int
 
 func idOf(secret string) string { return cluster.KeyID(cluster.HashSecret(secret)) }
 
-func TestRightsChangeAlikeBesideAnOlderNode(t *testing.T) {
-	results := map[int]*cluster.State{}
-	for _, format := range []int{0, 8, cluster.StateFormat} { // 0: the node has not reported a format yet
-		k := newKeyring(t, format)
-		const change = `{"role":"operator","limits":["5/m"],"no_reserve":true}`
-		if status, text := k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/Ann", change); status != http.StatusOK {
-			t.Fatalf("format %d: %d %s", format, status, text)
+func TestAChangeOfAUsersRightsReachesEachOfTheirKeys(t *testing.T) {
+	k := newKeyring(t)
+	const change = `{"role":"operator","limits":["5/m"],"no_reserve":true}`
+	if status, text := k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/Ann", change); status != http.StatusOK {
+		t.Fatalf("%d %s", status, text)
+	}
+	for secret, want := range map[string]cluster.UserRole{"llama": cluster.RoleOperator, "invited": cluster.RoleOperator, "bob": cluster.RoleUser} {
+		if got := k.state.Keys[idOf(secret)].Role; got != want {
+			t.Errorf("the key %s has the role %q, want %q", secret, got, want)
 		}
-		if k.state.LeastFormat > format || len(k.state.Keys) != 4 {
-			t.Errorf("format %d: the State needs format %d, and has %d keys", format, k.state.LeastFormat, len(k.state.Keys))
-		}
-		delete(k.state.Keys, idOf("expired")) // which only the new command changes
-		results[format] = k.state
-	}
-	want := results[cluster.StateFormat].Keys
-	if want[idOf("invited")].Role != cluster.RoleOperator {
-		t.Errorf("nothing has changed: %v", want)
-	}
-	for format, got := range results {
-		if diff := cmp.Diff(want, got.Keys); diff != "" {
-			t.Errorf("format %d: %s", format, diff)
-		}
-	}
-}
-
-func TestAChangeOfRightsBringsBackNoRemovedUser(t *testing.T) {
-	k := newKeyring(t, 8)
-	remove := func() (int, string) { return k.ask(t, cluster.Caller{}, "DELETE /api/v1/users/ann", "") }
-	k.between = func() {
-		if status, text := remove(); status != http.StatusConflict {
-			t.Errorf("ann is removed while one of her keys is on its way back: %d %s", status, text)
-		}
-	}
-	if status, text := k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/ann", `{"role":"operator"}`); status != http.StatusOK {
-		t.Errorf("the change: %d %s", status, text)
-	}
-	if status, text := remove(); status != http.StatusNoContent || len(k.state.Keys) != 1 {
-		t.Errorf("afterwards: %d %s, and the keys are %v", status, text, k.state.Keys)
 	}
 }
 
 func TestARefusedChangeOfRightsChangesNothing(t *testing.T) {
 	secret := cluster.NewSecret()
-	for _, format := range []int{8, cluster.StateFormat} {
-		for _, tc := range []struct {
-			who              cluster.Caller
-			path, body, says string
-			status           int
-		}{
-			{path: "users/ann", body: `{}`, status: 400, says: "changes nothing"},
-			{path: "users/ann", body: `{"role":""}`, status: 400, says: "use viewer"},
-			{path: "users/ann", body: `{"priority":"top"}`, status: 400, says: "use high"},
-			{path: "users/ann", body: `{"limits":["1/m","2/m"]}`, status: 400, says: "two limits"},
-			{path: "users/ann", body: `{"models":["!reserve"]}`, status: 400, says: "pattern"},
-			{path: "users/ann", body: `{"no_reserve":true,"models":[` + strings.Repeat(`"m",`, 99) + `"m"]}`, status: 400, says: "give fewer"},
-			{path: "users/eve", body: `{"role":"user"}`, status: 404, says: "no user named eve"},
-			{path: "keys/" + secret, body: `{"role":"user"}`, status: 400, says: "not the id"},
-			{who: cluster.Caller{NoFallback: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "without access to fallback providers"},
-		} {
-			k := newKeyring(t, format)
-			before := k.state
-			status, text := k.ask(t, tc.who, "PATCH /api/v1/"+tc.path, tc.body)
-			if status != tc.status || !strings.Contains(text, tc.says) || strings.Contains(text, secret) || k.state != before {
-				t.Errorf("format %d, %s %.40s: %d %s", format, tc.path, tc.body, status, text)
-			}
+	for _, tc := range []struct {
+		who              cluster.Caller
+		path, body, says string
+		status           int
+	}{
+		{path: "users/ann", body: `{}`, status: 400, says: "changes nothing"},
+		{path: "users/ann", body: `{"role":""}`, status: 400, says: "use viewer"},
+		{path: "users/ann", body: `{"priority":"top"}`, status: 400, says: "use high"},
+		{path: "users/ann", body: `{"limits":["1/m","2/m"]}`, status: 400, says: "two limits"},
+		{path: "users/ann", body: `{"models":["!reserve"]}`, status: 400, says: "pattern"},
+		{path: "users/ann", body: `{"no_reserve":true,"models":[` + strings.Repeat(`"m",`, 99) + `"m"]}`, status: 400, says: "give fewer"},
+		{path: "users/eve", body: `{"role":"user"}`, status: 404, says: "no user named eve"},
+		{path: "keys/" + secret, body: `{"role":"user"}`, status: 400, says: "not the id"},
+		{who: cluster.Caller{NoFallback: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "without access to fallback providers"},
+	} {
+		k := newKeyring(t)
+		before := k.state
+		status, text := k.ask(t, tc.who, "PATCH /api/v1/"+tc.path, tc.body)
+		if status != tc.status || !strings.Contains(text, tc.says) || strings.Contains(text, secret) || k.state != before {
+			t.Errorf("%s %.40s: %d %s", tc.path, tc.body, status, text)
 		}
 	}
 }
 
 func TestUsersSeeOnlyTheirOwnUsage(t *testing.T) {
-	k := newKeyring(t, cluster.StateFormat)
+	k := newKeyring(t)
 	for _, tc := range []struct {
 		who  cluster.Caller
 		want []api.Usage
@@ -183,7 +147,7 @@ func TestAnInvitationTakesOnlyAWebAddress(t *testing.T) {
 		"http://example.org/" + strings.Repeat("a", maxAddress): "at most 500 bytes",
 	} {
 		body := marshal(api.InvitationRequest{User: "cy", Address: address})
-		if _, text := newKeyring(t, 8).ask(t, cluster.Caller{}, "POST /api/v1/invitations", string(body)); !strings.Contains(text, says) {
+		if _, text := newKeyring(t).ask(t, cluster.Caller{}, "POST /api/v1/invitations", string(body)); !strings.Contains(text, says) {
 			t.Errorf("%.40q: %s", address, text)
 		}
 	}

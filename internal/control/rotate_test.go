@@ -20,7 +20,7 @@ func TestANewKeyInheritsRestrictionsButNoPrivileges(t *testing.T) {
 		{`{"role":"admin","priority":"high"}`, ``, `["user",[],[]]`},
 	} {
 		for route, more := range map[string]string{"keys": "", "invitations": `,"address":"https://example.org"`} {
-			k := newKeyring(t, cluster.StateFormat)
+			k := newKeyring(t)
 			k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", row.user)
 			k.ask(t, cluster.Caller{}, "POST /api/v1/"+route, `{"user":"Bob"`+row.flags+more+`}`)
 			_, list := k.ask(t, cluster.Caller{}, "GET /api/v1/keys", "")
@@ -32,7 +32,7 @@ func TestANewKeyInheritsRestrictionsButNoPrivileges(t *testing.T) {
 }
 
 func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
-	k := newKeyring(t, cluster.StateFormat)
+	k := newKeyring(t)
 	rotate := func(id, body string) (int, string) {
 		return k.ask(t, cluster.Caller{}, "POST /api/v1/keys/"+id+"/rotate", body)
 	}
@@ -55,17 +55,15 @@ func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
 	}
 }
 
-func TestARotationRecordsTheFirstIDOnlyIfItIsNeededAndAllNodesKnowIt(t *testing.T) {
+func TestARotationRecordsTheFirstIDOnlyIfItIsNeeded(t *testing.T) {
 	for _, tc := range []struct {
-		role   string
-		format int
-		want   string
+		role string
+		want string
 	}{
-		{"operator", cluster.StateFormat, idOf("bob")},
-		{"user", cluster.StateFormat, ""},
-		{"operator", 12, ""},
+		{"operator", idOf("bob")},
+		{"user", ""},
 	} {
-		k := newKeyring(t, tc.format)
+		k := newKeyring(t)
 		k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", `{"role":"`+tc.role+`"}`)
 
 		id := idOf("bob")
@@ -76,14 +74,11 @@ func TestARotationRecordsTheFirstIDOnlyIfItIsNeededAndAllNodesKnowIt(t *testing.
 				t.Errorf("%+v: got status %d and the first id %q", tc, status, got)
 			}
 		}
-		if rulesOutOlder := k.state.LeastFormat > 12; rulesOutOlder != (tc.want != "") {
-			t.Errorf("%+v: got the State format %d, want a new one only with a first id", tc, k.state.LeastFormat)
-		}
 	}
 }
 
 func TestAGracePeriodDoesNotBringBackARemovedUser(t *testing.T) {
-	k := newKeyring(t, cluster.StateFormat)
+	k := newKeyring(t)
 	k.between = func() { // another admin, on another node
 		k.state, _ = k.state.Apply(cluster.Command{At: noon, RevokeKeys: &cluster.RevokeKeys{User: "bob"}})
 	}
@@ -99,7 +94,7 @@ func TestARestoredUsersRestrictionsYieldToTheRequest(t *testing.T) {
 		`,"role":"admin"`:    `["administrator",[]]`,
 		`,"no_inherit":true`: `["operator",[]]`,
 	} {
-		k := newKeyring(t, cluster.StateFormat)
+		k := newKeyring(t)
 		k.state.Keyless = map[string]cluster.UserRights{"eve": {Name: "eve", Role: cluster.RoleOperator, Models: []string{"a"}}}
 		_, key := k.ask(t, cluster.Caller{}, "POST /api/v1/keys", `{"user":"eve"`+flags+`}`)
 		if got := gjson.Get(key, "[role,models]").Raw; got != want {
@@ -109,7 +104,7 @@ func TestARestoredUsersRestrictionsYieldToTheRequest(t *testing.T) {
 }
 
 func TestNoInheritAloneDoesNotLetARestoredUserAdminister(t *testing.T) {
-	k := newKeyring(t, cluster.StateFormat)
+	k := newKeyring(t)
 	k.state.Keyless = map[string]cluster.UserRights{"eve": {Name: "eve", Role: cluster.RoleAdministrator, Models: []string{"a"}}}
 	_, key := k.ask(t, cluster.Caller{}, "POST /api/v1/keys", `{"user":"eve","no_inherit":true}`)
 	if got := gjson.Get(key, "[role,models]").Raw; got != `["operator",[]]` {

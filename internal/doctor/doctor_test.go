@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
@@ -18,7 +19,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		return &cluster.Node{
 			ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active, P2PAddrs: []string{"/ip4/192.0.2.1/tcp/11436/p2p/x"},
 			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
 				Loaded: []cluster.Loaded{{Name: "m", VRAM: 5 << 30}},
 			}, Machine: cluster.Machine{DiskFree: 100 << 30, GPUs: []string{"NVIDIA"}},
 		}
@@ -52,7 +53,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 		"a full disk":                {func(s *api.Status, _ *api.Network) { s.Nodes[0].ModelsDiskFree = 1 << 30 }, "Delete models"},
 		"a full disk without models": {func(s *api.Status, _ *api.Network) { s.Nodes[0].DiskFree, s.Nodes[0].ModelsDiskFree = 1, 100<<30 }, "another disk"},
 		"no Ollama": {func(s *api.Status, _ *api.Network) {
-			s.Nodes[0].Engine = &cluster.Engine{Kind: cluster.Ollama, Cause: cluster.CauseRefused}
+			s.Nodes[0].Engine = &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Cause: cluster.CauseRefused}
 		}, "Start it"},
 		"a container without a way": {func(s *api.Status, _ *api.Network) {
 			s.Nodes[0].Engine.NoCopies = &cluster.Obstacle{Why: "Ollama cannot reach its node", Remedy: "add `--network host`"}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestTheDoctorSaysWithoutAWarningThatNobodyVerifiesTheModels(t *testing.T) {
@@ -29,7 +30,7 @@ func TestTheDoctorSaysWithoutAWarningThatNobodyVerifiesTheModels(t *testing.T) {
 		"details are hidden":     {func(n *cluster.Node) { n.Blobs, n.Engine.Site = nil, nil }, ""},
 		"no models":              {func(n *cluster.Node) { n.Blobs, n.Models = nil, nil }, ""},
 		"only a cloud model":     {func(n *cluster.Node) { n.Blobs, n.Models[0].Name = nil, "m:cloud" }, ""},
-		"another kind of engine": {func(n *cluster.Node) { n.Blobs, n.Engine.Kind = nil, cluster.LlamaServer }, ""},
+		"another kind of engine": {func(n *cluster.Node) { n.Blobs = nil; abilitytest.SetKind(n.Engine, cluster.LlamaServer) }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := pcWith(rtx(cluster.Used), 10e9)

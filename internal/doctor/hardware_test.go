@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // pcWith returns a healthy machine with one GPU and a loaded model of 10 GB. vram is the part of the model on the GPU.
@@ -17,7 +18,7 @@ func pcWith(gpu cluster.Accelerator, vram int64) *cluster.Node {
 	return &cluster.Node{
 		ID: "pc", Name: "pc", Condition: cluster.Alive, State: cluster.Active,
 		EngineState: cluster.EngineState{
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
 			Loaded: []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: vram}},
 		},
 		Machine: cluster.Machine{GPUs: []string{gpu.Maker}, Accelerators: []cluster.Accelerator{gpu}, Room: room},
@@ -43,7 +44,7 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 	builtIn := cluster.Accelerator{Maker: cluster.AMD, BuiltIn: true, Use: cluster.Unused}
 	noGPU, silent := pcWith(builtIn, 0), pcWith(rtx(cluster.Expected), 0)
 	noGPU.GPUs, noGPU.Accelerators = nil, nil
-	silent.Engine.Kind = cluster.LlamaServer
+	abilitytest.SetKind(silent.Engine, cluster.LlamaServer)
 	for name, tc := range map[string]struct {
 		node   *cluster.Node
 		faults []cluster.Incident

@@ -6,11 +6,12 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestTheDoctorNamesAModelThatDiffersBetweenMachines(t *testing.T) {
 	holder := func(name string, kind cluster.EngineKind, models ...cluster.Model) *cluster.Node {
-		engine := &cluster.Engine{Kind: kind, Condition: cluster.EngineReady}
+		engine := &cluster.Engine{Kind: kind, Abilities: abilitytest.Of(kind), Condition: cluster.EngineReady}
 		return &cluster.Node{
 			ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active,
 			EngineState: cluster.EngineState{Engine: engine, Models: models},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestMoreSlotsAreSuggestedIfRequestsOftenQueuedAndVRAMHasRoom(t *testing.T) {
@@ -60,7 +61,7 @@ func TestMoreSlotsAreSuggestedIfRequestsOftenQueuedAndVRAMHasRoom(t *testing.T) 
 			s := scene{node: &cluster.Node{}}
 			s.node.Name = "a"
 			s.node.Condition = cluster.Alive
-			s.node.Engine = &cluster.Engine{Kind: "ollama"}
+			s.node.Engine = &cluster.Engine{Kind: "ollama", Abilities: abilitytest.Of("ollama")}
 			s.node.Models = []cluster.Model{model("m:latest", 5), model("large:latest", 13)}
 			s.node.Accelerators = []cluster.Accelerator{{Memory: cluster.Memory{Total: 16 << 30, Free: 16 << 30}}}
 			for minute := range 12 {

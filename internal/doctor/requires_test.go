@@ -5,11 +5,12 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestAnOldOllamaIsNamedWhereItCostsAReplica(t *testing.T) {
 	node := func(name, version string, models ...cluster.Model) *cluster.Node {
-		engine := &cluster.Engine{Kind: cluster.Ollama, Version: version}
+		engine := &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: version}
 		return &cluster.Node{ID: cluster.NodeID(name), Name: name, EngineState: cluster.EngineState{Engine: engine, Models: models}}
 	}
 	nodes := []*cluster.Node{node("nas", "0.33.0"), node("pc", "0.40.4", cluster.Model{Name: "m:latest", Digest: "new", Requires: "0.40.0"})}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
@@ -286,17 +287,17 @@ func TestEachKindIsFoundOutWithoutAnyWork(t *testing.T) {
 	}
 }
 
-func TestOlderNodesKnowWhatTheirThreeKindsCan(t *testing.T) {
+func TestTheAbilitiesForTestsAreThoseOfTheRealKinds(t *testing.T) {
 	for _, k := range []*kind{ollamaKind, llamaServerKind, openAIKind} {
 		can := k.can
-		can.Profile = nil // their engines get the requests that 0.3.0 wrote
-		if diff := cmp.Diff(can, (&cluster.Engine{Kind: k.id}).Can()); diff != "" {
+		can.Profile = nil
+		if diff := cmp.Diff(can, *abilitytest.Of(k.id)); diff != "" {
 			t.Errorf("%s: %s", k.id, diff)
 		}
 	}
 	for _, k := range kinds {
 		if k.product != "" && k.id != cluster.OpenAI {
-			t.Errorf("older nodes take %s for a %s", k.product, k.id)
+			t.Errorf("other nodes take %s for a %s", k.product, k.id)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // toldOutcomes is one node, whose attempts' results it keeps.
@@ -30,7 +31,7 @@ func (s toldOutcomes) Try(*cluster.Claim, []cluster.EngineID) *cluster.Lease { r
 func TestTooMuchWorkIsToldFromABrokenEngine(t *testing.T) {
 	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
 		Models: []cluster.Model{{Name: "m"}},
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 	}}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})
 	for name, tc := range map[string]struct {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
 
@@ -39,7 +40,7 @@ func benchGateway(b *testing.B, response string, contentType string, record func
 	b.Helper()
 	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
 		Slots:  cluster.Slots{Total: 1 << 20},
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
 		Models: []cluster.Model{{Name: "m", Digest: "1"}},
 		Loaded: []cluster.Loaded{{Name: "m", ContextLength: 4096}},
 	}}

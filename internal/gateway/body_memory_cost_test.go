@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
@@ -201,7 +202,8 @@ func TestAContinuedRequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 	} {
 		nodes := testNodes("a", "b")
 		for _, n := range nodes {
-			n.Engine.Kind, n.Engine.Routes = tc.kind, generating
+			abilitytest.SetKind(n.Engine, tc.kind)
+			n.Engine.Routes = generating
 		}
 		g := newGateway(t, aliased{inOrder(nodes)}, nodes, func(node string, r *http.Request) (*http.Response, error) {
 			tail, stream := readToEnd(r), streams[r.URL.Path]

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
@@ -60,7 +61,7 @@ func testNodes(ids ...cluster.NodeID) (nodes []*cluster.Node) {
 		nodes = append(nodes, &cluster.Node{
 			ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
 			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
 				Models: []cluster.Model{{Name: "m", Digest: "1"}, {Name: "n", Digest: "2"}},
 				Loaded: []cluster.Loaded{{Name: "m"}},
 			},

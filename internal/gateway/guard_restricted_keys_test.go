@@ -12,6 +12,7 @@ import (
 	"github.com/ollama/ollama/openai"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // as returns a handler whose requests come from a caller.
@@ -25,7 +26,8 @@ func as(c cluster.Caller, h http.Handler) http.Handler {
 func forSomeModels(t *testing.T, kind cluster.EngineKind) (http.Handler, *string) {
 	t.Helper()
 	nodes, sent := testNodes("a"), new(string)
-	nodes[0].Engine.Kind, nodes[0].Engine.Routes = kind, []string{"/v1/embeddings"}
+	abilitytest.SetKind(nodes[0].Engine, kind)
+	nodes[0].Engine.Routes = []string{"/v1/embeddings"}
 	h := gatewayOf(t, inOrder(nodes), nodes, func(_ string, r *http.Request) (*http.Response, error) {
 		body, err := io.ReadAll(r.Body)
 		*sent = strings.ReplaceAll(string(body), " ", "") + r.Header.Get("Content-Encoding")

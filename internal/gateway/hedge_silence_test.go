@@ -15,6 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // timed is a piece of a stream, and the silence before it.
@@ -103,7 +104,7 @@ func (s slowly) ask(t *testing.T, path, body string, serve func(node string, r *
 			list = append(list, &cluster.Node{
 				ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
 				EngineState: cluster.EngineState{
-					Engine: &cluster.Engine{Kind: s.kind, Condition: condition, Routes: []string{path}},
+					Engine: &cluster.Engine{Kind: s.kind, Abilities: abilitytest.Of(s.kind), Condition: condition, Routes: []string{path}},
 					Models: []cluster.Model{{Name: "m", Digest: "1"}},
 				},
 			})

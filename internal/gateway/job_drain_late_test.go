@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // tardy lends the slot of another node only after a time.
@@ -59,7 +60,7 @@ func TestANodeThatTakesOverTooLateSaysNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := testNodes("a", "b")
 		for _, n := range nodes {
-			n.Engine.Kind = cluster.LlamaServer
+			abilitytest.SetKind(n.Engine, cluster.LlamaServer)
 		}
 		nodes[0].State = cluster.Draining
 		config := Default()

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -84,7 +85,7 @@ func (d *draining) set(change func(*cluster.Node)) {
 		n := &cluster.Node{
 			ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
 			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: "0.33.0"},
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
 			},
 		}
 		for _, m := range testModels {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
 
@@ -276,7 +277,7 @@ func TestOnlyAnEngineThatIsNotSlowedGetsTheGatewaysSeed(t *testing.T) {
 		other        bool // whether the other engine gets a seed
 	}{{"/v1/chat/completions", "", false}, {"/api/chat", "", false}, {"/v1/chat/completions", `"seed":7,`, true}} {
 		nodes := testNodes("a", "b", "c")
-		nodes[1].Engine = &cluster.Engine{Kind: cluster.OpenAI, Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"}}
+		nodes[1].Engine = &cluster.Engine{Kind: cluster.OpenAI, Abilities: abilitytest.Of(cluster.OpenAI), Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"}}
 		seeded := map[string]bool{}
 		h := gatewayOf(t, inOrder(nodes), nodes, func(node string, r *http.Request) (*http.Response, error) {
 			body, _ := io.ReadAll(r.Body)

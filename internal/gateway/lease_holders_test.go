@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
@@ -76,7 +77,7 @@ func ollamaWith(id cluster.NodeID, name, digest string) *cluster.Node {
 		Tags: fmt.Appendf(nil, `{"name":%q}`, name), V1: fmt.Appendf(nil, `{"id":%q}`, name),
 	}
 	return &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 		Models: []cluster.Model{m}, Loaded: []cluster.Loaded{{Name: name, ContextLength: 4096}}, Slots: cluster.Slots{Total: 1},
 	}}
 }
@@ -84,7 +85,8 @@ func ollamaWith(id cluster.NodeID, name, digest string) *cluster.Node {
 // serverWith returns a node whose engine has one slot, all probed routes and no digests.
 func serverWith(id cluster.NodeID, product string, size int64, names ...string) *cluster.Node {
 	n := ollamaWith(id, "", "")
-	n.Engine.Kind, n.Models, n.Loaded = cluster.LlamaServer, nil, nil
+	abilitytest.SetKind(n.Engine, cluster.LlamaServer)
+	n.Models, n.Loaded = nil, nil
 	n.Engine.Routes = append(n.Engine.Routes, dialect.Paths(dialect.Route.IsProbed)...)
 	for _, name := range names {
 		n.Models = append(n.Models, cluster.Model{Name: name, Size: size, V1: fmt.Appendf(nil, `{"id":%q,"owned_by":%q}`, name, product)})

@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // resolving is a scheduler with aliases whose models are all available.
@@ -32,7 +33,7 @@ func aliasGateway(t *testing.T) (http.Handler, *[]string) {
 		nodes[0].Models[i].V1 = fmt.Appendf(nil, `{"id":%q}`, m.Name)
 	}
 	nodes[0].OtherEngines = []cluster.EngineState{{
-		Engine: &cluster.Engine{Name: "vllm", Kind: cluster.OpenAI, Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"}},
+		Engine: &cluster.Engine{Name: "vllm", Kind: cluster.OpenAI, Abilities: abilitytest.Of(cluster.OpenAI), Condition: cluster.EngineReady, Routes: []string{"/v1/chat/completions"}},
 		Models: []cluster.Model{{Name: "served", Context: 777, V1: json.RawMessage(`{"id":"served"}`)}},
 	}}
 	aliases := map[string][]string{"chat": {"m", "n"}, "code": {"n"}, "fast": {"served", "m"}, "gone": {"missing"}}

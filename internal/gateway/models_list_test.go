@@ -10,6 +10,7 @@ import (
 	"github.com/ollama/ollama/types/model"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
@@ -17,7 +18,7 @@ func TestOllamasListsHaveTheModelsOfOtherEngines(t *testing.T) {
 	nodes := testNodes("a", "b", "c")
 	for i, has := range []string{dialect.ChatCompletionsRoute, dialect.EmbeddingsRoute, "/v1/audio/speech"} {
 		name := []string{"Org/Chat", "embedder:v1", "voice"}[i]
-		nodes[i].Engine = &cluster.Engine{Kind: cluster.OpenAI, Condition: cluster.EngineReady, Version: "b1", Routes: []string{has}}
+		nodes[i].Engine = &cluster.Engine{Kind: cluster.OpenAI, Abilities: abilitytest.Of(cluster.OpenAI), Condition: cluster.EngineReady, Version: "b1", Routes: []string{has}}
 		nodes[i].Models = []cluster.Model{{Name: name, Size: 5, Vision: true, V1: []byte(`{"meta":{"n_params":7000000000}}`)}}
 		nodes[i].Loaded = []cluster.Loaded{{Name: name, ContextLength: 8192}}
 	}

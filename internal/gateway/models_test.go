@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // keeper is a Models that notes what it is told.
@@ -384,7 +385,7 @@ func TestAnotherNodesClientChangesNothingThatUsersHerePutThere(t *testing.T) {
 
 func TestADeletionNamesAnAddedEngineThatKeepsTheModel(t *testing.T) {
 	nodes := testNodes("a", "b")
-	added := &cluster.Engine{Name: "second", Kind: cluster.Ollama, Condition: cluster.EngineReady}
+	added := &cluster.Engine{Name: "second", Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}
 	nodes[1].OtherEngines = []cluster.EngineState{{Engine: added, Models: nodes[1].Models}}
 	g := newGateway(t, inOrder(nodes), nodes, nil)
 	g.deps.Models = &keeper{}

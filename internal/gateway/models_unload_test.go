@@ -8,6 +8,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestAnUnloadNamesTheEnginesThatKeepTheModel(t *testing.T) {
@@ -26,7 +27,8 @@ func TestAnUnloadNamesTheEnginesThatKeepTheModel(t *testing.T) {
 			nodes := testNodes("a", "b")
 			for i, kind := range tc.kinds {
 				if kind != cluster.Ollama {
-					nodes[i].Engine.Kind, nodes[i].Engine.Routes = kind, []string{"/v1/chat/completions"}
+					abilitytest.SetKind(nodes[i].Engine, kind)
+					nodes[i].Engine.Routes = []string{"/v1/chat/completions"}
 				}
 			}
 			const unloaded = `{"done":true,"done_reason":"unload"}`
@@ -52,7 +54,7 @@ func TestAnUnloadNamesTheEnginesThatKeepTheModel(t *testing.T) {
 	}
 }
 
-func TestAnUnloadSucceedsIfAnOlderReservedNodeRefusesIt(t *testing.T) {
+func TestAnUnloadSucceedsIfANodeThatTakesNoPromptsRefusesIt(t *testing.T) {
 	nodes := testNodes("a", "b")
 	nodes[1].Unavailable = "on battery"
 	asked := false

@@ -12,7 +12,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-func TestEachAttemptFromOllamasPortSparesTheKeepAliveOfAnOlderNode(t *testing.T) {
+func TestEachAttemptFromOllamasPortSparesTheKeepAliveOfAnUnguardedEngine(t *testing.T) {
 	for _, c := range []struct {
 		left         time.Duration
 		fields, want string
@@ -26,7 +26,7 @@ func TestEachAttemptFromOllamasPortSparesTheKeepAliveOfAnOlderNode(t *testing.T)
 		{time.Minute, `"prompt":"Hi","keep_alive":"5m"`, "null"},
 		{time.Minute, `"prompt":"Hi","keep_alive":"1h"`, `"1h"`},
 	} {
-		// The request fails on a and on b, which guards its pins, before it reaches the older node c.
+		// The request fails on a and on b, which guards its pins, before it reaches c, which does not.
 		nodes := testNodes("a", "b", "c")
 		nodes[1].GuardsPins = true
 		nodes[2].Loaded[0].ExpiresAt = time.Now().Add(c.left)

@@ -7,11 +7,12 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestAnEngineIsAskedForAModelByItsOwnWord(t *testing.T) {
 	const chat = "/v1/chat/completions"
-	llama := &cluster.Engine{Kind: cluster.LlamaServer, Condition: cluster.EngineReady, Routes: []string{chat}}
+	llama := &cluster.Engine{Kind: cluster.LlamaServer, Abilities: abilitytest.Of(cluster.LlamaServer), Condition: cluster.EngineReady, Routes: []string{chat}}
 	for _, tc := range []struct {
 		name   string
 		self   bool
@@ -28,7 +29,7 @@ func TestAnEngineIsAskedForAModelByItsOwnWord(t *testing.T) {
 		},
 		{"another spelling", true, llama, cluster.Model{Name: "Org/M-7B"}, `{"model":"org/m-7b:latest","max_tokens":1,"messages":[],"seed":1}`, `{"model":"Org/M-7B","max_tokens":1,"messages":[],"seed":1}`},
 		{"its own spelling", true, llama, cluster.Model{Name: "m"}, `{"model" : "m","max_tokens":1,"messages":[],"seed":1}`, ""},
-		{"an Ollama knows all spellings", true, &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}, cluster.Model{Name: "m:latest"}, `{"model":"M","max_tokens":1,"messages":[],"seed":1}`, ""},
+		{"an Ollama knows all spellings", true, &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}, cluster.Model{Name: "m:latest"}, `{"model":"M","max_tokens":1,"messages":[],"seed":1}`, ""},
 		{"another node's engine is asked by that node", false, llama, cluster.Model{Name: "m", Called: "m_latest"}, `{"model":"M","max_tokens":1,"messages":[],"seed":1}`, ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestTheGatewaysSeedNeverReplacesAModelsOwn(t *testing.T) {
@@ -16,7 +17,8 @@ func TestTheGatewaysSeedNeverReplacesAModelsOwn(t *testing.T) {
 			for _, own := range []bool{false, true} {
 				nodes := testNodes("a", "b")
 				for _, n := range nodes {
-					n.Engine.Kind, n.Engine.Routes = kind, []string{"/v1/chat/completions"}
+					abilitytest.SetKind(n.Engine, kind)
+					n.Engine.Routes = []string{"/v1/chat/completions"}
 				}
 				nodes[1].Models[0].OwnSeed = own // a has the same model, but may be too old to report its seed
 				sent := ""

@@ -23,6 +23,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
@@ -127,7 +128,7 @@ func (l layout) newTestClusterOn(t *testing.T, transport *http.Transport, serve 
 		}
 		state := cluster.EngineState{
 			Engine: &cluster.Engine{
-				Name: id.Name, Kind: kind, Condition: cluster.EngineReady, Version: "0.33.0",
+				Name: id.Name, Kind: kind, Abilities: abilitytest.Of(kind), Condition: cluster.EngineReady, Version: "0.33.0",
 				Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"},
 			},
 		}

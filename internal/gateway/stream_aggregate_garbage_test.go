@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // streaming is a gateway of nodes, in the order of their engines, that respond with these streams.
@@ -24,7 +25,7 @@ func streaming(t *testing.T, path string, engines ...func() io.Reader) http.Hand
 	nodes := testNodes(ids...)
 	for _, n := range nodes {
 		if kind == "text/event-stream" {
-			n.Engine.Kind = cluster.LlamaServer // which is asked to go on by the same route
+			abilitytest.SetKind(n.Engine, cluster.LlamaServer) // which is asked to go on by the same route
 		}
 	}
 	return gatewayOf(t, inOrder(nodes), nodes, func(node string, r *http.Request) (*http.Response, error) {

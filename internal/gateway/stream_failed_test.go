@@ -18,6 +18,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
@@ -226,7 +227,7 @@ func (w way) askWith(t *testing.T, s script, first func(streams bool) *http.Resp
 	synctest.Test(t, func(t *testing.T) {
 		nodes := testNodes("a", "b")[:w.engines]
 		for _, n := range nodes {
-			n.Engine.Kind = w.kind
+			abilitytest.SetKind(n.Engine, w.kind)
 			n.Engine.Routes = []string{w.engine.Route()}
 		}
 		gone := false

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
@@ -30,7 +31,7 @@ func TestAClosedMessageDoesNotWaitForSilentReasoning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := testNodes("a")
 		nodes[0].Engine = &cluster.Engine{
-			Kind: cluster.LlamaServer, Condition: cluster.EngineReady, Routes: []string{dialect.ResponsesRoute},
+			Kind: cluster.LlamaServer, Abilities: abilitytest.Of(cluster.LlamaServer), Condition: cluster.EngineReady, Routes: []string{dialect.ResponsesRoute},
 		}
 		const message = `"output_index":0,"item":{"type":"message","id":"m1"`
 		const reasoning = `"output_index":1,"item":{"type":"reasoning","id":"r1"}`

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
@@ -52,7 +53,7 @@ func askLlamas(t *testing.T, path, engineRoute, more string, responses ...[]time
 	synctest.Test(t, func(t *testing.T) {
 		nodes := testNodes("a", "b")
 		for _, n := range nodes {
-			n.Engine = &cluster.Engine{Kind: cluster.LlamaServer, Condition: cluster.EngineReady, Routes: []string{engineRoute}}
+			n.Engine = &cluster.Engine{Kind: cluster.LlamaServer, Abilities: abilitytest.Of(cluster.LlamaServer), Condition: cluster.EngineReady, Routes: []string{engineRoute}}
 		}
 		var mu sync.Mutex
 		mux := gatewayOf(t, inOrder(nodes), nodes, func(_ string, r *http.Request) (*http.Response, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
@@ -53,7 +54,7 @@ func (b *errorBench) Try(r *cluster.Claim, tried []cluster.EngineID) *cluster.Le
 func newErrorBench(t *testing.T, kind cluster.EngineKind, reply func(n int, stream bool) *http.Response) *errorBench {
 	b := &errorBench{inOrder: testNodes("b", "c"), fields: `,"tools":[{"type":"function","name":"f","function":{"name":"f"}}]`}
 	for _, n := range b.inOrder {
-		n.Engine.Kind = kind
+		abilitytest.SetKind(n.Engine, kind)
 		n.Engine.Routes = []string{dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.ResponsesRoute, dialect.MessagesRoute}
 	}
 	b.handler = gatewayOf(t, b, b.inOrder, func(node string, r *http.Request) (*http.Response, error) {

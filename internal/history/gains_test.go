@@ -1,34 +1,21 @@
 package history
 
 import (
-	"io"
-	"net/http"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
-// unfilteredNode responds as 0.7.0 does, which ignores Query.Gain.
-type unfilteredNode struct{}
-
-func (unfilteredNode) RoundTrip(*http.Request) (*http.Response, error) {
-	body := strings.NewReader(`{"total":1,"entries":[{"result":"done"}]}`)
-	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(body)}, nil
-}
-
-func TestOlderEntriesAndNodesAddOnlyProvenGains(t *testing.T) {
+func TestOlderEntriesAddOnlyProvenGains(t *testing.T) {
 	view := cluster.NewView("a", time.Now(), []*cluster.Node{
 		{ID: "a", Name: "a", Condition: cluster.Alive},
-		{ID: "b", Name: "b", Condition: cluster.Alive},
+		{ID: "b", Name: "b", Condition: cluster.Dead},
 	})
 	c := Cluster{
-		Own:   newStore(t),
-		View:  func() *cluster.View { return view },
-		Peers: peercall.Caller{Transport: unfilteredNode{}, Name: func(cluster.NodeID) string { return "b" }},
+		Own:  newStore(t),
+		View: func() *cluster.View { return view },
 	}
 	for _, e := range []api.HistoryEntry{
 		{Result: api.ResultDone, Node: "b", EntryNode: "b", Gains: api.Gains{LongPrompts: 1}},
@@ -51,8 +38,8 @@ func TestOlderEntriesAndNodesAddOnlyProvenGains(t *testing.T) {
 		api.GainOtherNodes:  {OtherNodes: 1},
 	} {
 		got := c.Search(t.Context(), query(t, "gain="+gain))
-		if *got.Gains != want || len(got.Entries) != 1 || len(got.Gaps) != 1 {
-			t.Errorf("%s: got %+v in %+v, want %+v, one entry, and a gap for b", gain, *got.Gains, got, want)
+		if *got.Gains != want || len(got.Entries) != 1 {
+			t.Errorf("%s: got %+v in %+v, want %+v and one entry", gain, *got.Gains, got, want)
 		}
 	}
 }

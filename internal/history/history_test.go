@@ -192,19 +192,19 @@ func TestFailedWritesKeepTheNewestRequestsInBoundedMemory(t *testing.T) {
 	}
 }
 
-type olderNode struct{}
+type failingNode struct{}
 
-func (olderNode) RoundTrip(*http.Request) (*http.Response, error) {
+func (failingNode) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNotFound, Body: io.NopCloser(strings.NewReader("404"))}, nil
 }
 
-func TestAnOlderNodeIsNamed(t *testing.T) {
+func TestANodeThatSendsNoHistoryIsNamed(t *testing.T) {
 	view := cluster.NewView("a", time.Now(), []*cluster.Node{{ID: "b", Name: "b", Condition: cluster.Alive}})
 	c := Cluster{
 		View:  func() *cluster.View { return view },
-		Peers: peercall.Caller{Transport: olderNode{}, Name: func(cluster.NodeID) string { return "b" }},
+		Peers: peercall.Caller{Transport: failingNode{}, Name: func(cluster.NodeID) string { return "b" }},
 	}
-	if gaps := c.Search(t.Context(), query(t, "")).Gaps; len(gaps) != 1 || !strings.Contains(gaps[0].Reason, "upgrade") {
+	if gaps := c.Search(t.Context(), query(t, "")).Gaps; len(gaps) != 1 || !strings.Contains(gaps[0].Reason, "sent no history") {
 		t.Error(gaps)
 	}
 }

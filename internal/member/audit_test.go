@@ -18,7 +18,7 @@ func TestANewMemberIsAuditedOnceHoweverItJoined(t *testing.T) {
 		token, err := cluster.ParseToken(newToken(t, m))
 		must(t, err)
 		r := join.Request{
-			Name: "new", TokenID: token.ID, Secret: token.Secret, StateFormat: m.State().LeastFormat,
+			Name: "new", TokenID: token.ID, Secret: token.Secret, StateFormat: cluster.StateFormat,
 			Addrs: []string{"/ip4/127.0.0.1/tcp/1/p2p/newcomer"},
 		}
 		if way == "cluster.secret" {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -119,30 +120,11 @@ func wants(m *Member, name string) bool {
 	return ok
 }
 
-func TestAnOlderVersionCannotJoinOnceAKeyHasHadAPriority(t *testing.T) {
-	m, _ := start(t, t.TempDir(), "")
-	joins := func(id cluster.NodeID, format int) error {
-		token, err := cluster.ParseToken(newToken(t, m))
-		must(t, err)
-		_, err = m.handleJoin(t.Context(), id, join.Request{TokenID: token.ID, Secret: token.Secret, Name: string(id), StateFormat: format})
-		return err
-	}
-	must(t, joins("before", 0))
-	m, _ = start(t, t.TempDir(), "")
-	key := cluster.Key{User: "night", Role: cluster.RoleUser, Kind: cluster.SecretKey, Hash: cluster.HashSecret("x"), Priority: cluster.Low}
-	must(t, m.Apply(t.Context(), cluster.Command{At: time.Now(), CreateKey: &cluster.CreateKey{Key: key}}))
-	must(t, m.Apply(t.Context(), cluster.Command{At: time.Now(), RevokeKeys: &cluster.RevokeKeys{User: "night"}})) // the log keeps it
-	if err := joins("old", 0); !errors.Is(err, cluster.ErrNotAllowed) {
-		t.Errorf("an older version would miss all later changes, and its join gives %v", err)
-	}
-	must(t, joins("new", cluster.StateFormat))
-}
-
 func TestANewcomersNonsenseIsRefused(t *testing.T) {
 	m, _ := start(t, t.TempDir(), "")
 	before := m.State().Version
 	for _, text := range []string{"", "{", "null", strings.Repeat("[", 1<<16), "\x00\xff"} {
-		r := join.Request{TokenID: text, Secret: []byte(text), Name: text, Addrs: []string{text}}
+		r := join.Request{TokenID: text, Secret: []byte(text), Name: text, Addrs: []string{text}, StateFormat: cluster.StateFormat}
 		if _, err := m.handleJoin(t.Context(), "somebody", r); err == nil {
 			t.Errorf("%.10q was let in", text)
 		}
@@ -150,4 +132,42 @@ func TestANewcomersNonsenseIsRefused(t *testing.T) {
 	if state := m.State(); state.Version != before {
 		t.Errorf("nonsense changed what is agreed: %+v", state.Members)
 	}
+}
+
+func TestANewcomerOlderThanThePreviousReleaseIsToldToUpgradeEveryNode(t *testing.T) {
+	m, _ := start(t, t.TempDir(), "")
+	joins := func(id cluster.NodeID, format int) error {
+		token, err := cluster.ParseToken(newToken(t, m))
+		must(t, err)
+		_, err = m.handleJoin(t.Context(), id, join.Request{TokenID: token.ID, Secret: token.Secret, Name: string(id), StateFormat: format})
+		return err
+	}
+
+	for _, format := range []int{0, cluster.OldestPeerFormat - 1} {
+		if err := joins("old", format); !errors.Is(err, cluster.ErrNotAllowed) || !strings.Contains(err.Error(), "upgrade every node") {
+			t.Errorf("format %d: got %v, want a refusal that says to upgrade every node", format, err)
+		}
+	}
+	must(t, joins("previous", cluster.OldestPeerFormat))
+}
+
+func TestAMemberOlderThanThePreviousReleaseIsRefusedUntilItsUpgrade(t *testing.T) {
+	var isOld atomic.Bool
+	m, _ := start(t, t.TempDir(), "", func(n *cluster.Node) {
+		if n.ID == "attic" && isOld.Load() {
+			n.Cause = cluster.CauseOldRelease
+		}
+	})
+	token, err := cluster.ParseToken(newToken(t, m))
+	must(t, err)
+	request := join.Request{TokenID: token.ID, Secret: token.Secret, Name: "attic", StateFormat: cluster.StateFormat}
+	_, err = m.handleJoin(t.Context(), "attic", request)
+	must(t, err)
+
+	isOld.Store(true)
+	if err := m.Admit("attic"); err == nil || !strings.Contains(err.Error(), "upgrade every node") {
+		t.Errorf("got %v, want a refusal that says to upgrade every node", err)
+	}
+	isOld.Store(false)
+	must(t, m.Admit("attic"))
 }

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
@@ -190,10 +191,10 @@ func (g *group) open(n *member) {
 	view := func() *cluster.View { return g.view(n.id) }
 	caller := peercall.Caller{Transport: losing{peers, &n.loses}, Name: func(id cluster.NodeID) string { return string(id) }}
 	n.plan = plan.New(plan.Deps{
-		Remedies: func(_, _ []cluster.NodeID) ([]plan.Step, bool) { return nil, false }, Supported: supportsAll,
-		Log: log, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Refresh: g.seen, Peers: caller, Do: n.do,
+		Remedies: func(_, _ []cluster.NodeID) ([]plan.Step, bool) { return nil, false },
+		Log:      log, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Refresh: g.seen, Peers: caller, Do: n.do,
 		Config: func() placement.Config {
-			return placement.Config{DiskReserve: g.cfg.DiskReserveBytes, RepairAfter: g.cfg.RepairAfter}
+			return placement.Config{RepairAfter: g.cfg.RepairAfter}
 		},
 	})
 	m, err := Open(g.cfg, Deps{
@@ -207,7 +208,7 @@ func (g *group) open(n *member) {
 		},
 		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, !n.noOllama },
 		Refresh: n.refresh, RefreshNode: g.seen, Changed: func() { n.changes.Add(1) }, Peers: caller, Mesh: in, Upstream: n.http,
-		Network: g.host, CatchUp: g.catchUp, Supported: supportsAll,
+		Network: g.host, CatchUp: g.catchUp,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -245,8 +246,6 @@ func (g *group) open(n *member) {
 	})
 	t.Cleanup(func() { n.stop() })
 }
-
-func supportsAll(context.Context, cluster.Command) error { return nil }
 
 // askLeader has the leader place a model.
 func (n *member) askLeader(ctx context.Context, request cluster.PlaceRequest) (cluster.Placed, error) {
@@ -387,8 +386,9 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	for id, n := range g.members {
 		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, EngineState: cluster.EngineState{
 			Models: slices.Clone(n.held),
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Version: n.ollama},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: n.ollama},
 		}}
+		node.DiskReserve = g.cfg.DiskReserveBytes
 		node.Memory.Total, node.OS, node.Arch = n.memory, n.os, "arm64"
 		if n.dead {
 			node.Condition, node.Asleep = cluster.Dead, n.sleeps

@@ -88,26 +88,21 @@ func TestEachOriginAllowsWhatTheLastReleaseDid(t *testing.T) {
 	}
 }
 
-func TestADeletionCoversWhatItDidInTheLastReleaseAlsoOnOlderNodes(t *testing.T) {
-	for reported := range everyReplica() {
-		older := reported
-		older.Original = false
+func TestADeletionCoversWhatItDidInTheLastRelease(t *testing.T) {
+	for m := range everyReplica() {
+		for bits := range 4 {
+			onlyUnasked := bits&1 != 0
+			sameDigest := bits&2 != 0
+			deleted := cluster.Desired{Name: "m", Digest: fmt.Sprint(sameDigest)}
+			if onlyUnasked {
+				deleted.Name = cluster.OnlyUnasked("m")
+			}
 
-		for _, m := range []marks{reported, older} {
-			for bits := range 4 {
-				onlyUnasked := bits&1 != 0
-				sameDigest := bits&2 != 0
-				deleted := cluster.Desired{Name: "m", Digest: fmt.Sprint(sameDigest)}
-				if onlyUnasked {
-					deleted.Name = cluster.OnlyUnasked("m")
-				}
-
-				isSpared := !m.Placed || m.Original || (m.Asked && onlyUnasked)
-				want := !isSpared && (!m.Made || sameDigest)
-				model := cluster.Model{Digest: "true", Placed: m.Placed, Asked: m.Asked, Made: m.Made, Original: m.Original}
-				if got := deleted.DeletionCovers(model); got != want {
-					t.Errorf("the deletion %+v covers %+v: %t, want %t", deleted, m, got, want)
-				}
+			isSpared := !m.Placed || m.Original || (m.Asked && onlyUnasked)
+			want := !isSpared && (!m.Made || sameDigest)
+			model := cluster.Model{Digest: "true", Placed: m.Placed, Asked: m.Asked, Made: m.Made, Original: m.Original}
+			if got := deleted.DeletionCovers(model); got != want {
+				t.Errorf("the deletion %+v covers %+v: %t, want %t", deleted, m, got, want)
 			}
 		}
 	}

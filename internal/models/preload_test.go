@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/install"
@@ -36,7 +37,7 @@ type loader struct {
 func newLoader(models ...string) *loader {
 	l := &loader{began: time.Now(), node: cluster.Node{
 		ID: "a", Condition: cluster.Alive, State: cluster.Active,
-		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}},
+		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
 	}}
 	for _, name := range models {
 		l.node.Models = append(l.node.Models, cluster.Model{Name: name, Digest: strings.Repeat("d", 64)})

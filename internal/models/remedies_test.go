@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 )
 
@@ -42,7 +43,7 @@ func (o *ollama) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestRemediesUnloadAndLoadModelsOfAnyKind(t *testing.T) {
 	at := time.Now()
 	self := &cluster.Node{ID: "a", EngineState: cluster.EngineState{
-		Engine: &cluster.Engine{Kind: cluster.Ollama},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)},
 		Loaded: []cluster.Loaded{
 			{Name: "embed", ExpiresAt: at.Add(5*time.Minute + 100*time.Millisecond)},
 			{Name: "kept", ContextLength: 32768, ExpiresAt: at.Add(2 * forEver)},

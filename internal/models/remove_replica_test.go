@@ -1,10 +1,7 @@
 package models
 
 import (
-	"bytes"
 	"errors"
-	"io"
-	"net/http"
 	"strings"
 	"sync"
 	"testing"
@@ -103,37 +100,6 @@ func TestARefusedRemovalChangesNothing(t *testing.T) {
 	})
 }
 
-// olderPeers hides removal.Explicit from other nodes, as if they ran 0.2.0 or 0.3.0.
-type olderPeers struct{ http.RoundTripper }
-
-func (o olderPeers) RoundTrip(r *http.Request) (*http.Response, error) {
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return nil, err
-	}
-	r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte("explicit"), []byte("unknown_"))))
-	return o.RoundTripper.RoundTrip(r)
-}
-
-func TestAnOlderNodeRemovesOnlyAManagedReplica(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		g, a, b, c := pulledEverywhere(t)
-		entry := &Models{deps: a.deps}
-		entry.deps.Peers.Transport = olderPeers{a.deps.Peers.Transport}
-		expectRefusal(t, entry.RemoveReplica(t.Context(), "m", "b", 0), api.CodeConflict, "upgrade it")
-		if w, _ := g.agreed().DesiredModel("m"); w.Replicas != cluster.EveryNode {
-			t.Errorf("desired replicas after a refusal: %v", w.Replicas)
-		}
-		if err := entry.RemoveReplica(t.Context(), "m", "c", 0); err != nil {
-			t.Error(err)
-		}
-		_, onB := b.localModel("m:latest")
-		if _, onC := c.localModel("m:latest"); !onB || onC {
-			t.Errorf("on b: %v, on c: %v", onB, onC)
-		}
-	})
-}
-
 // withFrozenView makes a node act on what it sees now, as if the next heartbeats were still on their way.
 func withFrozenView(n *member) *Models {
 	old := n.g.view(n.id)
@@ -175,30 +141,6 @@ func TestSimultaneousRemovalsLeaveAReplica(t *testing.T) {
 		removals.Wait()
 		if len(g.view("a").Replicas("m:latest")) == 0 {
 			t.Error("the model is lost")
-		}
-	})
-}
-
-// withoutKeepsRoute makes other nodes respond as if they ran 0.2.0 or 0.3.0. Has says whether their engines still have the model.
-type withoutKeepsRoute struct{ has bool }
-
-func (w withoutKeepsRoute) RoundTrip(r *http.Request) (*http.Response, error) {
-	status := http.StatusNotFound
-	if w.has && r.URL.Path == "/api/show" {
-		status = http.StatusOK
-	}
-	return &http.Response{StatusCode: status, Body: http.NoBody}, nil
-}
-
-func TestAnOlderNodesEngineConfirmsItsReplica(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		_, a, _, _ := pulledEverywhere(t)
-		for _, has := range []bool{true, false} {
-			entry := withFrozenView(a)
-			entry.deps.Peers.Transport = withoutKeepsRoute{has}
-			if got := entry.confirms(t.Context(), entry.deps.View().Replicas("m:latest")[1]); got != has {
-				t.Errorf("the engine has the model: %v, confirmed: %v", has, got)
-			}
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 )
@@ -20,9 +19,5 @@ func TestAFailedDialIsExplainedInPlainWords(t *testing.T) {
 		if got := classifyDialError(dial); got.Error() != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
-	}
-
-	if got := classifyDialError(&mesh.DialError{Peer: peer, Err: cluster.ErrOldRelease}); !errors.Is(got, cluster.ErrOldRelease) {
-		t.Errorf("got %q, want %q", got, cluster.ErrOldRelease)
 	}
 }

@@ -192,16 +192,3 @@ func TestASmallUpdateThatNoNodeHoldsNeedsRoomOnlyForItsNewFiles(t *testing.T) {
 		t.Errorf("placed on %v (%v), want a", placed.Nodes, err)
 	}
 }
-
-func TestAConsentIsNotSentToALeaderThatWouldDropIt(t *testing.T) {
-	p := testLeader(cluster.NewState(), node("nas"), node("pc"))
-	p.deps.Self = "pc"
-	tooOld := cluster.Explained(cluster.ErrNotAllowed, "nas runs an older version")
-	p.deps.Supported = func(context.Context, cluster.Command) error { return tooOld }
-	request := pulledOn("pc", 2)
-	request.Place.Replaces = []cluster.Consent{cluster.ConsentTo("pc", pulled)}
-
-	if _, err := p.Place(t.Context(), request); !errors.Is(err, cluster.ErrNotAllowed) {
-		t.Errorf("got %v, want %v", err, tooOld)
-	}
-}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
@@ -21,7 +22,7 @@ var digest = strings.Repeat("d", 64)
 func node(id string, models ...cluster.Model) *cluster.Node {
 	return &cluster.Node{ID: cluster.NodeID(id), Name: id, Boot: 1, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
 		Models: models,
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 	}}
 }
 

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
@@ -337,7 +338,7 @@ func (m *machine) view() *cluster.View {
 			if n.Loaded = other.listed; other.listed == nil && other.loaded != nil {
 				n.Loaded = []cluster.Loaded{{Name: "m:latest", ExpiresAt: time.Now().Add(time.Hour)}}
 			}
-			if n.Engine = (&cluster.Engine{Kind: cluster.Ollama, Version: other.version, Condition: cluster.EngineReady}); other.dead {
+			if n.Engine = (&cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: other.version, Condition: cluster.EngineReady}); other.dead {
 				n.Condition = cluster.Dead
 			}
 		})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestANodeLetsAnotherGatewaysQueryWaitBehindAPiece(t *testing.T) {
@@ -14,7 +15,7 @@ func TestANodeLetsAnotherGatewaysQueryWaitBehindAPiece(t *testing.T) {
 			var nodes []*cluster.Node
 			for _, id := range []cluster.NodeID{"a", "b"} {
 				nodes = append(nodes, &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
-					Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+					Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 					Models: []cluster.Model{{Name: "e", Digest: "1"}}, Loaded: []cluster.Loaded{{Name: "e"}},
 				}})
 			}

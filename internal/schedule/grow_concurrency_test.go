@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
@@ -17,7 +18,8 @@ func TestAnEngineWithOneSlotIsNotFloodedBesideAnother(t *testing.T) {
 		t.Run(a.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				studio := loaded(ready("a", "m"), "m", 0)
-				studio.Engine.Kind, studio.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
+				abilitytest.SetKind(studio.Engine, cluster.OpenAI)
+				studio.Engine.Routes = []string{"/api/chat"}
 				s := scheduler(t, Default(), studio, loaded(ready("b", "m"), "m", 0))
 				engines := map[cluster.NodeID]*pool{}
 				for _, id := range []cluster.NodeID{"a", "b"} {
@@ -64,7 +66,8 @@ func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
 				var nodes []*cluster.Node
 				for i := range 2 {
 					n := loaded(ready(cluster.NodeID(fmt.Sprint(i)), "m"), "m", 0)
-					n.Engine.Kind, n.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
+					abilitytest.SetKind(n.Engine, cluster.OpenAI)
+					n.Engine.Routes = []string{"/api/chat"}
 					nodes = append(nodes, n)
 				}
 				s := scheduler(t, Default(), nodes...)
@@ -121,7 +124,8 @@ func TestTheResponsesAfterALoadRunSideBySide(t *testing.T) {
 func TestNoTimerOutlivesTheLastRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), with(loaded(ready("a", "m"), "m", 0), func(n *cluster.Node) {
-			n.Engine.Kind, n.Engine.Routes = cluster.OpenAI, []string{"/api/chat"}
+			abilitytest.SetKind(n.Engine, cluster.OpenAI)
+			n.Engine.Routes = []string{"/api/chat"}
 		}))
 		first, trial := s.Try(prompt(100), nil), s.Try(prompt(100), nil)
 		first.Began()

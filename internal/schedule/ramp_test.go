@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
@@ -45,7 +46,8 @@ type pool struct {
 func newPool(t *testing.T, ctx context.Context, kind cluster.EngineKind, slots int, a responses) *pool {
 	e := &pool{responses: a, slots: make(chan struct{}, slots)}
 	node := loaded(ready("a", "m"), "m", 0)
-	node.Engine.Kind, node.Engine.Routes = kind, []string{"/api/chat"}
+	abilitytest.SetKind(node.Engine, kind)
+	node.Engine.Routes = []string{"/api/chat"}
 	nodes := []*cluster.Node{node, ready("b")}
 	here, there := cluster.NewView("a", time.Time{}, nodes), cluster.NewView("b", time.Time{}, nodes)
 	e.other = scheduling(t, Default(), DefaultQueue(), func() *cluster.View { return there })

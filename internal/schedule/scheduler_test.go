@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -17,7 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func ready(id cluster.NodeID, models ...string) *cluster.Node {
 	n := &cluster.Node{
 		ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
-		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}},
+		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
 	}
 	for _, m := range models {
 		n.Models = append(n.Models, cluster.Model{Name: m})
@@ -41,7 +42,8 @@ func loaded(n *cluster.Node, model string, context int) *cluster.Node {
 
 // v1 gives the node an engine that has only OpenAI's chat route.
 func v1(n *cluster.Node) *cluster.Node {
-	n.Engine.Kind, n.Engine.Routes = cluster.OpenAI, []string{"/v1/chat/completions"}
+	abilitytest.SetKind(n.Engine, cluster.OpenAI)
+	n.Engine.Routes = []string{"/v1/chat/completions"}
 	return n
 }
 
@@ -186,7 +188,7 @@ func TestADamagedReplicaIsUsedOnlyIfNoGoodOneServes(t *testing.T) {
 func TestACopyOfTheWeightsContinuesOnlyResponsesOfSuchCopies(t *testing.T) {
 	a, b := ready("a", "m"), ready("b", "m")
 	a.Models[0].Digest = "1"
-	b.Engine = &cluster.Engine{Kind: cluster.LlamaServer, Condition: cluster.EngineReady, Routes: []string{"/v1/completions"}, Folder: true}
+	b.Engine = &cluster.Engine{Kind: cluster.LlamaServer, Abilities: abilitytest.Of(cluster.LlamaServer), Condition: cluster.EngineReady, Routes: []string{"/v1/completions"}, Folder: true}
 	b.Models[0].Digest, b.Models[0].Weights = "", "1"
 	s := scheduler(t, Default(), a, b)
 	for _, tc := range []struct {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 func TestAModelOnTheCPUFailsOnlyWhereAGPUShouldRunIt(t *testing.T) {
@@ -18,7 +19,7 @@ func TestAModelOnTheCPUFailsOnlyWhereAGPUShouldRunIt(t *testing.T) {
 		"an expected AMD":     {[]cluster.Accelerator{{Maker: cluster.AMD, Use: cluster.Expected}}, api.CheckFailed},
 	} {
 		n := &cluster.Node{Machine: cluster.Machine{Room: &cluster.Room{}, Accelerators: row.gpus}}
-		n.Engine, n.Loaded = &cluster.Engine{Kind: cluster.Ollama}, []cluster.Loaded{{Name: "m"}}
+		n.Engine, n.Loaded = &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}, []cluster.Loaded{{Name: "m"}}
 		if got := onGPU(t.Context(), &subject{Target: n.Main(), model: "m:latest"}); got.Result != row.want {
 			t.Errorf("%s: %+v, want %s", name, got, row.want)
 		}

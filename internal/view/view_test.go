@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -52,6 +53,7 @@ func (w *world) builder(folder string) *Builder {
 
 func entry(t *testing.T, n cluster.Node) []byte {
 	t.Helper()
+	n.StateFormat = cmp.Or(n.StateFormat, cluster.StateFormat)
 	data, err := json.Marshal(n)
 	if err != nil {
 		t.Fatal(err)
@@ -206,4 +208,19 @@ func TestTheFileOfARestartedNodeIsWrittenSoon(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAPeerOlderThanThePreviousReleaseCountsAsDeadUntilItsUpgrade(t *testing.T) {
+	b := newWorld().builder(t.TempDir())
+	b.ReceiveEntry("b", 1, 1, entry(t, cluster.Node{ID: "b", StateFormat: cluster.OldestPeerFormat - 1}))
+	b.Publish()
+	if n := b.View().Node("b"); n.Condition != cluster.Dead || !n.RunsOldRelease() {
+		t.Errorf("got %s (%s), want a dead node of an old release", n.Condition, n.Cause)
+	}
+
+	b.ReceiveEntry("b", 2, 1, entry(t, cluster.Node{ID: "b", StateFormat: cluster.OldestPeerFormat}))
+	b.Publish()
+	if n := b.View().Node("b"); n.Condition != cluster.Alive || n.RunsOldRelease() {
+		t.Errorf("after its upgrade: got %s (%s), want a live node", n.Condition, n.Cause)
+	}
 }

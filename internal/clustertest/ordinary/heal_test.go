@@ -17,6 +17,7 @@ import (
 	"github.com/shirou/gopsutil/v4/sensors"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/fault/incident"
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
@@ -46,7 +47,7 @@ type files struct{ atomic.Pointer[fstest.MapFS] }
 func (f *files) Open(name string) (fs.File, error) { return f.Load().Open(name) }
 
 func newPatient(t *testing.T) *patient {
-	engine := cluster.Engine{Kind: cluster.Ollama, Version: "0.40", Condition: cluster.EngineReady, Ours: true}
+	engine := cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40", Condition: cluster.EngineReady, Ours: true}
 	p := &patient{t: t, folder: t.TempDir()}
 	p.node = cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{Engine: &engine, Models: []cluster.Model{{Name: "m"}, {Name: "large"}}}}
 	for _, name := range []string{"b", "c", "d"} {

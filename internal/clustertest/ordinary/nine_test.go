@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/machine/machinetest"
 	"github.com/ollamamax/ollamamax/internal/plan"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
@@ -61,7 +62,7 @@ func nodeOn(t *testing.T, c *machinetest.Computer) *cluster.Node {
 	return &cluster.Node{
 		ID: cluster.NodeID(c.Name), Name: c.Name, Condition: cluster.Alive, State: cluster.Active, Machine: c.Machine(t.Context()),
 		EngineState: cluster.EngineState{
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.40.4", Condition: cluster.EngineReady},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
 		},
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/schedule"
@@ -62,7 +63,7 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 
 func (d *draw) node(i int) cluster.Node {
 	n := cluster.Node{ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint(i), Condition: cluster.Alive, State: cluster.Active}
-	n.Engine = &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}
+	n.Engine = &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}
 	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9, Free: 64e9}}
 	n.OnBattery = d.machines[i].onBattery
 

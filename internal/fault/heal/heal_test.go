@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 var start = time.Date(2026, 12, 23, 12, 0, 0, 0, time.UTC)
@@ -20,7 +21,7 @@ func machines(count int) []*cluster.Node {
 		nodes[i] = &cluster.Node{
 			ID: cluster.NodeID(fmt.Sprint("node", i)), Name: fmt.Sprint("n", i), Condition: cluster.Alive, State: cluster.Active,
 			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Ours: true},
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Ours: true},
 				Models: []cluster.Model{{Name: "m", Digest: "d"}},
 			},
 		}

@@ -11,12 +11,11 @@ func TestANodeThatFollowsNoChangesIsAFault(t *testing.T) {
 		node cluster.Node
 		want int
 	}{
-		"too old":                {cluster.Node{Boot: 1, StateFormat: 10}, 1},
-		"says so itself":         {cluster.Node{Boot: 1, StateFormat: 11, Apart: "no state"}, 1},
-		"follows":                {cluster.Node{Boot: 1, StateFormat: 11}, 0},
-		"perhaps upgraded since": {cluster.Node{StateFormat: 10}, 0},
+		"says so itself":         {cluster.Node{Boot: 1, Apart: "no state"}, 1},
+		"follows":                {cluster.Node{Boot: 1}, 0},
+		"perhaps upgraded since": {cluster.Node{Apart: "no state"}, 0},
 	} {
-		if got := (Facts{LeastFormat: 11}).outOfSync(&row.node); len(got) != row.want {
+		if got := (Facts{}).outOfSync(&row.node); len(got) != row.want {
 			t.Errorf("%s: %d findings, want %d", name, len(got), row.want)
 		}
 	}

@@ -43,11 +43,3 @@ func TestARemedyNamesOnlyCommandsOfItsSystem(t *testing.T) {
 		}
 	}
 }
-
-func TestAnOlderNodeThatLostAGPUKeepsItsRemedy(t *testing.T) {
-	w := newWorld("self", "b")
-	symptom(w.node("b"), cluster.GPULost, "")
-	if w.pass(10 * time.Second); !strings.HasPrefix(w.book.list()[0].Advice, "Reboot b; if `nvidia-smi`") {
-		t.Error(w.book.list()[0].Advice)
-	}
-}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 var noon = time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
@@ -37,7 +38,7 @@ func newWorld(names ...string) *world {
 		w.nodes = append(w.nodes, &cluster.Node{
 			ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Role: cluster.Voter, Boot: 1,
 			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Version: "0.33", Condition: cluster.EngineReady},
+				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.33", Condition: cluster.EngineReady},
 				Models: []cluster.Model{{Name: "shared", Digest: digest}, {Name: "of-" + name, Digest: strings.Repeat("b", 64)}},
 			}, PeerAddrs: map[cluster.NodeID][]string{},
 		})

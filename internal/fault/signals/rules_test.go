@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // story feeds one sample a second to the rules.
@@ -22,7 +23,7 @@ func newStory() *story {
 // healthy is a sample of a machine whose engine is idle.
 func healthy() sample {
 	return sample{
-		engine:  Engine{Engine: cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}},
+		engine:  Engine{Engine: cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
 		machine: cluster.Machine{Memory: cluster.Memory{Total: 32 << 30, Free: 16 << 30}, DiskFree: 200 << 30},
 		memory:  memory{stalled: 0},
 	}

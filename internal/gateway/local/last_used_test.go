@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -14,7 +15,7 @@ import (
 func TestAModelThatIsBeingUnloadedIsNotInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := &cluster.Node{EngineState: cluster.EngineState{
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 			Models: []cluster.Model{{Name: "m:latest", Digest: "1"}},
 		}}
 		e := New(window.Config{}, Deps{})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
@@ -46,7 +47,7 @@ func newRerankingOllama(serverDefault time.Duration) *rerankingOllama {
 
 func (o *rerankingOllama) list() {
 	o.node = &cluster.Node{EngineState: cluster.EngineState{
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady, Emulated: dialect.RerankRoutes},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Emulated: dialect.RerankRoutes},
 		Models: []cluster.Model{{Name: "m:latest", Digest: "1", Reranker: string(rerank.ByLogprobs)}},
 	}}
 	if o.keepAlive > 0 {

@@ -17,6 +17,7 @@ import (
 	"github.com/shirou/gopsutil/v4/sensors"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/machine"
 )
 
@@ -73,7 +74,7 @@ func New(name, os, arch string, gib int64) *Computer {
 		files:    fstest.MapFS{},
 		programs: map[string]Program{},
 		power:    machine.PowerStatus{ACLineStatus: onMains, BatteryFlag: noBattery},
-		engine:   machine.Engine{Engine: cluster.Engine{Kind: cluster.Ollama}},
+		engine:   machine.Engine{Engine: cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}},
 	}
 }
 

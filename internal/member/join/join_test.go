@@ -90,20 +90,3 @@ func TestANewcomerAsksAgainUntilTheMembersAgree(t *testing.T) {
 		}
 	})
 }
-
-// oldMembers run the release that cannot talk to later ones.
-type oldMembers struct{ members }
-
-func (*oldMembers) Dial(context.Context, cluster.NodeID, string) (net.Conn, error) {
-	return nil, fmt.Errorf("dial a: %w", cluster.ErrOldRelease)
-}
-
-func TestANewcomerSaysAtOnceThatTheMembersRunTheOldRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		begun := time.Now()
-		_, err := Newcomer{Mesh: &oldMembers{}, Log: slog.New(slog.DiscardHandler)}.Redeem(t.Context(), cluster.JoinToken{ClusterID: "c"})
-		if !errors.Is(err, cluster.ErrOldRelease) || errors.Is(err, errLost) || time.Since(begun) > 0 {
-			t.Errorf("%v after %s", err, time.Since(begun))
-		}
-	})
-}

@@ -11,7 +11,7 @@ import (
 
 func TestAModelThatFitsNoDiskIsRefusedInOneSentence(t *testing.T) {
 	choose := func(w cluster.Desired, nodes ...*cluster.Node) error {
-		_, _, err := placement.Choose(placement.Config{DiskReserve: gb}, input(w, nodes...), w, 40*gb, nil)
+		_, _, err := placement.Choose(placement.Config{}, withDiskReserve(gb, input(w, nodes...)), w, 40*gb, nil)
 		return err
 	}
 	a, b, off := node("a", disk(20*gb)), node("b", disk(60*gb), memory(8*gb, gb)), node("c", condition(cluster.Dead))

@@ -12,7 +12,7 @@ import (
 // offerText returns the copies of an offer, and then the skipped models with their reasons.
 func offerText(in placement.Input, request placement.OfferRequest) string {
 	request.Models = placement.WithoutFailover(in.View)
-	offer := placement.OfferFailover(placement.Config{DiskReserve: 2 * gb}, in, request)
+	offer := placement.OfferFailover(placement.Config{}, withDiskReserve(2*gb, in), request)
 
 	var parts []string
 	for _, c := range offer.Copies {

@@ -237,7 +237,7 @@ func TestBytesInTheSpoolNeedNoMoreDiskSpace(t *testing.T) {
 		"another model needs the disk of the engine's folder":    {node("a", models(60*gb), other), "a: needs 41.0 GB including headroom on the disk with the engine's models, has 30.0 GB free"},
 		"an impossible size has come":                            {node("a", disk(60*gb), came(math.MaxInt64), came(math.MaxInt64)), ""},
 	} {
-		_, _, err := placement.Choose(placement.Config{DiskReserve: gb}, placement.Input{View: cluster.NewView("a", now, []*cluster.Node{c.node})}, want(1, only("a")), 40*gb, nil)
+		_, _, err := placement.Choose(placement.Config{}, withDiskReserve(gb, placement.Input{View: cluster.NewView("a", now, []*cluster.Node{c.node})}), want(1, only("a")), 40*gb, nil)
 		if c.why == "" && err != nil || c.why != "" && (err == nil || !strings.HasSuffix(err.Error(), ": "+c.why)) {
 			t.Errorf("%s: %v", name, err)
 		}

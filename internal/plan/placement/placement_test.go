@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
@@ -29,7 +30,7 @@ type change func(*cluster.Node)
 func node(id string, changes ...change) *cluster.Node {
 	n := &cluster.Node{
 		ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active, Labels: map[string]string{},
-		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Condition: cluster.EngineReady}},
+		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
 		Machine:     cluster.Machine{Memory: cluster.Memory{Total: 64 * gb, Free: 60 * gb}, DiskFree: 500 * gb},
 	}
 	for _, c := range changes {
@@ -84,8 +85,8 @@ func addedByUser(n *cluster.Node) {
 	}
 }
 func leaving(n *cluster.Node)     { n.State, n.Leaving = cluster.Draining, true }
-func llama(n *cluster.Node)       { n.Engine.Kind = cluster.LlamaServer }
-func ownLlama(n *cluster.Node)    { n.Engine.Kind, n.Engine.Folder = cluster.LlamaServer, true }
+func llama(n *cluster.Node)       { abilitytest.SetKind(n.Engine, cluster.LlamaServer) }
+func ownLlama(n *cluster.Node)    { llama(n); n.Engine.Folder = true }
 func gatewayOnly(n *cluster.Node) { n.Engine = nil }
 
 // weights puts the weights of m into the folder of the node's own llama-server.
@@ -291,7 +292,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			in := input(tt.want, tt.nodes...)
-			plan := placement.Plan(placement.Config{DiskReserve: 10 * gb}, in)
+			plan := placement.Plan(placement.Config{}, withDiskReserve(10*gb, in))
 			if diff := cmp.Diff(append([]string{}, tt.plan...), summary(plan)); diff != "" {
 				t.Errorf("plan (-want +got):\n%s", diff)
 			}
@@ -301,7 +302,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 				}
 			}
 			in.Running = plan
-			for _, a := range placement.Plan(placement.Config{DiskReserve: 10 * gb}, in) {
+			for _, a := range placement.Plan(placement.Config{}, withDiskReserve(10*gb, in)) {
 				if slices.ContainsFunc(plan, func(b placement.Action) bool { return b.Node == a.Node }) {
 					t.Errorf("planned while %v are under way: %v", summary(plan), a)
 				}
@@ -338,7 +339,7 @@ func TestChoosePrefersTheBestNodes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, _, err := placement.Choose(placement.Config{DiskReserve: gb}, placement.Input{View: cluster.NewView("a", now, tt.nodes)}, tt.want, 4*gb, &cluster.Footprint{Weights: 4 * gb})
+			got, _, err := placement.Choose(placement.Config{}, withDiskReserve(gb, placement.Input{View: cluster.NewView("a", now, tt.nodes)}), tt.want, 4*gb, &cluster.Footprint{Weights: 4 * gb})
 			if diff := cmp.Diff(tt.get, got); diff != "" || err != nil {
 				t.Errorf("chosen (-want +got):\n%s%v", diff, err)
 			}
@@ -352,7 +353,7 @@ func TestAModelTooLargeForEveryNodeIsRefusedWithTheNumbers(t *testing.T) {
 		node("a", memory(16*gb, 0)), node("b", disk(20*gb)), node("c", state(cluster.Draining)), node("d", condition(cluster.Dead)),
 		node("e", engine(cluster.EngineDown)), node("f", llama), node("g", gatewayOnly), node("h", reserved), node("i", memory(44*gb, 0)),
 	}
-	got, _, err := placement.Choose(placement.Config{DiskReserve: 3 * gb}, placement.Input{View: cluster.NewView("a", now, nodes)}, want(2), 40*gb, footprint)
+	got, _, err := placement.Choose(placement.Config{}, withDiskReserve(3*gb, placement.Input{View: cluster.NewView("a", now, nodes)}), want(2), 40*gb, footprint)
 	var e *placement.NoRoomError
 	if len(got) != 0 || !errors.As(err, &e) {
 		t.Fatalf("chosen %v, error %v", got, err)

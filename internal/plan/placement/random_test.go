@@ -135,7 +135,7 @@ func (w *world) checkSettled() {
 			}
 			continue
 		}
-		chosen, _, err := placement.Choose(placement.Config{DiskReserve: reserve}, placement.Input{View: view}, desired, 0, nil)
+		chosen, _, err := placement.Choose(placement.Config{}, withDiskReserve(reserve, placement.Input{View: view}), desired, 0, nil)
 		whole, sources, model := true, false, false
 		for _, r := range view.Replicas(key) {
 			sources = sources || r.Node.Condition != cluster.Dead && r.Model.Digest == desired.Digest

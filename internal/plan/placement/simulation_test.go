@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
@@ -58,7 +59,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 		case 0:
 			n.Engine = nil
 		case 1:
-			n.Engine.Kind = cluster.LlamaServer
+			abilitytest.SetKind(n.Engine, cluster.LlamaServer)
 		case 2, 3:
 			ownLlama(n)
 		}
@@ -281,7 +282,7 @@ func (w *world) tick() []placement.Action {
 			in.Failed = append(in.Failed, actions...)
 		}
 	}
-	plan := placement.Plan(placement.Config{DiskReserve: reserve}, in)
+	plan := placement.Plan(placement.Config{}, withDiskReserve(reserve, in))
 	for i, a := range plan {
 		w.check(in, a, plan[:i])
 		takes := 1 + w.r.IntN(3)

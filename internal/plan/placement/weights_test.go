@@ -50,7 +50,7 @@ func TestOnlyMissingFilesCount(t *testing.T) {
 		"the reserve stays free":       {2, nodes{holder(server), node("b", server, with(wrong), whole, disk(gb))}, nil},
 	} {
 		var got []string
-		for _, a := range placement.Plan(placement.Config{DiskReserve: gb}, input(want(c.replicas), c.nodes...)) {
+		for _, a := range placement.Plan(placement.Config{}, withDiskReserve(gb, input(want(c.replicas), c.nodes...))) {
 			got = append(got, string(a.Node))
 		}
 		if !slices.Equal(got, c.want) {

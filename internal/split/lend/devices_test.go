@@ -65,9 +65,6 @@ func TestTheMemoryOfGPUsIsLentOnce(t *testing.T) {
 	mini, studio := lender(t, m), node(t, m, "studio")
 	mini.free.Store(2e9)
 	mini.onGPUs.Store(9000 << 20)
-	mini.oneDevice.Store(true)
-	until(t, "it offers an older lead its main memory", func() bool { return mini.Lends().Free <= 2e9 })
-	mini.oneDevice.Store(false)
 	until(t, "it offers its cards, too", func() bool { free := mini.Lends().Free; return free > 6e9 && free < 10e9 })
 	mini.memory.Store(20e9)
 	loan, err := Borrow(t.Context(), studio, "mini", "big", layersOf(6, 3))
@@ -92,7 +89,7 @@ func TestTheLibrariesOfAGPUDoNotEndALoan(t *testing.T) {
 	}
 }
 
-func TestABorrowerTakesAnOlderLenderButNoWrongLayers(t *testing.T) {
+func TestABorrowerTakesALenderWithoutDevicesButNoWrongLayers(t *testing.T) {
 	for said, ok := range map[string]bool{
 		`{}`: true, `{"layers":[3,1]}`: true, `{"layers":[3]}`: false, `{"layers":[5,-1]}`: false, `{"layers":[1,1,1,1]}`: false,
 	} {

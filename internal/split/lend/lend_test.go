@@ -49,14 +49,13 @@ func TestMain(m *testing.M) {
 // owner has a lender, and can change its settings.
 type owner struct {
 	*Lender
-	dir       string
-	memory    atomic.Int64
-	free      atomic.Int64
-	onGPUs    atomic.Int64 // free bytes; 0: the GPUs have no memory of their own
-	oneDevice atomic.Bool
-	heads     atomic.Value // the id of the head node of each group
-	closed    atomic.Value
-	stop      func()
+	dir    string
+	memory atomic.Int64
+	free   atomic.Int64
+	onGPUs atomic.Int64 // free bytes; 0: the GPUs have no memory of their own
+	heads  atomic.Value // the id of the head node of each group
+	closed atomic.Value
+	stop   func()
 }
 
 // lender starts a lender "mini" of 10 GB on a mesh, for groups whose head node is "studio".
@@ -80,9 +79,8 @@ func lender(t *testing.T, m *mesh.Memory) *owner {
 			}
 			return nil
 		},
-		VRAM:      func() cluster.Memory { return cluster.Memory{Total: l.onGPUs.Load(), Free: l.onGPUs.Load()} },
-		OneDevice: l.oneDevice.Load,
-		Closed:    func() string { return l.closed.Load().(string) },
+		VRAM:   func() cluster.Memory { return cluster.Memory{Total: l.onGPUs.Load(), Free: l.onGPUs.Load()} },
+		Closed: func() string { return l.closed.Load().(string) },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
