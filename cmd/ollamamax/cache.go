@@ -51,7 +51,7 @@ func cacheState(c *cluster.PromptCache) string {
 	return "on"
 }
 
-// cacheOffState says why a node's KV cache is off, and what that has cost. off is nil for an older node.
+// cacheOffState says why a node's KV cache is off, and what that has cost. off is nil for a node without a main engine.
 func cacheOffState(off *cluster.CacheOff) string {
 	state := "off"
 	if off != nil && off.Why != "" {

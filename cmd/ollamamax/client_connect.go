@@ -63,8 +63,8 @@ func meansThisNode(cmd *cobra.Command) bool {
 	return false
 }
 
-// deletesOwnReplica reports whether a command is rm without --everywhere. On an entry node of 0.8.0 or older, that deletes an
-// original without a confirmation.
+// deletesOwnReplica reports whether a command is rm without --everywhere. That is about the entry node's own machine,
+// which the user of `ollamamax connect` has not chosen.
 func deletesOwnReplica(cmd *cobra.Command) bool {
 	everywhere, err := cmd.Flags().GetBool("everywhere")
 	return err == nil && !everywhere

@@ -94,7 +94,7 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 		findings = withOllamasClients(ctx, c, status, f.api, findings)
 	}
 
-	// If this request fails, some warnings are missing. Only admins may read the settings, and an older node has none.
+	// If this request fails, some warnings are missing. Only admins may read the settings.
 	var settings api.ClusterConfig
 	_ = c.Get(ctx, clusterConfigPath, &settings)
 	findings = append(findings, doctor.WarnOfSettings(settings.Conflicts)...)
@@ -138,7 +138,7 @@ var engineSearch = "on"
 func examineEngines(ctx context.Context, c *api.Client, status api.Status, onThisMachine bool) []doctor.Finding {
 	var list api.Engines
 	if c.Get(ctx, enginesPath, &list) != nil {
-		// An older node lacks the route, and cannot add engines.
+		// The other findings do not need this list.
 		return nil
 	}
 

@@ -176,7 +176,7 @@ func addThisMachine(ctx context.Context, r *report.Report, dataDir string) {
 	}
 
 	if _, err := sharedfile.ReadDir(filepath.Join(dataDir, logfile.Folder)); err != nil {
-		r.NoteMissing("this machine's log", err.Error()+": try sudo or --data-dir; versions before 0.4.0 keep none")
+		r.NoteMissing("this machine's log", err.Error()+": try sudo or --data-dir")
 	}
 
 	// The names and addresses of the other nodes must be masked too. A single node has no such folder.

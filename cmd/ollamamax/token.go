@@ -111,11 +111,8 @@ func printJoinCommands(out io.Writer, t api.Token, entry *cluster.Node) {
 
 	fmt.Fprintf(out, "That command contains the join token. In the commands below, replace %s with it.\n", placeholder)
 	fmt.Fprintf(out, "To try it without installing a service:\n  %s\n", api.ServeCommand(placeholder, entry))
-	// An older node sends no command for Windows.
-	if t.WindowsCommand != "" {
-		windows := strings.Replace(t.WindowsCommand, t.Token, placeholder, 1)
-		fmt.Fprintf(out, "For a script on Windows, in the folder of ollamamax.exe:\n  %s\n", windows)
-	}
+	windows := strings.Replace(t.WindowsCommand, t.Token, placeholder, 1)
+	fmt.Fprintf(out, "For a script on Windows, in the folder of ollamamax.exe:\n  %s\n", windows)
 
 	fmt.Fprintln(out, "\nShare the token only with people you trust: whoever runs a node can administer the whole cluster.")
 	fmt.Fprintln(out, "Waiting for the node to join. Ctrl-C stops waiting, and the token stays valid.")

@@ -65,7 +65,7 @@ func printUsage(w *tabwriter.Writer, l api.UsageList) {
 	}
 }
 
-// printGains prints what OllamaMax has gained over Ollama alone. gains is nil if the node is too old to count them.
+// printGains prints what OllamaMax has gained over Ollama alone. It prints nothing if gains is nil.
 func printGains(w io.Writer, gains *api.WeeklyGains) {
 	if gains == nil {
 		return

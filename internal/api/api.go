@@ -198,7 +198,7 @@ type Request struct {
 	// Pauses is how often the request gave way to one of higher priority. Waited includes these pauses.
 	Pauses int `json:"pauses,omitempty"`
 	// WaitingForVRAM says that a running request's model cannot be loaded until another model's response has ended. Waited includes that
-	// time. Nodes up to 0.8.0 do not report it.
+	// time.
 	WaitingForVRAM bool `json:"waiting_for_vram,omitempty"`
 	// WakeMS is the part of Waited in which Node was seen to be asleep, after it was told to wake up.
 	WakeMS int64 `json:"wake_ms,omitempty"`
@@ -274,13 +274,13 @@ type Link struct {
 	Error string `json:"error,omitempty"` // why the connection failed; "" if it did not
 	VPN   string `json:"vpn,omitempty"`   // the network interface, if the connection uses a VPN
 
-	// Cause accompanies Error, if code needs to know more about it. Older versions send none.
+	// Cause accompanies Error, if code needs to know more about it.
 	Cause cluster.Cause `json:"cause,omitempty"`
 
-	// Address is the IP address at which From reaches To. It is "" without a direct connection, and from older versions.
+	// Address is the IP address at which From reaches To. It is "" without a direct connection.
 	Address string `json:"address,omitempty"`
 
-	Path      cluster.Path `json:"path,omitempty"`  // "" without a connection, and from older versions
+	Path      cluster.Path `json:"path,omitempty"`  // "" without a connection
 	Relay     string       `json:"relay,omitempty"` // the name of the node that relays
 	RoundTrip Duration     `json:"round_trip,omitempty"`
 	Loss      *float64     `json:"loss,omitempty"`      // the share of the packets that were lost lately, 0 to 1

@@ -27,7 +27,7 @@ const (
 // longMembers are the JSON members that contain a join token, and so must not be shortened.
 var longMembers = []string{"token", "command"}
 
-// Client sends requests to the operators' API of one node. Responses quote engines and users, and the node may be too old to have
+// Client sends requests to the operators' API of one node. Responses quote engines and users, and the node may not have
 // checked those texts. So the client makes each string of a response one short line that is safe to print: see plaintext.JSON.
 type Client struct {
 	base  string

@@ -15,7 +15,7 @@ type Gains struct {
 	Failovers   int64 `json:"failovers"`    // the response was resumed, or the request retried, after a failure
 	OtherNodes  int64 `json:"other_nodes"`  // another node than the entry node has served the request
 	// SavedTokens counts tokens instead: those of the prompts that came from a checkpoint, and that Ollama alone would have processed
-	// again. Nodes up to 0.9.0 do not report it.
+	// again.
 	SavedTokens int64 `json:"saved_tokens,omitempty"`
 }
 

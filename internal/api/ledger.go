@@ -14,7 +14,8 @@ type Usage struct {
 	Took         Duration `json:"took"` // the sum over all requests, each from arrival to end
 	// ToFallback is the number of requests whose prompt was sent to a fallback provider, even if no response came.
 	ToFallback int64 `json:"to_reserve,omitempty"`
-	// Client is the address of a client without a user, or the entry node's name for a client on that machine. Before 0.9.0 it is "".
+	// Client is the address of a client without a user, or the entry node's name for a client on that machine.
+	// It is "" in usage that a release before 0.9.0 has recorded.
 	Client string `json:"client,omitempty"`
 }
 

@@ -18,7 +18,7 @@ const (
 // bar adds a removed node to s.Barred, which the caller must have cloned. If the list is full, it first drops the oldest entry. The new
 // entry is never dropped, even if a slow clock makes it look older. A dropped node still cannot come back without a token.
 func (s *State) bar(id NodeID, bar Bar, commandHasNoID bool) {
-	// A command without an id may also be applied by older versions, which drop no entry.
+	// The releases that wrote commands without an id dropped no entry, and a replay must yield the same State.
 	if len(s.Barred) >= maxBarred && !commandHasNoID {
 		ids := slices.Collect(maps.Keys(s.Barred))
 		oldest := slices.MinFunc(ids, func(a, b NodeID) int {

@@ -21,7 +21,7 @@ const (
 	EngineSilent EngineCondition = "silent"
 )
 
-// EngineKind names a kind of inference server. Older nodes and programs read it, so there will be no new ones: see Engine.Product.
+// EngineKind names a kind of inference server. Other nodes and programs read it, so there will be no new ones: see Engine.Product.
 type EngineKind string
 
 // The kinds of engine. Only Ollama has the /api routes itself; for the others, the gateway translates.
@@ -41,19 +41,18 @@ type Engine struct {
 	Why       string          `json:"why,omitempty"` // human-readable reason why the engine is not ready
 	Cause     Cause           `json:"cause,omitempty"`
 	// Product is the name of the program, such as "vLLM", if the Kind is openai and the node has recognized it. It is only for display.
-	// Newer engines get no Kind of their own, because 0.2.0 knows only three.
 	Product string `json:"product,omitempty"`
 	// Routes are the paths of the probed routes that the engine serves. An Ollama lists only the Extra ones, which not every Ollama has.
 	Routes []string `json:"routes,omitempty"`
-	// Emulated are further routes, which an Ollama's node serves with other calls to it. Nodes up to 0.8.0 do not use them.
+	// Emulated are further routes, which an Ollama's node serves with other calls to it.
 	Emulated []string `json:"emulated,omitempty"`
-	// Abilities is nil for an older node. Read it with Can.
+	// Abilities may be nil in an entry that an early release has saved. Read it with Can.
 	Abilities *Abilities `json:"abilities,omitempty"`
 	// LeftOut says which of the engine's models the node does not use, and why. It is human-readable.
 	LeftOut string `json:"left_out,omitempty"`
 	// Fallback is set for an engine outside this cluster.
 	Fallback *Fallback `json:"reserve,omitempty"`
-	// Site is the engine's address. It is nil for an older node, and while an engine that the node starts is not running.
+	// Site is the engine's address. It is nil while an engine that the node starts is not running.
 	Site *Site `json:"site,omitempty"`
 	// Ours says that the node has started the engine, and can restart it.
 	Ours bool `json:"ours,omitempty"`

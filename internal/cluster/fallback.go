@@ -75,7 +75,7 @@ const DigestHeader = "X-Reserve-Digest"
 const FallbackAgent = "ollamamax"
 
 // ForbidsFallback reports whether a request's headers forbid fallback providers. It reads X-Fallback and its older name,
-// NoFallbackHeader. Nodes send each other the older one, which 0.3.0 knows too.
+// NoFallbackHeader. Nodes send each other the older one.
 func ForbidsFallback(h http.Header) (forbidden bool, err error) {
 	for _, name := range []string{"X-Fallback", NoFallbackHeader} {
 		for _, value := range h[name] {

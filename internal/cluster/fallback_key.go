@@ -2,9 +2,8 @@ package cluster
 
 import "slices"
 
-// A key that must not use fallback providers is "barred". That is stored as one more pattern in Key.Models and UserRights.Models, so the
-// State needs no new format, and an older node preserves the restriction through invitations, backups and restores. Such a node uses no
-// fallback providers, and treats the key as restricted to some models.
+// A key that must not use fallback providers is "barred". That is stored as one more pattern in Key.Models and UserRights.Models.
+// States and backups contain that pattern, so it must not change.
 
 // BarPattern is the pattern that marks a key as barred from fallback providers. It matches no model.
 const BarPattern = "!reserve"

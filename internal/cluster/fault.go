@@ -50,7 +50,7 @@ type Symptom struct {
 	// Text is the evidence in plain words, such as "a model needs 12 GiB and 9 GiB are free". It seldom changes, because each change is
 	// sent to all nodes.
 	Text string `json:"text"`
-	// Past says that the symptom is about events, of which the last was some minutes ago. Nodes up to 0.8.0 do not report it.
+	// Past says that the symptom is about events, of which the last was some minutes ago.
 	Past bool `json:"past,omitempty"`
 }
 

@@ -11,10 +11,8 @@ type Footprint struct {
 	// PerLaterToken is PerToken for the tokens beyond the model's sliding window; 0 if it has none.
 	PerLaterToken int64 `json:"per_later_token,omitempty"`
 	// OllamaOnly says why only Ollama reads the model: its architecture, or "safetensors". Such a model cannot be split, because split
-	// models run on llama.cpp. It is "" if llama.cpp reads it too, or if that is unknown. A node of 0.2.0 does not report it.
+	// models run on llama.cpp. It is "" if llama.cpp reads it too, or if that is unknown.
 	OllamaOnly string `json:"ollama_only,omitempty"`
-
-	// Nodes up to 0.8.0 report none of the following.
 
 	// SlidingWindow is the length of the sliding window in tokens.
 	SlidingWindow int `json:"sliding_window,omitempty"`
@@ -30,7 +28,6 @@ type Footprint struct {
 	Draft Draft `json:"draft,omitempty"`
 
 	// Measured says that PerToken and PerLaterToken come from loads on the model's node, which have disproved the figures of the files.
-	// Nodes up to 0.9.0 do not report it.
 	Measured bool `json:"measured,omitempty"`
 }
 

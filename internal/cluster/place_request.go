@@ -6,7 +6,7 @@ type PlaceRequest struct {
 	Size      int64      `json:"size"` // bytes of the model
 	Footprint *Footprint `json:"footprint,omitempty"`
 	// Blobs are the beginnings of the digests of the model's blobs, as in Model.Blob. A node that has some of them needs only the
-	// others. Nodes up to 0.6.0 neither send nor read them.
+	// others.
 	Blobs []string `json:"blobs,omitempty"`
 	// Runner is the part of Ollama that runs the model, as in Model. It is empty if that is unknown.
 	Runner string `json:"runner,omitempty"`
@@ -23,7 +23,7 @@ type PlaceRequest struct {
 	// EntryNode is the node on which a user asked for the model, if there is one.
 	EntryNode NodeID `json:"asked,omitempty"`
 	// SparesDeleted says that the pull speaks only for the entry node. A node whose owner has deleted the model then gets it back only
-	// if no other node can hold it. Nodes up to 0.8.0 neither send nor read it.
+	// if no other node can hold it.
 	SparesDeleted bool `json:"spares_deleted,omitempty"`
 	// Deferred says that the change was made without a quorum. The leader refuses it unless the name's Desired still has the version
 	// Place.Seen, which is 0 if there was none.

@@ -78,7 +78,7 @@ func shareLAN(cards, others []NetworkCard) bool {
 // HasAlwaysOnVoter reports whether a voter has said that it stays on.
 func HasAlwaysOnVoter(nodes []*Node) bool {
 	return slices.ContainsFunc(nodes, func(n *Node) bool {
-		// Older versions do not report whether they are intermittent.
+		// A voter that has sent no entry may be intermittent.
 		hasReported := n.PresenceFrom != ""
 		return n.Role == Voter && hasReported && !n.Intermittent
 	})

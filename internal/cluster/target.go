@@ -15,12 +15,12 @@ type EngineState struct {
 	// Spare says whether the engine takes speed probes and background loads.
 	Spare Spare `json:"spare,omitempty"`
 	// GuardsPins says that the node keeps requests from Ollama's port of other nodes from shortening a keep-alive on this engine. Only
-	// a main Ollama has it, from version 0.8.0 on.
+	// a main Ollama has it.
 	GuardsPins bool `json:"guards_pins,omitempty"`
 }
 
 // Spare says whether a node accepts background work on its engine, which no client has asked for. With "", the engine gets none: its
-// owner has turned that off, the node cannot tell whether the engine is free, or the node runs 0.5.0 or older.
+// owner has turned that off, or the node cannot tell whether the engine is free.
 type Spare string
 
 // The values of Spare.

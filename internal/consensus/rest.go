@@ -16,7 +16,7 @@ import (
 // response, so use Barrier instead.
 //
 // The signals use two fields that Raft ignores in a heartbeat: the request's Leader is restMark, and the response's
-// NoRetryBackoff says that the follower knows this mark. Releases up to 0.4.0 do not, and so keep their leader from resting.
+// NoRetryBackoff says that the follower knows this mark. Only a leader of 0.10.0 reads that, and does not rest without it.
 
 const (
 	// restAfter is how long nothing must have happened before a leader rests.

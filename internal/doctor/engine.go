@@ -109,7 +109,7 @@ func usesPort(nodes []*cluster.Node, self *cluster.Node, port string) bool {
 		for t := range n.Targets() {
 			site := t.Engine.Site
 			if site == nil {
-				// Either the node starts this engine itself (Ours) and it is not running, or the node is too old to report an address.
+				// An engine that the node starts itself (Ours) has no address while it is not running.
 				// In the second case, the engine may be at any port.
 				if n == self && t.IsMain() && !t.Engine.Ours {
 					return true

@@ -43,7 +43,7 @@ func cannotReadModels(n *cluster.Node) bool {
 		return true
 	}
 
-	// The Site is missing for an older node, and for a restricted API key, which is not shown the blobs either.
+	// The Site is missing for a restricted API key, which is not shown the blobs either.
 	if e.Site == nil {
 		return false
 	}

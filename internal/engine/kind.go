@@ -11,7 +11,7 @@ import (
 
 // kind is what this package knows of one inference server. To add one, write a file with its kind, and add that to kinds.
 type kind struct {
-	// id is the value of engine.kind in the configuration. Every new kind has cluster.OpenAI, because older nodes and programs would not
+	// id is the value of engine.kind in the configuration. Every new kind has cluster.OpenAI, because other nodes and programs would not
 	// know a new id.
 	id cluster.EngineKind
 	// product tells apart the kinds that share the id cluster.OpenAI. It is "" for the kinds that the configuration can name.

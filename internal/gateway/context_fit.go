@@ -15,7 +15,7 @@ import (
 // gets the prompt again, and truncates it if necessary.
 
 const (
-	// lengthHeader carries a local.Length to the engine's node, and fitHeader a local.Fit back. Older nodes ignore them.
+	// lengthHeader carries a local.Length to the engine's node, and fitHeader a local.Fit back.
 	lengthHeader = "X-Ollamamax-Length"
 	fitHeader    = "X-Ollamamax-Fit"
 

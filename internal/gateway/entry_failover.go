@@ -11,7 +11,7 @@ import (
 // as one response that has failed over.
 
 // stepHeader carries the step of `ollamamax connect`. The web UI appends it to its request ID instead, as in ID#3-resume, because the
-// CORS rules of older nodes allow no new header.
+// CORS rules do not allow this header.
 const stepHeader = "X-Failover-Step"
 
 const (

@@ -11,7 +11,7 @@ import (
 )
 
 // An Ollama sends prompts to ollama.com in two ways: for a cloud model, and for a web search. This file blocks both for an API key with
-// --no-fallback. The entry node does all of it, so it also holds if the engine's node has an older version.
+// --no-fallback. The entry node does all of it.
 
 var (
 	errCloudModel = &refusal{

@@ -9,7 +9,7 @@ import (
 
 // A background job is a request with low priority, which is paused when a higher priority needs its engine. Only the engine's node sees
 // all requests for that engine, but only the entry node, which has the job's client, can pause it. So the engine's node asks the entry
-// node to do so. Older nodes neither mark their jobs nor ask, so between them nothing is paused.
+// node to do so.
 
 const (
 	// backgroundHeader tells the engine's node that a request has low priority. Its value is pausableJob, or "1".

@@ -20,7 +20,7 @@ type Prompts interface {
 }
 
 const (
-	// turnHeader carries a cluster.Turn to the engine's node, and restoredHeader a cluster.Restored back. Older nodes ignore them.
+	// turnHeader carries a cluster.Turn to the engine's node, and restoredHeader a cluster.Restored back.
 	turnHeader     = "X-Ollamamax-Turn"
 	restoredHeader = "X-Ollamamax-Restored"
 

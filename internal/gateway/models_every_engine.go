@@ -80,7 +80,7 @@ func (g *Gateway) onEveryEngine(x *exchange, req *request, concerns func(cluster
 	}
 	running.Wait()
 
-	// A node that takes no prompts may refuse an unload if it is stopping, or runs 0.4.0 or older. That is no failure.
+	// A node that takes no prompts may refuse an unload if it is stopping. That is no failure.
 	outcomes = slices.DeleteFunc(outcomes, func(o engineResponse) bool {
 		return req.isUnload() && !o.target.Serves() && is[refusedError](o.err)
 	})

@@ -36,8 +36,7 @@ const (
 // fullHeader marks a refusal for lack of a slot. Its value is the number of used slots and of all slots, such as 4/4.
 const fullHeader = "X-Ollamamax-Full"
 
-// parkedStatus comes before the response, and tells the entry node that the request waits for its model to be reloaded. Older nodes
-// ignore it.
+// parkedStatus comes before the response, and tells the entry node that the request waits for its model to be reloaded.
 const parkedStatus = http.StatusProcessing
 
 // inform sends the entry node a status before the response. Several goroutines may call it.

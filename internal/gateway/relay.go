@@ -19,8 +19,7 @@ import (
 
 // A relay is the gateway of `ollamamax connect`. It runs outside the cluster, and treats the cluster's entry nodes as its engines. It runs
 // the same failover loop, but only for a lost connection. An entry node has already scheduled, hedged and retried, so its errors are final,
-// and its silence is no failure. The relay changes no body. Two headers give it what it needs to resume a response; nodes before 0.4.0
-// ignore them.
+// and its silence is no failure. The relay changes no body. Two headers give it what it needs to resume a response.
 
 const (
 	// seedHeader has the seed that a node is to use if it adds one, so that a second entry node adds the same.

@@ -11,7 +11,7 @@ import (
 // A request may have its slot, and still wait inside Ollama until another model's response has ended and frees the VRAM. That is
 // reported as queue time.
 
-// These statuses come before the response, and tell the entry node that such a wait begins or ends. Older nodes ignore them. Every version
+// These statuses come before the response, and tell the entry node that such a wait begins or ends. Every version
 // accepts only four statuses before a response, so a request reports one wait at most.
 const (
 	vramWaitBeginsStatus = 170

@@ -68,8 +68,8 @@ func (g *Gateway) engineModelName(t cluster.Target, req *request) (string, bool)
 		return req.Model, false
 	}
 
-	// The engine's own node normally substitutes the name. An older node does not do so in a multipart form, and knows fewer spellings,
-	// so the entry node helps in these cases.
+	// The engine's own node normally substitutes the name. The entry node does so for its own engines, in a multipart form, and
+	// for a name that differs from the request's key.
 	v := g.deps.View()
 	own := t.Node.ID == v.Self
 	otherNodeSubstitutes := !own && req.form == nil && cluster.CanonicalModel(req.Model) == req.Key()

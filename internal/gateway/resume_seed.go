@@ -18,7 +18,7 @@ func (g *Gateway) addSeed(x *exchange, d *draft) {
 	}
 }
 
-// hasOwnSeed reports whether a model has a seed of its own. It checks all replicas, because older nodes do not report that.
+// hasOwnSeed reports whether any replica of a model has a seed of its own.
 func (g *Gateway) hasOwnSeed(model string) bool {
 	for r := range g.replicasFor(model) {
 		if r.Model.OwnSeed {

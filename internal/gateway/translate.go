@@ -18,7 +18,7 @@ import (
 )
 
 // An engine that lacks the client's route, or a part of it, gets the request in another API format. The entry node translates, right
-// around the call that sends the request. So all other code sees only the client's format, and older nodes need not know of it.
+// around the call that sends the request. So all other code sees only the client's format.
 // A request's field Translations lists the routes into which it can be translated, the best first.
 
 // translatesFor returns the route into which the request must be translated for an engine, "" if there is none or no need.

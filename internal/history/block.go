@@ -36,7 +36,7 @@ func basicFields(e *api.HistoryEntry) fields {
 	}
 }
 
-// detailFields returns the fields of the optional record, which version 0.5.0 does not know. It has detailsMark in place of a time.
+// detailFields returns the fields of the optional record, which files of 0.5.0 lack. It has detailsMark in place of a time.
 func detailFields(e *api.HistoryEntry) fields {
 	return fields{
 		numbers: [11]*int64{
@@ -47,8 +47,7 @@ func detailFields(e *api.HistoryEntry) fields {
 	}
 }
 
-// detailsMark is a timestamp thousands of years in the past. After a downgrade, 0.5.0 therefore reads a details record as a request that
-// is too old to show.
+// detailsMark is a timestamp thousands of years in the past. It marks a details record in the stored files.
 const detailsMark = -1 << 47
 
 func (b *block) add(e *api.HistoryEntry) {

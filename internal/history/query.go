@@ -36,7 +36,7 @@ type Query struct {
 	Model  string        `json:"model"`
 	Node   string        `json:"node"`
 	Result string        `json:"result"`
-	Gain   string        `json:"gain"`  // versions up to 0.7.0 ignore it
+	Gain   string        `json:"gain"`
 	Limit  int           `json:"limit"` // number of entries to list
 	By     string        `json:"by"`    // "node", "model" or "user" also sums the requests by that field
 	Step   time.Duration `json:"step"`  // divides the sums into steps of this length; 0 means one step for the whole period

@@ -21,7 +21,7 @@ type Counts struct {
 	NewTokens   int64 `json:"new_tokens"`
 	// Levels has the levels of the node's buckets.
 	Levels map[cluster.Limited]float64 `json:"levels,omitempty"`
-	// Open has the running responses that a client could resume through another node, by id. Nodes before 0.5.0 send none.
+	// Open has the running responses that a client could resume through another node, by id.
 	Open map[string]Stage `json:"open,omitempty"`
 	// TakenOver has the ids of the responses that the node has lately taken over from lost nodes.
 	TakenOver []string `json:"taken_over,omitempty"`

@@ -76,7 +76,7 @@ func WithMemorySetting(m cluster.Machine, setting int64, loaded []cluster.Loaded
 		return m
 	}
 
-	// Nodes of older releases know no Room, and read Memory instead.
+	// The setting limits Memory as well as Room.
 	configured := cluster.Memory{Total: setting, Free: setting}
 	m.Memory = atMost(m.Memory, configured)
 

@@ -18,7 +18,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
 
-// The records are those of libp2p's mDNS discovery, which earlier versions use. Its own service asks too often: see mdns_browse.go.
+// The records are those of libp2p's mDNS discovery. Its own service asks too often: see mdns_browse.go.
 const (
 	// mdnsService is the same for all clusters, so the network does not see which node belongs to which cluster.
 	mdnsService = "_ollamamax._udp"

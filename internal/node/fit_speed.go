@@ -17,7 +17,7 @@ func (n *Node) serveMeasuredSpeeds(w http.ResponseWriter, _ *http.Request) {
 	peercall.Respond(w, n.scheduler.Speeds(), nil)
 }
 
-// measuredSpeeds returns what all entry nodes have measured. Older nodes do not report it.
+// measuredSpeeds returns what all entry nodes have measured.
 func (n *Node) measuredSpeeds(ctx context.Context) []schedule.Speed {
 	own := func() ([]schedule.Speed, error) { return n.scheduler.Speeds(), nil }
 	all, _ := peercall.FromAll(ctx, n.peers, n.View(), measuredSpeedsPath, own)

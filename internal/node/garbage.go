@@ -34,7 +34,7 @@ func (n *Node) testOutput(ctx context.Context, model string, mayLoad bool) (isGa
 	return n.local.TestOutput(ctx, model, mayLoad && !n.hasOtherClients(ctx))
 }
 
-// askToTestOutput has any member test a model for garbage output. Versions up to 0.6.0 lack the route, and so neither pass nor fail.
+// askToTestOutput has any member test a model for garbage output.
 func (n *Node) askToTestOutput(ctx context.Context, id cluster.NodeID, r garbage.Request) (result garbage.Result) {
 	if id == n.id {
 		return n.garbage.Check(ctx, r)

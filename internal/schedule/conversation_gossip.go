@@ -24,13 +24,13 @@ import (
 //	12  stem                 21  pause
 
 const (
-	// notesBegin is the entry after which all bytes are notes. Older versions find no name that they know in them.
+	// notesBegin is the entry after which all bytes are notes. Readers of the other entries find no name that they know in them.
 	notesBegin = "\xffturns"
 	noteSize   = 4 * entrySize
 	speedsSize = 4 * entrySize
 	// busyBit says that a turn of the conversation is running.
 	busyBit = 1 << 7
-	// maxTurns is the greatest number of turns that fits into a note, because older versions use the next bit.
+	// maxTurns is the greatest number of turns that fits into a note, because the next bit is reserved.
 	// Beyond it, the number wraps around to turnsWrap.
 	maxTurns  = 1<<6 - 1
 	turnsWrap = 32

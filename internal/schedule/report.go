@@ -12,10 +12,10 @@ import (
 )
 
 // Each heartbeat carries a node's report on the slots of its engines. The report is a list of entries: 4 bytes for the digest of a name,
-// and 2 bytes for a value. A reader looks only for the names that it knows, so older versions skip the newer entries.
+// and 2 bytes for a value. A reader looks only for the names that it knows, so a release can add entries.
 //
-// The value of a model has 1 byte for the number of requests, and 1 byte for the limit and trialDueBit. Older versions know only this
-// entry. Larger numbers, the number of trials, and the requests at an engine other than the main one have entries of their own.
+// The value of a model has 1 byte for the number of requests, and 1 byte for the limit and trialDueBit. Larger numbers, the number of
+// trials, and the requests at an engine other than the main one have entries of their own.
 //
 // The limit is the number of requests that the engine is proven to serve at once. A trial is a request beyond it; see slots.go.
 
@@ -205,7 +205,7 @@ func (stats *modelStats) setReportedSlots(busy, limit int) {
 }
 
 // nameDigest returns the 4 bytes that identify an entry of an engine. A main engine has an empty name, so its digests are those of
-// the entry's name alone, as in older versions.
+// the entry's name alone.
 func nameDigest(engine, name string) string {
 	if engine != "" {
 		name = engine + "\n" + name

@@ -1,6 +1,6 @@
 // Package selftest proves with real prompts that a cluster works on its hardware.
 //
-// Its prompts pass through the gateway like a client's, so the scheduler learns their speeds, and older nodes serve them too. It
+// Its prompts pass through the gateway like a client's, so the scheduler learns their speeds. It
 // wakes no node, leaves busy engines alone, and unloads what it has loaded.
 //
 //   - choose.go: which model an engine is tested with, and when it is left alone.

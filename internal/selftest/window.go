@@ -17,7 +17,7 @@ const (
 
 	responseRoom = 1024 // tokens that a node keeps free for the response
 
-	// listLag is how long a node of 0.4.0 may still list a model's old state after a load.
+	// listLag is how long another node's entry may still list a model's old state after a load.
 	listLag = 10 * time.Second
 )
 

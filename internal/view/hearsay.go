@@ -15,7 +15,7 @@ import (
 // the last entries of those members. It treats such hearsay like an entry that it has saved before a restart.
 
 const (
-	// learnFor is how long after its start or its join a node waits for hearsay. Versions up to 0.9.0 never send any.
+	// learnFor is how long after its start or its join a node waits for hearsay.
 	learnFor = 5 * time.Second
 	// askAgainSoon is the pause between two peers during that time, and askAgainLater the pause afterwards.
 	askAgainSoon  = 100 * time.Millisecond

@@ -22,7 +22,6 @@ type linksReply struct {
 	Links []api.Link `json:"links"`
 	Now   time.Time  `json:"now"`
 
-	// Earlier versions send none of these.
 	Reachability cluster.Reachability `json:"reachability"`
 	Discovery    []api.Discovery      `json:"discovery"`
 	Exposed      []api.ExposedEngine  `json:"exposed_engines,omitempty"`

@@ -217,7 +217,7 @@ func (w *Worker) checkAllowed(r cluster.Remedy, now time.Time) error {
 		return fmt.Errorf("%s: this node has already run %d repairs in the last hour and needs an operator's attention", r.Kind, recent)
 	}
 
-	// A leader that runs an older release does not check this.
+	// The leader has checked this too, but its View may be behind.
 	machine := w.deps.Machine()
 	if endangersGPU(&machine, r.Class, r.Kind) {
 		return fmt.Errorf("%s: the engine could lose its GPU, because the GPU driver needs a reboot of this machine", r.Kind)

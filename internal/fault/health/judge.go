@@ -25,7 +25,7 @@ type record struct {
 	gaps      accrual   // statistics of the gaps between its heartbeats
 
 	brokenAt  time.Time      // when the connection broke after the last heartbeat; zero if it did not
-	refused   bool           // a connection was refused since then: nothing listens there, or only an old release
+	refused   bool           // a connection was refused since then: nothing listens there
 	why       cluster.Reason // why the connection broke
 	probed    bool           // Detector.probe has been started
 	responded bool           // the node was still there after the break

@@ -11,7 +11,7 @@ import (
 // node, because those are at least reopenWithin apart.
 const clockSlack = reopenWithin / 2
 
-// Closed returns the faults that are over. Older nodes list announcements among theirs.
+// Closed returns the faults that are over. It leaves out announcements.
 func Closed(all []cluster.Incident) []cluster.Incident {
 	return slices.DeleteFunc(slices.Clone(all), func(i cluster.Incident) bool { return i.Ended == nil || isAnnouncement(i) })
 }

@@ -41,7 +41,7 @@ var truncationLimits = map[cluster.Cause]words{
 		cause:  "No node has enough memory for a larger context window of {model}",
 		advice: "Free memory with a smaller model or with OLLAMA_KV_CACHE_TYPE=q8_0, or shorten the prompts",
 	},
-	// Older nodes do not say what limits a window.
+	// This entry also stands for a cause that is missing or unknown.
 	cluster.CauseOther: {
 		cause: "The prompts did not fit the context window of any node that could serve them",
 		advice: "Run `ollamamax explain {first}` to see the largest windows, " +

@@ -26,8 +26,7 @@ var engineFaultClasses = []cluster.FaultClass{
 	cluster.GarbageOutput,
 }
 
-// versions remembers the version of each machine's engine. Each node does that for all machines, on its own clock. So it also works for
-// nodes of older releases.
+// versions remembers the version of each machine's engine. Each node does that for all machines, on its own clock.
 type versions map[cluster.NodeID]version
 
 type version struct {

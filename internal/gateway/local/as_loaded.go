@@ -6,7 +6,7 @@ import (
 )
 
 // AsLoaded edits a request body of Ollama's own API so that it keeps the window of a loaded model. The num_ctx goes into the body
-// itself, because the engine may belong to an older node, or to one that chooses no windows.
+// itself, because the engine may belong to a node that chooses no windows.
 func AsLoaded(t cluster.Target, model string, body []byte) []byte {
 	loaded, _ := t.RunnerOf(model)
 	held, _ := t.Model(model)

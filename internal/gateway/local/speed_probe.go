@@ -69,7 +69,7 @@ func (v *visit) admitSpeedProbe() error {
 	held, _ := v.target.Model(v.Request.Key())
 	afterOwnCall := !v.e.status(keyOf(held)).IsSettled
 
-	// A node of version 0.5.0 sends an unload after its probe. That counts as a load, so it reaches only an empty engine.
+	// A request without a prompt counts as a load, so it reaches only an empty engine.
 	p := Probe{Model: v.Request.Key(), Loads: v.lacksPrompt(), IsIdle: v.e.deps.IsIdle(v.ctx, afterOwnCall)}
 	p.MayBeLoading = p.Loads && v.e.deps.MayBeLoading(v.ctx)
 

@@ -82,7 +82,7 @@ func (p *pacer) run(ctx context.Context) {
 			p.window = window{newer: firstWindow}
 		}
 
-		// If the pings fail, the node may run an older version, so transfers go on without pacing for a while.
+		// If the pings fail, transfers go on without pacing for a while.
 		if err := p.round(ctx); err != nil && !mesh.IsTimeout(err) {
 			unpacedUntil = time.Now().Add(roundLength)
 		}

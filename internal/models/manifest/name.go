@@ -191,7 +191,8 @@ func (n Name) IsTemporary() bool {
 	isHex := strings.Trim(secret, "0123456789abcdef") == ""
 	hasSecret := hasPrefix && len(secret) == 2*secretSize && isHex
 
-	// Earlier releases had no secret. A real registry may have the bare namespace too, so it counts only on a loopback address.
-	isOldForm := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, TemporaryNamespace)
-	return (hasSecret || isOldForm) && IsDigest(strings.TrimPrefix(n.Model, outgoing))
+	// A name lacks the secret until it is sent to the engine. A real registry may have the bare namespace too, so it counts only on a
+	// loopback address.
+	isBare := strings.HasPrefix(n.Host, "127.") && strings.EqualFold(n.Namespace, TemporaryNamespace)
+	return (hasSecret || isBare) && IsDigest(strings.TrimPrefix(n.Model, outgoing))
 }

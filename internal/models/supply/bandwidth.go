@@ -31,8 +31,8 @@ func (x *Supplier) share() int64 {
 	return max(limit/downloaders, 1)
 }
 
-// countDownloaders records how many nodes share the limit. It takes the leader's count. Without a leader, or with one of 0.6.0 or
-// older, that count is 0, and this node counts for itself.
+// countDownloaders records how many nodes share the limit. It takes the leader's count. Without a leader,
+// that count is 0, and this node counts for itself.
 func (x *Supplier) countDownloaders(byLeader int) {
 	count := byLeader
 	if count <= 0 {

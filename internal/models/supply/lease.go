@@ -63,7 +63,7 @@ type leaseRequest struct {
 
 type leaseResponse struct {
 	Granted bool `json:"granted,omitempty"`
-	// Downloaders is how many nodes are downloading from a registry. Leaders before 0.7.0 do not send it.
+	// Downloaders is how many nodes are downloading from a registry.
 	Downloaders int `json:"downloaders,omitempty"`
 }
 

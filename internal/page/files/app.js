@@ -23,7 +23,6 @@ const main = document.getElementById('main');
 let shown;
 
 function draw() {
-  if (/^#\/?history(\/|$)/.test(location.hash)) history.replaceState(null, '', '#/requests'); // a view of 0.5.0
   const [, at, rest] = location.hash.match(/^#?\/?([^/]*)\/?(.*)$/), [route, title, view] = routes.find(r => r[0] === at) || routes[0];
   const open = troubles().length, count = () => open > 0 && h('span', { class: 'count num', 'aria-label': open + ' active' }, open);
   const link = ([k, t]) => h('a', { href: '#/' + k, class: rare.includes(k) && 'rare', 'aria-current': k === route && 'page' }, tabIcons[k] && icon(tabIcons[k]), t, k === 'faults' && count());

@@ -7,20 +7,8 @@ import { gaps, loaded } from './loaded.js';
 
 const shown = 200;
 
-// Words for the changes that older nodes record only by their routes.
-/** @type {[RegExp, string][]} */
-const actions = [
-  [/^DELETE \/api\/v1\/users\/(.+)/, 'remove user $1'], [/^DELETE \/api\/v1\/keys\/(.+)/, 'revoke API key $1'],
-  [/^DELETE \/api\/v1\/engines\/(.+)/, 'remove engine $1'], [/^DELETE \/api\/v1\/nodes\/(.+)/, 'remove node $1'],
-  [/^POST \/api\/v1\/nodes\/(.+)\/drain$/, 'drain $1'], [/^POST \/api\/v1\/nodes\/(.+)\/undrain$/, 'undrain $1'],
-  [/^POST \/api\/v1\/tokens$/, 'create a join token'], [/^POST \/api\/v1\/auth\/code$/, 'create a sign-in link'],
-];
-
 /** @type {(e: Entry) => string | HTMLElement} */
-function what(e) {
-  const known = e.status < 400 && actions.find(([route]) => route.test(e.action));
-  return e.what || (known ? e.action.replace(...known).replaceAll('%2F', '/') : h('code', {}, e.action));
-}
+const what = e => e.what || h('code', {}, e.action);
 
 /** @type {(e: Entry) => HTMLElement} */
 const row = e => h('tr', {},

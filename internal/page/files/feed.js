@@ -34,7 +34,6 @@ const exposed = () => (now.nodes?.nodes || []).filter(open);
 const machines = () => [...new Set([base, home, ...failoverURLs(exposed(), self(), base)])];
 // nearestURL returns the URL of an exposed node in the network that the browser is using.
 export const nearestURL = n => urlsOf(n, exposed(), base)[0];
-export const urlOf = name => { const n = now.nodes?.nodes.find(x => x.name === name); return n && n.id !== now.nodes.self && open(n) ? nearestURL(n) : base; };
 
 // mayGetSession reports whether a URL is known to lead to this cluster. A name or a proxy that the person has opened is taken on trust.
 async function mayGetSession(url) {

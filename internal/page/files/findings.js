@@ -42,7 +42,7 @@ async function ask(query) {
   } catch (error) {
     const problem = /** @type {Error & {status?: number}} */ (error);
     found = [];
-    if (problem.status === 403 || problem.status === 404) refusedTo = asker(); // a restricted API key, or a node of 0.5.0
+    if (problem.status === 403) refusedTo = asker(); // a restricted API key
     return problem.message;
   } finally {
     asking = false;

@@ -94,7 +94,7 @@ function figure(gain, count) {
 /** @type {(gain: Gain) => HTMLElement} */
 const promise = gain => h('div', { class: 'gain' }, illustrated(gain, isSingleNode() && gain.promiseToOneNode || gain.promise));
 
-/** Returns the section, or false while there is no count. Nodes up to 0.7.0 send none. @type {() => HTMLElement | false} */
+/** Returns the section, or false while there is no count. @type {() => HTMLElement | false} */
 export function gains() {
   refresh();
   if (!last.value?.gains) return false;

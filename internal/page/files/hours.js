@@ -62,7 +62,7 @@ function runs(days) {
   return firsts.map((first, i) => first === lasts[i] ? dayNames[first] : `${dayNames[first]}-${dayNames[lasts[i]]}`);
 }
 
-/** Writes a period as nodes of 0.5.0 can read it too: they know no list of days. @type {(period: Period) => string[]} */
+/** Writes a period as one entry for each run of days. @type {(period: Period) => string[]} */
 function write({ days, from, until }) {
   const end = until === '24:00' && from !== '00:00' ? '00:00' : until;
   return runs(days).map(run => `${run} ${from}-${end}`);

@@ -61,7 +61,7 @@ export function fromListed(r) {
     node: r.node,
     engine: r.engine,
     why: r.why,
-    result: r.result || (state === 'left' ? 'cancelled' : state), // nodes up to 0.5.0 send no result
+    result: r.result || state, // a request has no result until it has ended
     status: r.status,
     context: r.context,
     failed_node: r.failed_node,

@@ -1,7 +1,7 @@
 // @ts-check
 // The table of requests, in which a row opens to say why.
 import { h, sign, num, when, table, ask, tag } from './parts.js';
-import { may, call, urlOf, redraw } from './feed.js';
+import { may, call, redraw } from './feed.js';
 import { who } from './overview.js';
 import { where } from './engines.js';
 import { isLive } from './request-records.js';
@@ -31,10 +31,7 @@ const stop = r => ask({
   text: ['Generation stops immediately. The client keeps what it has received so far, and can send the request again.'],
   run: async () => {
     const path = `/api/v1/requests/${encodeURIComponent(r.id)}?node=${encodeURIComponent(r.asked)}`;
-    await call('DELETE', path).catch(problem => {
-      if (![404, 409].includes(problem.status)) throw problem;
-      return call('DELETE', path, undefined, urlOf(r.asked)); // an older node passes nothing on, and takes it only from the page itself
-    });
+    await call('DELETE', path);
     return 'The request was stopped.';
   },
 });

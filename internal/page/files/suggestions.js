@@ -69,8 +69,8 @@ function recommendations() {
 /** Bytes of VRAM or unified memory; 0 if there is none, or its size is unknown. @type {(n: Machine) => number} */
 const vram = n => n.room?.fast.total || 0;
 
-/** An older node tells only the makers of its GPUs. @type {(n: Machine) => boolean} */
-const hasGPU = n => n.room ? Boolean(n.accelerators?.some(a => a.use !== 'unused')) : Boolean(n.gpus?.length);
+/** @type {(n: Machine) => boolean} */
+const hasGPU = n => Boolean(n.accelerators?.some(a => a.use !== 'unused'));
 
 /** @type {(list: Machine[]) => string} */
 function names(list) {
