@@ -1,11 +1,6 @@
 package history
 
-import (
-	"slices"
-
-	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
-)
+import "github.com/ollamamax/ollamamax/internal/api"
 
 // gainFilters are the values that Query.Gain may have.
 var gainFilters = []string{api.GainLongPrompts, api.GainFailovers, api.GainOtherNodes, api.GainSavedTokens, api.AnyGain}
@@ -36,23 +31,4 @@ func (r *result) addGains(gains *api.Gains) {
 	r.Gains.Failovers += gains.Failovers
 	r.Gains.OtherNodes += gains.OtherNodes
 	r.Gains.SavedTokens += gains.SavedTokens
-}
-
-// deriveOlderGains sets the gains of an entry that a version up to 0.7.0 has stored, as far as its other fields prove them.
-func deriveOlderGains(e *api.HistoryEntry, otherNodes []string) {
-	// Those versions stored neither the gains nor the entry node.
-	isOlder := e.EntryNode == ""
-	if !isOlder || e.Result != api.ResultDone || e.PromptTokens == 0 {
-		return
-	}
-
-	// They could record a pause as a failure.
-	if e.FailedNode != "" && e.Pauses == 0 {
-		e.Gains.Failovers = 1
-	}
-
-	// An unknown name may be this node's former one, and an added engine may be a fallback provider.
-	if slices.Contains(otherNodes, e.Node) && e.Engine == "" && !cluster.CloudModel(e.Model) {
-		e.Gains.OtherNodes = 1
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // A result has at most maxGroups groups. Further ones are summed under the name othersGroup.
@@ -45,8 +44,7 @@ func (r *result) addGap(node, reason string) {
 
 // add counts an entry that matches the query.
 func (r *result) add(e *api.HistoryEntry) {
-	// Versions up to 0.5.0 stored the model's name as it was typed, even with an API key in it.
-	e.Model = cluster.HideKeys(e.Model)
+	hideStoredKeys(e)
 
 	r.Total++
 	r.addGains(&e.Gains)

@@ -118,9 +118,8 @@ func New(deps Deps) *Tracker {
 	if deps.IsNewcomer {
 		t.history.CoversNightsSince = time.Unix(0, 0).UTC()
 		t.history.IsNew = true
-	} else if t.history.CoversNightsSince.IsZero() {
-		t.history.CoversNightsSince = t.lastReading.UTC()
 	}
+	t.history.migrate(t.lastReading)
 
 	for _, id := range t.history.Silent {
 		t.peers[id] = &peer{gone: true, isSilent: true}

@@ -174,8 +174,7 @@ func (p *Partial) readState(boot int64) error {
 			p.pieces = bytes.ReplaceAll(p.pieces, []byte{written}, []byte{absent})
 		}
 	case n > expected:
-		// An older version wrote this file. Assume that every piece is stored: Verify finds out if that is wrong.
-		p.pieces = bytes.Repeat([]byte{synced}, len(p.pieces))
+		p.adoptEarlierState()
 	}
 	return nil
 }

@@ -50,13 +50,7 @@ func OpenSpool(dir string) (*Spool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read folder: %w", err)
 	}
-
-	// Earlier versions left other files of unfinished blobs. If one cannot be removed, the next start tries again.
-	for _, f := range files {
-		if ext := filepath.Ext(f.Name()); ext != ".data" && ext != ".state" {
-			_ = sharedfile.Remove(filepath.Join(dir, f.Name()))
-		}
-	}
+	removeEarlierFiles(dir, files)
 
 	// The boot time shows whether a restart may have lost unsynced pieces. If it is unknown, Partial.Verify detects the loss.
 	boot, err := host.BootTime()

@@ -72,28 +72,6 @@ func CheckHours(text string) error {
 	return err
 }
 
-// readHours is parseHours for a stored value. Versions up to 0.5.0 read only three letters of the first and the last day. A value
-// that only they accepted keeps its meaning, so that an upgraded node still starts, and still leaves those hours to its owner.
-func readHours(text string) (hours, error) {
-	h, err := parseHours(text)
-	if err == nil {
-		return h, nil
-	}
-
-	days, clock, _ := strings.Cut(strings.TrimSpace(text), " ")
-	first, last, isRange := strings.Cut(days, "-")
-	if !isRange {
-		last = first
-	}
-
-	abbreviated := fmt.Sprintf("%.3s-%.3s %s", first, last, clock)
-	legacy, legacyErr := parseHours(abbreviated)
-	if legacyErr != nil {
-		return h, err
-	}
-	return legacy, nil
-}
-
 // parseHours reads a period such as "09:00-17:30" or "Mon-Wed,Fri 22:00-06:00".
 func parseHours(text string) (h hours, err error) {
 	h.text = strings.TrimSpace(text)

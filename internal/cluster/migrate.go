@@ -6,9 +6,24 @@ import (
 	"slices"
 )
 
-// This file only serves earlier versions. They agreed on a hash of the hashes of each blob's pieces. Nothing proposes or
-// reads such hashes any more. But Raft logs and snapshots still contain them, and each SetRoot that changed something
-// counts in State.Version. So all nodes must apply these commands until no log contains them.
+// This file reads what earlier releases have left in Raft logs and snapshots.
+
+const (
+	firstFormat   = 1 // the oldest format that DecodeState reads
+	keylessFormat = 4 // older formats have fields that this version ignores
+)
+
+// ignored accepts any JSON value and keeps nothing of it.
+type ignored struct{}
+
+func (*ignored) UnmarshalJSON([]byte) error { return nil }
+
+// predatesIDs reports whether a release without command ids has written a command. Those releases checked neither for repetitions nor
+// for limits, and a replay must yield the same State as it did then.
+func (c Command) predatesIDs() bool { return c.ID == "" }
+
+// Earlier releases agreed on a hash of the hashes of each blob's pieces. Nothing proposes or reads such hashes any more. But each SetRoot
+// that changed something counts in State.Version, so all nodes must apply these commands until no log contains them.
 
 // maxRoots is the greatest number of Roots in a State.
 const maxRoots = 50_000
