@@ -216,7 +216,7 @@ func nodeNotes(n *cluster.Node, clusterSize int) []string {
 		add(text)
 	}
 	if n.RunsOldRelease() {
-		add(n.Why)
+		add(n.Why + ": upgrade every node, as described in docs/upgrade.md")
 	}
 
 	if n.Unavailable != "" && isOnline {
