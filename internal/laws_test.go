@@ -83,7 +83,8 @@ var mayImport = map[string][]string{
 	"internal/fault/health":        {"internal/cluster"},
 	"internal/fault/incident":      {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/machine":             {"internal/cluster"},
-	"internal/machine/machinetest": {"internal/cluster", "internal/machine"},
+	"internal/machine/machinetest": {"internal/cluster", "internal/cluster/abilitytest", "internal/machine"},
+	"internal/cluster/abilitytest": {"internal/cluster"},
 	"internal/member/presence":     {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/member/admission":    {"internal/cluster"},
 	"internal/netx/connections":    {}, // of net/http only

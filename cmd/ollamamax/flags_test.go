@@ -178,7 +178,7 @@ func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
 	if err := os.WriteFile(file, []byte(shown+"schedule.ceiling: true\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no longer have any effect") {
+	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no longer has any effect") {
 		t.Errorf("%q %q %v", out, note, err)
 	}
 	again, _, err := run("config", "show", "--config", file) // now each line has a comment, also those with empty lists

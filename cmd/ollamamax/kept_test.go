@@ -13,7 +13,7 @@ func TestUnloadSaysThatAPreloadedModelComesBack(t *testing.T) {
 }
 
 func TestACommandSaysWhatItDidNotDo(t *testing.T) {
-	const ollama = `"engine":{"kind":"ollama","condition":"ready"}`
+	const ollama = `"engine":{"kind":"ollama","abilities":{"any_route":true,"stores":true,"tells_sizes":true},"condition":"ready"}`
 	n := startRoutes(t, map[string]string{
 		"GET /api/v1/nodes": `{"nodes":[
 			{"name":"n1","condition":"alive",` + ollama + `,"models":[{"name":"m:latest"}],

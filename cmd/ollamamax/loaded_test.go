@@ -8,7 +8,7 @@ import (
 
 func TestPsListsWhatIsLoadedWhere(t *testing.T) {
 	out, _, err := startFakeNode(t, 200, `{"nodes":[
-		{"name":"pc","condition":"alive","engine":{"kind":"ollama"},
+		{"name":"pc","condition":"alive","engine":{"kind":"ollama","abilities":{"any_route":true,"stores":true,"tells_sizes":true}},
 			"loaded":[{"name":"big","size":4000000000,"vram":3000000000,"context_length":8192,"expires_at":"2319-01-01T00:00:00Z"}],
 			"other_engines":[{"engine":{"kind":"openai","name":"vllm"},"loaded":[{"name":"m"}]}]},
 		{"name":"mini","condition":"dead","engine":{"kind":"ollama"},"loaded":[{"name":"old"}]}]}`).run(t, "ps")

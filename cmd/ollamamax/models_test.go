@@ -117,7 +117,7 @@ func TestOnlyTheUserGivesUpTheLastCopyOfAModel(t *testing.T) {
 	if isTerminal(null) {
 		t.Errorf("%s counts as a terminal", os.DevNull)
 	}
-	for answer, want := range map[string][2]bool{"c\n": {true, false}, "f\n": {false, true}, "G\n": {false, true}, "s\n": {}, "yes\n": {}, "": {}} {
+	for answer, want := range map[string][2]bool{"c\n": {true, false}, "f\n": {false, true}, "F\n": {false, true}, "s\n": {}, "yes\n": {}, "": {}} {
 		var out bytes.Buffer
 		if copies, force := askAboutLastReplicas(t.Context(), strings.NewReader(answer), &out, "only house can answer for m"); (want != [2]bool{copies, force}) || !strings.HasPrefix(out.String(), "only house can answer for m.\n") {
 			t.Errorf("%q: copy %v, force %v, asked %q", answer, copies, force, out.String())

@@ -23,7 +23,7 @@ func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{findings.String(), table.String()} {
-		names := strings.Contains(text, "tower: it runs OllamaMax ") && strings.Contains(text, "0.1.0") && strings.Contains(text, "docs/upgrade.md")
+		names := strings.Contains(text, "tower: "+cluster.OldRelease) && strings.Contains(strings.ToLower(text), "upgrade every node")
 		if !names || strings.Contains(text, "ollamamax recover") || strings.Contains(text, "network") || strings.Contains(text, "unreachable") {
 			t.Error(text)
 		}

@@ -11,11 +11,11 @@ import (
 func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 	const answer = `{"cluster_id":"c","leader":"house","term":3,"quorum":true,"voters":3,"nodes":[
 {"id":"1","name":"desktop-pc","version":"0.9.1","api_addr":"127.0.0.1:11435","p2p_addrs":["/ip6/fd00::1/tcp/11436/p2p/1","/ip4/192.168.178.101/tcp/11436/p2p/1"],"condition":"alive","state":"active",
- "engine":{"kind":"ollama","version":"0.33.1","condition":"down","why":"connection refused"},"models":[{"name":"m"}],"disk_free":812400000000},
+ "engine":{"kind":"ollama","abilities":{"any_route":true,"stores":true,"tells_sizes":true},"version":"0.33.1","condition":"down","cause":"refused","why":"connection refused"},"models":[{"name":"m"}],"disk_free":812400000000},
 {"id":"2","name":"house","version":"0.9.1","api_addr":"127.0.0.1:11445","p2p_addrs":["/ip4/127.0.0.1/tcp/11446/p2p/2"],"condition":"alive","state":"active",
  "engine":{"kind":"ollama","version":"0.33.1","condition":"silent","why":"it answers nothing"},"disk_free":1},
 {"id":"3","name":"laptop","version":"0.9.1","condition":"dead","why":"transport error: sent go away","state":"active","last_seen":"2025-06-01T09:49:00Z","engine":{"kind":"ollama","version":"0.33.1","condition":"ready"}},
-{"id":"4","name":"attic","version":"0.9.1","condition":"alive","state":"drained","engine":{"kind":"ollama","condition":"down","why":"dial tcp 127.0.0.1:11434: connect: connection refused"}}],
+{"id":"4","name":"attic","version":"0.9.1","condition":"alive","state":"drained","engine":{"kind":"ollama","abilities":{"any_route":true,"stores":true,"tells_sizes":true},"condition":"down","cause":"refused","why":"dial tcp 127.0.0.1:11434: connect: connection refused"}}],
 "problems":2,"pending":[{"id":"12D3KooWE6vjbvpsXVDqdef53RpYY2GhrfZKNgpqnXDV5qLFsvRt","name":"kitchen","addrs":["/ip4/192.168.178.7/tcp/11436"]}]}`
 	n := startFakeNode(t, 200, answer)
 	out, _, err := n.run(t, "status")

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -24,13 +25,14 @@ func TestReadsAStoredStateWithAConfirmedUpdate(t *testing.T) {
 	if !w.MayReplace("b", confirmed) || w.MayReplace("a", confirmed) || w.MayReplace("b", pulledAgain) {
 		t.Errorf("the confirmation does not cover exactly its replica: %+v", w)
 	}
-	if written, err := s.Encode(); err != nil || string(written) != strings.TrimSpace(string(stored)) {
+	want := strings.Replace(strings.TrimSpace(string(stored)), `{"format":12,`, fmt.Sprintf(`{"format":%d,`, OldestPeerFormat), 1)
+	if written, err := s.Encode(); err != nil || string(written) != want {
 		t.Errorf("it is written again as %s: %v", written, err)
 	}
 
 	s = must(t, s, placed("m", func(p *Place) { p.Digest = ref(strings.Repeat("c", 64)) }))
 	written, err := s.Encode()
-	if err != nil || strings.Contains(string(written), "replaces") || !strings.HasPrefix(string(written), `{"format":12,`) {
-		t.Errorf("the next version must end the confirmation, and keep the format of the log: %s: %v", written, err)
+	if err != nil || strings.Contains(string(written), "replaces") {
+		t.Errorf("the next version must end the confirmation: %s: %v", written, err)
 	}
 }

@@ -224,13 +224,4 @@ func TestASplitModelHasOneHeadNode(t *testing.T) {
 			t.Errorf("%s: %+v", what, w)
 		}
 	}
-	for _, state := range []*State{s, must(t, s, placed("m", func(p *Place) { p.Split = ref(false) }))} {
-		text, err := state.Encode()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if old := !strings.Contains(string(text), `"format":7`); old == state.Models["m:latest"].Split {
-			t.Errorf("an older version can read the State: %v: %s", old, text)
-		}
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
 
 // The details of /api/tags, in the forms that Ollama writes.
@@ -15,7 +16,7 @@ const (
 	mlxDetails  = `{"parent_model":"","format":"safetensors","family":"gpt_oss","parameter_size":"","runner":"mlx"}`
 )
 
-// holder returns a node as 0.2.0 reports it, without a runner. It has pulled q on that day.
+// holder returns a node whose Ollama has pulled q on that day.
 func holder(t *testing.T, name, digest, details string, day int) *cluster.Node {
 	t.Helper()
 	var n cluster.Node
@@ -24,6 +25,8 @@ func holder(t *testing.T, name, digest, details string, day int) *cluster.Node {
 	if err := json.Unmarshal([]byte(text), &n); err != nil {
 		t.Fatal(err)
 	}
+	n.Engine.Abilities = abilitytest.Of(cluster.Ollama)
+	n.Models[0].Runner = cluster.RunnerOf(n.Models[0].Tags)
 	return &n
 }
 

@@ -56,7 +56,7 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{links: map[cluster.NodeID]Link{"near": {time.Millisecond, 100e6}, "silent": {time.Hour, 1}}}
 		gpu := cluster.Node{
-			ID: "old", Machine: cluster.Machine{GPUs: []string{"NVIDIA"}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
+			ID: "gpu", Machine: cluster.Machine{Accelerators: []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
 			EngineState: cluster.EngineState{
 				Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}},
 			},
@@ -64,14 +64,14 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&gpu})
 		meter := NewMeter(host, host)
 		for range 2 {
-			machines := []Machine{{ID: "lead"}, {ID: "near", Lendable: 1}, {ID: "silent", Lendable: 1}, {ID: "old", Lendable: 1}, {ID: "lends nothing"}}
+			machines := []Machine{{ID: "lead"}, {ID: "near", Lendable: 1}, {ID: "silent", Lendable: 1}, {ID: "gpu", Lendable: 1}, {ID: "lends nothing"}}
 			meter.Fill(t.Context(), view, machines)
 			if head, near := machines[0], machines[1]; head.Speed <= 0 || head.Link != (Link{}) || near.Speed <= 0 || near.Link != host.links["near"] {
 				t.Errorf("lead %+v, near %+v", head, near)
 			}
 			want := []Machine{
 				{ID: "silent", Lendable: 1, Link: Link{RoundTrip: time.Second}},
-				{ID: "old", Lendable: 1, Speed: 60 * 4e9}, // an older version, with a GPU
+				{ID: "gpu", Lendable: 1, GPUSpeed: 60 * 4e9}, // it does not respond, but its entry shows a GPU
 				{ID: "lends nothing"},
 			}
 			if diff := cmp.Diff(want, machines[2:]); diff != "" {

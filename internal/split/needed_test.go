@@ -21,7 +21,7 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 		"it fits":                 {func(w *world) { w.self.Memory.Total = 32e9 }, false},
 		"it runs, if slowly":      {func(w *world) { w.self.Loaded = []cluster.Loaded{{Name: name}} }, false},
 		"nobody lends":            {func(w *world) { w.other.Lends = nil }, false},
-		"it may fit on a card":    {func(w *world) { w.self.GPUs = []string{"NVIDIA"} }, false},
+		"it may fit on a card":    {func(w *world) { w.self.GPUs, w.self.Room = []string{"NVIDIA"}, &cluster.Room{} }, false},
 		"a larger machine has it": {func(w *world) { w.other.Models, w.other.Memory.Total = w.self.Models, 32e9 }, false},
 		"it fits on the cards":    {func(w *world) { w.self.Room = &cluster.Room{All: cluster.Memory{Total: 42e9}} }, false},
 		"the card is too small": {func(w *world) {

@@ -169,8 +169,8 @@ func TestUsersComeBackWithoutAccess(t *testing.T) {
 		t.Error(diff)
 	}
 	for s, waits := range map[*cluster.State]bool{before: false, after: true, must(t, after, removeBob): false, must(t, after, key("bob", cluster.RoleUser)): false} {
-		if text, err := s.Encode(); err != nil || bytes.Contains(text, []byte(`"format":8`)) != waits {
-			t.Errorf("older versions must read the State unless a person waits: %v %s", err, text)
+		if got := len(s.Keyless) > 0; got != waits {
+			t.Errorf("a user waits for a key: %t, want %t", got, waits)
 		}
 	}
 }

@@ -12,11 +12,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/dialect/compat"
 )
+
+// extended is the profile of an engine with the usual extensions of OpenAI's API.
+var extended = &compat.Profile{Extra: []compat.Feature{
+	"top_k", "min_p", "typical_p", "repeat_penalty", "repetition_penalty", "repeat_last_n", "mirostat", "mirostat_tau", "mirostat_eta",
+	compat.TemplateArguments, compat.ThinkingBudget, compat.Reasoning, compat.ReasoningContent, compat.ToolName, compat.ToolImages,
+	compat.PrefillFlag,
+}}
 
 func translated(t testing.TB, from, to, body string) *Translation {
 	t.Helper()
-	out, err := Translate(Source{Route: from, Body: []byte(body), Model: "m", EngineModel: "m"}, to)
+	out, err := Translate(Source{Route: from, Body: []byte(body), Model: "m", EngineModel: "m", To: Target{Profile: extended}}, to)
 	if err != nil {
 		t.Fatalf("%s to %s: %v\n%s", from, to, err, body)
 	}

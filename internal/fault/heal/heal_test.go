@@ -153,11 +153,11 @@ func TestTheLastMachineWithAModelDoesNotRest(t *testing.T) {
 		t.Error("a machine rests while people wait for a free one")
 	}
 	nodes[2].Queue = 0
-	nodes[0].Machine.GPUs = []string{"nvidia"}
+	nodes[0].Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
 	if next() != 0 {
 		t.Error("processors must do the work of a graphics card, which takes people much longer")
 	}
-	nodes[0].Machine.GPUs = nil
+	nodes[0].Accelerators = nil
 	nodes[0].Models = append(nodes[0].Models, cluster.Model{Name: "only-here"})
 	if next() != 0 {
 		t.Error("nobody can use a model while its only machine rests")

@@ -20,7 +20,7 @@ func TestMachinesOfTheOldReleaseAreNoFailedNetwork(t *testing.T) {
 	if open := w.open(); open != "node_dead b; node_dead c" {
 		t.Fatal(open)
 	}
-	if fault := w.book.list()[0]; !strings.Contains(fault.Cause, "0.1.0") || !strings.Contains(fault.Advice, "docs/upgrade.md") {
+	if fault := w.book.list()[0]; !strings.Contains(fault.What, "too old") || !strings.Contains(fault.Advice, "Upgrade every node") {
 		t.Errorf("%+v", fault)
 	}
 }

@@ -38,34 +38,6 @@ func TestChangesComeWithTheHeartbeatOrElseTheEntryIsPulled(t *testing.T) {
 	}
 }
 
-func TestANodeThatCannotReadChangesGetsNone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := mesh.NewMemory()
-		defer m.Kill("a")
-		defer m.Kill("b")
-		streams, err := m.Node("b", mesh.Deps{Admit: admitAll}).Listen(mesh.HeartbeatProtocol)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer streams.Close()
-		a := newBeater(t, m.Node("a", mesh.Deps{Admit: admitAll}), 1, "a", "b")
-		defer a.stop()
-		older, err := streams.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer older.Close()
-		older.Write(beat{boot: 1, seq: 1}.append(nil))
-		synctest.Wait()
-		a.set(func() { a.version, a.changes = 2, []byte("part") })
-		for _, version := range []uint64{1, 2, 2} {
-			if b, err := readBeat(older); err != nil || b.version != version || b.hasChanges {
-				t.Fatalf("got %+v, %v; want only a heartbeat of version %d", b, err, version)
-			}
-		}
-	})
-}
-
 func TestOnlyWhoIsToHearOfSomethingGetsAnEarlyHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := beating(t, mesh.NewMemory(), "a", "b", "c")
@@ -89,5 +61,12 @@ func TestChangesThatAreCutOrTooLargeAreAnError(t *testing.T) {
 		if _, err := readChanges(bytes.NewReader(data)); err == nil {
 			t.Errorf("%d bytes were taken", len(data))
 		}
+	}
+}
+
+func TestEveryHeartbeatAsksThePreviousReleaseForChanges(t *testing.T) {
+	// The flags are the last byte of a heartbeat without slots.
+	if data := (beat{boot: 1, seq: 1}).append(nil); data[len(data)-1]&flagTakesChanges == 0 {
+		t.Errorf("got the heartbeat %x, want flagTakesChanges in it", data)
 	}
 }

@@ -266,11 +266,9 @@ func TestMeasure(t *testing.T) {
 		rate, want float64
 		trip       time.Duration
 		most       int // bytes
-		old        bool
-	}{{100e6, 100e6, ms, 1.2e6, false}, {10e6, 10e6, 40 * ms, 1.2e6, false}, {50e3, 50e3, 300 * ms, 70e3, false}, {10e6, 0, 40 * ms, 10, true}} {
+	}{{100e6, 100e6, ms, 1.2e6}, {10e6, 10e6, 40 * ms, 1.2e6}, {50e3, 50e3, 300 * ms, 70e3}} {
 		synctest.Test(t, func(t *testing.T) {
 			l, m := start(t, c.rate, c.trip)
-			l.with(func() { l.old = c.old })
 			err := m.Measure(t.Context(), "0")
 			if got := m.Link("0"); err != nil || got.RoundTrip.Round(ms) != c.trip || got.Bandwidth < .9*c.want || got.Bandwidth > 1.1*c.want || l.sent() > c.most {
 				t.Errorf("%+v, %v after %d bytes; want %+v", got, err, l.sent(), c)

@@ -65,10 +65,9 @@ func TestAModelInUseGetsAReplicaOnAClearlyBetterGPU(t *testing.T) {
 		"a full disk":                {want(2), nodes{small(), mid(), pc(disk(gb))}, ""},
 		"its owner deleted it":       {want(2), nodes{small(), mid(), pc(deletedBy(cluster.ByOwner))}, ""},
 		"an operator removed it":     {want(2), nodes{small(), mid(), pc(deletedBy(cluster.ByOperator))}, ""},
-		"0.6.0 may lead next":        {want(2), nodes{small(), mid(release("0.6.0")), pc()}, ""},
 		"an upgrade removes nothing": {want(2), nodes{small(), mid(release("0.6.0")), pc(has, intermittent)}, ""},
 		"a game removes nothing":     {want(2), nodes{small(), mid(), pc(has, reserved)}, ""},
-		"a game, and an unknown GPU": {want(2), nodes{small(), node("x", has, olderWithGPU), pc(has, reserved)}, ""},
+		"a game, and an unknown GPU": {want(2), nodes{small(), node("x", has, unknownGPU), pc(has, reserved)}, ""},
 		"only one extra replica":     {want(2), nodes{small(), mid(), pc(has, intermittent), gpuNode("rig", 32, has, intermittent)}, "remove pc"},
 	} {
 		if got := settle(t, c.want, c.nodes); got != c.done {

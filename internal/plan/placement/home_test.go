@@ -13,7 +13,6 @@ func TestReplicasInAHome(t *testing.T) {
 	const day = 24 * time.Hour
 	type nodes = []*cluster.Node
 	nightly := func(n *cluster.Node) { n.Intermittent, n.PresenceFrom = true, "setting" }
-	older := func(n *cluster.Node) *cluster.Node { n.PresenceFrom = ""; return n }
 	off := func(d time.Duration) change {
 		return func(n *cluster.Node) { n.Condition, n.LastSeen = cluster.Dead, now.Add(-d) }
 	}
@@ -40,7 +39,6 @@ func TestReplicasInAHome(t *testing.T) {
 		"a GPU returns":               {want(2), nodes{nas(has, used), laptop(has), pc()}, "fetch pc M"},
 		"the GPU has got it":          {want(2), nodes{nas(has), laptop(has, used), pc(has)}, "remove laptop m:latest"},
 		"a game begins then":          {want(2), nodes{nas(has, used), laptop(has), pc(has, reserved)}, ""},
-		"0.4.0 tells of no deletion":  {want(1), nodes{nas(has, used), older(pc())}, ""},
 		"a full disk":                 {want(2), nodes{nas(has, used), laptop(has), pc(disk(gb))}, ""},
 		"other nodes are named":       {want(2, also("nas", "laptop")), nodes{nas(has, used), laptop(has), pc()}, ""},
 		"an operator removed it":      {want(1), nodes{nas(has, used), pc(gone(cluster.ByOperator))}, ""},

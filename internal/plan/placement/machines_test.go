@@ -29,8 +29,11 @@ func mac(n *cluster.Node) {
 
 func server(n *cluster.Node) { n.OS, n.Arch, n.Room = "linux", "amd64", &cluster.Room{All: n.Memory} }
 
-// olderWithGPU makes it a node of 466aa22, which tells only the maker of its GPU.
-func olderWithGPU(n *cluster.Node) { n.GPUs = []string{cluster.NVIDIA} }
+// unknownGPU gives the node a GPU of which only the maker is known.
+func unknownGPU(n *cluster.Node) {
+	n.Room = &cluster.Room{}
+	n.Accelerators = []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
+}
 
 func TestReplicasGoWhereTheModelRunsFastest(t *testing.T) {
 	small := memory(16*gb, 8*gb)
@@ -38,14 +41,13 @@ func TestReplicasGoWhereTheModelRunsFastest(t *testing.T) {
 		node("server", memory(256*gb, 250*gb), server),
 		node("sliver", oneGPU(4*gb, 4*gb)),
 		node("half", oneGPU(12*gb, 12*gb)),
-		node("older", small, olderWithGPU),
 		node("playing", small, oneGPU(24*gb, gb)), // a game ends, and the replica stays
 		node("studio", mac),
 		node("air", small, mac),
 	}
 	in := placement.Input{View: cluster.NewView("a", now, nodes)}
 	got, refusals, err := placement.Choose(placement.Config{}, in, want(cluster.EveryNode), 20*gb, nil)
-	if diff := cmp.Diff([]cluster.NodeID{"studio", "playing", "older", "half", "sliver", "server"}, got); diff != "" || err != nil {
+	if diff := cmp.Diff([]cluster.NodeID{"studio", "playing", "half", "sliver", "server"}, got); diff != "" || err != nil {
 		t.Errorf("chosen (-want +got):\n%s%v", diff, err)
 	}
 	if len(refusals) != 1 || refusals[0].Why != "needs 18.6 GiB of memory, has 14.9 GiB" {

@@ -49,16 +49,14 @@ func TestNoMachineGetsAVariantThatItCannotRun(t *testing.T) {
 		b           *cluster.Node
 		named, gets bool
 	}{
-		"a Mac":                                {node("b", mac), false, true},
-		"a server":                             {node("b", server), true, false},
-		"a Mac with an Intel processor":        {node("b", intel), false, false},
-		"Docker on a Mac":                      {node("b", mac, docker), false, false},
-		"a llama-server on a Mac":              {node("b", mac, ownLlama), true, false},
-		"a PC":                                 {node("b", rtx), false, false},
-		"a named PC may have MLX for CUDA":     {node("b", rtx), true, true},
-		"a PC that has shown MLX":              {node("b", rtx, runsMLX), false, true},
-		"an older node, which may be a Mac":    {node("b"), false, true},
-		"an older node tells cards from Linux": {node("b", olderWithGPU), false, false},
+		"a Mac":                            {node("b", mac), false, true},
+		"a server":                         {node("b", server), true, false},
+		"a Mac with an Intel processor":    {node("b", intel), false, false},
+		"Docker on a Mac":                  {node("b", mac, docker), false, false},
+		"a llama-server on a Mac":          {node("b", mac, ownLlama), true, false},
+		"a PC":                             {node("b", rtx), false, false},
+		"a named PC may have MLX for CUDA": {node("b", rtx), true, true},
+		"a PC that has shown MLX":          {node("b", rtx, runsMLX), false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, plan := want(2), []string(nil)
