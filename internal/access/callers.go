@@ -18,6 +18,8 @@ type GuardConfig struct {
 	FreeLocal bool
 	// TrustPrograms makes every caller that is not a browser an operator, or an administrator if it connects from this machine.
 	TrustPrograms bool
+	// Open says that the owner has turned authentication off, so that a caller without a key counts as having an operator's.
+	Open bool
 	// KeysRequired says that the owner wants a key for everything. Refusals then suggest no other setting.
 	KeysRequired bool
 }

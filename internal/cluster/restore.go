@@ -152,6 +152,7 @@ func malformedRestoredModel(model Desired) string {
 		Nodes:    &model.Nodes,
 		Also:     model.Also,
 		Labels:   &model.Labels,
+		Source:   &model.Source,
 	}
 	return command.malformed()
 }

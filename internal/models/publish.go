@@ -106,7 +106,7 @@ func (m *Models) watch(ctx context.Context) {
 		}
 
 		// Deletions come first, so that the leader hears of them before it replaces the replicas.
-		m.noteDeletions()
+		m.compareWithInventory()
 
 		nextScanIn := scanEvery
 		if _, isOllama := m.deps.EngineModels(); isOllama {
@@ -123,7 +123,7 @@ func (m *Models) watch(ctx context.Context) {
 
 			// Deletions are checked again, because that needs the engine's folder, which this scan may be the first to find.
 			complete := m.stock.Rescan(ctx)
-			m.noteDeletions()
+			m.compareWithInventory()
 			m.removeLeftoverBases(ctx)
 
 			// Retries back off, because a scan is costly if the folder is unreadable: the engine must then push all its models.

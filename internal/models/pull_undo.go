@@ -121,6 +121,7 @@ func (m *Models) revert(ctx context.Context, u undo) error {
 		Digest:   &previous.Digest,
 		Made:     previous.Made,
 		Replaces: previous.Replaces,
+		Source:   &previous.Source,
 		Seen:     current.Version,
 	}
 	if unchangedSincePull := current.Version == u.Version; unchangedSincePull {
@@ -129,6 +130,7 @@ func (m *Models) revert(ctx context.Context, u undo) error {
 		maps.Copy(labels, previous.Labels)
 		nodes := append([]cluster.NodeID{}, previous.Nodes...)
 
+		place.Stays = &previous.Stays
 		place.Labels = &labels
 		place.Nodes = &nodes
 		place.Also = previous.Also
@@ -147,5 +149,7 @@ func (m *Models) forgetAgain(ctx context.Context, previous, current cluster.Desi
 	if err != nil || previous.Deleted == nil {
 		return err
 	}
-	return m.deps.Apply(ctx, cluster.Command{At: *previous.Deleted, Forget: &cluster.Forget{Model: previous.Name, Digest: previous.Digest}})
+
+	again := &cluster.Forget{Model: previous.Name, Digest: previous.Digest, Source: previous.Source}
+	return m.deps.Apply(ctx, cluster.Command{At: *previous.Deleted, Forget: again})
 }

@@ -34,6 +34,7 @@ func (e *Engines) step(event residency.Event) (answer residency.Action) {
 			e.loads = append(e.loads, a)
 		case residency.NoteUse:
 			e.recordUse(cluster.CanonicalModel(a.Model), now)
+			e.noteUsedHere(cluster.CanonicalModel(a.Model))
 		case residency.NoteShrunk:
 			e.noteSetback(e.runnerOf(a.Key), a.Model, now)
 		default:

@@ -37,11 +37,22 @@ func (v *visit) noteUse() {
 		return
 	}
 
+	// A client that has not chosen this node is none of this machine's own.
+	if v.target.IsMain() && !v.FromPeer && !cluster.CallerOf(v.ctx).Unaddressed {
+		v.e.noteUsedHere(v.Request.Key())
+	}
+
 	v.e.mu.Lock()
 	changed := v.e.recordUse(v.Request.Key(), time.Now())
 	v.e.mu.Unlock()
 	if changed {
 		v.e.deps.Changed()
+	}
+}
+
+func (e *Engines) noteUsedHere(key string) {
+	if e.deps.UsedHere != nil {
+		e.deps.UsedHere(key)
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 )
 
 // Ollama does not announce `ollama rm`. So the node compares each list of models with the last one, and decides whether a missing
-// model was deleted or lost. It reports the deletions to the leader, which repairs only the losses.
+// model was deleted or lost. It reports the deletions to the leader, which repairs only the losses. It also finds the versions that
+// the owner has made directly in Ollama (create.go).
 
 const inventoryFile = "inventory.json"
 
@@ -63,8 +64,8 @@ func (m *Models) saveInventory() {
 	m.publishSoon()
 }
 
-// noteDeletions compares the engine's models with the inventory. It touches no disk unless something has changed.
-func (m *Models) noteDeletions() {
+// compareWithInventory compares the engine's models with the inventory. It touches no disk unless something has changed.
+func (m *Models) compareWithInventory() {
 	listed, ready := m.deps.EngineModels()
 	view := m.deps.View()
 	state := m.deps.State()
@@ -89,6 +90,14 @@ func (m *Models) noteDeletions() {
 		return isBack || (!isDesired && state.Version > d.Version)
 	})
 	deletions = append(deletions, m.newDeletions(held, state, view)...)
+
+	// A model store that was restored from a backup has older versions, and no new ones.
+	for _, model := range listed {
+		previous, existed := inv.Held[cluster.CanonicalModel(model.Name)]
+		if existed && previous.Digest != model.Digest && previous.Modified < model.ModifiedAt.UnixNano() {
+			m.noteNewVersion(model)
+		}
+	}
 
 	if dir == "" {
 		dir = inv.Folder

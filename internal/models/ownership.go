@@ -11,9 +11,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/owner"
 )
 
-// Package owner stores the cluster.Origin of each replica in the local engine. A replica without a matching record is MachinesOwn.
+// Package owner records the managed replicas in the local engine. A replica without a matching record is an original.
 //
-// A claim is made before a fetch for a user of this node. It lets the model replace whatever has its name, and says which origin it gets.
+// A claim is made before a fetch for a user. It lets the model replace the original that has its name, and arrive as an original.
 
 // localModel returns the model that the local Ollama has under a canonical name.
 func (m *Models) localModel(key string) (cluster.Model, bool) {
@@ -36,14 +36,10 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, newDigest stri
 	m.mu.Unlock()
 
 	existing := cluster.Model{Name: name.String(), Digest: old.Digest, ModifiedAt: old.Modified}
-	change := cluster.ReplaceByUpdate
-	if desired, _ := m.deps.State().DesiredModel(name.String()); desired.Digest == newDigest {
-		change = desired.Replacement()
-	}
-	return m.owners.MayReplace(existing, newDigest, change, version)
+	return m.owners.MayReplace(existing, newDigest, version)
 }
 
-// hasConsent reports whether an operator has confirmed that a fetch replaces a model whose origin protects it.
+// hasConsent reports whether an operator has confirmed that a fetch replaces an original.
 func (m *Models) hasConsent(ctx context.Context, j *job, existing cluster.Model) bool {
 	if c := j.request.Replaces; c != nil {
 		return cluster.Desired{Replaces: []cluster.Consent{*c}}.HasConsent(m.deps.Self, existing)
@@ -54,17 +50,8 @@ func (m *Models) hasConsent(ctx context.Context, j *job, existing cluster.Model)
 	return isDesired && desired.Digest == j.digest && desired.HasConsent(m.deps.Self, existing)
 }
 
-// originAfterConsent returns the origin of the version that replaces a model with an operator's consent.
-func (m *Models) originAfterConsent(replaced cluster.Model) cluster.Origin {
-	origin := m.owners.OriginOf(replaced)
-	if origin.Allows(cluster.ReplaceByUpdate) {
-		return origin
-	}
-	return origin.After(cluster.OnPull)
-}
-
-// noteInstalled records the origin of a model that has just been installed. The installer calls it as soon as the model has its name,
-// before anybody else can install something.
+// noteInstalled records whether a model that has just been installed is a managed replica. The installer calls it as soon as the model has
+// its name, before anybody else can install something.
 func (m *Models) noteInstalled(name manifest.Name, installed install.Held) {
 	key := cluster.CanonicalModel(name.String())
 	m.mu.Lock()
@@ -75,24 +62,14 @@ func (m *Models) noteInstalled(name manifest.Name, installed install.Held) {
 	}
 	m.mu.Unlock()
 
-	previous, _ := m.owners.Get(key)
-	claimed, isClaimed := m.owners.EndClaim(key, installed.Digest)
-
 	// A record needs the modification time. Without it, nobody could tell later whether a user has replaced the model.
-	var origin cluster.Origin
-	switch {
-	case j == nil || installed.Modified.IsZero():
-		origin = cluster.MachinesOwn
-	case isClaimed:
-		origin = claimed
-	case previous.Digest == installed.Digest:
-		origin = previous.Origin().After(cluster.OnRepair)
-	default:
-		origin = previous.Origin().After(cluster.OnReplication)
+	isClaimed := m.owners.EndClaim(key, installed.Digest)
+	if isClaimed || j == nil || installed.Modified.IsZero() {
+		m.warnUnrecorded(key, m.owners.Set(key, nil))
+		return
 	}
-
-	model := cluster.Model{Name: name.String(), Digest: installed.Digest, ModifiedAt: installed.Modified, Creator: previous.Creator}
-	m.warnUnrecorded(key, m.owners.Record(model, origin, version))
+	model := cluster.Model{Name: name.String(), Digest: installed.Digest, ModifiedAt: installed.Modified}
+	m.warnUnrecorded(key, m.owners.Record(model, version))
 }
 
 // setUnmanaged drops the record of a replica, so that the cluster leaves it alone.
@@ -103,37 +80,38 @@ func (m *Models) setUnmanaged(ctx context.Context, key string) {
 	}
 }
 
-// adopt records the origin of the replica of an agreed change.
+// adopt makes the replica of an agreed change a managed one, if the command was not for this machine and the model's other
+// replicas follow its sender too.
 func (m *Models) adopt(ctx context.Context, key string, change deferredChange) {
 	held, _ := m.localModel(key)
-	origin := change.origin()
-	if origin == cluster.MachinesOwn || held.Digest != *change.Place.Digest || held.ModifiedAt.IsZero() {
+	if !change.Adopts || held.Digest != *change.Place.Digest || held.ModifiedAt.IsZero() {
+		return
+	}
+	desired, _ := m.deps.State().DesiredModel(key)
+	if speaker := change.speaksFor(); speaker != "" && speaker != desired.Source {
 		return
 	}
 
-	held.Creator = change.Creator
-	m.warnUnrecorded(key, m.owners.Record(held, origin, m.deps.State().Version))
+	m.warnUnrecorded(key, m.owners.Record(held, m.deps.State().Version))
 	m.deps.Refresh(ctx)
 }
 
-// updateRecords brings the records of origins and asks up to date with the cluster. It takes and returns the version of the State that
-// it has handled last.
-func (m *Models) updateRecords(ctx context.Context, handledVersion uint64) uint64 {
-	m.owners.RetrySave()
-	m.releaseRecreated(ctx, m.deps.State())
-	m.copyClusterAsks()
+// NoteUse records that this machine's own clients have used a model, by its canonical name. It never blocks.
+func (m *Models) NoteUse(key string) { m.owners.NoteUse(key) }
 
-	version := m.deps.State().Version
-	if version != handledVersion {
-		m.dropSettledAsks()
+// updateRecords brings the records of the managed replicas up to date, and has the changes published.
+func (m *Models) updateRecords() {
+	hasChanged, err := m.owners.Update()
+	if err != nil {
+		m.deps.Log.Warn("cannot record which replicas the cluster manages; will retry", "err", err)
 	}
-	return version
+	if hasChanged {
+		m.deps.Changed()
+	}
 }
 
 // forgetOwnership drops what is recorded about a replica that a user has deleted.
 func (m *Models) forgetOwnership(key string) {
-	m.asks.Drop(isMachinesAsk(key))
-	m.pulled.Set(key, "")
 	if err := m.owners.Set(key, nil); err != nil {
 		m.deps.Log.Warn("cannot record that a replica was deleted; will retry", "model", key, "err", err)
 	}
@@ -148,11 +126,11 @@ func (m *Models) warnUnrecorded(key string, err error) {
 // openOwners loads the ownership records, and drops those that were made for another kind of engine.
 func (m *Models) openOwners(dir string) (*owner.Owners, error) {
 	deps := owner.Deps{
-		Log:       m.deps.Log,
-		Dir:       dir,
-		ClusterID: func() string { return m.deps.State().ClusterID },
-		Folder:    m.EngineFolder,
-		Held:      m.localModel,
+		Log:    m.deps.Log,
+		Dir:    dir,
+		Self:   m.deps.Self,
+		State:  m.deps.State,
+		Folder: m.EngineFolder,
 	}
 
 	// Only a llama-server's records name a file. Such a record is kept while its file is unchanged.
@@ -171,25 +149,13 @@ func (m *Models) EngineFolder() string {
 	return m.deps.ModelsDir
 }
 
-// MarkOwnership gives a model of the local Ollama the origin and the creator of its record.
+// MarkOwnership sets Placed and Used for a model of the local Ollama.
 func (m *Models) MarkOwnership(model *cluster.Model) {
-	record, placed := m.owners.ReplicaOf(*model)
-	if !placed {
-		// Whoever has sent a change may take it back while that waits for a quorum.
-		waiting := m.allDeferred()[cluster.CanonicalModel(model.Name)]
-		if waiting.origin() != cluster.MachinesOwn && *waiting.Place.Digest == model.Digest {
-			model.Creator = waiting.Creator
-		}
-		return
-	}
-	model.Creator = record.Creator
-
-	// A replica that outlives its model's deletion is reported as MachinesOwn, so that no release hides it or tries to remove it.
-	desired := m.deps.State().Models[cluster.CanonicalModel(model.Name)]
-	marked := record.Mark(*model)
-	isDoomed := desired.Version > record.Version && desired.DeletionCovers(marked)
-	if desired.Deleted == nil || isDoomed {
-		*model = marked
+	// A replica that is newer than its model's deletion is reported as an original, so that nobody hides it or tries to remove it.
+	if record, placed := m.owners.ReplicaOf(*model); placed {
+		desired := m.deps.State().Models[cluster.CanonicalModel(model.Name)]
+		model.Placed = desired.Deleted == nil || desired.Version > record.Version
+		model.Used = model.Placed && record.Used
 	}
 }
 
@@ -198,6 +164,5 @@ func (m *Models) Disown() error {
 	m.mu.Lock()
 	m.deferred = map[string]deferredChange{}
 	m.mu.Unlock()
-	m.asks.Drop(func(cluster.Ask) bool { return true })
 	return errors.Join(m.owners.Disown(), Disown(m.deps.DataDir))
 }

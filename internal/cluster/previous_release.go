@@ -1,0 +1,52 @@
+package cluster
+
+import "slices"
+
+// This file has what a cluster needs while some of its nodes run 0.10.0.
+
+// sourcesFormat is the first StateFormat with Desired.Source, Stays and Counted.
+const sourcesFormat = 14
+
+// namesSources reports whether a command has a field that 0.10.0 does not know.
+func (c Command) namesSources() bool {
+	switch {
+	case c.Place != nil:
+		return c.Place.Source != nil || c.Place.Stays != nil || c.Place.Counted
+	case c.Forget != nil:
+		return c.Forget.Source != ""
+	case c.Restore != nil:
+		return slices.ContainsFunc(c.Restore.Models, func(d Desired) bool { return !d.LacksSource() || d.Counted })
+	}
+	return false
+}
+
+// ForPreviousRelease returns a command without the fields that 0.10.0 does not know, if it can do without them. The leader finds the
+// sources of such models after the upgrade: see View.FindSource.
+func (c Command) ForPreviousRelease() Command {
+	if c.Place != nil {
+		place := *c.Place
+		place.Source = nil
+		place.Stays = nil
+		place.Counted = false
+		c.Place = &place
+	}
+
+	if c.Restore != nil {
+		restore := *c.Restore
+		restore.Models = slices.Clone(restore.Models)
+		for i := range restore.Models {
+			restore.Models[i].Source = ""
+			restore.Models[i].Stays = false
+			restore.Models[i].Counted = false
+		}
+		c.Restore = &restore
+	}
+	return c
+}
+
+// ReadMarksOfPreviousRelease turns what 0.10.0 reports as a pulled or created model into an original.
+func (m *Model) ReadMarksOfPreviousRelease() {
+	m.Placed = m.Placed && !m.Asked && !m.Made
+	m.Asked = false
+	m.Made = false
+}
