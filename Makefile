@@ -138,7 +138,7 @@ idle: engine                  ## what three idle nodes cost; needs root
 
 parts: engine clients debian chromium releases
 
-releases:                     ## the earlier releases, in .cache/releases
+releases:                     ## the earlier releases that tests run, in .cache/releases
 	tools/releases.sh
 
 chromium:                     ## a browser for the tests of the web UI, in .cache/chromium

@@ -81,12 +81,11 @@ func TestAResponseIsResumedOnAnotherEngineOfItsNode(t *testing.T) {
 	}
 }
 
-func TestAnAddedEngineServesTheClusterBesideAnOlderLeader(t *testing.T) {
+func TestAnAddedEngineServesTheClusterWithoutRevealingItsKey(t *testing.T) {
 	t.Parallel()
 	const key = "sesame-of-the-box"
-	old, b, c := fakeMember(t, "old", "first"), fakeMember(t, "b", "second"), fakeMember(t, "c")
-	old.executable = oldProgram(t)
-	form(t, old, b, c)
+	a, b, c := fakeMember(t, "a", "first"), fakeMember(t, "b", "second"), fakeMember(t, "c")
+	form(t, a, b, c)
 	box, keyFile := startFake(t), filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(keyFile, []byte(key+"\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -99,7 +98,7 @@ func TestAnAddedEngineServesTheClusterBesideAnOlderLeader(t *testing.T) {
 	}
 	onNode(t, b, "engine add "+box+" --name box --api-key-file "+keyFile, 0, "added b/box")
 	serves(c, "m") // at once
-	serves(old, "second")
+	serves(a, "second")
 	serves(b, "first")
 	onNode(t, c, "models", 0, "b/box")
 	onNode(t, b, "engine add "+box, 1, "is already added to this node as the engine box")

@@ -155,34 +155,3 @@ func TestAWindowGrowsFromTheNumCtxOfAModelfile(t *testing.T) {
 		}
 	}
 }
-
-// A node of 0.3.0 neither chooses windows nor tells a prompt's length.
-func TestLongPromptsInAClusterWithANodeThatChoosesNoWindows(t *testing.T) {
-	t.Parallel()
-	old := releaseProgram(t, "f829090")
-	for name, tc := range map[string]struct {
-		entry, holder string
-		loads         int
-		truncates     bool
-	}{"as the entry node": {entry: old, loads: 3}, "as the engine's node": {holder: old, loads: 1, truncates: true}} {
-		t.Run(name, func(t *testing.T) {
-			o, entry := smallWindowOllama(t), fakeMember(t, "entry")
-			holder := &member{name: "holder", dataDir: t.TempDir(), args: []string{"--engine-url", o.url}}
-			entry.executable, holder.executable = tc.entry, tc.holder
-			form(t, entry, holder)
-			eventually(t, "the entry node knows the model", func() bool { return len(heldBy(t, entry, "m")) == 1 })
-			for _, tokens := range []int{20, 700, 20, 720, 1400, 20, 1420} {
-				for _, path := range []string{"/v1/completions", "/api/generate"} {
-					body := fmt.Sprintf(`{"model":"m","max_tokens":4,"stream":false,"prompt":%q}`, wordsOf(tokens))
-					status, header, text := askHeader(t, "POST", entry.url+path, body)
-					if status != 200 || tc.truncates && tokens > 512 && header.Get("X-Ollamamax-Cut") != "512" {
-						t.Errorf("%d tokens on %s: %d %v %s", tokens, path, status, header, text)
-					}
-				}
-			}
-			if loads, truncations := loadsIn(o.program), o.truncations(); loads != tc.loads || truncations > 0 != tc.truncates {
-				t.Errorf("%d loads and %d truncations", loads, truncations)
-			}
-		})
-	}
-}

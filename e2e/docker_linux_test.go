@@ -29,7 +29,7 @@ func TestRealDocker(t *testing.T) {
 	dockerParts(t)
 	h, downloads := newHome(t), released(t)
 	packOllama(t, downloads+"/ollama.tar")
-	outputOf(t, "cp", releaseProgram(t, newestPeer), downloads+"/previous")
+	outputOf(t, "cp", releaseProgram(t, previousRelease), downloads+"/previous")
 	studio, tower := h.newDockerHost("studio", 1, downloads), h.newDockerHost("tower", 2, downloads)
 	hosts := map[string]*dockerHost{"studio": studio, "tower": tower}
 	for _, d := range hosts {

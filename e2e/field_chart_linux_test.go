@@ -151,11 +151,12 @@ httpRoute: {enabled: true, parentRefs: [{name: public}], hostnames: ["*.example.
 	}
 }
 
-func TestFieldChartAcceptsTheValuesOfItsFirstRelease(t *testing.T) {
+func TestFieldChartAcceptsTheValuesOfThePreviousRelease(t *testing.T) {
 	c := newContainerTools(t)
-	objects := chartObjects(c, outputOf(t, "git", "show", firstChart+":deploy/helm/ollamamax/values.yaml"))
-	if got := objects["StatefulSet"].Get("spec.template.spec.containers.0.image").Str; got != "localhost/ollamamax:latest" {
-		t.Errorf("got the image %s, want the tag latest, which those values name", got)
+	objects := chartObjects(c, outputOf(t, "git", "show", previousRelease+":deploy/helm/ollamamax/values.yaml"))
+	want := "localhost/ollamamax:" + yamlFile(t, "../deploy/helm/ollamamax/Chart.yaml")[0].Get("appVersion").Str
+	if got := objects["StatefulSet"].Get("spec.template.spec.containers.0.image").Str; got != want {
+		t.Errorf("got the image %s, want %s", got, want)
 	}
 }
 

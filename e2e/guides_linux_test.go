@@ -121,11 +121,11 @@ func (o *office) upgrade(name, asked string) {
 	o.t.Logf("%d answers while %s was upgraded", len(responses), name)
 }
 
-// TestTheGuides does what the guides say, line by line. The computers begin with oldestPeer, and are upgraded.
+// TestTheGuides does what the guides say, line by line. The computers begin with previousRelease, and are upgraded.
 func TestTheGuides(t *testing.T) {
 	t.Parallel()
 	o := newOffice(t)
-	old, err := buildRelease(oldestPeer)
+	old, err := buildRelease(previousRelease)
 	if errors.Is(err, errNoHistory) { // the guides are still worth their test
 		t.Log("upgrading from today's program: ", err)
 		old, err = binary, nil
@@ -196,16 +196,4 @@ func TestTheGuideForTakingOverOllamasPort(t *testing.T) {
 	c.root("/home/alice/ollamamax install")
 	o.follow(steps(t, "port-11434.md", "Take over port 11434 so that no client changes"))
 	c.wantOnPort("Ollama", "at the guide's end")
-
-	// These were the guide's steps up to 0.6.0.
-	for _, undo := range []string{"ollamamax install --take-port=false", "ollamamax uninstall"} {
-		const dir = "/etc/systemd/system/ollama.service.d"
-		c.root("mkdir -p " + dir + `; printf '[Service]\nEnvironment=OLLAMA_HOST=127.0.0.1:11433\n' >` + dir + "/port.conf")
-		c.restartOllama()
-		c.root("ollamamax install --listen 127.0.0.1:11434 --engine-url http://127.0.0.1:11433 && ollamamax install --take-port")
-		c.wantOnPort("OllamaMax", "after the old guide")
-		c.alice("/opt/ollama/bin/ollama run llama3.2 Hello && ollamamax requests --recent | grep ollama/")
-		c.root(undo)
-		c.wantOnPort("Ollama", "after "+undo)
-	}
 }

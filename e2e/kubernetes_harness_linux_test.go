@@ -21,8 +21,8 @@ import (
 
 const (
 	chartFile = "ollamamax-chart.tgz"
-	// firstChart is the commit of 0.6.0, the first release with a chart.
-	firstChart = "a970472"
+	// previousImage has the program of previousRelease. It needs a tag of its own, because latest has today's program.
+	previousImage = "localhost/ollamamax:previous"
 	// testAddress is where pods reach the test.
 	testAddress = "10.244.0.1"
 )
@@ -95,13 +95,12 @@ func (k *privateKubernetes) loadTestImage(t *testing.T) {
 	outputOf(t, "make-image", "docker.io/library/"+name, root, "/bin/sh")
 }
 
-// loadOldImage loads an image with an earlier release's program. It needs a tag of its own, because latest has today's program.
-func loadOldImage(t *testing.T, commit, tag string) {
+func loadPreviousImage(t *testing.T) {
 	t.Helper()
-	old := releaseProgram(t, commit)
+	old := releaseProgram(t, previousRelease)
 	image := unpackImage(t, filepath.Join(released(t), imageFile))
 	outputOf(t, "cp", old, image.root+image.entrypoint[0])
-	outputOf(t, "make-image", slices.Concat([]string{tag, image.root}, image.env, image.entrypoint)...)
+	outputOf(t, "make-image", slices.Concat([]string{previousImage, image.root}, image.env, image.entrypoint)...)
 }
 
 // kubeUser is a user with the files of `make package`, and with a namespace of their own that admits only restricted pods.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -19,11 +20,11 @@ import (
 // TestRealKubernetes follows the chart's README in a private Kubernetes. Each subtest has its own namespace, and can run alone.
 func TestRealKubernetes(t *testing.T) {
 	k := newPrivateKubernetes(t)
-	t.Run("From0.6.0", k.upgradesTheOldChart)
+	t.Run("PreviousChart", k.upgradesThePreviousChart)
 	t.Run("OwnClaim", k.runsWithTheUsualValues)
 	t.Run("Scale", k.installsScalesAndReplacesAPod)
 	t.Run("RollingUpdate", k.updatesWithoutLosingARequest)
-	t.Run("From0.5.0", k.upgradesTheOldManifest)
+	t.Run("PreviousManifest", k.upgradesThePreviousManifest)
 	t.Run("OnePod", k.startsWithOnePodAndBadModels)
 }
 
@@ -117,19 +118,15 @@ func (k *privateKubernetes) updatesWithoutLosingARequest(t *testing.T) {
 	}
 }
 
-func (k *privateKubernetes) upgradesTheOldManifest(t *testing.T) {
-	const release = "7a7be8a" // 0.5.0
-	const oldTag = "localhost/ollamamax:0.5.0"
-	loadOldImage(t, release, oldTag)
+func (k *privateKubernetes) upgradesThePreviousManifest(t *testing.T) {
+	loadPreviousImage(t)
 	u := k.newUser(t, "")
 	u.must("mv kubernetes.yaml new.yaml && touch kubernetes.yaml")
-	oldManifest := outputOf(t, "git", "show", release+":deploy/kubernetes.yaml")
-	appendTo(t, u.home+"/kubernetes.yaml", strings.Replace(oldManifest, "localhost/ollamamax:latest", oldTag, 1))
+	oldManifest := outputOf(t, "git", "show", previousRelease+":deploy/kubernetes.yaml")
+	appendTo(t, u.home+"/kubernetes.yaml", regexp.MustCompile(`localhost/ollamamax:\S+`).ReplaceAllString(oldManifest, previousImage))
 	u.followSection(manifestInstall)
 	id := u.formed(3)
 	u.createOnOnePod("m")
-	const readOldSettings = "kubectl get configmap ollamamax -o jsonpath={.data}"
-	oldSettings := u.must(readOldSettings)
 	secret := u.must(readSecret)
 
 	u.must("mv new.yaml kubernetes.yaml")
@@ -137,20 +134,17 @@ func (k *privateKubernetes) upgradesTheOldManifest(t *testing.T) {
 	if u.formed(3) != id || u.must(readSecret) != secret {
 		t.Error("the cluster or its secret has changed")
 	}
-	if u.must(readOldSettings) != oldSettings {
-		t.Error("the settings of the old pods have changed, and they may not be able to restart with them")
-	}
-	if images := u.must("kubectl get pods -o jsonpath={.items[*].spec.containers[0].image}"); strings.Contains(images, oldTag) {
+	if images := u.must("kubectl get pods -o jsonpath={.items[*].spec.containers[0].image}"); strings.Contains(images, previousImage) {
 		t.Errorf("the pods run %s", images)
 	}
 	u.prompt("m")
 }
 
-func (k *privateKubernetes) upgradesTheOldChart(t *testing.T) {
-	loadOldImage(t, firstChart, "localhost/ollamamax:0.6.0")
+func (k *privateKubernetes) upgradesThePreviousChart(t *testing.T) {
+	loadPreviousImage(t)
 	u := k.newUser(t, fmt.Sprintf("config: {models: {mirror: %q}}\n", k.mirror))
-	outputOf(t, "git", "-C", "../deploy/helm", "archive", "-o", u.home+"/old.tar", firstChart, "ollamamax")
-	u.must("tar -xf old.tar && sed -i 's/tag: latest/tag: 0.6.0/' ollamamax/values.yaml")
+	outputOf(t, "git", "-C", "../deploy/helm", "archive", "-o", u.home+"/old.tar", previousRelease, "ollamamax")
+	u.must("tar -xf old.tar && sed -i 's/^appVersion: .*/appVersion: previous/' ollamamax/Chart.yaml")
 	u.must("mv " + chartFile + " new.tgz && tar -czf " + chartFile + " ollamamax")
 	u.followSection(helmInstall)
 	id := u.formed(3)

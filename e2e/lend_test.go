@@ -36,7 +36,7 @@ func lentMemory(t *testing.T) string {
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})), Mesh: lender, DataDir: t.TempDir(), Environ: os.Environ(), Changed: func() {},
 		Program: func() string { return program }, Memory: func() int64 { return 1e9 }, Free: func(context.Context) int64 { return 0 }, Closed: func() string { return "" }, Room: func(int64) bool { return true },
 		CheckHead: func(cluster.NodeID, string) error { return nil },
-		VRAM:      func() cluster.Memory { return cluster.Memory{} }, OneDevice: func() bool { return false },
+		VRAM:      func() cluster.Memory { return cluster.Memory{} },
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)

@@ -65,12 +65,11 @@ func usedEarlier(t *testing.T, m *member, daysAgo int, tokens int64) {
 	}
 }
 
-// TestRightsChangeBesideAnOlderNodeAndAfterItsUpgrade sees each change at another node than the one that made it.
-func TestRightsChangeBesideAnOlderNodeAndAfterItsUpgrade(t *testing.T) {
+// TestChangedRightsApplyOnAnotherNode sees each change at another node than the one that made it.
+func TestChangedRightsApplyOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	a, b := tuned(t, "a", "", "-model", "m"), tuned(t, "b", "", "-model", "m")
-	b.executable = oldProgram(t)
-	nodes := form(t, a, b)
+	form(t, a, b)
 	types := func(wantCode int, want string, args ...string) string {
 		t.Helper()
 		text, code := run(t, append(args, "--api", a.url)...)
@@ -94,31 +93,18 @@ func TestRightsChangeBesideAnOlderNodeAndAfterItsUpgrade(t *testing.T) {
 		return gjson.Get(atB(200, ann, "GET", "/api/v1/keys", ""), `keys.#(user=="bob")`).Raw
 	}
 	atB(200, bob, "POST", "/api/generate", prompt)
-	for _, version := range []string{"older", "upgraded"} {
-		t.Log("b is", version)
-		before := bobsKey()
-		atB(429, bob, "POST", "/api/generate", prompt)
-		atB(403, bob, "GET", "/api/v1/audit", "")
-		if status, text := ask(t, "PATCH", a.url+"/api/v1/users/ann", `{"role":"user"}`, "Authorization", "Bearer "+ann); status != 403 {
-			t.Fatalf("the last administrator gives up her role: %d %s", status, text)
-		}
-		types(0, "administrator", "user", "change", "Bob", "--role", "administrator", "--no-limits")
-		atB(200, bob, "POST", "/api/generate", prompt)
-		atB(200, bob, "GET", "/api/v1/audit", "")
-		types(0, "1/d", "key", "change", bob, "--role", "user", "--limit", "1/d")
-		if after := bobsKey(); after != before {
-			t.Errorf("changed and changed back:\n%s\n%s", before, after)
-		}
-		if version == "older" {
-			types(1, "upgrade it first", "user", "change", "bob", "--priority", "low")
-			if status, text := ask(t, "GET", a.url+"/api/v1/nodes/b/config", "", "Authorization", "Bearer "+ann); !strings.Contains(text, "older") {
-				t.Errorf("the settings of an older node: %d %s", status, text)
-			}
-			b.stop(t)
-			b.executable = ""
-			b.start(t)
-			nodes.settled(t)
-		}
+	before := bobsKey()
+	atB(429, bob, "POST", "/api/generate", prompt)
+	atB(403, bob, "GET", "/api/v1/audit", "")
+	if status, text := ask(t, "PATCH", a.url+"/api/v1/users/ann", `{"role":"user"}`, "Authorization", "Bearer "+ann); status != 403 {
+		t.Fatalf("the last administrator gives up her role: %d %s", status, text)
+	}
+	types(0, "administrator", "user", "change", "Bob", "--role", "administrator", "--no-limits")
+	atB(200, bob, "POST", "/api/generate", prompt)
+	atB(200, bob, "GET", "/api/v1/audit", "")
+	types(0, "1/d", "key", "change", bob, "--role", "user", "--limit", "1/d")
+	if after := bobsKey(); after != before {
+		t.Errorf("changed and changed back:\n%s\n%s", before, after)
 	}
 	types(0, "low priority", "user", "change", "bob", "--priority", "low")
 	types(0, "change bob: role administrator, no limits", "audit")

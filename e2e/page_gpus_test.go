@@ -36,7 +36,7 @@ func simulatedHardware(t *testing.T, ram int, gpus ...simulatedGPU) []string {
 	return []string{"PATH=" + dir + string(os.PathListSeparator) + os.Getenv("PATH"), "HOST_PROC=" + dir}
 }
 
-// TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU looks at a PC on which a game takes most of the VRAM, beside a node of the latest release
+// TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU looks at a PC on which a game takes most of the VRAM, beside a node of the previous release
 // with two GPUs. Its script then invents other kinds of machine. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU(t *testing.T) {
 	if runtime.GOOS != "linux" {
@@ -58,7 +58,7 @@ func TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU(t *testing.T) {
 	pc.env = simulatedHardware(t, 32, simulatedGPU{"NVIDIA GeForce RTX 4080", 16376, int(engine.FreeVRAM() >> 20)})
 
 	tower, rtx3090 := fakeMember(t, "tower", "story"), simulatedGPU{"NVIDIA GeForce RTX 3090", 24576, 24576}
-	tower.executable = releaseProgram(t, newestPeer)
+	tower.executable = releaseProgram(t, previousRelease)
 	tower.env = simulatedHardware(t, 64, rtx3090, rtx3090)
 	form(t, pc, tower)
 

@@ -102,7 +102,7 @@ func TestInstallTakesThePortOfAnOllamaThatTheUserHasMoved(t *testing.T) {
 	c.editOllama("OLLAMA_HOST=127.0.0.1:11433")
 	awaitOutput(t, asRoot, "curl -s 127.0.0.1:11433", "Ollama is running")
 
-	// These are the steps of 0.7.0.
+	// The node's own API can be on port 11434 too.
 	c.root(install + "--listen 127.0.0.1:11434 --engine-url http://127.0.0.1:11433")
 	c.wantOnPort("OllamaMax", "with --listen")
 	c.refuses("root", install+"--take-port", "--listen 127.0.0.1:11435")

@@ -13,25 +13,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
-// oldestPeer is the oldest release whose nodes must work in one cluster with today's.
-const oldestPeer = "466aa22"
+// previousRelease is the commit of 0.10.0, the only release whose nodes must work in one cluster with today's.
+const previousRelease = "5489397"
 
-// newestPeer is the latest release.
-const newestPeer = "1d6b3a3"
-
-// releases has a folder for each release, with what the release offered and stored. Nothing ever rewrites these files.
+// releases has a folder for each release, with what it stored. That of previousRelease also lists what it offered.
+// Nothing ever rewrites these files.
 const releases = "testdata/releases"
 
 var errNoHistory = errors.New("needs the git history, which a shallow clone or an archive does not have")
 
 // building has a *sync.Mutex for each commit, so that tests which need the same release do not both compile it.
 var building sync.Map
-
-// oldProgram returns the program of oldestPeer, or skips the test.
-func oldProgram(t *testing.T) string {
-	t.Helper()
-	return releaseProgram(t, oldestPeer)
-}
 
 // releaseProgram returns the program of a release, or skips the test if there is no git history.
 func releaseProgram(t *testing.T, commit string) string {
@@ -106,7 +98,7 @@ func toRecord(t *testing.T) string {
 	t.Helper()
 	name := os.Getenv("OLLAMAMAX_RECORD")
 	if name == "" {
-		t.Skip("adds a release to " + releases + ": see CONTRIBUTING.md")
+		t.Skip("adds a release to " + releases + ": see tools/release/README.md")
 	}
 	return name
 }

@@ -137,19 +137,6 @@ func TestAReportHasAllNodesAndACrashButNoSecret(t *testing.T) {
 	checkReport(t, c, secrets, map[string]string{"this-machine/log.jsonl": `"joined"`})
 }
 
-func TestAReportSaysWhatAnOlderNodeCannotProvide(t *testing.T) {
-	besideOthers(t)
-	old, current := fakeMember(t, "a-zq9x", "m"), fakeMember(t, "b-zq9x", "m")
-	old.executable = oldProgram(t)
-	form(t, old, current)
-	checkReport(t, current, nil, map[string]string{
-		"versions.json": oldestPeer, "missing.json": "node-1 may run an older version", "node-2/log.jsonl": `"joined"`,
-	})
-	checkReport(t, old, nil, map[string]string{
-		"missing.json": "older version", "node-1/settings.json": "mdns", "this-machine/hardware.json": "detected",
-	})
-}
-
 func TestLaunchdsLogIsRotatedEvenIfTheServiceCannotStart(t *testing.T) {
 	home := t.TempDir()
 	log := inflate(t, filepath.Join(home, "Library", "Logs", "ollamamax.log"))

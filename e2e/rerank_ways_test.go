@@ -127,22 +127,6 @@ func TestAModelThatOllamaFailsToDescribeIsNotSaidToLackAHead(t *testing.T) {
 	}
 }
 
-func TestAnOlderEntryNodeSaysThatItCannotRerank(t *testing.T) {
-	t.Parallel()
-	pc, _ := startWithReranker(t, 0)
-	old := &member{name: "old", dataDir: filepath.Join(t.TempDir(), "old"), executable: releaseProgram(t, "453534b")}
-	old.args = []string{"--engine-url", startOllama(t)}
-	old.start(t, "--join", newToken(t, pc.member))
-	eventually(t, "the older node lists the model", func() bool {
-		return responds(old.url+"/readyz") && strings.Contains(namesIn(t, old.url+"/api/tags"), "ranker")
-	})
-
-	status, text := ask(t, "POST", old.url+"/v1/rerank", rerankBody("ranker", "q", []string{"tea"}))
-	if status != http.StatusNotFound || !strings.Contains(text, "upgrade OllamaMax") {
-		t.Errorf("got %d %s, want 404 with the advice to upgrade", status, text)
-	}
-}
-
 func TestConnectServesEachRouteForReranking(t *testing.T) {
 	t.Parallel()
 	pc, _ := startWithReranker(t, 0)

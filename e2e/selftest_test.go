@@ -7,11 +7,9 @@ import (
 	"time"
 )
 
-// TestSelftestPassesOnRealOllamasAndLeavesNothingBehind has a node of 0.3.0, which lacks selftest, beside two current ones.
 func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	a, b, c := saver(t, "a", ""), saver(t, "b", ""), saver(t, "c", "")
-	b.executable = releaseProgram(t, "f829090")
 	for _, m := range []*member{a, b, c} {
 		m.env = append(m.env, "OLLAMA_CONTEXT_LENGTH=512")
 	}
@@ -24,8 +22,8 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	t.Log(out)
 	for _, row := range []string{
 		"a long-prompt passed", "b long-prompt passed", "c long-prompt passed", "a kv-cache passed", "c kv-cache passed",
-		"b kv-cache skipped", "links passed", "a began a response, and b finished it",
-		"a context passed grew from 512", "b context skipped", "c context skipped",
+		"b kv-cache passed", "links passed", "a began a response, and b finished it",
+		"a context passed grew from 512", "b context passed grew from 512", "c context skipped",
 	} {
 		if code != 0 || !strings.Contains(strings.Join(strings.Fields(out), " "), row) {
 			t.Errorf("exit status %d, want 0 and %q", code, row)
@@ -42,9 +40,6 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	}
 	if files, _ := filepath.Glob(filepath.Join(a.dataDir, "prompts", "*.cache")); len(files) > 0 {
 		t.Errorf("left behind: %q", files)
-	}
-	if out, code := run(t, "selftest", "--api", b.url); code != 1 || !strings.Contains(out, "upgrade it") {
-		t.Errorf("at the older node: %d %s", code, out)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 // TestASplitModelSurvivesARollingUpgrade has the head node and its worker run different releases, in both directions.
 func TestASplitModelSurvivesARollingUpgrade(t *testing.T) {
 	t.Parallel()
-	old := releaseProgram(t, newestPeer)
+	old := releaseProgram(t, previousRelease)
 	c := splitClusterWith(t, old, bigModel, smallBatches, 2, smallMachine(threeLayers, sevenLayers, quietModels))
 	head, worker := c.testCluster[0], c.testCluster[1]
 	c.split(t)

@@ -95,9 +95,6 @@ func (r *room) checkState(facts storedFacts) {
 		if len(s.Barred) != 1 {
 			r.t.Errorf("one machine was removed, and these are barred: %v", s.Barred)
 		}
-		if s.LeastFormat != facts.LeastFormat {
-			r.t.Errorf("the State admits nodes of format %d, want %d", s.LeastFormat, facts.LeastFormat)
-		}
 		for _, lost := range lacking("", gjson.ParseBytes(facts.Consents), gjson.ParseBytes(consentsIn(r.t, s))) {
 			r.t.Errorf("the confirmations of an update: %s", lost)
 		}

@@ -22,9 +22,8 @@ type storedFacts struct {
 	RevokedToken string `json:"revoked_token"`
 	Key          string `json:"key,omitempty"`
 	RevokedKey   string `json:"revoked_key,omitempty"`
-	// LeastFormat is that of the State. Engines says that studio has added engines.
-	LeastFormat int  `json:"least_format,omitempty"`
-	Engines     bool `json:"engines,omitempty"`
+	// Engines says that studio has added engines.
+	Engines bool `json:"engines,omitempty"`
 	// Consents are the confirmations of updates in the State.
 	Consents json.RawMessage `json:"consents,omitempty"`
 	// CreatorKey is the API key that has created the model signed. Releases before 0.9.0 have none.
@@ -92,10 +91,7 @@ func TestRecordWhatIsStored(t *testing.T) {
 	}
 	facts.At = time.Now().UTC()
 	r.stop()
-	r.readState(func(s *cluster.State) {
-		facts.LeastFormat = s.LeastFormat
-		facts.Consents = consentsIn(t, s)
-	})
+	r.readState(func(s *cluster.State) { facts.Consents = consentsIn(t, s) })
 	if string(facts.Consents) == "null" {
 		t.Fatal("the State has no confirmation, want that of the model updated")
 	}
@@ -152,7 +148,7 @@ func (r *room) addModels() {
 	})
 }
 
-// addUpdatedModel confirms an update that replaces a model that a user created. That needs State format 12.
+// addUpdatedModel confirms an update that replaces a model that a user created.
 func (r *room) addUpdatedModel(registry *registrytest.Registry) {
 	const replicas = `models.#(name=="updated:latest").replicas`
 	r.must("curl", "-sf", "http://"+roomAPI("tower")+"/api/copy", "-d", `{"source":"personal","destination":"updated"}`)
@@ -180,14 +176,14 @@ func consentsIn(t *testing.T, s *cluster.State) json.RawMessage {
 	return consents
 }
 
-// addClusterSettings sets a number, an entry of a map, and a value for one node. That needs State format 11 and backup format 3.
+// addClusterSettings sets a number, an entry of a map, and a value for one node.
 func (r *room) addClusterSettings() {
 	r.at("studio", "config set context.max 32768")
 	r.at("tower", "config set schedule.aliases.gpt-4o pinned,shared")
 	r.at("studio", "config set node.labels.rack top --node tower")
 }
 
-// addChangedKey makes a key with a priority, and changes its permissions. That needs State format 10 and backup format 2.
+// addChangedKey makes a key with a priority, and changes its permissions.
 func (r *room) addChangedKey(name string) {
 	key := firstWord(r.at("studio", "key create --priority low --no-reserve --name "+name))
 	r.at("studio", "key change "+key+" --priority high --limit 50/m")

@@ -25,16 +25,14 @@ const always = ", always"
 
 func (s surface) add(format string, args ...any) { s[fmt.Sprintf(format, args...)] = true }
 
-func TestWhatAReleaseOfferedIsStillThere(t *testing.T) {
+func TestWhatThePreviousReleaseOfferedIsStillThere(t *testing.T) {
 	t.Parallel()
 	today := surfaceOf(t)
-	eachRelease(t, func(t *testing.T, folder string) {
-		for _, line := range recorded(t, folder, "surface.txt") {
-			if !today[line] {
-				t.Errorf("programs rely on this, so bring it back: %s", line)
-			}
+	for _, line := range recorded(t, filepath.Join(releases, previousRelease), "surface.txt") {
+		if !today[line] {
+			t.Errorf("programs rely on this, so bring it back: %s", line)
 		}
-	})
+	}
 }
 
 func TestRecordTheSurface(t *testing.T) {

@@ -12,11 +12,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 )
 
-// TestARollingUpgradeLosesNoResponse upgrades three nodes of oldestPeer one by one. Meanwhile both releases continue
+// TestARollingUpgradeLosesNoResponse upgrades three nodes of previousRelease one by one. Meanwhile both releases continue
 // each other's responses.
 func TestARollingUpgradeLosesNoResponse(t *testing.T) {
 	t.Parallel()
-	u, a, b, c := newUpgrade(t, oldestPeer, oldProgram(t))
+	u, a, b, c := newUpgrade(t, releaseProgram(t, previousRelease))
 	u.underLoad(b, a, c)
 	u.breakResponses(a, c, b) // an old node asks: from old to new
 	u.breakResponses(a, b, c) // and from new to old
@@ -26,44 +26,14 @@ func TestARollingUpgradeLosesNoResponse(t *testing.T) {
 	u.underLoad(c, a, b)
 }
 
-// TestARollingUpgradeFromTheLatestReleaseLosesNoResponse does the same from newestPeer, with one failover in each direction.
-func TestARollingUpgradeFromTheLatestReleaseLosesNoResponse(t *testing.T) {
-	t.Parallel()
-	program := releaseProgram(t, newestPeer)
-	u, a, b, c := newUpgrade(t, newestPeer, program)
-	u.underLoad(b, a, c)
-	u.breakResponses(a, c, b) // an old node asks: from old to new
-	u.underLoad(a, b, c)
-	u.breakResponses(a, b, c) // a new node asks: from new to old
-	u.underLoad(c, a, b)
-}
-
-// 0.3.0 and 0.4.0 use different peer routes for this.
-func TestNodesOfDifferentReleasesShowEachOthersSettings(t *testing.T) {
-	t.Parallel()
-	for _, release := range []string{"f829090", "4e493fa"} {
-		t.Run(release, func(t *testing.T) {
-			old, current := tuned(t, "old", ""), tuned(t, "current", "")
-			old.executable = releaseProgram(t, release)
-			form(t, old, current)
-			for entry, other := range map[*member]*member{old: current, current: old} {
-				status, text := ask(t, "GET", entry.url+"/api/v1/nodes/"+other.name+"/config", "")
-				if status != 200 || !strings.Contains(text, other.engine) {
-					t.Errorf("the settings of %s through %s: %d %s", other.name, entry.name, status, text)
-				}
-			}
-		})
-	}
-}
-
-// newUpgrade starts three nodes with the program of a release.
-func newUpgrade(t *testing.T, release, program string) (u *upgrade, a, b, c *member) {
+// newUpgrade starts three nodes with the program of previousRelease.
+func newUpgrade(t *testing.T, program string) (u *upgrade, a, b, c *member) {
 	const settings = "schedule: {policy: weighted}\nengine: {slots: 16}\n" + unfrozen
 	a = tuned(t, "a", settings) // has no model, so each response comes from another node
 	b = tuned(t, "b", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
 	c = tuned(t, "c", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
 	a.executable, b.executable, c.executable = program, program, program
-	u = &upgrade{t: t, release: release, nodes: form(t, a, b, c), prompts: clienttest.Mixed(len(clienttest.Routes)*3, "m", 40)[len(clienttest.Routes):]}
+	u = &upgrade{t: t, nodes: form(t, a, b, c), prompts: clienttest.Mixed(len(clienttest.Routes)*3, "m", 40)[len(clienttest.Routes):]}
 	u.want = told(t, u.prompts)
 	u.nodes.warm(t, "m", b, c)
 	return u, a, b, c
@@ -72,7 +42,6 @@ func newUpgrade(t *testing.T, release, program string) (u *upgrade, a, b, c *mem
 // upgrade is a cluster that is being upgraded.
 type upgrade struct {
 	t       *testing.T
-	release string // that the nodes begin with
 	nodes   testCluster
 	prompts []prompt // first one stream on each route, then one whole response on each
 	want    []reply
@@ -80,7 +49,7 @@ type upgrade struct {
 
 // underLoad upgrades a node as docs/upgrade.md says, while clients ask the other nodes without a pause.
 func (u *upgrade) underLoad(m *member, asked ...*member) {
-	if v := nodeOf(u.t, asked[0], m.name).Version; !strings.HasSuffix(v, u.release) {
+	if v := nodeOf(u.t, asked[0], m.name).Version; !strings.HasSuffix(v, previousRelease) {
 		u.t.Fatalf("%s runs %q before its upgrade", m.name, v)
 	}
 	load, end := context.WithCancel(u.t.Context())
@@ -108,7 +77,7 @@ func (u *upgrade) underLoad(m *member, asked ...*member) {
 	u.nodes.settled(u.t)
 	u.undrain(m)
 	moreResponses()
-	if v := nodeOf(u.t, asked[0], m.name).Version; strings.HasSuffix(v, u.release) {
+	if v := nodeOf(u.t, asked[0], m.name).Version; strings.HasSuffix(v, previousRelease) {
 		u.t.Errorf("%s still runs the old program", m.name)
 	}
 	u.t.Logf("%d answers while %s was upgraded", answered.Load(), m.name)

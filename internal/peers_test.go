@@ -20,30 +20,30 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-const (
-	releaseFolders = "../e2e/testdata/releases"
-	// firstRelease forms no cluster with later ones, so it has no peers.txt.
-	firstRelease = "56f18c2"
-)
+const releaseFolders = "../e2e/testdata/releases"
 
-func TestWhatNodesOfAReleaseRelyOnIsStillThere(t *testing.T) {
-	today := peerSurface(t, os.DirFS("."))
-	releases, err := os.ReadDir(releaseFolders)
+// unneeded has the lines of peers.txt that nodes of the previous release work without, each with the reason.
+var unneeded = map[string]string{
+	"protocol /ollamamax/mesh/1":              "it only tells a node of 0.1.0 to upgrade",
+	"route GET /internal/config/settings":     "it is called only after /internal/settings has failed",
+	"route POST /internal/models/last-wanted": "it is served but never called",
+}
+
+func TestWhatNodesOfThePreviousReleaseRelyOnIsStillThere(t *testing.T) {
+	files, _ := filepath.Glob(releaseFolders + "/*/peers.txt") // the pattern is well-formed
+	if len(files) != 1 {
+		t.Fatalf("got %q, want only the peers.txt of the previous release: see tools/release/README.md", files)
+	}
+	text, err := os.ReadFile(files[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range releases {
-		if release.Name() == firstRelease {
-			continue
-		}
-		text, err := os.ReadFile(filepath.Join(releaseFolders, release.Name(), "peers.txt"))
-		if err != nil {
-			t.Fatalf("%v: record it as CONTRIBUTING.md describes", err)
-		}
-		for line := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n") {
-			if !strings.HasPrefix(line, "#") && !slices.Contains(today, line) {
-				t.Errorf("nodes of %s rely on this, so bring it back: %s", release.Name(), line)
-			}
+
+	today := peerSurface(t, os.DirFS("."))
+	for line := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n") {
+		isNeeded := !strings.HasPrefix(line, "#") && unneeded[line] == ""
+		if isNeeded && !slices.Contains(today, line) {
+			t.Errorf("nodes of the previous release rely on this, so bring it back: %s", line)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestWhatNodesOfAReleaseRelyOnIsStillThere(t *testing.T) {
 func TestRecordThePeerSurface(t *testing.T) {
 	release := os.Getenv("OLLAMAMAX_RECORD")
 	if release == "" {
-		t.Skip("adds a release to " + releaseFolders + ": see CONTRIBUTING.md")
+		t.Skip("adds a release to " + releaseFolders + ": see tools/release/README.md")
 	}
 	source := t.TempDir()
 	unpack := exec.Command("sh", "-c", `git -C .. archive "$0:internal" | tar -x -C "$1"`, release, source)

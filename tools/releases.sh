@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds earlier releases from the git history, as .cache/releases/ollamamax-COMMIT. Without arguments, it builds each recorded release
-# that can join a cluster of today. It leaves out a commit that the history lacks, and the tests that need it say so.
+# Builds earlier releases from the git history, as .cache/releases/ollamamax-COMMIT. Without arguments, it builds those that the
+# tests run. It leaves out a commit that the history lacks, and the tests that need it say so.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -9,10 +9,14 @@ mkdir -p "$into"
 work=$(mktemp -d "$into/source-XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
-cannot_join=56f18c2 # 0.1.0
-(($# > 0)) || set -- e2e/testdata/releases/*
-for commit in "${@##*/}"; do
-	[[ $commit != "$cannot_join" && ! -e $into/ollamamax-$commit ]] || continue
+tested=(
+	5489397 # 0.10.0, the previous release
+	3b2fc5e # 0.7.0, whose takeover of port 11434 an upgrade converts
+	7a7be8a # 0.5.0, whose nodes are refused until they are upgraded
+)
+(($# > 0)) || set -- "${tested[@]}"
+for commit in "$@"; do
+	[[ ! -e $into/ollamamax-$commit ]] || continue
 	git cat-file -e "$commit^{commit}" 2>/dev/null || continue
 
 	echo "releases: building $commit"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints a pattern for `go test -run` that matches the tests which call one of some functions, directly or through functions in their file.
 #
-#   tools/tests-that-call.sh 'browser|oldProgram' FOLDER...
+#   tools/tests-that-call.sh 'browser|releaseProgram' FOLDER...
 set -euo pipefail
 
 # Each file is read several times, because a helper may follow its caller.

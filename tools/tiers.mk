@@ -15,7 +15,7 @@ test-race:                    ## the packages that have goroutines, with their l
 test-sim:                     ## the long simulations and computations
 test-e2e:                     ## the built program and its packages with real engines, services and networks
 test-browser:                 ## the web UI in Chromium
-test-releases:                ## upgrades from earlier releases, and clusters with them
+test-releases:                ## the data of every release, and upgrades of whole clusters
 test-parity:                  ## some seeded days through nodes and against a real Ollama alone
 test-tools:                   ## the modules of the build tools and the benchmark
 $(TIERS:%=test-%): test-%:
@@ -60,7 +60,7 @@ SEQUENTIAL_LONG = $(filter $(SEQUENTIAL),$(call folders_with,testenv\.(Long|Comp
 # The tests of e2e that are in none of these groups belong to test-e2e.
 SMOKE := ^TestSmoke
 IN_BROWSER = $(shell tools/tests-that-call.sh browser e2e)
-WITH_RELEASES = $(shell tools/tests-that-call.sh 'oldProgram|releaseProgram|buildRelease|eachRelease' e2e)
+WITH_RELEASES = $(shell tools/tests-that-call.sh 'releaseProgram|buildRelease|eachRelease' e2e)
 END_TO_END = $(LONG) $(PARTS) $(PLAIN) $(REPORT) -parallel 8
 # Tests in a network of their own cannot download anything, so their prepare step must have done that.
 OWN_NETWORK := -exec $(CURDIR)/tools/own-network.sh

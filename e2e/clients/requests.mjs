@@ -157,7 +157,7 @@ async function links() {
   await text('No running or recent request has this ID.')
 }
 
-/** No node here sleeps, fails or runs 0.5.0, so the history is invented. */
+/** No node here sleeps, fails or has entries that 0.5.0 stored, so the history is invented. */
 async function inventedHistory() {
   const at = new Date(Date.now() - 5 * 3600e3).toISOString()
   const entry = { at, client: '10.0.0.9', model: 'big', node: 'tower', result: 'done', status: 200, queue_ms: 0, output_tokens: 100 }

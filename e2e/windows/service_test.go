@@ -19,21 +19,21 @@ const (
 	systemsKey     = `HKLM\System\CurrentControlSet\Control\Session Manager\Environment`
 )
 
-func TestAServiceOfRelease090UpgradesAndKeepsItsData(t *testing.T) {
+func TestAServiceOfThePreviousReleaseUpgradesAndKeepsItsData(t *testing.T) {
 	pc := newPC(t)
-	if _, err := os.Stat(part("ollamamax-0.9.0.exe")); err != nil {
-		testenv.Missing(t, "release 0.9.0", "run `git fetch --unshallow`")
+	if _, err := os.Stat(part("ollamamax-0.10.0.exe")); err != nil {
+		testenv.Missing(t, "release 0.10.0", "run `git fetch --unshallow`")
 	}
 	nas := newNAS(t, pc)
 	pc.startOllama(t)
 	nas.create(t, "story", enginePart("sentence.gguf"))
 
 	const old = downloads + `\old\ollamamax.exe`
-	pc.copyIn(t, old, part("ollamamax-0.9.0.exe"))
+	pc.copyIn(t, old, part("ollamamax-0.10.0.exe"))
 	pc.runAsAdmin(t, old, "install", "--join", nas.token(t)).succeeded(t)
 	before := nas.awaitReady(t, pcName)
-	if !strings.HasPrefix(before.Version, "0.9.0") {
-		t.Fatalf("the service has the version %s, want 0.9.0", before.Version)
+	if !strings.HasPrefix(before.Version, "0.10.0") {
+		t.Fatalf("the service has the version %s, want 0.10.0", before.Version)
 	}
 
 	pc.write(t, serviceConfig, pc.read(t, serviceConfig)+"\nmodels: {disk_reserve_bytes: 2000000000}\n")
@@ -54,7 +54,7 @@ func TestAServiceOfRelease090UpgradesAndKeepsItsData(t *testing.T) {
 	if after.ID != before.ID || after.Version == before.Version || after.PerUser {
 		t.Errorf("got node %s of version %s (per user: %t), want the service %s in the new version", after.ID, after.Version, after.PerUser, before.ID)
 	}
-	if got := pc.read(t, serviceConfig); got != settings || after.DiskReserve == nil || *after.DiskReserve != 2e9 {
+	if got := pc.read(t, serviceConfig); got != settings || after.DiskReserve != 2e9 {
 		t.Errorf("got the settings %q and the disk reserve %v, want %q", got, after.DiskReserve, settings)
 	}
 	pc.ollamamax(t, "key", "list").succeeded(t, "editor")
