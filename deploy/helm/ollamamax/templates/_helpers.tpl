@@ -1,3 +1,5 @@
+{{/* `helm upgrade --reuse-values` ignores the new values.yaml, so the templates must work with the previous release's values. */}}
+
 {{/* The name of the release's objects. Kubernetes adds 11 characters to a StatefulSet's name in a label of at most 63. */}}
 {{- define "ollamamax.name" -}}
 {{- $suffix := .Values.nameOverride | default "ollamamax" -}}
@@ -35,9 +37,6 @@ labels: {{- merge (include "ollamamax.labels" . | fromYaml) (dict "helm.sh/chart
 annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
-
-{{/* `helm upgrade --reuse-values` ignores the new values.yaml, so the templates must work without any value that 0.6.0 lacks. */}}
-{{- define "ollamamax.port" -}}{{ .Values.service.port | default 11435 }}{{- end -}}
 
 {{- define "ollamamax.podSecurityContext" -}}
 {{- $context := dict

@@ -19,7 +19,6 @@
 {{- with .Values.models }}{{ $_ := set $config "models" (dict "pull" .) }}{{ end }}
 {{- $config = mergeOverwrite $config (.Values.config | default dict) }}
 
-{{- /* Pods of 0.5.0 read the ConfigMap "ollamamax" during an upgrade, and could not restart with these settings. */ -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -15,7 +15,7 @@ spec:
     - matches:
         - path: {type: PathPrefix, value: /}
       backendRefs:
-        - {group: "", kind: Service, name: {{ include "ollamamax.name" . }}, port: {{ include "ollamamax.port" . }}, weight: 1}
+        - {group: "", kind: Service, name: {{ include "ollamamax.name" . }}, port: {{ .Values.service.port }}, weight: 1}
       {{- with dig "timeout" "0s" $route }}
       timeouts:
         request: {{ quote . }}

@@ -12,7 +12,7 @@ spec:
   ports:
     - {name: p2p, port: 11436, targetPort: p2p}
 ---
-# Clients use http://{{ $name }}:{{ include "ollamamax.port" . }}, with an API key.
+# Clients use http://{{ $name }}:{{ .Values.service.port }}, with an API key.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,7 @@ spec:
   selector: {{ include "ollamamax.selector" . }}
   ports:
     - name: api
-      port: {{ include "ollamamax.port" . }}
+      port: {{ .Values.service.port }}
       targetPort: api
       {{- with .Values.service.nodePort }}
       nodePort: {{ . }}

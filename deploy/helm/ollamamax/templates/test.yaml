@@ -18,7 +18,7 @@ spec:
   securityContext: {{- include "ollamamax.podSecurityContext" . | nindent 4 }}
   containers:
     - name: test
-      image: {{ .Values.testImage | default "busybox:1.37" | quote }}
+      image: {{ quote .Values.testImage }}
       # Just after an update, DNS may still have a pod's old address, so the test tries for a minute.
       command:
         - sh
@@ -34,7 +34,7 @@ spec:
           done
         - test
       args:
-        - {{ $name }}:{{ include "ollamamax.port" . }}
+        - {{ $name }}:{{ .Values.service.port }}
         {{- range until (int .Values.replicas) }}
         - {{ $name }}-{{ . }}.{{ $name }}-pods:11435
         {{- end }}
