@@ -18,7 +18,7 @@ func inJSON(response, text string) string {
 	return strings.ReplaceAll(response, "X", strings.ReplaceAll(string(quoted), `\ufffd`, "\xff"))
 }
 
-// The fake node passes the texts on unchecked, as older nodes do.
+// The fake node passes the texts on unchecked.
 func TestEveryCommandShowsForeignTextAsShortText(t *testing.T) {
 	const nodes = `{"quorum":true,"nodes":[{"name":"a","condition":"alive","engine":{"kind":"ollama","condition":"ready","version":X}}]}`
 	for _, tc := range []struct {

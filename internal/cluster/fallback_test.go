@@ -16,7 +16,7 @@ func TestTheBarFromFallbackProvidersIsStoredAmongThePatterns(t *testing.T) {
 			if why := (UserRights{Name: "ann", Role: RoleUser, Models: stored}).malformed(); why != "" {
 				t.Errorf("%q: %s", stored, why)
 			}
-			for _, name := range []string{"llama3", "hf.co/a/b:q4"} { // as an older node reads the key
+			for _, name := range []string{"llama3", "hf.co/a/b:q4"} {
 				if (Caller{Models: stored}).MayUse(name) != (Caller{Models: models}).MayUse(name) {
 					t.Errorf("the bar in %q changes the right to %s", stored, name)
 				}

@@ -26,7 +26,7 @@ func TestTheDoctorSaysWithoutAWarningThatNobodyVerifiesTheModels(t *testing.T) {
 		"on macOS":               {func(n *cluster.Node) { locked(n); n.OS = "darwin" }, "Full Disk Access"},
 		"in a container":         {func(n *cluster.Node) { locked(n); n.Engine.Contained = true }, ":/root/.ollama`"},
 		"on another machine":     {func(n *cluster.Node) { locked(n); n.Engine.Site.Machine = "" }, "Run OllamaMax on Ollama's machine"},
-		"an older node":          {func(n *cluster.Node) { locked(n); n.Engine.Site = nil }, "chmod"},
+		"no known address":       {func(n *cluster.Node) { locked(n); n.Engine.Site = nil }, "chmod"},
 		"details are hidden":     {func(n *cluster.Node) { n.Blobs, n.Engine.Site = nil, nil }, ""},
 		"no models":              {func(n *cluster.Node) { n.Blobs, n.Models = nil, nil }, ""},
 		"only a cloud model":     {func(n *cluster.Node) { n.Blobs, n.Models[0].Name = nil, "m:cloud" }, ""},

@@ -82,7 +82,7 @@ func TestNoRouteChangesAnAddedEngine(t *testing.T) {
 		for _, model := range []string{"m", "theirs"} {
 			body := strings.ReplaceAll(`{"model":"M","source":"M","from":"M","destination":"new"}`, "M", model)
 			do(clients, rt.methods[0], rt.path, body)
-			do(peers, rt.methods[0], rt.path, body, engineHeader, "box") // as an older node would ask
+			do(peers, rt.methods[0], rt.path, body, engineHeader, "box")
 		}
 	}
 	if engines.saw("/box ") || !engines.saw("a/ POST /api/push") {

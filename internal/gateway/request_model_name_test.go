@@ -36,7 +36,7 @@ func TestANameReachesItsEngineInThatEnginesSpelling(t *testing.T) {
 		{"sha256-" + digest, "c", "sha256-" + digest},
 		{"sha256:" + digest, "c", "sha256:" + digest},
 		{digest[:12], "c", digest[:12]},
-		{"far:local", "e", "Far"}, // an older node knows no such suffix
+		{"far:local", "e", "Far"},
 	} {
 		h := newHolders(t, nodes()...)
 		w := do(h, "POST", v1Chat, askFor(tc.name, ""))

@@ -81,7 +81,7 @@ func TestAMachineThatMayHideItsGPUIsTried(t *testing.T) {
 
 		s = scheduler(t, Default(), running(withGPU("a", 24e9), 10e9), loaded(ready("older", "m"), "m", 0))
 		responseOn(t, s, "a", 20*time.Millisecond)
-		expectChoice(t, s, prompt(400), "older", "a node of 466aa22 may be a Mac")
+		expectChoice(t, s, prompt(400), "older", "a node of an unknown system may be a Mac")
 	})
 }
 

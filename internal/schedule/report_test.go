@@ -26,7 +26,7 @@ func reporting(t *testing.T, models ...string) (own, other *Scheduler) {
 	return from("a"), from("b")
 }
 
-func TestAReportCarriesLargeNumbersAndOlderNodesReadIt(t *testing.T) {
+func TestAReportCarriesLargeNumbersAndKeepsItsShortEntries(t *testing.T) {
 	own, other := reporting(t, "m")
 	own.deps.Busy = func(engine string) int { return 7 * len(engine) }
 	main := cluster.EngineID{Node: "a"}
@@ -44,7 +44,7 @@ func TestAReportCarriesLargeNumbersAndOlderNodesReadIt(t *testing.T) {
 	if busy := other.OthersBusy("a", report); len(busy) != 1 || busy["box"] != 21 {
 		t.Errorf("busy: %v", busy)
 	}
-	// This is how 466aa22 reads a report.
+	// This reads only the short entry of each model.
 	var values []string
 	for at := 0; at+6 <= len(report); at += 6 {
 		if report[at:at+4] == nameDigest("", "m:latest") {
@@ -52,7 +52,7 @@ func TestAReportCarriesLargeNumbersAndOlderNodesReadIt(t *testing.T) {
 		}
 	}
 	if len(values) != 1 || values[0] != "\xff\xff" {
-		t.Errorf("an older node reads %q, want 255 requests, 127 slots and a probe", values)
+		t.Errorf("the short entry has %q, want 255 requests, 127 slots and a probe", values)
 	}
 }
 

@@ -177,14 +177,3 @@ func TestAFurtherEntryNodeDoesNotAskTheNodesThatAreFresh(t *testing.T) {
 		}
 	})
 }
-
-func TestANodeStaysActiveBesideAnotherVersion(t *testing.T) {
-	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := c.Start(2, clustertest.Only("b", func(s *clustertest.Setup) { s.Version = "0.4.0" }))
-		for _, name := range []string{"first", "second"} {
-			time.Sleep(untilIdle)
-			behindTheNode(t, nodes[0], "POST", "/api/copy", `{"source":"m","destination":"`+name+`"}`)
-			c.AwaitWithin(6*time.Second, "the other node knows the model", func() bool { return len(nodes[1].View().Holders(name)) > 0 })
-		}
-	})
-}

@@ -215,7 +215,7 @@ func TestASpeedProbeIsNotSentIfItIsTurnedOffOrInDoubt(t *testing.T) {
 	}
 }
 
-// The entry node's View is too old to show the model, just as a gateway of 0.5.0 does not look.
+// The entry node's View is too old to show the model.
 func TestASpeedProbeIsRefusedIfTheOwnerHasJustLoadedAModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		fast, slow := fastAndSlow(c, holdsOneModel, loadsIn(0))

@@ -201,7 +201,7 @@ func TestARemedyOutlivesItsLeaderAndIsNotDoneTwice(t *testing.T) {
 	})
 }
 
-// A leader of 466aa22 knows nothing about drivers.
+// The leader's View may not show the driver's state yet.
 func TestAMachineKeepsItsGPUWhoeverLeads(t *testing.T) {
 	idle, hot := flags(true, false)
 	w, n := worker(filepath.Join(t.TempDir(), "remedies.json"), idle, hot), &cluster.Node{}

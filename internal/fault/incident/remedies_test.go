@@ -20,7 +20,7 @@ func TestARemedyNamesOnlyCommandsOfItsSystem(t *testing.T) {
 		{"darwin", false, "menu bar", "launchctl"},
 		{"windows", false, "taskbar", "Restart-Service"},
 		{"windows", true, "docker restart", "Restart-Service"},
-		{"", false, "systemctl", "systemctl"}, // an older node; the words say that this is for Linux
+		{"", false, "systemctl", "systemctl"}, // the system is unknown; the words say that this is for Linux
 	} {
 		for class, want := range map[cluster.FaultClass]string{
 			cluster.EngineCrashed: tc.engine, cluster.EngineFrozen: tc.engine, cluster.OffGPU: tc.engine, cluster.NodeDead: tc.node, cluster.GPULost: "",

@@ -29,7 +29,7 @@ type line struct {
 	trip, jitter time.Duration
 	writeLag     time.Duration // the longest time before a transfer's bytes are in the buffer; a ping may overtake them
 	path         cluster.Path
-	old          bool      // the other nodes do not reply to pings
+	silent       bool      // the other nodes do not reply to pings
 	emptyAt      time.Time // the buffer
 	bytes        int
 }
@@ -74,7 +74,7 @@ func (l *line) Path(cluster.NodeID) (p cluster.Path, _ cluster.NodeID) {
 func (l *line) Dial(context.Context, cluster.NodeID, string) (net.Conn, error) {
 	near, far := net.Pipe()
 	s := &stream{Conn: near, line: l, replies: make(chan time.Time, 2*maxPendingPings)}
-	l.with(func() { s.refused = l.old })
+	l.with(func() { s.refused = l.silent })
 	go func() {
 		for {
 			select {
@@ -167,7 +167,7 @@ func TestTransfersFillALinkButNotItsBuffer(t *testing.T) {
 		"it gets wider":                {500e3, 30 * ms, 70 * ms, 1, func(l *line) { l.rate = 12e6 }},
 		"somebody else adds a queue":   {1.25e6, 30 * ms, 300 * ms, 1, func(l *line) { l.trip, l.writeLag = 300*ms, time.Microsecond }},
 		"it stands still for a moment": {1.25e6, 30 * ms, 70 * ms, 1, func(l *line) { l.emptyAt = time.Now().Add(8 * time.Second) }},
-		"an older version":             {1.25e6, 30 * ms, time.Minute, 1, func(l *line) { l.old = true }},
+		"no reply to pings":            {1.25e6, 30 * ms, time.Minute, 1, func(l *line) { l.silent = true }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -30,7 +30,7 @@ func TestALoanFillsTheGPUsAndThenTheCPU(t *testing.T) {
 	)
 	for _, tc := range []struct {
 		name, list   string
-		layers, gpus int // without GPUs, the borrower is of 466aa22
+		layers, gpus int // without GPUs, the request has no layers
 		want         string
 	}{
 		{"one card is enough", small + large, 20, 3, "CUDA1:20"},
@@ -41,8 +41,8 @@ func TestALoanFillsTheGPUsAndThenTheCPU(t *testing.T) {
 		{"built-in graphics beside a card", again + builtIn, 30, 3, "Vulkan0:22 CPU:8"},
 		{"a Mac", mac, 10, 3, "MTL0:9 CPU:1"},
 		{"no card", "", 10, 3, "CPU:10"},
-		{"an older lead, and one card is enough", small + large, 20, 0, "CUDA1:0"},
-		{"an older lead, and one card is too small", small + large, 30, 0, "CPU:0"},
+		{"no layers, and one card is enough", small + large, 20, 0, "CUDA1:0"},
+		{"no layers, and one card is too small", small + large, 30, 0, "CPU:0"},
 	} {
 		r := request{Bytes: layersOf(tc.layers, 0).Bytes, GPUs: tc.gpus}
 		if tc.gpus > 0 {
