@@ -65,7 +65,7 @@ func (m *Models) tooOldHere(name manifest.Name, requires string) error {
 }
 
 // checkOllamaVersion returns an error if this node's Ollama is too old for a job's model. The leader may have chosen the node anyway,
-// because OllamaMax 0.5.0 neither reports nor checks the requirement. A repair of an existing replica is never refused.
+// because a holder that cannot read its files does not report the requirement. A repair of an existing replica is never refused.
 func (m *Models) checkOllamaVersion(ctx context.Context, j *job, name manifest.Name) error {
 	self := m.deps.View().Node(m.deps.Self)
 	held, _ := m.localModel(j.name)

@@ -133,7 +133,6 @@ func (m *Models) LoadOn(ctx context.Context, id cluster.NodeID, name string) err
 	case id == m.deps.Self:
 		return m.deps.Loader.Load(ctx, name, keepAliveForEver)
 	case loaded:
-		// A node of an older version would load the model again.
 		return nil
 	}
 

@@ -3,10 +3,11 @@ package models
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
 // CanPullInstead reports whether all nodes with a model are off, and a pull would put the same version on this one. Any other version
@@ -25,9 +26,11 @@ func (m *Models) CanPullInstead(ctx context.Context, name string) bool {
 		return false
 	}
 
-	// The request does not say whether the registry has TLS. Only a digest is compared, so the response need not be trusted.
+	// The request does not say whether a user's own registry has TLS. Only a digest is compared, so the response need not be trusted.
 	isLatest, err := m.isLatest(ctx, Request{Name: name, Here: true}, held.Digest)
-	if errors.Is(err, http.ErrSchemeMismatch) {
+	parsed, _ := manifest.ParseName(name)
+	gotNoResponse := err != nil && !errors.As(err, new(*upstream.StatusError))
+	if gotNoResponse && parsed.Host != manifest.DefaultHost {
 		isLatest, _ = m.isLatest(ctx, Request{Name: name, Here: true, Insecure: true}, held.Digest)
 	}
 	return isLatest
