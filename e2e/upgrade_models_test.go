@@ -60,6 +60,7 @@ func TestAClusterOfRelease050ComesThroughOnceEveryNodeIsUpgraded(t *testing.T) {
 	})
 	c.wantAdviceToUpgrade(first, "doctor")
 	c.wantAdviceToUpgrade(first, "faults")
+	c.wantAdviceToUpgrade(first, "status")
 	for _, m := range c.nodes {
 		c.wantResponse(m, "direct-"+m.name, "while old and new nodes serve separately")
 	}

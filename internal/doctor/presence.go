@@ -57,6 +57,9 @@ func mayBeAway(s api.Status) bool {
 
 // QuorumAdvice returns sentences on how a cluster without a quorum gets it back.
 func QuorumAdvice(s api.Status) (advice []string) {
+	if slices.ContainsFunc(s.Nodes, (*cluster.Node).RunsOldRelease) {
+		return []string{"Upgrade every node to this node's version, as described in docs/upgrade.md."}
+	}
 	if mayBeAway(s) {
 		return []string{awayAdvice + "."}
 	}
