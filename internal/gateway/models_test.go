@@ -31,6 +31,8 @@ type keeper struct {
 
 func (k *keeper) Valid(name string) bool { return !strings.Contains(name, " ") }
 
+func (k *keeper) CanPullInstead(context.Context, string) bool { return false }
+
 func (k *keeper) PostponeDeletions(context.Context) (release func()) { return func() {} }
 
 func (k *keeper) Pull(ctx context.Context, req PullRequest, progress func([]byte) error) error {
@@ -47,8 +49,8 @@ func (k *keeper) Pull(ctx context.Context, req PullRequest, progress func([]byte
 	return k.err
 }
 
-func (k *keeper) MadeHere(ctx context.Context, _, made cluster.Model, _ cluster.Sender, isAsked bool) error {
-	if !isAsked {
+func (k *keeper) MadeHere(ctx context.Context, _, made cluster.Model, speaksFor cluster.NodeID) error {
+	if speaksFor != "a" {
 		k.said = append(k.said, fmt.Sprintf("made %s for a peer: %s", made.Name, made.Digest))
 		return nil
 	}

@@ -138,11 +138,11 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 		}
 		d.stop()
 		g.setCut(true)
-		if _, err := c.Delete(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) {
+		if _, err := c.DeleteForMachine(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) {
 			t.Errorf("on a node that lacks the model: %v", err)
 		}
 		b.holdsStill("m", m)
-		if _, err := b.Delete(t.Context(), "m"); err != nil {
+		if _, err := b.DeleteForMachine(t.Context(), "m"); err != nil {
 			t.Fatal(err)
 		}
 		if _, left := b.localModel("m:latest"); left {
@@ -177,7 +177,7 @@ func TestASupersededOriginalDoesNotStopADeferredDeletion(t *testing.T) {
 		must(t, n[1].created("m", true))
 
 		g.setCut(true)
-		_, err := n[1].Delete(t.Context(), "m")
+		_, err := n[1].DeleteForMachine(t.Context(), "m")
 		must(t, err)
 		g.setCut(false)
 		until(t, "nothing is left to agree on", func() bool { return len(n[1].allDeferred()) == 0 })

@@ -396,7 +396,10 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 		for i, of := range node.Models {
 			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // ReplicaOf would ask for what is agreed
 			if there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt) {
-				node.Models[i] = p.Mark(of)
+				desired := g.state.Models[cluster.CanonicalModel(of.Name)]
+				outlives := desired.Deleted != nil && (p.Used || desired.Version <= p.Version)
+				node.Models[i].Placed = desired.Source != id && !outlives
+				node.Models[i].Used = node.Models[i].Placed && p.Used
 			}
 		}
 		told := n.Published()

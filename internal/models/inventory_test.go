@@ -80,7 +80,7 @@ func TestACreatedModelDoesNotReturnWhereAUserHasDeletedItsName(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if _, err := b.Delete(t.Context(), "m"); err != nil {
+		if _, err := b.DeleteForMachine(t.Context(), "m"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)

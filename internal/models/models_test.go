@@ -82,7 +82,7 @@ func TestModelOfOneNodeReachesTheOthersThoughItsHolderDies(t *testing.T) {
 			}
 		})
 		dying := nodes[3]
-		if err := nodes[0].MadeOn(t.Context(), "d", cluster.Model{Name: "mine", Digest: m.Model, Size: m.Size()}); err != nil {
+		if err := dying.created("mine", true); err != nil {
 			t.Fatal(err)
 		}
 		three := cluster.Replicas(3)
@@ -327,7 +327,7 @@ func TestWhatIsPulledAgainIsNotTheJobThatIsBeingDeleted(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- n.pull("m", 1) }()
 		until(t, "a transfer", func() bool { all := n.Transfers(); return len(all) == 1 && all[0].Have > 0 })
-		if _, err := n.Delete(t.Context(), "M:latest"); err != nil {
+		if _, err := n.DeleteForMachine(t.Context(), "M:latest"); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-done; err == nil || !strings.Contains(err.Error(), errDeleted.Error()) {

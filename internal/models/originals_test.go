@@ -18,9 +18,7 @@ func withRecordOf070(t *testing.T) (*member, manifest.Manifest) {
 	g.want("m", m)
 	n.place("m", m)
 
-	record, _ := n.owners.Get("m:latest")
-	record.Asked = true
-	if err := n.owners.Set("m:latest", &record); err != nil {
+	if err := n.owners.Set("m:latest", nil); err != nil {
 		t.Fatal(err)
 	}
 	return n, m
@@ -86,7 +84,7 @@ func TestADeletionSucceedsAlthoughItCannotBeRecorded(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if _, err := n.Delete(t.Context(), "m"); err != nil || n.kindOf("m") != "" {
+		if _, err := n.DeleteForMachine(t.Context(), "m"); err != nil || n.kindOf("m") != "" {
 			t.Errorf("got %v and a replica of the kind %q, want neither", err, n.kindOf("m"))
 		}
 	})

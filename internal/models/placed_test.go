@@ -77,22 +77,24 @@ func (n *member) pullHere(name string) error {
 	return n.Pull(n.g.t.Context(), Request{Name: name, Here: true}, func([]byte) error { return nil })
 }
 
-// created is what a node does when its engine has created a model for a client of node a. That is its own client if isAsked.
+// created is what a node does when its engine has created a model: for its own client if isAsked, or else for one of node a.
 func (n *member) created(name string, isAsked bool) error {
 	n.refresh(n.g.t.Context())
 	made, _ := n.localModel(cluster.CanonicalModel(name))
-	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, cluster.Sender{Creator: cluster.Creator{Node: "a"}}, isAsked)
+	speaksFor := cluster.NodeID("a")
+	if isAsked {
+		speaksFor = n.id
+	}
+	return n.MadeHere(n.g.t.Context(), cluster.Model{}, made, speaksFor)
 }
 
-// kindOf says what a node's replica is: "own", "asked", "spare", or "" if it has none.
+// kindOf says what a node's replica is: "own", "spare", or "" if it has none.
 func (n *member) kindOf(name string) string {
 	held, there := n.localModel(cluster.CanonicalModel(name))
 	n.MarkOwnership(&held)
 	switch {
 	case !there:
 		return ""
-	case held.Asked:
-		return "asked"
 	case held.Placed:
 		return "spare"
 	}
@@ -304,7 +306,7 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		g.mu.Lock()
 		d.dead = true
 		g.mu.Unlock()
-		kept, err := a.Delete(t.Context(), "M:latest")
+		kept, err := a.DeleteForMachine(t.Context(), "M:latest")
 		if err != nil || !slices.Equal(kept, []string{"c"}) {
 			t.Errorf("copies stay on %v: %v", kept, err)
 		}
@@ -321,11 +323,11 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		until(t, "the one that was away has deleted it", func() bool { _, left := d.localModel("m:latest"); return !left })
 
 		// What only others have stays, and whoever asks is told so.
-		if _, err := a.Delete(t.Context(), "m"); err == nil || err.Error() != "model 'm' stays on c, where it is an original: run `ollama rm m` there, or `ollamamax rm m --everywhere`" {
+		if _, err := a.DeleteForMachine(t.Context(), "m"); err == nil || err.Error() != "model 'm' stays on c, where it is an original: run `ollama rm m` there, or `ollamamax rm m --everywhere`" {
 			t.Error(err)
 		}
 		c.holdsStill("m", own)
-		if kept, err := c.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
+		if kept, err := c.DeleteForMachine(t.Context(), "m"); err != nil || len(kept) > 0 {
 			t.Errorf("%v %v", kept, err)
 		}
 		if _, left := c.localModel("m:latest"); left {
@@ -357,14 +359,14 @@ func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 		if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model}, nil); err == nil {
 			t.Error("it was replaced")
 		}
-		if kept, err := a.Delete(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) { // which means another one
+		if kept, err := a.DeleteForMachine(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"b"}) { // which means another one
 			t.Errorf("kept on %v: %v", kept, err)
 		}
 		if err := b.Remove(t.Context(), "m", ""); err == nil {
 			t.Error("it was removed because another model of that name was deleted")
 		}
 		b.holdsStill("m", made)
-		if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 {
+		if kept, err := b.DeleteForMachine(t.Context(), "m"); err != nil || len(kept) > 0 {
 			t.Errorf("kept on %v: %v", kept, err)
 		}
 		if _, left := b.localModel("m:latest"); left {
@@ -389,7 +391,7 @@ func TestADeletionOfAnotherVersionSparesOnlyTheLastReplicasOfACreatedModel(t *te
 				a.place("m", m)
 				b.file("m", some(3000, 3), some(300, 4))
 				b.refresh(t.Context())
-				if kept, err := b.Delete(t.Context(), "m"); err != nil || slices.Equal(kept, []string{"a"}) != created {
+				if kept, err := b.DeleteForMachine(t.Context(), "m"); err != nil || slices.Equal(kept, []string{"a"}) != created {
 					t.Errorf("kept on %v: %v", kept, err)
 				}
 				if _, left := b.localModel("m:latest"); left {
@@ -397,7 +399,7 @@ func TestADeletionOfAnotherVersionSparesOnlyTheLastReplicasOfACreatedModel(t *te
 				}
 				if created {
 					a.holdsStill("m", m)
-					if kept, err := b.Delete(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
+					if kept, err := b.DeleteForMachine(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
 						t.Errorf("kept on %v: %v", kept, err)
 					}
 				}

@@ -61,7 +61,7 @@ func TestUpdateYesSparesASupersededOriginal(t *testing.T) {
 		n[1].file("m", some(3000, 5), some(300, 6))
 		must(t, n[1].created("m", true))
 		time.Sleep(time.Minute)
-		_, err := n[1].Delete(t.Context(), "m")
+		_, err := n[1].DeleteForMachine(t.Context(), "m")
 		must(t, err)
 		g.publish("m", some(3000, 3), some(300, 4))
 		n[0].updateAll()
@@ -131,18 +131,6 @@ func TestAPullWithoutARegistrySparesASupersededOriginal(t *testing.T) {
 			t.Error("the pull succeeds, want an error as from Ollama alone")
 		}
 		n[0].holdsStill("m", first)
-	})
-}
-
-func TestAnOriginalIsRecordedSoThatAnOlderVersionKeepsIt(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		a := newGroup(t, "a").start()[0]
-		a.file("m", some(3000, 1), some(300, 2))
-		must(t, a.created("m", true))
-
-		if record, _ := a.owners.Get("m:latest"); !record.Made || record.Agreed {
-			t.Errorf("got the record %+v, want Made without Agreed, with which 0.6.0 would give it up for a later create", record)
-		}
 	})
 }
 

@@ -205,7 +205,7 @@ func TestRmSucceedsThoughAPeersOllamaIsDown(t *testing.T) {
 		n[1].hasSoon("m", m)
 		n[1].engine.CloseClientConnections()
 		n[1].engine.Close()
-		if _, err := n[0].Delete(t.Context(), "m"); err != nil {
+		if _, err := n[0].DeleteForMachine(t.Context(), "m"); err != nil {
 			t.Error(err)
 		}
 	})

@@ -17,7 +17,7 @@ func TestAPullOfADeletedModelDoesNotWaitForARegistryThatIsDown(t *testing.T) {
 		g.publish("m", some(3000, 1), some(300, 2))
 		must(t, a.pullHere("m"))
 		g.setCut(true)
-		_, err := a.Delete(t.Context(), "m")
+		_, err := a.DeleteForMachine(t.Context(), "m")
 		must(t, err)
 		g.registry.Set(registrytest.Faults{Status: http.StatusServiceUnavailable})
 

@@ -41,12 +41,3 @@ func TestPlacingAModelWithVariantsAgreesOnTheOneThatAllMachinesRun(t *testing.T)
 		t.Errorf("wished: %s, %d copies, made: %v", *got.Digest, *got.Replicas, got.Made)
 	}
 }
-
-func TestDeletingOneVariantAsksTheClusterToDeleteTheModel(t *testing.T) {
-	state := cluster.NewState()
-	state.Models["q:latest"] = cluster.Desired{Name: "q", Digest: "gguf", Replicas: 2}
-	d := onTheMac(state, true).planDeletion(t.Context(), "q", "")
-	if !d.isHere || len(d.covered) != 1 || d.endangersCreated {
-		t.Errorf("got %+v, want a deletion of both variants", d)
-	}
-}

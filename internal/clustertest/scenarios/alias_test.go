@@ -152,10 +152,8 @@ func TestAPullOfAnAliasIsAPullOfItsModel(t *testing.T) {
 				case r.Node.Condition == cluster.Dead:
 				case r.Model.Digest != digest:
 					t.Errorf("after a pull of %s, %s has %.12s, want %.12s", name, r.Node.Name, r.Model.Digest, digest)
-				case !r.Model.Origin().Allows(cluster.ReplaceByUpdate):
+				case !r.Model.Placed:
 					kinds = append(kinds, r.Node.Name+": own")
-				case r.Model.Asked:
-					kinds = append(kinds, r.Node.Name+": asked")
 				default:
 					kinds = append(kinds, r.Node.Name+": replicated")
 				}

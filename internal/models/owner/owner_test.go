@@ -2,79 +2,96 @@ package owner
 
 import (
 	"log/slog"
+	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
 
-var origins = map[string]cluster.Origin{
-	"replicated:1": cluster.Replicated,
-	"pulled:1":     cluster.PulledHere,
-	"updated:1":    cluster.UpdatedOwn,
-	"created:1":    cluster.CreatedHere,
-	"forwarded:1":  cluster.CreatedForPeer,
-}
+var model = cluster.Model{Name: "m:1", Digest: "d", ModifiedAt: time.Unix(1, 0)}
 
-func model(name string) cluster.Model {
-	return cluster.Model{Name: name, Digest: "d", ModifiedAt: time.Unix(1, 0)}
-}
-
-func open(t *testing.T, dir string) *Owners {
+// open returns the Owners of the node "here".
+func open(t *testing.T, dir string, state *cluster.State) *Owners {
 	t.Helper()
-	empty := func() string { return "" }
-	o, err := Open(Deps{Log: slog.New(slog.DiscardHandler), Dir: dir, ClusterID: empty, Folder: empty}, func(Replica) bool { return true })
+	deps := Deps{
+		Log:    slog.New(slog.DiscardHandler),
+		Dir:    dir,
+		Self:   "here",
+		State:  func() *cluster.State { return state },
+		Folder: func() string { return "" },
+	}
+	o, err := Open(deps, func(Replica) bool { return true })
 	if err != nil {
 		t.Fatal(err)
 	}
 	return o
 }
 
-// expectOriginalsHidden checks that this release knows all origins, and that an earlier one finds no entry of an original.
-func expectOriginalsHidden(t *testing.T, dir string) {
-	t.Helper()
-	o := open(t, dir)
-	for name, want := range origins {
-		if got := o.OriginOf(model(name)); got != want {
-			t.Errorf("after a restart, %s has the origin %d, want %d", name, got, want)
-		}
-	}
-
-	var entries []Replica
-	err := atomicfile.ReadJSON(filepath.Join(dir, "placed.json"), &entries)
-	var got []string
-	for _, entry := range entries {
-		got = append(got, entry.Model)
-	}
-	if want := []string{"pulled:1", "replicated:1"}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("an earlier release finds %q (%v), want %q", got, err, want)
+func TestOnlyAnIntactEntryOfACopyMakesAManagedReplica(t *testing.T) {
+	const entry = `{"model":"m:1","digest":"d","modified":"1970-01-01T00:00:01Z"`
+	for name, tc := range map[string]struct {
+		stored    string
+		isManaged bool
+	}{
+		"a copy":                          {"[" + entry + "}]", true},
+		"a pulled model of 0.10.0":        {"[" + entry + `,"asked":true,"pulled":true}]`, false},
+		"a created model of 0.10.0":       {"[" + entry + `,"made":true}]`, false},
+		"a copy from another cluster":     {"[" + entry + `,"cluster":"other"}]`, false},
+		"an entry without a time":         {`[{"model":"m:1","digest":"d"}]`, false},
+		"an empty file":                   {"", false},
+		"a file that is cut off":          {"[" + entry + "},", false},
+		"a file with a mark of bad type":  {"[" + entry + `,"asked":"yes"}]`, false},
+		"a file with nothing in its list": {"[null]", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			if err := os.WriteFile(filepath.Join(dir, replicasFile), []byte(tc.stored), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if got := open(t, dir, cluster.NewState()).IsManaged(model); got != tc.isManaged {
+				t.Errorf("got managed: %t, want %t", got, tc.isManaged)
+			}
+		})
 	}
 }
 
-func TestAnEarlierReleaseFindsNoEntryOfAnOriginal(t *testing.T) {
+func TestAUseOutlivesARestartAndANewVersion(t *testing.T) {
 	dir := t.TempDir()
-	o := open(t, dir)
-	for name, origin := range origins {
-		if err := o.Record(model(name), origin, 1); err != nil {
-			t.Fatal(err)
-		}
+	o := open(t, dir, cluster.NewState())
+	if err := o.Record(model, 1); err != nil {
+		t.Fatal(err)
 	}
-	expectOriginalsHidden(t, dir)
+	o.NoteUse("m:1")
+	if hasChanged, err := o.Update(); err != nil || !hasChanged {
+		t.Fatalf("got a change: %t (%v), want one", hasChanged, err)
+	}
+
+	o = open(t, dir, cluster.NewState())
+	newer := cluster.Model{Name: "m:1", Digest: "newer", ModifiedAt: time.Unix(2, 0)}
+	if err := o.Record(newer, 2); err != nil {
+		t.Fatal(err)
+	}
+	if entry, isManaged := o.ReplicaOf(newer); !isManaged || !entry.Used {
+		t.Errorf("got %+v (managed: %t), want a managed replica that is used", entry, isManaged)
+	}
 }
 
-func TestTheOriginalsOfAnEarlierReleaseMoveToTheirOwnFile(t *testing.T) {
-	dir := t.TempDir()
-	var entries []Replica
-	for name, origin := range origins {
-		entries = append(entries, Replica{Model: name, Digest: "d", Modified: time.Unix(1, 0)}.WithOrigin(origin))
-	}
-	if err := atomicfile.WriteJSON(filepath.Join(dir, "placed.json"), entries); err != nil {
+func TestAReplicaOfTheSourceStaysAnOriginalWhenTheSourceChangesAgain(t *testing.T) {
+	state := cluster.NewState()
+	o := open(t, t.TempDir(), state)
+	if err := o.Record(model, 1); err != nil {
 		t.Fatal(err)
 	}
 
-	open(t, dir)
-	expectOriginalsHidden(t, dir)
+	for _, source := range []cluster.NodeID{"here", "other"} {
+		state.Models["m:1"] = cluster.Desired{Name: "m:1", Digest: "d", Source: source}
+		if o.IsManaged(model) {
+			t.Errorf("with the source %q, got a managed replica, want an original", source)
+		}
+		if _, err := o.Update(); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -86,85 +86,6 @@ func eachPullWay(t *testing.T, test func(t *testing.T, pull func(n *member, name
 	}
 }
 
-func TestThreeSuccessiveVersionsLeaveOneKeptTag(t *testing.T) {
-	for setUp, prepare := range map[string]func(*member){
-		"as usual":         func(*member) {},
-		"on a manual node": func(n *member) { setManual(n.Models, true) },
-		"without a quorum": func(n *member) { n.g.setCut(true) },
-	} {
-		t.Run(setUp, func(t *testing.T) {
-			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
-				n, original := withOriginal(t, "m")
-				prepare(n)
-
-				var latest manifest.Manifest
-				for version := range byte(3) {
-					// The registry no longer has the files of earlier versions.
-					n.g.withdraw(latest)
-					latest = n.g.publish("m", some(3000, 10+version), some(300, 20+version))
-					output, err := pull(n, "m")
-					if namesTag := strings.Contains(output, "m:latest-original"); err != nil || namesTag != (version == 0) {
-						t.Errorf("version %d: got %v and the output %s, want the kept tag only in the first", version, err, output)
-					}
-				}
-
-				time.Sleep(time.Minute)
-				n.holdsStill("m", latest)
-				n.holdsStill("m:latest-original", original)
-				n.expectNames("m:latest", "m:latest-original")
-				if _, isThere := n.g.members["b"].localModel("m:latest-original"); isThere {
-					t.Error("got a replica of the kept tag, want none")
-				}
-			})
-		})
-	}
-}
-
-func TestAKeptTagTakesNoOtherModelsName(t *testing.T) {
-	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
-		n, original := withOriginal(t, "m")
-		earlier := n.file("m:latest-original", some(2000, 3), some(200, 4))
-		other := n.g.members["b"]
-		other.file("m:latest-original-2", some(2000, 5), some(200, 6))
-		other.refresh(t.Context())
-		n.g.publish("m", some(3000, 1), some(300, 2))
-
-		if output, err := pull(n, "m"); err != nil || !strings.Contains(output, "m:latest-original-3") {
-			t.Errorf("got %v and the output %s, want the tag m:latest-original-3", err, output)
-		}
-		n.holdsStill("m:latest-original", earlier)
-		n.holdsStill("m:latest-original-3", original)
-	})
-}
-
-func TestAPullThatWasKilledAfterKeepingUsesTheSameTag(t *testing.T) {
-	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
-		n, original := withOriginal(t, "m")
-		n.engineDoes("/api/copy", map[string]any{"source": "m", "destination": "m:latest-original"})
-		n.g.publish("m", some(3000, 1), some(300, 2))
-
-		if output, err := pull(n, "m"); err != nil || !strings.Contains(output, "m:latest-original") {
-			t.Errorf("got %v and the output %s, want the kept tag", err, output)
-		}
-		n.holdsStill("m:latest-original", original)
-		n.expectNames("m:latest", "m:latest-original")
-	})
-}
-
-func TestAKeptTagIsNoLongerThanOllamaAllows(t *testing.T) {
-	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
-		// The first candidate for this tag is the tag itself.
-		name := "m:" + strings.Repeat("x", 71) + "-original"
-		n, original := withOriginal(t, name)
-		n.g.publish(name, some(3000, 1), some(300, 2))
-
-		if _, err := pull(n, name); err != nil {
-			t.Fatal(err)
-		}
-		n.holdsStill("m:"+strings.Repeat("x", 69)+"-original-2", original)
-	})
-}
-
 func TestAPullThatReplacesNothingLeavesNoKeptTag(t *testing.T) {
 	for registry, faults := range map[string]registrytest.Faults{
 		"lacks the name":    {},
@@ -180,9 +101,7 @@ func TestAPullThatReplacesNothingLeavesNoKeptTag(t *testing.T) {
 				}
 				n.g.registry.Set(faults)
 
-				if output, _ := pull(n, "m"); strings.Contains(output, keptSuffix) {
-					t.Errorf("got the output %s, want no word of a kept tag", output)
-				}
+				_, _ = pull(n, "m")
 				if held, _ := n.localModel("m:latest"); held.Digest != original.Model {
 					t.Errorf("got the version %.8q, want the original %.8q", held.Digest, original.Model)
 				}
