@@ -3,7 +3,6 @@ package internal_test
 
 import (
 	"go/parser"
-	"go/token"
 	"os"
 	"path/filepath"
 	"slices"
@@ -240,39 +239,5 @@ func TestNoContextBackgroundAndNoSleepInProductCode(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// An origin is sent and stored as booleans, because earlier releases read those.
-func TestOnlyTheCodecsNameTheMarksOfAnOrigin(t *testing.T) {
-	marks := []struct {
-		declaredIn string
-		names      []string
-		usedIn     []string
-	}{
-		{"cluster/replica.go", []string{"Placed", "Asked", "Made", "Original"}, []string{"cluster/origin.go", "control/restricted.go"}},
-		{"models/owner/record.go", []string{"Asked", "Pulled", "Made", "Agreed"}, []string{"models/owner/record.go", "models/deferred_records.go"}},
-		{"models/deferred_records.go", []string{"Adopts", "AdoptsOriginal", "IsAsked", "IsPulled"}, []string{"models/deferred_records.go"}},
-	}
-
-	product := findEncodedStructs(t)
-	fileOf := func(at token.Pos) string {
-		path := filepath.ToSlash(product.files.Position(at).Filename)
-		return path[strings.LastIndex(path, "/internal/")+len("/internal/"):]
-	}
-	for _, mark := range marks {
-		uses := 0
-		for name, object := range product.info.Uses {
-			if !slices.Contains(mark.names, name.Name) || object.Parent() != nil || fileOf(object.Pos()) != mark.declaredIn {
-				continue
-			}
-			uses++
-			if !slices.Contains(mark.usedIn, fileOf(name.Pos())) {
-				t.Errorf("%s names %s: use cluster.Origin instead", product.files.Position(name.Pos()), name.Name)
-			}
-		}
-		if uses == 0 {
-			t.Errorf("found no use of the marks in %s, want those of their codec", mark.declaredIn)
-		}
 	}
 }

@@ -108,23 +108,34 @@ type origin string
 const (
 	replicated        origin = "a replica"
 	pulledHere        origin = "a pulled model"
-	updatedOwn        origin = "an updated original"
+	updatedOwn        origin = "a pulled model that the registry has lost"
 	imported          origin = "an imported model"
 	derived           origin = "a model derived with FROM"
 	olderVersion      origin = "an older version of the registry's"
 	createdHere       origin = "a model created there"
 	createdWithoutKey origin = "a model created there on port 11434"
 	createdForPeer    origin = "a model created through the nas"
+	pulledForAll      origin = "a model pulled for the cluster"
+	createdForAll     origin = "a model created for the cluster"
 )
 
 var allOrigins = []origin{
-	replicated, pulledHere, updatedOwn, imported, derived, olderVersion, createdHere, createdWithoutKey, createdForPeer,
+	replicated, pulledHere, updatedOwn, imported, derived, olderVersion, createdHere, createdWithoutKey, createdForPeer, pulledForAll,
+	createdForAll,
 }
 
 // isReplicated reports whether the mac gets a replica of such a model.
 func (o origin) isReplicated() bool { return o != imported && o != derived && o != olderVersion }
 
-// creators says who has created a model, for the origins that have a creator.
+// owner returns the machine whose commands the model on pc follows, or "" for the cluster.
+func (o origin) owner() string {
+	if owner, isManaged := map[origin]string{replicated: "mac", createdForPeer: "nas", pulledForAll: "", createdForAll: ""}[o]; isManaged {
+		return owner
+	}
+	return "pc"
+}
+
+// creators says how a model was created, for the origins of created models.
 var creators = map[origin]struct {
 	way         wayIn
 	entry, user string
@@ -132,6 +143,7 @@ var creators = map[origin]struct {
 	createdHere:       {onNodesPort, "pc", "alice"},
 	createdWithoutKey: {onOllamasPort, "pc", ""},
 	createdForPeer:    {onNodesPort, "nas", "alice"},
+	createdForAll:     {atClusterName, "pc", "alice"},
 }
 
 // give does what a user does to get a model of this origin on pc.
@@ -145,6 +157,9 @@ func (h *household) give(o origin, model string) {
 	case pulledHere:
 		h.publish(model)
 		result = h.send(onOllamasPort, "pc", "", pullIt, model)
+	case pulledForAll:
+		h.publish(model)
+		result = h.send(withCLI, "mac", "alice", pullIt, model)
 	case updatedOwn:
 		h.give(olderVersion, model)
 		h.cluster.Await("pc to list "+model, func() bool { return heldBy(h.cluster.Node("pc"), model) == "pc" })
@@ -195,8 +210,6 @@ var (
 	ollamasWays = []wayIn{onOllamasPort, onNodesPort, throughConnect, atClusterName, atNameOnPort}
 	allWays     = append([]wayIn{withCLI, withSavedKey, inWebUI}, ollamasWays...)
 )
-
-func (w wayIn) isOllamasPort() bool { return w == onOllamasPort || w == atNameOnPort }
 
 // modelCommand is a command as it is typed after `ollama` or `ollamamax`.
 type modelCommand string

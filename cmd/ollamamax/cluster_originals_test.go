@@ -28,7 +28,6 @@ type trial struct {
 	command modelCommand
 	way     wayIn
 	entry   string // the node at which the command enters
-	user    string // whose API key it has, unless it comes through port 11434
 
 	spelling spelling
 
@@ -39,50 +38,60 @@ type trial struct {
 }
 
 func (x *trial) String() string {
-	return fmt.Sprintf("%s on pc, %s through %s at %s as %s", x.origin, x.command, x.way, x.entry, x.user)
+	return fmt.Sprintf("%s on pc, %s through %s at %s", x.origin, x.command, x.way, x.entry)
 }
 
-func (x *trial) isOriginal() bool { return x.origin != replicated && x.origin != pulledHere }
-
-// choosesNoMachine reports whether connect or mDNS has chosen the entry node, so that the user has not.
-func (x *trial) choosesNoMachine() bool {
-	return slices.Contains([]wayIn{throughConnect, withSavedKey, atClusterName, atNameOnPort}, x.way)
+// speaksFor returns the machine for which the command speaks, or "" for the cluster.
+func (x *trial) speaksFor() string {
+	isOneOfOllamas := x.way == onOllamasPort || x.way == onNodesPort
+	mayDeleteItsOwn := x.way == withCLI && x.command == rmModel && x.origin.owner() != ""
+	if isOneOfOllamas || mayDeleteItsOwn {
+		return x.entry
+	}
+	return ""
 }
 
-func (x *trial) isAddressedToPC() bool { return x.entry == "pc" && !x.choosesNoMachine() }
+func (x *trial) isFromOwner() bool { return x.speaksFor() == x.origin.owner() }
 
-func (x *trial) isFromCreator() bool {
-	creator := creators[x.origin]
-	hasSameKey := x.user == creator.user && !x.way.isOllamasPort()
-	hasSameEntry := x.entry == creator.entry && !x.choosesNoMachine()
-	return hasSameKey || hasSameEntry
+// isOllamasOn reports whether the command is one of Ollama's, and is sent to a machine.
+func (x *trial) isOllamasOn(node string) bool { return x.speaksFor() == node && x.way != withCLI }
+
+// isInRegistry reports whether the registry still has the files of the version on pc.
+func (x *trial) isInRegistry() bool {
+	return slices.Contains([]origin{replicated, pulledHere, pulledForAll, olderVersion}, x.origin)
 }
 
 // isNobodysWork reports whether the version on pc came from the registry.
-func (x *trial) isNobodysWork() bool {
-	return !x.isOriginal() || x.origin == updatedOwn || x.origin == olderVersion
-}
+func (x *trial) isNobodysWork() bool { return x.isInRegistry() || x.origin == updatedOwn }
 
 // looksCreated reports whether the cluster can tell that a user has created the model.
 func (x *trial) looksCreated() bool {
-	_, hasCreator := creators[x.origin]
-	return hasCreator || x.origin == derived
+	_, isCreated := creators[x.origin]
+	return isCreated || x.origin == derived
 }
 
-// mayLoseIt is README's promise: these are the only commands after which no machine may have an original's manifest and files.
+// mayLoseIt is README's promise: these are the only commands after which no machine may have a model's manifest and files.
 func (x *trial) mayLoseIt() bool {
-	isRm := x.command == rmModel
-	isOneOfOllamas := slices.Contains(ollamasWays, x.way)
-	isConfirmed := x.command == rmConfirmed || x.command == updateConfirmed
-	replaces := slices.Contains([]modelCommand{pullIt, pullToPC, createIt, copyToIt, updateIt}, x.command)
-
-	switch {
-	case !x.isOriginal() || x.isFromCreator() || isConfirmed:
+	switch x.command {
+	case rmConfirmed, updateConfirmed:
 		return true
-	case x.isAddressedToPC() && (isRm || isOneOfOllamas):
-		return true
+	case rmModel, createIt, copyToIt:
+		return x.isFromOwner()
+	case pullIt, pullToPC:
+		return x.pullReplacesAll()
+	case updateIt:
+		return x.isNobodysWork()
 	}
-	return replaces && x.isNobodysWork()
+	return false
+}
+
+// pullReplacesAll reports whether a pull reaches the replicas of other machines than its entry node.
+func (x *trial) pullReplacesAll() bool {
+	if x.speaksFor() != "" {
+		return x.isFromOwner()
+	}
+	hasOperatorsKey := x.way != atNameOnPort
+	return x.origin == pulledForAll || (hasOperatorsKey && x.isInRegistry())
 }
 
 // fate is what becomes of the model on pc.
@@ -92,87 +101,38 @@ const (
 	stays      fate = "it stays"
 	goes       fate = "it is deleted"
 	isReplaced fate = "it is replaced"
-	isKeptToo  fate = "it is replaced, and kept under another tag"
 )
 
-// fates returns what may become of the model on pc. It keeps a cluster that refuses everything from passing the test.
-func (x *trial) fates() []fate {
+// fate returns what must become of the model on pc. It keeps a cluster that refuses everything from passing the test.
+func (x *trial) fate() fate {
 	switch x.command {
 	case rmModel:
-		return x.fatesOfRm()
-	case rmConfirmed:
-		return []fate{goes}
-	case pullIt:
-		return x.fatesOfPull()
+		// An ID is passed to the entry node's Ollama, and a deletion there leaves the replicas.
+		return staysUnless(x.isOllamasOn("pc") || (x.isFromOwner() && !x.spelling.isID()), goes)
+	case rmConfirmed, moveToMac:
+		return goes
+	case pullIt, pullToPC:
+		return staysUnless(x.isOllamasOn("pc") || x.pullReplacesAll(), isReplaced)
 	case createIt, copyToIt:
-		return x.fatesOfCreate()
+		return staysUnless(x.isOllamasOn("pc") || x.isFromOwner(), isReplaced)
 	case updateIt:
 		return staysUnless(x.isNobodysWork(), isReplaced)
 	case updateConfirmed:
 		// The web UI does not offer to replace a created model.
 		return staysUnless(x.way != inWebUI || !x.looksCreated(), isReplaced)
-	case pullToPC:
-		return staysUnless(!x.isOriginal() || x.origin == updatedOwn, isReplaced)
 	case placeOnMac:
-		return staysUnless(x.origin == replicated, goes)
+		return staysUnless(x.origin.owner() != "pc", goes)
 	case removeReplicaOnPC:
 		return staysUnless(x.isTwice, goes)
-	case moveToMac:
-		return []fate{goes}
 	}
-	return []fate{stays}
+	return stays
 }
 
-func staysUnless(condition bool, other fate) []fate {
+func staysUnless(condition bool, other fate) fate {
 	if condition {
-		return []fate{other}
+		return other
 	}
-	return []fate{stays}
-}
-
-func (x *trial) fatesOfRm() []fate {
-	switch {
-	case x.way == withSavedKey:
-		// The command asks for --everywhere.
-		return []fate{stays}
-	case x.spelling.isID() && !x.choosesNoMachine():
-		// Only the entry node's Ollama gets the command.
-		return staysUnless(x.entry == "pc", goes)
-	case x.isAddressedToPC() || x.isFromCreator():
-		return []fate{goes}
-	case x.way == atNameOnPort && x.entry == "pc":
-		return staysUnless(!x.isOriginal(), goes)
-	case x.way.isOllamasPort():
-		return staysUnless(x.origin == replicated, goes)
-	}
-	return staysUnless(!x.isOriginal(), goes)
-}
-
-func (x *trial) fatesOfPull() []fate {
-	isOneOfOllamas := slices.Contains(ollamasWays, x.way)
-	switch {
-	case x.entry != "pc":
-		return staysUnless(!x.isOriginal() || x.origin == updatedOwn, isReplaced)
-	case x.isNobodysWork() || (isOneOfOllamas && x.isAddressedToPC()):
-		return []fate{isReplaced}
-	case !isOneOfOllamas && x.looksCreated():
-		return []fate{stays}
-	case x.isFromCreator():
-		return []fate{isKeptToo, isReplaced}
-	}
-	return []fate{isKeptToo}
-}
-
-func (x *trial) fatesOfCreate() []fate {
-	switch {
-	case x.isAddressedToPC() || x.origin == replicated:
-		return []fate{isReplaced}
-	case x.origin == pulledHere:
-		return staysUnless(!x.way.isOllamasPort() || x.entry == "pc", isReplaced)
-	}
-
-	// A model that was created on its entry node is replaced only there.
-	return staysUnless(x.isFromCreator() && (x.entry == "pc" || x.origin == createdForPeer), isReplaced)
+	return stays
 }
 
 func TestAnOriginalSurvivesEveryCommandThroughEveryWayIn(t *testing.T) {
@@ -195,12 +155,11 @@ func TestAnOriginalSurvivesEveryCommandThroughEveryWayIn(t *testing.T) {
 	}
 }
 
-// trialsOf returns a trial for each origin, entry node and user that can make a difference. Each has a model of its own.
+// trialsOf returns a trial for each origin and entry node that can make a difference. Each has a model of its own.
 func trialsOf(way wayIn, command modelCommand, spelled spelling) (trials []*trial) {
 	for _, origin := range allOrigins {
-		creator := creators[origin]
 		entries := []string{"mac", "pc"}
-		if creator.entry == "nas" {
+		if origin.owner() == "nas" {
 			entries = append(entries, "nas")
 		}
 		// A node can be removed only once, so one trial for each origin is all that one cluster can have.
@@ -208,20 +167,9 @@ func trialsOf(way wayIn, command modelCommand, spelled spelling) (trials []*tria
 			entries = []string{only}
 		}
 
-		// The creator has rights of its own only in these commands.
-		users := []string{"bob"}
-		knowsCreators := slices.Contains([]modelCommand{rmModel, pullIt, createIt, copyToIt}, command)
-		if creator.user != "" && !way.isOllamasPort() && knowsCreators {
-			users = append(users, creator.user)
-		}
-
 		for _, entry := range entries {
-			for _, user := range users {
-				trials = append(trials, &trial{
-					origin: origin, command: command, way: way, entry: entry, user: user,
-					spelling: spelled, model: fmt.Sprintf("m%d:latest", len(trials)),
-				})
-			}
+			model := fmt.Sprintf("m%d:latest", len(trials))
+			trials = append(trials, &trial{origin: origin, command: command, way: way, entry: entry, spelling: spelled, model: model})
 		}
 	}
 	return trials
@@ -245,76 +193,74 @@ func runTrials(h *household, trials []*trial) {
 	}
 
 	for _, x := range trials {
-		x.result = h.send(x.way, x.entry, x.user, x.command, x.spelling.of(x.model, x.version))
+		x.result = h.send(x.way, x.entry, "bob", x.command, x.spelling.of(x.model, x.version))
 	}
 	time.Sleep(settling)
 
 	after := h.stores()
 	for _, x := range trials {
-		if fault := cmp.Or(x.brokenPromise(after), x.faultOnPC(after), x.faultOnMac(after), x.faultInOutput(after)); fault != "" {
+		if fault := cmp.Or(x.brokenPromise(after), x.faultOnPC(after), x.faultOnMac(after), x.faultInOutput()); fault != "" {
 			h.Errorf("%v: %s. The command said: %s", x, fault, x.result)
 		}
 	}
 }
 
-func (x *trial) keptTag() string { return x.model + "-original" }
-
 func (x *trial) brokenPromise(after stores) string {
 	if x.mayLoseIt() || after.have(x.version) {
 		return ""
 	}
-	return "the original is lost, want its manifest and files on some machine"
+	return "the model is lost, want its manifest and files on some machine"
 }
 
 func (x *trial) faultOnPC(after stores) string {
-	now := after["pc"][x.model]
-	kept := after["pc"][x.keptTag()]
-
-	var got fate
-	switch {
-	case kept == x.version && now != x.version && now != "":
-		got = isKeptToo
-	case kept != "":
-		got = fate(fmt.Sprintf("the tag has %.8q and the kept tag %.8q, where it had %.8q", now, kept, x.version))
-	case now == x.version:
+	got := isReplaced
+	switch after["pc"][x.model] {
+	case x.version:
 		got = stays
-	case now == "":
+	case "":
 		got = goes
-	default:
-		got = isReplaced
 	}
 
-	if slices.Contains(x.fates(), got) {
+	if got == x.fate() {
 		return ""
 	}
-	return fmt.Sprintf("got %q, want one of %q", got, x.fates())
+	return fmt.Sprintf("got %q, want %q", got, x.fate())
 }
 
-// faultOnMac checks that a command has its effect on the other machine, even if pc keeps its model.
+// faultOnMac checks that a command has its effect on the other machine, even if pc keeps its model, and that it has no other.
 func (x *trial) faultOnMac(after stores) string {
 	now := after["mac"][x.model]
-	isOneOfOllamas := slices.Contains(ollamasWays, x.way)
-	wantsNewVersion := isOneOfOllamas && x.entry == "mac" && x.command != rmModel
-	wantsSameVersion := x.command == placeOnMac || x.command == moveToMac
+	isRm := x.command == rmModel
+	mayLoseItsOwn := x.mayLoseIt() || x.isOllamasOn("mac")
+	wantsNewVersion := x.isOllamasOn("mac") && !isRm
+	wantsSameVersion := x.command == placeOnMac || x.command == moveToMac || (x.isTwice && !mayLoseItsOwn)
+	follows := x.isTwice && x.mayLoseIt() && x.fate() != stays && !x.spelling.isID()
 
 	switch {
-	case after["mac"][x.keptTag()] != "":
-		return "got the kept tag on the mac, want it only on pc"
 	case wantsNewVersion && (now == "" || now == x.version):
 		return fmt.Sprintf("got %.8q on the mac, want a new version", now)
 	case wantsSameVersion && now != x.version:
 		return fmt.Sprintf("got %.8q on the mac, want pc's %.8q", now, x.version)
+	case follows && now == x.version:
+		return "got the old version on the mac, want it replaced or deleted as on pc"
 	}
 	return ""
 }
 
-func (x *trial) faultInOutput(after stores) string {
-	isRefusal := x.result.hasFailed && x.choosesNoMachine() && slices.Contains(ollamasWays, x.way) && x.command != pullIt
-	switch {
-	case after["pc"][x.keptTag()] != "" && !strings.Contains(x.result.output, x.keptTag()):
-		return "got no word of the kept tag, want " + x.keptTag() + " in the output"
-	case isRefusal && !strings.Contains(x.result.output, "pc"):
-		return "got a refusal without a machine's name, want pc in it"
+// faultInOutput checks that a command for the cluster fails if it spares a model, and says whose that is.
+func (x *trial) faultInOutput() string {
+	changesModel := slices.Contains([]modelCommand{rmModel, pullIt, pullToPC, createIt, copyToIt}, x.command)
+	isForCluster := x.speaksFor() == "" || x.way == withCLI
+	if !changesModel || !isForCluster || x.spelling.isID() {
+		return ""
+	}
+
+	isRefused := x.fate() == stays
+	switch owner := cmp.Or(x.origin.owner(), "the cluster"); {
+	case x.result.hasFailed != isRefused:
+		return fmt.Sprintf("got a failure: %t, want %t", x.result.hasFailed, isRefused)
+	case isRefused && !strings.Contains(x.result.output, "belongs to "+owner):
+		return "got a refusal without the model's owner, want " + owner + " in it"
 	}
 	return ""
 }
@@ -470,31 +416,31 @@ func TestTheMarkOfConnectDoesNotLiftTheLimitsOfOllamasPort(t *testing.T) {
 	})
 }
 
-func TestAUserOfConnectCanChangeTheirOwnModelsWithoutAQuorum(t *testing.T) {
+func TestWithoutAQuorumAUserOfConnectCanAddModelsButNotDeleteThem(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		h := startHousehold(t, c)
 		h.publish("pulled:1")
 		h.laptop("pc", "alice")
-		h.laptop("pc", "bob")
 		c.Node("mac").PowerOff()
 		c.Node("nas").PowerOff()
 		c.Await("the loss of the quorum", func() bool { return !c.Node("pc").View().Quorum })
 
-		for _, step := range []struct {
-			user      string
-			command   modelCommand
-			model     string
-			isRefused bool
-		}{
-			{"alice", createIt, "created:1", false},
-			{"bob", rmModel, "created:1", true},
-			{"alice", copyToIt, "created:1", false},
-			{"alice", rmModel, "created:1", false},
-			{"alice", pullIt, "pulled:1", false},
-			{"alice", rmModel, "pulled:1", false},
-		} {
-			if got := h.send(throughConnect, "pc", step.user, step.command, step.model); got.hasFailed != step.isRefused {
-				t.Errorf("%s of %s by %s: got %s, want a refusal: %t", step.command, step.model, step.user, got, step.isRefused)
+		for model, command := range map[string]modelCommand{"created:1": createIt, "pulled:1": pullIt} {
+			if got := h.send(throughConnect, "pc", "alice", command, model); got.hasFailed {
+				t.Errorf("%s: got %s, want success", command, got)
+			}
+			got := h.send(throughConnect, "pc", "alice", rmModel, model)
+			if !strings.Contains(got.output, "nothing was deleted") || h.stores()["pc"][model] == "" {
+				t.Errorf("rm %s: got %s, want a refusal, and the model to stay", model, got)
+			}
+		}
+
+		c.Node("mac").Start()
+		c.Node("nas").Start()
+		for _, model := range []string{"created:1", "pulled:1"} {
+			c.Await("a replica of "+model, func() bool { return heldBy(c.Node("pc"), model) == "mac pc" })
+			if got := h.send(throughConnect, "pc", "alice", rmModel, model); got.hasFailed {
+				t.Errorf("rm %s with a quorum: got %s, want success", model, got)
 			}
 		}
 	})

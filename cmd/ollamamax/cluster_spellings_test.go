@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
@@ -68,31 +66,6 @@ func (h *household) copyAs(entry, source, destination string) {
 	}
 }
 
-func TestAnIDStandsForEachNameOfItsModel(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		h := startHousehold(t, c)
-		h.give(imported, "m:latest")
-		time.Sleep(replicating)
-		h.copyAs("pc", "m", "one")
-		h.copyAs("pc", "m", "two")
-		time.Sleep(replicating)
-		version := h.stores()["pc"]["m:latest"]
-
-		got := h.send(throughConnect, "mac", "alice", rmModel, version[:12])
-		time.Sleep(settling)
-		for node, models := range h.stores() {
-			for name, digest := range models {
-				if isOriginal := node == "pc" && name == "m:latest"; (digest == version) != isOriginal {
-					t.Errorf("%s has %s as %.8q, want %.8q only as pc's original. The command said: %s", node, name, digest, version, got)
-				}
-			}
-		}
-		if got.hasFailed || !h.stores().have(version) {
-			t.Errorf("got %s, want a success that spares the original", got)
-		}
-	})
-}
-
 func TestAnIDNeverReachesAnotherVersion(t *testing.T) {
 	const model = "m:latest"
 	for _, way := range []wayIn{throughConnect, atNameOnPort} {
@@ -112,8 +85,8 @@ func TestAnIDNeverReachesAnotherVersion(t *testing.T) {
 						t.Errorf("%s got %.8q, want %.8q", node, after[model], before[node][model])
 					}
 				}
-				if !got.hasFailed || !strings.Contains(got.output, "pc") {
-					t.Errorf("got %s, want a refusal that names pc", got)
+				if !got.hasFailed {
+					t.Errorf("got %s, want a refusal", got)
 				}
 			})
 		})
@@ -130,12 +103,8 @@ func TestAModelThatIsNamedLikeAnIDCostsNoOriginal(t *testing.T) {
 		h.copyAs("mac", "source", id)
 		time.Sleep(replicating)
 
-		if got := h.send(throughConnect, "pc", "alice", rmModel, id); !got.hasFailed || !strings.Contains(got.output, "m:latest") {
-			t.Errorf("got %s, want a refusal that names both models", got)
-		}
-
-		// The mac's Ollama takes this for the name, so the cluster then deletes the replica on pc.
-		h.send(onNodesPort, "mac", "alice", rmModel, id)
+		// The cluster deletes the name on pc too, whose Ollama also knows the text as an ID.
+		h.send(throughConnect, "pc", "alice", rmModel, id)
 		time.Sleep(settling)
 		if !h.stores().have(version) {
 			t.Error("the original is lost, want its manifest and files on pc")
@@ -165,69 +134,26 @@ func TestAnUnaddressedRmOfACloudModelAsksTheTable(t *testing.T) {
 		time.Sleep(replicating)
 
 		got := h.send(throughConnect, "pc", "bob", rmModel, "m:7b:cloud")
-		if h.stores()["pc"]["m:7b-cloud"] == "" || !strings.Contains(got.output, "is an original") {
+		if h.stores()["pc"]["m:7b-cloud"] == "" || !strings.Contains(got.output, "belongs to pc") {
 			t.Errorf("got %s, want the original to stay", got)
 		}
 	})
 }
 
-func TestACreatorCanReplaceAndDeleteTheirModel(t *testing.T) {
-	const model = "m:latest"
-	rotate := func(h *household) {
-		keys := h.call(onNodesPort, "pc", "bob", "GET", "/api/v1/keys", nil)
-		id := gjson.Get(keys.output, `keys.#(user=="alice").id`).Str
-		rotated := h.call(onNodesPort, "pc", "bob", "POST", "/api/v1/keys/"+id+"/rotate", struct{}{})
-		h.keys["alice"] = gjson.Get(rotated.output, "key.key").Str
-	}
-	addKey := func(h *household) {
-		created := h.call(onNodesPort, "pc", "bob", "POST", "/api/v1/keys", map[string]string{"user": "alice", "role": "admin"})
-		h.keys["alice"] = gjson.Get(created.output, "key").Str
-	}
-
-	for name, tc := range map[string]struct {
-		way       wayIn
-		between   func(*household)
-		isRefused bool
-	}{
-		"without a key":                  {way: atNameOnPort, between: func(*household) {}},
-		"with a rotated key":             {way: atClusterName, between: rotate},
-		"not with another key of theirs": {way: atClusterName, between: addKey, isRefused: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				h := startHousehold(t, c)
-				if got := h.send(tc.way, "pc", "alice", createIt, model); got.hasFailed {
-					t.Fatalf("the create: got %s, want success", got)
-				}
-
-				for _, command := range []modelCommand{copyToIt, rmModel} {
-					time.Sleep(replicating)
-					before := h.stores()["pc"][model]
-					tc.between(h)
-					got := h.send(tc.way, "pc", "alice", command, model)
-					if stays := h.stores()["pc"][model] == before; stays != tc.isRefused {
-						t.Errorf("%s: got %s, and the model stays: %t, want %t", command, got, stays, tc.isRefused)
-					}
-				}
-			})
-		})
-	}
-}
-
-func TestACreatorCanReplaceAndDeleteTheirModelAtAnotherEntryNode(t *testing.T) {
+func TestAnyOperatorCanReplaceAndDeleteTheClustersModelAtAnyEntryNode(t *testing.T) {
 	const model = "m:latest"
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		h := startHousehold(t, c)
 		h.send(atClusterName, "pc", "alice", createIt, model)
 		time.Sleep(replicating)
 
-		got := h.send(atClusterName, "mac", "alice", copyToIt, model)
+		got := h.send(atClusterName, "mac", "bob", copyToIt, model)
 		time.Sleep(settling)
 		if now := h.stores(); now["pc"][model] != now["mac"]["source:latest"] {
 			t.Errorf("got %s, and %.8q on pc, want the second version there", got, now["pc"][model])
 		}
 
-		got = h.send(atClusterName, "mac", "alice", rmModel, model)
+		got = h.send(atClusterName, "mac", "bob", rmModel, model)
 		time.Sleep(settling)
 		if holders := heldBy(c.Node("pc"), model); holders != "" {
 			t.Errorf("got %s, and the model on %q, want it deleted", got, holders)
@@ -250,27 +176,6 @@ func TestANameWithTheTagLocalCostsNoOriginal(t *testing.T) {
 			t.Errorf("pc had %v and has %v, want a replica of m:local at first, and m:latest to stay", before["pc"], h.stores()["pc"])
 		}
 	})
-}
-
-func TestAnIDSparesANameWithFurtherVariants(t *testing.T) {
-	const model = "m:latest"
-	for _, entry := range []string{"pc", "mac"} {
-		t.Run(entry, func(t *testing.T) {
-			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				h := startHousehold(t, c)
-				h.give(createdHere, model)
-				time.Sleep(replicating)
-				c.Node("pc").Engine.AddVariant(model)
-				version := h.stores()["pc"][model]
-
-				got := h.send(throughConnect, entry, "alice", rmModel, version[:12])
-				time.Sleep(settling)
-				if !got.hasFailed || h.stores()["pc"][model] != version {
-					t.Errorf("got %s, want a refusal, and the model to stay", got)
-				}
-			})
-		})
-	}
 }
 
 func TestTheIDOfAnAddedEnginesModelReachesNoOtherVersion(t *testing.T) {

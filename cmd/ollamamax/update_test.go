@@ -125,10 +125,9 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		if sent = l.Registry().Total() - sent; sent < editionSize || sent > editionSize+configReads {
 			l.t.Errorf("the registry has sent %d bytes for a model of %d", sent, editionSize)
 		}
-		l.Await("that the replica has come through the cluster", func() bool {
-			held, _ := l.c.View().SelfNode().Model("m:latest")
-			return held.Placed && held.Asked
-		})
+		if held, _ := l.c.View().SelfNode().Model("m:latest"); held.Placed {
+			l.t.Error("the updated original has become a managed replica, want it to stay an original")
+		}
 		command(l.t, l.b, "update", 0, "current")
 
 		l.addAsUser(l.c, "m", 7) // the confirmation does not cover the user's next model

@@ -55,28 +55,6 @@ func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
 	}
 }
 
-func TestARotationRecordsTheFirstIDOnlyIfItIsNeeded(t *testing.T) {
-	for _, tc := range []struct {
-		role string
-		want string
-	}{
-		{"operator", idOf("bob")},
-		{"user", ""},
-	} {
-		k := newKeyring(t)
-		k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", `{"role":"`+tc.role+`"}`)
-
-		id := idOf("bob")
-		for range 2 {
-			status, text := k.ask(t, cluster.Caller{}, "POST /api/v1/keys/"+id+"/rotate", `{"grace":"1h"}`)
-			id = idOf(gjson.Get(text, "key.key").Str)
-			if got := k.state.Keys[id].FirstID; status != 201 || got != tc.want {
-				t.Errorf("%+v: got status %d and the first id %q", tc, status, got)
-			}
-		}
-	}
-}
-
 func TestAGracePeriodDoesNotBringBackARemovedUser(t *testing.T) {
 	k := newKeyring(t)
 	k.between = func() { // another admin, on another node
