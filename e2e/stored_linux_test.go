@@ -28,9 +28,6 @@ func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
 		r := newRoom(t, http.NotFoundHandler())
 		facts := r.unpack(folder)
 		r.checkState(facts)
-		if facts.CreatorKey != "" {
-			r.checkOriginRecords()
-		}
 		if facts.Engines {
 			r.startEngines()
 		}
@@ -54,7 +51,7 @@ func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
 		r.checkReplicaOwners(filepath.Base(folder) != "56f18c2") // that release did not note which replicas it had made
 		r.checkBackup()
 		if facts.CreatorKey != "" {
-			r.checkCreator(facts.CreatorKey)
+			r.checkOriginalStays("signed", " --token "+facts.CreatorKey)
 		}
 	})
 }
@@ -134,23 +131,24 @@ func (r *room) hasAgain(what string, then gjson.Result, now func() gjson.Result)
 	})
 }
 
-// checkReplicaOwners deletes two models. A replica that the cluster made on another node must go, and a user's replica must stay.
+// checkReplicaOwners deletes models through studio. The managed replicas on tower must go, and its originals must stay.
 func (r *room) checkReplicaOwners(noted bool) {
 	r.t.Helper()
+	r.checkOriginalStays("personal", "")
 
-	// From 0.8.0 on, "personal" is recorded as a pulled model, which a deletion for the cluster may remove.
-	original := "personal"
-	records, _ := os.ReadFile(filepath.Join(r.dir, "tower", "spool", "placed.json")) // 0.1.0 has none
-	if gjson.GetBytes(records, `#(model=="personal:latest").pulled`).Bool() {
-		original = "updated"
+	// Only some releases have stored these.
+	for _, model := range []string{"updated", "unsigned"} {
+		if r.holds("tower", model) {
+			r.checkOriginalStays(model, "")
+		}
 	}
 
-	_, _ = r.try(roomCommand("studio", "rm "+original)...) // may be refused, because a user made this model
+	if !noted {
+		r.checkOriginalStays("shared", "")
+		return
+	}
 	r.at("studio", "rm shared")
-	r.until("the deleted copies are gone", func() bool { return !r.holds("studio", "shared") && r.holds("tower", "shared") != noted })
-	if !r.holds("tower", original) {
-		r.t.Errorf("got tower without its original %q, want it kept", original)
-	}
+	r.until("the deleted replicas are gone", func() bool { return !r.holds("studio", "shared") && !r.holds("tower", "shared") })
 }
 
 // checkBackup restores the release's backup, if it has one.

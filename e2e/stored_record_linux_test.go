@@ -81,7 +81,7 @@ func TestRecordWhatIsStored(t *testing.T) {
 	r.addModels()
 	r.addUpdatedModel(registry)
 	r.addUsers(&facts)
-	r.addCreatedModels(&facts)
+	r.addCreatedModel(&facts)
 	r.addEngines(&facts)
 	r.addClusterSettings()
 	r.at("studio", "backup /mnt/backup.json")

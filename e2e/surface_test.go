@@ -25,11 +25,16 @@ const always = ", always"
 
 func (s surface) add(format string, args ...any) { s[fmt.Sprintf(format, args...)] = true }
 
+// withdrawn matches the lines of surface.txt that are gone on purpose. These fields of a node told the other nodes who had asked for
+// a model or created it, which is no longer recorded. The manual never described them.
+var withdrawn = regexp.MustCompile(`^route [A-Z]+ /api/v1/(cluster/status|nodes\S*) 200 json ` +
+	`(\.nodes\[])?(\.asks|\.reports_asks|(\.other_engines\[])?\.models\[]\.(creator|original))\b`)
+
 func TestWhatThePreviousReleaseOfferedIsStillThere(t *testing.T) {
 	t.Parallel()
 	today := surfaceOf(t)
 	for _, line := range recorded(t, filepath.Join(releases, previousRelease), "surface.txt") {
-		if !today[line] {
+		if !today[line] && !withdrawn.MatchString(line) {
 			t.Errorf("programs rely on this, so bring it back: %s", line)
 		}
 	}
