@@ -97,7 +97,7 @@ func (v *View) listHolders(model string, number int) []Replica {
 
 	// Compare the replicas: which damaged ones can be avoided, and which are the same model in another format?
 	markSpared(replicas)
-	markVariants(replicas, v.desired[model].createdDigest())
+	markVariants(replicas, v.desired[model])
 
 	// Another goroutine may do the same at this moment, but its list is equal.
 	v.holders[number].Store(&replicas)

@@ -78,11 +78,6 @@ func TestAModelThatAUserMadeHasNoVariant(t *testing.T) {
 	if v.SameModel("q", "a", "b") || v.SameModel("q", "b", "a") {
 		t.Error("the agreed model that a person made is mixed with the Mac's")
 	}
-	made := holder(t, "mac", "a", mlxDetails, 1)
-	made.Models[0].Placed, made.Models[0].Made = true, true
-	if viewOf(made, holder(t, "pc", "b", ggufDetails, 1)).SameModel("q", "a", "b") {
-		t.Error("the model that another node's client made is mixed with the PC's")
-	}
 }
 
 func TestOnlyTheLastPulledVersionIsTheVariant(t *testing.T) {
@@ -112,25 +107,28 @@ func TestTheVariantStandsInForTheAgreedModel(t *testing.T) {
 func TestALibraryModelThatWasMadeFromAnotherTagHasItsVariant(t *testing.T) {
 	for _, tc := range []struct {
 		name, parent string
-		change       func(*cluster.Model)
+		hasPrompt    bool
+		agreed       cluster.Desired
 		want         bool
 	}{
-		{"another tag", "q:27b-q4_K_M", func(*cluster.Model) {}, true},
-		{"another spelling", "registry.ollama.ai/library/Q:27b-q4_K_M", func(*cluster.Model) {}, true},
-		{"a user has made it from a short tag", "q:9b", func(*cluster.Model) {}, false},
-		{"another name", "q2:27b-q4_K_M", func(*cluster.Model) {}, false},
-		{"another namespace", "somebody/q:27b-q4_K_M", func(*cluster.Model) {}, false},
-		{"a user has changed it in place", "q", func(*cluster.Model) {}, false},
-		{"a user has created it", "q:27b-q4_K_M", func(m *cluster.Model) { *m = m.WithOrigin(cluster.CreatedHere) }, false},
-		{"it may have its owner's system prompt", "q:27b-q4_K_M", func(m *cluster.Model) { m.OwnText = 40 }, false},
-		{"it was pulled with a system prompt", "q:27b-q4_K_M", func(m *cluster.Model) {
-			m.OwnText = 40
-			*m = m.WithOrigin(cluster.PulledHere)
-		}, true},
+		{name: "another tag", parent: "q:27b-q4_K_M", want: true},
+		{name: "another spelling", parent: "registry.ollama.ai/library/Q:27b-q4_K_M", want: true},
+		{name: "a user has made it from a short tag", parent: "q:9b"},
+		{name: "another name", parent: "q2:27b-q4_K_M"},
+		{name: "another namespace", parent: "somebody/q:27b-q4_K_M"},
+		{name: "a user has changed it in place", parent: "q"},
+		{name: "a user has created it", parent: "q:27b-q4_K_M", agreed: cluster.Desired{Digest: "b", Made: true}},
+		{name: "it may have its owner's system prompt", parent: "q:27b-q4_K_M", hasPrompt: true},
+		{name: "only the other variant is agreed", parent: "q:27b-q4_K_M", hasPrompt: true, agreed: cluster.Desired{Digest: "a"}},
+		{name: "it was pulled with a system prompt", parent: "q:27b-q4_K_M", hasPrompt: true, agreed: cluster.Desired{Digest: "b"}, want: true},
+		{name: "the other variant is agreed", parent: "q:27b-q4_K_M", agreed: cluster.Desired{Digest: "a"}, want: true},
 	} {
 		pc := holder(t, "pc", "b", fmt.Sprintf(`{"parent_model":%q,"format":"gguf"}`, tc.parent), 1)
-		tc.change(&pc.Models[0])
+		if tc.hasPrompt {
+			pc.Models[0].OwnText = 40
+		}
 		v := viewOf(holder(t, "mac", "a", mlxDetails, 1), pc)
+		v.SetDesired(map[string]cluster.Desired{"q:latest": tc.agreed})
 		if got := v.SameModel("q", "a", "b") && v.SameModel("q", "b", "a"); got != tc.want {
 			t.Errorf("%s: got variants: %t, want %t", tc.name, got, tc.want)
 		}

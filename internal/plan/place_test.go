@@ -184,7 +184,7 @@ func TestASmallUpdateThatNoNodeHoldsNeedsRoomOnlyForItsNewFiles(t *testing.T) {
 	request := cluster.PlaceRequest{Place: cluster.Place{Model: pulled.Name, Digest: &pulled.Digest}, Size: pulled.Size, Update: true}
 
 	if _, err := p.Place(t.Context(), request); !errors.Is(err, cluster.ErrTooLarge) {
-		t.Errorf("a request without blobs, as from 0.6.0: got %v, want too little disk space", err)
+		t.Errorf("a request without blobs: got %v, want too little disk space", err)
 	}
 
 	request.Blobs = []string{weights[:12], "0123456789ab"}

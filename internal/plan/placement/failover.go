@@ -10,9 +10,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// An offer takes at most a quarter of a node's free disk space, because its owner has not asked for these models.
-const offeredDiskDivisor = 4
-
 // OfferRequest says what OfferFailover may offer.
 type OfferRequest struct {
 	Models   []string         // canonical names, from WithoutFailover
@@ -75,10 +72,10 @@ func isOnTwoNodes(holders []cluster.Replica) bool {
 	return false
 }
 
-// OfferFailover chooses a second node for each model that the cluster does not manage. That node must be able to run the model, and all
-// of its copies together must fit into a quarter of its free disk space. It needs View and State in the Input.
+// OfferFailover chooses a second node for each model that the cluster does not manage. That node must be able to run the model, and the
+// copy must fit into its share (share.go). It needs View and State in the Input.
 func OfferFailover(cfg Config, in Input, request OfferRequest) (offer Offer) {
-	o := offerer{planner: newPlanner(cfg, in), request: request, taken: map[cluster.NodeID]int64{}, coming: map[blobOnNode]bool{}}
+	o := offerer{planner: newPlanner(cfg, in), request: request, coming: map[blobOnNode]bool{}}
 	o.countQueued()
 
 	for _, model := range byLastUseOrChange(in.View, request.Models) {
@@ -98,8 +95,7 @@ type offerer struct {
 	*planner
 	request OfferRequest
 
-	taken  map[cluster.NodeID]int64 // bytes of the copies so far
-	coming map[blobOnNode]bool      // their weights
+	coming map[blobOnNode]bool // the weights of the copies so far
 }
 
 type blobOnNode struct {
@@ -149,7 +145,9 @@ func (o *offerer) copyOf(model string) (best Copy, whyNot string) {
 	}
 
 	source := replicas[0]
-	desired := cluster.Desired{Name: source.Model.Name, Digest: source.Model.Digest, Replicas: 2}
+
+	// The share is left to targetRefusal, which knows the weights that the earlier copies bring.
+	desired := cluster.Desired{Name: source.Model.Name, Digest: source.Model.Digest, Replicas: 2, Counted: true}
 	all := o.candidates(model, desired)
 	if only, isLimited := o.request.Only[model]; isLimited {
 		all = slices.DeleteFunc(all, func(c *candidate) bool { return c.node.ID != only && c.node != source.Node })
@@ -210,17 +208,13 @@ func sourceRefusal(replicas []cluster.Replica) string {
 
 // targetRefusal says why a node that could hold a model is not offered it, or returns "" if it is.
 func (o *offerer) targetRefusal(c *candidate, source cluster.Replica) string {
-	free := c.node.LeastDiskFree()
-	size := o.copyTo(c.node, source).Size
 	switch {
 	case !c.available:
 		return "is not available now"
-	case free == 0:
+	case c.node.LeastDiskFree() == 0:
 		return "reports no free disk space"
-	case addSizes(o.taken[c.node.ID], size) > free/offeredDiskDivisor:
-		return "the copies would take more than a quarter of its " + cluster.FormatSize(free) + " of free disk space"
 	}
-	return ""
+	return o.shareRefusal(c.node, o.copyTo(c.node, source).Size)
 }
 
 func (o *offerer) copyTo(to *cluster.Node, source cluster.Replica) Copy {
@@ -234,9 +228,8 @@ func (o *offerer) copyTo(to *cluster.Node, source cluster.Replica) Copy {
 	return Copy{Model: model, From: source.Node, To: to, Size: size}
 }
 
-// count takes the disk space of a copy, also for the check of the node's disk reserve.
+// count takes the disk space of a copy, for the checks of the node's share and of its disk reserve.
 func (o *offerer) count(c Copy) {
-	o.taken[c.To.ID] = addSizes(o.taken[c.To.ID], c.Size)
 	o.coming[blobOnNode{c.To.ID, c.Model.Blob}] = true
 
 	// The planner has counted a running fetch already.

@@ -19,11 +19,10 @@ func gpuNode(id string, vram int64, changes ...change) *cluster.Node {
 	if vram > 0 {
 		hardware = oneGPU(vram<<30, vram<<30)
 	}
-	return node(id, append([]change{hardware, upgraded(24 * time.Hour), release("0.7.0")}, changes...)...)
+	return node(id, append([]change{hardware, upgraded(24 * time.Hour), release("0.11.0")}, changes...)...)
 }
 
 func release(version string) change { return func(n *cluster.Node) { n.Version = version } }
-func pulledHere(n *cluster.Node)    { n.Models[0].Asked = true }
 func drawsBattery(n *cluster.Node)  { n.OnBattery = true }
 
 func deletedBy(kind cluster.DeletionKind) change {
@@ -49,13 +48,12 @@ func TestAModelInUseGetsAReplicaOnAClearlyBetterGPU(t *testing.T) {
 	}{
 		"twice the VRAM":             {want(2), nodes{small(), mid(), pc()}, "fetch pc, remove small"},
 		"a PC that sleeps":           {want(2), nodes{small(), mid(), pc(intermittent)}, "fetch pc"},
-		"users pulled both":          {want(2), nodes{small(pulledHere), mid(pulledHere), pc()}, "fetch pc"},
+		"both are originals":         {want(2), nodes{small(addedByUser), mid(addedByUser), pc()}, "fetch pc"},
 		"partly on the CPU":          {want(2), nodes{gpuNode("a", 4, has, used), gpuNode("b", 0, has), gpuNode("pc", 6)}, "fetch pc, remove b"},
 		"a little more VRAM":         {want(2), nodes{small(), mid(), gpuNode("pc", 16)}, ""},
 		"two GPUs of the old size":   {want(2), nodes{small(), mid(), gpuNode("pc", 12, secondGPU)}, ""},
 		"much unified memory":        {want(2), nodes{small(), mid(), gpuNode("mac", 0, mac)}, ""},
 		"nobody uses it":             {want(2), nodes{gpuNode("small", 6, has), mid(), pc()}, ""},
-		"the machines' own":          {want(2), nodes{small(addedByUser), mid(addedByUser), pc()}, ""},
 		"one replica":                {want(1), nodes{small(), pc()}, ""},
 		"pinned":                     {want(2, pinned), nodes{small(), mid(), pc()}, ""},
 		"named nodes":                {want(2, only("small", "mid")), nodes{small(), mid(), pc()}, ""},
@@ -65,7 +63,7 @@ func TestAModelInUseGetsAReplicaOnAClearlyBetterGPU(t *testing.T) {
 		"a full disk":                {want(2), nodes{small(), mid(), pc(disk(gb))}, ""},
 		"its owner deleted it":       {want(2), nodes{small(), mid(), pc(deletedBy(cluster.ByOwner))}, ""},
 		"an operator removed it":     {want(2), nodes{small(), mid(), pc(deletedBy(cluster.ByOperator))}, ""},
-		"an upgrade removes nothing": {want(2), nodes{small(), mid(release("0.6.0")), pc(has, intermittent)}, ""},
+		"an upgrade removes nothing": {want(2), nodes{small(), mid(release("0.10.0")), pc(has, intermittent)}, ""},
 		"a game removes nothing":     {want(2), nodes{small(), mid(), pc(has, reserved)}, ""},
 		"a game, and an unknown GPU": {want(2), nodes{small(), node("x", has, unknownGPU), pc(has, reserved)}, ""},
 		"only one extra replica":     {want(2), nodes{small(), mid(), pc(has, intermittent), gpuNode("rig", 32, has, intermittent)}, "remove pc"},
@@ -97,7 +95,7 @@ func drawGPUHome(r *rand.Rand) (cluster.Desired, []*cluster.Node) {
 	w := want(cluster.Replicas(2+r.IntN(2)), labelled("disk", "ssd"))
 	sizes := []int64{0, 2, 4, 6, 8, 12, 16, 24, 48}
 	plain := func(*cluster.Node) {}
-	ofHolders := []change{plain, plain, plain, pulledHere, pulledHere, addedByUser, mac}
+	ofHolders := []change{plain, plain, plain, addedByUser, addedByUser, addedByUser, mac}
 	ofOthers := []change{plain, plain, plain, plain, mac, disk(gb), label("disk", "hdd"), deletedBy(cluster.ByOperator)}
 
 	var nodes []*cluster.Node
@@ -162,8 +160,8 @@ func TestRandomHomesUseTheirBestGPUAndNeverCopyBack(t *testing.T) {
 				n := in.View.Node(a.Node)
 				done = append(done, fmt.Sprint(a.Kind, " ", n.ID))
 				if a.Kind == placement.Remove {
-					if m := n.Models[0]; m.Asked || !m.Placed {
-						t.Fatalf("seed %d: got %q, want a user's replica to stay", seed, done)
+					if m := n.Models[0]; !m.Placed {
+						t.Fatalf("seed %d: got %q, want an original to stay", seed, done)
 					}
 					n.Models = nil
 					continue

@@ -16,6 +16,9 @@ type Verdict struct {
 // Fit returns the memory that a model needs, and a verdict for each node of the View. The arguments are as for Choose.
 func Fit(cfg Config, in Input, desired cluster.Desired, size int64, footprint *cluster.Footprint) (memory int64, verdicts []Verdict) {
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
+
+	// A node can hold a model even if it gets it only on request.
+	desired.Counted = true
 	for _, c := range p.candidates(cluster.CanonicalModel(desired.Name), desired) {
 		verdicts = append(verdicts, Verdict{Node: c.node, Holds: c.holding == holdsModel, Why: c.refusal})
 	}
@@ -26,7 +29,7 @@ func Fit(cfg Config, in Input, desired cluster.Desired, size int64, footprint *c
 // out the models that the cluster manages: somebody has chosen their number of replicas. It needs View and State in the Input.
 func OnlyCopies(cfg Config, in Input) (names []string) {
 	p := newPlanner(cfg, in)
-	couldTake := func(c *candidate) bool { return c.refusal == "" && c.holding != holdsModel }
+	couldTake := func(c *candidate) bool { return c.canHoldOnRequest() && c.holding != holdsModel }
 
 	for _, n := range in.View.Nodes {
 		if !isReady(n) || !isOllama(n) {

@@ -17,6 +17,7 @@ func HeadNode(cfg Config, in Input, desired cluster.Desired, size int64, footpri
 	p := plannerFor(cfg, in, desired.Digest, size, footprint)
 	d := p.digest(desired.Digest)
 	desired.Split = true
+	desired.Counted = true // the head node has the only replica
 	_, all := p.choose(cluster.CanonicalModel(desired.Name), desired)
 	var rank ranking
 	slices.SortFunc(all, rank.compare)

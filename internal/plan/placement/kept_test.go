@@ -13,7 +13,6 @@ import (
 
 func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 	const byUser = "a: it is an original (true)"
-	const wasAsked = "a: a user pulled it on that node (true)"
 	for name, tc := range map[string]struct {
 		w    cluster.Desired
 		a, b *cluster.Node
@@ -27,17 +26,14 @@ func TestKeptNamesEveryExcludedReplicaThatNoPlanRemoves(t *testing.T) {
 		"a managed one is excluded": {want(1, only("b")), node("a", with(right)), node("b", with(right)), ""},
 		"both are desired":          {want(2), node("a", with(right), addedByUser), node("b", with(right), addedByUser), ""},
 		"every node":                {want(cluster.EveryNode), node("a", with(right), addedByUser), node("b", with(right)), ""},
-		"asked for and excluded":    {want(1, only("b")), node("a", with(right), asked), node("b", with(right)), wasAsked},
-		"asked for and outdated":    {want(1, only("b")), node("a", with(wrong), asked), node("b", with(right)), wasAsked},
-		"asked for on both nodes":   {want(1), node("a", with(right), asked, memory(8*gb, gb)), node("b", with(right), asked), wasAsked},
 		"pinned":                    {want(1, only("b"), pinned), node("a", with(right)), node("b", with(right)), "a: the model is pinned (true)"},
 		"drained":                   {want(1, only("b")), node("a", with(right), state(cluster.Drained)), node("b", with(right)), "a: its node is drained (true)"},
 		"loaded": {
-			want(1), node("a", with(right), loaded(time.Hour), memory(8*gb, gb)), node("b", with(right), asked),
+			want(1), node("a", with(right), loaded(time.Hour), memory(8*gb, gb)), node("b", with(right), addedByUser),
 			"a: a keep-alive keeps the model loaded there for now (true)",
 		},
 		"loaded and excluded": {want(1, only("b")), node("a", with(right), loaded(time.Hour)), node("b", with(right)), ""},
-		"loaded by a preload": {want(1, preloaded), node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour), asked), ""},
+		"loaded by a preload": {want(1, preloaded), node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour), addedByUser), ""},
 		"another version": {
 			want(1, only("b")), node("a", with(wrong), addedByUser), node("b", with(right)),
 			"a: it is an original, and a different version of the model (false)",

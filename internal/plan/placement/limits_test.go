@@ -187,7 +187,7 @@ func TestTheOnlyHolderSendsFourModelsAtATime(t *testing.T) {
 }
 
 func TestPlannedFetchesReserveDiskSpace(t *testing.T) {
-	in := placeMany(2, 2, node("a"), node("b", disk(15*gb))) // enough for one model: twice 4 GB
+	in := placeMany(2, 2, node("a"), node("b", sharedAddress, disk(15*gb))) // enough for one model: twice 4 GB
 	expect(t, in, "fetch b m00:latest")
 }
 

@@ -57,8 +57,7 @@ func (p *planner) addNightReplica(model string, desired cluster.Desired) {
 			return
 		}
 
-		// CoversNightsSince is when the node was upgraded to a release with this rule, and is zero on older releases. Only models with
-		// a newer replica qualify, so that the upgrade alone copies nothing.
+		// Only models with a replica that is newer than CoversNightsSince qualify, so that an upgrade alone copies nothing.
 		since := c.node.CoversNightsSince
 		isNewer := func(r cluster.Replica) bool { return r.Model.ModifiedAt.After(since) }
 		if !since.IsZero() && slices.ContainsFunc(replicas, isNewer) && p.canTakeNewReplica(c) {

@@ -80,7 +80,7 @@ func TestAModelCanBeUsedAtNight(t *testing.T) {
 		"labels":                       {want(2, labelled("gpu", "yes")), nodes{nas(), pc(gpu), laptop(gpu)}, "fetch pc, fetch laptop"},
 		"it was removed from the NAS":  {want(2), nodes{nas(removed), kind("other", server, current)(), pc(has), laptop(has)}, ""},
 		"it is older than the upgrade": {want(2), nodes{nas(upgraded(time.Minute)), pc(has), laptop(has)}, ""},
-		"the NAS runs 0.5.0":           {want(2), nodes{node("nas", server), pc(has), laptop(has)}, ""},
+		"the NAS reports no time":      {want(2), nodes{node("nas", server), pc(has), laptop(has)}, ""},
 		"no holder is up":              {want(2), nodes{nas(), pc(has, condition(cluster.Suspect)), laptop(has, condition(cluster.Suspect))}, ""},
 	} {
 		if got := settle(t, c.want, c.nodes); got != c.done {
@@ -97,7 +97,7 @@ func TestAReplicaForTheNightIsNoRepair(t *testing.T) {
 	}
 }
 
-// Version 0.5.0 planned nothing for an idle model with its desired replicas, on whichever nodes they were.
+// An idle model that is older than CoversNightsSince and has its desired replicas stays on whichever nodes they are.
 func TestAnUpgradeMovesNoReplica(t *testing.T) {
 	for seed := range uint64(500) {
 		r := rand.New(rand.NewPCG(seed, 3))
@@ -112,7 +112,7 @@ func TestAnUpgradeMovesNoReplica(t *testing.T) {
 			n.StaysOn = !n.Intermittent && r.IntN(2) == 0
 			n.Engine.Version = fmt.Sprintf("0.%d.0", 30+r.IntN(15))
 			n.PresenceFrom = cluster.FromHistory
-			if r.IntN(4) > 0 { // the others still run 0.5.0
+			if r.IntN(4) > 0 {
 				upgraded(time.Duration(r.IntN(59)) * time.Minute)(n)
 			}
 			nodes = append(nodes, n)

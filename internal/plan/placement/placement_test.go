@@ -78,7 +78,7 @@ func damaged(n *cluster.Node) {
 	}
 }
 
-// addedByUser makes the node's replicas a user's own.
+// addedByUser makes the node's replicas originals.
 func addedByUser(n *cluster.Node) {
 	for i := range n.Models {
 		n.Models[i].Placed = false
@@ -278,7 +278,7 @@ func TestPlanFollowsEachRule(t *testing.T) {
 		{"a person's other model of the name is not replaced: another node gets the replica", want(2, pinned), []*cluster.Node{node("a", with(right)), node("b", with(wrong), addedByUser), node("c")}, []string{"fetch c M"}},
 		{"a person's other model of the name is not removed", want(1), []*cluster.Node{node("a", with(right)), node("b", with(wrong), addedByUser)}, nil},
 		{"a person's copy on an excluded node stays", want(1, only("b")), []*cluster.Node{node("a", with(right), addedByUser), node("b", with(right))}, nil},
-		{"a person's damaged copy is fetched again", want(2), []*cluster.Node{node("a", with(right)), node("b", with(right), addedByUser, damaged)}, []string{"fetch b M"}},
+		{"a damaged original is left alone", want(2), []*cluster.Node{node("a", with(right)), node("b", with(right), addedByUser, damaged)}, nil},
 		{"a model that nobody placed is left alone", cluster.Desired{}, []*cluster.Node{node("a", with(right), loaded(time.Hour)), node("b", with(right), loaded(time.Hour)), node("c", with(wrong))}, nil},
 
 		{"preload: every node that holds the model loads it", want(2, preloaded), []*cluster.Node{node("a", with(right), loaded(0)), node("b", with(right))}, []string{"load b m:latest"}},

@@ -36,6 +36,7 @@ type nodeWork struct {
 	fetches      int             // number of models being fetched
 	onlySourceOf map[string]bool // digests being fetched elsewhere that only this node holds
 
+	managed    int64 // taken by the managed replicas
 	toSpool    int64 // still to be written into the spool
 	toEngine   int64 // still to be copied from the spool into the engine's folder
 	unreported int64 // the part of toSpool that belongs to fetches without a progress report
@@ -83,6 +84,7 @@ func newPlanner(cfg Config, in Input) *planner {
 	for _, n := range in.View.Nodes {
 		p.readModels(n)
 		p.readProgress(n)
+		p.node(n.ID).managed = managedBytes(n)
 	}
 
 	for _, a := range in.Running {

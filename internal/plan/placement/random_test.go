@@ -46,11 +46,10 @@ func (w *world) check(in placement.Input, a placement.Action, before []placement
 		}
 		return
 	}
-	if m, there := n.Model(a.Name); there && !m.Placed && (a.Kind == placement.Remove || a.Kind == placement.Fetch && m.ModelDigest() != a.Digest) {
-		fail("the copy is a person's")
-	}
-	if m, _ := n.Model(a.Name); m.Asked && a.Kind == placement.Remove {
-		fail("a user asked for the replica")
+	held, there := n.Model(a.Name)
+	replaces := a.Kind == placement.Fetch && held.ModelDigest() != a.Digest && !desired.HasConsent(n.ID, held)
+	if there && !held.Placed && (a.Kind == placement.Remove || replaces) {
+		fail("the replica is an original")
 	}
 	switch a.Kind {
 	case placement.Fetch:
@@ -103,19 +102,19 @@ func (w *world) checkFetch(in placement.Input, a placement.Action, others []plac
 		}
 	}
 	held, _ := n.Model(a.Name)
-	updatesAsked := held.Asked && held.ModelDigest() != a.Digest
+	updatesOriginal := desired.HasConsent(n.ID, held) && held.ModelDigest() != a.Digest
 	switch {
 	case a.Digest != desired.Digest || n.State != cluster.Active || n.Unavailable != "":
 		fail("wrong digest, or the node is drained or reserved")
 	case len(under) >= 2:
 		fail("the node already fetches two models")
-	case len(desired.Nodes) > 0 && !slices.Contains(desired.Nodes, n.ID) && !updatesAsked:
+	case len(desired.Nodes) > 0 && !slices.Contains(desired.Nodes, n.ID) && !updatesOriginal:
 		fail("the node is not named")
 	case !ollama(n) && !slices.Contains(desired.Nodes, n.ID):
 		fail("the node of a llama-server is not named")
-	case desired.Labels["gpu"] != "" && desired.Labels["gpu"] != n.Labels["gpu"] && !updatesAsked:
+	case desired.Labels["gpu"] != "" && desired.Labels["gpu"] != n.Labels["gpu"] && !updatesOriginal:
 		fail("the node lacks the label")
-	case size > n.Memory.Total && !slices.Contains(desired.Nodes, n.ID):
+	case size > n.Memory.Total && !slices.Contains(desired.Nodes, n.ID) && !updatesOriginal:
 		fail("too little memory")
 	case n.DiskFree < 2*size+reserve && n.DiskFree > 0:
 		fail("too little disk space")
@@ -152,14 +151,17 @@ func (w *world) checkSettled() {
 			}
 		}
 		if sources {
-			w.checkAskedAreCurrent(view, desired)
+			w.checkOriginalsAreCurrent(view, desired)
 		}
-		awaitsUpdate := len(chosen) < int(desired.Replicas)
+		isPostponed := func(r cluster.Replica) bool {
+			return r.Node.Unavailable != "" && !r.Is(desired.Digest) && desired.MayReplace(r.Node.ID, r.Model)
+		}
+		awaitsUpdate := len(chosen) < int(desired.Replicas) || slices.ContainsFunc(view.Replicas(key), isPostponed)
 		if !whole || err != nil || awaitsUpdate || desired.Pin || desired.Replicas == cluster.EveryNode {
 			continue
 		}
 		for _, r := range view.Replicas(key) {
-			if r.Model.Placed && !r.Model.Asked && ready(r.Node) && r.Node.State == cluster.Active && !slices.Contains(chosen, r.Node.ID) {
+			if r.Model.Placed && ready(r.Node) && r.Node.State == cluster.Active && !slices.Contains(chosen, r.Node.ID) {
 				if ollama(r.Node) && !model {
 					continue // only weights would be left
 				}
@@ -172,8 +174,8 @@ func (w *world) checkSettled() {
 	}
 }
 
-// checkAskedAreCurrent checks that each replica that a user asked for has the desired version, if its node can take it.
-func (w *world) checkAskedAreCurrent(view *cluster.View, desired cluster.Desired) {
+// checkOriginalsAreCurrent checks that each original with a consent has the desired version, if its node can take it.
+func (w *world) checkOriginalsAreCurrent(view *cluster.View, desired cluster.Desired) {
 	if alive, _ := holders(view, desired.Name, desired.Digest); alive == 0 {
 		return
 	}
@@ -181,7 +183,7 @@ func (w *world) checkAskedAreCurrent(view *cluster.View, desired cluster.Desired
 		n := r.Node
 		isAvailable := ready(n) && n.State == cluster.Active && n.Unavailable == "" && !n.ManualModels
 		hasRoom := n.DiskFree >= 2*r.Model.Size+reserve && n.Memory.Total >= 2*r.Model.Size
-		if r.Model.Asked && isAvailable && hasRoom && r.Model.ModelDigest() != desired.Digest {
+		if desired.HasConsent(n.ID, r.Model) && isAvailable && hasRoom && r.Model.ModelDigest() != desired.Digest {
 			w.t.Errorf("%s on %s has the digest %s, want %s", desired.Name, n.ID, r.Model.ModelDigest(), desired.Digest)
 		}
 	}

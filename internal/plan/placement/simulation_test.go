@@ -69,7 +69,6 @@ func newWorld(t *testing.T, seed uint64) *world {
 				w.give(n, m, digestOf(m, w.r.IntN(2)))
 				got := &n.Models[len(n.Models)-1]
 				got.Placed = w.r.IntN(3) > 0 && !n.ManualModels
-				got.Asked = got.Placed && w.r.IntN(3) == 0
 			}
 		}
 		w.nodes = append(w.nodes, n)
@@ -93,14 +92,14 @@ func takes(n *cluster.Node) bool {
 func sizeOf(model int) int64 { return int64(1+model*5) * gb }
 
 func (w *world) give(n *cluster.Node, model int, digest string) {
-	before, _ := n.Model(nameOf(model))
+	before, hadModel := n.Model(nameOf(model))
 	w.take(n, nameOf(model))
 	named(nameOf(model), digest, sizeOf(model))(n)
 	if got := &n.Models[len(n.Models)-1]; !ollama(n) {
 		got.Digest, got.Weights, got.Footprint = "", digest, nil
 	}
 	n.Models[len(n.Models)-1].ModifiedAt = now.Add(time.Duration(w.step) * time.Second)
-	n.Models[len(n.Models)-1].Asked = before.Asked
+	n.Models[len(n.Models)-1].Placed = before.Placed || !hadModel
 	n.DiskFree = max(1, n.DiskFree-sizeOf(model))
 }
 
@@ -151,6 +150,13 @@ func (w *world) place(m int) {
 	case 4:
 		delete(w.state.Models, nameOf(m))
 		return
+	}
+
+	// An update may replace some of the originals.
+	for _, n := range w.nodes {
+		if held, has := n.Model(v.Name); has && !held.Placed && w.r.IntN(2) == 0 {
+			v.Replaces = append(v.Replaces, cluster.ConsentTo(n.ID, held))
+		}
 	}
 	w.state.Models[nameOf(m)] = v
 }
@@ -205,8 +211,7 @@ func (w *world) pullOn(n *cluster.Node, model int) {
 	}
 
 	w.give(n, model, digest)
-	n.Models[len(n.Models)-1].Asked = true
-	n.Models[len(n.Models)-1].Placed = !n.ManualModels
+	n.Models[len(n.Models)-1].Placed = false
 }
 
 // advance simulates one second.

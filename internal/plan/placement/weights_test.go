@@ -44,7 +44,7 @@ func TestOnlyMissingFilesCount(t *testing.T) {
 			[]string{"b", "d"},
 		},
 
-		"a variant needs no room":      {2, nodes{holder(server), node("b", server, base, whole, disk(2*gb))}, []string{"b"}},
+		"a variant needs no room":      {2, nodes{holder(server), node("b", server, base, addedByUser, whole, disk(2*gb))}, []string{"b"}},
 		"a small update needs no room": {2, nodes{holder(server), node("b", server, with(wrong), whole, disk(2*gb))}, []string{"b"}},
 		"other weights need room":      {2, nodes{holder(server), node("b", server, with(wrong), disk(2*gb))}, nil},
 		"the reserve stays free":       {2, nodes{holder(server), node("b", server, with(wrong), whole, disk(gb))}, nil},
