@@ -52,11 +52,11 @@ func (p *pull) checkOwners(ctx context.Context, model stock.Model) error {
 
 // mayChangeVersion returns an error unless the pull may make the model the cluster's version now. A download may have taken long since
 // the pull began.
-func (p *pull) mayChangeVersion(ctx context.Context, model stock.Model) error {
+func (p *pull) mayChangeVersion(ctx context.Context, model stock.Model, request cluster.PlaceRequest) error {
 	switch {
 	case p.speaksFor == "" && len(p.overridden) == 0:
 		return p.checkOwners(ctx, model)
-	case p.speaksFor == "" || p.m.mayReplaceReplicas(p.key, p.speaksFor, model.Model):
+	case p.speaksFor == "" || p.m.mayReplaceReplicas(request):
 		return nil
 	}
 	return p.theirsError(p.m.deps.View().OwnerNames(p.m.deletable(p.key), p.speaksFor))
