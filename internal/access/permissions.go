@@ -83,6 +83,7 @@ var Permissions = withModelRoutes(cluster.RoleUser, map[string]cluster.UserRole{
 	"POST /api/v1/models/{model}/download":   cluster.RoleOperator,
 	"DELETE /api/v1/models/{model}/download": cluster.RoleOperator,
 	"POST /api/v1/models/{model}/cancel":     cluster.RoleOperator,
+	"POST /api/v1/models/{model}/repair":     cluster.RoleOperator,
 	"GET /api/v1/updates":                    cluster.RoleOperator, // it asks registries
 	"POST /api/v1/updates":                   cluster.RoleOperator,
 	"POST /api/v1/failover":                  cluster.RoleOperator,

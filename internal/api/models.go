@@ -24,7 +24,7 @@ type Replica struct {
 	SharedSize int64 `json:"shared_size,omitempty"`
 	// LastUsed is when the model was last used on the node. It is missing if that is unknown.
 	LastUsed time.Time `json:"last_used,omitzero"`
-	// AddedByUser says that the replica is an original that no registry is known to have.
+	// AddedByUser says that the replica is an original: a user has put it on that machine. Any other is a managed replica.
 	AddedByUser bool `json:"added_by_user,omitempty"`
 	// Runner is what runs this variant in an Ollama, such as "mlx" or "llamacpp"; "" if the engine does not report it.
 	Runner string `json:"runner,omitempty"`
@@ -73,7 +73,7 @@ type Models struct {
 	Models []Model `json:"models"`
 }
 
-// Deleted is the response of DELETE /api/v1/models/{model} if replicas remain that users put on other nodes.
+// Deleted is the response of DELETE /api/v1/models/{model} if a machine has got an original during the deletion.
 type Deleted struct {
 	Kept []string `json:"kept"` // names of the nodes with these replicas
 }
@@ -135,7 +135,7 @@ type Placement struct {
 	Split *bool `json:"split,omitempty"`
 	// Force allows a split that generates more slowly than people read.
 	Force bool `json:"force,omitempty"`
-	// Remove is the name or id of a node whose replica is deleted now, even if a user added it there. The desired replicas drop to
+	// Remove is the name or id of a node whose replica is deleted now, even if it is an original. The desired replicas drop to
 	// the number that remain. Only Seen may be set with it.
 	Remove string `json:"remove,omitempty"`
 	// Seen is the Version of the Desired that the caller knows. If the placement has changed since, the request fails. 0 skips the check.

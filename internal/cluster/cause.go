@@ -32,9 +32,6 @@ const (
 	// What is known about a model that generates garbage.
 	CauseWorksElsewhere Cause = "works_elsewhere" // the same model works on another node
 
-	// What has become of a damaged text layer.
-	CauseCopySaved Cause = "copy_saved" // its node has saved a copy, so the cluster may undo the edit
-
 	// What keeps a context window from growing, and so why a prompt was truncated.
 	CauseClientsNumCtx Cause = "clients_num_ctx" // the request's own num_ctx
 	CauseModelsContext Cause = "models_context"  // the context length for which the model was trained

@@ -24,11 +24,11 @@ const (
 	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than its num_ctx, or than the context window of every node
 	PullFailed      FaultClass = "pull_failed"   // a pull for which no client waited has failed
 	UpdateFailed    FaultClass = "update_failed" // an update for which no client waited has failed
-	LayerDamaged    FaultClass = "layer_damaged" // a model's text layer differs from its digest, and may be its owner's edit
 
 	AddedEngineDown FaultClass = "added_engine_down" // an engine beside a node's main one does not work
 
 	ReplicaVanished FaultClass = "replica_vanished" // a node cannot tell whether a replica was deleted or lost
+	OriginalChanged FaultClass = "original_changed" // a file of an original differs from its digest, and may be its owner's edit
 
 	OutOfSync FaultClass = "out_of_sync" // a node serves requests, but follows no configuration changes
 

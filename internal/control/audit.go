@@ -32,6 +32,7 @@ var auditTexts = map[string]string{
 	"POST /api/v1/models/{model}/download":   "pull {model}",
 	"DELETE /api/v1/models/{model}/download": "cancel the pull of {model}",
 	"POST /api/v1/models/{model}/cancel":     "stop copying {model}",
+	"POST /api/v1/models/{model}/repair":     "repair {model}",
 	"POST /api/v1/updates":                   "update models",
 	"POST /api/v1/failover":                  "copy models for failover",
 	"PUT /api/v1/models/{model}/placement":   "place {model}",

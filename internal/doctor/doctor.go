@@ -152,22 +152,11 @@ func diagnoseFaults(faults []cluster.Incident, add, warn addFunc) {
 			where = f.Machines[0].Name
 		}
 
-		// A damaged layer is only a warning, because an edit is either saved or left in place. The evidence has the path of the copy.
-		if f.Class == cluster.LayerDamaged {
-			warn(where, withEvidence(f), f.Advice)
+		// A changed original is only a warning, because its owner may have meant the change.
+		if f.Class == cluster.OriginalChanged {
+			warn(where, f.What+". "+f.Cause, f.Advice)
 		} else {
 			add(where, f.What, f.Advice)
 		}
 	}
-}
-
-// withEvidence returns what has happened in a fault, followed by the newest entries of its timeline.
-func withEvidence(f cluster.Incident) string {
-	const maxEvents = 3
-
-	text := f.What
-	for _, event := range f.Timeline[max(0, len(f.Timeline)-maxEvents):] {
-		text += "; " + event.Text
-	}
-	return text
 }

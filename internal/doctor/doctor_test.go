@@ -109,15 +109,15 @@ func TestTheDoctorAgreesWithTheFaults(t *testing.T) {
 	}
 }
 
-func TestAnEditedLayerIsAWarningThatNamesItsCopy(t *testing.T) {
-	edited := cluster.Incident{
-		Class: cluster.LayerDamaged, Severity: cluster.Warning, What: "It was edited", Advice: "Use a Modelfile",
-		Timeline: []cluster.IncidentEvent{{Text: "pc: a copy of the system prompt is in /data/system-1.txt"}},
+func TestAChangedOriginalIsAWarningWithItsCausesAndItsCommand(t *testing.T) {
+	changed := cluster.Incident{
+		Class: cluster.OriginalChanged, Severity: cluster.Warning, Machines: []cluster.Affected{{Name: "pc"}},
+		What: "Its files have changed", Cause: "Its owner may have edited them", Advice: "Run `ollamamax repair m` on pc",
 	}
 	var out strings.Builder
-	wrong := report(&out, Diagnose(api.Status{Quorum: true}, api.Network{}, []cluster.Incident{edited}))
-	if wrong != 0 || !strings.Contains(out.String(), "/data/system-1.txt") {
-		t.Errorf("got %d problems, want none, and the copy's path:\n%s", wrong, out.String())
+	wrong := report(&out, Diagnose(api.Status{Quorum: true}, api.Network{}, []cluster.Incident{changed}))
+	if wrong != 0 || !strings.Contains(out.String(), changed.Cause) || !strings.Contains(out.String(), changed.Advice) {
+		t.Errorf("got %d problems, want none, and the cause and the command:\n%s", wrong, out.String())
 	}
 }
 

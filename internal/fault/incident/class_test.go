@@ -126,8 +126,8 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			symptom(n, cluster.UpdateFailed, "shared")
 		}
 	},
-	cluster.LayerDamaged: func(w *world, r *rand.Rand, v []*cluster.Node) { symptom(v[0], cluster.LayerDamaged, "shared") },
-	cluster.QuorumAtRisk: func(w *world, r *rand.Rand, v []*cluster.Node) { w.quorum = false },
+	cluster.OriginalChanged: func(w *world, r *rand.Rand, v []*cluster.Node) { v[0].Models[0].Damaged = true },
+	cluster.QuorumAtRisk:    func(w *world, r *rand.Rand, v []*cluster.Node) { w.quorum = false },
 	cluster.Overload: func(w *world, r *rand.Rand, v []*cluster.Node) {
 		for i := range 2 + r.IntN(20) {
 			w.waiting = append(w.waiting, Waiting{"shared", fmt.Sprint("caller ", i), 15 * time.Minute})
@@ -284,27 +284,5 @@ func TestTruncatedPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	}
 	if !strings.Contains(all[0].Advice, "context.max") {
 		t.Error(all[0].Advice)
-	}
-}
-
-func TestADamagedLayerAsksForDiskSpaceOnlyWhileACopyIsMissing(t *testing.T) {
-	saved := cluster.Symptom{Class: cluster.LayerDamaged, Model: "shared", Cause: cluster.CauseCopySaved}
-	unsaved := cluster.Symptom{Class: cluster.LayerDamaged, Model: "of-pc"}
-	for name, tc := range map[string]struct {
-		symptoms        []cluster.Symptom
-		cluster, advice string
-	}{
-		"saved":       {[]cluster.Symptom{saved}, "has been undone", "Modelfile"},
-		"not saved":   {[]cluster.Symptom{unsaved}, "does not reinstall", "disk space"},
-		"one of each": {[]cluster.Symptom{saved, unsaved}, "does not reinstall", "disk space"},
-	} {
-		w := newWorld("self", "pc")
-		w.node("pc").Symptoms = tc.symptoms
-		w.pass(time.Minute)
-
-		got := w.book.list()
-		if len(got) != 1 || !strings.Contains(got[0].Cluster, tc.cluster) || !strings.Contains(got[0].Advice, tc.advice) {
-			t.Errorf("%s: got %+v, want one fault that says %q and advises %q", name, got, tc.cluster, tc.advice)
-		}
 	}
 }

@@ -102,10 +102,12 @@ func (f Facts) hasLostAllReplicas(key string, desired cluster.Desired) bool {
 		return false
 	}
 
-	// Any version counts, because it serves until the desired one is there.
+	// Any version counts, because it serves until the desired one is there. A changed original is a fault of its own, with another remedy.
 	replicas := f.View.Replicas(key)
-	isIntact := func(r cluster.Replica) bool { return r.Model.ModelDigest() != "" && !r.Model.Damaged }
-	if slices.ContainsFunc(replicas, isIntact) {
+	counts := func(r cluster.Replica) bool {
+		return r.Model.ModelDigest() != "" && (!r.Model.Damaged || !r.Model.Placed)
+	}
+	if slices.ContainsFunc(replicas, counts) {
 		return false
 	}
 

@@ -113,7 +113,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		severity: cluster.Critical,
 		what:     "A disk on {machine} is reporting errors",
 		cause:    "The disk may be about to fail",
-		cluster:  "A corrupted model file is replaced if another node or the model's registry has an intact one",
+		cluster:  "A corrupted file is replaced if only managed replicas use it, and another node or the registry has an intact one",
 		advice: "Back up what you need from {machine} and replace the disk; " +
 			"until then, `ollamamax drain {machine}` keeps requests away from it",
 	},
@@ -136,7 +136,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		what:     "A replica of {model} has disappeared",
 		cause:    "Its owner deleted it, or the model folder was lost",
 		cluster:  "The cluster replicates it to another node if it can",
-		advice:   "Run `ollamamax pull {first}` to get it back, or `ollamamax rm {first}` to delete it everywhere",
+		advice:   "Run `ollamamax pull {first}` to get it back, or `ollamamax rm {first} --everywhere` to delete it",
 	},
 	cluster.ReplicaMissing: {
 		severity: cluster.Warning,
@@ -159,13 +159,6 @@ var vocabulary = map[cluster.FaultClass]words{
 		cluster:  "The old version goes on serving, and the update is not retried",
 		advice:   "Run `ollamamax update {first}` to try again",
 	},
-	cluster.LayerDamaged: {
-		severity: cluster.Warning,
-		what:     "The system prompt, template or another text file of {model} was edited or corrupted on {machine}",
-		cause:    "Somebody has edited a file in Ollama's blobs folder, or the disk has corrupted it",
-		cluster:  "The cluster does not reinstall or update the model until {machine} has saved a copy of the file",
-		advice:   "Fix the error that keeps {machine} from saving the copy, for example by freeing up disk space",
-	},
 	cluster.QuorumAtRisk: {
 		severity: cluster.Warning,
 		what:     "The cluster has no quorum, so configuration changes must wait",
@@ -173,6 +166,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		cluster:  "Requests are served as usual",
 		advice:   "Start the nodes that are offline",
 	},
+	cluster.OriginalChanged: originalChangedWords,
 	cluster.OutOfSync:       outOfSyncWords,
 	cluster.NowIntermittent: nowIntermittentWords,
 	cluster.PromptTruncated: truncationWords,

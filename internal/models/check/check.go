@@ -172,11 +172,28 @@ type readError struct{ error }
 
 func (e *readError) Unwrap() error { return e.error }
 
-// compare returns blob.ErrWrong if the file has another digest. It reopens the file for each piece, so that deleting a model during a check
-// frees its disk space at once.
+// compare is Compare at the configured rate.
 func (c *Checker) compare(ctx context.Context, item Item) error {
 	// The rate is read only once, because it becomes 0 if the checks are turned off meanwhile.
 	rate := max(c.Config().Rate, 1)
+	return Compare(item, func(n int) error {
+		pause := time.Duration(float64(n) / float64(rate) * float64(time.Second))
+		if c.Busy() {
+			pause *= busySlowdown
+		}
+		periodic.Sleep(ctx, pause)
+		return context.Cause(ctx)
+	})
+}
+
+// IsDamage reports whether an error of Compare shows that the file has another digest, or that the disk cannot read it.
+func IsDamage(err error) bool {
+	return errors.Is(err, blob.ErrWrong) || errors.As(err, new(*readError))
+}
+
+// Compare returns blob.ErrWrong if the file has another digest. It calls afterPiece with the size of each piece that it has read, and stops
+// after an error. It reopens the file for each piece, so that deleting a model during a check frees its disk space at once.
+func Compare(item Item, afterPiece func(size int) error) error {
 	hash := sha256.New()
 	buf := make([]byte, blob.PieceSize)
 
@@ -196,12 +213,8 @@ func (c *Checker) compare(ctx context.Context, item Item) error {
 			return &readError{fmt.Errorf("read at %d: %w", offset, err)}
 		}
 
-		pause := time.Duration(float64(n) / float64(rate) * float64(time.Second))
-		if c.Busy() {
-			pause *= busySlowdown
-		}
-		if !periodic.Sleep(ctx, pause) {
-			return context.Cause(ctx)
+		if err := afterPiece(n); err != nil {
+			return err
 		}
 	}
 

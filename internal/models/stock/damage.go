@@ -2,6 +2,7 @@ package stock
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"maps"
 	"os"
@@ -64,6 +65,25 @@ func (s *Stock) Checks(skip func(digest string) bool) (items []check.Item) {
 	return items
 }
 
+// Verify compares a blob with its digest now, and records the result. A blob whose file is missing is not intact either. afterPiece is as
+// for check.Compare.
+func (s *Stock) Verify(digest string, afterPiece func(size int) error) (isIntact bool, err error) {
+	open := func() (blob.Source, error) { return s.OpenUnchecked(digest) }
+	err = check.Compare(check.Item{Digest: digest, Open: open}, afterPiece)
+
+	switch {
+	case err == nil:
+		s.setIntact(digest)
+		return true, nil
+	case check.IsDamage(err):
+		s.SetDamaged(digest, err)
+		return false, nil
+	case errors.Is(err, fs.ErrNotExist):
+		return false, nil
+	}
+	return false, err
+}
+
 // SetDamaged takes a blob out of service because its content is wrong.
 func (s *Stock) SetDamaged(digest string, why error) {
 	// If Stat fails, file is nil. The blob then counts as replaced, and is checked again.
@@ -75,7 +95,7 @@ func (s *Stock) SetDamaged(digest string, why error) {
 
 	s.SetChecked(digest, damagedMarker)
 	if !known {
-		s.deps.Log.Error("a blob is corrupted; it will be replaced if an intact replica is found", "blob", digest, "err", why)
+		s.deps.Log.Warn("a blob is corrupted, or was edited", "blob", digest, "err", why)
 	}
 	s.deps.Changed()
 }
