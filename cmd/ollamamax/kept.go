@@ -38,7 +38,7 @@ func keptByPull(ctx context.Context, c *api.Client, model string) (text string) 
 }
 
 // keptByDelete describes where a model remains after `rm`. before lists the engines that had the model. userOwned names the nodes
-// that have kept it because their user put it there, and not the cluster.
+// that have kept it as an original.
 func keptByDelete(model string, before []holder, userOwned []string) (text string) {
 	for _, node := range userOwned {
 		if slices.ContainsFunc(before, func(h holder) bool { return h.Node.Name == node && h.Node.ManualModels }) {

@@ -34,8 +34,11 @@ func rmCommand() *cobra.Command {
 		return deleteEverywhere(ctx, c, m)
 	}
 
-	cmd = actionCommand("rm MODEL", "Delete a model from all nodes, except the originals on other machines", 1, "one MODEL", remove)
-	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete the originals on other machines, after a confirmation")
+	cmd = actionCommand("rm MODEL", "Delete a model from the cluster and this machine", 1, "one MODEL", remove)
+	cmd.Long = cmd.Short + ".\n" +
+		"If the model belongs to another machine, because a user has pulled or created it there, nothing is deleted without --everywhere.\n" +
+		"To delete only this machine's original, run `ollama rm MODEL`."
+	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "delete it even if it belongs to other machines, originals too, after a confirmation")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
@@ -45,7 +48,7 @@ func printDeletion(out io.Writer, m api.Model, manualNodes []string) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "This deletes %s from all nodes:\n", m.Name)
 	for _, r := range m.Replicas {
-		whose := "a replica, or a version from the registry"
+		whose := "a managed replica"
 		if r.AddedByUser {
 			whose = "an original, which may exist nowhere else"
 		}

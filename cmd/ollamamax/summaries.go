@@ -74,13 +74,17 @@ func replicasSummary(m api.Model) string {
 
 	var states []string
 	for _, r := range replicas {
+		if r.AddedByUser {
+			states = append(states, "original")
+		}
+
 		switch {
 		case r.Asleep:
 			states = append(states, "asleep")
 		case r.Condition == cluster.Dead || r.Down:
 			states = append(states, "offline")
 		case r.Damaged:
-			states = append(states, "corrupted")
+			states = append(states, damageText(r))
 		case r.Loaded:
 			states = append(states, "loaded")
 		}

@@ -34,8 +34,8 @@ func DescribeVersions(nodes []*cluster.Node, models []api.Model) (findings []Fin
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if versions := versionsOf(v.Holders(name)); len(versions) > 1 && !cluster.CloudModel(name) {
 			what := "the nodes have different versions of " + name + ": " + strings.Join(versions, "; ") + ". " + whoServesWhich(v, name) +
-				" Their responses may differ, and embedding requests never fail over to a different version. " +
-				"To get the same version everywhere, run `ollamamax update " + name + "`, or give the other versions their own names"
+				" Their responses may differ, so requests do not fail over to another machine's version. " +
+				"To get the registry's version everywhere, run `ollamamax update " + name + "`, or give the other versions their own names"
 			findings = append(findings, Finding{Where: "cluster", What: what})
 		}
 	}

@@ -215,3 +215,14 @@ func (r *repairRequest) failure(err error) error {
 	why := strings.ReplaceAll(err.Error(), "\n", "; ")
 	return conflict(fmt.Sprintf("repair %s on %s: %s", r.name, r.result.Node, why), state)
 }
+
+// warnIfChanged tells the user of a pull that this machine's original still has its changed files. Ollama keeps every file that exists.
+func (p *pull) warnIfChanged() error {
+	held, _ := p.m.localModel(p.key)
+	model, _ := p.m.stock.Model(held.Digest)
+	if p.m.stock.DamageOf(model.Manifest) == "" || !p.m.isOriginal(p.key) {
+		return nil
+	}
+	return p.warn(fmt.Sprintf("the files of %s on %s have changed, and a pull does not replace them: `ollamamax repair %[1]s` there does",
+		p.name, p.m.nameOf(p.m.deps.Self)))
+}

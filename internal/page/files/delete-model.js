@@ -82,7 +82,7 @@ export function deleteModel(m) {
     same: `ollamamax rm ${typed(m)} --everywhere`,
     text: [
       m.replicas.length > 0 ? 'This cannot be undone.' : 'No node has this model. The cluster stops trying to get it.',
-      m.replicas.some(r => r.added_by_user) && 'If a user created this model, it cannot be pulled again.',
+      m.replicas.some(r => r.added_by_user) && 'Originals are deleted too. If a user created or edited one, it cannot be pulled again.',
       aliases.length > 0 && `These aliases can no longer use it: ${aliases.join(', ')}.`,
       rows.length > 0 && table('outcomes', [['Node'], ['Result']], rows),
       m.replicas.length > 1 && 'To delete only one replica, open the model and choose Remove.',

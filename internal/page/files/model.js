@@ -13,6 +13,7 @@ import { button } from './forms.js';
 import { canDelete, deleteModel } from './delete-model.js';
 import { copyProgress, stopButton } from './copying.js';
 import { pullOf, pullProgress } from './pulling.js';
+import { originalMark, originalsLegend } from './originals.js';
 import { shortage } from './shortage.js';
 import { addReplica, canAdd, editPreload, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
 
@@ -127,7 +128,7 @@ function replicaRow(m, r) {
   const inMemory = n && online ? loaded(n, m.name, r.engine) : undefined, bytes = inMemory && (takes(inMemory) || r.size);
   const removable = may('operator') && online && !r.engine && m.replicas.length > 1;
   return h('tr', { 'data-key': where(r) }, nodeHeader(r.node, where(r)),
-    h('td', {}, n && cell({ name: m.name, replicas: [r] }, n), r.spread && h('small', {}, r.spread)),
+    h('td', {}, n && cell({ name: m.name, replicas: [r] }, n), originalMark(r), r.spread && h('small', {}, r.spread)),
     h('td', { class: 'opt' }, n && bytes ? memorySize(bytes) + lies(n, inMemory) : '–',
       !!inMemory?.context_length && h('small', {}, `Context window: ${num(inMemory.context_length)} tokens`)),
     h('td', { class: 'opt' }, r.digest ? h('code', {}, r.digest.slice(0, 12)) : '–'),
@@ -146,7 +147,8 @@ function replicaTable(m) {
   const rows = [...holders(m).map(r => replicaRow(m, r)), ...vacant.filter(n => canAdd(m, n) || coming(m, n)).map(n => vacantRow(m, n))];
   const columns = [['Node'], ['State'], ['Memory', 'opt'], ['Digest', 'opt'], ['Actions', 'mute']];
   const title = isSingleNode() ? 'Status' : 'Replicas';
-  return rows.length > 0 && h('section', { 'data-key': 'replicas' }, h('h2', {}, title), table('replicas', columns, rows));
+  return rows.length > 0
+    && h('section', { 'data-key': 'replicas' }, h('h2', {}, title), table('replicas', columns, rows), originalsLegend([m]));
 }
 
 /** @type {(m: Model) => HTMLElement | false | undefined} */

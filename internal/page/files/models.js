@@ -18,6 +18,7 @@ import { copyProgress } from './copying.js';
 import { failedPulls, pullProgress } from './pulling.js';
 import { available, isUnavailable, shortage } from './shortage.js';
 import { forgetSuggestions, suggestions } from './suggestions.js';
+import { originalMark, originalsLegend } from './originals.js';
 import { aliasSection } from './aliases.js';
 
 /**
@@ -139,7 +140,7 @@ function column(n) {
 
 /** A model on a machine. An operator can add a replica where there is none. @type {(m: Model, n: Machine) => HTMLElement} */
 function place(m, n) {
-  if (!canAdd(m, n)) return h('td', {}, cell(m, n));
+  if (!canAdd(m, n)) return h('td', {}, cell(m, n), originalMark(m.replicas.find(r => r.node === n.name)));
   const label = `Add replica of ${tag(m.name)} on ${n.name}`;
   const add = iconButton('plus', h('span', {}, 'Add replica'), { class: 'plain add', 'aria-label': label, onclick: () => addReplica(m, n) });
   return h('td', {}, holders(m).some(r => r.node === n.name) && cell(m, n), add); // an added engine may have the same name
@@ -161,7 +162,8 @@ function copies(m, all) {
 
 /** @type {(m: Model, all: Machine[]) => HTMLElement} */
 function row(m, all) {
-  const names = () => holders(m).map((r, i) => [i > 0 && ', ', h('a', { href: '#/nodes/' + encodeURIComponent(r.node) }, where(r))]);
+  const names = () => holders(m).map((r, i) =>
+    [i > 0 && ', ', h('a', { href: '#/nodes/' + encodeURIComponent(r.node) }, where(r)), originalMark(r)]);
   const held = m.replicas.length > 0;
   const remove = offersDelete(m)
     && h('button', { type: 'button', class: 'plain', 'aria-label': `Delete… ${tag(m.name)}`, onclick: () => deleteModel(m) }, 'Delete…');
@@ -227,6 +229,7 @@ export function models(name) {
     failedPulls(), shortage(list), onlyCopies(list),
     may('operator') && [pullForm(all.length, suggests), checked && fitSection(checked), suggests && suggestions(onSuggestion)],
     list.length ? withLegend : h('p', { class: 'dim' }, 'There are no models yet.'),
+    originalsLegend(list),
     offersUpdates && h('p', { class: 'phone', 'data-key': 'updates' }, button('Check for updates', checkForUpdates)),
     may('administrator') && aliasSection(),
   ];

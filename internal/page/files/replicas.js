@@ -92,7 +92,7 @@ export function editReplicas(m) {
     title: `Replicas of ${tag(m.name)}`, yes: 'Save', same,
     text: ['The cluster adds or removes replicas until it has this many, and replaces a lost one if another node has room. '
       + `Each takes ${size(sizeOf(m))} of disk space. `
-      + 'An original or a pulled model is never removed automatically.'],
+      + 'An original is never removed automatically.'],
     fields: [choice('Desired replicas', 'replicas', options, before),
       tick('Preload: keep the model loaded on every node that has it', 'preload', wasPreloaded)],
     run: values => {

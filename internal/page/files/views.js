@@ -88,5 +88,6 @@ export function cell(m, n) {
   // Tokens may come before the node lists the model as loaded.
   const isGenerating = replica => answersOn(n.name, m.name).some(request => replica.loaded || request.pieces > 0);
   const v = n.asleep ? 'disk' : dead(n) || r.down ? 'gone' : r.damaged ? 'bad' : isGenerating(r) ? 'busy' : r.loaded ? 'mem' : 'disk';
-  return h('span', { class: 'cell ' + v }, h('i', {}), kinds[v], r.engine && ` in ${r.engine}`);
+  const word = v === 'bad' && r.added_by_user ? 'Files changed' : kinds[v]; // its owner may have edited an original
+  return h('span', { class: 'cell ' + v }, h('i', {}), word, r.engine && ` in ${r.engine}`);
 }
