@@ -52,8 +52,10 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 		// The client may delete the copy that it made, and no other.
 		wantExactly(remove(empty, "taken"), 200, "")
 		wantHeld(empty, "taken", "b")
-		wantExactly(remove(empty, "m"), 409, "{\"error\":\"model 'm' stays on a, b, where it is an original: run `ollama rm m` there, or `ollamamax rm m --everywhere`\"}")
-		command(t, a, "rm m", 0, "removed m\nThe model stays on b: it is an original.")
+		wantStatus(t, remove(empty, "m"), 409, "is not on this machine, and stays on a, b", "`ollamamax rm m --everywhere`")
+		command(t, a, "rm m", 1, "nothing was deleted", "belongs to b")
+		wantHeld(a, "m", "a b")
+		wantExactly(remove(a, "m"), 200, "")
 		wantHeld(a, "m", "b")
 		wantExactly(remove(a, "nowhere"), 404, `{"error":"model 'nowhere' not found"}`)
 		// An engine that cannot delete is an error.

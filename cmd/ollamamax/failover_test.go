@@ -116,10 +116,10 @@ func TestACopyForFailoverFollowsTheMachineThatHasTheOriginal(t *testing.T) {
 		l.ollama(l.a, "POST", takenPort+"/api/pull", "library")
 		l.want("library", second, second, "")
 
-		// Neither an updated original nor an untouched one goes with the cluster's replicas.
+		// Another machine deletes neither an updated original nor an untouched one, nor their replicas.
 		for model, digest := range map[string]string{"library": second, "spared": spared} {
-			command(t, l.b, "rm "+model, 0)
-			l.want(model, digest, "", "")
+			command(t, l.b, "rm "+model, 1, "nothing was deleted", "belongs to a")
+			l.want(model, digest, digest, "")
 		}
 	})
 }

@@ -118,7 +118,7 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 
 		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that need a confirmation")
 		l.want("m", second, second, own)
-		command(l.t, l.a, "pull m", 0, "another version of m:latest stays on c", "ollamamax update m:latest")
+		command(l.t, l.a, "pull m", 1, "nothing was changed", "belongs to c", "ollamamax update m:latest")
 
 		command(l.t, l.b, "update m --yes", 0, "updated")
 		l.Await("the update", func() bool { return l.digestOn(l.c, "m") == second })
@@ -384,8 +384,9 @@ func (l *library) cancelAfter(end func(*clustertest.Node), path, body string) {
 
 func TestACancelledPullLeavesAUsersWorkAsItWas(t *testing.T) {
 	for name, end := range map[string]func(*clustertest.Node){"restart": (*clustertest.Node).Restart, "death": (*clustertest.Node).Kill} {
-		t.Run("a private model, after the entry node's "+name, func(t *testing.T) {
+		t.Run("an original that was not replaced yet, after the entry node's "+name, func(t *testing.T) {
 			simulateLibrary(t, func(l *library) {
+				l.publish("m", 7)
 				own := l.addAsUser(l.a, "m", 7)
 				l.publish("m", 1)
 				l.cancelAfter(end, "/api/v1/models/m/download", `{}`)
