@@ -111,7 +111,8 @@ func TestAManualNodeKeepsAndServesAModelThatIsDeletedElsewhere(t *testing.T) {
 		command(t, c.a, "place m --nodes a", 0, "on b stays", "models.manual")
 		c.wantHolders("m", "a b")
 
-		command(t, c.a, "rm m", 0, "on b stays", "models.manual")
+		command(t, c.a, "rm m", 1, "b has models.manual")
+		c.wantHolders("m", "a b")
 		command(t, c.a, "rm m --everywhere --yes", 1, "still on b", "models.manual")
 		wantStatus(t, c.a.Ask("DELETE", "/api/delete", `{"model":"m"}`), 409, "b has models.manual")
 		c.wantCalm()
@@ -166,7 +167,7 @@ func TestTheOwnerOfAManualNodeAddsAndRemovesModels(t *testing.T) {
 
 func TestACommandIsNotForwardedToAManualNode(t *testing.T) {
 	simulateManual(t, func(t *testing.T, c manualCluster) {
-		command(t, c.a, "rm m", 0)
+		wantStatus(t, c.a.Ask("DELETE", "/api/delete", `{"model":"m"}`), 200)
 		c.a.StopEngine()
 		time.Sleep(time.Minute)
 
@@ -200,7 +201,7 @@ func TestTheConfirmationSaysThatAManualNodeKeepsItsReplica(t *testing.T) {
 
 func TestARefusedDeletionGivesItsAdviceOnce(t *testing.T) {
 	simulateManual(t, func(t *testing.T, c manualCluster) {
-		command(t, c.a, "rm m", 0)
+		wantStatus(t, c.a.Ask("DELETE", "/api/delete", `{"model":"m"}`), 200)
 		if got := command(t, c.a, "rm m", 1, "stays on b"); strings.Count(got, "run `") != 1 {
 			t.Errorf("got %q, want one command to run", got)
 		}

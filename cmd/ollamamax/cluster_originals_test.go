@@ -51,7 +51,10 @@ func (x *trial) speaksFor() string {
 	return ""
 }
 
-func (x *trial) isFromOwner() bool { return x.speaksFor() == x.origin.owner() }
+func (x *trial) isFromOwner() bool { return x.speaksFor() == x.origin.owner() && !x.needsEverywhere() }
+
+// needsEverywhere reports whether the command refuses to run, as `ollamamax rm` does on a machine that is no node.
+func (x *trial) needsEverywhere() bool { return x.way == withSavedKey && x.command == rmModel }
 
 // isOllamasOn reports whether the command is one of Ollama's, and is sent to a machine.
 func (x *trial) isOllamasOn(node string) bool { return x.speaksFor() == node && x.way != withCLI }
@@ -251,7 +254,8 @@ func (x *trial) faultOnMac(after stores) string {
 func (x *trial) faultInOutput() string {
 	changesModel := slices.Contains([]modelCommand{rmModel, pullIt, pullToPC, createIt, copyToIt}, x.command)
 	isForCluster := x.speaksFor() == "" || x.way == withCLI
-	if !changesModel || !isForCluster || x.spelling.isID() {
+	failsEarlier := x.spelling.isID() || x.needsEverywhere()
+	if !changesModel || !isForCluster || failsEarlier {
 		return ""
 	}
 
@@ -382,7 +386,7 @@ func TestACreateSaysWhichMachineServesWhichVersion(t *testing.T) {
 
 		time.Sleep(replicating)
 		created := h.stores()["mac"][model]
-		for node, want := range map[string]string{"pc": pulled, "mac": created, "nas": created} {
+		for node, want := range map[string]string{"pc": pulled, "mac": created, "nas": pulled} {
 			if got, _ := c.Node(node).View().Chosen(model, "/api/chat"); got.Digest != want {
 				t.Errorf("the clients of %s get %.8q, want %.8q", node, got.Digest, want)
 			}
